@@ -83,6 +83,15 @@ grpcurl() {
     GOBIN="$PWD/target/deploy/bin" go install github.com/fullstorydev/grpcurl/cmd/grpcurl@v1.9.4 || die "go install grpcurl failed"
 }
 
+# toxiproxy's server, built by Go.
+toxiproxy() {
+    export QUORUMSQL_TOXIPROXY="$PWD/target/deploy/toxiproxy/server"
+    [ -x "$QUORUMSQL_TOXIPROXY" ] && return
+    golang
+    say "building toxiproxy 2.12.0"
+    GOBIN="${QUORUMSQL_TOXIPROXY%/*}" go install github.com/Shopify/toxiproxy/v2/cmd/server@v2.12.0 || die "go install toxiproxy failed"
+}
+
 # Go drivers of the corpus, and the tests that they bring along; Go itself sees what has changed.
 go_clients() {
     export QUORUMSQL_CORPUS_GO="$PWD/target/deploy/bin/corpus"

@@ -1,5 +1,6 @@
 //! A cluster of real node processes: the demo, with its nodes killed, paused and started again one by one.
 
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -117,6 +118,11 @@ impl Demo {
         format!("{}.{node}", self.net)
     }
 
+    /// The Unix group of node `i` once it was started again, by which [`crate::network::Network`] knows its packets.
+    pub(crate) fn group(&self, node: usize) -> u32 {
+        self.host(node).parse::<Ipv4Addr>().expect("a node has an IPv4 address").to_bits()
+    }
+
     /// Directory of node `i`.
     #[must_use]
     pub fn node_dir(&self, node: usize) -> PathBuf {
@@ -171,7 +177,9 @@ impl Demo {
     pub fn restart_with(&mut self, node: usize, environment: &[(&str, &str)]) {
         let dir = self.node_dir(node);
         let config = dir.join("quorumsql.toml").display().to_string();
-        let mut argv = vec!["env".to_owned()];
+        // A change of group clears the signal that ends the process with its parent, so it is set again.
+        let own_group = ["setpriv", "--regid", &self.group(node).to_string(), "--keep-groups", "--pdeathsig", "TERM", "env"];
+        let mut argv = own_group.map(str::to_owned).to_vec();
         argv.extend(environment.iter().map(|(name, value)| format!("{name}={value}")));
         argv.extend([binary().display().to_string(), "run".into(), "--config".into(), config]);
         let process = Process::start("quorumsql run", None, &argv, &dir.join("log.restarted"));

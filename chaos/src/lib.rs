@@ -8,5 +8,6 @@
 
 pub mod certificates;
 pub mod cluster;
+pub mod network;
 pub mod process;
 pub mod servers;

@@ -1,13 +1,14 @@
 //! MariaDB 10.11 of Debian.
 
 use std::env::temp_dir;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use tempfile::TempDir;
 
 use super::prepared::copy_data;
 use super::{MYSQL_ACCOUNTS, directory, words};
-use crate::process::{Process, connects, free_port, run};
+use crate::process::{Process, connects, free_port, run, wait_for};
 
 const PROGRAM: &str = "/usr/sbin/mariadbd";
 
@@ -32,6 +33,66 @@ impl MariaDb {
         let dir = directory("mariadb");
         copy_data(&temp_dir(), PROGRAM.as_ref(), &[MYSQL_ACCOUNTS], &dir.path().join("data"), Self::initialise);
         Self::boot(dir, server_id, extra)
+    }
+
+    /// Starts a writable server (id 1) and read-only replicas of it (ids from 2). Each can become the source of the others, and
+    /// each is writable after a restart.
+    #[must_use]
+    pub fn replicated<const N: usize>() -> [Self; N] {
+        let options = ["--log-bin=binlog", "--relay-log=relay", "--log-slave-updates", "--binlog-format=ROW"];
+        let servers: [Self; N] = std::array::from_fn(|index| Self::start(index as u32 + 1, &options));
+        for server in &servers {
+            server.grant_for_failover();
+        }
+        for replica in &servers[1..] {
+            replica.follow(&servers[0]);
+        }
+        servers
+    }
+
+    /// Makes `read_only` hold for `demo`, as it does for an application, and lets `monitor` see the state of replication.
+    pub(super) fn grant_for_failover(&self) {
+        let _granted =
+            self.root("SET sql_log_bin = 0; REVOKE SUPER, READ_ONLY ADMIN ON *.* FROM demo@'%'; GRANT SLAVE MONITOR ON *.* TO monitor@'%'");
+    }
+
+    /// Becomes a read-only replica of `source`.
+    pub fn follow(&self, source: &Self) {
+        let _started = self.root(&format!(
+            "SET GLOBAL read_only = 1; STOP SLAVE; CHANGE MASTER TO MASTER_HOST = '127.0.0.1', MASTER_PORT = {}, MASTER_USER = 'demo', \
+             MASTER_PASSWORD = 'demo', MASTER_CONNECT_RETRY = 1, MASTER_USE_GTID = current_pos; START SLAVE",
+            source.port
+        ));
+    }
+
+    /// Waits until this replica has applied what `source` has now.
+    ///
+    /// # Panics
+    /// When it does not.
+    pub fn catch_up(&self, source: &Self) {
+        let position = source.root("SELECT @@gtid_binlog_pos");
+        wait_for("a replica to catch up", Duration::from_secs(60), || {
+            let reached = format!("SELECT @@gtid_binlog_pos = '{0}' OR MASTER_GTID_WAIT('{0}', 1) = 0", position.trim());
+            (self.root(&reached).trim() == "1").then_some(())
+        });
+    }
+
+    /// Stops replicating and becomes writable, as a failover manager would have it.
+    pub fn promote(&self) {
+        let _promoted = self.root("STOP SLAVE; RESET SLAVE ALL; SET GLOBAL read_only = 0");
+    }
+
+    /// A planned switchover that loses nothing: afterwards this server replicates from `replica`.
+    pub fn switch_over_to(&self, replica: &Self) {
+        let _demoted = self.root("SET GLOBAL read_only = 1");
+        replica.catch_up(self);
+        replica.promote();
+        self.follow(replica);
+    }
+
+    /// The data directory.
+    pub(super) fn data(&self) -> PathBuf {
+        self.dir.path().join("data")
     }
 
     /// A directory with the data of a server that has accounts and databases.
@@ -90,13 +151,19 @@ impl MariaDb {
 
     /// Starts the same server again after it was killed or stopped.
     pub fn restart(&mut self) {
+        self.restart_with(&[]);
+    }
+
+    /// As [`Self::restart`], with options that hold for this start only.
+    pub fn restart_with(&mut self, extra: &[&str]) {
         self.process.kill();
-        self.process = Process::start("mariadbd", None, &self.argv, &self.dir.path().join("log"));
+        let argv = [self.argv.clone(), words(extra)].concat();
+        self.process = Process::start("mariadbd", None, &argv, &self.dir.path().join("log"));
         self.wait_ready();
     }
 
     fn wait_ready(&mut self) {
         let address = self.address();
-        self.process.wait_ready(Duration::from_secs(60), || connects(&address));
+        self.process.wait_ready(Duration::from_secs(120), || connects(&address));
     }
 }

@@ -1,19 +1,25 @@
-//! Real database servers, HAProxy and PgBouncer, each in its own temporary directory, on its own port of 127.0.0.1.
+//! Real database servers, HAProxy, PgBouncer and toxiproxy, each in its own temporary directory, on its own port of 127.0.0.1.
 //!
 //! Accounts of every database: `demo`/`demo` (everything) and `monitor`/`monitor`; databases `demo` and `sbtest`.
 
+mod galera;
+mod group_replication;
 mod haproxy;
 mod mariadb;
 mod mysql9;
 mod pgbouncer;
 mod postgres;
 mod prepared;
+mod toxiproxy;
 
+pub use galera::Galera;
+pub use group_replication::GroupReplication;
 pub use haproxy::HaProxy;
 pub use mariadb::MariaDb;
 pub use mysql9::Mysql9;
 pub use pgbouncer::PgBouncer;
 pub use postgres::Postgres;
+pub use toxiproxy::Toxiproxy;
 
 use std::fs::{Permissions, set_permissions};
 use std::os::unix::fs::PermissionsExt;

@@ -17,6 +17,7 @@ pub struct Mysql9 {
     pub port: u16,
     /// The server process.
     pub process: Process,
+    argv: Vec<String>,
     dir: TempDir,
 }
 
@@ -86,10 +87,22 @@ impl Mysql9 {
         ]));
         argv.extend(words(&["--performance-schema=OFF", "--innodb-buffer-pool-size=64M", "--innodb-flush-log-at-trx-commit=0"]));
         argv.extend(words(extra));
-        let mut process = Process::start("mysqld", None, &argv, &dir.path().join("log"));
-        let address = format!("127.0.0.1:{port}");
-        process.wait_ready(Duration::from_secs(90), || connects(&address));
-        Self { port, process, dir }
+        let process = Process::start("mysqld", None, &argv, &dir.path().join("log"));
+        let mut server = Self { port, process, argv, dir };
+        server.wait_ready();
+        server
+    }
+
+    /// Starts the same server again after it was killed or stopped.
+    pub fn restart(&mut self) {
+        self.process.kill();
+        self.process = Process::start("mysqld", None, &self.argv, &self.dir.path().join("log"));
+        self.wait_ready();
+    }
+
+    fn wait_ready(&mut self) {
+        let address = self.address();
+        self.process.wait_ready(Duration::from_secs(90), || connects(&address));
     }
 
     /// `127.0.0.1:port`.

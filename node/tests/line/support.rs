@@ -64,7 +64,7 @@ pub(crate) async fn text(conn: &mut Conn, sql: &str) -> Vec<Vec<String>> {
     rows.into_iter().map(|row| row.unwrap().into_iter().map(display).collect()).collect()
 }
 
-fn display(value: mysql_async::Value) -> String {
+pub(crate) fn display(value: mysql_async::Value) -> String {
     match value {
         mysql_async::Value::NULL => "NULL".into(),
         mysql_async::Value::Bytes(bytes) => String::from_utf8_lossy(&bytes).into_owned(),

@@ -1,0 +1,74 @@
+//! Partitions on loopback. Packets are dropped, so a cut link is silent, as a real one is.
+//!
+//! All nodes dial from 127.0.0.1, so nftables tells them apart by the Unix group of their sockets. The rules stand in a table of their
+//! own and match nothing but the packets of one demo's nodes.
+
+use std::process::Command;
+use std::time::Duration;
+
+use crate::cluster::Demo;
+use crate::process::{run, wait_for};
+
+/// The links from the nodes of a demo to each other and to servers.
+#[derive(Debug)]
+pub struct Network {
+    table: String,
+    /// Group and address of each node.
+    nodes: Vec<(u32, String)>,
+}
+
+impl Network {
+    /// Starts the `nodes` nodes of `demo` again, each in a group of its own, and returns when they are ready.
+    ///
+    /// # Panics
+    /// When nftables is not installed.
+    #[must_use]
+    pub fn of(demo: &mut Demo, nodes: usize) -> Self {
+        for node in 1..=nodes {
+            demo.kill(node);
+            demo.restart(node);
+        }
+        for node in 1..=nodes {
+            wait_for("a node to be ready", Duration::from_secs(60), || demo.http(node, "/readyz").filter(|(code, _)| *code == 200));
+        }
+        let table = format!("quorumsql_{}", demo.group(0));
+        nft(&format!("add table ip {table}; add chain ip {table} cuts {{ type filter hook output priority 0; }}"));
+        let network = Self { table, nodes: (1..=nodes).map(|node| (demo.group(node), demo.host(node))).collect() };
+        network.heal();
+        network
+    }
+
+    /// Cuts the link from a node to the server at this port of 127.0.0.1.
+    pub fn cut_server(&self, node: usize, port: u16) {
+        self.cut(node, "127.0.0.1", port);
+    }
+
+    /// Cuts the links between these nodes and all other nodes. Clients still reach all of them.
+    pub fn isolate(&self, nodes: &[usize]) {
+        for &inside in nodes {
+            for outside in (1..=self.nodes.len()).filter(|node| !nodes.contains(node)) {
+                self.cut(inside, &self.nodes[outside - 1].1, 6035);
+                self.cut(outside, &self.nodes[inside - 1].1, 6035);
+            }
+        }
+    }
+
+    /// Restores all links.
+    pub fn heal(&self) {
+        nft(&format!("flush chain ip {} cuts", self.table));
+    }
+
+    fn cut(&self, node: usize, host: &str, port: u16) {
+        nft(&format!("add rule ip {} cuts meta skgid {} ip daddr {host} tcp dport {port} drop", self.table, self.nodes[node - 1].0));
+    }
+}
+
+impl Drop for Network {
+    fn drop(&mut self) {
+        let _deleted = Command::new("nft").args(["delete", "table", "ip", &self.table]).status();
+    }
+}
+
+fn nft(commands: &str) {
+    let _quiet = run(&["nft", commands]);
+}

@@ -1,0 +1,72 @@
+//! Three MySQL 9 servers that form a single-primary group.
+
+use std::time::Duration;
+
+use super::Mysql9;
+use crate::process::{free_port, wait_for};
+
+/// Run on each member outside the binary log: transactions of its own would keep it out of the group.
+const PREPARE: &str = "SET sql_log_bin = 0; GRANT SELECT ON performance_schema.* TO monitor@'%'; RESET BINARY LOGS AND GTIDS; \
+    CHANGE REPLICATION SOURCE TO SOURCE_USER = 'demo', SOURCE_PASSWORD = 'demo' FOR CHANNEL 'group_replication_recovery'";
+
+/// A running group.
+#[derive(Debug)]
+pub struct GroupReplication {
+    /// The members; their server ids are 1, 2 and 3, and the first begins as the primary.
+    pub servers: [Mysql9; 3],
+}
+
+impl GroupReplication {
+    /// Starts the group and returns when all members are ONLINE. A member that is restarted stays outside until [`Self::join`].
+    ///
+    /// # Panics
+    /// When it does not start.
+    #[must_use]
+    pub fn start() -> Self {
+        let addresses = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
+        let servers = std::array::from_fn(|index| {
+            let options = [
+                "--performance-schema=ON",
+                "--plugin-dir=/usr/lib/mysql/plugin",
+                "--plugin-load-add=group_replication.so",
+                "--report-host=127.0.0.1",
+                "--group-replication-group-name=aaaaaaaa-bbbb-cccc-dddd-eeeeeeeeeeee",
+                "--group-replication-start-on-boot=OFF",
+                "--group-replication-recovery-get-public-key=ON",
+                "--group-replication-member-expel-timeout=0",
+                &format!("--group-replication-local-address={}", addresses[index]),
+                &format!("--group-replication-group-seeds={}", addresses.join(",")),
+            ];
+            let server = Mysql9::start(index as u32 + 1, &options);
+            let _prepared = server.root(PREPARE);
+            server
+        });
+        let group = Self { servers };
+        let _on = group.servers[0].root("SET GLOBAL group_replication_bootstrap_group = ON");
+        group.join(0);
+        let _off = group.servers[0].root("SET GLOBAL group_replication_bootstrap_group = OFF");
+        group.join(1);
+        group.join(2);
+        group
+    }
+
+    /// Lets a running member join, and returns when it is ONLINE.
+    pub fn join(&self, member: usize) {
+        let _started = self.servers[member].root("START GROUP_REPLICATION");
+        wait_for("a member to be ONLINE", Duration::from_secs(120), || (self.own(member, "MEMBER_STATE") == "ONLINE").then_some(()));
+    }
+
+    /// A column of a member's own row of `replication_group_members`.
+    #[must_use]
+    pub fn own(&self, member: usize, column: &str) -> String {
+        let sql = format!("SELECT {column} FROM performance_schema.replication_group_members WHERE MEMBER_ID = @@server_uuid");
+        self.servers[member].root(&sql).trim().to_owned()
+    }
+}
+
+impl Drop for GroupReplication {
+    /// Leaving a group in good order takes seconds for each member.
+    fn drop(&mut self) {
+        self.servers.iter_mut().for_each(|server| server.process.kill());
+    }
+}

@@ -1,0 +1,9 @@
+//! Monitor and failover on real databases behind clusters of real nodes (monitoring-and-failover.md part H, failover-durability.md).
+//!
+//! Servers take long to start, so one test often runs several statements of the spec, each a function with its id.
+
+#[path = "../line/support.rs"]
+#[allow(dead_code, reason = "shared with the tests in `line`")]
+mod clients;
+mod ledger;
+mod support;
