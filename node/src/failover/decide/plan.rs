@@ -1,0 +1,109 @@
+//! What `decide` and the operator's checks return.
+
+use std::collections::BTreeMap;
+
+use quorumsql_dataplane::config::ServerAddress;
+
+use crate::failover::verdict::Verdict;
+use crate::topology::{Assignment, Phase, Reason, words};
+
+/// The judgement of one domain at one moment.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Plan {
+    /// What to commit; `None` = nothing.
+    pub(crate) decision: Option<Decision>,
+    /// One sentence: what is done, or why nothing is.
+    pub(crate) summary: String,
+    /// Every member, best candidate first.
+    pub(crate) candidates: Vec<Candidate>,
+    /// Everything that needs attention now; an alert ends when a plan no longer has it.
+    pub(crate) alerts: Vec<Alert>,
+    /// Servers that all nodes should probe now, because a change waits for a newer observation of them.
+    pub(crate) probe: Vec<ServerAddress>,
+}
+
+/// The content of one log entry.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Decision {
+    pub(crate) action: Action,
+    pub(crate) reason: Reason,
+    /// The rows of `failover_roles` that change; `None` deletes the row of a server that left the domain.
+    pub(crate) changes: BTreeMap<ServerAddress, Option<Assignment>>,
+    /// `phase`, `cluster_identity` and `highest_timeline` afterwards.
+    pub(crate) phase: Phase,
+    pub(crate) identity: Option<String>,
+    pub(crate) highest_timeline: u32,
+    /// It must not be proposed before every node has applied the last close or lost its route lease (E7.3).
+    pub(crate) after_fence: bool,
+    /// It counts against the opening budget (E9).
+    pub(crate) counts_as_opening: bool,
+}
+
+words! {
+    /// What a decision does to the writer role.
+    Action {
+        Open = "open",
+        Close = "close",
+        Move = "move",
+        /// Writers stay, another server is quarantined.
+        Quarantine = "quarantine",
+        /// Writers stay, other roles change.
+        Place = "place",
+    }
+}
+
+/// One member and why it is, or is not, the writer.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Candidate {
+    pub(crate) server: ServerAddress,
+    pub(crate) verdict: Verdict,
+    /// Its role after the decision.
+    pub(crate) assignment: Assignment,
+    pub(crate) why: String,
+}
+
+/// Something that an operator should look at.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct Alert {
+    pub(crate) kind: AlertKind,
+    pub(crate) server: Option<ServerAddress>,
+    /// What is wrong and what to do. It does not change while the condition lasts.
+    pub(crate) text: String,
+}
+
+words! {
+    /// The name of an alert.
+    AlertKind {
+        NoWritableServer = "no_writable_server",
+        WriterPartiallyVisible = "writer_partially_visible",
+        AmbiguousWriter = "ambiguous_writer",
+        TwoWritable = "two_writable",
+        TwoComponents = "two_components",
+        SplitBrainDatabase = "split_brain_database",
+        StaleTimeline = "stale_timeline",
+        StaleData = "stale_data",
+        Diverged = "diverged",
+        WrongCluster = "wrong_cluster",
+        Inconsistent = "inconsistent",
+        LastResort = "last_resort",
+        ReadersEmpty = "readers_empty",
+        UnknownMember = "unknown_member",
+        /// The server answers, but the monitor cannot read its state.
+        UpUnknown = "up_unknown",
+        Starting = "starting",
+        Frozen = "frozen",
+        Blocked = "blocked",
+        AcksMissing = "acks_missing",
+        StorageFull = "storage_full",
+        Stalled = "stalled",
+    }
+}
+
+/// Why an operator's request is not carried out.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{reason}: {text}")]
+pub(crate) struct Refusal {
+    pub(crate) reason: Reason,
+    /// What is in the way and what to do.
+    pub(crate) text: String,
+}

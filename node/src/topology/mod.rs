@@ -1,0 +1,12 @@
+//! The types that runtime, monitor and failover share. No I/O and no clock.
+//!
+//! `domain` is what the operator configured, `facts` and `vote` are what one node observes, `roles` is what the cluster decided.
+
+mod domain;
+mod facts;
+mod roles;
+mod vote;
+mod words;
+
+pub(crate) use self::words::words;
+pub(crate) use self::{domain::*, facts::*, roles::*, vote::*};
