@@ -1,0 +1,229 @@
+//! What a server says of itself when its role is checked (monitoring-and-failover.md E3). The same JSON is evidence in the log.
+
+use quorumsql_dataplane::config::ServerAddress;
+use serde::{Deserialize, Serialize};
+
+use super::position::Position;
+
+/// The answer to one role check.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Facts {
+    /// MySQL or MariaDB in a replication pair.
+    Mysql(MysqlFacts),
+    Galera(GaleraFacts),
+    /// Group Replication.
+    Group(GroupFacts),
+    Pgsql(PgsqlFacts),
+}
+
+/// `check_type` of a pair: which flags tell writers from readers.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub(crate) enum CheckType {
+    /// `read_only` (PostgreSQL: `pg_is_in_recovery()`).
+    ReadOnly,
+    /// `innodb_read_only`.
+    InnodbReadOnly,
+    /// `super_read_only`.
+    SuperReadOnly,
+    /// `read_only|innodb_read_only`.
+    Either,
+    /// `read_only&innodb_read_only`.
+    Both,
+}
+
+/// A MySQL or MariaDB server with asynchronous replication.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct MysqlFacts {
+    /// By the pair's `check_type`; `None` = the answer was neither on nor off (W12).
+    pub(crate) read_only: Option<bool>,
+    pub(crate) server_id: u64,
+    /// What it has executed; `None` = it uses no GTIDs.
+    pub(crate) position: Option<Position>,
+    /// One for each replication channel; `None` = unknown, as the monitor may not ask.
+    pub(crate) sources: Option<Vec<Source>>,
+}
+
+/// The server that a replica takes its changes from, as the replica names it.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Source {
+    pub(crate) host: String,
+    pub(crate) port: u16,
+    /// The source's `server_id`; 0 = unknown, and always on PostgreSQL.
+    pub(crate) server_id: u64,
+    /// The IO thread is connected, or the WAL receiver streams.
+    pub(crate) receiving: bool,
+    /// The SQL thread runs, or replay is not paused.
+    pub(crate) applying: bool,
+    /// `Last_IO_Errno`; 0 = none.
+    pub(crate) error: u32,
+}
+
+/// A Galera node.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct GaleraFacts {
+    /// `wsrep_cluster_state_uuid`; `None` = it has joined no cluster yet.
+    pub(crate) cluster_uuid: Option<String>,
+    /// `wsrep_cluster_status` is Primary.
+    pub(crate) primary: bool,
+    /// `wsrep_ready`.
+    pub(crate) ready: bool,
+    /// `wsrep_local_state`: 2 donor or desynced, 4 synced.
+    pub(crate) local_state: u8,
+    /// `wsrep_cluster_conf_id`; `None` outside a primary component.
+    pub(crate) conf_id: Option<u64>,
+    /// `wsrep_cluster_size`.
+    pub(crate) cluster_size: u32,
+    pub(crate) read_only: bool,
+    /// `wsrep_desync`.
+    pub(crate) desync: bool,
+    /// `wsrep_reject_queries` is not NONE.
+    pub(crate) rejects_queries: bool,
+    /// `wsrep_sst_donor_rejects_queries`.
+    pub(crate) donor_rejects_queries: bool,
+    /// `pxc_maint_mode` is not DISABLED.
+    pub(crate) maintenance: bool,
+    /// `wsrep_local_recv_queue`.
+    pub(crate) recv_queue: u64,
+    /// `wsrep_local_recv_queue_max`.
+    pub(crate) recv_queue_max: u64,
+    /// `gmcast.segment`.
+    pub(crate) segment: u32,
+    /// `pc.weight`.
+    pub(crate) weight: u32,
+    /// `wsrep_last_committed`.
+    pub(crate) position: Option<Position>,
+}
+
+/// A server that is, or should be, a member of a replication group.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct GroupFacts {
+    /// `group_replication_group_name`; `None` = not set.
+    pub(crate) group_name: Option<String>,
+    /// Its own `MEMBER_STATE`; `Offline` if it has no row.
+    pub(crate) state: MemberState,
+    /// Its own `MEMBER_ROLE` is PRIMARY.
+    pub(crate) primary: bool,
+    /// `group_replication_single_primary_mode`.
+    pub(crate) single_primary: bool,
+    /// `VIEW_ID`: the incarnation of the group, and the counter of its views.
+    pub(crate) view: Option<(u64, u64)>,
+    /// `server_uuid`, which is its `MEMBER_ID`.
+    pub(crate) id: String,
+    /// All members of its view, itself included.
+    pub(crate) members: Vec<GroupMember>,
+    /// `read_only` or `super_read_only`.
+    pub(crate) read_only: bool,
+    pub(crate) offline_mode: bool,
+    /// `COUNT_TRANSACTIONS_REMOTE_IN_APPLIER_QUEUE`.
+    pub(crate) applier_queue: u64,
+}
+
+/// A row of `replication_group_members`.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct GroupMember {
+    pub(crate) id: String,
+    pub(crate) host: String,
+    pub(crate) port: u16,
+    pub(crate) state: MemberState,
+    pub(crate) primary: bool,
+}
+
+/// `MEMBER_STATE`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum MemberState {
+    Online,
+    Recovering,
+    Unreachable,
+    Error,
+    #[default]
+    Offline,
+}
+
+/// A PostgreSQL server.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct PgsqlFacts {
+    pub(crate) in_recovery: bool,
+    /// `default_transaction_read_only`.
+    pub(crate) default_read_only: bool,
+    /// `None` = the monitor may not ask.
+    pub(crate) system_identifier: Option<String>,
+    /// A primary's is that of its current WAL file. A standby's is `received_tli`: `None` without a receiver or without `pg_monitor`.
+    pub(crate) timeline: Option<u32>,
+    /// A primary's current LSN; the greater of a standby's received and replayed LSN.
+    pub(crate) position: Option<Position>,
+    /// A standby's replayed LSN.
+    pub(crate) replayed: Option<Position>,
+    /// Its WAL receiver, if it has one; `None` = it has one, but the monitor lacks `pg_monitor` to see its state.
+    pub(crate) sources: Option<Vec<Source>>,
+}
+
+impl Facts {
+    /// Whether it refuses writes; `None` = it did not say.
+    pub(crate) fn read_only(&self) -> Option<bool> {
+        match self {
+            Self::Mysql(facts) => facts.read_only,
+            Self::Galera(facts) => Some(facts.read_only),
+            Self::Group(facts) => Some(facts.read_only),
+            Self::Pgsql(facts) => Some(facts.in_recovery || facts.default_read_only),
+        }
+    }
+
+    /// What all servers of its cluster have in common. Asynchronous MySQL has no such thing.
+    pub(crate) fn cluster_identity(&self) -> Option<&str> {
+        match self {
+            Self::Mysql(_) => None,
+            Self::Galera(facts) => facts.cluster_uuid.as_deref(),
+            Self::Group(facts) => facts.group_name.as_deref(),
+            Self::Pgsql(facts) => facts.system_identifier.as_deref(),
+        }
+    }
+
+    /// How far it has come.
+    pub(crate) fn position(&self) -> Option<&Position> {
+        match self {
+            Self::Mysql(facts) => facts.position.as_ref(),
+            Self::Galera(facts) => facts.position.as_ref(),
+            Self::Group(_) => None,
+            Self::Pgsql(facts) => facts.position.as_ref(),
+        }
+    }
+
+    /// The servers that it replicates from; `None` = unknown.
+    pub(crate) fn sources(&self) -> Option<&[Source]> {
+        match self {
+            Self::Mysql(facts) => facts.sources.as_deref(),
+            Self::Pgsql(facts) => facts.sources.as_deref(),
+            Self::Galera(_) | Self::Group(_) => None,
+        }
+    }
+
+    /// Whether it is receiving from the server at `address`, which says `theirs` of itself; `None` = unknown.
+    pub(crate) fn replicates_from(&self, address: &ServerAddress, theirs: &Self) -> Option<bool> {
+        let is_it = |source: &Source| match theirs {
+            // Servers often know one another by other addresses than the proxy does.
+            Self::Mysql(theirs) if source.server_id != 0 => source.server_id == theirs.server_id,
+            _ => *source.host == *address.host && source.port == address.port,
+        };
+        Some(self.sources()?.iter().any(|source| source.receiving && is_it(source)))
+    }
+
+    /// The facts without what moves with every transaction: positions and queues.
+    pub(crate) fn without_progress(&self) -> Self {
+        match self.clone() {
+            Self::Mysql(facts) => Self::Mysql(MysqlFacts { position: None, ..facts }),
+            Self::Galera(facts) => Self::Galera(GaleraFacts { position: None, recv_queue: 0, recv_queue_max: 0, ..facts }),
+            Self::Group(facts) => Self::Group(GroupFacts { applier_queue: 0, ..facts }),
+            Self::Pgsql(facts) => Self::Pgsql(PgsqlFacts { position: None, replayed: None, ..facts }),
+        }
+    }
+}
+
+impl GroupFacts {
+    /// `viable_candidate`: it is ONLINE, and more than half of its view is ONLINE or RECOVERING.
+    pub(crate) fn is_viable(&self) -> bool {
+        let present = self.members.iter().filter(|member| matches!(member.state, MemberState::Online | MemberState::Recovering));
+        self.state == MemberState::Online && 2 * present.count() > self.members.len()
+    }
+}
