@@ -253,6 +253,8 @@ pub struct Applied {
     pub revision: u64,
     /// Index of the last entry that changed RUNTIME rows or node overrides: rebuild when it moves.
     pub runtime_index: u64,
+    /// Index of the last entry that changed the state of failover: [`crate::failover::read`] it again when it moves.
+    pub failover_index: u64,
     /// What entries may hold.
     pub feature_level: u32,
     /// Which tables there are: [`crate::tables::Schema::at`].

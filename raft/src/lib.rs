@@ -34,6 +34,7 @@ mod core;
 mod crash;
 mod divergence;
 pub mod error;
+pub mod failover;
 pub mod handle;
 mod identity;
 mod log_store;

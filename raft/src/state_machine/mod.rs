@@ -376,6 +376,7 @@ impl StateMachine {
             index: meta.last_index,
             revision: meta.runtime_revision,
             runtime_index: meta.runtime_index,
+            failover_index: meta.failover_index,
             feature_level: meta.feature_level,
             schema_version: meta.schema_version,
         });

@@ -4,12 +4,14 @@ use rusqlite::{Connection, OptionalExtension};
 
 use super::StorageError;
 use crate::command::Layer;
+use crate::failover;
 use crate::tables::{Schema, TableDescription, newest_level};
 
 /// Tables besides the admin tables, by the schema version that brought them or changed them. What has landed never changes.
-static INTERNAL: [(u32, &str); 1] = [(
-    2,
-    r#"
+static INTERNAL: [(u32, &str); 2] = [
+    (
+        2,
+        r#"
 CREATE TABLE raft_meta (
     id INTEGER PRIMARY KEY CHECK (id = 1), last_term INTEGER NOT NULL, last_index INTEGER NOT NULL, membership BLOB NOT NULL,
     cluster_id TEXT NOT NULL, feature_level INTEGER NOT NULL, schema_version INTEGER NOT NULL, runtime_revision INTEGER NOT NULL,
@@ -44,7 +46,38 @@ CREATE TABLE node_overrides (
 CREATE TABLE join_tokens (
     token_sha256 BLOB PRIMARY KEY, role TEXT NOT NULL, expires_ms INTEGER NOT NULL, uses_left INTEGER NOT NULL, author TEXT NOT NULL) WITHOUT ROWID;
 "#,
-)];
+    ),
+    (
+        failover::LEVEL,
+        r#"
+ALTER TABLE raft_meta ADD COLUMN failover_index INTEGER NOT NULL DEFAULT 0;
+CREATE TABLE failover_state (
+    protocol TEXT NOT NULL, writer_hostgroup INTEGER NOT NULL, kind TEXT NOT NULL, role_version INTEGER NOT NULL DEFAULT 0,
+    writers TEXT NOT NULL DEFAULT '[]', phase TEXT NOT NULL DEFAULT 'closed', frozen INTEGER NOT NULL DEFAULT 0,
+    blocked INTEGER NOT NULL DEFAULT 0, cluster_identity TEXT, highest_timeline INTEGER NOT NULL DEFAULT 0, last_decision_id TEXT,
+    frozen_by TEXT, frozen_reason TEXT, frozen_for_s INTEGER, frozen_index INTEGER, openings_in_window INTEGER NOT NULL DEFAULT 0,
+    last_writers TEXT NOT NULL DEFAULT '[]', closed_index INTEGER NOT NULL DEFAULT 0, memory TEXT NOT NULL DEFAULT '',
+    PRIMARY KEY (protocol, writer_hostgroup)) WITHOUT ROWID;
+CREATE TABLE failover_roles (
+    protocol TEXT NOT NULL, writer_hostgroup INTEGER NOT NULL, hostname TEXT NOT NULL, port INTEGER NOT NULL, role TEXT NOT NULL,
+    reason TEXT NOT NULL, since_version INTEGER NOT NULL, latched INTEGER NOT NULL,
+    PRIMARY KEY (protocol, writer_hostgroup, hostname, port)) WITHOUT ROWID;
+CREATE TABLE failover_locks (
+    protocol TEXT NOT NULL, writer_hostgroup INTEGER NOT NULL, holder INTEGER NOT NULL, token INTEGER NOT NULL,
+    acquired_index INTEGER NOT NULL, term INTEGER NOT NULL, state TEXT NOT NULL, PRIMARY KEY (protocol, writer_hostgroup)) WITHOUT ROWID;
+CREATE TABLE failover_downtimes (
+    protocol TEXT NOT NULL, writer_hostgroup INTEGER NOT NULL, hostname TEXT NOT NULL, port INTEGER NOT NULL, duration_s INTEGER NOT NULL,
+    started_index INTEGER NOT NULL, reason TEXT NOT NULL, author TEXT NOT NULL,
+    PRIMARY KEY (protocol, writer_hostgroup, hostname, port)) WITHOUT ROWID;
+CREATE TABLE failover_decisions (
+    seq INTEGER PRIMARY KEY, decision_id TEXT NOT NULL UNIQUE, "index" INTEGER NOT NULL, protocol TEXT NOT NULL,
+    writer_hostgroup INTEGER NOT NULL, role_version_before INTEGER NOT NULL, role_version_after INTEGER NOT NULL, action TEXT NOT NULL,
+    reason TEXT NOT NULL, actor TEXT NOT NULL, token INTEGER NOT NULL, result TEXT NOT NULL, writers_before TEXT NOT NULL,
+    writers_after TEXT NOT NULL, proposed_at_unix_ms INTEGER NOT NULL, detect_ms INTEGER NOT NULL, decide_ms INTEGER NOT NULL,
+    fence_wait_ms INTEGER NOT NULL, evidence TEXT NOT NULL);
+"#,
+    ),
+];
 
 pub(crate) const LAYERS: [Layer; 3] = [Layer::Memory, Layer::Runtime, Layer::Disk];
 
@@ -129,6 +162,8 @@ pub(crate) struct Meta {
     pub(crate) runtime_revision: u64,
     /// Index of the last entry that changed RUNTIME rows or node overrides.
     pub(crate) runtime_index: u64,
+    /// Index of the last entry that changed the state of failover.
+    pub(crate) failover_index: u64,
     /// Index of the last entry that changed rows of admin tables.
     pub(crate) last_data_index: u64,
     /// Batch of that entry, and its position there.
@@ -148,6 +183,7 @@ impl Meta {
                 cluster_id: row.get(3)?,
                 runtime_revision: unsigned(row.get(4)?),
                 runtime_index: unsigned(row.get(5)?),
+                failover_index: failover::index(connection, row.get(10)?)?,
                 last_data_index: unsigned(row.get(6)?),
                 last_batch: unsigned(row.get(7)?),
                 last_batch_position: row.get(8)?,
@@ -174,6 +210,9 @@ impl Meta {
             self.feature_level,
             self.schema_version,
         ))?;
+        if self.schema_version >= failover::LEVEL {
+            connection.prepare_cached("UPDATE raft_meta SET failover_index = ?1 WHERE id = 1")?.execute([signed(self.failover_index)])?;
+        }
         Ok(())
     }
 }

@@ -6,7 +6,9 @@
 //! **To add** a table, a column, a value or a variable, describe it with `since` = `LEVEL` + 1 and raise `LEVEL`; if a commit with
 //! the raised level has not landed yet, use that. What has landed never changes: clusters have it.
 
+mod cluster_hostgroups;
 mod description;
+mod failover;
 mod global_variables;
 #[cfg(debug_assertions)]
 mod next_level;
@@ -23,7 +25,7 @@ pub use variables::{VariableDescription, VariableKind, is_secret_variable};
 
 /// The feature level of this build and its newest schema version, one number for both. It counts what a member must know to take part:
 /// tables and what is in them, and operations of the log (`state_machine::apply::level_of`).
-const LEVEL: u32 = 2;
+const LEVEL: u32 = 3;
 
 /// A group of tables, or of variables with one prefix, that moves between layers as a whole.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,8 +55,11 @@ const fn variables_module(name: &'static str, prefix: &'static str) -> ModuleDes
 }
 
 /// All modules, in the order in which `LOAD ALL` takes them; a cluster has those of which it has tables and variables.
-static MODULES: [ModuleDescription; 9] = [
-    module("MYSQL SERVERS", &["mysql_servers", "mysql_replication_hostgroups"]),
+static MODULES: [ModuleDescription; 11] = [
+    module(
+        "MYSQL SERVERS",
+        &["mysql_servers", "mysql_replication_hostgroups", "mysql_group_replication_hostgroups", "mysql_galera_hostgroups"],
+    ),
     module("MYSQL USERS", &["mysql_users"]),
     module("MYSQL QUERY RULES", &["mysql_query_rules"]),
     variables_module("MYSQL VARIABLES", "mysql-"),
@@ -63,11 +68,17 @@ static MODULES: [ModuleDescription; 9] = [
     module("PGSQL QUERY RULES", &["pgsql_query_rules"]),
     variables_module("PGSQL VARIABLES", "pgsql-"),
     variables_module("ADMIN VARIABLES", "admin-"),
+    module("FAILOVER", &["failover_domains", "failover_servers"]),
+    variables_module("FAILOVER VARIABLES", "failover-"),
 ];
 
 /// All tables.
-static TABLES: [&TableDescription; 9] = [
+static TABLES: [&TableDescription; 13] = [
+    &failover::FAILOVER_DOMAINS,
+    &failover::FAILOVER_SERVERS,
     &global_variables::GLOBAL_VARIABLES,
+    &cluster_hostgroups::MYSQL_GALERA_HOSTGROUPS,
+    &cluster_hostgroups::MYSQL_GROUP_REPLICATION_HOSTGROUPS,
     &query_rules::MYSQL_QUERY_RULES,
     &replication_hostgroups::MYSQL_REPLICATION_HOSTGROUPS,
     &servers::MYSQL_SERVERS,

@@ -7,7 +7,7 @@ use super::{Command, Cursor, refused};
 use crate::sql_server::lexer::Kind;
 
 /// Modules of the reference that are not here.
-const ABSENT: [&str; 12] = [
+const ABSENT: [&str; 11] = [
     "MYSQL FIREWALL",
     "PGSQL FIREWALL",
     "PROXYSQL SERVERS",
@@ -19,7 +19,6 @@ const ABSENT: [&str; 12] = [
     "LDAP VARIABLES",
     "DEBUG",
     "COREDUMP",
-    "FAILOVER",
 ];
 
 /// A LOAD or SAVE.
@@ -157,7 +156,7 @@ mod tests {
                     let Command::Copy(command) = parse(&text) else { panic!("{text}") };
                     assert_eq!(
                         (command.from, command.to, command.modules.len()),
-                        (from, to, if module == "ALL" { 9 } else { 1 }),
+                        (from, to, if module == "ALL" { 11 } else { 1 }),
                         "{text}"
                     );
                     assert!(module == "ALL" || command.modules == [module]);
