@@ -56,12 +56,19 @@ pub struct ProtocolConfig {
     pub users: HashMap<String, Arc<User>>,
     /// Active rules, compiled.
     pub rules: Arc<RuleSet>,
-    /// Writer/reader pairs, for the routing guard.
+    /// The writer and reader hostgroups of each domain: replication pairs, Galera clusters, replication groups.
     pub pairs: Vec<ReplicationPair>,
     /// Variables with an effect.
     pub variables: Arc<Variables>,
     /// What clients that ask for TLS get; `None` = it is not offered.
     pub client_tls: Option<Arc<ClientTls>>,
+}
+
+impl ProtocolConfig {
+    /// Whether `hostgroup` is the writer hostgroup of a domain.
+    pub(crate) fn is_writer(&self, hostgroup: HostgroupId) -> bool {
+        self.pairs.iter().any(|pair| pair.writer == hostgroup)
+    }
 }
 
 /// A pair of hostgroups whose reader side the routing guard protects (design.md section 6).
@@ -105,6 +112,20 @@ impl fmt::Debug for User {
 pub struct Placement {
     /// MySQL's and PostgreSQL's servers in the order (hostgroup, hostname, port).
     servers: [Vec<Arc<Server>>; 2],
+    demotions: Vec<Demotion>,
+}
+
+/// A member of a domain that is not a writer now. If it was one, this says what becomes of the work that is still on it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Demotion {
+    /// The domain's protocol.
+    pub protocol: Protocol,
+    /// Its writer hostgroup.
+    pub hostgroup: HostgroupId,
+    /// The server.
+    pub address: ServerAddress,
+    /// How long transactions and pinned connections may go on after a planned change; zero = a failover, which ends everything at once.
+    pub drain: Duration,
 }
 
 impl Placement {
@@ -115,7 +136,19 @@ impl Placement {
             servers.sort_by(|a, b| (a.hostgroup, &a.address).cmp(&(b.hostgroup, &b.address)));
             servers.into_iter().map(Arc::new).collect()
         };
-        Self { servers: [sorted(mysql), sorted(pgsql)] }
+        Self { servers: [sorted(mysql), sorted(pgsql)], demotions: Vec::new() }
+    }
+
+    /// With the members of domains that are not writers.
+    #[must_use]
+    pub fn with_demotions(self, demotions: Vec<Demotion>) -> Self {
+        Self { demotions, ..self }
+    }
+
+    /// The members of domains that are not writers.
+    #[must_use]
+    pub fn demotions(&self) -> &[Demotion] {
+        &self.demotions
     }
 
     /// All servers of a protocol.
@@ -174,6 +207,8 @@ pub struct Variables {
     pub shun_on_failures: u32,
     /// `shun_recovery_time_sec`.
     pub shun_recovery_time: Duration,
+    /// `failover-reconnect_burst`: by how many a second the connections to a new writer may grow.
+    pub reconnect_burst: u32,
     /// `default_query_timeout`; zero = none.
     pub default_query_timeout: Duration,
     /// `wait_timeout`: idle clients are closed after it; zero = never.
@@ -240,6 +275,7 @@ impl Default for Variables {
             connect_retries_on_failure: 10,
             shun_on_failures: 5,
             shun_recovery_time: Duration::from_secs(10),
+            reconnect_burst: 64,
             default_query_timeout: Duration::from_millis(86_400_000),
             wait_timeout: Duration::from_millis(28_800_000),
             max_transaction_idle_time: Duration::from_millis(14_400_000),

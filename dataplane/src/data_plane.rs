@@ -9,9 +9,12 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::sync::broadcast;
 
-use crate::config::{Placement, Protocol, RuntimeConfig, RuntimeState};
+use crate::config::{Placement, Protocol, RuntimeConfig, RuntimeState, ServerAddress};
 use crate::explain::{self, ExplainQuery, ExplainStep};
+use crate::fence::Fence;
+use crate::pool::WriteStall;
 use crate::probe::Prober;
 use crate::stats::digests::merge;
 use crate::stats::{DigestRow, Stats};
@@ -77,11 +80,37 @@ impl DataPlane {
     }
 
     /// Puts `state` in force: every statement that starts after the return sees its configuration, running ones keep theirs; who looks
-    /// for a server sees its placement.
+    /// for a server sees its placement, and nothing more is sent to a writer that it deposes.
     pub fn swap(&self, state: RuntimeState) {
         let _turn = self.plane.swaps.lock();
         self.plane.shared.rows.apply(&state);
         self.plane.shared.state.store(Arc::new(state));
+        self.plane.shared.rows.wake_workers();
+    }
+
+    /// Replaces the route leases of all domains. A domain that is not named is never fenced.
+    pub fn set_fences(&self, fences: Vec<Fence>) {
+        self.plane.shared.rows.fences.store(Arc::new(fences));
+    }
+
+    /// The route leases in force.
+    #[must_use]
+    pub fn fences(&self) -> Arc<Vec<Fence>> {
+        self.plane.shared.rows.fences.load_full()
+    }
+
+    /// Passive signals: servers that should be probed now, because traffic saw them fail or change their role.
+    #[must_use]
+    pub fn suspects(&self) -> broadcast::Receiver<(Protocol, ServerAddress)> {
+        self.plane.shared.rows.suspects.subscribe()
+    }
+
+    /// The writers on which no write has succeeded for `limit`. Each call is a sample: call it several times within `limit`.
+    #[must_use]
+    pub fn write_stalls(&self, limit: Duration) -> Vec<WriteStall> {
+        let shared = &self.plane.shared;
+        let (stalls, _unexplained) = shared.rows.write_stalls(&shared.state.load(), limit);
+        stalls
     }
 
     /// Keeps in `file` which keys and certificates of servers may read passwords; without it they are forgotten with the process.

@@ -232,11 +232,11 @@ fn servers(placement: &Placement, pool: &[PoolRow], protocol: Protocol, hostgrou
 fn eligible(server: &Server, status: ServerStatus, used: u64) -> (&'static str, &'static str) {
     match status {
         ServerStatus::Online if server.weight == 0 => ("not eligible", "weight 0: never chosen"),
-        ServerStatus::Online if !routing::is_candidate(server) => ("not eligible", "its latency is too high"),
         ServerStatus::Online if used >= u64::from(server.max_connections) => {
             ("eligible", "all connections are in use: the statement waits")
         }
         ServerStatus::Online => ("eligible", "chosen by weight"),
+        ServerStatus::Lagging => ("not eligible", "replication lag"),
         ServerStatus::Shunned | ServerStatus::Unreachable => ("not eligible", "shunned"),
         ServerStatus::OfflineSoft | ServerStatus::OfflineHard => ("not eligible", "taken out of service"),
     }

@@ -50,7 +50,9 @@ pub enum ServerStatus {
     Online,
     /// Temporarily excluded (too slow, or configured so); running work goes on.
     Shunned,
-    /// Its pings are not answered: shown as SHUNNED, and its connections are cut, as nobody knows when they would answer.
+    /// It is further behind its source than `max_replication_lag` allows; running work goes on.
+    Lagging,
+    /// It is down or quarantined: shown as SHUNNED, and its connections are cut, as nobody knows when or what they would answer.
     Unreachable,
     /// No new work; running transactions finish.
     OfflineSoft,
@@ -60,14 +62,20 @@ pub enum ServerStatus {
 
 impl ServerStatus {
     /// Each at the place of its number.
-    pub(crate) const ALL: [Self; 5] = [Self::Online, Self::Shunned, Self::Unreachable, Self::OfflineSoft, Self::OfflineHard];
+    pub(crate) const ALL: [Self; 6] = [Self::Online, Self::Shunned, Self::Lagging, Self::Unreachable, Self::OfflineSoft, Self::OfflineHard];
 
-    /// The word in the tables.
+    /// The word in `stats_*_connection_pool`, the only table that tells lag from other reasons.
+    #[must_use]
+    pub const fn as_pool_str(self) -> &'static str {
+        if matches!(self, Self::Lagging) { "SHUNNED_REPLICATION_LAG" } else { self.as_str() }
+    }
+
+    /// The word in the other tables.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Online => "ONLINE",
-            Self::Shunned | Self::Unreachable => "SHUNNED",
+            Self::Shunned | Self::Lagging | Self::Unreachable => "SHUNNED",
             Self::OfflineSoft => "OFFLINE_SOFT",
             Self::OfflineHard => "OFFLINE_HARD",
         }

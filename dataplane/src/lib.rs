@@ -25,6 +25,7 @@ pub(crate) mod caches;
 pub mod config;
 mod data_plane;
 pub mod explain;
+pub mod fence;
 pub(crate) mod frontend;
 pub mod ids;
 pub mod limits;

@@ -25,13 +25,16 @@
 mod acquire;
 mod connection;
 mod error;
+mod handover;
 mod health;
 mod idle;
 mod key;
 mod resources;
 mod row;
+mod rows;
 mod slots;
 pub mod snapshot;
+mod stall;
 #[cfg(test)]
 mod tests;
 
@@ -48,7 +51,9 @@ pub use error::{AcquireError, ConnectError, Fault, ServerError};
 pub(crate) use idle::Sweep;
 pub use key::{KeyParts, PoolKey};
 pub use resources::WorkerResources;
-pub use row::{ServerRow, ServerRows};
+pub use row::ServerRow;
+pub use rows::ServerRows;
+pub use stall::{StallCause, WriteStall};
 
 use crate::caches::Interner;
 use crate::config::{Protocol, Server};

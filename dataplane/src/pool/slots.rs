@@ -22,6 +22,8 @@ use crate::limits::Gauge;
 pub(crate) struct Slots {
     /// Most connections, as the newest configuration says; 0 for a removed row.
     max: AtomicU32,
+    /// A lower limit, while a new writer is being opened.
+    pub(super) allowance: AtomicU32,
     held: Gauge,
     /// Most that were held at a time.
     peak: AtomicU32,
@@ -94,16 +96,16 @@ impl ServerRow {
 impl Slots {
     /// For so many connections.
     pub(super) fn new(max: u32) -> Self {
-        Self { max: AtomicU32::new(max), ..Self::default() }
+        Self { max: AtomicU32::new(max), allowance: AtomicU32::new(u32::MAX), ..Self::default() }
     }
 
     pub(super) fn max(&self) -> u32 {
         self.max.load(Ordering::Relaxed)
     }
 
-    /// Says how many there are from now on; returns how many there were.
-    pub(super) fn set_max(&self, max: u32) -> u32 {
-        self.max.swap(max, Ordering::Relaxed)
+    /// Says how many there are from now on.
+    pub(super) fn set_max(&self, max: u32) {
+        self.max.store(max, Ordering::Relaxed);
     }
 
     /// Slots that are held now.
@@ -117,7 +119,7 @@ impl Slots {
     }
 
     fn take(&self) -> bool {
-        let taken = self.held.try_take(self.max());
+        let taken = self.held.try_take(self.max().min(self.allowance.load(Ordering::Relaxed)));
         if taken {
             self.peak.fetch_max(self.held.get(), Ordering::Relaxed);
         }

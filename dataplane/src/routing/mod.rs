@@ -36,13 +36,10 @@ impl DefaultHostgroup {
     }
 }
 
-/// Monitored latency above which a server is not chosen (`default_max_latency_ms`).
-const MAX_LATENCY_US: u64 = 1_000_000;
-
 /// Whether the configuration lets new work go to `server`. Weight 0 = never.
 #[must_use]
 pub fn is_candidate(server: &Server) -> bool {
-    server.status == ServerStatus::Online && server.weight > 0 && server.latency_us <= MAX_LATENCY_US
+    server.status == ServerStatus::Online && server.weight > 0
 }
 
 /// Chooses among the indexes for which `weight` is not 0, each with the probability weight / sum of weights.
@@ -85,7 +82,6 @@ mod tests {
 
     use super::*;
     use crate::config::{ProtocolConfig, ServerAddress};
-    use crate::tls::ServerTls;
 
     fn user(default_hostgroup: u32) -> User {
         User {
@@ -113,32 +109,12 @@ mod tests {
         }
     }
 
-    fn server(status: ServerStatus, weight: u32, latency_us: u64) -> Server {
-        Server {
-            hostgroup: HostgroupId(1),
-            address: ServerAddress { host: "db".into(), port: 3306 },
-            status,
-            weight,
-            max_connections: 10,
-            tls: ServerTls::DISABLE,
-            latency_us,
-            trouble: None,
-        }
-    }
-
     #[test]
-    fn only_online_servers_with_weight_and_low_latency_are_candidates() {
-        for (status, weight, latency, expected) in [
-            (ServerStatus::Online, 1, 0, true),
-            (ServerStatus::Online, 10_000_000, 999_999, true),
-            (ServerStatus::Online, 0, 0, false),
-            (ServerStatus::Online, 1, 1_000_001, false),
-            (ServerStatus::Shunned, 1, 0, false),
-            (ServerStatus::Unreachable, 1, 0, false),
-            (ServerStatus::OfflineSoft, 1, 0, false),
-            (ServerStatus::OfflineHard, 1, 0, false),
-        ] {
-            assert_eq!(is_candidate(&server(status, weight, latency)), expected, "{status:?} {weight} {latency}");
+    fn only_online_servers_with_weight_are_candidates() {
+        let server = Server::new(HostgroupId(1), ServerAddress { host: "db".into(), port: 3306 }, 10);
+        assert!(!is_candidate(&Server { weight: 0, ..server.clone() }));
+        for status in ServerStatus::ALL {
+            assert_eq!(is_candidate(&Server { status, ..server.clone() }), status == ServerStatus::Online, "{status:?}");
         }
     }
 

@@ -95,6 +95,12 @@ pub struct RowCells {
     pub(crate) ok: Counter,
     pub(crate) err: Counter,
     pub(crate) max_used: Counter,
+    /// Writes that wait for their answers now.
+    pub(crate) writes_waiting: Counter,
+    /// Writes that were answered, other than with "storage is full".
+    pub(crate) writes_answered: Counter,
+    /// Writes that failed because storage is full.
+    pub(crate) writes_full: Counter,
     /// Statements sent.
     pub queries: Counter,
     /// Bytes sent.

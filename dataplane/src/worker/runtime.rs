@@ -187,7 +187,7 @@ async fn run(ctx: Rc<WorkerContext>, messages: &mut mpsc::Receiver<Message>) {
                 let tick = started.elapsed().as_millis() / TICK.as_millis();
                 ctx.on_tick(u64::try_from(tick).unwrap_or(u64::MAX));
             }
-            () = ctx.rows.wanted(ctx.index) => ctx.serve_waiters(),
+            () = ctx.rows.wanted(ctx.index) => ctx.keep_up(),
         }
     }
 }
@@ -211,8 +211,18 @@ impl WorkerContext {
     /// Once per tick: deadlines, draining, upkeep of the pools.
     pub(crate) fn on_tick(&self, tick: u64) {
         self.ticker().advance_to(tick);
-        let config = self.config();
-        let generation = self.generation();
+        self.keep_up();
+        if let Some(spread) = self.shared.drain() {
+            let since = self.draining_since.get().unwrap_or(tick);
+            self.draining_since.set(Some(since));
+            self.sessions.drain_share(spread.saturating_sub(tick - since));
+        }
+    }
+
+    /// Tells sessions whose server has gone out of service, and looks after the pools.
+    fn keep_up(&self) {
+        let (config, tick) = (self.config(), self.ticker().now());
+        let generation = self.generation() + self.rows.advance();
         let (swept, at) = self.swept.get();
         if swept != generation {
             let cut = self.rows.cut();
@@ -223,11 +233,6 @@ impl WorkerContext {
             self.pools.borrow().iter().for_each(|pool| Rc::clone(pool).sweep(&config));
         } else {
             self.serve_waiters();
-        }
-        if let Some(spread) = self.shared.drain() {
-            let since = self.draining_since.get().unwrap_or(tick);
-            self.draining_since.set(Some(since));
-            self.sessions.drain_share(spread.saturating_sub(tick - since));
         }
     }
 

@@ -164,7 +164,7 @@ fn pools(out: &mut Exposition, stats: &Stats) {
     }
     let mut status = out.family("quorumsql_server_status", Kind::Gauge, "1 for the status that a server has on this node");
     for (protocol, endpoint, hostgroup, row) in &rows {
-        status.sample(&[("protocol", protocol), ("hostgroup", hostgroup), ("endpoint", endpoint), ("status", row.status.as_str())], 1);
+        status.sample(&[("protocol", protocol), ("hostgroup", hostgroup), ("endpoint", endpoint), ("status", row.status.as_pool_str())], 1);
     }
     let mut latency = out.family("quorumsql_server_ping_seconds", Kind::Gauge, "Last ping of the monitor; 0 = none yet");
     for (protocol, endpoint, hostgroup, row) in &rows {

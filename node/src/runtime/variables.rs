@@ -85,6 +85,7 @@ pub(crate) fn dataplane(from: &Prefixed<'_>, protocol: Protocol) -> Variables {
         connect_timeout_server: from.millis("connect_timeout_server", d.connect_timeout_server),
         connect_timeout_server_max: from.millis("connect_timeout_server_max", d.connect_timeout_server_max),
         connect_retries_on_failure: from.number("connect_retries_on_failure", d.connect_retries_on_failure),
+        reconnect_burst: d.reconnect_burst,
         shun_on_failures: from.number("shun_on_failures", d.shun_on_failures),
         shun_recovery_time: Duration::from_secs(from.number("shun_recovery_time_sec", d.shun_recovery_time.as_secs())),
         default_query_timeout: from.millis("default_query_timeout", d.default_query_timeout),

@@ -131,7 +131,7 @@ fn pool(context: &Context, protocol: Protocol) -> Vec<Vec<Value>> {
             integer(row.hostgroup.0.into()),
             text(row.address.host.as_ref()),
             integer(row.address.port.into()),
-            text(row.status.as_str()),
+            text(row.status.as_pool_str()),
             integer(row.used),
             integer(row.free),
             integer(row.ok),

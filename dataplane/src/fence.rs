@@ -1,0 +1,73 @@
+//! What a node refuses when it has lost contact with the cluster, which may have chosen another writer (monitoring-and-failover.md E7).
+
+use std::time::Duration;
+
+use rustix::time::{ClockId, clock_gettime};
+
+use crate::ids::{HostgroupId, Protocol};
+
+/// A moment on a monotonic clock that, unlike `Instant`, keeps running while the machine is suspended.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct BootTime(Duration);
+
+impl BootTime {
+    /// The present moment.
+    #[must_use]
+    pub fn now() -> Self {
+        #[cfg(target_os = "linux")]
+        let now = clock_gettime(ClockId::Boottime);
+        #[cfg(not(target_os = "linux"))]
+        let now = clock_gettime(ClockId::Monotonic);
+        Self(Duration::from_secs(now.tv_sec.unsigned_abs()) + Duration::from_nanos(now.tv_nsec.unsigned_abs()))
+    }
+
+    /// The time since this moment.
+    #[must_use]
+    pub fn elapsed(self) -> Duration {
+        Self::now().0.saturating_sub(self.0)
+    }
+}
+
+/// The route lease of a domain whose minority policy is not `serve_last_known`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Fence {
+    /// The domain's protocol.
+    pub protocol: Protocol,
+    /// Its writer hostgroup.
+    pub writer: HostgroupId,
+    /// All its hostgroups. Writes are fenced in each: the old writer may be a reader too.
+    pub hostgroups: Vec<HostgroupId>,
+    /// What is refused without a lease.
+    pub scope: FenceScope,
+    /// When the last request that the leader granted was sent; `None` = none has been granted.
+    pub renewed: Option<BootTime>,
+    /// `route_lease_ms`.
+    pub lease: Duration,
+}
+
+/// What is refused without a lease.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum FenceScope {
+    /// `fence_writes`: everything that is not known to be a read.
+    Writes,
+    /// `fence_all`.
+    All,
+}
+
+impl Fence {
+    /// What is left of the lease; zero = the domain is fenced.
+    #[must_use]
+    pub fn remaining(&self) -> Duration {
+        self.renewed.map_or(Duration::ZERO, |renewed| self.lease.saturating_sub(renewed.elapsed()))
+    }
+
+    /// The error text for a statement that must not be sent to `hostgroup` now.
+    pub(crate) fn refusal(&self, protocol: Protocol, hostgroup: HostgroupId, may_write: bool) -> Option<String> {
+        let applies = self.protocol == protocol && (may_write || self.scope == FenceScope::All) && self.hostgroups.contains(&hostgroup);
+        (applies && self.remaining().is_zero()).then(|| {
+            let (what, is) = if self.scope == FenceScope::All { ("traffic", "is") } else { ("writes", "are") };
+            let time = self.renewed.map_or("since its start".into(), |renewed| format!("for {} ms", renewed.elapsed().as_millis()));
+            format!("{what} to hostgroup {} {is} fenced on this node: no contact with the cluster {time}", hostgroup.0)
+        })
+    }
+}

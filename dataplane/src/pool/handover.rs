@@ -1,0 +1,86 @@
+//! Where a row of a writer hostgroup stands in a change of the writer (monitoring-and-failover.md E8.4).
+
+use std::time::{Duration, Instant};
+
+/// The stages of getting and losing the writer role.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Handover {
+    /// Nothing changes.
+    None,
+    /// The server has become the writer: its connections may grow by `burst` a second.
+    Opening { since: Instant, burst: u32 },
+    /// It has lost the role in a planned way: what is open may go on.
+    Draining { until: Instant },
+    /// The time for that is over. Only a single statement outside a transaction may still finish.
+    Drained,
+    /// It has lost the role by a failover: everything ends.
+    Deposed,
+}
+
+impl Handover {
+    /// After a placement in which the server has no writer role and this `drain`; `None` = it has the role, or needs none.
+    pub(super) fn placed(self, drain: Option<Duration>, now: Instant) -> Self {
+        match (self, drain) {
+            (Self::Opening { .. }, None) => self,
+            (_, None) => Self::None,
+            (_, Some(Duration::ZERO)) => Self::Deposed,
+            (Self::None | Self::Opening { .. }, Some(drain)) => Self::Draining { until: now + drain },
+            (Self::Draining { until }, Some(drain)) => Self::Draining { until: until.min(now + drain) },
+            (Self::Drained | Self::Deposed, Some(_)) => self,
+        }
+    }
+
+    /// What time has made of it, in a row with `max_connections`.
+    pub(super) fn at(self, now: Instant, max_connections: u32) -> Self {
+        match self {
+            Self::Opening { .. } if self.allowance(now) >= max_connections => Self::None,
+            Self::Draining { until } if now >= until => Self::Drained,
+            _ => self,
+        }
+    }
+
+    /// How many connections it allows.
+    pub(super) fn allowance(self, now: Instant) -> u32 {
+        let Self::Opening { since, burst } = self else { return u32::MAX };
+        burst.saturating_mul(u32::try_from((now - since).as_secs() + 1).unwrap_or(u32::MAX))
+    }
+
+    /// Whether it will end by itself.
+    pub(super) const fn is_timed(self) -> bool {
+        matches!(self, Self::Opening { .. } | Self::Draining { .. })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    #[test]
+    fn a_drain_begins_once_and_only_gets_shorter() {
+        let start = Instant::now();
+        let draining = Handover::None.placed(Some(5 * SECOND), start);
+        for (drain, seconds, expected) in [
+            (Some(5), 4, draining),
+            (Some(5), 5, Handover::Drained),
+            (Some(1), 3, Handover::Drained),
+            (Some(0), 2, Handover::Deposed),
+            (None, 9, Handover::None),
+        ] {
+            let placed = draining.placed(drain.map(Duration::from_secs), start + 2 * SECOND);
+            assert_eq!(placed.at(start + seconds * SECOND, 10), expected, "{drain:?} {seconds}");
+        }
+        assert_eq!(Handover::Deposed.placed(Some(SECOND), start), Handover::Deposed);
+    }
+
+    #[test]
+    fn a_new_writer_gets_one_burst_more_each_second() {
+        let since = Instant::now();
+        let after = |millis| {
+            let now = since + Duration::from_millis(millis);
+            Handover::Opening { since, burst: 64 }.placed(None, now).at(now, 150).allowance(now)
+        };
+        assert_eq!([0, 999, 1000, 2000].map(after), [64, 64, 128, u32::MAX]);
+    }
+}

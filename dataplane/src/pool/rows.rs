@@ -1,0 +1,188 @@
+//! All rows of a process: how they follow placements and time, and what they tell the rest of the node.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use arc_swap::ArcSwap;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, broadcast};
+
+use super::handover::Handover;
+use super::row::ServerRow;
+use super::stall::WriteStall;
+use crate::config::{HostgroupId, Protocol, RuntimeState, Server, ServerAddress, ServerStatus};
+use crate::fence::Fence;
+use crate::stats::PoolRow;
+
+/// Rows that no configuration has any more are forgotten beyond this number.
+const KEEP_REMOVED: usize = 1024;
+
+/// Least time between two requests for a probe of one row's server.
+const SUSPECT_INTERVAL: Duration = Duration::from_millis(50);
+/// Requests for probes that may wait for the monitor.
+const SUSPECTS: usize = 256;
+
+type RowKey = (Protocol, HostgroupId, ServerAddress);
+
+/// All rows of this process, in the order of their keys. Locked when a configuration is swapped in and when statistics are read.
+#[derive(Debug)]
+pub struct ServerRows {
+    all: Mutex<BTreeMap<RowKey, Arc<ServerRow>>>,
+    /// By worker: others want its idle connections, or something has changed for its sessions.
+    wanted: Box<[Notify]>,
+    /// Some row is in a handover that ends by time.
+    has_handovers: AtomicBool,
+    /// How many drains have ended.
+    drained: AtomicU64,
+    pub(crate) fences: Arc<ArcSwap<Vec<Fence>>>,
+    pub(crate) suspects: broadcast::Sender<(Protocol, ServerAddress)>,
+}
+
+impl ServerRows {
+    pub(crate) fn new(workers: usize) -> Self {
+        Self {
+            all: Mutex::default(),
+            wanted: (0..workers).map(|_| Notify::new()).collect(),
+            has_handovers: AtomicBool::new(false),
+            drained: AtomicU64::new(0),
+            fences: Arc::default(),
+            suspects: broadcast::Sender::new(SUSPECTS),
+        }
+    }
+
+    /// Asks the workers other than `worker` to give up idle connections of a row.
+    pub(super) fn ask_for_idle(&self, row: &ServerRow, worker: usize) {
+        for (index, (cells, wanted)) in row.cells.iter().zip(&self.wanted).enumerate() {
+            if index != worker && cells.free.get() > 0 {
+                wanted.notify_one();
+            }
+        }
+    }
+
+    /// Has all workers look at what is in force now, and not only at their next tick.
+    pub(crate) fn wake_workers(&self) {
+        self.wanted.iter().for_each(Notify::notify_one);
+    }
+
+    /// Ready when `worker` is woken, or others want its idle connections.
+    pub(crate) async fn wanted(&self, worker: usize) {
+        self.wanted[worker].notified().await;
+    }
+
+    /// Brings status and limits of all rows to `state`; call it before that is published.
+    pub(crate) fn apply(&self, state: &RuntimeState) {
+        let mut all = self.all.lock();
+        let (mut present, now) = (HashSet::new(), Instant::now());
+        let used: HashSet<_> = all.values().filter(|row| row.slots.peak() > 0).map(|row| (row.protocol, row.hostgroup())).collect();
+        for protocol in [Protocol::Mysql, Protocol::Pgsql] {
+            let side = state.config.side(protocol);
+            for server in state.placement.servers(protocol) {
+                let row = self.find(&mut all, protocol, server);
+                let is_opened = row.update(server);
+                // The first writer after a start has no crowd waiting for it.
+                if is_opened && side.is_writer(server.hostgroup) && used.contains(&(protocol, server.hostgroup)) {
+                    row.hand_over(now, |_| Handover::Opening { since: now, burst: side.variables.reconnect_burst });
+                }
+                present.insert(row.id);
+            }
+        }
+        let demotions = state.placement.demotions().iter();
+        let drains: HashMap<_, _> = demotions.map(|one| ((one.protocol, one.hostgroup, one.address.clone()), one.drain)).collect();
+        for (key, row) in all.iter() {
+            let has_left = !present.contains(&row.id);
+            // What is open on a server that has left its domain would go on writing to a former writer.
+            let has_left_domain = has_left && state.config.side(row.protocol).is_writer(row.hostgroup());
+            let drain = drains.get(key).copied().filter(|_| has_left || !row.is_online()).or(has_left_domain.then_some(Duration::ZERO));
+            row.hand_over(now, |handover| handover.placed(drain, now));
+            if has_left {
+                row.leave(how_left(row, drain, state));
+            }
+        }
+        self.has_handovers.store(true, Ordering::Relaxed);
+        if all.len() > present.len() + KEEP_REMOVED {
+            all.retain(|_, row| row.is_shown());
+        }
+    }
+
+    /// Brings handovers up to the present; returns a number that grows whenever a drain ends. Two loads while there is none.
+    pub(crate) fn advance(&self) -> u64 {
+        if self.has_handovers.load(Ordering::Relaxed) {
+            let (all, now) = (self.all.lock(), Instant::now());
+            self.has_handovers.store(false, Ordering::Relaxed);
+            for row in all.values().filter(|row| row.handover().is_timed()) {
+                row.hand_over(now, |handover| handover.at(now, row.slots.max()));
+                self.drained.fetch_add(u64::from(row.handover() == Handover::Drained), Ordering::Relaxed);
+                self.has_handovers.store(true, Ordering::Relaxed);
+            }
+        }
+        self.drained.load(Ordering::Relaxed)
+    }
+
+    /// Traffic has seen something that a probe of the row's server should look into.
+    pub(super) fn suspect(&self, row: &ServerRow) {
+        let mut last = row.suspected.lock();
+        if last.is_none_or(|last| last.elapsed() >= SUSPECT_INTERVAL) {
+            *last = Some(Instant::now());
+            // There may be no monitor.
+            let _ = self.suspects.send((row.protocol, row.address().clone()));
+        }
+    }
+
+    /// The writers that have stalled for `limit`, and the ids of the rows whose servers are to be asked why they do not answer.
+    pub(crate) fn write_stalls(&self, state: &RuntimeState, limit: Duration) -> (Vec<WriteStall>, Vec<u64>) {
+        let (mut stalls, mut unexplained, now) = (Vec::new(), Vec::new(), Instant::now());
+        for row in self.all.lock().values().filter(|row| state.config.side(row.protocol).is_writer(row.hostgroup())) {
+            let mut watch = row.stall.lock();
+            if let Some((lasted, cause)) = watch.sample(row.write_counts(), now, limit).filter(|_| row.is_online()) {
+                stalls.push(WriteStall {
+                    protocol: row.protocol,
+                    hostgroup: row.hostgroup(),
+                    address: row.address().clone(),
+                    lasted,
+                    cause,
+                });
+            }
+            unexplained.extend(watch.wants_cause.then_some(row.id));
+        }
+        (stalls, unexplained)
+    }
+
+    /// The row of `server`, made if it is new.
+    pub(crate) fn row(&self, protocol: Protocol, server: &Server) -> Arc<ServerRow> {
+        self.find(&mut self.all.lock(), protocol, server)
+    }
+
+    fn find(&self, all: &mut BTreeMap<RowKey, Arc<ServerRow>>, protocol: Protocol, server: &Server) -> Arc<ServerRow> {
+        static LAST_ID: AtomicU64 = AtomicU64::new(0);
+        let key = (protocol, server.hostgroup, server.address.clone());
+        if let Some(row) = all.get(&key) {
+            return Arc::clone(row);
+        }
+        let id = LAST_ID.fetch_add(1, Ordering::Relaxed) + 1;
+        let sibling = all.values().find(|row| row.protocol == protocol && *row.address() == server.address);
+        let row = Arc::new(ServerRow::new(id, sibling.map_or(id, |row| row.peer), protocol, server, self.wanted.len()));
+        all.insert(key, Arc::clone(&row));
+        row
+    }
+
+    /// Ids of the rows whose running work is to be cut.
+    pub(crate) fn cut(&self) -> Vec<u64> {
+        self.all.lock().values().filter(|row| row.is_cut() && row.slots.held() > 0).map(|row| row.id).collect()
+    }
+
+    /// Rows of the present configuration, and removed ones that still have connections.
+    pub(crate) fn stats(&self) -> Vec<PoolRow> {
+        self.all.lock().values().filter(|row| row.is_shown()).map(|row| row.stats()).collect()
+    }
+}
+
+/// Work on a server that left a hostgroup may finish if the server is still in service elsewhere; on a former writer, if it has a
+/// `drain` and can be reached.
+fn how_left(row: &ServerRow, drain: Option<Duration>, state: &RuntimeState) -> ServerStatus {
+    let is =
+        |status| state.placement.servers(row.protocol).iter().any(|server| server.address == *row.address() && server.status == status);
+    let may_finish = drain.map_or_else(|| is(ServerStatus::Online), |drain| !drain.is_zero() && !is(ServerStatus::Unreachable));
+    if may_finish { ServerStatus::OfflineSoft } else { ServerStatus::OfflineHard }
+}
