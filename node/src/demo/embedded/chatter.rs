@@ -10,6 +10,8 @@ use crate::sql_server::{Face, Rows, SqlError, Value};
 pub(super) enum Chatter {
     /// `SET GLOBAL read_only`.
     ReadOnly(bool),
+    /// `SHUTDOWN`.
+    Shutdown,
     /// `SET autocommit`.
     Autocommit(bool),
     /// Accepted, nothing to do.
@@ -45,6 +47,10 @@ pub(super) fn recognise(sql: &str, facts: &Facts<'_>) -> Result<Option<Chatter>,
         "SET" => set(&tokens[1..], facts.face)?,
         "SHOW" => show(&tokens[1..], facts)?,
         "USE" => Chatter::Use(tokens.get(1).map(Token::unquoted).unwrap_or_default()),
+        "SHUTDOWN" => Chatter::Shutdown,
+        "SELECT" if tokens.iter().any(|token| token.is("pg_stat_wal_receiver")) => {
+            Chatter::StatementResult(facts.server.replication.recovery_status(facts.server.id))
+        }
         "BEGIN" => Chatter::Begin,
         "START" if word(1, "TRANSACTION") => Chatter::Begin,
         "COMMIT" | "END" => Chatter::Commit,
@@ -105,6 +111,7 @@ fn variables(facts: &Facts<'_>) -> Vec<(&'static str, Value)> {
         ("character_set_server", text("utf8mb4")),
         ("collation_connection", text("utf8mb4_general_ci")),
         ("collation_server", text("utf8mb4_general_ci")),
+        ("gtid_executed", text(&facts.server.replication.gtid_executed())),
         ("hostname", text(&facts.server.host_name())),
         ("innodb_read_only", number(read_only)),
         ("interactive_timeout", number(28_800)),
@@ -171,7 +178,7 @@ fn show(rest: &[Token<'_>], facts: &Facts<'_>) -> Result<Chatter, SqlError> {
         Some("DATABASES" | "SCHEMAS") => Chatter::StatementResult(Rows::text(&["Database"], vec![vec![Value::Text("demo".into())]])),
         Some("STATUS") => Chatter::StatementResult(Rows::text(&["Variable_name", "Value"], Vec::new())),
         Some("WARNINGS" | "ERRORS") => Chatter::StatementResult(Rows::text(&["Level", "Code", "Message"], Vec::new())),
-        Some("SLAVE" | "REPLICA") => Chatter::StatementResult(Rows::text(&["Replica_IO_State"], Vec::new())),
+        Some("SLAVE" | "REPLICA") => Chatter::StatementResult(facts.server.replication.replica_status(facts.server.id)),
         Some("PROCESSLIST") => {
             Chatter::StatementResult(Rows::text(&["Id", "User", "Host", "db", "Command", "Time", "State", "Info"], Vec::new()))
         }
@@ -220,13 +227,11 @@ fn like(pattern: &str, text: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::AtomicBool;
-
     use super::*;
 
     #[test]
     fn statements_about_the_session_are_recognised() {
-        let server = Server { id: 2, mysql_port: 1, pgsql_port: 2, read_only: AtomicBool::new(true), file: "x".into() };
+        let server = Server::all(&[(1, 2), (3, 4)], "x".as_ref()).remove(1);
         let facts = |face| Facts { server: &server, face, database: "demo", autocommit: true, connection_id: 1 };
         for (face, sql, expected) in [
             (Face::Mysql, "SET GLOBAL read_only=1", Some(Chatter::ReadOnly(true))),

@@ -3,17 +3,18 @@
 //! All three show the same tables without lag, as a perfect replication would. Each has its own `read_only`, which
 //! `SET GLOBAL read_only` on either face flips for both; server 1 starts as the writer. It is SQLite in a file that is
 //! removed at the end, in WAL mode: there an open transaction of a reader does not block the writer, which SQLite's
-//! purely in-memory databases cannot do.
+//! purely in-memory databases cannot do. `SHUTDOWN` ends a server; if it was the writer, the next one is promoted.
 
 mod chatter;
 mod dialect;
 mod errors;
+mod replication;
 mod session;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use quorumsql_wire::pgsql::scram::{DEFAULT_ITERATIONS, Verifier};
 use rusqlite::Connection;
@@ -21,11 +22,15 @@ use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
+use self::replication::Replication;
 use self::session::EmbeddedSession;
 use crate::sql_server::{Account, Database, Face, Login, Parameters, SqlError, listener};
 
 /// Number of servers.
 const SERVERS: u8 = 3;
+
+/// Time in which `SHUTDOWN` is answered, before all connections are cut.
+const LAST_ANSWER: Duration = Duration::from_millis(100);
 
 /// Version that MySQL clients see.
 const MYSQL_VERSION: &str = "8.0.36-quorumsql-demo";
@@ -53,24 +58,35 @@ impl Embedded {
         known.extend_from_slice(accounts);
         let known: Arc<Vec<DemoUser>> =
             Arc::new(known.into_iter().map(|(name, password)| DemoUser::new(name, password)).collect::<Result<_, _>>()?);
-        let (mut mysql, mut pgsql, mut tasks) = (Vec::new(), Vec::new(), JoinSet::new());
-        for id in 1..=SERVERS {
-            let listeners = (TcpListener::bind("127.0.0.1:0").await?, TcpListener::bind("127.0.0.1:0").await?);
-            let (mysql_address, pgsql_address) = (listeners.0.local_addr()?, listeners.1.local_addr()?);
-            mysql.push(mysql_address);
-            pgsql.push(pgsql_address);
-            let server = Arc::new(Server {
-                id,
-                mysql_port: mysql_address.port(),
-                pgsql_port: pgsql_address.port(),
-                read_only: AtomicBool::new(id != 1),
-                file: file.clone(),
-            });
-            let database = Arc::new(EmbeddedDatabase { server, accounts: known.clone() });
-            tasks.spawn(listener::serve(Face::Mysql, listeners.0, database.clone(), listener::ServeOptions::default()));
-            tasks.spawn(listener::serve(Face::Pgsql, listeners.1, database, listener::ServeOptions::default()));
+        let (mut listeners, mut mysql, mut pgsql) = (Vec::new(), Vec::new(), Vec::new());
+        for _ in 0..SERVERS {
+            let faces = [TcpListener::bind("127.0.0.1:0").await?, TcpListener::bind("127.0.0.1:0").await?];
+            mysql.push(faces[0].local_addr()?);
+            pgsql.push(faces[1].local_addr()?);
+            listeners.push(faces);
         }
+        let ports: Vec<_> = mysql.iter().zip(&pgsql).map(|(mysql, pgsql)| (mysql.port(), pgsql.port())).collect();
+        let databases = Server::all(&ports, &file).into_iter().map(|server| Arc::new(EmbeddedDatabase { server, accounts: known.clone() }));
+        let tasks = databases.zip(listeners).map(|(database, faces)| serve(database, faces)).collect();
         Ok(Self { mysql, pgsql, _tasks: tasks, _directory: directory })
+    }
+}
+
+/// Serves both faces of one server until its `SHUTDOWN`.
+async fn serve(database: Arc<EmbeddedDatabase>, [mysql, pgsql]: [TcpListener; 2]) {
+    let Server { id, replication, .. } = &*database.server;
+    let shutdown = async {
+        replication.wait_for_shutdown(*id).await;
+        tokio::time::sleep(LAST_ANSWER).await;
+    };
+    tokio::select! {
+        () = listener::serve(Face::Mysql, mysql, database.clone(), listener::ServeOptions::default()) => {}
+        () = listener::serve(Face::Pgsql, pgsql, database.clone(), listener::ServeOptions::default()) => {}
+        () = shutdown => {}
+    }
+    match replication.replace(*id).await {
+        Some(next) => println!("demo-server-{id} has shut down; demo-server-{next} has cleared read_only, as a failover manager would"),
+        None => println!("demo-server-{id} has shut down"),
     }
 }
 
@@ -80,17 +96,21 @@ struct Server {
     id: u8,
     mysql_port: u16,
     pgsql_port: u16,
-    read_only: AtomicBool,
+    replication: Arc<Replication>,
     file: PathBuf,
 }
 
 impl Server {
-    fn is_read_only(&self) -> bool {
-        self.read_only.load(Ordering::Acquire)
+    /// One for each pair of a MySQL and a PostgreSQL port.
+    fn all(ports: &[(u16, u16)], file: &Path) -> Vec<Arc<Self>> {
+        let replication = Arc::new(Replication::new(ports));
+        let server =
+            |(id, &(mysql_port, pgsql_port))| Self { id, mysql_port, pgsql_port, replication: replication.clone(), file: file.into() };
+        (1..).zip(ports).map(server).map(Arc::new).collect()
     }
 
-    fn set_read_only(&self, read_only: bool) {
-        self.read_only.store(read_only, Ordering::Release);
+    fn is_read_only(&self) -> bool {
+        self.replication.is_read_only(self.id)
     }
 
     fn host_name(&self) -> String {
@@ -180,7 +200,7 @@ fn prepare(file: &Path) -> anyhow::Result<()> {
 
 fn connect(file: &Path) -> rusqlite::Result<Connection> {
     let connection = Connection::open(file)?;
-    connection.busy_timeout(std::time::Duration::from_secs(5))?;
+    connection.busy_timeout(Duration::from_secs(5))?;
     // The file does not outlive the process.
     connection.pragma_update(None, "synchronous", "OFF")?;
     Ok(connection)
@@ -195,7 +215,7 @@ mod tests {
     fn servers(directory: &TempDir) -> [Arc<Server>; 2] {
         let file = directory.path().join("demo.db");
         prepare(&file).unwrap();
-        [1, 2].map(|id| Arc::new(Server { id, mysql_port: 1, pgsql_port: 2, read_only: AtomicBool::new(id != 1), file: file.clone() }))
+        Server::all(&[(1, 2), (3, 4)], &file).try_into().unwrap()
     }
 
     fn session(server: &Arc<Server>, face: Face) -> EmbeddedSession {

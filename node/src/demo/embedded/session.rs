@@ -50,9 +50,13 @@ impl EmbeddedSession {
         let done = |tag: &str| Ok(StatementResult::Done(Done { tag: tag.into(), ..Done::default() }));
         match chatter {
             Chatter::ReadOnly(read_only) => {
-                self.server.set_read_only(read_only);
+                self.server.replication.set_read_only(self.server.id, read_only);
                 tracing::info!(server = self.server.id, read_only, "embedded server");
                 done("SET")
+            }
+            Chatter::Shutdown => {
+                self.server.replication.shut_down(self.server.id);
+                done("SHUTDOWN")
             }
             Chatter::Autocommit(autocommit) => {
                 self.autocommit = autocommit;
