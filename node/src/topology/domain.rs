@@ -54,7 +54,12 @@ impl Domain {
 
     /// The member with this address.
     pub(crate) fn member(&self, address: &ServerAddress) -> Option<&Member> {
-        self.members.iter().find(|member| member.address == *address)
+        self.members.binary_search_by(|member| member.address.cmp(address)).ok().map(|at| &self.members[at])
+    }
+
+    /// Whether it is a pair with `writers=many`, whose servers are not compared with one another.
+    pub(crate) fn has_independent_writers(&self) -> bool {
+        self.kind.group().is_none() && self.policy.writers == Writers::Many
     }
 }
 

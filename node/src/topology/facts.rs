@@ -17,21 +17,6 @@ pub(crate) enum Facts {
     Pgsql(PgsqlFacts),
 }
 
-/// `check_type` of a pair: which flags tell writers from readers.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub(crate) enum CheckType {
-    /// `read_only` (PostgreSQL: `pg_is_in_recovery()`).
-    ReadOnly,
-    /// `innodb_read_only`.
-    InnodbReadOnly,
-    /// `super_read_only`.
-    SuperReadOnly,
-    /// `read_only|innodb_read_only`.
-    Either,
-    /// `read_only&innodb_read_only`.
-    Both,
-}
-
 /// A MySQL or MariaDB server with asynchronous replication.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct MysqlFacts {

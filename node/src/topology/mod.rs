@@ -4,9 +4,11 @@
 
 mod domain;
 mod facts;
+mod fault;
+mod position;
 mod roles;
 mod vote;
 mod words;
 
 pub(crate) use self::words::words;
-pub(crate) use self::{domain::*, facts::*, roles::*, vote::*};
+pub(crate) use self::{domain::*, facts::*, fault::*, position::*, roles::*, vote::*};

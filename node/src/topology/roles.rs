@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorumsql_dataplane::config::ServerAddress;
 
-use super::words;
+use super::{Domain, Member, words};
 
 /// The committed state of one domain. The default is a domain about which nothing has been decided.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -29,6 +29,29 @@ impl DomainState {
     /// The servers that have the writer role.
     pub(crate) fn writers(&self) -> impl Iterator<Item = &ServerAddress> {
         self.roles.iter().filter(|(_, assignment)| assignment.role == Role::Writer).map(|(address, _)| address)
+    }
+
+    /// Whether any member has a role. A domain whose servers were all replaced starts anew.
+    pub(crate) fn is_decided(&self, domain: &Domain) -> bool {
+        domain.members.iter().any(|member| self.roles.contains_key(&member.address))
+    }
+
+    /// The cluster identity and the timeline against which members are checked.
+    pub(crate) fn lineage(&self, domain: &Domain) -> (Option<&str>, u32) {
+        if self.is_decided(domain) && !domain.has_independent_writers() {
+            (self.identity.as_deref(), self.highest_timeline)
+        } else {
+            (None, 0)
+        }
+    }
+
+    /// The role of a member. A new one reads if its row says so, and is not used otherwise.
+    pub(crate) fn assignment(&self, domain: &Domain, member: &Member) -> Assignment {
+        match self.roles.get(&member.address) {
+            Some(assignment) => *assignment,
+            None if member.hostgroup == domain.reader => Assignment::new(Role::Reader, Reason::Configured),
+            None => Assignment::new(Role::Excluded, Reason::New),
+        }
     }
 }
 
@@ -81,6 +104,13 @@ words! {
     }
 }
 
+impl Role {
+    /// Whether a server in this role gets traffic.
+    pub(crate) const fn serves(self) -> bool {
+        matches!(self, Self::Writer | Self::Backup | Self::Reader)
+    }
+}
+
 words! {
     /// Why a server has its role, or why a decision was made (monitoring-and-failover.md E5.7).
     Reason {
@@ -104,7 +134,6 @@ words! {
         Donor = "donor",
         RejectsQueries = "rejects_queries",
         Maintenance = "maintenance",
-        Lagging = "lagging",
         QueueTooLong = "queue_too_long",
         SurplusWriter = "surplus_writer",
         FailBack = "fail_back",
@@ -114,5 +143,40 @@ words! {
         New = "new",
         Downtime = "downtime",
         Starting = "starting",
+    }
+}
+
+impl Reason {
+    /// The reason as a clause about the server.
+    pub(crate) const fn explanation(self) -> &'static str {
+        match self {
+            Self::Configured => "the configuration says so",
+            Self::FollowDatabase => "its own state fits the role",
+            Self::WriterDown => "it went down as the writer",
+            Self::Down => "it is down",
+            Self::WriterReadOnly => "it became read-only as the writer",
+            Self::NotPrimaryComponent => "it is not in the primary component",
+            Self::NotViable => "it is not ONLINE in a group that has a majority",
+            Self::StaleView => "it reports a membership that the other members have left behind",
+            Self::StaleTimeline => "it is a primary on an older timeline than the last writer's",
+            Self::StaleData => "it lacks transactions that the last writer had",
+            Self::WrongCluster => "it belongs to another cluster (its system identifier, state UUID or group name differs)",
+            Self::TwoWritable => "it was found writable while another server had the writer role",
+            Self::TwoComponents => "the members do not agree on one primary component",
+            Self::Diverged => "it was writable and has not been seen to apply the present writer's changes since",
+            Self::Inconsistent => "it is a secondary, but writable",
+            Self::Desynced => "it is desynced",
+            Self::Donor => "it is a donor",
+            Self::RejectsQueries => "it rejects queries",
+            Self::Maintenance => "it is in maintenance",
+            Self::QueueTooLong => "its receive queue grew beyond max_transactions_behind",
+            Self::SurplusWriter => "it could write, but comes after the writer (incumbent, promotion_rule, segment, weight, address)",
+            Self::FailBack => "a better candidate is back",
+            Self::LastResort => "it is desynced, a donor or behind, but no better member is left",
+            Self::Operator | Self::Switchover => "an operator asked for it",
+            Self::New => "there is no verdict on it yet",
+            Self::Downtime => "it is in a downtime",
+            Self::Starting => "it is starting, joining or shutting down",
+        }
     }
 }

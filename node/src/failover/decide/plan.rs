@@ -57,9 +57,22 @@ words! {
 pub(crate) struct Candidate {
     pub(crate) server: ServerAddress,
     pub(crate) verdict: Verdict,
+    /// Only for replicas of a pair whose writer the nodes have lost.
+    pub(crate) witness: Option<Witness>,
     /// Its role after the decision.
     pub(crate) assignment: Assignment,
     pub(crate) why: String,
+}
+
+words! {
+    /// What a replica can tell about a writer that the nodes have lost. It is shown; following the databases does not depend on it.
+    Witness {
+        /// It is connected to the writer and has advanced since.
+        Sees = "sees",
+        Lost = "lost",
+        /// It says that it is connected, which it may do for a minute after the writer froze.
+        NoOpinion = "no_opinion",
+    }
 }
 
 /// Something that an operator should look at.

@@ -1,0 +1,112 @@
+//! What the holder remembers of a domain between two judgements: for how long conditions have held. A new holder starts with nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use quorumsql_dataplane::config::ServerAddress;
+
+use super::server::Server;
+use crate::topology::{DomainState, Facts, Position, Role, Vote};
+
+/// How long a state that servers normally just pass through must last before it counts.
+const TRANSITION: Duration = Duration::from_secs(1);
+
+/// The holder's counters of one domain.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Memory {
+    /// Conditions noted by this judgement, and by the previous one. A condition that one judgement does not note has ended.
+    current: BTreeMap<(ServerAddress, Topic), Onset>,
+    previous: BTreeMap<(ServerAddress, Topic), Onset>,
+    /// The writers, or the last ones while there are none, and since when this holder knows them.
+    pub(super) writers: Vec<ServerAddress>,
+    writers_since: Option<Instant>,
+    /// PostgreSQL servers seen in recovery since then.
+    pub(super) standbys: BTreeSet<ServerAddress>,
+    /// Readers of a pair that were seen writable and have not been quarantined for it.
+    pub(super) were_writable: BTreeSet<ServerAddress>,
+}
+
+/// A condition of a server whose duration matters.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Topic {
+    Unjudged,
+    ReadOnly,
+    Writable,
+    SecondWriter,
+    Replicating,
+    SoftFault,
+    Recovered,
+    Joined,
+    OtherView,
+    PartlyVisible,
+    Starting,
+    WriterLost,
+    Successor,
+}
+
+/// How things stood when a condition was first noted.
+#[derive(Clone, Debug)]
+struct Onset {
+    at: Instant,
+    /// The round counter of each observer.
+    rounds: BTreeMap<u64, u64>,
+    position: Option<Position>,
+}
+
+/// For how long a condition has held without a break.
+pub(super) struct Streak {
+    pub(super) since: Instant,
+    pub(super) duration: Duration,
+    /// Rounds in which most observers saw it, the first one included.
+    pub(super) rounds: u64,
+    /// What the server had applied at the start.
+    pub(super) position: Option<Position>,
+}
+
+impl Streak {
+    /// Whether it has lasted too long to be a transition.
+    pub(super) fn persists(&self) -> bool {
+        self.duration >= TRANSITION
+    }
+}
+
+impl Memory {
+    /// Starts a judgement.
+    pub(super) fn begin(&mut self, state: &DomainState, servers: &[Server<'_>], now: Instant) {
+        self.previous = std::mem::take(&mut self.current);
+        if state.writers().next().is_some() && !state.writers().eq(&self.writers) {
+            (self.writers, self.writers_since) = (state.writers().cloned().collect(), Some(now));
+            self.standbys.clear();
+        }
+        for server in servers {
+            if matches!(server.facts, Some(Facts::Pgsql(facts)) if facts.in_recovery) && server.ballot.probed_at() >= self.writers_since {
+                self.standbys.insert(server.address().clone());
+            }
+        }
+        self.standbys.retain(|address| state.roles.contains_key(address));
+        self.were_writable.retain(|address| state.roles.get(address).is_some_and(|assignment| assignment.role == Role::Reader));
+    }
+
+    /// Notes that the condition holds now.
+    pub(super) fn note(&mut self, server: &Server<'_>, topic: Topic) -> Streak {
+        let now = server.ballot.at;
+        let onset = self.current.entry((server.address().clone(), topic)).or_insert_with_key(|key| {
+            self.previous.remove(key).unwrap_or_else(|| Onset { at: now, rounds: BTreeMap::new(), position: server.applied().cloned() })
+        });
+        let mut elapsed = Vec::new();
+        for (node, observation) in server.ballot.observations.iter().filter(|(_, observation)| observation.vote == Vote::Up) {
+            let first = onset.rounds.entry(*node).or_insert(observation.round);
+            // A node that was restarted counts from 0 again.
+            *first = observation.round.min(*first);
+            elapsed.push(observation.round - *first);
+        }
+        elapsed.sort_unstable();
+        let median = elapsed.get(elapsed.len().saturating_sub(1) / 2).copied().unwrap_or(0);
+        Streak {
+            since: onset.at,
+            duration: now.duration_since(onset.at),
+            rounds: median.saturating_add(1),
+            position: onset.position.clone(),
+        }
+    }
+}

@@ -1,0 +1,37 @@
+//! Which server gets which role (monitoring-and-failover.md E5). Pure: the holder supplies observations and time, and commits the result.
+//!
+//! ```text
+//! Domain + DomainState + Survey ─► Draft ─► pair, replicas (asynchronous replication)          ─► outcome ─► Plan
+//!                                        └► views, condition, group (Galera, Group Replication) ─┘
+//! ```
+//! `request` makes plans of the same kind from an operator's command.
+
+mod alerts;
+mod condition;
+mod draft;
+mod group;
+mod memory;
+mod outcome;
+mod pair;
+mod plan;
+mod replicas;
+mod request;
+mod server;
+mod views;
+
+use self::draft::Draft;
+pub(crate) use self::memory::Memory;
+pub(crate) use self::plan::*;
+pub(crate) use self::request::{Request, request};
+use super::verdict::Survey;
+use crate::topology::{Domain, DomainState, Kind};
+
+/// What should change in `domain` now. Calling it more often changes nothing: `memory` counts the monitor's rounds, not calls.
+pub(crate) fn decide(domain: &Domain, state: &DomainState, survey: &Survey, memory: &mut Memory) -> Plan {
+    let mut draft = Draft::new(domain, state, survey, memory);
+    match domain.kind {
+        Kind::Pair(_) => pair::assign(&mut draft),
+        Kind::Galera(settings) | Kind::GroupReplication(settings) => group::assign(&mut draft, settings),
+    }
+    outcome::automatic(draft)
+}

@@ -1,0 +1,68 @@
+//! Whether the members of a group agree on its membership (GA3, GR4). A member that was paused reports its old view, and itself as
+//! healthy, for seconds after it resumes.
+
+use super::draft::Draft;
+use super::memory::Topic;
+use super::plan::AlertKind;
+use crate::topology::{Facts, Kind};
+
+/// Galera's primary component, or a view of Group Replication.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct View {
+    incarnation: u64,
+    number: u64,
+    size: usize,
+}
+
+/// The members that report a view which the group has left. `None`: it is not clear which view counts, and nothing may change.
+pub(super) fn outdated(draft: &mut Draft<'_>) -> Option<Vec<usize>> {
+    let ours = |at: &usize| draft.servers[*at].facts.is_some_and(|facts| facts.cluster_identity() == draft.identity);
+    let members = draft.select(|server| !server.is_exempt()).into_iter().filter(ours);
+    let views: Vec<(usize, View)> = members.filter_map(|at| Some((at, view(draft.servers[at].facts?)?))).collect();
+    let Some(newest) = views.iter().map(|(_, view)| *view).max() else { return Some(Vec::new()) };
+    let others: Vec<(usize, View)> = views.iter().copied().filter(|(_, view)| *view != newest).collect();
+    let reporting = views.len() - others.len();
+    // `pc.bootstrap` makes a primary component with a higher number out of a minority.
+    let galera = matches!(draft.domain.kind, Kind::Galera(_));
+    let succeeds = |old: View| {
+        old.incarnation == newest.incarnation
+            && old.number < newest.number
+            && 2 * reporting > newest.size
+            && (!galera || 2 * newest.size > old.size)
+    };
+    if reporting <= newest.size && others.iter().all(|(_, view)| succeeds(*view)) {
+        return Some(others.into_iter().map(|(at, _)| at).collect());
+    }
+    let all: Vec<usize> = views.into_iter().map(|(at, _)| at).collect();
+    // Counted, not `all`: each member has to be noted.
+    if all.iter().filter(|at| disagreement_persists(draft, **at)).count() == all.len() {
+        let text = format!(
+            "{} form more than one primary component; roles stay as they are. Stop the wrong one, or take it out with FAILOVER QUARANTINE",
+            draft.names(&all)
+        );
+        draft.hold_and_alert(AlertKind::TwoComponents, None, text);
+    } else {
+        draft.hold = Some("waiting for the members to agree on a view".into());
+    }
+    None
+}
+
+/// Whether a member's view differs for longer than it takes to ask all members again.
+pub(super) fn disagreement_persists(draft: &mut Draft<'_>, at: usize) -> bool {
+    let streak = draft.note(at, Topic::OtherView);
+    if !streak.persists() {
+        draft.probe.insert(draft.servers[at].address().clone());
+    }
+    streak.persists() && draft.probed_since(at, streak.since)
+}
+
+/// The view of a member that claims to be part of a majority.
+fn view(facts: &Facts) -> Option<View> {
+    match facts {
+        Facts::Galera(node) if node.primary => Some(View { incarnation: 0, number: node.conf_id?, size: node.cluster_size as usize }),
+        Facts::Group(member) if member.is_viable() => {
+            member.view.map(|(incarnation, number)| View { incarnation, number, size: member.members.len() })
+        }
+        _ => None,
+    }
+}
