@@ -47,6 +47,10 @@ impl LocalTables for NodeFacts {
         }
     }
 
+    fn load_warnings(&self, modules: &[String]) -> Vec<String> {
+        self.runtime.load_warnings(modules)
+    }
+
     fn variables(&self) -> Vec<(String, String)> {
         let effective = self.runtime.effective();
         let own = self.variables.iter().filter(|(name, _)| !effective.committed.overrides.iter().any(|(other, _)| other == name));

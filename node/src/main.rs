@@ -22,6 +22,7 @@ mod shutdown;
 mod sql_server;
 mod telemetry;
 mod tls;
+mod topology;
 mod wiring;
 
 use std::process::ExitCode;

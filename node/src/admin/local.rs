@@ -16,6 +16,12 @@ pub(crate) trait LocalTables: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// What a LOAD of these modules should warn of, now that it is in force.
+    fn load_warnings(&self, modules: &[String]) -> Vec<String> {
+        let _ = modules;
+        Vec::new()
+    }
+
     /// Rows, in column order, of a `monitor.*_log` table.
     fn monitor_log(&self, table: &str) -> Vec<Vec<Value>> {
         let _ = table;

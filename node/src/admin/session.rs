@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorumsql_raft::command::{
-    Channel, ClientId, Committed, EditConflicts, LayerCopy, Op, Origin, Outcome, ReadLevel, Request, RequestId, Value as RaftValue,
+    Channel, ClientId, Committed, EditConflicts, Layer, LayerCopy, Op, Origin, Outcome, ReadLevel, Request, RequestId, Value as RaftValue,
 };
 use quorumsql_raft::tables::{Schema, is_secret_variable, needs_upgrade};
 use rusqlite::types::Value;
@@ -244,10 +244,13 @@ impl AdminSession {
             _ => EditConflicts::Warn,
         };
         let seen = copy.modules.iter().map(|module| self.seen.get(&module_key(module)).copied()).collect();
-        let modules = copy.modules.iter().map(|module| (*module).to_owned()).collect();
+        let modules: Vec<String> = copy.modules.iter().map(|module| (*module).to_owned()).collect();
         let CopyCommand { from, to, if_revision, dry_run, force, comment, .. } = copy;
-        let op = Op::LayerCopy(LayerCopy { modules, from, to, if_revision, dry_run, force, comment, seen, conflicts });
+        let op = Op::LayerCopy(LayerCopy { modules: modules.clone(), from, to, if_revision, dry_run, force, comment, seen, conflicts });
         let committed = self.submit(op).await?;
+        if to == Layer::Runtime && !dry_run {
+            self.context.facts.load_warnings(&modules).into_iter().for_each(|warning| self.warn(warning));
+        }
         Ok(done(Done { info: committed.info, ..Done::default() }))
     }
 

@@ -81,7 +81,7 @@ fn side(
     let config = ProtocolConfig {
         users: side.users.as_ref().clone(),
         rules: carried.rules.refresh(side, variables.regex_backtracking)?,
-        pairs: side.servers.pairs.iter().map(|pair| ReplicationPair { writer: pair.writer, reader: pair.reader }).collect(),
+        pairs: side.servers.domains.iter().map(|domain| ReplicationPair { writer: domain.id.writer, reader: domain.reader }).collect(),
         variables: Arc::new(variables),
         client_tls: shown.filter(|_| variables::offers_tls(&from)).map(|shown| Arc::clone(shown.of(protocol))),
     };

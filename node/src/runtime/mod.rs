@@ -1,25 +1,28 @@
-//! Where consensus and the data plane meet: committed rows become its configuration, this node's observations place its servers.
+//! Where consensus and the data plane meet: committed rows become its configuration, committed roles place its servers.
 //!
 //! ```text
 //! Consensus::watch ─► source (changed modules) ─► build (variables, users, rules) ─► RuntimeConfig ─┐
-//!                                                      │                                            ├─► DataPlane::swap ─► Consensus::runtime_live
-//! monitor ─► Observations ─────────────────────────────┴─► servers ─► Placement ────────────────────┘
-//!                                                                     └──► Effective ─► runtime_* tables
+//!        │                   └─► domains ─┐                                                         ├─► DataPlane::swap
+//!        └──────────► states (roles) ─────┼─► placement, narrowing ─► servers ─► Placement ─────────┘         │
+//! monitor ─► Observations ────────────────┘                                        Effective, Consensus::runtime_live
 //! ```
-//! The configuration is built when `Applied::runtime_index` moves, servers are placed then and when an observation moves: no ping time
-//! touches users or rules. A configuration that cannot be built (rows of another version, damage) leaves the previous one in force and
-//! says so, also to who asks whether this node is ready: losing the new one never costs the old one. A panic is no different.
+//! The configuration is built when `Applied::runtime_index` moves. Servers are placed then, and when a role or an observation changes,
+//! which touches neither users nor rules. A configuration that cannot be built (rows of another version, damage) leaves the previous one
+//! in force and says so, also to who asks whether this node is ready: the old one is never lost. A panic is no different.
 
 mod build;
-mod observation;
+mod domains;
+mod narrowing;
 mod placement;
 mod rows;
 mod secrets;
 mod servers;
 mod source;
+mod states;
 mod targets;
 mod validate;
 mod variables;
+mod warnings;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -32,25 +35,24 @@ use quorumsql_dataplane::config::{Placement, Protocol, RuntimeConfig, RuntimeSta
 use quorumsql_dataplane::rules::{CompileOptions, RuleRow, RuleSet};
 use quorumsql_dataplane::tls::ServerTls;
 use quorumsql_raft::Consensus;
+use quorumsql_raft::command::Applied;
 use tokio::sync::watch;
 
 use crate::tls::Certificates;
+use crate::topology::Observations;
 
 use self::build::Carried;
 use self::servers::PlacedServers;
 use self::source::Committed;
 pub(crate) use self::validate::RowValidator;
 pub(crate) use self::{
-    observation::{Observation, Observations, Reachability, Role},
-    rows::CheckType,
+    states::States,
     targets::{ProtocolTargets, Schedule, Targets},
 };
 
 #[cfg(test)]
 pub(crate) use self::targets::Target;
 
-/// Observations that differ in nothing but ping times are put in force at most this often.
-const LATENCY_INTERVAL: Duration = Duration::from_secs(2);
 /// A configuration that could not be put in force is tried again with what changes next, but not more often than this.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -59,6 +61,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct Effective {
     /// The committed part; its index is 0 before there is one.
     pub(crate) committed: Arc<Committed>,
+    /// The roles by which servers are placed.
+    pub(crate) states: Arc<States>,
     /// TLS towards MySQL's and PostgreSQL's servers.
     pub(crate) server_tls: [ServerTls; 2],
     /// MySQL's and PostgreSQL's servers.
@@ -82,7 +86,7 @@ pub(crate) struct Runtime {
 
 impl Runtime {
     /// Builds what the data plane starts with: the committed configuration, or nothing (index 0) where there is none yet or it cannot
-    /// be read, and no server of a pair, because none has been asked.
+    /// be read, and no member of a domain, because none has been asked.
     pub(crate) fn start(consensus: Consensus, certificates: Arc<Certificates>) -> (Arc<Self>, RuntimeState) {
         let runtime = Arc::new(Self {
             consensus,
@@ -98,22 +102,20 @@ impl Runtime {
             tracing::error!(error, "starting without a configuration");
             RuntimeConfig::default()
         });
-        let placement = runtime.place(effective, &Observations::default());
+        let placement = place(&mut effective, &Observations::default());
+        runtime.publish(effective);
         (runtime, RuntimeState { config: Arc::new(config), placement: Arc::new(placement) })
     }
 
-    /// Keeps `dataplane` on the committed configuration, and its servers where they are observed, for as long as it is polled.
+    /// Keeps `dataplane` on the committed configuration and roles, narrowed by what is observed, for as long as it is polled.
     pub(crate) async fn follow(&self, dataplane: &DataPlane, mut observed: watch::Receiver<Observations>) {
         let mut applied = self.consensus.watch();
         let mut certificates = self.certificates.watch();
-        let mut last = Observations::default();
-        let (mut placed_at, mut failed_at) = (Instant::now(), None::<Instant>);
-        let mut generation = 0;
+        let (mut failed_at, mut generation, mut observed_anew) = (None::<Instant>, 0, true);
         let mut config = dataplane.config();
         self.consensus.runtime_live(config.index);
         loop {
-            let index = applied.borrow_and_update().runtime_index;
-            let observations = observed.borrow_and_update().clone();
+            let Applied { runtime_index: index, failover_index, .. } = *applied.borrow_and_update();
             let shown = certificates.borrow_and_update().generation;
             let mut effective = self.effective();
             let may_retry = failed_at.is_none_or(|failed| failed.elapsed() >= RETRY_INTERVAL);
@@ -135,28 +137,46 @@ impl Runtime {
                     }
                 }
             }
-            let moves = !observations.same_but_for_latency(&last) || observations != last && placed_at.elapsed() >= LATENCY_INTERVAL;
-            if configures || moves {
-                match caught(|| Ok(self.place(Effective::clone(&effective), &observations))) {
-                    Ok(placement) => {
-                        // Both at once, and only then LOAD has its answer.
-                        dataplane.swap(RuntimeState { config: Arc::clone(&config), placement: Arc::new(placement) });
-                        self.consensus.runtime_live(config.index);
-                    }
-                    Err(error) => trouble = Some(format!("servers stay where they were: {error}")),
+            if configures || observed_anew || failover_index > effective.states.index {
+                let observations = observed.borrow_and_update().clone();
+                if let Err(error) = caught(|| self.put_in_force(dataplane, &config, &effective, failover_index, &observations)) {
+                    trouble = Some(format!("servers stay where they were: {error}"));
                 }
-                last = observations;
-                placed_at = Instant::now();
             }
-            if trouble.is_some() || failed_at.is_none() {
+            let troubled = trouble.is_some();
+            if troubled || failed_at.is_none() {
                 *self.trouble.lock() = trouble;
             }
-            tokio::select! {
-                changed = applied.changed() => if changed.is_err() { return },
-                changed = observed.changed() => if changed.is_err() { return },
-                changed = certificates.changed() => if changed.is_err() { return },
-            }
+            observed_anew = tokio::select! {
+                changed = applied.changed() => if changed.is_err() { return } else { troubled },
+                changed = observed.changed() => if changed.is_err() { return } else { true },
+                changed = certificates.changed() => if changed.is_err() { return } else { troubled },
+                () = tokio::time::sleep(RETRY_INTERVAL), if troubled => true,
+            };
         }
+    }
+
+    /// Places servers by the roles of `failover_index` or later, and hands them to the data plane together with `config`.
+    fn put_in_force(
+        &self,
+        dataplane: &DataPlane,
+        config: &Arc<RuntimeConfig>,
+        effective: &Effective,
+        failover_index: u64,
+        observations: &Observations,
+    ) -> Result<(), String> {
+        let mut effective = effective.clone();
+        if failover_index > effective.states.index {
+            effective.states = Arc::new(tokio::task::block_in_place(|| {
+                States::read(&self.consensus.reader().map_err(|error| error.to_string())?).map_err(|error| error.to_string())
+            })?);
+        }
+        let placement = place(&mut effective, observations);
+        dataplane.swap(RuntimeState { config: Arc::clone(config), placement: Arc::new(placement) });
+        // Only now: this is how the node acknowledges that a writer is closed, and how LOAD gets its answer.
+        self.publish(effective);
+        self.consensus.runtime_live(config.index);
+        Ok(())
     }
 
     /// What is committed, and what is in force with it; on an error all stays as it was.
@@ -190,6 +210,12 @@ impl Runtime {
         self.targets.subscribe()
     }
 
+    /// What a LOAD of `modules` that is in force now should warn of.
+    pub(crate) fn load_warnings(&self, modules: &[String]) -> Vec<String> {
+        let effective = self.effective();
+        warnings::after_load(&effective.committed, &effective.states, modules)
+    }
+
     /// Why this node should not get traffic yet; `None` = it should.
     pub(crate) fn unready(&self) -> Option<String> {
         let effective = self.effective.load();
@@ -206,6 +232,7 @@ impl Runtime {
         let connection = self.consensus.reader().map_err(|error| error.to_string())?;
         let node_id = self.consensus.identity().node_id;
         let committed = effective.committed.refresh(&connection, node_id).map_err(|error| error.to_string())?;
+        effective.states = Arc::new(States::read(&connection).map_err(|error| error.to_string())?);
         let (config, server_tls) = build::build(&committed, Some(&self.certificates.current()), &mut self.carried.lock())?;
         self.certificates.key_log().follow(committed.variables.get("admin-ssl_keylog_file").unwrap_or_default());
         (effective.committed, effective.server_tls) = (Arc::new(committed), server_tls);
@@ -220,23 +247,28 @@ impl Runtime {
         Ok(config)
     }
 
-    /// Places the servers of `effective` and shows it as what is in force.
-    fn place(&self, mut effective: Effective, observations: &Observations) -> Placement {
-        let Effective { committed, server_tls: [to_mysql, to_pgsql], .. } = &effective;
-        let (mysql, mysql_shown) = servers::place(committed, Protocol::Mysql, observations, to_mysql);
-        let (pgsql, pgsql_shown) = servers::place(committed, Protocol::Pgsql, observations, to_pgsql);
-        let servers = [mysql_shown, pgsql_shown];
-        for (now, before) in servers.iter().zip(&effective.servers) {
-            for writers in now.several_writers.iter().filter(|_| now.several_writers != before.several_writers) {
-                tracing::error!(writers, "more than one server of a pair accepts writes");
-            }
-        }
-        effective.servers = servers;
+    /// Shows `effective` as what is in force.
+    fn publish(&self, effective: Effective) {
         let effective = Arc::new(effective);
         self.effective.store(Arc::clone(&effective));
         self.changes.send_replace(effective);
-        Placement::new(mysql, pgsql)
     }
+}
+
+/// Places the servers of `effective`, and notes there where they are.
+fn place(effective: &mut Effective, observations: &Observations) -> Placement {
+    let mut demotions = Vec::new();
+    let [mysql, pgsql] = [Protocol::Mysql, Protocol::Pgsql].map(|protocol| {
+        let (tls, before) = (&effective.server_tls[protocol.index()], &mut effective.servers[protocol.index()]);
+        let (servers, demoted, shown) = servers::place(&effective.committed, &effective.states, protocol, observations, tls);
+        for writers in shown.several_writers.iter().filter(|writers| !before.several_writers.contains(writers)) {
+            tracing::error!(writers, "more than one server of a pair accepts writes");
+        }
+        demotions.extend(demoted);
+        *before = shown;
+        servers
+    });
+    Placement::new(mysql, pgsql).with_demotions(demotions)
 }
 
 /// Makes a panic an error like others: who follows the cluster must go on.

@@ -1,200 +1,201 @@
-//! Which server is in which hostgroup now: rows of intent moved by what this node has seen. Pure.
+//! Which server is in which hostgroup now: configured rows moved by committed roles (monitoring-and-failover.md E2.3, E5.6). Pure.
+//! What this node observes can only take a server out of use: see `narrowing`.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
+use std::time::Duration;
 
-use quorumsql_dataplane::config::{HostgroupId, ServerStatus};
+use quorumsql_dataplane::config::{Demotion, HostgroupId, Protocol, ServerAddress, ServerStatus};
 
-use super::observation::{Observation, Reachability, Role};
-use super::rows::{Pair, ServerRow};
+use super::narrowing::{self, Limits};
+use super::rows::ServerRow;
+use crate::topology::{
+    Assignment, Domain, DomainState, Facts, Kind, Member, Observation, Observations, Readers, Reason, Role, RoleAttributes,
+};
 
-/// How an observation is found.
-type Look<'a> = &'a dyn Fn(&str, u16) -> Option<&'a Observation>;
-
-/// Whether a writer stays in the reader hostgroup of its pair (`*-monitor_writer_is_also_reader`).
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum WriterReads {
-    /// It does.
-    Yes,
-    /// Only while no reader is usable.
-    WhenAlone,
+/// What the servers of one protocol are placed by, besides rows and roles.
+pub(super) struct Conditions<'a> {
+    pub(super) protocol: Protocol,
+    /// `None` = the monitor is off.
+    pub(super) observations: Option<&'a Observations>,
+    /// `monitor_writer_is_also_reader`, for pairs.
+    pub(super) writer_is_also_reader: bool,
+    pub(super) limits: Limits,
 }
 
 /// A server in a hostgroup.
 #[derive(Clone, PartialEq, Debug)]
-pub(crate) struct Placed {
-    /// Index of the row whose weight, limits and comment count.
-    pub(crate) row: usize,
-    /// Where it is.
-    pub(crate) hostgroup: HostgroupId,
-    /// The row's status, or SHUNNED.
-    pub(crate) status: ServerStatus,
-    /// Last ping; 0 = unknown.
-    pub(crate) latency_us: u64,
-    /// Why it is unreachable.
-    pub(crate) trouble: Option<Arc<str>>,
+pub(super) struct Placed<'a> {
+    /// Its own row: the one of this hostgroup, else its first in the domain.
+    pub(super) row: &'a ServerRow,
+    /// The row whose weight and limits count: `row`, unless `role_attributes` says otherwise.
+    pub(super) attributes: &'a ServerRow,
+    pub(super) hostgroup: HostgroupId,
+    pub(super) status: ServerStatus,
+    /// 0 = unknown.
+    pub(super) latency_us: u64,
+    /// Why it is out of use.
+    pub(super) trouble: Option<Arc<str>>,
 }
 
-/// Places all servers, in the order (hostgroup, hostname, port).
-///
-/// Servers outside pairs stay where their rows put them. In a pair the server's own word counts: `read_only=0` is a
-/// writer, `read_only=1` a reader, whatever the row says; a server that has been asked in vain stays where its row is;
-/// one that has not been asked yet is nowhere, so that a stale writer is not used after a start. OFFLINE_SOFT and
-/// OFFLINE_HARD rows are neither probed nor moved.
-///
-/// Where a pair has no usable reader, its writers read too (pgsql-dataplane.md 5.1, row 8; for MySQL the reference lets
-/// the statements wait until they fail): a cluster of one server serves reads, and so does one whose readers are down.
-pub(crate) fn place<'a>(rows: &'a [ServerRow], pairs: &[Pair], writer_reads: WriterReads, observed: Look<'a>) -> Vec<Placed> {
-    let mut placed = Placing { rows, observed, placed: BTreeMap::new() };
-    let paired: HashSet<HostgroupId> = pairs.iter().flat_map(|pair| [pair.writer, pair.reader]).collect();
-    for (index, row) in rows.iter().enumerate() {
-        if !paired.contains(&row.hostgroup) || is_offline(row) {
-            placed.put(index, row.hostgroup);
+/// All servers of one protocol.
+#[derive(Default)]
+pub(super) struct Layout<'a> {
+    pub(super) servers: BTreeMap<(HostgroupId, &'a ServerAddress), Placed<'a>>,
+    pub(super) demotions: Vec<Demotion>,
+    /// A member that this node has not probed yet. It is in no hostgroup, so that a stale writer is not used after a start.
+    pub(super) unprobed: Option<&'a ServerAddress>,
+}
+
+/// Places all servers. A domain has no state in a cluster that has not finalized its upgrade.
+pub(super) fn place<'a>(rows: &'a [ServerRow], domains: &[(&'a Domain, Option<&DomainState>)], conditions: &Conditions<'_>) -> Layout<'a> {
+    let by_key = rows.iter().map(|row| ((row.hostgroup, &row.address), row)).collect();
+    let mut placer = Placer { rows: by_key, conditions, layout: Layout::default() };
+    let managed: HashSet<HostgroupId> = domains.iter().flat_map(|(domain, _)| domain.hostgroups()).collect();
+    for row in rows.iter().filter(|row| !managed.contains(&row.hostgroup)) {
+        let out = conditions.observed(&row.address).and_then(|seen| narrowing::outside_domains(row, seen, conditions.limits));
+        placer.insert(row, row, row.hostgroup, out);
+    }
+    for (domain, state) in domains {
+        placer.place_domain(domain, *state);
+    }
+    placer.layout
+}
+
+impl Conditions<'_> {
+    fn observed(&self, address: &ServerAddress) -> Option<&Observation> {
+        self.observations?.get(&(self.protocol, address.clone()))
+    }
+
+    /// The role that places a member; `None` = it stays where its rows are.
+    fn assignment(&self, domain: &Domain, state: Option<&DomainState>, member: &Member) -> Option<Assignment> {
+        if let Some(state) = state.filter(|state| state.is_decided(domain)) {
+            return Some(state.assignment(domain, member));
+        }
+        match self.observed(&member.address)?.facts.as_ref().and_then(Facts::read_only)? {
+            true => Some(Assignment::new(Role::Reader, Reason::FollowDatabase)),
+            // Where the cluster cannot decide yet, each node follows the servers for itself.
+            false => state.is_none().then_some(Assignment::new(Role::Writer, Reason::FollowDatabase)),
         }
     }
-    for pair in pairs {
-        placed.place_pair(pair, writer_reads);
+
+    /// E5.6: the hostgroups of a role, with the status that it has there.
+    fn hostgroups(&self, domain: &Domain, assignment: Assignment) -> Vec<(HostgroupId, ServerStatus)> {
+        use ServerStatus::{OfflineHard, Online, Shunned, Unreachable};
+        let (writer, reader) = (domain.id.writer, domain.reader);
+        let reading = |reads: bool| reads.then_some((reader, Online));
+        let places = match (assignment.role, domain.kind.group()) {
+            (Role::Reader, _) => [reading(true), None, None],
+            (Role::Writer, None) => [Some((writer, Online)), reading(self.writer_is_also_reader), None],
+            (_, None) => [Some((reader, if may_drain(assignment) { Shunned } else { Unreachable })), None, None],
+            (Role::Writer, Some(group)) => [Some((writer, Online)), reading(group.readers == Readers::All), None],
+            (Role::Backup, Some(group)) => {
+                let standing_by = matches!(domain.kind, Kind::Galera(_)).then_some((writer, Shunned));
+                [Some((group.backup, Online)), standing_by, reading(group.readers != Readers::ReadOnly)]
+            }
+            (Role::Offline, Some(group)) => [Some((group.offline, Online)), None, None],
+            (Role::Quarantined | Role::Excluded, Some(group)) => [Some((group.offline, OfflineHard)), None, None],
+        };
+        places.into_iter().flatten().collect()
     }
-    placed.placed.into_values().collect()
 }
 
-/// Writers of a pair: more than one is as dangerous as in the reference, and said aloud.
-pub(crate) fn writers<'a>(rows: &'a [ServerRow], placed: &'a [Placed], pair: &'a Pair) -> impl Iterator<Item = &'a ServerRow> {
-    placed.iter().filter(|one| one.hostgroup == pair.writer && one.status == ServerStatus::Online).map(|one| &rows[one.row])
+/// Whether work that is running on a server may finish although the server has got this role.
+fn may_drain(assignment: Assignment) -> bool {
+    use Reason::{Desynced, Diverged, Donor, Maintenance, New, QueueTooLong, TwoWritable};
+    let harmless = matches!(assignment.reason, Maintenance | Desynced | Donor | QueueTooLong | Diverged | TwoWritable | New);
+    assignment.role.serves() || harmless && !assignment.latched
 }
 
-/// A server of a pair that nothing is known of yet.
-pub(crate) fn unprobed<'a>(rows: &'a [ServerRow], pairs: &[Pair], observed: Look<'_>) -> Option<&'a ServerRow> {
-    let paired = |row: &&ServerRow| pairs.iter().any(|pair| row.hostgroup == pair.writer || row.hostgroup == pair.reader);
-    rows.iter().filter(paired).find(|row| !is_offline(row) && observed(&row.host, row.port).is_none())
+struct Placer<'a, 'c> {
+    rows: HashMap<(HostgroupId, &'a ServerAddress), &'a ServerRow>,
+    conditions: &'c Conditions<'c>,
+    layout: Layout<'a>,
 }
 
-fn is_offline(row: &ServerRow) -> bool {
-    matches!(row.status, ServerStatus::OfflineSoft | ServerStatus::OfflineHard)
-}
-
-struct Placing<'a> {
-    rows: &'a [ServerRow],
-    observed: Look<'a>,
-    placed: BTreeMap<(HostgroupId, String, u16), Placed>,
-}
-
-impl Placing<'_> {
-    fn put(&mut self, index: usize, hostgroup: HostgroupId) {
-        let row = &self.rows[index];
-        let observation = (self.observed)(&row.host, row.port);
-        let latency_us = observation.map_or(0, |observation| observation.latency_us);
-        let trouble = observation.and_then(|observation| match &observation.reachability {
-            Reachability::Reachable => None,
-            Reachability::Unreachable(reason) => Some(Arc::clone(reason)),
-        });
-        let too_slow = row.max_latency_ms > 0 && latency_us > row.max_latency_ms.saturating_mul(1000);
-        let status = match row.status {
-            ServerStatus::Online if trouble.is_some() => ServerStatus::Unreachable,
-            ServerStatus::Online if too_slow => ServerStatus::Shunned,
-            status => status,
-        };
-        let placed = Placed { row: index, hostgroup, status, latency_us, trouble };
-        self.placed.entry((hostgroup, row.host.clone(), row.port)).or_insert(placed);
-    }
-
-    fn place_pair(&mut self, pair: &Pair, writer_reads: WriterReads) {
-        let rows = self.rows;
-        let members = || {
-            rows.iter().enumerate().filter(|(_, row)| (row.hostgroup == pair.writer || row.hostgroup == pair.reader) && !is_offline(row))
-        };
-        // The row of the hostgroup in which a server is placed describes it; where it has none, the other one does.
-        let describing = |host: &str, port: u16, hostgroup: HostgroupId| {
-            let mut own = members().filter(|(_, row)| row.host == host && row.port == port);
-            own.clone().find(|(_, row)| row.hostgroup == hostgroup).or_else(|| own.next()).map(|(index, _)| index)
-        };
-        for (index, row) in members() {
-            let Some(observation) = (self.observed)(&row.host, row.port) else { continue };
-            let hostgroups: &[HostgroupId] = match (observation.role, writer_reads) {
-                (Some(Role::Reader), _) => &[pair.reader],
-                (Some(Role::Writer), WriterReads::Yes) => &[pair.writer, pair.reader],
-                (Some(Role::Writer), WriterReads::WhenAlone) => &[pair.writer],
-                (None, _) => {
-                    self.put(index, row.hostgroup);
-                    continue;
+impl<'a> Placer<'a, '_> {
+    fn place_domain(&mut self, domain: &'a Domain, state: Option<&DomainState>) {
+        let mut writers = Vec::new();
+        for member in &domain.members {
+            let assignment = self.conditions.assignment(domain, state, member);
+            let writes = assignment.map_or(member.hostgroup == domain.id.writer, |assignment| assignment.role == Role::Writer);
+            let seat = narrowing::Seat { domain, state, writes };
+            match assignment {
+                Some(assignment) => {
+                    for (hostgroup, status) in self.conditions.hostgroups(domain, assignment) {
+                        let out =
+                            (status != ServerStatus::Online).then(|| (status, format!("{} ({})", assignment.role, assignment.reason)));
+                        self.put(seat, member, hostgroup, out);
+                    }
                 }
-            };
-            for hostgroup in hostgroups {
-                if let Some(index) = describing(&row.host, row.port, *hostgroup) {
-                    self.put(index, *hostgroup);
+                None => {
+                    for hostgroup in domain.hostgroups() {
+                        if self.rows.contains_key(&(hostgroup, &member.address)) {
+                            self.put(seat, member, hostgroup, None);
+                        }
+                    }
                 }
             }
+            if writes {
+                writers.push((seat, member));
+            } else {
+                let drain = if assignment.is_none_or(may_drain) { domain.policy.drain } else { Duration::ZERO };
+                let (protocol, hostgroup, address) = (domain.id.protocol, domain.id.writer, member.address.clone());
+                self.layout.demotions.push(Demotion { protocol, hostgroup, address, drain });
+            }
         }
-        let usable = |one: &&Placed| one.status == ServerStatus::Online && rows[one.row].weight > 0;
-        if !self.placed.values().filter(usable).any(|one| one.hostgroup == pair.reader) {
-            let writers: Vec<Placed> = self.placed.values().filter(usable).filter(|one| one.hostgroup == pair.writer).cloned().collect();
-            for writer in writers {
-                self.put(writer.row, pair.reader);
+        // A cluster of one server serves reads, and so does one whose readers are all out of use.
+        if !domain.members.iter().any(|member| self.is_usable(domain.reader, member)) {
+            for (seat, member) in writers {
+                self.put(seat, member, domain.reader, None);
             }
         }
     }
-}
 
-#[cfg(test)]
-mod tests {
-    use super::super::rows::tests::{server, table};
-    use super::super::rows::{CheckType, servers};
-    use super::*;
-
-    const PAIR: Pair = Pair { writer: HostgroupId(10), reader: HostgroupId(20), check: CheckType::ReadOnly };
-
-    /// `hostgroup:host[:status]` … → `hostgroup:host:status` …; seen: host → `w`riter, `r`eader, `t`imed out, `d`own reader, `D`own writer.
-    fn placed(rows: &[(u32, &str, &str)], seen: &str, writer_reads: WriterReads) -> String {
-        let rows: Vec<String> = rows.iter().map(|(hostgroup, host, status)| server(*hostgroup, host, status)).collect();
-        let rows = servers(&table("mysql_servers", &rows.iter().map(String::as_str).collect::<Vec<_>>())).unwrap();
-        let (up, down) = (Reachability::Reachable, Reachability::Unreachable("gone".into()));
-        let kinds = [
-            ('w', Some(Role::Writer), &up),
-            ('r', Some(Role::Reader), &up),
-            ('t', None, &down),
-            ('d', Some(Role::Reader), &down),
-            ('D', Some(Role::Writer), &down),
-        ]
-        .map(|(kind, role, reachability)| (kind, Observation { role, reachability: reachability.clone(), latency_us: 300 }));
-        let look = |host: &str, _: u16| {
-            let kind = seen.split(' ').find_map(|pair| pair.strip_prefix(host)).and_then(|kind| kind.chars().last());
-            kinds.iter().find(|(known, _)| Some(*known) == kind).map(|(_, observation)| observation)
-        };
-        let placed = place(&rows, &[PAIR], writer_reads, &look);
-        placed
-            .iter()
-            .map(|one| format!("{}{}{}", one.hostgroup.0, rows[one.row].host, if one.status == ServerStatus::Online { "" } else { "!" }))
-            .collect::<Vec<_>>()
-            .join(" ")
+    fn is_usable(&self, hostgroup: HostgroupId, member: &'a Member) -> bool {
+        self.layout
+            .servers
+            .get(&(hostgroup, &member.address))
+            .is_some_and(|one| one.status == ServerStatus::Online && one.attributes.weight > 0)
     }
 
-    #[test]
-    fn servers_are_where_they_say() {
-        let on = "ONLINE";
-        let two = [(10, "a", on), (20, "b", on)];
-        for (rows, seen, writer_reads, expected) in [
-            (&two[..], "", WriterReads::WhenAlone, ""),
-            (&two, "a=w b=r", WriterReads::WhenAlone, "10a 20b"),
-            (&two, "a=w b=r", WriterReads::Yes, "10a 20a 20b"),
-            // roles changed sides
-            (&two, "a=r b=w", WriterReads::WhenAlone, "10b 20a"),
-            // both writable, as in the reference: nobody is left to read but they
-            (&two, "a=w b=w", WriterReads::WhenAlone, "10a 10b 20a 20b"),
-            // no reader is usable: the writer reads
-            (&two, "a=w b=d", WriterReads::WhenAlone, "10a 20a 20b!"),
-            (&two, "a=w", WriterReads::WhenAlone, "10a 20a"),
-            (&[(10, "a", on)], "a=w", WriterReads::WhenAlone, "10a 20a"),
-            // asked in vain: where the rows are, shunned
-            (&two, "a=t b=t", WriterReads::WhenAlone, "10a! 20b!"),
-            // a writer that went away stays the writer
-            (&two, "a=D b=r", WriterReads::WhenAlone, "10a! 20b"),
-            // no writer at all
-            (&two, "a=r b=r", WriterReads::WhenAlone, "20a 20b"),
-            // offline rows are not moved, servers outside the pair are not touched
-            (&[(10, "a", "OFFLINE_SOFT"), (20, "b", on), (7, "c", on)], "a=r b=w", WriterReads::WhenAlone, "7c 10a! 10b 20b"),
-            (&[(7, "c", on)], "", WriterReads::WhenAlone, "7c"),
-        ] {
-            assert_eq!(placed(rows, seen, writer_reads), expected, "{rows:?} {seen}");
+    /// Puts a member into a hostgroup of its domain; `out` = its role keeps it out of use there.
+    fn put(&mut self, seat: narrowing::Seat<'a, '_>, member: &'a Member, hostgroup: HostgroupId, out: Option<(ServerStatus, String)>) {
+        let Some(row) = self.row(member, hostgroup) else { return };
+        let observed = self.conditions.observed(&member.address);
+        if observed.is_none() && self.conditions.observations.is_some() && !row.is_offline() {
+            self.layout.unprobed = Some(&member.address);
+            return;
         }
+        let attributes = self.inherited(seat.domain, hostgroup).filter(|_| seat.writes).unwrap_or(row);
+        let narrowed = observed.and_then(|seen| narrowing::in_domain(seat, hostgroup, attributes, seen, self.conditions.limits));
+        let out = match (out, narrowed) {
+            (Some((ServerStatus::Shunned, _)), down @ Some((ServerStatus::Unreachable, _))) => down,
+            (out, narrowed) => out.or(narrowed),
+        };
+        self.insert(row, attributes, hostgroup, out);
+    }
+
+    fn row(&self, member: &'a Member, hostgroup: HostgroupId) -> Option<&'a ServerRow> {
+        [hostgroup, member.hostgroup].into_iter().find_map(|hostgroup| self.rows.get(&(hostgroup, &member.address)).copied())
+    }
+
+    /// `role_attributes`: the row of the configured writer, which is the heaviest of those with a row in the writer hostgroup.
+    fn inherited(&self, domain: &'a Domain, hostgroup: HostgroupId) -> Option<&'a ServerRow> {
+        match domain.policy.role_attributes {
+            RoleAttributes::Own => None,
+            RoleAttributes::Writer if hostgroup != domain.id.writer => None,
+            RoleAttributes::Writer | RoleAttributes::Both => {
+                let configured = domain.members.iter().filter(|member| member.hostgroup == domain.id.writer);
+                self.row(configured.max_by_key(|member| member.weight)?, hostgroup)
+            }
+        }
+    }
+
+    /// The status that an operator gave the row wins over all others.
+    fn insert(&mut self, row: &'a ServerRow, attributes: &'a ServerRow, hostgroup: HostgroupId, out: Option<(ServerStatus, String)>) {
+        let (status, trouble) = out.filter(|_| !row.is_offline()).map_or((row.status, None), |(status, why)| (status, Some(why.into())));
+        let latency_us = self.conditions.observed(&row.address).map_or(0, |seen| seen.local.latency_us);
+        self.layout.servers.insert((hostgroup, &row.address), Placed { row, attributes, hostgroup, status, latency_us, trouble });
     }
 }

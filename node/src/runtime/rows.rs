@@ -1,6 +1,8 @@
 //! From rows as SQLite stores them to values with types. Every error names table, row and column.
 
-use quorumsql_dataplane::config::{HostgroupId, Protocol, ServerStatus, User};
+use std::str::FromStr;
+
+use quorumsql_dataplane::config::{HostgroupId, Protocol, ServerAddress, ServerStatus, User};
 use quorumsql_dataplane::rules::RuleRow;
 use quorumsql_raft::command::{TableRows, Value};
 
@@ -8,84 +10,39 @@ use quorumsql_raft::command::{TableRows, Value};
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct ServerRow {
     pub(crate) hostgroup: HostgroupId,
-    pub(crate) host: String,
-    pub(crate) port: u16,
+    pub(crate) address: ServerAddress,
     pub(crate) status: ServerStatus,
     pub(crate) weight: u32,
     pub(crate) max_connections: u32,
+    pub(crate) max_replication_lag: u64,
     pub(crate) max_latency_ms: u64,
     pub(crate) use_ssl: bool,
     /// The row itself, for `runtime_*_servers`.
     pub(crate) values: Vec<Value>,
 }
 
-/// What a server of a pair is asked to tell writers from readers.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub(crate) enum CheckType {
-    /// `read_only` (PostgreSQL: `pg_is_in_recovery()`).
-    ReadOnly,
-    /// `innodb_read_only`.
-    InnodbReadOnly,
-    /// `super_read_only`.
-    SuperReadOnly,
-    /// `read_only|innodb_read_only`.
-    Either,
-    /// `read_only&innodb_read_only`.
-    Both,
-}
-
-/// One row of `*_replication_hostgroups`.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Pair {
-    pub(crate) writer: HostgroupId,
-    pub(crate) reader: HostgroupId,
-    pub(crate) check: CheckType,
+impl ServerRow {
+    /// Whether the operator has set it OFFLINE_SOFT or OFFLINE_HARD.
+    pub(crate) fn is_offline(&self) -> bool {
+        matches!(self.status, ServerStatus::OfflineSoft | ServerStatus::OfflineHard)
+    }
 }
 
 /// Parses `mysql_servers`, `pgsql_servers`.
 pub(crate) fn servers(table: &TableRows) -> Result<Vec<ServerRow>, String> {
     each(table, |row| {
-        let host = row.text("hostname")?;
-        if host.is_empty() {
-            return Err(row.error("hostname", "must not be empty"));
-        }
         Ok(ServerRow {
             hostgroup: HostgroupId(row.number("hostgroup_id")?),
-            host,
-            port: row.number("port")?,
+            address: row.address()?,
             status: status(&row)?,
             weight: row.number("weight")?,
             max_connections: row.number("max_connections")?,
+            max_replication_lag: if row.has("max_replication_lag") { row.number("max_replication_lag")? } else { 0 },
             max_latency_ms: row.number("max_latency_ms")?,
             use_ssl: row.flag("use_ssl")?,
             values: row.values.to_vec(),
         })
     })
-}
-
-/// Parses `mysql_replication_hostgroups`, `pgsql_replication_hostgroups`.
-pub(crate) fn pairs(table: &TableRows) -> Result<Vec<Pair>, String> {
-    let pairs = each(table, |row| {
-        let check = match row.text("check_type")?.to_ascii_lowercase().as_str() {
-            "read_only" => CheckType::ReadOnly,
-            "innodb_read_only" => CheckType::InnodbReadOnly,
-            "super_read_only" => CheckType::SuperReadOnly,
-            "read_only|innodb_read_only" => CheckType::Either,
-            "read_only&innodb_read_only" => CheckType::Both,
-            other => return Err(row.error("check_type", &format!("`{other}` is no check type"))),
-        };
-        Ok(Pair { writer: HostgroupId(row.number("writer_hostgroup")?), reader: HostgroupId(row.number("reader_hostgroup")?), check })
-    })?;
-    // A hostgroup in two pairs would be moved by both: the columns are unique each, but not across.
-    for pair in &pairs {
-        if let Some(other) = pairs.iter().find(|other| other.reader == pair.writer) {
-            return Err(format!(
-                "{}: hostgroup {} is the writer side of ({}, {}) and the reader side of ({}, {})",
-                table.table, pair.writer.0, pair.writer.0, pair.reader.0, other.writer.0, other.reader.0
-            ));
-        }
-    }
-    Ok(pairs)
 }
 
 /// Parses `mysql_users`, `pgsql_users`: the active frontend rows.
@@ -216,18 +173,18 @@ fn parse_digest(text: &str) -> Option<u64> {
     (digits.len() == 16 && digits.bytes().all(|b| b.is_ascii_hexdigit())).then(|| u64::from_str_radix(digits, 16).ok())?
 }
 
-fn each<T>(table: &TableRows, mut parse: impl FnMut(Row<'_>) -> Result<T, String>) -> Result<Vec<T>, String> {
+pub(super) fn each<T>(table: &TableRows, mut parse: impl FnMut(Row<'_>) -> Result<T, String>) -> Result<Vec<T>, String> {
     table.rows.iter().map(|values| parse(Row { table, values })).collect()
 }
 
 /// A row whose columns are asked for by name.
-struct Row<'a> {
+pub(super) struct Row<'a> {
     table: &'a TableRows,
     values: &'a [Value],
 }
 
 impl Row<'_> {
-    fn has(&self, column: &str) -> bool {
+    pub(super) fn has(&self, column: &str) -> bool {
         self.table.columns.iter().any(|name| name == column)
     }
 
@@ -246,11 +203,11 @@ impl Row<'_> {
         })
     }
 
-    fn text(&self, column: &str) -> Result<String, String> {
+    pub(super) fn text(&self, column: &str) -> Result<String, String> {
         self.optional_text(column)?.ok_or_else(|| self.error(column, "must not be NULL"))
     }
 
-    fn optional_number<N: TryFrom<i64>>(&self, column: &str) -> Result<Option<N>, String> {
+    pub(super) fn optional_number<N: TryFrom<i64>>(&self, column: &str) -> Result<Option<N>, String> {
         let number = match self.value(column)? {
             Value::Null => return Ok(None),
             Value::Integer(number) => Some(*number),
@@ -263,17 +220,39 @@ impl Row<'_> {
         }
     }
 
-    fn number<N: TryFrom<i64>>(&self, column: &str) -> Result<N, String> {
+    pub(super) fn number<N: TryFrom<i64>>(&self, column: &str) -> Result<N, String> {
         self.optional_number(column)?.ok_or_else(|| self.error(column, "must not be NULL"))
     }
 
-    fn flag(&self, column: &str) -> Result<bool, String> {
+    pub(super) fn flag(&self, column: &str) -> Result<bool, String> {
         Ok(self.number::<i64>(column)? != 0)
+    }
+
+    pub(super) fn optional_word<W: FromStr<Err = String>>(&self, column: &str) -> Result<Option<W>, String> {
+        self.optional_text(column)?.map(|text| text.parse().map_err(|error: String| self.error(column, &error))).transpose()
+    }
+
+    pub(super) fn word<W: FromStr<Err = String>>(&self, column: &str) -> Result<W, String> {
+        self.optional_word(column)?.ok_or_else(|| self.error(column, "must not be NULL"))
+    }
+
+    /// The columns `hostname` and `port`.
+    pub(super) fn address(&self) -> Result<ServerAddress, String> {
+        let host = self.text("hostname")?;
+        if host.is_empty() {
+            return Err(self.error("hostname", "must not be empty"));
+        }
+        Ok(ServerAddress { host: host.into(), port: self.number("port")? })
     }
 
     /// `mysql_query_rules (7): digest must be …`; the first columns name the row.
     fn error(&self, column: &str, message: &str) -> String {
-        let key: Vec<String> = self.values.iter().take(if self.table.table.ends_with("_servers") { 3 } else { 1 }).map(show).collect();
+        let width = match self.table.table.as_str() {
+            "failover_domains" => 2,
+            name if name.ends_with("_servers") => 3,
+            _ => 1,
+        };
+        let key: Vec<String> = self.values.iter().take(width).map(show).collect();
         format!("{} ({}): {column} {message}", self.table.table, key.join(", "))
     }
 }
@@ -356,13 +335,10 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn bad_servers_pairs_and_users_are_refused() {
+    fn bad_servers_and_users_are_refused() {
         let wrong = servers(&table("mysql_servers", &[&server(10, "a", "UP")])).unwrap_err();
         assert_eq!(wrong, "mysql_servers (10, a, 3306): status `UP` is no status");
         let wrong = users(&table("mysql_users", &[&USER.replace("attributes=", "attributes=[1]")])).unwrap_err();
         assert_eq!(wrong, "mysql_users (demo): attributes must be a JSON object");
-        let pair = |w, r| format!("writer_hostgroup={w};reader_hostgroup={r};check_type=read_only;comment=x");
-        let wrong = pairs(&table("mysql_replication_hostgroups", &[&pair(10, 20), &pair(20, 30)])).unwrap_err();
-        assert!(wrong.contains("hostgroup 20 is the writer side of (20, 30) and the reader side of (10, 20)"), "{wrong}");
     }
 }

@@ -9,8 +9,10 @@ use quorumsql_raft::command::{TableRows, Value};
 use rusqlite::Connection;
 use rusqlite::types::ValueRef;
 
-use super::rows::{self, Pair, ServerRow};
+use super::domains::{self, Policies};
+use super::rows::{self, ServerRow};
 use super::variables::{VariableMap, prefix};
+use crate::topology::Domain;
 
 /// Why committed rows cannot be put in force. LOAD validates, so this is a damaged file or rows of another version.
 #[derive(thiserror::Error, Debug)]
@@ -37,7 +39,8 @@ pub(crate) struct Servers {
     /// Column names of `*_servers`.
     pub(crate) columns: Vec<String>,
     pub(crate) rows: Vec<ServerRow>,
-    pub(crate) pairs: Vec<Pair>,
+    /// With the default policy.
+    pub(super) domains: Vec<Domain>,
 }
 
 /// Everything that RUNTIME says, for this node.
@@ -49,6 +52,9 @@ pub(crate) struct Committed {
     pub(crate) mysql: Side,
     pub(crate) pgsql: Side,
     pub(crate) variables: Arc<VariableMap>,
+    /// Of both protocols, ordered by id.
+    pub(crate) domains: Arc<Vec<Domain>>,
+    pub(super) policies: Policies,
     /// This node's rows of `node_overrides`, also in `variables`.
     pub(crate) overrides: Vec<(String, String)>,
     /// By module: the log index that changed it last.
@@ -69,23 +75,22 @@ impl Committed {
             _ => true,
         };
         let overrides = node_overrides(&transaction, node_id)?;
-        let variables_changed =
-            ["MYSQL VARIABLES", "PGSQL VARIABLES", "ADMIN VARIABLES"].into_iter().any(changed) || overrides != self.overrides;
+        let variables_changed = self.indexes.is_empty()
+            || indexes.keys().any(|module| module.ends_with(" VARIABLES") && changed(module))
+            || overrides != self.overrides;
         let variables = if variables_changed {
             let cluster = rows::variables(&table(&transaction, "global_variables", "variable_name")?).map_err(SourceError::Row)?;
             Arc::new(VariableMap::new(cluster, overrides.iter().cloned()))
         } else {
             self.variables.clone()
         };
-        let committed = Self {
-            index,
-            revision,
-            mysql: self.mysql.refresh(&transaction, Protocol::Mysql, changed)?,
-            pgsql: self.pgsql.refresh(&transaction, Protocol::Pgsql, changed)?,
-            variables,
-            overrides,
-            indexes,
-        };
+        let mysql = self.mysql.refresh(&transaction, Protocol::Mysql, changed)?;
+        let pgsql = self.pgsql.refresh(&transaction, Protocol::Pgsql, changed)?;
+        let failover = existing_tables(&transaction, &["failover_domains", "failover_servers"])?;
+        let policies = Policies::parse(&failover, &variables).map_err(SourceError::Row)?;
+        let domains = mysql.servers.domains.iter().chain(&pgsql.servers.domains);
+        let domains = Arc::new(domains.map(|domain| policies.apply(domain, &variables)).collect());
+        let committed = Self { index, revision, mysql, pgsql, variables, domains, policies, overrides, indexes };
         transaction.finish()?;
         Ok(committed)
     }
@@ -106,10 +111,11 @@ impl Side {
         let mut side = self.clone();
         if changed(&module("SERVERS")) {
             let servers = table(connection, &format!("{name}_servers"), "hostgroup_id, hostname, port")?;
-            let pairs = table(connection, &format!("{name}_replication_hostgroups"), "writer_hostgroup")?;
+            let rows = rows::servers(&servers).map_err(SourceError::Row)?;
+            let hostgroups = existing_tables(connection, domains::tables(protocol))?;
             side.servers = Arc::new(Servers {
-                rows: rows::servers(&servers).map_err(SourceError::Row)?,
-                pairs: rows::pairs(&pairs).map_err(SourceError::Row)?,
+                domains: domains::parse(protocol, &hostgroups, &rows).map_err(SourceError::Row)?,
+                rows,
                 columns: servers.columns,
             });
         }
@@ -140,6 +146,18 @@ fn node_overrides(connection: &Connection, node_id: u64) -> Result<Vec<(String, 
     let mut statement = connection.prepare("SELECT name, value FROM node_overrides WHERE node_id = ?1 ORDER BY name")?;
     let rows = statement.query_map([i64::try_from(node_id).unwrap_or(i64::MAX)], |row| Ok((row.get(0)?, row.get(1)?)))?;
     rows.collect()
+}
+
+/// Those of the tables `names` that the cluster has: one that has not finalized an upgrade lacks the newest.
+fn existing_tables(connection: &Connection, names: &[&str]) -> Result<Vec<TableRows>, rusqlite::Error> {
+    let mut lookup = connection.prepare("SELECT 1 FROM sqlite_schema WHERE name = 'base_runtime_' || ?1")?;
+    let mut tables = Vec::new();
+    for name in names {
+        if lookup.exists([name])? {
+            tables.push(table(connection, name, "1, 2")?);
+        }
+    }
+    Ok(tables)
 }
 
 /// All rows of the RUNTIME layer of `name` (a constant of this file), in key order.

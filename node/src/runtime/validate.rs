@@ -1,9 +1,14 @@
 //! What LOAD asks before it publishes: every row must become a value of `RuntimeConfig`.
 
+use std::collections::HashMap;
+
 use quorumsql_dataplane::config::Protocol;
 use quorumsql_raft::command::{TableRows, Validator};
 
+use super::domains::{self, Policies, row_name};
 use super::rows;
+use super::variables::VariableMap;
+use crate::topology::{Domain, Kind};
 
 /// Parses MEMORY rows as `runtime` will parse them. Pure; called on the leader.
 pub(crate) struct RowValidator;
@@ -14,8 +19,8 @@ impl Validator for RowValidator {
         for table in tables {
             let protocol = if table.table.starts_with("pgsql_") { Protocol::Pgsql } else { Protocol::Mysql };
             match table.table.strip_prefix("mysql_").or_else(|| table.table.strip_prefix("pgsql_")) {
-                Some("servers") => drop(rows::servers(table)?),
-                Some("replication_hostgroups") => drop(rows::pairs(table)?),
+                Some("servers") => warnings.extend(check_domains(&domains::parse(protocol, tables, &rows::servers(table)?)?)?),
+                None if table.table == "failover_domains" => drop(Policies::parse(tables, &VariableMap::default())?),
                 Some("users") => drop(rows::users(table)?),
                 Some("query_rules") => {
                     let (rules, without_effect) = rows::rules(table, protocol)?;
@@ -36,6 +41,31 @@ impl Validator for RowValidator {
     fn stored_secret(&self, table: &str, column: &str, clear: &str) -> Option<String> {
         super::secrets::stored(table, column, clear)
     }
+}
+
+/// Refuses a server that two domains would check in different ways, and warns of domains without servers: tools create those first.
+fn check_domains(domains: &[Domain]) -> Result<Vec<String>, String> {
+    let check = |domain: &Domain| if let Kind::Pair(check) = domain.kind { check.as_str() } else { domain.kind.as_str() };
+    let mut owners = HashMap::new();
+    for domain in domains {
+        for address in domain.members.iter().map(|member| &member.address) {
+            if let Some(other) = owners.insert(address, domain).filter(|other| check(other) != check(domain)) {
+                return Err(format!(
+                    "{}: {address} would be checked for {} here and for {} by {}; a server has one check, so take it out of one of them",
+                    row_name(domain),
+                    check(domain),
+                    check(other),
+                    row_name(other)
+                ));
+            }
+        }
+    }
+    let empty = domains.iter().filter(|domain| domain.members.is_empty());
+    Ok(empty
+        .map(|domain| {
+            format!("{}: its hostgroups have no servers yet; add them to {}_servers", row_name(domain), domain.id.protocol_name())
+        })
+        .collect())
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use quorumsql_dataplane::config::{GuardMode, Protocol, TlsMode, Variables};
 use quorumsql_wire::sql::ScanOptions;
 
 use crate::tls::ServerFiles;
+use crate::topology::{FailoverVariables, Policy};
 
 /// Effective variables of one node: the cluster's rows under the node's own.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -28,6 +29,35 @@ impl VariableMap {
     /// The view of one protocol.
     pub(crate) fn of(&self, protocol: Protocol) -> Prefixed<'_> {
         Prefixed { map: self, prefix: prefix(protocol) }
+    }
+
+    /// The view of `failover-*`.
+    pub(crate) fn of_failover(&self) -> Prefixed<'_> {
+        Prefixed { map: self, prefix: "failover" }
+    }
+
+    /// The variables that the holder reads.
+    pub(crate) fn failover(&self) -> FailoverVariables {
+        let (from, d) = (self.of_failover(), FailoverVariables::default());
+        FailoverVariables {
+            observation_interval: from.millis("observation_interval_ms", d.observation_interval),
+            burst_min: from.millis("burst_min_ms", d.burst_min),
+            openings_max: from.number("openings_max", d.openings_max),
+            openings_window: from.millis("openings_window_ms", d.openings_window),
+            write_stall: from.millis("write_stall_ms", d.write_stall),
+        }
+    }
+
+    /// The policy of a domain without a row in `failover_domains`.
+    pub(super) fn default_policy(&self) -> Policy {
+        let (from, d) = (self.of_failover(), Policy::default());
+        Policy {
+            active: from.flag("enabled", d.active),
+            writers: from.text("default_writers").and_then(|text| text.parse().ok()).unwrap_or(d.writers),
+            minority: from.text("default_minority_policy").and_then(|text| text.parse().ok()).unwrap_or(d.minority),
+            route_lease: from.millis("route_lease_ms", d.route_lease),
+            ..d
+        }
     }
 }
 
@@ -85,7 +115,7 @@ pub(crate) fn dataplane(from: &Prefixed<'_>, protocol: Protocol) -> Variables {
         connect_timeout_server: from.millis("connect_timeout_server", d.connect_timeout_server),
         connect_timeout_server_max: from.millis("connect_timeout_server_max", d.connect_timeout_server_max),
         connect_retries_on_failure: from.number("connect_retries_on_failure", d.connect_retries_on_failure),
-        reconnect_burst: d.reconnect_burst,
+        reconnect_burst: from.map.of_failover().number("reconnect_burst", d.reconnect_burst),
         shun_on_failures: from.number("shun_on_failures", d.shun_on_failures),
         shun_recovery_time: Duration::from_secs(from.number("shun_recovery_time_sec", d.shun_recovery_time.as_secs())),
         default_query_timeout: from.millis("default_query_timeout", d.default_query_timeout),
