@@ -7,7 +7,7 @@ use rusqlite::types::Value as SqlValue;
 
 use crate::admin::local::LocalTables;
 use crate::lifecycle::Lifecycle;
-use crate::monitor::Monitor;
+use crate::monitor::{Monitor, MonitorStats};
 use crate::runtime::Runtime;
 use crate::telemetry::Telemetry;
 use crate::tls::Certificates;
@@ -59,6 +59,10 @@ impl LocalTables for NodeFacts {
 
     fn monitor_log(&self, table: &str) -> Vec<Vec<SqlValue>> {
         self.monitor.log_table(table)
+    }
+
+    fn monitor_stats(&self) -> MonitorStats {
+        self.monitor.stats()
     }
 
     fn reload_tls(&self) -> Result<(), String> {

@@ -68,13 +68,15 @@ pub(crate) async fn run(config: NodeConfig) -> anyhow::Result<()> {
         consensus: consensus.clone(),
         dataplane: dataplane.clone(),
         runtime: runtime.clone(),
+        monitor: monitor.clone(),
         open: config.listen.allow_insecure,
     };
     http::spawn(http, seen)?;
 
     let variables = own_variables(&config);
-    let facts = Arc::new(NodeFacts::new(runtime.clone(), monitor, life.clone(), telemetry.clone(), certificates.clone(), variables));
+    let facts = Arc::new(NodeFacts::new(runtime.clone(), monitor.clone(), life.clone(), telemetry.clone(), certificates.clone(), variables));
     let mut tasks = JoinSet::new();
+    tasks.spawn(monitor.clone().probe_suspects(dataplane.suspects()));
     serve_grpc(&config, &consensus, &runtime, &certificates, &mut tasks).await?;
     {
         let (runtime, dataplane) = (runtime.clone(), dataplane.clone());

@@ -13,12 +13,13 @@ mod pgsql;
 use std::fmt;
 use std::io;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use quorumsql_io::{ChunkPool, driver};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::backend::LoginTarget;
-use crate::backend::mysql::Mysql;
+use crate::backend::mysql::{Mysql, Product};
 use crate::backend::pgsql::Pgsql;
 use crate::config::{Protocol, ServerAddress};
 use crate::logins::Logins;
@@ -70,6 +71,7 @@ pub struct Prober {
 /// A connection, logged in. It is closed when it is dropped.
 pub struct ProbeConnection {
     questions: mpsc::Sender<QueryRequest>,
+    is_mariadb: bool,
 }
 
 struct LoginRequest {
@@ -79,6 +81,7 @@ struct LoginRequest {
 }
 
 struct QueryRequest {
+    /// Empty = a ping.
     sql: String,
     answer: oneshot::Sender<Result<QueryRows, ConnectError>>,
 }
@@ -108,6 +111,21 @@ impl Prober {
 }
 
 impl ProbeConnection {
+    /// Whether the server introduced itself as MariaDB.
+    #[must_use]
+    pub fn is_mariadb(&self) -> bool {
+        self.is_mariadb
+    }
+
+    /// Measures a round trip: `COM_PING`, or PostgreSQL's empty query.
+    ///
+    /// # Errors
+    /// As for [`Self::query`].
+    pub async fn ping(&mut self) -> Result<Duration, ConnectError> {
+        let started = Instant::now();
+        self.query("").await.map(|_| started.elapsed())
+    }
+
     /// Runs one statement.
     ///
     /// # Errors
@@ -130,11 +148,11 @@ async fn serve(login: LoginRequest, logins: Arc<Logins>, chunks: ChunkPool) {
     let target = LoginTarget { address: &server.address, tls: &server.tls, logins: &logins, chunks: &chunks };
     let link = async {
         match server.protocol {
-            Protocol::Mysql => mysql::log_in(target, &account).await,
-            Protocol::Pgsql => pgsql::log_in(target, &account).await,
+            Protocol::Mysql => mysql::log_in(target, &account).await.map(|login| (login.link, login.product == Product::Mariadb)),
+            Protocol::Pgsql => pgsql::log_in(target, &account).await.map(|link| (link, false)),
         }
     };
-    let mut link = tokio::select! {
+    let (mut link, is_mariadb) = tokio::select! {
         () = answer.closed() => return,
         link = link => match link {
             Ok(link) => link,
@@ -143,7 +161,7 @@ async fn serve(login: LoginRequest, logins: Arc<Logins>, chunks: ChunkPool) {
     };
     let (questions, mut asked) = mpsc::channel(1);
     // Dropped at once if nobody waits any more, which ends it below.
-    drop(answer.send(Ok(ProbeConnection { questions })));
+    drop(answer.send(Ok(ProbeConnection { questions, is_mariadb })));
     while let Some(QueryRequest { sql, mut answer }) = asked.recv().await {
         let rows = async {
             match server.protocol {

@@ -10,21 +10,22 @@ use zeroize::Zeroizing;
 use super::{MAX_ANSWER, ProbeAccount, QueryRows};
 use crate::backend::LoginTarget;
 use crate::backend::mysql::ServerLogin;
-use crate::backend::mysql::login::{self, protocol, refuse};
+use crate::backend::mysql::login::{self, LoggedIn, protocol, refuse};
 use crate::backend::mysql::packets::Packets;
 use crate::pool::ConnectError;
 
 /// Logs in without any option that changes the form of answers: [`rows`] reads the plainest.
-pub(super) async fn log_in(target: LoginTarget<'_>, account: &ProbeAccount) -> Result<Link, ConnectError> {
+pub(super) async fn log_in(target: LoginTarget<'_>, account: &ProbeAccount) -> Result<LoggedIn, ConnectError> {
     let password = Zeroizing::new(account.password.as_bytes().to_vec());
     let proof = if password.is_empty() { Proof::Empty } else { Proof::Clear(password) };
     let login = ServerLogin { proof, charset: charset::UTF8MB4_GENERAL_CI };
-    Ok(login::log_in(target, &account.user, &login, Capabilities::NONE).await?.link)
+    login::log_in(target, &account.user, &login, Capabilities::NONE).await
 }
 
 pub(super) async fn ask(link: &mut Link, sql: &str) -> Result<QueryRows, ConnectError> {
     let mut packets = Packets::new(link, MAX_ANSWER);
-    packets.write(&[&[byte::QUERY], sql.as_bytes()].concat()).await?;
+    let command = if sql.is_empty() { byte::PING } else { byte::QUERY };
+    packets.write(&[&[command], sql.as_bytes()].concat()).await?;
     let rows = rows(&mut packets).await?;
     packets.end()?;
     Ok(rows)

@@ -1,5 +1,6 @@
 //! What this node knows besides the replicated tables: given by `node::runtime`, the monitor and the process.
 
+use crate::monitor::MonitorStats;
 use crate::sql_server::Value;
 
 /// Facts of this node for the admin interface. Methods are called on blocking threads and must not wait.
@@ -26,6 +27,11 @@ pub(crate) trait LocalTables: Send + Sync + 'static {
     fn monitor_log(&self, table: &str) -> Vec<Vec<Value>> {
         let _ = table;
         Vec::new()
+    }
+
+    /// The monitor's counters.
+    fn monitor_stats(&self) -> MonitorStats {
+        MonitorStats::default()
     }
 
     /// Reads the files of certificates and keys again.

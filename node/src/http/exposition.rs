@@ -1,6 +1,7 @@
 //! The text format of Prometheus, version 0.0.4.
 
 use std::fmt::{Display, Write as _};
+use std::time::Duration;
 
 /// Collects families in order.
 #[derive(Debug, Default)]
@@ -15,6 +16,8 @@ pub(super) enum Kind {
     Counter,
     /// Goes up and down.
     Gauge,
+    /// A number of events and the sum of their durations.
+    Summary,
 }
 
 /// Adds samples to one family.
@@ -29,6 +32,7 @@ impl Exposition {
         let kind = match kind {
             Kind::Counter => "counter",
             Kind::Gauge => "gauge",
+            Kind::Summary => "summary",
         };
         self.push(format_args!("# HELP {name} {help}\n# TYPE {name} {kind}\n"));
         Family { text: &mut self.text, name }
@@ -52,7 +56,17 @@ impl Exposition {
 impl Family<'_> {
     /// One line.
     pub(super) fn sample(&mut self, labels: &[(&str, &str)], value: impl Display) {
-        self.text.push_str(self.name);
+        self.line("", labels, value);
+    }
+
+    /// The two lines of a summary.
+    pub(super) fn summary(&mut self, labels: &[(&str, &str)], count: u64, sum: Duration) {
+        self.line("_count", labels, count);
+        self.line("_sum", labels, sum.as_secs_f64());
+    }
+
+    fn line(&mut self, suffix: &str, labels: &[(&str, &str)], value: impl Display) {
+        self.text.extend([self.name, suffix]);
         for (position, (label, value)) in labels.iter().enumerate() {
             self.text.push(if position == 0 { '{' } else { ',' });
             self.text.push_str(label);

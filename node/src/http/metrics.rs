@@ -21,6 +21,7 @@ pub(super) fn render(facts: &Facts) -> String {
     let stats = facts.dataplane.stats();
     sessions(&mut out, &stats);
     pools(&mut out, &stats);
+    super::monitor::render(&mut out, &facts.monitor, &facts.runtime.effective().committed.domains);
     rules(&mut out, &stats);
     out.finish()
 }
@@ -166,7 +167,7 @@ fn pools(out: &mut Exposition, stats: &Stats) {
     for (protocol, endpoint, hostgroup, row) in &rows {
         status.sample(&[("protocol", protocol), ("hostgroup", hostgroup), ("endpoint", endpoint), ("status", row.status.as_pool_str())], 1);
     }
-    let mut latency = out.family("quorumsql_server_ping_seconds", Kind::Gauge, "Last ping of the monitor; 0 = none yet");
+    let mut latency = out.family("quorumsql_server_ping_seconds", Kind::Gauge, "Mean of the last three pings of the monitor; 0 = none yet");
     for (protocol, endpoint, hostgroup, row) in &rows {
         let value = std::time::Duration::from_micros(row.latency_us).as_secs_f64();
         latency.sample(&[("protocol", protocol), ("hostgroup", hostgroup), ("endpoint", endpoint)], value);

@@ -3,6 +3,7 @@
 
 mod exposition;
 mod metrics;
+mod monitor;
 
 use std::io;
 use std::net::SocketAddr;
@@ -23,6 +24,7 @@ use tokio::net::{TcpListener, TcpStream};
 use crate::doorway::Doorway;
 use crate::grpc::is_loopback;
 use crate::lifecycle::{Lifecycle, Stage};
+use crate::monitor::Monitor;
 use crate::runtime::Runtime;
 
 /// Nobody says who he is here, and a request is a line and some headers.
@@ -36,6 +38,7 @@ pub(crate) struct Facts {
     pub(crate) consensus: Consensus,
     pub(crate) dataplane: DataPlane,
     pub(crate) runtime: Arc<Runtime>,
+    pub(crate) monitor: Monitor,
     /// Metrics are shown to other machines too (`listen.allow_insecure`).
     pub(crate) open: bool,
 }

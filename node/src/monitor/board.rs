@@ -1,364 +1,258 @@
-//! What the checks have found, and what follows for one server by itself.
+//! The records of all servers, what follows from several of them together, and who is told of a change.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorumsql_dataplane::config::Protocol;
 use rusqlite::types::Value as SqlValue;
-use tokio::sync::watch;
-use tracing::{error, info, warn};
+use tokio::sync::{Notify, broadcast, watch};
+use tokio::time::{Instant, timeout_at};
 
-use super::check::{Check, CheckFailure, Kind, Round, ServerFact, Sign};
-use crate::runtime::{Observation, Observations, ProtocolTargets, Reachability, Role, Targets};
+use super::check::{Cause, Check, ProbeResult, Sign};
+use super::history::History;
+use super::record::{Change, Record};
+use super::stats::MonitorStats;
+use crate::runtime::{Target, Targets};
+use crate::topology::{DomainId, Observation, Observations, ServerId, Vote};
 
-/// Rows that are kept of one check of one server, however long the history is to be.
-const MAX_LOG: usize = 1000;
+/// Reports that wait for a slow receiver; it is told when it has missed some.
+const REPORTS: usize = 1024;
+/// For how long a domain that lost its last writable server is probed more often. Group Replication needs 22 s for an election, and
+/// outside managers about 30 s.
+const SEARCH_TIME: Duration = Duration::from_secs(60);
 
-/// A server: host and port.
-pub(super) type Server = (String, u16);
-
-/// A row of a `monitor.*_log` table.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct LogRow {
-    /// Start of the check, microseconds since 1970.
-    time_start_us: u64,
-    /// How long a successful one took, microseconds; 0 if it failed.
-    success_time_us: u64,
-    /// Answer of the role check.
-    role: Option<Role>,
-    /// Why it failed.
-    error: Option<String>,
+/// The holder should get this node's observation of a server now.
+#[derive(Clone, Debug)]
+pub(crate) struct Report {
+    pub(crate) server: ServerId,
+    /// Vote or facts differ from those before: the other nodes should look, too.
+    pub(crate) changed: bool,
 }
 
-impl LogRow {
-    /// In the order of the table's columns.
-    pub(super) fn values(self, (host, port): Server, kind: Kind) -> Vec<SqlValue> {
-        let integer = |number: u64| SqlValue::Integer(i64::try_from(number).unwrap_or(i64::MAX));
-        let mut values = vec![SqlValue::Text(host), integer(port.into()), integer(self.time_start_us), integer(self.success_time_us)];
-        if kind == Kind::Role {
-            values.push(self.role.map_or(SqlValue::Null, |role| integer((role == Role::Reader).into())));
-        }
-        values.push(self.error.map_or(SqlValue::Null, SqlValue::Text));
-        values
-    }
+/// What the task of a server has to do after a probe, besides its schedule.
+#[derive(Clone, Copy, Default)]
+pub(super) struct FollowUp {
+    /// Run the role check again at once.
+    pub(super) recheck: bool,
+    /// Use a new connection for the next probe.
+    pub(super) reconnect: bool,
+    /// Run the role check again soon.
+    pub(super) search: bool,
 }
 
-/// All records, and the channel on which their summary is published.
 pub(super) struct Board {
-    records: Mutex<BTreeMap<(Protocol, Server), Record>>,
-    observed: watch::Sender<Observations>,
+    state: Mutex<State>,
+    reports: broadcast::Sender<Report>,
+    /// `State::publish_at` has become earlier.
+    publication: Notify,
 }
 
-/// What is known of one server.
-#[derive(Debug, Default)]
-struct Record {
-    /// It is in a pair, so that its role is asked for.
-    paired: bool,
-    /// Missed pings from which on it counts as unreachable.
-    tolerated: u32,
-    /// Role checks without an answer from which on it counts as unreachable and read-only.
-    role_tolerated: u32,
-    /// For how long log rows are kept.
-    history: Duration,
-    /// Pings in a row that were not answered.
-    missed: u32,
-    /// Pings that ended, up to a few.
-    pinged: bool,
-    /// A ping was answered, ever.
-    lived: bool,
-    latency_us: u64,
-    /// A role check ended.
-    asked: bool,
-    /// Last answer to it.
-    role: Option<Role>,
-    /// Why the last role check failed; `None` = it did not.
-    role_failed: Option<CheckFailure>,
-    /// Role checks in a row that ended without an answer.
-    role_silent: u32,
-    /// Why the last check that found nobody did.
-    trouble: Option<Arc<str>>,
-    logs: BTreeMap<Kind, VecDeque<LogRow>>,
+#[derive(Default)]
+struct State {
+    servers: HashMap<ServerId, Entry>,
+    members: HashMap<DomainId, Vec<ServerId>>,
+    /// Domains without a writable server, and when the search for one ends.
+    searches: HashMap<DomainId, Instant>,
+    /// Distinct host names.
+    hosts: usize,
+    /// Servers whose newest probe found silence.
+    silent: usize,
+    /// When placement has to get new observations.
+    publish_at: Option<Instant>,
+    stats: MonitorStats,
+}
+
+struct Entry {
+    target: Arc<Target>,
+    requests: Arc<Notify>,
+    record: Record,
+    history: History,
 }
 
 impl Board {
-    pub(super) fn new() -> (Self, watch::Receiver<Observations>) {
-        let (observed, receiver) = watch::channel(Observations::default());
-        (Self { records: Mutex::default(), observed }, receiver)
+    pub(super) fn new() -> Self {
+        Self { state: Mutex::default(), reports: broadcast::Sender::new(REPORTS), publication: Notify::new() }
     }
 
-    /// Forgets servers that are no longer targets, and takes over the settings of those that are.
-    pub(super) fn retain(&self, targets: &Arc<Targets>) {
-        let mut records = self.records.lock();
-        let mut kept = BTreeMap::new();
-        for (protocol, side) in [(Protocol::Mysql, &targets.mysql), (Protocol::Pgsql, &targets.pgsql)] {
-            self.retain_side(protocol, side, &mut records, &mut kept);
+    /// Takes over `targets`. Returns those that are new or changed, each with what wakes its task.
+    pub(super) fn follow(&self, targets: &Targets) -> Vec<(Arc<Target>, Arc<Notify>)> {
+        let state = &mut *self.state.lock();
+        let mut old = std::mem::take(&mut state.servers);
+        let mut changed = Vec::new();
+        state.members.clear();
+        for (server, target) in targets {
+            let entry = match old.remove(server) {
+                Some(entry) if entry.target == *target => entry,
+                before => {
+                    let entry = Entry::new(target, before);
+                    changed.push((Arc::clone(target), Arc::clone(&entry.requests)));
+                    entry
+                }
+            };
+            state.servers.insert(server.clone(), entry);
+            target.domains.iter().for_each(|domain| state.members.entry(*domain).or_default().push(server.clone()));
         }
-        *records = kept;
-        self.publish(&records);
+        state.searches.retain(|domain, _| state.members.contains_key(domain));
+        state.hosts = targets.keys().map(|(_, address)| &address.host).collect::<HashSet<_>>().len();
+        state.silent = state.servers.values().filter(|entry| entry.record.is_silent()).count();
+        self.publish_soon(state, Change::Status, Instant::now());
+        changed
     }
 
-    fn retain_side(
-        &self,
-        protocol: Protocol,
-        side: &ProtocolTargets,
-        old: &mut BTreeMap<(Protocol, Server), Record>,
-        kept: &mut BTreeMap<(Protocol, Server), Record>,
-    ) {
-        for target in side.servers.iter().filter(|_| side.enabled) {
-            let key = (protocol, (target.host.clone(), target.port));
-            let mut record = old.remove(&key).unwrap_or_default();
-            record.paired = target.check.is_some();
-            record.tolerated = side.ping.tolerated;
-            record.role_tolerated = side.read_only.tolerated;
-            record.history = side.history;
-            kept.insert(key, record);
+    /// Takes the result of a probe. One for a target that has been replaced changes nothing.
+    pub(super) fn record(&self, target: &Arc<Target>, result: ProbeResult) -> FollowUp {
+        let state = &mut *self.state.lock();
+        let (servers, now) = (state.servers.len(), result.started + result.took);
+        let Some(entry) = state.servers.get_mut(&target.server).filter(|entry| Arc::ptr_eq(&entry.target, target)) else {
+            return FollowUp::default();
+        };
+        state.stats.add(target, &result);
+        entry.history.add(target, &result, servers);
+        let (is_role, cause, sign) = (matches!(result.check, Check::Role(_)), result.cause, result.sign());
+        let record = &mut entry.record;
+        let (old_vote, was_silent, was_writable) = (record.vote(), record.is_silent(), record.is_writable());
+        let change = record.on_probe(target, result);
+        let (vote, is_silent, is_writable) = (record.vote().unwrap_or_default(), record.is_silent(), record.is_writable());
+        let reconnect = is_role && record.is_unconfirmed();
+
+        if was_silent != is_silent {
+            state.count_silent(state.silent + usize::from(is_silent) - usize::from(was_silent));
+        }
+        if was_writable != is_writable {
+            target.domains.iter().for_each(|domain| state.update_search(*domain, now));
+        }
+        self.publish_soon(state, change, now);
+        let is_news = change == Change::Opinion;
+        if is_role && (is_news || matches!(cause, Cause::Request | Cause::Recheck)) {
+            // There may be no receiver.
+            let _ = self.reports.send(Report { server: target.server.clone(), changed: is_news && old_vote.is_some() });
+        }
+        let recheck = match sign {
+            _ if is_role => vote == Vote::Suspect || is_news && cause != Cause::Recheck && !vote.is_down(),
+            // Another check contradicts the vote.
+            None => target.role.is_some() && vote.is_down(),
+            Some(sign) => target.role.is_some() && vote == Vote::Up && sign != Sign::Answered,
+        };
+        let is_searching = |domain| state.searches.get(domain).is_some_and(|until| now < *until);
+        let search = matches!(vote, Vote::Up | Vote::Starting | Vote::DownRefused) && target.domains.iter().any(is_searching);
+        FollowUp { recheck, reconnect, search }
+    }
+
+    /// Placing servers takes time in proportion to their number, so changes are collected for as long.
+    fn publish_soon(&self, state: &mut State, change: Change, now: Instant) {
+        let for_each_server = |micros| Duration::from_micros(micros * state.servers.len() as u64);
+        let at = match change {
+            Change::Nothing => return,
+            Change::Latency => now + for_each_server(10_000).max(Duration::from_secs(2)),
+            Change::Lag => now + for_each_server(2_000),
+            Change::Status | Change::Opinion => now + for_each_server(50),
+        };
+        if state.publish_at.is_none_or(|planned| at < planned) {
+            state.publish_at = Some(at);
+            self.publication.notify_one();
         }
     }
 
-    /// Takes a result. One for a server that is no target any more changes nothing.
-    pub(super) fn record(&self, check: &Check, round: Round) {
-        let mut records = self.records.lock();
-        let address = &check.server.address;
-        let Some(record) = records.get_mut(&(check.server.protocol, (address.host.to_string(), address.port))) else { return };
-        record.log(check.kind, &round);
-        let name = address.to_string();
-        match check.kind {
-            Kind::Connect => {
-                if let Err(failure) = &round.result {
-                    warn!(server = name, error = failure.text, "monitor cannot connect");
+    /// Keeps `placement` up to date until it is aborted.
+    pub(super) async fn publish(self: Arc<Self>, placement: watch::Sender<Observations>) {
+        loop {
+            let planned = self.state.lock().publish_at;
+            match planned {
+                None => self.publication.notified().await,
+                Some(at) if Instant::now() < at => drop(timeout_at(at, self.publication.notified()).await),
+                Some(_) => {
+                    self.state.lock().publish_at = None;
+                    placement.send_replace(self.observations());
                 }
             }
-            Kind::Ping => record.ping(&name, &round),
-            Kind::Role => record.role(&name, &round),
         }
-        self.publish(&records);
     }
 
-    fn publish(&self, records: &BTreeMap<(Protocol, Server), Record>) {
-        let observation =
-            |((protocol, (host, port)), record): (&(_, Server), &Record)| Some(((*protocol, host.clone(), *port), record.observation()?));
-        let now: Observations = records.iter().filter_map(observation).collect();
-        self.observed.send_if_modified(|before| {
-            let changed = *before != now;
-            *before = now;
-            changed
-        });
+    pub(super) fn observations(&self) -> Observations {
+        let (state, now) = (self.state.lock(), Instant::now());
+        let mut all = Observations::with_capacity(state.servers.len());
+        all.extend(state.servers.iter().filter_map(|(server, entry)| Some((server.clone(), state.observation(entry, now)?))));
+        all
     }
 
-    pub(super) fn log(&self, protocol: Protocol, kind: Kind) -> Vec<(Server, LogRow)> {
-        let records = self.records.lock();
-        let of_protocol = records.iter().filter(|((of, _), _)| *of == protocol);
-        of_protocol
-            .flat_map(|((_, server), record)| record.logs.get(&kind).into_iter().flatten().map(|row| (server.clone(), row.clone())))
-            .collect()
+    pub(super) fn observation(&self, server: &ServerId) -> Option<Observation> {
+        let state = self.state.lock();
+        state.observation(state.servers.get(server)?, Instant::now())
+    }
+
+    pub(super) fn reports(&self) -> broadcast::Receiver<Report> {
+        self.reports.subscribe()
+    }
+
+    pub(super) fn request(&self, server: &ServerId) {
+        if let Some(entry) = self.state.lock().servers.get(server) {
+            entry.requests.notify_one();
+        }
+    }
+
+    pub(super) fn stats(&self) -> MonitorStats {
+        self.state.lock().stats.clone()
+    }
+
+    pub(super) fn log_table(&self, table: &str) -> Vec<Vec<SqlValue>> {
+        let Some((prefix, check)) = table.trim_end_matches("_log").split_once("_server_") else { return Vec::new() };
+        let protocol = if prefix == "mysql" { Protocol::Mysql } else { Protocol::Pgsql };
+        let state = self.state.lock();
+        let servers = state.servers.iter().filter(|(server, _)| server.0 == protocol);
+        let mut logs: Vec<_> = servers.map(|((_, address), entry)| (address.clone(), entry.history.rows(check))).collect();
+        drop(state);
+        logs.sort_by(|a, b| a.0.cmp(&b.0));
+        logs.iter().flat_map(|(address, rows)| rows.iter().map(|row| row.values(address))).collect()
     }
 }
 
-impl Record {
-    fn ping(&mut self, name: &str, round: &Round) {
-        self.pinged = true;
-        match &round.result {
-            Ok(_) => {
-                self.latency_us = (round.took.as_micros() as u64).max(1);
-                self.answered(name);
-            }
-            Err(failure) if failure.sign == Sign::Answered => self.answered(name),
-            Err(failure) => {
-                self.missed = self.missed.saturating_add(1);
-                self.trouble = Some(failure.text.as_str().into());
-                if self.missed == self.tolerated {
-                    error!(server = name, missed = self.missed, error = failure.text, "server missed its heartbeats, shunning it");
-                }
+impl State {
+    /// When several hosts are all silent, the fault is more likely this node's. A refusal shows that the network works.
+    fn is_isolated(&self) -> bool {
+        self.hosts >= 2 && self.silent == self.servers.len()
+    }
+
+    fn count_silent(&mut self, silent: usize) {
+        let was_isolated = self.is_isolated();
+        self.silent = silent;
+        if self.is_isolated() {
+            tracing::error!(servers = silent, "this node reaches no server and abstains from all votes; check its network");
+        } else if was_isolated {
+            tracing::info!("this node reaches a server again and votes");
+            for entry in self.servers.values_mut() {
+                entry.record.forgive_silence();
+                entry.requests.notify_one();
             }
         }
     }
 
-    fn answered(&mut self, name: &str) {
-        if self.missed >= self.tolerated.max(1) {
-            info!(server = name, "server answers again");
-        }
-        self.missed = 0;
-        self.lived = true;
-    }
-
-    fn role(&mut self, name: &str, round: &Round) {
-        self.asked = true;
-        match &round.result {
-            Ok(ServerFact::Role(role)) => {
-                if self.role != Some(*role) || self.is_silent() {
-                    info!(server = name, read_only = *role == Role::Reader, "role of the server");
-                }
-                self.role = Some(*role);
-                (self.role_failed, self.role_silent) = (None, 0);
-            }
-            Ok(ServerFact::Answers) => {}
-            Err(failure) => self.role_check_failed(name, failure),
-        }
-    }
-
-    fn role_check_failed(&mut self, name: &str, failure: &CheckFailure) {
-        if self.role_failed.as_ref() != Some(failure) {
-            warn!(server = name, error = failure.text, "role check failed; the last answer stays");
-            self.role_failed = Some(failure.clone());
-        }
-        if failure.sign != Sign::Answered {
-            self.trouble = Some(failure.text.as_str().into());
-        }
-        if failure.sign == Sign::Silent {
-            self.role_silent = self.role_silent.saturating_add(1);
-            if self.role_silent == self.role_tolerated {
-                error!(server = name, missed = self.role_silent, "server missed its role checks, taking it for read-only and shunning it");
-            }
+    fn update_search(&mut self, domain: DomainId, now: Instant) {
+        let members = || self.members.get(&domain).into_iter().flatten().filter_map(|server| self.servers.get(server));
+        if members().any(|entry| entry.record.is_writable()) {
+            self.searches.remove(&domain);
         } else {
-            self.role_silent = 0;
+            members().for_each(|entry| entry.requests.notify_one());
+            self.searches.insert(domain, now + SEARCH_TIME);
         }
     }
 
-    /// Whether so many role checks went unanswered that it counts as read-only: another server may have taken its place. Nothing is sent
-    /// to it either, as it would not answer that.
-    fn is_silent(&self) -> bool {
-        self.paired && self.role_silent >= self.role_tolerated.max(1)
-    }
-
-    fn log(&mut self, kind: Kind, round: &Round) {
-        let rows = self.logs.entry(kind).or_default();
-        let start = micros(round.started);
-        let oldest = start.saturating_sub(self.history.as_micros() as u64);
-        while rows.len() >= MAX_LOG || rows.front().is_some_and(|row| row.time_start_us < oldest) {
-            rows.pop_front();
-        }
-        let (success_time_us, role, error) = match &round.result {
-            Ok(ServerFact::Answers) => (round.took.as_micros() as u64, None, None),
-            Ok(ServerFact::Role(role)) => (round.took.as_micros() as u64, Some(*role), None),
-            Err(failure) => (0, None, Some(failure.text.clone())),
-        };
-        rows.push_back(LogRow { time_start_us: start, success_time_us, role, error });
-    }
-
-    /// There is one of a server of a pair once its role check has ended, of one outside of pairs once a ping has.
-    fn observation(&self) -> Option<Observation> {
-        if !(if self.paired { self.asked } else { self.pinged }) {
-            return None;
-        }
-        // One that has never answered is not waited for: nothing good is known of it.
-        let alive = self.missed < self.tolerated.max(1) && (self.lived || self.missed == 0);
-        let found_nobody = self.role_failed.as_ref().is_some_and(|failure| failure.sign != Sign::Answered);
-        let role_known = !self.paired || self.role.is_some() || !found_nobody;
-        let reachability = match &self.trouble {
-            Some(trouble) if !alive || !role_known || self.is_silent() => Reachability::Unreachable(Arc::clone(trouble)),
-            _ => Reachability::Reachable,
-        };
-        let role = if self.is_silent() { Some(Role::Reader) } else { self.role.filter(|_| self.paired) };
-        Some(Observation { role, reachability, latency_us: self.latency_us })
+    fn observation(&self, entry: &Entry, now: Instant) -> Option<Observation> {
+        let observation = entry.record.observation(&entry.target, now)?;
+        Some(if self.is_isolated() { Observation { vote: Vote::Abstain, ..observation } } else { observation })
     }
 }
 
-fn micros(time: SystemTime) -> u64 {
-    time.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_micros() as u64)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn round(result: Result<ServerFact, CheckFailure>) -> Round {
-        Round { started: UNIX_EPOCH + Duration::from_secs(1), took: Duration::from_micros(700), result }
-    }
-
-    fn refused() -> Round {
-        round(Err(CheckFailure { text: "refused".into(), sign: Sign::Absent }))
-    }
-
-    fn denied() -> Round {
-        round(Err(CheckFailure { text: "access denied".into(), sign: Sign::Answered }))
-    }
-
-    fn record(paired: bool) -> Record {
-        Record { paired, tolerated: 3, role_tolerated: 3, history: Duration::from_secs(60), ..Record::default() }
-    }
-
-    fn probed(role: Option<Role>, reachable: bool, latency_us: u64) -> Option<Observation> {
-        let reachability = if reachable { Reachability::Reachable } else { Reachability::Unreachable("refused".into()) };
-        Some(Observation { role, reachability, latency_us })
-    }
-
-    #[test]
-    fn a_server_of_a_pair_is_nothing_until_its_role_was_asked_for() {
-        let mut one = record(true);
-        one.ping("a", &round(Ok(ServerFact::Answers)));
-        assert_eq!(one.observation(), None);
-        one.role("a", &round(Ok(ServerFact::Role(Role::Reader))));
-        assert_eq!(one.observation(), probed(Some(Role::Reader), true, 700));
-        let mut other = record(false);
-        assert_eq!(other.observation(), None);
-        other.ping("a", &round(Ok(ServerFact::Answers)));
-        assert_eq!(other.observation(), probed(None, true, 700));
-    }
-
-    #[test]
-    fn failed_checks_keep_the_last_role() {
-        let mut one = record(true);
-        one.role("a", &round(Ok(ServerFact::Role(Role::Writer))));
-        one.role("a", &refused());
-        one.role("a", &denied());
-        assert_eq!(one.observation(), probed(Some(Role::Writer), true, 0));
-    }
-
-    #[test]
-    fn a_server_that_was_never_there_is_unreachable_at_once() {
-        let mut one = record(true);
-        one.role("a", &refused());
-        assert_eq!(one.observation(), probed(None, false, 0));
-        // A wrong password of the monitor takes no server out of use.
-        one.role("a", &denied());
-        one.ping("a", &denied());
-        assert_eq!(one.observation(), probed(None, true, 0));
-    }
-
-    #[test]
-    fn a_server_that_is_silent_counts_as_read_only_and_gets_nothing() {
-        let timeout = || round(Err(CheckFailure { text: "timeout".into(), sign: Sign::Silent }));
-        let mut one = record(true);
-        one.role("a", &round(Ok(ServerFact::Role(Role::Writer))));
-        for other in [refused(), denied()] {
-            one.role("a", &timeout());
-            one.role("a", &timeout());
-            one.role("a", &other);
-            assert_eq!(one.observation(), probed(Some(Role::Writer), true, 0), "in a row");
-        }
-        (0..3).for_each(|_| one.role("a", &timeout()));
-        // The last ping was answered, and the next one is not due yet.
-        one.ping("a", &round(Ok(ServerFact::Answers)));
-        let reachability = Reachability::Unreachable("timeout".into());
-        assert_eq!(one.observation(), Some(Observation { role: Some(Role::Reader), reachability, latency_us: 700 }));
-        one.role("a", &round(Ok(ServerFact::Role(Role::Writer))));
-        assert_eq!(one.observation(), probed(Some(Role::Writer), true, 700));
-    }
-
-    #[test]
-    fn missed_pings_count_in_a_row() {
-        let mut one = record(false);
-        one.ping("a", &round(Ok(ServerFact::Answers)));
-        one.ping("a", &refused());
-        one.ping("a", &refused());
-        assert_eq!(one.observation(), probed(None, true, 700));
-        one.ping("a", &refused());
-        assert_eq!(one.observation(), probed(None, false, 700));
-        one.ping("a", &round(Ok(ServerFact::Answers)));
-        assert_eq!(one.observation(), probed(None, true, 700));
-    }
-
-    #[test]
-    fn logs_are_bounded() {
-        let mut one = record(false);
-        for _ in 0..MAX_LOG + 5 {
-            one.log(Kind::Ping, &refused());
-        }
-        assert_eq!(one.logs[&Kind::Ping].len(), MAX_LOG);
-        one.history = Duration::from_secs(1);
-        one.log(Kind::Ping, &Round { started: UNIX_EPOCH + Duration::from_secs(10), ..refused() });
-        assert_eq!(one.logs[&Kind::Ping].len(), 1);
+impl Entry {
+    /// Keeps what `before` knew of the server, as far as it holds for `target`.
+    fn new(target: &Arc<Target>, before: Option<Self>) -> Self {
+        let kept = before.map(|mut entry| {
+            entry.record.retarget(&entry.target, target);
+            entry.history.retarget(target);
+            (entry.record, entry.history)
+        });
+        let (record, history) = kept.unwrap_or_default();
+        Self { target: Arc::clone(target), requests: Arc::default(), record, history }
     }
 }

@@ -1,190 +1,198 @@
-//! One check of one server, for ever: wait, ask, write down.
+//! What a server is asked, what it answers, and what a failure says about it.
 
 use std::io::{self, ErrorKind};
-use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
-use quorumsql_dataplane::config::Protocol;
 use quorumsql_dataplane::pool::{ConnectError, ServerError};
-use quorumsql_dataplane::probe::{ProbeAccount, ProbeConnection, ProbedServer, Prober};
-use tokio::time::{MissedTickBehavior, interval, timeout};
+use tokio::time::Instant;
 
-use super::board::Board;
-use super::{mysql, pgsql};
-use crate::runtime::{CheckType, Role, Schedule};
+use crate::runtime::{RoleCheck, Schedule, Target};
+use crate::topology::Facts;
 
-/// Every so many rounds a check uses a new connection: a wedged server may still serve old ones.
-const FRESH_EVERY: u32 = 10;
-/// An interval of nothing would be a busy loop.
-const SHORTEST: Duration = Duration::from_millis(10);
-
-/// What is asked.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
-pub(super) enum Kind {
+/// One kind of question.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Check {
+    Role(RoleCheck),
+    Ping,
+    Lag,
     /// Whether a new connection can be opened.
     Connect,
-    /// Whether the server answers.
-    Ping,
-    /// Whether it is writable.
-    Role,
 }
 
-/// A check and all its settings: another setting is another check.
-#[derive(Clone, PartialEq, Eq, Hash)]
-pub(super) struct Check {
-    pub(super) kind: Kind,
-    pub(super) server: ProbedServer,
-    pub(super) account: Arc<ProbeAccount>,
-    /// What tells writer from reader.
-    pub(super) role_check: CheckType,
-    pub(super) schedule: Schedule,
-}
-
-/// What a server said of itself. Another kind of check adds a case.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum ServerFact {
-    /// It answers.
-    Answers,
-    /// Whether it takes writes: `read_only`, `pg_is_in_recovery()`.
-    Role(Role),
-}
-
-/// Why a check failed.
+/// What a successful probe found.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct CheckFailure {
-    /// For the log.
+pub(super) enum Answer {
+    /// The facts, and why some of them could not be read.
+    Role(Facts, Option<String>),
+    /// The round trip, without a login that came before it.
+    Ping(Duration),
+    /// Seconds; 0 for a server that is no replica, `None` for NULL.
+    Lag(Option<u64>),
+    Connected,
+}
+
+/// Why a probe failed.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Failure {
     pub(super) text: String,
     pub(super) sign: Sign,
 }
 
-/// What a failure says of the server.
+/// What a failure says about the server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Sign {
-    /// It lives: access denied, too many connections, or it may not have the monitor's password.
+    /// It runs and may well serve clients: access denied, too many connections, an answer that makes no sense.
     Answered,
-    /// Nobody is there, or nobody who serves.
-    Absent,
-    /// Nothing came in time: it may be alive.
+    /// It runs, but takes no connection from this node: the host is blocked, or TLS fails.
+    Barred,
+    /// It is starting or shutting down.
+    Starting,
+    /// The connection was refused, or ended before the login did.
+    Refused,
+    /// Nothing came in time, or there is no route.
     Silent,
+    /// Nothing, as the fault is this node's: the name does not resolve, or there are no descriptors left.
+    Local,
 }
 
-/// How a round ended.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Round {
-    pub(super) started: SystemTime,
+/// Why a probe runs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Cause {
+    /// Its interval is over.
+    Schedule,
+    /// A burst or a passive signal.
+    Request,
+    /// The probe before it failed or found something new.
+    Recheck,
+    /// The domain has just lost its writable server.
+    Search,
+}
+
+/// One probe that has ended.
+#[derive(Clone, Debug)]
+pub(super) struct ProbeResult {
+    pub(super) check: Check,
+    pub(super) cause: Cause,
+    pub(super) started: Instant,
+    /// `started` by the wall clock.
+    pub(super) time: SystemTime,
     pub(super) took: Duration,
-    pub(super) result: Result<ServerFact, CheckFailure>,
+    /// For how long this node did not run when it should have: at the probe's start, or at its deadline.
+    pub(super) delay: Duration,
+    pub(super) answer: Result<Answer, Failure>,
 }
 
-/// Runs the check until it is aborted.
-pub(super) async fn run(check: Check, prober: Prober, board: Arc<Board>) {
-    let mut rounds = interval(check.schedule.interval.max(SHORTEST));
-    rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut kept = None;
-    let mut count: u32 = 0;
-    loop {
-        rounds.tick().await;
-        if count.is_multiple_of(FRESH_EVERY) || check.kind == Kind::Connect {
-            kept = None;
+impl Check {
+    /// The check from which the vote on a server comes.
+    pub(super) fn main(target: &Target) -> Self {
+        target.role.map_or(Self::Ping, Self::Role)
+    }
+
+    /// All checks of a server, the main one first.
+    pub(super) fn all(target: &Target) -> impl Iterator<Item = Self> {
+        [target.role.map(Self::Role), Some(Self::Ping), target.lag.then_some(Self::Lag), Some(Self::Connect)].into_iter().flatten()
+    }
+
+    pub(super) fn schedule(self, target: &Target) -> Schedule {
+        match self {
+            Self::Role(RoleCheck::ReadOnly(_)) => target.settings.read_only,
+            Self::Role(RoleCheck::Galera) => target.settings.galera,
+            Self::Role(RoleCheck::Group) => target.settings.group,
+            Self::Ping => target.settings.ping,
+            Self::Lag => target.settings.lag,
+            Self::Connect => target.settings.connect,
         }
-        count = count.wrapping_add(1);
-        let (started, clock) = (SystemTime::now(), Instant::now());
-        let limit = check.schedule.timeout;
-        // Name resolution, connecting, TLS and login included.
-        let result = match timeout(limit, ask(&check, &prober, kept.take())).await {
-            Ok(Ok((connection, found))) => {
-                kept = Some(connection);
-                Ok(found)
-            }
-            Ok(Err(failure)) => Err(failure),
-            Err(_) => Err(CheckFailure { text: format!("timeout after {} ms", limit.as_millis()), sign: Sign::Silent }),
-        };
-        board.record(&check, Round { started, took: clock.elapsed(), result });
+    }
+
+    /// As in the names of its table and its counters.
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Role(RoleCheck::ReadOnly(_)) => "read_only",
+            Self::Role(RoleCheck::Galera) => "galera",
+            Self::Role(RoleCheck::Group) => "group_replication",
+            Self::Ping => "ping",
+            Self::Lag => "replication_lag",
+            Self::Connect => "connect",
+        }
     }
 }
 
-/// Asks on the kept connection; if that is broken, on a new one.
-#[tracing::instrument(name = "monitor.probe", skip_all, fields(probe.kind = ?check.kind))]
-async fn ask(check: &Check, prober: &Prober, kept: Option<ProbeConnection>) -> Result<(ProbeConnection, ServerFact), CheckFailure> {
-    if let Some(mut connection) = kept
-        && let Ok(found) = query(check, &mut connection).await
-    {
-        return Ok((connection, found));
+impl ProbeResult {
+    /// Whether this node was held up for so long that the result says more about it than about the server.
+    pub(super) fn is_late(&self, target: &Target) -> bool {
+        let schedule = self.check.schedule(target);
+        self.delay > schedule.interval.max(schedule.timeout)
     }
-    let mut connection = prober.connect(check.server.clone(), Arc::clone(&check.account)).await?;
-    let found = query(check, &mut connection).await?;
-    Ok((connection, found))
-}
 
-async fn query(check: &Check, connection: &mut ProbeConnection) -> Result<ServerFact, CheckFailure> {
-    match check.kind {
-        Kind::Connect => {}
-        Kind::Ping => drop(connection.query("SELECT 1").await?),
-        Kind::Role => return role(check, connection).await,
+    /// `None` = it succeeded.
+    pub(super) fn sign(&self) -> Option<Sign> {
+        self.answer.as_ref().err().map(|failure| failure.sign)
     }
-    Ok(ServerFact::Answers)
 }
 
-async fn role(check: &Check, connection: &mut ProbeConnection) -> Result<ServerFact, CheckFailure> {
-    let (statement, is_read_only): (_, fn(&str) -> Option<bool>) = match check.server.protocol {
-        Protocol::Mysql => (mysql::role_statement(check.role_check), mysql::is_read_only),
-        Protocol::Pgsql => (pgsql::ROLE_STATEMENT, pgsql::is_read_only),
-    };
-    let answer = connection.query(statement).await?;
-    let value = answer.rows.first().and_then(|row| row.first()?.as_deref());
-    // Unknown is unknown, not read-only (E5.1 W12).
-    let unclear = || CheckFailure { text: format!("{value:?} is neither on nor off"), sign: Sign::Answered };
-    value.and_then(is_read_only).map(|on| ServerFact::Role(Role::of_read_only(on))).ok_or_else(unclear)
+impl Failure {
+    /// Characters of an error text that are kept: the server chooses its length.
+    const MAX_TEXT: usize = 600;
+
+    pub(super) fn new(sign: Sign, text: &str) -> Self {
+        Self { text: text.chars().take(Self::MAX_TEXT).collect(), sign }
+    }
+
+    /// Says what to do about an error that the server answered with, if it is about privileges.
+    pub(super) fn needing(grant: &str, error: ConnectError) -> Self {
+        let is_denied = matches!(server_error(&error), Some(ServerError { code: 1044 | 1142 | 1227, .. }));
+        let failure = Self::from(error);
+        if is_denied { Self { text: format!("{}; grant {grant} to the monitor's user", failure.text), ..failure } } else { failure }
+    }
 }
 
-impl From<ConnectError> for CheckFailure {
+impl From<ConnectError> for Failure {
     fn from(error: ConnectError) -> Self {
-        let (text, serves) = match &error {
-            ConnectError::Server { error: ServerError { code: 0, sqlstate, message, .. }, .. } => {
-                (format!("{}: {message}", String::from_utf8_lossy(sqlstate)), pgsql::serves(sqlstate))
-            }
-            ConnectError::Server { error: ServerError { code, sqlstate, message, .. }, .. } => {
-                (format!("{code} ({}): {message}", String::from_utf8_lossy(sqlstate)), mysql::serves(*code))
-            }
+        let text = match server_error(&error) {
+            Some(ServerError { code: 0, sqlstate, message, .. }) => format!("{}: {message}", String::from_utf8_lossy(sqlstate)),
+            Some(ServerError { code, sqlstate, message, .. }) => format!("{code} ({}): {message}", String::from_utf8_lossy(sqlstate)),
+            None => error.to_string(),
+        };
+        let sign = match &error {
+            ConnectError::Server { error, .. } => sign_of_answer(error),
+            ConnectError::Io(error) => sign_of_socket(error),
+            ConnectError::Timeout => Sign::Silent,
+            ConnectError::Protocol(_) => Sign::Refused,
+            ConnectError::Tls(_) => Sign::Barred,
             // It asks for a way to log in that we do not have (MySQL 9 does so for accounts that do not exist, too), or that we do not take.
-            ConnectError::Unusable(_) | ConnectError::UnknownServer(_) => (error.to_string(), true),
-            _ => (error.to_string(), false),
+            ConnectError::Unusable(_) | ConnectError::UnknownServer(_) => Sign::Answered,
         };
-        let silent =
-            |error: &io::Error| matches!(error.kind(), ErrorKind::TimedOut | ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable);
-        let sign = match error {
-            _ if serves => Sign::Answered,
-            ConnectError::Io(error) if silent(&error) => Sign::Silent,
-            _ => Sign::Absent,
-        };
-        Self { text, sign }
+        Self::new(sign, &text)
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use quorumsql_dataplane::pool::Fault;
+/// The error, if it is the server's own.
+pub(super) fn server_error(error: &ConnectError) -> Option<&ServerError> {
+    match error {
+        ConnectError::Server { error, .. } => Some(error),
+        _ => None,
+    }
+}
 
-    use super::*;
+fn sign_of_answer(error: &ServerError) -> Sign {
+    match (error.code, &error.sqlstate) {
+        // Galera is not ready; shutdown in progress; the server is not available; `offline_mode`.
+        (1047 | 1053 | 3168 | 3032, _) | (0, b"57P01" | b"57P02" | b"57P03") => Sign::Starting,
+        // The host is blocked, or not allowed.
+        (1129 | 1130, _) => Sign::Barred,
+        _ => Sign::Answered,
+    }
+}
 
-    #[test]
-    fn what_tells_that_a_server_answers() {
-        let server = |code, sqlstate: &[u8; 5]| {
-            let error = ServerError { code, sqlstate: *sqlstate, message: "no".into(), raw: Vec::new() };
-            ConnectError::Server { error, fault: Fault::Server }
-        };
-        for (error, text, sign) in [
-            (server(1045, b"28000"), "1045 (28000): no", Sign::Answered),
-            (server(1053, b"08S01"), "1053 (08S01): no", Sign::Absent),
-            (server(1130, b"HY000"), "1130 (HY000): no", Sign::Absent),
-            (server(0, b"28P01"), "28P01: no", Sign::Answered),
-            (server(0, b"57P03"), "57P03: no", Sign::Absent),
-            (ConnectError::Unusable("sha256_password".into()), "sha256_password", Sign::Answered),
-            (ConnectError::Protocol("closed".into()), "closed", Sign::Absent),
-            (ConnectError::Io(ErrorKind::ConnectionRefused.into()), "connection refused", Sign::Absent),
-            (ConnectError::Io(ErrorKind::HostUnreachable.into()), "host unreachable", Sign::Silent),
-        ] {
-            assert_eq!(CheckFailure::from(error), CheckFailure { text: text.into(), sign });
-        }
+fn sign_of_socket(error: &io::Error) -> Sign {
+    use ErrorKind::*;
+    match error.kind() {
+        ConnectionRefused | ConnectionReset | ConnectionAborted | BrokenPipe | UnexpectedEof | NotConnected => Sign::Refused,
+        // The file of a Unix socket.
+        NotFound if error.raw_os_error().is_some() => Sign::Refused,
+        TimedOut | HostUnreachable | NetworkUnreachable | NetworkDown => Sign::Silent,
+        // A TLS alert.
+        InvalidData => Sign::Barred,
+        _ => Sign::Local,
     }
 }

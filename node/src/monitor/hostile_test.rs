@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorumsql_chaos::certificates::{Authority, Validity};
-use quorumsql_dataplane::config::{Protocol, RuntimeState, TlsMode};
+use quorumsql_dataplane::config::{Protocol, RuntimeState, ServerAddress, TlsMode};
 use quorumsql_dataplane::tls::{ClientTls, Connector, Fingerprint, ServerTls, TlsIdentity, Trust};
 use quorumsql_dataplane::{DataPlane, DataPlaneOptions};
 use quorumsql_wire::mysql::error_code::ACCESS_DENIED;
@@ -22,8 +22,9 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::Monitor;
-use super::live_test::side;
-use crate::runtime::{Observations, Reachability, Target, Targets};
+use super::scripted_test::targets;
+use crate::runtime::{MonitorSettings, Target};
+use crate::topology::Observations;
 
 const PASSWORD: &str = "what nobody may read";
 
@@ -147,15 +148,13 @@ async fn probe(request: Request, encrypted: bool) -> (Vec<u8>, String) {
     let plane = DataPlane::start(DataPlaneOptions { threads: 1, slot: 1 }, RuntimeState::default()).expect("threads");
     plane.keep_known_servers(known).expect("the file can be read");
     let connector = Connector::new(TlsMode::Require, &Trust::default(), None, Arc::new(NoKeyLog)).expect("it can be used");
-    let mut probed = side(&[], PASSWORD);
-    probed.servers = vec![Target { host: host.clone(), port, use_ssl: encrypted, check: None }];
-    probed.tls = ServerTls::new(connector);
-    let none = side(&[], PASSWORD);
-    let targets = if protocol == Protocol::Mysql { Targets { mysql: probed, pgsql: none } } else { Targets { mysql: none, pgsql: probed } };
-    let targets = watch::Sender::new(Arc::new(targets));
+    let server = (protocol, ServerAddress { host: host.into(), port });
+    let settings = MonitorSettings::with(&[("password", PASSWORD), ("ping_timeout", "30000")]);
+    let tls = if encrypted { ServerTls::new(connector) } else { ServerTls::DISABLE };
+    let targets = watch::Sender::new(targets([Target { tls, ..Target::new(server.clone(), settings.into()) }]));
     let (monitor, mut observed) = Monitor::start(targets.subscribe(), plane.start_prober().expect("a thread"));
     // It answers, and stays in use: the monitor's login says nothing about those of clients.
-    let answers = |now: &Observations| now.of(protocol, &host, port).is_some_and(|one| one.reachability == Reachability::Reachable);
+    let answers = |now: &Observations| now.get(&server).is_some_and(|one| one.local.unreachable.is_none());
     assert!(timeout(Duration::from_secs(30), observed.wait_for(answers)).await.is_ok(), "{request:?}: {:?}", *observed.borrow());
     let table = if protocol == Protocol::Mysql { "mysql_server_ping_log" } else { "pgsql_server_ping_log" };
     let log = monitor.log_table(table);

@@ -1,129 +1,108 @@
-//! The monitor against real servers.
+//! The facts that the monitor reads from real servers.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorumsql_chaos::process::Signal;
-use quorumsql_chaos::servers::{MariaDb, Mysql9, Postgres};
-use quorumsql_dataplane::config::{Protocol, RuntimeState};
-use quorumsql_dataplane::probe::Prober;
-use quorumsql_dataplane::tls::ServerTls;
+use quorumsql_chaos::process::{Signal, wait_for};
+use quorumsql_chaos::servers::{MariaDb, Postgres};
+use quorumsql_dataplane::config::{Protocol, RuntimeState, ServerAddress};
 use quorumsql_dataplane::{DataPlane, DataPlaneOptions};
 use tokio::sync::watch;
-use tokio::time::timeout;
 
 use super::Monitor;
-use crate::runtime::{CheckType, Observations, ProtocolTargets, Reachability, Role, Schedule, Target, Targets};
+use super::scripted_test::targets;
+use crate::runtime::{MonitorSettings, RoleCheck, Target, Targets};
+use crate::topology::{CheckType, Facts, Observation, Vote};
 
-const HOST: &str = "127.0.0.1";
+const PAIR: RoleCheck = RoleCheck::ReadOnly(CheckType::ReadOnly);
 
-pub(super) fn side(ports: &[u16], password: &str) -> ProtocolTargets {
-    let check = Some(CheckType::ReadOnly);
-    let schedule = |tolerated| Schedule { interval: Duration::from_millis(50), timeout: Duration::from_secs(5), tolerated };
-    ProtocolTargets {
-        enabled: true,
-        servers: ports.iter().map(|port| Target { host: HOST.into(), port: *port, use_ssl: false, check }).collect(),
-        username: "monitor".into(),
-        password: password.into(),
-        dbname: "postgres".into(),
-        tls: ServerTls::DISABLE,
-        connect: schedule(1),
-        ping: schedule(3),
-        read_only: schedule(3),
-        history: Duration::from_secs(60),
+struct Node {
+    protocol: Protocol,
+    monitor: Monitor,
+    targets: watch::Sender<Arc<Targets>>,
+}
+
+impl Node {
+    fn start(protocol: Protocol) -> Self {
+        let plane = DataPlane::start(DataPlaneOptions { threads: 1, slot: 1 }, RuntimeState::default());
+        let prober = plane.and_then(|plane| plane.start_prober()).expect("threads and descriptors");
+        let targets = watch::Sender::default();
+        Self { protocol, monitor: Monitor::start(targets.subscribe(), prober).0, targets }
+    }
+
+    fn check(&self, ports: &[u16], role: RoleCheck, variables: &[(&str, &str)]) {
+        let quick = [("read_only_interval", "100"), ("galera_healthcheck_interval", "100"), ("ping_interval", "3600000")];
+        let settings = Arc::new(MonitorSettings::with(&[&quick, variables].concat()));
+        let target = |port: &u16| Target { role: Some(role), ..Target::new((self.protocol, address(*port)), Arc::clone(&settings)) };
+        self.targets.send_replace(targets(ports.iter().map(target)));
+    }
+
+    fn until(&self, port: u16, what: &str, test: impl Fn(&Observation) -> bool) -> Observation {
+        wait_for(what, Duration::from_secs(60), || self.monitor.observation(&(self.protocol, address(port))).filter(&test))
+    }
+
+    fn facts(&self, port: u16, what: &str, test: impl Fn(&Facts) -> bool) -> Facts {
+        self.until(port, what, |seen| seen.fresh_facts().is_some_and(&test)).facts.expect("they are fresh")
     }
 }
 
-fn prober() -> Prober {
-    let plane = DataPlane::start(DataPlaneOptions { threads: 1, slot: 1 }, RuntimeState::default());
-    plane.and_then(|plane| plane.start_prober()).expect("threads and descriptors")
+fn address(port: u16) -> ServerAddress {
+    ServerAddress { host: "127.0.0.1".into(), port }
 }
 
-fn mysql(ports: &[u16], password: &str) -> watch::Sender<Arc<Targets>> {
-    watch::Sender::new(Arc::new(Targets { mysql: side(ports, password), pgsql: side(&[], password) }))
-}
-
-fn pgsql(ports: &[u16]) -> watch::Sender<Arc<Targets>> {
-    watch::Sender::new(Arc::new(Targets { mysql: side(&[], "monitor"), pgsql: side(ports, "monitor") }))
-}
-
-/// Waits until a server is seen as writer or reader, reachable or not.
-pub(super) async fn until(observed: &mut watch::Receiver<Observations>, protocol: Protocol, port: u16, want: (Option<Role>, bool)) {
-    let seen = |now: &Observations| {
-        now.of(protocol, HOST, port).is_some_and(|one| (one.role, one.reachability == Reachability::Reachable) == want)
-    };
-    let found = timeout(Duration::from_secs(60), observed.wait_for(seen)).await.map(|answer| answer.is_ok());
-    assert_eq!(found, Ok(true), "{port} is not seen as {want:?}: {:?}", *observed.borrow());
+fn has_error(seen: &Observation, text: &str) -> bool {
+    seen.error.as_ref().is_some_and(|error| error.contains(text))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn mariadb_changes_its_role_dies_and_returns() {
-    let mut server = MariaDb::start(1, &[]);
-    let targets = mysql(&[server.port], "monitor");
-    let (monitor, mut observed) = Monitor::start(targets.subscribe(), prober());
-    until(&mut observed, Protocol::Mysql, server.port, (Some(Role::Writer), true)).await;
-    let _set = server.root("SET GLOBAL read_only=1");
-    until(&mut observed, Protocol::Mysql, server.port, (Some(Role::Reader), true)).await;
-    server.process.kill();
-    // The last answer to the role check stays.
-    until(&mut observed, Protocol::Mysql, server.port, (Some(Role::Reader), false)).await;
-    server.restart();
-    until(&mut observed, Protocol::Mysql, server.port, (Some(Role::Writer), true)).await;
-    let log = monitor.log_table("mysql_server_read_only_log");
-    assert!(log.iter().all(|row| row.len() == 6));
-    assert!(!monitor.log_table("mysql_server_ping_log").is_empty() && !monitor.log_table("mysql_server_connect_log").is_empty());
+async fn mariadb_replicates_hangs_dies_and_returns() {
+    let [mut writer, replica] = MariaDb::replicated();
+    let node = Node::start(Protocol::Mysql);
+    node.check(&[writer.port], PAIR, &[("password", "wrong")]);
+    let denied = node.until(writer.port, "a denial", |seen| seen.vote == Vote::UpUnknown);
+    assert!(has_error(&denied, "1045") && denied.local.unreachable.is_none(), "{denied:?}");
 
-    targets.send_replace(Arc::new(Targets { mysql: side(&[], "monitor"), pgsql: side(&[], "monitor") }));
-    let gone = observed.wait_for(|now| now.of(Protocol::Mysql, HOST, server.port).is_none());
-    assert!(timeout(Duration::from_secs(60), gone).await.is_ok());
-}
+    node.check(&[writer.port, replica.port], PAIR, &[]);
+    let _created = writer.root("CREATE TABLE demo.t (id INT)");
+    let written = node.facts(writer.port, "a position", |facts| facts.position().is_some() && facts.sources() == Some(&[]));
+    let follows = |facts: &Facts| facts.replicates_from(&address(writer.port), &written) == Some(true);
+    let applied = node.facts(replica.port, "a replica", |facts| follows(facts) && facts.position() == written.position());
+    assert_eq!((written.read_only(), applied.read_only()), (Some(false), Some(true)));
 
-/// Its address still takes connections, and its last ping was answered.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_writer_that_hangs_is_none_long_before_its_pings_are_missed() {
-    let server = MariaDb::start(1, &[]);
-    let mut side = side(&[server.port], "monitor");
-    side.ping.interval = Duration::from_secs(3600);
-    side.read_only.timeout = Duration::from_millis(500);
-    let targets = watch::Sender::new(Arc::new(Targets { mysql: side, pgsql: self::side(&[], "monitor") }));
-    let (_monitor, mut observed) = Monitor::start(targets.subscribe(), prober());
-    until(&mut observed, Protocol::Mysql, server.port, (Some(Role::Writer), true)).await;
-    server.process.signal(Signal::STOP);
-    until(&mut observed, Protocol::Mysql, server.port, (Some(Role::Reader), false)).await;
-    server.process.signal(Signal::CONT);
-    until(&mut observed, Protocol::Mysql, server.port, (Some(Role::Writer), true)).await;
+    writer.process.signal(Signal::STOP);
+    node.until(writer.port, "silence, long before a ping", |seen| seen.vote == Vote::DownSilent && seen.local.unreachable.is_some());
+    writer.process.kill();
+    assert_eq!(node.until(writer.port, "refusals", |seen| seen.vote == Vote::DownRefused).facts, Some(written));
+    writer.restart();
+    node.until(writer.port, "its return", |seen| seen.vote == Vote::Up && seen.local.unreachable.is_none());
+
+    node.check(&[writer.port], RoleCheck::ReadOnly(CheckType::SuperReadOnly), &[]);
+    node.until(writer.port, "an unknown variable", |seen| seen.vote == Vote::UpUnknown && has_error(seen, "super_read_only"));
+    assert_eq!(node.monitor.observations().len(), 1);
+    node.check(&[writer.port], RoleCheck::Galera, &[]);
+    node.facts(writer.port, "no Galera node", |facts| matches!(facts, Facts::Galera(facts) if !facts.primary));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_wrong_password_takes_no_server_out_of_use() {
-    let server = MariaDb::start(1, &[]);
-    let targets = mysql(&[server.port], "wrong");
-    let (_monitor, mut observed) = Monitor::start(targets.subscribe(), prober());
-    until(&mut observed, Protocol::Mysql, server.port, (None, true)).await;
-    targets.send_replace(Arc::new(Targets { mysql: side(&[server.port], "monitor"), pgsql: side(&[], "monitor") }));
-    until(&mut observed, Protocol::Mysql, server.port, (Some(Role::Writer), true)).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn mysql_9_answers_with_its_own_authentication() {
-    let server = Mysql9::start(1, &["--read-only=1"]);
-    let targets = mysql(&[server.port], "monitor");
-    let (_monitor, mut observed) = Monitor::start(targets.subscribe(), prober());
-    until(&mut observed, Protocol::Mysql, server.port, (Some(Role::Reader), true)).await;
-    let _set = server.root("SET GLOBAL read_only=0");
-    until(&mut observed, Protocol::Mysql, server.port, (Some(Role::Writer), true)).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_standby_is_a_reader_until_it_is_promoted() {
-    let mut primary = Postgres::start(&[]);
+async fn a_standby_streams_until_it_is_promoted_to_a_new_timeline() {
+    let primary = Postgres::start(&[]);
+    // A careful operator's setting, which must not make the primary look read-only.
+    let _set = primary.root("postgres", "ALTER ROLE monitor SET default_transaction_read_only = on");
     let standby = primary.standby();
-    let targets = pgsql(&[primary.port, standby.port]);
-    let (_monitor, mut observed) = Monitor::start(targets.subscribe(), prober());
-    until(&mut observed, Protocol::Pgsql, primary.port, (Some(Role::Writer), true)).await;
-    until(&mut observed, Protocol::Pgsql, standby.port, (Some(Role::Reader), true)).await;
-    primary.process.kill();
-    until(&mut observed, Protocol::Pgsql, primary.port, (Some(Role::Writer), false)).await;
+    let node = Node::start(Protocol::Pgsql);
+    node.check(&[primary.port, standby.port], PAIR, &[]);
+    let writes_on = |timeline| move |facts: &Facts| {
+        facts.read_only() == Some(false) && matches!(facts, Facts::Pgsql(facts) if facts.timeline == Some(timeline))
+    };
+    let written = node.facts(primary.port, "timeline 1", writes_on(1));
+    let streamed = node.facts(standby.port, "streaming", |facts| facts.replicates_from(&address(primary.port), &written) == Some(true));
+    assert!(streamed.read_only() == Some(true) && streamed.position().is_some(), "{streamed:?}");
+    assert!(written.cluster_identity().is_some() && written.cluster_identity() == streamed.cluster_identity());
+
     let _promoted = standby.root("postgres", "SELECT pg_promote(true)");
-    until(&mut observed, Protocol::Pgsql, standby.port, (Some(Role::Writer), true)).await;
+    node.facts(standby.port, "timeline 2", writes_on(2));
+
+    let _revoked = primary.root("postgres", "REVOKE EXECUTE ON FUNCTION pg_control_system FROM PUBLIC");
+    let limited = node.until(primary.port, "a refusal", |seen| has_error(seen, "pg_control_system"));
+    assert_eq!(limited.fresh_facts().and_then(Facts::read_only), Some(false));
 }

@@ -1,82 +1,139 @@
-//! What this node sees of the databases: every server is asked, again and again, whether it lives and what it is.
+//! What this node sees of the databases (monitoring-and-failover.md E3, E4.1).
 //!
 //! ```text
-//! runtime::targets ─► supervise ─► one task per (server, check) ─► board ─► watch<Observations> ─► runtime::placement
-//!                                  connect, ping, role                 └──► result tables (`monitor.*_log`)
+//! runtime::Targets ─► one task per server (rounds) ─► connection ─► mysql, galera, group, pgsql
+//!                          │ each probe's result
+//!                          ▼
+//!                        board ─► record (vote, facts, shun) ─► reports ─► failover
+//!                          │                                └─► watch<Observations> ─► runtime
+//!                          └─► history (`monitor.*_log`), stats
 //! ```
-//! The connections are the data plane's ([`quorumsql_dataplane::probe`]), not those of a client library as design.md 10 had it: libraries give a
-//! password away before anybody has seen to whom.
+//! A server has one connection, on which its checks take turns. No check depends on the result of another, and a failed one keeps the
+//! last value. The work for one probe does not grow with the number of servers.
 //!
-//! Checks do not gate one another; a failed one keeps the last value (monitoring-and-failover.md E3). Observations are this
-//! node's own: in memory, never replicated, saved or hashed. What follows from them is `runtime::placement`'s to say.
+//! The connections are the data plane's ([`quorumsql_dataplane::probe`]): client libraries send a password before anybody has checked
+//! who receives it.
 
 mod board;
 mod check;
+mod connection;
+mod galera;
+mod group;
+mod history;
 mod mysql;
 mod pgsql;
+mod phase;
+mod record;
+mod rounds;
+mod row;
+mod stats;
 mod task;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::Arc;
 
-use quorumsql_dataplane::config::{Protocol, ServerAddress};
-use quorumsql_dataplane::probe::{ProbeAccount, ProbedServer, Prober};
-use quorumsql_dataplane::tls::ServerTls;
+use quorumsql_dataplane::probe::Prober;
 use rusqlite::types::Value as SqlValue;
-use tokio::sync::watch;
+use tokio::sync::broadcast::error::RecvError;
+use tokio::sync::{broadcast, watch};
 
 use self::board::Board;
-use self::check::{Check, Kind};
+pub(crate) use self::board::Report;
+use self::connection::Connection;
+use self::phase::Phase;
+use self::rounds::Probe;
+pub(crate) use self::stats::MonitorStats;
 use self::task::AbortOnDrop;
-use crate::runtime::{CheckType, Observations, ProtocolTargets, Targets};
+use crate::runtime::{Target, Targets};
+use crate::topology::{Observation, Observations, ServerId};
 
-/// The monitor of a node. Its checks end when it is dropped.
+/// The monitor of a node. Cheap to clone; its checks end with the last clone.
+#[derive(Clone)]
 pub(crate) struct Monitor {
     board: Arc<Board>,
-    _supervisor: AbortOnDrop,
+    phase: Arc<Phase>,
+    _tasks: Arc<[AbortOnDrop; 2]>,
 }
 
 impl Monitor {
-    /// Starts checking `targets`, whatever they become; the receiver has what was found. Needs a tokio runtime.
+    /// Starts checking `targets`, whatever they become. The receiver fires when servers have to be placed anew. Needs a tokio runtime.
     pub(crate) fn start(targets: watch::Receiver<Arc<Targets>>, prober: Prober) -> (Self, watch::Receiver<Observations>) {
-        let (board, observed) = Board::new();
-        let board = Arc::new(board);
-        let supervisor = AbortOnDrop::spawn(supervise(targets, prober, Arc::clone(&board)));
-        (Self { board, _supervisor: supervisor }, observed)
+        Self::start_with(targets, Phase::of_wall_clock(), move |target| Connection::new(prober.clone(), target))
     }
 
-    /// Rows of a `monitor.*_log` table, by server, oldest first.
+    fn start_with<P: Probe>(
+        targets: watch::Receiver<Arc<Targets>>,
+        phase: Phase,
+        connection: impl Fn(Arc<Target>) -> P + Send + 'static,
+    ) -> (Self, watch::Receiver<Observations>) {
+        let (board, phase) = (Arc::new(Board::new()), Arc::new(phase));
+        let (placement, observed) = watch::channel(Observations::new());
+        let supervisor = AbortOnDrop::spawn(supervise(targets, Arc::clone(&board), Arc::clone(&phase), connection));
+        let publisher = AbortOnDrop::spawn(Arc::clone(&board).publish(placement));
+        (Self { board, phase, _tasks: Arc::new([supervisor, publisher]) }, observed)
+    }
+
+    /// All observations as of now.
+    pub(crate) fn observations(&self) -> Observations {
+        self.board.observations()
+    }
+
+    /// One observation as of now.
+    pub(crate) fn observation(&self, server: &ServerId) -> Option<Observation> {
+        self.board.observation(server)
+    }
+
+    /// Names the servers whose observations the holder needs at once.
+    pub(crate) fn reports(&self) -> broadcast::Receiver<Report> {
+        self.board.reports()
+    }
+
+    /// Checks a server out of turn, for a burst or a passive signal. A request during a probe causes another probe after it.
+    pub(crate) fn probe_now(&self, server: &ServerId) {
+        self.board.request(server);
+    }
+
+    /// Probes the servers on which clients' statements meet errors, for as long as it is polled. Those errors are never votes.
+    pub(crate) async fn probe_suspects(self, mut suspects: broadcast::Receiver<ServerId>) {
+        loop {
+            match suspects.recv().await {
+                Ok(server) => self.probe_now(&server),
+                Err(RecvError::Lagged(_)) => {}
+                Err(RecvError::Closed) => return,
+            }
+        }
+    }
+
+    /// Starts this node's rounds `rank / nodes` of an interval late.
+    pub(crate) fn set_rank(&self, rank: usize, nodes: usize) {
+        self.phase.set_rank(rank, nodes);
+    }
+
+    /// Rows of a `monitor.*_log` table, each server's oldest first.
     pub(crate) fn log_table(&self, table: &str) -> Vec<Vec<SqlValue>> {
-        let (protocol, check) = match table.split_once("_server_") {
-            Some(("mysql", check)) => (Protocol::Mysql, check),
-            Some(("pgsql", check)) => (Protocol::Pgsql, check),
-            _ => return Vec::new(),
-        };
-        let kind = match check {
-            "connect_log" => Kind::Connect,
-            "ping_log" => Kind::Ping,
-            "read_only_log" => Kind::Role,
-            _ => return Vec::new(),
-        };
-        self.board.log(protocol, kind).into_iter().map(|(server, row)| row.values(server, kind)).collect()
+        self.board.log_table(table)
+    }
+
+    /// Counters since the start of the process.
+    pub(crate) fn stats(&self) -> MonitorStats {
+        self.board.stats()
     }
 }
 
-/// Keeps exactly the checks running that the targets ask for; one whose settings change starts anew.
-#[allow(clippy::mutable_key_type, reason = "TLS settings are hashed and compared by identity")]
-async fn supervise(mut targets: watch::Receiver<Arc<Targets>>, prober: Prober, board: Arc<Board>) {
-    let mut running: HashMap<Check, AbortOnDrop> = HashMap::new();
+/// Keeps one task running for each target. A task whose target changes starts anew.
+async fn supervise<P: Probe>(
+    mut targets: watch::Receiver<Arc<Targets>>,
+    board: Arc<Board>,
+    phase: Arc<Phase>,
+    connection: impl Fn(Arc<Target>) -> P,
+) {
+    let mut tasks: HashMap<ServerId, AbortOnDrop> = HashMap::new();
     loop {
-        let wanted: HashSet<Check> = {
-            let targets = targets.borrow_and_update().clone();
-            board.retain(&targets);
-            checks(Protocol::Mysql, &targets.mysql).chain(checks(Protocol::Pgsql, &targets.pgsql)).collect()
-        };
-        running.retain(|check, _| wanted.contains(check));
-        for check in wanted {
-            running
-                .entry(check)
-                .or_insert_with_key(|check| AbortOnDrop::spawn(check::run(check.clone(), prober.clone(), Arc::clone(&board))));
+        let wanted = Arc::clone(&targets.borrow_and_update());
+        tasks.retain(|server, _| wanted.contains_key(server));
+        for (target, requests) in board.follow(&wanted) {
+            let (server, connection) = (target.server.clone(), connection(Arc::clone(&target)));
+            tasks.insert(server, AbortOnDrop::spawn(rounds::run(target, connection, requests, Arc::clone(&board), Arc::clone(&phase))));
         }
         if targets.changed().await.is_err() {
             return;
@@ -84,26 +141,9 @@ async fn supervise(mut targets: watch::Receiver<Arc<Targets>>, prober: Prober, b
     }
 }
 
-fn checks(protocol: Protocol, targets: &ProtocolTargets) -> impl Iterator<Item = Check> + '_ {
-    let servers = if targets.enabled { targets.servers.as_slice() } else { &[] };
-    let account =
-        Arc::new(ProbeAccount { user: targets.username.clone(), password: targets.password.clone(), database: targets.dbname.clone() });
-    servers.iter().flat_map(move |target| {
-        let account = Arc::clone(&account);
-        let tls = if target.use_ssl { targets.tls.clone() } else { ServerTls::DISABLE };
-        let server = ProbedServer { protocol, address: ServerAddress { host: target.host.as_str().into(), port: target.port }, tls };
-        let kinds = [(Kind::Connect, targets.connect), (Kind::Ping, targets.ping), (Kind::Role, targets.read_only)];
-        kinds.into_iter().filter(|(kind, _)| *kind != Kind::Role || target.check.is_some()).map(move |(kind, schedule)| Check {
-            kind,
-            server: server.clone(),
-            account: Arc::clone(&account),
-            role_check: target.check.unwrap_or(CheckType::ReadOnly),
-            schedule,
-        })
-    })
-}
-
 #[cfg(test)]
 mod hostile_test;
 #[cfg(test)]
 mod live_test;
+#[cfg(test)]
+mod scripted_test;

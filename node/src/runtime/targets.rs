@@ -1,139 +1,193 @@
 //! What the monitor has to probe, and how: derived from committed rows, published when it changes.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 
-use quorumsql_dataplane::config::{Protocol, ServerStatus};
+use quorumsql_dataplane::config::{Protocol, ServerAddress, ServerStatus};
+use quorumsql_dataplane::probe::ProbeAccount;
 use quorumsql_dataplane::tls::ServerTls;
 
 use super::Effective;
-use super::rows::CheckType;
-use super::source::Committed;
-use super::variables::Prefixed;
+use super::variables::VariableMap;
+use crate::topology::{CheckType, Domain, DomainId, Kind, ServerId};
 
-/// Both protocols.
+/// Every server of a domain, and every other one that is not OFFLINE_HARD.
+pub(crate) type Targets = HashMap<ServerId, Arc<Target>>;
+
+/// One server, whatever number of hostgroups it is in.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Targets {
-    pub(crate) mysql: ProtocolTargets,
-    pub(crate) pgsql: ProtocolTargets,
+pub(crate) struct Target {
+    pub(crate) server: ServerId,
+    pub(crate) tls: ServerTls,
+    pub(crate) domains: Vec<DomainId>,
+    /// `None` = it is in no domain.
+    pub(crate) role: Option<RoleCheck>,
+    /// One of its rows has a `max_replication_lag`.
+    pub(crate) lag: bool,
+    pub(crate) settings: Arc<MonitorSettings>,
 }
 
-/// The servers of one protocol and the variables `*-monitor_*`.
+/// How a server is asked for its role.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum RoleCheck {
+    ReadOnly(CheckType),
+    Galera,
+    Group,
+}
+
+/// The variables `*-monitor_*` of one protocol.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct ProtocolTargets {
-    /// `monitor_enabled`.
-    pub(crate) enabled: bool,
-    /// Each server once, in the order (hostname, port); rows that are OFFLINE_SOFT or OFFLINE_HARD everywhere are left out.
-    pub(crate) servers: Vec<Target>,
-    /// `monitor_username`.
-    pub(crate) username: String,
-    /// `monitor_password`.
-    pub(crate) password: String,
-    /// `monitor_dbname` (PostgreSQL).
-    pub(crate) dbname: String,
-    /// How connections to servers with `use_ssl` are protected.
-    pub(crate) tls: ServerTls,
-    /// `monitor_connect_*`.
+pub(crate) struct MonitorSettings {
+    pub(crate) account: Arc<ProbeAccount>,
     pub(crate) connect: Schedule,
-    /// `monitor_ping_*`; `tolerated` = `ping_max_failures`.
     pub(crate) ping: Schedule,
-    /// `monitor_read_only_*`; `tolerated` = `read_only_max_timeout_count`.
     pub(crate) read_only: Schedule,
-    /// `monitor_history`: how long rows stay in the `*_log` tables.
+    pub(crate) lag: Schedule,
+    pub(crate) galera: Schedule,
+    pub(crate) group: Schedule,
+    /// `monitor_replication_lag_use_percona_heartbeat`, quoted.
+    pub(crate) heartbeat: Option<String>,
+    /// `monitor_groupreplication_max_transactions_behind_count`.
+    pub(crate) queue_count: usize,
+    /// `monitor_groupreplication_max_transactions_behind_for_read_only`.
+    pub(crate) queue_limits_readers: bool,
+    pub(crate) queue_limits_writers: bool,
+    /// `failover-refused_count`.
+    pub(crate) refused_count: u32,
+    /// `shun_recovery_time_sec`.
+    pub(crate) shun_recovery: Duration,
+    /// With `monitor_wait_timeout`: after what idle time servers are to close the monitor's connection.
+    pub(crate) wait_timeout: Option<Duration>,
+    /// How long rows stay in the `*_log` tables.
     pub(crate) history: Duration,
 }
 
 /// When one kind of check runs.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Schedule {
     /// Between two checks of a server.
     pub(crate) interval: Duration,
-    /// For one check, everything included.
+    /// The part of the interval over which the servers are spread.
+    pub(crate) window_percent: u32,
+    /// For one check, name resolution and login included.
     pub(crate) timeout: Duration,
-    /// Consecutive failures from which on they have an effect.
+    /// So many bad results in a row have an effect.
     pub(crate) tolerated: u32,
-}
-
-/// One server.
-#[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
-pub(crate) struct Target {
-    pub(crate) host: String,
-    pub(crate) port: u16,
-    pub(crate) use_ssl: bool,
-    /// What tells writer from reader; `None` = the server is in no pair.
-    pub(crate) check: Option<CheckType>,
 }
 
 /// What follows from the committed rows.
 pub(crate) fn targets(effective: &Effective) -> Targets {
-    let [mysql, pgsql] = &effective.server_tls;
-    Targets { mysql: side(&effective.committed, Protocol::Mysql, mysql), pgsql: side(&effective.committed, Protocol::Pgsql, pgsql) }
+    let is_enabled = |protocol: &Protocol| effective.committed.variables.of(*protocol).flag("monitor_enabled", true);
+    let targets = [Protocol::Mysql, Protocol::Pgsql].into_iter().filter(is_enabled).flat_map(|protocol| of_protocol(effective, protocol));
+    targets.map(|(server, target)| (server, Arc::new(target))).collect()
 }
 
-fn side(committed: &Committed, protocol: Protocol, tls: &ServerTls) -> ProtocolTargets {
-    let from = committed.variables.of(protocol);
-    let text = |name: &str, default: &str| from.text(name).unwrap_or(default).to_owned();
-    ProtocolTargets {
-        enabled: from.flag("monitor_enabled", true),
-        servers: servers(committed, protocol),
-        username: text("monitor_username", "monitor"),
-        password: text("monitor_password", "monitor"),
-        dbname: text("monitor_dbname", "postgres"),
-        tls: tls.clone(),
-        connect: schedule(&from, "connect", (120_000, 600), None),
-        ping: schedule(&from, "ping", (8_000, 1_000), Some("ping_max_failures")),
-        read_only: schedule(&from, "read_only", (1_000, 800), Some("read_only_max_timeout_count")),
-        history: from.millis("monitor_history", Duration::from_secs(7_200)),
-    }
-}
-
-fn schedule(from: &Prefixed<'_>, check: &str, (interval, timeout): (u64, u64), tolerated: Option<&str>) -> Schedule {
-    Schedule {
-        interval: from.millis(&format!("monitor_{check}_interval"), Duration::from_millis(interval)),
-        timeout: from.millis(&format!("monitor_{check}_timeout"), Duration::from_millis(timeout)),
-        tolerated: tolerated.map_or(1, |name| from.number(&format!("monitor_{name}"), 3)),
-    }
-}
-
-fn servers(committed: &Committed, protocol: Protocol) -> Vec<Target> {
-    let servers = &committed.side(protocol).servers;
-    let mut targets: BTreeMap<(&str, u16), Target> = BTreeMap::new();
-    for row in &servers.rows {
-        if matches!(row.status, ServerStatus::OfflineSoft | ServerStatus::OfflineHard) {
+fn of_protocol(effective: &Effective, protocol: Protocol) -> HashMap<ServerId, Target> {
+    let committed = &effective.committed;
+    let settings = Arc::new(MonitorSettings::read(&committed.variables, protocol));
+    let domains = committed.domains.iter().filter(|domain| domain.id.protocol == protocol);
+    let domains: HashMap<_, &Domain> = domains.flat_map(|domain| domain.hostgroups().into_iter().map(move |id| (id, domain))).collect();
+    let mut targets = HashMap::new();
+    for row in &committed.side(protocol).servers.rows {
+        let domain = domains.get(&row.hostgroup);
+        if domain.is_none() && row.status == ServerStatus::OfflineHard {
             continue;
         }
-        let pair = servers.pairs.iter().find(|pair| pair.writer == row.hostgroup || pair.reader == row.hostgroup);
-        let target = targets.entry((&row.host, row.port)).or_insert_with(|| Target {
-            host: row.host.clone(),
-            port: row.port,
-            use_ssl: row.use_ssl,
-            check: None,
+        let server = (protocol, ServerAddress { host: row.host.as_str().into(), port: row.port });
+        let target = targets.entry(server.clone()).or_insert_with(|| Target::new(server, Arc::clone(&settings)));
+        if row.use_ssl {
+            target.tls = effective.server_tls[protocol.index()].clone();
+        }
+        let role = domain.map(|domain| match domain.kind {
+            Kind::Pair(flags) => RoleCheck::ReadOnly(flags),
+            Kind::Galera(_) => RoleCheck::Galera,
+            Kind::GroupReplication(_) => RoleCheck::Group,
         });
-        target.check = target.check.or(pair.map(|pair| pair.check));
+        // With Galera the column is a length of the receive queue.
+        target.lag |= row.max_lag > 0 && role != Some(RoleCheck::Galera);
+        target.role = target.role.or(role);
+        target.domains.extend(domain.map(|domain| domain.id).filter(|id| !target.domains.contains(id)));
     }
-    targets.into_values().collect()
+    targets
+}
+
+impl Target {
+    /// A server that is only pinged and connected to, without TLS.
+    pub(crate) fn new(server: ServerId, settings: Arc<MonitorSettings>) -> Self {
+        Self { server, tls: ServerTls::DISABLE, domains: Vec::new(), role: None, lag: false, settings }
+    }
+}
+
+impl MonitorSettings {
+    /// The defaults, but for `variables`, which are named without `*-monitor_`.
+    #[cfg(test)]
+    pub(crate) fn with(variables: &[(&str, &str)]) -> Self {
+        let rows = variables.iter().map(|(name, value)| (format!("mysql-monitor_{name}"), (*value).to_owned()));
+        Self::read(&VariableMap::new(rows, []), Protocol::Mysql)
+    }
+
+    fn read(variables: &VariableMap, protocol: Protocol) -> Self {
+        let from = variables.of(protocol);
+        let text = |name: &str, default: &str| from.text(name).unwrap_or(default).to_owned();
+        let schedule = |check: &str, interval, timeout, tolerated| Schedule {
+            interval: from.millis(&format!("monitor_{check}_interval"), Duration::from_millis(interval)),
+            // Only PostgreSQL has these variables.
+            window_percent: from.number(&format!("monitor_{check}_interval_window"), 100),
+            timeout: from.millis(&format!("monitor_{check}_timeout"), Duration::from_millis(timeout)),
+            tolerated,
+        };
+        let role = |check, interval| schedule(check, interval, 800, from.number(&format!("monitor_{check}_max_timeout_count"), 3));
+        let ping = schedule("ping", 8_000, 1_000, from.number("monitor_ping_max_failures", 3));
+        let queue_limits: u8 = from.number("monitor_groupreplication_max_transactions_behind_for_read_only", 1);
+        let heartbeat = from.text("monitor_replication_lag_use_percona_heartbeat").filter(|table| !table.is_empty());
+        let (user, password) = (text("monitor_username", "monitor"), text("monitor_password", "monitor"));
+        Self {
+            account: Arc::new(ProbeAccount { user, password, database: text("monitor_dbname", "postgres") }),
+            connect: schedule("connect", 120_000, 600, 1),
+            ping,
+            read_only: role("read_only", 1_000),
+            lag: schedule("replication_lag", 10_000, 1_000, from.number("monitor_replication_lag_count", 1)),
+            galera: role("galera_healthcheck", 5_000),
+            group: role("groupreplication_healthcheck", 5_000),
+            heartbeat: heartbeat.map(|table| format!("`{}`", table.replace('`', "").replace('.', "`.`"))),
+            queue_count: from.number("monitor_groupreplication_max_transactions_behind_count", 3),
+            queue_limits_readers: queue_limits != 0,
+            queue_limits_writers: queue_limits != 1,
+            refused_count: variables.get("failover-refused_count").and_then(|count| count.parse().ok()).unwrap_or(2),
+            shun_recovery: Duration::from_secs(from.number("shun_recovery_time_sec", 10)),
+            wait_timeout: from.flag("monitor_wait_timeout", true).then_some(ping.interval * 10),
+            history: from.millis("monitor_history", Duration::from_secs(7_200)),
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::super::source::Committed;
     use super::super::source::tests::state;
     use super::*;
 
     #[test]
-    fn each_server_is_probed_once_and_offline_rows_are_not() {
+    fn each_server_is_probed_once_unless_it_is_offline_hard_outside_domains() {
         let connection = state();
         connection
             .execute_batch(
-                "INSERT INTO base_runtime_mysql_servers VALUES (7, 'a', 3306, 'ONLINE', 1, 100, 0, 0, ''), (20, 'b', 3306, 'OFFLINE_SOFT', 1, 100, 0, 0, ''), (7, 'c', 3306, 'ONLINE', 1, 100, 0, 1, '');
-                 INSERT INTO base_runtime_global_variables VALUES ('mysql-monitor_ping_interval', '250'), ('mysql-monitor_ping_max_failures', '5')",
+                "INSERT INTO base_runtime_mysql_servers VALUES (7, 'a', 3306, 'ONLINE', 1, 100, 0, 0, ''), (20, 'b', 3306, 'OFFLINE_SOFT', 1, 100, 0, 0, ''),
+                    (7, 'c', 3306, 'ONLINE', 1, 100, 0, 1, ''), (7, 'd', 3306, 'OFFLINE_HARD', 1, 100, 0, 0, '')",
             )
             .unwrap();
         let committed = Committed::default().refresh(&connection, 1).unwrap();
         let targets = targets(&Effective { committed: committed.into(), ..Effective::default() });
-        let found: Vec<(&str, Option<CheckType>)> =
-            targets.mysql.servers.iter().map(|target| (target.host.as_str(), target.check)).collect();
-        assert_eq!(found, [("a", Some(CheckType::ReadOnly)), ("c", None)]);
-        assert_eq!(targets.mysql.ping, Schedule { interval: Duration::from_millis(250), timeout: Duration::from_secs(1), tolerated: 5 });
-        assert!(targets.mysql.enabled && targets.pgsql.servers.is_empty());
+        let mut found: Vec<_> = targets.values().map(|target| (&*target.server.1.host, target.role.is_some())).collect();
+        found.sort_unstable();
+        assert_eq!(found, [("a", true), ("b", true), ("c", false)]);
+    }
+
+    #[test]
+    fn the_heartbeat_table_is_never_more_than_a_name() {
+        for (value, quoted) in [("", None), ("percona.`beat`", Some("`percona`.`beat`")), ("a.b` UNION x", Some("`a`.`b UNION x`"))] {
+            assert_eq!(MonitorSettings::with(&[("replication_lag_use_percona_heartbeat", value)]).heartbeat.as_deref(), quoted);
+        }
     }
 }

@@ -172,7 +172,8 @@ fn global(context: &Context, protocol: Protocol) -> Vec<Vec<Value>> {
         ("Routing_guard_redirected".to_owned(), sessions.guarded),
         (format!("{prefix}_Thread_Workers"), stats.workers.len() as u64),
     ];
-    counters.into_iter().map(|(name, value)| vec![text(name), text(value.to_string())]).collect()
+    let probes = context.facts.monitor_stats().global(protocol);
+    counters.into_iter().chain(probes).map(|(name, value)| vec![text(name), text(value.to_string())]).collect()
 }
 
 /// Every module's `memory_index`, for the connection's `seen`.

@@ -1,0 +1,73 @@
+//! The role check of Group Replication members (monitoring-and-failover.md D2, E3). Columns are found by name, so the server's version
+//! does not matter.
+
+use quorumsql_dataplane::probe::{ProbeConnection, QueryRows};
+
+use super::check::{Answer, Failure, server_error};
+use super::row::Row;
+use crate::topology::{Facts, GroupFacts, GroupMember, MemberState};
+
+/// One row for each member, and at least one. Flags and roles come in one statement, as they change together.
+const STATEMENT: &str = "SELECT @@global.server_uuid server_uuid, @@global.read_only | @@global.super_read_only read_only, \
+    @@global.offline_mode offline_mode, @@global.group_replication_group_name group_name, \
+    @@global.group_replication_single_primary_mode single_primary, m.*, s.* \
+    FROM (SELECT 1) one LEFT JOIN performance_schema.replication_group_members m ON TRUE \
+    LEFT JOIN performance_schema.replication_group_member_stats s ON s.MEMBER_ID = m.MEMBER_ID ORDER BY m.MEMBER_ID";
+const UNKNOWN_VARIABLE: u16 = 1193;
+/// MySQL allows no more.
+const MAX_MEMBERS: usize = 9;
+
+pub(super) async fn role(connection: &mut ProbeConnection) -> Result<Answer, Failure> {
+    match connection.query(STATEMENT).await {
+        Ok(answer) => Ok(Answer::Role(Facts::Group(facts(&answer)?), None)),
+        // It is certainly no member, and must lose the role that it had.
+        Err(error) if server_error(&error).is_some_and(|error| error.code == UNKNOWN_VARIABLE) => {
+            Ok(Answer::Role(Facts::Group(GroupFacts::default()), Some(format!("the plugin group_replication is not loaded: {error}"))))
+        }
+        Err(error) => Err(Failure::needing("SELECT ON performance_schema.*", error)),
+    }
+}
+
+fn facts(answer: &QueryRows) -> Result<GroupFacts, Failure> {
+    let first = Row::first(answer)?;
+    let (id, read_only) = (first.required("server_uuid", Row::text)?, first.required("read_only", Row::flag)?);
+    let own = Row::all(answer).find(|row| row.text("MEMBER_ID") == Some(id));
+    let view = |row: Row<'_>| {
+        let (incarnation, counter) = row.text("VIEW_ID")?.split_once(':')?;
+        incarnation.parse().ok().zip(counter.parse().ok())
+    };
+    let state = own.map_or(MemberState::Offline, state);
+    Ok(GroupFacts {
+        group_name: first.text("group_name").map(String::from),
+        state,
+        // MySQL 5.7 has no roles.
+        primary: own.and_then(|row| row.text("MEMBER_ROLE")).map_or(state == MemberState::Online && !read_only, |role| role == "PRIMARY"),
+        single_primary: first.required("single_primary", Row::flag)?,
+        view: own.and_then(view),
+        id: id.into(),
+        members: Row::all(answer).filter_map(member).take(MAX_MEMBERS).collect(),
+        read_only,
+        offline_mode: first.required("offline_mode", Row::flag)?,
+        applier_queue: own.and_then(|row| row.number("COUNT_TRANSACTIONS_REMOTE_IN_APPLIER_QUEUE")).unwrap_or(0),
+    })
+}
+
+fn member(row: Row<'_>) -> Option<GroupMember> {
+    Some(GroupMember {
+        id: row.text("MEMBER_ID")?.into(),
+        host: row.text("MEMBER_HOST").unwrap_or_default().into(),
+        port: row.number("MEMBER_PORT").unwrap_or(0),
+        state: state(row),
+        primary: row.text("MEMBER_ROLE") == Some("PRIMARY"),
+    })
+}
+
+fn state(row: Row<'_>) -> MemberState {
+    match row.text("MEMBER_STATE") {
+        Some("ONLINE") => MemberState::Online,
+        Some("RECOVERING") => MemberState::Recovering,
+        Some("UNREACHABLE") => MemberState::Unreachable,
+        Some("ERROR") => MemberState::Error,
+        _ => MemberState::Offline,
+    }
+}
