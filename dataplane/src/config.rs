@@ -201,6 +201,10 @@ pub struct Variables {
     pub connect_timeout_server: Duration,
     /// `connect_timeout_server_max`: longest wait for a connection before the statement fails (9001).
     pub connect_timeout_server_max: Duration,
+    /// `monitor_local_dns_cache_refresh_interval`: between two lookups of a host name; zero = no cache.
+    pub dns_refresh_interval: Duration,
+    /// `monitor_local_dns_cache_ttl`: for how long addresses are used while lookups fail; zero = no cache.
+    pub dns_ttl: Duration,
     /// `connect_retries_on_failure`.
     pub connect_retries_on_failure: u32,
     /// `shun_on_failures`: connect errors within a second that shun a server; 0 = never.
@@ -272,6 +276,8 @@ impl Default for Variables {
             connect_timeout_client: Duration::from_millis(10_000),
             connect_timeout_server: Duration::from_millis(3_000),
             connect_timeout_server_max: Duration::from_millis(10_000),
+            dns_refresh_interval: Duration::from_secs(60),
+            dns_ttl: Duration::from_secs(300),
             connect_retries_on_failure: 10,
             shun_on_failures: 5,
             shun_recovery_time: Duration::from_secs(10),

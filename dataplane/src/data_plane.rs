@@ -55,6 +55,7 @@ impl DataPlane {
         let (shared, inboxes) = SharedState::new(options.threads.max(1), options.slot, state, handlers);
         let plane = Plane { shared: Arc::clone(&shared), acceptors: Mutex::default(), threads: Mutex::default(), swaps: Mutex::default() };
         let plane = Self { plane: Arc::new(plane) };
+        plane.configure_names();
         for (seat, inbox) in shared.seats.iter().zip(inboxes) {
             let thread = worker::start(Arc::clone(&shared), Arc::clone(seat), inbox)?;
             plane.plane.threads.lock().push(thread);
@@ -85,6 +86,7 @@ impl DataPlane {
         let _turn = self.plane.swaps.lock();
         self.plane.shared.rows.apply(&state);
         self.plane.shared.state.store(Arc::new(state));
+        self.configure_names();
         self.plane.shared.rows.wake_workers();
     }
 
@@ -111,6 +113,12 @@ impl DataPlane {
         let shared = &self.plane.shared;
         let (stalls, _unexplained) = shared.rows.write_stalls(&shared.state.load(), limit);
         stalls
+    }
+
+    fn configure_names(&self) {
+        for protocol in [Protocol::Mysql, Protocol::Pgsql] {
+            self.plane.shared.logins.names[protocol.index()].configure(&self.config().side(protocol).variables);
+        }
     }
 
     /// Keeps in `file` which keys and certificates of servers may read passwords; without it they are forgotten with the process.

@@ -30,6 +30,7 @@ pub(crate) mod frontend;
 pub mod ids;
 pub mod limits;
 pub mod logins;
+pub(crate) mod names;
 pub mod origin;
 pub mod pool;
 pub mod probe;

@@ -35,8 +35,13 @@ pub async fn connect(host: &str, port: u16, chunks: &ChunkPool) -> io::Result<Li
         let address = SocketAddrUnix::new(host)?;
         return Link::over(dial(AddressFamily::UNIX, &address.into()).await?, chunks.clone());
     }
+    connect_to(&addresses(host, port).await?, chunks).await
+}
+
+/// Connects to the first of `addresses` that accepts.
+pub async fn connect_to(addresses: &[SocketAddr], chunks: &ChunkPool) -> io::Result<Link> {
     let mut failed = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
-    for address in addresses(host, port).await? {
+    for &address in addresses {
         let family = if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
         match dial(family, &address.into()).await {
             Ok(socket) => {
@@ -62,7 +67,8 @@ async fn dial(family: AddressFamily, address: &SocketAddrAny) -> io::Result<Driv
     Ok(socket)
 }
 
-async fn addresses(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+/// Resolves a name, off the caller's thread.
+pub async fn addresses(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     if let Ok(ip) = host.parse::<IpAddr>() {
         return Ok(vec![SocketAddr::new(ip, port)]);
     }

@@ -8,10 +8,10 @@ use std::future::Future;
 use std::io;
 use std::time::Duration;
 
-use quorumsql_io::{ChunkPool, Link, Ticker, connect, driver};
+use quorumsql_io::{ChunkPool, Link, Ticker, driver};
 use tokio::sync::oneshot;
 
-use crate::config::{Server, ServerAddress};
+use crate::config::{Protocol, Server, ServerAddress};
 use crate::logins::Logins;
 use crate::pool::WorkerResources;
 use crate::tls::{Fingerprint, ServerTls, UnknownServer};
@@ -33,8 +33,8 @@ impl<'a> LoginTarget<'a> {
     }
 
     /// Opens a socket.
-    async fn connect(&self) -> io::Result<Link> {
-        connect::connect(&self.address.host, self.address.port, self.chunks).await
+    async fn connect(&self, protocol: Protocol) -> io::Result<Link> {
+        self.logins.names[protocol.index()].connect(self.address, self.chunks).await
     }
 
     /// Asked before a login reveals a password to the server itself, which does it by encrypting it with `key`, or by sending it as it is.

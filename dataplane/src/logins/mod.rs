@@ -29,6 +29,7 @@ use zeroize::Zeroizing;
 
 pub(crate) use accounts::{Account, Secret};
 
+use crate::names::NameCache;
 use crate::tls::KnownServers;
 
 /// Ticks from a client's last word to its refusal. A tick is longer than any check takes, and one more because the first is not whole.
@@ -52,6 +53,8 @@ pub(crate) struct Logins {
     pub(crate) known: Arc<KnownPasswords>,
     /// Keys that PostgreSQL's servers have asked for.
     pub(crate) keys: Arc<StdMutex<KnownKeys>>,
+    /// Addresses of MySQL's and PostgreSQL's servers.
+    pub(crate) names: [NameCache; 2],
     /// Who may read passwords.
     pub(crate) known_servers: KnownServers,
     /// How often clients have changed what new PostgreSQL sessions begin with (`ALTER ROLE … SET`).

@@ -114,6 +114,8 @@ pub(crate) fn dataplane(from: &Prefixed<'_>, protocol: Protocol) -> Variables {
         connect_timeout_client: from.millis("connect_timeout_client", d.connect_timeout_client),
         connect_timeout_server: from.millis("connect_timeout_server", d.connect_timeout_server),
         connect_timeout_server_max: from.millis("connect_timeout_server_max", d.connect_timeout_server_max),
+        dns_refresh_interval: from.millis("monitor_local_dns_cache_refresh_interval", d.dns_refresh_interval),
+        dns_ttl: from.millis("monitor_local_dns_cache_ttl", d.dns_ttl),
         connect_retries_on_failure: from.number("connect_retries_on_failure", d.connect_retries_on_failure),
         reconnect_burst: from.map.of_failover().number("reconnect_burst", d.reconnect_burst),
         shun_on_failures: from.number("shun_on_failures", d.shun_on_failures),

@@ -14,7 +14,7 @@ use super::call::BrokenBackend;
 use super::packets::Packets;
 use super::settings::{REPORT_CHANGES, Settings, handshake_id};
 use super::{Backend, BackendState, KEY_CAPABILITIES, PreparedStatements, Product, ServerLogin, Traces};
-use crate::config::Server;
+use crate::config::{Protocol, Server};
 use crate::pool::{ConnectError, Fault, PoolKey, ServerError, WorkerResources};
 use crate::tls::{Fingerprint, TlsError};
 
@@ -49,7 +49,7 @@ pub(crate) async fn log_in(
     login: &ServerLogin,
     client: Capabilities,
 ) -> Result<LoggedIn, ConnectError> {
-    let mut link = target.connect().await?;
+    let mut link = target.connect(Protocol::Mysql).await?;
     let mut packets = Packets::new(&mut link, MAX_LOGIN_PACKET);
     let payload = packets.read().await?;
     refuse(&payload)?;

@@ -2,13 +2,12 @@
 
 use std::rc::Rc;
 
-use quorumsql_io::connect;
 use quorumsql_wire::pgsql::startup;
 use tokio::sync::oneshot;
 
 use super::login::encrypt;
 use crate::backend::stop_in_background;
-use crate::config::ServerAddress;
+use crate::config::{Protocol, ServerAddress};
 use crate::tls::{ServerTls, TlsError};
 use crate::worker::WorkerContext;
 
@@ -28,7 +27,7 @@ pub(crate) type CancelRequest = oneshot::Receiver<()>;
 pub(crate) fn send_cancel(ctx: &Rc<WorkerContext>, key: CancelKey) -> CancelRequest {
     let worker = Rc::clone(ctx);
     stop_in_background(ctx.ticker(), format!("a cancel request to {}", key.address), async move {
-        let mut link = connect::connect(&key.address.host, key.address.port, worker.chunks()).await?;
+        let mut link = worker.logins.names[Protocol::Pgsql.index()].connect(&key.address, worker.chunks()).await?;
         encrypt(&mut link, &key.address, &key.tls).await?;
         let mut request = Vec::with_capacity(16);
         startup::cancel_request(&mut request, key.pid, &key.secret);

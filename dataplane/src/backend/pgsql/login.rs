@@ -14,7 +14,7 @@ use quorumsql_wire::pgsql::startup::{self, ACCEPT_TLS, REFUSE_ENCRYPTION};
 use super::super::LoginTarget;
 use super::messages::MessageReader;
 use super::{BackendError, CancelKey, ConnectionState, PgBackend};
-use crate::config::{Server, ServerAddress};
+use crate::config::{Protocol, Server, ServerAddress};
 use crate::pool::WorkerResources;
 use crate::session::pgsql::settings::Settings;
 use crate::tls::{ServerTls, TlsError};
@@ -45,7 +45,7 @@ pub(crate) struct LoggedIn {
 
 /// Opens a connection and logs in. Bounded by the caller's deadline; dropping the future abandons the attempt.
 pub(crate) async fn log_in(target: LoginTarget<'_>, credentials: Credentials<'_>) -> Result<LoggedIn, BackendError> {
-    let mut link = target.connect().await?;
+    let mut link = target.connect(Protocol::Pgsql).await?;
     encrypt(&mut link, target.address, target.tls).await?;
     let mut out = Vec::with_capacity(256);
     let identity = [("user", credentials.user), ("database", credentials.database)];
