@@ -9,7 +9,7 @@ use tracing::{error, info, warn};
 
 use super::check::{Answer, Cause, Check, Failure, ProbeResult, Sign};
 use crate::runtime::Target;
-use crate::topology::{Facts, LocalStatus, Observation, Vote};
+use crate::topology::{Facts, LocalStatus, Observation, Vote, fault};
 
 /// Pings whose mean is the latency.
 const PINGS: usize = 3;
@@ -196,11 +196,7 @@ impl Record {
 
     /// Whether it said last that it takes writes, and has not failed since.
     pub(super) fn is_writable(&self) -> bool {
-        let takes_writes = |(facts, _): &(Facts, _)| match facts {
-            Facts::Galera(node) if !node.primary || !node.ready => false,
-            Facts::Group(member) if !member.is_viable() => false,
-            _ => facts.read_only() == Some(false),
-        };
+        let takes_writes = |(facts, _): &(Facts, _)| facts.read_only() == Some(false) && fault(facts, None, 0).is_none();
         matches!(self.vote(), Some(Vote::Up | Vote::UpUnknown | Vote::Abstain)) && self.facts.as_ref().is_some_and(takes_writes)
     }
 

@@ -47,11 +47,11 @@ use self::source::Committed;
 pub(crate) use self::validate::RowValidator;
 pub(crate) use self::{
     states::States,
-    targets::{ProtocolTargets, Schedule, Targets},
+    targets::{RoleCheck, Schedule, Target, Targets},
 };
 
 #[cfg(test)]
-pub(crate) use self::targets::Target;
+pub(crate) use self::targets::MonitorSettings;
 
 /// A configuration that could not be put in force is tried again with what changes next, but not more often than this.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorumsql_dataplane::config::{Protocol, ServerAddress, ServerStatus};
+use quorumsql_dataplane::config::{Protocol, ServerStatus};
 use quorumsql_dataplane::probe::ProbeAccount;
 use quorumsql_dataplane::tls::ServerTls;
 
@@ -94,7 +94,7 @@ fn of_protocol(effective: &Effective, protocol: Protocol) -> HashMap<ServerId, T
         if domain.is_none() && row.status == ServerStatus::OfflineHard {
             continue;
         }
-        let server = (protocol, ServerAddress { host: row.host.as_str().into(), port: row.port });
+        let server = (protocol, row.address.clone());
         let target = targets.entry(server.clone()).or_insert_with(|| Target::new(server, Arc::clone(&settings)));
         if row.use_ssl {
             target.tls = effective.server_tls[protocol.index()].clone();
@@ -105,7 +105,7 @@ fn of_protocol(effective: &Effective, protocol: Protocol) -> HashMap<ServerId, T
             Kind::GroupReplication(_) => RoleCheck::Group,
         });
         // With Galera the column is a length of the receive queue.
-        target.lag |= row.max_lag > 0 && role != Some(RoleCheck::Galera);
+        target.lag |= row.max_replication_lag > 0 && role != Some(RoleCheck::Galera);
         target.role = target.role.or(role);
         target.domains.extend(domain.map(|domain| domain.id).filter(|id| !target.domains.contains(id)));
     }
@@ -154,7 +154,7 @@ impl MonitorSettings {
             queue_count: from.number("monitor_groupreplication_max_transactions_behind_count", 3),
             queue_limits_readers: queue_limits != 0,
             queue_limits_writers: queue_limits != 1,
-            refused_count: variables.get("failover-refused_count").and_then(|count| count.parse().ok()).unwrap_or(2),
+            refused_count: variables.of_failover().number("refused_count", 2),
             shun_recovery: Duration::from_secs(from.number("shun_recovery_time_sec", 10)),
             wait_timeout: from.flag("monitor_wait_timeout", true).then_some(ping.interval * 10),
             history: from.millis("monitor_history", Duration::from_secs(7_200)),
