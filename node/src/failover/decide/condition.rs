@@ -44,7 +44,7 @@ fn unusable(draft: &mut Draft<'_>, at: usize, outdated: &[usize]) -> Option<Cond
     } else if server.verdict != Verdict::Healthy || server.facts.is_none() || server.is_read_only() && !draft.confirmed(at, read_only) {
         None
     } else if matches!(server.facts, Some(Facts::Galera(node)) if node.local_state == JOINED) {
-        // Every donor passes through this state when it has finished.
+        // Every donor passes through this state when it has finished, so a later answer has to show it again.
         let streak = draft.note(at, Topic::Joined);
         (streak.persists() && draft.probed_since(at, streak.since + streak.duration / 2)).then_some(Reason::Starting)
     } else {

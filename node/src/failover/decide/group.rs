@@ -45,7 +45,7 @@ fn elected(draft: &mut Draft<'_>, conditions: &[Condition]) -> Vec<usize> {
     let mut incumbents = draft.select(Server::was_writer);
     let claiming = draft.select(Server::is_writable).into_iter().filter(|at| conditions[*at] == Condition::Fit);
     // A switch of the primary does not change the view, so the newest answer counts.
-    if let Some(at) = claiming.max_by_key(|at| draft.servers[*at].ballot.probed_at())
+    if let Some(at) = claiming.max_by_key(|at| (draft.servers[*at].ballot.probed_at(), incumbents.contains(at)))
         && !incumbents.iter().any(|at| draft.servers[*at].in_downtime)
         && (incumbents.contains(&at) || draft.eligible(at))
     {

@@ -17,6 +17,8 @@ mod plan;
 mod replicas;
 mod request;
 mod server;
+#[cfg(test)]
+mod tests;
 mod views;
 
 use self::draft::Draft;

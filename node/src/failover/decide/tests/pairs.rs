@@ -1,0 +1,228 @@
+//! Asynchronous pairs (monitoring-and-failover.md E5.1, E5.4, E7.3, E9, E10; failover-durability.md 4.8).
+
+use super::{Flavour, Stage, Witness, address};
+
+#[test]
+fn t140_the_first_writer_of_a_pair() {
+    for script in [
+        // W8
+        "a ro, b rw => open follow_database: a reader follow_database, b writer follow_database, c reader configured",
+        // W8b: the source of the others; else the configured writer
+        "a from=b, b rw => open follow_database: a quarantined two_writable, b writer follow_database, c reader configured !two_writable",
+        // However heavy a writable reader is
+        "b rw weight=9, c from=- => open follow_database: a writer follow_database, b quarantined two_writable, c reader configured \
+            !two_writable",
+        // A server without a verdict is waited for, but not for ever
+        "c votes=??? =>
+         set later=5 => open follow_database: a writer follow_database, b reader configured, c reader configured",
+        // A writable replica does not replace a configured writer that locks the monitor out
+        "a votes=lll, b rw => !up_unknown
+         set later=60 => !up_unknown
+         QUARANTINE b => open operator: a writer configured, b quarantined operator*, c reader configured !up_unknown",
+    ] {
+        Stage::new(Flavour::Mysql).play(script);
+    }
+}
+
+#[test]
+fn t140_mysql_pairs() {
+    for script in [
+        // W1, W2, 4.8
+        "=>
+         a ro, b rw => move follow_database: a quarantined diverged, b writer follow_database !diverged
+         a from=b => place follow_database: a reader follow_database",
+        // W3, W8
+        "a ro => !no_writable_server
+         => close writer_read_only: a reader writer_read_only !no_writable_server
+         a rw => open follow_database: a writer follow_database",
+        // W4, then the old primary returns, is never promoted, and W10
+        "a down, b rw => move writer_down: a offline writer_down*, b writer follow_database
+         a up => quarantine two_writable: a quarantined two_writable* !two_writable
+         b down => !no_writable_server !two_writable
+         b up at=9, a ro from=b, set retry_up=3 => quarantine diverged: a quarantined diverged* !diverged
+         a at=6 => !diverged
+         => place follow_database: a reader follow_database",
+        // W5
+        "a down => !no_writable_server
+         a up =>",
+        // W6: the node that reaches the old writer is stopped first
+        "a votes=udd, b rw =>
+         => !writer_partially_visible
+         set partial_visibility=majority => close writer_down: a offline writer_down \
+            | fence open follow_database: a offline writer_down*, b writer follow_database",
+        // W7
+        "b rw => quarantine two_writable: b quarantined two_writable !two_writable
+         => !two_writable
+         => !two_writable
+         => quarantine two_writable: b quarantined two_writable* !two_writable
+         a ro => !no_writable_server !two_writable",
+        // W7 in a switchover done in the wrong order
+        "b rw => quarantine two_writable: b quarantined two_writable !two_writable
+         a ro from=b => move follow_database: a reader follow_database, b writer follow_database",
+        // W8b; the loser was seen writable
+        "a down, bc rw => !no_writable_server !ambiguous_writer
+         c ro => move writer_down: a offline writer_down*, b writer follow_database, c quarantined diverged !diverged",
+        // W9
+        "a down at=6, b rw => !no_writable_server !stale_data
+         b at=6 => move writer_down: a offline writer_down*, b writer follow_database",
+        // W11, W12
+        "a votes=sss, b rw =>
+         set later=60 => !starting
+         a votes=lll => !up_unknown
+         a votes=??d =>
+         a up ro=? => !up_unknown",
+        // W13, and back to one writer
+        "set writers=many, b rw at=1 => open follow_database: b writer follow_database
+         set writers=single => close two_writable: b quarantined two_writable* !two_writable",
+        // A fact closes a writer only when a second node, or a lone node's second connection, has seen it
+        "a ro from=b votes=ull, b rw => !no_writable_server !up_unknown
+         set nodes=1, a confirmed=0 => !no_writable_server
+         a confirmed => move follow_database: a reader follow_database, b writer follow_database",
+        // Servers of whose replication nothing can be seen
+        "abc at=? from=-, a ro, b rw => move follow_database: a reader follow_database, b writer follow_database",
+        // A server that the configuration bars
+        "a down, b rw offline_soft, c rw rule=must_not => !no_writable_server",
+        // The writer's row is deleted
+        "set delete=a => close configured: a deleted !no_writable_server",
+    ] {
+        Stage::open(Flavour::Mysql).play(script);
+    }
+}
+
+#[test]
+fn t140_postgresql() {
+    for script in [
+        // PG2
+        "c cluster=y => quarantine wrong_cluster: c quarantined wrong_cluster !wrong_cluster
+         a down, c rw timeline=9 => !no_writable_server !wrong_cluster",
+        // PG4, PG3, and 4.8 with a primary that the standby knows by another name
+        "a down, b rw timeline=2 => move writer_down: a offline writer_down*, b writer follow_database
+         a up => quarantine stale_timeline: a quarantined stale_timeline* !split_brain_database !stale_timeline
+         a ro from=alias timeline=2 => quarantine diverged: a quarantined diverged* !diverged
+         => !diverged
+         ab at=6 => place follow_database: a reader follow_database",
+        // PG4: the writer's timeline, seen in recovery after the writer was opened
+        "a down, b rw timeline=2 => move writer_down: a offline writer_down*, b writer follow_database
+         b down, c rw timeline=2 => move writer_down: b offline writer_down*, c writer follow_database",
+        // … and not seen
+        "ac down, b rw timeline=2 => move writer_down: a offline writer_down*, b writer follow_database
+         b down, c up rw timeline=2 => !no_writable_server !ambiguous_writer",
+        // PG5
+        "b rw timeline=2 => quarantine two_writable: b quarantined two_writable !two_writable !split_brain_database
+         c from=b => move stale_timeline: a quarantined stale_timeline*, b writer follow_database !split_brain_database !stale_timeline",
+        // PG5: a copy that was split off long ago gets a standby
+        "b rw timeline=2 => quarantine two_writable: b quarantined two_writable !two_writable !split_brain_database
+         => !two_writable !split_brain_database
+         => !two_writable !split_brain_database
+         set later=30 => quarantine two_writable: b quarantined two_writable* !two_writable !split_brain_database
+         c from=b => !two_writable !split_brain_database",
+        // PG6
+        "b rw, c from=b => quarantine two_writable: b quarantined two_writable !two_writable",
+        // PG7, PG9
+        "a down, b from=-, c from=b => !no_writable_server",
+        // PG8
+        "a default_ro => !no_writable_server
+         => close writer_read_only: a reader writer_read_only !no_writable_server
+         a default_ro=0, set new_holder => open follow_database: a writer follow_database",
+        // PG10
+        "a votes=sss =>
+         b rw timeline=2 => move writer_down: a offline writer_down*, b writer follow_database",
+    ] {
+        Stage::open(Flavour::Pgsql).play(script);
+    }
+}
+
+#[test]
+fn a_writer_that_may_still_write_is_fenced_first() {
+    for script in [
+        // Down is no proof
+        "set minority_policy=fence_writes, a down, b rw => close writer_down: a offline writer_down \
+            | fence open follow_database: a offline writer_down*, b writer follow_database",
+        // Read-only is, but only from a new probe
+        "set minority_policy=fence_writes, a ro from=b age=500, b rw => !no_writable_server
+         a age=0 => move follow_database: a reader follow_database, b writer follow_database",
+    ] {
+        Stage::open(Flavour::Mysql).play(script);
+    }
+}
+
+#[test]
+fn freeze_downtime_and_budget_stop_automatic_changes() {
+    for script in [
+        // Frozen or inactive
+        "set frozen=1, a down, b rw => !no_writable_server !frozen
+         set frozen=0 active=0 => !no_writable_server
+         PROMOTE b => move operator: a offline writer_down*, b writer operator",
+        // Downtime
+        "a downtime down, b rw =>",
+        // Blocked: closing works, and so does opening the same server
+        "set blocked=1, a ro, b rw => !no_writable_server !blocked
+         => close writer_read_only: a reader writer_read_only !no_writable_server !blocked
+         a rw, b ro from=a => open follow_database: a writer follow_database !blocked",
+    ] {
+        Stage::open(Flavour::Mysql).play(script);
+    }
+}
+
+#[test]
+fn operators_name_the_writer_of_a_pair() {
+    for script in [
+        // Nothing is promoted in the database
+        "PROMOTE a =>
+         SWITCHOVER b => refused writer_read_only
+         FORCE b => refused writer_read_only
+         FORCE z => refused configured",
+        // Missing transactions
+        "a down at=6, b rw => !no_writable_server !stale_data
+         PROMOTE b => refused stale_data
+         FORCE b => move operator: a offline writer_down*, b writer operator",
+        // Two writable servers, with a fence
+        "set minority_policy=fence_writes, b rw => quarantine two_writable: b quarantined two_writable !two_writable
+         PROMOTE b => refused two_writable
+         RELEASE b => refused two_writable
+         FORCE b => close operator: a quarantined two_writable* | fence open operator: b writer operator !two_writable",
+        // An operator's quarantine ends only by RELEASE
+        "QUARANTINE c => quarantine operator: c quarantined operator*
+         abc at=6 =>
+         RELEASE c => place operator: c reader operator
+         QUARANTINE a => close operator: a quarantined operator* !no_writable_server
+         RELEASE a => place operator: a excluded new
+         => open follow_database: a writer follow_database",
+    ] {
+        Stage::open(Flavour::Mysql).play(script);
+    }
+}
+
+#[test]
+fn operators_accept_another_history() {
+    for script in [
+        // A rebuilt database
+        "c down, ab cluster=y => close wrong_cluster: a quarantined wrong_cluster, b quarantined wrong_cluster !no_writable_server \
+            !wrong_cluster !wrong_cluster
+         FORCE a => refused wrong_cluster
+         ACCEPT IDENTITY => place operator: a excluded new, b excluded new
+         => open follow_database: a writer follow_database, b reader follow_database",
+        // Back to the old primary
+        "a down, b rw timeline=2 => move writer_down: a offline writer_down*, b writer follow_database
+         a up, b down => quarantine stale_timeline: a quarantined stale_timeline* !no_writable_server !stale_timeline
+         PROMOTE a => refused stale_timeline
+         FORCE a => move operator: a writer operator, b offline writer_down*
+         =>",
+    ] {
+        Stage::open(Flavour::Pgsql).play(script);
+    }
+}
+
+#[test]
+fn an_old_answer_of_the_writer_quarantines_nobody() {
+    assert_eq!(Stage::open(Flavour::Mysql).play("a age=500, b rw =>").plan().probe, [address("a")]);
+}
+
+#[test]
+fn replicas_of_a_lost_writer_say_what_they_know() {
+    let mut stage = Stage::open(Flavour::Pgsql).play("a down, b from=- => !no_writable_server");
+    assert_eq!(["a", "b", "c"].map(|name| stage.candidate(name).witness), [None, Some(Witness::Lost), Some(Witness::NoOpinion)]);
+    stage.change("c at=6");
+    assert_eq!(stage.candidate("c").witness, Some(Witness::Sees));
+    assert_eq!(["b", "c"].map(|name| stage.candidate(name).why), ["it is read-only", "it is read-only; it is the most advanced replica"]);
+}
