@@ -20,6 +20,7 @@ use crate::{
 };
 
 mod diverge;
+mod failover;
 mod impostors;
 mod members;
 mod peers;

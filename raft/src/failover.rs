@@ -3,7 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use rusqlite::{Connection, Row};
+use rusqlite::types::{FromSql, FromSqlError, FromSqlResult, ValueRef};
+use rusqlite::{Connection, OptionalExtension, Row, ToSql};
 
 use crate::state_machine::schema::unsigned;
 use crate::tables::Schema;
@@ -26,6 +27,8 @@ pub struct Records {
 /// A row of `failover_state`, with the rows of the other tables that belong to it.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct DomainRecord {
+    /// `replication`, `galera` or `group_replication`.
+    pub kind: String,
     /// Counts the role changes; 0 = nothing is decided yet.
     pub role_version: u64,
     /// As the last role change gave it; `closed` before the first.
@@ -89,6 +92,66 @@ pub struct Lock {
     pub term: u64,
 }
 
+/// What became of a decision that reached the log.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Receipt {
+    /// Whether it took effect.
+    pub result: DecisionResult,
+    /// Index of its entry.
+    pub index: u64,
+    /// The domain's role version after it.
+    pub role_version: u64,
+}
+
+/// The column `result` of `failover_decisions`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum DecisionResult {
+    /// It took effect.
+    Committed,
+    /// Its token is not that of the domain's lock, or the lock's term is over.
+    Fenced,
+    /// The roles had changed since it was made.
+    VersionConflict,
+    /// An automatic role change in a frozen domain.
+    Frozen,
+    /// An automatic opening beyond the budget.
+    Blocked,
+}
+
+impl DecisionResult {
+    pub(crate) const fn as_str(self) -> &'static str {
+        match self {
+            Self::Committed => "committed",
+            Self::Fenced => "fenced",
+            Self::VersionConflict => "version_conflict",
+            Self::Frozen => "frozen",
+            Self::Blocked => "blocked",
+        }
+    }
+}
+
+impl FromSql for DecisionResult {
+    fn column_result(value: ValueRef<'_>) -> FromSqlResult<Self> {
+        let word = value.as_str()?;
+        let all = [Self::Committed, Self::Fenced, Self::VersionConflict, Self::Frozen, Self::Blocked];
+        all.into_iter().find(|result| result.as_str() == word).ok_or(FromSqlError::InvalidType)
+    }
+}
+
+/// Why an entry of failover is not known to be in the log.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum ProposalError {
+    /// Nothing was proposed.
+    #[error("this node does not lead")]
+    NotLeader,
+    /// It has no effect.
+    #[error("{0}")]
+    Refused(String),
+    /// It may still be applied.
+    #[error("no quorum answered in time")]
+    Unknown,
+}
+
 /// Reads all domains; `None` = the cluster has not been upgraded to [`LEVEL`]. The caller holds a transaction.
 ///
 /// # Errors
@@ -98,17 +161,34 @@ pub fn read(connection: &Connection) -> rusqlite::Result<Option<Records>> {
     if version < LEVEL {
         return Ok(None);
     }
-    let mut records = Records { index: index(connection, version)?, domains: BTreeMap::new() };
+    Ok(Some(Records { index: index(connection, version)?, domains: select(connection, "", &[])? }))
+}
+
+/// One domain; the default, which has no lock, if there is none.
+pub(crate) fn read_domain(connection: &Connection, protocol: &str, writer_hostgroup: u32) -> rusqlite::Result<DomainRecord> {
+    let found = select(connection, "WHERE protocol = ?1 AND writer_hostgroup = ?2", &[&protocol, &writer_hostgroup])?;
+    Ok(found.into_values().next().unwrap_or_default())
+}
+
+fn select(connection: &Connection, filter: &str, values: &[&dyn ToSql]) -> rusqlite::Result<BTreeMap<(String, u32), DomainRecord>> {
+    let mut domains = BTreeMap::new();
     let parts: [(&str, ReadRow); 4] =
         [("failover_state", state), ("failover_roles", role), ("failover_locks", lock), ("failover_downtimes", downtime)];
     for (table, read_row) in parts {
-        let mut statement = connection.prepare_cached(&format!("SELECT * FROM main.{table}"))?;
-        let mut rows = statement.query([])?;
+        let mut statement = connection.prepare_cached(&format!("SELECT * FROM main.{table} {filter}"))?;
+        let mut rows = statement.query(values)?;
         while let Some(row) = rows.next()? {
-            read_row(row, records.domains.entry((row.get("protocol")?, row.get("writer_hostgroup")?)).or_default())?;
+            read_row(row, domains.entry((row.get("protocol")?, row.get("writer_hostgroup")?)).or_default())?;
         }
     }
-    Ok(Some(records))
+    Ok(domains)
+}
+
+/// What the audit says of the decision with this id.
+pub(crate) fn receipt(connection: &Connection, id: &str) -> rusqlite::Result<Option<Receipt>> {
+    let sql = r#"SELECT result, "index", role_version_after FROM main.failover_decisions WHERE decision_id = ?1"#;
+    let read = |row: &Row<'_>| Ok(Receipt { result: row.get(0)?, index: unsigned(row.get(1)?), role_version: unsigned(row.get(2)?) });
+    connection.prepare_cached(sql)?.query_row([id], read).optional()
 }
 
 /// [`Records::index`] in a file of this schema version.
@@ -123,6 +203,7 @@ type ReadRow = fn(&Row<'_>, &mut DomainRecord) -> rusqlite::Result<()>;
 
 fn state(row: &Row<'_>, domain: &mut DomainRecord) -> rusqlite::Result<()> {
     domain.role_version = unsigned(row.get("role_version")?);
+    domain.kind = row.get("kind")?;
     domain.phase = row.get("phase")?;
     domain.cluster_identity = row.get("cluster_identity")?;
     domain.highest_timeline = row.get("highest_timeline")?;

@@ -1,5 +1,7 @@
 //! What `node` holds of consensus: one cheap handle, three outcomes, no type of openraft.
 
+mod failover;
+
 use std::{
     path::PathBuf,
     sync::Arc,

@@ -222,6 +222,7 @@ fn table_names(schema: &'static Schema, audience: Audience) -> Vec<String> {
     let mut names: Vec<String> = made.map(|table| table.name).filter(|name| schema.table(name).is_none()).collect();
     if audience == Audience::Admin {
         names.extend(schema.tables.iter().map(|table| table.name.to_owned()));
+        names.extend(schema.state_tables().iter().map(ToString::to_string));
     }
     names.sort();
     names
@@ -231,8 +232,8 @@ fn table_names(schema: &'static Schema, audience: Audience) -> Vec<String> {
 fn hidden_tables(schema: &Schema, connection: &Connection, audience: Audience, made: &[VirtualTable]) -> Result<Vec<String>, EngineError> {
     let mut statement = connection.prepare("SELECT lower(name) FROM main.sqlite_master")?;
     let names = statement.query_map([], |row| row.get::<_, String>(0))?.collect::<Result<Vec<_>, _>>()?;
-    let visible =
-        |name: &String| audience == Audience::Admin && (schema.table(name).is_some() || made.iter().any(|table| table.name == *name));
+    let stored = |name: &str| schema.table(name).is_some() || schema.state_tables().contains(&name);
+    let visible = |name: &String| audience == Audience::Admin && (stored(name) || made.iter().any(|table| table.name == *name));
     Ok(names.into_iter().filter(|name| !visible(name)).collect())
 }
 

@@ -23,7 +23,7 @@ pub(crate) fn show(context: &Context, connection: &mut Connection, command: &Sho
     let stored = context.consensus.schema();
     match command {
         ShowCommand::Tables { schema, filter } => tables(stored, schema, filter, audience),
-        ShowCommand::CreateTable { schema, table } => create_table(stored, schema.as_deref(), table, audience),
+        ShowCommand::CreateTable { schema, table } => create_table(connection, stored, schema.as_deref(), table, audience),
         ShowCommand::Databases => Ok(databases(audience)),
         ShowCommand::Variables { prefix, filter } => variables(context, connection, prefix, filter, audience),
         ShowCommand::Rows { table, order } => run(context, connection, template, format!("SELECT * FROM main.{table} ORDER BY {order}")),
@@ -98,9 +98,14 @@ fn table_names(stored: &'static Schema, schema: &str, audience: Audience) -> Vec
     let made = |place: TableSchema| virtual_tables(stored).into_iter().filter(move |table| table.place == place).map(|table| table.name);
     let mut names: Vec<String> = match (schema, audience) {
         ("main" | "stats", Audience::Stats) | ("stats", Audience::Admin) => made(TableSchema::Stats).collect(),
-        ("main" | "admin", Audience::Admin) => {
-            stored.tables.iter().map(|table| table.name.to_owned()).chain(made(TableSchema::Temp)).collect()
-        }
+        ("main" | "admin", Audience::Admin) => stored
+            .tables
+            .iter()
+            .map(|table| table.name)
+            .chain(stored.state_tables().iter().copied())
+            .map(String::from)
+            .chain(made(TableSchema::Temp))
+            .collect(),
         ("disk", Audience::Admin) => made(TableSchema::Disk).collect(),
         ("monitor", _) => made(TableSchema::Monitor).collect(),
         _ => Vec::new(),
@@ -129,10 +134,19 @@ fn find_made(stored: &'static Schema, schema: Option<&str>, table: &str, audienc
     virtual_tables(stored).into_iter().find(fits)
 }
 
-fn create_table(stored: &'static Schema, schema: Option<&str>, table: &str, audience: Audience) -> Result<Rows, EngineError> {
+fn create_table(
+    connection: &Connection,
+    stored: &'static Schema,
+    schema: Option<&str>,
+    table: &str,
+    audience: Audience,
+) -> Result<Rows, EngineError> {
     let is_main = matches!(schema, None | Some("main" | "admin")) && audience == Audience::Admin;
     let text = match stored.table(table).filter(|_| is_main) {
         Some(found) => Some(found.show_create(found.name)),
+        None if is_main && stored.state_tables().contains(&table) => {
+            Some(connection.query_row("SELECT sql FROM main.sqlite_schema WHERE name = ?1", [table], |row| row.get(0))?)
+        }
         None => find_made(stored, schema, table, audience).map(|made| made.show_create()),
     };
     let text = text.ok_or_else(|| EngineError::Sql(format!("no such table: {table}")))?;
@@ -200,8 +214,8 @@ fn asked_by_clients(values: &BTreeMap<String, String>, filter: &ShowFilter) -> V
 
 fn fields(context: &Context, connection: &mut Connection, template: &Query, table: &str) -> Result<Rows, EngineError> {
     let stored = context.consensus.schema();
-    let is_config = stored.table(table).is_some() && template.audience == Audience::Admin;
-    if !is_config && find_made(stored, None, table, template.audience).is_none() {
+    let is_stored = (stored.table(table).is_some() || stored.state_tables().contains(&table)) && template.audience == Audience::Admin;
+    if !is_stored && find_made(stored, None, table, template.audience).is_none() {
         return Err(EngineError::Sql("Table does not exist".into()));
     }
     let sql = format!(

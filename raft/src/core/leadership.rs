@@ -12,6 +12,37 @@ const SNAPSHOT_BYTES: usize = 64 << 20;
 /// How often disks and the log's size are looked at.
 const TICK: Duration = Duration::from_millis(250);
 
+/// Who leads whom, as far as this node knows.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Leadership {
+    /// The current term.
+    pub term: u64,
+    /// Its leader, who may have lost the quorum since.
+    pub leader: Option<u64>,
+    /// Node ids in ascending order.
+    pub voters: Vec<u64>,
+    /// Voters and learners in ascending order.
+    pub members: Vec<u64>,
+}
+
+/// Keeps [`Leadership`] up to date. When openraft has ended, nobody leads this node.
+pub(crate) async fn publish(core: Arc<Core>) {
+    let mut metrics = core.raft.server_metrics();
+    loop {
+        let seen = metrics.borrow_watched().clone();
+        let now = Leadership {
+            term: seen.vote.leader_id.term,
+            leader: seen.current_leader,
+            voters: seen.membership_config.voter_ids().collect(),
+            members: seen.membership_config.nodes().map(|(id, _)| *id).collect(),
+        };
+        core.leadership.send_if_modified(|known| std::mem::replace(known, now.clone()) != now);
+        if metrics.changed().await.is_err() {
+            return core.leadership.send_modify(|known| known.leader = None);
+        }
+    }
+}
+
 /// Keeps the proposer up to date until openraft ends, which ends this node's part in consensus.
 pub(crate) async fn run(core: Arc<Core>) {
     // A regular shutdown ends openraft too, but aborts this task before.

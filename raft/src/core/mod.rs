@@ -11,6 +11,7 @@
 
 mod barrier;
 mod config_state;
+mod failover;
 mod kill;
 pub(crate) mod leadership;
 mod reports;
@@ -20,7 +21,10 @@ mod transfer;
 
 use std::{
     io,
-    sync::{Arc, OnceLock, atomic::AtomicBool},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, AtomicU64},
+    },
     time::{Duration, Instant},
 };
 
@@ -39,8 +43,8 @@ use tokio::{
 };
 use tracing::Instrument;
 
-pub use self::kill::KillHandler;
 pub(crate) use self::reports::{Contact, Reports};
+pub use self::{failover::FailoverHandler, kill::KillHandler, leadership::Leadership};
 use crate::{
     command::Validator,
     divergence::{self, Divergence},
@@ -99,6 +103,12 @@ pub(crate) struct Core {
     pub(crate) joins: Semaphore,
     /// Ends sessions for other members.
     pub(crate) killer: OnceLock<KillHandler>,
+    /// Answers the failover calls of other members.
+    pub(crate) failover: OnceLock<FailoverHandler>,
+    /// Who leads whom.
+    pub(crate) leadership: watch::Sender<Leadership>,
+    /// The last term in which this node began to hand leadership over.
+    pub(crate) ceded_term: AtomicU64,
 }
 
 /// Whether the peer port is opened: not while a new cluster is made.
@@ -166,6 +176,9 @@ impl Core {
             refusals: Arc::default(),
             joins: Semaphore::new(membership::WAITING_JOINS),
             killer: OnceLock::new(),
+            failover: OnceLock::new(),
+            leadership: watch::Sender::default(),
+            ceded_term: AtomicU64::new(0),
         });
         let mut tasks = Vec::new();
         if let Some(listener) = listener {
@@ -173,6 +186,7 @@ impl Core {
         }
         core.raft.run();
         tasks.push(tokio::spawn(leadership::run(core.clone())));
+        tasks.push(tokio::spawn(leadership::publish(core.clone())));
         tasks.push(tokio::spawn(leadership::watch_storage(core.clone())));
         tasks.push(tokio::spawn(leadership::bound_log(core.clone())));
         tasks.push(tokio::spawn(divergence::run(core.clone(), doubts)));

@@ -20,7 +20,7 @@ const LEADER_SILENCE: Duration = Duration::from_secs(3);
 const LEADER_FRESH: Duration = Duration::from_secs(1);
 
 impl Core {
-    fn leads(&self, metrics: &Metrics) -> bool {
+    pub(super) fn leads(&self, metrics: &Metrics) -> bool {
         metrics.state == ServerState::Leader && metrics.current_leader == Some(self.identity.node_id)
     }
 

@@ -1,5 +1,6 @@
 //! Leadership is handed over: before a planned stop, before a leader is removed, and when an operator asks.
 
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use openraft::{ServerState, async_runtime::WatchReceiver};
@@ -42,6 +43,8 @@ pub(crate) async fn lead(core: &Core, to: Option<u64>, timeout: Duration) -> Res
         }
     };
     let failed = |what: String| Rejection::admin(format!("leadership was not handed over to node {heir}: {what}"));
+    // The heir does not wait for an election timeout, so route leases stop first. openraft proposes nothing more in this term either.
+    core.ceded_term.fetch_max(core.metrics().current_term, Ordering::SeqCst);
     core.raft.trigger().transfer_leader(heir).await.map_err(|e| failed(e.to_string()))?;
     let mut watch = core.raft.metrics();
     let other_leads = async {

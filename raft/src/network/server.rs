@@ -190,6 +190,12 @@ impl Internal for Service {
         Ok(Response::new(pb::KillAnswer { outcome }))
     }
 
+    async fn failover(&self, request: Request<pb::FailoverMessage>) -> Result<Response<pb::FailoverMessage>, Status> {
+        let handler = self.core.failover.get().ok_or_else(|| Status::unavailable("failover has not started yet"))?;
+        let body = handler(peer(&request)?, request.into_inner().body).await;
+        Ok(Response::new(pb::FailoverMessage { body: body.ok_or_else(|| Status::invalid_argument("the call is not understood"))? }))
+    }
+
     async fn read_members(&self, request: Request<pb::MembersRequest>) -> Result<Response<pb::Members>, Status> {
         peer(&request)?;
         Ok(Response::new(self.core.roster.members()))

@@ -43,6 +43,9 @@ fn write(name: &str, accessor: Option<&str>) -> Access {
     if Schema::newest().tables.iter().any(|table| table.runtime_name().eq_ignore_ascii_case(name)) {
         return Access::Denied(mirror_is_read_only(name));
     }
+    if crate::failover::TABLES.contains(&name) {
+        return Access::Denied(format!("{name} is written by decisions only: use the FAILOVER commands"));
+    }
     if name.starts_with("sqlite_") {
         return Access::Denied("tables of the configuration cannot be created, changed or dropped".into());
     }
@@ -64,7 +67,7 @@ fn read(name: &str, accessor: Option<&str>) -> Access {
     let mirror = Schema::newest().tables.iter().any(|table| table.runtime_name().eq_ignore_ascii_case(name));
     let through_mirror = accessor.is_some_and(|accessor| accessor.starts_with("runtime_") || accessor.starts_with("qs_"));
     let function = matches!(name, "json_each" | "json_tree");
-    if writable(name) || mirror || function || through_mirror {
+    if writable(name) || crate::failover::TABLES.contains(&name) || mirror || function || through_mirror {
         return Access::Allowed;
     }
     Access::Denied(format!("no such table: {name}"))

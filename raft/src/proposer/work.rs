@@ -66,7 +66,7 @@ impl What {
 /// Two queues, each worked off in order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Lane {
-    /// What the cluster decides (members, levels, tokens, overrides): small, and right whatever rows the admin tables have.
+    /// What the cluster decides (failover, members, levels, tokens, overrides): small, and right whatever rows the admin tables have.
     Decisions,
     /// Changes of the admin tables: they may take long.
     Statements,

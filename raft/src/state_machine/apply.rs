@@ -12,7 +12,7 @@ use super::connection::savepoint;
 use super::hash::{HashKey, TableHash};
 use super::result::ApplyResult;
 use super::schema::Meta;
-use super::{ApplyOutcome, StorageError, change, layer_copy, nodes, requests, upgrade};
+use super::{ApplyOutcome, StorageError, change, failover, layer_copy, nodes, requests, upgrade};
 use crate::tables::{Schema, newest_level};
 
 /// What an operation needs to know about its entry, and where it records what it did.
@@ -76,6 +76,7 @@ pub(crate) fn level_of(op: &pb::log_entry::Op) -> u32 {
         Op::Migrate(op) => op.to,
         Op::Change(_) | Op::LayerCopy(_) | Op::Tick(_) | Op::JoinToken(_) => 1,
         Op::NodeAlloc(_) | Op::NodeUpsert(_) | Op::NodeRemove(_) | Op::NodeOverride(_) => 1,
+        Op::LockAcquire(_) | Op::Decision(_) => crate::failover::LEVEL,
     }
 }
 
@@ -113,6 +114,9 @@ pub(crate) fn apply_entry(
             return Ok((false, result.into()));
         }
         context.finish()?;
+        if context.meta.runtime_index == index {
+            failover::follow_configuration(&mut context)?;
+        }
         Ok::<_, StorageError>((true, Effect { result, hashes: context.changes.hashes }))
     });
     if !matches!(&effect, Ok(Effect { result, .. }) if result.outcome == ApplyOutcome::Ok) {
@@ -153,6 +157,8 @@ fn operate(context: &mut Context<'_>) -> Result<ApplyResult, StorageError> {
         Some(Op::JoinToken(op)) => nodes::add_token(context, op),
         Some(Op::FeatureLevel(op)) => Ok(upgrade::raise_level(context, op)),
         Some(Op::Migrate(op)) => upgrade::migrate(context, op),
+        Some(Op::LockAcquire(op)) => failover::acquire_locks(context, op),
+        Some(Op::Decision(op)) => failover::decision::apply(context, op),
         Some(Op::Tick(pb::Tick {})) => Ok(ApplyResult::ok(context.index)),
         None => Err(context.damaged("no operation")),
     }

@@ -9,6 +9,7 @@ pub(crate) mod change;
 mod changes;
 mod connection;
 mod error;
+mod failover;
 mod hash;
 mod history;
 mod layer_copy;

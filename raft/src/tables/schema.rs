@@ -11,6 +11,7 @@ use super::description::TableDescription;
 use super::variables::{VariableDescription, described};
 use super::{LEVEL, MODULES, ModuleDescription, TABLES};
 use crate::command::Value;
+use crate::failover;
 
 /// The oldest schema version that can be upgraded; with it, feature levels and schema versions have become one number.
 pub(super) const FIRST: u32 = 2;
@@ -91,6 +92,12 @@ impl Schema {
         self.tables.iter().find(|table| table.name.eq_ignore_ascii_case(name))
     }
 
+    /// The tables that decisions of failover write and admin sessions read.
+    #[must_use]
+    pub fn state_tables(&self) -> &'static [&'static str] {
+        if self.version >= failover::LEVEL { &failover::TABLES } else { &[] }
+    }
+
     /// The module with this name (`MYSQL SERVERS`, any case).
     #[must_use]
     pub fn module(&self, name: &str) -> Option<&ModuleDescription> {
@@ -138,6 +145,7 @@ impl Schema {
         if let Some(name) = refusal.strip_prefix("no such table: ").map(bare) {
             let name = name.strip_prefix("disk_").or_else(|| name.strip_prefix("runtime_")).unwrap_or(&name);
             let newer = known.iter().any(|table| table.name == name) && self.table(name).is_none();
+            let newer = newer || (failover::TABLES.contains(&name) && self.version < failover::LEVEL);
             return newer.then(|| needs_upgrade(&format!("table {name}")));
         }
         if let Some(check) = refusal.strip_prefix("CHECK constraint failed: ") {

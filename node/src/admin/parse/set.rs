@@ -163,7 +163,7 @@ fn plain_name(name: &str) -> String {
 }
 
 fn is_ours(name: &str) -> bool {
-    ["mysql-", "pgsql-", "admin-", "ldap-", "sqliteserver-", "clickhouse-"].iter().any(|prefix| name.starts_with(prefix))
+    ["mysql-", "pgsql-", "admin-", "failover-", "ldap-", "sqliteserver-", "clickhouse-"].iter().any(|prefix| name.starts_with(prefix))
 }
 
 /// The name up to its first blank or sign decides (`SET NAMES utf8`, `SET TRANSACTION ISOLATION …`, `SET @old=…`).

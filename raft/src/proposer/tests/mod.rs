@@ -1,6 +1,7 @@
 //! The whole path of a write without consensus: proposer, a log in memory, state machine.
 
 mod dml;
+mod failover;
 pub(super) mod hold;
 mod lanes;
 mod layers;

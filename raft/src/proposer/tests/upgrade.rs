@@ -7,7 +7,7 @@ use crate::tables::newest_level;
 const LATER: &str = "is newer than this cluster: when all members run a build that knows it, `quorumsql ctl upgrade finalize`";
 
 /// What `upgrade finalize` does on the leader.
-async fn finalize(lab: &Lab) -> Committed {
+pub(super) async fn finalize(lab: &Lab) -> Committed {
     let op = pb::log_entry::Op::FeatureLevel(pb::FeatureLevel { level: newest_level() });
     let raised = lab.proposer.command(RequestId { client: [8; 16], seq: 1 }, Lab::origin(), op, Duration::from_secs(30)).await;
     assert!(matches!(raised, CommandAnswer::Applied(result) if result.outcome == ApplyOutcome::Ok));
