@@ -68,7 +68,9 @@ impl NameCache {
         let old = {
             let Names { refresh, ttl, entries } = &mut *self.0.lock();
             match entries.get_mut(server).filter(|entry| now - entry.resolved < *ttl) {
-                Some(entry) if now - entry.asked < *refresh && (!entry.in_doubt || now - entry.asked < RETRY) => return Ok(entry.addresses.clone()),
+                Some(entry) if now - entry.asked < *refresh && (!entry.in_doubt || now - entry.asked < RETRY) => {
+                    return Ok(entry.addresses.clone());
+                }
                 Some(entry) => {
                     entry.asked = now;
                     Some(entry.addresses.clone())

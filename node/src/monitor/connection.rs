@@ -57,7 +57,9 @@ impl Connection {
         // The server ends a connection that this node could not close.
         let wait_timeout = settings.wait_timeout.map(|limit| match protocol {
             Protocol::Mysql => format!("SET wait_timeout = {}", limit.as_secs()),
-            Protocol::Pgsql => format!("SELECT set_config(name, '{}s', false) FROM pg_settings WHERE name = 'idle_session_timeout'", limit.as_secs()),
+            Protocol::Pgsql => {
+                format!("SELECT set_config(name, '{}s', false) FROM pg_settings WHERE name = 'idle_session_timeout'", limit.as_secs())
+            }
         });
         for statement in [wait_timeout.as_deref(), (*role == Some(RoleCheck::Galera)).then_some(galera::SETUP)].into_iter().flatten() {
             match connection.query(statement).await {

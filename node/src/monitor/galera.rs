@@ -27,7 +27,8 @@ pub(super) async fn role(connection: &mut ProbeConnection) -> Result<Answer, Fai
 fn facts(row: Row<'_>) -> Result<GaleraFacts, Failure> {
     let primary = row.required("wsrep_cluster_status", Row::text)?.eq_ignore_ascii_case("Primary");
     let options = row.text("wsrep_provider_options").unwrap_or_default();
-    let option = |name: &str| options.split(';').filter_map(|pair| pair.split_once('=')).find(|pair| pair.0.trim() == name)?.1.trim().parse().ok();
+    let option =
+        |name: &str| options.split(';').filter_map(|pair| pair.split_once('=')).find(|pair| pair.0.trim() == name)?.1.trim().parse().ok();
     Ok(GaleraFacts {
         cluster_uuid: row.text("wsrep_cluster_state_uuid").filter(|uuid| !uuid.trim_matches(['0', '-']).is_empty()).map(String::from),
         primary,

@@ -37,9 +37,18 @@ enum Reading {
     Nothing,
     /// `read_only` or `repl_lag`.
     Number(Option<u64>),
-    Group { viable: bool, read_only: bool, queue: u64 },
+    Group {
+        viable: bool,
+        read_only: bool,
+        queue: u64,
+    },
     /// The flags in the order of the columns.
-    Galera { flags: [bool; 6], state: u8, queue: u64, queue_max: u64 },
+    Galera {
+        flags: [bool; 6],
+        state: u8,
+        queue: u64,
+        queue_max: u64,
+    },
 }
 
 impl History {
@@ -90,7 +99,9 @@ fn log(target: &Target, result: &ProbeResult) {
     let consequence = match (result.check, failure.sign) {
         (Check::Connect, _) => "nothing follows from this check",
         (Check::Lag, _) => "the last reading stays in force",
-        (_, Sign::Answered) => "the server runs and keeps its role and status; check monitor_username, monitor_password and their privileges",
+        (_, Sign::Answered) => {
+            "the server runs and keeps its role and status; check monitor_username, monitor_password and their privileges"
+        }
         (_, Sign::Local) => "the fault is on this node, which abstains",
         (Check::Role(_), Sign::Refused | Sign::Silent) => "if it goes on failing, this node shuns the server and votes it down",
         _ => "this node shuns the server when monitor_ping_max_failures pings in a row have failed",

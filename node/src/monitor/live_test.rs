@@ -91,8 +91,8 @@ async fn a_standby_streams_until_it_is_promoted_to_a_new_timeline() {
     let standby = primary.standby();
     let node = Node::start(Protocol::Pgsql);
     node.check(&[primary.port, standby.port], PAIR, &[]);
-    let writes_on = |timeline| move |facts: &Facts| {
-        facts.read_only() == Some(false) && matches!(facts, Facts::Pgsql(facts) if facts.timeline == Some(timeline))
+    let writes_on = |timeline| {
+        move |facts: &Facts| facts.read_only() == Some(false) && matches!(facts, Facts::Pgsql(facts) if facts.timeline == Some(timeline))
     };
     let written = node.facts(primary.port, "timeline 1", writes_on(1));
     let streamed = node.facts(standby.port, "streaming", |facts| facts.replicates_from(&address(primary.port), &written) == Some(true));

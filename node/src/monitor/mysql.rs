@@ -58,7 +58,8 @@ impl Replication {
     pub(super) async fn lag(&mut self, connection: &mut ProbeConnection, heartbeat: Option<&str>) -> Result<Answer, Failure> {
         let answer = match heartbeat {
             Some(table) => {
-                let sql = format!("SELECT MAX(ROUND(TIMESTAMPDIFF(MICROSECOND, ts, SYSDATE(6))/1000000)) AS Seconds_Behind_Master FROM {table}");
+                let sql =
+                    format!("SELECT MAX(ROUND(TIMESTAMPDIFF(MICROSECOND, ts, SYSDATE(6))/1000000)) AS Seconds_Behind_Master FROM {table}");
                 connection.query(&sql).await.map_err(|error| Failure::needing(&format!("SELECT ON {table}"), error))?
             }
             None => self.status(connection).await?,
@@ -160,7 +161,9 @@ mod tests {
 
     #[test]
     fn the_worst_channel_counts() {
-        for (lags, expected) in [(&[][..], Some(0)), (&[Some("3"), Some("7")], Some(7)), (&[Some("3"), None], None), (&[Some("-1")], Some(0))] {
+        for (lags, expected) in
+            [(&[][..], Some(0)), (&[Some("3"), Some("7")], Some(7)), (&[Some("3"), None], None), (&[Some("-1")], Some(0))]
+        {
             let rows = lags.iter().map(|lag| vec![lag.map(String::from)]).collect();
             assert_eq!(worst_lag(&QueryRows { columns: vec!["Seconds_Behind_Source".into()], rows }), expected, "{lags:?}");
         }

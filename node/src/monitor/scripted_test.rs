@@ -251,7 +251,9 @@ async fn missed_pings_shun_a_server_for_the_recovery_time() {
     assert!(node.sees(0).local.unreachable.is_some(), "nothing good is known of it");
     let denied = error(1045, b"28000");
     for (step, (reply, seconds, shunned)) in
-        [(&up, 1, false), (&down, 2, false), (&denied, 5, false), (&down, 2, false), (&down, 1, true), (&up, 9, true), (&up, 1, false)].into_iter().enumerate()
+        [(&up, 1, false), (&down, 2, false), (&denied, 5, false), (&down, 2, false), (&down, 1, true), (&up, 9, true), (&up, 1, false)]
+            .into_iter()
+            .enumerate()
     {
         node.script(0, [reply.clone()]);
         sleep(SECOND * seconds).await;
