@@ -20,6 +20,7 @@ use crate::stats::digests::merge;
 use crate::stats::{DigestRow, Stats};
 use crate::worker::kill::{KillOutcome, KillRequest, RemoteKill};
 use crate::worker::session::Signal;
+use crate::worker::vacate::RemoteVacate;
 use crate::worker::{self, Acceptor, Handlers, Message, SharedState, WorkerContext};
 
 /// Facts that do not change while the process runs.
@@ -146,6 +147,16 @@ impl DataPlane {
     /// Carries out a request that another node has passed on. It goes no further: a session that is not here does not exist.
     pub async fn kill(&self, request: KillRequest) -> KillOutcome {
         self.plane.shared.kill_here(request).await
+    }
+
+    /// Gives the data plane its way to the pools of other nodes, for `DROP DATABASE` and the like. The first call counts.
+    pub fn vacate_elsewhere_by(&self, remote: RemoteVacate) {
+        let _ = self.plane.shared.other_pools.vacate.set(remote);
+    }
+
+    /// Closes idle connections to a PostgreSQL database, as another node asks.
+    pub async fn vacate(&self, database: String) {
+        self.plane.shared.vacate_here(database, None).await;
     }
 
     /// The configuration in force.

@@ -1,12 +1,30 @@
-//! KILL and cancel requests that reach another node than their session: from one data plane over the peer port to the other.
+//! What one data plane asks another to end, over the peer port: sessions and statements (KILL, cancel requests), and idle connections to a
+//! database that is dropped.
 
 use quorumsql_dataplane::DataPlane;
 use quorumsql_dataplane::worker::kill::{KillAuthority, KillOutcome, KillRequest};
 use quorumsql_proto::peer as pb;
 use quorumsql_raft::Consensus;
 
-/// Connects the two ways.
+/// Connects the ways there and back.
 pub(crate) fn connect(consensus: &Consensus, dataplane: &DataPlane) {
+    connect_sessions(consensus, dataplane);
+    connect_pools(consensus, dataplane);
+}
+
+fn connect_pools(consensus: &Consensus, dataplane: &DataPlane) {
+    let (peers, pools) = (consensus.clone(), dataplane.clone());
+    dataplane.vacate_elsewhere_by(Box::new(move |database| {
+        let peers = peers.clone();
+        Box::pin(async move { peers.vacate_elsewhere(database).await })
+    }));
+    consensus.vacate_by(Box::new(move |database| {
+        let pools = pools.clone();
+        Box::pin(async move { pools.vacate(database).await })
+    }));
+}
+
+fn connect_sessions(consensus: &Consensus, dataplane: &DataPlane) {
     let peers = consensus.clone();
     dataplane.kill_elsewhere_by(Box::new(move |request| {
         let peers = peers.clone();

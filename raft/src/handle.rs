@@ -17,7 +17,7 @@ use tokio::{
 
 use crate::{
     command::{Applied, Op, Origin, Outcome, ReadLevel, ReadMark, Rejection, Request, RequestId, Transferred, Validator},
-    core::{self, Core, KillHandler, Peering},
+    core::{self, Core, KillHandler, Peering, VacateHandler},
     divergence::Leave,
     error::StartError,
     identity::{Identity, Layout},
@@ -308,6 +308,17 @@ impl Consensus {
         let core = self.inner.core.clone();
         let done = self.inner.handle.spawn(async move { core.transfer_leadership(to, timeout).await });
         done.await.unwrap_or_else(|_| Err(Rejection::read_only("configuration is read-only: consensus has ended")))
+    }
+
+    /// Asks all other members to close their idle connections to a database.
+    pub async fn vacate_elsewhere(&self, database: String) {
+        let core = self.inner.core.clone();
+        let _done = self.inner.handle.spawn(async move { core.vacate_elsewhere(&database).await }).await;
+    }
+
+    /// Says who closes them here. The first call counts.
+    pub fn vacate_by(&self, handler: VacateHandler) {
+        let _ = self.inner.core.vacate_handler.set(handler);
     }
 
     /// Passes a client's request to end what runs for another one on to the member in `slot`.

@@ -12,6 +12,7 @@ use super::row::ServerRow;
 use super::snapshot::Snapshot;
 use super::{Dialect, Pool};
 use crate::caches::HashedMap;
+use crate::config::Protocol;
 use crate::tls::ServerTls;
 
 /// Time for the answer to a ping.
@@ -98,6 +99,8 @@ pub(crate) trait Sweep {
     fn sweep(self: Rc<Self>, config: &Snapshot);
     /// Gives idle connections to those who wait for their servers. Cheap; called every tick.
     fn serve_waiters(&self);
+    /// Closes idle connections to a PostgreSQL database.
+    fn vacate(&self, database: &str);
 }
 
 impl<D: Dialect> Sweep for Pool<D> {
@@ -125,6 +128,11 @@ impl<D: Dialect> Sweep for Pool<D> {
         unwanted.into_iter().for_each(|idle| drop(idle.close()));
         self.serve_waiters();
         self.ping(ticks(variables.ping_interval_server));
+    }
+
+    fn vacate(&self, database: &str) {
+        let idle = self.take_all_idle(|idle| D::PROTOCOL == Protocol::Pgsql && idle.key.parts().database == database);
+        idle.into_iter().for_each(|idle| drop(idle.close()));
     }
 
     fn serve_waiters(&self) {

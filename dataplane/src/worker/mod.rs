@@ -22,6 +22,7 @@ mod sessions;
 #[cfg(test)]
 #[path = "testing_test.rs"]
 pub(crate) mod testing;
+pub mod vacate;
 
 use std::any::{Any, TypeId};
 use std::cell::{Cell, RefCell, RefMut};

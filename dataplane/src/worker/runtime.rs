@@ -16,6 +16,7 @@ use tokio::sync::{Notify, mpsc};
 use super::kill::OtherNodes;
 use super::session::{SessionGuard, Signal};
 use super::sessions::SessionIds;
+use super::vacate::OtherPools;
 use super::{WorkerContext, random_u64};
 use crate::config::{Protocol, RuntimeState};
 use crate::limits::ClientLimits;
@@ -51,6 +52,7 @@ pub(crate) struct SharedState {
     pub(crate) limits: ClientLimits,
     pub(crate) logins: Arc<Logins>,
     pub(crate) other_nodes: OtherNodes,
+    pub(crate) other_pools: OtherPools,
 }
 
 /// What others know of a worker.
@@ -126,6 +128,7 @@ impl SharedState {
             limits: ClientLimits::default(),
             logins: Arc::default(),
             other_nodes: OtherNodes::default(),
+            other_pools: OtherPools::default(),
         };
         (Arc::new(shared), inboxes)
     }

@@ -161,6 +161,11 @@ impl SessionEntry {
         self.origin.borrow().as_ref().is_some_and(|origin| *origin.user == *user)
     }
 
+    /// Whether it has logged in to this PostgreSQL database.
+    pub(super) fn is_in_database(&self, database: &str) -> bool {
+        self.protocol == Protocol::Pgsql && self.origin.borrow().as_ref().is_some_and(|origin| *origin.schema == *database)
+    }
+
     /// For the pool: where the row of the connection is noted that the session holds.
     pub(crate) fn holder(&self) -> &Rc<Cell<u64>> {
         &self.holder

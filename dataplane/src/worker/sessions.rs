@@ -117,6 +117,11 @@ impl Sessions {
         entry.iter().for_each(|entry| entry.signal(signal));
     }
 
+    /// Whether `test` holds for one of them.
+    pub(super) fn any(&self, test: impl Fn(&SessionEntry) -> bool) -> bool {
+        self.entries.borrow().values().any(|entry| test(entry))
+    }
+
     /// Ends what `request` names, if it is here.
     pub(super) fn kill(&self, request: &KillRequest) -> KillOutcome {
         let entry = self.entries.borrow().get(&request.session).cloned();

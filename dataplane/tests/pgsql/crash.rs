@@ -44,9 +44,9 @@ enum Then {
 }
 
 const WAITING: Phase = Phase {
-    name: "waiting for the first answer",
+    name: "a locking read waits for its first answer",
     before: &[],
-    reach: |out| frontend::query(out, b"SELECT 1 FROM pg_sleep(600)"),
+    reach: |out| frontend::query(out, b"SELECT 1 FROM pg_sleep(600) FOR SHARE"),
     at: "SELECT 1 FROM pg_sleep",
     wait: "PgSleep",
     ready: 1,

@@ -24,7 +24,7 @@ async fn an_idle_connection_that_died_is_replaced() {
 async fn a_running_statement_fails_and_the_session_goes_on() {
     let (server, plane) = in_front_of_server(2);
     let client = plane.client().await;
-    let running = client.simple_query("SELECT pg_sleep(60)");
+    let running = client.simple_query("SELECT pg_sleep(60) FOR SHARE");
     let kill = tokio::task::spawn_blocking({
         let sql = format!("{KILL} AND query LIKE 'SELECT pg_sleep%' AND state = 'active'");
         move || {

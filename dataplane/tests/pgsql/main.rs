@@ -19,6 +19,7 @@ mod prepared;
 mod random;
 mod raw;
 mod remains;
+mod repeat;
 mod routing;
 mod settings;
 mod simple;

@@ -78,10 +78,10 @@ enum Then {
 
 const PHASES: &[Phase] = &[
     Phase {
-        name: "waiting for the first answer",
+        name: "a locking read waits for its first answer",
         before: &[],
-        reach: |out| frontend::query(out, b"select hang"),
-        at: "select hang",
+        reach: |out| frontend::query(out, b"select for share hang"),
+        at: "select for share hang",
         ready: 1,
         tags: "EZI",
         errors: &[LOST],
@@ -339,7 +339,7 @@ async fn a_server_killed_between_statements() {
     // With its last words.
     ask(&mut raw, "select bye").await;
     assert_eq!(read(&mut raw, 1).await, ("EZI".into(), vec![LOST.into()]), "never the server's FATAL");
-    assert_eq!(fake.runs("select bye"), 1);
+    assert_eq!(fake.runs("select bye"), 2, "a plain read runs once more");
 }
 
 #[tokio::test]

@@ -366,3 +366,27 @@ async fn a_named_statement_keeps_the_rows_that_its_portal_was_described_with() {
         other.simple_query("ROLLBACK; ALTER TABLE kept DROP COLUMN c").await.unwrap();
     }
 }
+
+#[tokio::test]
+async fn a_notification_names_its_sender_and_never_another_client() {
+    let (_server, plane) = in_front_of_server(2);
+    let (mut listener, mut first, mut second) = (Raw::login(&plane).await, Raw::login(&plane).await, Raw::login(&plane).await);
+    let run = async |raw: &mut Raw, sql: &str| {
+        raw.send(|out| frontend::query(out, sql.as_bytes())).await;
+        assert!(raw.tags().await.starts_with("CZ"), "{sql}");
+    };
+    run(&mut listener, "LISTEN news").await;
+    run(&mut first, "NOTIFY news").await;
+    assert_eq!(listener.next().await.unwrap().1[..4], first.key[..4]);
+    // It arrives when its connection serves another client already.
+    run(&mut listener, "BEGIN").await;
+    run(&mut first, "NOTIFY news").await;
+    run(&mut second, "NOTIFY weather").await;
+    listener.send(|out| frontend::query(out, b"COMMIT")).await;
+    let notification = loop {
+        if let (b'A', body) = listener.next().await.unwrap() {
+            break body;
+        }
+    };
+    assert_ne!(notification[..4], second.key[..4]);
+}

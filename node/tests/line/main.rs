@@ -5,6 +5,7 @@
 mod bad_input;
 mod busy;
 mod clients;
+mod databases;
 mod demo;
 mod diverge;
 mod drain;

@@ -18,6 +18,7 @@ mod reports;
 mod status;
 pub(crate) mod submit;
 mod transfer;
+mod vacate;
 
 use std::{
     io,
@@ -44,7 +45,7 @@ use tokio::{
 use tracing::Instrument;
 
 pub(crate) use self::reports::{Contact, Reports};
-pub use self::{failover::FailoverHandler, kill::KillHandler, leadership::Leadership};
+pub use self::{failover::FailoverHandler, kill::KillHandler, leadership::Leadership, vacate::VacateHandler};
 use crate::{
     command::Validator,
     divergence::{self, Divergence},
@@ -109,6 +110,8 @@ pub(crate) struct Core {
     pub(crate) leadership: watch::Sender<Leadership>,
     /// The last term in which this node began to hand leadership over.
     pub(crate) ceded_term: AtomicU64,
+    /// Closes idle connections to a database.
+    pub(crate) vacate_handler: OnceLock<VacateHandler>,
 }
 
 /// Whether the peer port is opened: not while a new cluster is made.
@@ -179,6 +182,7 @@ impl Core {
             failover: OnceLock::new(),
             leadership: watch::Sender::default(),
             ceded_term: AtomicU64::new(0),
+            vacate_handler: OnceLock::new(),
         });
         let mut tasks = Vec::new();
         if let Some(listener) = listener {

@@ -183,6 +183,13 @@ impl Internal for Service {
         read.map(Response::new).map_err(|e| Status::internal(e.to_string()))
     }
 
+    async fn vacate(&self, request: Request<pb::VacateRequest>) -> Result<Response<pb::VacateAnswer>, Status> {
+        peer(&request)?;
+        let vacate = self.core.vacate_handler.get().ok_or_else(|| Status::unavailable("no pools yet"))?;
+        vacate(request.into_inner().database).await;
+        Ok(Response::new(pb::VacateAnswer {}))
+    }
+
     async fn kill(&self, request: Request<pb::KillRequest>) -> Result<Response<pb::KillAnswer>, Status> {
         peer(&request)?;
         let killer = self.core.killer.get().ok_or_else(|| Status::unavailable("no sessions yet"))?;

@@ -4,6 +4,7 @@ mod cancel;
 mod dialect;
 pub(crate) mod login;
 pub(crate) mod messages;
+pub(crate) mod senders;
 
 use std::fmt;
 
@@ -58,6 +59,8 @@ pub(crate) struct ConnectionState {
     report: Vec<ReportedParameter>,
     /// To cancel what it runs; `None` for servers that tell no key.
     pub(crate) key: Option<CancelKey>,
+    /// Tells listeners whose notifications come from it.
+    pub(crate) notifier: Option<senders::Notifier>,
 }
 
 /// Whether an error of this severity ends the connection it came on.

@@ -4,10 +4,10 @@ use std::error::Error;
 
 use quorumsql_wire::pgsql::backend::{TransactionStatus, tag};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
-use quorumsql_wire::pgsql::frame::HEADER_LENGTH;
 use quorumsql_wire::pgsql::scanner::Step;
 use quorumsql_wire::pgsql::{frontend, sqlstate};
 
+use super::repeat::RepeatOn;
 use super::{BatchState, End, PgsqlSession};
 use crate::backend::pgsql::ends_connection;
 use crate::session::pgsql::functions::CallTrace;
@@ -16,6 +16,11 @@ use crate::session::pgsql::prepared::renamed;
 
 /// What the client gets in place of a message; `None` = the message. An error = the connection cannot go on, and why.
 pub(super) type Replacement = Result<Option<Vec<u8>>, Box<dyn Error>>;
+
+/// The server has refused a write that is to run on the next writer.
+#[derive(Debug, thiserror::Error)]
+#[error("the server is read-only")]
+struct ReadOnly;
 
 impl PgsqlSession {
     /// Takes bytes of the server (with what was left of the read before).
@@ -50,6 +55,18 @@ impl PgsqlSession {
             at += size;
             self.server.iter_mut().for_each(|server| server.hides_rest = done == at);
         };
+        if let Some(server) = self.server.as_mut().filter(|server| server.replay.is_some()) {
+            match &lost {
+                Some(cause) if cause.is::<ReadOnly>() => {
+                    self.repeat(&cause.to_string());
+                    return Ok(());
+                }
+                Some(cause) if server.repeats_on(RepeatOn::Loss) => return self.lose(cause.to_string()),
+                // The client reads a part of the answer.
+                _ if done < at || !edited.is_empty() => server.replay = None,
+                _ => {}
+            }
+        }
         if let Some(server) = self.server.as_mut().filter(|_| at < chunk.len()) {
             // A full read has more behind it.
             let chunks = self.ctx.chunks();
@@ -76,8 +93,9 @@ impl PgsqlSession {
             return Ok(None);
         }
         match message {
+            tag::NOTICE if server.repeats_on(RepeatOn::Loss) => return on_warning(body),
             tag::NOTICE => return Ok(None),
-            tag::NOTIFICATION => return Ok(self.own_notification(raw)),
+            tag::NOTIFICATION => return Ok(self.with_sender(raw)),
             tag::PARAMETER_STATUS => return self.on_parameter(body),
             tag::ERROR => return self.on_error(body, raw),
             tag::COMMAND_COMPLETE => self.on_complete(body),
@@ -102,13 +120,6 @@ impl PgsqlSession {
         Ok(is_hidden.then(Vec::new))
     }
 
-    /// A notification that the session has sent itself, with the process id that it knows as its own.
-    fn own_notification(&self, message: &[u8]) -> Option<Vec<u8>> {
-        let own = self.server.as_ref()?.conn.state.key.as_ref()?.pid.to_be_bytes();
-        let sender = message.get(HEADER_LENGTH..HEADER_LENGTH + 4)?;
-        (sender == own).then(|| [&message[..HEADER_LENGTH], &self.guard.id().to_be_bytes(), &message[HEADER_LENGTH + 4..]].concat())
-    }
-
     fn on_error(&mut self, body: &[u8], raw: &[u8]) -> Replacement {
         let fields = ErrorFields::decode(body)?;
         let Some(server) = &mut self.server else { return Ok(None) };
@@ -119,6 +130,10 @@ impl PgsqlSession {
         if failed.expects == Expects::OwnCommands {
             return self.on_refused_command(failed.on_success, fields).map(|()| Some(Vec::new()));
         }
+        if fields.code == sqlstate::READ_ONLY_SQL_TRANSACTION && server.repeats_on(RepeatOn::Refusal) {
+            return Err(ReadOnly.into());
+        }
+        server.replay = None;
         if !matches!(failed.expects, Expects::Query | Expects::Sync) && !server.conn.due.has_client_sync() {
             self.batch = BatchState::SkipToSync;
         }
@@ -163,6 +178,8 @@ impl PgsqlSession {
         match command {
             // What its last client has set there may be why: one that is opened in its place suits.
             OnSuccess::Align(_) if server.is_replaceable() => self.server = None,
+            // Its statement was cancelled meanwhile.
+            OnSuccess::Align(_) if self.decided.is_none() => {}
             OnSuccess::Align(_) => self.fail_front(&fields.detail("while setting the session's parameters on its connection")),
             OnSuccess::Judge { name, asked } => self.judge(&name, asked, CallTrace::State),
             OnSuccess::Unpin => {}
@@ -170,5 +187,13 @@ impl PgsqlSession {
             _ => return Err(format!("the connection cannot be prepared for the statement: {}", fields.message).into()),
         }
         Ok(())
+    }
+}
+
+/// A server that crashes or is stopped immediately says so in a warning, and closes.
+fn on_warning(body: &[u8]) -> Replacement {
+    match ErrorFields::decode(body) {
+        Ok(fields) if fields.code == sqlstate::ADMIN_SHUTDOWN || fields.code == sqlstate::CRASH_SHUTDOWN => Err(fields.message.into()),
+        _ => Ok(None),
     }
 }

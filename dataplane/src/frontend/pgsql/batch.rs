@@ -11,6 +11,7 @@ use quorumsql_wire::sql::StatementClass;
 
 use super::local::{LocalBatch, empty_tag};
 use super::messages::{LONGEST, Passing, Step, decode, drop_message};
+use super::repeat::RepeatOn;
 use super::unit::{Unit, destination};
 use super::{BatchState, PgsqlSession, SMALL_MESSAGE};
 use crate::routing::Route;
@@ -94,9 +95,9 @@ impl PgsqlSession {
                 Err(Step::More(needed)) if at == 0 && tag == b'P' || at + needed <= 2 * SMALL_MESSAGE => {
                     return Err(Step::More(at + needed));
                 }
-                Ok(FrontendMessage::Sync) => return Ok(facts),
+                Ok(FrontendMessage::Sync) => return Ok(facts.complete(has_bound)),
                 // Behind it may come what is not known yet, but for statements that are only parsed.
-                Ok(FrontendMessage::Flush) if !has_bound => return Ok(facts),
+                Ok(FrontendMessage::Flush) if !has_bound => return Ok(facts.complete(false)),
                 Ok(FrontendMessage::Parse(parse)) => {
                     let text = self.text(parse.sql, parse.parameter_types);
                     facts.add(&text);
@@ -147,6 +148,14 @@ impl PgsqlSession {
 }
 
 impl BatchFacts {
+    /// The batch has been seen to its end. One that binds nothing only prepares, which changes no data whatever the statement is.
+    fn complete(mut self, has_bound: bool) -> Self {
+        if self.others.is_empty() {
+            self.unit.repeat_on = if has_bound { RepeatOn::of(self.unit.class, self.unit.effects) } else { Some(RepeatOn::Loss) };
+        }
+        self
+    }
+
     fn add(&mut self, text: &Rc<StatementText>) {
         // A statement that is parsed and bound in one batch counts once.
         if self.first.iter().chain(&self.others).any(|known| known.id == text.id) {

@@ -9,7 +9,7 @@ use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::Header;
 use quorumsql_wire::pgsql::{frontend, sqlstate};
-use quorumsql_wire::sql::Effects;
+use quorumsql_wire::sql::{Effects, exclusive_database};
 
 use super::deadline::CANCELLED;
 use super::messages::{LONGEST, Step};
@@ -21,6 +21,7 @@ use crate::pool::{AcquireError, ConnectionRequest, Dialect as _, PooledConnectio
 use crate::session::pgsql::pending::OnSuccess;
 use crate::session::pgsql::pins::{Pin, PinSet};
 use crate::worker::session::{Interruption, NoConnection, Signal};
+use crate::worker::vacate::Vacating;
 
 /// Time for the good-bye of a client's state on its server connection.
 const RESET_LIMIT: Duration = Duration::from_secs(5);
@@ -48,6 +49,9 @@ impl PgsqlSession {
             hides_rest: false,
             output: None,
             unit: Unit::default(),
+            replay: None,
+            vacating: None,
+            listens: None,
             pins: PinSet::default(),
             is_doubtful: false,
             sequence_left: 0,
@@ -94,11 +98,19 @@ impl PgsqlSession {
     /// The message at the front is the one that cannot be answered: its error, and the way on from there.
     pub(super) fn fail_front(&mut self, fields: &ErrorFields) {
         self.decided = None;
+        self.server.iter_mut().for_each(|server| server.replay = None);
         if let Some(input) = &self.input
             && let Ok(Some(header)) = Header::decode(input, LONGEST)
             && let Step::Pass(passing) = self.refuse(fields, header)
         {
             self.passing = passing;
+        }
+    }
+
+    /// DDL is sent: if it needs a database to itself, pooled connections to that are closed.
+    pub(super) fn vacate_for(&mut self, sql: &[u8]) {
+        if let (Some(server), Some(database)) = (&mut self.server, exclusive_database(sql)) {
+            server.vacating = Some(Vacating::start(&self.ctx, database, self.guard.id()));
         }
     }
 

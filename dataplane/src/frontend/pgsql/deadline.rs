@@ -111,6 +111,11 @@ impl PgsqlSession {
     pub(super) fn on_signal(&mut self, signal: Signal) -> Result<(), End> {
         match signal {
             Signal::Kill | Signal::Drain => Err(End::Fatal(shutdown())),
+            // Only commands of our own run: the statement that waits for them is not sent.
+            Signal::KillQuery if self.decided.is_some() => {
+                self.fail_front(&ErrorFields::error(sqlstate::QUERY_CANCELED, CANCELLED));
+                Ok(())
+            }
             Signal::KillQuery => {
                 self.cancel_running(CANCELLED);
                 Ok(())

@@ -1,4 +1,4 @@
-//! The server connection is gone while the session holds it (pgsql-dataplane.md section 8). Nothing that may have run is run again.
+//! The server connection is gone while the session holds it (pgsql-dataplane.md section 8). Nothing that may have written is run again.
 //!
 //! A transaction that was open reads as failed until the client ends it. A COMMIT is always an error: drivers take the tag ROLLBACK, by which a server
 //! answers it in a failed transaction, for success.
@@ -49,6 +49,9 @@ impl PgsqlSession {
 
     /// The connection has ended because of `cause`.
     pub(super) fn lose(&mut self, cause: String) -> Result<(), End> {
+        if self.repeat_after_loss(&cause) {
+            return Ok(());
+        }
         let Some(server) = self.server.take() else { return Ok(()) };
         let is_unsent = self.decided.is_some() && !server.is_kept();
         let is_replaceable = server.is_replaceable();

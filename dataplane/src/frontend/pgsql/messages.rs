@@ -93,8 +93,9 @@ impl PgsqlSession {
     /// Throws away or sends on what is there of a message that was dealt with; without a copy if that is all, and nothing waits before it.
     fn pass(&mut self, mut chunk: Chunk) {
         let dropped = self.passing.dropped.min(chunk.len());
+        let forwarded = self.passing.forwarded.min(chunk.len() - dropped);
+        self.server.iter_mut().for_each(|server| server.record(&chunk[..dropped + forwarded]));
         chunk.advance(dropped);
-        let forwarded = self.passing.forwarded.min(chunk.len());
         self.passing = Passing { dropped: self.passing.dropped - dropped, forwarded: self.passing.forwarded - forwarded };
         if let Some(server) = &mut self.server {
             server.conn.due.set_cut(self.passing.forwarded > 0);

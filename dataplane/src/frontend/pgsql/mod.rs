@@ -16,8 +16,10 @@ mod local;
 mod login;
 mod lost;
 mod messages;
+mod notifications;
 mod outcome;
 mod query;
+mod repeat;
 mod sequences;
 mod statements;
 mod unit;
@@ -33,6 +35,7 @@ use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::SessionChange;
 
 use super::drive::{Input, Needs, Next, Session, SessionEvent, drive};
+use crate::backend::pgsql::senders::ListenStart;
 use crate::backend::pgsql::{Login, Pgsql};
 use crate::config::Protocol;
 use crate::limits::Permit;
@@ -45,10 +48,12 @@ use crate::session::pgsql::prepared::{Names, StatementText};
 use crate::session::pgsql::settings::Settings;
 use crate::worker::WorkerContext;
 use crate::worker::session::SessionGuard;
+use crate::worker::vacate::Vacating;
 use deadline::Deadline;
 use local::LocalBatch;
 use lost::LostTransaction;
 use messages::Passing;
+use repeat::Replay;
 use sequences::Sequences;
 use unit::Unit;
 use worker::PgWorker;
@@ -149,6 +154,11 @@ struct Attached {
     output: Option<Chunk>,
     /// The unit in flight, or the last one.
     unit: Unit,
+    /// The unit in flight can still be taken back.
+    replay: Option<Replay>,
+    /// The unit in flight needs a database to itself.
+    vacating: Option<Vacating>,
+    listens: Option<ListenStart>,
     pins: PinSet,
     /// Pins may be over since the server was asked last.
     is_doubtful: bool,

@@ -11,6 +11,7 @@ use quorumsql_wire::sql::{Effects, SessionChange, StatementClass, Transaction};
 use super::answers::Replacement;
 use super::unit::writer_of;
 use super::{PgsqlSession, TransactionChanges};
+use crate::backend::pgsql::senders::Notifier;
 use crate::routing::statement_cache::KnownStatement;
 use crate::session::pgsql::functions::{self, CallTrace};
 use crate::session::pgsql::pending::{Expects, OnSuccess, PendingResponse, TextEffects};
@@ -58,13 +59,17 @@ impl PgsqlSession {
             OnSuccess::Define { name, statement, number } => {
                 if number > 0 {
                     prepared.add(statement.key(), number);
+                    server.replay.iter_mut().for_each(|replay| replay.prepared.push(name.clone()));
                 } else {
                     prepared.unnamed = statement.id();
                 }
                 self.statements.insert(name, statement);
             }
             OnSuccess::Hold { key, number } => prepared.add(key, number),
-            OnSuccess::Forget(name) => drop(self.statements.remove(&name)),
+            OnSuccess::Forget(name) => {
+                server.replay = None;
+                self.statements.remove(&name);
+            }
             OnSuccess::Align(settings) => server.conn.state.settings = settings,
             OnSuccess::Run(effects) => {
                 server.pins.join(effects.pins);
@@ -192,7 +197,7 @@ impl PgsqlSession {
             b"CREATE FUNCTION\0" | b"ALTER FUNCTION\0" | b"CREATE PROCEDURE\0" | b"ALTER PROCEDURE\0" | b"CREATE EXTENSION\0" => {
                 server.transaction.has_new_functions = true;
             }
-            b"ALTER ROLE\0" | b"ALTER DATABASE\0" => server.transaction.redefines = true,
+            b"ALTER ROLE\0" | b"ALTER DATABASE\0" | b"DROP DATABASE\0" => server.transaction.redefines = true,
             b"SAVEPOINT\0" => server.transaction.has_savepoint = true,
             b"COMMIT\0" | b"PREPARE TRANSACTION\0" => server.transaction.before = None,
             b"ROLLBACK\0" => {
@@ -212,6 +217,11 @@ impl PgsqlSession {
         const ENDS: Effects = Effects::MAY_UNPIN.with(Effects::UNLISTEN).with(Effects::DISCARD_TEMP);
         let Some(server) = &mut self.server else { return };
         server.is_doubtful |= server.unit.effects.intersects(ENDS);
+        server.replay = None;
+        if server.unit.may_notify() {
+            server.vacating = None;
+            server.conn.state.notifier.iter_mut().for_each(Notifier::end);
+        }
         if server.conn.status == TransactionStatus::Idle {
             let TransactionChanges { redefines, has_new_functions, .. } = std::mem::take(&mut server.transaction);
             if has_new_functions {

@@ -7,10 +7,11 @@ use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::{HEADER_LENGTH, Header};
 use quorumsql_wire::pgsql::frontend::FrontendMessage;
 use quorumsql_wire::pgsql::sqlstate;
-use quorumsql_wire::sql::{Effects, SessionChange};
+use quorumsql_wire::sql::{Effects, SessionChange, StatementClass};
 
 use super::local::{empty_tag, reserved_name};
 use super::messages::{Step, decode, drop_message, forward, violation};
+use super::repeat::RepeatOn;
 use super::unit::{Unit, destination};
 use super::{BatchState, PgsqlSession};
 use crate::config::Protocol;
@@ -31,6 +32,9 @@ impl PgsqlSession {
         let multiplex = self.server.as_ref().and_then(|server| server.unit.multiplex);
         let on_success = self.text_effects(&text, None, multiplex);
         let timer = self.timer(&text);
+        if let (StatementClass::Ddl, FrontendMessage::Query(sql)) = (text.class, message) {
+            self.vacate_for(sql);
+        }
         self.expect(PendingResponse { on_success, timer, ..PendingResponse::new(Expects::Query) });
         Ok(forward(header))
     }
@@ -53,6 +57,7 @@ impl PgsqlSession {
             self.refuse(&fields, header)
         })?;
         let mut unit = Unit { hostgroup, class: facts.class, effects: facts.effects, ends: facts.ends, multiplex, ..Unit::default() };
+        unit.repeat_on = RepeatOn::of(unit.class, unit.effects);
         self.judge_functions(&mut unit, [&*facts]);
         unit.text = Some(facts);
         Ok(unit)

@@ -6,7 +6,7 @@ use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::{HEADER_LENGTH, Header};
 use quorumsql_wire::pgsql::frontend::{self, Bind, FrontendMessage, Parse, Target};
 use quorumsql_wire::pgsql::sqlstate;
-use quorumsql_wire::sql::{Effects, SessionChange, SettingValue};
+use quorumsql_wire::sql::{Effects, SessionChange, SettingValue, StatementClass};
 
 use super::batch::unknown_statement;
 use super::local::reserved_name;
@@ -164,6 +164,9 @@ impl PgsqlSession {
             response.timer = self.timer(&text.scanned);
             response.on_success = self.text_effects(&text.scanned, changes.clone(), *multiplex);
             may_copy = text.scanned.effects.contains(Effects::READS_CLIENT);
+            if text.scanned.class == StatementClass::Ddl {
+                self.vacate_for(&Rc::clone(text).sql);
+            }
         }
         self.expect(response);
         self.server.iter_mut().for_each(|server| server.unit.may_copy = may_copy);

@@ -9,6 +9,7 @@ use quorumsql_wire::pgsql::{frontend, sqlstate};
 use quorumsql_wire::sql::{Effects, Encoding, StatementClass};
 
 use super::messages::Step;
+use super::repeat::RepeatOn;
 use super::{Attached, PgsqlSession};
 use crate::config::{HostgroupId, Protocol};
 use crate::pool::snapshot::Snapshot;
@@ -39,6 +40,9 @@ pub(super) struct Unit {
     pub(super) may_copy: bool,
     /// Something was bound in its batch.
     pub(super) has_bound: bool,
+    /// When it may run again, and whether this is its second connection.
+    pub(super) repeat_on: Option<RepeatOn>,
+    pub(super) is_repeated: bool,
     /// Why it was cancelled: its error reads so.
     pub(super) cancelled: Option<&'static str>,
 }
@@ -211,6 +215,10 @@ impl PgsqlSession {
         server.conn.cells().queries.add(1);
         server.pins.follow_rule(unit.multiplex);
         server.unit = unit;
+        server.begin_replay();
+        if server.unit.may_notify() {
+            server.note_notifier(self.guard.id());
+        }
     }
 }
 

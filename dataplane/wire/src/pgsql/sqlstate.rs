@@ -62,6 +62,8 @@ pub const PROGRAM_LIMIT_EXCEEDED: &str = "54000";
 pub const QUERY_CANCELED: &str = "57014";
 /// `admin_shutdown`.
 pub const ADMIN_SHUTDOWN: &str = "57P01";
+/// Another process of the server has crashed.
+pub const CRASH_SHUTDOWN: &str = "57P02";
 /// `cannot_connect_now`.
 pub const CANNOT_CONNECT_NOW: &str = "57P03";
 /// `idle_session_timeout`.

@@ -2,6 +2,7 @@
 
 mod body;
 mod classify;
+mod database;
 mod digest;
 mod functions;
 mod lexer;
@@ -9,6 +10,7 @@ mod literal;
 mod session;
 
 pub use classify::RESERVED_PREFIX;
+pub use database::exclusive_database;
 pub use session::{SessionChange, SettingValue};
 
 use super::{ScanOptions, StatementFacts};

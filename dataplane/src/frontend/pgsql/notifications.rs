@@ -1,0 +1,40 @@
+//! Notifications name their sender by the process id that its driver shows, where the sender is known.
+
+use quorumsql_wire::pgsql::frame::HEADER_LENGTH;
+use quorumsql_wire::sql::{Effects, StatementClass};
+
+use super::unit::Unit;
+use super::{Attached, PgsqlSession};
+use crate::backend::pgsql::senders::{ListenStart, Notifier};
+
+impl Unit {
+    /// Whether it may send notifications or listen to them.
+    pub(super) fn may_notify(&self) -> bool {
+        self.class != StatementClass::Read || !self.effects.is_empty()
+    }
+}
+
+impl Attached {
+    /// Such a unit of `session` begins.
+    pub(super) fn note_notifier(&mut self, session: u32) {
+        if self.unit.effects.contains(Effects::LISTEN) {
+            self.listens.get_or_insert_with(ListenStart::now);
+        }
+        let state = &mut self.conn.state;
+        if let Some(key) = &state.key {
+            state.notifier.get_or_insert_with(|| Notifier::new(&key.address, key.pid)).begin(session);
+        }
+    }
+}
+
+impl PgsqlSession {
+    /// The notification with its sender's id in place of the server's.
+    pub(super) fn with_sender(&self, message: &[u8]) -> Option<Vec<u8>> {
+        let server = self.server.as_ref()?;
+        let own = server.conn.state.key.as_ref()?;
+        let (pid, rest) = message.get(HEADER_LENGTH..)?.split_first_chunk()?;
+        let pid = u32::from_be_bytes(*pid);
+        let sender = if pid == own.pid { self.guard.id() } else { server.listens?.sender(&own.address, pid)? };
+        Some([&message[..HEADER_LENGTH], &sender.to_be_bytes(), rest].concat())
+    }
+}

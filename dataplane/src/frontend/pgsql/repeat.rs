@@ -1,0 +1,122 @@
+//! Units that run once more on another connection (design.md 13.7): a plain read whose server is lost, and a single write that a server has
+//! refused because it is read-only. Both only outside a transaction, and only while the client has read nothing of the answer.
+//!
+//! The client's messages are copied as they are sent, and put back in front of its input. A server keeps what precedes an error (ParseComplete,
+//! RowDescription) in its buffer, so that arrives in the same read as the error and is thrown away with it.
+
+use quorumsql_io::Chunk;
+use quorumsql_wire::pgsql::backend::TransactionStatus;
+use quorumsql_wire::sql::{Effects, StatementClass};
+
+use super::messages::Passing;
+use super::unit::Unit;
+use super::{Attached, PgsqlSession};
+
+/// Bytes of the longest unit that is kept.
+const LIMIT: usize = 1 << 20;
+
+/// What must happen to a unit for it to run again.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum RepeatOn {
+    /// Its connection is lost.
+    Loss,
+    /// The server is read-only (25006).
+    Refusal,
+}
+
+impl RepeatOn {
+    /// For a unit with one statement text; `None` = it never runs again.
+    pub(super) fn of(class: StatementClass, effects: Effects) -> Option<Self> {
+        match class {
+            StatementClass::Read if effects.is_empty() => Some(Self::Loss),
+            StatementClass::Write if effects.without(Effects::NEXTVAL | Effects::CALLS_UNKNOWN).is_empty() => Some(Self::Refusal),
+            _ => None,
+        }
+    }
+}
+
+/// What is needed to take the unit in flight back.
+pub(super) struct Replay {
+    /// What was taken from the client's input.
+    sent: Chunk,
+    /// Names of the statements that it has prepared.
+    pub(super) prepared: Vec<Box<[u8]>>,
+}
+
+impl Attached {
+    /// The unit begins: it is kept if it may run again.
+    pub(super) fn begin_replay(&mut self) {
+        let may_repeat = self.unit.repeat_on.is_some() && !self.unit.is_repeated && self.has_nothing_to_lose();
+        self.replay = may_repeat.then(|| Replay { sent: self.conn.link.chunks().take(), prepared: Vec::new() });
+    }
+
+    /// More of it is taken from the client's input.
+    pub(super) fn record(&mut self, bytes: &[u8]) {
+        match &mut self.replay {
+            Some(replay) if replay.sent.len() + bytes.len() <= LIMIT => replay.sent.extend_from_slice(bytes),
+            replay => *replay = None,
+        }
+    }
+
+    /// Whether the unit in flight runs again after `event`.
+    pub(super) fn repeats_on(&self, event: RepeatOn) -> bool {
+        self.replay.is_some() && self.unit.repeat_on == Some(event) && self.unit.cancelled.is_none()
+    }
+
+    fn has_nothing_to_lose(&self) -> bool {
+        self.conn.status == TransactionStatus::Idle && !self.pins.hold_state()
+    }
+}
+
+impl PgsqlSession {
+    /// The connection is lost. `true` = the client does not notice: its unit was not sent yet, or may run again.
+    pub(super) fn repeat_after_loss(&mut self, cause: &str) -> bool {
+        let Some(server) = &self.server else { return false };
+        if let Some(unsent) = self.decided.as_mut().filter(|unit| !unit.is_repeated && server.has_nothing_to_lose()) {
+            unsent.is_repeated = true;
+            self.server = None;
+        } else if server.repeats_on(RepeatOn::Loss) {
+            self.repeat(cause);
+        }
+        self.server.is_none()
+    }
+
+    /// Closes the connection, and leaves the session as it was before the unit in flight was sent.
+    pub(super) fn repeat(&mut self, cause: &str) {
+        let Some(Attached { conn, unit, replay: Some(Replay { mut sent, prepared }), .. }) = self.server.take() else { return };
+        tracing::info!(session.id = self.guard.id(), server.addr = %conn.address(), cause, "statement runs again on another connection");
+        sent.extend_from_slice(self.input.as_deref().unwrap_or_default());
+        (self.input, self.passing) = (Some(sent), Passing::default());
+        prepared.iter().for_each(|name| drop(self.statements.remove(name)));
+        self.portals.clear();
+        self.decided = Some(Unit { is_repeated: true, has_bound: false, ..unit });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorumsql_wire::sql::{ScanOptions, StatementFacts, scan_pgsql};
+
+    use super::*;
+
+    #[test]
+    fn what_runs_again() {
+        for (sql, expected) in [
+            ("SELECT count(*) FROM t", Some(RepeatOn::Loss)),
+            ("SELECT mine(1)", None),
+            ("SELECT * FROM t FOR UPDATE", None),
+            ("SELECT pg_advisory_lock(1)", None),
+            ("SELECT 1; COMMIT", None),
+            ("INSERT INTO t VALUES (nextval('s'), mine(1))", Some(RepeatOn::Refusal)),
+            ("WITH gone AS (DELETE FROM t RETURNING i) SELECT * FROM gone", Some(RepeatOn::Refusal)),
+            ("DELETE FROM t; DELETE FROM u", None),
+            ("COPY t FROM STDIN", None),
+            ("CALL p()", None),
+            ("CREATE TABLE t ()", None),
+        ] {
+            let mut facts = StatementFacts::new();
+            scan_pgsql(sql.as_bytes(), &ScanOptions::PGSQL, &mut facts);
+            assert_eq!(RepeatOn::of(facts.class, facts.effects), expected, "{sql}");
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! Closes pooled connections to a PostgreSQL database that a client drops, renames or copies, on every node.
+//!
+//! The statement is sent at once: the server waits five seconds for other connections to end. Meanwhile they are closed once per tick, because
+//! one whose client has just left may still be on its way back to its pool. A worker that has a client in the database keeps its connections, so
+//! nobody can empty the pools of a database that is in use.
+
+use std::future::Future;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::{Arc, OnceLock};
+
+use quorumsql_io::driver;
+use tokio::sync::Semaphore;
+
+use super::WorkerContext;
+use super::runtime::SharedState;
+
+/// How long a server waits, in ticks.
+const SERVER_WAIT: usize = 50;
+/// Requests to the other nodes that are under way at once; further ones are dropped.
+const MAX_REMOTE: usize = 64;
+
+/// Asks all other nodes to close their idle connections to a database.
+pub type RemoteVacate = Box<dyn Fn(String) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync>;
+
+/// The way to the pools of other nodes.
+pub(crate) struct OtherPools {
+    pub(crate) vacate: OnceLock<RemoteVacate>,
+    places: Semaphore,
+}
+
+impl Default for OtherPools {
+    fn default() -> Self {
+        Self { vacate: OnceLock::new(), places: Semaphore::new(MAX_REMOTE) }
+    }
+}
+
+/// Connections are being closed for as long as this lives.
+pub(crate) struct Vacating {
+    _alive: Rc<()>,
+}
+
+impl Vacating {
+    /// Begins, for a statement of `session`.
+    pub(crate) fn start(ctx: &Rc<WorkerContext>, database: String, session: u32) -> Self {
+        let alive = Rc::new(());
+        let (ctx, statement) = (Rc::clone(ctx), Rc::downgrade(&alive));
+        driver::spawn(async move {
+            for _ in 0..SERVER_WAIT {
+                ctx.ticker().next_tick().await;
+                if statement.strong_count() == 0 {
+                    break;
+                }
+                // A node that does not answer must not delay the next round.
+                driver::spawn(Arc::clone(ctx.shared()).vacate_elsewhere(database.clone()));
+                ctx.shared().vacate_here(database.clone(), Some(session)).await;
+            }
+        });
+        Self { _alive: alive }
+    }
+}
+
+impl SharedState {
+    /// Closes this node's idle connections to `database`. The `requester` does not count as a client of it.
+    pub(crate) async fn vacate_here(&self, database: String, requester: Option<u32>) {
+        let close = move |ctx: &Rc<WorkerContext>| {
+            if !ctx.sessions().any(|entry| Some(entry.id()) != requester && entry.is_in_database(&database)) {
+                ctx.pools.borrow().iter().for_each(|pool| pool.vacate(&database));
+            }
+        };
+        drop(self.ask(close).await);
+    }
+
+    async fn vacate_elsewhere(self: Arc<Self>, database: String) {
+        if let (Some(vacate), Ok(_place)) = (self.other_pools.vacate.get(), self.other_pools.places.try_acquire()) {
+            vacate(database).await;
+        }
+    }
+}

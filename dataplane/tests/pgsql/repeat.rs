@@ -1,0 +1,110 @@
+//! What runs once more on another connection: a plain read whose connection is lost, a single write that was refused as read-only.
+
+use quorumsql_chaos::process::{Signal, signal_pid};
+use quorumsql_chaos::servers::Postgres;
+use quorumsql_wire::pgsql::frontend::{self, Target};
+
+use crate::bytes::Raw;
+use crate::phases::{LOST, ask, batch, read};
+use crate::support::{config_at, connect, in_front_of_server, one, until};
+
+/// Ways to send a statement. The last executes what the one before it has prepared.
+const FORMS: [fn(&mut Vec<u8>, &str); 4] = [
+    |out, sql| frontend::query(out, sql.as_bytes()),
+    |out, sql| {
+        batch(out, sql);
+        frontend::sync(out);
+    },
+    |out, sql| {
+        frontend::parse(out, b"named", sql.as_bytes(), b"");
+        execute_named(out);
+    },
+    |out, _| execute_named(out),
+];
+
+fn execute_named(out: &mut Vec<u8>) {
+    frontend::bind(out, b"", b"named", b"\0\0\0\0\0\0");
+    frontend::describe(out, Target::Portal, b"");
+    frontend::execute(out, b"", 0);
+    frontend::sync(out);
+}
+
+/// Ends the server process that waits for a lock, once there is one.
+async fn terminate_waiter(server: &Postgres) {
+    let sql = "SELECT pg_terminate_backend(pid, 20000) FROM pg_stat_activity WHERE wait_event_type = 'Lock'";
+    until("a statement waits", || server.root("demo", sql).trim() == "t").await;
+}
+
+#[tokio::test]
+async fn a_plain_read_runs_again_once() {
+    let (server, plane) = in_front_of_server(2);
+    let direct = connect(&config_at(server.port)).await.unwrap();
+    let gate = "CREATE TABLE t (i int); CREATE VIEW gate AS SELECT 1 FROM pg_advisory_xact_lock(1)";
+    direct.batch_execute(gate).await.unwrap();
+    let close_gate = "BEGIN; LOCK t; SELECT * FROM gate";
+    let mut raw = Raw::login(&plane).await;
+    for (form, tags) in FORMS.into_iter().zip(["TDC", "12DC", "12TDC", "2TDC"]) {
+        direct.batch_execute(close_gate).await.unwrap();
+        raw.send(|out| form(out, "SELECT * FROM gate")).await;
+        ask(&mut raw, "INSERT INTO t VALUES (1)").await;
+        terminate_waiter(&server).await;
+        direct.batch_execute("COMMIT").await.unwrap();
+        assert_eq!(read(&mut raw, 2).await, (format!("{tags}ZICZI"), vec![]));
+    }
+    assert_eq!(server.root("demo", "SELECT count(*) FROM t").trim(), "4", "what was sent behind it ran once");
+
+    direct.batch_execute(close_gate).await.unwrap();
+    ask(&mut raw, "SELECT * FROM gate").await;
+    terminate_waiter(&server).await;
+    terminate_waiter(&server).await;
+    assert_eq!(read(&mut raw, 1).await.1, [LOST], "not a third time");
+
+    raw.send(|out| {
+        frontend::parse(out, b"write", b"DELETE FROM t", b"");
+        frontend::sync(out);
+    })
+    .await;
+    terminate_waiter(&server).await;
+    direct.batch_execute("COMMIT").await.unwrap();
+    assert_eq!(raw.tags().await, "1ZI", "a write that is only prepared has changed nothing");
+}
+
+#[tokio::test]
+async fn a_plain_read_outlives_the_crash_of_its_server() {
+    let (server, plane) = in_front_of_server(2);
+    let direct = connect(&config_at(server.port)).await.unwrap();
+    direct.batch_execute("CREATE TABLE t (i int)").await.unwrap();
+    direct.batch_execute("BEGIN; LOCK t").await.unwrap();
+    let holder = one(&direct, "SELECT pg_backend_pid()").await.parse().unwrap();
+    let mut raw = Raw::login(&plane).await;
+    ask(&mut raw, "SELECT * FROM t").await;
+    until("the read waits", || server.root("demo", "SELECT count(*) FROM pg_locks WHERE NOT granted").trim() == "1").await;
+    // The server ends its other processes with a warning, not with an error.
+    signal_pid(holder, Signal::KILL);
+    assert_eq!(read(&mut raw, 1).await, ("TCZI".into(), vec![]));
+}
+
+#[tokio::test]
+async fn a_write_that_was_refused_as_read_only_runs_again() {
+    let (server, plane) = in_front_of_server(1);
+    let table = "CREATE TABLE t (i int); CREATE SEQUENCE tries; CREATE FUNCTION every_second() RETURNS trigger LANGUAGE plpgsql AS \
+        $$ BEGIN IF nextval('tries') % 2 = 1 THEN RAISE read_only_sql_transaction; END IF; RETURN NEW; END $$; \
+        CREATE TRIGGER refuse BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION every_second()";
+    let _made = server.root("demo", table);
+    let mut raw = Raw::login(&plane).await;
+    for (form, tags) in FORMS.into_iter().zip(["TDCZI", "12DCZI", "12TDCZI", "2TDCZI"]) {
+        raw.send(|out| form(out, "INSERT INTO t VALUES (1) RETURNING i")).await;
+        assert_eq!(read(&mut raw, 1).await, (tags.into(), vec![]));
+    }
+    for (sql, tags) in [
+        ("BEGIN", "CZT"),
+        ("INSERT INTO t VALUES (2)", "EZE"),
+        ("ROLLBACK", "CZI"),
+        ("SET default_transaction_read_only = on", "CZI"),
+        ("INSERT INTO t VALUES (3)", "EZI"),
+    ] {
+        ask(&mut raw, sql).await;
+        assert_eq!(raw.tags().await, tags, "{sql}");
+    }
+    assert_eq!(server.root("demo", "SELECT sum(i) FROM t").trim(), "4");
+}
