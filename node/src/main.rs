@@ -8,6 +8,7 @@ mod config;
 mod ctl;
 mod demo;
 mod doorway;
+mod failover;
 mod grpc;
 mod http;
 mod interfaces;

@@ -14,6 +14,7 @@ use tokio::task::JoinSet;
 use crate::admin::AdminServer;
 use crate::admin_password;
 use crate::config::{LogStore, NodeConfig};
+use crate::failover::Failover;
 use crate::grpc::credentials::Credentials;
 use crate::grpc::{self, Protection};
 use crate::http;
@@ -61,6 +62,8 @@ pub(crate) async fn run(config: NodeConfig) -> anyhow::Result<()> {
     dataplane.hide_users_with(certificates.secret()?);
     kill::connect(&consensus, &dataplane);
     let (monitor, observed) = Monitor::start(runtime.targets(), dataplane.start_prober()?);
+    let mut tasks = JoinSet::new();
+    Failover::start(consensus.clone(), runtime.clone(), monitor.clone(), dataplane.clone(), &mut tasks);
 
     let http = std::net::TcpListener::bind(&config.listen.http).with_context(|| format!("listen.http = {}", config.listen.http))?;
     let seen = http::Facts {
@@ -75,7 +78,6 @@ pub(crate) async fn run(config: NodeConfig) -> anyhow::Result<()> {
 
     let variables = own_variables(&config);
     let facts = Arc::new(NodeFacts::new(runtime.clone(), monitor.clone(), life.clone(), telemetry.clone(), certificates.clone(), variables));
-    let mut tasks = JoinSet::new();
     tasks.spawn(monitor.clone().probe_suspects(dataplane.suspects()));
     serve_grpc(&config, &consensus, &runtime, &certificates, &mut tasks).await?;
     {

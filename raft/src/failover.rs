@@ -37,8 +37,6 @@ pub struct DomainRecord {
     pub cluster_identity: Option<String>,
     /// As the last role change gave it.
     pub highest_timeline: u32,
-    /// As the last role change gave it; empty before the first.
-    pub memory: String,
     /// Index of the last entry that took the role from a writer; 0 = none did.
     pub closed_index: u64,
     /// Automatic openings of another writer since the count was reset.
@@ -207,7 +205,6 @@ fn state(row: &Row<'_>, domain: &mut DomainRecord) -> rusqlite::Result<()> {
     domain.phase = row.get("phase")?;
     domain.cluster_identity = row.get("cluster_identity")?;
     domain.highest_timeline = row.get("highest_timeline")?;
-    domain.memory = row.get("memory")?;
     domain.closed_index = unsigned(row.get("closed_index")?);
     domain.openings_in_window = row.get("openings_in_window")?;
     domain.blocked = row.get("blocked")?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorumsql_dataplane::config::{HostgroupId, Protocol, ServerAddress};
 
-use super::words;
+use super::{ServerId, words};
 
 /// The name of a domain. Displayed as `mysql hostgroup 10`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -50,6 +50,11 @@ impl Domain {
             Some(group) => vec![self.id.writer, group.backup, self.reader, group.offline],
             None => vec![self.id.writer, self.reader],
         }
+    }
+
+    /// Its members as the monitor names them.
+    pub(crate) fn servers(&self) -> impl Iterator<Item = ServerId> {
+        self.members.iter().map(|member| (self.id.protocol, member.address.clone()))
     }
 
     /// The member with this address.

@@ -89,11 +89,11 @@ fn change_roles(context: &Context<'_>, op: &pb::Decision, change: &pb::RoleChang
                    ON CONFLICT DO UPDATE SET since_version = iif(role = ?5, since_version, ?7), role = ?5, reason = ?6, latched = ?8";
         execute(context, op, sql, params![hostname, port, role, reason, signed(version), latched])?;
     }
-    let columns = "role_version = ?3, phase = ?4, cluster_identity = ?5, highest_timeline = ?6, memory = ?7, \
-                   openings_in_window = openings_in_window + ?8";
-    let pb::RoleChange { phase, cluster_identity, highest_timeline, memory, .. } = change;
+    let columns = "role_version = ?3, phase = ?4, cluster_identity = ?5, highest_timeline = ?6, \
+                   openings_in_window = openings_in_window + ?7";
+    let pb::RoleChange { phase, cluster_identity, highest_timeline, .. } = change;
     let opening = change.counts_as_opening && !op.by_operator;
-    update_state(context, op, columns, params![signed(version), phase, cluster_identity, highest_timeline, memory, opening])
+    update_state(context, op, columns, params![signed(version), phase, cluster_identity, highest_timeline, opening])
 }
 
 /// Adds the row of `failover_decisions`, and drops the oldest ones beyond the bound.

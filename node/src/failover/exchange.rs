@@ -1,0 +1,73 @@
+//! Calls between members. A call to this node itself takes the same way, without the network.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwapOption;
+use bytes::Bytes;
+
+use super::command;
+use super::holder::Holder;
+use super::local::LocalNode;
+use super::message::{Answer, Call};
+
+/// Makes calls and answers them.
+pub(super) struct Exchange {
+    pub(super) node: Arc<LocalNode>,
+    /// Set while this node leads.
+    pub(super) holder: ArcSwapOption<Holder>,
+}
+
+impl Exchange {
+    /// From now on the calls of other members are answered, on the current runtime.
+    pub(super) fn start(node: Arc<LocalNode>) -> Arc<Self> {
+        let exchange = Arc::new(Self { node, holder: ArcSwapOption::empty() });
+        let (weak, threads) = (Arc::downgrade(&exchange), tokio::runtime::Handle::current());
+        exchange.node.consensus.answer_failover_by(Box::new(move |from, body| {
+            let exchange = weak.upgrade();
+            let answer = threads.spawn(async move {
+                let call =
+                    serde_json::from_slice(&body).inspect_err(|error| tracing::warn!(from, %error, "unreadable failover call")).ok()?;
+                serde_json::to_vec(&exchange?.answer(from, call).await).ok().map(Bytes::from)
+            });
+            Box::pin(async { answer.await.ok()? })
+        }));
+        exchange
+    }
+
+    /// `None` = no answer in time. What the called node has begun is completed all the same.
+    pub(super) async fn call(self: &Arc<Self>, to: u64, call: Call, timeout: Duration) -> Option<Answer> {
+        if to == self.node.id {
+            return tokio::time::timeout(timeout, tokio::spawn(self.clone().answer(to, call))).await.ok()?.ok();
+        }
+        let body = serde_json::to_vec(&call).ok()?;
+        serde_json::from_slice(&self.node.consensus.call_failover(to, body.into(), timeout).await?).ok()
+    }
+
+    /// As [`Self::call`], to the leader. The wait ends when another one is elected.
+    pub(super) async fn call_holder(self: &Arc<Self>, call: Call, timeout: Duration) -> Option<Answer> {
+        let mut leadership = self.node.consensus.leadership();
+        let Some(leader) = leadership.borrow().leader else { return Some(Answer::NotHolder) };
+        tokio::select! {
+            answer = self.call(leader, call, timeout) => answer,
+            _ = leadership.wait_for(|now| now.leader != Some(leader)) => None,
+        }
+    }
+
+    async fn answer(self: Arc<Self>, from: u64, call: Call) -> Answer {
+        match (call, self.holder.load_full()) {
+            (Call::Probe(servers), _) => {
+                servers.iter().for_each(|server| self.node.monitor.probe_now(&server.id()));
+                Answer::Noted
+            }
+            (Call::Report(report), Some(holder)) => holder.on_report(from, report),
+            (Call::Command(request), Some(holder))
+                if self.node.catch_up().await && self.node.consensus.confirmed_leader(holder.term).is_some() =>
+            {
+                let reply = Box::new(command::carry_out(&holder, *request).await);
+                Answer::Reply { reply, index: self.node.applied_index() }
+            }
+            (Call::Report(_) | Call::Command(_), _) => Answer::NotHolder,
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! What members say to each other about failover, as JSON on the peer port. None of it is in the log.
+//!
+//! Builds of different levels talk to each other: a new field needs `#[serde(default)]`.
+
+use std::time::Duration;
+
+use quorumsql_dataplane::config::{Protocol, ServerAddress};
+use serde::{Deserialize, Serialize};
+
+use super::command;
+use crate::topology::{Observation, ServerId};
+
+/// A request of one member to another.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) enum Call {
+    /// To the holder.
+    Report(Report),
+    /// From the holder: a burst.
+    Probe(Vec<Server>),
+    /// To the holder.
+    Command(Box<command::Request>),
+}
+
+/// The answer to a [`Call`].
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Answer {
+    /// The call was taken. For a report: no lease is granted.
+    Noted,
+    /// The report was taken and the route lease is renewed. A quorum confirmed the holder this long ago.
+    Lease { confirmed_ago: Duration },
+    /// A command was carried out; its effect is in the state of this index.
+    Reply { reply: Box<command::Reply>, index: u64 },
+    /// Nothing was done.
+    NotHolder,
+}
+
+/// A node's observations, its acknowledgement of decisions, and its request for a route lease.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Report {
+    /// Index of the failover state by which the node routes.
+    pub(super) in_force: u64,
+    /// `observations` and `stalls` are all that the node has; otherwise `observations` updates the earlier ones.
+    pub(super) complete: bool,
+    pub(super) observations: Vec<(Server, News, Observation)>,
+    pub(super) stalls: Vec<Stall>,
+}
+
+/// Why an observation is sent, least urgent first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
+pub(super) enum News {
+    /// It is due.
+    #[default]
+    Periodic,
+    /// A burst or a confirmation brought it: the holder decides at once.
+    Probed,
+    /// Vote or role differ from before: the holder also starts a burst.
+    Changed,
+}
+
+/// A writer that does not answer this node's writes.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Stall {
+    pub(super) server: Server,
+    /// The name of the alert.
+    pub(super) cause: String,
+    pub(super) text: String,
+}
+
+/// A [`ServerId`] in a message.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) enum Server {
+    Mysql(String, u16),
+    Pgsql(String, u16),
+}
+
+impl From<&ServerId> for Server {
+    fn from((protocol, address): &ServerId) -> Self {
+        match protocol {
+            Protocol::Mysql => Self::Mysql(address.host.to_string(), address.port),
+            Protocol::Pgsql => Self::Pgsql(address.host.to_string(), address.port),
+        }
+    }
+}
+
+impl Server {
+    pub(super) fn id(&self) -> ServerId {
+        let (protocol, host, port) = match self {
+            Self::Mysql(host, port) => (Protocol::Mysql, host, port),
+            Self::Pgsql(host, port) => (Protocol::Pgsql, host, port),
+        };
+        (protocol, ServerAddress { host: host.as_str().into(), port: *port })
+    }
+}
