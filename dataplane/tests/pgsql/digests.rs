@@ -3,7 +3,10 @@
 use bytes::Bytes;
 use futures::SinkExt as _;
 use quorumsql_dataplane::config::Protocol;
+use quorumsql_wire::pgsql::frontend;
 
+use crate::bytes::Raw;
+use crate::phases::{ask, batch};
 use crate::support::{in_front_of_server, one, told};
 
 #[tokio::test]
@@ -60,4 +63,21 @@ async fn what_follows_a_copy_is_counted() {
     assert_eq!(count("COPY copied FROM STDIN"), Some((3, 6)));
     assert_eq!(count("SELECT count(*) FROM copied WHERE v > ?"), Some((3, 3)));
     assert_eq!(count("COMMIT"), Some((1, 0)));
+}
+
+#[tokio::test]
+async fn a_portal_that_was_not_bound_counts_for_no_other_statement() {
+    let (_server, plane) = in_front_of_server(1);
+    let mut raw = Raw::login(&plane).await;
+    ask(&mut raw, "BEGIN; DECLARE c CURSOR FOR VALUES (1), (2), (3)").await;
+    assert_eq!(raw.tags().await, "CCZT");
+    raw.send(|out| {
+        frontend::execute(out, b"c", 0);
+        batch(out, "SELECT 1");
+        frontend::sync(out);
+    })
+    .await;
+    assert_eq!(raw.tags().await, "DDDC12DCZT");
+    let rows = plane.plane.digests(Protocol::Pgsql, true).await;
+    assert_eq!(rows.iter().find(|row| row.text == b"SELECT ?").map(|row| (row.count, row.rows_sent)), Some((1, 1)));
 }

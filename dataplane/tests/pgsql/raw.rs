@@ -390,3 +390,14 @@ async fn a_notification_names_its_sender_and_never_another_client() {
     };
     assert_ne!(notification[..4], second.key[..4]);
 }
+
+#[tokio::test]
+async fn a_session_whose_client_does_not_read_can_be_killed() {
+    let (server, plane) = in_front_of_server(1);
+    let mut raw = Raw::login(&plane).await;
+    raw.send(|out| frontend::query(out, b"SELECT repeat('x', 10000) FROM generate_series(1, 100000)")).await;
+    let blocked = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'ClientWrite'";
+    until("all buffers are full", || server.root("demo", blocked).trim() == "1").await;
+    plane.plane.kill_sessions().await;
+    until("its connection is closed", || plane.used() == 0).await;
+}

@@ -341,3 +341,15 @@ async fn set_local_lasts_though_a_statement_is_prepared_anew() {
         run(&other, "ROLLBACK").await;
     }
 }
+
+/// Found by `date` of PostgreSQL's regression tests.
+#[tokio::test]
+async fn half_a_date_style_keeps_the_client_s_own_other_half() {
+    let (_server, plane) = in_front_of_server(1);
+    // JDBC begins so.
+    let (first, second) = (client_with(&plane, "-c datestyle=ISO").await, client_with(&plane, "-c datestyle=ISO").await);
+    run(&first, "SET datestyle TO sql").await;
+    run(&first, "SET datestyle TO dmy").await;
+    assert_eq!(one(&second, "SHOW datestyle").await, "ISO, MDY");
+    assert_eq!(one(&first, "SHOW datestyle").await, "SQL, DMY");
+}

@@ -179,6 +179,8 @@ struct TransactionChanges {
     /// The session's settings before the first change.
     before: Option<Settings>,
     has_savepoint: bool,
+    /// It has set DateStyle, perhaps one half of it.
+    sets_date_style: bool,
     /// Parameters that have values for this transaction only.
     local: Vec<String>,
     /// It has made or changed functions, which nobody else sees yet.

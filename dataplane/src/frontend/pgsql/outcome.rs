@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::sqlstate;
-use quorumsql_wire::sql::{Effects, SessionChange, StatementClass, Transaction};
+use quorumsql_wire::sql::{Effects, SessionChange, SettingValue, StatementClass, Transaction};
 
 use super::answers::Replacement;
 use super::unit::writer_of;
@@ -17,7 +17,7 @@ use crate::session::pgsql::functions::{self, CallTrace};
 use crate::session::pgsql::pending::{Expects, OnSuccess, PendingResponse, TextEffects};
 use crate::session::pgsql::pins::{Pin, PinSet};
 use crate::session::pgsql::prepared::{ParsedStatement, shape};
-use crate::session::pgsql::settings::APPLICATION_NAME;
+use crate::session::pgsql::settings::{APPLICATION_NAME, DATE_STYLE};
 use crate::stats::digests::RowCounts;
 
 /// Statements behind which a server reports parameters.
@@ -89,6 +89,7 @@ impl PgsqlSession {
             _ if server.transaction.has_savepoint => server.pins.add(Pin::Set),
             _ => {
                 server.transaction.before.get_or_insert_with(|| self.settings.clone());
+                server.transaction.sets_date_style |= matches!(change, SessionChange::Set(name, _) if name == DATE_STYLE);
                 if self.settings.apply(change, &self.identity.start).is_err() {
                     server.pins.add(Pin::Set);
                 }
@@ -223,12 +224,28 @@ impl PgsqlSession {
             server.conn.state.notifier.iter_mut().for_each(Notifier::end);
         }
         if server.conn.status == TransactionStatus::Idle {
-            let TransactionChanges { redefines, has_new_functions, .. } = std::mem::take(&mut server.transaction);
+            let TransactionChanges { redefines, has_new_functions, sets_date_style, .. } = std::mem::take(&mut server.transaction);
             if has_new_functions {
                 functions::on_change();
             }
             self.ctx.logins.new_defaults.fetch_add(redefines.into(), Ordering::Relaxed);
             self.portals.clear();
+            if sets_date_style {
+                self.complete_date_style();
+            }
+        }
+    }
+
+    /// Keeps DateStyle as the server reports it, with both halves.
+    fn complete_date_style(&mut self) {
+        let Some(server) = &mut self.server else { return };
+        let Some(style) = server.conn.state.reported("DateStyle") else { return };
+        let change = SessionChange::Set(DATE_STYLE.into(), SettingValue::Text(style.into()));
+        for settings in [&mut self.settings, &mut server.conn.state.settings] {
+            if settings.apply(&change, &self.identity.start).is_err() {
+                server.pins.add(Pin::Set);
+            }
+            *settings = std::mem::take(settings).shared(&mut self.identity.worker.parameters.borrow_mut());
         }
     }
 }

@@ -14,6 +14,8 @@ use crate::caches::Interner;
 /// The parameter that tells clients of one application apart: they make it up of host and process, and it means nothing to a statement. So it is
 /// aligned, though it comes at start-up, and apart from all others.
 pub(crate) const APPLICATION_NAME: &str = "application_name";
+/// The parameter of which a value may name one half (`ISO`, `DMY`), and leaves the other as it was.
+pub(crate) const DATE_STYLE: &str = "datestyle";
 /// Parameters that one client may have; start-up packets are bounded by their length.
 const LIMIT: usize = 256;
 /// The parameter that decides what may be set, and so is set last and reset first.
@@ -169,7 +171,8 @@ impl Settings {
 impl Parameters {
     /// What turns a connection that has `have` into one that has `self`, in order. What only `have` has was set since the connection was opened.
     pub(crate) fn align<'s>(&'s self, have: &'s Self) -> Vec<Step<'s>> {
-        let gone = have.iter().filter(|(name, _)| self.get(name).is_none()).map(|(name, _)| (name, None));
+        let is_reset = |name: &str, had: &str| self.get(name).is_none_or(|wanted| name == DATE_STYLE && wanted != had);
+        let gone = have.iter().filter(|(name, had)| is_reset(name, had)).map(|(name, _)| (name, None));
         let new = self.iter().filter(|(name, value)| have.get(name) != Some(value)).map(|(name, value)| (name, Some(value)));
         let mut steps: Vec<_> = gone.chain(new).filter(|(name, _)| *name != ROLE).collect();
         steps.sort_by_key(|(name, _)| *name != ENCODING);
