@@ -141,7 +141,7 @@ impl Record {
 
     fn on_facts(&mut self, target: &Target, facts: Facts, error: Option<String>, asked: Instant) -> Change {
         let (server, check) = (&target.server.1, Check::main(target).name());
-        // Facts that are not confirmed are asked for again on a new connection.
+        // Unconfirmed facts make the task reconnect, so an equal answer is from a second connection.
         self.confirmed = self.facts.as_ref().is_some_and(|(old, _)| *old == facts || old.without_progress() == facts.without_progress());
         if !self.confirmed {
             info!(%server, check, facts = %serde_json::json!(facts), "server reports a new state");

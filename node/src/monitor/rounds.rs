@@ -16,7 +16,7 @@ use crate::runtime::Target;
 const FRESH_EVERY: u32 = 10;
 /// Pause between two requested probes: clients' errors cause them.
 const REQUEST_PAUSE: Duration = Duration::from_millis(50);
-/// Least time from the start of a probe to the start of its recheck.
+/// Pause between a probe and its recheck.
 const RECHECK_PAUSE: Duration = Duration::from_millis(5);
 /// Pause between probes while a domain's next writable server is searched for.
 const SEARCH_PAUSE: Duration = Duration::from_millis(100);
@@ -57,7 +57,7 @@ pub(super) async fn run(target: Arc<Target>, mut probe: impl Probe, requests: Ar
     let mut rounds = phase::slot((&target.server, FRESH_EVERY));
     loop {
         let free_since = Instant::now();
-        let Turn { check, cause, due } = agenda.next(free_since);
+        let turn @ Turn { check, cause, due } = agenda.next(free_since);
         if due > free_since && timeout_at(due, requests.notified()).await.is_ok() {
             agenda.request(Instant::now());
             continue;
@@ -79,7 +79,7 @@ pub(super) async fn run(target: Arc<Target>, mut probe: impl Probe, requests: Ar
         if follow_up.reconnect {
             probe.close();
         }
-        agenda.advance(Turn { check, cause, due: started }, follow_up, &phase, ended);
+        agenda.advance(turn, follow_up, &phase, ended);
     }
 }
 
@@ -112,7 +112,6 @@ impl Agenda {
         self.requested.get_or_insert(Turn { cause: Cause::Request, due: now.max(self.next_request), ..self.scheduled[0] });
     }
 
-    /// `done.due` is when the probe started.
     fn advance(&mut self, done: Turn, follow_up: FollowUp, phase: &Phase, now: Instant) {
         for turn in self.scheduled.iter_mut().filter(|turn| turn.check == done.check && done.cause == Cause::Schedule) {
             turn.due = phase.next(turn.check.schedule(&self.target), self.slot, now);
@@ -122,7 +121,7 @@ impl Agenda {
         }
         let check = self.scheduled[0].check;
         if follow_up.recheck {
-            self.follow_up = Some(Turn { check, cause: Cause::Recheck, due: done.due + RECHECK_PAUSE });
+            self.follow_up = Some(Turn { check, cause: Cause::Recheck, due: now + RECHECK_PAUSE });
         } else if done.check == check {
             self.follow_up = follow_up.search.then_some(Turn { check, cause: Cause::Search, due: now + SEARCH_PAUSE });
         }
