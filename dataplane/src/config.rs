@@ -69,6 +69,16 @@ impl ProtocolConfig {
     pub(crate) fn is_writer(&self, hostgroup: HostgroupId) -> bool {
         self.pairs.iter().any(|pair| pair.writer == hostgroup)
     }
+
+    /// Whether it is the writer or the reader hostgroup of one.
+    pub(crate) fn is_in_domain(&self, hostgroup: HostgroupId) -> bool {
+        self.pairs.iter().any(|pair| pair.writer == hostgroup || pair.reader == hostgroup)
+    }
+
+    /// How long a statement may run: the `timeout` of its rules in milliseconds, or else the default. Zero = no limit.
+    pub(crate) fn query_timeout(&self, rule: Option<u32>, _hostgroup: HostgroupId) -> Duration {
+        rule.filter(|millis| *millis > 0).map_or(self.variables.default_query_timeout, |millis| Duration::from_millis(millis.into()))
+    }
 }
 
 /// A pair of hostgroups whose reader side the routing guard protects (design.md section 6).

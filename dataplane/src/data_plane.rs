@@ -112,7 +112,14 @@ impl DataPlane {
     #[must_use]
     pub fn write_stalls(&self, limit: Duration) -> Vec<WriteStall> {
         let shared = &self.plane.shared;
-        let (stalls, _unexplained) = shared.rows.write_stalls(&shared.state.load(), limit);
+        let (stalls, unexplained) = shared.rows.write_stalls(&shared.state.load(), limit);
+        for seat in shared.seats.iter().filter(|_| !unexplained.is_empty()) {
+            let rows = unexplained.clone();
+            let tell =
+                move |ctx: &Rc<WorkerContext>| ctx.sessions().signal_all(Signal::Stalled, |entry| rows.contains(&entry.holder().get()));
+            // A worker that is busy is asked again with the next sample.
+            let _ = seat.inbox.try_send(Message::Run(Box::new(tell)));
+        }
         stalls
     }
 

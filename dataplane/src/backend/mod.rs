@@ -49,6 +49,27 @@ impl<'a> LoginTarget<'a> {
     }
 }
 
+/// What a server says of commits that wait for the acknowledgement of a synchronous replica.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub(crate) enum AckWait {
+    /// It has no synchronous replication.
+    #[default]
+    Never,
+    /// It has, or does not say.
+    Possible,
+    /// Other connections wait now.
+    Others,
+    /// The connection in question waits now.
+    Own,
+}
+
+impl AckWait {
+    /// Of a server with synchronous replication, by the maximum of "it is the connection in question" (0, 1) over those that wait.
+    pub(crate) fn of_waiters(is_own: Option<&[u8]>) -> Self {
+        is_own.map_or(Self::Possible, |is_own| if is_own == b"1" { Self::Own } else { Self::Others })
+    }
+}
+
 /// How long it may take to stop a statement on its server.
 pub(crate) const STOP_LIMIT: Duration = Duration::from_secs(5);
 

@@ -70,7 +70,7 @@ impl Session {
     async fn relay(&mut self, line: Chunk) -> io::Result<()> {
         let Self { link, session, ctx, pool, key } = self;
         let config = ctx.config();
-        let request = ConnectionRequest { holder: session.holder(), key, login: &(), hostgroup: HostgroupId(1) };
+        let request = ConnectionRequest { holder: session.holder(), key, login: &(), hostgroup: HostgroupId(1), avoid: None };
         let Ok(acquired) = session.watch(link, pin!(pool.acquire(&config, request))).await else { return Ok(()) };
         let mut server = acquired.map_err(io::Error::other)?;
         server.send(line).await?;

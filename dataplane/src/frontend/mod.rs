@@ -1,5 +1,6 @@
 //! Our side of a client's connection: login and the loop over its commands.
 
+mod commit;
 pub(crate) mod drive;
 pub(crate) mod mysql;
 pub(crate) mod pgsql;

@@ -8,9 +8,9 @@ use std::time::Instant;
 
 use tokio::sync::oneshot;
 
-use super::connection::{NearWaiter, PooledConnection, ServerConnection};
-use super::error::{AcquireError, ConnectError};
-use super::health::{Recovery, recovery_time};
+use super::connection::{Avoid, NearWaiter, PooledConnection, ServerConnection};
+use super::error::{AcquireError, ConnectError, Fault};
+use super::health::recovery_time;
 use super::key::PoolKey;
 use super::row::ServerRow;
 use super::slots::Slot;
@@ -29,9 +29,11 @@ pub struct ConnectionRequest<'a, D: Dialect> {
     pub login: &'a D::Login,
     /// Where.
     pub hostgroup: HostgroupId,
+    /// The server that has just failed the statement.
+    pub avoid: Option<Avoid>,
 }
 
-/// Most ticks between two attempts at a server that is coming up (one second); the first waits for one, each for one more than the last.
+/// Most ticks between two attempts at a server that is coming up or full (one second); the first waits for one, each for one more than the last.
 const PATIENCE: u64 = 10;
 
 /// What a hostgroup offers at this moment.
@@ -42,14 +44,14 @@ enum Offer<D: Dialect> {
     Slot(Slot, Arc<Server>),
     /// All candidates are at their limit; wait for this one.
     Full(Arc<ServerRow>, Arc<Server>),
-    /// No server is ONLINE.
+    /// No server is ONLINE and may be dialled.
     Nothing,
 }
 
 impl<D: Dialect> Pool<D> {
     /// An idle connection for a statement; `None` = `acquire` has to open one or to wait. Neither waits nor allocates.
     pub fn acquire_now(self: &Rc<Self>, config: &Snapshot, request: &ConnectionRequest<'_, D>) -> Option<PooledConnection<D>> {
-        match self.offer(config, request, None) {
+        match self.offer(config, request, request.avoid.as_slice()) {
             Offer::Connection(idle) => Some(PooledConnection::new(Rc::clone(self), Rc::clone(request.holder), idle)),
             _ => None,
         }
@@ -75,28 +77,36 @@ impl<D: Dialect> Pool<D> {
     /// Opens and waits until there is a connection or no sense in going on.
     async fn search(&self, request: &ConnectionRequest<'_, D>, cause: &RefCell<String>) -> Result<Box<ServerConnection<D>>, AcquireError> {
         let (ticker, mut failures, mut patience) = (self.worker.ticker(), 0, 0);
-        let (mut avoid, mut next) = (None, None);
+        let (mut avoided, mut next) = (Vec::from_iter(request.avoid), None);
         loop {
             let config = self.worker.config();
-            let variables = config.variables(D::PROTOCOL);
-            match next.take().unwrap_or_else(|| self.offer(&config, request, avoid)) {
+            let side = config.side(D::PROTOCOL);
+            match next.take().unwrap_or_else(|| self.offer(&config, request, &avoided)) {
                 Offer::Connection(idle) => return Ok(idle),
                 Offer::Slot(slot, server) => {
-                    avoid = Some(slot.id);
-                    let error = match self.open(slot, &server, request, variables).await {
-                        Ok(opened) => return Ok(opened),
-                        Err(error) => error,
-                    };
-                    *cause.borrow_mut() = format!("{}: {error}", server.address);
-                    if error.is_starting() {
-                        patience = (patience + 1).min(PATIENCE);
-                        ticker.reaches(ticker.now() + patience).await;
-                    } else {
-                        failures += 1;
+                    let row = Arc::clone(&slot);
+                    let mut pause = 1;
+                    if row.health.may_dial(Instant::now()) {
+                        let error = tokio::select! {
+                            biased;
+                            () = self.out_of_service(&row) => continue,
+                            opened = self.open(slot, &server, request, &side.variables) => match opened {
+                                Ok(opened) => return Ok(opened),
+                                Err(error) => error,
+                            },
+                        };
+                        *cause.borrow_mut() = format!("{}: {error}", server.address);
+                        // In a domain another server may take its place at any moment.
+                        let is_awaited = error.fault() == Fault::Starting || error.is_outage() && side.is_in_domain(request.hostgroup);
+                        failures += u32::from(!is_awaited);
+                        if error.fault() == Fault::Client || failures > side.variables.connect_retries_on_failure {
+                            return Err(give_up(error, request.hostgroup, cause));
+                        }
+                        patience = if error.fault() == Fault::Server { 0 } else { (patience + 1).min(PATIENCE) };
+                        pause = patience;
                     }
-                    if !error.is_retried() || failures > variables.connect_retries_on_failure {
-                        return Err(give_up(error, request.hostgroup, cause));
-                    }
+                    avoided.retain(|other| other.row != row.id);
+                    avoided.push(Avoid { row: row.id, until: ticker.now() + pause });
                 }
                 Offer::Full(row, server) => {
                     *cause.borrow_mut() = format!("{} connections of {} are in use", row.slots.held(), server.address);
@@ -106,26 +116,39 @@ impl<D: Dialect> Pool<D> {
                     if cause.borrow().is_empty() {
                         *cause.borrow_mut() = describe(self.worker.candidates().of(D::PROTOCOL, request.hostgroup));
                     }
-                    ticker.next_tick().await;
+                    tokio::select! {
+                        _ = ticker.next_tick() => {}
+                        () = self.worker.placed.notified() => {}
+                    }
                 }
             }
         }
     }
 
-    /// Chooses a server by weight and takes what it has; servers at their limit leave the choice to the others, and so does the one to
-    /// `avoid`, because it has just failed.
-    fn offer(&self, config: &Snapshot, request: &ConnectionRequest<'_, D>, avoid: Option<u64>) -> Offer<D> {
+    /// Ready when a placement has taken the row out of service: a login at a frozen server is not waited for then.
+    async fn out_of_service(&self, row: &ServerRow) {
+        while row.is_online() {
+            self.worker.placed.notified().await;
+        }
+    }
+
+    /// Chooses a server by weight and takes what it has; servers at their limit leave the choice to the others. Those that are `avoided`
+    /// come last, and not before their time.
+    fn offer(&self, config: &Snapshot, request: &ConnectionRequest<'_, D>, avoided: &[Avoid]) -> Offer<D> {
         let candidates = self.worker.candidates();
         let candidates = candidates.of(D::PROTOCOL, request.hostgroup);
         let variables = config.variables(D::PROTOCOL);
+        let avoid = |candidate: &Candidate| avoided.iter().find(|avoid| avoid.row == candidate.row.id);
+        let is_open =
+            |candidate: &Candidate| candidate.is_open() && avoid(candidate).is_none_or(|avoid| avoid.until <= self.worker.ticker().now());
         let mut full: Vec<usize> = Vec::new();
         loop {
             let weight = |index: usize| {
                 let candidate = &candidates[index];
-                let usable = candidate.open && !full.contains(&index) && candidate.is_healthy(variables, Recovery::Regular);
+                let usable = is_open(candidate) && !full.contains(&index) && candidate.is_healthy(variables);
                 if usable { candidate.server.weight } else { 0 }
             };
-            let others = |index: usize| if avoid == Some(candidates[index].row.id) { 0 } else { weight(index) };
+            let others = |index: usize| if avoid(&candidates[index]).is_some() { 0 } else { weight(index) };
             let random = if candidates.len() > 1 { self.worker.random() } else { 0 };
             let picked = routing::pick(candidates.len(), others, random).or_else(|| routing::pick(candidates.len(), weight, random));
             let Some(index) = picked else { break };
@@ -137,14 +160,8 @@ impl<D: Dialect> Pool<D> {
         if let Some(&first) = full.first() {
             return Offer::Full(Arc::clone(&candidates[first].row), Arc::clone(&candidates[first].server));
         }
-        // No candidate is left: servers that this data plane shunned are taken back after a tenth of the time.
-        let mut open = candidates.iter().filter(|candidate| candidate.open);
-        open.find(|candidate| candidate.is_healthy(variables, Recovery::LastResort)).map_or(Offer::Nothing, |candidate| {
-            let seconds = recovery_time(variables, Recovery::LastResort).unwrap_or_default().as_secs();
-            let hostgroup = request.hostgroup.0;
-            tracing::warn!("Hostgroup {hostgroup} has no servers available! Checking servers shunned for more than {seconds} second(s)");
-            self.take(candidate, request)
-        })
+        // No candidate is left: those that this data plane has shunned are tried, as often as their back-off allows.
+        candidates.iter().find(|candidate| is_open(candidate)).map_or(Offer::Nothing, |candidate| self.take(candidate, request))
     }
 
     /// An idle connection of the candidate, or a slot, if need be that of an idle connection that does not fit.
@@ -190,25 +207,53 @@ impl<D: Dialect> Pool<D> {
         request: &ConnectionRequest<'_, D>,
         variables: &Variables,
     ) -> Result<Box<ServerConnection<D>>, ConnectError> {
+        let dialled = Instant::now();
         let attempt = pin!(D::connect(&self.worker, server, request.key, request.login));
         let outcome = self.worker.ticker().guard(variables.connect_timeout_server, attempt).await.unwrap_or(Err(ConnectError::Timeout));
         slot.note_login(request.key, outcome.as_ref().is_err_and(ConnectError::is_refusal));
+        self.note_attempt(&slot, dialled, outcome.as_ref().err().map(ConnectError::fault), variables);
         let cells = self.worker.row_cells(&slot);
         match outcome {
             Ok(backend) => {
                 cells.ok.add(1);
                 let (now, age_jitter) = (self.worker.ticker().now(), self.worker.random() % ServerConnection::<D>::MAX_JITTER);
                 let (tls, key) = (server.tls.clone(), request.key.clone());
-                Ok(Box::new(ServerConnection { backend, slot, tls, key, born: now, age_jitter, last_used: now, last_heard: now }))
+                Ok(Box::new(ServerConnection {
+                    backend,
+                    slot,
+                    tls,
+                    key,
+                    born: now,
+                    age_jitter,
+                    last_used: now,
+                    last_heard: now,
+                    is_writing: false,
+                }))
             }
             Err(error) => {
                 cells.err.add(1);
                 slot.health.note(error.to_string());
                 tracing::debug!(server = %server.address, %error, "cannot open a server connection");
-                if error.shuns() {
-                    count_failure(&slot, variables);
-                }
                 Err(error)
+            }
+        }
+    }
+
+    /// What the outcome of an attempt means for the server's health; `None` = it succeeded.
+    fn note_attempt(&self, row: &ServerRow, dialled: Instant, fault: Option<Fault>, variables: &Variables) {
+        match fault {
+            None | Some(Fault::Client) => row.health.on_answer(dialled),
+            Some(Fault::Full) => row.health.on_full(Instant::now()),
+            Some(Fault::Starting) => self.worker.rows.suspect(row),
+            Some(Fault::Server) => {
+                self.worker.rows.suspect(row);
+                let is_usable = |other: &Candidate| other.row.id != row.id && other.is_open() && !other.row.health.is_shunned();
+                let is_last = !self.worker.candidates().of(D::PROTOCOL, row.hostgroup()).iter().any(is_usable);
+                if let Some(errors) = row.health.on_failure(Instant::now(), variables, is_last) {
+                    let seconds = recovery_time(variables).unwrap_or_default().as_secs();
+                    tracing::error!("Shunning server {} with {errors} errors/sec. Shunning for {seconds} seconds", row.address());
+                    row.slots.dismiss();
+                }
             }
         }
     }
@@ -239,7 +284,8 @@ impl<D: Dialect> Pool<D> {
 /// Why no server can be taken: how each is, with the monitor's or else the last attempt's error.
 fn describe(candidates: &[Candidate]) -> String {
     const NAMED: usize = 4;
-    let mut text = "no server of the hostgroup is ONLINE".to_owned();
+    let lack = if candidates.iter().any(Candidate::is_open) { "takes connections" } else { "is ONLINE" };
+    let mut text = format!("no server of the hostgroup {lack}");
     for Candidate { server, row, .. } in candidates.iter().take(NAMED) {
         let status = if row.health.is_shunned() { ServerStatus::Shunned } else { server.status };
         let error = server.trouble.as_deref().map_or_else(|| row.health.last_error(), str::to_owned);
@@ -247,14 +293,6 @@ fn describe(candidates: &[Candidate]) -> String {
         text.push_str(&format!("; {} is {}{parts}{error}", server.address, status.as_str()));
     }
     text
-}
-
-fn count_failure(row: &ServerRow, variables: &Variables) {
-    if let Some(errors) = row.health.on_failure(Instant::now(), variables) {
-        let seconds = recovery_time(variables, Recovery::Regular).unwrap_or_default().as_secs();
-        tracing::error!("Shunning server {} with {errors} errors/sec. Shunning for {seconds} seconds", row.address());
-        row.slots.dismiss();
-    }
 }
 
 fn give_up(error: ConnectError, hostgroup: HostgroupId, cause: &RefCell<String>) -> AcquireError {

@@ -23,11 +23,13 @@ pub struct ServerError {
 /// Whose fault a server's refusal is; the dialect judges by the code (mysql-dataplane 9.4).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fault {
-    /// The server's (full, shutting down): tried again, counts for shunning.
+    /// The server's (shutting down, broken): tried again, counts for shunning.
     Server,
     /// Nobody's: the server says that it is coming up. It is waited for, never shunned.
     Starting,
-    /// The client's (wrong password, unknown schema, user limit): told to the client at once, never shuns.
+    /// Nobody's: the server, or the user on it, has too many connections. Tried again after a pause, never shuns.
+    Full,
+    /// The client's (wrong password, unknown schema): told to the client at once, never shuns.
     Client,
 }
 
@@ -64,31 +66,23 @@ pub enum ConnectError {
 }
 
 impl ConnectError {
-    /// Whether another attempt may succeed.
-    #[must_use]
-    pub fn is_retried(&self) -> bool {
+    /// Whose fault it is.
+    pub(super) fn fault(&self) -> Fault {
         match self {
-            Self::Io(_) | Self::Timeout | Self::Protocol(_) | Self::Tls(_) | Self::UnknownServer(_) => true,
-            Self::Server { fault, .. } => *fault != Fault::Client,
-            Self::Unusable(_) => false,
+            Self::Io(_) | Self::Timeout | Self::Protocol(_) | Self::Tls(_) | Self::UnknownServer(_) => Fault::Server,
+            Self::Server { fault, .. } => *fault,
+            Self::Unusable(_) => Fault::Client,
         }
     }
 
-    /// Whether it counts towards shunning the server.
-    #[must_use]
-    pub fn shuns(&self) -> bool {
-        self.is_retried() && !self.is_starting()
+    /// Whether it is what a server does that is down or going down, and no matter of configuration.
+    pub(super) fn is_outage(&self) -> bool {
+        self.fault() == Fault::Server && !matches!(self, Self::Tls(_) | Self::UnknownServer(_))
     }
 
     /// Whether the server keeps the user out: ER_ACCESS_DENIED_ERROR; class 28 of PostgreSQL, which it also says of a role whose time is over.
     pub(super) fn is_refusal(&self) -> bool {
         matches!(self, Self::Server { error: ServerError { code, sqlstate, .. }, .. } if *code == 1045 || *code == 0 && sqlstate.starts_with(b"28"))
-    }
-
-    /// Whether the server asks for patience.
-    #[must_use]
-    pub fn is_starting(&self) -> bool {
-        matches!(self, Self::Server { fault: Fault::Starting, .. })
     }
 }
 

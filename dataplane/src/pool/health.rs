@@ -1,4 +1,5 @@
-//! Shunning: a server that fails to connect too often within a second is left alone for a while (mysql-dataplane 9.4).
+//! A server that fails to connect too often within a second is dialled less and less often, and shunned if its hostgroup has another
+//! one (mysql-dataplane.md 9.4, monitoring-and-failover.md E3).
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -8,8 +9,11 @@ use parking_lot::Mutex;
 use crate::config::Variables;
 
 const WINDOW: Duration = Duration::from_secs(1);
+const FIRST_BACKOFF: Duration = Duration::from_millis(10);
+/// One second, with the tick by which a waiting statement may be late.
+const LONGEST_BACKOFF: Duration = Duration::from_millis(900);
 
-/// Connect failures of one server row, seen by all workers of this node. Locked on failures and while shunned only.
+/// Connect failures of one server row, seen by all workers of this node. Locked when a connection is opened, and while shunned.
 #[derive(Debug, Default)]
 pub(crate) struct Health {
     shunned: AtomicBool,
@@ -21,17 +25,11 @@ struct Failures {
     window_start: Option<Instant>,
     count: u32,
     last: Option<Instant>,
+    /// Time between two attempts; zero = the server is not failing.
+    backoff: Duration,
+    next_attempt: Option<Instant>,
     /// Text of the last one.
     error: String,
-}
-
-/// Why a shunned server may be taken back.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Recovery {
-    /// The shun time has passed.
-    Regular,
-    /// No other candidate is left: a tenth of the time is enough.
-    LastResort,
 }
 
 impl Health {
@@ -39,8 +37,19 @@ impl Health {
         self.shunned.load(Ordering::Relaxed)
     }
 
-    /// Counts a failure; returns the failures within the second if that shuns the server now.
-    pub(crate) fn on_failure(&self, now: Instant, variables: &Variables) -> Option<u32> {
+    /// Whether a connection may be opened now. While the server is failing, one caller per back-off may.
+    pub(crate) fn may_dial(&self, now: Instant) -> bool {
+        let mut failures = self.failures.lock();
+        let is_due = failures.next_attempt.is_none_or(|next| now >= next);
+        if is_due {
+            failures.backoff = (failures.backoff * 2).min(LONGEST_BACKOFF);
+            failures.next_attempt = (!failures.backoff.is_zero()).then(|| now + failures.backoff);
+        }
+        is_due
+    }
+
+    /// Counts a failure; returns the failures within the second if that shuns the server now. The last usable one is never shunned.
+    pub(crate) fn on_failure(&self, now: Instant, variables: &Variables, is_last: bool) -> Option<u32> {
         let mut failures = self.failures.lock();
         if failures.window_start.is_none_or(|start| now.saturating_duration_since(start) >= WINDOW) {
             failures.window_start = Some(now);
@@ -49,10 +58,31 @@ impl Health {
         failures.count += 1;
         failures.last = Some(now);
         let limit = variables.shun_on_failures.min(variables.connect_retries_on_failure.saturating_add(1));
-        if limit == 0 || failures.count < limit {
-            return None;
+        if failures.backoff.is_zero() {
+            if failures.count < limit {
+                return None;
+            }
+            (failures.backoff, failures.next_attempt) = (FIRST_BACKOFF, Some(now + FIRST_BACKOFF));
         }
-        (!self.shunned.swap(true, Ordering::Relaxed)).then_some(failures.count)
+        (limit > 0 && !is_last && !self.shunned.swap(true, Ordering::Relaxed)).then_some(failures.count)
+    }
+
+    /// The server has no room for another connection. That is no failure.
+    pub(crate) fn on_full(&self, now: Instant) {
+        self.failures.lock().next_attempt = Some(now + FIRST_BACKOFF);
+    }
+
+    /// The server has answered a login that began at `dialled`: it is well, unless it has failed since.
+    pub(crate) fn on_answer(&self, dialled: Instant) {
+        let mut failures = self.failures.lock();
+        if failures.last.is_some_and(|last| last <= dialled) {
+            self.take_back(&mut failures);
+        }
+    }
+
+    fn take_back(&self, failures: &mut Failures) {
+        (failures.backoff, failures.next_attempt) = (Duration::ZERO, None);
+        self.shunned.store(false, Ordering::Relaxed);
     }
 
     /// Remembers why an attempt failed.
@@ -65,32 +95,24 @@ impl Health {
         self.failures.lock().error.clone()
     }
 
-    /// Takes the server back if enough time has passed since its last failure; true if it is not shunned (any more).
-    pub(crate) fn try_recover(&self, now: Instant, variables: &Variables, recovery: Recovery) -> bool {
-        if !self.is_shunned() {
-            return true;
-        }
-        let Some(wait) = recovery_time(variables, recovery) else { return false };
-        let failures = self.failures.lock();
+    /// Takes a shunned server back if enough time has passed since its last failure.
+    pub(crate) fn try_recover(&self, now: Instant, variables: &Variables) -> bool {
+        let Some(wait) = recovery_time(variables) else { return false };
+        let mut failures = self.failures.lock();
         let recovered = failures.last.is_none_or(|last| now.saturating_duration_since(last) > wait);
         if recovered {
-            self.shunned.store(false, Ordering::Relaxed);
+            self.take_back(&mut failures);
         }
         recovered
     }
 }
 
-/// `shun_recovery_time_sec`, capped one second below `connect_timeout_server_max` so that a lone server is retried before
-/// its clients give up, at least one second; `None` = 0 = not by time.
-pub(crate) fn recovery_time(variables: &Variables, recovery: Recovery) -> Option<Duration> {
+/// `shun_recovery_time_sec`, capped one second below `connect_timeout_server_max` as in the reference, at least one second; `None` = 0 = not
+/// by time.
+pub(crate) fn recovery_time(variables: &Variables) -> Option<Duration> {
     let second = Duration::from_secs(1);
     let cap = Duration::from_secs(variables.connect_timeout_server_max.as_secs()).saturating_sub(second);
-    let time = variables.shun_recovery_time.min(cap).max(second);
-    match recovery {
-        Recovery::Regular if variables.shun_recovery_time.is_zero() => None,
-        Recovery::Regular => Some(time),
-        Recovery::LastResort => Some((time / 10).max(second)),
-    }
+    (!variables.shun_recovery_time.is_zero()).then(|| variables.shun_recovery_time.min(cap).max(second))
 }
 
 #[cfg(test)]
@@ -105,14 +127,14 @@ mod tests {
     fn enough_failures_within_a_second_shun() {
         let (health, start, variables) = (Health::default(), Instant::now(), Variables::default());
         for millis in [0, 200, 400, 900] {
-            assert_eq!(health.on_failure(start + ms(millis), &variables), None);
+            assert_eq!(health.on_failure(start + ms(millis), &variables, false), None);
         }
         // A new second starts a new count.
         for millis in [1000, 1100, 1200, 1300] {
-            assert_eq!(health.on_failure(start + ms(millis), &variables), None);
+            assert_eq!(health.on_failure(start + ms(millis), &variables, false), None);
         }
-        assert_eq!(health.on_failure(start + ms(1400), &variables), Some(5));
-        assert_eq!(health.on_failure(start + ms(1500), &variables), None, "told once");
+        assert_eq!(health.on_failure(start + ms(1400), &variables, false), Some(5));
+        assert_eq!(health.on_failure(start + ms(1500), &variables, false), None, "told once");
         assert!(health.is_shunned());
     }
 
@@ -120,22 +142,20 @@ mod tests {
     fn few_retries_lower_the_limit_and_zero_switches_off() {
         let start = Instant::now();
         let one = Variables { connect_retries_on_failure: 0, ..Variables::default() };
-        assert_eq!(Health::default().on_failure(start, &one), Some(1));
+        assert_eq!(Health::default().on_failure(start, &one, false), Some(1));
         let off = Variables { shun_on_failures: 0, ..Variables::default() };
         let health = Health::default();
-        assert!((0..100).all(|_| health.on_failure(start, &off).is_none()));
+        assert!((0..100).all(|_| health.on_failure(start, &off, false).is_none()));
     }
 
     #[test]
     fn recovery_is_by_time_since_the_last_failure() {
         let variables = Variables { connect_retries_on_failure: 0, ..Variables::default() };
         let (health, start) = (Health::default(), Instant::now());
-        health.on_failure(start, &variables);
-        assert!(!health.try_recover(start + ms(9000), &variables, Recovery::Regular));
-        assert!(!health.try_recover(start + ms(1000), &variables, Recovery::LastResort));
-        assert!(health.try_recover(start + ms(1001), &variables, Recovery::LastResort));
-        health.on_failure(start + ms(2000), &variables);
-        assert!(health.try_recover(start + ms(11_001), &variables, Recovery::Regular));
+        health.on_failure(start, &variables, false);
+        assert!(!health.try_recover(start + ms(9000), &variables));
+        health.on_failure(start + ms(2000), &variables, false);
+        assert!(health.try_recover(start + ms(11_001), &variables));
         assert!(!health.is_shunned());
     }
 
@@ -146,14 +166,18 @@ mod tests {
             connect_timeout_server_max: ms(max),
             ..Variables::default()
         };
-        for (variables, regular, last) in [
-            (with(10, 10_000), Some(ms(9000)), Some(ms(1000))),
-            (with(60, 100_000), Some(ms(60_000)), Some(ms(6000))),
-            (with(5, 10), Some(ms(1000)), Some(ms(1000))),
-            (with(0, 10_000), None, Some(ms(1000))),
-        ] {
-            assert_eq!(recovery_time(&variables, Recovery::Regular), regular);
-            assert_eq!(recovery_time(&variables, Recovery::LastResort), last);
-        }
+        let times = [with(10, 10_000), with(60, 100_000), with(5, 10), with(0, 10_000)].map(|variables| recovery_time(&variables));
+        assert_eq!(times, [Some(ms(9000)), Some(ms(60_000)), Some(ms(1000)), None]);
+    }
+
+    #[test]
+    fn t046_the_last_server_is_dialled_at_least_once_a_second_and_never_shunned() {
+        let (health, start, variables) = (Health::default(), Instant::now(), Variables::default());
+        let fails = |now| health.may_dial(now) && health.on_failure(now, &variables, true).is_none();
+        let attempts: Vec<u64> = (0..4000).filter(|millis| fails(start + ms(*millis))).collect();
+        assert_eq!(attempts, [0, 1, 2, 3, 4, 14, 34, 74, 154, 314, 634, 1274, 2174, 3074, 3974]);
+        assert!(!health.is_shunned());
+        health.on_answer(start + ms(4000));
+        assert!((0..3).all(|_| health.may_dial(start + ms(4000))));
     }
 }

@@ -6,7 +6,6 @@ use std::time::Duration;
 use quorumsql_io::{TICK, driver};
 
 use super::connection::{PooledConnection, ServerConnection};
-use super::health::Recovery;
 use super::key::PoolKey;
 use super::row::ServerRow;
 use super::snapshot::Snapshot;
@@ -112,7 +111,7 @@ impl<D: Dialect> Sweep for Pool<D> {
         let (now, candidates) = (self.worker.ticker().now(), self.worker.candidates());
         for candidate in candidates.all(D::PROTOCOL) {
             // Statistics tell that a server is back, whether somebody has asked for it or not.
-            candidate.is_healthy(variables, Recovery::Regular);
+            candidate.is_healthy(variables);
         }
         let has_other_tls = |idle: &ServerConnection<D>| {
             let mut near = candidates.of(D::PROTOCOL, idle.slot.hostgroup()).iter();

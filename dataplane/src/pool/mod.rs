@@ -11,7 +11,7 @@
 //!
 //! // per statement that has no pinned connection:
 //! let config = ctx.config();
-//! let acquire = pool.acquire(&config, ConnectionRequest { holder: session.holder(), key: &key, login: &login, hostgroup });
+//! let acquire = pool.acquire(&config, ConnectionRequest { holder: session.holder(), key: &key, login: &login, hostgroup, avoid: None });
 //! let mut server = session.watch(&mut link, pin!(acquire)).await??;  // dropping the future gives its place up
 //! server.link().send(command).await?;                // derefs to D::Backend
 //! let answer = session.watch(&mut link, server.link().recv()).await??;
@@ -46,7 +46,8 @@ use std::rc::Rc;
 use quorumsql_io::{Chunk, Link};
 
 pub use acquire::ConnectionRequest;
-pub use connection::PooledConnection;
+pub(crate) use connection::ROLLED_BACK;
+pub use connection::{Avoid, PooledConnection};
 pub use error::{AcquireError, ConnectError, Fault, ServerError};
 pub(crate) use idle::Sweep;
 pub use key::{KeyParts, PoolKey};

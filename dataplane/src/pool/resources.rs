@@ -7,10 +7,12 @@ use std::sync::Arc;
 
 use arc_swap::{ArcSwap, Cache};
 use quorumsql_io::{ChunkPool, Ticker};
+use tokio::sync::Notify;
 
 use super::snapshot::{Candidates, Snapshot};
 use super::{ServerRow, ServerRows};
-use crate::config::{Protocol, RuntimeState};
+use crate::config::{HostgroupId, Protocol, RuntimeState};
+use crate::fence::Fence;
 use crate::logins::Logins;
 use crate::stats::{ProtocolCells, RowCells, WorkerCells};
 
@@ -25,11 +27,16 @@ pub struct WorkerResources {
     ticker: Ticker,
     random: Cell<u64>,
     view: RefCell<View>,
+    fences: RefCell<Newest<Vec<Fence>>>,
+    /// Told when this worker sees another placement.
+    pub(super) placed: Notify,
 }
+
+type Newest<T> = Cache<Arc<ArcSwap<T>>, Arc<T>>;
 
 /// What is in force, as the worker saw it last.
 struct View {
-    newest: Cache<Arc<ArcSwap<RuntimeState>>, Arc<RuntimeState>>,
+    newest: Newest<RuntimeState>,
     state: Arc<RuntimeState>,
     config: Rc<Snapshot>,
     candidates: Rc<Candidates>,
@@ -53,7 +60,8 @@ impl WorkerResources {
         let view = RefCell::new(View { newest, state, config, candidates, generation: 1 });
         // A seed of zero would make the generator stand still.
         let random = Cell::new(seed | 1);
-        Self { index, cells, rows, logins, chunks: ChunkPool::new(), ticker: Ticker::new(), random, view }
+        let fences = RefCell::new(Cache::new(Arc::clone(&rows.fences)));
+        Self { index, cells, rows, logins, chunks: ChunkPool::new(), ticker: Ticker::new(), random, view, fences, placed: Notify::new() }
     }
 
     /// The configuration in force, with what this worker derives from it. One atomic load unless something has changed, and only that is
@@ -67,6 +75,7 @@ impl WorkerResources {
             }
             if !Arc::ptr_eq(&newest.placement, &view.state.placement) {
                 view.candidates = Rc::new(Candidates::new(&newest.placement, &self.rows));
+                self.placed.notify_waiters();
             }
             view.state = Arc::clone(newest);
             view.generation += 1;
@@ -77,6 +86,11 @@ impl WorkerResources {
     /// Where servers stand, as this worker saw it when it last asked for the configuration: with the last statement or tick.
     pub fn candidates(&self) -> Rc<Candidates> {
         Rc::clone(&self.view.borrow().candidates)
+    }
+
+    /// The error text for a statement that a fence keeps from `hostgroup` now. One atomic load while no domain has a fence.
+    pub(crate) fn fenced(&self, protocol: Protocol, hostgroup: HostgroupId, may_write: bool) -> Option<String> {
+        self.fences.borrow_mut().load().iter().find_map(|fence| fence.refusal(protocol, hostgroup, may_write))
     }
 
     /// Grows whenever this worker sees another configuration or placement.

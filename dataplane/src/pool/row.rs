@@ -115,11 +115,6 @@ impl ServerRow {
         self.serve_waiters();
     }
 
-    /// Whether the caller is the one who is to ask the server why it answers no write.
-    pub(crate) fn claim_stall_inquiry(&self) -> bool {
-        std::mem::take(&mut self.stall.lock().wants_cause)
-    }
-
     /// The server has said that commits wait for a synchronous replica.
     pub(crate) fn note_missing_acks(&self) {
         self.stall.lock().cause = Some(StallCause::AcksMissing);
@@ -172,7 +167,12 @@ impl ServerRow {
         if was_online && !self.is_online() {
             self.slots.dismiss();
         }
-        !was_online && self.is_online()
+        let is_opened = !was_online && self.is_online();
+        if is_opened {
+            // The monitor or an operator knows better than failures of the past.
+            self.health.on_answer(Instant::now());
+        }
+        is_opened
     }
 
     pub(super) fn leave(&self, status: ServerStatus) {

@@ -97,7 +97,9 @@ impl ServerRows {
             let drain = drains.get(key).copied().filter(|_| has_left || !row.is_online()).or(has_left_domain.then_some(Duration::ZERO));
             row.hand_over(now, |handover| handover.placed(drain, now));
             if has_left {
-                row.leave(how_left(row, drain, state));
+                let pair = state.config.side(row.protocol).pairs.iter().find(|pair| pair.reader == row.hostgroup());
+                let of_reader = pair.and_then(|pair| drains.get(&(row.protocol, pair.writer, row.address().clone())));
+                row.leave(how_left(row, drain.or(of_reader.copied()), state));
             }
         }
         self.has_handovers.store(true, Ordering::Relaxed);
@@ -178,7 +180,7 @@ impl ServerRows {
     }
 }
 
-/// Work on a server that left a hostgroup may finish if the server is still in service elsewhere; on a former writer, if it has a
+/// Work on a server that left a hostgroup may finish if the server is still in service elsewhere; on a member of a domain, if it has a
 /// `drain` and can be reached.
 fn how_left(row: &ServerRow, drain: Option<Duration>, state: &RuntimeState) -> ServerStatus {
     let is =

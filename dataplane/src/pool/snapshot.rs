@@ -6,7 +6,6 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Instant;
 
-use super::health::Recovery;
 use super::{ServerRow, ServerRows};
 use crate::config::{HostgroupId, Placement, Protocol, RuntimeConfig, Server, Variables};
 use crate::logins::accounts::StandIns;
@@ -38,9 +37,14 @@ pub struct Candidate {
 pub struct Candidates([Vec<Candidate>; 2]);
 
 impl Candidate {
+    /// Whether new work may go there, also by a placement that this worker has not seen yet.
+    pub(super) fn is_open(&self) -> bool {
+        self.open && self.row.is_online()
+    }
+
     /// Whether this data plane has not shunned it, or takes it back now.
-    pub(super) fn is_healthy(&self, variables: &Variables, recovery: Recovery) -> bool {
-        !self.row.health.is_shunned() || self.row.health.try_recover(Instant::now(), variables, recovery)
+    pub(super) fn is_healthy(&self, variables: &Variables) -> bool {
+        !self.row.health.is_shunned() || self.row.health.try_recover(Instant::now(), variables)
     }
 }
 

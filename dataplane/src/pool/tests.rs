@@ -112,7 +112,7 @@ impl User {
         let Self { pool, session, key, script, .. } = self;
         Box::pin(async move {
             let hostgroup = HostgroupId(hostgroup);
-            pool.acquire(&config, ConnectionRequest { holder: session.holder(), key, login: script, hostgroup }).await
+            pool.acquire(&config, ConnectionRequest { holder: session.holder(), key, login: script, hostgroup, avoid: None }).await
         })
     }
 
@@ -382,24 +382,50 @@ fn a_server_that_is_coming_up_is_waited_for_and_not_shunned() {
 }
 
 #[test]
-fn failures_go_on_to_another_server_and_shun_the_bad_one() {
+fn failures_of_the_only_server_are_waited_out() {
     with_runtime(|| {
         let workers = Workers::new(1, config(1, &[server(1, "a", 5)]));
         let script: Rc<Script> = Rc::default();
-        script.answers.borrow_mut().extend((0..5).map(|_| Answer::Fail));
+        script.answers.borrow_mut().extend((0..10).map(|_| Answer::Fail));
         let mut user = User::new(&workers, 0, "u", &script);
         let mut waiting = user.acquire(1);
-        // Five failures shun the only server; the statement waits on.
+        // The only server is not shunned; the statement waits for its back-off.
         waits(&mut waiting);
-        assert_eq!((row(&workers, 0).err, row(&workers, 0).status), (5, ServerStatus::Shunned));
+        assert!(row(&workers, 0).err >= 5);
+        assert_eq!(row(&workers, 0).status, ServerStatus::Online);
         drop(waiting);
         assert_eq!(counts(&workers, 0), (0, 0, 0));
         let held = workers.contexts[0].candidates().of(Protocol::Mysql, HostgroupId(1))[0].row.slots.held();
         assert_eq!(held, 0);
+    });
+}
 
-        // A second server takes over after one failure.
-        workers.swap(config(2, &[server(1, "a", 5), server(1, "b", 5)]));
-        assert_eq!(user.take(1).host, "b");
+#[test]
+fn a_full_server_is_waited_for_and_not_shunned() {
+    with_runtime(|| {
+        let workers = Workers::new(1, config(1, &[server(1, "a", 5), server(1, "b", 5)]));
+        let script: Rc<Script> = Rc::default();
+        script.answers.borrow_mut().extend((0..20).map(|_| Answer::Refuse(Fault::Full)));
+        let mut user = User::new(&workers, 0, "u", &script);
+        while script.answers.borrow().len() > 1 {
+            waits(&mut user.acquire(1));
+        }
+        assert_eq!([0, 1].map(|position| row(&workers, position).status), [ServerStatus::Online; 2]);
+    });
+}
+
+#[test]
+fn a_login_at_a_server_that_is_taken_out_is_not_waited_for() {
+    with_runtime(|| {
+        let workers = Workers::new(1, config(1, &[server(1, "a", 5)]));
+        let script: Rc<Script> = Rc::default();
+        script.answers.borrow_mut().push_back(Answer::Hang);
+        let mut user = User::new(&workers, 0, "u", &script);
+        let mut waiting = user.acquire(1);
+        waits(&mut waiting);
+        workers.swap(config(1, &[server(1, "b", 5)]));
+        workers.advance(1);
+        assert_eq!(ready(&mut waiting).unwrap().host, "b");
     });
 }
 

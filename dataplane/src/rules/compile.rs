@@ -60,6 +60,7 @@ pub(super) struct Rule {
     pub(super) apply: bool,
     pub(super) error_msg: Option<Arc<str>>,
     pub(super) ok_msg: Option<Arc<str>>,
+    pub(super) timeout: Option<u32>,
     pub(super) multiplex: Option<u8>,
 }
 
@@ -124,6 +125,7 @@ fn compile_row(row: RuleRow, options: CompileOptions, warnings: &mut Vec<String>
         apply: row.apply,
         error_msg: row.error_msg.map(Arc::from),
         ok_msg: row.ok_msg.map(Arc::from),
+        timeout: row.timeout,
         multiplex: row.multiplex,
     })
 }

@@ -33,6 +33,8 @@ pub struct RuleOutcome {
     pub error_msg: Option<Arc<str>>,
     /// `OK_msg`: do not run, answer OK; comes before `error_msg`.
     pub ok_msg: Option<Arc<str>>,
+    /// `timeout`, in milliseconds.
+    pub timeout: Option<u32>,
     /// `multiplex`.
     pub multiplex: Option<u8>,
 }
@@ -152,6 +154,7 @@ impl Rule {
             self.destination.map(|hostgroup| format!("destination_hostgroup={}", hostgroup.0)),
             self.error_msg.as_ref().map(|text| format!("error_msg={text}")),
             self.ok_msg.as_ref().map(|text| format!("OK_msg={text}")),
+            self.timeout.map(|timeout| format!("timeout={timeout}")),
             self.multiplex.map(|multiplex| format!("multiplex={multiplex}")),
             self.flag_out.map(|flag| format!("flagOUT={flag}")),
         ];
@@ -169,6 +172,7 @@ impl Rule {
         if self.ok_msg.is_some() {
             decision.ok_msg.clone_from(&self.ok_msg);
         }
+        decision.timeout = self.timeout.or(decision.timeout);
         if self.multiplex.is_some() {
             decision.multiplex = self.multiplex;
         }

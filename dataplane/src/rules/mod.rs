@@ -55,6 +55,8 @@ pub struct RuleRow {
     pub error_msg: Option<String>,
     /// `OK_msg`.
     pub ok_msg: Option<String>,
+    /// `timeout`, in milliseconds; 0 = the default.
+    pub timeout: Option<u32>,
     /// `multiplex`: 0, 1 or 2.
     pub multiplex: Option<u8>,
 }

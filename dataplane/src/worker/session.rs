@@ -26,6 +26,8 @@ pub enum Signal {
     KillQuery,
     /// The server that the session's connection belongs to is OFFLINE_HARD or gone: abort.
     ServerGone,
+    /// That server answers no write: one session whose write waits is to ask it why. Interrupts nothing.
+    Stalled,
     /// Close as soon as no transaction is open; finish what runs.
     Drain,
 }
@@ -53,7 +55,7 @@ pub(crate) enum NoConnection {
 }
 
 impl Signal {
-    const BY_URGENCY: [Self; 4] = [Self::Kill, Self::ServerGone, Self::KillQuery, Self::Drain];
+    const BY_URGENCY: [Self; 5] = [Self::Kill, Self::ServerGone, Self::KillQuery, Self::Stalled, Self::Drain];
 
     const fn bit(self) -> u8 {
         match self {
@@ -61,6 +63,7 @@ impl Signal {
             Self::KillQuery => 2,
             Self::ServerGone => 4,
             Self::Drain => 8,
+            Self::Stalled => 16,
         }
     }
 }
@@ -112,7 +115,7 @@ impl SessionEntry {
         self.timer.wake();
     }
 
-    /// The most urgent signal that is set, without waiting. `KillQuery` and `ServerGone` are cleared by this.
+    /// The most urgent signal that is set, without waiting. All but `Kill` and `Drain` are cleared by this.
     pub fn take_signal(&self) -> Option<Signal> {
         if self.holder.get() == 0 {
             // The connection that was to be cut has been given up already.
@@ -120,7 +123,7 @@ impl SessionEntry {
         }
         let set = self.signals.get();
         let signal = Signal::BY_URGENCY.into_iter().find(|signal| set & signal.bit() != 0)?;
-        if matches!(signal, Signal::KillQuery | Signal::ServerGone) {
+        if matches!(signal, Signal::KillQuery | Signal::ServerGone | Signal::Stalled) {
             self.clear(signal);
         }
         Some(signal)
@@ -139,16 +142,16 @@ impl SessionEntry {
         self.signals.get() & Signal::Drain.bit() != 0
     }
 
-    /// A signal that is at least as urgent as `KillQuery` (a draining session finishes its statement).
+    /// A signal other than `Drain` (a draining session finishes its statement).
     pub(crate) fn interrupt(&self) -> Option<Signal> {
         let is_told = self.signals.get() & !Signal::Drain.bit() != 0;
         if is_told { self.take_signal().filter(|signal| *signal != Signal::Drain) } else { None }
     }
 
-    /// Ready with such a signal.
+    /// Ready with a signal that ends a wait.
     pub fn poll_interrupt(&self, cx: &mut Context<'_>) -> Poll<Signal> {
         self.timer.keep_waker(cx);
-        self.interrupt().map_or(Poll::Pending, Poll::Ready)
+        self.interrupt().filter(|signal| *signal != Signal::Stalled).map_or(Poll::Pending, Poll::Ready)
     }
 
     /// The session is, or has become, that of `origin`.

@@ -83,14 +83,13 @@ pub(crate) fn users(table: &TableRows) -> Result<Vec<User>, String> {
 }
 
 /// Columns of `*_query_rules` that are kept but do nothing yet.
-const WITHOUT_EFFECT: [&str; 15] = [
+const WITHOUT_EFFECT: [&str; 14] = [
     "replace_pattern",
     "cache_ttl",
     "cache_empty_result",
     "cache_timeout",
     "reconnect",
     "sticky_conn",
-    "timeout",
     "retries",
     "delay",
     "next_query_flagIN",
@@ -145,6 +144,7 @@ pub(crate) fn rules(table: &TableRows, protocol: Protocol) -> Result<(Vec<RuleRo
             apply: row.flag("apply")?,
             error_msg: row.optional_text("error_msg")?,
             ok_msg: row.optional_text("OK_msg")?,
+            timeout: row.optional_number::<u64>("timeout")?.map(|millis| u32::try_from(millis).unwrap_or(u32::MAX)),
             multiplex: row.optional_number("multiplex")?,
         }))
     })?;
@@ -297,7 +297,7 @@ pub(super) mod tests {
 
     const RULE: &str = "rule_id=7;active=1;username=NULL;schemaname=NULL;flagIN=0;client_addr=NULL;proxy_addr=NULL;proxy_port=NULL;digest=NULL;\
         match_digest=^SELECT;match_pattern=NULL;negate_match_pattern=0;re_modifiers=CASELESS;flagOUT=NULL;destination_hostgroup=20;\
-        error_msg=NULL;OK_msg=NULL;multiplex=NULL;cache_ttl=NULL;apply=1";
+        error_msg=NULL;OK_msg=NULL;multiplex=NULL;timeout=NULL;cache_ttl=NULL;apply=1";
 
     const USER: &str = "username=demo;password=demo;active=1;use_ssl=0;default_hostgroup=10;default_schema=NULL;transaction_persistent=1;\
         frontend=1;max_connections=10;attributes=";

@@ -193,7 +193,7 @@ pub(super) mod tests {
                     "CREATE TABLE base_runtime_{name}_servers (hostgroup_id INT, hostname VARCHAR, port INT, status VARCHAR, weight INT, max_connections INT, max_latency_ms INT, use_ssl INT, comment VARCHAR);
                      CREATE TABLE base_runtime_{name}_replication_hostgroups (writer_hostgroup INT, reader_hostgroup INT, check_type VARCHAR, comment VARCHAR);
                      CREATE TABLE base_runtime_{name}_users (username, password, active, use_ssl, default_hostgroup, {} transaction_persistent, frontend, backend, max_connections, attributes);
-                     CREATE TABLE base_runtime_{name}_query_rules (rule_id INTEGER PRIMARY KEY, active, username, {}, flagIN DEFAULT 0, client_addr, proxy_addr, proxy_port, digest, match_digest, match_pattern, negate_match_pattern DEFAULT 0, re_modifiers, flagOUT, destination_hostgroup, error_msg, OK_msg, multiplex, apply DEFAULT 0);",
+                     CREATE TABLE base_runtime_{name}_query_rules (rule_id INTEGER PRIMARY KEY, active, username, {}, flagIN DEFAULT 0, client_addr, proxy_addr, proxy_port, digest, match_digest, match_pattern, negate_match_pattern DEFAULT 0, re_modifiers, flagOUT, destination_hostgroup, error_msg, OK_msg, multiplex, timeout, apply DEFAULT 0);",
                     schema.0, schema.1
                 ))
                 .unwrap();

@@ -11,6 +11,7 @@ use quorumsql_wire::mysql::{Capabilities, PacketWriter, WireError};
 use thiserror::Error;
 
 use super::Backend;
+use crate::backend::AckWait;
 
 /// The connection is of no use any more.
 #[derive(Debug, Error)]
@@ -133,6 +134,18 @@ impl Backend {
         let mut reader = Reader::new(row);
         let cells = (0..columns).map(|_| Ok(reader.nullable_bytes("value")?.map(|text| String::from_utf8_lossy(text).into_owned())));
         Ok(cells.collect::<Result<_, WireError>>()?)
+    }
+
+    /// Asks whether commits of this user, and that of connection `thread`, wait for a semi-synchronous replica.
+    pub(crate) async fn ack_wait(&mut self, thread: u32) -> Result<AckWait, BrokenBackend> {
+        const IS_ON: &str =
+            "SHOW GLOBAL STATUS WHERE Variable_name IN ('Rpl_semi_sync_master_status', 'Rpl_semi_sync_source_status') AND Value = 'ON'";
+        if self.select_row(IS_ON).await?.is_empty() {
+            return Ok(AckWait::Never);
+        }
+        let waiters =
+            format!("SELECT MAX(ID = {thread}) FROM information_schema.PROCESSLIST WHERE STATE LIKE 'Waiting for semi-sync ACK%'");
+        Ok(AckWait::of_waiters(self.select_row(&waiters).await?.pop().flatten().as_deref().map(str::as_bytes)))
     }
 
     /// Runs a statement of our own that has no result set.

@@ -224,11 +224,10 @@ fn fault(code: u16) -> Fault {
         | 1120
         | 1136
         | 1138..=1149
-        | 1203
-        | 1226
         | 1820
         | 1862
         | 3118 => Fault::Client,
+        1040 | 1203 | 1226 => Fault::Full,
         _ => Fault::Server,
     }
 }

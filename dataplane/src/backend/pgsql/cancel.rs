@@ -2,11 +2,13 @@
 
 use std::rc::Rc;
 
-use quorumsql_wire::pgsql::startup;
+use quorumsql_wire::pgsql::{backend, frontend, startup};
 use tokio::sync::oneshot;
 
-use super::login::encrypt;
-use crate::backend::stop_in_background;
+use super::login::{encrypt, log_in};
+use super::messages::MessageReader;
+use super::{BackendError, Credentials};
+use crate::backend::{AckWait, LoginTarget, stop_in_background};
 use crate::config::{Protocol, ServerAddress};
 use crate::tls::{ServerTls, TlsError};
 use crate::worker::WorkerContext;
@@ -23,10 +25,13 @@ pub(crate) struct CancelKey {
 /// Ready when the server has got the request, or nobody tries any more.
 pub(crate) type CancelRequest = oneshot::Receiver<()>;
 
-/// Sends a cancel request on a connection of its own, in the background. The server answers with nothing but closing.
-pub(crate) fn send_cancel(ctx: &Rc<WorkerContext>, key: CancelKey) -> CancelRequest {
+/// Sends a cancel request on a connection of its own, in the background, if `is_wanted` says so. The server answers with nothing but closing.
+pub(crate) fn send_cancel(ctx: &Rc<WorkerContext>, key: CancelKey, is_wanted: impl Future<Output = bool> + 'static) -> CancelRequest {
     let worker = Rc::clone(ctx);
     stop_in_background(ctx.ticker(), format!("a cancel request to {}", key.address), async move {
+        if !is_wanted.await {
+            return Ok(());
+        }
         let mut link = worker.logins.names[Protocol::Pgsql.index()].connect(&key.address, worker.chunks()).await?;
         encrypt(&mut link, &key.address, &key.tls).await?;
         let mut request = Vec::with_capacity(16);
@@ -36,4 +41,27 @@ pub(crate) fn send_cancel(ctx: &Rc<WorkerContext>, key: CancelKey) -> CancelRequ
         while !link.recv().await?.is_empty() {}
         Ok::<_, TlsError>(())
     })
+}
+
+/// Asks, on a connection of its own, whether commits of this user, and that of the connection with `key`, wait for a synchronous standby.
+pub(crate) async fn ack_wait(ctx: &WorkerContext, key: &CancelKey, credentials: Credentials<'_>) -> Result<AckWait, BackendError> {
+    const MAX_ANSWER: usize = 64 * 1024;
+    let target = LoginTarget { address: &key.address, tls: &key.tls, logins: &ctx.logins, chunks: ctx.chunks() };
+    let mut link = log_in(target, credentials).await?.link;
+    let sql = format!(
+        "SELECT pg_catalog.max((pid = {})::int) FROM pg_catalog.pg_stat_activity WHERE wait_event = 'SyncRep' \
+         HAVING pg_catalog.current_setting('synchronous_standby_names') <> ''",
+        key.pid
+    );
+    let (mut request, mut wait) = (Vec::new(), AckWait::Never);
+    frontend::query(&mut request, sql.as_bytes());
+    link.send_bytes(&request).await?;
+    let answer = MessageReader::new(&mut link, MAX_ANSWER).answer(|tag, body| {
+        if tag == backend::tag::DATA_ROW {
+            wait = AckWait::of_waiters(backend::decode_data_row(body)?.pop().flatten());
+        }
+        Ok(())
+    });
+    answer.await?;
+    Ok(wait)
 }

@@ -105,6 +105,7 @@ fn fault(code: &str) -> Fault {
     match code.get(..2) {
         // Wrong password, unknown database, bad parameter, no privilege, unsupported feature.
         Some("28" | "3D" | "22" | "42" | "0A" | "55") => Fault::Client,
+        _ if code == sqlstate::TOO_MANY_CONNECTIONS => Fault::Full,
         _ => Fault::Server,
     }
 }
@@ -119,7 +120,7 @@ mod tests {
             ("28P01", Fault::Client),
             ("3D000", Fault::Client),
             ("42704", Fault::Client),
-            ("53300", Fault::Server),
+            ("53300", Fault::Full),
             ("57P03", Fault::Starting),
             ("57P01", Fault::Server),
             ("", Fault::Server),

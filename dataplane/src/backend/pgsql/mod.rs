@@ -19,7 +19,7 @@ use crate::session::pgsql::prepared::Prepared;
 use crate::session::pgsql::settings::Settings;
 use crate::tls::{TlsError, UnknownServer};
 
-pub(crate) use cancel::{CancelKey, CancelRequest, send_cancel};
+pub(crate) use cancel::{CancelKey, CancelRequest, ack_wait, send_cancel};
 pub(crate) use dialect::{Login, Pgsql};
 pub(crate) use login::{Credentials, nonce};
 

@@ -7,6 +7,8 @@ use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet, StatementClass, State
 pub(crate) struct ConnectionAffinity {
     /// A transaction is open, or may be after an error.
     pub(crate) transaction: bool,
+    /// The statement that was sent last is a write to a fence, or its transaction has had one.
+    pub(crate) writes: bool,
     /// With autocommit off: a savepoint may be there, which alone is no transaction to a server.
     savepoint: bool,
     /// Session state that is not tracked; until reset or the end of the session.

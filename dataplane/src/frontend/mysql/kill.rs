@@ -7,9 +7,10 @@ use quorumsql_wire::mysql::error_code;
 use tokio::sync::oneshot;
 
 use super::MysqlSession;
-use crate::backend::mysql::Mysql;
-use crate::backend::stop_in_background;
-use crate::config::{Protocol, Server};
+use crate::backend::mysql::call::BrokenBackend;
+use crate::backend::mysql::{Backend, Mysql};
+use crate::backend::{AckWait, stop_in_background};
+use crate::frontend::commit::CommitWatch;
 use crate::frontend::drive::Next;
 use crate::pool::{Dialect, PooledConnection};
 use crate::worker::kill::{KillAuthority, KillOutcome, KillRequest};
@@ -35,24 +36,51 @@ impl MysqlSession {
     }
 
     /// Stops what runs on a server connection, by a connection of its own, without waiting for it. What is returned is ready when the server has
-    /// done so, and an error if that is not known: until then, a late KILL QUERY would hit the next statement.
-    pub(super) fn kill_on_server(&self, victim: &PooledConnection<Mysql>, aim: KillTarget) -> oneshot::Receiver<()> {
-        let Some(server) = self.server_of(victim) else { return oneshot::channel().1 };
-        let thread = victim.state.thread_id;
+    /// done so, and an error if that is not known: until then, a late KILL QUERY would hit the next statement. `commit` is for a statement that
+    /// may commit.
+    pub(super) fn kill_on_server(
+        &self,
+        victim: &PooledConnection<Mysql>,
+        aim: KillTarget,
+        commit: Option<&CommitWatch>,
+    ) -> oneshot::Receiver<()> {
+        let (thread, gate) = (victim.state.thread_id, commit.map(|watch| watch.gate(self.session.entry())));
         let sql = match aim {
             KillTarget::Statement => format!("KILL QUERY {thread}"),
             KillTarget::Connection => format!("KILL {thread}"),
         };
-        let (ctx, key, login) = (Rc::clone(&self.ctx), self.key.clone(), self.server_login.clone());
-        stop_in_background(self.ctx.ticker(), sql.clone(), async move {
-            let mut killer = Mysql::connect(&ctx, &server, &key, &login).await.map_err(|error| error.to_string())?;
-            killer.run(&sql).await.map(drop).map_err(|error| error.to_string())
+        self.beside(victim, sql.clone(), async move |killer| {
+            if let Some(may_go_on) = gate
+                && !may_go_on(killer.ack_wait(thread).await?)
+            {
+                return Ok(());
+            }
+            killer.run(&sql).await.map(drop)
         })
     }
 
-    fn server_of(&self, connection: &PooledConnection<Mysql>) -> Option<Arc<Server>> {
-        let candidates = self.ctx.candidates();
-        let mut servers = candidates.of(Protocol::Mysql, connection.hostgroup()).iter().map(|candidate| &candidate.server);
-        servers.find(|server| server.address == *connection.address()).cloned()
+    /// Asks a server why it answers no write.
+    pub(super) fn explain_stall(&self, stalled: &PooledConnection<Mysql>) {
+        let (thread, row) = (stalled.state.thread_id, Arc::clone(stalled.row()));
+        drop(self.beside(stalled, format!("asking {} why writes stall", row.address()), async move |server| {
+            if server.ack_wait(thread).await? >= AckWait::Others {
+                row.note_missing_acks();
+            }
+            Ok(())
+        }));
+    }
+
+    /// Does `work` in the background, on a new connection to the server of a busy one.
+    fn beside(
+        &self,
+        busy: &PooledConnection<Mysql>,
+        request: String,
+        work: impl AsyncFnOnce(&mut Backend) -> Result<(), BrokenBackend> + 'static,
+    ) -> oneshot::Receiver<()> {
+        let (ctx, server, key, login) = (Rc::clone(&self.ctx), busy.server(), self.key.clone(), self.server_login.clone());
+        stop_in_background(self.ctx.ticker(), request, async move {
+            let mut other = Mysql::connect(&ctx, &server, &key, &login).await.map_err(|error| error.to_string())?;
+            work(&mut other).await.map_err(|error| error.to_string())
+        })
     }
 }

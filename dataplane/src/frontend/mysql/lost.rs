@@ -5,17 +5,15 @@ use quorumsql_wire::sql::{MysqlCommand, StatementClass, Transaction};
 
 use super::kill::KillTarget;
 use super::relay::RunningCommand;
-use super::run::PendingCommand;
+use super::run::{PendingCommand, ServerCommand};
 use super::{MysqlSession, Phase, Task};
 use crate::backend::mysql::Mysql;
 use crate::config::Protocol;
+use crate::frontend::commit::CommitWatch;
 use crate::frontend::drive::Next;
-use crate::pool::{AcquireError, PooledConnection};
+use crate::pool::{AcquireError, PooledConnection, ROLLED_BACK};
 use crate::stats::digests::RowCounts;
 use crate::worker::session::{Interruption, NoConnection, Signal};
-
-/// What the client hears of a transaction that was lost with its connection.
-pub(super) const ROLLED_BACK: &str = "transaction rolled back: the connection to its server was lost";
 
 pub(super) const LOST: &str = "Lost connection to MySQL server during query";
 const INTERRUPTED: &str = "Query execution was interrupted";
@@ -31,15 +29,21 @@ pub(super) enum LossCause {
     ClientGone,
     /// KILL QUERY, before the command was sent.
     Stopped,
-    /// `default_query_timeout` passed.
+    /// Its time limit has passed.
     TimedOut,
+}
+
+impl LossCause {
+    pub(super) fn out_of_service() -> Self {
+        Self::Server("the server was taken out of service".into())
+    }
 }
 
 impl From<Interruption> for LossCause {
     fn from(interruption: Interruption) -> Self {
         match interruption {
             Interruption::Signal(Signal::KillQuery) => Self::Stopped,
-            Interruption::Signal(Signal::ServerGone) => Self::Server("the server was taken out of service".into()),
+            Interruption::Signal(Signal::ServerGone) => Self::out_of_service(),
             Interruption::ClientGone | Interruption::Signal(_) => Self::ClientGone,
         }
     }
@@ -65,9 +69,10 @@ impl MysqlSession {
             NoConnection::Interrupted(_) => return Next::End,
         };
         tracing::warn!(cause = error.cause(), client = %self.link.peer_addr(), "no server connection: {error}");
-        let is_repeated = unit.is_repeated;
+        // Of a write, 2013 would say that the outcome is unknown.
+        let is_lost_read = unit.is_repeated && unit.traits.only_reads();
         self.fail(unit, |client, sequence| match error {
-            _ if is_repeated => client.send_error(sequence, error_code::SERVER_LOST, LOST),
+            _ if is_lost_read => client.send_error(sequence, error_code::SERVER_LOST, LOST),
             AcquireError::Refused(refused) => client.send_payload(sequence, &refused.raw),
             AcquireError::Timeout { ref cause, .. } => {
                 client.send_error(sequence, error_code::CONNECT_TIMEOUT, format!("{error} ({cause})"))
@@ -81,10 +86,12 @@ impl MysqlSession {
     /// The connection that the session holds is lost while nothing runs on it: the next statement hears of the transaction. The session
     /// ends if it loses more.
     pub(super) fn lose_held(&mut self) -> Next {
-        self.held = None;
+        let text = self.held.take().map_or(ROLLED_BACK.into(), |held| held.rollback_text());
         self.state.last_insert_id = self.state.known_insert_id();
         let affinity = std::mem::take(&mut self.state.affinity);
-        self.state.transaction_lost |= affinity.transaction;
+        if affinity.transaction {
+            self.state.transaction_lost = Some(text.into());
+        }
         if affinity.is_irreplaceable() { Next::End } else { Next::Wait }
     }
 
@@ -112,6 +119,7 @@ impl MysqlSession {
         loss: LossCause,
         answer: Option<&ResponseScanner>,
     ) -> Next {
+        let commit = (answer.is_some() && unit.may_commit(&self.state)).then(CommitWatch::default);
         self.state.last_insert_id = self.state.known_insert_id();
         let affinity = std::mem::take(&mut self.state.affinity);
         let (sent, autocommit) = (unit.traits, self.state.settings.autocommit);
@@ -122,19 +130,23 @@ impl MysqlSession {
         let is_cut = answer.is_some_and(|answer| !answer.at_packet_boundary()) || told.is_some() && matches!(loss, LossCause::Protocol(_));
         let cause = match loss {
             LossCause::ClientGone => {
-                self.kill_on_server(&server, KillTarget::Connection);
+                self.kill_on_server(&server, KillTarget::Connection, commit.as_ref());
                 return Next::End;
             }
             LossCause::TimedOut => {
-                self.kill_on_server(&server, KillTarget::Connection);
+                self.kill_on_server(&server, KillTarget::Connection, commit.as_ref());
                 Some((error_code::QUERY_TIMEOUT, "Query execution was interrupted, query_timeout exceeded"))
             }
             LossCause::Stopped => Some((error_code::INTERRUPTED, INTERRUPTED)),
             LossCause::Server(error) => {
                 tracing::warn!(error, server = %server.address(), "server connection lost during a statement");
-                let may_run = answer.is_none() || told.is_none() && autocommit && sent.may_run_again();
-                if may_run && !unit.is_repeated && !affinity.hard() && !affinity.untold_id {
-                    (unit.is_repeated, unit.on_held) = (true, false);
+                server.suspect();
+                let is_harmless = autocommit && sent.may_run_again() || matches!(unit.command, ServerCommand::Prepare { .. });
+                // What was held back from a server that is out of service has not had its attempt.
+                let is_attempt = answer.is_some() || !server.is_cut();
+                let may_run = (answer.is_none() || told.is_none() && is_harmless) && !(is_attempt && unit.is_repeated);
+                if may_run && !affinity.hard() && !affinity.untold_id {
+                    (unit.is_repeated, unit.on_held, unit.avoid) = (unit.is_repeated || is_attempt, false, Some(server.avoid_lost()));
                     return self.begin(Task::Run(unit, None));
                 }
                 None
@@ -144,6 +156,7 @@ impl MysqlSession {
                 None
             }
         };
+        let rolled_back = server.rollback_text();
         drop(server);
         let sequence = told.map_or(unit.request.sequence, |last| last.wrapping_add(1));
         let ends_transaction = unit.facts.command.as_deref() == Some(&MysqlCommand::EndTransaction);
@@ -151,16 +164,18 @@ impl MysqlSession {
         if is_cut {
             return Next::End;
         }
-        let is_rolled_back = (affinity.transaction || ran && !autocommit) && (!ran || sent.cannot_commit());
+        let begins =
+            cause.is_none() && !affinity.transaction && matches!(sent.class, StatementClass::Transaction(Transaction::Begin { .. }));
+        let is_rolled_back = begins || (affinity.transaction || ran && !autocommit) && (!ran || sent.cannot_commit());
         let goes_on =
             !affinity.is_irreplaceable() && (is_rolled_back || !affinity.hard() && (cause.is_some() || !ran || sent.only_reads()));
         let next = match cause {
             // It has what it wants.
             None if is_rolled_back && goes_on && ends_transaction && sent.class == ROLLBACK => self.send_ok(sequence, ""),
-            None if is_rolled_back && goes_on => self.send_error(sequence, error_code::DEADLOCK, ROLLED_BACK),
+            None if is_rolled_back && goes_on => self.send_error(sequence, error_code::DEADLOCK, rolled_back),
             None => self.send_error(sequence, error_code::SERVER_LOST, LOST),
             Some((code, text)) => {
-                self.state.transaction_lost = is_rolled_back;
+                self.state.transaction_lost = is_rolled_back.then(|| rolled_back.into());
                 self.send_error(sequence, code, text)
             }
         };

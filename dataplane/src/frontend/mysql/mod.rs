@@ -12,6 +12,7 @@
 pub(crate) mod affinity;
 mod commands;
 mod execute;
+mod failover;
 mod internal;
 mod kill;
 mod login;
@@ -151,16 +152,11 @@ impl Session for MysqlSession {
             SessionEvent::Server => self.on_server(),
             SessionEvent::ServerClosed(cause) => self.on_loss(LossCause::Server(cause)),
             SessionEvent::Client | SessionEvent::Sent => Next::Wait,
-            SessionEvent::Signal(Signal::KillQuery) => {
-                self.stop_statement();
-                Next::Wait
-            }
-            event if matches!(self.phase, Phase::Running(_)) => self.on_loss(match event {
-                SessionEvent::Signal(Signal::ServerGone) => LossCause::Server("the server was taken out of service".into()),
-                SessionEvent::Deadline => LossCause::TimedOut,
-                _ => LossCause::ClientGone,
-            }),
-            SessionEvent::Signal(Signal::ServerGone) => self.lose_held(),
+            SessionEvent::Signal(Signal::KillQuery) => self.stop_statement(),
+            SessionEvent::Signal(Signal::ServerGone) => self.on_server_gone(),
+            SessionEvent::Signal(Signal::Stalled) => return self.on_stall(),
+            SessionEvent::Deadline if matches!(self.phase, Phase::Running(_)) => self.on_overdue(),
+            _ if matches!(self.phase, Phase::Running(_)) => self.on_loss(LossCause::ClientGone),
             SessionEvent::Signal(Signal::Drain) => {
                 let _ = self.send_error(0, error_code::SERVER_SHUTDOWN, "Server shutdown in progress");
                 self.end()
@@ -243,7 +239,7 @@ impl MysqlSession {
         if !self.state.affinity.hard()
             && let Some(held) = &self.held
         {
-            let is_wanted = held.is_wanted() && !self.state.affinity.found_rows;
+            let is_wanted = (held.is_wanted() || !held.is_current()) && !self.state.affinity.found_rows;
             if (is_wanted || self.ctx.ticker().now() >= self.kept_until)
                 && let Some(held) = self.held.take()
             {

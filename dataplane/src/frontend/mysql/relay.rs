@@ -9,6 +9,7 @@ use super::run::{PendingCommand, ServerCommand};
 use super::{MysqlSession, Phase};
 use crate::backend::mysql::Mysql;
 use crate::config::Protocol;
+use crate::frontend::commit::{CANCEL_LIMIT, CommitWatch, UNACKNOWLEDGED};
 use crate::frontend::drive::Next;
 use crate::pool::PooledConnection;
 
@@ -22,6 +23,10 @@ pub(super) struct RunningCommand {
     pub(super) scanner: ResponseScanner,
     /// Bytes of the server that are not scanned yet, or must be read together with those behind them.
     pub(super) kept: Option<Chunk>,
+    /// It may commit, and is being stopped.
+    pub(super) commit: Option<CommitWatch>,
+    /// It is being stopped because its time is over.
+    pub(super) is_overdue: bool,
 }
 
 impl MysqlSession {
@@ -29,10 +34,16 @@ impl MysqlSession {
     pub(super) fn on_server(&mut self) -> Next {
         let Phase::Running(running) = &mut self.phase else { return Next::Wait };
         let Some(mut chunk) = running.kept.take() else { return Next::Wait };
+        let is_start = running.scanner.last_sequence().is_none();
         let scanned = match running.scanner.scan(&mut chunk) {
             Ok(scanned) => scanned,
             Err(error) => return self.on_loss(LossCause::Protocol(error)),
         };
+        if (running.scanner.answer().error.is_some() || running.commit.is_some())
+            && let Some(remedy) = running.remedy(&self.state.affinity, is_start)
+        {
+            return self.apply_remedy(remedy);
+        }
         let rest = (scanned.forward < scanned.end).then(|| self.ctx.chunks().copy_of(&chunk[scanned.forward..scanned.end]));
         chunk.truncate(scanned.forward);
         let is_done = running.scanner.is_done();
@@ -46,6 +57,7 @@ impl MysqlSession {
             return Next::Wait;
         }
         let Phase::Running(mut running) = std::mem::replace(&mut self.phase, Phase::Idle) else { return Next::Wait };
+        running.server.end_write(false);
         match rest {
             None => running.server.state.due -= 1,
             // It says why it closes. The answer holds, the connection does not: it never becomes clean, and is found dead if it was to be kept.
@@ -61,14 +73,32 @@ impl MysqlSession {
     }
 
     /// KILL QUERY: the server is asked to end the statement, and its 1317 is relayed. Without a statement it means nothing.
-    pub(super) fn stop_statement(&mut self) {
-        let Phase::Running(running) = &self.phase else { return };
+    pub(super) fn stop_statement(&mut self) -> Next {
+        let Phase::Running(running) = &mut self.phase else { return Next::Wait };
+        if running.unit.may_commit(&self.state) && running.commit.get_or_insert_default().is_waiting() {
+            return self.on_loss(LossCause::Server(UNACKNOWLEDGED.into()));
+        }
+        let Phase::Running(running) = &self.phase else { return Next::Wait };
         if running.server.state.kills.len() < KILLS {
-            let kill = self.kill_on_server(&running.server, KillTarget::Statement);
+            let kill = self.kill_on_server(&running.server, KillTarget::Statement, running.commit.as_ref());
             if let Phase::Running(running) = &mut self.phase {
                 running.server.state.kills.push(kill);
             }
         }
+        Next::Wait
+    }
+
+    /// The statement's time is over. One that may commit is called interrupted only when its server says so.
+    pub(super) fn on_overdue(&mut self) -> Next {
+        let Phase::Running(running) = &mut self.phase else { return Next::Wait };
+        if !running.unit.may_commit(&self.state) {
+            return self.on_loss(LossCause::TimedOut);
+        }
+        if std::mem::replace(&mut running.is_overdue, true) {
+            return self.on_loss(LossCause::Server("the statement's time is over, and KILL QUERY has not ended it".into()));
+        }
+        self.session.timer.arm(CANCEL_LIMIT);
+        self.stop_statement()
     }
 }
 

@@ -4,10 +4,11 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 use quorumsql_wire::mysql::error_code;
 use quorumsql_wire::mysql::scanner::{ResponseKind, ResponseScanner};
-use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet, SettingChanges};
+use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet, SettingChanges, StatementClass, Transaction};
 
 use super::affinity::StatementTraits;
 use super::execute::{prepare_again, send_execute};
@@ -46,11 +47,20 @@ pub(super) struct PendingCommand {
     pub(super) config: Rc<Snapshot>,
     /// When it began, of [`quorumsql_io::ticker::micros`], if it is counted.
     pub(super) started: Option<u64>,
-    /// A server was lost under it, and it runs once more.
+    /// `timeout` of its rules.
+    pub(super) timeout: Option<u32>,
+    /// It runs for the second time, which is the last.
     pub(super) is_repeated: bool,
+    /// The server that has failed it.
+    pub(super) avoid: Option<pool::Avoid>,
 }
 
 impl PendingCommand {
+    /// How long it may run on its server.
+    fn time_limit(&self) -> Duration {
+        self.config.mysql.query_timeout(self.timeout, self.hostgroup)
+    }
+
     /// Settings that it changes, all of which the session can remember.
     pub(super) fn changes(&self) -> Option<&SettingChanges> {
         match self.facts.command.as_deref().filter(|_| self.command.runs()) {
@@ -114,7 +124,6 @@ impl ServerCommand {
 impl MysqlSession {
     /// Runs a command on a server: at once if a connection is at hand that lacks nothing, as usually.
     pub(super) fn run(&mut self, unit: PendingCommand) -> Next {
-        self.session.timer.arm(unit.config.variables(Protocol::Mysql).default_query_timeout);
         if !matches!(unit.command, ServerCommand::Prepare { .. }) {
             self.state.affinity.before(&unit.traits);
         }
@@ -133,7 +142,7 @@ impl MysqlSession {
     }
 
     fn pool_request(&self, hostgroup: HostgroupId) -> pool::ConnectionRequest<'_, Mysql> {
-        pool::ConnectionRequest { holder: self.session.holder(), key: &self.key, login: &self.server_login, hostgroup }
+        pool::ConnectionRequest { holder: self.session.holder(), key: &self.key, login: &self.server_login, hostgroup, avoid: None }
     }
 
     /// Whether a connection lacks nothing for a command.
@@ -166,6 +175,9 @@ impl MysqlSession {
                 return Next::End;
             }
         }
+        if let Some(text) = self.fenced(&unit) {
+            return self.refuse_fenced(unit, at_hand, text);
+        }
         let mut server = loop {
             let mut server = match at_hand.take() {
                 Some(server) => server,
@@ -192,8 +204,13 @@ impl MysqlSession {
 
     /// A connection of the pool.
     async fn acquire(&mut self, unit: &PendingCommand) -> Result<PooledConnection<Mysql>, NoConnection> {
-        let request =
-            pool::ConnectionRequest { holder: self.session.holder(), key: &self.key, login: &self.server_login, hostgroup: unit.hostgroup };
+        let request = pool::ConnectionRequest {
+            holder: self.session.holder(),
+            key: &self.key,
+            login: &self.server_login,
+            hostgroup: unit.hostgroup,
+            avoid: unit.avoid,
+        };
         Ok(self.session.watch(&mut self.link, pin!(self.pool.acquire(&unit.config, request))).await??)
     }
 
@@ -232,7 +249,7 @@ impl MysqlSession {
                 None => Ok(()),
             }
         });
-        let (ticker, limit) = (self.ctx.ticker(), unit.config.variables(Protocol::Mysql).default_query_timeout);
+        let (ticker, limit) = (self.ctx.ticker(), unit.time_limit());
         let mut is_stopped = false;
         let watched = loop {
             match ticker.guard(limit, pin!(self.session.watch(&mut self.link, steps.as_mut()))).await {
@@ -249,6 +266,13 @@ impl MysqlSession {
 
     /// Hands the command to its server.
     pub(super) fn send_to_server(&mut self, mut server: PooledConnection<Mysql>, mut unit: PendingCommand) -> Next {
+        // The fence first: a lease is renewed only when the placement that closes a writer is in force.
+        if let Some(text) = self.fenced(&unit) {
+            return self.refuse_fenced(unit, Some(server), text);
+        }
+        if server.is_cut() {
+            return self.lose(server, unit, LossCause::out_of_service(), None);
+        }
         if unit.has_lost(Effects::FOUND_ROWS) {
             let _ = self.fail(unit, |client, sequence| client.send_error(sequence, error_code::NOT_SUPPORTED, COUNTS_LOST));
             return self.keep_or_release(server);
@@ -274,7 +298,11 @@ impl MysqlSession {
         if let ServerCommand::Prepare { id, .. } = unit.command {
             scanner = scanner.with_statement(id);
         }
-        self.phase = Phase::Running(Box::new(RunningCommand { server, unit, scanner, kept: None }));
+        if unit.command.runs() && matches!(unit.traits.class, StatementClass::Write | StatementClass::Transaction(Transaction::Commit)) {
+            server.begin_write();
+        }
+        self.session.timer.arm(unit.time_limit());
+        self.phase = Phase::Running(Box::new(RunningCommand { server, unit, scanner, kept: None, commit: None, is_overdue: false }));
         Next::Wait
     }
 }

@@ -36,8 +36,8 @@ pub(crate) struct SessionState {
     pub(crate) long_data: LongData,
     /// Why the connection in hand is kept.
     pub(crate) affinity: ConnectionAffinity,
-    /// The open transaction was lost with its connection, which the client has not heard.
-    pub(crate) transaction_lost: bool,
+    /// The open transaction was lost with its connection, which the client has not heard: the text of its error.
+    pub(crate) transaction_lost: Option<Box<str>>,
 }
 
 impl SessionState {
@@ -56,7 +56,7 @@ impl SessionState {
             statements: Statements::default(),
             long_data: LongData::default(),
             affinity: ConnectionAffinity::default(),
-            transaction_lost: false,
+            transaction_lost: None,
         }
     }
 

@@ -7,10 +7,10 @@ use quorumsql_io::ticker::micros;
 use quorumsql_wire::mysql::error_code::{self, ErrorCode};
 use quorumsql_wire::sql::{Effects, Encoding, MysqlCommand, StatementClass, StatementFacts, Transaction};
 
+use super::MysqlSession;
 use super::affinity::StatementTraits;
 use super::packet::Request;
 use super::run::{PendingCommand, ServerCommand};
-use super::{MysqlSession, lost};
 use crate::config::{HostgroupId, Protocol};
 use crate::frontend::drive::Next;
 use crate::pool::snapshot::Snapshot;
@@ -42,9 +42,19 @@ impl MysqlSession {
         let prepared = command.statement(&self.state).map(|statement| Arc::clone(&statement.text));
         let sql = prepared.as_ref().map_or_else(|| &request.payload()[1..], |text| &text.sql);
         match self.route(sql, &facts, &command, request.sequence, &config) {
-            Ok((traits, Destination { hostgroup, on_held, .. })) => {
-                self.run(PendingCommand { command, request, facts, traits, hostgroup, on_held, config, started, is_repeated: false })
-            }
+            Ok((traits, Destination { hostgroup, on_held, .. }, timeout)) => self.run(PendingCommand {
+                command,
+                request,
+                facts,
+                traits,
+                hostgroup,
+                on_held,
+                config,
+                started,
+                timeout,
+                is_repeated: false,
+                avoid: None,
+            }),
             Err(next) => {
                 if let Some(started) = started {
                     self.ctx.count(Protocol::Mysql, &self.state.origin, None, &facts, started, RowCounts::default());
@@ -59,7 +69,19 @@ impl MysqlSession {
         let (config, facts) = (self.ctx.config(), KnownStatement::new(facts));
         let hostgroup = self.held.as_ref().map_or_else(|| self.default_hostgroup(&config), |held| held.hostgroup());
         let (traits, on_held) = (StatementTraits::new(&facts, None), self.held.is_some());
-        self.run(PendingCommand { command, request, facts, traits, hostgroup, on_held, config, started: None, is_repeated: false })
+        self.run(PendingCommand {
+            command,
+            request,
+            facts,
+            traits,
+            hostgroup,
+            on_held,
+            config,
+            started: None,
+            timeout: None,
+            is_repeated: false,
+            avoid: None,
+        })
     }
 
     /// COM_INIT_DB: only a server knows whether the schema exists and may be used. Its answer has the number of warnings that are there, and
@@ -70,7 +92,7 @@ impl MysqlSession {
         self.run_without_rules(request, ServerCommand::Query, facts)
     }
 
-    /// Decides where a statement goes; an error = it has its answer, or will have it.
+    /// Decides where a statement goes, and its rules' `timeout`; an error = it has its answer, or will have it.
     fn route(
         &mut self,
         sql: &[u8],
@@ -78,11 +100,13 @@ impl MysqlSession {
         command: &ServerCommand,
         sequence: u8,
         config: &Snapshot,
-    ) -> Result<(StatementTraits, Destination), Next> {
+    ) -> Result<(StatementTraits, Destination, Option<u32>), Next> {
         self.ctx.stats(Protocol::Mysql).queries.add(1);
         // A ROLLBACK has what it wants.
-        if std::mem::take(&mut self.state.transaction_lost) && facts.class != StatementClass::Transaction(Transaction::Rollback) {
-            return Err(self.send_error(sequence, error_code::DEADLOCK, lost::ROLLED_BACK));
+        if let Some(text) = self.state.transaction_lost.take()
+            && facts.class != StatementClass::Transaction(Transaction::Rollback)
+        {
+            return Err(self.send_error(sequence, error_code::DEADLOCK, String::from(text)));
         }
         let input = RuleInput { origin: &self.state.origin, digest: facts.digest, digest_text: &facts.digest_text, sql };
         let rules = self.ctx.evaluate(config, Protocol::Mysql, &input, facts);
@@ -104,7 +128,7 @@ impl MysqlSession {
             Route::Server(_) if facts.effects.contains(Effects::KILLS) => {
                 (error_code::NOT_SUPPORTED, "KILL takes the id of a connection, in a statement of its own".into())
             }
-            Route::Server(destination) => return Ok((traits, destination)),
+            Route::Server(destination) => return Ok((traits, destination, rules.timeout)),
             Route::Refuse(refusal) => (error_of(&refusal), refusal.to_string()),
         };
         Err(self.send_error(sequence, code, text))
@@ -126,10 +150,13 @@ impl MysqlSession {
         } else {
             Affinity::None
         };
+        // A server that takes no new work keeps only what cannot run elsewhere.
+        let must_stay = || ties.hard() || traits.effects.intersects(Effects::SHOW_WARNINGS | Effects::FOUND_ROWS);
+        let held = self.held.as_ref().filter(|held| held.is_current() || must_stay());
         let input = RouteInput {
             rules,
             default_hostgroup: self.default_hostgroup(config),
-            held: self.held.as_ref().map(|held| HeldConnection { hostgroup: held.hostgroup(), affinity }),
+            held: held.map(|held| HeldConnection { hostgroup: held.hostgroup(), affinity }),
             class: facts.class,
             effects: facts.effects,
             writes: facts.writes,

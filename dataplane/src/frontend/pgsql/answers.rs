@@ -7,9 +7,11 @@ use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::scanner::Step;
 use quorumsql_wire::pgsql::{frontend, sqlstate};
 
+use super::failover::ends_ack_wait;
 use super::repeat::RepeatOn;
 use super::{BatchState, End, PgsqlSession};
 use crate::backend::pgsql::ends_connection;
+use crate::frontend::commit::CommitWatch;
 use crate::session::pgsql::functions::CallTrace;
 use crate::session::pgsql::pending::{Audience, Expects, OnSuccess, PendingResponse, Unexpected};
 use crate::session::pgsql::prepared::renamed;
@@ -93,6 +95,10 @@ impl PgsqlSession {
             return Ok(None);
         }
         match message {
+            tag::NOTICE if ends_ack_wait(body) => return Err(server.unacknowledged()),
+            tag::COMMAND_COMPLETE | tag::READY if server.commit.as_ref().is_some_and(CommitWatch::doubts_success) => {
+                return Err(server.unacknowledged());
+            }
             tag::NOTICE if server.repeats_on(RepeatOn::Loss) => return on_warning(body),
             tag::NOTICE => return Ok(None),
             tag::NOTIFICATION => return Ok(self.with_sender(raw)),
@@ -126,11 +132,23 @@ impl PgsqlSession {
         if ends_connection(fields.severity) {
             return Err(fields.message.into());
         }
+        // Unless the session has asked for it, a writer that refuses to write may not be the writer any more.
+        let is_refused = fields.code == sqlstate::READ_ONLY_SQL_TRANSACTION
+            && self.ctx.config().pgsql.is_writer(server.conn.hostgroup())
+            && self.settings.get("default_transaction_read_only").is_none_or(|value| value == "off");
+        if is_refused {
+            server.conn.suspect();
+            if server.has_transaction_on_standby() {
+                return Err("the writer has become a standby".into());
+            }
+        }
+        server.commit = None;
+        server.conn.end_write(fields.code == sqlstate::DISK_FULL);
         let failed = server.conn.due.fail().ok_or(Unexpected(tag::ERROR))?;
         if failed.expects == Expects::OwnCommands {
             return self.on_refused_command(failed.on_success, fields).map(|()| Some(Vec::new()));
         }
-        if fields.code == sqlstate::READ_ONLY_SQL_TRANSACTION && server.repeats_on(RepeatOn::Refusal) {
+        if is_refused && server.repeats_on(RepeatOn::Refusal) {
             return Err(ReadOnly.into());
         }
         server.replay = None;

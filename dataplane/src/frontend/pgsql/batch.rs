@@ -33,7 +33,7 @@ impl PgsqlSession {
             if self.server.is_none() {
                 self.answer_alone(header, input)?;
             }
-            self.begin_unit(|session| session.decide_batch(header, input))?;
+            self.begin_unit(header, |session| session.decide_batch(header, input))?;
         }
         self.send_message(header, input)
     }
@@ -70,7 +70,7 @@ impl PgsqlSession {
         let BatchFacts { mut unit, first, others } = self.look_ahead(input)?;
         // Nothing but portals, or statements that do not exist: the server says so in its own words.
         let Some(first) = first else { return Ok(Unit { effects: unit.effects, ..self.unknown_unit() }) };
-        let (route, multiplex) = self.route(&first.sql, &first.scanned, unit.class, unit.effects);
+        let (route, rules) = self.route(&first.sql, &first.scanned, unit.class, unit.effects);
         if let (Route::Answer(text), true) = (&route, self.server.is_none() && others.is_empty()) {
             let notice = Some(ErrorFields::notice(sqlstate::SUCCESSFUL_COMPLETION, &**text));
             let tag = empty_tag(&first.scanned.verb());
@@ -78,7 +78,7 @@ impl PgsqlSession {
             return Err(Step::Pass(Passing::default()));
         }
         unit.hostgroup = destination(&route, &first.scanned).map_err(|fields| self.refuse(&fields, header))?;
-        (unit.multiplex, unit.evaluated) = (multiplex, first.id);
+        (unit.multiplex, unit.timeout, unit.evaluated) = (rules.multiplex, rules.timeout, first.id);
         self.judge_functions(&mut unit, [&first].into_iter().chain(&others).map(|text| &*text.scanned));
         Ok(unit)
     }

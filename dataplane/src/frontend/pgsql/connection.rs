@@ -15,9 +15,9 @@ use super::deadline::CANCELLED;
 use super::messages::{LONGEST, Step};
 use super::unit::Unit;
 use super::{Attached, End, PgsqlSession, TransactionChanges, shutdown};
-use crate::backend::pgsql::{Pgsql, send_cancel};
+use crate::backend::pgsql::Pgsql;
 use crate::config::{HostgroupId, Protocol};
-use crate::pool::{AcquireError, ConnectionRequest, Dialect as _, PooledConnection};
+use crate::pool::{AcquireError, Avoid, ConnectionRequest, Dialect as _, PooledConnection};
 use crate::session::pgsql::pending::OnSuccess;
 use crate::session::pgsql::pins::{Pin, PinSet};
 use crate::worker::session::{Interruption, NoConnection, Signal};
@@ -27,14 +27,14 @@ use crate::worker::vacate::Vacating;
 const RESET_LIMIT: Duration = Duration::from_secs(5);
 
 impl PgsqlSession {
-    fn request(&self, hostgroup: HostgroupId) -> ConnectionRequest<'_, Pgsql> {
-        ConnectionRequest { holder: self.guard.holder(), key: &self.identity.key, login: &self.identity.login, hostgroup }
+    fn request(&self, hostgroup: HostgroupId, avoid: Option<Avoid>) -> ConnectionRequest<'_, Pgsql> {
+        ConnectionRequest { holder: self.guard.holder(), key: &self.identity.key, login: &self.identity.login, hostgroup, avoid }
     }
 
     /// Takes an idle connection, if there is one.
-    pub(super) fn take_idle_connection(&mut self, hostgroup: HostgroupId, effects: Effects) {
-        if let Some(conn) = self.identity.pool.acquire_now(&self.ctx.config(), &self.request(hostgroup)) {
-            self.attach(conn, effects);
+    pub(super) fn take_idle_connection(&mut self, unit: &Unit) {
+        if let Some(conn) = self.identity.pool.acquire_now(&self.ctx.config(), &self.request(unit.hostgroup, unit.avoid)) {
+            self.attach(conn, unit.effects);
         }
     }
 
@@ -52,6 +52,7 @@ impl PgsqlSession {
             replay: None,
             vacating: None,
             listens: None,
+            commit: None,
             pins: PinSet::default(),
             is_doubtful: false,
             sequence_left: 0,
@@ -70,8 +71,8 @@ impl PgsqlSession {
             }
             return Ok(());
         }
-        let Some(Unit { hostgroup, effects, .. }) = self.decided else { return Ok(()) };
-        match self.acquire(hostgroup).await {
+        let Some(Unit { hostgroup, effects, avoid, .. }) = self.decided else { return Ok(()) };
+        match self.acquire(hostgroup, avoid).await {
             Ok(conn) => self.attach(conn, effects),
             Err(NoConnection::Interrupted(Interruption::ClientGone)) => return Err(End::Quiet),
             Err(NoConnection::Interrupted(Interruption::Signal(Signal::Kill))) => return Err(End::Fatal(shutdown())),
@@ -83,15 +84,15 @@ impl PgsqlSession {
         Ok(())
     }
 
-    async fn acquire(&mut self, hostgroup: HostgroupId) -> Result<PooledConnection<Pgsql>, NoConnection> {
+    async fn acquire(&mut self, hostgroup: HostgroupId, avoid: Option<Avoid>) -> Result<PooledConnection<Pgsql>, NoConnection> {
         let (ctx, pool) = (Rc::clone(&self.ctx), Rc::clone(&self.identity.pool));
         let config = ctx.config();
         if self.has_said_goodbye() {
             // Its statements are run though it may be gone.
-            return Ok(pool.acquire(&config, self.request(hostgroup)).await?);
+            return Ok(pool.acquire(&config, self.request(hostgroup, avoid)).await?);
         }
         let Self { guard, link, identity, .. } = self;
-        let request = ConnectionRequest { holder: guard.holder(), key: &identity.key, login: &identity.login, hostgroup };
+        let request = ConnectionRequest { holder: guard.holder(), key: &identity.key, login: &identity.login, hostgroup, avoid };
         Ok(guard.watch(link, pin!(pool.acquire(&config, request))).await??)
     }
 
@@ -138,13 +139,11 @@ impl PgsqlSession {
 
     /// Puts the connection away when the session ends: nobody sees what this client left on it.
     pub(super) fn leave(&mut self) {
+        // What runs is stopped: closing the socket alone lets it run on.
+        let _ends_anyway = self.cancel_running(CANCELLED);
         let Some(Attached { mut conn, rest, pins, .. }) = self.server.take() else { return };
         let ctx = Rc::clone(&self.ctx);
         if !conn.due.is_idle() || rest.is_some() || conn.link.unsent() > 0 || conn.tainted || !conn.is_spared() {
-            // What runs is stopped: closing the socket alone lets it run on.
-            if let (Some(key), false) = (&conn.state.key, conn.due.is_empty()) {
-                drop(send_cancel(&ctx, key.clone()));
-            }
             return;
         }
         // Which no reset surely ends.

@@ -7,15 +7,13 @@ use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::sqlstate;
 
 use super::{End, PgsqlSession, shutdown};
-use crate::backend::pgsql::send_cancel;
 use crate::config::Protocol;
+use crate::frontend::commit::CANCEL_LIMIT;
 use crate::session::pgsql::pins::Pin;
 use crate::worker::session::Signal;
 
 /// Time for which a sequence's state keeps a connection (`auto_increment_delay_multiplex_timeout_ms` of the reference, at its default).
 const SEQUENCE_LIMIT: Duration = Duration::from_secs(10);
-/// Time for a statement to end that was cancelled because its time was over (pgsql-dataplane.md 4.10).
-const CANCEL_LIMIT: Duration = Duration::from_secs(2);
 /// What a client reads whose statement took too long.
 const QUERY_TIMEOUT: &str = "Query execution was interrupted, query_timeout exceeded";
 /// What a client reads that has cancelled its statement.
@@ -74,7 +72,10 @@ impl PgsqlSession {
         let config = self.ctx.config();
         let variables = config.variables(Protocol::Pgsql);
         let limit = match deadline {
-            Deadline::Query => variables.default_query_timeout,
+            Deadline::Query => self
+                .server
+                .as_ref()
+                .map_or(Duration::ZERO, |server| config.pgsql.query_timeout(server.unit.timeout, server.conn.hostgroup())),
             Deadline::Transaction => variables.max_transaction_idle_time,
             Deadline::Cancel => CANCEL_LIMIT,
             Deadline::Sequence => SEQUENCE_LIMIT,
@@ -89,8 +90,7 @@ impl PgsqlSession {
             Deadline::Query => {
                 self.deadline = Deadline::Cancel;
                 self.guard.timer.arm(CANCEL_LIMIT);
-                self.cancel_running(QUERY_TIMEOUT);
-                return Ok(());
+                return self.cancel_running(QUERY_TIMEOUT);
             }
             Deadline::Cancel => return self.lose("the server did not answer a cancel request".into()),
             Deadline::Sequence => {
@@ -116,23 +116,13 @@ impl PgsqlSession {
                 self.fail_front(&ErrorFields::error(sqlstate::QUERY_CANCELED, CANCELLED));
                 Ok(())
             }
-            Signal::KillQuery => {
-                self.cancel_running(CANCELLED);
+            Signal::KillQuery => self.cancel_running(CANCELLED),
+            Signal::Stalled => {
+                self.explain_stall();
                 Ok(())
             }
-            Signal::ServerGone => self.out_of_service(),
-        }
-    }
-
-    /// Cancels what the server runs for this session, if it runs anything; the client reads `reason`. Until the request has arrived nothing else is
-    /// sent.
-    fn cancel_running(&mut self, reason: &'static str) {
-        if let Some(server) = &mut self.server
-            && !server.conn.due.is_empty()
-            && let Some(key) = &server.conn.state.key
-        {
-            server.unit.cancelled = Some(reason);
-            server.conn.cancel = Some(send_cancel(&self.ctx, key.clone()));
+            // The connection is looked at after each event.
+            Signal::ServerGone => Ok(()),
         }
     }
 }

@@ -288,6 +288,9 @@ async fn welcome(
     out: &mut Vec<u8>,
 ) -> Result<(), Refused> {
     let (config, Identity { worker, pool, key, login, origin, start, .. }) = (ctx.config(), identity);
+    if let Some(text) = ctx.fenced(Protocol::Pgsql, hostgroup, false) {
+        return Err(ErrorFields::fatal(sqlstate::CANNOT_CONNECT_NOW, text).into());
+    }
     let known_by = (config.index, hostgroup, origin.user.to_string(), origin.schema.to_string(), start.clone(), login.born);
     if let Some(known) = worker.welcomes.borrow().get(&known_by) {
         out.extend_from_slice(known);
@@ -295,7 +298,7 @@ async fn welcome(
     }
     let probe = async {
         loop {
-            let request = ConnectionRequest { holder: session.holder(), key, login, hostgroup };
+            let request = ConnectionRequest { holder: session.holder(), key, login, hostgroup, avoid: None };
             let mut server = session.watch(link, pin!(pool.acquire(&config, request))).await??;
             match server.align(start).await {
                 // What its last client has set there may be why.

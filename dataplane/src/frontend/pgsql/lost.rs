@@ -19,15 +19,15 @@ use crate::session::pgsql::pending::Unfinished;
 /// A transaction that is gone with its server.
 #[derive(Debug)]
 pub(super) struct LostTransaction {
-    /// What became of the server.
-    cause: String,
+    /// What the client reads first of it; frameworks begin it anew.
+    pub(super) error: Box<ErrorFields>,
     /// The client has been told.
     is_told: bool,
 }
 
 impl Unit {
     /// Whether its statements may have changed data, which a server commits by itself outside a transaction.
-    fn may_write(&self) -> bool {
+    pub(super) fn may_write(&self) -> bool {
         let reads = matches!(
             self.class,
             StatementClass::Empty
@@ -42,19 +42,15 @@ impl Unit {
 }
 
 impl PgsqlSession {
-    /// The server of a connection that the session has kept is out of service.
-    pub(super) fn out_of_service(&mut self) -> Result<(), End> {
-        self.lose("the server was taken out of service".into())
-    }
-
     /// The connection has ended because of `cause`.
     pub(super) fn lose(&mut self, cause: String) -> Result<(), End> {
+        self.server.iter().for_each(|server| server.conn.suspect());
         if self.repeat_after_loss(&cause) {
             return Ok(());
         }
         let Some(server) = self.server.take() else { return Ok(()) };
         let is_unsent = self.decided.is_some() && !server.is_kept();
-        let is_replaceable = server.is_replaceable();
+        let (is_replaceable, may_commit) = (server.is_replaceable(), server.may_commit());
         self.decided = None;
         if let Some(before) = server.transaction.before {
             self.settings = before;
@@ -68,18 +64,18 @@ impl PgsqlSession {
         let unfinished = server.conn.due.unfinished();
         let rolls_back = server.unit.class == StatementClass::Transaction(Transaction::Rollback);
         let in_transaction = server.conn.status != TransactionStatus::Idle;
-        let commits = server.unit.ends || !in_transaction && server.unit.may_write() && !server.is_copying;
-        if commits && !rolls_back && unfinished.is_some() {
-            // Nobody knows whether it was committed: who goes on as if it had not been does it twice.
-            let text = "connection to server lost while committing, transaction outcome unknown";
-            return Err(End::Fatal(ErrorFields::fatal(sqlstate::TRANSACTION_RESOLUTION_UNKNOWN, text).detail(cause)));
+        if may_commit && unfinished.is_some() {
+            return Err(outcome_unknown(cause));
         }
         if server.pins.hold_state() {
             let text = format!("connection to server lost together with connection state ({})", server.pins.reasons());
-            return Err(End::Fatal(ErrorFields::fatal(sqlstate::CONNECTION_FAILURE, text).detail(cause)));
+            return Err(End::Fatal(ErrorFields::fatal(sqlstate::ADMIN_SHUTDOWN, text).detail(cause)));
         }
+        let begins = matches!(server.unit.class, StatementClass::Transaction(Transaction::Begin { .. }));
         let fields = match server.unit.cancelled {
-            _ if in_transaction => rolled_back(&cause),
+            _ if in_transaction || begins => {
+                ErrorFields::error(sqlstate::SERIALIZATION_FAILURE, server.conn.rollback_text()).detail(cause.as_str())
+            }
             Some(text) => ErrorFields::error(sqlstate::QUERY_CANCELED, text).detail(cause.as_str()),
             None => {
                 ErrorFields::error(sqlstate::CONNECTION_FAILURE, "Lost connection to PostgreSQL server during query").detail(cause.as_str())
@@ -92,7 +88,7 @@ impl PgsqlSession {
                 backend::ready_for_query(out, TransactionStatus::Idle);
             }),
             _ => {
-                self.lost = in_transaction.then(|| LostTransaction { cause, is_told: unfinished.is_some() });
+                self.lost = in_transaction.then(|| LostTransaction { error: Box::new(fields.clone()), is_told: unfinished.is_some() });
                 if let Some(unfinished) = unfinished {
                     let is_open = unfinished == Unfinished::OpenBatch;
                     self.say_error(&fields, !is_open);
@@ -135,14 +131,14 @@ impl PgsqlSession {
                 self.on_local_message(header, input)
             }
             Some(StatementClass::Transaction(Transaction::Commit | Transaction::TwoPhase)) => {
-                let cause = self.lost.take().map(|lost| lost.cause).unwrap_or_default();
-                Ok(self.refuse(&rolled_back(&cause), header))
+                let lost = self.lost.take().ok_or(Step::Hold)?;
+                Ok(self.refuse(&lost.error, header))
             }
             _ => {
                 let fields = match &mut self.lost {
                     Some(lost) if !lost.is_told => {
                         lost.is_told = true;
-                        rolled_back(&lost.cause)
+                        (*lost.error).clone()
                     }
                     // PostgreSQL's words in a failed transaction.
                     _ => {
@@ -156,8 +152,8 @@ impl PgsqlSession {
     }
 }
 
-/// What a client reads first of a transaction that was rolled back because its server is gone; frameworks begin it anew.
-fn rolled_back(cause: &str) -> ErrorFields {
-    let text = "transaction rolled back: the connection to its server was lost";
-    ErrorFields::error(sqlstate::SERIALIZATION_FAILURE, text).detail(cause)
+/// Nobody knows whether it was committed: a client that went on as if it had not been would do it twice.
+pub(super) fn outcome_unknown(cause: String) -> End {
+    let text = "outcome of this transaction is unknown: the writer was lost before it answered";
+    End::Fatal(ErrorFields::fatal(sqlstate::TRANSACTION_RESOLUTION_UNKNOWN, text).detail(cause))
 }

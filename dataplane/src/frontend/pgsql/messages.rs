@@ -58,8 +58,8 @@ impl PgsqlSession {
     fn read_messages(&mut self) -> Result<bool, End> {
         self.needed = 0;
         loop {
-            if self.server.as_ref().is_some_and(|server| server.conn.is_cut()) {
-                self.out_of_service()?;
+            if self.server.as_ref().is_some_and(Attached::is_cut) {
+                self.lose("the server was taken out of service".into())?;
             }
             let Some(chunk) = self.input.take() else { return Ok(false) };
             if self.passing != Passing::default() {
@@ -116,6 +116,9 @@ impl PgsqlSession {
     pub(super) fn on_message(&mut self, header: Header, input: &[u8]) -> Result<Step, Step> {
         let is_in_batch = self.is_in_batch();
         let is_copying = self.server.as_ref().is_some_and(|server| server.is_copying);
+        if (is_in_batch || is_copying) && matches!(header.tag, b'E' | b'S' | b'c') {
+            self.pass_fence_again()?;
+        }
         match header.tag {
             tag if !FrontendMessage::is_known(tag) => Err(violation(format!("invalid frontend message type {tag}"))),
             // A batch without its Sync, or half a COPY, is undone by closing its connection.

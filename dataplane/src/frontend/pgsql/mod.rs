@@ -12,6 +12,7 @@ mod answers;
 mod batch;
 mod connection;
 mod deadline;
+mod failover;
 mod local;
 mod login;
 mod lost;
@@ -34,6 +35,7 @@ use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::SessionChange;
 
+use super::commit::CommitWatch;
 use super::drive::{Input, Needs, Next, Session, SessionEvent, drive};
 use crate::backend::pgsql::senders::ListenStart;
 use crate::backend::pgsql::{Login, Pgsql};
@@ -159,6 +161,8 @@ struct Attached {
     /// The unit in flight needs a database to itself.
     vacating: Option<Vacating>,
     listens: Option<ListenStart>,
+    /// The unit in flight may commit, and is being cancelled.
+    commit: Option<CommitWatch>,
     pins: PinSet,
     /// Pins may be over since the server was asked last.
     is_doubtful: bool,

@@ -67,7 +67,8 @@ impl PgsqlSession {
             }
             OnSuccess::Hold { key, number } => prepared.add(key, number),
             OnSuccess::Forget(name) => {
-                server.replay = None;
+                (server.replay, server.commit) = (None, None);
+                server.conn.end_write(false);
                 self.statements.remove(&name);
             }
             OnSuccess::Align(settings) => server.conn.state.settings = settings,
@@ -152,8 +153,10 @@ impl PgsqlSession {
         let is_own = server.conn.due.head().is_some_and(|head| head.expects == Expects::OwnCommands);
         let changes = !server.transaction.local.is_empty() || server.transaction.before.is_some() || server.unit.effects.intersects(SETS);
         let is_expected = is_own || changes;
-        // This one changes by itself.
-        if !is_expected && name != b"in_hot_standby" {
+        if name == b"in_hot_standby" {
+            // This one changes by itself, when the server is promoted.
+            server.conn.suspect();
+        } else if !is_expected {
             server.pins.add(Pin::Hidden);
         }
         if is_own || name != APPLICATION_NAME.as_bytes() {

@@ -17,6 +17,7 @@ use super::{BatchState, PgsqlSession};
 use crate::config::Protocol;
 use crate::routing::Route;
 use crate::routing::statement_cache::KnownStatement;
+use crate::rules::RuleOutcome;
 use crate::session::pgsql::pending::{Expects, PendingResponse};
 use crate::session::pgsql::pins::Pin;
 
@@ -27,11 +28,12 @@ impl PgsqlSession {
     pub(super) fn on_query(&mut self, header: Header, input: &[u8]) -> Result<Step, Step> {
         self.batch = BatchState::Served;
         let message = decode(header, input)?;
-        self.begin_unit(|session| session.decide_query(message, header))?;
+        self.begin_unit(header, |session| session.decide_query(message, header))?;
         let Some(text) = self.server.as_ref().and_then(|server| server.unit.text.clone()) else { return Ok(Step::Hold) };
         let multiplex = self.server.as_ref().and_then(|server| server.unit.multiplex);
         let on_success = self.text_effects(&text, None, multiplex);
         let timer = self.timer(&text);
+        self.server.iter_mut().for_each(|server| server.note_run(text.class));
         if let (StatementClass::Ddl, FrontendMessage::Query(sql)) = (text.class, message) {
             self.vacate_for(sql);
         }
@@ -47,7 +49,7 @@ impl PgsqlSession {
         if !is_in_batch && let Some(tag) = self.answer_to(&facts) {
             return Err(self.answer(&facts, None, tag, header));
         }
-        let (route, multiplex) = self.route(sql, &facts, facts.class, facts.effects);
+        let (route, RuleOutcome { multiplex, timeout, .. }) = self.route(sql, &facts, facts.class, facts.effects);
         if let (Route::Answer(text), false) = (&route, is_in_batch) {
             let notice = ErrorFields::notice(sqlstate::SUCCESSFUL_COMPLETION, &**text);
             return Err(self.answer(&facts, Some(&notice), &empty_tag(&facts.verb()), header));
@@ -56,7 +58,8 @@ impl PgsqlSession {
             self.count_answered(&facts);
             self.refuse(&fields, header)
         })?;
-        let mut unit = Unit { hostgroup, class: facts.class, effects: facts.effects, ends: facts.ends, multiplex, ..Unit::default() };
+        let mut unit =
+            Unit { hostgroup, class: facts.class, effects: facts.effects, ends: facts.ends, multiplex, timeout, ..Unit::default() };
         unit.repeat_on = RepeatOn::of(unit.class, unit.effects);
         self.judge_functions(&mut unit, [&*facts]);
         unit.text = Some(facts);
@@ -116,7 +119,7 @@ impl PgsqlSession {
         let Some(number) = input.get(HEADER_LENGTH..).and_then(|body| body.first_chunk()) else {
             return Err(Step::More(HEADER_LENGTH + 4));
         };
-        self.begin_unit(|session| Ok(session.unknown_unit()))?;
+        self.begin_unit(header, |session| Ok(session.unknown_unit()))?;
         if let Some(server) = self.server.as_mut().filter(|_| !LARGE_OBJECTS.contains(&u32::from_be_bytes(*number))) {
             server.pins.add(Pin::Hidden);
         }

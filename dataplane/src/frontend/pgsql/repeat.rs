@@ -73,7 +73,8 @@ impl PgsqlSession {
     pub(super) fn repeat_after_loss(&mut self, cause: &str) -> bool {
         let Some(server) = &self.server else { return false };
         if let Some(unsent) = self.decided.as_mut().filter(|unit| !unit.is_repeated && server.has_nothing_to_lose()) {
-            unsent.is_repeated = true;
+            // What was held back from a server that is out of service has not had its attempt.
+            (unsent.is_repeated, unsent.avoid) = (!server.conn.is_cut(), Some(server.conn.avoid_lost()));
             self.server = None;
         } else if server.repeats_on(RepeatOn::Loss) {
             self.repeat(cause);
@@ -89,7 +90,8 @@ impl PgsqlSession {
         (self.input, self.passing) = (Some(sent), Passing::default());
         prepared.iter().for_each(|name| drop(self.statements.remove(name)));
         self.portals.clear();
-        self.decided = Some(Unit { is_repeated: true, has_bound: false, ..unit });
+        let avoid = Some(if unit.repeat_on == Some(RepeatOn::Refusal) { conn.avoid_refusing() } else { conn.avoid_lost() });
+        self.decided = Some(Unit { is_repeated: true, avoid, has_bound: false, ..unit });
     }
 }
 

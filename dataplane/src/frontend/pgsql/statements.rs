@@ -13,6 +13,7 @@ use super::local::reserved_name;
 use super::messages::{Passing, Step, decode, drop_message, forward, violation};
 use super::unit::destination;
 use super::{Attached, PgsqlSession, Portal};
+use crate::rules::RuleOutcome;
 use crate::session::pgsql::pending::{Expects, OnSuccess, PendingResponse};
 use crate::session::pgsql::pins::Pin;
 use crate::session::pgsql::prepared::{ParsedStatement, PreparedStatement, ServerName, StatementText, is_ours, next_id};
@@ -164,6 +165,7 @@ impl PgsqlSession {
             response.timer = self.timer(&text.scanned);
             response.on_success = self.text_effects(&text.scanned, changes.clone(), *multiplex);
             may_copy = text.scanned.effects.contains(Effects::READS_CLIENT);
+            self.server.iter_mut().for_each(|server| server.note_run(text.scanned.class));
             if text.scanned.class == StatementClass::Ddl {
                 self.vacate_for(&Rc::clone(text).sql);
             }
@@ -273,7 +275,7 @@ impl PgsqlSession {
         server.unit.class = server.unit.class.join(facts.class);
         server.unit.effects |= facts.effects;
         server.unit.ends |= facts.ends;
-        let (route, multiplex) = self.route(&text.sql, facts, facts.class, facts.effects);
+        let (route, RuleOutcome { multiplex, .. }) = self.route(&text.sql, facts, facts.class, facts.effects);
         destination(&route, facts)?;
         if let Some(server) = &mut self.server {
             server.unit.multiplex = multiplex;

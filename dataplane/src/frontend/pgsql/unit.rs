@@ -5,6 +5,7 @@ use std::rc::Rc;
 use quorumsql_io::ticker::micros;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
+use quorumsql_wire::pgsql::frame::Header;
 use quorumsql_wire::pgsql::{frontend, sqlstate};
 use quorumsql_wire::sql::{Effects, Encoding, StatementClass};
 
@@ -12,10 +13,11 @@ use super::messages::Step;
 use super::repeat::RepeatOn;
 use super::{Attached, PgsqlSession};
 use crate::config::{HostgroupId, Protocol};
+use crate::pool::Avoid;
 use crate::pool::snapshot::Snapshot;
 use crate::routing::statement_cache::KnownStatement;
 use crate::routing::{Affinity, Destination, HeldConnection, Route, RouteError, RouteInput};
-use crate::rules::RuleInput;
+use crate::rules::{RuleInput, RuleOutcome};
 use crate::session::pgsql::functions::{CallTrace, question};
 use crate::session::pgsql::pending::OnSuccess;
 use crate::session::pgsql::settings::encode;
@@ -43,6 +45,12 @@ pub(super) struct Unit {
     /// When it may run again, and whether this is its second connection.
     pub(super) repeat_on: Option<RepeatOn>,
     pub(super) is_repeated: bool,
+    /// The server that has failed it.
+    pub(super) avoid: Option<Avoid>,
+    /// It is a write to a fence, or its transaction has had one.
+    pub(super) writes: bool,
+    /// `timeout` of the rules of its first statement.
+    pub(super) timeout: Option<u32>,
     /// Why it was cancelled: its error reads so.
     pub(super) cancelled: Option<&'static str>,
 }
@@ -59,9 +67,9 @@ impl PgsqlSession {
         })
     }
 
-    /// Rules and routing for a statement, which is counted, and `multiplex` of its rules. Of a session that has a connection it stays there, unless
+    /// Rules and routing for a statement, which is counted, and what its rules say. Of a session that has a connection it stays there, unless
     /// it is refused.
-    pub(super) fn route(&self, sql: &[u8], facts: &KnownStatement, class: StatementClass, effects: Effects) -> (Route, Option<u8>) {
+    pub(super) fn route(&self, sql: &[u8], facts: &KnownStatement, class: StatementClass, effects: Effects) -> (Route, RuleOutcome) {
         let config = self.ctx.config();
         self.ctx.stats(Protocol::Pgsql).queries.add(1);
         let input = RuleInput { origin: &self.identity.origin, digest: facts.digest, digest_text: &facts.digest_text, sql };
@@ -89,7 +97,7 @@ impl PgsqlSession {
             guard: config.pgsql.variables.routing_guard,
         };
         input.functions_may_write = held.is_none() && self.functions_may_write(&config, input.wanted(), facts, effects);
-        (self.ctx.route(&config, Protocol::Pgsql, &input, facts), rules.multiplex)
+        (self.ctx.route(&config, Protocol::Pgsql, &input, facts), rules)
     }
 
     /// The hostgroup for statements to which no rule gives one.
@@ -159,11 +167,12 @@ impl PgsqlSession {
 
     /// Begins the unit of the message at the front, on a connection that has the session's settings. `Err` = the message waits for that, or does not
     /// begin one.
-    pub(super) fn begin_unit(&mut self, decide: impl FnOnce(&mut Self) -> Result<Unit, Step>) -> Result<(), Step> {
+    pub(super) fn begin_unit(&mut self, header: Header, decide: impl FnOnce(&mut Self) -> Result<Unit, Step>) -> Result<(), Step> {
         let mut unit = match self.decided.take() {
             Some(unit) => unit,
             None => decide(self)?,
         };
+        self.pass_fence(&mut unit, header)?;
         if let Some(server) = self.server.as_mut().filter(|server| server.conn.due.awaits_sync()) {
             // A Query or FunctionCall ends the batch before it, and belongs to its transaction (node-postgres goes on so behind a cursor).
             unit.class = unit.class.join(server.unit.class);
@@ -174,7 +183,7 @@ impl PgsqlSession {
             return Ok(());
         }
         if self.server.is_none() {
-            self.take_idle_connection(unit.hostgroup, unit.effects);
+            self.take_idle_connection(&unit);
         }
         let is_ready = self.server.as_mut().is_some_and(|server| server.conn.is_spared());
         if is_ready && !self.prepare(&mut unit) {

@@ -54,6 +54,8 @@ pub const UNDEFINED_OBJECT: &str = "42704";
 pub const UNDEFINED_TABLE: &str = "42P01";
 /// `duplicate_prepared_statement`.
 pub const DUPLICATE_PREPARED_STATEMENT: &str = "42P05";
+/// The server cannot write.
+pub const DISK_FULL: &str = "53100";
 /// `too_many_connections`.
 pub const TOO_MANY_CONNECTIONS: &str = "53300";
 /// `program_limit_exceeded`.

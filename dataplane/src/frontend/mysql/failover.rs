@@ -1,0 +1,167 @@
+//! What a session sees when the writer moves or the node is fenced (failover-durability.md 4.6, monitoring-and-failover.md E7, E8.4).
+
+use quorumsql_wire::mysql::{ErrPacket, error_code};
+use quorumsql_wire::sql::{Effects, StatementClass, Transaction};
+
+use super::affinity::ConnectionAffinity;
+use super::lost::{LOST, LossCause};
+use super::relay::RunningCommand;
+use super::run::PendingCommand;
+use super::state::SessionState;
+use super::{MysqlSession, Phase, Task};
+use crate::backend::mysql::Mysql;
+use crate::config::Protocol;
+use crate::fence;
+use crate::frontend::commit::{CommitWatch, UNACKNOWLEDGED};
+use crate::frontend::drive::Next;
+use crate::pool::{Avoid, PooledConnection};
+
+/// What an error says of the server, and not of the statement.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Symptom {
+    ReadOnly,
+    /// It shuts down, or has lost its Galera cluster or its group.
+    Leaving,
+    StorageFull,
+}
+
+impl Symptom {
+    fn of(error: &ErrPacket) -> Option<Self> {
+        match error.code {
+            // Other options, such as `--secure-file-priv`, refuse with the same number.
+            1290 if error.message.contains("read-only") => Some(Self::ReadOnly),
+            1836 => Some(Self::ReadOnly),
+            1047 | 1053 | 1927 | 3100 => Some(Self::Leaving),
+            1021 | 1114 => Some(Self::StorageFull),
+            _ => None,
+        }
+    }
+}
+
+/// What is done in place of relaying an answer.
+pub(super) enum Remedy {
+    /// The statement has changed nothing, and runs on another server.
+    RunAgain(Avoid),
+    /// The transaction cannot be committed on this server: the session loses its connection.
+    GiveUp,
+    /// The statement was interrupted because its time was over.
+    TimedOut,
+    /// A success that cannot be believed. Whether the client can still be told so.
+    Unacknowledged { is_start: bool },
+}
+
+impl PendingCommand {
+    /// Whether its server may commit something while it runs.
+    pub(super) fn may_commit(&self, session: &SessionState) -> bool {
+        let in_transaction = session.affinity.transaction || !session.settings.autocommit;
+        self.command.runs() && session.affinity.writes && !self.traits.only_reads() && !(in_transaction && self.traits.cannot_commit())
+    }
+}
+
+impl RunningCommand {
+    /// Looks at an error, or at the answer to a statement that is being stopped, and reports what it says of the server. `is_start` = the
+    /// client has read nothing of the answer.
+    pub(super) fn remedy(&mut self, affinity: &ConnectionAffinity, is_start: bool) -> Option<Remedy> {
+        let Self { server, unit, scanner, .. } = self;
+        let (answer, sent) = (scanner.answer(), unit.traits);
+        let may_have_succeeded = if sent.is_single_plain() { scanner.is_done() && answer.error.is_none() } else { answer.status.is_some() };
+        if may_have_succeeded && self.commit.as_ref().is_some_and(CommitWatch::doubts_success) {
+            return Some(Remedy::Unacknowledged { is_start });
+        }
+        let error = answer.error.as_ref()?;
+        let is_only_result = is_start && (sent.is_single_plain() || answer.status.is_none());
+        if self.is_overdue && error.code == error_code::INTERRUPTED.code {
+            return is_only_result.then_some(Remedy::TimedOut);
+        }
+        let symptom = Symptom::of(error)?;
+        if symptom == Symptom::StorageFull {
+            server.end_write(true);
+            return None;
+        }
+        server.suspect();
+        let is_refused = symptom == Symptom::ReadOnly;
+        if !is_only_result || is_refused && !unit.config.mysql.is_writer(unit.hostgroup) {
+            return None;
+        }
+        if affinity.hard() {
+            let is_uncommitted = sent.cannot_commit() || is_refused && sent.class == StatementClass::Transaction(Transaction::Commit);
+            // More than a transaction is given up only when the cluster has decided.
+            let is_over = server.row().is_demoted() || affinity.transaction && !affinity.is_irreplaceable();
+            return (is_uncommitted && is_over).then_some(Remedy::GiveUp);
+        }
+        let is_single_write = sent.class == StatementClass::Write && sent.is_single_plain() && !sent.effects.contains(Effects::FOUND_ROWS);
+        let may_repeat = !unit.is_repeated && server.state.kills.is_empty() && (sent.may_run_again() || is_refused && is_single_write);
+        may_repeat.then(|| Remedy::RunAgain(server.avoid_refusing()))
+    }
+}
+
+impl MysqlSession {
+    /// Ends the running command by `remedy`; what was read last of its answer is not relayed.
+    pub(super) fn apply_remedy(&mut self, remedy: Remedy) -> Next {
+        let Phase::Running(running) = std::mem::replace(&mut self.phase, Phase::Idle) else { return Next::Wait };
+        let RunningCommand { mut server, mut unit, scanner, .. } = *running;
+        let error = scanner.answer().error.as_ref().map(|error| error.message.clone()).unwrap_or_default();
+        match remedy {
+            Remedy::RunAgain(avoid) => {
+                tracing::info!(error, server = %server.address(), "statement runs again on another connection");
+                (unit.is_repeated, unit.on_held, unit.avoid) = (true, false, Some(avoid));
+                // It is asked for its LAST_INSERT_ID(), and closed.
+                self.state.last_insert_id = self.state.known_insert_id();
+                server.state.is_ones_own = true;
+                self.held = Some(server);
+                self.begin(Task::Run(unit, None))
+            }
+            Remedy::GiveUp => self.lose(server, unit, LossCause::Server(error), None),
+            Remedy::TimedOut => self.lose(server, unit, LossCause::TimedOut, None),
+            Remedy::Unacknowledged { is_start } => {
+                tracing::warn!(server = %server.address(), "outcome of a statement is unknown: {UNACKNOWLEDGED}");
+                if is_start {
+                    let _ = self.fail(unit, |client, sequence| client.send_error(sequence, error_code::SERVER_LOST, LOST));
+                }
+                Next::End
+            }
+        }
+    }
+
+    /// The server of the session's connection is out of service. After a planned switchover a single statement may still finish.
+    pub(super) fn on_server_gone(&mut self) -> Next {
+        match &self.phase {
+            Phase::Running(running) if !running.server.is_cut() => Next::Wait,
+            Phase::Running(running) if running.server.row().is_drained() && !self.state.affinity.hard() => Next::Wait,
+            Phase::Running(_) => self.on_loss(LossCause::out_of_service()),
+            Phase::Idle | Phase::Dialogue(_) => self.lose_held(),
+        }
+    }
+
+    /// The server of the session's connection answers no write.
+    pub(super) fn on_stall(&self) -> Next {
+        if let Phase::Running(running) = &self.phase
+            && running.server.claim_stall_inquiry()
+        {
+            self.explain_stall(&running.server);
+        }
+        Next::Wait
+    }
+
+    /// Notes whether a command writes; returns the error text if a fence keeps it from its hostgroup.
+    pub(super) fn fenced(&mut self, unit: &PendingCommand) -> Option<String> {
+        let affinity = &mut self.state.affinity;
+        affinity.writes &= affinity.transaction;
+        let may_write = unit.command.runs() && fence::may_write(unit.traits.class, unit.traits.effects, affinity.writes);
+        affinity.writes |= may_write;
+        self.ctx.fenced(Protocol::Mysql, unit.hostgroup, may_write)
+    }
+
+    /// Refuses a fenced command. An open transaction is rolled back by closing its connection.
+    pub(super) fn refuse_fenced(&mut self, unit: PendingCommand, server: Option<PooledConnection<Mysql>>, text: String) -> Next {
+        let ends = matches!(unit.traits.class, StatementClass::Transaction(Transaction::Commit | Transaction::Rollback));
+        let next = self.fail(unit, |client, sequence| client.send_error(sequence, error_code::READ_ONLY, text.clone()));
+        if !self.state.affinity.transaction {
+            return server.map_or(next, |server| self.keep_or_release(server));
+        }
+        let next = self.lose_held();
+        // From a server, 1290 leaves the transaction open: a client that goes on must learn that it is gone.
+        self.state.transaction_lost = (!ends).then(|| format!("transaction rolled back: {text}").into());
+        next
+    }
+}

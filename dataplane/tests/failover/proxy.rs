@@ -1,0 +1,120 @@
+//! A data plane with one domain; all statements go to its writer hostgroup.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorumsql_dataplane::config::{
+    Demotion, HostgroupId, Placement, Protocol, ProtocolConfig, ReplicationPair, RuntimeConfig, RuntimeState, Server, ServerAddress, User,
+    Variables,
+};
+use quorumsql_dataplane::fence::{BootTime, Fence, FenceScope};
+use quorumsql_dataplane::rules::{CompileOptions, RuleRow, RuleSet};
+use quorumsql_dataplane::stats::PoolRow;
+use quorumsql_dataplane::{DataPlane, DataPlaneOptions};
+
+use crate::client::{Client, LIMIT, until};
+use crate::database::Database;
+
+const WRITER: HostgroupId = HostgroupId(10);
+const READER: HostgroupId = HostgroupId(20);
+
+/// `failover-reconnect_burst`.
+pub(crate) const BURST: u32 = 8;
+
+pub(crate) struct Proxy {
+    pub(crate) plane: DataPlane,
+    pub(crate) port: u16,
+    protocol: Protocol,
+}
+
+impl Proxy {
+    /// Statements that contain the word `hurried` have a `timeout`.
+    pub(crate) fn start(writer: &Database) -> Self {
+        let user = User {
+            name: "demo".into(),
+            password: "demo".into(),
+            additional_password: None,
+            require_tls: false,
+            default_hostgroup: WRITER,
+            default_schema: None,
+            transaction_persistent: true,
+            max_connections: 5000,
+        };
+        let rule = RuleRow { rule_id: 1, match_pattern: Some("hurried".into()), timeout: Some(500), ..RuleRow::default() };
+        let variables = Variables {
+            connect_timeout_server: LIMIT,
+            connect_timeout_server_max: LIMIT,
+            shun_recovery_time: LIMIT,
+            reconnect_burst: BURST,
+            default_charset: writer.pick("utf8mb4", "UTF8").into(),
+            ..Variables::default()
+        };
+        let side = Arc::new(ProtocolConfig {
+            users: [("demo".to_owned(), Arc::new(user))].into(),
+            rules: Arc::new(RuleSet::compile(vec![rule], CompileOptions::default()).expect("the rule is good").0),
+            pairs: vec![ReplicationPair { writer: WRITER, reader: READER }],
+            variables: Arc::new(variables),
+            ..ProtocolConfig::default()
+        });
+        let config = Arc::new(RuntimeConfig { index: 1, revision: 1, mysql: Arc::clone(&side), pgsql: side });
+        let state = RuntimeState { config, ..RuntimeState::default() };
+        let plane = DataPlane::start(DataPlaneOptions { threads: 1, slot: 1 }, state).expect("workers start");
+        let address = plane.listen(writer.protocol(), "127.0.0.1:0").expect("a port is free");
+        let port = address.rsplit(':').next().and_then(|port| port.parse().ok()).expect("an address ends with its port");
+        let proxy = Self { plane, port, protocol: writer.protocol() };
+        proxy.place(&[writer.port()], None);
+        proxy
+    }
+
+    /// Puts writers in force, and a former one with its drain.
+    pub(crate) fn place(&self, writers: &[u16], demoted: Option<(u16, Duration)>) {
+        let address = |port| ServerAddress { host: "127.0.0.1".into(), port };
+        let servers = writers.iter().map(|port| Server::new(WRITER, address(*port), 200)).collect();
+        let placement =
+            if self.protocol == Protocol::Mysql { Placement::new(servers, Vec::new()) } else { Placement::new(Vec::new(), servers) };
+        let demotion = demoted.map(|(port, drain)| Demotion { protocol: self.protocol, hostgroup: WRITER, address: address(port), drain });
+        self.plane
+            .swap(RuntimeState { config: self.plane.config(), placement: Arc::new(placement.with_demotions(Vec::from_iter(demotion))) });
+    }
+
+    pub(crate) fn move_writer(&self, old: &Database, new: &Database, drain: Duration) {
+        self.place(&[new.port()], Some((old.port(), drain)));
+    }
+
+    /// Grants a lease from now on.
+    pub(crate) fn lease(&self, scope: FenceScope, lease: Duration) {
+        let (hostgroups, renewed) = (vec![WRITER, READER], Some(BootTime::now()));
+        self.plane.set_fences(vec![Fence { protocol: self.protocol, writer: WRITER, hostgroups, scope, renewed, lease }]);
+    }
+
+    /// A client that has run `statements`.
+    pub(crate) async fn client(&self, statements: &[&str]) -> Client {
+        let mut client = Client::connect(self.protocol, self.port).await.expect("demo logs in");
+        client.run(statements).await;
+        client
+    }
+
+    pub(crate) fn row(&self, port: u16) -> PoolRow {
+        self.plane.stats().pool.into_iter().find(|row| row.address.port == port).expect("the server has a row")
+    }
+
+    /// Waits until `count` more statements have come from clients.
+    pub(crate) fn received(&self, count: u64) -> impl Future<Output = ()> {
+        let all = || self.plane.stats().sessions[self.protocol.index()].queries;
+        let goal = all() + count;
+        until("statements of clients", move || all() >= goal)
+    }
+
+    /// The same until they were sent to servers.
+    pub(crate) fn sent(&self, count: u64) -> impl Future<Output = ()> {
+        let all = || self.plane.stats().sessions[self.protocol.index()].forwarded;
+        let goal = all() + count;
+        until("statements to be sent", move || all() >= goal)
+    }
+}
+
+impl Drop for Proxy {
+    fn drop(&mut self) {
+        self.plane.shutdown();
+    }
+}
