@@ -645,7 +645,7 @@ fn see_it_come_back() {
     let _pool = User::new(&workers, 0, "u", &Rc::default()).pool;
     let refuses = Variables { connect_retries_on_failure: 0, ..Variables::default() };
     let a_minute_ago = Instant::now() - Duration::from_secs(60);
-    workers.contexts[0].candidates().all(Protocol::Mysql)[0].row.health.on_failure(a_minute_ago, &refuses);
+    workers.contexts[0].candidates().all(Protocol::Mysql)[0].row.health.on_failure(a_minute_ago, &refuses, false);
     assert_eq!(row(&workers, 0).status, ServerStatus::Shunned);
     workers.advance(10);
     assert_eq!(row(&workers, 0).status, ServerStatus::Online);

@@ -180,6 +180,7 @@ fn random_rule(rule_id: i64, seed: &[u8; 12]) -> RuleRow {
         error_msg: seed[11].is_multiple_of(7).then(|| format!("e{rule_id}")),
         ok_msg: None,
         multiplex: seed[11].is_multiple_of(5).then_some(seed[11] % 3),
+        timeout: seed[11].is_multiple_of(7).then_some(seed[11].into()),
     }
 }
 
