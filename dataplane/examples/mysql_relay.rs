@@ -32,6 +32,7 @@ fn main() {
         default_hostgroup: HostgroupId(10),
         default_schema: None,
         transaction_persistent: true,
+        hints: true,
         max_connections: 10_000,
     };
     let rows = if servers.len() > 1 {

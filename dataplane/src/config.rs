@@ -107,6 +107,8 @@ pub struct User {
     pub default_schema: Option<String>,
     /// `transaction_persistent`.
     pub transaction_persistent: bool,
+    /// `attributes.hints`: comments of its statements may choose the hostgroup.
+    pub hints: bool,
     /// `max_connections` of clients.
     pub max_connections: u32,
 }
@@ -253,6 +255,8 @@ pub struct Variables {
     pub default_collation_connection: String,
     /// `routing_guard`.
     pub routing_guard: GuardMode,
+    /// `query_processor_first_comment_parsing`.
+    pub hint_order: HintOrder,
     /// `query_digests`: statements are counted by digest.
     pub query_digests: bool,
     /// `query_digests_track_hostname`: one row per client address.
@@ -277,6 +281,17 @@ pub enum GuardMode {
     Reject,
     /// The reference's behaviour: it goes where the rules say.
     Off,
+}
+
+/// When a statement's comment hint is applied.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum HintOrder {
+    /// 0.
+    Never,
+    /// 1: a rule's hostgroup wins.
+    BeforeRules,
+    /// 2 and 3: the hint wins.
+    AfterRules,
 }
 
 impl Default for Variables {
@@ -307,6 +322,7 @@ impl Default for Variables {
             default_charset: "utf8mb4".into(),
             default_collation_connection: String::new(),
             routing_guard: GuardMode::Redirect,
+            hint_order: HintOrder::AfterRules,
             query_digests: true,
             query_digests_track_hostname: false,
             digest_options: ScanOptions::MYSQL,

@@ -33,7 +33,7 @@ pub struct ExplainQuery {
 /// One step.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ExplainStep {
-    /// `parse`, `rule`, `default`, `answer`, `guard`, `pin`, `server`.
+    /// `parse`, `rule`, `hint`, `default`, `answer`, `guard`, `pin`, `server`.
     pub kind: &'static str,
     /// The rule, where it is one.
     pub rule_id: Option<RuleId>,
@@ -70,13 +70,14 @@ pub(crate) fn explain(state: &RuntimeState, pool: &[PoolRow], question: &Explain
         proxy_addr: proxy_addr.as_str().into(),
         proxy_port: *proxy_port,
     });
-    let (tried, decision) = side.rules.explain(&RuleInput {
+    let (tried, mut decision) = side.rules.explain(&RuleInput {
         origin: &origin,
         digest: scan.digest,
         digest_text: &scan.digest_text,
         sql: question.sql.as_bytes(),
     });
     steps.extend(tried.into_iter().map(rule));
+    steps.extend(hint(&scan, side, &question.user, &mut decision));
     if !decision.is_answer() {
         if let Some(answer) = answered(&scan) {
             steps.push(answer);
@@ -142,6 +143,14 @@ fn parsed(scan: &StatementFacts) -> ExplainStep {
 
 fn rule(Tried { rule_id, result, detail, effect }: Tried) -> ExplainStep {
     ExplainStep { rule_id: Some(rule_id), ..ExplainStep::new("rule", result, detail, effect) }
+}
+
+fn hint(scan: &StatementFacts, side: &ProtocolConfig, user: &str, decision: &mut RuleOutcome) -> Option<ExplainStep> {
+    let hostgroup = scan.hints.as_ref()?.hostgroup?;
+    Some(match routing::hints::apply(hostgroup, side, user, decision) {
+        Ok(()) => ExplainStep::new("hint", "applied", "the first comment names a hostgroup", format!("hostgroup {hostgroup}")),
+        Err(reason) => ExplainStep::new("hint", "skipped", reason, ""),
+    })
 }
 
 /// What the session answers without a server.
@@ -283,6 +292,7 @@ mod tests {
             default_hostgroup: writer,
             default_schema: None,
             transaction_persistent: true,
+            hints: true,
             max_connections: 1,
         };
         let side = ProtocolConfig {

@@ -72,6 +72,7 @@ impl StandIns {
             default_hostgroup: HostgroupId(0),
             default_schema: None,
             transaction_persistent: true,
+            hints: true,
             max_connections: 0,
         };
         Account { user: Arc::new(user), exists: false }

@@ -28,6 +28,7 @@ fn workers(password: &str) -> Workers {
         default_hostgroup: HostgroupId(1),
         default_schema: None,
         transaction_persistent: true,
+        hints: true,
         max_connections: 1,
     };
     let side = Arc::new(ProtocolConfig {

@@ -1,5 +1,6 @@
 //! Where a statement goes: one pure function for both protocols and for EXPLAIN RULES, and the choice of a server by weight.
 
+pub(crate) mod hints;
 mod route;
 pub(crate) mod statement_cache;
 
@@ -92,6 +93,7 @@ mod tests {
             default_hostgroup: HostgroupId(default_hostgroup),
             default_schema: None,
             transaction_persistent: true,
+            hints: true,
             max_connections: 1,
         }
     }

@@ -37,10 +37,11 @@ pub(crate) use acceptor::Acceptor;
 pub(crate) use runtime::{Handlers, Message, SharedState, WorkerSeat, start};
 
 use crate::caches::Interner;
-use crate::config::{HostgroupId, Protocol};
+use crate::config::{HintOrder, HostgroupId, Protocol};
 use crate::origin::Origin;
 use crate::pool::snapshot::Snapshot;
 use crate::pool::{Dialect, Pool, Sweep, WorkerResources};
+use crate::routing::hints::{self, IgnoredKeys};
 use crate::routing::statement_cache::{KnownStatement, StatementCache};
 use crate::routing::{Destination, Route, RouteError, RouteInput, log_guarded, route};
 use crate::rules::{RuleCache, RuleInput, RuleOutcome};
@@ -67,6 +68,7 @@ pub struct WorkerContext {
     origins: RefCell<Interner<Origin>>,
     /// Digests of which the log has what the routing guard has done: each worker tells it once.
     told_guarded: RefCell<HashSet<u64>>,
+    ignored_hints: RefCell<IgnoredKeys>,
 }
 
 impl WorkerContext {
@@ -86,6 +88,7 @@ impl WorkerContext {
             digests: [0; 2].map(|_| RefCell::new(Digests::new(shared.seats.len()))),
             origins: RefCell::default(),
             told_guarded: RefCell::default(),
+            ignored_hints: RefCell::default(),
             shared,
         })
     }
@@ -95,13 +98,20 @@ impl WorkerContext {
         self.statements[protocol.index()].borrow_mut()
     }
 
-    /// Runs a statement through the rules of `config` with this worker's memory of rules and its hit counters. `scanned` is
-    /// what its text scanned to.
+    /// Runs a statement through the rules of `config` with this worker's memory of rules and its hit counters, and applies its
+    /// comment hints. `scanned` is what its text scanned to.
     pub(crate) fn evaluate(&self, config: &Snapshot, protocol: Protocol, input: &RuleInput<'_>, scanned: &KnownStatement) -> RuleOutcome {
-        let rules = &config.side(protocol).rules;
+        let side = config.side(protocol);
+        let rules = &side.rules;
         let cells = rules.cells(self.index, self.shared.seats.len());
         let mut known = self.rules[protocol.index()].borrow_mut();
-        rules.evaluate(input, &scanned.rules, &mut known, |position| cells[position][0].add(1))
+        let mut outcome = rules.evaluate(input, &scanned.rules, &mut known, |position| cells[position][0].add(1));
+        if let Some(hints) = scanned.hints.as_ref().filter(|_| side.variables.hint_order != HintOrder::Never) {
+            hints::warn_once(&hints.ignored, &input.origin.user, &self.ignored_hints, &self.shared.ignored_hints);
+            // EXPLAIN RULES tells why a hint does not count.
+            let _applied = hints.hostgroup.map(|hostgroup| hints::apply(hostgroup, side, &input.origin.user, &mut outcome));
+        }
+        outcome
     }
 
     /// Routes a statement; what the guard has moved or refused is counted and logged. `scanned` is what its text scanned to.

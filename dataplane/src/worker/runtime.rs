@@ -9,6 +9,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
+use parking_lot::Mutex;
 use quorumsql_io::driver;
 use quorumsql_io::{Link, TICK};
 use tokio::sync::{Notify, mpsc};
@@ -22,6 +23,7 @@ use crate::config::{Protocol, RuntimeState};
 use crate::limits::ClientLimits;
 use crate::logins::Logins;
 use crate::pool::ServerRows;
+use crate::routing::hints::IgnoredKeys;
 use crate::stats::WorkerCells;
 
 /// Accepted clients that may wait for a busy worker before its acceptors wait, too.
@@ -53,6 +55,7 @@ pub(crate) struct SharedState {
     pub(crate) logins: Arc<Logins>,
     pub(crate) other_nodes: OtherNodes,
     pub(crate) other_pools: OtherPools,
+    pub(super) ignored_hints: Mutex<IgnoredKeys>,
 }
 
 /// What others know of a worker.
@@ -129,6 +132,7 @@ impl SharedState {
             logins: Arc::default(),
             other_nodes: OtherNodes::default(),
             other_pools: OtherPools::default(),
+            ignored_hints: Mutex::default(),
         };
         (Arc::new(shared), inboxes)
     }

@@ -105,6 +105,7 @@ fn user(name: &str, password: &str) -> (String, Arc<User>) {
         default_hostgroup: HostgroupId(WRITER),
         default_schema: None,
         transaction_persistent: true,
+        hints: true,
         max_connections: 1000,
     };
     (name.into(), Arc::new(user))

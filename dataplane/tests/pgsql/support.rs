@@ -104,6 +104,7 @@ pub(crate) fn user(name: &str, password: &str) -> User {
         default_hostgroup: WRITER,
         default_schema: None,
         transaction_persistent: true,
+        hints: true,
         max_connections: 1000,
     }
 }

@@ -57,6 +57,7 @@ pub(crate) fn start(protocol: Protocol, client_tls: Option<Arc<ClientTls>>, (hos
             default_hostgroup: id,
             default_schema: None,
             transaction_persistent: true,
+            hints: true,
             max_connections: 100,
         };
         (name.to_owned(), Arc::new(user))

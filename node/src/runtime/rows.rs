@@ -76,6 +76,8 @@ pub(crate) fn users(table: &TableRows) -> Result<Vec<User>, String> {
                 None
             },
             transaction_persistent: row.flag("transaction_persistent")?,
+            // Whatever else is written there was meant to forbid them.
+            hints: attributes.get("hints").is_none_or(|hints| hints == true || hints == 1),
             max_connections: row.number("max_connections")?,
         }))
     })?;

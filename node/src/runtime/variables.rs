@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorumsql_dataplane::config::{GuardMode, Protocol, TlsMode, Variables};
+use quorumsql_dataplane::config::{GuardMode, HintOrder, Protocol, TlsMode, Variables};
 use quorumsql_wire::sql::ScanOptions;
 
 use crate::tls::ServerFiles;
@@ -138,6 +138,11 @@ pub(crate) fn dataplane(from: &Prefixed<'_>, protocol: Protocol) -> Variables {
             Some("reject") => GuardMode::Reject,
             Some("off") => GuardMode::Off,
             _ => GuardMode::Redirect,
+        },
+        hint_order: match from.number("query_processor_first_comment_parsing", 2) {
+            0 => HintOrder::Never,
+            1 => HintOrder::BeforeRules,
+            _ => HintOrder::AfterRules,
         },
         query_digests: from.flag("query_digests", d.query_digests),
         query_digests_track_hostname: from.flag("query_digests_track_hostname", d.query_digests_track_hostname),

@@ -14,6 +14,7 @@ mod class;
 mod collapse;
 mod effects;
 mod encoding;
+mod hints;
 mod keyword;
 mod mysql;
 mod output;
@@ -30,6 +31,7 @@ mod vectors;
 pub use class::{StatementClass, Transaction};
 pub use effects::Effects;
 pub use encoding::Encoding;
+pub use hints::Hints;
 pub use mysql::{ACCESS_MODE, ISOLATION, MysqlCommand, MysqlSet, NAMES, NAMES_COLLATE, SessionValue, SettingChanges, scan_mysql};
 pub use pgsql::{RESERVED_PREFIX, SessionChange, SettingValue, exclusive_database, scan_pgsql};
 pub use skeleton::{Dialect, MAX_SKELETON, skeleton};
@@ -107,6 +109,8 @@ pub struct StatementFacts {
     pub command: Option<Box<MysqlCommand>>,
     /// PostgreSQL: what it does to its session, in order.
     pub changes: Vec<SessionChange>,
+    /// What its first comment asks for.
+    pub hints: Option<Box<Hints>>,
 }
 
 impl StatementFacts {

@@ -4,7 +4,7 @@ use super::functions;
 use super::lexer::Lexer;
 use crate::sql::keyword::Keyword;
 use crate::sql::token::Token;
-use crate::sql::{Effects, ScanOptions, StatementClass, StatementFacts, Transaction};
+use crate::sql::{Effects, Hints, ScanOptions, StatementClass, StatementFacts, Transaction};
 
 /// First words of MariaDB's statements that run others.
 const BLOCKS: [&[u8]; 6] = [b"if", b"case", b"loop", b"while", b"repeat", b"for"];
@@ -33,6 +33,7 @@ pub(super) fn classify(sql: &[u8], options: &ScanOptions, scan: &mut StatementFa
         }
     }
     statement.finish(scan);
+    scan.hints = lexer.first_comment().and_then(Hints::read);
     if lexer.is_ambiguous() {
         scan.effects |= Effects::AMBIGUOUS;
     }

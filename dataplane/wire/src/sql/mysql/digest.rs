@@ -116,7 +116,8 @@ impl Pass<'_> {
                 self.out.copy(b"/*");
                 self.out.copy(body.strip_prefix(b"!").unwrap_or(body));
                 self.out.copy(b"*/");
-            } else if body.first() == Some(&b'!') {
+            } else if let [b'!', body @ ..] | [b'M', b'!', body @ ..] = body {
+                // MariaDB executes `/*M!`. The reference drops it, so that no `match_digest` sees what is in it.
                 let start = body.iter().position(|byte| !matches!(byte, b'/' | b'*' | b'!' | b' ' | b'0'..=b'9')).unwrap_or(body.len());
                 self.out.copy(&body[start..]);
             }

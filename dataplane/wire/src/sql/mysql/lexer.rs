@@ -17,12 +17,23 @@ pub(crate) struct Lexer<'a> {
     executable: bool,
     ambiguous: bool,
     sets_variables: bool,
+    first_comment: Option<&'a [u8]>,
 }
 
 impl<'a> Lexer<'a> {
     /// `backslash`: backslash escapes are on (no NO_BACKSLASH_ESCAPES); `ansi_quotes`: double quotes hold a name.
     pub(crate) fn new(text: &'a [u8], backslash: bool, ansi_quotes: bool) -> Self {
-        Self { text, at: 0, start: 0, backslash, ansi_quotes, executable: false, ambiguous: false, sets_variables: false }
+        Self {
+            text,
+            at: 0,
+            start: 0,
+            backslash,
+            ansi_quotes,
+            executable: false,
+            ambiguous: false,
+            sets_variables: false,
+            first_comment: None,
+        }
     }
 
     /// The next token came from a `/*! … */` comment.
@@ -38,6 +49,11 @@ impl<'a> Lexer<'a> {
     /// A hint has set variables for the statement.
     pub(crate) fn sets_variables(&self) -> bool {
         self.sets_variables
+    }
+
+    /// The first block comment so far that no server executes.
+    pub(crate) fn first_comment(&self) -> Option<&'a [u8]> {
+        self.first_comment
     }
 
     /// Where the last token is in the text.
@@ -102,6 +118,7 @@ impl<'a> Lexer<'a> {
                 self.ambiguous |= self.executable;
                 let body = self.at + 2;
                 self.at = bytes::comment_end(self.text, body).0;
+                self.first_comment.get_or_insert(&self.text[body - 2..self.at]);
                 let is_hint = self.text.get(body) == Some(&b'+');
                 self.sets_variables |= is_hint && self.text[body..self.at].windows(7).any(|word| word.eq_ignore_ascii_case(b"set_var"));
                 return;

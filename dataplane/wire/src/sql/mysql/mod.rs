@@ -30,6 +30,18 @@ mod tests {
         assert_eq!(vectors::check(include_str!("vectors.tsv"), ScanOptions::MYSQL, scan_mysql), 142);
     }
 
+    #[test]
+    fn what_only_mariadb_executes_is_in_digest_and_class() {
+        let mut scan = crate::sql::StatementFacts::new();
+        for (sql, digest) in
+            [("/*M! DELETE FROM t */", "DELETE FROM t"), ("SELECT a FROM t /*M!100100 FOR UPDATE */", "SELECT a FROM t FOR UPDATE")]
+        {
+            scan_mysql(sql.as_bytes(), &ScanOptions::MYSQL, &mut scan);
+            assert_eq!(String::from_utf8_lossy(&scan.digest_text), digest);
+            assert!(!scan.class.is_plain_read() && !scan.class.is_neutral(), "{sql}: {:?}", scan.class);
+        }
+    }
+
     /// The digest of a list that is cut does not depend on how often its buffer filled up.
     #[test]
     fn long_lists_fold_as_they_come() {

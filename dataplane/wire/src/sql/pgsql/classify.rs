@@ -6,7 +6,7 @@ use super::lexer::Lexer;
 use super::session::SessionChange;
 use crate::sql::keyword::Keyword;
 use crate::sql::token::Token;
-use crate::sql::{Effects, StatementClass, StatementFacts, Transaction};
+use crate::sql::{Effects, Hints, StatementClass, StatementFacts, Transaction};
 
 /// Deeper parentheses are not followed: such a statement is never a plain read.
 const MAX_DEPTH: u32 = 1000;
@@ -43,6 +43,7 @@ pub(super) fn classify(sql: &[u8], backslash: bool, scan: &mut StatementFacts) {
         // Which of them a rollback undoes shows only on the server.
         scan.changes = vec![SessionChange::Unfollowed];
     }
+    scan.hints = lexer.first_comment().and_then(Hints::read);
     if lexer.has_escaped_names() {
         // Of a function, or of the schema of temporary objects.
         scan.effects |= Effects::AMBIGUOUS | Effects::CALLS_UNKNOWN | Effects::TEMP_TABLE;

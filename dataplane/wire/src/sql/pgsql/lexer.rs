@@ -12,17 +12,23 @@ pub(crate) struct Lexer<'a> {
     at: usize,
     backslash: bool,
     has_escaped_names: bool,
+    first_comment: Option<&'a [u8]>,
 }
 
 impl<'a> Lexer<'a> {
     /// `backslash`: backslash escapes in plain strings (`standard_conforming_strings=off`).
     pub(crate) fn new(text: &'a [u8], backslash: bool) -> Self {
-        Self { text, at: 0, backslash, has_escaped_names: false }
+        Self { text, at: 0, backslash, has_escaped_names: false, first_comment: None }
     }
 
     /// A name with Unicode escapes has come: which one it is, nobody has looked.
     pub(crate) fn has_escaped_names(&self) -> bool {
         self.has_escaped_names
+    }
+
+    /// The first block comment so far.
+    pub(crate) fn first_comment(&self) -> Option<&'a [u8]> {
+        self.first_comment
     }
 
     /// Where the token that came last ends.
@@ -72,7 +78,11 @@ impl<'a> Lexer<'a> {
             self.at = bytes::skip(self.text, self.at, SPACE | RARE_SPACE);
             match (self.peek(0), self.peek(1)) {
                 (Some(b'-'), Some(b'-')) => self.at = literal::line_comment_end(self.text, self.at),
-                (Some(b'/'), Some(b'*')) => self.at = literal::block_comment_end(self.text, self.at),
+                (Some(b'/'), Some(b'*')) => {
+                    let end = literal::block_comment_end(self.text, self.at);
+                    self.first_comment.get_or_insert(&self.text[self.at..end]);
+                    self.at = end;
+                }
                 _ => return,
             }
         }

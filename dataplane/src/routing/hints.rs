@@ -1,0 +1,44 @@
+//! What comment hints change of the rules' outcome. The routing guard comes after both.
+
+use std::cell::RefCell;
+use std::collections::HashSet;
+
+use parking_lot::Mutex;
+
+use crate::config::{HintOrder, HostgroupId, ProtocolConfig};
+use crate::rules::RuleOutcome;
+
+/// Most keys that the log names.
+const MAX_KEYS: usize = 100;
+
+/// Makes `hostgroup` the destination, or says why the hint does not count.
+pub(crate) fn apply(hostgroup: u32, side: &ProtocolConfig, user: &str, rules: &mut RuleOutcome) -> Result<(), &'static str> {
+    match side.variables.hint_order {
+        HintOrder::Never => Err("query_processor_first_comment_parsing is 0"),
+        HintOrder::BeforeRules if rules.destination.is_some() => {
+            Err("query_processor_first_comment_parsing is 1, and a rule names a hostgroup")
+        }
+        _ if !side.users.get(user).is_some_and(|user| user.hints) => Err("the user is unknown, or has the attribute \"hints\": false"),
+        HintOrder::BeforeRules | HintOrder::AfterRules => {
+            (rules.destination, rules.destination_rule) = (Some(HostgroupId(hostgroup)), None);
+            Ok(())
+        }
+    }
+}
+
+/// Keys of hints without effect that the log has named.
+#[derive(Default)]
+pub(crate) struct IgnoredKeys(HashSet<Box<str>>);
+
+impl IgnoredKeys {
+    fn is_new(&mut self, key: &str) -> bool {
+        self.0.len() < MAX_KEYS && !self.0.contains(key) && self.0.insert(key.into())
+    }
+}
+
+/// Names each key once per node. The worker's set is asked first, so that a known key takes no lock.
+pub(crate) fn warn_once(keys: &[Box<str>], user: &str, of_worker: &RefCell<IgnoredKeys>, of_node: &Mutex<IgnoredKeys>) {
+    for key in keys.iter().filter(|key| of_worker.borrow_mut().is_new(key) && of_node.lock().is_new(key)) {
+        tracing::warn!(user, "comment hint `{key}` is ignored: only hostgroup=NUMBER has an effect");
+    }
+}
