@@ -15,6 +15,9 @@ pub use crate::ids::{HostgroupId, Protocol, RuleId, ServerAddress, ServerStatus,
 use crate::rules::RuleSet;
 use crate::tls::{ClientTls, ServerTls};
 
+/// The version of a MySQL greeting where none is set and no server has told its own.
+pub const FALLBACK_VERSION: &str = "8.0.11";
+
 /// What is in force on a node. Published in one step, so that rules never name a hostgroup whose servers are yet to come; a part
 /// that has not changed keeps its `Arc`, and nothing is derived from it anew.
 #[derive(Clone, Debug, Default)]
@@ -245,8 +248,10 @@ pub struct Variables {
     pub max_allowed_packet: u32,
     /// `default_schema` (MySQL).
     pub default_schema: String,
-    /// `server_version` in greetings (MySQL: the text; PostgreSQL: `server_version` parameter).
+    /// `server_version` in greetings (MySQL: the text, empty = the servers'; PostgreSQL: `server_version` parameter).
     pub server_version: String,
+    /// `server_version_by_interface` (MySQL): listeners as `interfaces` names them, with their versions.
+    pub server_version_by_interface: Vec<(String, String)>,
     /// `default_authentication_plugin` (MySQL): `mysql_native_password` or `caching_sha2_password`.
     pub default_authentication_plugin: String,
     /// `default_charset` (MySQL), `default_client_encoding` (PostgreSQL).
@@ -272,6 +277,14 @@ pub struct Variables {
     pub auto_increment_delay_multiplex_timeout: Duration,
 }
 
+impl Variables {
+    /// Whether all MySQL greetings have the servers' version.
+    #[must_use]
+    pub fn follows_server_versions(&self) -> bool {
+        self.server_version.is_empty() && self.server_version_by_interface.is_empty()
+    }
+}
+
 /// `mysql-routing_guard`, `pgsql-routing_guard`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum GuardMode {
@@ -295,7 +308,7 @@ pub enum HintOrder {
 }
 
 impl Default for Variables {
-    /// The defaults of variables.tsv (MySQL's where the two differ).
+    /// The defaults of variables.tsv (MySQL's where the two differ), but for the version, which takes a monitor.
     fn default() -> Self {
         Self {
             connect_timeout_client: Duration::from_millis(10_000),
@@ -317,7 +330,8 @@ impl Default for Variables {
             multiplexing: true,
             max_allowed_packet: 67_108_864,
             default_schema: "information_schema".into(),
-            server_version: "8.0.11".into(),
+            server_version: FALLBACK_VERSION.into(),
+            server_version_by_interface: Vec::new(),
             default_authentication_plugin: "mysql_native_password".into(),
             default_charset: "utf8mb4".into(),
             default_collation_connection: String::new(),

@@ -14,6 +14,7 @@ use tokio::sync::broadcast;
 use crate::config::{Placement, Protocol, RuntimeConfig, RuntimeState, ServerAddress};
 use crate::explain::{self, ExplainQuery, ExplainStep};
 use crate::fence::Fence;
+use crate::logins::ServerVersions;
 use crate::pool::WriteStall;
 use crate::probe::Prober;
 use crate::stats::digests::merge;
@@ -164,6 +165,12 @@ impl DataPlane {
     /// Closes idle connections to a PostgreSQL database, as another node asks.
     pub async fn vacate(&self, database: String) {
         self.plane.shared.vacate_here(database, None).await;
+    }
+
+    /// How MySQL servers have greeted this node.
+    #[must_use]
+    pub fn server_versions(&self) -> &ServerVersions {
+        &self.plane.shared.logins.versions
     }
 
     /// The configuration in force.

@@ -161,7 +161,8 @@ fn answered(scan: &StatementFacts) -> Option<ExplainStep> {
         }
         MysqlCommand::Use(_) | MysqlCommand::Set(_) | MysqlCommand::Kill { .. } => return None,
         MysqlCommand::EndTransaction => ("no transaction is open", "OK"),
-        MysqlCommand::Select(..) | MysqlCommand::InternalSession => ("known to the session", "one row"),
+        MysqlCommand::Select(..) | MysqlCommand::TlsStatus(_) | MysqlCommand::InternalSession => ("known to the session", "one row"),
+        MysqlCommand::ProcessList { .. } => ("known to the node", "the sessions of the user"),
     };
     Some(ExplainStep::new("answer", "applied", detail, effect))
 }

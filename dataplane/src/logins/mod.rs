@@ -14,6 +14,7 @@
 //! (`accounts`), and a refusal comes so long after the client's last word as if the dearest check had been made.
 
 pub(crate) mod accounts;
+pub(crate) mod versions;
 
 use std::collections::HashMap;
 use std::sync::atomic::AtomicU64;
@@ -28,6 +29,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use zeroize::Zeroizing;
 
 pub(crate) use accounts::{Account, Secret};
+pub use versions::ServerVersions;
 
 use crate::names::NameCache;
 use crate::tls::KnownServers;
@@ -57,6 +59,8 @@ pub(crate) struct Logins {
     pub(crate) names: [NameCache; 2],
     /// Who may read passwords.
     pub(crate) known_servers: KnownServers,
+    /// How MySQL servers have greeted.
+    pub(crate) versions: ServerVersions,
     /// How often clients have changed what new PostgreSQL sessions begin with (`ALTER ROLE … SET`).
     pub(crate) new_defaults: AtomicU64,
 }

@@ -16,6 +16,7 @@ use super::sessions::Sessions;
 use crate::config::Protocol;
 use crate::origin::Origin;
 use crate::pool::AcquireError;
+use crate::routing::statement_cache::KnownStatement;
 
 /// What a session is told from outside. `Kill` and `Drain` stay set; `KillQuery` is taken by who sees it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -79,6 +80,8 @@ pub struct SessionEntry {
     pub timer: Timer,
     /// Since login.
     origin: RefCell<Option<Arc<Origin>>>,
+    /// For SHOW PROCESSLIST (MySQL): the tick since which it runs this statement, or none.
+    pub(crate) activity: RefCell<(u64, Option<Rc<KnownStatement>>)>,
     /// Ends its statement for whoever has it (PostgreSQL).
     pub(crate) cancel_key: Cell<Option<[u8; 4]>>,
 }
@@ -93,6 +96,7 @@ impl SessionEntry {
             holder: Rc::default(),
             timer: ticker.timer(),
             origin: RefCell::default(),
+            activity: RefCell::default(),
             cancel_key: Cell::new(None),
         }
     }
@@ -157,6 +161,11 @@ impl SessionEntry {
     /// The session is, or has become, that of `origin`.
     pub(crate) fn set_origin(&self, origin: &Arc<Origin>) {
         *self.origin.borrow_mut() = Some(Arc::clone(origin));
+    }
+
+    /// Who has logged in here.
+    pub(crate) fn origin(&self) -> Option<Arc<Origin>> {
+        self.origin.borrow().clone()
     }
 
     /// Whether `user` has logged in here.

@@ -128,6 +128,11 @@ impl Sessions {
         entry.map_or(KillOutcome::NoSession, |entry| entry.kill(&request.authority))
     }
 
+    /// What `describe` says of each session.
+    pub(crate) fn collect<T>(&self, describe: impl Fn(&SessionEntry) -> Option<T>) -> Vec<T> {
+        self.entries.borrow().values().filter_map(|entry| describe(entry)).collect()
+    }
+
     /// Tells something to all sessions that are `meant`.
     pub(crate) fn signal_all(&self, signal: Signal, meant: impl Fn(&SessionEntry) -> bool) {
         let entries: Vec<_> = self.entries.borrow().values().filter(|entry| meant(entry)).cloned().collect();

@@ -204,8 +204,8 @@ fn ids_and_idle_times_are_the_client_s() {
         one.until_eof();
     }
     assert_eq!(ids[0], ids[1]);
-    for sql in [format!("KILL {}; SELECT 1", ids[0]), "KILL CONNECTION_ID()".into(), "DO 1; KILL 1".into()] {
-        two.query(&sql);
+    for sql in ["KILL CONNECTION_ID()", "DO 1; KILL 1"] {
+        two.query(sql);
         assert_eq!(two.error(), 1235, "{sql}");
     }
     two.query(&format!("KILL HARD CONNECTION {}", ids[0]));

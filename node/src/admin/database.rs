@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use quorumsql_dataplane::config::FALLBACK_VERSION;
+
 use super::context::Context;
 use super::error::handler_error;
 use super::read::Audience;
@@ -31,7 +33,9 @@ impl Database for AdminDatabase {
         let off = |name: &str| matches!(value_or_default(&values, name), "false" | "0");
         match face {
             Face::Mysql => Parameters {
-                server_version: value("mysql-server_version"),
+                server_version: Some(value("mysql-server_version"))
+                    .filter(|set| !set.is_empty())
+                    .unwrap_or_else(|| FALLBACK_VERSION.into()),
                 default_plugin: value("mysql-default_authentication_plugin"),
                 plain: off("mysql-have_ssl"),
                 access_denied_prefix: "ProxySQL Error: ",

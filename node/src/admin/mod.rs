@@ -27,6 +27,7 @@ mod show;
 mod tables;
 pub(crate) mod validate;
 mod variables;
+mod versions;
 
 use std::sync::Arc;
 

@@ -18,6 +18,7 @@ use super::read::{Audience, Query, describe_query, execute};
 use super::running::Owner;
 use super::show::show;
 use super::variables::{decided_by_the_bootstrap_file, milliseconds, value_or_default};
+use super::versions;
 use super::{freshness, masking, rewrite};
 use crate::sql_server::functions::ClientFacts;
 use crate::sql_server::lexer::{Kind, tokens};
@@ -249,7 +250,8 @@ impl AdminSession {
         let op = Op::LayerCopy(LayerCopy { modules: modules.clone(), from, to, if_revision, dry_run, force, comment, seen, conflicts });
         let committed = self.submit(op).await?;
         if to == Layer::Runtime && !dry_run {
-            self.context.facts.load_warnings(&modules).into_iter().for_each(|warning| self.warn(warning));
+            let mixed = versions::mixed_products(&self.context, &modules).await;
+            self.context.facts.load_warnings(&modules).into_iter().chain(mixed).for_each(|warning| self.warn(warning));
         }
         Ok(done(Done { info: committed.info, ..Done::default() }))
     }

@@ -1,6 +1,8 @@
 //! What a LOAD of variables must hold beyond type and range, which the state machine checks itself. Rows of servers, users
 //! and rules are checked by `runtime`, which must be able to use them.
 
+use std::collections::BTreeMap;
+
 use quorumsql_raft::command::{TableRows, Value};
 use quorumsql_raft::tables::Schema;
 use quorumsql_wire::mysql::charset;
@@ -23,6 +25,9 @@ pub(crate) fn global_variables(table: &TableRows) -> Result<(), String> {
     }
     if let Some(name) = value("mysql-default_collation_connection").filter(|name| !is_collation(name)) {
         return Err(refusal("mysql-default_collation_connection", &format!("'{name}' is no known collation")));
+    }
+    if value("mysql-server_version_by_interface").is_some_and(|json| !json.is_empty() && !is_versions(json)) {
+        return Err(refusal("mysql-server_version_by_interface", r#"must be JSON such as {"0.0.0.0:6033": "8.4.0"}"#));
     }
     let admin = value("admin-admin_credentials");
     for (name, list) in [("admin-admin_credentials", admin), ("admin-stats_credentials", value("admin-stats_credentials"))] {
@@ -58,6 +63,14 @@ pub(crate) fn without_effect(table: &TableRows) -> Vec<String> {
     });
     let others = (!others.is_empty()).then(|| format!("stored, and without effect in this version: {}", others.join(", ")));
     ciphers.chain(others).collect()
+}
+
+/// Listeners with their versions.
+fn is_versions(json: &str) -> bool {
+    let is_pair = |(listener, version): (&String, &String)| {
+        listener.contains([':', '/']) && version.starts_with(|first: char| first.is_ascii_digit())
+    };
+    serde_json::from_str::<BTreeMap<String, String>>(json).is_ok_and(|versions| versions.iter().all(is_pair))
 }
 
 /// Servers know `utf8mb3_…` as `utf8_…` too.

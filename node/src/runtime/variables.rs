@@ -131,6 +131,11 @@ pub(crate) fn dataplane(from: &Prefixed<'_>, protocol: Protocol) -> Variables {
         max_allowed_packet: from.number("max_allowed_packet", d.max_allowed_packet),
         default_schema: text("default_schema", d.default_schema),
         server_version: text("server_version", d.server_version),
+        server_version_by_interface: from
+            .text("server_version_by_interface")
+            .and_then(|json| serde_json::from_str::<BTreeMap<_, _>>(json).ok())
+            .map(Vec::from_iter)
+            .unwrap_or_default(),
         default_authentication_plugin: text("default_authentication_plugin", d.default_authentication_plugin),
         default_charset: text(charset, d.default_charset),
         default_collation_connection: text("default_collation_connection", d.default_collation_connection),

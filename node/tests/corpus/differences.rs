@@ -14,7 +14,6 @@ struct Allowed {
 const ALLOWED: &[Allowed] = &[
     Allowed { key: "connection_id", reason: "the node numbers its clients itself (slot << 24 | counter)" },
     Allowed { key: "backend_pid", reason: "the node numbers its clients itself (slot << 24 | counter)" },
-    Allowed { key: "server_charset", reason: "the greeting has the node's default character set; clients choose their own at login" },
     Allowed {
         key: "server_capabilities",
         reason: "the node offers its own set: no MariaDB extensions, no compression, no query attributes",

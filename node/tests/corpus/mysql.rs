@@ -28,19 +28,17 @@ fn drivers() -> Vec<Driver> {
 #[test]
 fn every_driver_sees_mariadb_through_a_node_as_it_is() {
     let server = MariaDb::start(1, &[]);
-    let version = format!("5.5.5-{}", server.root("SELECT VERSION()").trim());
-    same("mariadb", server.port, &server.address(), &version);
+    same("mariadb", server.port, &server.address());
 }
 
 #[test]
 fn every_driver_sees_mysql_9_through_a_node_as_it_is() {
     let server = Mysql9::start(1, &[]);
-    let version = server.root("SELECT VERSION()");
-    same("mysql9", server.port, &server.address(), version.trim());
+    same("mysql9", server.port, &server.address());
 }
 
-fn same(server: &str, port: u16, address: &str, version: &str) {
-    let node = Node::mysql(address, version).with_one_connection();
+fn same(server: &str, port: u16, address: &str) {
+    let node = Node::mysql(address).with_one_connection();
     let ends = Ends { server, direct: Target::server(port), through: node.target() };
     driver::compare(&drivers(), include_str!("cases/mysql.json"), &ends);
 }

@@ -27,19 +27,20 @@ pub(crate) struct Node {
 
 impl Node {
     /// A node in front of a MySQL or MariaDB server.
-    pub(crate) fn mysql(server: &str, version: &str) -> Self {
-        Self::start("mysql", 6033, server, version)
+    pub(crate) fn mysql(server: &str) -> Self {
+        Self::start("mysql", 6033, server)
     }
 
     /// A node in front of a PostgreSQL server.
     pub(crate) fn pgsql(server: &str, version: &str) -> Self {
-        Self::start("pgsql", 6133, server, version)
+        let node = Self::start("pgsql", 6133, server);
+        node.set(&[("server_version", version)]);
+        node
     }
 
-    fn start(protocol: &'static str, port: u16, server: &str, version: &str) -> Self {
+    fn start(protocol: &'static str, port: u16, server: &str) -> Self {
         let node = Self { demo: Demo::start(1, &[&format!("--{protocol}"), server]), protocol, port };
         node.administer(&[format!("DELETE FROM {protocol}_query_rules"), format!("LOAD {protocol} QUERY RULES TO RUNTIME FORCE")]);
-        node.set(&[("server_version", version)]);
         node
     }
 

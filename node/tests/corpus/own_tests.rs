@@ -43,14 +43,13 @@ fn listed() -> impl Iterator<Item = Listed> {
 #[test]
 fn go_sql_driver_passes_its_tests_on_mariadb_through_a_node() {
     let server = MariaDb::start(1, &["--max-allowed-packet=4M"]);
-    let version = format!("5.5.5-{}", server.root("SELECT VERSION()").trim());
-    same(&[GO_SQL_DRIVER], server.port, &Node::mysql(&server.address(), &version));
+    same(&[GO_SQL_DRIVER], server.port, &Node::mysql(&server.address()));
 }
 
 #[test]
 fn go_sql_driver_passes_its_tests_on_mysql_9_through_a_node() {
     let server = Mysql9::start(1, &["--max-allowed-packet=4M", "--local-infile=1"]);
-    same(&[GO_SQL_DRIVER], server.port, &Node::mysql(&server.address(), server.root("SELECT VERSION()").trim()));
+    same(&[GO_SQL_DRIVER], server.port, &Node::mysql(&server.address()));
 }
 
 #[test]

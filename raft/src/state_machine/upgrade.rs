@@ -21,7 +21,11 @@ pub(crate) fn migrate(context: &mut Context<'_>, op: &pb::Migrate) -> Result<App
         return Ok(ApplyResult::ok(context.index));
     }
     let before = hash::runtime_summary(context.connection)?;
+    let from = context.meta.schema_version;
     lay_out(context, op.to)?;
+    if from < 3 {
+        clear_old_server_version(context)?;
+    }
     add_variables(context, &op.variables)?;
     let modules: Vec<&str> = context.schema().modules.iter().map(|module| module.name).collect();
     let revision = context.new_revision(before, modules.join(","));
@@ -39,6 +43,18 @@ pub(crate) fn lay_out(context: &mut Context<'_>, version: u32) -> Result<(), Sto
     schema::migrate(context.connection, context.schema(), to)?;
     context.meta.schema_version = version;
     context.changes.hashes = hash::renew(context.connection, to)?;
+    Ok(())
+}
+
+/// Before version 3 the default of `mysql-server_version` was 8.0.11. Who has kept it gets the new one: empty, which follows the servers.
+fn clear_old_server_version(context: &mut Context<'_>) -> Result<(), StorageError> {
+    let Some(table) = context.schema().table("global_variables") else { return Ok(()) };
+    let [old, new] = ["8.0.11", ""].map(|value| vec![Value::Text("mysql-server_version".into()), Value::Text(value.into())]);
+    for layer in LAYERS {
+        if row::fetch(context.connection, table, layer, &old[..1])?.as_ref() == Some(&old) {
+            context.change_row(table, layer, Some(old.clone()), Some(new.clone()))?;
+        }
+    }
     Ok(())
 }
 

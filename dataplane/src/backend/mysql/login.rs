@@ -49,11 +49,12 @@ pub(crate) async fn log_in(
     login: &ServerLogin,
     client: Capabilities,
 ) -> Result<LoggedIn, ConnectError> {
-    let mut link = target.connect(Protocol::Mysql).await?;
+    let mut link = target.connect(Protocol::Mysql).await.inspect_err(|_| target.logins.versions.note_silent(target.address))?;
     let mut packets = Packets::new(&mut link, MAX_LOGIN_PACKET);
     let payload = packets.read().await?;
     refuse(&payload)?;
     let greeting = Greeting::decode(&payload).map_err(protocol)?;
+    target.logins.versions.note(target.address, &greeting);
     let capabilities = negotiate(&greeting, client)?;
     let product = Product::of(&greeting.server_version);
     let charset = handshake_id(login.charset, product);
@@ -95,7 +96,7 @@ pub(super) async fn connect(
     key: &PoolKey,
     login: &ServerLogin,
 ) -> Result<Backend, ConnectError> {
-    let client = Capabilities(u32::try_from(key.parts().capabilities).unwrap_or_default());
+    let client = Capabilities(key.parts().capabilities);
     let LoggedIn { link, thread_id, product, capabilities, status } =
         log_in(LoginTarget::of_worker(worker, server), &key.parts().user, login, client & KEY_CAPABILITIES).await?;
     let mut backend = Backend {
@@ -167,6 +168,11 @@ impl Backend {
 
 fn negotiate(greeting: &Greeting, client: Capabilities) -> Result<Capabilities, ConnectError> {
     let missing = client.without(greeting.capabilities);
+    if missing.contains(Capabilities::EXTENDED_METADATA) {
+        let text =
+            format!("the client was greeted as by MariaDB and uses its extended metadata, which server {} lacks", greeting.server_version);
+        return Err(ConnectError::Unusable(text));
+    }
     // The form of every answer depends on these: they cannot be left out quietly.
     if missing.0 & (Capabilities::DEPRECATE_EOF.0 | Capabilities::MULTI_STATEMENTS.0) != 0 {
         let text = format!("server {} lacks capabilities that the client uses: {:#x}", greeting.server_version, missing.0);

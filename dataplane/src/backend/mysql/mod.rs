@@ -20,6 +20,7 @@ use quorumsql_wire::mysql::{Capabilities, Status};
 use tokio::sync::oneshot;
 
 use crate::config::{Protocol, Server};
+use crate::logins::versions::is_mariadb;
 use crate::pool::{ConnectError, Dialect, Evidence, LastWord, PoolKey, WorkerResources};
 use prepared::PreparedStatements;
 use settings::Settings;
@@ -36,7 +37,8 @@ pub(crate) const KEY_CAPABILITIES: Capabilities = Capabilities(
         | Capabilities::MULTI_STATEMENTS.0
         | Capabilities::MULTI_RESULTS.0
         | Capabilities::PS_MULTI_RESULTS.0
-        | Capabilities::DEPRECATE_EOF.0,
+        | Capabilities::DEPRECATE_EOF.0
+        | Capabilities::EXTENDED_METADATA.0,
 );
 
 /// MySQL and MariaDB for the pool.
@@ -70,7 +72,7 @@ pub(crate) enum Product {
 impl Product {
     /// As the version of its greeting says.
     pub(crate) fn of(server_version: &str) -> Self {
-        if server_version.contains("MariaDB") { Self::Mariadb } else { Self::Mysql }
+        if is_mariadb(server_version) { Self::Mariadb } else { Self::Mysql }
     }
 }
 

@@ -22,13 +22,7 @@ impl MysqlSession {
         let limit = config.side(Protocol::Mysql).variables.max_allowed_packet as usize;
         match self.commands.next(limit, self.ctx.chunks()) {
             Ok(None) => None,
-            Ok(Some(request)) => {
-                self.session.forget_kill_query();
-                if self.held.as_ref().is_some_and(PooledConnection::is_cut) && self.lose_held() == Next::End {
-                    return Some(Next::End);
-                }
-                Some(self.command(request, config))
-            }
+            Ok(Some(request)) => Some(self.begin_command(request, config)),
             Err(WireError::TooLong { .. }) => Some(self.refuse_packet()),
             Err(_) => Some(self.end()),
         }
@@ -40,7 +34,11 @@ impl MysqlSession {
         self.end()
     }
 
-    fn command(&mut self, request: Request, config: Rc<Snapshot>) -> Next {
+    pub(super) fn begin_command(&mut self, request: Request, config: Rc<Snapshot>) -> Next {
+        self.session.forget_kill_query();
+        if self.held.as_ref().is_some_and(PooledConnection::is_cut) && self.lose_held() == Next::End {
+            return Next::End;
+        }
         let sequence = request.sequence;
         let Ok(command) = Command::decode(request.payload()) else {
             if request.payload().first().copied().is_some_and(is_silent) {
@@ -50,11 +48,12 @@ impl MysqlSession {
         };
         match command {
             Command::Query(_) => self.query(request, config),
-            Command::Execute { statement, .. } => self.execute(request, statement, config),
+            Command::Execute { statement, .. } => self.execute(request, self.state.statements.resolve(statement), config),
             Command::Prepare(_) => self.prepare(request, config),
             Command::CloseStatement(id) => self.close_statement(id),
             Command::SendLongData { statement, parameter, data } => {
                 let limit = config.side(Protocol::Mysql).variables.max_allowed_packet as usize;
+                let statement = self.state.statements.resolve(statement);
                 let is_known = self.state.statements.get(statement).is_some();
                 if is_known && !self.state.long_data.add(statement, parameter, data, limit) { self.refuse_packet() } else { Next::Wait }
             }
@@ -80,7 +79,7 @@ impl MysqlSession {
             }
             Command::ResetConnection => self.begin(Task::ResetSession(sequence)),
             Command::ChangeUser(_) => self.begin(Task::ChangeUser(request)),
-            Command::ProcessKill(id) => self.begin(Task::Kill { id, query_only: false, sequence }),
+            Command::ProcessKill(id) => self.begin(Task::Kill { id, query_only: false, sequence, rest: None }),
             Command::SetOption(_) | Command::Other(_) => self.send_error(sequence, error_code::UNKNOWN_COMMAND, "Unknown command"),
         }
     }

@@ -7,6 +7,7 @@ use quorumsql_wire::mysql::error_code;
 use tokio::sync::oneshot;
 
 use super::MysqlSession;
+use super::packet::Request;
 use crate::backend::mysql::call::BrokenBackend;
 use crate::backend::mysql::{Backend, Mysql};
 use crate::backend::{AckWait, stop_in_background};
@@ -25,11 +26,18 @@ pub(super) enum KillTarget {
 }
 
 impl MysqlSession {
-    /// KILL, COM_PROCESS_KILL.
-    pub(super) async fn kill(&mut self, id: u32, query_only: bool, sequence: u8) -> Next {
+    /// KILL, COM_PROCESS_KILL. The `rest` of its text runs if it succeeds and leaves this session alone.
+    pub(super) async fn kill(&mut self, id: u32, query_only: bool, sequence: u8, rest: Option<Request>) -> Next {
         let authority = KillAuthority::User { name: self.identity.user.name.clone(), query_only };
         match self.ctx.shared().kill(KillRequest { session: id, authority }).await {
-            KillOutcome::Killed => self.send_ok(sequence, ""),
+            KillOutcome::Killed => match rest {
+                None => self.send_ok(sequence, ""),
+                Some(_) if id == self.session.id() => self.send_error(sequence, error_code::INTERRUPTED, "Query execution was interrupted"),
+                Some(rest) => {
+                    self.send_ok_before_more(sequence);
+                    self.begin_command(rest, self.ctx.config())
+                }
+            },
             KillOutcome::Denied => self.send_error(sequence, error_code::KILL_DENIED, format!("You are not owner of thread {id}")),
             KillOutcome::NoSession => self.send_error(sequence, error_code::NO_SUCH_THREAD, format!("Unknown thread id: {id}")),
         }

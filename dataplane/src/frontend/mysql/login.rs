@@ -7,8 +7,9 @@ use quorumsql_io::Link;
 use quorumsql_wire::mysql::error_code;
 use quorumsql_wire::mysql::handshake::{CACHING_SHA2, Greeting, HandshakeResponse, NATIVE, Scramble, SslRequest, new_scramble};
 use quorumsql_wire::mysql::server_auth::{FirstReply, Proof};
-use quorumsql_wire::mysql::{Capabilities, ErrPacket, OkPacket, Status, charset};
+use quorumsql_wire::mysql::{Capabilities, ErrPacket, OkPacket, Status};
 
+use super::greeting::{ServerProfile, profile};
 use super::packet::CommandReader;
 use super::proof::{AuthOccasion, Refusal, prove, read_payload};
 use super::reply::send_packets;
@@ -61,15 +62,20 @@ impl ClientLogin {
         let variables = Arc::clone(&self.config.side(Protocol::Mysql).variables);
         let offered = if variables.default_authentication_plugin == CACHING_SHA2 { CACHING_SHA2 } else { NATIVE };
         let scramble = new_scramble().ok()?;
-        self.greet(&variables, offered, scramble);
+        let profile = profile(&self.ctx, &variables, self.wire.link.local_addr()).await;
+        self.greet(&profile, offered, scramble);
         let mut payload = self.wire.read().await?;
         if let (Some(tls), Some(_)) = (&self.config.side(Protocol::Mysql).client_tls, SslRequest::decode(&payload)) {
             accept_tls(&mut self.wire.link, tls, &self.ctx, Protocol::Mysql).await.ok()?;
             payload = self.wire.read().await?;
         }
-        let Ok(response) = HandshakeResponse::decode(&payload) else {
+        let Ok(mut response) = HandshakeResponse::decode(&payload) else {
             return self.refuse((error_code::HANDSHAKE, "Bad handshake".into()));
         };
+        response.capabilities = response.capabilities & profile.capabilities;
+        if response.charset == 0 {
+            response.charset = profile.collation;
+        }
         let account = self.config.account(Protocol::Mysql, &String::from_utf8_lossy(response.user), &self.ctx.shared().logins.secret);
         let first = FirstReply {
             offered,
@@ -97,16 +103,16 @@ impl ClientLogin {
         }
     }
 
-    fn greet(&mut self, variables: &Variables, offered: &str, scramble: Scramble) {
+    fn greet(&mut self, profile: &ServerProfile, offered: &str, scramble: Scramble) {
         let greeting = Greeting {
-            server_version: variables.server_version.clone(),
+            server_version: profile.version.clone(),
             connection_id: self.session.id(),
             scramble,
             capabilities: match self.config.side(Protocol::Mysql).client_tls {
-                Some(_) => Capabilities::SERVER_DEFAULT.with(Capabilities::SSL),
-                None => Capabilities::SERVER_DEFAULT,
+                Some(_) => profile.capabilities.with(Capabilities::SSL),
+                None => profile.capabilities,
             },
-            charset: default_charset(variables),
+            charset: profile.collation,
             status: Status::AUTOCOMMIT,
             plugin: offered.to_owned(),
         };
@@ -144,11 +150,11 @@ impl ClientLogin {
         (place, user_place): (Permit, Permit),
     ) -> Box<MysqlSession> {
         let schema = first_schema(response.schema, &user, variables);
-        let mut capabilities = response.capabilities & Capabilities::SERVER_DEFAULT;
+        let mut capabilities = response.capabilities;
         if capabilities.contains(Capabilities::MULTI_STATEMENTS) {
             capabilities = capabilities.with(Capabilities::MULTI_RESULTS);
         }
-        let charset = if response.charset == 0 { default_charset(variables) } else { response.charset };
+        let charset = response.charset;
         let Self { wire, session, ctx, .. } = self;
         let identity = Identity { _place: place, user_place, user };
         session.logged_in();
@@ -193,14 +199,6 @@ pub(super) fn first_schema(asked: Option<&[u8]>, user: &User, variables: &Variab
 
 /// What connections must be like for this client.
 pub(super) fn pool_key(pool: &Pool<Mysql>, user: &str, capabilities: Capabilities) -> PoolKey {
-    let capabilities = u64::from((capabilities & KEY_CAPABILITIES).0);
+    let capabilities = (capabilities & KEY_CAPABILITIES).0;
     pool.key(KeyParts { user: user.to_owned(), capabilities, ..KeyParts::default() })
-}
-
-/// The collation id of greetings, and of clients that name none: `default_collation_connection`, else that of `default_charset`.
-fn default_charset(variables: &Variables) -> u8 {
-    charset::collation_id(&variables.default_collation_connection)
-        .or_else(|| charset::default_collation_id(&variables.default_charset.to_ascii_lowercase()))
-        .and_then(|id| u8::try_from(id).ok())
-        .unwrap_or(charset::UTF8_GENERAL_CI)
 }

@@ -13,6 +13,7 @@ pub(crate) mod affinity;
 mod commands;
 mod execute;
 mod failover;
+mod greeting;
 mod internal;
 mod kill;
 mod login;
@@ -23,6 +24,7 @@ mod relay;
 mod reply;
 mod run;
 mod settle;
+mod show;
 mod state;
 mod statement;
 mod statements;
@@ -120,6 +122,12 @@ enum Task {
         id: u32,
         query_only: bool,
         sequence: u8,
+        /// The statements behind it in its text.
+        rest: Option<packet::Request>,
+    },
+    ShowProcesses {
+        full: bool,
+        sequence: u8,
     },
     ChangeUser(packet::Request),
     ResetSession(u8),
@@ -173,7 +181,8 @@ impl Session for MysqlSession {
             Task::Run(unit, server) => self.prepare_and_send(unit, server).await,
             Task::Ask(running, changed) => self.ask_for_changes(running, changed).await,
             Task::GiveBack(server) => self.give_back(server).await,
-            Task::Kill { id, query_only, sequence } => self.kill(id, query_only, sequence).await,
+            Task::Kill { id, query_only, sequence, rest } => self.kill(id, query_only, sequence, rest).await,
+            Task::ShowProcesses { full, sequence } => self.show_processes(full, sequence).await,
             Task::ChangeUser(request) => self.change_user(&request).await,
             Task::ResetSession(sequence) => self.reset_session(sequence).await,
             Task::End => {
@@ -212,6 +221,7 @@ impl MysqlSession {
 
     /// The wait for the next command begins, or for the rest of one.
     fn rest(&mut self) {
+        self.session.activity.replace((self.ctx.ticker().now(), None));
         self.session.timer.arm(self.idle_limit());
     }
 

@@ -3,8 +3,9 @@
 use std::borrow::Cow;
 
 use quorumsql_io::{Chunk, ChunkPool};
-use quorumsql_wire::mysql::WireError;
+use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::packet::{HEADER_LEN, decode_packet};
+use quorumsql_wire::mysql::{PacketWriter, WireError};
 
 /// A command as it came, headers included.
 pub(super) struct Request {
@@ -14,9 +15,18 @@ pub(super) struct Request {
     joined: Option<Vec<u8>>,
     /// Sequence id of the answer's first packet.
     pub(super) sequence: u8,
+    /// The same as a server counts, which has only seen `raw`.
+    pub(super) server_sequence: u8,
 }
 
 impl Request {
+    /// A COM_QUERY of one packet for the rest of a text, whose answer goes on with `sequence`.
+    pub(super) fn rest(sql: &[u8], sequence: u8) -> Self {
+        let mut raw = Vec::new();
+        PacketWriter::new(&mut raw, 0).payload(&[&[byte::QUERY], sql].concat());
+        Self { raw: Chunk::from_vec(raw), joined: None, sequence, server_sequence: 1 }
+    }
+
     /// The payload.
     pub(super) fn payload(&self) -> &[u8] {
         self.joined.as_deref().unwrap_or(&self.raw[HEADER_LEN..])
@@ -48,7 +58,7 @@ impl CommandReader {
         };
         let (consumed, sequence) = (packet.consumed, packet.sequence.wrapping_add(1));
         let joined = if let Cow::Owned(payload) = packet.payload { Some(payload) } else { None };
-        Ok(Some(Request { raw: self.split(chunk, consumed, chunks), joined, sequence }))
+        Ok(Some(Request { raw: self.split(chunk, consumed, chunks), joined, sequence, server_sequence: sequence }))
     }
 
     /// The first `length` bytes. The shorter part is copied, so that a thousand small commands in one read cost one read.

@@ -1,14 +1,28 @@
 //! Answers of our own to a client. Nobody waits until it has read them: the loop takes no further command while they pile up.
 
 use quorumsql_io::Link;
-use quorumsql_wire::mysql::column::{Column, End, flag, write_columns, write_text_row};
+use quorumsql_wire::mysql::column::{Column, End, flag, write_binary_row, write_columns, write_text_row};
 use quorumsql_wire::mysql::error_code::ErrorCode;
+use quorumsql_wire::mysql::params::Value;
 use quorumsql_wire::mysql::{ErrPacket, OkPacket, PacketWriter, Status};
 use quorumsql_wire::sql::{MysqlCommand, MysqlSet, SessionValue};
 
+use super::packet::Request;
+use super::run::ServerCommand;
+use super::show::tls_status;
 use super::{MysqlSession, Task};
 use crate::config::Protocol;
 use crate::frontend::drive::Next;
+
+/// Longest text that may begin with a KILL: what stands behind each KILL is read anew.
+const MAX_KILL_TEXT: usize = 16 << 10;
+
+/// How rows are written: for COM_QUERY, or for COM_STMT_EXECUTE.
+#[derive(Clone, Copy)]
+pub(super) enum RowFormat {
+    Text,
+    Binary,
+}
 
 /// Sends packets that `fill` writes, the first with `sequence`; how many bytes. A broken client shows at the next receive.
 pub(super) fn send_packets(link: &mut Link, sequence: u8, fill: impl FnOnce(&mut PacketWriter<'_>)) -> usize {
@@ -19,7 +33,7 @@ pub(super) fn send_packets(link: &mut Link, sequence: u8, fill: impl FnOnce(&mut
 }
 
 /// What a function returns.
-fn number(name: &str) -> Column {
+pub(super) fn number(name: &str) -> Column {
     Column { flags: flag::NOT_NULL | flag::BINARY, ..Column::integer(name) }
 }
 
@@ -65,18 +79,44 @@ impl MysqlSession {
         self.send(sequence, |packets| packets.payload(payload))
     }
 
-    /// One value.
-    fn send_value(&mut self, sequence: u8, column: Column, value: &str) -> Next {
+    /// OK for a statement that is not the last of its text.
+    pub(super) fn send_ok_before_more(&mut self, sequence: u8) {
+        let ok = OkPacket { status: self.status().with(Status::MORE_RESULTS), ..OkPacket::default() };
+        let _ = self.send(sequence, |packets| packets.packet(|out| ok.encode(0, out)));
+    }
+
+    /// A result set.
+    pub(super) fn send_rows<const N: usize>(
+        &mut self,
+        sequence: u8,
+        format: RowFormat,
+        columns: &[Column; N],
+        rows: &[[Option<String>; N]],
+    ) -> Next {
         let (capabilities, status) = (self.capabilities, self.status());
+        self.state.note_counts(None, Some(rows.len() as u64));
         self.send(sequence, |packets| {
-            write_columns(&[column], capabilities, status, packets);
-            write_text_row([Some(value.as_bytes())], packets);
+            write_columns(columns, capabilities, status, packets);
+            for row in rows {
+                let texts = row.each_ref().map(|text| text.as_deref().map(str::as_bytes));
+                match format {
+                    RowFormat::Text => write_text_row(texts, packets),
+                    RowFormat::Binary => write_binary_row(columns, &texts.map(|text| text.map_or(Value::Null, Value::Bytes)), packets),
+                }
+            }
             End { status, warnings: 0 }.write(capabilities, packets);
         })
     }
 
     /// Answers what needs no server (mysql-dataplane 3.2, 3.3); `None` = a server must.
-    pub(super) fn answer_here(&mut self, command: &MysqlCommand, sequence: u8) -> Option<Next> {
+    pub(super) fn answer_here(&mut self, command: &MysqlCommand, sent_as: &ServerCommand, sql: &[u8], sequence: u8) -> Option<Next> {
+        let format = match (sent_as, command) {
+            (ServerCommand::Query, _) => RowFormat::Text,
+            (ServerCommand::Execute { .. }, MysqlCommand::TlsStatus(_) | MysqlCommand::Select(SessionValue::ConnectionId, _)) => {
+                RowFormat::Binary
+            }
+            _ => return None,
+        };
         let next = match command {
             MysqlCommand::Set(MysqlSet::Settings(changes)) if !changes.asks && self.held.is_none() => {
                 self.state.apply(changes);
@@ -93,14 +133,24 @@ impl MysqlSession {
                     SessionValue::RowCount => (number(name), self.state.row_count.to_string()),
                     SessionValue::VersionComment => (Column::text(name), "(ProxySQL)".to_owned()),
                 };
-                self.send_value(sequence, column, &value)
+                return Some(self.send_rows(sequence, format, &[column], &[[Some(value)]]));
             }
-            MysqlCommand::InternalSession => self.send_value(sequence, Column::text("session_info"), &self.internal_session()),
-            MysqlCommand::Kill { id, query_only } => self.begin(Task::Kill { id: *id, query_only: *query_only, sequence }),
+            MysqlCommand::InternalSession => {
+                return Some(self.send_rows(sequence, format, &[Column::text("session_info")], &[[Some(self.internal_session())]]));
+            }
+            MysqlCommand::TlsStatus(variable) => {
+                let row = [variable.name().to_owned(), tls_status(&self.link, *variable).unwrap_or_default()].map(Some);
+                return Some(self.send_rows(sequence, format, &["Variable_name", "Value"].map(Column::text), &[row]));
+            }
+            MysqlCommand::ProcessList { full } => self.begin(Task::ShowProcesses { full: *full, sequence }),
+            MysqlCommand::Kill { rest: Some(_), .. } if !self.state.settings.multi_statements || sql.len() > MAX_KILL_TEXT => return None,
+            MysqlCommand::Kill { id, query_only, rest } => {
+                let rest = rest.map(|start| Request::rest(&sql[start..], sequence.wrapping_add(1)));
+                self.begin(Task::Kill { id: *id, query_only: *query_only, sequence, rest })
+            }
             MysqlCommand::Use(_) | MysqlCommand::Set(_) | MysqlCommand::EndTransaction => return None,
         };
-        let is_row = matches!(command, MysqlCommand::Select(..) | MysqlCommand::InternalSession);
-        self.state.note_counts((!is_row).then_some(0), is_row.then_some(1));
+        self.state.note_counts(Some(0), None);
         Some(next)
     }
 }

@@ -278,7 +278,7 @@ impl MysqlSession {
             return self.keep_or_release(server);
         }
         let sequence = unit.request.sequence;
-        let mut answer_sequence = sequence;
+        let mut answer_sequence = unit.request.server_sequence;
         match &unit.command {
             ServerCommand::Execute { id, types_follow } => {
                 if let Some(statement) = self.state.statements.get(*id) {

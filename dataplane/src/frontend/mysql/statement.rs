@@ -38,6 +38,7 @@ impl MysqlSession {
     /// Routes a statement, and answers it or runs it.
     pub(super) fn statement(&mut self, request: Request, command: ServerCommand, facts: Rc<KnownStatement>, config: Rc<Snapshot>) -> Next {
         let variables = config.variables(Protocol::Mysql);
+        self.session.activity.replace((self.ctx.ticker().now(), Some(Rc::clone(&facts))));
         let started = (command.runs() && variables.query_digests).then(micros);
         let prepared = command.statement(&self.state).map(|statement| Arc::clone(&statement.text));
         let sql = prepared.as_ref().map_or_else(|| &request.payload()[1..], |text| &text.sql);
@@ -110,11 +111,10 @@ impl MysqlSession {
         }
         let input = RuleInput { origin: &self.state.origin, digest: facts.digest, digest_text: &facts.digest_text, sql };
         let rules = self.ctx.evaluate(config, Protocol::Mysql, &input, facts);
-        if matches!(command, ServerCommand::Query)
-            && let Some(own) = &facts.command
+        if let Some(own) = &facts.command
             && !rules.is_answer()
             && self.state.settings.encoding(sql) == Encoding::Plain
-            && let Some(next) = self.answer_here(own, sequence)
+            && let Some(next) = self.answer_here(own, command, sql, sequence)
         {
             return Err(next);
         }
@@ -126,7 +126,7 @@ impl MysqlSession {
             }
             // The ids of connections are ours.
             Route::Server(_) if facts.effects.contains(Effects::KILLS) => {
-                (error_code::NOT_SUPPORTED, "KILL takes the id of a connection, in a statement of its own".into())
+                (error_code::NOT_SUPPORTED, "KILL takes the id of a connection, as the first statement of a text".into())
             }
             Route::Server(destination) => return Ok((traits, destination, rules.timeout)),
             Route::Refuse(refusal) => (error_of(&refusal), refusal.to_string()),

@@ -50,15 +50,18 @@ impl Statements {
 
     /// An id for a new statement; `None` = there are too many.
     pub(crate) fn next_id(&mut self, text: usize) -> Option<u32> {
-        if self.by_id.len() >= MAX_STATEMENTS || self.text_bytes.saturating_add(text) > MAX_TEXT {
-            return None;
-        }
+        let has_room = self.by_id.len() < MAX_STATEMENTS && self.text_bytes.saturating_add(text) <= MAX_TEXT;
         loop {
-            self.last_id = self.last_id.wrapping_add(1).max(1);
+            self.last_id = (self.last_id.wrapping_add(1) % u32::MAX).max(1);
             if self.find(self.last_id).is_err() {
-                return Some(self.last_id);
+                return has_room.then_some(self.last_id);
             }
         }
+    }
+
+    /// MariaDB's drivers execute a statement before they know its id, as -1: that of the last prepare, which names nothing if that has failed.
+    pub(crate) fn resolve(&self, id: u32) -> u32 {
+        if id == u32::MAX { self.last_id } else { id }
     }
 
     fn find(&self, id: u32) -> Result<usize, usize> {
@@ -166,7 +169,7 @@ mod tests {
         assert_eq!(statements.next_id(MAX_TEXT), None, "texts are bounded together");
         let mut statements = statements.forgotten();
         assert!(statements.get_mut(4).is_none());
-        assert_eq!(statements.next_id(1), Some(5));
+        assert_eq!(statements.next_id(1), Some(6));
     }
 
     #[test]

@@ -2,9 +2,9 @@
 
 use std::ops::{BitAnd, BitOr, Not};
 
-/// Capability flags, 32 bits.
+/// Capability flags: MySQL's 32 bits, and MariaDB's extensions above them.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug, Default)]
-pub struct Capabilities(pub u32);
+pub struct Capabilities(pub u64);
 
 impl Capabilities {
     /// `CLIENT_LONG_PASSWORD`; MariaDB calls it `CLIENT_MYSQL`: not set = the server speaks MariaDB's extensions.
@@ -69,6 +69,8 @@ impl Capabilities {
     pub const SSL_VERIFY_SERVER_CERT: Self = Self(1 << 30);
     /// Options are remembered on reconnect.
     pub const REMEMBER_OPTIONS: Self = Self(1 << 31);
+    /// `MARIADB_CLIENT_EXTENDED_METADATA`: column definitions name types that have no number, as JSON, UUID and INET6.
+    pub const EXTENDED_METADATA: Self = Self(1 << 35);
 
     /// Nothing.
     pub const NONE: Self = Self(0);

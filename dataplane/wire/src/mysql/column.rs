@@ -119,11 +119,14 @@ impl Column {
         Self { name: name.into(), charset: 63, length: 23, kind: kind::DOUBLE, flags: flag::BINARY, decimals: 31, ..Self::default() }
     }
 
-    /// Appends the payload. `field_list` adds the default value (NULL) that COM_FIELD_LIST has.
-    pub fn encode(&self, field_list: bool, out: &mut Vec<u8>) {
+    /// Appends the payload, for a client with these capabilities.
+    pub fn encode(&self, capabilities: Capabilities, out: &mut Vec<u8>) {
         out.lenenc_bytes(b"def");
         for text in [&self.schema, &self.table, &self.org_table, &self.name, &self.org_name] {
             out.lenenc_bytes(text.as_bytes());
+        }
+        if capabilities.contains(Capabilities::EXTENDED_METADATA) {
+            out.lenenc_bytes(b"");
         }
         out.u8(0x0c);
         out.u16(self.charset);
@@ -132,12 +135,9 @@ impl Column {
         out.u16(self.flags);
         out.u8(self.decimals);
         out.u16(0);
-        if field_list {
-            out.u8(0xfb);
-        }
     }
 
-    /// Reads a payload.
+    /// Reads a payload without extended metadata.
     pub fn decode(payload: &[u8]) -> Result<Self, WireError> {
         let mut reader = Reader::new(payload);
         reader.lenenc_bytes("catalog")?;
@@ -191,7 +191,7 @@ pub fn write_columns(columns: &[Column], capabilities: Capabilities, status: Sta
 /// Column definitions without their count, as after [`super::response::PrepareOk`]; nothing for no columns.
 pub fn write_definitions(columns: &[Column], capabilities: Capabilities, status: Status, packets: &mut PacketWriter<'_>) {
     for column in columns {
-        packets.packet(|out| column.encode(false, out));
+        packets.packet(|out| column.encode(capabilities, out));
     }
     if !columns.is_empty() && !capabilities.contains(Capabilities::DEPRECATE_EOF) {
         packets.packet(|out| EofPacket { warnings: 0, status }.encode(out));
@@ -224,7 +224,7 @@ mod tests {
     fn a_definition_byte_by_byte() {
         let column = Column { schema: "s".into(), table: "t".into(), org_table: "t".into(), ..Column::integer("id") };
         let mut out = Vec::new();
-        column.encode(false, &mut out);
+        column.encode(Capabilities::NONE, &mut out);
         let expected = b"\x03def\x01s\x01t\x01t\x02id\x00\x0c\x3f\x00\x15\x00\x00\x00\x08\x80\x00\x00\x00\x00";
         assert_eq!(out, expected);
         assert_eq!(Column::decode(&out), Ok(column));

@@ -37,7 +37,7 @@ pub fn new_scramble() -> Result<Scramble, getrandom::Error> {
 ///
 /// ```text
 /// int<1> 10 | string<NUL> version | int<4> id | 8 bytes scramble | 0 | int<2> caps low | int<1> charset | int<2> status
-/// int<2> caps high | int<1> 21 | 10 bytes 0 | 12 bytes scramble | 0 | string<NUL> plugin
+/// int<2> caps high | int<1> 21 | 6 bytes 0 | int<4> MariaDB's caps | 12 bytes scramble | 0 | string<NUL> plugin
 /// ```
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Greeting {
@@ -70,7 +70,8 @@ impl Greeting {
         out.u16(self.status.0);
         out.u16((self.capabilities.0 >> 16) as u16);
         out.u8(SCRAMBLE_LEN as u8 + 1);
-        out.bytes(&[0; 10]);
+        out.bytes(&[0; 6]);
+        out.u32((self.capabilities.0 >> 32) as u32);
         out.bytes(&self.scramble[8..]);
         out.u8(0);
         out.nul_bytes(self.plugin.as_bytes());
@@ -91,9 +92,9 @@ impl Greeting {
         let charset = reader.u8("character set")?;
         let status = Status(reader.u16("status")?);
         let high = reader.u16("capabilities")?;
-        let capabilities = Capabilities(u32::from(low) | u32::from(high) << 16);
         reader.u8("scramble length")?;
-        reader.take(10, "reserved")?;
+        reader.take(6, "reserved")?;
+        let capabilities = with_extensions(u32::from(low) | u32::from(high) << 16, reader.u32("reserved")?);
         if !capabilities.contains(Capabilities::PROTOCOL_41 | Capabilities::SECURE_CONNECTION) {
             return Err(WireError::Malformed("server without protocol 4.1"));
         }
@@ -108,6 +109,12 @@ impl Greeting {
         };
         Ok(Self { server_version, connection_id, scramble, capabilities, charset, status, plugin })
     }
+}
+
+/// MariaDB's capabilities stand in bytes that MySQL reserves; they count where LONG_PASSWORD is not set.
+fn with_extensions(common: u32, extensions: u32) -> Capabilities {
+    let common = Capabilities(common.into());
+    if common.contains(Capabilities::LONG_PASSWORD) { common } else { common.with(Capabilities(u64::from(extensions) << 32)) }
 }
 
 /// `Protocol::HandshakeResponse41`, the client's answer.
@@ -135,13 +142,10 @@ impl<'a> HandshakeResponse<'a> {
     /// Reads a payload. Clients of protocols before 4.1 are an error (1043).
     pub fn decode(payload: &'a [u8]) -> Result<Self, WireError> {
         let mut reader = Reader::new(payload);
-        let capabilities = Capabilities(reader.u32("capabilities")?);
+        let SslRequest { capabilities, max_packet, charset } = SslRequest::read(&mut reader)?;
         if !capabilities.contains(Capabilities::PROTOCOL_41) {
             return Err(WireError::Malformed("client without protocol 4.1"));
         }
-        let max_packet = reader.u32("max packet")?;
-        let charset = reader.u8("character set")?;
-        reader.take(23, "filler")?;
         let user = reader.nul_bytes("user")?;
         let auth = if capabilities.contains(Capabilities::PLUGIN_AUTH_LENENC) {
             reader.lenenc_bytes("authentication reply")?
@@ -163,10 +167,7 @@ impl<'a> HandshakeResponse<'a> {
 
     /// Appends the payload; the optional parts go by the capability bits.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        out.u32(self.capabilities.0);
-        out.u32(self.max_packet);
-        out.u8(self.charset);
-        out.bytes(&[0; 23]);
+        SslRequest { capabilities: self.capabilities, max_packet: self.max_packet, charset: self.charset }.encode(out);
         out.nul_bytes(self.user);
         if self.capabilities.contains(Capabilities::PLUGIN_AUTH_LENENC) {
             out.lenenc_bytes(self.auth);
@@ -216,19 +217,22 @@ impl SslRequest {
     /// `None` = the payload is not an SSLRequest.
     #[must_use]
     pub fn decode(payload: &[u8]) -> Option<Self> {
-        let mut reader = Reader::new(payload);
-        let capabilities = Capabilities(reader.u32("capabilities").ok()?);
-        let max_packet = reader.u32("max packet").ok()?;
-        let charset = reader.u8("character set").ok()?;
-        (payload.len() == 32 && capabilities.contains(Capabilities::SSL)).then_some(Self { capabilities, max_packet, charset })
+        Self::read(&mut Reader::new(payload)).ok().filter(|request| payload.len() == 32 && request.capabilities.contains(Capabilities::SSL))
+    }
+
+    fn read(reader: &mut Reader<'_>) -> Result<Self, WireError> {
+        let (common, max_packet, charset) = (reader.u32("capabilities")?, reader.u32("max packet")?, reader.u8("character set")?);
+        reader.take(19, "filler")?;
+        Ok(Self { capabilities: with_extensions(common, reader.u32("filler")?), max_packet, charset })
     }
 
     /// Appends the payload.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        out.u32(self.capabilities.0);
+        out.u32(self.capabilities.0 as u32);
         out.u32(self.max_packet);
         out.u8(self.charset);
-        out.bytes(&[0; 23]);
+        out.bytes(&[0; 19]);
+        out.u32((self.capabilities.0 >> 32) as u32);
     }
 }
 

@@ -32,7 +32,9 @@ pub use class::{StatementClass, Transaction};
 pub use effects::Effects;
 pub use encoding::Encoding;
 pub use hints::Hints;
-pub use mysql::{ACCESS_MODE, ISOLATION, MysqlCommand, MysqlSet, NAMES, NAMES_COLLATE, SessionValue, SettingChanges, scan_mysql};
+pub use mysql::{
+    ACCESS_MODE, ISOLATION, MysqlCommand, MysqlSet, NAMES, NAMES_COLLATE, SessionValue, SettingChanges, TlsVariable, scan_mysql,
+};
 pub use pgsql::{RESERVED_PREFIX, SessionChange, SettingValue, exclusive_database, scan_pgsql};
 pub use skeleton::{Dialect, MAX_SKELETON, skeleton};
 pub use spooky::spooky_hash64;

@@ -6,7 +6,7 @@ use crate::sql::keyword::Keyword;
 use crate::sql::token::Token;
 use crate::sql::{Effects, ScanOptions, StatementClass, StatementFacts, Transaction};
 
-/// What such a statement is. The text is nothing else: one statement, without a clause more.
+/// What such a statement is. The text is nothing else: one statement, without a clause more. Only KILL may have others behind it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum MysqlCommand {
     /// `USE schema`.
@@ -21,11 +21,40 @@ pub enum MysqlCommand {
         id: u32,
         /// Only its statement.
         query_only: bool,
+        /// Where the statements behind it begin in the text.
+        rest: Option<usize>,
     },
     /// A SELECT of nothing but this, with the name of its column.
     Select(SessionValue, String),
     /// `PROXYSQL INTERNAL SESSION`.
     InternalSession,
+    /// `SHOW [FULL] PROCESSLIST`, unless a hint asks for a hostgroup's.
+    ProcessList {
+        /// Statements are not cut.
+        full: bool,
+    },
+    /// `SHOW [SESSION] STATUS LIKE 'name'`, or `WHERE Variable_name = 'name'`.
+    TlsStatus(TlsVariable),
+}
+
+/// Status variables that describe the client's own connection.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum TlsVariable {
+    /// `Ssl_cipher`.
+    Cipher,
+    /// `Ssl_version`.
+    Version,
+}
+
+impl TlsVariable {
+    /// As servers spell it.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Cipher => "Ssl_cipher",
+            Self::Version => "Ssl_version",
+        }
+    }
 }
 
 /// What a session knows of itself.
@@ -43,11 +72,12 @@ pub enum SessionValue {
 
 /// Finds it; `facts` are those of the text.
 pub(super) fn read(sql: &[u8], options: &ScanOptions, facts: &StatementFacts) -> Option<MysqlCommand> {
-    if facts.statements != 1 {
+    if facts.statements != 1 && facts.first != StatementClass::Kill {
         return None;
     }
     let mut parser = Parser::new(sql, options.backslash_escapes);
     match facts.class {
+        _ if facts.first == StatementClass::Kill => parser.kill().filter(|_| !facts.effects.contains(Effects::AMBIGUOUS)),
         StatementClass::Set => Some(MysqlCommand::Set(set::read(sql, options.backslash_escapes))),
         StatementClass::Read if facts.effects.intersects(Effects::CONNECTION_ID | Effects::FOUND_ROWS) => parser.select(),
         StatementClass::Read if sql == b"select @@version_comment limit 1" => {
@@ -58,7 +88,7 @@ pub(super) fn read(sql: &[u8], options: &ScanOptions, facts: &StatementFacts) ->
             parser.advance();
             parser.at_end().then_some(MysqlCommand::EndTransaction)
         }
-        StatementClass::Kill => parser.kill(),
+        StatementClass::Neutral if facts.hints.as_ref().is_none_or(|hints| hints.hostgroup.is_none()) => parser.show(),
         StatementClass::Other => {
             let is_it = parser.word(b"proxysql") && parser.word(b"internal") && parser.word(b"session") && parser.at_end();
             is_it.then_some(MysqlCommand::InternalSession)
@@ -141,7 +171,25 @@ impl<'a> Parser<'a> {
         let Token::Number(id) = self.token else { return None };
         let id = text(id)?.parse().ok()?;
         self.advance();
-        self.at_end().then_some(MysqlCommand::Kill { id, query_only })
+        let next = (self.token == Token::Symbol(b';') && !self.lexer.in_executable_comment()).then(|| self.lexer.span().end);
+        let rest = if self.at_end() { None } else { Some(next?) };
+        Some(MysqlCommand::Kill { id, query_only, rest })
+    }
+
+    fn show(&mut self) -> Option<MysqlCommand> {
+        self.keyword(Keyword::Show)?;
+        let full = self.word(b"full");
+        if self.word(b"processlist") {
+            return self.at_end().then_some(MysqlCommand::ProcessList { full });
+        }
+        let _scope = self.word(b"session") || self.word(b"local");
+        (!full && self.word(b"status")).then_some(())?;
+        (self.word(b"like") || self.word(b"where") && self.word(b"variable_name") && self.symbol(b'=')).then_some(())?;
+        let Token::String(name) = self.token else { return None };
+        self.advance();
+        let variable =
+            [TlsVariable::Cipher, TlsVariable::Version].into_iter().find(|one| name.eq_ignore_ascii_case(one.name().as_bytes()))?;
+        self.at_end().then_some(MysqlCommand::TlsStatus(variable))
     }
 
     fn select(&mut self) -> Option<MysqlCommand> {
@@ -241,11 +289,19 @@ mod tests {
             ("proxysql internal session", Some(MysqlCommand::InternalSession)),
             ("PROXYSQL INTERNAL nonsense", None),
             ("SHOW WARNINGS", None),
-            ("KILL 7", Some(MysqlCommand::Kill { id: 7, query_only: false })),
-            ("kill query 7", Some(MysqlCommand::Kill { id: 7, query_only: true })),
-            ("KILL HARD CONNECTION 7;", Some(MysqlCommand::Kill { id: 7, query_only: false })),
+            ("KILL 7", Some(MysqlCommand::Kill { id: 7, query_only: false, rest: None })),
+            ("kill query 7", Some(MysqlCommand::Kill { id: 7, query_only: true, rest: None })),
+            ("KILL HARD CONNECTION 7;", Some(MysqlCommand::Kill { id: 7, query_only: false, rest: None })),
             ("KILL USER demo", None),
-            ("KILL 7; SELECT 1", None),
+            ("KILL 7; SELECT 1", Some(MysqlCommand::Kill { id: 7, query_only: false, rest: Some(7) })),
+            ("KILL 7 + 1; SELECT 1", None),
+            ("KILL 7 /*!; SELECT */ 1", None),
+            ("SELECT 1; KILL 7", None),
+            ("show full processlist;", Some(MysqlCommand::ProcessList { full: true })),
+            ("/* hostgroup=1 */ SHOW PROCESSLIST", None),
+            ("SHOW STATUS LIKE 'ssl_cipher'", Some(MysqlCommand::TlsStatus(TlsVariable::Cipher))),
+            ("SHOW SESSION STATUS WHERE Variable_name = 'Ssl_version'", Some(MysqlCommand::TlsStatus(TlsVariable::Version))),
+            ("SHOW STATUS LIKE 'Ssl%'", None),
             ("KILL CONNECTION_ID()", None),
         ] {
             assert_eq!(of(sql), want, "{sql}");

@@ -7,7 +7,7 @@ mod functions;
 mod lexer;
 mod set;
 
-pub use command::{MysqlCommand, SessionValue};
+pub use command::{MysqlCommand, SessionValue, TlsVariable};
 pub use set::{ACCESS_MODE, ISOLATION, MysqlSet, NAMES, NAMES_COLLATE, SettingChanges};
 
 use super::{ScanOptions, StatementFacts};

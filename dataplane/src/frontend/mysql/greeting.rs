@@ -1,0 +1,162 @@
+//! Which server a client is told that it has reached. Drivers choose their SQL by the greeting, before we know who they are: so it has
+//! the lowest version among the servers of all users' default hostgroups, unless the operator has set one.
+
+use std::cell::RefCell;
+use std::collections::HashSet;
+use std::net::SocketAddr;
+use std::rc::Rc;
+
+use quorumsql_io::Endpoint;
+use quorumsql_wire::mysql::{Capabilities, charset};
+
+use crate::config::{FALLBACK_VERSION, HostgroupId, Protocol, Variables};
+use crate::logins::versions::{ServerVersion, is_mariadb};
+use crate::worker::WorkerContext;
+
+/// Ticks for which the first clients of a new configuration wait until the monitor has reached a server.
+const PATIENCE: u64 = 10;
+
+/// What a greeting says of the server.
+#[derive(PartialEq, Eq, Debug)]
+pub(super) struct ServerProfile {
+    pub(super) version: String,
+    /// Also that of clients which name none.
+    pub(super) collation: u8,
+    pub(super) capabilities: Capabilities,
+}
+
+/// What one worker has derived of the servers' versions.
+#[derive(Default)]
+struct VersionSummary {
+    /// The worker's generation and the count of changed versions from which it was derived.
+    stamp: (u64, u64),
+    /// Log index of the configuration that has these default hostgroups.
+    index: u64,
+    defaults: HashSet<HostgroupId>,
+    waits_until: u64,
+    lowest: Option<ServerVersion>,
+    /// The different versions of all servers: rules may send a client to any.
+    all: Vec<ServerVersion>,
+    is_mixed: bool,
+}
+
+/// The profile for a client that has connected to `local`.
+pub(super) async fn profile(ctx: &Rc<WorkerContext>, variables: &Variables, local: &Endpoint) -> ServerProfile {
+    let summary = ctx.extension(|_| Rc::<RefCell<VersionSummary>>::default());
+    let of_listener = of_listener(&variables.server_version_by_interface, local.ip().zip(local.port()).map(SocketAddr::from));
+    let is_set = of_listener.is_some() || !variables.server_version.is_empty();
+    while !summary.borrow_mut().refresh(ctx) && !is_set {
+        ctx.ticker().next_tick().await;
+    }
+    summary.borrow().choose(variables, of_listener)
+}
+
+impl VersionSummary {
+    /// Follows configuration and servers; `false` = no version is known, and one may be in a moment.
+    fn refresh(&mut self, ctx: &WorkerContext) -> bool {
+        let (config, versions, now) = (ctx.config(), &ctx.logins.versions, ctx.ticker().now());
+        if std::mem::replace(&mut self.index, config.index) != config.index {
+            self.defaults = config.mysql.users.values().map(|user| user.default_hostgroup).collect();
+            self.waits_until = now + PATIENCE;
+        }
+        let stamp = (ctx.generation(), versions.changes());
+        if std::mem::replace(&mut self.stamp, stamp) != stamp {
+            let candidates = ctx.candidates();
+            let servers = || candidates.all(Protocol::Mysql).iter().map(|candidate| &candidate.server);
+            let own: Vec<_> =
+                servers().filter(|server| self.defaults.contains(&server.hostgroup)).map(|server| server.address.clone()).collect();
+            self.all = servers().filter_map(|server| versions.of(&server.address)).collect();
+            self.all.sort_by_cached_key(ServerVersion::numbers);
+            self.all.dedup();
+            let lowest = own.iter().filter_map(|address| versions.of(address)).min_by_key(ServerVersion::numbers);
+            // A writer hostgroup is empty during a failover.
+            self.lowest = lowest.or_else(|| self.lowest.take()).or_else(|| self.all.first().cloned());
+            let warning = versions.mixed(&own).filter(|_| config.mysql.variables.follows_server_versions());
+            if let (false, Some(warning)) = (std::mem::replace(&mut self.is_mixed, warning.is_some()), warning) {
+                tracing::warn!("{warning}");
+            }
+        }
+        self.lowest.is_some() || self.defaults.is_empty() || now >= self.waits_until
+    }
+
+    fn choose(&self, variables: &Variables, of_listener: Option<&str>) -> ServerProfile {
+        let set = of_listener.unwrap_or(&variables.server_version);
+        let (version, collation) = match (&self.lowest, default_collation(variables)) {
+            (_, collation) if !set.is_empty() => (set, collation),
+            // The variables' default: nobody has chosen it.
+            (Some(lowest), charset::UTF8_GENERAL_CI) => (lowest.text.as_str(), lowest.collation),
+            (lowest, collation) => (lowest.as_ref().map_or(FALLBACK_VERSION, |lowest| &lowest.text), collation),
+        };
+        let mut capabilities = Capabilities::SERVER_DEFAULT;
+        if is_mariadb(version) {
+            capabilities = capabilities.without(Capabilities::LONG_PASSWORD);
+            // Column definitions are relayed as they come, so every server that the client may reach must have it.
+            let mut reached = self.all.iter().filter(|server| of_listener.is_none() || is_mariadb(&server.text)).peekable();
+            if reached.peek().is_some() && reached.all(|server| server.has_extended_metadata) {
+                capabilities = capabilities.with(Capabilities::EXTENDED_METADATA);
+            }
+        }
+        ServerProfile { version: version.to_owned(), collation, capabilities }
+    }
+}
+
+/// The version for the listener of `local`; `None` = a Unix socket. A listener with a host name is known by its port.
+fn of_listener(versions: &[(String, String)], local: Option<SocketAddr>) -> Option<&str> {
+    let is_it = |listener: &str| match (local, listener.parse::<SocketAddr>()) {
+        (None, _) => listener.starts_with('/'),
+        (Some(local), Ok(bound)) => bound == local || bound.ip().is_unspecified() && bound.port() == local.port(),
+        (Some(local), Err(_)) => listener.ends_with(&format!(":{}", local.port())),
+    };
+    versions.iter().find(|(listener, _)| is_it(listener)).map(|(_, version)| version.as_str())
+}
+
+/// `default_collation_connection`, else that of `default_charset`.
+fn default_collation(variables: &Variables) -> u8 {
+    charset::collation_id(&variables.default_collation_connection)
+        .or_else(|| charset::default_collation_id(&variables.default_charset.to_ascii_lowercase()))
+        .and_then(|id| u8::try_from(id).ok())
+        .unwrap_or(charset::UTF8_GENERAL_CI)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_greeting_follows_the_servers_unless_a_version_is_set() {
+        let mysql = &ServerVersion::new("9.1.0", 255, false);
+        let (old, new) = (&ServerVersion::new("5.5.5-10.4.9-MariaDB", 8, false), &ServerVersion::new("11.4.2-MariaDB", 45, true));
+        assert!(mysql.numbers() < old.numbers() && old.numbers() < new.numbers());
+        // The servers, of which the first is the lowest of the default hostgroups; the variable; the listener's version.
+        for (servers, set, of_listener, expected) in [
+            (vec![], "", None, ("8.0.11", 33, false)),
+            (vec![mysql], "", None, ("9.1.0", 255, false)),
+            (vec![new], "", None, ("5.5.5-11.4.2-MariaDB", 45, true)),
+            (vec![new, old], "", None, ("5.5.5-11.4.2-MariaDB", 45, false)),
+            (vec![new, mysql], "", None, ("5.5.5-11.4.2-MariaDB", 45, false)),
+            (vec![new], "8.4.0", None, ("8.4.0", 33, false)),
+            (vec![], "11.4.0-MariaDB", None, ("11.4.0-MariaDB", 33, false)),
+            (vec![mysql, new], "8.4.0", Some("11.4.0-MariaDB"), ("11.4.0-MariaDB", 33, true)),
+        ] {
+            let all: Vec<_> = servers.into_iter().cloned().collect();
+            let summary = VersionSummary { lowest: all.first().cloned(), all, ..VersionSummary::default() };
+            let variables = Variables { server_version: set.into(), default_charset: "utf8".into(), ..Variables::default() };
+            let ServerProfile { version, collation, capabilities } = summary.choose(&variables, of_listener);
+            assert_eq!((version.as_str(), collation, capabilities.contains(Capabilities::EXTENDED_METADATA)), expected);
+        }
+    }
+
+    #[test]
+    fn listeners_are_found_by_the_address_that_the_client_reached() {
+        let versions = ["10.0.0.1:1", "0.0.0.0:2", "proxy:3", "/run/socket"].map(|listener| (listener.to_owned(), listener.to_owned()));
+        for (local, expected) in [
+            ("10.0.0.1:1", Some("10.0.0.1:1")),
+            ("10.0.0.2:1", None),
+            ("10.0.0.2:2", Some("0.0.0.0:2")),
+            ("10.0.0.2:3", Some("proxy:3")),
+            ("", Some("/run/socket")),
+        ] {
+            assert_eq!(of_listener(&versions, local.parse().ok()), expected, "{local}");
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! What MySQL and MariaDB servers say of themselves in their greetings, noted at every login: the monitor's and the pools'.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+use quorumsql_wire::mysql::Capabilities;
+use quorumsql_wire::mysql::handshake::Greeting;
+
+use crate::ids::ServerAddress;
+
+/// Servers that are remembered.
+const MAX_SERVERS: usize = 100_000;
+/// Characters of a version that are kept.
+const MAX_TEXT: usize = 100;
+/// Drivers expect it before MariaDB's version, and take it off.
+const MARIADB_PREFIX: &str = "5.5.5-";
+
+/// One server's greeting.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct ServerVersion {
+    /// In the form that drivers expect.
+    pub(crate) text: String,
+    pub(crate) collation: u8,
+    pub(crate) has_extended_metadata: bool,
+}
+
+impl ServerVersion {
+    pub(crate) fn new(text: &str, collation: u8, has_extended_metadata: bool) -> Self {
+        let prefix = if is_mariadb(text) && !text.starts_with(MARIADB_PREFIX) { MARIADB_PREFIX } else { "" };
+        Self { text: prefix.chars().chain(text.chars().take(MAX_TEXT)).collect(), collation, has_extended_metadata }
+    }
+
+    /// Major, minor and patch.
+    pub(crate) fn numbers(&self) -> Vec<u32> {
+        let text = self.text.strip_prefix(MARIADB_PREFIX).unwrap_or(&self.text);
+        text.split(|sign: char| !sign.is_ascii_digit()).take(3).map_while(|number| number.parse().ok()).collect()
+    }
+}
+
+/// Whether a version is one of MariaDB.
+pub(crate) fn is_mariadb(version: &str) -> bool {
+    version.contains("MariaDB")
+}
+
+/// The last greeting of each server.
+#[derive(Debug, Default)]
+pub struct ServerVersions {
+    /// `None` = it was tried, and has never greeted.
+    known: Mutex<HashMap<ServerAddress, Option<ServerVersion>>>,
+    changes: AtomicU64,
+}
+
+impl ServerVersions {
+    pub(crate) fn note(&self, address: &ServerAddress, greeting: &Greeting) {
+        let has_extended_metadata = greeting.capabilities.contains(Capabilities::EXTENDED_METADATA);
+        let version = Some(ServerVersion::new(&greeting.server_version, greeting.charset, has_extended_metadata));
+        if self.entry(address, |known| std::mem::replace(known, version.clone())) != version {
+            self.changes.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// A server has not greeted: nobody needs to wait for its version any more.
+    pub fn note_silent(&self, address: &ServerAddress) {
+        self.entry(address, |_| ());
+    }
+
+    fn entry<T>(&self, address: &ServerAddress, act: impl FnOnce(&mut Option<ServerVersion>) -> T) -> T {
+        let mut known = self.known.lock();
+        if known.len() >= MAX_SERVERS {
+            known.clear();
+        }
+        act(known.entry(address.clone()).or_default())
+    }
+
+    /// Whether the server has greeted, or was found silent.
+    pub fn was_tried(&self, address: &ServerAddress) -> bool {
+        self.known.lock().contains_key(address)
+    }
+
+    pub(crate) fn of(&self, address: &ServerAddress) -> Option<ServerVersion> {
+        self.known.lock().get(address)?.clone()
+    }
+
+    /// Grows whenever a server greets otherwise than before.
+    pub(crate) fn changes(&self) -> u64 {
+        self.changes.load(Ordering::Relaxed)
+    }
+
+    /// The warning for default hostgroups with these servers, if MariaDB and MySQL are among them.
+    pub fn mixed(&self, servers: &[ServerAddress]) -> Option<String> {
+        let find = |mariadb| servers.iter().find(|address| self.of(address).is_some_and(|version| is_mariadb(&version.text) == mariadb));
+        let (mariadb, mysql) = (find(true)?, find(false)?);
+        Some(format!(
+            "the users' default hostgroups have both MariaDB ({mariadb}) and MySQL ({mysql}), and all clients are greeted with the lowest \
+             version: give each product its own listener and set mysql-server_version_by_interface"
+        ))
+    }
+}
