@@ -8,6 +8,7 @@ use rusqlite::types::Value as SqlValue;
 use crate::admin::local::LocalTables;
 use crate::lifecycle::Lifecycle;
 use crate::monitor::{Monitor, MonitorStats};
+use crate::operator::Operator;
 use crate::runtime::Runtime;
 use crate::telemetry::Telemetry;
 use crate::tls::Certificates;
@@ -16,6 +17,7 @@ use crate::tls::Certificates;
 pub(crate) struct NodeFacts {
     runtime: Arc<Runtime>,
     monitor: Monitor,
+    operator: Operator,
     life: Arc<Lifecycle>,
     telemetry: Arc<Telemetry>,
     certificates: Arc<Certificates>,
@@ -27,12 +29,13 @@ impl NodeFacts {
     pub(crate) fn new(
         runtime: Arc<Runtime>,
         monitor: Monitor,
+        operator: Operator,
         life: Arc<Lifecycle>,
         telemetry: Arc<Telemetry>,
         certificates: Arc<Certificates>,
         variables: Vec<(String, String)>,
     ) -> Self {
-        Self { runtime, monitor, life, telemetry, certificates, variables }
+        Self { runtime, monitor, operator, life, telemetry, certificates, variables }
     }
 }
 
@@ -63,6 +66,10 @@ impl LocalTables for NodeFacts {
 
     fn monitor_stats(&self) -> MonitorStats {
         self.monitor.stats()
+    }
+
+    fn operator(&self) -> Option<&Operator> {
+        Some(&self.operator)
     }
 
     fn reload_tls(&self) -> Result<(), String> {

@@ -17,6 +17,7 @@ mod lifecycle;
 mod local;
 mod modules;
 mod monitor;
+mod operator;
 mod process;
 mod runtime;
 mod shutdown;

@@ -23,6 +23,7 @@ use crate::kill;
 use crate::lifecycle::{Lifecycle, Stage};
 use crate::local::NodeFacts;
 use crate::monitor::Monitor;
+use crate::operator::Operator;
 use crate::runtime::{RowValidator, Runtime};
 use crate::shutdown::{self, Signals};
 use crate::sql_server::{Face, ServeOptions};
@@ -54,7 +55,7 @@ pub(crate) async fn run(config: NodeConfig) -> anyhow::Result<()> {
     );
 
     let (runtime, initial) = Runtime::start(consensus.clone(), certificates.clone());
-    if let Some(weakness) = admin_password::weakness(&admin_credentials(&runtime)) {
+    if let Some(weakness) = admin_password::weakness(&variable(&runtime, "admin-admin_credentials")) {
         tracing::warn!("{weakness}");
     }
     let dataplane = DataPlane::start(DataPlaneOptions { threads: config.node.threads, slot: identity.slot }, initial)?;
@@ -63,7 +64,9 @@ pub(crate) async fn run(config: NodeConfig) -> anyhow::Result<()> {
     kill::connect(&consensus, &dataplane);
     let (monitor, observed) = Monitor::start(runtime.targets(), dataplane.start_prober()?);
     let mut tasks = JoinSet::new();
-    Failover::start(consensus.clone(), runtime.clone(), monitor.clone(), dataplane.clone(), &mut tasks);
+    let failover = Failover::start(consensus.clone(), runtime.clone(), monitor.clone(), dataplane.clone(), &mut tasks);
+    let operator =
+        Operator { consensus: consensus.clone(), runtime: runtime.clone(), dataplane: dataplane.clone(), failover: failover.clone() };
 
     let http = std::net::TcpListener::bind(&config.listen.http).with_context(|| format!("listen.http = {}", config.listen.http))?;
     let seen = http::Facts {
@@ -72,14 +75,25 @@ pub(crate) async fn run(config: NodeConfig) -> anyhow::Result<()> {
         dataplane: dataplane.clone(),
         runtime: runtime.clone(),
         monitor: monitor.clone(),
+        failover,
+        decisions: Arc::default(),
         open: config.listen.allow_insecure,
     };
+    tasks.spawn(http::DecisionTotals::count(seen.decisions.clone(), operator.clone()));
     http::spawn(http, seen)?;
 
     let variables = own_variables(&config);
-    let facts = Arc::new(NodeFacts::new(runtime.clone(), monitor.clone(), life.clone(), telemetry.clone(), certificates.clone(), variables));
+    let facts = Arc::new(NodeFacts::new(
+        runtime.clone(),
+        monitor.clone(),
+        operator.clone(),
+        life.clone(),
+        telemetry.clone(),
+        certificates.clone(),
+        variables,
+    ));
     tasks.spawn(monitor.clone().probe_suspects(dataplane.suspects()));
-    serve_grpc(&config, &consensus, &runtime, &certificates, &mut tasks).await?;
+    serve_grpc(&config, operator, &certificates, &mut tasks).await?;
     {
         let (runtime, dataplane) = (runtime.clone(), dataplane.clone());
         tasks.spawn(async move { runtime.follow(&dataplane, observed).await });
@@ -164,8 +178,7 @@ fn own_variables(config: &NodeConfig) -> Vec<(String, String)> {
 
 async fn serve_grpc(
     config: &NodeConfig,
-    consensus: &Consensus,
-    runtime: &Arc<Runtime>,
+    operator: Operator,
     certificates: &Arc<Certificates>,
     tasks: &mut JoinSet<()>,
 ) -> anyhow::Result<()> {
@@ -174,10 +187,10 @@ async fn serve_grpc(
     }
     let (listener, local) = bind("listen.grpc", &config.listen.grpc).await?;
     let protection = if demands_tls(config, "listen.grpc", local) { Protection::Tls(certificates.clone()) } else { Protection::Plain };
-    let (consensus, runtime) = (consensus.clone(), runtime.clone());
+    let (consensus, runtime) = (operator.consensus.clone(), operator.runtime.clone());
     tasks.spawn(async move {
-        let credentials = Credentials::new(move || admin_credentials(&runtime));
-        if let Err(error) = grpc::serve(listener, protection, consensus, credentials).await {
+        let credentials = Credentials::new(move |name| variable(&runtime, name));
+        if let Err(error) = grpc::serve(listener, protection, consensus, operator, credentials).await {
             tracing::error!(%error, "the admin gRPC listener ended");
         }
     });
@@ -209,9 +222,9 @@ async fn serve_admin(
     Ok(())
 }
 
-/// `admin-admin_credentials` in force.
-fn admin_credentials(runtime: &Runtime) -> String {
-    runtime.effective().committed.variables.get("admin-admin_credentials").unwrap_or_default().to_owned()
+/// The value in force.
+fn variable(runtime: &Runtime, name: &str) -> String {
+    runtime.effective().committed.variables.get(name).unwrap_or_default().to_owned()
 }
 
 /// Binds an admin listener and says whether it is on loopback.

@@ -1,6 +1,7 @@
 //! What this node knows besides the replicated tables: given by `node::runtime`, the monitor and the process.
 
 use crate::monitor::MonitorStats;
+use crate::operator::Operator;
 use crate::sql_server::Value;
 
 /// Facts of this node for the admin interface. Methods are called on blocking threads and must not wait.
@@ -32,6 +33,11 @@ pub(crate) trait LocalTables: Send + Sync + 'static {
     /// The monitor's counters.
     fn monitor_stats(&self) -> MonitorStats {
         MonitorStats::default()
+    }
+
+    /// What answers `FAILOVER …` and `SHOW FAILOVER …`.
+    fn operator(&self) -> Option<&Operator> {
+        None
     }
 
     /// Reads the files of certificates and keys again.

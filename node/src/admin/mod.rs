@@ -13,6 +13,7 @@ mod error;
 mod explain;
 #[cfg(test)]
 mod faces_test;
+mod failover;
 mod freshness;
 pub(crate) mod local;
 mod masking;

@@ -3,6 +3,7 @@
 //! What is recognised here is a command; everything else is SQL, of which only the kind is decided.
 
 mod explain;
+mod failover;
 mod layers;
 mod set;
 mod show;
@@ -12,6 +13,7 @@ use quorumsql_dataplane::config::Protocol;
 use crate::sql_server::lexer::{Token, tokens};
 
 pub(crate) use explain::ExplainCommand;
+pub(crate) use failover::{FailoverCommand, Subject};
 pub(crate) use layers::CopyCommand;
 pub(crate) use set::SetCommand;
 pub(crate) use show::{ShowCommand, ShowFilter};
@@ -43,6 +45,8 @@ pub(crate) enum Command {
     },
     /// EXPLAIN RULES.
     ExplainRules(Box<ExplainCommand>),
+    /// FAILOVER and SHOW FAILOVER.
+    Failover(FailoverCommand),
     /// USE.
     Use,
     /// `TRUNCATE [TABLE] stats_mysql_query_digest`, its twins.
@@ -90,6 +94,7 @@ pub(crate) fn parse(sql: &str) -> Command {
         "LOAD" | "SAVE" => layers::parse(&mut cursor),
         "SET" => set::parse(&mut cursor),
         "RESET" | "DISCARD" | "DEALLOCATE" | "LOCK" | "UNLOCK" => Command::Ignored,
+        "FAILOVER" => failover::parse(&mut cursor),
         "SHOW" | "DESCRIBE" | "DESC" => show::parse(&mut cursor),
         "BEGIN" => Command::Transaction { tag: "BEGIN" },
         "START" => Command::Transaction { tag: "START TRANSACTION" },
@@ -308,6 +313,8 @@ mod tests {
                 "SHOW ",
                 "SHOW VARIABLES ",
                 "LOAD MYSQL SERVERS TO RUNTIME ",
+                "FAILOVER PROMOTE ",
+                "SHOW FAILOVER ",
                 "PROXYSQL ",
                 "INSERT ",
                 "WITH ",

@@ -13,13 +13,12 @@ use rusqlite::types::Value;
 use super::context::Context;
 use super::error::{engine_error, handler_error, rejection, sql_error, syntax_error};
 use super::explain::{self, explain};
-use super::parse::{Command, CopyCommand, SetCommand, ShowCommand, parse};
+use super::parse::{Command, CopyCommand, FailoverCommand, SetCommand, ShowCommand, parse};
 use super::read::{Audience, Query, describe_query, execute};
 use super::running::Owner;
 use super::show::show;
 use super::variables::{decided_by_the_bootstrap_file, milliseconds, value_or_default};
-use super::versions;
-use super::{freshness, masking, rewrite};
+use super::{failover, freshness, masking, rewrite, versions};
 use crate::sql_server::functions::ClientFacts;
 use crate::sql_server::lexer::{Kind, tokens};
 use crate::sql_server::{Description, Done, Face, Login, Rows, Session, SqlError, StatementResult, Status};
@@ -85,6 +84,7 @@ impl AdminSession {
                 let variables = self.context.variables().await?;
                 explain(&self.context.dataplane, *command, self.login.face, &variables).map(StatementResult::Rows).map_err(handler_error)
             }
+            Command::Failover(command) => self.failover(command).await.map(StatementResult::Rows),
             Command::ClearDigests(protocol) => {
                 self.context.dataplane.digests(protocol, true).await;
                 Ok(done(Done { tag: "TRUNCATE".into(), ..Done::default() }))
@@ -331,21 +331,34 @@ impl AdminSession {
         Ok(done(Done { affected: 1, ..Done::default() }))
     }
 
+    async fn failover(&mut self, command: FailoverCommand) -> Result<Rows, SqlError> {
+        self.barrier(self.read_level).await?;
+        let operator = self.context.facts.operator().ok_or_else(|| handler_error("failover does not run on this node"))?;
+        let rows = failover::carry_out(operator, command, self.origin()).await?;
+        rows.notices.iter().for_each(|note| self.warn(note.clone()));
+        Ok(rows)
+    }
+
+    /// Who asks, for history.
+    fn origin(&self) -> Origin {
+        Origin {
+            actor: self.login.user.clone(),
+            channel: match self.login.face {
+                Face::Mysql => Channel::Mysql,
+                Face::Pgsql => Channel::Pgsql,
+            },
+            node: self.context.consensus.identity().node_id,
+            client_addr: self.login.peer.to_string(),
+        }
+    }
+
     /// One write: through the log, with this connection's identity.
     async fn submit(&mut self, op: Op) -> Result<Committed, SqlError> {
         let values = self.context.variables().await?;
         self.sequence += 1;
         let request = Request {
             id: RequestId { client: self.client, seq: self.sequence },
-            origin: Origin {
-                actor: self.login.user.clone(),
-                channel: match self.login.face {
-                    Face::Mysql => Channel::Mysql,
-                    Face::Pgsql => Channel::Pgsql,
-                },
-                node: self.context.consensus.identity().node_id,
-                client_addr: self.login.peer.to_string(),
-            },
+            origin: self.origin(),
             op,
             timeout: milliseconds(&values, "admin-write_timeout_ms").max(Duration::from_millis(1)),
         };
@@ -393,6 +406,7 @@ impl Session for AdminSession {
             }
             Command::Show(command) => self.show(command).await.map(|rows| Description { parameters: 0, columns: Some(rows.columns) }),
             Command::ExplainRules(_) => Ok(Description { parameters: 0, columns: Some(Rows::text(&explain::COLUMNS, Vec::new()).columns) }),
+            Command::Failover(command) => Ok(Description { parameters: 0, columns: Some(failover::describe(&command).columns) }),
             Command::Write { .. } => Ok(Description { parameters: parameter_count(sql), columns: None }),
             Command::Refused(why) => Err(handler_error(why)),
             Command::Syntax { near } => Err(syntax_error(&near)),
@@ -435,6 +449,9 @@ fn refuse_stats_user(command: &Command, sql: &str) -> Result<(), SqlError> {
         | Command::KillQuery(_)
         | Command::ClearDigests(_)
         | Command::ExplainRules(_) => Err(syntax_error(&first())),
+        Command::Failover(FailoverCommand::Evaluate(_) | FailoverCommand::Change(_)) => {
+            Err(SqlError::new(1227, "42000", "42501", "Access denied: FAILOVER needs an admin account; this one may use SHOW FAILOVER"))
+        }
         Command::Show(ShowCommand::Rows { table, .. }) => Err(sql_error(format!("no such table: {table}"))),
         Command::Read if first().eq_ignore_ascii_case("PRAGMA") => Err(handler_error("Command not allowed")),
         _ => Ok(()),

@@ -13,7 +13,7 @@ use quorumsql_raft::tables::newest_level;
 use quorumsql_raft::{ClusterStatus, Consensus};
 use tonic::{Request, Response, Status};
 
-use super::credentials::Credentials;
+use super::credentials::{Credentials, Right};
 use super::details::refused;
 use crate::modules;
 
@@ -38,7 +38,7 @@ impl ClusterAdminService {
 
     /// In whose name a request acts.
     fn origin<T>(&self, request: &Request<T>) -> Result<Origin, Status> {
-        let actor = self.credentials.check(request)?;
+        let actor = self.credentials.check(request, Right::Change)?;
         let client_addr = request.remote_addr().map(|address| address.to_string()).unwrap_or_default();
         Ok(Origin { actor, channel: Channel::Grpc, node: self.consensus.identity().node_id, client_addr })
     }
@@ -123,7 +123,7 @@ impl ClusterAdmin for ClusterAdminService {
         &self,
         request: Request<TransferLeadershipRequest>,
     ) -> Result<Response<TransferLeadershipResponse>, Status> {
-        self.credentials.check(&request)?;
+        self.credentials.check(&request, Right::Change)?;
         let TransferLeadershipRequest { to, timeout_ms } = request.into_inner();
         let timeout = if timeout_ms == 0 { TRANSFER_TIMEOUT } else { Duration::from_millis(timeout_ms.into()) };
         if timeout > MAX_TRANSFER_TIMEOUT {

@@ -1,4 +1,4 @@
-//! `authorization: Basic …` against the admin accounts of `admin-admin_credentials`.
+//! `authorization: Basic …` against the accounts of `admin-admin_credentials` and `admin-stats_credentials`.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -10,38 +10,54 @@ use tonic::{Request, Status};
 
 use super::is_local;
 
-/// Gives the value of `admin-admin_credentials` as it is in force now.
-type Source = Arc<dyn Fn() -> String + Send + Sync>;
+/// Gives the value of a variable as it is in force now.
+type Source = Arc<dyn Fn(&str) -> String + Send + Sync>;
 
-/// Checks admin accounts. Cheap to clone.
+/// What a call needs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Right {
+    /// A stats account or an admin account.
+    Read,
+    /// An admin account.
+    Change,
+}
+
+/// Checks accounts. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Credentials {
     source: Source,
 }
 
 impl Credentials {
-    pub(crate) fn new(source: impl Fn() -> String + Send + Sync + 'static) -> Self {
+    pub(crate) fn new(source: impl Fn(&str) -> String + Send + Sync + 'static) -> Self {
         Self { source: Arc::new(source) }
     }
 
-    /// The admin user in whose name `request` acts.
+    /// The user in whose name `request` acts.
     ///
     /// # Errors
-    /// UNAUTHENTICATED, without saying which part was wrong; PERMISSION_DENIED for `admin` from elsewhere.
-    pub(crate) fn check<T>(&self, request: &Request<T>) -> Result<String, Status> {
+    /// UNAUTHENTICATED, without saying which part was wrong; PERMISSION_DENIED for `admin` or `stats` from elsewhere, and
+    /// for an account without the right.
+    pub(crate) fn check<T>(&self, request: &Request<T>, right: Right) -> Result<String, Status> {
         let header = request.metadata().get("authorization").and_then(|value| value.to_str().ok());
         let (user, password) = header.and_then(parse_basic).ok_or_else(|| {
             Status::unauthenticated("this call needs an admin account: send the header `authorization: Basic …` (grpcurl: -H 'authorization: Basic '$(printf admin:PASSWORD | base64); the password is in DATA/admin-password of the node that ran `quorumsql init`)")
         })?;
-        decide(&(self.source)(), &user, &password, request.remote_addr())?;
+        let listed_in = |variable| decide(&(self.source)(variable), &user, &password, request.remote_addr());
+        if listed_in("admin-admin_credentials").is_err() {
+            listed_in("admin-stats_credentials")?;
+            if right == Right::Change {
+                return Err(Status::permission_denied(format!("User '{user}' may only read: this call needs an admin account")));
+            }
+        }
         Ok(user)
     }
 }
 
 fn decide(accounts: &str, user: &str, password: &str, from: Option<SocketAddr>) -> Result<(), Status> {
     // Before the password is looked at, so that no stranger learns whether it is right.
-    if user == "admin" && !is_local(from) {
-        return Err(Status::permission_denied("User 'admin' can only connect locally"));
+    if matches!(user, "admin" | "stats") && !is_local(from) {
+        return Err(Status::permission_denied(format!("User '{user}' can only connect locally")));
     }
     let stored = accounts.split(';').filter_map(|account| account.trim().split_once(':')).find(|(name, _)| *name == user);
     if !stored.is_some_and(|(_, stored)| matches(stored, password)) {
@@ -91,6 +107,7 @@ mod tests {
             ("admin", "admin", remote, Some("User 'admin' can only connect locally")),
             ("admin", "wrong", remote, Some("User 'admin' can only connect locally")),
             ("admin", "admin", None, Some("User 'admin' can only connect locally")),
+            ("stats", "stats", remote, Some("User 'stats' can only connect locally")),
             ("ops", "password", remote, None),
             ("ops", "*2470C0C06DEE42FD1618BB99005ADCA2EC9D1E19", local, Some("wrong user or password")),
             ("admin", "Admin", local, Some("wrong user or password")),
@@ -107,8 +124,8 @@ mod tests {
         for header in ["Bearer YWRtaW46YWRtaW4=", "Basic ???", "Basic", "Basic YWRtaW4="] {
             assert_eq!(parse_basic(header), None, "{header}");
         }
-        let credentials = Credentials::new(|| "admin:admin".into());
-        let error = credentials.check(&Request::new(())).unwrap_err();
+        let credentials = Credentials::new(|_| "admin:admin".into());
+        let error = credentials.check(&Request::new(()), Right::Read).unwrap_err();
         assert_eq!(error.code(), tonic::Code::Unauthenticated);
     }
 }

@@ -43,10 +43,15 @@ pub(super) fn refused(rejection: &Rejection) -> Status {
         (_, "08007") => (Code::DeadlineExceeded, "OUTCOME_UNKNOWN"),
         _ => (Code::FailedPrecondition, "REFUSED"),
     };
+    with_reason(code, reason, &rejection.message)
+}
+
+/// An error whose details carry `reason`.
+pub(super) fn with_reason(code: Code, reason: &str, message: &str) -> Status {
     let info = ErrorInfo { reason: reason.into(), domain: "quorumsql".into() };
     let details = vec![Any { type_url: "type.googleapis.com/google.rpc.ErrorInfo".into(), value: info.encode_to_vec() }];
-    let status = RpcStatus { code: code.into(), message: rejection.message.clone(), details };
-    Status::with_details(code, rejection.message.clone(), status.encode_to_vec().into())
+    let status = RpcStatus { code: code.into(), message: message.into(), details };
+    Status::with_details(code, message, status.encode_to_vec().into())
 }
 
 #[cfg(test)]

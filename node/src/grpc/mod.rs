@@ -1,4 +1,4 @@
-//! Admin gRPC on port 6034: ClusterAdmin, health, reflection (raft-and-storage.md section 9).
+//! Admin gRPC on port 6034: ClusterAdmin, Failover, health, reflection (raft-and-storage.md section 9).
 //!
 //! On loopback, status, health and reflection answer without credentials; everything that changes something needs an
 //! admin account. Off loopback there is TLS or an explicit `listen.allow_insecure`, and nothing is anonymous.
@@ -6,6 +6,7 @@
 mod cluster_admin;
 pub(crate) mod credentials;
 mod details;
+mod failover;
 mod health;
 mod reflection;
 
@@ -14,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorumsql_proto::admin::cluster_admin_server::ClusterAdminServer;
+use quorumsql_proto::admin::failover_server::FailoverServer;
 use quorumsql_raft::{Consensus, GuestLimits};
 use tokio::net::TcpListener;
 use tonic::service::InterceptorLayer;
@@ -21,8 +23,10 @@ use tonic::transport::Server;
 use tonic::{Request, Status};
 
 use self::cluster_admin::ClusterAdminService;
-use self::credentials::Credentials;
+use self::credentials::{Credentials, Right};
+use self::failover::FailoverService;
 use crate::doorway::Doorway;
+use crate::operator::Operator;
 use crate::tls::Certificates;
 
 /// Largest request: it is read before the account that makes it is checked.
@@ -48,6 +52,7 @@ pub(crate) async fn serve(
     listener: TcpListener,
     protection: Protection,
     consensus: Consensus,
+    operator: Operator,
     credentials: Credentials,
 ) -> anyhow::Result<()> {
     let server = Server::builder()
@@ -58,10 +63,12 @@ pub(crate) async fn serve(
         .max_concurrent_streams(MAX_STREAMS)
         .timeout(Duration::from_secs(60));
     let (health, health_updates) = health::service(consensus.clone());
+    let failover = FailoverService { consensus: consensus.clone(), operator, credentials: credentials.clone() };
     let service = ClusterAdminService::new(consensus, credentials.clone());
     let router = server
         .layer(InterceptorLayer::new(move |request| anonymous_only_from_loopback(request, &credentials)))
         .add_service(ClusterAdminServer::new(service).max_decoding_message_size(MAX_MESSAGE_BYTES))
+        .add_service(FailoverServer::new(failover).max_decoding_message_size(MAX_MESSAGE_BYTES))
         .add_service(health.max_decoding_message_size(MAX_MESSAGE_BYTES))
         .add_service(reflection::v1()?.max_decoding_message_size(MAX_MESSAGE_BYTES))
         .add_service(reflection::v1alpha()?.max_decoding_message_size(MAX_MESSAGE_BYTES));
@@ -83,7 +90,7 @@ pub(crate) async fn serve(
 /// From elsewhere even a look needs an account.
 fn anonymous_only_from_loopback(request: Request<()>, credentials: &Credentials) -> Result<Request<()>, Status> {
     if !is_local(request.remote_addr()) {
-        credentials.check(&request)?;
+        credentials.check(&request, Right::Read)?;
     }
     Ok(request)
 }

@@ -23,6 +23,7 @@ pub(super) fn render(facts: &Facts) -> String {
     pools(&mut out, &stats);
     super::monitor::render(&mut out, &facts.monitor, &facts.runtime.effective().committed.domains);
     rules(&mut out, &stats);
+    super::failover::render(&mut out, facts);
     out.finish()
 }
 

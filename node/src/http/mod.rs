@@ -2,6 +2,7 @@
 //! busy control plane does not make a healthy node look dead.
 
 mod exposition;
+mod failover;
 mod metrics;
 mod monitor;
 
@@ -17,11 +18,14 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::serve::IncomingStream;
+use parking_lot::Mutex;
 use quorumsql_dataplane::DataPlane;
 use quorumsql_raft::{Consensus, Guest, GuestLimits};
 use tokio::net::{TcpListener, TcpStream};
 
+pub(crate) use self::failover::DecisionTotals;
 use crate::doorway::Doorway;
+use crate::failover::Failover;
 use crate::grpc::is_loopback;
 use crate::lifecycle::{Lifecycle, Stage};
 use crate::monitor::Monitor;
@@ -39,6 +43,8 @@ pub(crate) struct Facts {
     pub(crate) dataplane: DataPlane,
     pub(crate) runtime: Arc<Runtime>,
     pub(crate) monitor: Monitor,
+    pub(crate) failover: Failover,
+    pub(crate) decisions: Arc<Mutex<DecisionTotals>>,
     /// Metrics are shown to other machines too (`listen.allow_insecure`).
     pub(crate) open: bool,
 }
@@ -106,6 +112,7 @@ fn router(facts: Facts) -> Router {
         .route("/livez", get(livez))
         .route("/healthz", get(livez))
         .route("/readyz", get(readyz))
+        .route("/readyz/writes", get(ready_for_writes))
         .route("/ready", get(readyz))
         .route("/metrics", get(show_metrics))
         .with_state(facts)
@@ -118,7 +125,20 @@ async fn livez() -> &'static str {
 
 async fn readyz(State(facts): State<Facts>) -> Response {
     let stopped = facts.consensus.status().consensus_stopped.map(|reason| format!("consensus stopped: {reason}"));
-    readiness(facts.life.stage(), facts.runtime.unready(), stopped.or_else(|| facts.runtime.trouble())).into_response()
+    readiness(facts.life.stage(), facts.runtime.unready(), stopped.or_else(|| facts.runtime.trouble()).or_else(|| fenced(&facts)))
+        .into_response()
+}
+
+/// For a balancer that should drop a fenced node. `/readyz` keeps it: without a quorum all nodes are fenced, and reads would end too.
+async fn ready_for_writes(State(facts): State<Facts>) -> Response {
+    match fenced(&facts) {
+        Some(why) => (StatusCode::SERVICE_UNAVAILABLE, why + "\n").into_response(),
+        None => readyz(State(facts)).await,
+    }
+}
+
+fn fenced(facts: &Facts) -> Option<String> {
+    failover::remaining_leases(facts).into_iter().find(|(_, left)| left.is_zero()).map(|(domain, _)| format!("{domain} is fenced"))
 }
 
 /// Health is for balancers anywhere; metrics tell more and stay on this machine unless the operator opens them.

@@ -200,6 +200,14 @@ impl Runtime {
         self.effective.load_full()
     }
 
+    /// As [`Self::effective`], after a short wait for what is applied but not in force yet.
+    pub(crate) async fn current(&self) -> Arc<Effective> {
+        let (applied, mut changes) = (*self.consensus.watch().borrow(), self.watch());
+        let in_force = changes.wait_for(|now| now.committed.index >= applied.runtime_index && now.states.index >= applied.failover_index);
+        drop(tokio::time::timeout(RETRY_INTERVAL, in_force).await);
+        self.effective()
+    }
+
     /// Follows what is in force.
     pub(crate) fn watch(&self) -> watch::Receiver<Arc<Effective>> {
         self.changes.subscribe()

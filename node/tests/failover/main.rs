@@ -6,4 +6,5 @@
 #[allow(dead_code, reason = "shared with the tests in `line`")]
 mod clients;
 mod ledger;
+mod operator;
 mod support;

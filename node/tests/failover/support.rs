@@ -130,6 +130,17 @@ impl Cluster {
         self.wait(&format!("SELECT COUNT(*) >= {rounds} FROM {log} WHERE port = {port} AND time_start_us > {now}"), "1").await;
     }
 
+    /// The leader, once there is one.
+    pub(crate) async fn leader(&self) -> usize {
+        let mut found = None;
+        eventually("a leader", LIMIT, async || {
+            found = leader(&self.demo, &self.nodes).await;
+            found.is_some()
+        })
+        .await;
+        found.expect("it was waited for")
+    }
+
     pub(crate) async fn role_version(&self) -> u64 {
         let answer = self.ask(&format!("SELECT role_version FROM failover_state WHERE protocol = '{}'", self.protocol)).await;
         answer.parse().unwrap_or_else(|_| panic!("no role version: {answer}"))

@@ -1,6 +1,6 @@
 //! SHOW and DESCRIBE (admin-commands.md 6 and 11).
 
-use super::{Command, Cursor, refused};
+use super::{Command, Cursor, failover, refused};
 
 /// A condition on the rows of a SHOW.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -100,6 +100,8 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Command {
         ["MYSQL", "VARIABLES", ..] => variables(cursor, 2, "mysql-"),
         ["PGSQL", "VARIABLES", ..] => variables(cursor, 2, "pgsql-"),
         ["ADMIN", "VARIABLES", ..] => variables(cursor, 2, "admin-"),
+        ["FAILOVER", "VARIABLES", ..] => variables(cursor, 2, "failover-"),
+        ["FAILOVER", ..] => failover::parse_show(cursor),
         ["STATUS", ..] => status(cursor, 1, "stats_mysql_global"),
         ["GLOBAL" | "SESSION" | "MYSQL", "STATUS", ..] => status(cursor, 2, "stats_mysql_global"),
         ["PGSQL", "STATUS", ..] => status(cursor, 2, "stats_pgsql_global"),

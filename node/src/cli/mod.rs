@@ -1,5 +1,7 @@
 //! The command line: what can be typed, and which function answers.
 
+pub(crate) mod failover;
+
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
@@ -208,6 +210,21 @@ pub(crate) enum CtlVerb {
     TransferLeadership(TransferArgs),
     /// What a newer build brings once all members run it.
     Upgrade(UpgradeArgs),
+    /// Which database server writes and why; freeze, switchover, quarantine (docs/failover.md).
+    Failover(Box<failover::FailoverArgs>),
+    /// Prints the configuration of another program as admin SQL; changes nothing.
+    #[command(subcommand)]
+    Import(ImportSource),
+}
+
+/// What can be imported.
+#[derive(Subcommand, Debug)]
+pub(crate) enum ImportSource {
+    /// The configuration of pxc_scheduler_handler, as a Galera domain.
+    PxcHandler {
+        /// Its TOML file.
+        file: PathBuf,
+    },
 }
 
 /// `ctl upgrade …`

@@ -1,5 +1,8 @@
 //! The gRPC client behind `ctl` and `token`.
 
+mod failover;
+mod pxc_handler;
+
 use std::fmt::Write as _;
 use std::fs;
 use std::time::Duration;
@@ -12,15 +15,29 @@ use quorumsql_proto::admin::create_join_token_request::Role as WireRole;
 use quorumsql_proto::admin::{
     CreateJoinTokenRequest, FinalizeUpgradeRequest, RemoveRequest, StatusRequest, StatusResponse, TransferLeadershipRequest,
 };
-use tonic::metadata::MetadataValue;
+use tonic::metadata::AsciiMetadataValue;
+use tonic::service::interceptor::{InterceptedService, Interceptor};
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint};
 
 use crate::admin_password;
-use crate::cli::{CtlArgs, CtlVerb, GrpcArgs, Role, TokenCreateArgs, UpgradeArgs, UpgradeVerb};
+use crate::cli::{CtlArgs, CtlVerb, GrpcArgs, ImportSource, Role, TokenCreateArgs, UpgradeArgs, UpgradeVerb};
 use crate::config::NodeConfig;
 
 /// Time for the whole call.
 const CALL_TIME: Duration = Duration::from_secs(15);
+
+/// To a node, in the name of an account.
+type Connection = InterceptedService<Channel, Authorization>;
+
+/// The header that names the account, added to every call.
+struct Authorization(AsciiMetadataValue);
+
+impl Interceptor for Authorization {
+    fn call(&mut self, mut request: tonic::Request<()>) -> Result<tonic::Request<()>, tonic::Status> {
+        request.metadata_mut().insert("authorization", self.0.clone());
+        Ok(request)
+    }
+}
 
 /// Answers `ctl …`.
 pub(crate) async fn ctl(args: &CtlArgs) -> anyhow::Result<()> {
@@ -28,32 +45,29 @@ pub(crate) async fn ctl(args: &CtlArgs) -> anyhow::Result<()> {
         CtlVerb::Status => print!("{}", table(&status(&args.connection).await?)),
         CtlVerb::Remove(remove) => {
             let request = RemoveRequest { node_id: remove.node_id, force: remove.force };
-            let (mut client, request) = call(&args.connection, request).await?;
-            let done = client.remove(request).await.map_err(refused)?.into_inner();
+            let done = cluster_admin(&args.connection).await?.remove(request).await.map_err(refused)?.into_inner();
             println!("node {} removed at index {}", remove.node_id, done.index);
             done.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
         }
         CtlVerb::TransferLeadership(transfer) => {
             let request = TransferLeadershipRequest { to: transfer.to.unwrap_or(0), timeout_ms: 0 };
-            let (mut client, request) = call(&args.connection, request).await?;
-            let done = client.transfer_leadership(request).await.map_err(refused)?.into_inner();
+            let done = cluster_admin(&args.connection).await?.transfer_leadership(request).await.map_err(refused)?.into_inner();
             println!("node {} leads, after {} ms", done.new_leader, done.took_ms);
         }
         CtlVerb::Upgrade(UpgradeArgs { verb: UpgradeVerb::Status }) => print!("{}", upgrade(&status(&args.connection).await?)),
         CtlVerb::Upgrade(UpgradeArgs { verb: UpgradeVerb::Finalize }) => {
-            let (mut client, request) = call(&args.connection, FinalizeUpgradeRequest {}).await?;
-            let done = client.finalize_upgrade(request).await.map_err(refused)?.into_inner();
+            let done =
+                cluster_admin(&args.connection).await?.finalize_upgrade(FinalizeUpgradeRequest {}).await.map_err(refused)?.into_inner();
             println!("the cluster has feature level {} since index {}", done.feature_level, done.index);
         }
+        CtlVerb::Failover(failover) => failover::run(&args.connection, failover).await?,
+        CtlVerb::Import(ImportSource::PxcHandler { file }) => print!("{}", pxc_handler::import(file)?),
     }
     Ok(())
 }
 
-/// A client, and the request with the account that makes it.
-async fn call<T>(connection: &GrpcArgs, request: T) -> anyhow::Result<(ClusterAdminClient<Channel>, tonic::Request<T>)> {
-    let mut request = tonic::Request::new(request);
-    request.metadata_mut().insert("authorization", authorization(connection)?);
-    Ok((ClusterAdminClient::new(connect(connection).await?), request))
+async fn cluster_admin(connection: &GrpcArgs) -> anyhow::Result<ClusterAdminClient<Connection>> {
+    connect(connection).await.map(ClusterAdminClient::new)
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "for map_err")]
@@ -69,17 +83,22 @@ pub(crate) async fn create_token(args: &TokenCreateArgs) -> anyhow::Result<Strin
     };
     let ttl_seconds = u32::try_from(args.ttl.as_secs()).context("--ttl is too long")?;
     anyhow::ensure!(ttl_seconds > 0, "--ttl must be at least 1s");
-    let (mut client, request) = call(&args.connection, CreateJoinTokenRequest { role: role.into(), ttl_seconds }).await?;
-    Ok(client.create_join_token(request).await.map_err(refused)?.into_inner().token)
+    Ok(cluster_admin(&args.connection)
+        .await?
+        .create_join_token(CreateJoinTokenRequest { role: role.into(), ttl_seconds })
+        .await
+        .map_err(refused)?
+        .into_inner()
+        .token)
 }
 
 /// Asks a node for its view of the cluster.
 pub(crate) async fn status(connection: &GrpcArgs) -> anyhow::Result<StatusResponse> {
-    let (mut client, request) = call(connection, StatusRequest {}).await?;
-    Ok(client.status(request).await.map_err(refused)?.into_inner())
+    Ok(cluster_admin(connection).await?.status(StatusRequest {}).await.map_err(refused)?.into_inner())
 }
 
-async fn connect(args: &GrpcArgs) -> anyhow::Result<Channel> {
+async fn connect(args: &GrpcArgs) -> anyhow::Result<Connection> {
+    let authorization = Authorization(authorization(args)?);
     let config = config_of(args)?;
     let address = match (&args.endpoint, &config) {
         (Some(endpoint), _) => endpoint.clone(),
@@ -93,7 +112,8 @@ async fn connect(args: &GrpcArgs) -> anyhow::Result<Channel> {
         let pem = fs::read(ca).with_context(|| format!("cannot read {}", ca.display()))?;
         endpoint = endpoint.tls_config(ClientTlsConfig::new().ca_certificate(Certificate::from_pem(pem)))?;
     }
-    endpoint.connect().await.with_context(|| format!("no answer from {address}; is the node running?"))
+    let channel = endpoint.connect().await.with_context(|| format!("no answer from {address}; is the node running?"))?;
+    Ok(InterceptedService::new(channel, authorization))
 }
 
 fn config_of(args: &GrpcArgs) -> anyhow::Result<Option<NodeConfig>> {
@@ -111,7 +131,7 @@ fn password(args: &GrpcArgs) -> anyhow::Result<String> {
     Ok(kept.unwrap_or_else(|| "admin".into()))
 }
 
-fn authorization(args: &GrpcArgs) -> anyhow::Result<MetadataValue<tonic::metadata::Ascii>> {
+fn authorization(args: &GrpcArgs) -> anyhow::Result<AsciiMetadataValue> {
     let password = password(args)?;
     Ok(format!("Basic {}", STANDARD.encode(format!("{}:{password}", args.user))).parse()?)
 }

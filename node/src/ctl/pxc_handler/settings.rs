@@ -1,0 +1,124 @@
+//! The configuration file of pxc_scheduler_handler (monitoring-and-failover.md B1).
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context as _, anyhow, ensure};
+use toml::{Table, Value};
+
+/// What the file says. A missing key has the value that version 1.5 of the program gives it: 0 or false, but for the two ranges.
+#[derive(Debug)]
+pub(super) struct Settings {
+    pub(super) writer: u32,
+    pub(super) reader: u32,
+    /// Hostgroups `config_range + writer` and `config_range + reader` list who may write and read.
+    pub(super) config_range: u32,
+    /// Servers that cannot serve are parked in these hostgroups.
+    pub(super) maintenance_range: u32,
+    pub(super) active_failover: u32,
+    pub(super) fail_back: bool,
+    pub(super) main_segment: u32,
+    pub(super) max_writers: u32,
+    pub(super) writer_is_also_reader: bool,
+    pub(super) retry_up: u32,
+    pub(super) retry_down: u32,
+    pub(super) persist_primary_settings: u32,
+    pub(super) respect_manual_offline_soft: bool,
+    pub(super) check_timeout_ms: u32,
+    pub(super) interval_ms: u32,
+    /// Keys that were not read, as `section.key`.
+    pub(super) unused: Vec<String>,
+}
+
+impl Settings {
+    /// # Errors
+    /// The line or key that is wrong. No error quotes the file, which holds a password.
+    pub(super) fn parse(text: &str) -> anyhow::Result<Self> {
+        let mut keys = Keys::parse(text)?;
+        let mut hostgroup = |key| keys.number(key, MAX_HOSTGROUP)?.with_context(|| format!("{key} is missing"));
+        let (writer, reader) = (hostgroup("pxccluster.hgW")?, hostgroup("pxccluster.hgR")?);
+        let single_primary = keys.flag("pxccluster.singlePrimary")?;
+        let settings = Self {
+            writer,
+            reader,
+            config_range: keys.number("pxccluster.configHgRange", MAX_HOSTGROUP)?.unwrap_or(8000),
+            maintenance_range: keys.number("pxccluster.maintenanceHgRange", MAX_HOSTGROUP)?.unwrap_or(9000),
+            active_failover: keys.number("pxccluster.activeFailover", 1000)?.unwrap_or(0),
+            fail_back: keys.flag("pxccluster.failBack")?,
+            main_segment: keys.number("pxccluster.mainSegment", 255)?.unwrap_or(0),
+            max_writers: keys.number("pxccluster.maxNumWriters", 1000)?.unwrap_or(0).max(1),
+            writer_is_also_reader: keys.number("pxccluster.writerIsAlsoReader", 1)? == Some(1),
+            retry_up: keys.number("pxccluster.retryUp", 1000)?.unwrap_or(0),
+            retry_down: keys.number("pxccluster.retryDown", 1000)?.unwrap_or(0),
+            persist_primary_settings: keys.number("pxccluster.persistPrimarySettings", 2)?.filter(|_| single_primary).unwrap_or(0),
+            respect_manual_offline_soft: keys.flag("proxysql.respectManualOfflineSoft")?,
+            check_timeout_ms: keys.number("pxccluster.checkTimeOut", 600_000)?.unwrap_or(0),
+            interval_ms: keys.number("global.daemonInterval", 604_800_000)?.unwrap_or(0),
+            unused: keys.0.into_values().map(|(name, _)| name).collect(),
+        };
+        ensure!(!single_primary || settings.max_writers == 1, "singlePrimary = true contradicts maxNumWriters = {}", settings.max_writers);
+        ensure!(reader > 0, "hgR must not be 0");
+        let mut hostgroups = [0, settings.config_range, settings.maintenance_range].map(|range| [range + writer, range + reader]).concat();
+        hostgroups.sort_unstable();
+        hostgroups.dedup();
+        ensure!(hostgroups.len() == 6, "hgW, hgR, configHgRange and maintenanceHgRange must give six different hostgroups");
+        Ok(settings)
+    }
+}
+
+/// A hostgroup plus a range still fits the tables.
+const MAX_HOSTGROUP: u32 = 1_000_000_000;
+
+/// The keys that are not read yet, by their names in lower case (the program ignores case): name as written, and value.
+struct Keys(BTreeMap<String, (String, Value)>);
+
+impl Keys {
+    fn parse(text: &str) -> anyhow::Result<Self> {
+        let sections: Table = toml::from_str(text).map_err(|error| {
+            let before = text.bytes().take(error.span().map_or(0, |span| span.start));
+            anyhow!("line {} is not TOML: {}", before.filter(|byte| *byte == b'\n').count() + 1, error.message())
+        })?;
+        let mut keys = BTreeMap::new();
+        for (section, table) in &sections {
+            for (key, value) in table.as_table().with_context(|| format!("{section} stands outside a section"))? {
+                let name = format!("{section}.{key}");
+                keys.insert(name.to_lowercase(), (name, value.clone()));
+            }
+        }
+        Ok(Self(keys))
+    }
+
+    fn take(&mut self, key: &str) -> Option<Value> {
+        self.0.remove(&key.to_lowercase()).map(|(_, value)| value)
+    }
+
+    fn number(&mut self, key: &str, max: u32) -> anyhow::Result<Option<u32>> {
+        let within = |value: Value| u32::try_from(value.as_integer()?).ok().filter(|number| *number <= max);
+        self.take(key).map(|value| within(value).with_context(|| format!("{key} must be a number from 0 to {max}"))).transpose()
+    }
+
+    fn flag(&mut self, key: &str) -> anyhow::Result<bool> {
+        self.take(key).map_or(Some(false), |value| value.as_bool()).with_context(|| format!("{key} must be true or false"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wrong_file_is_refused_with_its_key_or_line() {
+        for (keys, expected) in [
+            ("hgW = 1", "pxccluster.hgR is missing"),
+            ("hgW = '1'", "pxccluster.hgW must be a number"),
+            ("hgW = 1\nhgR = 1", "six different hostgroups"),
+            ("hgW = 1\nhgR = 1001", "six different hostgroups"),
+            ("hgW = 1\nhgR = 2\nretryUp = -1", "pxccluster.retryUp must be a number from 0 to 1000"),
+            ("hgW = 1\nhgR = 2\nfailBack = 1", "pxccluster.failBack must be true or false"),
+            ("HGW = 1\nhgr = 2\nsinglePrimary = true\nmaxNumWriters = 2", "contradicts"),
+            ("hgW = 1\npassword = \"secret", "line 3 is not TOML"),
+        ] {
+            let error = format!("{:#}", Settings::parse(&format!("[pxccluster]\n{keys}")).unwrap_err());
+            assert!(error.contains(expected) && !error.contains("secret"), "{keys}: {error}");
+        }
+    }
+}

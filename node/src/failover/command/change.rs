@@ -1,0 +1,174 @@
+//! An operator's change of one domain: checked, planned and committed within one turn of the holder.
+
+use quorumsql_proto::admin::{Decision, Plan, ServerPlan};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::report::{dry_run, plan_header};
+use super::{CommandError, Outcome, Reply};
+use crate::failover::decide::{Refusal, Request};
+use crate::failover::entry::{Author, Change};
+use crate::failover::turn::Turn;
+use crate::failover::view::View;
+
+/// What an operator can have decided. Servers are `host:port`.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Action {
+    Switchover { server: String },
+    Promote { server: String, force: bool },
+    Freeze { duration_s: Option<u32> },
+    Unfreeze,
+    Acknowledge,
+    Quarantine { server: String },
+    Release { server: String },
+    Downtime { server: String, duration_s: u32 },
+    EndDowntime { server: String },
+    AcceptIdentity,
+}
+
+impl Action {
+    /// The server that it concerns.
+    pub(crate) fn server(&self) -> Option<&str> {
+        match self {
+            Self::Switchover { server }
+            | Self::Promote { server, .. }
+            | Self::Quarantine { server }
+            | Self::Release { server }
+            | Self::Downtime { server, .. }
+            | Self::EndDowntime { server } => Some(server),
+            Self::Freeze { .. } | Self::Unfreeze | Self::Acknowledge | Self::AcceptIdentity => None,
+        }
+    }
+}
+
+/// What every change takes.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Options {
+    /// The operator's words.
+    pub(crate) reason: String,
+    pub(crate) dry_run: bool,
+    pub(crate) expected_role_version: Option<u64>,
+}
+
+impl Options {
+    /// # Errors
+    /// The operator expects another role version.
+    pub(crate) fn check_version(&self, role_version: u64) -> Result<(), CommandError> {
+        match self.expected_role_version {
+            Some(expected) if expected != role_version => Err(CommandError::Conflict(format!(
+                "version_conflict: the role version is {role_version}, not {expected}; SHOW FAILOVER HISTORY says what has changed"
+            ))),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// A change and who wants it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct ChangeOrder {
+    pub(crate) action: Action,
+    pub(crate) options: Options,
+    pub(crate) user: String,
+    pub(crate) address: String,
+    /// The same user, id and action make the same request, which is carried out once.
+    pub(crate) request_id: String,
+}
+
+/// What has to be committed.
+enum Step {
+    Roles(Request),
+    Other(Change),
+    Nothing,
+}
+
+pub(super) async fn carry_out(turn: Turn<'_>, order: &ChangeOrder) -> Reply {
+    let ChangeOrder { action, options, user, address, request_id } = order;
+    let author =
+        |evidence| Author::Operator { name: format!("{user}@{address}"), request: json!([user, request_id, action]).to_string(), evidence };
+    if let Some(earlier) = turn.earlier(&author(Value::Null)).filter(|_| !options.dry_run) {
+        return Ok(Outcome::Committed(earlier.id));
+    }
+    options.check_version(turn.view().state.role_version)?;
+    let (step, plan) = prepare(turn.view(), action, options.reason.clone())?;
+    let roles: Value = plan.servers.iter().map(|server| (&server.server, server.role.as_str())).collect();
+    let author = author(json!({ "command": action, "reason": options.reason, "plan": plan.summary, "roles_before": roles }));
+    Ok(match step {
+        _ if options.dry_run => Outcome::Plans(vec![plan]),
+        Step::Nothing => Outcome::Plans(vec![Plan { result: "unchanged".into(), ..plan }]),
+        Step::Roles(request) => Outcome::Committed(turn.carry_out(&request, &author).await?.id),
+        Step::Other(change) => Outcome::Committed(turn.commit(change, &author).await?.id),
+    })
+}
+
+/// What `action` takes on the present state, and the answer of its dry run.
+fn prepare(view: &View, action: &Action, reason: String) -> Result<(Step, Plan), CommandError> {
+    let header = || plan_header(view.domain.id, view.state.role_version);
+    let member = |server: &str| {
+        let found = view.domain.members.iter().map(|member| &member.address).find(|address| address.to_string() == server);
+        found.cloned().ok_or_else(|| CommandError::NotFound(format!("{server} is not a server of {}", view.domain.id)))
+    };
+    let roles = |request| match view.request(&request) {
+        Ok(plan) => Ok((if plan.decision.is_some() { Step::Roles(request) } else { Step::Nothing }, dry_run(view, &plan))),
+        Err(Refusal { reason, text }) => Err(CommandError::Refused { reason: reason.to_string(), text }),
+    };
+    let other = |change, action: &str, summary: &str| {
+        Ok((Step::Other(change), Plan { action: action.into(), reason: "operator".into(), summary: summary.into(), ..header() }))
+    };
+    let nothing = |summary: &str| Ok((Step::Nothing, Plan { summary: summary.into(), ..header() }));
+    match action {
+        Action::Switchover { server } => roles(Request::Switchover { server: member(server)? }),
+        Action::Promote { server, force } => roles(Request::Promote { server: member(server)?, force: *force }),
+        Action::Quarantine { server } => roles(Request::Quarantine { server: member(server)? }),
+        Action::Release { server } => roles(Request::Release { server: member(server)? }),
+        Action::AcceptIdentity => roles(Request::AcceptIdentity),
+        &Action::Freeze { duration_s } => {
+            let end = duration_s.map_or("until FAILOVER UNFREEZE".into(), |seconds| format!("for {seconds} s"));
+            other(
+                Change::Freeze { reason, duration_s },
+                "freeze",
+                &format!("no role changes automatically {end}, even if the writer fails"),
+            )
+        }
+        Action::Unfreeze if view.state.frozen => other(Change::Unfreeze, "unfreeze", "roles follow the databases again"),
+        Action::Unfreeze => nothing("the domain is not frozen"),
+        Action::Acknowledge if view.state.blocked || view.record.openings_in_window > 0 => {
+            other(Change::Acknowledge, "acknowledge", "changes of the writer are counted from 0 again")
+        }
+        Action::Acknowledge => nothing("the domain is not blocked"),
+        &Action::Downtime { ref server, duration_s } => {
+            let summary = format!("for {duration_s} s {server} is not made the writer and raises no alert; it keeps its present role");
+            other(Change::Downtime { server: member(server)?, duration_s, reason }, "downtime", &summary)
+        }
+        Action::EndDowntime { server } if view.state.downtimes.contains(&member(server)?) => {
+            other(Change::EndDowntime(member(server)?), "end_downtime", &format!("{server} is judged like the others again"))
+        }
+        Action::EndDowntime { server } => nothing(&format!("{server} is in no downtime")),
+    }
+}
+
+/// The answer to a committed change. It is made of the decision's row alone, so that a repeated request gets the same one.
+pub(crate) fn committed_plan(decision: Decision) -> Plan {
+    let Decision { protocol, writer_hostgroup, result, action, reason, role_version_after: role_version, decision_id, .. } = decision;
+    let evidence: Value = serde_json::from_str(&decision.evidence).unwrap_or_default();
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let servers = evidence["servers"].as_array().into_iter().flatten().map(|server| ServerPlan {
+        server: text(&server["server"]),
+        role: text(&evidence["request"]["roles_before"][text(&server["server"])]),
+        new_role: text(&server["role"]),
+        explanation: text(&server["why"]),
+    });
+    let summary = text(evidence.get("summary").unwrap_or(&evidence["request"]["plan"]));
+    Plan {
+        protocol,
+        writer_hostgroup,
+        result,
+        action,
+        reason,
+        role_version,
+        decision_id,
+        servers: servers.collect(),
+        alerts: Vec::new(),
+        summary,
+    }
+}

@@ -1,0 +1,112 @@
+//! Answers as rows of text: the admin ports and `ctl` show the same columns.
+
+use quorumsql_proto::admin::{Decision, DomainLock, DomainStatus, Plan, ServerPlan, ServerVerdict};
+
+/// Something that is shown as one row.
+pub(crate) trait Row {
+    const COLUMNS: &[&str];
+
+    /// One for each column.
+    fn cells(&self) -> Vec<String>;
+}
+
+/// Implements [`Row`] from one list of columns and their values.
+macro_rules! row {
+    ($type:ty, |$row:pat_param| { $($column:ident: $value:expr,)+ }) => {
+        impl Row for $type {
+            const COLUMNS: &'static [&'static str] = &[$(stringify!($column)),+];
+
+            fn cells(&self) -> Vec<String> {
+                let $row = self;
+                vec![$($value.to_string()),+]
+            }
+        }
+    };
+}
+
+row!(DomainStatus, |domain| {
+    protocol: domain.protocol,
+    writer_hostgroup: domain.writer_hostgroup,
+    kind: domain.kind,
+    phase: domain.phase,
+    writers: domain.writers.join(","),
+    role_version: domain.role_version,
+    holder: domain.holder,
+    frozen: u8::from(domain.frozen),
+    frozen_by: domain.frozen_by,
+    frozen_reason: domain.frozen_reason,
+    blocked: u8::from(domain.blocked),
+    minority_policy: domain.minority_policy,
+    fenced: u8::from(domain.fenced),
+    last_decision_id: domain.last_decision_id,
+    alerts: domain.alerts.iter().map(|alert| format!("{}: {}", alert.name, alert.message)).collect::<Vec<_>>().join("; "),
+    risks: domain.risks.join("; "),
+});
+
+row!(ServerVerdict, |server| {
+    protocol: server.protocol,
+    writer_hostgroup: server.writer_hostgroup,
+    server: server.server,
+    role: server.role,
+    reason: server.reason,
+    verdict: server.verdict,
+    votes: server.votes.iter().map(|vote| format!("{}={} ({} ms)", vote.node_name, vote.vote, vote.age_ms)).collect::<Vec<_>>().join(", "),
+    witness: server.witness,
+    facts: server.facts,
+});
+
+row!(DomainLock, |lock| {
+    protocol: lock.protocol,
+    writer_hostgroup: lock.writer_hostgroup,
+    holder: lock.holder,
+    holder_name: lock.holder_name,
+    token: lock.token,
+    acquired_index: lock.acquired_index,
+    state: lock.state,
+});
+
+row!(Decision, |decision| {
+    time: decision.time,
+    index: decision.index,
+    protocol: decision.protocol,
+    writer_hostgroup: decision.writer_hostgroup,
+    role_version: decision.role_version_after,
+    action: decision.action,
+    reason: decision.reason,
+    result: decision.result,
+    writers_before: decision.writers_before.join(","),
+    writers_after: decision.writers_after.join(","),
+    actor: decision.actor,
+    decision_id: decision.decision_id,
+});
+
+row!(ServerPlan, |server| {
+    server: server.server,
+    role: server.role,
+    new_role: server.new_role,
+    explanation: server.explanation,
+});
+
+/// A plan has a row for the domain, whose `server` is empty, and one for each server.
+pub(crate) struct PlanRow<'a>(&'a Plan, ServerPlan);
+
+impl<'a> PlanRow<'a> {
+    pub(crate) fn all(plan: &'a Plan) -> impl Iterator<Item = Self> {
+        let summary = ServerPlan { explanation: plan.summary.clone(), ..ServerPlan::default() };
+        [summary].into_iter().chain(plan.servers.iter().cloned()).map(move |server| Self(plan, server))
+    }
+}
+
+row!(PlanRow<'_>, |PlanRow(plan, server)| {
+    protocol: plan.protocol,
+    writer_hostgroup: plan.writer_hostgroup,
+    result: plan.result,
+    action: plan.action,
+    reason: plan.reason,
+    role_version: plan.role_version,
+    server: server.server,
+    role: server.role,
+    new_role: server.new_role,
+    explanation: server.explanation,
+    decision_id: plan.decision_id,
+});
