@@ -9,7 +9,7 @@ use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet, StatementClass, State
 use crate::config::{GuardMode, HostgroupId, Placement, Protocol, ProtocolConfig, RuleId, RuntimeState, Server, ServerStatus, User};
 use crate::frontend::mysql::affinity::is_vouched;
 use crate::origin::Origin;
-use crate::routing::{Destination, Route, RouteError, RouteInput, route};
+use crate::routing::{self, Destination, Route, RouteError, RouteInput, route};
 use crate::rules::{RuleInput, RuleOutcome, Tried};
 use crate::stats::PoolRow;
 
