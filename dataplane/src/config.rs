@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use quorumsql_wire::sql::ScanOptions;
 
+pub use crate::attributes::{ConnectionSetup, HostgroupAttributes, Hostgroups};
 pub use crate::ids::{HostgroupId, Protocol, RuleId, ServerAddress, ServerStatus, TlsMode};
 use crate::rules::RuleSet;
 use crate::tls::{ClientTls, ServerTls};
@@ -61,6 +62,8 @@ pub struct ProtocolConfig {
     pub rules: Arc<RuleSet>,
     /// The writer and reader hostgroups of each domain: replication pairs, Galera clusters, replication groups.
     pub pairs: Vec<ReplicationPair>,
+    /// Attributes by hostgroup.
+    pub hostgroups: Hostgroups,
     /// Variables with an effect.
     pub variables: Arc<Variables>,
     /// What clients that ask for TLS get; `None` = it is not offered.
@@ -78,9 +81,10 @@ impl ProtocolConfig {
         self.pairs.iter().any(|pair| pair.writer == hostgroup || pair.reader == hostgroup)
     }
 
-    /// How long a statement may run: the `timeout` of its rules in milliseconds, or else the default. Zero = no limit.
-    pub(crate) fn query_timeout(&self, rule: Option<u32>, _hostgroup: HostgroupId) -> Duration {
-        rule.filter(|millis| *millis > 0).map_or(self.variables.default_query_timeout, |millis| Duration::from_millis(millis.into()))
+    /// How long a statement may run: the `timeout` of its rules in milliseconds, else its hostgroup's, else the variable. Zero = no limit.
+    pub(crate) fn query_timeout(&self, rule: Option<u32>, hostgroup: HostgroupId) -> Duration {
+        let default = self.hostgroups.of(hostgroup).query_timeout.unwrap_or(self.variables.default_query_timeout);
+        rule.filter(|millis| *millis > 0).map_or(default, |millis| Duration::from_millis(millis.into()))
     }
 }
 
@@ -191,6 +195,8 @@ pub struct Server {
     pub max_connections: u32,
     /// `use_ssl` and `*-ssl_p2s_*` resolved.
     pub tls: ServerTls,
+    /// Those of its hostgroup.
+    pub attributes: Arc<HostgroupAttributes>,
     /// Last monitor ping in microseconds; 0 = unknown.
     pub latency_us: u64,
     /// Why the monitor finds it unreachable, for the texts of statements that wait for it in vain.
@@ -202,7 +208,7 @@ impl Server {
     #[must_use]
     pub fn new(hostgroup: HostgroupId, address: ServerAddress, max_connections: u32) -> Self {
         let (status, tls) = (ServerStatus::Online, ServerTls::DISABLE);
-        Self { hostgroup, address, status, weight: 1, max_connections, tls, latency_us: 0, trouble: None }
+        Self { hostgroup, address, status, weight: 1, max_connections, tls, attributes: Arc::default(), latency_us: 0, trouble: None }
     }
 }
 
@@ -242,8 +248,6 @@ pub struct Variables {
     pub connection_max_age: Duration,
     /// `ping_interval_server_msec`: idle server connections are pinged this often.
     pub ping_interval_server: Duration,
-    /// `multiplexing`.
-    pub multiplexing: bool,
     /// `max_allowed_packet`, bytes.
     pub max_allowed_packet: u32,
     /// `default_schema` (MySQL).
@@ -327,7 +331,6 @@ impl Default for Variables {
             free_connections_pct: 10,
             connection_max_age: Duration::from_secs(60),
             ping_interval_server: Duration::from_millis(120_000),
-            multiplexing: true,
             max_allowed_packet: 67_108_864,
             default_schema: "information_schema".into(),
             server_version: FALLBACK_VERSION.into(),

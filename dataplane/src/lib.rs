@@ -20,7 +20,8 @@
 //! a configuration and serves with it until it is given another, for ever if need be.
 #![forbid(unsafe_code)]
 
-pub(crate) mod backend;
+pub(crate) mod attributes;
+mod backend;
 pub(crate) mod caches;
 pub mod config;
 mod data_plane;

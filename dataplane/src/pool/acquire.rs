@@ -85,8 +85,9 @@ impl<D: Dialect> Pool<D> {
                 Offer::Connection(idle) => return Ok(idle),
                 Offer::Slot(slot, server) => {
                     let row = Arc::clone(&slot);
+                    let is_warming = server.attributes.warming && avoided.is_empty();
                     let mut pause = 1;
-                    if row.health.may_dial(Instant::now()) {
+                    if row.health.may_dial(Instant::now()) && self.passes_throttle(&server, cause) {
                         let error = tokio::select! {
                             biased;
                             () = self.out_of_service(&row) => continue,
@@ -99,14 +100,14 @@ impl<D: Dialect> Pool<D> {
                         // In a domain another server may take its place at any moment.
                         let is_awaited = error.fault() == Fault::Starting || error.is_outage() && side.is_in_domain(request.hostgroup);
                         failures += u32::from(!is_awaited);
-                        if error.fault() == Fault::Client || failures > side.variables.connect_retries_on_failure {
+                        if !is_warming && (error.fault() == Fault::Client || failures > side.variables.connect_retries_on_failure) {
                             return Err(give_up(error, request.hostgroup, cause));
                         }
                         patience = if error.fault() == Fault::Server { 0 } else { (patience + 1).min(PATIENCE) };
                         pause = patience;
                     }
                     avoided.retain(|other| other.row != row.id);
-                    avoided.push(Avoid { row: row.id, until: ticker.now() + pause });
+                    avoided.push(Avoid { row: row.id, until: ticker.now() + if is_warming { 0 } else { pause } });
                 }
                 Offer::Full(row, server) => {
                     *cause.borrow_mut() = format!("{} connections of {} are in use", row.slots.held(), server.address);
@@ -141,6 +142,11 @@ impl<D: Dialect> Pool<D> {
         let avoid = |candidate: &Candidate| avoided.iter().find(|avoid| avoid.row == candidate.row.id);
         let is_open =
             |candidate: &Candidate| candidate.is_open() && avoid(candidate).is_none_or(|avoid| avoid.until <= self.worker.ticker().now());
+        if candidates.first().is_some_and(|first| !first.server.attributes.multiplex)
+            && let Some(own) = self.take_reserved(request, candidates.iter().filter(|candidate| is_open(candidate)))
+        {
+            return Offer::Connection(own);
+        }
         let mut full: Vec<usize> = Vec::new();
         loop {
             let weight = |index: usize| {
@@ -152,6 +158,13 @@ impl<D: Dialect> Pool<D> {
             let random = if candidates.len() > 1 { self.worker.random() } else { 0 };
             let picked = routing::pick(candidates.len(), others, random).or_else(|| routing::pick(candidates.len(), weight, random));
             let Some(index) = picked else { break };
+            // Only the first attempt of a statement warms the pool: if that fails, an idle connection will do.
+            if candidates[index].server.attributes.warming
+                && avoided.is_empty()
+                && let Some(offer) = self.warm(&candidates[index], config)
+            {
+                return offer;
+            }
             match self.take(&candidates[index], request) {
                 Offer::Full(..) => full.push(index),
                 offer => return offer,
@@ -162,6 +175,23 @@ impl<D: Dialect> Pool<D> {
         }
         // No candidate is left: those that this data plane has shunned are tried, as often as their back-off allows.
         candidates.iter().find(|candidate| is_open(candidate)).map_or(Offer::Nothing, |candidate| self.take(candidate, request))
+    }
+
+    /// `connection_warming`: a slot, while this worker has fewer connections to the candidate than may be idle.
+    fn warm(&self, Candidate { server, row, .. }: &Candidate, config: &Snapshot) -> Option<Offer<D>> {
+        let cells = self.worker.row_cells(row);
+        let is_cold = cells.free.get() > 0 && cells.free.get() + cells.used.get() < self.share(row, config);
+        Some(Offer::Slot(is_cold.then(|| Slot::take(row))??, Arc::clone(server)))
+    }
+
+    /// `throttle_connections_per_sec`: whether a connection may be opened now.
+    fn passes_throttle(&self, server: &Server, cause: &RefCell<String>) -> bool {
+        let limit = server.attributes.connections_per_second;
+        let passes = self.worker.rows.throttle.lock().admits((D::PROTOCOL, server.hostgroup), limit, Instant::now());
+        if !passes {
+            *cause.borrow_mut() = format!("new connections are throttled to {limit} a second");
+        }
+        passes
     }
 
     /// An idle connection of the candidate, or a slot, if need be that of an idle connection that does not fit.
@@ -194,7 +224,10 @@ impl<D: Dialect> Pool<D> {
     }
 
     fn pop_idle(&self, peer: u64, server: &Server, request: &ConnectionRequest<'_, D>) -> Option<Box<ServerConnection<D>>> {
-        let idle = self.idle.borrow_mut().pop(peer, &server.tls, request.key, |idle| D::fits(&idle.backend, request.login))?;
+        let idle = self
+            .idle
+            .borrow_mut()
+            .pop(peer, &server.tls, request.key, |idle| idle.is_made_for(server) && D::fits(&idle.backend, request.login))?;
         self.worker.row_cells(&idle.slot).free.sub(1);
         Some(idle)
     }
@@ -223,6 +256,8 @@ impl<D: Dialect> Pool<D> {
                     slot,
                     tls,
                     key,
+                    setup: server.attributes.setup.clone(),
+                    is_reserved: !server.attributes.multiplex,
                     born: now,
                     age_jitter,
                     last_used: now,
@@ -271,7 +306,7 @@ impl<D: Dialect> Pool<D> {
         self.worker.rows.ask_for_idle(row, self.worker.index);
         tokio::select! {
             biased;
-            Ok(connection) = &mut given_back => Some(if D::fits(&connection.backend, request.login) {
+            Ok(connection) = &mut given_back => Some(if connection.is_made_for(&server) && D::fits(&connection.backend, request.login) {
                 Offer::Connection(connection)
             } else {
                 Offer::Slot(connection.close(), server)

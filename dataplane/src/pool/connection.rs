@@ -14,7 +14,7 @@ use super::key::PoolKey;
 use super::row::ServerRow;
 use super::slots::Slot;
 use super::{Dialect, Pool};
-use crate::config::{HostgroupId, Server, ServerAddress};
+use crate::config::{ConnectionSetup, HostgroupId, Server, ServerAddress};
 use crate::stats::RowCells;
 use crate::tls::ServerTls;
 
@@ -25,6 +25,9 @@ pub(super) struct ServerConnection<D: Dialect> {
     pub(super) slot: Slot,
     pub(super) tls: ServerTls,
     pub(super) key: PoolKey,
+    pub(super) setup: Option<Arc<ConnectionSetup>>,
+    /// It was opened for a hostgroup without multiplexing, and never serves a second session.
+    pub(super) is_reserved: bool,
     pub(super) born: u64,
     /// By how many 1024ths of the greatest age it ends earlier, so that connections that were opened together do not end together.
     pub(super) age_jitter: u64,
@@ -39,6 +42,11 @@ pub(super) struct ServerConnection<D: Dialect> {
 impl<D: Dialect> ServerConnection<D> {
     /// Below this is [`Self::age_jitter`]: a quarter.
     pub(super) const MAX_JITTER: u64 = 256;
+
+    /// Whether a new connection to `server` would be made in the same way.
+    pub(super) fn is_made_for(&self, server: &Server) -> bool {
+        self.tls == server.tls && self.setup == server.attributes.setup && self.is_reserved != server.attributes.multiplex
+    }
 
     /// Whether it is older than connections may become.
     pub(super) fn is_too_old(&self, now: u64, max_age: u64) -> bool {
@@ -199,14 +207,14 @@ impl<D: Dialect> PooledConnection<D> {
     /// Changes to an idle connection of the same kind that is `wanted`, the youngest first, and leaves this one in its place. `false` =
     /// there is none among the youngest few, or this one is not clean. No wait, no allocation.
     pub fn prefer(&mut self, wanted: impl Fn(&D::Backend) -> bool) -> bool {
-        if D::evidence(self).judge().is_err() {
+        if self.inner().is_reserved || D::evidence(self).judge().is_err() {
             return false;
         }
         let Self { connection: Some(mine), pool, .. } = self else { return false };
         let mut idle = pool.idle.borrow_mut();
         let others = idle.youngest(mine.slot.peer, &mine.tls, &mine.key);
         // Of the same row, so that its counters stay right.
-        let found = others.iter().rposition(|other| other.slot.id == mine.slot.id && wanted(&other.backend));
+        let found = others.iter().rposition(|other| other.slot.id == mine.slot.id && other.setup == mine.setup && wanted(&other.backend));
         let Some(at) = found.filter(|at| others[*at].is_alive()) else { return false };
         std::mem::swap(&mut others[at], mine);
         others[at].last_used = pool.worker.ticker().now();
@@ -224,6 +232,7 @@ impl<D: Dialect> PooledConnection<D> {
         connection.last_used = now;
         match verdict {
             Err(reason) => tracing::debug!(server = %connection.slot.address(), "server connection is closed: {reason}"),
+            Ok(()) if connection.is_reserved => pool.reserve(&self.holder, connection),
             Ok(()) if pool.is_unwanted(&connection, now) => drop(connection.close()),
             Ok(()) => pool.give_back(connection),
         }

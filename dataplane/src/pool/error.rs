@@ -66,6 +66,11 @@ pub enum ConnectError {
 }
 
 impl ConnectError {
+    /// The operator's mistake, and no fault of the server.
+    pub(crate) fn of_init_connect(reason: &str) -> Self {
+        Self::Unusable(format!("init_connect fails: {reason}"))
+    }
+
     /// Whose fault it is.
     pub(super) fn fault(&self) -> Fault {
         match self {

@@ -103,7 +103,7 @@ pub(crate) trait Sweep {
 }
 
 impl<D: Dialect> Sweep for Pool<D> {
-    /// Closes idle connections whose server is not ONLINE or closed them, that are too old or made with other TLS settings, that nobody
+    /// Closes idle connections whose server is not ONLINE or closed them, that are too old or made with other settings, that nobody
     /// uses, or that are too many.
     fn sweep(self: Rc<Self>, config: &Snapshot) {
         let variables = config.variables(D::PROTOCOL);
@@ -113,16 +113,17 @@ impl<D: Dialect> Sweep for Pool<D> {
             // Statistics tell that a server is back, whether somebody has asked for it or not.
             candidate.is_healthy(variables);
         }
-        let has_other_tls = |idle: &ServerConnection<D>| {
-            let mut near = candidates.of(D::PROTOCOL, idle.slot.hostgroup()).iter();
-            near.any(|candidate| candidate.row.id == idle.slot.id && candidate.server.tls != idle.tls)
+        let is_outdated = |one: &ServerConnection<D>| {
+            let mut near = candidates.of(D::PROTOCOL, one.slot.hostgroup()).iter();
+            near.any(|candidate| candidate.row.id == one.slot.id && !one.is_made_for(&candidate.server))
         };
+        self.close_reserved(|own| !own.slot.keeps_connections() || is_outdated(own));
         let unwanted = self.take_all_idle(|idle| {
             self.is_unwanted(idle, now)
                 || now - idle.last_used >= ticks(UNUSED)
-                || has_other_tls(idle)
+                || is_outdated(idle)
                 || !idle.is_alive()
-                || self.worker.row_cells(&idle.slot).free.get() > self.share(&idle.slot, variables.free_connections_pct)
+                || self.worker.row_cells(&idle.slot).free.get() > self.share(&idle.slot, config)
         });
         unwanted.into_iter().for_each(|idle| drop(idle.close()));
         self.serve_waiters();
@@ -135,6 +136,7 @@ impl<D: Dialect> Sweep for Pool<D> {
     }
 
     fn serve_waiters(&self) {
+        self.close_reserved(|_| false);
         self.near.borrow_mut().retain(|waiter| !waiter.connection.is_closed());
         while let Some(idle) = self.take_idle(|idle| idle.slot.slots.has_waiters()) {
             self.give_back(idle);
@@ -144,7 +146,9 @@ impl<D: Dialect> Sweep for Pool<D> {
 
 impl<D: Dialect> Pool<D> {
     /// `free_connections_pct`: this worker's share of what may be idle.
-    fn share(&self, row: &ServerRow, percent: u32) -> u64 {
+    pub(super) fn share(&self, row: &ServerRow, config: &Snapshot) -> u64 {
+        let side = config.side(D::PROTOCOL);
+        let percent = side.hostgroups.of(row.hostgroup()).free_connections_pct.unwrap_or(side.variables.free_connections_pct);
         let all = u64::from(row.slots.max()) * u64::from(percent) / 100;
         all.div_ceil(row.cells.len() as u64).max(1)
     }
@@ -187,6 +191,7 @@ impl<D: Dialect> Drop for Pool<D> {
     fn drop(&mut self) {
         // They count in their servers' rows, which live on.
         drop(self.take_all_idle(|_| true));
+        self.close_reserved(|_| true);
     }
 }
 

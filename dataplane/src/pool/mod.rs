@@ -29,6 +29,7 @@ mod handover;
 mod health;
 mod idle;
 mod key;
+mod reserved;
 mod resources;
 mod row;
 mod rows;
@@ -37,6 +38,7 @@ pub mod snapshot;
 mod stall;
 #[cfg(test)]
 mod tests;
+mod throttle;
 
 use std::cell::{Cell, RefCell};
 use std::future::Future;
@@ -147,6 +149,7 @@ impl Evidence {
 pub struct Pool<D: Dialect> {
     worker: Rc<WorkerResources>,
     idle: RefCell<IdleLists<Box<ServerConnection<D>>>>,
+    reserved: RefCell<reserved::Reserved<D>>,
     /// Clients of this worker at a limit, in the order of their arrival.
     near: RefCell<Vec<NearWaiter<D>>>,
     keys: RefCell<Interner<HashedParts>>,
@@ -157,7 +160,14 @@ pub struct Pool<D: Dialect> {
 impl<D: Dialect> Pool<D> {
     /// An empty pool.
     pub fn new(worker: Rc<WorkerResources>) -> Self {
-        Self { worker, idle: RefCell::default(), near: RefCell::default(), keys: RefCell::default(), max_age: Cell::new(u64::MAX) }
+        Self {
+            worker,
+            idle: RefCell::default(),
+            reserved: RefCell::default(),
+            near: RefCell::default(),
+            keys: RefCell::default(),
+            max_age: Cell::new(u64::MAX),
+        }
     }
 
     /// The key of these values; sessions of one worker share it.

@@ -12,6 +12,7 @@ use tokio::sync::{Notify, broadcast};
 use super::handover::Handover;
 use super::row::ServerRow;
 use super::stall::WriteStall;
+use super::throttle::Throttle;
 use crate::config::{HostgroupId, Protocol, RuntimeState, Server, ServerAddress, ServerStatus};
 use crate::fence::Fence;
 use crate::stats::PoolRow;
@@ -36,6 +37,7 @@ pub struct ServerRows {
     has_handovers: AtomicBool,
     /// How many drains have ended.
     drained: AtomicU64,
+    pub(super) throttle: Mutex<Throttle>,
     pub(crate) fences: Arc<ArcSwap<Vec<Fence>>>,
     pub(crate) suspects: broadcast::Sender<(Protocol, ServerAddress)>,
 }
@@ -47,6 +49,7 @@ impl ServerRows {
             wanted: (0..workers).map(|_| Notify::new()).collect(),
             has_handovers: AtomicBool::new(false),
             drained: AtomicU64::new(0),
+            throttle: Mutex::default(),
             fences: Arc::default(),
             suspects: broadcast::Sender::new(SUSPECTS),
         }

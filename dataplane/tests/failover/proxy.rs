@@ -38,6 +38,7 @@ impl Proxy {
             default_hostgroup: WRITER,
             default_schema: None,
             transaction_persistent: true,
+            hints: true,
             max_connections: 5000,
         };
         let rule = RuleRow { rule_id: 1, match_pattern: Some("hurried".into()), timeout: Some(500), ..RuleRow::default() };

@@ -1,10 +1,12 @@
 //! What no driver does on purpose: raw packets against the proxy, written with the codec's client side.
 #![allow(clippy::unwrap_used, reason = "a step that fails fails the test")]
 
+mod mariadb;
 #[path = "../mysql_support/mod.rs"]
 #[allow(dead_code, reason = "each test file uses a part of it")]
 mod mysql_support;
 mod prepared;
+mod processes;
 mod raw;
 mod reports;
 

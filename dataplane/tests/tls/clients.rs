@@ -86,6 +86,8 @@ fn mysql_clients_verify_our_certificate() {
         assert_eq!(sessions.tls_handshakes >= 3, good, "{sessions:?}");
         let encrypted = program(&[&["mariadb"], &common[..], &["--ssl", "-e", "\\s"]].concat()).unwrap();
         assert!(encrypted.contains("Cipher in use"), "{encrypted}");
+        let status = program(&[&["mariadb"], &common[..], &["--ssl", "-e", "SHOW STATUS LIKE 'Ssl_cipher'"]].concat()).unwrap();
+        assert!(encrypted.contains(&status.replace("Ssl_cipher\t", "Cipher in use is ")), "{status}");
         let refused = program(&[&["chroot", &*root, "mysql"], &common[..], &["--ssl-mode=DISABLED"], &ask].concat()).unwrap_err();
         assert!(refused.contains("1045") && refused.contains("SSL is required"), "{refused}");
     }

@@ -24,9 +24,8 @@ pub(crate) fn syntax_error(near: &str) -> SqlError {
 }
 
 /// Tables of the reference that this version does not have, by the end of their names, and what to do without them.
-const ABSENT: [(&str, &str); 9] = [
+const ABSENT: [(&str, &str); 8] = [
     ("_servers_ssl_params", "the variables mysql-ssl_p2s_* and pgsql-ssl_p2s_* set TLS for all servers with use_ssl=1"),
-    ("_hostgroup_attributes", "the variables apply to all hostgroups"),
     ("_group_replication_hostgroups", "servers are followed by read_only (mysql_replication_hostgroups)"),
     ("_galera_hostgroups", "servers are followed by read_only (mysql_replication_hostgroups)"),
     ("_aws_aurora_hostgroups", "servers are followed by read_only (mysql_replication_hostgroups)"),

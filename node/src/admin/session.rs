@@ -224,6 +224,11 @@ impl AdminSession {
         let params = params.iter().map(to_raft).collect();
         let committed = self.submit(Op::Sql { text, params, masked: masking::masked(sql) }).await?;
         self.last_insert_id = committed.last_insert_id;
+        if let Some((_, table)) = target.filter(|(_, table)| committed.affected == 0 && table.ends_with("_hostgroup_attributes"))
+            && sql.split_ascii_whitespace().any(|word| word.eq_ignore_ascii_case("UPDATE"))
+        {
+            self.warn(format!("no row of {table} was changed: a hostgroup has none until you INSERT one"));
+        }
         Ok(done(Done {
             affected: committed.affected,
             last_insert_id: u64::try_from(committed.last_insert_id).unwrap_or(0),

@@ -8,7 +8,7 @@ use quorumsql_dataplane::tls::ServerTls;
 use rustls::{KeyLog, NoKeyLog};
 
 use super::source::{Committed, Side};
-use super::variables;
+use super::{attributes, variables};
 use crate::tls::{ServerFiles, Shown};
 
 /// Compiled rules that can be kept while rows and engine stay the same.
@@ -82,6 +82,7 @@ fn side(
         users: side.users.as_ref().clone(),
         rules: carried.rules.refresh(side, variables.regex_backtracking)?,
         pairs: side.servers.domains.iter().map(|domain| ReplicationPair { writer: domain.id.writer, reader: domain.reader }).collect(),
+        hostgroups: attributes::resolve(&side.servers.attributes, &from, protocol),
         variables: Arc::new(variables),
         client_tls: shown.filter(|_| variables::offers_tls(&from)).map(|shown| Arc::clone(shown.of(protocol))),
     };

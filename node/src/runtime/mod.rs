@@ -10,6 +10,7 @@
 //! which touches neither users nor rules. A configuration that cannot be built (rows of another version, damage) leaves the previous one
 //! in force and says so, also to who asks whether this node is ready: the old one is never lost. A panic is no different.
 
+mod attributes;
 mod build;
 mod domains;
 mod narrowing;
@@ -271,6 +272,9 @@ fn place(effective: &mut Effective, observations: &Observations) -> Placement {
         let (servers, demoted, shown) = servers::place(&effective.committed, &effective.states, protocol, observations, tls);
         for writers in shown.several_writers.iter().filter(|writers| !before.several_writers.contains(writers)) {
             tracing::error!(writers, "more than one server of a pair accepts writes");
+        }
+        for text in shown.overfull.iter().filter(|text| !before.overfull.contains(text)) {
+            tracing::error!("{text}");
         }
         demotions.extend(demoted);
         *before = shown;

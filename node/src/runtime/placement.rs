@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use quorumsql_dataplane::config::{Demotion, HostgroupId, Protocol, ServerAddress, ServerStatus};
 
+use super::attributes::AttributeRows;
 use super::narrowing::{self, Limits};
 use super::rows::ServerRow;
 use crate::topology::{
@@ -21,6 +22,7 @@ pub(super) struct Conditions<'a> {
     /// `monitor_writer_is_also_reader`, for pairs.
     pub(super) writer_is_also_reader: bool,
     pub(super) limits: Limits,
+    pub(super) attributes: &'a AttributeRows,
 }
 
 /// A server in a hostgroup.
@@ -53,7 +55,8 @@ pub(super) fn place<'a>(rows: &'a [ServerRow], domains: &[(&'a Domain, Option<&D
     let mut placer = Placer { rows: by_key, conditions, layout: Layout::default() };
     let managed: HashSet<HostgroupId> = domains.iter().flat_map(|(domain, _)| domain.hostgroups()).collect();
     for row in rows.iter().filter(|row| !managed.contains(&row.hostgroup)) {
-        let out = conditions.observed(&row.address).and_then(|seen| narrowing::outside_domains(row, seen, conditions.limits));
+        let out =
+            conditions.observed(&row.address).and_then(|seen| narrowing::outside_domains(row, seen, conditions.limits(row.hostgroup)));
         placer.insert(row, row, row.hostgroup, out);
     }
     for (domain, state) in domains {
@@ -63,6 +66,11 @@ pub(super) fn place<'a>(rows: &'a [ServerRow], domains: &[(&'a Domain, Option<&D
 }
 
 impl Conditions<'_> {
+    fn limits(&self, hostgroup: HostgroupId) -> Limits {
+        let own = self.attributes.get(&hostgroup).and_then(|row| row.lag_when_null);
+        Limits { lag_when_null: own.map_or(self.limits.lag_when_null, u64::from), ..self.limits }
+    }
+
     fn observed(&self, address: &ServerAddress) -> Option<&Observation> {
         self.observations?.get(&(self.protocol, address.clone()))
     }
@@ -168,7 +176,7 @@ impl<'a> Placer<'a, '_> {
             return;
         }
         let attributes = self.inherited(seat.domain, hostgroup).filter(|_| seat.writes).unwrap_or(row);
-        let narrowed = observed.and_then(|seen| narrowing::in_domain(seat, hostgroup, attributes, seen, self.conditions.limits));
+        let narrowed = observed.and_then(|seen| narrowing::in_domain(seat, hostgroup, attributes, seen, self.conditions.limits(hostgroup)));
         let out = match (out, narrowed) {
             (Some((ServerStatus::Shunned, _)), down @ Some((ServerStatus::Unreachable, _))) => down,
             (out, narrowed) => out.or(narrowed),

@@ -248,7 +248,7 @@ impl Row<'_> {
     }
 
     /// `mysql_query_rules (7): digest must be …`; the first columns name the row.
-    fn error(&self, column: &str, message: &str) -> String {
+    pub(super) fn error(&self, column: &str, message: &str) -> String {
         let width = match self.table.table.as_str() {
             "failover_domains" => 2,
             name if name.ends_with("_servers") => 3,

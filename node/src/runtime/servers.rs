@@ -1,9 +1,12 @@
 //! Placed servers as the data plane takes them, and as `runtime_*_servers` shows them. Pure.
 
-use quorumsql_dataplane::config::{Demotion, Protocol, Server, ServerStatus};
+use std::sync::Arc;
+
+use quorumsql_dataplane::config::{Demotion, Hostgroups, Protocol, Server, ServerStatus};
 use quorumsql_dataplane::tls::ServerTls;
 use quorumsql_raft::command::{TableRows, Value};
 
+use super::attributes::{self, AttributeRows};
 use super::narrowing::Limits;
 use super::placement::{self, Conditions, Layout, Placed};
 use super::source::Committed;
@@ -18,6 +21,8 @@ pub(crate) struct PlacedServers {
     pub(crate) rows: Option<TableRows>,
     /// Pairs with more than one writer in a cluster that cannot decide yet, e.g. `mysql hostgroup 10: a:3306, b:3306`.
     pub(crate) several_writers: Vec<String>,
+    /// What the log says of hostgroups above their `max_num_online_servers`.
+    pub(super) overfull: Vec<String>,
     /// A member of a domain that has neither answered nor timed out yet.
     pub(crate) unprobed: Option<String>,
 }
@@ -35,6 +40,7 @@ pub(super) fn place(
         protocol,
         observations: from.flag("monitor_enabled", true).then_some(observations),
         writer_is_also_reader: from.flag("monitor_writer_is_also_reader", true),
+        attributes: &servers.attributes,
         limits: Limits {
             max_latency_ms: from.number("default_max_latency_ms", 1000),
             lag_when_null: from.number("monitor_slave_lag_when_null", 60),
@@ -42,8 +48,11 @@ pub(super) fn place(
     };
     let domains = committed.domains.iter().filter(|domain| domain.id.protocol == protocol);
     let domains: Vec<_> = domains.map(|domain| (domain, states.records.is_some().then(|| states.of(domain)))).collect();
-    let layout = placement::place(&servers.rows, &domains, &conditions);
-    let rows = layout.servers.values().map(|placed| runtime_row(&servers.columns, placed)).collect();
+    let mut layout = placement::place(&servers.rows, &domains, &conditions);
+    let overfull = close_overfull(&mut layout, &servers.attributes, prefix);
+    let hostgroups = attributes::resolve(&servers.attributes, &from, protocol);
+    let in_force: Vec<_> = layout.servers.values().map(|placed| server(placed, tls, &servers.attributes, &hostgroups)).collect();
+    let rows = layout.servers.values().zip(&in_force).map(|(placed, server)| runtime_row(&servers.columns, placed, server)).collect();
     let shown = PlacedServers {
         rows: Some(TableRows { table: format!("{prefix}_servers"), columns: servers.columns.clone(), rows }),
         several_writers: domains
@@ -51,9 +60,27 @@ pub(super) fn place(
             .filter(|(_, state)| state.is_none())
             .filter_map(|(domain, _)| several_writers(domain, &layout))
             .collect(),
+        overfull,
         unprobed: layout.unprobed.map(|address| format!("{prefix} {address} has not been probed")),
     };
-    (layout.servers.into_values().map(|placed| server(placed, tls)).collect(), layout.demotions, shown)
+    (in_force, layout.demotions, shown)
+}
+
+/// `max_num_online_servers`: a hostgroup with more takes no statements at all, because nobody knows which server is the right one.
+fn close_overfull(layout: &mut Layout<'_>, attributes: &AttributeRows, prefix: &str) -> Vec<String> {
+    let mut overfull = Vec::new();
+    for (hostgroup, row) in attributes {
+        let online: Vec<_> =
+            layout.servers.values_mut().filter(|one| one.hostgroup == *hostgroup && one.status == ServerStatus::Online).collect();
+        if online.len() > row.max_online_servers {
+            let why = format!("{} servers would be ONLINE, and max_num_online_servers is {}", online.len(), row.max_online_servers);
+            overfull.push(format!("{prefix} hostgroup {} takes no statements: {why}", hostgroup.0));
+            for placed in online {
+                (placed.status, placed.trouble) = (ServerStatus::Unreachable, Some(why.as_str().into()));
+            }
+        }
+    }
+    overfull
 }
 
 fn several_writers(domain: &Domain, layout: &Layout<'_>) -> Option<String> {
@@ -62,26 +89,32 @@ fn several_writers(domain: &Domain, layout: &Layout<'_>) -> Option<String> {
     (writers.len() > 1).then(|| format!("{}: {}", domain.id, writers.join(", ")))
 }
 
-fn server(placed: Placed<'_>, tls: &ServerTls) -> Server {
+fn server(placed: &Placed<'_>, tls: &ServerTls, rows: &AttributeRows, hostgroups: &Hostgroups) -> Server {
+    let has_no_row = placed.attributes.hostgroup != placed.hostgroup;
+    let defaults = rows.get(&placed.hostgroup).filter(|_| has_no_row).map(|row| row.servers_defaults).unwrap_or_default();
     Server {
         hostgroup: placed.hostgroup,
         address: placed.row.address.clone(),
         status: placed.status,
-        weight: placed.attributes.weight,
-        max_connections: placed.attributes.max_connections,
-        tls: if placed.row.use_ssl { tls.clone() } else { ServerTls::DISABLE },
+        weight: defaults.weight.unwrap_or(placed.attributes.weight),
+        max_connections: defaults.max_connections.unwrap_or(placed.attributes.max_connections),
+        tls: if placed.row.use_ssl || defaults.use_ssl { tls.clone() } else { ServerTls::DISABLE },
         latency_us: placed.latency_us,
-        trouble: placed.trouble,
+        trouble: placed.trouble.clone(),
+        attributes: Arc::clone(hostgroups.of(placed.hostgroup)),
     }
 }
 
 /// The operator's row with hostgroup, status and attributes as they are now.
-fn runtime_row(columns: &[String], placed: &Placed<'_>) -> Vec<Value> {
+fn runtime_row(columns: &[String], placed: &Placed<'_>, server: &Server) -> Vec<Value> {
     let cells = columns.iter().zip(&placed.row.values).zip(&placed.attributes.values);
     let values = cells.map(|((column, own), inherited)| match column.as_str() {
         "hostgroup_id" => Value::Integer(placed.hostgroup.0.into()),
         "status" => Value::Text(placed.status.as_str().into()),
-        "weight" | "max_connections" | "compression" | "max_replication_lag" | "max_latency_ms" => inherited.clone(),
+        "weight" => Value::Integer(server.weight.into()),
+        "max_connections" => Value::Integer(server.max_connections.into()),
+        "use_ssl" if server.tls != ServerTls::DISABLE => Value::Integer(1),
+        "compression" | "max_replication_lag" | "max_latency_ms" => inherited.clone(),
         _ => own.clone(),
     });
     values.collect()

@@ -9,6 +9,7 @@ use quorumsql_raft::command::{TableRows, Value};
 use rusqlite::Connection;
 use rusqlite::types::ValueRef;
 
+use super::attributes::{self, AttributeRows};
 use super::domains::{self, Policies};
 use super::rows::{self, ServerRow};
 use super::variables::{VariableMap, prefix};
@@ -41,6 +42,7 @@ pub(crate) struct Servers {
     pub(crate) rows: Vec<ServerRow>,
     /// With the default policy.
     pub(super) domains: Vec<Domain>,
+    pub(super) attributes: AttributeRows,
 }
 
 /// Everything that RUNTIME says, for this node.
@@ -113,7 +115,10 @@ impl Side {
             let servers = table(connection, &format!("{name}_servers"), "hostgroup_id, hostname, port")?;
             let rows = rows::servers(&servers).map_err(SourceError::Row)?;
             let hostgroups = existing_tables(connection, domains::tables(protocol))?;
+            let attributes = existing_tables(connection, &[&format!("{name}_hostgroup_attributes")])?;
+            let attributes = attributes.first().map(|table| attributes::parse(table, protocol, &mut Vec::new()));
             side.servers = Arc::new(Servers {
+                attributes: attributes.transpose().map_err(SourceError::Row)?.unwrap_or_default(),
                 domains: domains::parse(protocol, &hostgroups, &rows).map_err(SourceError::Row)?,
                 rows,
                 columns: servers.columns,

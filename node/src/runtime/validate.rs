@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use quorumsql_dataplane::config::Protocol;
 use quorumsql_raft::command::{TableRows, Validator};
 
+use super::attributes;
 use super::domains::{self, Policies, row_name};
 use super::rows;
 use super::variables::VariableMap;
@@ -21,6 +22,7 @@ impl Validator for RowValidator {
             match table.table.strip_prefix("mysql_").or_else(|| table.table.strip_prefix("pgsql_")) {
                 Some("servers") => warnings.extend(check_domains(&domains::parse(protocol, tables, &rows::servers(table)?)?)?),
                 None if table.table == "failover_domains" => drop(Policies::parse(tables, &VariableMap::default())?),
+                Some("hostgroup_attributes") => drop(attributes::parse(table, protocol, &mut warnings)?),
                 Some("users") => drop(rows::users(table)?),
                 Some("query_rules") => {
                     let (rules, without_effect) = rows::rules(table, protocol)?;
@@ -30,6 +32,9 @@ impl Validator for RowValidator {
                 }
                 None if table.table == "global_variables" => {
                     crate::admin::validate::global_variables(table)?;
+                    for (name, sql) in rows::variables(table)?.iter().filter(|(name, _)| name == "pgsql-init_connect") {
+                        attributes::init_connect(sql, Protocol::Pgsql).map_err(|why| format!("{name} {why}"))?;
+                    }
                     warnings.extend(crate::admin::validate::without_effect(table));
                 }
                 _ => tracing::debug!(module, table = table.table, "rows are checked by the state machine alone"),

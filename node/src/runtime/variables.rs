@@ -127,7 +127,6 @@ pub(crate) fn dataplane(from: &Prefixed<'_>, protocol: Protocol) -> Variables {
         free_connections_pct: from.number("free_connections_pct", d.free_connections_pct),
         connection_max_age: from.millis("connection_max_age_ms", d.connection_max_age),
         ping_interval_server: from.millis("ping_interval_server_msec", d.ping_interval_server),
-        multiplexing: from.flag("multiplexing", d.multiplexing),
         max_allowed_packet: from.number("max_allowed_packet", d.max_allowed_packet),
         default_schema: text("default_schema", d.default_schema),
         server_version: text("server_version", d.server_version),
@@ -225,7 +224,7 @@ mod tests {
             &[
                 ("mysql-max_connections", "5"),
                 ("pgsql-max_connections", "6"),
-                ("mysql-multiplexing", "0"),
+                ("mysql-query_digests", "0"),
                 ("mysql-connect_timeout_server", "250"),
                 ("pgsql-default_client_encoding", "LATIN1"),
                 ("mysql-routing_guard", "reject"),
@@ -237,7 +236,7 @@ mod tests {
         let mysql = dataplane(&map.of(Protocol::Mysql), Protocol::Mysql);
         let pgsql = dataplane(&map.of(Protocol::Pgsql), Protocol::Pgsql);
         assert_eq!((mysql.max_connections, pgsql.max_connections), (7, 6));
-        assert_eq!((mysql.multiplexing, pgsql.multiplexing), (false, true));
+        assert_eq!((mysql.query_digests, pgsql.query_digests), (false, true));
         assert_eq!(mysql.connect_timeout_server, Duration::from_millis(250));
         assert_eq!(pgsql.default_charset, "LATIN1");
         assert_eq!((mysql.routing_guard, mysql.regex_backtracking, mysql.shun_on_failures), (GuardMode::Reject, false, 5));

@@ -66,6 +66,7 @@ fn a_data_directory_of_an_earlier_build_starts_and_goes_on_with_all_it_had() {
             ("SELECT group_concat(username || password) FROM mysql_users", "annsecret"),
             ("SELECT group_concat(rule_id || match_digest) FROM mysql_query_rules", "1^SELECT,3y"),
             ("SELECT @@mysql-max_connections", "777"),
+            ("SELECT @@mysql-server_version", "8.0.11"),
             ("SELECT hostname FROM runtime_pgsql_servers", "pg1"),
         ] {
             assert_eq!(one(&mut conn, sql).await, expected, "{sql}");
@@ -89,6 +90,10 @@ fn a_data_directory_of_an_earlier_build_starts_and_goes_on_with_all_it_had() {
             one(&mut conn, "SELECT group_concat(hostname || comment) FROM runtime_mysql_servers WHERE hostname = 'db2'").await,
             "db2staged"
         );
+        for table in ["global_variables", "runtime_global_variables", "disk.global_variables"] {
+            let sql = format!("SELECT quote(variable_value) FROM {table} WHERE variable_name = 'mysql-server_version'");
+            assert_eq!(one(&mut conn, &sql).await, "''", "the old default follows the servers now: {table}");
+        }
     });
 }
 

@@ -9,6 +9,7 @@ use quorumsql_proto::log as pb;
 use tokio::time::Instant;
 
 use super::publication::Publication;
+use super::replaced::blanked_columns;
 use super::secrets;
 use super::speculation::Speculation;
 use super::work::{Computed, Lane, QueuedRequest, RequestResult, What, depends_on_rows};
@@ -192,7 +193,7 @@ impl Batch<'_> {
     /// What the entry will say.
     fn operation(&self, task: &QueuedRequest) -> Result<Operation, StorageError> {
         Ok(match &task.what {
-            What::Sql { text, params, .. } => return self.run_sql(text, params),
+            What::Sql { text, params, .. } => return self.run_sql(task, text, params),
             What::LayerCopy(copy) => match layer_copy_op(self.speculation.schema(), copy) {
                 Ok(op) => Operation::Propose(op),
                 Err(rejection) => Operation::RequestResult(RequestResult::Rejected(rejection)),
@@ -213,7 +214,7 @@ impl Batch<'_> {
         }
     }
 
-    fn run_sql(&self, text: &str, params: &[Value]) -> Result<Operation, StorageError> {
+    fn run_sql(&self, task: &QueuedRequest, text: &str, params: &[Value]) -> Result<Operation, StorageError> {
         let connection = self.speculation.connection();
         let captured = savepoint(connection, || Ok::<_, StorageError>((false, self.speculation.run(text, params)?)))?;
         Ok(match captured {
@@ -224,6 +225,7 @@ impl Batch<'_> {
                 Operation::RequestResult(RequestResult::Unchanged(Committed { index, affected, live: true, ..Committed::default() }))
             }
             Ok(mut captured) => {
+                task.add_warnings(blanked_columns(&captured.change, self.speculation.schema()));
                 secrets::hash_unused(&mut captured.change, self.validator, || self.speculation.check_time())?;
                 Operation::Propose(pb::log_entry::Op::Change(captured.change))
             }

@@ -4,6 +4,7 @@
 mod authorizer;
 mod batch;
 mod publication;
+mod replaced;
 mod secrets;
 mod speculation;
 #[cfg(test)]

@@ -108,7 +108,7 @@ pub(super) struct QueuedRequest {
     /// When its statement is interrupted for good: early enough for the answer to arrive.
     pub(super) statement_deadline: Instant,
     pub(super) progress: Arc<Progress>,
-    /// Warnings of the validator; they are for this client and not part of the result.
+    /// Warnings of the validator and of a REPLACE; they are for this client and not part of the result.
     warnings: Mutex<Vec<String>>,
     /// How often its entry met other rows than those on which it was computed.
     retries: u32,

@@ -10,6 +10,7 @@ mod cluster_hostgroups;
 mod description;
 mod failover;
 mod global_variables;
+mod hostgroup_attributes;
 #[cfg(debug_assertions)]
 mod next_level;
 mod query_rules;
@@ -58,12 +59,18 @@ const fn variables_module(name: &'static str, prefix: &'static str) -> ModuleDes
 static MODULES: [ModuleDescription; 11] = [
     module(
         "MYSQL SERVERS",
-        &["mysql_servers", "mysql_replication_hostgroups", "mysql_group_replication_hostgroups", "mysql_galera_hostgroups"],
+        &[
+            "mysql_servers",
+            "mysql_replication_hostgroups",
+            "mysql_group_replication_hostgroups",
+            "mysql_galera_hostgroups",
+            "mysql_hostgroup_attributes",
+        ],
     ),
     module("MYSQL USERS", &["mysql_users"]),
     module("MYSQL QUERY RULES", &["mysql_query_rules"]),
     variables_module("MYSQL VARIABLES", "mysql-"),
-    module("PGSQL SERVERS", &["pgsql_servers", "pgsql_replication_hostgroups"]),
+    module("PGSQL SERVERS", &["pgsql_servers", "pgsql_replication_hostgroups", "pgsql_hostgroup_attributes"]),
     module("PGSQL USERS", &["pgsql_users"]),
     module("PGSQL QUERY RULES", &["pgsql_query_rules"]),
     variables_module("PGSQL VARIABLES", "pgsql-"),
@@ -73,16 +80,18 @@ static MODULES: [ModuleDescription; 11] = [
 ];
 
 /// All tables.
-static TABLES: [&TableDescription; 13] = [
+static TABLES: [&TableDescription; 15] = [
     &failover::FAILOVER_DOMAINS,
     &failover::FAILOVER_SERVERS,
     &global_variables::GLOBAL_VARIABLES,
     &cluster_hostgroups::MYSQL_GALERA_HOSTGROUPS,
     &cluster_hostgroups::MYSQL_GROUP_REPLICATION_HOSTGROUPS,
+    &hostgroup_attributes::MYSQL_HOSTGROUP_ATTRIBUTES,
     &query_rules::MYSQL_QUERY_RULES,
     &replication_hostgroups::MYSQL_REPLICATION_HOSTGROUPS,
     &servers::MYSQL_SERVERS,
     &users::MYSQL_USERS,
+    &hostgroup_attributes::PGSQL_HOSTGROUP_ATTRIBUTES,
     &query_rules::PGSQL_QUERY_RULES,
     &replication_hostgroups::PGSQL_REPLICATION_HOSTGROUPS,
     &servers::PGSQL_SERVERS,

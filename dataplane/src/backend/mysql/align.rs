@@ -40,7 +40,8 @@ impl Backend {
         if have.multi_statements != goal.multi_statements {
             steps.push((None, vec![byte::SET_OPTION, u8::from(!goal.multi_statements), 0]));
         }
-        steps.extend(have.changes_to(goal).map(|(name, sql)| (Some(name), query(&sql))));
+        let is_ignored = |name| self.state.setup.as_ref().is_some_and(|setup| setup.ignores(name));
+        steps.extend(have.changes_to(goal).filter(|(name, _)| !is_ignored(name)).map(|(name, sql)| (Some(name), query(&sql))));
         if have.schema != goal.schema && !goal.schema.is_empty() {
             steps.push((Some(SCHEMA), [&[byte::INIT_DB], goal.schema.as_bytes()].concat()));
         }

@@ -106,6 +106,7 @@ pub(super) async fn connect(
             product,
             capabilities,
             settings: Settings::of_login(login.charset, capabilities.contains(Capabilities::MULTI_STATEMENTS)),
+            setup: server.attributes.setup.clone(),
             due: 0,
             status,
             in_doubt: false,
@@ -118,7 +119,9 @@ pub(super) async fn connect(
             prepared: PreparedStatements::new(product),
         },
     };
-    backend.get_ready().await.map_err(|error| ConnectError::Protocol(error.to_string()))?;
+    let broken = |error: BrokenBackend| ConnectError::Protocol(error.to_string());
+    backend.run_init_connect().await.map_err(broken)?.map_err(|reason| ConnectError::of_init_connect(&reason))?;
+    backend.get_ready().await.map_err(broken)?;
     Ok(backend)
 }
 
@@ -156,8 +159,15 @@ impl Backend {
         if self.state.capabilities.contains(Capabilities::SESSION_TRACK) {
             commands.push([&[byte::QUERY], REPORT_CHANGES.as_bytes()].concat());
         }
-        if self.pipeline(&commands).await?.iter().any(Result::is_err) || self.initial_state().await? != self.state.initial {
+        if self.pipeline(&commands).await?.iter().any(Result::is_err)
+            || self.run_init_connect().await?.is_err()
+            || self.initial_state().await? != self.state.initial
+        {
             return Ok(false);
+        }
+        if self.state.setup.is_some() && self.state.tells_late() {
+            // What `init_connect` has changed would be reported with a client's statement.
+            self.pipeline(&[vec![byte::PING]]).await?;
         }
         self.state.prepared.clear();
         self.state.settings.variables = Arc::default();

@@ -2,6 +2,7 @@
 
 pub(crate) mod align;
 pub(crate) mod call;
+mod init;
 pub(crate) mod login;
 pub(crate) mod packets;
 pub(crate) mod prepared;
@@ -10,6 +11,7 @@ pub(crate) mod settings;
 use std::fmt;
 use std::future::Future;
 use std::io;
+use std::sync::Arc;
 
 use quorumsql_io::{Chunk, Link};
 use quorumsql_wire::mysql::command::byte;
@@ -19,7 +21,7 @@ use quorumsql_wire::mysql::track::{Change, changes};
 use quorumsql_wire::mysql::{Capabilities, Status};
 use tokio::sync::oneshot;
 
-use crate::config::{Protocol, Server};
+use crate::config::{ConnectionSetup, Protocol, Server};
 use crate::logins::versions::is_mariadb;
 use crate::pool::{ConnectError, Dialect, Evidence, LastWord, PoolKey, WorkerResources};
 use prepared::PreparedStatements;
@@ -85,6 +87,8 @@ pub(crate) struct BackendState {
     pub(crate) product: Product,
     /// Negotiated.
     pub(crate) capabilities: Capabilities,
+    /// That of the hostgroup for which it was opened.
+    pub(crate) setup: Option<Arc<ConnectionSetup>>,
     /// What is set on it.
     pub(crate) settings: Settings,
     /// Commands whose answers have not come to their end.

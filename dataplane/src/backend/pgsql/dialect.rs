@@ -33,7 +33,14 @@ impl Dialect for Pgsql {
     async fn connect(worker: &WorkerResources, server: &Server, key: &PoolKey, login: &Login) -> Result<Self::Backend, ConnectError> {
         let parts = key.parts();
         let credentials = Credentials { user: &parts.user, password: &login.password, database: &parts.database, startup: &parts.startup };
-        connect(worker, server, credentials).await.map(Box::new).map_err(ConnectError::from)
+        let mut backend = Box::new(connect(worker, server, credentials).await?);
+        let Some(sql) = backend.state.init_connect() else { return Ok(backend) };
+        match backend.query(&sql).await {
+            Ok(()) if backend.status == TransactionStatus::Idle => Ok(backend),
+            Ok(()) => Err(ConnectError::of_init_connect("it leaves a transaction open")),
+            Err(BackendError::Server(fields)) => Err(ConnectError::of_init_connect(&fields.message)),
+            Err(error) => Err(error.into()),
+        }
     }
 
     fn link(backend: &mut Self::Backend) -> &mut Link {

@@ -111,9 +111,14 @@ async fn authenticate(target: LoginTarget<'_>, credentials: Credentials<'_>, mes
 /// Opens a connection for the pool.
 pub(crate) async fn connect(worker: &WorkerResources, server: &Server, credentials: Credentials<'_>) -> Result<PgBackend, BackendError> {
     let born = worker.logins.new_defaults.load(Ordering::Relaxed);
-    let LoggedIn { link, parameters, key } = log_in(LoginTarget::of_worker(worker, server), credentials).await?;
+    let setup = server.attributes.setup.clone();
+    // Of equal names the last counts, which is the client's.
+    let of_client = credentials.startup.iter().filter(|(name, _)| !setup.as_ref().is_some_and(|setup| setup.ignores(name)));
+    let startup: Vec<_> = setup.iter().flat_map(|setup| &setup.parameters).chain(of_client).cloned().collect();
+    let LoggedIn { link, parameters, key } =
+        log_in(LoginTarget::of_worker(worker, server), Credentials { startup: &startup, ..credentials }).await?;
     let opened = Settings::opened_with(credentials.startup);
-    let mut state = ConnectionState { settings: opened.clone(), opened, born, key, ..ConnectionState::default() };
+    let mut state = ConnectionState { settings: opened.clone(), opened, setup, born, key, ..ConnectionState::default() };
     parameters.iter().for_each(|body| state.on_parameter_status(body));
     Ok(PgBackend::new(link, state))
 }

@@ -82,7 +82,7 @@ impl PgBackend {
     /// # Errors
     /// The server refuses a value ([`BackendError::Server`]), or the connection must be closed.
     pub(crate) async fn align(&mut self, want: &Settings) -> Result<(), BackendError> {
-        let steps = want.align(&self.state.settings);
+        let steps = self.state.steps_to(want);
         if !steps.is_empty() {
             let mut request = Vec::with_capacity(256);
             encode(&mut request, &steps);
@@ -99,7 +99,7 @@ impl PgBackend {
     /// The connection must be closed.
     pub(crate) async fn reset(&mut self) -> Result<(), BackendError> {
         let rollback = if self.status == TransactionStatus::Idle { "" } else { "ROLLBACK" };
-        for sql in [rollback, "DISCARD ALL", "RESET ROLE"] {
+        for sql in [rollback, "DISCARD ALL", "RESET ROLE"].into_iter().chain(self.state.init_connect().as_deref()) {
             self.query(sql).await?;
         }
         self.state.forget();

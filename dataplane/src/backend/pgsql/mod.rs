@@ -7,6 +7,7 @@ pub(crate) mod messages;
 pub(crate) mod senders;
 
 use std::fmt;
+use std::sync::Arc;
 
 use quorumsql_io::Link;
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus, tag};
@@ -14,9 +15,10 @@ use quorumsql_wire::pgsql::error_fields::{ErrorFields, Severity};
 use quorumsql_wire::pgsql::scanner::{Scanner, Step};
 use tokio::sync::oneshot::error::TryRecvError;
 
+use crate::config::ConnectionSetup;
 use crate::session::pgsql::pending::{PendingResponses, Unexpected};
 use crate::session::pgsql::prepared::Prepared;
-use crate::session::pgsql::settings::Settings;
+use crate::session::pgsql::settings::{Settings, Step as SettingStep};
 use crate::tls::{TlsError, UnknownServer};
 
 pub(crate) use cancel::{CancelKey, CancelRequest, ack_wait, send_cancel};
@@ -49,6 +51,8 @@ pub(crate) struct ConnectionState {
     pub(crate) prepared: Prepared,
     /// Settings that it was opened with: what RESET leads to.
     pub(crate) opened: Settings,
+    /// That of the hostgroup for which it was opened.
+    pub(crate) setup: Option<Arc<ConnectionSetup>>,
     /// Settings that it has.
     pub(crate) settings: Settings,
     /// How often what new sessions begin with had changed before it was opened.
@@ -129,6 +133,17 @@ impl ConnectionState {
     /// The ParameterStatus messages of a welcome.
     pub(crate) fn welcome(&self, out: &mut Vec<u8>) {
         self.report.iter().for_each(|(name, value)| backend::parameter_status(out, name, value));
+    }
+
+    /// What gives it the settings of a session. Those that its hostgroup ignores go back to their first values.
+    pub(crate) fn steps_to<'s>(&'s self, want: &'s Settings) -> Vec<SettingStep<'s>> {
+        let is_ignored = |name| self.setup.as_ref().is_some_and(|setup| setup.ignores(name));
+        want.align(&self.settings).into_iter().map(|(name, value)| (name, value.filter(|_| !is_ignored(name)))).collect()
+    }
+
+    /// `init_connect`, if it does more than set parameters.
+    pub(crate) fn init_connect(&self) -> Option<String> {
+        self.setup.as_ref().map(|setup| setup.statements.clone()).filter(|sql| !sql.is_empty())
     }
 
     /// DISCARD ALL has been done on it.

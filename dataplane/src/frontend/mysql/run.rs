@@ -26,6 +26,7 @@ use crate::frontend::drive::Next;
 use crate::pool::snapshot::Snapshot;
 use crate::pool::{self, PooledConnection};
 use crate::routing::statement_cache::KnownStatement;
+use crate::stats::digests::RowCounts;
 use crate::worker::session::{Interruption, NoConnection, Signal};
 
 /// What the client hears whose statement asks for counts that no connection of its has any more.
@@ -67,6 +68,12 @@ impl PendingCommand {
             Some(MysqlCommand::Set(MysqlSet::Settings(changes))) => Some(changes),
             _ => None,
         }
+    }
+
+    /// Whether all that a SET changes is in `ignore_session_variables`.
+    fn hostgroup_ignores(&self, changes: &SettingChanges) -> bool {
+        let Some(setup) = &self.config.mysql.hostgroups.of(self.hostgroup).setup else { return false };
+        changes.autocommit.is_none() && !changes.sql_mode && changes.variables.iter().all(|(name, _)| setup.ignores(name))
     }
 
     /// The schema that it changes to.
@@ -124,6 +131,12 @@ impl ServerCommand {
 impl MysqlSession {
     /// Runs a command on a server: at once if a connection is at hand that lacks nothing, as usually.
     pub(super) fn run(&mut self, unit: PendingCommand) -> Next {
+        if let Some(changes) = unit.changes().filter(|changes| unit.hostgroup_ignores(changes)) {
+            // The session keeps it for other hostgroups.
+            self.state.apply(changes);
+            self.end_unit(&unit, RowCounts::default());
+            return self.send_ok(unit.request.sequence, "");
+        }
         if !matches!(unit.command, ServerCommand::Prepare { .. }) {
             self.state.affinity.before(&unit.traits);
         }

@@ -18,7 +18,7 @@ use super::{MysqlSession, RESET_LIMIT, Task};
 use crate::backend::STOP_LIMIT;
 use crate::backend::mysql::settings::{SQL_MODE, sql_mode};
 use crate::backend::mysql::{BackendState, Mysql, SessionChanges, Traces};
-use crate::config::Protocol;
+use crate::config::{ConnectionSetup, Protocol};
 use crate::frontend::drive::Next;
 use crate::pool::PooledConnection;
 use crate::stats::digests::RowCounts;
@@ -107,6 +107,11 @@ impl MysqlSession {
             schema.clone_into(&mut server.state.settings.schema);
         }
         let Some(changes) = unit.changes() else { return };
+        // DEFAULT is not the value that `init_connect` gave, and an ignored variable is never set back: only a reset mends these.
+        let spoils = |setup: &ConnectionSetup| changes.variables.iter().any(|(name, literal)| literal.is_none() || setup.ignores(name));
+        if server.state.setup.as_deref().is_some_and(spoils) {
+            server.state.leave(Traces::OfSession);
+        }
         let mode = changes.sql_mode.then(|| told_sql_mode(answer));
         let told = SettingChanges { variables: mode.iter().map(|mode| (SQL_MODE, mode.clone())).collect(), ..SettingChanges::default() };
         self.state.affinity.state |= mode == Some(None);
@@ -138,7 +143,9 @@ impl MysqlSession {
         affinity.after(sent, failed, autocommit);
         affinity.state |= changed.untracked && !sent.tells_all();
         // A schema that others have left on the connection is not to be seen behind a USE that fails.
-        affinity.warnings |= unit.schema().is_none() && (answer.warnings > 0 || failed == Failed::Yes);
+        affinity.warnings |= unit.schema().is_none()
+            && (answer.warnings > 0 || failed == Failed::Yes)
+            && unit.config.mysql.hostgroups.of(unit.hostgroup).handle_warnings;
         server.state.is_ones_own |= affinity.state && sent.effects.contains(Effects::CONNECTION_ID);
         if sent.is_opaque() || failed == Failed::Yes && sent.effects.intersects(Effects::PINS) {
             server.state.leave(Traces::OfSession);

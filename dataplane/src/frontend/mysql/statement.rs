@@ -150,9 +150,12 @@ impl MysqlSession {
         } else {
             Affinity::None
         };
-        // A server that takes no new work keeps only what cannot run elsewhere.
+        // A server that takes no new work, or a connection with an older `init_connect`, keeps only what cannot run elsewhere.
         let must_stay = || ties.hard() || traits.effects.intersects(Effects::SHOW_WARNINGS | Effects::FOUND_ROWS);
-        let held = self.held.as_ref().filter(|held| held.is_current() || must_stay());
+        let held = self
+            .held
+            .as_ref()
+            .filter(|held| held.is_current() && held.state.setup == side.hostgroups.of(held.hostgroup()).setup || must_stay());
         let input = RouteInput {
             rules,
             default_hostgroup: self.default_hostgroup(config),

@@ -130,9 +130,7 @@ impl PgsqlSession {
             {
                 self.command(OnSuccess::Unpin, |out| frontend::query(out, question.as_bytes()));
             }
-        } else if self.ctx.config().variables(Protocol::Pgsql).multiplexing
-            && let Some(Attached { conn, rest: None, .. }) = self.server.take()
-        {
+        } else if let Some(Attached { conn, rest: None, .. }) = self.server.take() {
             conn.release();
         }
     }

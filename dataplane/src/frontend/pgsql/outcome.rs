@@ -89,6 +89,8 @@ impl PgsqlSession {
             // Whether it is undone is not told by the end of the transaction.
             _ if server.transaction.has_savepoint => server.pins.add(Pin::Set),
             _ => {
+                // What a function in `init_connect` has set does not come back.
+                server.conn.tainted |= *change == SessionChange::ResetAll && server.conn.state.init_connect().is_some();
                 server.transaction.before.get_or_insert_with(|| self.settings.clone());
                 server.transaction.sets_date_style |= matches!(change, SessionChange::Set(name, _) if name == DATE_STYLE);
                 if self.settings.apply(change, &self.identity.start).is_err() {
@@ -191,7 +193,7 @@ impl PgsqlSession {
         }
         match tag {
             b"DISCARD ALL\0" => {
-                server.conn.tainted |= server.pins.has(Pin::Hidden);
+                server.conn.tainted |= server.pins.has(Pin::Hidden) || server.conn.state.init_connect().is_some();
                 server.pins.discard();
                 server.conn.state.forget();
                 server.conn.state.settings = self.identity.start.discarded();

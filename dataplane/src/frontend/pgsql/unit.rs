@@ -205,7 +205,7 @@ impl PgsqlSession {
         let is_aligned = settings == server.conn.state.settings;
         if !is_aligned {
             let mut steps = Vec::with_capacity(256);
-            encode(&mut steps, &settings.align(&server.conn.state.settings));
+            encode(&mut steps, &server.conn.state.steps_to(&settings));
             self.command(OnSuccess::Align(settings), |out| out.extend_from_slice(&steps));
         }
         for name in &functions {

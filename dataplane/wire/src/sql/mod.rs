@@ -33,7 +33,8 @@ pub use effects::Effects;
 pub use encoding::Encoding;
 pub use hints::Hints;
 pub use mysql::{
-    ACCESS_MODE, ISOLATION, MysqlCommand, MysqlSet, NAMES, NAMES_COLLATE, SessionValue, SettingChanges, TlsVariable, scan_mysql,
+    ACCESS_MODE, ISOLATION, MysqlCommand, MysqlSet, NAMES, NAMES_COLLATE, SessionValue, SettingChanges, TlsVariable, optional_setting,
+    scan_mysql,
 };
 pub use pgsql::{RESERVED_PREFIX, SessionChange, SettingValue, exclusive_database, scan_pgsql};
 pub use skeleton::{Dialect, MAX_SKELETON, skeleton};

@@ -8,7 +8,7 @@ mod lexer;
 mod set;
 
 pub use command::{MysqlCommand, SessionValue, TlsVariable};
-pub use set::{ACCESS_MODE, ISOLATION, MysqlSet, NAMES, NAMES_COLLATE, SettingChanges};
+pub use set::{ACCESS_MODE, ISOLATION, MysqlSet, NAMES, NAMES_COLLATE, SettingChanges, optional_setting};
 
 use super::{ScanOptions, StatementFacts};
 

@@ -88,6 +88,17 @@ const TRACKED: &[(Kind, &[&str])] = &[
     (Kind::ReadOnly, &["transaction_read_only", "tx_read_only"]),
 ];
 
+/// The name under which [`SettingChanges`] has a variable (in lower case); `None` = sessions do not remember it, or texts are read by it.
+#[must_use]
+pub fn optional_setting(variable: &str) -> Option<&'static str> {
+    match TRACKED.iter().find_map(|(kind, names)| Some((kind, *names.iter().find(|name| **name == variable)?)))? {
+        (Kind::Charset, _) => None,
+        (Kind::Isolation, _) => Some(ISOLATION),
+        (Kind::ReadOnly, _) => Some(ACCESS_MODE),
+        (_, name) => Some(name),
+    }
+}
+
 /// Accepted and never sent (mysql-dataplane.md 4.3). What servers tell of changes of a session, this side must know.
 const IGNORED: &[&str] = &[
     "interactive_timeout",

@@ -1,0 +1,26 @@
+//! `init_connect` of a hostgroup on a connection that is new or has been reset.
+
+use std::sync::Arc;
+
+use quorumsql_wire::mysql::ErrPacket;
+use quorumsql_wire::mysql::command::byte;
+
+use super::Backend;
+use super::call::BrokenBackend;
+
+impl Backend {
+    /// Runs it, if there is one. The inner error says what is wrong with it; the connection must be closed then.
+    pub(super) async fn run_init_connect(&mut self) -> Result<Result<(), String>, BrokenBackend> {
+        let Some(setup) = self.state.setup.clone().filter(|setup| !setup.statements.is_empty()) else { return Ok(Ok(())) };
+        // Several statements in UTF-8, whatever the first client has. Each client's options and names are aligned before its statement.
+        self.pipeline(&[vec![byte::SET_OPTION, 0, 0], [&[byte::QUERY][..], b"SET NAMES utf8mb4"].concat()]).await?;
+        (self.state.settings.multi_statements, self.state.settings.variables) = (true, Arc::default());
+        let schema = self.state.settings.schema.clone();
+        Ok(match self.run(&setup.statements).await? {
+            Err(payload) => Err(ErrPacket::decode(&payload)?.message),
+            Ok(_) if self.state.in_transaction() => Err("it leaves a transaction open".into()),
+            Ok(_) if self.state.settings.schema != schema => Err("it changes the schema, which each client chooses".into()),
+            Ok(_) => Ok(()),
+        })
+    }
+}

@@ -1,0 +1,172 @@
+//! Rows of `*_hostgroup_attributes`, and the variables that hold where there is none.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorumsql_dataplane::config::{ConnectionSetup, HostgroupAttributes, HostgroupId, Hostgroups, Protocol};
+use quorumsql_raft::command::TableRows;
+use quorumsql_wire::sql::{
+    Effects, ScanOptions, SessionChange, SettingValue, StatementClass, StatementFacts, optional_setting, scan_pgsql,
+};
+use serde::de::DeserializeOwned;
+
+use super::rows::{Row, each};
+use super::variables::Prefixed;
+
+/// The rows of one table.
+pub(super) type AttributeRows = BTreeMap<HostgroupId, AttributeRow>;
+
+/// One row. `None` = the key is not in its JSON column.
+#[derive(Clone, Debug)]
+pub(super) struct AttributeRow {
+    pub(super) max_online_servers: usize,
+    pub(super) lag_when_null: Option<u32>,
+    pub(super) servers_defaults: ServerDefaults,
+    /// `None` = the variable.
+    init_connect: Option<ConnectionSetup>,
+    ignored: Vec<String>,
+    handle_warnings: Option<u32>,
+    /// What does not depend on variables.
+    plain: HostgroupAttributes,
+}
+
+/// `servers_defaults`: for servers that their role puts into the hostgroup, and that have no row in it.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct ServerDefaults {
+    pub(super) weight: Option<u32>,
+    pub(super) max_connections: Option<u32>,
+    /// It never takes TLS away.
+    pub(super) use_ssl: bool,
+}
+
+/// Parses a table; what is stored without effect is added to `warnings`.
+pub(super) fn parse(table: &TableRows, protocol: Protocol, warnings: &mut Vec<String>) -> Result<AttributeRows, String> {
+    let rows = each(table, |row| {
+        if row.number::<i8>("autocommit")? != -1 {
+            warnings.push(row.error("autocommit", "is reserved and has no effect, as in ProxySQL"));
+        }
+        let keys =
+            [("default_query_timeout", 1_000..=1_728_000_000), ("handle_warnings", 0..=1), ("monitor_slave_lag_when_null", 0..=604_800)];
+        let [timeout, handle_warnings, lag_when_null] = numbers(&row, "hostgroup_settings", keys, warnings)?;
+        let keys = [("weight", 0..=10_000_000), ("max_connections", 0..=u32::MAX), ("use_ssl", 0..=1)];
+        let [weight, max_connections, use_ssl] = numbers(&row, "servers_defaults", keys, warnings)?;
+        let attributes = AttributeRow {
+            max_online_servers: row.number("max_num_online_servers")?,
+            lag_when_null,
+            servers_defaults: ServerDefaults { weight, max_connections, use_ssl: use_ssl == Some(1) },
+            init_connect: init_connect(&row.text("init_connect")?, protocol).map_err(|why| row.error("init_connect", why))?,
+            ignored: ignored(&row, protocol, warnings)?,
+            handle_warnings,
+            plain: HostgroupAttributes {
+                multiplex: row.flag("multiplex")?,
+                free_connections_pct: Some(row.number("free_connections_pct")?),
+                warming: row.flag("connection_warming")?,
+                connections_per_second: row.number("throttle_connections_per_sec")?,
+                query_timeout: timeout.map(|millis| Duration::from_millis(millis.into())),
+                ..HostgroupAttributes::default()
+            },
+        };
+        Ok((HostgroupId(row.number("hostgroup_id")?), attributes))
+    })?;
+    Ok(rows.into_iter().collect())
+}
+
+/// Lays the rows over the variables.
+pub(super) fn resolve(rows: &AttributeRows, from: &Prefixed<'_>, protocol: Protocol) -> Hostgroups {
+    // LOAD has refused one that cannot be used.
+    let common = init_connect(from.text("init_connect").unwrap_or_default(), protocol).unwrap_or_default();
+    let default = HostgroupAttributes::default();
+    let others = HostgroupAttributes {
+        setup: common.clone().map(Arc::new),
+        multiplex: from.flag("multiplexing", default.multiplex),
+        warming: from.flag("connection_warming", default.warming),
+        connections_per_second: from.number("throttle_connections_per_sec_to_hostgroup", default.connections_per_second),
+        handle_warnings: from.flag("handle_warnings", default.handle_warnings),
+        ..default
+    };
+    let of_row = |row: &AttributeRow| {
+        let init_connect = row.init_connect.as_ref().or(common.as_ref()).cloned().unwrap_or_default();
+        let setup = ConnectionSetup { ignored: row.ignored.clone(), ..init_connect };
+        HostgroupAttributes {
+            setup: (setup != ConnectionSetup::default()).then(|| Arc::new(setup)),
+            multiplex: row.plain.multiplex && others.multiplex,
+            handle_warnings: row.handle_warnings.map_or(others.handle_warnings, |on| on == 1),
+            ..row.plain
+        }
+    };
+    Hostgroups { rows: rows.iter().map(|(hostgroup, row)| (*hostgroup, Arc::new(of_row(row)))).collect(), others: Arc::new(others) }
+}
+
+/// Reads an `init_connect`; `None` = it is empty.
+pub(super) fn init_connect(sql: &str, protocol: Protocol) -> Result<Option<ConnectionSetup>, &'static str> {
+    let mut setup = ConnectionSetup { statements: sql.trim().to_owned(), ..ConnectionSetup::default() };
+    if protocol == Protocol::Pgsql {
+        let mut facts = StatementFacts::new();
+        scan_pgsql(sql.as_bytes(), &ScanOptions::PGSQL, &mut facts);
+        if facts.effects.contains(Effects::TEMP_TABLE) {
+            return Err("must not create temporary objects: clients would share them");
+        }
+        for change in facts.changes {
+            match change {
+                SessionChange::Set(name, SettingValue::Text(value)) if name != "client_encoding" => setup.parameters.push((name, value)),
+                _ => {
+                    return Err(
+                        "may only set parameters to constants, and not client_encoding: others cannot be restored after a client has changed them",
+                    );
+                }
+            }
+        }
+        if facts.class == StatementClass::Set {
+            setup.statements.clear();
+        }
+    }
+    Ok((setup != ConnectionSetup::default()).then_some(setup))
+}
+
+/// `ignore_session_variables`, under the names by which sessions know them.
+fn ignored(row: &Row<'_>, protocol: Protocol, warnings: &mut Vec<String>) -> Result<Vec<String>, String> {
+    const COLUMN: &str = "ignore_session_variables";
+    let mut ignored = Vec::new();
+    for name in json::<Vec<String>>(row, COLUMN, "must be a JSON array of names")?.iter().map(|name| name.to_ascii_lowercase()) {
+        let known = match protocol {
+            Protocol::Mysql => optional_setting(&name),
+            Protocol::Pgsql => {
+                Some(name.as_str()).filter(|name| !matches!(*name, "client_encoding" | "role" | "standard_conforming_strings"))
+            }
+        };
+        match known {
+            Some(known) => ignored.push(known.to_owned()),
+            None => warnings.push(
+                row.error(COLUMN, &format!("has no effect on `{name}`: it is not carried between connections, or statements depend on it")),
+            ),
+        }
+    }
+    Ok(ignored)
+}
+
+/// The values of these keys in a JSON object.
+fn numbers<const N: usize>(
+    row: &Row<'_>,
+    column: &str,
+    keys: [(&str, RangeInclusive<u32>); N],
+    warnings: &mut Vec<String>,
+) -> Result<[Option<u32>; N], String> {
+    let mut object: BTreeMap<String, serde_json::Value> = json(row, column, "must be a JSON object")?;
+    let mut numbers = [None; N];
+    for ((key, range), number) in keys.into_iter().zip(&mut numbers) {
+        let Some(value) = object.remove(key) else { continue };
+        *number = value.as_u64().and_then(|value| value.try_into().ok()).filter(|value| range.contains(value));
+        if number.is_none() {
+            return Err(row.error(column, &format!("key {key} must be an integer from {} to {}", range.start(), range.end())));
+        }
+    }
+    warnings.extend(object.keys().map(|key| row.error(column, &format!("key {key} is unknown and has no effect"))));
+    Ok(numbers)
+}
+
+fn json<T: DeserializeOwned + Default>(row: &Row<'_>, column: &str, expected: &str) -> Result<T, String> {
+    let text = row.text(column)?;
+    if text.is_empty() { Ok(T::default()) } else { serde_json::from_str(&text).map_err(|_| row.error(column, expected)) }
+}
