@@ -73,7 +73,8 @@ const PHASES: &[(Doing, At, Act, u32, Gets, usize)] = &[
     (Select, At::Login, Act::Stall, 1, Rows, 1),
     (Select, At::Login, Act::Error(error_code::ACCESS_DENIED, "Access denied"), 1, Gets::Error(1045), 0),
     (Select, At::Login, Act::Error(error_code::CON_COUNT, "Too many connections"), 1, Rows, 1),
-    (Select, At::Accept, Act::Close, 99, Gets::Error(9002), 0),
+    // In a pair another server may take over, so the statement waits for all of its time.
+    (Select, At::Accept, Act::Close, 99, Gets::Error(9001), 0),
     (Select, At::Login, Act::Stall, 99, Gets::Error(9001), 0),
     // Waiting for the answer, and in it.
     // Nothing of a plain read's answer had come: it runs again elsewhere, once.
@@ -86,7 +87,8 @@ const PHASES: &[(Doing, At, Act, u32, Gets, usize)] = &[
     (Select, At::Command("Q:SELECT 1"), Act::HalfRow(Then::Stall), 1, Closed, 1),
     (Select, At::Command("Q:SELECT 1"), Act::FirstOfTwo(Then::Close), 1, Gets::Error(2013), 1),
     (Select, At::Command("Q:SELECT 1"), Act::FirstOfTwo(Then::Stall), 1, Gets::Error(1907), 1),
-    (Select, At::Command("Q:SELECT 1"), Act::Error(error_code::SERVER_SHUTDOWN, "Server shutdown in progress"), 1, Gets::Error(1053), 1),
+    (Select, At::Command("Q:SELECT 1"), Act::Error(error_code::SERVER_SHUTDOWN, "Server shutdown in progress"), 1, Rows, 2),
+    (Select, At::Command("Q:SELECT 1"), Act::Error(error_code::SERVER_SHUTDOWN, "Server shutdown in progress"), 2, Gets::Error(1053), 2),
     // In a transaction: it is surely rolled back, and the session goes on.
     (InTransaction, At::Command("Q:SELECT 1"), Act::Close, 1, Gets::Error(1213), 1),
     (InTransaction, At::Command("Q:SELECT 1"), Act::Stall, 1, LastError(1907), 1),
@@ -119,7 +121,7 @@ fn setup(port: u16) -> Setup {
     let mut setup = Setup { connections: 1, ..Setup::sharing(port) };
     setup.variables.default_query_timeout = Duration::from_millis(400);
     setup.variables.connect_timeout_server = Duration::from_millis(200);
-    setup.variables.connect_timeout_server_max = Duration::from_millis(900);
+    setup.variables.connect_timeout_server_max = Duration::from_secs(2);
     setup.variables.connect_retries_on_failure = 3;
     setup.variables.shun_on_failures = 0;
     setup
@@ -498,10 +500,11 @@ fn a_real_server_that_is_paused_or_killed() {
     let proxy = setup.start();
     block_on(async {
         let mut client = client_of(&proxy).await;
+        let mut writer = client_of(&proxy).await;
         run(&mut client, &["CREATE TABLE t (a INT)"]).await;
         server.process.signal(Signal::STOP);
         while !is_stopped(server.process.pid()) {}
-        assert_eq!(mysql_support::error(&mut client, "INSERT INTO t VALUES (1)").await, 1907);
+        assert_eq!(mysql_support::error(&mut writer, "INSERT INTO t VALUES (1)").await, 2013, "it may still be committed");
         assert_eq!(mysql_support::error(&mut client, "SELECT 1").await, 9001, "no connection can be opened");
         server.process.signal(Signal::CONT);
         let mut retry = client.query_first::<u32, _>("SELECT COUNT(*) FROM t").await;

@@ -1,4 +1,4 @@
-//! Stopping a statement that may commit (failover-durability.md 4.6).
+//! Statements that may commit: how they are stopped, and when their success is not passed on (failover-durability.md 4.6).
 //!
 //! A server that is interrupted while a commit waits for its synchronous replica reports success, though no replica has the data. So it
 //! is asked first. If the commit waits, it is left alone, and the client is told that the outcome is unknown. If it may begin to wait before
@@ -9,6 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use crate::backend::AckWait;
+use crate::pool::{Dialect, PooledConnection};
 use crate::worker::session::{SessionEntry, Signal};
 
 /// Time for a statement to end that was stopped because its time was over.
@@ -41,9 +42,12 @@ impl CommitWatch {
     pub(super) fn is_waiting(&self) -> bool {
         self.0.get() == AckWait::Own
     }
+}
 
-    /// A success may be that of an interrupted wait.
-    pub(super) fn doubts_success(&self) -> bool {
-        self.0.get() != AckWait::Never
+/// Why the success of a statement that may have committed on `server` is told as an unknown outcome; `None` = it is passed on.
+pub(super) fn doubt<D: Dialect>(server: &PooledConnection<D>, watch: Option<&CommitWatch>) -> Option<&'static str> {
+    if watch.is_some_and(|watch| watch.0.get() != AckWait::Never) {
+        return Some(UNACKNOWLEDGED);
     }
+    server.may_be_replaced().then_some("its answer came when another server may already have been the writer")
 }

@@ -8,8 +8,9 @@ use std::time::Instant;
 
 use tokio::sync::oneshot;
 
-use super::connection::{Avoid, NearWaiter, PooledConnection, ServerConnection};
+use super::connection::{NearWaiter, PooledConnection, ServerConnection};
 use super::error::{AcquireError, ConnectError, Fault};
+use super::failover::Avoid;
 use super::health::recovery_time;
 use super::key::PoolKey;
 use super::row::ServerRow;
@@ -263,6 +264,7 @@ impl<D: Dialect> Pool<D> {
                     last_used: now,
                     last_heard: now,
                     is_writing: false,
+                    has_written: false,
                 }))
             }
             Err(error) => {

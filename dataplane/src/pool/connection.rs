@@ -37,6 +37,8 @@ pub(super) struct ServerConnection<D: Dialect> {
     pub(super) last_heard: u64,
     /// It is counted in `writes_waiting`.
     pub(super) is_writing: bool,
+    /// Its session has sent a write since the last COMMIT.
+    pub(super) has_written: bool,
 }
 
 impl<D: Dialect> ServerConnection<D> {
@@ -72,28 +74,13 @@ impl<D: Dialect> ServerConnection<D> {
     }
 }
 
-/// What a client reads of a transaction that was lost with its connection.
-pub(crate) const ROLLED_BACK: &str = "transaction rolled back: the connection to its server was lost";
-
-/// Ticks for which a statement stays away from a server that it has lost: other connections to it may be about to end, too.
-const AFTER_LOSS: u64 = 2;
-/// The same if the server has refused it. By then the monitor has taken the server out, if it is read-only or not ready.
-const AFTER_REFUSAL: u64 = 15;
-
-/// A server that one statement is not sent to before a tick of its worker's clock, and then only if there is no other.
-#[derive(Clone, Copy, Debug)]
-pub struct Avoid {
-    pub(super) row: u64,
-    pub(super) until: u64,
-}
-
 /// A connection that a session holds; derefs to the dialect's backend.
 ///
 /// `release` makes it idle again if it is proven clean ([`super::Evidence`]). Dropping it closes the connection.
 pub struct PooledConnection<D: Dialect> {
     /// `None` only while it is being released.
-    connection: Option<Box<ServerConnection<D>>>,
-    pool: Rc<Pool<D>>,
+    pub(super) connection: Option<Box<ServerConnection<D>>>,
+    pub(super) pool: Rc<Pool<D>>,
     /// Where the session notes the row whose connection it holds.
     holder: Rc<Cell<u64>>,
 }
@@ -148,51 +135,6 @@ impl<D: Dialect> PooledConnection<D> {
         self.row().is_cut()
     }
 
-    /// Asks the monitor for a probe of its server.
-    pub(crate) fn suspect(&self) {
-        self.pool.worker.rows.suspect(self.row());
-    }
-
-    /// For a statement that runs again because this connection was lost.
-    pub(crate) fn avoid_lost(&self) -> Avoid {
-        Avoid { row: self.row().id, until: self.pool.worker.ticker().now() + AFTER_LOSS }
-    }
-
-    /// For a statement that runs again because this server has refused it.
-    pub(crate) fn avoid_refusing(&self) -> Avoid {
-        Avoid { row: self.row().id, until: self.pool.worker.ticker().now() + AFTER_REFUSAL }
-    }
-
-    /// What the client reads of a transaction that ends with this connection.
-    pub(crate) fn rollback_text(&self) -> String {
-        if self.row().is_demoted() {
-            format!("transaction rolled back: the writer of hostgroup {} changed", self.hostgroup().0)
-        } else {
-            ROLLED_BACK.into()
-        }
-    }
-
-    /// A write is sent. Until its answer it counts towards a stall of the server.
-    pub(crate) fn begin_write(&mut self) {
-        if self.connection.as_mut().is_some_and(|connection| !std::mem::replace(&mut connection.is_writing, true)) {
-            self.cells().writes_waiting.add(1);
-        }
-    }
-
-    /// The server has answered what was sent last, be it a write or not.
-    pub(crate) fn end_write(&mut self, is_storage_full: bool) {
-        if self.connection.as_mut().is_some_and(|connection| std::mem::take(&mut connection.is_writing)) {
-            let cells = self.cells();
-            cells.writes_waiting.sub(1);
-            if is_storage_full { &cells.writes_full } else { &cells.writes_answered }.add(1);
-        }
-    }
-
-    /// Whether its session is the one that is to ask the server why writes stall.
-    pub(crate) fn claim_stall_inquiry(&self) -> bool {
-        self.inner().is_writing && std::mem::take(&mut self.row().stall.lock().wants_cause)
-    }
-
     /// The server, as another login to it needs it. It may have left the placement.
     pub(crate) fn server(&self) -> Server {
         Server { tls: self.inner().tls.clone(), ..Server::new(self.hostgroup(), self.address().clone(), 1) }
@@ -243,6 +185,7 @@ impl<D: Dialect> PooledConnection<D> {
         let mut connection = self.connection.take()?;
         let cells = self.pool.worker.row_cells(&connection.slot);
         cells.used.sub(1);
+        connection.has_written = false;
         if std::mem::take(&mut connection.is_writing) {
             cells.writes_waiting.sub(1);
         }
@@ -250,7 +193,7 @@ impl<D: Dialect> PooledConnection<D> {
         Some(connection)
     }
 
-    fn inner(&self) -> &ServerConnection<D> {
+    pub(super) fn inner(&self) -> &ServerConnection<D> {
         self.connection.as_ref().expect("a connection is taken out only when it is consumed")
     }
 }

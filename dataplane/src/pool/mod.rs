@@ -25,6 +25,7 @@
 mod acquire;
 mod connection;
 mod error;
+mod failover;
 mod handover;
 mod health;
 mod idle;
@@ -48,9 +49,10 @@ use std::rc::Rc;
 use quorumsql_io::{Chunk, Link};
 
 pub use acquire::ConnectionRequest;
-pub(crate) use connection::ROLLED_BACK;
-pub use connection::{Avoid, PooledConnection};
+pub use connection::PooledConnection;
 pub use error::{AcquireError, ConnectError, Fault, ServerError};
+pub use failover::Avoid;
+pub(crate) use failover::ROLLED_BACK;
 pub(crate) use idle::Sweep;
 pub use key::{KeyParts, PoolKey};
 pub use resources::WorkerResources;

@@ -401,6 +401,19 @@ fn failures_of_the_only_server_are_waited_out() {
 }
 
 #[test]
+fn outside_a_domain_connect_retries_end_the_wait() {
+    with_runtime(|| {
+        let mut state = config(1, &[server(1, "a", 5)]);
+        let mysql = Arc::make_mut(&mut Arc::make_mut(&mut state.config).mysql);
+        Arc::make_mut(&mut mysql.variables).connect_retries_on_failure = 2;
+        let (workers, script) = (Workers::new(1, state), Rc::<Script>::default());
+        script.answers.borrow_mut().extend((0..3).map(|_| Answer::Fail));
+        let error = ready(&mut User::new(&workers, 0, "u", &script).acquire(1)).err().unwrap();
+        assert_eq!(error.to_string(), "Max connect failure while reaching hostgroup 1");
+    });
+}
+
+#[test]
 fn a_full_server_is_waited_for_and_not_shunned() {
     with_runtime(|| {
         let workers = Workers::new(1, config(1, &[server(1, "a", 5), server(1, "b", 5)]));

@@ -33,7 +33,9 @@ pub(crate) async fn stalls_are_told_with_their_cause(server: &Database) {
     until("missing acknowledgements", || cause() == Some(StallCause::AcksMissing)).await;
     server.require_acks(false);
     let mut writer = answered(writer).await;
-    until("the end of the stall", || cause().is_none()).await;
+    writer.run(&["BEGIN", "INSERT INTO t VALUES (212)", "SELECT 1"]).await;
+    assert_eq!(cause(), None, "an answer ends the stall");
+    writer.run(&["COMMIT"]).await;
     if server.protocol() == Protocol::Mysql {
         server.root("SET max_heap_table_size = 16384; CREATE TABLE small (v CHAR(255)) ENGINE = MEMORY; INSERT INTO small VALUES ('')");
         while writer.ask("INSERT INTO small SELECT * FROM small").await == "ok" {}

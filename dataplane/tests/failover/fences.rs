@@ -9,6 +9,7 @@ use quorumsql_dataplane::fence::FenceScope;
 
 use crate::client::{Client, LIMIT, answered, until};
 use crate::database::Database;
+use crate::moves::unknown;
 use crate::proxy::Proxy;
 
 fn fenced(server: &Database) -> String {
@@ -63,6 +64,16 @@ pub(crate) async fn a_lease_that_ends_during_the_wait_for_a_connection_counts(se
     proxy.place(&[server.port()], None);
     answered(waiting).await;
     assert_eq!(server.ids(110), "");
+}
+
+pub(crate) async fn a_write_that_ends_after_the_lease_is_not_acknowledged(server: &Database) {
+    let (proxy, mut lock) = (Proxy::start(server), server.lock(130).await);
+    let writer = proxy.client(&[]).await.will_get("INSERT INTO t VALUES (130)", unknown(server));
+    proxy.sent(1).await;
+    let_the_lease_end(&proxy, FenceScope::Writes).await;
+    lock.run(&["ROLLBACK"]).await;
+    answered(writer).await.gets("SELECT 1", "closed").await;
+    assert_eq!(server.ids(130), "130");
 }
 
 pub(crate) async fn fence_all_refuses_reads_too(server: &Database) {

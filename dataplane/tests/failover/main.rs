@@ -20,6 +20,7 @@ async fn all_cases(flavour: Flavour) {
     moves::t099_what_hangs_on_a_frozen_writer_ends_at_the_decision(&old, &new).await;
     fences::fence_writes_refuses_all_but_reads(&old).await;
     fences::a_lease_that_ends_during_the_wait_for_a_connection_counts(&old).await;
+    fences::a_write_that_ends_after_the_lease_is_not_acknowledged(&old).await;
     fences::fence_all_refuses_reads_too(&old).await;
     acks::a_rules_timeout_ends_reads_and_writes(&old).await;
     if flavour == Flavour::Postgres {

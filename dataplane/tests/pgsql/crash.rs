@@ -159,7 +159,7 @@ const PHASES: &[Phase] = &[
         name: "a pinned session",
         before: &["LISTEN x"],
         tags: "E.",
-        errors: &["08006 connection to server lost together with connection state (LISTEN)"],
+        errors: &["57P01 connection to server lost together with connection state (LISTEN)"],
         then: Then::Closed,
         ..WAITING
     },

@@ -114,7 +114,7 @@ async fn a_pinned_session_ends_with_its_connection() {
     if let Some(told) = error.as_db_error() {
         assert_eq!(
             (told.code().code(), told.message()),
-            ("08006", "connection to server lost together with connection state (temporary table)")
+            ("57P01", "connection to server lost together with connection state (temporary table)")
         );
     }
     while !client.is_closed() {

@@ -16,7 +16,7 @@ use crate::support::{Plane, Setup, WRITER, quick, until};
 pub(crate) const LOST: &str = "08006 Lost connection to PostgreSQL server during query";
 pub(crate) const ROLLED_BACK: &str = "40001 transaction rolled back: the connection to its server was lost";
 pub(crate) const ABORTED: &str = "25P02 current transaction is aborted, commands ignored until end of transaction block";
-pub(crate) const UNKNOWN: &str = "08007 connection to server lost while committing, transaction outcome unknown";
+pub(crate) const UNKNOWN: &str = "08007 outcome of this transaction is unknown: the writer was lost before it answered";
 
 fn in_front_of(fake: &Fake, variables: Variables) -> Plane {
     Setup { servers: vec![(WRITER, fake.port, 2)], variables: Some(variables), ..Setup::default() }.start()
@@ -242,7 +242,7 @@ const PHASES: &[Phase] = &[
         at: "select hang",
         ready: 1,
         tags: "E.",
-        errors: &["08006 connection to server lost together with connection state (LISTEN)"],
+        errors: &["57P01 connection to server lost together with connection state (LISTEN)"],
         then: None,
     },
 ];
@@ -427,7 +427,7 @@ async fn a_cancel_request_in_flight() {
 async fn a_server_that_dies_or_stands_still_at_login() {
     for (login, expected, code, text) in [
         (1, "timeout", "08001", "Max connect "),
-        (2, "closed", "08001", "Max connect failure while reaching hostgroup 10"),
+        (2, "closed", "08001", "Max connect timeout reached while reaching hostgroup 10"),
         (3, "too many", "53300", "server login failed: sorry, too many clients already"),
     ] {
         let fake = Fake::start().await;

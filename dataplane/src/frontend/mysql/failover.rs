@@ -3,7 +3,6 @@
 use quorumsql_wire::mysql::{ErrPacket, error_code};
 use quorumsql_wire::sql::{Effects, StatementClass, Transaction};
 
-use super::affinity::ConnectionAffinity;
 use super::lost::{LOST, LossCause};
 use super::relay::RunningCommand;
 use super::run::PendingCommand;
@@ -12,7 +11,7 @@ use super::{MysqlSession, Phase, Task};
 use crate::backend::mysql::Mysql;
 use crate::config::Protocol;
 use crate::fence;
-use crate::frontend::commit::{CommitWatch, UNACKNOWLEDGED};
+use crate::frontend::commit::doubt;
 use crate::frontend::drive::Next;
 use crate::pool::{Avoid, PooledConnection};
 
@@ -46,8 +45,8 @@ pub(super) enum Remedy {
     GiveUp,
     /// The statement was interrupted because its time was over.
     TimedOut,
-    /// A success that cannot be believed. Whether the client can still be told so.
-    Unacknowledged { is_start: bool },
+    /// A success that is not passed on: why, and whether the client can still be told an error.
+    Unknown { cause: &'static str, is_start: bool },
 }
 
 impl PendingCommand {
@@ -59,14 +58,17 @@ impl PendingCommand {
 }
 
 impl RunningCommand {
-    /// Looks at an error, or at the answer to a statement that is being stopped, and reports what it says of the server. `is_start` = the
+    /// Looks at an error, or at the answer to a write, and reports what it says of the server. `is_start` = the
     /// client has read nothing of the answer.
-    pub(super) fn remedy(&mut self, affinity: &ConnectionAffinity, is_start: bool) -> Option<Remedy> {
+    pub(super) fn remedy(&mut self, session: &SessionState, is_start: bool) -> Option<Remedy> {
         let Self { server, unit, scanner, .. } = self;
-        let (answer, sent) = (scanner.answer(), unit.traits);
+        let (answer, sent, affinity) = (scanner.answer(), unit.traits, &session.affinity);
         let may_have_succeeded = if sent.is_single_plain() { scanner.is_done() && answer.error.is_none() } else { answer.status.is_some() };
-        if may_have_succeeded && self.commit.as_ref().is_some_and(CommitWatch::doubts_success) {
-            return Some(Remedy::Unacknowledged { is_start });
+        if may_have_succeeded
+            && unit.may_commit(session)
+            && let Some(cause) = doubt(server, self.commit.as_ref())
+        {
+            return Some(Remedy::Unknown { cause, is_start });
         }
         let error = answer.error.as_ref()?;
         let is_only_result = is_start && (sent.is_single_plain() || answer.status.is_none());
@@ -113,8 +115,8 @@ impl MysqlSession {
             }
             Remedy::GiveUp => self.lose(server, unit, LossCause::Server(error), None),
             Remedy::TimedOut => self.lose(server, unit, LossCause::TimedOut, None),
-            Remedy::Unacknowledged { is_start } => {
-                tracing::warn!(server = %server.address(), "outcome of a statement is unknown: {UNACKNOWLEDGED}");
+            Remedy::Unknown { cause, is_start } => {
+                tracing::warn!(server = %server.address(), "outcome of a statement is unknown: {cause}");
                 if is_start {
                     let _ = self.fail(unit, |client, sequence| client.send_error(sequence, error_code::SERVER_LOST, LOST));
                 }

@@ -39,8 +39,8 @@ impl MysqlSession {
             Ok(scanned) => scanned,
             Err(error) => return self.on_loss(LossCause::Protocol(error)),
         };
-        if (running.scanner.answer().error.is_some() || running.commit.is_some())
-            && let Some(remedy) = running.remedy(&self.state.affinity, is_start)
+        if (running.scanner.answer().error.is_some() || self.state.affinity.writes)
+            && let Some(remedy) = running.remedy(&self.state, is_start)
         {
             return self.apply_remedy(remedy);
         }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use quorumsql_wire::mysql::error_code;
 use quorumsql_wire::mysql::scanner::{ResponseKind, ResponseScanner};
-use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet, SettingChanges, StatementClass, Transaction};
+use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet, SettingChanges};
 
 use super::affinity::StatementTraits;
 use super::execute::{prepare_again, send_execute};
@@ -311,8 +311,8 @@ impl MysqlSession {
         if let ServerCommand::Prepare { id, .. } = unit.command {
             scanner = scanner.with_statement(id);
         }
-        if unit.command.runs() && matches!(unit.traits.class, StatementClass::Write | StatementClass::Transaction(Transaction::Commit)) {
-            server.begin_write();
+        if unit.command.runs() {
+            server.begin_write(unit.traits.class);
         }
         self.session.timer.arm(unit.time_limit());
         self.phase = Phase::Running(Box::new(RunningCommand { server, unit, scanner, kept: None, commit: None, is_overdue: false }));

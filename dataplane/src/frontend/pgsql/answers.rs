@@ -11,7 +11,6 @@ use super::failover::ends_ack_wait;
 use super::repeat::RepeatOn;
 use super::{BatchState, End, PgsqlSession};
 use crate::backend::pgsql::ends_connection;
-use crate::frontend::commit::CommitWatch;
 use crate::session::pgsql::functions::CallTrace;
 use crate::session::pgsql::pending::{Audience, Expects, OnSuccess, PendingResponse, Unexpected};
 use crate::session::pgsql::prepared::renamed;
@@ -94,11 +93,11 @@ impl PgsqlSession {
         if message == tag::DATA_ROW && server.conn.due.relays_rows() {
             return Ok(None);
         }
+        if server.awaits_write && matches!(message, tag::COMMAND_COMPLETE | tag::READY) {
+            server.check_success()?;
+        }
         match message {
             tag::NOTICE if ends_ack_wait(body) => return Err(server.unacknowledged()),
-            tag::COMMAND_COMPLETE | tag::READY if server.commit.as_ref().is_some_and(CommitWatch::doubts_success) => {
-                return Err(server.unacknowledged());
-            }
             tag::NOTICE if server.repeats_on(RepeatOn::Loss) => return on_warning(body),
             tag::NOTICE => return Ok(None),
             tag::NOTIFICATION => return Ok(self.with_sender(raw)),
@@ -142,8 +141,7 @@ impl PgsqlSession {
                 return Err("the writer has become a standby".into());
             }
         }
-        server.commit = None;
-        server.conn.end_write(fields.code == sqlstate::DISK_FULL);
+        server.end_write(fields.code == sqlstate::DISK_FULL);
         let failed = server.conn.due.fail().ok_or(Unexpected(tag::ERROR))?;
         if failed.expects == Expects::OwnCommands {
             return self.on_refused_command(failed.on_success, fields).map(|()| Some(Vec::new()));

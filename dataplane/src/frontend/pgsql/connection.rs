@@ -52,6 +52,7 @@ impl PgsqlSession {
             replay: None,
             vacating: None,
             listens: None,
+            awaits_write: false,
             commit: None,
             pins: PinSet::default(),
             is_doubtful: false,
@@ -71,7 +72,7 @@ impl PgsqlSession {
             }
             return Ok(());
         }
-        let Some(Unit { hostgroup, effects, avoid, .. }) = self.decided else { return Ok(()) };
+        let Some(&Unit { hostgroup, effects, avoid, .. }) = self.decided.as_deref() else { return Ok(()) };
         match self.acquire(hostgroup, avoid).await {
             Ok(conn) => self.attach(conn, effects),
             Err(NoConnection::Interrupted(Interruption::ClientGone)) => return Err(End::Quiet),

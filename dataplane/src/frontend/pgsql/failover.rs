@@ -20,7 +20,7 @@ use crate::backend::AckWait;
 use crate::backend::pgsql::{CancelKey, Credentials, ack_wait, send_cancel};
 use crate::config::Protocol;
 use crate::fence;
-use crate::frontend::commit::UNACKNOWLEDGED;
+use crate::frontend::commit::{UNACKNOWLEDGED, doubt};
 
 /// Time for a server to say whether commits wait for a standby.
 const ASK_LIMIT: Duration = Duration::from_secs(1);
@@ -44,14 +44,19 @@ impl Attached {
         is_open && !self.pins.hold_state() && self.conn.state.reported("in_hot_standby") == Some("on")
     }
 
-    /// A statement of this class is sent to be run.
-    pub(super) fn note_run(&mut self, class: StatementClass) {
-        if matches!(class, StatementClass::Write | StatementClass::Transaction(Transaction::Commit)) {
-            self.conn.begin_write();
-        }
+    /// A success is about to be relayed; an error says why the client must not read it.
+    pub(super) fn check_success(&self) -> Result<(), &'static str> {
+        let doubt = self.may_commit().then(|| doubt(&self.conn, self.commit.as_ref()));
+        doubt.flatten().map_or(Ok(()), Err)
     }
 
-    /// A success is about to be relayed, or is sure to follow; the error says why the client must not read it.
+    /// The unit has ended or failed.
+    pub(super) fn end_write(&mut self, is_storage_full: bool) {
+        (self.awaits_write, self.commit) = (false, None);
+        self.conn.end_write(is_storage_full);
+    }
+
+    /// Somebody has interrupted the wait for a standby: the unit has committed, whatever its text looks like.
     pub(super) fn unacknowledged(&mut self) -> Box<dyn std::error::Error> {
         (self.unit.ends, self.replay) = (true, None);
         UNACKNOWLEDGED.into()

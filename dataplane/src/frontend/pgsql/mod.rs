@@ -109,7 +109,7 @@ struct PgsqlSession {
     output: Option<Chunk>,
     batch: BatchState,
     /// The unit at the front of `input`, if it waits for its connection.
-    decided: Option<Unit>,
+    decided: Option<Box<Unit>>,
     /// What was bound in the open transaction.
     portals: Vec<Portal>,
     server: Option<Attached>,
@@ -161,6 +161,8 @@ struct Attached {
     /// The unit in flight needs a database to itself.
     vacating: Option<Vacating>,
     listens: Option<ListenStart>,
+    /// The unit in flight is a write to a fence, and has not failed.
+    awaits_write: bool,
     /// The unit in flight may commit, and is being cancelled.
     commit: Option<CommitWatch>,
     pins: PinSet,

@@ -67,8 +67,7 @@ impl PgsqlSession {
             }
             OnSuccess::Hold { key, number } => prepared.add(key, number),
             OnSuccess::Forget(name) => {
-                (server.replay, server.commit) = (None, None);
-                server.conn.end_write(false);
+                server.replay = None;
                 self.statements.remove(&name);
             }
             OnSuccess::Align(settings) => server.conn.state.settings = settings,
@@ -223,6 +222,7 @@ impl PgsqlSession {
         const ENDS: Effects = Effects::MAY_UNPIN.with(Effects::UNLISTEN).with(Effects::DISCARD_TEMP);
         let Some(server) = &mut self.server else { return };
         server.is_doubtful |= server.unit.effects.intersects(ENDS);
+        server.end_write(false);
         server.replay = None;
         if server.unit.may_notify() {
             server.vacating = None;

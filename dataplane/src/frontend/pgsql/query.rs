@@ -33,7 +33,7 @@ impl PgsqlSession {
         let multiplex = self.server.as_ref().and_then(|server| server.unit.multiplex);
         let on_success = self.text_effects(&text, None, multiplex);
         let timer = self.timer(&text);
-        self.server.iter_mut().for_each(|server| server.note_run(text.class));
+        self.server.iter_mut().for_each(|server| server.conn.begin_write(text.class));
         if let (StatementClass::Ddl, FrontendMessage::Query(sql)) = (text.class, message) {
             self.vacate_for(sql);
         }

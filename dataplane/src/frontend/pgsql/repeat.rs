@@ -91,7 +91,7 @@ impl PgsqlSession {
         prepared.iter().for_each(|name| drop(self.statements.remove(name)));
         self.portals.clear();
         let avoid = Some(if unit.repeat_on == Some(RepeatOn::Refusal) { conn.avoid_refusing() } else { conn.avoid_lost() });
-        self.decided = Some(Unit { is_repeated: true, avoid, has_bound: false, ..unit });
+        self.decided = Some(Box::new(Unit { is_repeated: true, avoid, has_bound: false, ..unit }));
     }
 }
 

@@ -165,7 +165,7 @@ impl PgsqlSession {
             response.timer = self.timer(&text.scanned);
             response.on_success = self.text_effects(&text.scanned, changes.clone(), *multiplex);
             may_copy = text.scanned.effects.contains(Effects::READS_CLIENT);
-            self.server.iter_mut().for_each(|server| server.note_run(text.scanned.class));
+            self.server.iter_mut().for_each(|server| server.conn.begin_write(text.scanned.class));
             if text.scanned.class == StatementClass::Ddl {
                 self.vacate_for(&Rc::clone(text).sql);
             }

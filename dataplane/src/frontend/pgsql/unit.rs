@@ -169,7 +169,7 @@ impl PgsqlSession {
     /// begin one.
     pub(super) fn begin_unit(&mut self, header: Header, decide: impl FnOnce(&mut Self) -> Result<Unit, Step>) -> Result<(), Step> {
         let mut unit = match self.decided.take() {
-            Some(unit) => unit,
+            Some(unit) => *unit,
             None => decide(self)?,
         };
         self.pass_fence(&mut unit, header)?;
@@ -179,6 +179,7 @@ impl PgsqlSession {
             unit.effects |= server.unit.effects;
             unit.ends |= server.unit.ends;
             server.pins.follow_rule(unit.multiplex);
+            server.awaits_write = unit.writes;
             server.unit = unit;
             return Ok(());
         }
@@ -190,7 +191,7 @@ impl PgsqlSession {
             self.begin(unit);
             return Ok(());
         }
-        self.decided = Some(unit);
+        self.decided = Some(Box::new(unit));
         Err(if is_ready { Step::Hold } else { Step::Dialogue })
     }
 
@@ -223,6 +224,7 @@ impl PgsqlSession {
         let Some(server) = &mut self.server else { return };
         server.conn.cells().queries.add(1);
         server.pins.follow_rule(unit.multiplex);
+        server.awaits_write = unit.writes;
         server.unit = unit;
         server.begin_replay();
         if server.unit.may_notify() {

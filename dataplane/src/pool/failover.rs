@@ -1,0 +1,89 @@
+//! What sessions of both protocols ask and tell through their connection when its server fails or changes its role.
+
+use quorumsql_io::TICK;
+use quorumsql_wire::sql::{StatementClass, Transaction};
+
+use super::Dialect;
+use super::connection::PooledConnection;
+use super::handover::Handover;
+
+/// What a client reads of a transaction that was lost with its connection.
+pub(crate) const ROLLED_BACK: &str = "transaction rolled back: the connection to its server was lost";
+
+/// Ticks for which a statement stays away from a server that it has lost: other connections to it may be about to end, too.
+const AFTER_LOSS: u64 = 2;
+/// The same if the server has refused it. By then the monitor has taken the server out, if it is read-only or not ready.
+const AFTER_REFUSAL: u64 = 15;
+
+/// A server that one statement is not sent to before a tick of its worker's clock, and then only if there is no other.
+#[derive(Clone, Copy, Debug)]
+pub struct Avoid {
+    pub(super) row: u64,
+    pub(super) until: u64,
+}
+
+impl<D: Dialect> PooledConnection<D> {
+    /// Asks the monitor for a probe of its server.
+    pub(crate) fn suspect(&self) {
+        self.pool.worker.rows.suspect(self.row());
+    }
+
+    /// For a statement that runs again because this connection was lost.
+    pub(crate) fn avoid_lost(&self) -> Avoid {
+        self.avoid(AFTER_LOSS)
+    }
+
+    /// For a statement that runs again because this server has refused it.
+    pub(crate) fn avoid_refusing(&self) -> Avoid {
+        self.avoid(AFTER_REFUSAL)
+    }
+
+    /// Half of the statement's wait is left for this server.
+    fn avoid(&self, ticks: u64) -> Avoid {
+        let limit = self.pool.worker.config().variables(D::PROTOCOL).connect_timeout_server_max;
+        let half = u64::try_from(limit.as_millis() / TICK.as_millis() / 2).unwrap_or(u64::MAX);
+        Avoid { row: self.row().id, until: self.pool.worker.ticker().now() + ticks.min(half) }
+    }
+
+    /// What the client reads of a transaction that ends with this connection.
+    pub(crate) fn rollback_text(&self) -> String {
+        if self.row().is_demoted() {
+            format!("transaction rolled back: the writer of hostgroup {} changed", self.hostgroup().0)
+        } else {
+            ROLLED_BACK.into()
+        }
+    }
+
+    /// Whether the cluster may have opened another writer in place of its server: this node is fenced, or knows of a failover.
+    pub(crate) fn may_be_replaced(&self) -> bool {
+        self.pool.worker.fenced(D::PROTOCOL, self.hostgroup(), true).is_some()
+            || self.is_cut() && self.row().handover() == Handover::Deposed
+    }
+
+    /// A statement is sent. A write, and the COMMIT behind one, count towards a stall of the server until they are answered.
+    pub(crate) fn begin_write(&mut self, class: StatementClass) {
+        let Some(connection) = &mut self.connection else { return };
+        match class {
+            StatementClass::Write => connection.has_written = true,
+            StatementClass::Transaction(Transaction::Commit) if std::mem::take(&mut connection.has_written) => {}
+            _ => return,
+        }
+        if !std::mem::replace(&mut connection.is_writing, true) {
+            self.cells().writes_waiting.add(1);
+        }
+    }
+
+    /// The server has answered what was sent last, be it a write or not.
+    pub(crate) fn end_write(&mut self, is_storage_full: bool) {
+        if self.connection.as_mut().is_some_and(|connection| std::mem::take(&mut connection.is_writing)) {
+            let cells = self.cells();
+            cells.writes_waiting.sub(1);
+            if is_storage_full { &cells.writes_full } else { &cells.writes_answered }.add(1);
+        }
+    }
+
+    /// Whether its session is the one that is to ask the server why writes stall.
+    pub(crate) fn claim_stall_inquiry(&self) -> bool {
+        self.inner().is_writing && std::mem::take(&mut self.row().stall.lock().wants_cause)
+    }
+}
