@@ -24,6 +24,8 @@ pub(super) struct Seat<'d, 's> {
     pub(super) domain: &'d Domain,
     pub(super) state: Option<&'s DomainState>,
     pub(super) writes: bool,
+    /// Some writer of the domain can take the work of one whose applier queue is too long.
+    pub(super) relieved: bool,
 }
 
 /// For a row in a hostgroup that belongs to no domain.
@@ -45,10 +47,15 @@ pub(super) fn in_domain(
     let behind = || match seat.domain.kind {
         // Lag never removes the only writer, and a Galera member's queue is a matter of its role.
         Kind::Pair(_) if !seat.writes => lagging(row, seen, limits),
-        Kind::GroupReplication(group) if !seat.writes => queued(seen, group.max_transactions_behind),
+        Kind::GroupReplication(group) if !seat.writes || seat.relieved => queued(seen, group.max_transactions_behind),
         _ => None,
     };
     unreachable(seen).or_else(|| unfit(seat, hostgroup, seen)).or_else(behind).or_else(|| slow(row, seen, limits))
+}
+
+/// Whether a member of a replication group is reachable and keeps up with the group.
+pub(super) fn keeps_up(domain: &Domain, seen: &Observation) -> bool {
+    unreachable(seen).is_none() && domain.kind.group().is_some_and(|group| queued(seen, group.max_transactions_behind).is_none())
 }
 
 fn unreachable(seen: &Observation) -> Option<Exclusion> {

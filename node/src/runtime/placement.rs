@@ -123,11 +123,12 @@ struct Placer<'a, 'c> {
 
 impl<'a> Placer<'a, '_> {
     fn place_domain(&mut self, domain: &'a Domain, state: Option<&DomainState>) {
-        let mut writers = Vec::new();
+        let keeps_up = |writer| self.conditions.observed(writer).is_some_and(|seen| narrowing::keeps_up(domain, seen));
+        let (relieved, mut writers) = (state.is_some_and(|state| state.writers().any(keeps_up)), Vec::new());
         for member in &domain.members {
             let assignment = self.conditions.assignment(domain, state, member);
             let writes = assignment.map_or(member.hostgroup == domain.id.writer, |assignment| assignment.role == Role::Writer);
-            let seat = narrowing::Seat { domain, state, writes };
+            let seat = narrowing::Seat { domain, state, writes, relieved };
             match assignment {
                 Some(assignment) => {
                     for (hostgroup, status) in self.conditions.hostgroups(domain, assignment) {

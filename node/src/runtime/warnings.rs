@@ -37,10 +37,10 @@ fn writer_not_moved(domain: &Domain, state: &DomainState) -> Option<String> {
     let writer = state.writers().filter_map(|writer| domain.member(writer)).find(|writer| writer.hostgroup != domain.id.writer)?;
     let named =
         domain.members.iter().find(|one| one.hostgroup == domain.id.writer && state.writers().all(|writer| *writer != one.address))?;
-    let (id, number) = (domain.id, domain.id.writer.0);
+    let (id, hostgroup) = (domain.id, domain.id.in_sql());
     Some(format!(
-        "{id}: the writer is {}, although the rows name {named}; LOAD does not move a writer. To move it: FAILOVER SWITCHOVER HOSTGROUP \
-         {number} TO '{named}'. To make the rows agree: FAILOVER SAVE PLACEMENT HOSTGROUP {number}",
+        "{id}: the writer is {}, although the rows name {named}; LOAD does not move a writer. To move it: FAILOVER SWITCHOVER \
+         {hostgroup} TO '{named}'. To make the rows agree: FAILOVER SAVE PLACEMENT {hostgroup}",
         writer.address,
         named = named.address
     ))

@@ -16,6 +16,11 @@ pub(crate) struct DomainId {
 }
 
 impl DomainId {
+    /// As `FAILOVER` commands take it on either admin port: `MYSQL HOSTGROUP 10`.
+    pub(crate) fn in_sql(self) -> String {
+        self.to_string().to_uppercase()
+    }
+
     /// The column `protocol`: `mysql` or `pgsql`.
     pub(crate) const fn protocol_name(self) -> &'static str {
         match self.protocol {

@@ -26,17 +26,16 @@ pub(super) fn raise(draft: &mut Draft<'_>) {
 
 fn of_role(draft: &mut Draft<'_>, at: usize) {
     let server = draft.servers[at];
-    let (name, role, reason, hostgroup) = (server.address(), server.after.role, server.after.reason, draft.domain.id.writer.0);
+    let (name, role, reason, hostgroup) = (server.address(), server.after.role, server.after.reason, draft.domain.id.in_sql());
     let rejoin = "make it a read-only replica of the writer";
     let (kind, advice) = match reason {
         Reason::WrongCluster => (
             AlertKind::WrongCluster,
-            format!("correct or delete its row; if the whole database was rebuilt: FAILOVER ACCEPT IDENTITY HOSTGROUP {hostgroup}"),
+            format!("correct or delete its row; if the whole database was rebuilt: FAILOVER ACCEPT IDENTITY {hostgroup}"),
         ),
-        Reason::TwoWritable => (
-            AlertKind::TwoWritable,
-            format!("{rejoin}; if it should be the writer: FAILOVER PROMOTE '{name}' IN HOSTGROUP {hostgroup} FORCE"),
-        ),
+        Reason::TwoWritable => {
+            (AlertKind::TwoWritable, format!("{rejoin}; if it should be the writer: FAILOVER PROMOTE '{name}' IN {hostgroup} FORCE"))
+        }
         Reason::StaleTimeline => (AlertKind::StaleTimeline, "stop it, and rewind or rebuild it as a standby of the writer".into()),
         Reason::Diverged => (AlertKind::Diverged, format!("{rejoin}; if its data is known to be right: FAILOVER RELEASE '{name}'")),
         Reason::Inconsistent => (AlertKind::Inconsistent, "set super_read_only on it".into()),
@@ -83,11 +82,11 @@ fn of_votes(draft: &mut Draft<'_>, at: usize) {
 }
 
 fn of_domain(draft: &mut Draft<'_>) {
-    let (domain, hostgroup) = (draft.domain, draft.domain.id.writer.0);
+    let (domain, hostgroup) = (draft.domain, draft.domain.id.in_sql());
     let cannot_write = |server: &Server<'_>| server.is_down(&domain.policy) || server.is_read_only() || server.member.disabled;
     let mut writers = draft.servers.iter().filter(|server| draft.first || server.is_writer());
     if !draft.servers.is_empty() && writers.all(|server| !server.in_downtime && cannot_write(server)) {
-        let text = format!("no server takes writes; FAILOVER EVALUATE HOSTGROUP {hostgroup} says why for each");
+        let text = format!("no server takes writes; FAILOVER EVALUATE {hostgroup} says why for each");
         draft.alert(AlertKind::NoWritableServer, None, text);
     }
     if let Some(settings) = domain.kind.group().filter(|settings| settings.readers != Readers::All) {
@@ -101,10 +100,10 @@ fn of_domain(draft: &mut Draft<'_>) {
         }
     }
     if draft.state.frozen {
-        draft.alert(AlertKind::Frozen, None, format!("no role changes automatically until FAILOVER UNFREEZE HOSTGROUP {hostgroup}"));
+        draft.alert(AlertKind::Frozen, None, format!("no role changes automatically until FAILOVER UNFREEZE {hostgroup}"));
     }
     if draft.state.blocked {
-        let text = format!("the writer changed too often; no other server is opened until FAILOVER ACK HOSTGROUP {hostgroup}");
+        let text = format!("the writer changed too often; no other server is opened until FAILOVER ACK {hostgroup}");
         draft.alert(AlertKind::Blocked, None, text);
     }
 }

@@ -29,8 +29,8 @@ pub(super) fn assign(draft: &mut Draft<'_>) {
         Some(writer) => review(draft, writer, &candidates),
         None => replace(draft, &candidates),
     }
-    if let Some(timeline) = draft.writer().map(|at| draft.servers[at]).filter(Server::is_writable).and_then(|writer| writer.timeline()) {
-        draft.highest_timeline = draft.highest_timeline.max(timeline);
+    if let Some(at) = draft.writer().filter(|at| draft.servers[*at].is_writable() && draft.fault(*at).is_none()) {
+        draft.highest_timeline = draft.highest_timeline.max(draft.servers[at].timeline().unwrap_or(0));
     }
     replicas::assign(draft);
 }
@@ -42,7 +42,7 @@ fn follow_each(draft: &mut Draft<'_>) {
         if role != Role::Writer && draft.eligible(at) {
             draft.set(at, Role::Writer, Reason::FollowDatabase);
         } else if role != Role::Reader && !draft.servers[at].before.latched && draft.confirmed(at, read_only) {
-            draft.set(at, Role::Reader, if role == Role::Writer { Reason::WriterReadOnly } else { Reason::FollowDatabase });
+            draft.set(at, Role::Reader, Reason::FollowDatabase);
         }
     }
 }
@@ -82,14 +82,14 @@ fn review(draft: &mut Draft<'_>, at: usize, candidates: &[usize]) {
 /// Opens a successor, if there is exactly one and it continues the last writer's history.
 fn replace(draft: &mut Draft<'_>, candidates: &[usize]) {
     let Some(at) = successor(draft, candidates) else { return };
-    let (name, hostgroup) = (draft.servers[at].address(), draft.domain.id.writer.0);
+    let (name, hostgroup) = (draft.servers[at].address(), draft.domain.id.in_sql());
     if let Some((kind, text)) = break_in_history(draft, at) {
         draft.servers[at].why = Some(text);
         // The position may just be older than the last writer's.
         if !draft.note(at, Topic::Successor).persists() {
             draft.probe.insert(name.clone());
         }
-        let text = format!("{name} is writable, but {text}; to accept that: FAILOVER PROMOTE '{name}' IN HOSTGROUP {hostgroup} FORCE");
+        let text = format!("{name} is writable, but {text}; to accept that: FAILOVER PROMOTE '{name}' IN {hostgroup} FORCE");
         return draft.hold_and_alert(kind, Some(at), text);
     }
     let configured_writer = |server: &Server<'_>| server.member.hostgroup == draft.domain.id.writer;
@@ -140,7 +140,8 @@ pub(super) fn break_in_history(draft: &Draft<'_>, at: usize) -> Option<(AlertKin
             ))
         }
         facts => {
-            let complete = facts.position()?.contains(last.ballot.last_facts()?.position()?);
+            let needed = last.ballot.last_facts()?.position()?;
+            let complete = facts.position().is_some_and(|own| own.contains(needed));
             (!complete).then_some((AlertKind::StaleData, "it lacks transactions that the last writer had"))
         }
     }

@@ -64,6 +64,7 @@ fn t140_mysql_pairs() {
          c ro => move writer_down: a offline writer_down*, b writer follow_database, c quarantined diverged !diverged",
         // W9
         "a down at=6, b rw => !no_writable_server !stale_data
+         b at=? => !no_writable_server !stale_data
          b at=6 => move writer_down: a offline writer_down*, b writer follow_database",
         // W11, W12
         "a votes=sss, b rw =>
@@ -95,6 +96,9 @@ fn t140_postgresql() {
         // PG2
         "c cluster=y => quarantine wrong_cluster: c quarantined wrong_cluster !wrong_cluster
          a down, c rw timeline=9 => !no_writable_server !wrong_cluster",
+        // For one node the writer's address leads to another cluster for a moment: its timeline is not adopted
+        "a cluster=y timeline=9 votes=u?? =>
+         a cluster=x timeline=1 up =>",
         // PG4, PG3, and 4.8 with a primary that the standby knows by another name
         "a down, b rw timeline=2 => move writer_down: a offline writer_down*, b writer follow_database
          a up => quarantine stale_timeline: a quarantined stale_timeline* !split_brain_database !stale_timeline
