@@ -122,7 +122,7 @@ impl Operator {
     }
 
     async fn question(&self, about: fn(Vec<String>) -> Request, domains: &[&Domain]) -> Result<Outcome, CommandError> {
-        const NO_HOLDER: &str = "this node reaches no leader: it keeps the roles that it knows, and cannot show verdicts or the cluster's \
+        const NO_HOLDER: &str = "no leader answers this node: it keeps the roles that it knows, and cannot show verdicts or the cluster's \
                                  alerts. See stats_cluster_nodes, and monitor.* for its own probes";
         let request = about(domains.iter().map(|domain| domain.id.to_string()).collect());
         self.failover.ask(request, QUESTION_TIME).await.map_err(|_| CommandError::Unavailable(NO_HOLDER.into()))?
