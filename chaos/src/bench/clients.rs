@@ -21,11 +21,11 @@ pub(crate) enum Client {
 
 impl Client {
     /// Logs in as demo.
-    pub(crate) async fn connect(protocol: Protocol, way: &Way) -> anyhow::Result<Self> {
+    pub(crate) async fn connect(protocol: Protocol, host: &str, port: u16) -> anyhow::Result<Self> {
         match protocol {
-            Protocol::Mysql => Ok(Self::Mysql(Box::new(mysql(&way.host, way.port, "demo", Some("demo")).await?))),
+            Protocol::Mysql => Ok(Self::Mysql(Box::new(mysql(host, port, "demo", Some("demo")).await?))),
             Protocol::Pgsql => {
-                let settings = format!("host={} port={} user=demo password=demo dbname=demo", way.host, way.port);
+                let settings = format!("host={host} port={port} user=demo password=demo dbname=demo");
                 let (client, connection) = tokio_postgres::connect(&settings, tokio_postgres::NoTls).await?;
                 tokio::spawn(connection);
                 Ok(Self::Pgsql(client))
@@ -86,7 +86,7 @@ pub(crate) async fn idle(protocol: Protocol, way: &Way, count: usize) -> anyhow:
         let (way, places) = (way.clone(), places.clone());
         logins.spawn(async move {
             let _place = places.acquire().await?;
-            let mut client = Client::connect(protocol, &way).await?;
+            let mut client = Client::connect(protocol, &way.host, way.port).await?;
             client.read("SELECT 1").await?;
             anyhow::Ok(client)
         });

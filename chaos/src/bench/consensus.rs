@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 
 use super::Extent;
 use super::clients::{admin, execute, traffic};
-use super::failover::failover;
+use super::leader_loss::leader_loss;
 use super::report::{Table, figure, fine, median, percentile};
 use super::usage::Cpu;
 
@@ -78,7 +78,7 @@ async fn measure(tables: &mut Tables, nodes: usize, extent: Extent) -> anyhow::R
     let all: Vec<usize> = (1..=nodes).collect();
     add("commit through all nodes, 64 writers", writers(&demo, &all, WRITERS, duration).await?, duration);
     if nodes > 1 {
-        for (how, times) in failover(&mut demo, nodes, ends).await? {
+        for (how, times) in leader_loss(&mut demo, nodes, ends).await? {
             let (longest, count) = (percentile(times.iter().copied(), 1.0), times.len().to_string());
             tables.gaps.row(vec![nodes.to_string(), how.into(), format!("{:.0}", median(times)), format!("{longest:.0}"), count]);
         }

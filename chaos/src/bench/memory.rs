@@ -78,7 +78,7 @@ async fn big_results(rig: &Rig, seconds: u64) -> anyhow::Result<()> {
 
 /// MB a second of the process's time, and of the clock.
 async fn stream(protocol: Protocol, way: &Way, pid: u32, sql: &str, seconds: u64) -> anyhow::Result<(f64, f64)> {
-    let mut client = Client::connect(protocol, way).await?;
+    let mut client = Client::connect(protocol, &way.host, way.port).await?;
     client.read(sql).await?;
     let (before, begin, mut bytes) = (Cpu::of(pid)?, Instant::now(), 0);
     while begin.elapsed() < Duration::from_secs(seconds) {

@@ -4,9 +4,10 @@
 mod clients;
 mod compare;
 mod consensus;
-mod failover;
+mod leader_loss;
 mod load;
 mod memory;
+mod promotion;
 mod report;
 mod rig;
 mod snapshot;
@@ -37,6 +38,8 @@ enum Part {
     Consensus,
     /// Many users: written, loaded, taken over by a learner.
     Snapshot,
+    /// Writers of MariaDB, PostgreSQL and Galera change: the time until writes succeed again.
+    Failover,
 }
 
 /// Options of `bench`.
@@ -53,8 +56,11 @@ pub(crate) struct BenchArgs {
     /// Users in the snapshot.
     #[arg(long, default_value_t = 100_000)]
     users: usize,
-    /// All figures in half the time: runs of a second, no cluster of five, one end of a leader of each kind, 21,000 users.
-    #[arg(long, conflicts_with_all = ["seconds", "users"])]
+    /// Changes of each kind of writer.
+    #[arg(long, default_value_t = 50)]
+    failovers: usize,
+    /// All figures in half the time: runs of a second, no cluster of five, one end of a leader of each kind, 21,000 users, 5 failovers.
+    #[arg(long, conflicts_with_all = ["seconds", "users", "failovers"])]
     short: bool,
     /// Another build of the node, which has its turns in the parts mysql, pgsql and memory.
     #[arg(long, value_name = "BINARY")]
@@ -70,15 +76,16 @@ struct Extent {
     clusters: &'static [usize],
     /// Leaders that are ended in each way.
     ends: usize,
+    failovers: usize,
 }
 
 impl BenchArgs {
     fn extent(&self) -> Extent {
         if self.short {
             // As many users as make a snapshot necessary, with some to spare.
-            return Extent { seconds: 1, users: 21_000, clusters: &[1, 3], ends: 1 };
+            return Extent { seconds: 1, users: 21_000, clusters: &[1, 3], ends: 1, failovers: 5 };
         }
-        Extent { seconds: self.seconds, users: self.users, clusters: &[1, 3, 5], ends: 3 }
+        Extent { seconds: self.seconds, users: self.users, clusters: &[1, 3, 5], ends: 3, failovers: self.failovers }
     }
 }
 
@@ -96,7 +103,7 @@ pub(crate) fn run(args: &BenchArgs) -> anyhow::Result<()> {
     let against = args.against.as_deref();
     let clients: Vec<usize> = args.clients.iter().copied().map(usize::from).collect();
     let mut failed = 0_u32;
-    for part in [Part::Mysql, Part::Pgsql, Part::Memory, Part::Consensus, Part::Snapshot] {
+    for part in [Part::Mysql, Part::Pgsql, Part::Memory, Part::Consensus, Part::Snapshot, Part::Failover] {
         if !args.parts.is_empty() && !args.parts.contains(&part) {
             continue;
         }
@@ -106,6 +113,7 @@ pub(crate) fn run(args: &BenchArgs) -> anyhow::Result<()> {
             Part::Pgsql => vec![point_selects(Protocol::Pgsql, against, &clients, extent.seconds)],
             Part::Memory => [Protocol::Mysql, Protocol::Pgsql].map(|protocol| memory(&runtime, protocol, against, extent.seconds)).into(),
             Part::Consensus => vec![runtime.block_on(consensus::run(extent))],
+            Part::Failover => vec![runtime.block_on(promotion::run(extent.failovers))],
             Part::Snapshot => vec![runtime.block_on(snapshot::run(extent.users))],
         };
         for error in outcomes.into_iter().filter_map(Result::err) {

@@ -39,7 +39,8 @@ impl MariaDb {
     /// each is writable after a restart.
     #[must_use]
     pub fn replicated<const N: usize>() -> [Self; N] {
-        let options = ["--log-bin=binlog", "--relay-log=relay", "--log-slave-updates", "--binlog-format=ROW"];
+        let options =
+            ["--log-bin=binlog", "--relay-log=relay", "--log-slave-updates", "--binlog-format=ROW", "--innodb-flush-log-at-trx-commit=2"];
         let servers: [Self; N] = std::array::from_fn(|index| Self::start(index as u32 + 1, &options));
         for server in &servers {
             server.grant_for_failover();

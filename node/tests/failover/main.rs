@@ -5,6 +5,9 @@
 #[path = "../line/support.rs"]
 #[allow(dead_code, reason = "shared with the tests in `line`")]
 mod clients;
+mod holders;
 mod ledger;
+mod mariadb;
 mod operator;
+mod partitions;
 mod support;

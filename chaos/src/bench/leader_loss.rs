@@ -14,7 +14,7 @@ use super::consensus::{insert, leader, millis};
 const HANG: Duration = Duration::from_secs(60);
 
 /// Milliseconds for each way of ending, `ends` times each.
-pub(crate) async fn failover(demo: &mut Demo, nodes: usize, ends: usize) -> anyhow::Result<Vec<(&'static str, Vec<f64>)>> {
+pub(crate) async fn leader_loss(demo: &mut Demo, nodes: usize, ends: usize) -> anyhow::Result<Vec<(&'static str, Vec<f64>)>> {
     let (mut killed, mut stopped) = (Vec::new(), Vec::new());
     for _ in 0..ends {
         killed.push(kill(demo, nodes).await?);

@@ -1,0 +1,173 @@
+//! The holder of the lock is killed, paused and replaced while it decides, in a fixed order and at random (H6).
+
+use std::fs;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use quorumsql_chaos::cluster::binary;
+use quorumsql_chaos::network::Network;
+use quorumsql_chaos::process::Signal;
+
+use crate::ledger::{Ledger, assert_no_errors, writers_in_turn};
+use crate::mariadb::Pair;
+use crate::support::{Cluster, Dice, LIMIT, eventually, run, seed};
+
+#[test]
+fn t115_t116_t117_a_decision_is_made_once_whatever_happens_to_the_leader() {
+    run(async {
+        let mut pair = Pair::start(3).await;
+        t117_new_leaders_change_no_role(&pair).await;
+        for signal in [Signal::KILL, Signal::STOP] {
+            t115_t116_the_leader_is_lost_at_a_promotion(&mut pair, signal).await;
+        }
+        assert_one_history(&pair.cluster).await;
+    });
+}
+
+async fn t117_new_leaders_change_no_role(Pair { cluster, .. }: &Pair) {
+    let (ledger, version) = (Ledger::start(cluster), cluster.role_version().await);
+    for _ in 0..10 {
+        let token = cluster.ask("SELECT MAX(token) FROM failover_locks").await;
+        let mut transfer = Command::new(binary());
+        transfer.args(["ctl", "--config"]).arg(cluster.demo.node_dir(1).join("quorumsql.toml")).arg("transfer-leadership");
+        eventually("another leader", LIMIT, async || transfer.output().is_ok_and(|output| output.status.success())).await;
+        cluster.wait(&format!("SELECT MIN(token) > {token} FROM failover_locks"), "1").await;
+        ledger.wait_acknowledged(&cluster.nodes).await;
+    }
+    assert_no_errors(&ledger.finish().await);
+    assert_eq!(cluster.role_version().await, version);
+}
+
+async fn t115_t116_the_leader_is_lost_at_a_promotion(pair: &mut Pair, signal: Signal) {
+    let (leader, openings) = (pair.cluster.leader().await, pair.openings().await);
+    // Writes that wait make all nodes probe at once, so the signal comes while the decision is under way.
+    let ledger = Ledger::start(&pair.cluster);
+    ledger.wait_acknowledged(&pair.cluster.nodes).await;
+    pair.switch_over();
+    pair.cluster.demo.signal(leader, signal);
+    pair.cluster.nodes.retain(|&node| node != leader);
+    pair.wait_settled().await;
+    if signal == Signal::KILL {
+        pair.cluster.demo.kill(leader);
+        pair.cluster.demo.restart(leader);
+    } else {
+        pair.cluster.demo.signal(leader, Signal::CONT);
+    }
+    pair.cluster.nodes.push(leader);
+    pair.wait_settled().await;
+    ledger.wait_acknowledged(&pair.cluster.nodes).await;
+    assert_eq!(writers_in_turn(&ledger.finish().await, &pair.rows()), [pair.replica.port, pair.writer.port]);
+    assert_eq!(pair.openings().await, openings + 1);
+}
+
+/// All nodes have the same decisions; each begins with the version and the writers that the one before left; tokens never fall.
+async fn assert_one_history(cluster: &Cluster) {
+    let applied = "FROM failover_decisions WHERE protocol = 'mysql' AND role_version_after > role_version_before";
+    let history = format!("SELECT \"index\", decision_id, role_version_after, writers_after {applied} ORDER BY 1");
+    cluster.wait(&history, &cluster.ask(&history).await).await;
+    let follows = "role_version_before = LAG(role_version_after) OVER w AND writers_before = LAG(writers_after) OVER w \
+        AND token >= LAG(token) OVER w AND json_array_length(writers_after) <= 1";
+    let all = format!("SELECT MIN(follows) FROM (SELECT {follows} AS follows {applied} WINDOW w AS (ORDER BY \"index\"))");
+    assert_eq!(cluster.ask(&all).await, "1", "{}", cluster.report().await);
+}
+
+#[derive(Clone, Copy, Debug)]
+enum NodeFault {
+    Killed,
+    Paused,
+    Isolated,
+    ClockStepped,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum DatabaseFault {
+    Switchover,
+    WriterRestarted,
+    /// The writer is killed, the replica promoted, and the old writer comes back writable.
+    Failover,
+}
+
+/// Two minutes; `QUORUMSQL_MINUTES=30` is the spec's full length.
+#[test]
+fn t132_random_faults_never_give_two_writers() {
+    run(async {
+        let minutes: u64 = std::env::var("QUORUMSQL_MINUTES").map_or(2, |minutes| minutes.parse().expect("a number of minutes"));
+        let (mut dice, end) = (Dice(seed()), Instant::now() + Duration::from_secs(60 * minutes));
+        let mut pair = Pair::start(3).await;
+        let network = Network::of(&mut pair.cluster.demo, 3);
+        (1..=3).for_each(|node| restart_with_own_clock(&mut pair.cluster, node));
+        pair.cluster.leader().await;
+        pair.cluster.set_policy("minority_policy = 'fence_writes'").await;
+        while Instant::now() < end {
+            let node = 1 + dice.below(3);
+            let fault = [NodeFault::Killed, NodeFault::Paused, NodeFault::Isolated, NodeFault::ClockStepped][dice.below(4)];
+            let database = [DatabaseFault::Switchover, DatabaseFault::WriterRestarted, DatabaseFault::Failover][dice.below(3)];
+            println!("node {node} {fault:?}, {database:?}");
+            let (ledger, mut expected) = (Ledger::start(&pair.cluster), vec![pair.writer.port]);
+            ledger.wait_acknowledged(&[1, 2, 3]).await;
+
+            pair.cluster.nodes.retain(|&other| other != node);
+            match fault {
+                NodeFault::Killed => pair.cluster.demo.kill(node),
+                NodeFault::Paused => pair.cluster.demo.signal(node, Signal::STOP),
+                NodeFault::Isolated => network.isolate(&[node]),
+                NodeFault::ClockStepped => set_clock(&pair.cluster, node, ["-1h", "+1h"][dice.below(2)]),
+            }
+            database.strike(&mut pair).await;
+            ledger.wait_acknowledged(&pair.cluster.nodes).await;
+            match fault {
+                NodeFault::Killed => restart_with_own_clock(&mut pair.cluster, node),
+                NodeFault::Paused => pair.cluster.demo.signal(node, Signal::CONT),
+                NodeFault::Isolated => network.heal(),
+                NodeFault::ClockStepped => set_clock(&pair.cluster, node, "+0"),
+            }
+            pair.cluster.nodes.push(node);
+            ledger.wait_acknowledged(&[1, 2, 3]).await;
+
+            expected.push(pair.writer.port);
+            expected.dedup();
+            assert_eq!(writers_in_turn(&ledger.finish().await, &pair.rows()), expected);
+            rebuild_replica(&pair);
+            pair.wait_settled().await;
+        }
+        assert_one_history(&pair.cluster).await;
+    });
+}
+
+impl DatabaseFault {
+    async fn strike(self, pair: &mut Pair) {
+        match self {
+            Self::Switchover => pair.switch_over(),
+            Self::WriterRestarted => pair.writer.restart(),
+            Self::Failover => {
+                pair.writer.process.kill();
+                pair.fail_over().await;
+                pair.replica.restart();
+            }
+        }
+    }
+}
+
+/// Lets the replica go on from the idle writer's position, as after a restore: a killed writer may have transactions of its own.
+fn rebuild_replica(Pair { writer, replica, .. }: &Pair) {
+    let position = writer.root("SELECT @@gtid_binlog_pos");
+    let _reset = replica.root(&format!("STOP SLAVE; RESET MASTER; SET GLOBAL gtid_slave_pos = '{}'", position.trim()));
+    replica.follow(writer);
+}
+
+/// Starts a node with libfaketime, which shifts its wall clock by what [`set_clock`] says.
+fn restart_with_own_clock(cluster: &mut Cluster, node: usize) {
+    set_clock(cluster, node, "+0");
+    let library = format!("/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1", std::env::consts::ARCH);
+    assert!(fs::exists(&library).is_ok_and(|exists| exists), "no {library}; deploy/test installs it");
+    let clock = cluster.demo.node_dir(node).join("clock").display().to_string();
+    let environment =
+        [("LD_PRELOAD", &*library), ("FAKETIME_TIMESTAMP_FILE", &clock), ("FAKETIME_CACHE_DURATION", "1"), ("DONT_FAKE_MONOTONIC", "1")];
+    cluster.demo.kill(node);
+    cluster.demo.restart_with(node, &environment);
+}
+
+fn set_clock(cluster: &Cluster, node: usize, offset: &str) {
+    let (next, clock) = (cluster.demo.node_dir(node).join("clock.next"), cluster.demo.node_dir(node).join("clock"));
+    fs::write(&next, offset).and_then(|()| fs::rename(next, clock)).expect("a node's directory can be written");
+}
