@@ -265,19 +265,19 @@ pub(crate) struct TransferArgs {
 #[derive(Args, Debug, Clone)]
 pub(crate) struct GrpcArgs {
     /// Bootstrap file of the node to ask, instead of --endpoint.
-    #[arg(long, value_name = "FILE", conflicts_with = "endpoint")]
+    #[arg(long, global = true, value_name = "FILE", conflicts_with = "endpoint")]
     pub(crate) config: Option<PathBuf>,
     /// Admin gRPC of a node [default: 127.0.0.1:6034].
-    #[arg(long, env = "QUORUMSQL_ENDPOINT", value_name = "HOST:PORT")]
+    #[arg(long, global = true, env = "QUORUMSQL_ENDPOINT", value_name = "HOST:PORT")]
     pub(crate) endpoint: Option<String>,
     /// Authority that clients trust (`tls/client-ca.pem`), for TLS; plain text without it.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, global = true, value_name = "FILE")]
     pub(crate) ca: Option<PathBuf>,
     /// Admin account.
-    #[arg(long, env = "QUORUMSQL_ADMIN_USER", default_value = "admin")]
+    #[arg(long, global = true, env = "QUORUMSQL_ADMIN_USER", default_value = "admin")]
     pub(crate) user: String,
     /// File with its password; else QUORUMSQL_ADMIN_PASSWORD, else what `init` has kept in the data directory of --config, else `admin`.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, global = true, value_name = "FILE")]
     pub(crate) password_file: Option<PathBuf>,
 }
 

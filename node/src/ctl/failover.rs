@@ -1,8 +1,12 @@
 //! `ctl failover …`: calls of `quorumsql.admin.v1.Failover`, and their answers for people.
 
+use std::io::{Write as _, stdout};
+
 use anyhow::Context as _;
 use quorumsql_proto::admin::failover_client::FailoverClient;
 use quorumsql_proto::admin::{ChangeRequest, Decision, DomainFilter, DomainStatus, ListDecisionsRequest, PlanList, WatchDecisionsRequest};
+use serde_json::{Map, Value};
+use tonic::Code;
 
 use super::{Connection, columns, connect, refused};
 use crate::cli::GrpcArgs;
@@ -59,7 +63,7 @@ async fn change(mut client: FailoverClient<Connection>, filter: &DomainFilter, v
     };
     let of_server = |target: &ServerArgs| ChangeRequest { server: target.server.clone(), ..of_domain(&target.change) };
     let seconds = |span: Span| u32::try_from(span.as_secs()).unwrap_or(u32::MAX);
-    answer(match verb {
+    let result = match verb {
         ChangeVerb::Switchover(target) => client.switchover(of_server(target)).await,
         ChangeVerb::Promote { target, force } => client.promote(ChangeRequest { force: *force, ..of_server(target) }).await,
         ChangeVerb::Freeze { duration, change } => {
@@ -77,7 +81,12 @@ async fn change(mut client: FailoverClient<Connection>, filter: &DomainFilter, v
         ChangeVerb::EndDowntime(target) => client.end_downtime(of_server(target)).await,
         ChangeVerb::AcceptIdentity(change) => client.accept_identity(of_domain(change)).await,
         ChangeVerb::SavePlacement(change) => client.save_placement(of_domain(change)).await,
-    })
+    };
+    // The service gives neither code: the time is over, or the connection was lost.
+    if result.as_ref().is_err_and(|status| matches!(status.code(), Code::Cancelled | Code::Unknown)) {
+        return answer(result).context("no answer; the command may have been carried out, see `ctl failover history`");
+    }
+    answer(result)
 }
 
 async fn watch(mut client: FailoverClient<Connection>, request: WatchDecisionsRequest) -> anyhow::Result<()> {
@@ -85,7 +94,8 @@ async fn watch(mut client: FailoverClient<Connection>, request: WatchDecisionsRe
     let mut decisions = answer(client.watch_decisions(request).await)?;
     println!("{}", Decision::COLUMNS.join("\t"));
     loop {
-        println!("{}", decisions.message().await.map_err(refused).context(ENDED)?.context(ENDED)?.cells().join("\t"));
+        let decision = decisions.message().await.map_err(refused).context(ENDED)?.context(ENDED)?;
+        writeln!(stdout(), "{}", decision.cells().join("\t"))?;
     }
 }
 
@@ -105,22 +115,44 @@ fn table<R: Row>(rows: &[R]) -> String {
 fn status(domain: &DomainStatus) -> String {
     let DomainStatus { protocol, writer_hostgroup, kind, phase, role_version, holder, minority_policy, .. } = domain;
     let writers = if domain.writers.is_empty() { "none".to_owned() } else { domain.writers.join(", ") };
+    let flags = [(domain.frozen, ", frozen"), (domain.blocked, ", blocked")].map(|(set, word)| if set { word } else { "" }).concat();
     let mut lines = vec![
         format!("{protocol} hostgroup {writer_hostgroup} ({kind}, {minority_policy})"),
         format!("  writer  {writers}"),
-        format!("  state   {phase}, role version {role_version}, lock held by node {holder}"),
+        format!("  state   {phase}{flags}, role version {role_version}, lock held by node id {holder}"),
     ];
     lines.extend(domain.alerts.iter().map(|alert| format!("  ALERT   {}: {}", alert.name, alert.message)));
     lines.extend(domain.risks.iter().map(|risk| format!("  risk    {risk}")));
     lines.join("\n") + "\n"
 }
 
+/// The row, then the evidence: a line for each entry, and a paragraph for each server.
 fn decision(decision: &Decision) -> String {
-    let Decision { token, detect_ms, decide_ms, fence_wait_ms, evidence, .. } = decision;
+    let Decision { token, detect_ms, decide_ms, fence_wait_ms, .. } = decision;
     let times = format!("detect {detect_ms} ms, decide {decide_ms} ms, fence wait {fence_wait_ms} ms");
-    let evidence = serde_json::from_str::<serde_json::Value>(evidence).map_or_else(|_| evidence.clone(), |json| format!("{json:#}"));
-    let more = [("token", token.to_string()), ("took", times), ("evidence", evidence)];
-    Decision::COLUMNS.iter().copied().zip(decision.cells()).chain(more).map(|(name, value)| format!("{name:<17} {value}\n")).collect()
+    let mut evidence: Map<String, Value> = serde_json::from_str(&decision.evidence).unwrap_or_default();
+    let servers = evidence.remove("servers").unwrap_or_default();
+    let row = Decision::COLUMNS.iter().copied().zip(decision.cells()).chain([("token", token.to_string()), ("took", times)]);
+    let entries = row.chain(evidence.iter().map(|(name, value)| (name.as_str(), plain(value))));
+    let lines = entries.map(|(name, value)| format!("{name:<17} {value}\n"));
+    lines.chain(servers.as_array().into_iter().flatten().map(server_evidence)).collect()
+}
+
+fn server_evidence(server: &Value) -> String {
+    let [name, verdict, role, reason, why] = ["server", "verdict", "role", "reason", "why"].map(|key| plain(&server[key]));
+    let mut text = format!("\n{name} is {verdict}; role {role} ({reason}): {why}\n");
+    for observer in server["observers"].as_array().into_iter().flatten() {
+        let [node, vote, age_ms] = ["node", "vote", "age_ms"].map(|key| plain(&observer[key]));
+        let error = observer["error"].as_str().map(|error| format!(": {error}")).unwrap_or_default();
+        let facts = if observer["facts"].is_null() { String::new() } else { format!("; {age_ms} ms before: {}", observer["facts"]) };
+        text += &format!("  node id {node} votes {vote}{error}{facts}\n");
+    }
+    text
+}
+
+/// A text without its quotes, anything else as JSON.
+fn plain(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
 fn print_plans(list: &PlanList) {

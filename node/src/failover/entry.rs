@@ -139,6 +139,7 @@ fn evidence(view: &View, plan: &Plan) -> Value {
             "role": candidate.assignment.role,
             "reason": candidate.assignment.reason,
             "why": candidate.why,
+            "witness": candidate.witness,
             "observers": observers.collect::<Value>(),
         })
     };

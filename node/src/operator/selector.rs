@@ -34,7 +34,8 @@ impl Selector {
         let Some(hostgroup @ HostgroupId(number)) = self.hostgroup else { return Ok(found) };
         found.retain(|domain| domain.hostgroups().contains(&hostgroup));
         if found.len() > 1 {
-            let both = || CommandError::Invalid(format!("both mysql and pgsql have hostgroup {number}: name the protocol"));
+            let both =
+                || CommandError::Invalid(format!("both mysql and pgsql have hostgroup {number}: name the protocol (ctl: --protocol)"));
             let port = self.port.ok_or_else(both)?;
             found.retain(|domain| domain.id.protocol == port);
         }

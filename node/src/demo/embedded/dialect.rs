@@ -125,7 +125,9 @@ fn edit(tokens: &[Token<'_>], at: usize, edits: &mut Edits<'_>, variable: &dyn F
 /// Whether the token at `at` is the whole of an item of a SELECT's list, without an alias.
 fn is_select_item(tokens: &[Token<'_>], at: usize) -> bool {
     let starts = at > 0 && (tokens[at - 1].is("SELECT") || tokens[at - 1].is_sign(','));
-    let ends = tokens.get(at + 1).is_none_or(|next| next.is_sign(',') || next.is_sign(';') || next.is("FROM") || next.is("LIMIT"));
+    let ends = tokens
+        .get(at + 1)
+        .is_none_or(|next| next.is_sign(',') || next.is_sign(';') || ["FROM", "LIMIT", "FOR"].iter().any(|word| next.is(word)));
     let depth = |sign: char| tokens[..at].iter().filter(|token| token.is_sign(sign)).count();
     starts && ends && tokens[0].is("SELECT") && depth('(') == depth(')')
 }

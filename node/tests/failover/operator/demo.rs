@@ -43,7 +43,10 @@ async fn shutdown_of_the_writer_is_decided_with_evidence(cluster: &Cluster) {
     assert_eq!(again.message().await.expect("no error").as_ref(), Some(&opening), "another node goes on from an index");
 
     assert_has(&cluster.ask("SHOW FAILOVER HISTORY HOSTGROUP 10").await, "move writer_down committed");
-    assert_has(&ctl(cluster, 2, &format!("failover decision {}", opening.decision_id)).expect("evidence"), "\"vote\": \"down_refused\"");
+    assert_has(
+        &ctl(cluster, 2, &format!("failover decision {}", opening.decision_id)).expect("evidence"),
+        "votes down_refused: Connection refused",
+    );
     assert_has(&ctl(cluster, 2, "failover verdicts").expect("verdicts"), "node3=up");
     assert_has(&ctl(cluster, 2, "failover locks").expect("locks"), "held");
     assert_has(&cluster.ask(&format!("FAILOVER ACK DECISION '{}'", opening.decision_id)).await, "mysql 10 committed acknowledge");
@@ -84,7 +87,7 @@ async fn t151_a_stats_account_reads_and_does_not_act(cluster: &Cluster) {
     let of_servers = ["SWITCHOVER", "PROMOTE", "QUARANTINE", "RELEASE", "DOWNTIME FOR 1 REASON 'x'", "END DOWNTIME"];
     for command in of_domains.into_iter().chain(of_servers.map(|verb| format!("{verb} 'a:1'"))) {
         let sql = format!("FAILOVER {command} HOSTGROUP 10");
-        assert_has(&by_mysql.query_drop(&sql).await.expect_err(&sql).to_string(), "(1227): Access denied");
+        assert_has(&by_mysql.query_drop(&sql).await.expect_err(&sql).to_string(), "1227 (42000): Access denied");
         assert_eq!(by_pgsql.query(&sql, &[]).await.expect_err(&sql).code().expect("a code").code(), "42501");
     }
     let mut client = grpc(cluster, 2).await;
@@ -107,7 +110,7 @@ async fn wrong_input_is_told_what_exists(cluster: &Cluster) {
         ("FAILOVER FREEZE HOSTGROUP 99", "domains: mysql hostgroup 10, pgsql hostgroup 10"),
         ("FAILOVER PROMOTE 'db:1' IN HOSTGROUP 10", "db:1 is not a server of mysql hostgroup 10; servers: 127.0.0.1:"),
         ("FAILOVER ACK DECISION 'x'", "has no decision x"),
-        ("FAILOVER FREEZE HOSTGROUP 10 IF VERSION 99", "(1213): version_conflict"),
+        ("FAILOVER FREEZE HOSTGROUP 10 IF VERSION 99", "1213 (40001): version_conflict"),
         ("SHOW FAILOVER HISTORY LIMIT 100000", "the table failover_decisions has all"),
         ("FAILOVER UNFREEZE HOSTGROUP 20", "mysql 10 unchanged"),
     ] {

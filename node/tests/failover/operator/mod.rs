@@ -22,7 +22,7 @@ fn assert_has(text: &str, part: &str) {
 /// What `quorumsql ctl` prints against a node, or its error.
 fn ctl(cluster: &Cluster, node: usize, arguments: &str) -> Result<String, String> {
     let endpoint = format!("{}:6034", cluster.demo.host(node));
-    let output = Command::new(binary()).args(["ctl", "--endpoint", &endpoint]).args(arguments.split(' ')).output().expect("ctl runs");
+    let output = Command::new(binary()).arg("ctl").args(arguments.split(' ')).args(["--endpoint", &endpoint]).output().expect("ctl runs");
     let text = |bytes| String::from_utf8(bytes).expect("UTF-8");
     if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
 }
