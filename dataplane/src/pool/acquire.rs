@@ -1,7 +1,6 @@
 //! Getting a connection: choose a server, take an idle connection, open one, or wait for one.
 
 use std::cell::{Cell, RefCell};
-use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
@@ -11,13 +10,12 @@ use tokio::sync::oneshot;
 use super::connection::{NearWaiter, PooledConnection, ServerConnection};
 use super::error::{AcquireError, ConnectError, Fault};
 use super::failover::Avoid;
-use super::health::recovery_time;
 use super::key::PoolKey;
 use super::row::ServerRow;
 use super::slots::Slot;
 use super::snapshot::{Candidate, Snapshot};
 use super::{Dialect, Pool};
-use crate::config::{HostgroupId, Server, ServerStatus, Variables};
+use crate::config::{HostgroupId, Server, ServerStatus};
 use crate::routing;
 
 /// Who wants a connection, and of what kind.
@@ -92,7 +90,7 @@ impl<D: Dialect> Pool<D> {
                         let error = tokio::select! {
                             biased;
                             () = self.out_of_service(&row) => continue,
-                            opened = self.open(slot, &server, request, &side.variables) => match opened {
+                            opened = self.open(slot, &server, request.key, request.login, &side.variables) => match opened {
                                 Ok(opened) => return Ok(opened),
                                 Err(error) => error,
                             },
@@ -231,68 +229,6 @@ impl<D: Dialect> Pool<D> {
             .pop(peer, &server.tls, request.key, |idle| idle.is_made_for(server) && D::fits(&idle.backend, request.login))?;
         self.worker.row_cells(&idle.slot).free.sub(1);
         Some(idle)
-    }
-
-    /// One attempt, under `connect_timeout_server`.
-    async fn open(
-        &self,
-        slot: Slot,
-        server: &Server,
-        request: &ConnectionRequest<'_, D>,
-        variables: &Variables,
-    ) -> Result<Box<ServerConnection<D>>, ConnectError> {
-        let dialled = Instant::now();
-        let attempt = pin!(D::connect(&self.worker, server, request.key, request.login));
-        let outcome = self.worker.ticker().guard(variables.connect_timeout_server, attempt).await.unwrap_or(Err(ConnectError::Timeout));
-        slot.note_login(request.key, outcome.as_ref().is_err_and(ConnectError::is_refusal));
-        self.note_attempt(&slot, dialled, outcome.as_ref().err().map(ConnectError::fault), variables);
-        let cells = self.worker.row_cells(&slot);
-        match outcome {
-            Ok(backend) => {
-                cells.ok.add(1);
-                let (now, age_jitter) = (self.worker.ticker().now(), self.worker.random() % ServerConnection::<D>::MAX_JITTER);
-                let (tls, key) = (server.tls.clone(), request.key.clone());
-                Ok(Box::new(ServerConnection {
-                    backend,
-                    slot,
-                    tls,
-                    key,
-                    setup: server.attributes.setup.clone(),
-                    is_reserved: !server.attributes.multiplex,
-                    born: now,
-                    age_jitter,
-                    last_used: now,
-                    last_heard: now,
-                    is_writing: false,
-                    has_written: false,
-                }))
-            }
-            Err(error) => {
-                cells.err.add(1);
-                slot.health.note(error.to_string());
-                tracing::debug!(server = %server.address, %error, "cannot open a server connection");
-                Err(error)
-            }
-        }
-    }
-
-    /// What the outcome of an attempt means for the server's health; `None` = it succeeded.
-    fn note_attempt(&self, row: &ServerRow, dialled: Instant, fault: Option<Fault>, variables: &Variables) {
-        match fault {
-            None | Some(Fault::Client) => row.health.on_answer(dialled),
-            Some(Fault::Full) => row.health.on_full(Instant::now()),
-            Some(Fault::Starting) => self.worker.rows.suspect(row),
-            Some(Fault::Server) => {
-                self.worker.rows.suspect(row);
-                let is_usable = |other: &Candidate| other.row.id != row.id && other.is_open() && !other.row.health.is_shunned();
-                let is_last = !self.worker.candidates().of(D::PROTOCOL, row.hostgroup()).iter().any(is_usable);
-                if let Some(errors) = row.health.on_failure(Instant::now(), variables, is_last) {
-                    let seconds = recovery_time(variables).unwrap_or_default().as_secs();
-                    tracing::error!("Shunning server {} with {errors} errors/sec. Shunning for {seconds} seconds", row.address());
-                    row.slots.dismiss();
-                }
-            }
-        }
     }
 
     /// Waits at a server's limit, for a connection that a client of this worker gives back or for a slot; `None` = choose anew.

@@ -30,6 +30,7 @@ mod handover;
 mod health;
 mod idle;
 mod key;
+mod open;
 mod reserved;
 mod resources;
 mod row;

@@ -10,4 +10,5 @@ mod ledger;
 mod mariadb;
 mod operator;
 mod partitions;
+mod sessions;
 mod support;

@@ -1,0 +1,79 @@
+//! One attempt to open a connection, and what its outcome says of the server.
+
+use std::pin::pin;
+use std::time::Instant;
+
+use super::connection::ServerConnection;
+use super::error::{ConnectError, Fault};
+use super::health::recovery_time;
+use super::key::PoolKey;
+use super::row::ServerRow;
+use super::slots::Slot;
+use super::snapshot::Candidate;
+use super::{Dialect, Pool};
+use crate::config::{Server, Variables};
+
+impl<D: Dialect> Pool<D> {
+    /// One attempt, under `connect_timeout_server`.
+    pub(super) async fn open(
+        &self,
+        slot: Slot,
+        server: &Server,
+        key: &PoolKey,
+        login: &D::Login,
+        variables: &Variables,
+    ) -> Result<Box<ServerConnection<D>>, ConnectError> {
+        let dialled = Instant::now();
+        let attempt = pin!(D::connect(&self.worker, server, key, login));
+        let outcome = self.worker.ticker().guard(variables.connect_timeout_server, attempt).await.unwrap_or(Err(ConnectError::Timeout));
+        slot.note_login(key, outcome.as_ref().is_err_and(ConnectError::is_refusal));
+        self.note_attempt(&slot, dialled, outcome.as_ref().err().map(ConnectError::fault), variables);
+        let cells = self.worker.row_cells(&slot);
+        match outcome {
+            Ok(backend) => {
+                cells.ok.add(1);
+                let (now, age_jitter) = (self.worker.ticker().now(), self.worker.random() % ServerConnection::<D>::MAX_JITTER);
+                let (tls, key) = (server.tls.clone(), key.clone());
+                Ok(Box::new(ServerConnection {
+                    backend,
+                    slot,
+                    tls,
+                    key,
+                    setup: server.attributes.setup.clone(),
+                    is_reserved: !server.attributes.multiplex,
+                    born: now,
+                    age_jitter,
+                    last_used: now,
+                    last_heard: now,
+                    is_writing: false,
+                    has_written: false,
+                }))
+            }
+            Err(error) => {
+                cells.err.add(1);
+                slot.health.note(error.to_string());
+                tracing::debug!(server = %server.address, %error, "cannot open a server connection");
+                Err(error)
+            }
+        }
+    }
+
+    /// What the outcome of an attempt means for the server's health; `None` = it succeeded.
+    fn note_attempt(&self, row: &ServerRow, dialled: Instant, fault: Option<Fault>, variables: &Variables) {
+        match fault {
+            None | Some(Fault::Client) => row.health.on_answer(dialled),
+            Some(Fault::Full) => row.health.on_full(Instant::now()),
+            Some(Fault::Starting) => self.worker.rows.suspect(row),
+            Some(Fault::Server) => {
+                self.worker.rows.suspect(row);
+                let is_usable = |other: &Candidate| other.row.id != row.id && other.is_open() && !other.row.health.is_shunned();
+                let is_last = !self.worker.candidates().of(D::PROTOCOL, row.hostgroup()).iter().any(is_usable);
+                if let Some(errors) = row.health.on_failure(Instant::now(), variables, is_last) {
+                    let seconds = recovery_time(variables).unwrap_or_default().as_secs();
+                    tracing::error!("Shunning server {} with {errors} errors/sec. Shunning for {seconds} seconds", row.address());
+                    row.slots.dismiss();
+                }
+            }
+        }
+    }
+}
