@@ -9,7 +9,7 @@ use mysql_async::prelude::Queryable as _;
 use quorumsql_chaos::cluster::{Demo, binary, own_net};
 use quorumsql_chaos::process::{Process, connects};
 use quorumsql_raft::command::Layer;
-use quorumsql_raft::tables::Schema;
+use quorumsql_raft::tables::{Schema, newest_level};
 use rusqlite::Connection;
 
 use super::first_node::configure;
@@ -35,18 +35,22 @@ fn layout(state: &Path) -> Vec<(String, String)> {
     rows.map(|row| row.expect("a row")).collect()
 }
 
-/// `kept/level-1.tar.xz`: made by the build of commit abe981f, killed after its last entry. A directory of each later level that has
-/// landed belongs beside it.
+/// The directories in `kept` were made by the builds of commits abe981f (level 1) and 58d1bab (level 2), killed after their last entry.
+/// One of each later level that has landed belongs beside them.
 #[test]
 fn a_data_directory_of_an_earlier_build_starts_and_goes_on_with_all_it_had() {
+    (1..newest_level()).for_each(start_and_upgrade);
+}
+
+fn start_and_upgrade(level: u32) {
     let directory = tempfile::tempdir().expect("a directory");
-    let kept = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/line/kept/level-1.tar.xz");
-    let unpacked = Command::new("tar").args(["-xf", kept, "-C"]).arg(directory.path()).status().expect("tar runs");
+    let kept = format!("{}/tests/line/kept/level-{level}.tar.xz", env!("CARGO_MANIFEST_DIR"));
+    let unpacked = Command::new("tar").args(["-xf", &kept, "-C"]).arg(directory.path()).status().expect("tar runs");
     assert!(unpacked.success());
     let state = directory.path().join("data/state.db");
     let before = layout(&state);
     for (table, layer) in
-        Schema::at(2).tables.iter().flat_map(|table| [Layer::Memory, Layer::Runtime, Layer::Disk].map(|layer| (table, layer)))
+        Schema::at(level.max(2)).tables.iter().flat_map(|table| [Layer::Memory, Layer::Runtime, Layer::Disk].map(|layer| (table, layer)))
     {
         let expected = (table.physical(layer), table.ddl(layer));
         assert!(before.contains(&expected), "what has landed never changes: describe it once more, with a later `since`: {expected:?}");
@@ -75,15 +79,21 @@ fn a_data_directory_of_an_earlier_build_starts_and_goes_on_with_all_it_had() {
         done(&mut conn, &["REPLACE INTO mysql_query_rules (rule_id, match_digest) VALUES (9, 'z')", "LOAD ALL TO RUNTIME"]).await;
         assert_eq!(one(&mut conn, "SELECT rule_id FROM runtime_mysql_query_rules ORDER BY 1 DESC").await, "1");
         assert_eq!(one(&mut conn, "SELECT group_concat(rule_id) FROM disk.mysql_query_rules").await, "1");
+        done(&mut conn, &["REPLACE INTO pgsql_replication_hostgroups VALUES (30, 40, 'read_only', '')", "LOAD ALL TO RUNTIME"]).await;
+        let holder = "SELECT count(holder) FROM failover_locks WHERE writer_hostgroup = 30";
+        for sql in [holder, "DELETE FROM failover_domains", "LOAD FAILOVER TO RUNTIME"] {
+            let refusal = conn.query_drop(sql).await.expect_err(sql).to_string();
+            assert!(refusal.contains("upgrade finalize"), "{refusal}");
+        }
         assert_eq!(layout(&state), before, "one can go back");
 
         assert!(
             said(&ctl(&host, &["upgrade", "status"]))
-                .starts_with("the cluster has feature level 1\n`quorumsql ctl upgrade finalize` brings")
+                .starts_with(&format!("the cluster has feature level {level}\n`quorumsql ctl upgrade finalize` brings"))
         );
         let finalized = ctl(&host, &["upgrade", "finalize"]);
         assert!(
-            finalized.status.success() && said(&finalized).starts_with("the cluster has feature level 2 since index "),
+            finalized.status.success() && said(&finalized).starts_with(&format!("the cluster has feature level {} since index ", newest_level())),
             "{finalized:?}"
         );
         assert_eq!(
@@ -94,6 +104,7 @@ fn a_data_directory_of_an_earlier_build_starts_and_goes_on_with_all_it_had() {
             let sql = format!("SELECT quote(variable_value) FROM {table} WHERE variable_name = 'mysql-server_version'");
             assert_eq!(one(&mut conn, &sql).await, "''", "the old default follows the servers now: {table}");
         }
+        eventually("a lock for the pair", PATIENCE, async || one(&mut conn, holder).await == "1").await;
     });
 }
 
