@@ -64,8 +64,11 @@ impl Exchange {
             (Call::Command(request), Some(holder))
                 if self.node.catch_up().await && self.node.consensus.confirmed_leader(holder.term).is_some() =>
             {
-                let reply = Box::new(command::carry_out(&holder, *request).await);
-                Answer::Reply { reply, index: self.node.applied_index() }
+                match command::carry_out(&holder, *request).await {
+                    // Leadership was lost meanwhile: the caller asks again.
+                    Err(command::CommandError::Unavailable(_)) => Answer::NotHolder,
+                    reply => Answer::Reply { reply: Box::new(reply), index: self.node.applied_index() },
+                }
             }
             (Call::Report(_) | Call::Command(_), _) => Answer::NotHolder,
         }

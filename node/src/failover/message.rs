@@ -30,7 +30,7 @@ pub(super) enum Answer {
     Lease { confirmed_ago: Duration },
     /// A command was carried out; its effect is in the state of this index.
     Reply { reply: Box<command::Reply>, index: u64 },
-    /// Nothing was done.
+    /// The called node cannot act as the holder now.
     NotHolder,
 }
 

@@ -93,7 +93,8 @@ fn start_and_upgrade(level: u32) {
         );
         let finalized = ctl(&host, &["upgrade", "finalize"]);
         assert!(
-            finalized.status.success() && said(&finalized).starts_with(&format!("the cluster has feature level {} since index ", newest_level())),
+            finalized.status.success()
+                && said(&finalized).starts_with(&format!("the cluster has feature level {} since index ", newest_level())),
             "{finalized:?}"
         );
         assert_eq!(
