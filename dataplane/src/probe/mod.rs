@@ -71,6 +71,7 @@ pub struct Prober {
 /// A connection, logged in. It is closed when it is dropped.
 pub struct ProbeConnection {
     questions: mpsc::Sender<QueryRequest>,
+    id: u32,
     is_mariadb: bool,
 }
 
@@ -111,6 +112,12 @@ impl Prober {
 }
 
 impl ProbeConnection {
+    /// What the server calls it: MySQL's connection id, PostgreSQL's process id.
+    #[must_use]
+    pub fn id(&self) -> u32 {
+        self.id
+    }
+
     /// Whether the server introduced itself as MariaDB.
     #[must_use]
     pub fn is_mariadb(&self) -> bool {
@@ -148,11 +155,13 @@ async fn serve(login: LoginRequest, logins: Arc<Logins>, chunks: ChunkPool) {
     let target = LoginTarget { address: &server.address, tls: &server.tls, logins: &logins, chunks: &chunks };
     let link = async {
         match server.protocol {
-            Protocol::Mysql => mysql::log_in(target, &account).await.map(|login| (login.link, login.product == Product::Mariadb)),
-            Protocol::Pgsql => pgsql::log_in(target, &account).await.map(|link| (link, false)),
+            Protocol::Mysql => {
+                mysql::log_in(target, &account).await.map(|login| (login.link, login.thread_id, login.product == Product::Mariadb))
+            }
+            Protocol::Pgsql => pgsql::log_in(target, &account).await.map(|login| (login.link, login.key.map_or(0, |key| key.pid), false)),
         }
     };
-    let (mut link, is_mariadb) = tokio::select! {
+    let (mut link, id, is_mariadb) = tokio::select! {
         () = answer.closed() => return,
         link = link => match link {
             Ok(link) => link,
@@ -161,7 +170,7 @@ async fn serve(login: LoginRequest, logins: Arc<Logins>, chunks: ChunkPool) {
     };
     let (questions, mut asked) = mpsc::channel(1);
     // Dropped at once if nobody waits any more, which ends it below.
-    drop(answer.send(Ok(ProbeConnection { questions, is_mariadb })));
+    drop(answer.send(Ok(ProbeConnection { questions, id, is_mariadb })));
     while let Some(QueryRequest { sql, mut answer }) = asked.recv().await {
         let rows = async {
             match server.protocol {

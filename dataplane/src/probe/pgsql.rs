@@ -11,10 +11,10 @@ use crate::backend::pgsql::messages::MessageReader;
 use crate::backend::pgsql::{BackendError, Credentials};
 use crate::pool::ConnectError;
 
-pub(super) async fn log_in(target: LoginTarget<'_>, account: &ProbeAccount) -> Result<Link, ConnectError> {
+pub(super) async fn log_in(target: LoginTarget<'_>, account: &ProbeAccount) -> Result<login::LoggedIn, ConnectError> {
     let startup = [("application_name".to_owned(), "quorumsql-monitor".to_owned())];
     let credentials = Credentials { user: &account.user, password: &account.password, database: &account.database, startup: &startup };
-    Ok(login::log_in(target, credentials).await?.link)
+    Ok(login::log_in(target, credentials).await?)
 }
 
 pub(super) async fn ask(link: &mut Link, sql: &str) -> Result<QueryRows, ConnectError> {

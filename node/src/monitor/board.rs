@@ -170,7 +170,7 @@ impl Board {
         }
     }
 
-    pub(super) fn observations(&self) -> Observations {
+    fn observations(&self) -> Observations {
         let (state, now) = (self.state.lock(), Instant::now());
         let mut all = Observations::with_capacity(state.servers.len());
         all.extend(state.servers.iter().filter_map(|(server, entry)| Some((server.clone(), state.observation(entry, now)?))));

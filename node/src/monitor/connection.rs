@@ -8,6 +8,7 @@ use quorumsql_dataplane::probe::{ProbeConnection, ProbedServer, Prober};
 use tokio::time::Instant;
 
 use super::check::{Answer, Cause, Check, Failure, Sign};
+use super::querier::{Abandoned, Querier};
 use super::rounds::Probe;
 use super::{galera, group, mysql, pgsql};
 use crate::runtime::{RoleCheck, Target};
@@ -17,6 +18,7 @@ pub(super) struct Connection {
     target: Arc<Target>,
     /// Taken while a probe runs, so that one that fails or is given up leaves none.
     open: Option<ProbeConnection>,
+    abandoned: Abandoned,
     replication: mysql::Replication,
     recovery: pgsql::Recovery,
 }
@@ -45,24 +47,24 @@ impl Probe for Connection {
 
 impl Connection {
     pub(super) fn new(prober: Prober, target: Arc<Target>) -> Self {
-        Self { prober, target, open: None, replication: mysql::Replication::default(), recovery: pgsql::Recovery::default() }
+        Self {
+            prober,
+            target,
+            open: None,
+            abandoned: Abandoned::new(),
+            replication: mysql::Replication::default(),
+            recovery: pgsql::Recovery::default(),
+        }
     }
 
     async fn connect(&mut self) -> Result<ProbeConnection, ConnectError> {
-        let Target { server: (protocol, address), tls, role, settings, .. } = &*self.target;
+        let Target { server: (protocol, address), tls, settings, .. } = &*self.target;
         let server = ProbedServer { protocol: *protocol, address: address.clone(), tls: tls.clone() };
         let mut connection = self.prober.connect(server, Arc::clone(&settings.account)).await?;
         self.replication.expire();
         self.recovery.expire();
-        // The server ends a connection that this node could not close.
-        let wait_timeout = settings.wait_timeout.map(|limit| match protocol {
-            Protocol::Mysql => format!("SET wait_timeout = {}", limit.as_secs()),
-            Protocol::Pgsql => {
-                format!("SELECT set_config(name, '{}s', false) FROM pg_settings WHERE name = 'idle_session_timeout'", limit.as_secs())
-            }
-        });
-        for statement in [wait_timeout.as_deref(), (*role == Some(RoleCheck::Galera)).then_some(galera::SETUP)].into_iter().flatten() {
-            match connection.query(statement).await {
+        for statement in setup(&self.target) {
+            match connection.query(&statement).await {
                 // The checks work without these settings.
                 Ok(_) | Err(ConnectError::Server { .. }) => {}
                 Err(error) => return Err(error),
@@ -73,17 +75,35 @@ impl Connection {
 
     /// Keeps the connection if it has answered.
     async fn ask_on(&mut self, mut connection: ProbeConnection, check: Check, deadline: Instant) -> Result<Answer, Failure> {
-        let answer = match (check, self.target.server.0) {
+        let server = &mut Querier { protocol: self.target.server.0, connection: &mut connection, abandoned: &mut self.abandoned };
+        let answer = match (check, server.protocol) {
             (Check::Connect, _) => Answer::Connected,
             (Check::Ping, _) => Answer::Ping(connection.ping().await?),
-            (Check::Role(_), Protocol::Pgsql) => self.recovery.role(&mut connection).await?,
-            (Check::Role(RoleCheck::ReadOnly(flags)), Protocol::Mysql) => self.replication.role(&mut connection, flags, deadline).await?,
-            (Check::Role(RoleCheck::Galera), Protocol::Mysql) => galera::role(&mut connection).await?,
-            (Check::Role(RoleCheck::Group), Protocol::Mysql) => group::role(&mut connection).await?,
-            (Check::Lag, Protocol::Pgsql) => self.recovery.lag(&mut connection).await?,
-            (Check::Lag, Protocol::Mysql) => self.replication.lag(&mut connection, self.target.settings.heartbeat.as_deref()).await?,
+            (Check::Role(_), Protocol::Pgsql) => self.recovery.role(server).await?,
+            (Check::Role(RoleCheck::ReadOnly(flags)), Protocol::Mysql) => self.replication.role(server, flags, deadline).await?,
+            (Check::Role(RoleCheck::Galera), Protocol::Mysql) => galera::role(server).await?,
+            (Check::Role(RoleCheck::Group), Protocol::Mysql) => group::role(server).await?,
+            (Check::Lag, Protocol::Pgsql) => self.recovery.lag(server).await?,
+            (Check::Lag, Protocol::Mysql) => self.replication.lag(server, self.target.settings.heartbeat.as_deref()).await?,
         };
         self.open = Some(connection);
         Ok(answer)
     }
+}
+
+/// The settings of a new connection. With them the server ends an idle connection that this node could not close, and a wait for a lock
+/// that this node has given up.
+fn setup(target: &Target) -> impl Iterator<Item = String> + use<> {
+    let idle = target.settings.wait_timeout.map(|limit| limit.as_secs());
+    let lock = target.settings.lag.timeout.as_millis().div_ceil(1000);
+    let timeouts = match (target.server.0, idle) {
+        (Protocol::Mysql, Some(idle)) => Some(format!("SET lock_wait_timeout = {lock}, wait_timeout = {idle}")),
+        (Protocol::Mysql, None) => Some(format!("SET lock_wait_timeout = {lock}")),
+        // The setting came with PostgreSQL 14.
+        (Protocol::Pgsql, Some(idle)) => Some(format!(
+            "SELECT set_config('idle_session_timeout', '{idle}s', false) WHERE current_setting('idle_session_timeout', true) IS NOT NULL"
+        )),
+        (Protocol::Pgsql, None) => None,
+    };
+    timeouts.into_iter().chain((target.role == Some(RoleCheck::Galera)).then(|| galera::SETUP.into()))
 }

@@ -3,9 +3,8 @@
 //! SHOW works alike on MariaDB and Percona XtraDB Cluster, needs no privilege, is answered outside a primary component, and leaves out
 //! what a product does not have.
 
-use quorumsql_dataplane::probe::ProbeConnection;
-
 use super::check::{Answer, Failure};
+use super::querier::Querier;
 use super::row::{Row, pivot};
 use crate::topology::{Facts, GaleraFacts, Position};
 
@@ -18,8 +17,8 @@ const STATUS: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN ('wsrep_cluster_
 const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('read_only', 'wsrep_desync', 'wsrep_reject_queries', \
     'wsrep_sst_donor_rejects_queries', 'pxc_maint_mode', 'wsrep_provider_options')";
 
-pub(super) async fn role(connection: &mut ProbeConnection) -> Result<Answer, Failure> {
-    let (status, variables) = (connection.query(STATUS).await?, connection.query(VARIABLES).await?);
+pub(super) async fn role(server: &mut Querier<'_>) -> Result<Answer, Failure> {
+    let (status, variables) = (server.query(STATUS).await?, server.query(VARIABLES).await?);
     let answer = pivot(status.rows.into_iter().chain(variables.rows));
     Ok(Answer::Role(Facts::Galera(facts(Row::first(&answer)?)?), None))
 }

@@ -1,9 +1,10 @@
 //! The role check of Group Replication members (monitoring-and-failover.md D2, E3). Columns are found by name, so the server's version
 //! does not matter.
 
-use quorumsql_dataplane::probe::{ProbeConnection, QueryRows};
+use quorumsql_dataplane::probe::QueryRows;
 
 use super::check::{Answer, Failure, server_error};
+use super::querier::Querier;
 use super::row::Row;
 use crate::topology::{Facts, GroupFacts, GroupMember, MemberState};
 
@@ -17,8 +18,8 @@ const UNKNOWN_VARIABLE: u16 = 1193;
 /// MySQL allows no more.
 const MAX_MEMBERS: usize = 9;
 
-pub(super) async fn role(connection: &mut ProbeConnection) -> Result<Answer, Failure> {
-    match connection.query(STATEMENT).await {
+pub(super) async fn role(server: &mut Querier<'_>) -> Result<Answer, Failure> {
+    match server.query(STATEMENT).await {
         Ok(answer) => Ok(Answer::Role(Facts::Group(facts(&answer)?), None)),
         // It is certainly no member, and must lose the role that it had.
         Err(error) if server_error(&error).is_some_and(|error| error.code == UNKNOWN_VARIABLE) => {

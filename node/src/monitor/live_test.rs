@@ -78,7 +78,7 @@ async fn mariadb_replicates_hangs_dies_and_returns() {
 
     node.check(&[writer.port], RoleCheck::ReadOnly(CheckType::SuperReadOnly), &[]);
     node.until(writer.port, "an unknown variable", |seen| seen.vote == Vote::UpUnknown && has_error(seen, "super_read_only"));
-    assert_eq!(node.monitor.observations().len(), 1);
+    assert_eq!(node.monitor.observation(&(Protocol::Mysql, address(replica.port))), None);
     node.check(&[writer.port], RoleCheck::Galera, &[]);
     node.facts(writer.port, "no Galera node", |facts| matches!(facts, Facts::Galera(facts) if !facts.primary));
 }

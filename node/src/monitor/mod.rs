@@ -23,6 +23,7 @@ mod history;
 mod mysql;
 mod pgsql;
 mod phase;
+mod querier;
 mod record;
 mod rounds;
 mod row;
@@ -71,11 +72,6 @@ impl Monitor {
         let supervisor = AbortOnDrop::spawn(supervise(targets, Arc::clone(&board), Arc::clone(&phase), connection));
         let publisher = AbortOnDrop::spawn(Arc::clone(&board).publish(placement));
         (Self { board, phase, _tasks: Arc::new([supervisor, publisher]) }, observed)
-    }
-
-    /// All observations as of now.
-    pub(crate) fn observations(&self) -> Observations {
-        self.board.observations()
     }
 
     /// One observation as of now.

@@ -1,9 +1,10 @@
 //! Role and lag of MySQL and MariaDB servers with asynchronous replication (monitoring-and-failover.md A3, E3).
 
-use quorumsql_dataplane::probe::{ProbeConnection, QueryRows};
+use quorumsql_dataplane::probe::QueryRows;
 use tokio::time::{Instant, timeout};
 
 use super::check::{Answer, Failure, server_error};
+use super::querier::Querier;
 use super::row::Row;
 use crate::topology::{CheckType, Facts, MysqlFacts, Position, Source};
 
@@ -28,18 +29,18 @@ impl Replication {
         self.steady_with = None;
     }
 
-    pub(super) async fn role(&mut self, connection: &mut ProbeConnection, check: CheckType, deadline: Instant) -> Result<Answer, Failure> {
-        let answer = connection.query(&role_statement(check, connection.is_mariadb())).await?;
+    pub(super) async fn role(&mut self, server: &mut Querier<'_>, check: CheckType, deadline: Instant) -> Result<Answer, Failure> {
+        let answer = server.query(&role_statement(check, server.connection.is_mariadb())).await?;
         let facts = facts(Row::first(&answer)?, check);
         if self.steady_with.is_none() || self.steady_with != facts.read_only {
-            self.read_sources(connection, facts.read_only, deadline).await;
+            self.read_sources(server, facts.read_only, deadline).await;
         }
         Ok(Answer::Role(Facts::Mysql(MysqlFacts { sources: self.sources.clone(), ..facts }), self.error.clone()))
     }
 
     /// The status can hang while replication is being stopped, which must not make the server look silent.
-    async fn read_sources(&mut self, connection: &mut ProbeConnection, read_only: Option<bool>, deadline: Instant) {
-        match timeout((deadline - Instant::now()) / 2, self.status(connection)).await {
+    async fn read_sources(&mut self, server: &mut Querier<'_>, read_only: Option<bool>, deadline: Instant) {
+        match timeout((deadline - Instant::now()) / 2, self.status(server)).await {
             Ok(Ok(status)) => {
                 let sources: Vec<Source> = Row::all(&status).take(MAX_SOURCES).map(source).collect();
                 let runs = sources.iter().all(|source| source.receiving && source.applying);
@@ -55,27 +56,27 @@ impl Replication {
     }
 
     /// By the heartbeat table if there is one, else by the replica status.
-    pub(super) async fn lag(&mut self, connection: &mut ProbeConnection, heartbeat: Option<&str>) -> Result<Answer, Failure> {
+    pub(super) async fn lag(&mut self, server: &mut Querier<'_>, heartbeat: Option<&str>) -> Result<Answer, Failure> {
         let answer = match heartbeat {
             Some(table) => {
                 let sql =
                     format!("SELECT MAX(ROUND(TIMESTAMPDIFF(MICROSECOND, ts, SYSDATE(6))/1000000)) AS Seconds_Behind_Master FROM {table}");
-                connection.query(&sql).await.map_err(|error| Failure::needing(&format!("SELECT ON {table}"), error))?
+                server.query(&sql).await.map_err(|error| Failure::needing(&format!("SELECT ON {table}"), error))?
             }
-            None => self.status(connection).await?,
+            None => self.status(server).await?,
         };
         Ok(Answer::Lag(worst_lag(&answer)))
     }
 
-    async fn status(&mut self, connection: &mut ProbeConnection) -> Result<QueryRows, Failure> {
-        if connection.is_mariadb() {
-            return connection.query("SHOW ALL SLAVES STATUS").await.map_err(|error| Failure::needing("REPLICA MONITOR", error));
+    async fn status(&mut self, server: &mut Querier<'_>) -> Result<QueryRows, Failure> {
+        if server.connection.is_mariadb() {
+            return server.query("SHOW ALL SLAVES STATUS").await.map_err(|error| Failure::needing("REPLICA MONITOR", error));
         }
         let statement = |old_syntax| if old_syntax { "SHOW SLAVE STATUS" } else { "SHOW REPLICA STATUS" };
-        let mut answer = connection.query(statement(self.old_syntax)).await;
+        let mut answer = server.query(statement(self.old_syntax)).await;
         if answer.as_ref().err().and_then(server_error).is_some_and(|error| error.code == 1064) {
             self.old_syntax = !self.old_syntax;
-            answer = connection.query(statement(self.old_syntax)).await;
+            answer = server.query(statement(self.old_syntax)).await;
         }
         answer.map_err(|error| Failure::needing("REPLICATION CLIENT", error))
     }

@@ -1,10 +1,10 @@
 //! Role and lag of PostgreSQL servers (monitoring-and-failover.md E3; failover-durability.md M4, M5).
 
 use quorumsql_dataplane::pool::ConnectError;
-use quorumsql_dataplane::probe::ProbeConnection;
 use tokio::time::Instant;
 
 use super::check::{Answer, Failure, server_error};
+use super::querier::Querier;
 use super::row::Row;
 use crate::topology::{Facts, PgsqlFacts, Position, Source};
 
@@ -38,21 +38,21 @@ impl Recovery {
         self.refusal = None;
     }
 
-    pub(super) async fn role(&mut self, connection: &mut ProbeConnection) -> Result<Answer, Failure> {
+    pub(super) async fn role(&mut self, server: &mut Querier<'_>) -> Result<Answer, Failure> {
         if self.refusal.is_none() {
-            match connection.query(STATEMENT).await {
+            match server.query(STATEMENT).await {
                 Err(error) if is_unsupported(&error) => {
                     self.refusal = Some(format!("cannot read timeline and positions: {}", Failure::from(error).text));
                 }
                 answer => return Ok(Answer::Role(Facts::Pgsql(self.read(Row::first(&answer?)?, Instant::now())?.0), None)),
             }
         }
-        let in_recovery = Row::first(&connection.query(RECOVERY_ONLY).await?)?.required("in_recovery", Row::flag)?;
+        let in_recovery = Row::first(&server.query(RECOVERY_ONLY).await?)?.required("in_recovery", Row::flag)?;
         Ok(Answer::Role(Facts::Pgsql(PgsqlFacts { in_recovery, ..PgsqlFacts::default() }), self.refusal.clone()))
     }
 
-    pub(super) async fn lag(&mut self, connection: &mut ProbeConnection) -> Result<Answer, Failure> {
-        let answer = connection.query(STATEMENT).await?;
+    pub(super) async fn lag(&mut self, server: &mut Querier<'_>) -> Result<Answer, Failure> {
+        let answer = server.query(STATEMENT).await?;
         Ok(Answer::Lag(self.read(Row::first(&answer)?, Instant::now())?.1))
     }
 

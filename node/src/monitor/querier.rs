@@ -1,0 +1,52 @@
+//! Runs the monitor's statements, but none while the server is still busy with an earlier copy of it.
+//!
+//! A probe that times out closes its connection, but MySQL and PostgreSQL go on running a statement that waits for a lock. Asking again
+//! in every round would use up the server's connections (failover-durability.md 4.7).
+
+use std::time::Duration;
+
+use quorumsql_dataplane::config::Protocol;
+use quorumsql_dataplane::pool::ConnectError;
+use quorumsql_dataplane::probe::{ProbeConnection, QueryRows};
+
+/// Between two looks at a statement that still runs.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// Statements whose answers were not waited for, each with the server's id of its connection.
+pub(super) type Abandoned = Vec<(String, u32)>;
+
+pub(super) struct Querier<'a> {
+    pub(super) protocol: Protocol,
+    pub(super) connection: &'a mut ProbeConnection,
+    pub(super) abandoned: &'a mut Abandoned,
+}
+
+impl Querier<'_> {
+    /// If the future is dropped, the statement stays among the abandoned ones.
+    pub(super) async fn query(&mut self, sql: &str) -> Result<QueryRows, ConnectError> {
+        if let Some(at) = self.abandoned.iter().position(|(text, _)| text == sql) {
+            while self.still_runs(self.abandoned[at].1, sql.len()).await? {
+                tokio::time::sleep(PAUSE).await;
+            }
+            self.abandoned.swap_remove(at);
+        }
+        self.abandoned.push((sql.to_owned(), self.connection.id()));
+        let answer = self.connection.query(sql).await;
+        self.abandoned.pop();
+        answer
+    }
+
+    /// Ids are used again after a restart, so the length of the text has to match, too. Users see their own sessions without a privilege.
+    async fn still_runs(&mut self, id: u32, length: usize) -> Result<bool, ConnectError> {
+        let sql = match self.protocol {
+            Protocol::Mysql => format!(
+                "SELECT 1 FROM information_schema.processlist WHERE id = {id} AND id <> CONNECTION_ID() AND LENGTH(info) = {length}"
+            ),
+            Protocol::Pgsql => format!("SELECT 1 FROM pg_stat_activity WHERE pid = {id} AND state = 'active' AND length(query) = {length}"),
+        };
+        match self.connection.query(&sql).await {
+            Err(ConnectError::Server { .. }) => Ok(false),
+            answer => Ok(!answer?.rows.is_empty()),
+        }
+    }
+}
