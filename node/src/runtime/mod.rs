@@ -276,6 +276,7 @@ fn place(effective: &mut Effective, observations: &Observations) -> Placement {
         for text in shown.overfull.iter().filter(|text| !before.overfull.contains(text)) {
             tracing::error!("{text}");
         }
+        shown.log_changes(before);
         demotions.extend(demoted);
         *before = shown;
         servers

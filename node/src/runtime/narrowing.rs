@@ -75,7 +75,7 @@ fn unfit(seat: Seat<'_, '_>, hostgroup: HostgroupId, seen: &Observation) -> Opti
 }
 
 fn lagging(row: &ServerRow, seen: &Observation, limits: Limits) -> Option<Exclusion> {
-    let why = match seen.local.lag.last()? {
+    let why = match seen.local.lag.first()? {
         Some(_) => "its replication lag is above max_replication_lag",
         None => "its replication lag is NULL, and monitor_slave_lag_when_null is above max_replication_lag",
     };

@@ -1,8 +1,9 @@
-//! Placed servers as the data plane takes them, and as `runtime_*_servers` shows them. Pure.
+//! Placed servers as the data plane takes them, and as `runtime_*_servers` shows them.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorumsql_dataplane::config::{Demotion, Hostgroups, Protocol, Server, ServerStatus};
+use quorumsql_dataplane::config::{Demotion, HostgroupId, Hostgroups, Protocol, Server, ServerAddress, ServerStatus};
 use quorumsql_dataplane::tls::ServerTls;
 use quorumsql_raft::command::{TableRows, Value};
 
@@ -25,6 +26,21 @@ pub(crate) struct PlacedServers {
     pub(super) overfull: Vec<String>,
     /// A member of a domain that has neither answered nor timed out yet.
     pub(crate) unprobed: Option<String>,
+    /// Why a server is out of use in a hostgroup; `None` = it is not.
+    troubles: BTreeMap<(HostgroupId, ServerAddress), Option<Arc<str>>>,
+}
+
+impl PlacedServers {
+    /// One line for each server that has stayed in a hostgroup and gone out of use there, or come back. The wording is ProxySQL's.
+    pub(super) fn log_changes(&self, before: &Self) {
+        for (place @ (HostgroupId(hostgroup), server), trouble) in &self.troubles {
+            match (before.troubles.get(place), trouble) {
+                (Some(None), Some(why)) => tracing::warn!(%server, "Shunning server {server} from HG {hostgroup} on this node: {why}"),
+                (Some(Some(_)), None) => tracing::info!(%server, "Re-enabling server {server} from HG {hostgroup} on this node"),
+                _ => {}
+            }
+        }
+    }
 }
 
 /// Places the servers of `protocol`; `tls` is for those with `use_ssl`.
@@ -61,6 +77,7 @@ pub(super) fn place(
             .filter_map(|(domain, _)| several_writers(domain, &layout))
             .collect(),
         overfull,
+        troubles: layout.servers.values().map(|placed| ((placed.hostgroup, placed.row.address.clone()), placed.trouble.clone())).collect(),
         unprobed: layout.unprobed.map(|address| format!("{prefix} {address} has not been probed")),
     };
     (in_force, layout.demotions, shown)

@@ -104,8 +104,8 @@ fn of_protocol(effective: &Effective, protocol: Protocol) -> HashMap<ServerId, T
             Kind::Galera(_) => RoleCheck::Galera,
             Kind::GroupReplication(_) => RoleCheck::Group,
         });
-        // With Galera the column is a length of the receive queue.
-        target.lag |= row.max_replication_lag > 0 && role != Some(RoleCheck::Galera);
+        // Galera and Group Replication have queues instead, which the role check reads.
+        target.lag |= row.max_replication_lag > 0 && matches!(role, None | Some(RoleCheck::ReadOnly(_)));
         target.role = target.role.or(role);
         target.domains.extend(domain.map(|domain| domain.id).filter(|id| !target.domains.contains(id)));
     }

@@ -61,7 +61,7 @@ pub(crate) struct LocalStatus {
     pub(crate) unreachable: Option<String>,
     /// Mean of the last three pings; 0 = unknown.
     pub(crate) latency_us: u64,
-    /// The last `monitor_replication_lag_count` readings in seconds, `None` for NULL; empty until there are so many.
+    /// The last `monitor_replication_lag_count` readings in seconds, newest first, `None` for NULL; empty until there are so many.
     pub(crate) lag: Vec<Option<u64>>,
     /// Group Replication: the shortest applier queue of the last `…_max_transactions_behind_count` rounds, and of twice as many. Above
     /// `max_transactions_behind` the first means SHUNNED and the second SHUNNED_REPLICATION_LAG (GR8). Both are 0 for members that
