@@ -7,9 +7,11 @@
 mod clients;
 mod flapping;
 mod holders;
+mod group_replication;
 mod ledger;
 mod mariadb;
 mod operator;
 mod partitions;
 mod sessions;
+mod monitoring;
 mod support;
