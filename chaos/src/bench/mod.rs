@@ -8,6 +8,7 @@ mod leader_loss;
 mod load;
 mod memory;
 mod promotion;
+mod monitor;
 mod report;
 mod rig;
 mod snapshot;
@@ -38,6 +39,8 @@ enum Part {
     Consensus,
     /// Many users: written, loaded, taken over by a learner.
     Snapshot,
+    /// One node that monitors 1,000 servers.
+    Monitor,
     /// Writers of MariaDB, PostgreSQL and Galera change: the time until writes succeed again.
     Failover,
 }
@@ -103,7 +106,7 @@ pub(crate) fn run(args: &BenchArgs) -> anyhow::Result<()> {
     let against = args.against.as_deref();
     let clients: Vec<usize> = args.clients.iter().copied().map(usize::from).collect();
     let mut failed = 0_u32;
-    for part in [Part::Mysql, Part::Pgsql, Part::Memory, Part::Consensus, Part::Snapshot, Part::Failover] {
+    for part in [Part::Mysql, Part::Pgsql, Part::Memory, Part::Consensus, Part::Snapshot, Part::Monitor, Part::Failover] {
         if !args.parts.is_empty() && !args.parts.contains(&part) {
             continue;
         }
@@ -114,6 +117,7 @@ pub(crate) fn run(args: &BenchArgs) -> anyhow::Result<()> {
             Part::Memory => [Protocol::Mysql, Protocol::Pgsql].map(|protocol| memory(&runtime, protocol, against, extent.seconds)).into(),
             Part::Consensus => vec![runtime.block_on(consensus::run(extent))],
             Part::Failover => vec![runtime.block_on(promotion::run(extent.failovers))],
+            Part::Monitor => vec![runtime.block_on(monitor::run())],
             Part::Snapshot => vec![runtime.block_on(snapshot::run(extent.users))],
         };
         for error in outcomes.into_iter().filter_map(Result::err) {
