@@ -42,7 +42,6 @@ impl VariableMap {
         FailoverVariables {
             observation_interval: from.millis("observation_interval_ms", d.observation_interval),
             burst_min: from.millis("burst_min_ms", d.burst_min),
-            openings_max: from.number("openings_max", d.openings_max),
             openings_window: from.millis("openings_window_ms", d.openings_window),
             write_stall: from.millis("write_stall_ms", d.write_stall),
         }

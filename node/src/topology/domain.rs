@@ -246,7 +246,6 @@ words! {
 pub(crate) struct FailoverVariables {
     pub(crate) observation_interval: Duration,
     pub(crate) burst_min: Duration,
-    pub(crate) openings_max: u32,
     pub(crate) openings_window: Duration,
     pub(crate) write_stall: Duration,
 }
@@ -256,7 +255,6 @@ impl Default for FailoverVariables {
         Self {
             observation_interval: Duration::from_millis(500),
             burst_min: Duration::from_millis(200),
-            openings_max: 5,
             openings_window: Duration::from_secs(300),
             write_stall: Duration::from_secs(5),
         }

@@ -172,7 +172,7 @@ async fn random_statements_give_equal_states_everywhere() {
             let to = direction.to;
             lab.copy(direction).await;
             if to == Layer::Runtime {
-                for table in Schema::newest().module(module).expect("exists").tables {
+                for table in Schema::first().module(module).expect("exists").tables {
                     let all = |name: &str| lab.rows(&format!("SELECT * FROM {name} ORDER BY 1, 2, 3"));
                     assert_eq!(all(table), all(&format!("base_runtime_{table}")), "seed {seed}");
                 }
