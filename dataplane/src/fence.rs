@@ -73,15 +73,17 @@ impl Fence {
     }
 }
 
+/// Effects by which a statement of any class may change data.
+pub(crate) const UNSEEN_WRITES: Effects = Effects::CALLS_UNKNOWN
+    .with(Effects::NEXTVAL)
+    .with(Effects::EXECUTE_TEXT)
+    .with(Effects::AMBIGUOUS)
+    .with(Effects::XA)
+    .with(Effects::HIDDEN);
+
 /// Whether a statement is a write to a fence: all but what is known to change no data. `in_write_transaction` = the open transaction
 /// has had such a statement, which a BEGIN that is not READ ONLY is, too.
 pub(crate) fn may_write(class: StatementClass, effects: Effects, in_write_transaction: bool) -> bool {
-    const UNKNOWN: Effects = Effects::CALLS_UNKNOWN
-        .with(Effects::NEXTVAL)
-        .with(Effects::EXECUTE_TEXT)
-        .with(Effects::AMBIGUOUS)
-        .with(Effects::XA)
-        .with(Effects::HIDDEN);
     let reads = class.is_plain_read() || class.is_neutral() || class == StatementClass::Set;
-    !reads || effects.intersects(UNKNOWN) || in_write_transaction && class != StatementClass::Transaction(Transaction::Rollback)
+    !reads || effects.intersects(UNSEEN_WRITES) || in_write_transaction && class != StatementClass::Transaction(Transaction::Rollback)
 }

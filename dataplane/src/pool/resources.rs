@@ -93,6 +93,16 @@ impl WorkerResources {
         self.fences.borrow_mut().load().iter().find_map(|fence| fence.refusal(protocol, hostgroup, may_write))
     }
 
+    /// The reader hostgroup that takes a session's settings while the writer hostgroup `wanted` has no server. Drivers begin with a SET, so
+    /// without this no new client could read until there is a writer again. Never one on which the session would keep its connection.
+    pub(crate) fn stand_in(&self, protocol: Protocol, wanted: HostgroupId) -> Option<HostgroupId> {
+        let (config, candidates) = (self.config(), self.candidates());
+        let reader = config.side(protocol).pairs.iter().find(|pair| pair.writer == wanted)?.reader;
+        let open = |hostgroup| candidates.of(protocol, hostgroup).iter().find(|candidate| candidate.is_open());
+        let is_shared = open(reader)?.server.attributes.multiplex;
+        (open(wanted).is_none() && is_shared).then_some(reader)
+    }
+
     /// Grows whenever this worker sees another configuration or placement.
     pub(crate) fn generation(&self) -> u64 {
         self.view.borrow().generation

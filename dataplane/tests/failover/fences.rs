@@ -39,6 +39,7 @@ pub(crate) async fn fence_writes_refuses_all_but_reads(server: &Database) {
     {
         client.gets(sql, &fenced).await;
     }
+    client.gets(server.pick("SET PASSWORD = 'other'", "ALTER ROLE demo PASSWORD 'other'"), &fenced).await;
     assert!(client.execute("DELETE FROM t").await.starts_with(&fenced));
     assert_eq!(client.execute("SELECT id FROM t").await, "ok");
     proxy.client(&["SELECT id FROM t", "START TRANSACTION READ ONLY", "SELECT id FROM t", "COMMIT"]).await;

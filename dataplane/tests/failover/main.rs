@@ -18,6 +18,7 @@ async fn all_cases(flavour: Flavour) {
     moves::t042_a_pinned_connection_ends_with_its_writer(&old, &new).await;
     moves::a_planned_switchover_drains(&old, &new).await;
     moves::t099_what_hangs_on_a_frozen_writer_ends_at_the_decision(&old, &new).await;
+    moves::settings_do_not_wait_for_a_writer(&old, &new).await;
     fences::fence_writes_refuses_all_but_reads(&old).await;
     fences::a_lease_that_ends_during_the_wait_for_a_connection_counts(&old).await;
     fences::a_write_that_ends_after_the_lease_is_not_acknowledged(&old).await;

@@ -57,6 +57,18 @@ pub(crate) async fn t042_a_pinned_connection_ends_with_its_writer(old: &Database
     assert_eq!([old.ids(20), new.ids(20)], ["", ""]);
 }
 
+pub(crate) async fn settings_do_not_wait_for_a_writer(old: &Database, new: &Database) {
+    let proxy = Proxy::start(old);
+    let mut client = proxy.client(&[]).await;
+    proxy.close(old);
+    client.run(&old.pick(["SET NAMES latin1", "USE demo"], ["SET application_name = 'shop'", "SET search_path = public"])).await;
+    assert_eq!(client.execute(old.pick("SET time_zone = '+03:00'", "SET extra_float_digits = 3")).await, "ok");
+    proxy.move_writer(old, new, FAILOVER);
+    client.gets(old.pick("SELECT CONCAT(@@time_zone)", "SHOW extra_float_digits"), old.pick("ok +03:00", "ok 3")).await;
+    client.run(&["INSERT INTO t VALUES (70)"]).await;
+    assert_eq!(new.ids(70), "70");
+}
+
 pub(crate) async fn a_planned_switchover_drains(old: &Database, new: &Database) {
     let (proxy, mut lock) = (Proxy::start(old), old.lock(32).await);
     let mut early = proxy.client(&["BEGIN", "INSERT INTO t VALUES (30)"]).await;

@@ -69,8 +69,17 @@ impl Proxy {
 
     /// Puts writers in force, and a former one with its drain.
     pub(crate) fn place(&self, writers: &[u16], demoted: Option<(u16, Duration)>) {
+        self.place_in(WRITER, writers, demoted);
+    }
+
+    /// No server is the writer.
+    pub(crate) fn close(&self, reader: &Database) {
+        self.place_in(READER, &[reader.port()], None);
+    }
+
+    fn place_in(&self, hostgroup: HostgroupId, ports: &[u16], demoted: Option<(u16, Duration)>) {
         let address = |port| ServerAddress { host: "127.0.0.1".into(), port };
-        let servers = writers.iter().map(|port| Server::new(WRITER, address(*port), 200)).collect();
+        let servers = ports.iter().map(|port| Server::new(hostgroup, address(*port), 200)).collect();
         let placement =
             if self.protocol == Protocol::Mysql { Placement::new(servers, Vec::new()) } else { Placement::new(Vec::new(), servers) };
         let demotion = demoted.map(|(port, drain)| Demotion { protocol: self.protocol, hostgroup: WRITER, address: address(port), drain });

@@ -2,13 +2,15 @@
 #![allow(clippy::unwrap_used, reason = "a step that fails is the test's failure")]
 
 use quorumsql_chaos::servers::Postgres;
+use quorumsql_dataplane::config::Protocol;
+use quorumsql_dataplane::fence::{Fence, FenceScope};
 use quorumsql_dataplane::rules::RuleRow;
 use quorumsql_wire::pgsql::frame;
 use quorumsql_wire::pgsql::frontend::{self, Target};
 use tokio::io::AsyncWriteExt as _;
 
 use crate::bytes::Raw;
-use crate::support::{Setup, in_front_of_server, one};
+use crate::support::{Setup, WRITER, in_front_of_server, one};
 
 /// Parse, Bind and Execute of a statement without parameters.
 fn run(out: &mut Vec<u8>, sql: &str) {
@@ -277,4 +279,24 @@ async fn statements_outlive_what_was_skipped() {
             assert_eq!(answers, ("111ZI".into(), "EZI".into(), "2DC2DCZI".into()), "{what} at {port}");
         }
     }
+}
+
+#[tokio::test]
+async fn a_write_that_was_prepared_as_text_passes_no_fence_behind_a_read() {
+    let (server, plane) = in_front_of_server(1);
+    let _created = server.root("demo", "CREATE TABLE t (i int)");
+    let mut raw = Raw::login(&plane).await;
+    raw.send(|out| frontend::query(out, b"PREPARE w AS INSERT INTO t VALUES (1)")).await;
+    assert_eq!(raw.tags().await, "CZI");
+    let (protocol, scope, lease) = (Protocol::Pgsql, FenceScope::Writes, std::time::Duration::ZERO);
+    plane.plane.set_fences(vec![Fence { protocol, writer: WRITER, hostgroups: vec![WRITER], scope, renewed: None, lease }]);
+    raw.send(|out| {
+        run(out, "SELECT 1");
+        frontend::bind(out, b"", b"w", b"\0\0\0\0\0\0");
+        frontend::execute(out, b"", 0);
+        frontend::sync(out);
+    })
+    .await;
+    assert_eq!(raw.tags().await, "EZI");
+    assert_eq!(server.root("demo", "SELECT i FROM t"), "");
 }

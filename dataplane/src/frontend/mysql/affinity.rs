@@ -2,6 +2,8 @@
 
 use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet, StatementClass, StatementFacts, Transaction};
 
+use crate::fence::UNSEEN_WRITES;
+
 /// The reasons. *Hard* ones hold the connection whatever comes; *soft* ones give it up when time passes, or somebody waits for it.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct ConnectionAffinity {
@@ -115,7 +117,7 @@ impl StatementTraits {
     /// It changes no data.
     pub(crate) fn only_reads(&self) -> bool {
         matches!(self.class, StatementClass::Read | StatementClass::LockingRead | StatementClass::Neutral | StatementClass::Use)
-            && !self.effects.intersects(Effects::CALLS_UNKNOWN | Effects::HIDDEN)
+            && !self.effects.intersects(UNSEEN_WRITES)
     }
 
     /// A single statement that cannot begin a transaction by failing: no procedure, no text of several statements.

@@ -1,7 +1,7 @@
 //! What a session sees when the writer moves or the node is fenced (failover-durability.md 4.6, monitoring-and-failover.md E7, E8.4).
 
 use quorumsql_wire::mysql::{ErrPacket, error_code};
-use quorumsql_wire::sql::{Effects, StatementClass, Transaction};
+use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet, StatementClass, Transaction};
 
 use super::lost::{LOST, LossCause};
 use super::relay::RunningCommand;
@@ -149,7 +149,9 @@ impl MysqlSession {
     pub(super) fn fenced(&mut self, unit: &PendingCommand) -> Option<String> {
         let affinity = &mut self.state.affinity;
         affinity.writes &= affinity.transaction;
-        let may_write = unit.command.runs() && fence::may_write(unit.traits.class, unit.traits.effects, affinity.writes);
+        let changes_server = matches!(unit.facts.command.as_deref(), Some(MysqlCommand::Set(MysqlSet::Global)));
+        let may_write =
+            unit.command.runs() && (changes_server || fence::may_write(unit.traits.class, unit.traits.effects, affinity.writes));
         affinity.writes |= may_write;
         self.ctx.fenced(Protocol::Mysql, unit.hostgroup, may_write)
     }

@@ -177,7 +177,7 @@ impl MysqlSession {
 
     /// Finds a connection for a command, brings it to the session's settings, and sends. Nothing of the command is sent before every step was
     /// confirmed.
-    pub(super) async fn prepare_and_send(&mut self, unit: PendingCommand, mut at_hand: Option<PooledConnection<Mysql>>) -> Next {
+    pub(super) async fn prepare_and_send(&mut self, mut unit: PendingCommand, mut at_hand: Option<PooledConnection<Mysql>>) -> Next {
         if !unit.on_held
             && let Some(held) = self.held.take()
         {
@@ -187,6 +187,10 @@ impl MysqlSession {
                 let _ = self.fail(unit, |client, sequence| client.send_error(sequence, error_code::SERVER_LOST, LOST));
                 return Next::End;
             }
+        }
+        let is_setting = matches!(unit.facts.command.as_deref(), Some(MysqlCommand::Set(MysqlSet::Settings(_)) | MysqlCommand::Use(_)));
+        if is_setting && at_hand.is_none() && unit.traits.multiplex != Some(0) {
+            unit.hostgroup = self.ctx.stand_in(Protocol::Mysql, unit.hostgroup).unwrap_or(unit.hostgroup);
         }
         if let Some(text) = self.fenced(&unit) {
             return self.refuse_fenced(unit, at_hand, text);

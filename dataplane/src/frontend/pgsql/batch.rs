@@ -79,6 +79,9 @@ impl PgsqlSession {
         }
         unit.hostgroup = destination(&route, &first.scanned).map_err(|fields| self.refuse(&fields, header))?;
         (unit.multiplex, unit.timeout, unit.evaluated) = (rules.multiplex, rules.timeout, first.id);
+        if others.is_empty() {
+            self.place_set(&mut unit, &first.scanned);
+        }
         self.judge_functions(&mut unit, [&first].into_iter().chain(&others).map(|text| &*text.scanned));
         Ok(unit)
     }
@@ -114,8 +117,11 @@ impl PgsqlSession {
             };
             if let Some(name) = name {
                 let in_batch = parsed.iter().rfind(|(known, _)| *known == name).map(|(_, text)| text);
-                // Another is the server's, or nobody's: it shows when the message is dealt with.
-                in_batch.or_else(|| Some(&self.statement(name)?.text)).into_iter().for_each(|text| facts.add(text));
+                // Another is the server's, which may do anything, or nobody's.
+                match in_batch.or_else(|| Some(&self.statement(name)?.text)) {
+                    Some(text) => facts.add(text),
+                    None => facts.unit.class = StatementClass::Other,
+                }
             }
             at += header.map_or(0, Header::size);
             if at > input.len() {

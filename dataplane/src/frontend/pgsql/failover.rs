@@ -9,7 +9,7 @@ use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::Header;
 use quorumsql_wire::pgsql::sqlstate;
-use quorumsql_wire::sql::{StatementClass, Transaction};
+use quorumsql_wire::sql::{SessionChange, StatementClass, StatementFacts, Transaction};
 
 use super::lost::outcome_unknown;
 use super::messages::{Passing, Step};
@@ -21,6 +21,7 @@ use crate::backend::pgsql::{CancelKey, Credentials, ack_wait, send_cancel};
 use crate::config::Protocol;
 use crate::fence;
 use crate::frontend::commit::{UNACKNOWLEDGED, doubt};
+use crate::session::pgsql::pins::PinSet;
 
 /// Time for a server to say whether commits wait for a standby.
 const ASK_LIMIT: Duration = Duration::from_secs(1);
@@ -69,6 +70,19 @@ pub(super) fn ends_ack_wait(notice: &[u8]) -> bool {
 }
 
 impl PgsqlSession {
+    /// A SET that ties the session to no connection does not wait for a writer.
+    pub(super) fn place_set(&self, unit: &mut Unit, facts: &StatementFacts) {
+        let is_tracked = |change| self.settings.clone().apply(change, &self.identity.start).is_ok();
+        if unit.class == StatementClass::Set
+            && let Some(reader) = self.ctx.stand_in(Protocol::Pgsql, unit.hostgroup)
+            && unit.multiplex != Some(0)
+            && PinSet::of(unit.effects).is_empty()
+            && facts.changes.iter().all(|change| *change != SessionChange::Unfollowed && is_tracked(change))
+        {
+            unit.hostgroup = reader;
+        }
+    }
+
     /// Notes whether a unit writes, and refuses it if a fence keeps it from its hostgroup. An open transaction is rolled back by closing its
     /// connection.
     pub(super) fn pass_fence(&mut self, unit: &mut Unit, header: Header) -> Result<(), Step> {

@@ -14,6 +14,7 @@ use super::local::LocalBatch;
 use super::messages::{Step, decode, drop_message};
 use super::unit::Unit;
 use super::{BatchState, End, PgsqlSession};
+use crate::fence::UNSEEN_WRITES;
 use crate::session::pgsql::pending::Unfinished;
 
 /// A transaction that is gone with its server.
@@ -37,7 +38,7 @@ impl Unit {
                 | StatementClass::Set
                 | StatementClass::Transaction(_)
         );
-        !reads || self.effects.intersects(Effects::CALLS_UNKNOWN | Effects::EXECUTE_TEXT)
+        !reads || self.effects.intersects(UNSEEN_WRITES)
     }
 }
 
