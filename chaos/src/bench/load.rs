@@ -113,6 +113,8 @@ fn sysbench(host: &str, port: u16, options: &[&str]) -> anyhow::Result<String> {
 
 fn pgbench(way: &Way, options: &[&str]) -> anyhow::Result<String> {
     let mut command = Command::new("pgbench");
+    // pgbench takes TLS wherever it is offered, and only the node offers it.
+    command.env("PGSSLMODE", "disable");
     command.env("PGPASSWORD", "demo").args(["-h", &way.host, "-p", &way.port.to_string(), "-U", "demo"]);
     output(command.args(options))
 }
