@@ -70,8 +70,10 @@ error 1045 28000: ProxySQL Admin Error: KILL is not available for sessions of cl
 SHOW TABLES LIKE '%replication%'
 ----
 [tables]
+mysql_group_replication_hostgroups
 mysql_replication_hostgroups
 pgsql_replication_hostgroups
+runtime_mysql_group_replication_hostgroups
 runtime_mysql_replication_hostgroups
 runtime_pgsql_replication_hostgroups
 
@@ -136,7 +138,7 @@ SELECT node_id, slot, name, role, voter, contact_ms, build FROM stats_cluster_no
 SELECT count(*), count(DISTINCT module), count(DISTINCT applied_index) FROM stats.stats_cluster_config
 ----
 [count(*) | count(DISTINCT module) | count(DISTINCT applied_index)]
-27 | 9 | 1
+33 | 11 | 1
 
 SELECT * FROM STATS_MYSQL_CONNECTION_POOL
 ----
