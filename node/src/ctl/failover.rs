@@ -104,7 +104,7 @@ fn answer<T>(result: Result<tonic::Response<T>, tonic::Status>) -> anyhow::Resul
 }
 
 fn print(text: &str, warnings: &[String]) {
-    print!("{text}");
+    print!("{}", if text.is_empty() { "no failover domain is loaded (docs/failover.md, Set it up)\n" } else { text });
     warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
 }
 

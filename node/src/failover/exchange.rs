@@ -6,10 +6,10 @@ use std::time::Duration;
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 
-use super::command;
 use super::holder::Holder;
 use super::local::LocalNode;
 use super::message::{Answer, Call};
+use super::{command, reply};
 
 /// Makes calls and answers them.
 pub(super) struct Exchange {
@@ -64,7 +64,7 @@ impl Exchange {
             (Call::Command(request), Some(holder))
                 if self.node.catch_up().await && self.node.consensus.confirmed_leader(holder.term).is_some() =>
             {
-                match command::carry_out(&holder, *request).await {
+                match reply::carry_out(&holder, *request).await {
                     // Leadership was lost meanwhile: the caller asks again.
                     Err(command::CommandError::Unavailable(_)) => Answer::NotHolder,
                     reply => Answer::Reply { reply: Box::new(reply), index: self.node.applied_index() },

@@ -18,6 +18,7 @@ mod holder;
 mod lease;
 mod local;
 mod message;
+pub(crate) mod reply;
 mod reporter;
 mod reports;
 mod term;

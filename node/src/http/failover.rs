@@ -10,7 +10,7 @@ use quorumsql_proto::admin::Decision;
 
 use super::Facts;
 use super::exposition::{Exposition, Kind};
-use crate::failover::command::alerts;
+use crate::failover::reply::alerts;
 use crate::operator::{Operator, Selector};
 use crate::topology::{DomainId, Phase};
 

@@ -3,7 +3,7 @@
 //! ```text
 //! admin SQL ───┐                          ┌─► this node's tables: status, locks, history
 //!              ├─► Command ─► Operator ───┤
-//! ctl ─► gRPC ─┘   Selector               └─► the holder (failover::command): alerts, verdicts, plans, changes
+//! ctl ─► gRPC ─┘   Selector               └─► the holder (failover::reply): alerts, verdicts, plans, changes
 //! ```
 //! Answers are the messages of `admin.proto`. The faces check rights, and wait for a read barrier before they call.
 
@@ -30,7 +30,8 @@ pub(crate) use self::rows::{PlanRow, Row};
 pub(crate) use self::selector::Selector;
 use self::selector::{listed, with_server};
 use crate::failover::Failover;
-use crate::failover::command::{ChangeOrder, CommandError, Outcome, Request, committed_plan};
+use crate::failover::command::{ChangeOrder, CommandError, Outcome, Request};
+use crate::failover::reply::committed_plan;
 use crate::runtime::{Effective, Runtime};
 use crate::topology::Domain;
 

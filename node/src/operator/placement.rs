@@ -4,7 +4,8 @@ use quorumsql_proto::admin::Plan;
 use quorumsql_raft::command::{Op, Origin, Outcome, Request, RequestId, TableRows, Value};
 
 use super::{CHANGE_TIME, Operator, random, rejected};
-use crate::failover::command::{CommandError, Options, plan_header};
+use crate::failover::command::{CommandError, Options};
+use crate::failover::reply::plan_header;
 use crate::runtime::Effective;
 use crate::topology::{Domain, DomainState};
 

@@ -1,79 +1,14 @@
 //! An operator's change of one domain: checked, planned and committed within one turn of the holder.
 
 use quorumsql_proto::admin::{Decision, Plan, ServerPlan};
-use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::report::{dry_run, plan_header};
-use super::{CommandError, Outcome, Reply};
+use crate::failover::command::{Action, ChangeOrder, CommandError, Outcome, Reply};
 use crate::failover::decide::{Refusal, Request};
 use crate::failover::entry::{Author, Change};
 use crate::failover::turn::Turn;
 use crate::failover::view::View;
-
-/// What an operator can have decided. Servers are `host:port`.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum Action {
-    Switchover { server: String },
-    Promote { server: String, force: bool },
-    Freeze { duration_s: Option<u32> },
-    Unfreeze,
-    Acknowledge,
-    Quarantine { server: String },
-    Release { server: String },
-    Downtime { server: String, duration_s: u32 },
-    EndDowntime { server: String },
-    AcceptIdentity,
-}
-
-impl Action {
-    /// The server that it concerns.
-    pub(crate) fn server(&self) -> Option<&str> {
-        match self {
-            Self::Switchover { server }
-            | Self::Promote { server, .. }
-            | Self::Quarantine { server }
-            | Self::Release { server }
-            | Self::Downtime { server, .. }
-            | Self::EndDowntime { server } => Some(server),
-            Self::Freeze { .. } | Self::Unfreeze | Self::Acknowledge | Self::AcceptIdentity => None,
-        }
-    }
-}
-
-/// What every change takes.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(crate) struct Options {
-    /// The operator's words.
-    pub(crate) reason: String,
-    pub(crate) dry_run: bool,
-    pub(crate) expected_role_version: Option<u64>,
-}
-
-impl Options {
-    /// # Errors
-    /// The operator expects another role version.
-    pub(crate) fn check_version(&self, role_version: u64) -> Result<(), CommandError> {
-        match self.expected_role_version {
-            Some(expected) if expected != role_version => Err(CommandError::Conflict(format!(
-                "version_conflict: the role version is {role_version}, not {expected}; SHOW FAILOVER HISTORY says what has changed"
-            ))),
-            _ => Ok(()),
-        }
-    }
-}
-
-/// A change and who wants it.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct ChangeOrder {
-    pub(crate) action: Action,
-    pub(crate) options: Options,
-    pub(crate) user: String,
-    pub(crate) address: String,
-    /// The same user, id and action make the same request, which is carried out once.
-    pub(crate) request_id: String,
-}
 
 /// What has to be committed.
 enum Step {
