@@ -32,6 +32,7 @@ mod task;
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorumsql_dataplane::probe::Prober;
 use rusqlite::types::Value as SqlValue;
@@ -47,6 +48,9 @@ pub(crate) use self::stats::MonitorStats;
 use self::task::AbortOnDrop;
 use crate::runtime::{Target, Targets};
 use crate::topology::{Observation, Observations, ServerId};
+
+/// Between the first probes of two servers: one thread cannot do a thousand TLS logins at once within their timeouts.
+const START_GAP: Duration = Duration::from_millis(1);
 
 /// The monitor of a node. Cheap to clone; its checks end with the last clone.
 #[derive(Clone)]
@@ -127,9 +131,10 @@ async fn supervise<P: Probe>(
     loop {
         let wanted = Arc::clone(&targets.borrow_and_update());
         tasks.retain(|server, _| wanted.contains_key(server));
-        for (target, requests) in board.follow(&wanted) {
+        for (number, (target, requests)) in (0..).zip(board.follow(&wanted)) {
             let (server, connection) = (target.server.clone(), connection(Arc::clone(&target)));
-            tasks.insert(server, AbortOnDrop::spawn(rounds::run(target, connection, requests, Arc::clone(&board), Arc::clone(&phase))));
+            let rounds = rounds::run(target, connection, requests, Arc::clone(&board), Arc::clone(&phase), START_GAP * number);
+            tasks.insert(server, AbortOnDrop::spawn(rounds));
         }
         if targets.changed().await.is_err() {
             return;

@@ -50,9 +50,16 @@ struct Agenda {
     next_request: Instant,
 }
 
-/// Runs until it is aborted.
-pub(super) async fn run(target: Arc<Target>, mut probe: impl Probe, requests: Arc<Notify>, board: Arc<Board>, phase: Arc<Phase>) {
-    let mut agenda = Agenda::new(Arc::clone(&target), Instant::now());
+/// Begins after `wait`, and runs until it is aborted.
+pub(super) async fn run(
+    target: Arc<Target>,
+    mut probe: impl Probe,
+    requests: Arc<Notify>,
+    board: Arc<Board>,
+    phase: Arc<Phase>,
+    wait: Duration,
+) {
+    let mut agenda = Agenda::new(Arc::clone(&target), Instant::now() + wait);
     // Servers do not all reconnect in the same round.
     let mut rounds = phase::slot((&target.server, FRESH_EVERY));
     loop {
