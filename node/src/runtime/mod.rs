@@ -15,6 +15,8 @@ mod build;
 mod domains;
 mod narrowing;
 mod placement;
+#[cfg(test)]
+mod placement_test;
 mod rows;
 mod secrets;
 mod servers;

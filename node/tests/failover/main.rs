@@ -6,9 +6,11 @@
 #[allow(dead_code, reason = "shared with the tests in `line`")]
 mod clients;
 mod flapping;
+mod galera;
 mod holders;
 mod group_replication;
 mod ledger;
+mod loads;
 mod mariadb;
 mod operator;
 mod partitions;

@@ -92,10 +92,9 @@ fn of_domain(draft: &mut Draft<'_>) {
     if let Some(settings) = domain.kind.group().filter(|settings| settings.readers != Readers::All) {
         let reads = |role| role == Role::Reader || role == Role::Backup && settings.readers == Readers::Backups;
         if draft.writer().is_some() && !draft.servers.iter().any(|server| reads(server.after.role)) {
-            let text = format!(
-                "with writer_is_also_reader={} no server is left for hostgroup {}; the writer reads",
-                settings.readers, domain.reader.0
-            );
+            let has_backups = draft.servers.iter().any(|server| server.after.role == Role::Backup);
+            let advice = if has_backups { "set writer_is_also_reader=2 to let the backups read" } else { "bring another member back" };
+            let text = format!("no server is left for hostgroup {}, so the writer reads. To do: {advice}", domain.reader.0);
             draft.alert(AlertKind::ReadersEmpty, None, text);
         }
     }
