@@ -74,7 +74,8 @@ struct Tried {
 impl Tried {
     /// Takes as long as the validator takes: nobody may wait for the tables meanwhile.
     fn validated(self, task: &QueuedRequest, validator: &dyn Validator) -> Computed {
-        match self.publication.map_or(Ok(Vec::new()), |rows| rows.validate(validator)) {
+        let Some(publication) = self.publication else { return self.computed };
+        match publication.validate(validator) {
             Ok(warnings) => {
                 task.add_warnings(warnings);
                 self.computed
