@@ -116,6 +116,7 @@ pub(super) async fn connect(
             initial: Vec::new(),
             is_new: true,
             is_ones_own: false,
+            is_galera: false,
             prepared: PreparedStatements::new(product),
         },
     };
@@ -132,6 +133,8 @@ impl Backend {
         if self.state.capabilities.contains(Capabilities::SESSION_TRACK) {
             let _told = self.run(REPORT_CHANGES).await?;
         }
+        self.state.is_galera =
+            self.state.product == Product::Mariadb && self.select_row("SELECT @@global.wsrep_on").await? == [Some("1".into())];
         self.state.initial = self.initial_state().await?;
         (self.state.is_new, self.state.traces, self.state.has_insert_id) = (true, Traces::Nothing, false);
         Ok(())
@@ -152,7 +155,7 @@ impl Backend {
         }
         let has_init_connect =
             self.state.initial.first().is_some_and(|statements| statements.as_ref().is_some_and(|text| !text.is_empty()));
-        if has_init_connect || self.state.is_ones_own {
+        if has_init_connect || self.state.is_ones_own || self.state.is_galera {
             return Ok(false);
         }
         let mut commands = vec![vec![byte::RESET_CONNECTION]];

@@ -109,6 +109,8 @@ pub(crate) struct BackendState {
     pub(crate) is_new: bool,
     /// It must not go to another session, reset or not: it was told its id.
     pub(crate) is_ones_own: bool,
+    /// MariaDB ignores `wsrep_sync_wait` on a connection that has been reset, although it shows the value: reads would be stale.
+    is_galera: bool,
     /// Prepared statements.
     pub(crate) prepared: PreparedStatements,
 }

@@ -9,6 +9,7 @@ use crate::support::{execute, mysql, try_mysql};
 pub(super) async fn all(site: &Site) {
     t051_equal_weights_are_ordered_by_address(site).await;
     t050_the_heaviest_member_writes(site).await;
+    sync_wait_works_behind_a_client_that_left_state(site).await;
     t060_t061_a_read_only_writer_reads_and_returns_only_with_fail_back(site).await;
     t056_t057_desynced_members_leave_but_for_the_last(site).await;
     t058_t059_members_that_reject_queries_all_leave(site).await;
@@ -24,6 +25,18 @@ async fn t050_the_heaviest_member_writes(site: &Site) {
     site.create_domain([3, 2, 1]).await;
     let placement = "SELECT hostgroup_id, weight, status FROM runtime_mysql_servers ORDER BY hostgroup_id, weight DESC";
     site.cluster.wait(placement, "10 3 ONLINE; 10 2 SHUNNED; 10 1 SHUNNED; 20 2 ONLINE; 20 1 ONLINE; 30 2 ONLINE; 30 1 ONLINE").await;
+}
+
+/// MariaDB ignores `wsrep_sync_wait` on a connection that has been reset.
+async fn sync_wait_works_behind_a_client_that_left_state(site: &Site) {
+    let mut client = mysql(&site.cluster.demo.host(1)).await;
+    for _ in 0..5 {
+        execute(&mut client, &["SET @state = 1", "SET wsrep_sync_wait = 1"]).await;
+        let before = site.galera.status(A, "causal_reads");
+        execute(&mut client, &["SELECT COUNT(*) FROM ledger"]).await;
+        assert_ne!(site.galera.status(A, "causal_reads"), before);
+        assert!(client.reset().await.expect("a reset"));
+    }
 }
 
 async fn t060_t061_a_read_only_writer_reads_and_returns_only_with_fail_back(site: &Site) {
