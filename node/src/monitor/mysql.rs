@@ -89,7 +89,11 @@ fn role_statement(check: CheckType, is_mariadb: bool) -> String {
         CheckType::SuperReadOnly => "@@global.super_read_only super_read_only",
         CheckType::Either | CheckType::Both => "@@global.read_only read_only, @@global.innodb_read_only innodb_read_only",
     };
-    let position = if is_mariadb { "@@global.gtid_current_pos gtid_list" } else { "@@global.gtid_executed gtid_set" };
+    let position = if is_mariadb {
+        "@@global.gtid_current_pos gtid_list, @@global.gtid_slave_pos replicated"
+    } else {
+        "@@global.gtid_executed gtid_set"
+    };
     ["SELECT ", flags, ", @@global.server_id server_id, ", position].concat()
 }
 
@@ -102,7 +106,8 @@ fn facts(row: Row<'_>, check: CheckType) -> MysqlFacts {
     };
     let list = row.text("gtid_list").map(|text| Position::GtidList(text.into()));
     let position = list.or_else(|| Some(Position::GtidSet(row.text("gtid_set")?.replace('\n', ""))));
-    MysqlFacts { read_only, server_id: row.number("server_id").unwrap_or(0), position, sources: None }
+    let replicated = row.text("replicated").map(|text| Position::GtidList(text.into()));
+    MysqlFacts { read_only, server_id: row.number("server_id").unwrap_or(0), position, replicated, sources: None }
 }
 
 fn source(row: Row<'_>) -> Source {

@@ -80,10 +80,16 @@ impl Conditions<'_> {
         if let Some(state) = state.filter(|state| state.is_decided(domain)) {
             return Some(state.assignment(domain, member));
         }
-        match self.observed(&member.address)?.facts.as_ref().and_then(Facts::read_only)? {
-            true => Some(Assignment::new(Role::Reader, Reason::FollowDatabase)),
-            // Where the cluster cannot decide yet, each node follows the servers for itself.
-            false => state.is_none().then_some(Assignment::new(Role::Writer, Reason::FollowDatabase)),
+        let read_only = |member: &Member| self.observed(&member.address)?.facts.as_ref().and_then(Facts::read_only);
+        if read_only(member)? {
+            return Some(Assignment::new(Role::Reader, Reason::FollowDatabase));
+        }
+        let undisputed = domain.members.iter().all(|other| other == member || read_only(other) == Some(true));
+        match state.filter(|_| !undisputed) {
+            // A cluster that cannot decide yet follows the servers node by node. So does a new domain, where there is nothing to choose.
+            None => Some(Assignment::new(Role::Writer, Reason::FollowDatabase)),
+            // All rows were replaced: this may be a quarantined server under a new name.
+            Some(state) => (!state.roles.is_empty()).then_some(Assignment::new(Role::Excluded, Reason::New)),
         }
     }
 

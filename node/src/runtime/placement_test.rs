@@ -99,7 +99,9 @@ fn the_servers_of_a_pair_are_where_their_roles_say() {
         ("10a 20b", "writer reader", "unprobed ro", "", "20b"),
         // Before the first decision, and where none can be made.
         ("10a 20b", "", "rw rw", "", "10a 20b"),
-        ("10a 20b", "", "ro rw", "", "20a 20b"),
+        ("10a 20b", "", "ro rw", "", "10b 20a"),
+        ("10a 20b", "", "down rw", "", "10a:Unreachable 20b"),
+        ("10b 20c", "writer", "rw rw rw", "", "20b:Shunned 20c:Shunned"),
         ("10a 20b", "", "", "monitor off", "10a 20b"),
         ("10a 20b", "", "ro rw", "not upgraded", "10b 20a"),
         ("10a 20b", "", "rw rw", "not upgraded", "10a 10b 20a 20b"),

@@ -25,6 +25,8 @@ pub(crate) struct MysqlFacts {
     pub(crate) server_id: u64,
     /// What it has executed; `None` = it uses no GTIDs.
     pub(crate) position: Option<Position>,
+    /// MariaDB's `gtid_slave_pos`: the part of that which it got from other servers.
+    pub(crate) replicated: Option<Position>,
     /// One for each replication channel; `None` = unknown, as the monitor may not ask.
     pub(crate) sources: Option<Vec<Source>>,
 }
@@ -197,11 +199,20 @@ impl Facts {
     /// The facts without what moves with every transaction: positions and queues.
     pub(crate) fn without_progress(&self) -> Self {
         match self.clone() {
-            Self::Mysql(facts) => Self::Mysql(MysqlFacts { position: None, ..facts }),
+            Self::Mysql(facts) => Self::Mysql(MysqlFacts { position: None, replicated: None, ..facts }),
             Self::Galera(facts) => Self::Galera(GaleraFacts { position: None, recv_queue: 0, recv_queue_max: 0, ..facts }),
             Self::Group(facts) => Self::Group(GroupFacts { applier_queue: 0, ..facts }),
             Self::Pgsql(facts) => Self::Pgsql(PgsqlFacts { position: None, replayed: None, ..facts }),
         }
+    }
+}
+
+impl MysqlFacts {
+    /// Whether it has all transactions up to `position`. MariaDB numbers a server's own writes on from the last replicated one, so they
+    /// can reach the number of a transaction that never arrived.
+    pub(crate) fn has_executed(&self, position: &Position) -> bool {
+        self.position.as_ref().is_some_and(|own| own.contains(position))
+            && self.replicated.as_ref().is_none_or(|replicated| replicated.contains(&position.without_server(self.server_id)))
     }
 }
 

@@ -36,6 +36,13 @@ impl Position {
         self.runs().values().flatten().map(|(first, last)| last.saturating_add(1).saturating_sub(*first)).fold(0, u64::saturating_add)
     }
 
+    /// Without the MariaDB GTIDs that this server wrote.
+    pub(super) fn without_server(&self, server_id: u64) -> Self {
+        let Self::GtidList(text) = self else { return self.clone() };
+        let own = format!("-{server_id}-");
+        Self::GtidList(text.split(',').filter(|gtid| !gtid.contains(&own)).collect::<Vec<_>>().join(","))
+    }
+
     fn runs(&self) -> Runs<'_> {
         match self {
             Self::GtidSet(text) => gtid_set(text),

@@ -20,7 +20,9 @@ pub(crate) struct Memory {
     /// The writers, or the last ones while there are none, and since when this holder knows them.
     pub(super) writers: Vec<ServerAddress>,
     writers_since: Option<Instant>,
-    /// PostgreSQL servers seen in recovery since then.
+    /// How far the last writer was seen to come. It outlasts that server's role and row.
+    pub(super) written: Option<Position>,
+    /// PostgreSQL servers seen in recovery since the writer is known.
     pub(super) standbys: BTreeSet<ServerAddress>,
     /// Readers of a pair that were seen writable and have not been quarantined for it.
     pub(super) were_writable: BTreeSet<ServerAddress>,
@@ -76,7 +78,10 @@ impl Memory {
         self.previous = std::mem::take(&mut self.current);
         if state.writers().next().is_some() && !state.writers().eq(&self.writers) {
             (self.writers, self.writers_since) = (state.writers().cloned().collect(), Some(now));
-            self.standbys.clear();
+            (self.standbys, self.written) = Default::default();
+        }
+        if let Some(facts) = servers.iter().find(|server| server.wrote_last()).and_then(|writer| writer.ballot.last_facts()) {
+            self.written = facts.position().cloned();
         }
         for server in servers {
             if matches!(server.facts, Some(Facts::Pgsql(facts)) if facts.in_recovery) && server.ballot.probed_at() >= self.writers_since {

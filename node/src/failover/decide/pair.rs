@@ -114,7 +114,8 @@ fn successor(draft: &mut Draft<'_>, candidates: &[usize]) -> Option<usize> {
     if let Some(source) = candidates.iter().copied().find(is_source) {
         return Some(source);
     }
-    if draft.first {
+    // Not where all rows were replaced: they may be new names for the writer and a quarantined old primary.
+    if draft.state.roles.is_empty() {
         return candidates.iter().copied().min_by_key(|at| std::cmp::Reverse((replicas::has_replica(draft, *at), servers[*at].timeline())));
     }
     for at in candidates {
@@ -129,21 +130,21 @@ fn successor(draft: &mut Draft<'_>, candidates: &[usize]) -> Option<usize> {
 /// W9, PG4: why a writable server may not have what the last writer had.
 pub(super) fn break_in_history(draft: &Draft<'_>, at: usize) -> Option<(AlertKind, &'static str)> {
     let server = &draft.servers[at];
-    let last = draft.servers.iter().find(|server| server.wrote_last()).filter(|_| !server.wrote_last())?;
-    match server.facts? {
+    let last = draft.servers.iter().find(|other| other.wrote_last() || draft.memory.writers.contains(other.address()));
+    match server.facts.filter(|_| draft.is_new_writer(at))? {
         Facts::Pgsql(facts) => {
-            let was_standby = draft.memory.standbys.contains(server.address());
-            let clone = facts.timeline == Some(draft.highest_timeline) && !was_standby && !last.is_read_only();
+            // Where the last writer's row is gone, a new row may be the same server under another name.
+            let handed_over = last.map_or(matches!(server.before.reason, Reason::New | Reason::Configured), Server::is_read_only);
+            let clone = facts.timeline == Some(draft.highest_timeline) && !handed_over && !draft.memory.standbys.contains(server.address());
             clone.then_some((
                 AlertKind::AmbiguousWriter,
                 "it has the last writer's timeline and was not seen as a standby since that one was opened",
             ))
         }
-        facts => {
-            let needed = last.ballot.last_facts()?.position()?;
-            let complete = facts.position().is_some_and(|own| own.contains(needed));
-            (!complete).then_some((AlertKind::StaleData, "it lacks transactions that the last writer had"))
+        Facts::Mysql(facts) if !facts.has_executed(draft.memory.written.as_ref()?) => {
+            Some((AlertKind::StaleData, Reason::StaleData.explanation()))
         }
+        _ => None,
     }
 }
 

@@ -8,7 +8,7 @@ use super::memory::Memory;
 use super::plan::{Plan, Refusal};
 use super::server::Server;
 use super::{group, outcome, pair, replicas};
-use crate::failover::verdict::Survey;
+use crate::failover::verdict::{Survey, Verdict};
 use crate::topology::{Assignment, Domain, DomainState, Group, Reason, Role};
 
 /// What an operator asks for.
@@ -48,7 +48,7 @@ pub(crate) fn request(domain: &Domain, state: &DomainState, survey: &Survey, mem
         Request::AcceptIdentity => accept_identity(&mut draft)?,
     }
     // The first entry ends the configured placement, which must not close the configured writer as a side effect.
-    if draft.first && draft.writer().is_none() {
+    if state.roles.is_empty() && draft.writer().is_none() {
         let configured =
             |server: &Server<'_>| server.member.hostgroup == domain.id.writer && !server.after.latched && !server.is_read_only();
         if let Some(at) = draft.servers.iter().position(configured) {
@@ -86,6 +86,11 @@ fn promote(draft: &mut Draft<'_>, at: usize, reason: Reason, force: bool) -> Res
         (Some((Reason::WriterReadOnly, _)), _) => {
             Err((Reason::WriterReadOnly, "it is read-only, and quorumsql only follows the databases: promote it there first"))
         }
+        (Some((reason @ (Reason::Down | Reason::Starting), _)), _) if server.facts.is_none() && server.verdict != Verdict::Down => Err((
+            reason,
+            "the monitor cannot read its state; turn the monitor on or repair its account. Without it, delete the domain's row of \
+             hostgroups, and servers are where their own rows say",
+        )),
         (Some(obstacle), _) => Err(obstacle),
         (None, Some(settings)) => promote_in_group(draft, at, reason, settings),
         (None, None) if draft.domain.has_independent_writers() => {

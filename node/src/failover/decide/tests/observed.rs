@@ -9,7 +9,7 @@ use crate::topology::{
 
 /// All settings with their defaults. `votes` has a letter for each node: `u`p, `d`own, `s`tarting, `l`ocked out, `?` for suspect.
 /// A number that is `?` is unknown. A setting without a value is 1; `rw`, `up` and `down` are abbreviations.
-const SETTINGS: &str = "votes=uuu age=0 confirmed=1 ro=0 from=- at=5 cluster=x timeline=1 default_ro=0 view=7 size=3 primary=1 ready=1 state=4 \
+const SETTINGS: &str = "votes=uuu age=0 confirmed=1 ro=0 from=- at=5 replicated=? id=2 cluster=x timeline=1 default_ro=0 view=7 size=3 primary=1 ready=1 state=4 \
     desync=0 rejects=0 donor_rejects=0 maintenance=0 queue=0 segment=0 member=online incarnation=1 unreachable=0 single=1";
 
 #[derive(Clone)]
@@ -74,7 +74,8 @@ impl Observed {
                 read_only: self.number("ro").map(|flag: u8| flag == 1),
                 position: self.number("at").map(|at: u64| Position::GtidList(format!("0-1-{at}"))),
                 sources,
-                ..MysqlFacts::default()
+                replicated: self.number("replicated").map(|at: u64| Position::GtidList(format!("0-1-{at}"))),
+                server_id: self.number("id").unwrap(),
             }),
             Flavour::Pgsql => Facts::Pgsql(PgsqlFacts {
                 in_recovery: self.flag("ro"),

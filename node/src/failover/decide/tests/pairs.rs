@@ -66,6 +66,14 @@ fn t140_mysql_pairs() {
         "a down at=6, b rw => !no_writable_server !stale_data
          b at=? => !no_writable_server !stale_data
          b at=6 => move writer_down: a offline writer_down*, b writer follow_database",
+        // W9 outlasts the old writer's role and row, and MariaDB's own writes do not count
+        "a down at=6, b rw replicated=5 => !no_writable_server !stale_data
+         b at=9 => !no_writable_server !stale_data
+         QUARANTINE a => close operator: a quarantined operator* !no_writable_server !stale_data
+         set delete=a => place configured: a deleted !no_writable_server !stale_data
+         b replicated=6 => open follow_database: b writer follow_database",
+        // … unless the last writer had them from this server
+        "a down, b rw id=1 replicated=1 => move writer_down: a offline writer_down*, b writer follow_database",
         // W11, W12
         "a votes=sss, b rw =>
          set later=60 => !starting
@@ -229,4 +237,12 @@ fn replicas_of_a_lost_writer_say_what_they_know() {
     stage.change("c at=6");
     assert_eq!(stage.candidate("c").witness, Some(Witness::Sees));
     assert_eq!(["b", "c"].map(|name| stage.candidate(name).why), ["it is read-only", "it is read-only; it is the most advanced replica"]);
+}
+
+#[test]
+fn new_names_for_all_servers_do_not_bring_the_old_primary_back() {
+    let mut stage = Stage::open(Flavour::Mysql);
+    stage.step("a down, b rw");
+    stage.state.roles = ["x", "y", "z"].map(address).into_iter().zip(stage.state.roles.values().copied()).collect();
+    stage.play("a up => !ambiguous_writer");
 }
