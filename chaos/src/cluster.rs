@@ -55,10 +55,15 @@ pub struct Demo {
 
 /// A file system in memory with a fixed size.
 #[derive(Debug)]
-struct SmallDisk(PathBuf);
+pub struct SmallDisk(PathBuf);
 
 impl SmallDisk {
-    fn mount(path: PathBuf, mebibytes: u32) -> Self {
+    /// Mounts one, until it is dropped.
+    ///
+    /// # Panics
+    /// Without the right to mount.
+    #[must_use]
+    pub fn mount(path: PathBuf, mebibytes: u32) -> Self {
         std::fs::create_dir_all(&path).expect("a directory to mount on");
         let _quiet = run(&["mount", "-t", "tmpfs", "-o", &format!("size={mebibytes}m"), "tmpfs", &path.display().to_string()]);
         Self(path)

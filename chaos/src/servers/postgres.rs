@@ -38,6 +38,12 @@ impl Postgres {
         Self::boot(dir, extra)
     }
 
+    /// Starts a server with a system identifier of its own; those of [`Self::start`] are copies of one.
+    #[must_use]
+    pub fn start_unrelated() -> Self {
+        Self::boot(Self::initialise(), &[])
+    }
+
     /// A directory with the data of a server that has accounts and databases.
     fn initialise() -> TempDir {
         let dir = directory("postgres");
@@ -86,7 +92,7 @@ impl Postgres {
         let base = dir.path().display().to_string();
         let _chown = run(&["chown", "-R", "postgres:postgres", &base]);
         let (data, backup) = (format!("{base}/data"), format!("{BIN}/pg_basebackup"));
-        let source = format!("host=127.0.0.1 port={} user=demo password=demo", self.port);
+        let source = self.conninfo();
         let _copied = run(&[
             "runuser",
             "-u",
@@ -118,6 +124,60 @@ impl Postgres {
         server
     }
 
+    /// Changes a setting by a reload, and waits until new sessions have it. `value` is spelled as SHOW prints it.
+    pub fn set(&self, name: &str, value: &str) {
+        let _set = self.root("postgres", &format!("ALTER SYSTEM SET {name} = '{value}'"));
+        let _reloaded = self.root("postgres", "SELECT pg_reload_conf()");
+        self.wait_true(&format!("SELECT current_setting('{name}') = '{value}'"));
+    }
+
+    /// Ends a standby's recovery; returns when it takes writes.
+    pub fn promote(&self) {
+        let (control, data) = (format!("{BIN}/pg_ctl"), self.dir.path().join("data").display().to_string());
+        let _promoted = run(&["runuser", "-u", "postgres", "--", &control, "promote", "--wait", "-D", &data]);
+    }
+
+    /// Makes a standby stream from `source`.
+    pub fn follow(&self, source: &Self) {
+        self.set("primary_conninfo", &source.conninfo());
+        self.wait_true(&format!("SELECT status = 'streaming' AND sender_port = {} FROM pg_stat_wal_receiver", source.port));
+    }
+
+    /// Waits until a standby has replayed all that `primary` has written.
+    pub fn catch_up(&self, primary: &Self) {
+        let position = primary.root("postgres", "SELECT pg_current_wal_flush_lsn()");
+        self.wait_true(&format!("SELECT pg_last_wal_replay_lsn() >= '{}'", position.trim()));
+    }
+
+    /// Waits until a query answers true.
+    pub fn wait_true(&self, sql: &str) {
+        wait_for(sql, Duration::from_secs(60), || (self.root("postgres", sql).trim() == "t").then_some(()));
+    }
+
+    /// Starts a server that has ended as a standby of `source`, with the data that it has: nothing is rewound.
+    pub fn restart_as_standby_of(&mut self, source: &Self) {
+        self.configure_standby(&format!("primary_conninfo = '{}'", source.conninfo()));
+        self.restart();
+    }
+
+    /// Starts a server that has ended so that it refuses every login with 57P03 until it is promoted.
+    pub fn restart_unready(&mut self) {
+        self.configure_standby("hot_standby = off");
+        self.launch();
+        let address = self.address();
+        self.process.wait_ready(Duration::from_secs(60), || connects(&address));
+    }
+
+    fn configure_standby(&self, setting: &str) {
+        let data = self.dir.path().join("data");
+        fs::write(data.join("postgresql.auto.conf"), setting).expect("the directory is ours");
+        fs::write(data.join("standby.signal"), "").expect("the directory is ours");
+    }
+
+    fn conninfo(&self) -> String {
+        format!("host=127.0.0.1 port={} user=demo password=demo", self.port)
+    }
+
     /// `127.0.0.1:port`.
     #[must_use]
     pub fn address(&self) -> String {
@@ -131,6 +191,21 @@ impl Postgres {
         run(&["psql", "-X", "-h", &dir, "-p", &port, "-U", "postgres", "-d", database, "-At", "-v", "ON_ERROR_STOP=1", "-c", sql])
     }
 
+    /// Ends it and waits for that: `INT` is a fast shutdown, which sends standbys the rest; `QUIT` an immediate one.
+    ///
+    /// # Panics
+    /// When it does not end.
+    pub fn shut_down(&mut self, signal: Signal) {
+        self.process.signal(signal);
+        assert!(self.process.wait_exit(Duration::from_secs(60)).is_some(), "postgres does not end");
+    }
+
+    /// Sends a signal to every process of the server: `STOP` freezes it, `CONT` thaws it.
+    pub fn signal_all(&self, signal: Signal) {
+        self.process.signal(signal);
+        self.backends().into_iter().for_each(|pid| signal_pid(pid, signal));
+    }
+
     /// kill -9 of every process of the server at once, as when its machine fails. Returns when all are gone.
     pub fn kill_all(&mut self) {
         self.process.signal(Signal::STOP); // it begins no more of them
@@ -141,10 +216,14 @@ impl Postgres {
 
     /// Starts the same server again after it was killed or stopped.
     pub fn restart(&mut self) {
+        self.launch();
+        self.wait_ready();
+    }
+
+    fn launch(&mut self) {
         self.process.kill();
         self.wait_backends_gone();
         self.process = Process::start("postgres", Some("postgres"), &self.argv, &self.dir.path().join("log"));
-        self.wait_ready();
     }
 
     /// What is left of a server holds its shared memory, and it does not start while any of it is.

@@ -16,4 +16,5 @@ mod operator;
 mod partitions;
 mod sessions;
 mod monitoring;
+mod pgsql;
 mod support;

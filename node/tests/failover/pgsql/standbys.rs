@@ -1,0 +1,97 @@
+//! Standbys that lag, belong elsewhere, or are promoted while their primary lives.
+
+use quorumsql_chaos::servers::Postgres;
+
+use super::{Lab, assert_unused, read_from_writer_too, sql};
+use crate::ledger::Ledger;
+use crate::support::run;
+
+const LOAD: &str = "LOAD PGSQL SERVERS TO RUNTIME";
+
+#[test]
+fn t019_t020_t098_t093_t092_standbys_of_a_living_primary() {
+    run(async {
+        let lab = Lab::start().await;
+        lab.cluster.set(&["monitor_replication_lag_interval = 500", "monitor_replication_lag_timeout = 2000"]).await;
+        lab.cluster.execute(&["UPDATE pgsql_servers SET max_replication_lag = 2", LOAD]).await;
+        t019_an_idle_primary_is_no_lag(&lab).await;
+        t020_paused_replay_excludes_a_standby(&lab).await;
+        t098_a_monitor_without_pg_monitor_works(&lab).await;
+        lab.cluster.execute(&["UPDATE pgsql_servers SET max_replication_lag = 0", LOAD]).await;
+        t093_a_standby_of_another_cluster_is_quarantined(&lab).await;
+        t092_a_standby_that_nobody_follows_is_quarantined(&lab).await;
+    });
+}
+
+async fn t019_an_idle_primary_is_no_lag(Lab { cluster, a, b, c }: &Lab) {
+    sql(a, "INSERT INTO notes VALUES ('the last one')");
+    b.catch_up(a);
+    b.wait_true("SELECT now() - pg_last_xact_replay_timestamp() > '3 s'");
+    cluster.wait_rounds("replication_lag", b.port, 1).await;
+    let log = format!("monitor.pgsql_server_replication_lag_log WHERE port = {}", b.port);
+    cluster.wait(&format!("SELECT repl_lag = 0 FROM {log} ORDER BY time_start_us DESC LIMIT 1"), "1").await;
+    cluster.wait_online(20, &[b.port, c.port]).await;
+}
+
+async fn t020_paused_replay_excludes_a_standby(Lab { cluster, b, c, .. }: &Lab) {
+    let version = cluster.role_version().await;
+    let ledger = Ledger::start(cluster);
+    sql(b, "SELECT pg_wal_replay_pause()");
+    cluster.wait_online(20, &[c.port]).await;
+    sql(b, "SELECT pg_wal_replay_resume()");
+    cluster.wait_online(20, &[b.port, c.port]).await;
+    ledger.finish().await;
+    assert_eq!(cluster.role_version().await, version, "lag is no role");
+}
+
+async fn t098_a_monitor_without_pg_monitor_works(lab: &Lab) {
+    let Lab { cluster, a, b, c } = lab;
+    sql(a, "REVOKE pg_monitor FROM monitor");
+    c.catch_up(a);
+    t019_an_idle_primary_is_no_lag(lab).await;
+    t020_paused_replay_excludes_a_standby(lab).await;
+    cluster.wait_writer(a.port).await;
+    sql(a, "GRANT pg_monitor TO monitor");
+    b.catch_up(a);
+    c.catch_up(a);
+}
+
+async fn t093_a_standby_of_another_cluster_is_quarantined(Lab { cluster, a, .. }: &Lab) {
+    let mut stranger = Postgres::start_unrelated();
+    stranger.process.stop();
+    stranger.restart_as_standby_of(a);
+    let port = stranger.port;
+    cluster.execute(&[&format!("INSERT INTO pgsql_servers (hostgroup_id, hostname, port) VALUES (20, '127.0.0.1', {port})"), LOAD]).await;
+    assert_unused(cluster, &stranger, a).await;
+    cluster.wait_role(port, "quarantined wrong_cluster").await;
+    cluster.wait_alert("wrong_cluster").await;
+    cluster.execute(&[&format!("DELETE FROM pgsql_servers WHERE port = {port}"), LOAD]).await;
+    stranger.kill_all();
+}
+
+async fn t092_a_standby_that_nobody_follows_is_quarantined(Lab { cluster, a, b, .. }: &Lab) {
+    b.promote();
+    cluster.wait_role(b.port, "quarantined two_writable").await;
+    cluster.wait_alert("split_brain_database").await;
+    assert_unused(cluster, b, a).await;
+}
+
+/// No manager promotes one standby and re-points the other in the same instant: the nodes see the first step alone.
+#[test]
+fn t092_a_standby_that_the_other_follows_becomes_the_writer() {
+    run(async {
+        let Lab { cluster, a, b, c } = &Lab::start().await;
+        read_from_writer_too(cluster).await;
+        // It must not receive what `b` never gets.
+        c.set("primary_conninfo", "");
+        c.wait_true("SELECT count(*) = 0 FROM pg_stat_wal_receiver");
+        b.catch_up(a);
+        b.promote();
+        cluster.wait_role(b.port, "quarantined two_writable").await;
+        c.follow(b);
+        cluster.wait_writer(b.port).await;
+        cluster.wait_role(a.port, "quarantined stale_timeline 1").await;
+        cluster.wait_alert("split_brain_database").await;
+        assert_unused(cluster, a, b).await;
+    });
+}
