@@ -70,8 +70,8 @@ async fn t148_the_decision_has_its_evidence(cluster: &Cluster, writer: u16) {
     let row = cluster.ask(&format!("SELECT * {opening}")).await;
     assert!(!row.contains("NULL") && row.contains("auto:"), "{row}");
     let evidence = cluster.ask(&format!("SELECT evidence {opening}")).await;
-    let observers = ["node1", "node2", "node3"].iter().filter(|name| evidence.contains(**name)).count();
-    assert!(observers >= 2 && evidence.contains("age_ms") && evidence.contains("\"timeline\":2"), "{evidence}");
+    let of_writer = evidence.split("\"observers\":").find(|entry| entry.contains("\"role\":\"writer\"")).expect("the writer's entry");
+    assert!(of_writer.matches("\"age_ms\":").count() >= 2 && of_writer.contains("\"timeline\":2"), "{evidence}");
 }
 
 async fn t091_the_old_primary_is_quarantined(Lab { cluster, a, b, .. }: &mut Lab) {
