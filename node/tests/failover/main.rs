@@ -7,14 +7,14 @@
 mod clients;
 mod flapping;
 mod galera;
-mod holders;
 mod group_replication;
+mod holders;
 mod ledger;
 mod loads;
 mod mariadb;
+mod monitoring;
 mod operator;
 mod partitions;
-mod sessions;
-mod monitoring;
 mod pgsql;
+mod sessions;
 mod support;
