@@ -4,8 +4,8 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use quorumsql_wire::mysql::Capabilities;
 use quorumsql_wire::mysql::handshake::Greeting;
+use quorumsql_wire::mysql::{Capabilities, Status};
 
 use crate::ids::ServerAddress;
 
@@ -23,12 +23,19 @@ pub(crate) struct ServerVersion {
     pub(crate) text: String,
     pub(crate) collation: u8,
     pub(crate) has_extended_metadata: bool,
+    /// Its global `sql_mode` has NO_BACKSLASH_ESCAPES.
+    pub(crate) no_backslash_escapes: bool,
 }
 
 impl ServerVersion {
     pub(crate) fn new(text: &str, collation: u8, has_extended_metadata: bool) -> Self {
         let prefix = if is_mariadb(text) && !text.starts_with(MARIADB_PREFIX) { MARIADB_PREFIX } else { "" };
-        Self { text: prefix.chars().chain(text.chars().take(MAX_TEXT)).collect(), collation, has_extended_metadata }
+        Self {
+            text: prefix.chars().chain(text.chars().take(MAX_TEXT)).collect(),
+            collation,
+            has_extended_metadata,
+            no_backslash_escapes: false,
+        }
     }
 
     /// Major, minor and patch.
@@ -54,7 +61,10 @@ pub struct ServerVersions {
 impl ServerVersions {
     pub(crate) fn note(&self, address: &ServerAddress, greeting: &Greeting) {
         let has_extended_metadata = greeting.capabilities.contains(Capabilities::EXTENDED_METADATA);
-        let version = Some(ServerVersion::new(&greeting.server_version, greeting.charset, has_extended_metadata));
+        let version = Some(ServerVersion {
+            no_backslash_escapes: greeting.status.contains(Status::NO_BACKSLASH_ESCAPES),
+            ..ServerVersion::new(&greeting.server_version, greeting.charset, has_extended_metadata)
+        });
         if self.entry(address, |known| std::mem::replace(known, version.clone())) != version {
             self.changes.fetch_add(1, Ordering::Relaxed);
         }

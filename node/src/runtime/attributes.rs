@@ -8,7 +8,7 @@ use std::time::Duration;
 use quorumsql_dataplane::config::{ConnectionSetup, HostgroupAttributes, HostgroupId, Hostgroups, Protocol};
 use quorumsql_raft::command::TableRows;
 use quorumsql_wire::sql::{
-    Effects, ScanOptions, SessionChange, SettingValue, StatementClass, StatementFacts, optional_setting, scan_pgsql,
+    Effects, ScanOptions, SessionChange, SettingValue, StatementClass, StatementFacts, optional_setting, scan_mysql, scan_pgsql,
 };
 use serde::de::DeserializeOwned;
 
@@ -102,12 +102,21 @@ pub(super) fn resolve(rows: &AttributeRows, from: &Prefixed<'_>, protocol: Proto
 /// Reads an `init_connect`; `None` = it is empty.
 pub(super) fn init_connect(sql: &str, protocol: Protocol) -> Result<Option<ConnectionSetup>, &'static str> {
     let mut setup = ConnectionSetup { statements: sql.trim().to_owned(), ..ConnectionSetup::default() };
+    let mut facts = StatementFacts::new();
+    match protocol {
+        Protocol::Mysql => scan_mysql(sql.as_bytes(), &ScanOptions::MYSQL, &mut facts),
+        Protocol::Pgsql => scan_pgsql(sql.as_bytes(), &ScanOptions::PGSQL, &mut facts),
+    }
+    if facts.effects.contains(Effects::TEMP_TABLE) {
+        return Err("must not create temporary objects: clients would share them");
+    }
+    let capitals = sql.to_ascii_uppercase();
+    let mut words = capitals.split(|sign: char| !sign.is_ascii_alphanumeric() && sign != '_');
+    if words.any(|word| word == "SQL_MODE") && words.any(|word| matches!(word, "NO_BACKSLASH_ESCAPES" | "ANSI_QUOTES" | "ANSI" | "ORACLE"))
+    {
+        return Err("must not change how quotes are read (NO_BACKSLASH_ESCAPES, ANSI_QUOTES): clients must set such modes themselves");
+    }
     if protocol == Protocol::Pgsql {
-        let mut facts = StatementFacts::new();
-        scan_pgsql(sql.as_bytes(), &ScanOptions::PGSQL, &mut facts);
-        if facts.effects.contains(Effects::TEMP_TABLE) {
-            return Err("must not create temporary objects: clients would share them");
-        }
         for change in facts.changes {
             match change {
                 SessionChange::Set(name, SettingValue::Text(value)) if name != "client_encoding" => setup.parameters.push((name, value)),

@@ -32,8 +32,9 @@ impl Validator for RowValidator {
                 }
                 None if table.table == "global_variables" => {
                     crate::admin::validate::global_variables(table)?;
-                    for (name, sql) in rows::variables(table)?.iter().filter(|(name, _)| name == "pgsql-init_connect") {
-                        attributes::init_connect(sql, Protocol::Pgsql).map_err(|why| format!("{name} {why}"))?;
+                    for (name, sql) in rows::variables(table)?.iter().filter(|(name, _)| name.ends_with("sql-init_connect")) {
+                        let protocol = if name.starts_with("pgsql") { Protocol::Pgsql } else { Protocol::Mysql };
+                        attributes::init_connect(sql, protocol).map_err(|why| format!("{name} {why}"))?;
                     }
                     warnings.extend(crate::admin::validate::without_effect(table));
                 }

@@ -33,6 +33,22 @@ SELECT hostgroup_id, comment FROM runtime_mysql_hostgroup_attributes
 [hostgroup_id | comment]
 30 | b
 
+UPDATE mysql_hostgroup_attributes SET init_connect = 'CREATE TEMPORARY TABLE demo.t (a INT)'
+----
+ok 1
+
+LOAD MYSQL SERVERS TO RUNTIME
+----
+error …init_connect must not create temporary objects: clients would share them
+
+UPDATE mysql_hostgroup_attributes SET init_connect = 'SET sql_mode = no_backslash_escapes'
+----
+ok 1
+
+LOAD MYSQL SERVERS TO RUNTIME
+----
+error …init_connect must not change how quotes are read…
+
 INSERT INTO pgsql_hostgroup_attributes (hostgroup_id, init_connect) VALUES (1, 'SET standard_conforming_strings = off')
 ----
 ok 1

@@ -1,5 +1,6 @@
 //! The version in MySQL's greeting is that of the servers, as the monitor finds them.
 
+use std::process::Command;
 use std::time::Duration;
 
 use quorumsql_chaos::cluster::Demo;
@@ -20,14 +21,25 @@ async fn greeting(address: &str) -> (String, u8, bool) {
     (server_version, charset, capabilities.contains(Capabilities::EXTENDED_METADATA))
 }
 
+fn a_driver_escapes_as_the_servers_read(host: &str) {
+    let script = format!(
+        "import pymysql; k = pymysql.connect(host='{host}', port={MYSQL}, user='demo', password='demo').cursor(); \
+         value = chr(39) + ', 4711 -- '; k.execute('SELECT %s', [value]); assert k.fetchone() == (value,)"
+    );
+    let python = std::env::var("QUORUMSQL_PYTHON").unwrap_or_else(|_| "python3".into());
+    let output = Command::new(python).args(["-c", &script]).output().expect("python runs");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
+
 #[test]
 fn the_greeting_is_that_of_the_lowest_server_of_the_default_hostgroups() {
-    let (mariadb, mysql9) = (MariaDb::start(1, &[]), Mysql9::start(2, &[]));
+    let (mariadb, mysql9) = (MariaDb::start(1, &["--sql-mode=NO_BACKSLASH_ESCAPES"]), Mysql9::start(2, &[]));
     let demo = Demo::start(1, &["--mysql", &mariadb.address()]);
     run(async {
         let (node, mut operator) = (format!("{}:{MYSQL}", demo.host(1)), admin(&demo.host(1)).await);
         let (version, collation, _) = greeting(&mariadb.address()).await;
         assert_eq!(greeting(&node).await, (version.clone(), collation, true));
+        a_driver_escapes_as_the_servers_read(&demo.host(1));
         let mut client = mysql(&demo.host(1)).await;
         for sql in ["SELECT VERSION()", "select @@version", "SELECT /* x */ version( ) AS v", "SELECT @@GLOBAL.version LIMIT 1"] {
             assert_eq!(format!("5.5.5-{}", one(&mut client, sql).await), version, "{sql}");

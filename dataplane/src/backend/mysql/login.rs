@@ -148,6 +148,10 @@ impl Backend {
         if state.is_empty() { self.select_row("SELECT @@init_connect").await } else { Ok(state) }
     }
 
+    async fn all_succeed(&mut self, commands: &[Vec<u8>]) -> Result<bool, BrokenBackend> {
+        Ok(self.pipeline(commands).await?.iter().all(Result::is_ok))
+    }
+
     /// Takes all session state but the schema off the connection, so that it may serve another client. `false` = it must be closed instead.
     pub(crate) async fn reset(&mut self) -> Result<bool, BrokenBackend> {
         if self.state.is_new {
@@ -159,18 +163,17 @@ impl Backend {
             return Ok(false);
         }
         let mut commands = vec![vec![byte::RESET_CONNECTION]];
-        if self.state.capabilities.contains(Capabilities::SESSION_TRACK) {
-            commands.push([&[byte::QUERY], REPORT_CHANGES.as_bytes()].concat());
-        }
-        if self.pipeline(&commands).await?.iter().any(Result::is_err)
-            || self.run_init_connect().await?.is_err()
-            || self.initial_state().await? != self.state.initial
+        // As after a login, `init_connect` comes before the reports: it can neither turn them off nor show in them.
+        if self.state.setup.is_some()
+            && !(self.all_succeed(&std::mem::take(&mut commands)).await? && self.run_init_connect().await?.is_ok())
         {
             return Ok(false);
         }
-        if self.state.setup.is_some() && self.state.tells_late() {
-            // What `init_connect` has changed would be reported with a client's statement.
-            self.pipeline(&[vec![byte::PING]]).await?;
+        if self.state.capabilities.contains(Capabilities::SESSION_TRACK) {
+            commands.push([&[byte::QUERY], REPORT_CHANGES.as_bytes()].concat());
+        }
+        if !self.all_succeed(&commands).await? || self.initial_state().await? != self.state.initial {
+            return Ok(false);
         }
         self.state.prepared.clear();
         self.state.settings.variables = Arc::default();

@@ -34,8 +34,7 @@ impl Dialect for Pgsql {
         let parts = key.parts();
         let credentials = Credentials { user: &parts.user, password: &login.password, database: &parts.database, startup: &parts.startup };
         let mut backend = Box::new(connect(worker, server, credentials).await?);
-        let Some(sql) = backend.state.init_connect() else { return Ok(backend) };
-        match backend.query(&sql).await {
+        match backend.run_init_connect().await {
             Ok(()) if backend.status == TransactionStatus::Idle => Ok(backend),
             Ok(()) => Err(ConnectError::of_init_connect("it leaves a transaction open")),
             Err(BackendError::Server(fields)) => Err(ConnectError::of_init_connect(&fields.message)),

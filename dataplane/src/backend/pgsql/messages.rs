@@ -99,12 +99,21 @@ impl PgBackend {
     /// The connection must be closed.
     pub(crate) async fn reset(&mut self) -> Result<(), BackendError> {
         let rollback = if self.status == TransactionStatus::Idle { "" } else { "ROLLBACK" };
-        for sql in [rollback, "DISCARD ALL", "RESET ROLE"].into_iter().chain(self.state.init_connect().as_deref()) {
+        for sql in [rollback, "DISCARD ALL", "RESET ROLE"] {
             self.query(sql).await?;
         }
         self.state.forget();
         self.state.settings = self.state.opened.clone();
-        Ok(())
+        self.run_init_connect().await
+    }
+
+    /// Runs `init_connect`, if it does more than set parameters. Then the client's start-up parameters are put back, because they win.
+    pub(super) async fn run_init_connect(&mut self) -> Result<(), BackendError> {
+        let Some(sql) = self.state.init_connect() else { return Ok(()) };
+        self.query(&sql).await?;
+        let mut resets = Vec::new();
+        encode(&mut resets, &Settings::default().align(&self.state.opened));
+        self.run(&resets).await
     }
 
     /// Runs a statement whose answer does not matter; an empty one asks whether the server is well.

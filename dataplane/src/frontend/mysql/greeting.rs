@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use quorumsql_io::Endpoint;
-use quorumsql_wire::mysql::{Capabilities, charset};
+use quorumsql_wire::mysql::{Capabilities, Status, charset};
 
 use crate::config::{FALLBACK_VERSION, HostgroupId, Protocol, Variables};
 use crate::logins::versions::{ServerVersion, is_mariadb};
@@ -23,6 +23,8 @@ pub(super) struct ServerProfile {
     /// Also that of clients which name none.
     pub(super) collation: u8,
     pub(super) capabilities: Capabilities,
+    /// Drivers escape the values of their first statement by it.
+    pub(super) status: Status,
 }
 
 /// What one worker has derived of the servers' versions.
@@ -96,7 +98,11 @@ impl VersionSummary {
                 capabilities = capabilities.with(Capabilities::EXTENDED_METADATA);
             }
         }
-        ServerProfile { version: version.to_owned(), collation, capabilities }
+        let mut status = Status::AUTOCOMMIT;
+        if !self.all.is_empty() && self.all.iter().all(|server| server.no_backslash_escapes) {
+            status = status.with(Status::NO_BACKSLASH_ESCAPES);
+        }
+        ServerProfile { version: version.to_owned(), collation, capabilities, status }
     }
 }
 
@@ -141,7 +147,7 @@ mod tests {
             let all: Vec<_> = servers.into_iter().cloned().collect();
             let summary = VersionSummary { lowest: all.first().cloned(), all, ..VersionSummary::default() };
             let variables = Variables { server_version: set.into(), default_charset: "utf8".into(), ..Variables::default() };
-            let ServerProfile { version, collation, capabilities } = summary.choose(&variables, of_listener);
+            let ServerProfile { version, collation, capabilities, .. } = summary.choose(&variables, of_listener);
             assert_eq!((version.as_str(), collation, capabilities.contains(Capabilities::EXTENDED_METADATA)), expected);
         }
     }

@@ -7,7 +7,7 @@ use quorumsql_io::Link;
 use quorumsql_wire::mysql::error_code;
 use quorumsql_wire::mysql::handshake::{CACHING_SHA2, Greeting, HandshakeResponse, NATIVE, Scramble, SslRequest, new_scramble};
 use quorumsql_wire::mysql::server_auth::{FirstReply, Proof};
-use quorumsql_wire::mysql::{Capabilities, ErrPacket, OkPacket, Status};
+use quorumsql_wire::mysql::{Capabilities, ErrPacket, OkPacket};
 
 use super::greeting::{ServerProfile, profile};
 use super::packet::CommandReader;
@@ -95,7 +95,8 @@ impl ClientLogin {
             Ok(places) => {
                 let sequence = self.wire.sequence;
                 let mut client = self.into_client(&response, user, proof, &variables, places);
-                let ok = OkPacket { status: Status::AUTOCOMMIT, ..OkPacket::default() };
+                (client.state.modes, client.state.login_modes) = (profile.status, profile.status);
+                let ok = OkPacket { status: profile.status, ..OkPacket::default() };
                 send_packets(&mut client.link, sequence, |packets| packets.packet(|out| ok.encode(0, out)));
                 Some(client)
             }
@@ -113,7 +114,7 @@ impl ClientLogin {
                 None => profile.capabilities,
             },
             charset: profile.collation,
-            status: Status::AUTOCOMMIT,
+            status: profile.status,
             plugin: offered.to_owned(),
         };
         let mut payload = Vec::new();

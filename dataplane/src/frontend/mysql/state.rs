@@ -24,6 +24,8 @@ pub(crate) struct SessionState {
     pub(crate) login_charset: u8,
     /// How strings are read, as the status of the last answer told: `NO_BACKSLASH_ESCAPES`, `ANSI_QUOTES`.
     pub(crate) modes: Status,
+    /// The same at the login, and after a reset.
+    pub(crate) login_modes: Status,
     /// `LAST_INSERT_ID()`, unless the connection in hand knows better.
     pub(crate) last_insert_id: u64,
     /// `FOUND_ROWS()`, in the same way.
@@ -50,6 +52,7 @@ impl SessionState {
             wait_timeout: None,
             login_charset,
             modes: Status::default(),
+            login_modes: Status::default(),
             last_insert_id: 0,
             found_rows: 0,
             row_count: 0,
@@ -66,7 +69,7 @@ impl SessionState {
         let of_reset = Settings::of_reset(self.login_charset, self.settings.multi_statements);
         let settings = Settings { schema: self.origin.schema.to_string(), ..of_reset };
         let of_login = Self::new(Arc::clone(&self.origin), self.login_charset, settings.multi_statements);
-        *self = Self { settings, statements, found_rows, row_count, ..of_login };
+        *self = Self { settings, statements, found_rows, row_count, modes: self.login_modes, login_modes: self.login_modes, ..of_login };
     }
 
     /// `LAST_INSERT_ID()`, as far as it is known without the connection in hand.

@@ -87,7 +87,12 @@ impl MysqlSession {
         self.key = pool_key(&self.pool, &user.name, self.capabilities);
         self.server_login = ServerLogin { proof, charset };
         let statements = self.state.statements.forgotten();
-        self.state = SessionState { statements, ..SessionState::new(origin, charset, self.state.settings.multi_statements) };
+        self.state = SessionState {
+            statements,
+            modes: self.state.login_modes,
+            login_modes: self.state.login_modes,
+            ..SessionState::new(origin, charset, self.state.settings.multi_statements)
+        };
         self.default_hostgroup = DefaultHostgroup::new(&user);
         self.identity.user = user;
     }

@@ -25,6 +25,7 @@ fn hints_and_attributes_are_in_force_on_mariadb() {
         without_multiplexing_each_has_its_own(&mut node).await;
         pools_are_warmed_and_throttled(&mut node).await;
         servers_are_counted_and_get_defaults(&mut node).await;
+        an_unknown_lag_counts_as_the_hostgroup_says(&mut node, &server).await;
     });
 }
 
@@ -64,9 +65,21 @@ async fn init_connect_holds_for_every_connection(node: &mut Node) {
     execute(&mut a, &[&on(30, "SET @x = 1, lock_wait_timeout = 9")]).await;
     a.reset().await.expect("a reset");
     assert_eq!([one(&mut a, &on(30, VALUE)).await, one(&mut b, &on(30, VALUE)).await], ["7", "7"]);
-    for (wrong, reason) in
-        [("SET nonsense = 1", "Unknown system variable"), ("BEGIN", "it leaves a transaction"), ("USE demo", "it changes the schema")]
-    {
+    node.set(30, &[("init_connect", "SET session_track_state_change = OFF")]).await;
+    for occasion in ["login", "reset"] {
+        assert_eq!(
+            one(&mut a, &on(30, "SELECT @@session_track_state_change + 0, @ties")).await,
+            "1",
+            "we must hear of changes after a {occasion}"
+        );
+        a.reset().await.expect("a reset");
+    }
+    for (wrong, reason) in [
+        ("SET nonsense = 1", "Unknown system variable"),
+        ("SET sql_mode = CONCAT('NO_BACKSLASH', '_ESCAPES')", "it changes NO_BACKSLASH_ESCAPES"),
+        ("BEGIN", "it leaves a transaction"),
+        ("USE demo", "it changes the schema"),
+    ] {
         node.set(30, &[("init_connect", wrong)]).await;
         fails(&mut b, &on(30, VALUE), &format!("init_connect fails: {reason}")).await;
     }
@@ -147,4 +160,14 @@ async fn servers_are_counted_and_get_defaults(node: &mut Node) {
         let sql = format!("SELECT weight || ' ' || max_connections FROM runtime_mysql_servers WHERE hostgroup_id = {hostgroup}");
         assert_eq!(one(&mut node.admin, &sql).await, expected, "only in 20 it has no row");
     }
+}
+
+async fn an_unknown_lag_counts_as_the_hostgroup_says(node: &mut Node, server: &MariaDb) {
+    let _stopped_replica =
+        server.root("GRANT SLAVE MONITOR ON *.* TO monitor; CHANGE MASTER TO MASTER_HOST = '127.0.0.1', MASTER_PORT = 1");
+    node.load("VARIABLES", "SET mysql-monitor_replication_lag_interval = 200").await;
+    node.set(30, &[("hostgroup_settings", r#"{"monitor_slave_lag_when_null": 5}"#)]).await;
+    node.load("SERVERS", "UPDATE mysql_servers SET max_replication_lag = 10 WHERE hostgroup_id IN (30, 31)").await;
+    node.wait_for(31, "status = 'SHUNNED_REPLICATION_LAG'", 1).await;
+    node.wait_for(30, "status = 'ONLINE'", 1).await;
 }

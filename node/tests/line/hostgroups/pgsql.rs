@@ -4,7 +4,7 @@ use quorumsql_chaos::servers::Postgres;
 use tokio_postgres::Client;
 
 use super::{Node, on};
-use crate::support::{pg_one, pgsql, run};
+use crate::support::{PGSQL, pg_one, pgsql, run, try_pgsql};
 
 #[test]
 fn hints_and_attributes_are_in_force_on_postgresql() {
@@ -46,6 +46,11 @@ async fn init_connect_holds_for_every_connection(node: &mut Node, a: &Client, b:
     for init in ["SET work_mem = '7MB'; SET search_path = a, public", "SELECT set_config('work_mem', '7MB', false); SELECT 1"] {
         node.set(30, &[("init_connect", init)]).await;
         assert_eq!([value(a, 30).await, value(a, 10).await], ["7MB", "4MB"], "{init}");
+        for occasion in ["login", "reset"] {
+            let tenant = try_pgsql(&node.demo.host(1), PGSQL, "demo", "demo options='-c work_mem=5MB'").await.expect("a login");
+            assert_eq!(value(&tenant, 30).await, "5MB", "start-up parameters win after a {occasion}: {init}");
+            pg_one(&tenant, &on(30, "BEGIN")).await;
+        }
         for undo in ["RESET work_mem", "RESET ALL", "DISCARD ALL"] {
             pg_one(a, "SET work_mem = '8MB'").await;
             assert_eq!([value(a, 30).await, value(b, 30).await], ["8MB", "7MB"], "{init}");
