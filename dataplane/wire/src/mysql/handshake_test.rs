@@ -59,7 +59,7 @@ fn a_response_with_everything() {
 #[test]
 fn an_authentication_reply_may_not_reach_beyond_its_packet() {
     let mut out = Vec::new();
-    out.u32((Capabilities::PROTOCOL_41 | Capabilities::SECURE_CONNECTION).0);
+    out.u32((Capabilities::PROTOCOL_41 | Capabilities::SECURE_CONNECTION).0 as u32);
     out.u32(0);
     out.u8(33);
     out.bytes(&[0; 23]);
@@ -72,7 +72,7 @@ fn an_authentication_reply_may_not_reach_beyond_its_packet() {
 #[test]
 fn old_clients_are_refused_and_tls_requests_recognised() {
     let mut out = Vec::new();
-    out.u32(Capabilities::SSL.0);
+    out.u32(Capabilities::SSL.0 as u32);
     out.bytes(&[0; 28]);
     assert!(HandshakeResponse::decode(&out).is_err());
     assert!(SslRequest::decode(&out).is_some());
