@@ -24,10 +24,10 @@ struct Names {
     refresh: Duration,
     /// For how long addresses are used while lookups fail; zero = there is no cache.
     ttl: Duration,
-    entries: HashMap<ServerAddress, Entry>,
+    entries: HashMap<ServerAddress, CachedName>,
 }
 
-struct Entry {
+struct CachedName {
     addresses: Vec<SocketAddr>,
     resolved: Instant,
     /// When the last lookup began.
@@ -79,7 +79,10 @@ impl NameCache {
             }
         };
         let keep = |found: &Vec<SocketAddr>| {
-            self.0.lock().entries.insert(server.clone(), Entry { addresses: found.clone(), resolved: now, asked: now, in_doubt: false });
+            self.0
+                .lock()
+                .entries
+                .insert(server.clone(), CachedName { addresses: found.clone(), resolved: now, asked: now, in_doubt: false });
         };
         lookup.await.inspect(keep).or_else(|error| old.ok_or(error))
     }

@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 use futures::FutureExt as _;
 
 use super::decide::{Action, Alert};
-use super::entry::{Author, Change};
+use super::entry::{Author, DomainChange};
 use super::holder::{HeldDomain, Holder};
 use super::timers::Timers;
 use super::turn::CommitError;
-use super::view::View;
+use super::view::DomainView;
 use crate::topology::DomainId;
 
 /// Changes that touch no writer and no quarantine make one entry in this time (monitoring-and-failover.md E9).
@@ -47,7 +47,7 @@ pub(super) async fn run(holder: Arc<Holder>, id: DomainId, held: Arc<HeldDomain>
 
 impl Steps {
     /// Commits one entry at most, which wakes the task again. Returns the view if an opening has to wait for route leases.
-    async fn step(&mut self, holder: &Holder, id: DomainId) -> Result<Option<View>, CommitError> {
+    async fn step(&mut self, holder: &Holder, id: DomainId) -> Result<Option<DomainView>, CommitError> {
         let mut turn = holder.turn(id).await?;
         let view = turn.view();
         let now = view.survey.at;
@@ -66,12 +66,12 @@ impl Steps {
             }
             self.placed_at = Some(now);
         }
-        let change = Change::Roles(decision, Box::new(turn.view().plan.clone()));
+        let change = DomainChange::Roles(decision, Box::new(turn.view().plan.clone()));
         turn.commit(change, &Author::Holder).await.map(|_| None)
     }
 
     /// One line when an alert begins and one when it ends.
-    fn log_alerts(&mut self, view: &View) {
+    fn log_alerts(&mut self, view: &DomainView) {
         let lacks = |alerts: &[Alert], one: &Alert| !alerts.iter().any(|alert| alert.kind == one.kind && alert.server == one.server);
         let domain = view.domain.id;
         for Alert { kind, server, text } in view.alerts.iter().filter(|alert| lacks(&self.alerts, alert)) {

@@ -35,13 +35,13 @@ impl Bursts {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::failover::message::Server;
+    use crate::failover::message::ReportedServer;
 
     #[test]
     fn t023_a_change_starts_a_burst_at_once_and_at_most_five_a_second() {
         let (mut bursts, start, burst_min) = (Bursts::default(), Instant::now(), Duration::from_millis(200));
         let at = |ms| start + Duration::from_millis(ms);
-        let [flapping, other] = [1, 2].map(|port| Server::Mysql("db".into(), port).id());
+        let [flapping, other] = [1, 2].map(|port| ReportedServer::Mysql("db".into(), port).id());
         let sent = (0..1000).filter(|ms| {
             bursts.request([flapping.clone()]);
             !bursts.take_due(burst_min, at(*ms)).0.is_empty()

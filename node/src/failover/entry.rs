@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
 use super::decide::{Candidate, Decision, Plan};
-use super::view::View;
+use super::view::DomainView;
 use crate::topology::{Assignment, DomainId};
 
 /// Evidence beyond this is replaced by its digest.
@@ -16,7 +16,7 @@ const MAX_EVIDENCE_BYTES: usize = 16 << 10;
 
 /// What one entry does to a domain.
 #[derive(Clone, Debug)]
-pub(crate) enum Change {
+pub(crate) enum DomainChange {
     /// A decision and the plan that explains it.
     Roles(Decision, Box<Plan>),
     Freeze {
@@ -56,16 +56,16 @@ pub(super) fn decision_id(domain: DomainId, request: &str) -> String {
 }
 
 /// The entry for `change` on the state of `view`, without id and times.
-pub(super) fn entry(view: &View, change: Change, author: &Author) -> pb::Decision {
+pub(super) fn entry(view: &DomainView, change: DomainChange, author: &Author) -> pb::Decision {
     let by_operator = matches!(author, Author::Operator { .. });
     let (reason, mut evidence) = match &change {
-        Change::Roles(decision, plan) => (decision.reason.as_str(), evidence(view, plan)),
+        DomainChange::Roles(decision, plan) => (decision.reason.as_str(), evidence(view, plan)),
         _ => (if by_operator { "operator" } else { "expired" }, json!({})),
     };
     if let Author::Operator { evidence: request, .. } = author {
         evidence["request"] = request.clone();
     }
-    if let Change::Downtime { server, .. } | Change::EndDowntime(server) = &change {
+    if let DomainChange::Downtime { server, .. } | DomainChange::EndDowntime(server) = &change {
         evidence["server"] = server.to_string().into();
     }
     let (action, effect) = effect(change);
@@ -88,18 +88,18 @@ pub(super) fn ms(duration: Duration) -> u32 {
     u32::try_from(duration.as_millis()).unwrap_or(u32::MAX)
 }
 
-fn effect(change: Change) -> (&'static str, Effect) {
+fn effect(change: DomainChange) -> (&'static str, Effect) {
     match change {
-        Change::Roles(decision, _) => (decision.action.as_str(), Effect::Roles(role_change(decision))),
-        Change::Freeze { reason, duration_s } => ("freeze", Effect::Freeze(pb::Freeze { reason, duration_s })),
-        Change::Unfreeze => ("unfreeze", Effect::Unfreeze(pb::Unfreeze {})),
-        Change::Acknowledge => ("acknowledge", Effect::ResetOpenings(pb::ResetOpenings {})),
-        Change::EndWindow => ("end_window", Effect::ResetOpenings(pb::ResetOpenings {})),
-        Change::Downtime { server: address, duration_s, reason } => {
+        DomainChange::Roles(decision, _) => (decision.action.as_str(), Effect::Roles(role_change(decision))),
+        DomainChange::Freeze { reason, duration_s } => ("freeze", Effect::Freeze(pb::Freeze { reason, duration_s })),
+        DomainChange::Unfreeze => ("unfreeze", Effect::Unfreeze(pb::Unfreeze {})),
+        DomainChange::Acknowledge => ("acknowledge", Effect::ResetOpenings(pb::ResetOpenings {})),
+        DomainChange::EndWindow => ("end_window", Effect::ResetOpenings(pb::ResetOpenings {})),
+        DomainChange::Downtime { server: address, duration_s, reason } => {
             let pb::Server { hostname, port } = server(&address);
             ("downtime", Effect::Downtime(pb::Downtime { hostname, port, duration_s, reason }))
         }
-        Change::EndDowntime(address) => ("end_downtime", Effect::EndDowntime(server(&address))),
+        DomainChange::EndDowntime(address) => ("end_downtime", Effect::EndDowntime(server(&address))),
     }
 }
 
@@ -128,7 +128,7 @@ fn server(address: &ServerAddress) -> pb::Server {
 }
 
 /// What every observer saw of every member, and why each was or was not chosen. Servers whose role changes come first.
-fn evidence(view: &View, plan: &Plan) -> Value {
+fn evidence(view: &DomainView, plan: &Plan) -> Value {
     let server = |candidate: &Candidate| {
         let observers = view.survey.servers.get(&candidate.server).into_iter().flatten().map(
             |(node, seen)| json!({ "node": node, "vote": seen.vote, "age_ms": seen.age_ms, "facts": seen.facts, "error": seen.error }),

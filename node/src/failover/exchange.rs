@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::holder::Holder;
 use super::local::LocalNode;
-use super::message::{Answer, Call};
+use super::message::{PeerAnswer, PeerCall};
 use super::{command, reply};
 
 /// Makes calls and answers them.
@@ -36,7 +36,7 @@ impl Exchange {
     }
 
     /// `None` = no answer in time. What the called node has begun is completed all the same.
-    pub(super) async fn call(self: &Arc<Self>, to: u64, call: Call, timeout: Duration) -> Option<Answer> {
+    pub(super) async fn call(self: &Arc<Self>, to: u64, call: PeerCall, timeout: Duration) -> Option<PeerAnswer> {
         if to == self.node.id {
             return tokio::time::timeout(timeout, tokio::spawn(self.clone().answer(to, call))).await.ok()?.ok();
         }
@@ -45,32 +45,32 @@ impl Exchange {
     }
 
     /// As [`Self::call`], to the leader. The wait ends when another one is elected.
-    pub(super) async fn call_holder(self: &Arc<Self>, call: Call, timeout: Duration) -> Option<Answer> {
+    pub(super) async fn call_holder(self: &Arc<Self>, call: PeerCall, timeout: Duration) -> Option<PeerAnswer> {
         let mut leadership = self.node.consensus.leadership();
-        let Some(leader) = leadership.borrow().leader else { return Some(Answer::NotHolder) };
+        let Some(leader) = leadership.borrow().leader else { return Some(PeerAnswer::NotHolder) };
         tokio::select! {
             answer = self.call(leader, call, timeout) => answer,
             _ = leadership.wait_for(|now| now.leader != Some(leader)) => None,
         }
     }
 
-    async fn answer(self: Arc<Self>, from: u64, call: Call) -> Answer {
+    async fn answer(self: Arc<Self>, from: u64, call: PeerCall) -> PeerAnswer {
         match (call, self.holder.load_full()) {
-            (Call::Probe(servers), _) => {
+            (PeerCall::Probe(servers), _) => {
                 servers.iter().for_each(|server| self.node.monitor.probe_now(&server.id()));
-                Answer::Noted
+                PeerAnswer::Noted
             }
-            (Call::Report(report), Some(holder)) => holder.on_report(from, report),
-            (Call::Command(request), Some(holder))
+            (PeerCall::Report(report), Some(holder)) => holder.on_report(from, report),
+            (PeerCall::Command(request), Some(holder))
                 if self.node.catch_up().await && self.node.consensus.confirmed_leader(holder.term).is_some() =>
             {
                 match reply::carry_out(&holder, *request).await {
                     // Leadership was lost meanwhile: the caller asks again.
-                    Err(command::CommandError::Unavailable(_)) => Answer::NotHolder,
-                    reply => Answer::Reply { reply: Box::new(reply), index: self.node.applied_index() },
+                    Err(command::CommandError::Unavailable(_)) => PeerAnswer::NotHolder,
+                    reply => PeerAnswer::Reply { reply: Box::new(reply), index: self.node.applied_index() },
                 }
             }
-            (Call::Report(_) | Call::Command(_), _) => Answer::NotHolder,
+            (PeerCall::Report(_) | PeerCall::Command(_), _) => PeerAnswer::NotHolder,
         }
     }
 }

@@ -8,12 +8,12 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use super::bursts::Bursts;
-use super::decide::{Memory, decide};
+use super::decide::{RoundMemory, decide};
 use super::lease::Grants;
 use super::local::LocalNode;
-use super::message::{Answer, News, Report};
+use super::message::{News, PeerAnswer, Report};
 use super::reports::Reports;
-use super::view::View;
+use super::view::DomainView;
 use crate::runtime::Effective;
 use crate::topology::{DomainId, ServerId};
 
@@ -35,17 +35,17 @@ pub(crate) struct Holder {
 pub(super) struct HeldDomain {
     pub(super) token: u64,
     /// Taken by whoever decides.
-    pub(super) turn: Arc<tokio::sync::Mutex<Progress>>,
+    pub(super) turn: Arc<tokio::sync::Mutex<ProposalProgress>>,
     /// There is something new to decide on.
     pub(super) wake: Notify,
-    pub(super) memory: Mutex<Memory>,
+    pub(super) memory: Mutex<RoundMemory>,
     /// When the first and the latest change of the present incident were reported.
     pub(super) incident: Mutex<Option<(Instant, Instant)>>,
 }
 
 /// What one turn leaves for the next.
 #[derive(Default)]
-pub(super) struct Progress {
+pub(super) struct ProposalProgress {
     /// Proposals so far.
     pub(super) proposals: u64,
     /// The last proposal may have changed the state without this node showing it yet.
@@ -74,7 +74,7 @@ impl Holder {
     }
 
     /// A domain as it is now; `None` = there is no such domain. It changes nothing and never waits.
-    pub(crate) fn view(&self, id: DomainId) -> Option<View> {
+    pub(crate) fn view(&self, id: DomainId) -> Option<DomainView> {
         let (effective, now) = (self.effective(), Instant::now());
         let domain = effective.committed.domains.iter().find(|domain| domain.id == id)?;
         let (state, record) = (
@@ -88,22 +88,22 @@ impl Holder {
         let mut memory = self.domains.borrow().get(&id).map(|held| held.memory.lock().clone()).unwrap_or_default();
         let plan = decide(domain, &state, &survey, &mut memory);
         let alerts = [plan.alerts.clone(), self.reports.borrow().stalls(domain)].concat();
-        Some(View { domain: domain.clone(), state, record, survey, memory, plan, alerts })
+        Some(DomainView { domain: domain.clone(), state, record, survey, memory, plan, alerts })
     }
 
     /// Takes a node's observations and answers its request for a lease.
-    pub(super) fn on_report(&self, node: u64, report: Report) -> Answer {
+    pub(super) fn on_report(&self, node: u64, report: Report) -> PeerAnswer {
         let (now, in_force) = (Instant::now(), report.in_force);
         let at_least = |least| report.observations.iter().filter(move |(_, news, _)| *news >= least).map(|(server, ..)| server.id());
         let (probed, changed) = (at_least(News::Probed).collect(), at_least(News::Changed).collect());
         self.reports.send_modify(|reports| reports.on_report(node, report, now));
         self.on_news(&probed, &changed, now);
 
-        let Some(confirmed_ago) = self.node.consensus.confirmed_leader(self.term) else { return Answer::Noted };
+        let Some(confirmed_ago) = self.node.consensus.confirmed_leader(self.term) else { return PeerAnswer::Noted };
         let mut renewed = false;
         // The index is read under the lock of the grants: whoever has seen a close and then reads them misses no lease from before it.
         self.grants.send_modify(|grants| renewed = grants.renew(node, in_force, self.node.applied_index(), Instant::now()));
-        if renewed { Answer::Lease { confirmed_ago } } else { Answer::Noted }
+        if renewed { PeerAnswer::Lease { confirmed_ago } } else { PeerAnswer::Noted }
     }
 
     fn on_news(&self, probed: &HashSet<ServerId>, changed: &HashSet<ServerId>, now: Instant) {
@@ -127,7 +127,7 @@ impl Holder {
     }
 
     /// Returns when every node routes without the writer that was closed last, or has lost its lease (E7.3).
-    pub(super) async fn fence_passed(&self, view: &View) {
+    pub(super) async fn fence_passed(&self, view: &DomainView) {
         let mut grants = self.grants.subscribe();
         while let Some(end) = self.outstanding_lease(view) {
             drop(tokio::time::timeout_at(end.into(), grants.changed()).await);
@@ -135,7 +135,7 @@ impl Holder {
     }
 
     /// Until when some node may write to the writer that was closed last.
-    pub(super) fn outstanding_lease(&self, view: &View) -> Option<Instant> {
+    pub(super) fn outstanding_lease(&self, view: &DomainView) -> Option<Instant> {
         self.grants.borrow().outstanding(view.record.closed_index, view.domain.policy.route_lease, Instant::now())
     }
 }

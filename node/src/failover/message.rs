@@ -12,18 +12,18 @@ use crate::topology::{Observation, ServerId};
 
 /// A request of one member to another.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) enum Call {
+pub(super) enum PeerCall {
     /// To the holder.
     Report(Report),
     /// From the holder: a burst.
-    Probe(Vec<Server>),
+    Probe(Vec<ReportedServer>),
     /// To the holder.
     Command(Box<command::Request>),
 }
 
-/// The answer to a [`Call`].
+/// The answer to a [`PeerCall`].
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Answer {
+pub(super) enum PeerAnswer {
     /// The call was taken. For a report: no lease is granted.
     Noted,
     /// The report was taken and the route lease is renewed. A quorum confirmed the holder this long ago.
@@ -41,7 +41,7 @@ pub(super) struct Report {
     pub(super) in_force: u64,
     /// `observations` and `stalls` are all that the node has; otherwise `observations` updates the earlier ones.
     pub(super) complete: bool,
-    pub(super) observations: Vec<(Server, News, Observation)>,
+    pub(super) observations: Vec<(ReportedServer, News, Observation)>,
     pub(super) stalls: Vec<Stall>,
 }
 
@@ -60,7 +60,7 @@ pub(super) enum News {
 /// A writer that does not answer this node's writes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Stall {
-    pub(super) server: Server,
+    pub(super) server: ReportedServer,
     /// The name of the alert.
     pub(super) cause: String,
     pub(super) text: String,
@@ -68,12 +68,12 @@ pub(super) struct Stall {
 
 /// A [`ServerId`] in a message.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) enum Server {
+pub(super) enum ReportedServer {
     Mysql(String, u16),
     Pgsql(String, u16),
 }
 
-impl From<&ServerId> for Server {
+impl From<&ServerId> for ReportedServer {
     fn from((protocol, address): &ServerId) -> Self {
         match protocol {
             Protocol::Mysql => Self::Mysql(address.host.to_string(), address.port),
@@ -82,7 +82,7 @@ impl From<&ServerId> for Server {
     }
 }
 
-impl Server {
+impl ReportedServer {
     pub(super) fn id(&self) -> ServerId {
         let (protocol, host, port) = match self {
             Self::Mysql(host, port) => (Protocol::Mysql, host, port),

@@ -38,7 +38,7 @@ use tokio::task::JoinSet;
 use self::exchange::Exchange;
 use self::holder::Holder;
 use self::local::{LocalNode, RETRY};
-use self::message::{Answer, Call};
+use self::message::{PeerAnswer, PeerCall};
 use self::reporter::Reporter;
 use crate::monitor::Monitor;
 use crate::runtime::Runtime;
@@ -78,8 +78,8 @@ impl Failover {
             let Some(left) = timeout.checked_sub(started.elapsed()) else {
                 break format!("the holder of the failover locks did not answer within {} ms", timeout.as_millis());
             };
-            match self.exchange.call_holder(Call::Command(Box::new(request.clone())), left).await {
-                Some(Answer::Reply { reply, index }) => {
+            match self.exchange.call_holder(PeerCall::Command(Box::new(request.clone())), left).await {
+                Some(PeerAnswer::Reply { reply, index }) => {
                     node.in_force(index).await;
                     return Ok(*reply);
                 }

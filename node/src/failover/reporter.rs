@@ -15,7 +15,7 @@ use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 use super::exchange::Exchange;
 use super::lease::{self, Renewal};
 use super::local::{PATIENCE, RETRY};
-use super::message::{Answer, Call, News, Report, Server, Stall};
+use super::message::{News, PeerAnswer, PeerCall, Report, ReportedServer, Stall};
 use crate::monitor;
 use crate::runtime::Effective;
 use crate::topology::{Domain, DomainId, MinorityPolicy, ServerId};
@@ -97,14 +97,14 @@ impl Reporter {
         let interval = effective.committed.variables.failover().observation_interval;
         let (started, sent) = (Instant::now(), BootTime::now());
         let complete = started >= self.complete_at;
-        let answer = self.exchange.call_holder(Call::Report(self.compose(effective, complete)), PATIENCE).await;
-        if matches!(answer, Some(Answer::Lease { .. } | Answer::Noted)) {
+        let answer = self.exchange.call_holder(PeerCall::Report(self.compose(effective, complete)), PATIENCE).await;
+        if matches!(answer, Some(PeerAnswer::Lease { .. } | PeerAnswer::Noted)) {
             self.news.clear();
             if complete {
                 self.complete_at = started + interval;
             }
         }
-        let pause = if let Some(Answer::Lease { confirmed_ago }) = answer {
+        let pause = if let Some(PeerAnswer::Lease { confirmed_ago }) = answer {
             (self.renewal, self.back_off) = (Some(Renewal { sent, confirmed_ago }), RETRY);
             self.complete_at.saturating_duration_since(Instant::now())
         } else {
@@ -121,7 +121,7 @@ impl Reporter {
     fn compose(&self, effective: &Effective, complete: bool) -> Report {
         let observed = |server: &ServerId| {
             Some((
-                Server::from(server),
+                ReportedServer::from(server),
                 self.news.get(server).copied().unwrap_or_default(),
                 self.exchange.node.monitor.observation(server)?,
             ))
@@ -134,7 +134,7 @@ impl Reporter {
         let stalls = self.dataplane.write_stalls(effective.committed.variables.failover().write_stall).into_iter().map(|stall| Stall {
             text: stall.to_string(),
             cause: stall.cause.as_str().into(),
-            server: Server::from(&(stall.protocol, stall.address)),
+            server: ReportedServer::from(&(stall.protocol, stall.address)),
         });
         Report { in_force, complete, observations: members.filter_map(|server| observed(&server)).collect(), stalls: stalls.collect() }
     }

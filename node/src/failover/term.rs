@@ -17,7 +17,7 @@ use super::exchange::Exchange;
 use super::holder::{HeldDomain, Holder};
 use super::lease::Grants;
 use super::local::{PATIENCE, RETRY};
-use super::message::{Call, Server};
+use super::message::{PeerCall, ReportedServer};
 
 /// How long a new holder waits for the first report of every voter. Without it a writer that one node still reaches would count as
 /// down until that node's report comes.
@@ -105,7 +105,7 @@ async fn send_bursts(exchange: &Arc<Exchange>, holder: &Holder) {
         });
         if !due.is_empty() {
             for member in holder.node.consensus.leadership().borrow().members.iter().copied() {
-                let (exchange, call) = (exchange.clone(), Call::Probe(due.iter().map(Server::from).collect()));
+                let (exchange, call) = (exchange.clone(), PeerCall::Probe(due.iter().map(ReportedServer::from).collect()));
                 tokio::spawn(async move { exchange.call(member, call, PATIENCE).await });
             }
         }

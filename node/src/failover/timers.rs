@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use quorumsql_dataplane::config::ServerAddress;
 use quorumsql_raft::failover::{DomainRecord, Pause};
 
-use super::entry::Change;
+use super::entry::DomainChange;
 
 /// When the holder first saw each timer of one domain.
 #[derive(Debug, Default)]
@@ -23,13 +23,13 @@ enum Timer {
 
 impl Timers {
     /// Follows `record`, and returns the change that ends one thing whose time is over.
-    pub(super) fn expired(&mut self, record: &DomainRecord, window: Duration, now: Instant) -> Option<Change> {
+    pub(super) fn expired(&mut self, record: &DomainRecord, window: Duration, now: Instant) -> Option<DomainChange> {
         let timed = |pause: &Pause, end| Some((Timer::Pause(pause.started_index), Duration::from_secs(pause.duration_s?.into()), end));
-        let mut running: Vec<_> = record.freeze.iter().filter_map(|freeze| timed(freeze, Change::Unfreeze)).collect();
+        let mut running: Vec<_> = record.freeze.iter().filter_map(|freeze| timed(freeze, DomainChange::Unfreeze)).collect();
         for ((host, port), downtime) in &record.downtimes {
-            running.extend(timed(downtime, Change::EndDowntime(ServerAddress { host: host.as_str().into(), port: *port })));
+            running.extend(timed(downtime, DomainChange::EndDowntime(ServerAddress { host: host.as_str().into(), port: *port })));
         }
-        running.extend((record.openings_in_window > 0).then_some((Timer::Window, window, Change::EndWindow)));
+        running.extend((record.openings_in_window > 0).then_some((Timer::Window, window, DomainChange::EndWindow)));
         self.0 = running.iter().map(|(timer, ..)| (*timer, self.0.get(timer).copied().unwrap_or(now))).collect();
         running.into_iter().find(|(timer, duration, _)| now.duration_since(self.0[timer]) >= *duration).map(|(.., end)| end)
     }
@@ -49,11 +49,11 @@ mod tests {
         assert!(at(0, &record).is_none());
         record.freeze = Some(pause(9, Some(10)));
         assert!(at(9, &record).is_none() && at(18, &record).is_none());
-        assert!(matches!(at(19, &record), Some(Change::Unfreeze)));
+        assert!(matches!(at(19, &record), Some(DomainChange::Unfreeze)));
         record.freeze = Some(pause(10, None));
-        assert!(matches!(at(60, &record), Some(Change::EndDowntime(server)) if server.port == 1));
+        assert!(matches!(at(60, &record), Some(DomainChange::EndDowntime(server)) if server.port == 1));
         record.downtimes.clear();
         assert!(at(299, &record).is_none());
-        assert!(matches!(at(300, &record), Some(Change::EndWindow)));
+        assert!(matches!(at(300, &record), Some(DomainChange::EndWindow)));
     }
 }

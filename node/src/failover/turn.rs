@@ -9,23 +9,23 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::OwnedMutexGuard;
 
 use super::decide::{Decision, Request};
-use super::entry::{Author, Change, decision_id, entry, ms};
-use super::holder::{HeldDomain, Holder, Progress};
+use super::entry::{Author, DomainChange, decision_id, entry, ms};
+use super::holder::{HeldDomain, Holder, ProposalProgress};
 use super::local::PATIENCE;
-use super::view::View;
+use super::view::DomainView;
 use crate::topology::{DomainId, Phase};
 
 /// While it exists, nobody else decides about its domain.
-pub(crate) struct Turn<'a> {
+pub(crate) struct DecisionTurn<'a> {
     holder: &'a Holder,
     held: Arc<HeldDomain>,
-    progress: OwnedMutexGuard<Progress>,
-    view: View,
+    progress: OwnedMutexGuard<ProposalProgress>,
+    view: DomainView,
 }
 
 /// A committed decision.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Decided {
+pub(crate) struct CommittedDecision {
     pub(crate) id: String,
     pub(crate) index: u64,
     /// The domain's role version after it.
@@ -55,18 +55,18 @@ pub(crate) enum CommitError {
 
 impl Holder {
     /// Waits until nobody else decides about the domain.
-    pub(crate) async fn turn(&self, id: DomainId) -> Result<Turn<'_>, CommitError> {
+    pub(crate) async fn turn(&self, id: DomainId) -> Result<DecisionTurn<'_>, CommitError> {
         // The lock of a domain that was just loaded is about to be taken.
         let mut domains = self.domains.subscribe();
         drop(tokio::time::timeout(PATIENCE, domains.wait_for(|domains| domains.contains_key(&id))).await);
         let held = domains.borrow().get(&id).cloned().ok_or(CommitError::NotHolder)?;
         let mut progress = held.turn.clone().lock_owned().await;
         let view = self.current(id, &held, &mut progress).await?;
-        Ok(Turn { holder: self, held, progress, view })
+        Ok(DecisionTurn { holder: self, held, progress, view })
     }
 
     /// The view on which the next decision may be made: the outcome of the last one is in it.
-    async fn current(&self, id: DomainId, held: &HeldDomain, progress: &mut Progress) -> Result<View, CommitError> {
+    async fn current(&self, id: DomainId, held: &HeldDomain, progress: &mut ProposalProgress) -> Result<DomainView, CommitError> {
         progress.unsure = progress.unsure && !self.node.catch_up().await;
         if progress.unsure || self.node.consensus.confirmed_leader(self.term).is_none() {
             return Err(CommitError::NotHolder);
@@ -80,14 +80,14 @@ impl Holder {
     }
 }
 
-impl Turn<'_> {
+impl DecisionTurn<'_> {
     /// The domain as it was when the turn began; a commit does not change it.
-    pub(crate) fn view(&self) -> &View {
+    pub(crate) fn view(&self) -> &DomainView {
         &self.view
     }
 
     /// The decision with which this request of an operator was already carried out.
-    pub(crate) fn earlier(&self, author: &Author) -> Option<Decided> {
+    pub(crate) fn earlier(&self, author: &Author) -> Option<CommittedDecision> {
         let Author::Operator { request, .. } = author else { return None };
         let id = decision_id(self.view.domain.id, request);
         decided(&id, self.holder.node.consensus.receipt(&id)?).ok()
@@ -95,7 +95,7 @@ impl Turn<'_> {
 
     /// Carries out an operator's request for other roles: in one entry, or by closing the writer, waiting for all nodes, and opening
     /// the new one. The request is checked again before each step.
-    pub(crate) async fn carry_out(mut self, request: &Request, author: &Author) -> Result<Decided, CommitError> {
+    pub(crate) async fn carry_out(mut self, request: &Request, author: &Author) -> Result<CommittedDecision, CommitError> {
         let opens = matches!(request, Request::Promote { .. } | Request::Switchover { .. });
         loop {
             let plan = self.view.request(request).map_err(|refusal| CommitError::Refused(refusal.to_string()))?;
@@ -103,9 +103,9 @@ impl Turn<'_> {
             if self.must_wait(&decision) {
                 self.holder.fence_passed(&self.view).await;
             } else if decision.phase == Phase::Moving && self.view.state.phase != Phase::Moving && opens {
-                self.propose(Change::Roles(decision, Box::new(plan)), author, None).await?;
+                self.propose(DomainChange::Roles(decision, Box::new(plan)), author, None).await?;
             } else {
-                return self.commit(Change::Roles(decision, Box::new(plan)), author).await;
+                return self.commit(DomainChange::Roles(decision, Box::new(plan)), author).await;
             }
             self.view = self.holder.current(self.view.domain.id, &self.held, &mut self.progress).await?;
         }
@@ -121,7 +121,7 @@ impl Turn<'_> {
     }
 
     /// Commits one entry, and returns when it is in force on the holder.
-    pub(crate) async fn commit(mut self, change: Change, author: &Author) -> Result<Decided, CommitError> {
+    pub(crate) async fn commit(mut self, change: DomainChange, author: &Author) -> Result<CommittedDecision, CommitError> {
         let request = match author {
             Author::Holder => None,
             Author::Operator { request, .. } => Some(request.as_str()),
@@ -130,7 +130,7 @@ impl Turn<'_> {
     }
 
     /// `request` is given for the entry that completes it.
-    async fn propose(&mut self, change: Change, author: &Author, request: Option<&str>) -> Result<Decided, CommitError> {
+    async fn propose(&mut self, change: DomainChange, author: &Author, request: Option<&str>) -> Result<CommittedDecision, CommitError> {
         let (node, domain) = (&self.holder.node, self.view.domain.id);
         self.progress.proposals += 1;
         let id = decision_id(domain, request.unwrap_or(&format!("token {} proposal {}", self.held.token, self.progress.proposals)));
@@ -139,7 +139,7 @@ impl Turn<'_> {
             Author::Operator { name, .. } => format!("operator:{name}"),
         };
         let (summary, [detect_ms, fence_wait_ms]) = match &change {
-            Change::Roles(decision, plan) => (Some(plan.summary.clone()), self.delays(decision).map(ms)),
+            DomainChange::Roles(decision, plan) => (Some(plan.summary.clone()), self.delays(decision).map(ms)),
             _ => (None, [0, 0]),
         };
         let decide_ms = ms(self.view.survey.at.elapsed());
@@ -152,7 +152,7 @@ impl Turn<'_> {
         self.held.wake.notify_one();
         let done =
             outcome.inspect_err(|error| tracing::warn!(%domain, action, reason, actor, %error, "failover decision not committed"))?;
-        let Decided { index, role_version, .. } = done;
+        let CommittedDecision { index, role_version, .. } = done;
         tracing::info!(%domain, action, reason, summary, actor, role_version, index, decision_id = id, commit_ms = ms(took), "failover decision");
         {
             let mut commits = node.commits.lock();
@@ -174,9 +174,9 @@ impl Turn<'_> {
     }
 }
 
-fn decided(id: &str, Receipt { result, index, role_version }: Receipt) -> Result<Decided, CommitError> {
+fn decided(id: &str, Receipt { result, index, role_version }: Receipt) -> Result<CommittedDecision, CommitError> {
     match result {
-        DecisionResult::Committed => Ok(Decided { id: id.to_owned(), index, role_version }),
+        DecisionResult::Committed => Ok(CommittedDecision { id: id.to_owned(), index, role_version }),
         DecisionResult::Fenced => Err(CommitError::Fenced),
         DecisionResult::VersionConflict => Err(CommitError::VersionConflict),
         DecisionResult::Frozen => Err(CommitError::Frozen),

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use quorumsql_dataplane::config::ServerAddress;
 
-use crate::topology::{Facts, Observation, Vote, words};
+use crate::topology::{Observation, ServerFacts, Vote, words};
 
 /// What all nodes observe of the servers of one domain at one moment.
 #[derive(Clone, Debug)]
@@ -75,12 +75,12 @@ impl<'a> Ballot<'a> {
     }
 
     /// What the server says now: the newest of the fresh answers.
-    pub(crate) fn facts(self) -> Option<&'a Facts> {
+    pub(crate) fn facts(self) -> Option<&'a ServerFacts> {
         self.newest()?.facts.as_ref()
     }
 
     /// What the server said last, however long ago.
-    pub(crate) fn last_facts(self) -> Option<&'a Facts> {
+    pub(crate) fn last_facts(self) -> Option<&'a ServerFacts> {
         self.all().filter(|one| one.facts.is_some()).min_by_key(|one| one.age_ms)?.facts.as_ref()
     }
 
@@ -90,7 +90,7 @@ impl<'a> Ballot<'a> {
     }
 
     /// Whether two nodes have fresh facts that pass `test`; in a cluster of one node, two connections.
-    pub(crate) fn confirms(self, test: impl Fn(&Facts) -> bool) -> bool {
+    pub(crate) fn confirms(self, test: impl Fn(&ServerFacts) -> bool) -> bool {
         let mut agreeing = self.all().filter(|one| one.fresh_facts().is_some_and(&test));
         if self.observers == 1 { agreeing.any(|one| one.confirmed) } else { agreeing.count() >= 2 }
     }

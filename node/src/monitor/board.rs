@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::check::{Cause, Check, ProbeResult, Sign};
 use super::history::History;
-use super::record::{Change, Record};
+use super::record::{ObservedChange, Record};
 use super::stats::MonitorStats;
 use crate::runtime::{Target, Targets};
 use crate::topology::{DomainId, Observation, Observations, ServerId, Vote};
@@ -51,7 +51,7 @@ pub(super) struct Board {
 
 #[derive(Default)]
 struct State {
-    servers: HashMap<ServerId, Entry>,
+    servers: HashMap<ServerId, BoardEntry>,
     members: HashMap<DomainId, Vec<ServerId>>,
     /// Domains without a writable server, and when the search for one ends.
     searches: HashMap<DomainId, Instant>,
@@ -64,7 +64,7 @@ struct State {
     stats: MonitorStats,
 }
 
-struct Entry {
+struct BoardEntry {
     target: Arc<Target>,
     requests: Arc<Notify>,
     record: Record,
@@ -86,7 +86,7 @@ impl Board {
             let entry = match old.remove(server) {
                 Some(entry) if entry.target == *target => entry,
                 before => {
-                    let entry = Entry::new(target, before);
+                    let entry = BoardEntry::new(target, before);
                     changed.push((Arc::clone(target), Arc::clone(&entry.requests)));
                     entry
                 }
@@ -97,7 +97,7 @@ impl Board {
         state.searches.retain(|domain, _| state.members.contains_key(domain));
         state.hosts = targets.keys().map(|(_, address)| &address.host).collect::<HashSet<_>>().len();
         state.silent = state.servers.values().filter(|entry| entry.record.is_silent()).count();
-        self.publish_soon(state, Change::Status, Instant::now());
+        self.publish_soon(state, ObservedChange::Status, Instant::now());
         changed
     }
 
@@ -124,7 +124,7 @@ impl Board {
             target.domains.iter().for_each(|domain| state.update_search(*domain, now));
         }
         self.publish_soon(state, change, now);
-        let is_news = change == Change::Opinion;
+        let is_news = change == ObservedChange::Opinion;
         if is_role && (is_news || matches!(cause, Cause::Request | Cause::Recheck)) {
             // There may be no receiver.
             let _ = self.reports.send(Report { server: target.server.clone(), changed: is_news && old_vote.is_some() });
@@ -141,13 +141,13 @@ impl Board {
     }
 
     /// Placing servers takes time in proportion to their number, so changes are collected for as long.
-    fn publish_soon(&self, state: &mut State, change: Change, now: Instant) {
+    fn publish_soon(&self, state: &mut State, change: ObservedChange, now: Instant) {
         let for_each_server = |micros| Duration::from_micros(micros * state.servers.len() as u64);
         let at = match change {
-            Change::Nothing => return,
-            Change::Latency => now + for_each_server(10_000).max(Duration::from_secs(2)),
-            Change::Lag => now + for_each_server(2_000),
-            Change::Status | Change::Opinion => now + for_each_server(50),
+            ObservedChange::Nothing => return,
+            ObservedChange::Latency => now + for_each_server(10_000).max(Duration::from_secs(2)),
+            ObservedChange::Lag => now + for_each_server(2_000),
+            ObservedChange::Status | ObservedChange::Opinion => now + for_each_server(50),
         };
         if state.publish_at.is_none_or(|planned| at < planned) {
             state.publish_at = Some(at);
@@ -238,13 +238,13 @@ impl State {
         }
     }
 
-    fn observation(&self, entry: &Entry, now: Instant) -> Option<Observation> {
+    fn observation(&self, entry: &BoardEntry, now: Instant) -> Option<Observation> {
         let observation = entry.record.observation(&entry.target, now)?;
         Some(if self.is_isolated() { Observation { vote: Vote::Abstain, ..observation } } else { observation })
     }
 }
 
-impl Entry {
+impl BoardEntry {
     /// Keeps what `before` knew of the server, as far as it holds for `target`.
     fn new(target: &Arc<Target>, before: Option<Self>) -> Self {
         let kept = before.map(|mut entry| {

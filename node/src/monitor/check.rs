@@ -7,7 +7,7 @@ use quorumsql_dataplane::pool::{ConnectError, ServerError};
 use tokio::time::Instant;
 
 use crate::runtime::{RoleCheck, Schedule, Target};
-use crate::topology::Facts;
+use crate::topology::ServerFacts;
 
 /// One kind of question.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -21,9 +21,9 @@ pub(super) enum Check {
 
 /// What a successful probe found.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Answer {
+pub(super) enum CheckAnswer {
     /// The facts, and why some of them could not be read.
-    Role(Facts, Option<String>),
+    Role(ServerFacts, Option<String>),
     /// The round trip, without a login that came before it.
     Ping(Duration),
     /// Seconds; 0 for a server that is no replica, `None` for NULL.
@@ -79,7 +79,7 @@ pub(super) struct ProbeResult {
     pub(super) took: Duration,
     /// For how long this node did not run when it should have: at the probe's start, or at its deadline.
     pub(super) delay: Duration,
-    pub(super) answer: Result<Answer, Failure>,
+    pub(super) answer: Result<CheckAnswer, Failure>,
 }
 
 impl Check {

@@ -7,13 +7,13 @@ use quorumsql_dataplane::pool::ConnectError;
 use quorumsql_dataplane::probe::{ProbeConnection, ProbedServer, Prober};
 use tokio::time::Instant;
 
-use super::check::{Answer, Cause, Check, Failure, Sign};
+use super::check::{Cause, Check, CheckAnswer, Failure, Sign};
 use super::querier::{Abandoned, Querier};
 use super::rounds::Probe;
 use super::{galera, group, mysql, pgsql};
 use crate::runtime::{RoleCheck, Target};
 
-pub(super) struct Connection {
+pub(super) struct MonitorConnection {
     prober: Prober,
     target: Arc<Target>,
     /// Taken while a probe runs, so that one that fails or is given up leaves none.
@@ -23,8 +23,8 @@ pub(super) struct Connection {
     recovery: pgsql::Recovery,
 }
 
-impl Probe for Connection {
-    async fn ask(&mut self, check: Check, cause: Cause, deadline: Instant) -> Result<Answer, Failure> {
+impl Probe for MonitorConnection {
+    async fn ask(&mut self, check: Check, cause: Cause, deadline: Instant) -> Result<CheckAnswer, Failure> {
         if cause != Cause::Schedule {
             self.replication.expire();
         }
@@ -45,7 +45,7 @@ impl Probe for Connection {
     }
 }
 
-impl Connection {
+impl MonitorConnection {
     pub(super) fn new(prober: Prober, target: Arc<Target>) -> Self {
         Self {
             prober,
@@ -74,11 +74,11 @@ impl Connection {
     }
 
     /// Keeps the connection if it has answered.
-    async fn ask_on(&mut self, mut connection: ProbeConnection, check: Check, deadline: Instant) -> Result<Answer, Failure> {
+    async fn ask_on(&mut self, mut connection: ProbeConnection, check: Check, deadline: Instant) -> Result<CheckAnswer, Failure> {
         let server = &mut Querier { protocol: self.target.server.0, connection: &mut connection, abandoned: &mut self.abandoned };
         let answer = match (check, server.protocol) {
-            (Check::Connect, _) => Answer::Connected,
-            (Check::Ping, _) => Answer::Ping(connection.ping().await?),
+            (Check::Connect, _) => CheckAnswer::Connected,
+            (Check::Ping, _) => CheckAnswer::Ping(connection.ping().await?),
             (Check::Role(_), Protocol::Pgsql) => self.recovery.role(server).await?,
             (Check::Role(RoleCheck::ReadOnly(flags)), Protocol::Mysql) => self.replication.role(server, flags, deadline).await?,
             (Check::Role(RoleCheck::Galera), Protocol::Mysql) => galera::role(server).await?,

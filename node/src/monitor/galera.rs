@@ -3,10 +3,10 @@
 //! SHOW works alike on MariaDB and Percona XtraDB Cluster, needs no privilege, is answered outside a primary component, and leaves out
 //! what a product does not have.
 
-use super::check::{Answer, Failure};
+use super::check::{CheckAnswer, Failure};
 use super::querier::Querier;
-use super::row::{Row, pivot};
-use crate::topology::{Facts, GaleraFacts, Position};
+use super::row::{ProbeRow, pivot};
+use crate::topology::{GaleraFacts, Position, ServerFacts};
 
 /// Without it, a check of a node with a long receive queue would wait for that queue.
 pub(super) const SETUP: &str = "SET SESSION wsrep_sync_wait = 0";
@@ -17,29 +17,29 @@ const STATUS: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN ('wsrep_cluster_
 const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('read_only', 'wsrep_desync', 'wsrep_reject_queries', \
     'wsrep_sst_donor_rejects_queries', 'pxc_maint_mode', 'wsrep_provider_options')";
 
-pub(super) async fn role(server: &mut Querier<'_>) -> Result<Answer, Failure> {
+pub(super) async fn role(server: &mut Querier<'_>) -> Result<CheckAnswer, Failure> {
     let (status, variables) = (server.query(STATUS).await?, server.query(VARIABLES).await?);
     let answer = pivot(status.rows.into_iter().chain(variables.rows));
-    Ok(Answer::Role(Facts::Galera(facts(Row::first(&answer)?)?), None))
+    Ok(CheckAnswer::Role(ServerFacts::Galera(facts(ProbeRow::first(&answer)?)?), None))
 }
 
-fn facts(row: Row<'_>) -> Result<GaleraFacts, Failure> {
-    let primary = row.required("wsrep_cluster_status", Row::text)?.eq_ignore_ascii_case("Primary");
+fn facts(row: ProbeRow<'_>) -> Result<GaleraFacts, Failure> {
+    let primary = row.required("wsrep_cluster_status", ProbeRow::text)?.eq_ignore_ascii_case("Primary");
     let options = row.text("wsrep_provider_options").unwrap_or_default();
     let option =
         |name: &str| options.split(';').filter_map(|pair| pair.split_once('=')).find(|pair| pair.0.trim() == name)?.1.trim().parse().ok();
     Ok(GaleraFacts {
         cluster_uuid: row.text("wsrep_cluster_state_uuid").filter(|uuid| !uuid.trim_matches(['0', '-']).is_empty()).map(String::from),
         primary,
-        ready: row.required("wsrep_ready", Row::flag)?,
+        ready: row.required("wsrep_ready", ProbeRow::flag)?,
         // A server that was started without its provider has no state, and is not primary.
-        local_state: row.required("wsrep_local_state", Row::number).or_else(|failure| if primary { Err(failure) } else { Ok(0) })?,
+        local_state: row.required("wsrep_local_state", ProbeRow::number).or_else(|failure| if primary { Err(failure) } else { Ok(0) })?,
         conf_id: row.number("wsrep_cluster_conf_id").filter(|id| *id != u64::MAX),
-        cluster_size: row.required("wsrep_cluster_size", Row::number)?,
-        read_only: row.required("read_only", Row::flag)?,
-        desync: row.required("wsrep_desync", Row::flag)?,
-        rejects_queries: row.required("wsrep_reject_queries", Row::text)? != "NONE",
-        donor_rejects_queries: row.required("wsrep_sst_donor_rejects_queries", Row::flag)?,
+        cluster_size: row.required("wsrep_cluster_size", ProbeRow::number)?,
+        read_only: row.required("read_only", ProbeRow::flag)?,
+        desync: row.required("wsrep_desync", ProbeRow::flag)?,
+        rejects_queries: row.required("wsrep_reject_queries", ProbeRow::text)? != "NONE",
+        donor_rejects_queries: row.required("wsrep_sst_donor_rejects_queries", ProbeRow::flag)?,
         maintenance: row.text("pxc_maint_mode").is_some_and(|mode| mode != "DISABLED"),
         recv_queue: row.number("wsrep_local_recv_queue").unwrap_or(0),
         recv_queue_max: row.number("wsrep_local_recv_queue_max").unwrap_or(0),
@@ -59,7 +59,7 @@ mod tests {
         wsrep_desync=OFF wsrep_reject_queries=NONE wsrep_sst_donor_rejects_queries=OFF";
 
     fn read(answer: &str) -> Result<GaleraFacts, Failure> {
-        facts(Row::first(&scripted(answer))?)
+        facts(ProbeRow::first(&scripted(answer))?)
     }
 
     #[test]

@@ -8,9 +8,9 @@ use std::time::{Duration, UNIX_EPOCH};
 use quorumsql_dataplane::config::ServerAddress;
 use rusqlite::types::Value as SqlValue;
 
-use super::check::{Answer, Check, ProbeResult, Sign};
+use super::check::{Check, CheckAnswer, ProbeResult, Sign};
 use crate::runtime::{RoleCheck, Target};
-use crate::topology::{Facts, GaleraFacts, GroupFacts};
+use crate::topology::{GaleraFacts, GroupFacts, ServerFacts};
 
 /// Rows of one table, however long `monitor_history` is: they take memory, and every SELECT copies them.
 const TABLE_ROWS: usize = 100_000;
@@ -76,7 +76,7 @@ impl History {
             rows.pop_front();
         }
         let success_us = match result.answer {
-            Ok(Answer::Ping(took)) => micros(took),
+            Ok(CheckAnswer::Ping(took)) => micros(took),
             Ok(_) => micros(result.took),
             Err(_) => 0,
         };
@@ -117,10 +117,10 @@ impl Reading {
     /// A failed probe has the defaults of the columns.
     fn of(result: &ProbeResult) -> Self {
         match (&result.answer, result.check) {
-            (Ok(Answer::Role(Facts::Galera(facts), _)), _) => Self::of_galera(facts),
-            (Ok(Answer::Role(Facts::Group(facts), _)), _) => Self::of_group(facts),
-            (Ok(Answer::Role(facts, _)), _) => Self::Number(facts.read_only().map(u64::from)),
-            (Ok(Answer::Lag(lag)), _) => Self::Number(*lag),
+            (Ok(CheckAnswer::Role(ServerFacts::Galera(facts), _)), _) => Self::of_galera(facts),
+            (Ok(CheckAnswer::Role(ServerFacts::Group(facts), _)), _) => Self::of_group(facts),
+            (Ok(CheckAnswer::Role(facts, _)), _) => Self::Number(facts.read_only().map(u64::from)),
+            (Ok(CheckAnswer::Lag(lag)), _) => Self::Number(*lag),
             (_, Check::Role(RoleCheck::Galera)) => Self::of_galera(&GaleraFacts { read_only: true, ..GaleraFacts::default() }),
             (_, Check::Role(RoleCheck::Group)) => Self::of_group(&GroupFacts { read_only: true, ..GroupFacts::default() }),
             (_, Check::Role(RoleCheck::ReadOnly(_)) | Check::Lag) => Self::Number(None),

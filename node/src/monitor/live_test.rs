@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use super::Monitor;
 use super::scripted_test::targets;
 use crate::runtime::{MonitorSettings, RoleCheck, Target, Targets};
-use crate::topology::{CheckType, Facts, Observation, Vote};
+use crate::topology::{CheckType, Observation, ServerFacts, Vote};
 
 const PAIR: RoleCheck = RoleCheck::ReadOnly(CheckType::ReadOnly);
 
@@ -41,7 +41,7 @@ impl Node {
         wait_for(what, Duration::from_secs(60), || self.monitor.observation(&(self.protocol, address(port))).filter(&test))
     }
 
-    fn facts(&self, port: u16, what: &str, test: impl Fn(&Facts) -> bool) -> Facts {
+    fn facts(&self, port: u16, what: &str, test: impl Fn(&ServerFacts) -> bool) -> ServerFacts {
         self.until(port, what, |seen| seen.fresh_facts().is_some_and(&test)).facts.expect("they are fresh")
     }
 }
@@ -65,7 +65,7 @@ async fn mariadb_replicates_hangs_dies_and_returns() {
     node.check(&[writer.port, replica.port], PAIR, &[]);
     let _created = writer.root("CREATE TABLE demo.t (id INT)");
     let written = node.facts(writer.port, "a position", |facts| facts.position().is_some() && facts.sources() == Some(&[]));
-    let follows = |facts: &Facts| facts.replicates_from(&address(writer.port), &written) == Some(true);
+    let follows = |facts: &ServerFacts| facts.replicates_from(&address(writer.port), &written) == Some(true);
     let applied = node.facts(replica.port, "a replica", |facts| follows(facts) && facts.position() == written.position());
     assert_eq!((written.read_only(), applied.read_only()), (Some(false), Some(true)));
 
@@ -80,7 +80,7 @@ async fn mariadb_replicates_hangs_dies_and_returns() {
     node.until(writer.port, "an unknown variable", |seen| seen.vote == Vote::UpUnknown && has_error(seen, "super_read_only"));
     assert_eq!(node.monitor.observation(&(Protocol::Mysql, address(replica.port))), None);
     node.check(&[writer.port], RoleCheck::Galera, &[]);
-    node.facts(writer.port, "no Galera node", |facts| matches!(facts, Facts::Galera(facts) if !facts.primary));
+    node.facts(writer.port, "no Galera node", |facts| matches!(facts, ServerFacts::Galera(facts) if !facts.primary));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -92,7 +92,9 @@ async fn a_standby_streams_until_it_is_promoted_to_a_new_timeline() {
     let node = Node::start(Protocol::Pgsql);
     node.check(&[primary.port, standby.port], PAIR, &[]);
     let writes_on = |timeline| {
-        move |facts: &Facts| facts.read_only() == Some(false) && matches!(facts, Facts::Pgsql(facts) if facts.timeline == Some(timeline))
+        move |facts: &ServerFacts| {
+            facts.read_only() == Some(false) && matches!(facts, ServerFacts::Pgsql(facts) if facts.timeline == Some(timeline))
+        }
     };
     let written = node.facts(primary.port, "timeline 1", writes_on(1));
     let streamed = node.facts(standby.port, "streaming", |facts| facts.replicates_from(&address(primary.port), &written) == Some(true));
@@ -104,5 +106,5 @@ async fn a_standby_streams_until_it_is_promoted_to_a_new_timeline() {
 
     let _revoked = primary.root("postgres", "REVOKE EXECUTE ON FUNCTION pg_control_system FROM PUBLIC");
     let limited = node.until(primary.port, "a refusal", |seen| has_error(seen, "pg_control_system"));
-    assert_eq!(limited.fresh_facts().and_then(Facts::read_only), Some(false));
+    assert_eq!(limited.fresh_facts().and_then(ServerFacts::read_only), Some(false));
 }

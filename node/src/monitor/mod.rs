@@ -41,7 +41,7 @@ use tokio::sync::{broadcast, watch};
 
 use self::board::Board;
 pub(crate) use self::board::Report;
-use self::connection::Connection;
+use self::connection::MonitorConnection;
 use self::phase::Phase;
 use self::rounds::Probe;
 pub(crate) use self::stats::MonitorStats;
@@ -63,7 +63,7 @@ pub(crate) struct Monitor {
 impl Monitor {
     /// Starts checking `targets`, whatever they become. The receiver fires when servers have to be placed anew. Needs a tokio runtime.
     pub(crate) fn start(targets: watch::Receiver<Arc<Targets>>, prober: Prober) -> (Self, watch::Receiver<Observations>) {
-        Self::start_with(targets, Phase::of_wall_clock(), move |target| Connection::new(prober.clone(), target))
+        Self::start_with(targets, Phase::of_wall_clock(), move |target| MonitorConnection::new(prober.clone(), target))
     }
 
     fn start_with<P: Probe>(

@@ -3,10 +3,10 @@
 use quorumsql_dataplane::probe::QueryRows;
 use tokio::time::{Instant, timeout};
 
-use super::check::{Answer, Failure, server_error};
+use super::check::{CheckAnswer, Failure, server_error};
 use super::querier::Querier;
-use super::row::Row;
-use crate::topology::{CheckType, Facts, MysqlFacts, Position, Source};
+use super::row::ProbeRow;
+use crate::topology::{CheckType, MysqlFacts, Position, ReplicationSource, ServerFacts};
 
 /// Replication channels that are looked at; MySQL allows no more.
 const MAX_SOURCES: usize = 256;
@@ -18,7 +18,7 @@ pub(super) struct Replication {
     old_syntax: bool,
     /// The flag with which `sources` were read, if they are not expected to change.
     steady_with: Option<bool>,
-    sources: Option<Vec<Source>>,
+    sources: Option<Vec<ReplicationSource>>,
     /// Why `sources` are unknown or old.
     error: Option<String>,
 }
@@ -29,20 +29,20 @@ impl Replication {
         self.steady_with = None;
     }
 
-    pub(super) async fn role(&mut self, server: &mut Querier<'_>, check: CheckType, deadline: Instant) -> Result<Answer, Failure> {
+    pub(super) async fn role(&mut self, server: &mut Querier<'_>, check: CheckType, deadline: Instant) -> Result<CheckAnswer, Failure> {
         let answer = server.query(&role_statement(check, server.connection.is_mariadb())).await?;
-        let facts = facts(Row::first(&answer)?, check);
+        let facts = facts(ProbeRow::first(&answer)?, check);
         if self.steady_with.is_none() || self.steady_with != facts.read_only {
             self.read_sources(server, facts.read_only, deadline).await;
         }
-        Ok(Answer::Role(Facts::Mysql(MysqlFacts { sources: self.sources.clone(), ..facts }), self.error.clone()))
+        Ok(CheckAnswer::Role(ServerFacts::Mysql(MysqlFacts { sources: self.sources.clone(), ..facts }), self.error.clone()))
     }
 
     /// The status can hang while replication is being stopped, which must not make the server look silent.
     async fn read_sources(&mut self, server: &mut Querier<'_>, read_only: Option<bool>, deadline: Instant) {
         match timeout((deadline - Instant::now()) / 2, self.status(server)).await {
             Ok(Ok(status)) => {
-                let sources: Vec<Source> = Row::all(&status).take(MAX_SOURCES).map(source).collect();
+                let sources: Vec<ReplicationSource> = ProbeRow::all(&status).take(MAX_SOURCES).map(source).collect();
                 let runs = sources.iter().all(|source| source.receiving && source.applying);
                 self.steady_with = read_only.filter(|read_only| runs && !(*read_only && sources.is_empty()));
                 (self.sources, self.error) = (Some(sources), None);
@@ -56,7 +56,7 @@ impl Replication {
     }
 
     /// By the heartbeat table if there is one, else by the replica status.
-    pub(super) async fn lag(&mut self, server: &mut Querier<'_>, heartbeat: Option<&str>) -> Result<Answer, Failure> {
+    pub(super) async fn lag(&mut self, server: &mut Querier<'_>, heartbeat: Option<&str>) -> Result<CheckAnswer, Failure> {
         let answer = match heartbeat {
             Some(table) => {
                 let sql =
@@ -65,7 +65,7 @@ impl Replication {
             }
             None => self.status(server).await?,
         };
-        Ok(Answer::Lag(worst_lag(&answer)))
+        Ok(CheckAnswer::Lag(worst_lag(&answer)))
     }
 
     async fn status(&mut self, server: &mut Querier<'_>) -> Result<QueryRows, Failure> {
@@ -97,7 +97,7 @@ fn role_statement(check: CheckType, is_mariadb: bool) -> String {
     ["SELECT ", flags, ", @@global.server_id server_id, ", position].concat()
 }
 
-fn facts(row: Row<'_>, check: CheckType) -> MysqlFacts {
+fn facts(row: ProbeRow<'_>, check: CheckType) -> MysqlFacts {
     let both = || row.flag("read_only").zip(row.flag("innodb_read_only"));
     let read_only = match check {
         CheckType::ReadOnly | CheckType::InnodbReadOnly | CheckType::SuperReadOnly => row.flag(check.as_str()),
@@ -110,9 +110,9 @@ fn facts(row: Row<'_>, check: CheckType) -> MysqlFacts {
     MysqlFacts { read_only, server_id: row.number("server_id").unwrap_or(0), position, replicated, sources: None }
 }
 
-fn source(row: Row<'_>) -> Source {
+fn source(row: ProbeRow<'_>) -> ReplicationSource {
     let text = |new, old| row.text(new).or_else(|| row.text(old)).unwrap_or_default();
-    Source {
+    ReplicationSource {
         host: text("Source_Host", "Master_Host").into(),
         port: text("Source_Port", "Master_Port").parse().unwrap_or(0),
         server_id: text("Source_Server_Id", "Master_Server_Id").parse().unwrap_or(0),
@@ -124,7 +124,7 @@ fn source(row: Row<'_>) -> Source {
 
 /// Of all channels; NULL in one makes the whole unknown. Clocks that differ can make a lag negative.
 fn worst_lag(answer: &QueryRows) -> Option<u64> {
-    Row::all(answer).try_fold(0, |worst: u64, row| {
+    ProbeRow::all(answer).try_fold(0, |worst: u64, row| {
         let lag: i64 = row.number("Seconds_Behind_Source").or_else(|| row.number("Seconds_Behind_Master"))?;
         Some(worst.max(lag.try_into().unwrap_or(0)))
     })
@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     fn read_only(answer: &str, check: CheckType) -> Option<bool> {
-        facts(Row::first(&scripted(answer)).unwrap(), check).read_only
+        facts(ProbeRow::first(&scripted(answer)).unwrap(), check).read_only
     }
 
     #[test]

@@ -3,10 +3,10 @@
 use quorumsql_dataplane::pool::ConnectError;
 use tokio::time::Instant;
 
-use super::check::{Answer, Failure, server_error};
+use super::check::{CheckAnswer, Failure, server_error};
 use super::querier::Querier;
-use super::row::Row;
-use crate::topology::{Facts, PgsqlFacts, Position, Source};
+use super::row::ProbeRow;
+use crate::topology::{PgsqlFacts, Position, ReplicationSource, ServerFacts};
 
 /// A `default_transaction_read_only` that is set for the monitor's role says nothing about the server. Without `pg_monitor`, all of the
 /// receiver's row but `pid` is NULL.
@@ -38,26 +38,26 @@ impl Recovery {
         self.refusal = None;
     }
 
-    pub(super) async fn role(&mut self, server: &mut Querier<'_>) -> Result<Answer, Failure> {
+    pub(super) async fn role(&mut self, server: &mut Querier<'_>) -> Result<CheckAnswer, Failure> {
         if self.refusal.is_none() {
             match server.query(STATEMENT).await {
                 Err(error) if is_unsupported(&error) => {
                     self.refusal = Some(format!("cannot read timeline and positions: {}", Failure::from(error).text));
                 }
-                answer => return Ok(Answer::Role(Facts::Pgsql(self.read(Row::first(&answer?)?, Instant::now())?.0), None)),
+                answer => return Ok(CheckAnswer::Role(ServerFacts::Pgsql(self.read(ProbeRow::first(&answer?)?, Instant::now())?.0), None)),
             }
         }
-        let in_recovery = Row::first(&server.query(RECOVERY_ONLY).await?)?.required("in_recovery", Row::flag)?;
-        Ok(Answer::Role(Facts::Pgsql(PgsqlFacts { in_recovery, ..PgsqlFacts::default() }), self.refusal.clone()))
+        let in_recovery = ProbeRow::first(&server.query(RECOVERY_ONLY).await?)?.required("in_recovery", ProbeRow::flag)?;
+        Ok(CheckAnswer::Role(ServerFacts::Pgsql(PgsqlFacts { in_recovery, ..PgsqlFacts::default() }), self.refusal.clone()))
     }
 
-    pub(super) async fn lag(&mut self, server: &mut Querier<'_>) -> Result<Answer, Failure> {
+    pub(super) async fn lag(&mut self, server: &mut Querier<'_>) -> Result<CheckAnswer, Failure> {
         let answer = server.query(STATEMENT).await?;
-        Ok(Answer::Lag(self.read(Row::first(&answer)?, Instant::now())?.1))
+        Ok(CheckAnswer::Lag(self.read(ProbeRow::first(&answer)?, Instant::now())?.1))
     }
 
     /// The facts, and the lag in seconds.
-    fn read(&mut self, row: Row<'_>, now: Instant) -> Result<(PgsqlFacts, Option<u64>), Failure> {
+    fn read(&mut self, row: ProbeRow<'_>, now: Instant) -> Result<(PgsqlFacts, Option<u64>), Failure> {
         let facts = facts(row)?;
         let streams = facts.sources.as_ref().is_none_or(|sources| sources.iter().any(|source| source.receiving));
         if !facts.in_recovery || streams && facts.position == facts.replayed {
@@ -75,19 +75,19 @@ fn is_unsupported(error: &ConnectError) -> bool {
     server_error(error).is_some_and(|error| matches!(&error.sqlstate[..2], b"0A" | b"42"))
 }
 
-fn facts(row: Row<'_>) -> Result<PgsqlFacts, Failure> {
-    let in_recovery = row.required("in_recovery", Row::flag)?;
+fn facts(row: ProbeRow<'_>) -> Result<PgsqlFacts, Failure> {
+    let in_recovery = row.required("in_recovery", ProbeRow::flag)?;
     let hex = |text: &str| u32::from_str_radix(text, 16).ok();
     let lsn = |name| {
         let (high, low) = row.text(name)?.split_once('/')?;
         Some(u64::from(hex(high)?) << 32 | u64::from(hex(low)?))
     };
-    let source = |status| Source {
+    let source = |status| ReplicationSource {
         host: row.text("sender_host").unwrap_or_default().into(),
         port: row.number("sender_port").unwrap_or(0),
         receiving: status == "streaming",
         applying: row.flag("paused") != Some(true),
-        ..Source::default()
+        ..ReplicationSource::default()
     };
     let timeline = if in_recovery { row.number("received_tli") } else { row.text("wal_file").and_then(|name| hex(name.get(..8)?)) };
     Ok(PgsqlFacts {
@@ -121,7 +121,7 @@ mod tests {
             (61, "in_recovery=f lsn=1/0 replay_age=8", Some(0), "promoted"),
         ] {
             let answer = scripted(&format!("{answer} in_recovery=t"));
-            assert_eq!(recovery.read(Row::first(&answer).unwrap(), start + Duration::from_secs(second)).unwrap().1, lag, "{case}");
+            assert_eq!(recovery.read(ProbeRow::first(&answer).unwrap(), start + Duration::from_secs(second)).unwrap().1, lag, "{case}");
         }
     }
 }

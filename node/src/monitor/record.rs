@@ -7,16 +7,16 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tracing::{error, info, warn};
 
-use super::check::{Answer, Cause, Check, Failure, ProbeResult, Sign};
+use super::check::{Cause, Check, CheckAnswer, Failure, ProbeResult, Sign};
 use crate::runtime::Target;
-use crate::topology::{Facts, LocalStatus, Observation, Vote, fault};
+use crate::topology::{LocalStatus, Observation, ServerFacts, Vote, fault};
 
 /// Pings whose mean is the latency.
 const PINGS: usize = 3;
 
 /// What a probe has changed, the most urgent last.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum Change {
+pub(super) enum ObservedChange {
     Nothing,
     Latency,
     /// Lag or applier queue.
@@ -38,7 +38,7 @@ pub(super) struct Record {
     refused: u32,
     unanswered: u32,
     /// The last answer to the role check, and when it was asked for.
-    facts: Option<(Facts, Instant)>,
+    facts: Option<(ServerFacts, Instant)>,
     confirmed: bool,
     round: u64,
     /// Why a part of the facts, and why the lag, cannot be read.
@@ -55,31 +55,31 @@ pub(super) struct Record {
 }
 
 impl Record {
-    pub(super) fn on_probe(&mut self, target: &Target, result: ProbeResult) -> Change {
+    pub(super) fn on_probe(&mut self, target: &Target, result: ProbeResult) -> ObservedChange {
         let before = (self.vote(), self.shun.is_some());
         if result.check == Check::main(target) {
             self.on_main_probe(target, &result);
         }
         self.update_shun(target, &result);
         let change = match result.answer {
-            Ok(Answer::Role(facts, error)) => {
+            Ok(CheckAnswer::Role(facts, error)) => {
                 let queue = self.on_applier_queue(target, &facts, result.cause);
                 self.on_facts(target, facts, error, result.started).max(queue)
             }
-            Ok(Answer::Ping(took)) => remember(&mut self.pings, took, PINGS, Change::Latency),
-            Ok(Answer::Lag(lag)) => {
+            Ok(CheckAnswer::Ping(took)) => remember(&mut self.pings, took, PINGS, ObservedChange::Latency),
+            Ok(CheckAnswer::Lag(lag)) => {
                 self.lag_error = None;
-                remember(&mut self.lags, lag, target.settings.lag.tolerated as usize, Change::Lag)
+                remember(&mut self.lags, lag, target.settings.lag.tolerated as usize, ObservedChange::Lag)
             }
             Err(failure) if result.check == Check::Lag && self.vote() == Some(Vote::Up) => {
                 self.lag_error = Some(format!("cannot read the replication lag: {}", failure.text));
-                Change::Nothing
+                ObservedChange::Nothing
             }
-            Ok(Answer::Connected) | Err(_) => Change::Nothing,
+            Ok(CheckAnswer::Connected) | Err(_) => ObservedChange::Nothing,
         };
         match before {
-            (vote, _) if vote != self.vote() => Change::Opinion,
-            (_, shunned) if shunned != self.shun.is_some() => change.max(Change::Status),
+            (vote, _) if vote != self.vote() => ObservedChange::Opinion,
+            (_, shunned) if shunned != self.shun.is_some() => change.max(ObservedChange::Status),
             _ => change,
         }
     }
@@ -139,7 +139,7 @@ impl Record {
         self.shun = Some((failure.text.clone(), now + recovery));
     }
 
-    fn on_facts(&mut self, target: &Target, facts: Facts, error: Option<String>, asked: Instant) -> Change {
+    fn on_facts(&mut self, target: &Target, facts: ServerFacts, error: Option<String>, asked: Instant) -> ObservedChange {
         let (server, check) = (&target.server.1, Check::main(target).name());
         // Unconfirmed facts make the task reconnect, so an equal answer is from a second connection.
         self.confirmed = self.facts.as_ref().is_some_and(|(old, _)| *old == facts || old.without_progress() == facts.without_progress());
@@ -150,18 +150,18 @@ impl Record {
             warn!(%server, check, error, "check is incomplete; decisions are made without these facts");
         }
         (self.facts, self.facts_error) = (Some((facts, asked)), error);
-        if self.confirmed { Change::Nothing } else { Change::Opinion }
+        if self.confirmed { ObservedChange::Nothing } else { ObservedChange::Opinion }
     }
 
-    fn on_applier_queue(&mut self, target: &Target, facts: &Facts, cause: Cause) -> Change {
-        let Facts::Group(facts) = facts else { return Change::Nothing };
+    fn on_applier_queue(&mut self, target: &Target, facts: &ServerFacts, cause: Cause) -> ObservedChange {
+        let ServerFacts::Group(facts) = facts else { return ObservedChange::Nothing };
         let settings = &target.settings;
         if !(if facts.read_only { settings.queue_limits_readers } else { settings.queue_limits_writers }) {
             self.applier_queues.clear();
         } else if cause == Cause::Schedule {
-            return remember(&mut self.applier_queues, facts.applier_queue, 2 * settings.queue_count, Change::Lag);
+            return remember(&mut self.applier_queues, facts.applier_queue, 2 * settings.queue_count, ObservedChange::Lag);
         }
-        Change::Nothing
+        ObservedChange::Nothing
     }
 
     /// Forgets what the checks of `old` found that `new` does not have.
@@ -196,7 +196,7 @@ impl Record {
 
     /// Whether it said last that it takes writes, and has not failed since.
     pub(super) fn is_writable(&self) -> bool {
-        let takes_writes = |(facts, _): &(Facts, _)| facts.read_only() == Some(false) && fault(facts, None, 0).is_none();
+        let takes_writes = |(facts, _): &(ServerFacts, _)| facts.read_only() == Some(false) && fault(facts, None, 0).is_none();
         matches!(self.vote(), Some(Vote::Up | Vote::UpUnknown | Vote::Abstain)) && self.facts.as_ref().is_some_and(takes_writes)
     }
 
@@ -230,11 +230,11 @@ impl Record {
 }
 
 /// Keeps the newest `count` readings; returns `change` if they differ from those before.
-fn remember<T: PartialEq>(readings: &mut VecDeque<T>, reading: T, count: usize, change: Change) -> Change {
+fn remember<T: PartialEq>(readings: &mut VecDeque<T>, reading: T, count: usize, change: ObservedChange) -> ObservedChange {
     let is_same = readings.len() == count && readings.iter().all(|old| *old == reading);
     readings.push_front(reading);
     readings.truncate(count);
-    if is_same { Change::Nothing } else { change }
+    if is_same { ObservedChange::Nothing } else { change }
 }
 
 /// The newest `count` readings, or none if there are fewer.

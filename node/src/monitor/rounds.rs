@@ -8,7 +8,7 @@ use tokio::time::{Instant, timeout_at};
 use tracing::Instrument as _;
 
 use super::board::{Board, FollowUp};
-use super::check::{Answer, Cause, Check, Failure, ProbeResult, Sign};
+use super::check::{Cause, Check, CheckAnswer, Failure, ProbeResult, Sign};
 use super::phase::{self, Phase};
 use crate::runtime::Target;
 
@@ -24,7 +24,7 @@ const SEARCH_PAUSE: Duration = Duration::from_millis(100);
 /// The way to one server.
 pub(super) trait Probe: Send + 'static {
     /// Runs a check. The caller stops waiting at `deadline`.
-    fn ask(&mut self, check: Check, cause: Cause, deadline: Instant) -> impl Future<Output = Result<Answer, Failure>> + Send;
+    fn ask(&mut self, check: Check, cause: Cause, deadline: Instant) -> impl Future<Output = Result<CheckAnswer, Failure>> + Send;
 
     /// Makes the next check use a new connection.
     fn close(&mut self);
@@ -32,7 +32,7 @@ pub(super) trait Probe: Send + 'static {
 
 /// A probe to come.
 #[derive(Clone, Copy)]
-struct Turn {
+struct ProbeTurn {
     check: Check,
     cause: Cause,
     due: Instant,
@@ -43,10 +43,10 @@ struct Agenda {
     target: Arc<Target>,
     slot: u32,
     /// The main check first.
-    scheduled: Vec<Turn>,
+    scheduled: Vec<ProbeTurn>,
     /// A recheck or a search, by the main check.
-    follow_up: Option<Turn>,
-    requested: Option<Turn>,
+    follow_up: Option<ProbeTurn>,
+    requested: Option<ProbeTurn>,
     next_request: Instant,
 }
 
@@ -64,7 +64,7 @@ pub(super) async fn run(
     let mut rounds = phase::slot((&target.server, FRESH_EVERY));
     loop {
         let free_since = Instant::now();
-        let turn @ Turn { check, cause, due } = agenda.next(free_since);
+        let turn @ ProbeTurn { check, cause, due } = agenda.next(free_since);
         if due > free_since && timeout_at(due, requests.notified()).await.is_ok() {
             agenda.request(Instant::now());
             continue;
@@ -93,20 +93,24 @@ pub(super) async fn run(
 impl Agenda {
     /// All checks are due at once.
     fn new(target: Arc<Target>, now: Instant) -> Self {
-        let scheduled = Check::all(&target).map(|check| Turn { check, cause: Cause::Schedule, due: now }).collect();
+        let scheduled = Check::all(&target).map(|check| ProbeTurn { check, cause: Cause::Schedule, due: now }).collect();
         // The servers of a domain are probed together, so that their facts are of one moment.
         let slot = target.domains.first().map_or_else(|| phase::slot(&target.server), phase::slot);
         Self { target, slot, scheduled, follow_up: None, requested: None, next_request: now }
     }
 
-    fn main(&self) -> Turn {
-        self.requested.into_iter().chain(self.follow_up).fold(self.scheduled[0], Turn::earlier)
+    fn main(&self) -> ProbeTurn {
+        self.requested.into_iter().chain(self.follow_up).fold(self.scheduled[0], ProbeTurn::earlier)
     }
 
     /// The main check goes before all others that are due, and so does a recheck that is about to be.
-    fn next(&self, now: Instant) -> Turn {
+    fn next(&self, now: Instant) -> ProbeTurn {
         let main = self.main();
-        if main.due <= now || main.cause == Cause::Recheck { main } else { self.scheduled[1..].iter().copied().fold(main, Turn::earlier) }
+        if main.due <= now || main.cause == Cause::Recheck {
+            main
+        } else {
+            self.scheduled[1..].iter().copied().fold(main, ProbeTurn::earlier)
+        }
     }
 
     /// Another check keeps the main one waiting for no longer than the main one's own timeout.
@@ -116,10 +120,10 @@ impl Agenda {
     }
 
     fn request(&mut self, now: Instant) {
-        self.requested.get_or_insert(Turn { cause: Cause::Request, due: now.max(self.next_request), ..self.scheduled[0] });
+        self.requested.get_or_insert(ProbeTurn { cause: Cause::Request, due: now.max(self.next_request), ..self.scheduled[0] });
     }
 
-    fn advance(&mut self, done: Turn, follow_up: FollowUp, phase: &Phase, now: Instant) {
+    fn advance(&mut self, done: ProbeTurn, follow_up: FollowUp, phase: &Phase, now: Instant) {
         for turn in self.scheduled.iter_mut().filter(|turn| turn.check == done.check && done.cause == Cause::Schedule) {
             turn.due = phase.next(turn.check.schedule(&self.target), self.slot, now);
         }
@@ -128,14 +132,14 @@ impl Agenda {
         }
         let check = self.scheduled[0].check;
         if follow_up.recheck {
-            self.follow_up = Some(Turn { check, cause: Cause::Recheck, due: now + RECHECK_PAUSE });
+            self.follow_up = Some(ProbeTurn { check, cause: Cause::Recheck, due: now + RECHECK_PAUSE });
         } else if done.check == check {
-            self.follow_up = follow_up.search.then_some(Turn { check, cause: Cause::Search, due: now + SEARCH_PAUSE });
+            self.follow_up = follow_up.search.then_some(ProbeTurn { check, cause: Cause::Search, due: now + SEARCH_PAUSE });
         }
     }
 }
 
-impl Turn {
+impl ProbeTurn {
     fn earlier(self, other: Self) -> Self {
         if other.due < self.due { other } else { self }
     }

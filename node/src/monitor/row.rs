@@ -8,12 +8,12 @@ use super::check::{Failure, Sign};
 
 /// One row.
 #[derive(Clone, Copy)]
-pub(super) struct Row<'a> {
+pub(super) struct ProbeRow<'a> {
     columns: &'a [String],
     values: &'a [Option<String>],
 }
 
-impl<'a> Row<'a> {
+impl<'a> ProbeRow<'a> {
     pub(super) fn all(answer: &'a QueryRows) -> impl Iterator<Item = Self> {
         answer.rows.iter().map(|values| Self { columns: &answer.columns, values })
     }

@@ -12,11 +12,11 @@ use tokio::sync::watch;
 use tokio::time::{Instant, advance, sleep};
 
 use super::Monitor;
-use super::check::{Answer, Cause, Check, Failure};
+use super::check::{Cause, Check, CheckAnswer, Failure};
 use super::phase::Phase;
 use super::rounds::Probe;
 use crate::runtime::{MonitorSettings, RoleCheck, Target, Targets};
-use crate::topology::{CheckType, DomainId, Facts, GroupFacts, MysqlFacts, Observation, ServerId, Vote};
+use crate::topology::{CheckType, DomainId, GroupFacts, MysqlFacts, Observation, ServerFacts, ServerId, Vote};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -26,13 +26,13 @@ pub(super) fn targets(all: impl IntoIterator<Item = Target>) -> Arc<Targets> {
 
 #[derive(Clone)]
 enum Reply {
-    Says(Facts),
+    Says(ServerFacts),
     Fails(Failure),
     Silence,
 }
 
 fn read_only(flag: impl Into<Option<bool>>) -> Reply {
-    Reply::Says(Facts::Mysql(MysqlFacts { read_only: flag.into(), ..MysqlFacts::default() }))
+    Reply::Says(ServerFacts::Mysql(MysqlFacts { read_only: flag.into(), ..MysqlFacts::default() }))
 }
 
 fn socket(error: impl Into<io::Error>) -> Reply {
@@ -55,7 +55,7 @@ struct Script {
 }
 
 impl Probe for Arc<Mutex<Script>> {
-    async fn ask(&mut self, check: Check, _: Cause, _: Instant) -> Result<Answer, Failure> {
+    async fn ask(&mut self, check: Check, _: Cause, _: Instant) -> Result<CheckAnswer, Failure> {
         let (reply, lag) = {
             let (mut script, is_role) = (self.lock(), matches!(check, Check::Role(_)));
             script.role_checks += usize::from(is_role);
@@ -64,10 +64,10 @@ impl Probe for Arc<Mutex<Script>> {
         match (reply.expect("a reply"), check, lag) {
             (Reply::Silence, ..) | (_, Check::Lag, None) => std::future::pending().await,
             (Reply::Fails(failure), ..) => Err(failure),
-            (Reply::Says(facts), Check::Role(_), _) => Ok(Answer::Role(facts, None)),
-            (_, Check::Ping, _) => Ok(Answer::Ping(Duration::from_micros(700))),
-            (_, Check::Lag, lag) => Ok(Answer::Lag(lag)),
-            (_, Check::Connect, _) => Ok(Answer::Connected),
+            (Reply::Says(facts), Check::Role(_), _) => Ok(CheckAnswer::Role(facts, None)),
+            (_, Check::Ping, _) => Ok(CheckAnswer::Ping(Duration::from_micros(700))),
+            (_, Check::Lag, lag) => Ok(CheckAnswer::Lag(lag)),
+            (_, Check::Connect, _) => Ok(CheckAnswer::Connected),
         }
     }
 
@@ -213,7 +213,7 @@ async fn new_facts_are_confirmed_on_a_second_connection_and_the_next_writer_is_s
     assert_eq!((node.sees(0).confirmed, node.sees(0).round), (true, round));
     node.script(1, [read_only(false)]);
     sleep(SECOND / 4).await;
-    assert_eq!(node.sees(1).fresh_facts().and_then(Facts::read_only), Some(false));
+    assert_eq!(node.sees(1).fresh_facts().and_then(ServerFacts::read_only), Some(false));
     let checks = node.servers[0].1.lock().role_checks;
     sleep(SECOND * 10).await;
     assert_eq!(node.servers[0].1.lock().role_checks, checks, "the search is over");
@@ -266,7 +266,7 @@ async fn an_applier_queue_counts_after_three_rounds_and_after_six_on_read_only_m
     let node = Node::with_role(&["a"], &[], Some(RoleCheck::Group));
     sleep(SECOND / 20).await;
     for (read_only, rounds, expected) in [(true, 2, [0, 0]), (true, 1, [9, 0]), (true, 3, [9, 9]), (false, 1, [0, 0])] {
-        node.script(0, [Reply::Says(Facts::Group(GroupFacts { read_only, applier_queue: 9, ..GroupFacts::default() }))]);
+        node.script(0, [Reply::Says(ServerFacts::Group(GroupFacts { read_only, applier_queue: 9, ..GroupFacts::default() }))]);
         sleep(SECOND * 5 * rounds).await;
         assert_eq!(node.sees(0).local.applier_queue, expected);
     }

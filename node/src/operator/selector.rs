@@ -69,14 +69,14 @@ pub(super) fn listed(mut items: impl Iterator<Item = impl ToString>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::topology::{CheckType, DomainId, Kind, Policy};
+    use crate::topology::{CheckType, DomainId, DomainKind, Policy};
 
     #[test]
     fn a_hostgroup_names_one_domain() {
         let domains = [(Protocol::Mysql, 10), (Protocol::Pgsql, 10), (Protocol::Pgsql, 30)].map(|(protocol, writer)| Domain {
             id: DomainId { protocol, writer: HostgroupId(writer) },
             reader: HostgroupId(writer + 10),
-            kind: Kind::Pair(CheckType::ReadOnly),
+            kind: DomainKind::Pair(CheckType::ReadOnly),
             policy: Policy::default(),
             members: Vec::new(),
         });

@@ -5,7 +5,7 @@ use rusqlite::{OptionalExtension as _, Row};
 
 use super::{Operator, Selector, number, servers};
 use crate::failover::command::{CommandError, Outcome, Request};
-use crate::topology::{Domain, Kind, MinorityPolicy};
+use crate::topology::{Domain, DomainKind, MinorityPolicy};
 
 impl Operator {
     /// The committed state of each domain, the holder's alerts, and whether this node is fenced.
@@ -61,9 +61,9 @@ impl Operator {
 /// What following the databases cannot prevent (failover-durability.md 4.8; monitoring-and-failover.md S37).
 fn risks(domain: &Domain) -> Vec<String> {
     let (loss, cut_off) = match domain.kind {
-        Kind::Pair(_) => ("a replica is promoted that lacks them", domain.policy.minority == MinorityPolicy::ServeLastKnown),
+        DomainKind::Pair(_) => ("a replica is promoted that lacks them", domain.policy.minority == MinorityPolicy::ServeLastKnown),
         // A member that is cut off refuses writes by itself.
-        Kind::Galera(_) | Kind::GroupReplication(_) => ("the servers are bootstrapped from a member that lacks them", false),
+        DomainKind::Galera(_) | DomainKind::GroupReplication(_) => ("the servers are bootstrapped from a member that lacks them", false),
     };
     let s37 = "a node that is cut off together with the old writer keeps writing to it (minority_policy=fence_writes prevents that)";
     [format!("acknowledged writes can be lost if {loss}")].into_iter().chain(cut_off.then(|| s37.into())).collect()

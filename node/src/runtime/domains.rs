@@ -8,7 +8,7 @@ use quorumsql_raft::command::TableRows;
 
 use super::rows::{Row, ServerRow, each};
 use super::variables::VariableMap;
-use crate::topology::{Domain, DomainId, Group, Kind, Member, Policy, PromotionRule};
+use crate::topology::{Domain, DomainId, DomainKind, DomainMember, Group, Policy, PromotionRule};
 
 /// The tables whose rows are domains.
 pub(super) const fn tables(protocol: Protocol) -> &'static [&'static str] {
@@ -29,9 +29,9 @@ pub(super) fn parse(protocol: Protocol, module: &[TableRows], servers: &[ServerR
     for table in module.iter().filter(|table| tables(protocol).contains(&table.table.as_str())) {
         domains.extend(each(table, |row| {
             let kind = match table.table.as_str() {
-                "mysql_galera_hostgroups" => Kind::Galera(group(&row)?),
-                "mysql_group_replication_hostgroups" => Kind::GroupReplication(group(&row)?),
-                _ => Kind::Pair(row.word("check_type")?),
+                "mysql_galera_hostgroups" => DomainKind::Galera(group(&row)?),
+                "mysql_group_replication_hostgroups" => DomainKind::GroupReplication(group(&row)?),
+                _ => DomainKind::Pair(row.word("check_type")?),
             };
             let id = DomainId { protocol, writer: HostgroupId(row.number("writer_hostgroup")?) };
             let policy = Policy { active: !row.has("active") || row.flag("active")?, ..Policy::default() };
@@ -68,14 +68,14 @@ fn check_hostgroups(domains: &[Domain]) -> Result<(), String> {
     Ok(())
 }
 
-fn members(domain: &Domain, servers: &[ServerRow]) -> Vec<Member> {
+fn members(domain: &Domain, servers: &[ServerRow]) -> Vec<DomainMember> {
     let mut first_rows = BTreeMap::new();
     for hostgroup in domain.hostgroups() {
         for row in servers.iter().filter(|row| row.hostgroup == hostgroup) {
             first_rows.entry(&row.address).or_insert(row);
         }
     }
-    let member = |row: &ServerRow| Member {
+    let member = |row: &ServerRow| DomainMember {
         address: row.address.clone(),
         hostgroup: row.hostgroup,
         disabled: row.is_offline(),

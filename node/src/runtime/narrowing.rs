@@ -4,7 +4,7 @@
 use quorumsql_dataplane::config::{HostgroupId, ServerStatus};
 
 use super::rows::ServerRow;
-use crate::topology::{self, Domain, DomainState, Kind, Observation, Vote};
+use crate::topology::{self, Domain, DomainKind, DomainState, Observation, Vote};
 
 /// A status other than ONLINE, and why.
 type Exclusion = (ServerStatus, String);
@@ -46,8 +46,8 @@ pub(super) fn in_domain(
     }
     let behind = || match seat.domain.kind {
         // Lag never removes the only writer, and a Galera member's queue is a matter of its role.
-        Kind::Pair(_) if !seat.writes => lagging(row, seen, limits),
-        Kind::GroupReplication(group) if !seat.writes || seat.relieved => queued(seen, group.max_transactions_behind),
+        DomainKind::Pair(_) if !seat.writes => lagging(row, seen, limits),
+        DomainKind::GroupReplication(group) if !seat.writes || seat.relieved => queued(seen, group.max_transactions_behind),
         _ => None,
     };
     unreachable(seen).or_else(|| unfit(seat, hostgroup, seen)).or_else(behind).or_else(|| slow(row, seen, limits))

@@ -11,7 +11,8 @@ use super::attributes::AttributeRows;
 use super::narrowing::{self, Limits};
 use super::rows::ServerRow;
 use crate::topology::{
-    Assignment, Domain, DomainState, Facts, Kind, Member, Observation, Observations, Readers, Reason, Role, RoleAttributes,
+    Assignment, Domain, DomainKind, DomainMember, DomainState, Observation, Observations, Readers, Reason, Role, RoleAttributes,
+    ServerFacts,
 };
 
 /// What the servers of one protocol are placed by, besides rows and roles.
@@ -42,7 +43,7 @@ pub(super) struct Placed<'a> {
 
 /// All servers of one protocol.
 #[derive(Default)]
-pub(super) struct Layout<'a> {
+pub(super) struct ServerLayout<'a> {
     pub(super) servers: BTreeMap<(HostgroupId, &'a ServerAddress), Placed<'a>>,
     pub(super) demotions: Vec<Demotion>,
     /// A member that this node has not probed yet. It is in no hostgroup, so that a stale writer is not used after a start.
@@ -50,9 +51,13 @@ pub(super) struct Layout<'a> {
 }
 
 /// Places all servers. A domain has no state in a cluster that has not finalized its upgrade.
-pub(super) fn place<'a>(rows: &'a [ServerRow], domains: &[(&'a Domain, Option<&DomainState>)], conditions: &Conditions<'_>) -> Layout<'a> {
+pub(super) fn place<'a>(
+    rows: &'a [ServerRow],
+    domains: &[(&'a Domain, Option<&DomainState>)],
+    conditions: &Conditions<'_>,
+) -> ServerLayout<'a> {
     let by_key = rows.iter().map(|row| ((row.hostgroup, &row.address), row)).collect();
-    let mut placer = Placer { rows: by_key, conditions, layout: Layout::default() };
+    let mut placer = Placer { rows: by_key, conditions, layout: ServerLayout::default() };
     let managed: HashSet<HostgroupId> = domains.iter().flat_map(|(domain, _)| domain.hostgroups()).collect();
     for row in rows.iter().filter(|row| !managed.contains(&row.hostgroup)) {
         let out =
@@ -76,11 +81,11 @@ impl Conditions<'_> {
     }
 
     /// The role that places a member; `None` = it stays where its rows are.
-    fn assignment(&self, domain: &Domain, state: Option<&DomainState>, member: &Member) -> Option<Assignment> {
+    fn assignment(&self, domain: &Domain, state: Option<&DomainState>, member: &DomainMember) -> Option<Assignment> {
         if let Some(state) = state.filter(|state| state.is_decided(domain)) {
             return Some(state.assignment(domain, member));
         }
-        let read_only = |member: &Member| self.observed(&member.address)?.facts.as_ref().and_then(Facts::read_only);
+        let read_only = |member: &DomainMember| self.observed(&member.address)?.facts.as_ref().and_then(ServerFacts::read_only);
         if read_only(member)? {
             return Some(Assignment::new(Role::Reader, Reason::FollowDatabase));
         }
@@ -104,7 +109,7 @@ impl Conditions<'_> {
             (_, None) => [Some((reader, if may_drain(assignment) { Shunned } else { Unreachable })), None, None],
             (Role::Writer, Some(group)) => [Some((writer, Online)), reading(group.readers == Readers::All), None],
             (Role::Backup, Some(group)) => {
-                let standing_by = matches!(domain.kind, Kind::Galera(_)).then_some((writer, Shunned));
+                let standing_by = matches!(domain.kind, DomainKind::Galera(_)).then_some((writer, Shunned));
                 [Some((group.backup, Online)), standing_by, reading(group.readers != Readers::ReadOnly)]
             }
             (Role::Offline, Some(group)) => [Some((group.offline, Online)), None, None],
@@ -124,7 +129,7 @@ fn may_drain(assignment: Assignment) -> bool {
 struct Placer<'a, 'c> {
     rows: HashMap<(HostgroupId, &'a ServerAddress), &'a ServerRow>,
     conditions: &'c Conditions<'c>,
-    layout: Layout<'a>,
+    layout: ServerLayout<'a>,
 }
 
 impl<'a> Placer<'a, '_> {
@@ -167,7 +172,7 @@ impl<'a> Placer<'a, '_> {
         }
     }
 
-    fn is_usable(&self, hostgroup: HostgroupId, member: &'a Member) -> bool {
+    fn is_usable(&self, hostgroup: HostgroupId, member: &'a DomainMember) -> bool {
         self.layout
             .servers
             .get(&(hostgroup, &member.address))
@@ -175,7 +180,13 @@ impl<'a> Placer<'a, '_> {
     }
 
     /// Puts a member into a hostgroup of its domain; `out` = its role keeps it out of use there.
-    fn put(&mut self, seat: narrowing::Seat<'a, '_>, member: &'a Member, hostgroup: HostgroupId, out: Option<(ServerStatus, String)>) {
+    fn put(
+        &mut self,
+        seat: narrowing::Seat<'a, '_>,
+        member: &'a DomainMember,
+        hostgroup: HostgroupId,
+        out: Option<(ServerStatus, String)>,
+    ) {
         let Some(row) = self.row(member, hostgroup) else { return };
         let observed = self.conditions.observed(&member.address);
         if observed.is_none() && self.conditions.observations.is_some() && !row.is_offline() {
@@ -191,7 +202,7 @@ impl<'a> Placer<'a, '_> {
         self.insert(row, attributes, hostgroup, out);
     }
 
-    fn row(&self, member: &'a Member, hostgroup: HostgroupId) -> Option<&'a ServerRow> {
+    fn row(&self, member: &'a DomainMember, hostgroup: HostgroupId) -> Option<&'a ServerRow> {
         [hostgroup, member.hostgroup].into_iter().find_map(|hostgroup| self.rows.get(&(hostgroup, &member.address)).copied())
     }
 

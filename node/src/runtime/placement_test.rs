@@ -8,7 +8,7 @@ use super::narrowing::Limits;
 use super::placement::{Conditions, place};
 use super::rows::tests::{server, table};
 use super::{RowValidator, domains, rows};
-use crate::topology::{Assignment, DomainState, Facts, GaleraFacts, MysqlFacts, Observation, Observations, Vote};
+use crate::topology::{Assignment, DomainState, GaleraFacts, MysqlFacts, Observation, Observations, ServerFacts, Vote};
 
 /// The module `MYSQL SERVERS`. `servers`: `10a 20b:OFFLINE_SOFT`, with falling weights; `kind`: `pair`, or `galera2` with
 /// `writer_is_also_reader`. Hostgroups: 10 writer, 20 reader, 30 backup, 40 offline.
@@ -32,13 +32,13 @@ fn hostgroups(name: &str, writer: u32, readers: &str) -> TableRows {
 }
 
 fn observation(word: &str) -> Option<Observation> {
-    let facts = Facts::Mysql(MysqlFacts { read_only: Some(word == "ro" || word == "locked_out"), ..MysqlFacts::default() });
+    let facts = ServerFacts::Mysql(MysqlFacts { read_only: Some(word == "ro" || word == "locked_out"), ..MysqlFacts::default() });
     let mut seen = Observation { vote: Vote::Up, facts: Some(facts), ..Observation::default() };
     match word {
         "unprobed" => return None,
         "down" => (seen.facts, seen.local.unreachable) = (None, Some("refused".into())),
         "locked_out" => seen.vote = Vote::UpUnknown,
-        "non_primary" => seen.facts = Some(Facts::Galera(GaleraFacts::default())),
+        "non_primary" => seen.facts = Some(ServerFacts::Galera(GaleraFacts::default())),
         "lag" => seen.local.lag = vec![None],
         "queue" => seen.local.applier_queue = [6, 0],
         "long_queue" => seen.local.applier_queue = [6, 6],

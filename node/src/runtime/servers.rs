@@ -9,7 +9,7 @@ use quorumsql_raft::command::{TableRows, Value};
 
 use super::attributes::{self, AttributeRows};
 use super::narrowing::Limits;
-use super::placement::{self, Conditions, Layout, Placed};
+use super::placement::{self, Conditions, Placed, ServerLayout};
 use super::source::Committed;
 use super::states::States;
 use super::variables;
@@ -84,7 +84,7 @@ pub(super) fn place(
 }
 
 /// `max_num_online_servers`: a hostgroup with more takes no statements at all, because nobody knows which server is the right one.
-fn close_overfull(layout: &mut Layout<'_>, attributes: &AttributeRows, prefix: &str) -> Vec<String> {
+fn close_overfull(layout: &mut ServerLayout<'_>, attributes: &AttributeRows, prefix: &str) -> Vec<String> {
     let mut overfull = Vec::new();
     for (hostgroup, row) in attributes {
         let online: Vec<_> =
@@ -100,7 +100,7 @@ fn close_overfull(layout: &mut Layout<'_>, attributes: &AttributeRows, prefix: &
     overfull
 }
 
-fn several_writers(domain: &Domain, layout: &Layout<'_>) -> Option<String> {
+fn several_writers(domain: &Domain, layout: &ServerLayout<'_>) -> Option<String> {
     let writers = layout.servers.values().filter(|placed| placed.hostgroup == domain.id.writer && placed.status == ServerStatus::Online);
     let writers: Vec<String> = writers.map(|placed| placed.row.address.to_string()).collect();
     (writers.len() > 1).then(|| format!("{}: {}", domain.id, writers.join(", ")))

@@ -10,7 +10,7 @@ use quorumsql_dataplane::tls::ServerTls;
 
 use super::Effective;
 use super::variables::VariableMap;
-use crate::topology::{CheckType, Domain, DomainId, Kind, ServerId};
+use crate::topology::{CheckType, Domain, DomainId, DomainKind, ServerId};
 
 /// Every server of a domain, and every other one that is not OFFLINE_HARD.
 pub(crate) type Targets = HashMap<ServerId, Arc<Target>>;
@@ -100,9 +100,9 @@ fn of_protocol(effective: &Effective, protocol: Protocol) -> HashMap<ServerId, T
             target.tls = effective.server_tls[protocol.index()].clone();
         }
         let role = domain.map(|domain| match domain.kind {
-            Kind::Pair(flags) => RoleCheck::ReadOnly(flags),
-            Kind::Galera(_) => RoleCheck::Galera,
-            Kind::GroupReplication(_) => RoleCheck::Group,
+            DomainKind::Pair(flags) => RoleCheck::ReadOnly(flags),
+            DomainKind::Galera(_) => RoleCheck::Galera,
+            DomainKind::GroupReplication(_) => RoleCheck::Group,
         });
         // Galera and Group Replication have queues instead, which the role check reads.
         target.lag |= row.max_replication_lag > 0 && matches!(role, None | Some(RoleCheck::ReadOnly(_)));

@@ -9,7 +9,7 @@ use super::attributes;
 use super::domains::{self, Policies, row_name};
 use super::rows;
 use super::variables::VariableMap;
-use crate::topology::{Domain, Kind};
+use crate::topology::{Domain, DomainKind};
 
 /// Parses MEMORY rows as `runtime` will parse them. Pure; called on the leader.
 pub(crate) struct RowValidator;
@@ -51,7 +51,7 @@ impl Validator for RowValidator {
 
 /// Refuses a server that two domains would check in different ways, and warns of domains without servers: tools create those first.
 fn check_domains(domains: &[Domain]) -> Result<Vec<String>, String> {
-    let check = |domain: &Domain| if let Kind::Pair(check) = domain.kind { check.as_str() } else { domain.kind.as_str() };
+    let check = |domain: &Domain| if let DomainKind::Pair(check) = domain.kind { check.as_str() } else { domain.kind.as_str() };
     let mut owners = HashMap::new();
     for domain in domains {
         for address in domain.members.iter().map(|member| &member.address) {

@@ -6,7 +6,7 @@ use super::domains::row_name;
 use super::source::Committed;
 use super::states::States;
 use super::variables::{Prefixed, prefix};
-use crate::topology::{Domain, DomainState, Kind, MinorityPolicy};
+use crate::topology::{Domain, DomainKind, DomainState, MinorityPolicy};
 
 /// How long the databases themselves take to go on without a killed writer, with their default settings (monitoring-and-failover.md D).
 const GALERA_VIEW_CHANGE: Duration = Duration::from_millis(6_200);
@@ -59,9 +59,9 @@ fn roles_stand_still(domain: &Domain, state: &DomainState) -> Option<String> {
 /// failover-durability.md 4.6: statements wait for a new writer for `connect_timeout_server_max` only.
 fn outage_too_long(domain: &Domain, variables: &Prefixed<'_>) -> Option<String> {
     let (check, database) = match domain.kind {
-        Kind::Pair(_) => ("read_only", Duration::ZERO),
-        Kind::Galera(_) => ("galera_healthcheck", GALERA_VIEW_CHANGE),
-        Kind::GroupReplication(_) => ("groupreplication_healthcheck", GROUP_ELECTION),
+        DomainKind::Pair(_) => ("read_only", Duration::ZERO),
+        DomainKind::Galera(_) => ("galera_healthcheck", GALERA_VIEW_CHANGE),
+        DomainKind::GroupReplication(_) => ("groupreplication_healthcheck", GROUP_ELECTION),
     };
     let time = |name: &str| variables.millis(&format!("monitor_{check}_{name}"), Duration::ZERO);
     let detection = time("interval") + time("timeout").saturating_mul(variables.number(&format!("monitor_{check}_max_timeout_count"), 3));

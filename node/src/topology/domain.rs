@@ -42,10 +42,10 @@ pub(crate) struct Domain {
     pub(crate) id: DomainId,
     /// `reader_hostgroup`.
     pub(crate) reader: HostgroupId,
-    pub(crate) kind: Kind,
+    pub(crate) kind: DomainKind,
     pub(crate) policy: Policy,
     /// Every server with a row in one of its hostgroups, once, ordered by address.
-    pub(crate) members: Vec<Member>,
+    pub(crate) members: Vec<DomainMember>,
 }
 
 impl Domain {
@@ -63,7 +63,7 @@ impl Domain {
     }
 
     /// The member with this address.
-    pub(crate) fn member(&self, address: &ServerAddress) -> Option<&Member> {
+    pub(crate) fn member(&self, address: &ServerAddress) -> Option<&DomainMember> {
         self.members.binary_search_by(|member| member.address.cmp(address)).ok().map(|at| &self.members[at])
     }
 
@@ -75,14 +75,14 @@ impl Domain {
 
 /// How the servers of a domain replicate.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Kind {
+pub(crate) enum DomainKind {
     /// Asynchronous replication of MySQL, MariaDB or PostgreSQL.
     Pair(CheckType),
     Galera(Group),
     GroupReplication(Group),
 }
 
-impl Kind {
+impl DomainKind {
     /// The column `kind` of `failover_state`.
     pub(crate) const fn as_str(self) -> &'static str {
         match self {
@@ -135,7 +135,7 @@ words! {
 
 /// A server of a domain, with its row of `failover_servers`.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Member {
+pub(crate) struct DomainMember {
     pub(crate) address: ServerAddress,
     /// The first of the domain's hostgroups in which it has a row.
     pub(crate) hostgroup: HostgroupId,

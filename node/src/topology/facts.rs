@@ -8,7 +8,7 @@ use super::position::Position;
 /// The answer to one role check.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Facts {
+pub(crate) enum ServerFacts {
     /// MySQL or MariaDB in a replication pair.
     Mysql(MysqlFacts),
     Galera(GaleraFacts),
@@ -28,12 +28,12 @@ pub(crate) struct MysqlFacts {
     /// MariaDB's `gtid_slave_pos`: the part of that which it got from other servers.
     pub(crate) replicated: Option<Position>,
     /// One for each replication channel; `None` = unknown, as the monitor may not ask.
-    pub(crate) sources: Option<Vec<Source>>,
+    pub(crate) sources: Option<Vec<ReplicationSource>>,
 }
 
 /// The server that a replica takes its changes from, as the replica names it.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Source {
+pub(crate) struct ReplicationSource {
     pub(crate) host: String,
     pub(crate) port: u16,
     /// The source's `server_id`; 0 = unknown, and always on PostgreSQL.
@@ -143,10 +143,10 @@ pub(crate) struct PgsqlFacts {
     /// A standby's replayed LSN.
     pub(crate) replayed: Option<Position>,
     /// Its WAL receiver, if it has one; `None` = it has one, but the monitor lacks `pg_monitor` to see its state.
-    pub(crate) sources: Option<Vec<Source>>,
+    pub(crate) sources: Option<Vec<ReplicationSource>>,
 }
 
-impl Facts {
+impl ServerFacts {
     /// Whether it refuses writes; `None` = it did not say.
     pub(crate) fn read_only(&self) -> Option<bool> {
         match self {
@@ -178,7 +178,7 @@ impl Facts {
     }
 
     /// The servers that it replicates from; `None` = unknown.
-    pub(crate) fn sources(&self) -> Option<&[Source]> {
+    pub(crate) fn sources(&self) -> Option<&[ReplicationSource]> {
         match self {
             Self::Mysql(facts) => facts.sources.as_deref(),
             Self::Pgsql(facts) => facts.sources.as_deref(),
@@ -188,7 +188,7 @@ impl Facts {
 
     /// Whether it is receiving from the server at `address`, which says `theirs` of itself; `None` = unknown.
     pub(crate) fn replicates_from(&self, address: &ServerAddress, theirs: &Self) -> Option<bool> {
-        let is_it = |source: &Source| match theirs {
+        let is_it = |source: &ReplicationSource| match theirs {
             // Servers often know one another by other addresses than the proxy does.
             Self::Mysql(theirs) if source.server_id != 0 => source.server_id == theirs.server_id,
             _ => *source.host == *address.host && source.port == address.port,

@@ -1,7 +1,7 @@
 //! The safety conditions that one answer of a server is enough to judge. The holder takes roles away for them, and each node stops
 //! using such a server without waiting for that decision.
 
-use super::{Facts, MemberState, Reason};
+use super::{MemberState, Reason, ServerFacts};
 
 /// Galera's `wsrep_local_state` of a donor or a desynced node.
 pub(crate) const DONOR: u8 = 2;
@@ -11,20 +11,22 @@ pub(crate) const JOINED: u8 = 3;
 pub(crate) const SYNCED: u8 = 4;
 
 /// Why a server must serve neither reads nor writes in a domain with this identity and highest timeline.
-pub(crate) fn fault(facts: &Facts, identity: Option<&str>, highest_timeline: u32) -> Option<Reason> {
+pub(crate) fn fault(facts: &ServerFacts, identity: Option<&str>, highest_timeline: u32) -> Option<Reason> {
     if identity.zip(facts.cluster_identity()).is_some_and(|(ours, theirs)| ours != theirs) {
         return Some(Reason::WrongCluster);
     }
     Some(match facts {
-        Facts::Pgsql(server) if !server.in_recovery && server.timeline.is_some_and(|own| own < highest_timeline) => Reason::StaleTimeline,
-        Facts::Galera(node) if !node.primary => Reason::NotPrimaryComponent,
-        Facts::Galera(node) if node.rejects_queries => Reason::RejectsQueries,
-        Facts::Galera(node) if !matches!((node.local_state, node.ready), (DONOR, _) | (JOINED | SYNCED, true)) => Reason::Starting,
-        Facts::Galera(node) if node.maintenance => Reason::Maintenance,
-        Facts::Group(member) if member.state == MemberState::Recovering => Reason::Starting,
-        Facts::Group(member) if !member.is_viable() => Reason::NotViable,
-        Facts::Group(member) if member.offline_mode => Reason::RejectsQueries,
-        Facts::Group(member) if member.single_primary && !member.primary && !member.read_only => Reason::Inconsistent,
+        ServerFacts::Pgsql(server) if !server.in_recovery && server.timeline.is_some_and(|own| own < highest_timeline) => {
+            Reason::StaleTimeline
+        }
+        ServerFacts::Galera(node) if !node.primary => Reason::NotPrimaryComponent,
+        ServerFacts::Galera(node) if node.rejects_queries => Reason::RejectsQueries,
+        ServerFacts::Galera(node) if !matches!((node.local_state, node.ready), (DONOR, _) | (JOINED | SYNCED, true)) => Reason::Starting,
+        ServerFacts::Galera(node) if node.maintenance => Reason::Maintenance,
+        ServerFacts::Group(member) if member.state == MemberState::Recovering => Reason::Starting,
+        ServerFacts::Group(member) if !member.is_viable() => Reason::NotViable,
+        ServerFacts::Group(member) if member.offline_mode => Reason::RejectsQueries,
+        ServerFacts::Group(member) if member.single_primary && !member.primary && !member.read_only => Reason::Inconsistent,
         _ => return None,
     })
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorumsql_dataplane::config::ServerAddress;
 
-use super::{Domain, Member, words};
+use super::{Domain, DomainMember, words};
 
 /// The committed state of one domain. The default is a domain about which nothing has been decided.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -46,7 +46,7 @@ impl DomainState {
     }
 
     /// The role of a member. A new one reads if its row says so, and is not used otherwise.
-    pub(crate) fn assignment(&self, domain: &Domain, member: &Member) -> Assignment {
+    pub(crate) fn assignment(&self, domain: &Domain, member: &DomainMember) -> Assignment {
         match self.roles.get(&member.address) {
             Some(assignment) => *assignment,
             None if member.hostgroup == domain.reader => Assignment::new(Role::Reader, Reason::Configured),

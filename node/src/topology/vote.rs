@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use quorumsql_dataplane::config::{Protocol, ServerAddress};
 use serde::{Deserialize, Serialize};
 
-use super::facts::Facts;
+use super::facts::ServerFacts;
 
 /// A server, whatever hostgroups it is in.
 pub(crate) type ServerId = (Protocol, ServerAddress);
@@ -40,7 +40,7 @@ pub(crate) enum Vote {
 pub(crate) struct Observation {
     pub(crate) vote: Vote,
     /// The last answer to the role check, however old: fresh only with [`Vote::Up`].
-    pub(crate) facts: Option<Facts>,
+    pub(crate) facts: Option<ServerFacts>,
     /// Milliseconds since the probe that brought `facts` was started. Whoever holds an observation adds the time that it waited.
     pub(crate) age_ms: u64,
     /// Scheduled rounds of the role check so far. Bursts and retries do not count.
@@ -94,7 +94,7 @@ impl Vote {
 
 impl Observation {
     /// The facts, if the newest probe brought them.
-    pub(crate) fn fresh_facts(&self) -> Option<&Facts> {
+    pub(crate) fn fresh_facts(&self) -> Option<&ServerFacts> {
         self.facts.as_ref().filter(|_| self.vote == Vote::Up)
     }
 }

@@ -15,11 +15,11 @@ use crate::config::ServerAddress;
 type ProcessId = (ServerAddress, u32);
 
 static CLOCK: AtomicU64 = AtomicU64::new(0);
-static TURNS: Mutex<BTreeMap<ProcessId, Arc<Mutex<Turn>>>> = Mutex::new(BTreeMap::new());
+static TURNS: Mutex<BTreeMap<ProcessId, Arc<Mutex<NotifierTurn>>>> = Mutex::new(BTreeMap::new());
 
 /// Who writes on a connection, and when the session before it was done.
 #[derive(Clone, Copy, Default)]
-struct Turn {
+struct NotifierTurn {
     session: u32,
     since: u64,
 }
@@ -27,7 +27,7 @@ struct Turn {
 /// A connection on which something has run that may notify.
 pub(crate) struct Notifier {
     process: ProcessId,
-    turn: Arc<Mutex<Turn>>,
+    turn: Arc<Mutex<NotifierTurn>>,
     /// When its last such statement ended.
     ended: u64,
 }
@@ -43,7 +43,7 @@ impl Notifier {
     pub(crate) fn begin(&self, session: u32) {
         let mut turn = self.turn.lock();
         if turn.session != session {
-            *turn = Turn { session, since: self.ended };
+            *turn = NotifierTurn { session, since: self.ended };
         }
     }
 

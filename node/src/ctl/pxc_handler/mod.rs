@@ -8,7 +8,7 @@ use std::path::Path;
 
 use anyhow::Context as _;
 
-use self::settings::Settings;
+use self::settings::HandlerSettings;
 
 /// Columns of `mysql_servers` that the handler copies from its configuration hostgroups.
 const ATTRIBUTES: [&str; 8] =
@@ -17,10 +17,10 @@ const ATTRIBUTES: [&str; 8] =
 /// The statements, with comments on all that differs from the handler.
 pub(super) fn import(file: &Path) -> anyhow::Result<String> {
     let text = std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
-    Ok(script(&Settings::parse(&text).with_context(|| file.display().to_string())?))
+    Ok(script(&HandlerSettings::parse(&text).with_context(|| file.display().to_string())?))
 }
 
-fn script(settings: &Settings) -> String {
+fn script(settings: &HandlerSettings) -> String {
     let head = "-- Nothing is changed yet. Stop pxc_scheduler_handler, read this, then run it on the MySQL admin port of any node.\n";
     let load = "-- The first decision gives the writer role to the best candidate, which need not be the handler's present writer.
 LOAD MYSQL VARIABLES TO RUNTIME; LOAD FAILOVER TO RUNTIME; LOAD MYSQL SERVERS TO RUNTIME;
@@ -31,12 +31,12 @@ SAVE MYSQL VARIABLES TO DISK; SAVE FAILOVER TO DISK; SAVE MYSQL SERVERS TO DISK;
 }
 
 /// The writer and the reader hostgroup in `range`, for `IN (…)`.
-fn pair(settings: &Settings, range: u32) -> String {
+fn pair(settings: &HandlerSettings, range: u32) -> String {
     format!("{}, {}", range + settings.writer, range + settings.reader)
 }
 
-fn domain(settings: &Settings) -> String {
-    let Settings { writer, reader, maintenance_range, max_writers, .. } = settings;
+fn domain(settings: &HandlerSettings) -> String {
+    let HandlerSettings { writer, reader, maintenance_range, max_writers, .. } = settings;
     let (backup, offline) = (maintenance_range + writer, maintenance_range + reader);
     // 2: the backup writers read, the writer does not.
     let also_reader = if settings.writer_is_also_reader { 1 } else { 2 };
@@ -49,8 +49,8 @@ REPLACE INTO mysql_galera_hostgroups
     )
 }
 
-fn policy(settings: &Settings) -> String {
-    let Settings { writer, main_segment, .. } = settings;
+fn policy(settings: &HandlerSettings) -> String {
+    let HandlerSettings { writer, main_segment, .. } = settings;
     let (retry_down, retry_up) = (settings.retry_down.max(1), settings.retry_up.max(1));
     // The handler never fails back while it persists the primary's settings.
     let fail_back = u8::from(settings.fail_back && settings.persist_primary_settings == 0);
@@ -69,8 +69,8 @@ REPLACE INTO failover_domains (protocol, writer_hostgroup, retry_down, retry_up,
 }
 
 /// The condition on a row whose server may write, and why.
-fn may_write(settings: &Settings) -> (String, String) {
-    let Settings { writer, config_range, .. } = settings;
+fn may_write(settings: &HandlerSettings) -> (String, String) {
+    let HandlerSettings { writer, config_range, .. } = settings;
     let listed = config_range + writer;
     match settings.active_failover {
         0 => (
@@ -84,7 +84,7 @@ fn may_write(settings: &Settings) -> (String, String) {
     }
 }
 
-fn candidates(settings: &Settings) -> String {
+fn candidates(settings: &HandlerSettings) -> String {
     let (allowed, why) = may_write(settings);
     let all = [0, settings.config_range, settings.maintenance_range].map(|range| pair(settings, range)).join(", ");
     format!(
@@ -96,8 +96,8 @@ REPLACE INTO failover_servers (protocol, hostname, port, promotion_rule, comment
     )
 }
 
-fn servers(settings: &Settings) -> String {
-    let Settings { config_range, maintenance_range, .. } = *settings;
+fn servers(settings: &HandlerSettings) -> String {
+    let HandlerSettings { config_range, maintenance_range, .. } = *settings;
     let [live, listed, parked] = [0, config_range, maintenance_range].map(|range| pair(settings, range));
     let columns = ATTRIBUTES.join(", ");
     let new_values = ATTRIBUTES.map(|column| format!("excluded.{column}")).join(", ");
@@ -124,12 +124,12 @@ INSERT INTO mysql_servers (hostgroup_id, hostname, port, status, {columns})
     )
 }
 
-fn monitor(settings: &Settings) -> String {
+fn monitor(settings: &HandlerSettings) -> String {
     let given = [("interval", settings.interval_ms), ("timeout", settings.check_timeout_ms)].into_iter().filter(|(_, ms)| *ms > 0);
     given.map(|(name, ms)| format!("SET mysql-monitor_galera_healthcheck_{name} = {}; -- for all Galera domains\n", ms.max(50))).collect()
 }
 
-fn unused(settings: &Settings) -> String {
+fn unused(settings: &HandlerSettings) -> String {
     let line = |key: &String| {
         let name = key.to_lowercase();
         let why = match name.split_once('.').unwrap_or_default() {
@@ -164,7 +164,7 @@ mod tests {
             ("[proxysql]\npassword = 'secret'", "Not imported: proxysql.password"),
             ("\"x\\nDELETE\" = 1", "Not imported: pxccluster.x\\nDELETE: UNKNOWN"),
         ] {
-            let script = script(&Settings::parse(&format!("[pxccluster]\nhgW = 100\nhgR = 101\n{keys}")).unwrap());
+            let script = script(&HandlerSettings::parse(&format!("[pxccluster]\nhgW = 100\nhgR = 101\n{keys}")).unwrap());
             assert!(script.contains(expected) && !script.contains("secret"), "{keys}:\n{script}");
         }
     }

@@ -7,7 +7,7 @@ use toml::{Table, Value};
 
 /// What the file says. A missing key has the value that version 1.5 of the program gives it: 0 or false, but for the two ranges.
 #[derive(Debug)]
-pub(super) struct Settings {
+pub(super) struct HandlerSettings {
     pub(super) writer: u32,
     pub(super) reader: u32,
     /// Hostgroups `config_range + writer` and `config_range + reader` list who may write and read.
@@ -29,7 +29,7 @@ pub(super) struct Settings {
     pub(super) unused: Vec<String>,
 }
 
-impl Settings {
+impl HandlerSettings {
     /// # Errors
     /// The line or key that is wrong. No error quotes the file, which holds a password.
     pub(super) fn parse(text: &str) -> anyhow::Result<Self> {
@@ -117,7 +117,7 @@ mod tests {
             ("HGW = 1\nhgr = 2\nsinglePrimary = true\nmaxNumWriters = 2", "contradicts"),
             ("hgW = 1\npassword = \"secret", "line 3 is not TOML"),
         ] {
-            let error = format!("{:#}", Settings::parse(&format!("[pxccluster]\n{keys}")).unwrap_err());
+            let error = format!("{:#}", HandlerSettings::parse(&format!("[pxccluster]\n{keys}")).unwrap_err());
             assert!(error.contains(expected) && !error.contains("secret"), "{keys}: {error}");
         }
     }

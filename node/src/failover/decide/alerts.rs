@@ -6,9 +6,9 @@ use std::time::Duration;
 use super::draft::Draft;
 use super::memory::Topic;
 use super::plan::AlertKind;
-use super::server::Server;
+use super::server::DraftServer;
 use crate::failover::verdict::Verdict;
-use crate::topology::{Facts, GroupFacts, Readers, Reason, Role, Vote};
+use crate::topology::{GroupFacts, Readers, Reason, Role, ServerFacts, Vote};
 
 /// A server that takes longer to start may never accept connections, like a standby with `hot_standby=off`.
 const SLOW_START: Duration = Duration::from_secs(60);
@@ -43,7 +43,7 @@ fn of_role(draft: &mut Draft<'_>, at: usize) {
         _ => return,
     };
     draft.alert(kind, Some(at), format!("{name} is {role}: {}. To do: {advice}", reason.explanation()));
-    if let Some(writer) = draft.writer().map(|writer| draft.servers[writer]).filter(Server::is_writable)
+    if let Some(writer) = draft.writer().map(|writer| draft.servers[writer]).filter(DraftServer::is_writable)
         && matches!(reason, Reason::TwoWritable | Reason::StaleTimeline)
         && server.is_writable()
         && server.timeline() != writer.timeline()
@@ -83,7 +83,7 @@ fn of_votes(draft: &mut Draft<'_>, at: usize) {
 
 fn of_domain(draft: &mut Draft<'_>) {
     let (domain, hostgroup) = (draft.domain, draft.domain.id.in_sql());
-    let cannot_write = |server: &Server<'_>| server.is_down(&domain.policy) || server.is_read_only() || server.member.disabled;
+    let cannot_write = |server: &DraftServer<'_>| server.is_down(&domain.policy) || server.is_read_only() || server.member.disabled;
     let mut writers = draft.servers.iter().filter(|server| draft.first || server.is_writer());
     if !draft.servers.is_empty() && writers.all(|server| !server.in_downtime && cannot_write(server)) {
         let text = format!("no server takes writes; FAILOVER EVALUATE {hostgroup} says why for each");
@@ -109,8 +109,8 @@ fn of_domain(draft: &mut Draft<'_>) {
 
 /// Members of the replication group that have no row.
 fn unknown_members(draft: &mut Draft<'_>) {
-    fn group(facts: Option<&Facts>) -> Option<&GroupFacts> {
-        if let Facts::Group(facts) = facts? { Some(facts) } else { None }
+    fn group(facts: Option<&ServerFacts>) -> Option<&GroupFacts> {
+        if let ServerFacts::Group(facts) = facts? { Some(facts) } else { None }
     }
     let Some(view) = draft.writer().and_then(|at| group(draft.servers[at].facts)) else { return };
     let ids: BTreeSet<&str> = draft.servers.iter().filter_map(|server| Some(group(server.ballot.last_facts())?.id.as_str())).collect();

@@ -2,10 +2,10 @@
 
 use super::draft::Draft;
 use super::memory::Topic;
-use super::server::{Server, read_only};
+use super::server::{DraftServer, read_only};
 use super::views;
 use crate::failover::verdict::Verdict;
-use crate::topology::{DONOR, Facts, Group, JOINED, Reason, Role};
+use crate::topology::{DONOR, Group, JOINED, Reason, Role, ServerFacts};
 
 /// The state of a member, from worst to best.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -43,7 +43,7 @@ fn unusable(draft: &mut Draft<'_>, at: usize, outdated: &[usize]) -> Option<Cond
         views::disagreement_persists(draft, at).then_some(Reason::StaleView)
     } else if server.verdict != Verdict::Healthy || server.facts.is_none() || server.is_read_only() && !draft.confirmed(at, read_only) {
         None
-    } else if matches!(server.facts, Some(Facts::Galera(node)) if node.local_state == JOINED) {
+    } else if matches!(server.facts, Some(ServerFacts::Galera(node)) if node.local_state == JOINED) {
         // Every donor passes through this state when it has finished, so a later answer has to show it again.
         let streak = draft.note(at, Topic::Joined);
         (streak.persists() && draft.probed_since(at, streak.since + streak.duration / 2)).then_some(Reason::Starting)
@@ -57,7 +57,7 @@ fn unusable(draft: &mut Draft<'_>, at: usize, outdated: &[usize]) -> Option<Cond
 fn usable(draft: &mut Draft<'_>, at: usize, settings: Group) -> Condition {
     let (server, policy) = (draft.servers[at], &draft.domain.policy);
     let was_out = !server.before.role.serves() || server.before.reason == Reason::LastResort;
-    let fault = |facts: &Facts| soft_fault(&server, facts, settings);
+    let fault = |facts: &ServerFacts| soft_fault(&server, facts, settings);
     if let Some(reason) = server.facts.and_then(fault) {
         let lasts = draft.note(at, Topic::SoftFault).rounds >= policy.retry_down;
         let out = was_out || lasts && draft.confirmed(at, |facts| fault(facts).is_some());
@@ -68,7 +68,7 @@ fn usable(draft: &mut Draft<'_>, at: usize, settings: Group) -> Condition {
         return Condition::Impaired(server.before.reason);
     }
     match server.facts {
-        Some(Facts::Galera(node)) if node.local_state == DONOR => {
+        Some(ServerFacts::Galera(node)) if node.local_state == DONOR => {
             Condition::Busy(if node.desync { Reason::Desynced } else { Reason::Donor })
         }
         _ => Condition::Fit,
@@ -76,8 +76,8 @@ fn usable(draft: &mut Draft<'_>, at: usize, settings: Group) -> Condition {
 }
 
 /// GA5, GA9, and the PXC handler's DN2 and UP4. A member that is out returns at half of the limit that took it out.
-fn soft_fault(server: &Server<'_>, facts: &Facts, settings: Group) -> Option<Reason> {
-    let Facts::Galera(node) = facts else { return None };
+fn soft_fault(server: &DraftServer<'_>, facts: &ServerFacts, settings: Group) -> Option<Reason> {
+    let ServerFacts::Galera(node) = facts else { return None };
     let queue = |reason| if server.before.reason == reason { node.recv_queue.saturating_mul(2) } else { node.recv_queue };
     if node.local_state == DONOR && node.desync && queue(Reason::Desynced) >= server.member.max_lag {
         Some(Reason::Desynced)

@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use quorumsql_dataplane::config::ServerAddress;
 
-use super::memory::{Memory, Streak, Topic};
+use super::memory::{RoundMemory, Streak, Topic};
 use super::plan::{Alert, AlertKind};
-use super::server::Server;
+use super::server::DraftServer;
 use crate::failover::verdict::{Survey, Verdict};
-use crate::topology::{self, Assignment, Domain, DomainState, Facts, PromotionRule, Reason, Role, SegmentPolicy};
+use crate::topology::{self, Assignment, Domain, DomainState, PromotionRule, Reason, Role, SegmentPolicy, ServerFacts};
 
 /// How long the first decision waits for servers on which there is no verdict, so that the best one is chosen and not the fastest.
 const FIRST_VERDICTS: Duration = Duration::from_secs(5);
@@ -22,9 +22,9 @@ pub(super) type Obstacle = (Reason, &'static str);
 pub(super) struct Draft<'a> {
     pub(super) domain: &'a Domain,
     pub(super) state: &'a DomainState,
-    pub(super) memory: &'a mut Memory,
+    pub(super) memory: &'a mut RoundMemory,
     /// Best candidate first.
-    pub(super) servers: Vec<Server<'a>>,
+    pub(super) servers: Vec<DraftServer<'a>>,
     /// Nothing has been decided about these servers yet.
     pub(super) first: bool,
     pub(super) identity: Option<&'a str>,
@@ -38,9 +38,10 @@ pub(super) struct Draft<'a> {
 }
 
 impl<'a> Draft<'a> {
-    pub(super) fn new(domain: &'a Domain, state: &'a DomainState, survey: &'a Survey, memory: &'a mut Memory) -> Self {
+    pub(super) fn new(domain: &'a Domain, state: &'a DomainState, survey: &'a Survey, memory: &'a mut RoundMemory) -> Self {
         let first = !state.is_decided(domain);
-        let mut servers: Vec<Server<'a>> = domain.members.iter().map(|member| Server::new(member, domain, state, survey)).collect();
+        let mut servers: Vec<DraftServer<'a>> =
+            domain.members.iter().map(|member| DraftServer::new(member, domain, state, survey)).collect();
         servers.sort_by_cached_key(|server| server.rank(domain, first));
         memory.begin(state, &servers, survey.at);
         let (identity, highest_timeline) = state.lineage(domain);
@@ -50,13 +51,13 @@ impl<'a> Draft<'a> {
     }
 
     /// The servers that pass `test`, best first.
-    pub(super) fn select(&self, test: impl Fn(&Server<'a>) -> bool) -> Vec<usize> {
+    pub(super) fn select(&self, test: impl Fn(&DraftServer<'a>) -> bool) -> Vec<usize> {
         (0..self.servers.len()).filter(|at| test(&self.servers[*at])).collect()
     }
 
     /// The best writer after the changes so far.
     pub(super) fn writer(&self) -> Option<usize> {
-        self.servers.iter().position(Server::is_writer)
+        self.servers.iter().position(DraftServer::is_writer)
     }
 
     /// `a:3306, b:3306`, in an order that does not depend on observations.
@@ -97,7 +98,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Whether the server says something, and a second observer has heard it too. If only that is missing, asks for a burst.
-    pub(super) fn confirmed(&mut self, at: usize, test: impl Fn(&Facts) -> bool) -> bool {
+    pub(super) fn confirmed(&mut self, at: usize, test: impl Fn(&ServerFacts) -> bool) -> bool {
         let server = self.servers[at];
         if !server.facts.is_some_and(&test) {
             return false;
@@ -177,9 +178,9 @@ impl<'a> Draft<'a> {
 }
 
 /// The cluster identity of the writer; without one, that of the writable server with which most others agree.
-fn usual_identity<'a>(servers: &[Server<'a>]) -> Option<&'a str> {
-    let identity = |server: &Server<'a>| server.facts?.cluster_identity();
-    let sharing = |server: &Server<'a>| servers.iter().filter(|other| identity(other) == identity(server)).count();
+fn usual_identity<'a>(servers: &[DraftServer<'a>]) -> Option<&'a str> {
+    let identity = |server: &DraftServer<'a>| server.facts?.cluster_identity();
+    let sharing = |server: &DraftServer<'a>| servers.iter().filter(|other| identity(other) == identity(server)).count();
     let known = servers.iter().filter(|server| server.was_writer() || server.is_writable() && identity(server).is_some());
     identity(known.min_by_key(|server| (!server.was_writer(), Reverse(sharing(server))))?)
 }

@@ -3,8 +3,8 @@
 use super::condition::{Condition, conditions};
 use super::draft::Draft;
 use super::memory::Topic;
-use super::server::Server;
-use crate::topology::{Facts, Group, PromotionRule, Reason, Role};
+use super::server::DraftServer;
+use crate::topology::{Group, PromotionRule, Reason, Role, ServerFacts};
 
 /// Chooses the writers and gives every other member the role that its condition allows.
 pub(super) fn assign(draft: &mut Draft<'_>, settings: Group) {
@@ -33,7 +33,7 @@ pub(super) fn assign(draft: &mut Draft<'_>, settings: Group) {
 
 /// Whether it is a replication group in single-primary mode.
 pub(super) fn elects_its_primary(draft: &Draft<'_>) -> bool {
-    let elects = |facts: &Facts| matches!(facts, Facts::Group(member) if member.single_primary && member.is_viable());
+    let elects = |facts: &ServerFacts| matches!(facts, ServerFacts::Group(member) if member.single_primary && member.is_viable());
     draft
         .servers
         .iter()
@@ -42,8 +42,8 @@ pub(super) fn elects_its_primary(draft: &Draft<'_>) -> bool {
 
 /// The primary that the group elected. While it elects one, the old one keeps the role: each node has stopped using it by itself.
 fn elected(draft: &mut Draft<'_>, conditions: &[Condition]) -> Vec<usize> {
-    let mut incumbents = draft.select(Server::was_writer);
-    let claiming = draft.select(Server::is_writable).into_iter().filter(|at| conditions[*at] == Condition::Fit);
+    let mut incumbents = draft.select(DraftServer::was_writer);
+    let claiming = draft.select(DraftServer::is_writable).into_iter().filter(|at| conditions[*at] == Condition::Fit);
     // A switch of the primary does not change the view, so the newest answer counts.
     if let Some(at) = claiming.max_by_key(|at| (draft.servers[*at].ballot.probed_at(), incumbents.contains(at)))
         && !incumbents.iter().any(|at| draft.servers[*at].in_downtime)
@@ -73,7 +73,7 @@ fn chosen(draft: &mut Draft<'_>, conditions: &[Condition]) -> Vec<usize> {
 }
 
 /// Whether the configuration keeps it from writing.
-fn is_barred(server: &Server<'_>) -> bool {
+fn is_barred(server: &DraftServer<'_>) -> bool {
     server.member.disabled || server.member.rule == PromotionRule::MustNot
 }
 

@@ -5,15 +5,15 @@ use std::time::{Duration, Instant};
 
 use quorumsql_dataplane::config::ServerAddress;
 
-use super::server::Server;
-use crate::topology::{DomainState, Facts, Position, Role, Vote};
+use super::server::DraftServer;
+use crate::topology::{DomainState, Position, Role, ServerFacts, Vote};
 
 /// How long a state that servers normally just pass through must last before it counts.
 const TRANSITION: Duration = Duration::from_secs(1);
 
 /// The holder's counters of one domain.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Memory {
+pub(crate) struct RoundMemory {
     /// Conditions noted by this judgement, and by the previous one. A condition that one judgement does not note has ended.
     current: BTreeMap<(ServerAddress, Topic), Onset>,
     previous: BTreeMap<(ServerAddress, Topic), Onset>,
@@ -72,9 +72,9 @@ impl Streak {
     }
 }
 
-impl Memory {
+impl RoundMemory {
     /// Starts a judgement.
-    pub(super) fn begin(&mut self, state: &DomainState, servers: &[Server<'_>], now: Instant) {
+    pub(super) fn begin(&mut self, state: &DomainState, servers: &[DraftServer<'_>], now: Instant) {
         self.previous = std::mem::take(&mut self.current);
         if state.writers().next().is_some() && !state.writers().eq(&self.writers) {
             (self.writers, self.writers_since) = (state.writers().cloned().collect(), Some(now));
@@ -84,7 +84,9 @@ impl Memory {
             self.written = facts.position().cloned();
         }
         for server in servers {
-            if matches!(server.facts, Some(Facts::Pgsql(facts)) if facts.in_recovery) && server.ballot.probed_at() >= self.writers_since {
+            if matches!(server.facts, Some(ServerFacts::Pgsql(facts)) if facts.in_recovery)
+                && server.ballot.probed_at() >= self.writers_since
+            {
                 self.standbys.insert(server.address().clone());
             }
         }
@@ -93,7 +95,7 @@ impl Memory {
     }
 
     /// Notes that the condition holds now.
-    pub(super) fn note(&mut self, server: &Server<'_>, topic: Topic) -> Streak {
+    pub(super) fn note(&mut self, server: &DraftServer<'_>, topic: Topic) -> Streak {
         let now = server.ballot.at;
         let onset = self.current.entry((server.address().clone(), topic)).or_insert_with_key(|key| {
             self.previous.remove(key).unwrap_or_else(|| Onset { at: now, rounds: BTreeMap::new(), position: server.applied().cloned() })

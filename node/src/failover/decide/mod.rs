@@ -22,18 +22,18 @@ mod tests;
 mod views;
 
 use self::draft::Draft;
-pub(crate) use self::memory::Memory;
+pub(crate) use self::memory::RoundMemory;
 pub(crate) use self::plan::*;
 pub(crate) use self::request::{Request, request};
 use super::verdict::Survey;
-use crate::topology::{Domain, DomainState, Kind};
+use crate::topology::{Domain, DomainKind, DomainState};
 
 /// What should change in `domain` now. Calling it more often changes nothing: `memory` counts the monitor's rounds, not calls.
-pub(crate) fn decide(domain: &Domain, state: &DomainState, survey: &Survey, memory: &mut Memory) -> Plan {
+pub(crate) fn decide(domain: &Domain, state: &DomainState, survey: &Survey, memory: &mut RoundMemory) -> Plan {
     let mut draft = Draft::new(domain, state, survey, memory);
     match domain.kind {
-        Kind::Pair(_) => pair::assign(&mut draft),
-        Kind::Galera(settings) | Kind::GroupReplication(settings) => group::assign(&mut draft, settings),
+        DomainKind::Pair(_) => pair::assign(&mut draft),
+        DomainKind::Galera(settings) | DomainKind::GroupReplication(settings) => group::assign(&mut draft, settings),
     }
     outcome::automatic(draft)
 }

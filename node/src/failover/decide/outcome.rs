@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::draft::Draft;
 use super::memory::Topic;
 use super::plan::{Action, Candidate, Decision, Plan};
-use super::server::Server;
+use super::server::DraftServer;
 use super::{alerts, replicas};
 use crate::failover::verdict::Verdict;
 use crate::topology::{MinorityPolicy, Phase, Reason, Role};
@@ -133,7 +133,7 @@ fn entry(draft: &Draft<'_>) -> Option<Decision> {
 
 fn plan(mut draft: Draft<'_>, decision: Option<Decision>) -> Plan {
     alerts::raise(&mut draft);
-    let writers = draft.select(Server::is_writer);
+    let writers = draft.select(DraftServer::is_writer);
     let parts: Vec<String> = [describe_changes(&draft)].into_iter().chain(draft.hold.take()).filter(|part| !part.is_empty()).collect();
     let summary = match draft.writer() {
         _ if !parts.is_empty() => parts.join("; "),
@@ -148,7 +148,7 @@ fn plan(mut draft: Draft<'_>, decision: Option<Decision>) -> Plan {
 }
 
 fn describe_changes(draft: &Draft<'_>) -> String {
-    let describe = |server: &Server<'_>| {
+    let describe = |server: &DraftServer<'_>| {
         let latch = if server.after.latched { ", latched" } else { "" };
         format!("{} becomes {} ({}{latch})", server.address(), server.after.role, server.after.reason)
     };

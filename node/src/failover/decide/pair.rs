@@ -4,9 +4,9 @@ use super::draft::Draft;
 use super::memory::Topic;
 use super::plan::AlertKind;
 use super::replicas;
-use super::server::{Server, read_only, writable};
+use super::server::{DraftServer, read_only, writable};
 use crate::failover::verdict::Verdict;
-use crate::topology::{Assignment, Facts, Reason, Role};
+use crate::topology::{Assignment, Reason, Role, ServerFacts};
 
 /// Follows the databases: the writer is the server that they made writable.
 pub(super) fn assign(draft: &mut Draft<'_>) {
@@ -18,7 +18,7 @@ pub(super) fn assign(draft: &mut Draft<'_>) {
     }
     replicas::quarantine_faulty(draft);
     // Left over from `writers=many`.
-    let mut writers = draft.select(Server::is_writer);
+    let mut writers = draft.select(DraftServer::is_writer);
     writers.sort_by_key(|at| !draft.servers[*at].is_writable());
     for at in writers.into_iter().skip(1) {
         retire(draft, at);
@@ -50,7 +50,7 @@ fn follow_each(draft: &mut Draft<'_>) {
 /// Whether the present writer keeps its role.
 fn review(draft: &mut Draft<'_>, at: usize, candidates: &[usize]) {
     let (writer, policy) = (draft.servers[at], &draft.domain.policy);
-    let promoted = |server: &Server<'_>| server.timeline().is_some_and(|timeline| timeline > draft.highest_timeline);
+    let promoted = |server: &DraftServer<'_>| server.timeline().is_some_and(|timeline| timeline > draft.highest_timeline);
     let promoted: Vec<usize> = candidates.iter().copied().filter(|at| promoted(&draft.servers[*at])).collect();
     if writer.in_downtime {
         draft.hold = Some(format!("the writer {} is in a downtime", writer.address()));
@@ -92,7 +92,7 @@ fn replace(draft: &mut Draft<'_>, candidates: &[usize]) {
         let text = format!("{name} is writable, but {text}; to accept that: FAILOVER PROMOTE '{name}' IN {hostgroup} FORCE");
         return draft.hold_and_alert(kind, Some(at), text);
     }
-    let configured_writer = |server: &Server<'_>| server.member.hostgroup == draft.domain.id.writer;
+    let configured_writer = |server: &DraftServer<'_>| server.member.hostgroup == draft.domain.id.writer;
     let unknown = draft.select(|server| configured_writer(server) && !server.is_judged());
     if draft.first && !unknown.is_empty() && !configured_writer(&draft.servers[at]) {
         draft.hold = Some(format!("the state of the configured writer {} is unknown", draft.names(&unknown)));
@@ -132,16 +132,16 @@ pub(super) fn break_in_history(draft: &Draft<'_>, at: usize) -> Option<(AlertKin
     let server = &draft.servers[at];
     let last = draft.servers.iter().find(|other| other.wrote_last() || draft.memory.writers.contains(other.address()));
     match server.facts.filter(|_| draft.is_new_writer(at))? {
-        Facts::Pgsql(facts) => {
+        ServerFacts::Pgsql(facts) => {
             // Where the last writer's row is gone, a new row may be the same server under another name.
-            let handed_over = last.map_or(matches!(server.before.reason, Reason::New | Reason::Configured), Server::is_read_only);
+            let handed_over = last.map_or(matches!(server.before.reason, Reason::New | Reason::Configured), DraftServer::is_read_only);
             let clone = facts.timeline == Some(draft.highest_timeline) && !handed_over && !draft.memory.standbys.contains(server.address());
             clone.then_some((
                 AlertKind::AmbiguousWriter,
                 "it has the last writer's timeline and was not seen as a standby since that one was opened",
             ))
         }
-        Facts::Mysql(facts) if !facts.has_executed(draft.memory.written.as_ref()?) => {
+        ServerFacts::Mysql(facts) if !facts.has_executed(draft.memory.written.as_ref()?) => {
             Some((AlertKind::StaleData, Reason::StaleData.explanation()))
         }
         _ => None,

@@ -5,9 +5,9 @@ use std::time::Duration;
 use super::draft::Draft;
 use super::memory::Topic;
 use super::plan::Witness;
-use super::server::{Server, writable};
+use super::server::{DraftServer, writable};
 use crate::failover::verdict::Verdict;
-use crate::topology::{Facts, Position, Reason, Role};
+use crate::topology::{Position, Reason, Role, ServerFacts};
 
 /// Full rounds for which two servers may be writable, as in a switchover done in the wrong order, before the second is latched.
 const ROUNDS_TO_LATCH: u64 = 3;
@@ -29,7 +29,7 @@ pub(super) fn assign(draft: &mut Draft<'_>) {
     quarantine_faulty(draft);
     for at in draft.select(|server| !server.is_writer() && !server.is_exempt()) {
         let server = draft.servers[at];
-        if server.is_writable() || matches!(server.facts, Some(Facts::Pgsql(facts)) if !facts.in_recovery) {
+        if server.is_writable() || matches!(server.facts, Some(ServerFacts::Pgsql(facts)) if !facts.in_recovery) {
             draft.memory.were_writable.insert(server.address().clone());
         }
         if server.verdict != Verdict::Healthy || draft.fault(at).is_some() {
@@ -85,7 +85,8 @@ fn has_rejoined(draft: &mut Draft<'_>, at: usize, writer: usize) -> bool {
     let Some(position) = server.applied() else {
         // Without GTIDs replication is all that can be seen. Where not even that can (shared storage, a monitor without the privilege),
         // only a latch keeps the server out.
-        let visible = draft.servers.iter().any(|other| other.facts.and_then(Facts::sources).is_some_and(|sources| !sources.is_empty()));
+        let visible =
+            draft.servers.iter().any(|other| other.facts.and_then(ServerFacts::sources).is_some_and(|sources| !sources.is_empty()));
         let accepted = replicating == Some(true) || !visible && !server.after.latched;
         return accepted && draft.note(at, Topic::Replicating).rounds >= draft.domain.policy.retry_up;
     };
@@ -101,7 +102,7 @@ fn has_rejoined(draft: &mut Draft<'_>, at: usize, writer: usize) -> bool {
 }
 
 /// Whether it applies changes from the writer, directly or through a reader; `None` = the monitor may not see that.
-fn replicates(draft: &Draft<'_>, server: &Server<'_>, writer: &Server<'_>) -> Option<bool> {
+fn replicates(draft: &Draft<'_>, server: &DraftServer<'_>, writer: &DraftServer<'_>) -> Option<bool> {
     let running = server.facts?.sources()?.iter().any(|source| source.receiving && source.applying);
     let from_reader = draft.servers.iter().any(|source| source.after.role == Role::Reader && server.replicates_from(source));
     Some(running && (from_reader || follows(draft, server, writer)))
@@ -113,9 +114,11 @@ pub(super) fn has_replica(draft: &Draft<'_>, at: usize) -> bool {
 }
 
 /// A standby may know its primary by another address than the proxy does; then cluster and timeline tell which one it is.
-fn follows(draft: &Draft<'_>, server: &Server<'_>, source: &Server<'_>) -> bool {
+fn follows(draft: &Draft<'_>, server: &DraftServer<'_>, source: &DraftServer<'_>) -> bool {
     let by_timeline = || {
-        let (Some(Facts::Pgsql(own)), Some(Facts::Pgsql(theirs))) = (server.facts, source.ballot.last_facts()) else { return false };
+        let (Some(ServerFacts::Pgsql(own)), Some(ServerFacts::Pgsql(theirs))) = (server.facts, source.ballot.last_facts()) else {
+            return false;
+        };
         own.sources.iter().flatten().any(|source| source.receiving)
             && own.timeline.is_some()
             && (own.timeline, &own.system_identifier) == (theirs.timeline, &theirs.system_identifier)
@@ -136,7 +139,7 @@ pub(super) fn is_most_advanced(draft: &Draft<'_>, at: usize) -> bool {
 pub(super) fn witness(draft: &mut Draft<'_>, at: usize) -> Option<Witness> {
     let server = draft.servers[at];
     server.facts?.sources()?;
-    let lost = |writer: &&Server<'_>| writer.was_writer() && writer.verdict != Verdict::Healthy && !server.was_writer();
+    let lost = |writer: &&DraftServer<'_>| writer.was_writer() && writer.verdict != Verdict::Healthy && !server.was_writer();
     if !follows(draft, &server, draft.servers.iter().find(lost)?) {
         return Some(Witness::Lost);
     }

@@ -4,9 +4,9 @@ use quorumsql_dataplane::config::ServerAddress;
 
 use super::condition::{Condition, conditions};
 use super::draft::{Draft, Obstacle};
-use super::memory::Memory;
+use super::memory::RoundMemory;
 use super::plan::{Plan, Refusal};
-use super::server::Server;
+use super::server::DraftServer;
 use super::{group, outcome, pair, replicas};
 use crate::failover::verdict::{Survey, Verdict};
 use crate::topology::{Assignment, Domain, DomainState, Group, Reason, Role};
@@ -32,7 +32,13 @@ pub(crate) enum Request {
 }
 
 /// The plan that carries out `request`; it has no decision if things are as asked already.
-pub(crate) fn request(domain: &Domain, state: &DomainState, survey: &Survey, memory: &Memory, request: &Request) -> Result<Plan, Refusal> {
+pub(crate) fn request(
+    domain: &Domain,
+    state: &DomainState,
+    survey: &Survey,
+    memory: &RoundMemory,
+    request: &Request,
+) -> Result<Plan, Refusal> {
     let mut memory = memory.clone();
     let mut draft = Draft::new(domain, state, survey, &mut memory);
     let reason = if matches!(request, Request::Switchover { .. }) { Reason::Switchover } else { Reason::Operator };
@@ -50,7 +56,7 @@ pub(crate) fn request(domain: &Domain, state: &DomainState, survey: &Survey, mem
     // The first entry ends the configured placement, which must not close the configured writer as a side effect.
     if state.roles.is_empty() && draft.writer().is_none() {
         let configured =
-            |server: &Server<'_>| server.member.hostgroup == domain.id.writer && !server.after.latched && !server.is_read_only();
+            |server: &DraftServer<'_>| server.member.hostgroup == domain.id.writer && !server.after.latched && !server.is_read_only();
         if let Some(at) = draft.servers.iter().position(configured) {
             draft.set(at, Role::Writer, Reason::Configured);
         }
@@ -102,7 +108,7 @@ fn promote(draft: &mut Draft<'_>, at: usize, reason: Reason, force: bool) -> Res
 }
 
 fn promote_in_pair(draft: &mut Draft<'_>, at: usize, reason: Reason, force: bool) -> Result<(), Obstacle> {
-    let may_write = |other: &Server<'_>| other.is_writable() && !other.before.latched || other.was_writer() && !other.is_judged();
+    let may_write = |other: &DraftServer<'_>| other.is_writable() && !other.before.latched || other.was_writer() && !other.is_judged();
     if !force && draft.select(may_write) != [at] {
         return Err((Reason::TwoWritable, "another server may take writes too (ambiguous_writer); make it read-only, or PROMOTE … FORCE"));
     }
@@ -125,7 +131,7 @@ fn promote_in_group(draft: &mut Draft<'_>, at: usize, reason: Reason, settings: 
         Condition::Unusable(reason) | Condition::Impaired(reason) | Condition::Busy(reason) => return Err((reason, reason.explanation())),
     }
     let others = settings.max_writers.checked_sub(1).ok_or((Reason::Configured, "max_writers is 0"))?;
-    for old in draft.select(Server::was_writer).into_iter().skip(if group::elects_its_primary(draft) { 0 } else { others }) {
+    for old in draft.select(DraftServer::was_writer).into_iter().skip(if group::elects_its_primary(draft) { 0 } else { others }) {
         group::assign_other(draft, old, conditions[old]);
     }
     draft.set(at, Role::Writer, reason);

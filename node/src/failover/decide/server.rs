@@ -6,17 +6,17 @@ use quorumsql_dataplane::config::ServerAddress;
 
 use crate::failover::verdict::{Ballot, Survey, Verdict};
 use crate::topology::{
-    Assignment, Domain, DomainState, Facts, Member, PartialVisibility, Policy, Position, Reason, Role, SegmentPolicy, Vote,
+    Assignment, Domain, DomainMember, DomainState, PartialVisibility, Policy, Position, Reason, Role, SegmentPolicy, ServerFacts, Vote,
 };
 
 /// A member of the domain that is being judged.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Server<'a> {
-    pub(super) member: &'a Member,
+pub(super) struct DraftServer<'a> {
+    pub(super) member: &'a DomainMember,
     pub(super) ballot: Ballot<'a>,
     pub(super) verdict: Verdict,
     /// What it says now.
-    pub(super) facts: Option<&'a Facts>,
+    pub(super) facts: Option<&'a ServerFacts>,
     pub(super) in_downtime: bool,
     pub(super) before: Assignment,
     pub(super) after: Assignment,
@@ -24,8 +24,8 @@ pub(super) struct Server<'a> {
     pub(super) why: Option<&'static str>,
 }
 
-impl<'a> Server<'a> {
-    pub(super) fn new(member: &'a Member, domain: &Domain, state: &DomainState, survey: &'a Survey) -> Self {
+impl<'a> DraftServer<'a> {
+    pub(super) fn new(member: &'a DomainMember, domain: &Domain, state: &DomainState, survey: &'a Survey) -> Self {
         let address = &member.address;
         let (ballot, before) = (survey.ballot(address), state.assignment(domain, member));
         let in_downtime = state.downtimes.contains(address);
@@ -80,13 +80,13 @@ impl<'a> Server<'a> {
 
     /// Whether the cluster knows either what it says or that it does not serve.
     pub(super) fn is_judged(&self) -> bool {
-        let answers = self.verdict == Verdict::Healthy && self.facts.and_then(Facts::read_only).is_some();
+        let answers = self.verdict == Verdict::Healthy && self.facts.and_then(ServerFacts::read_only).is_some();
         answers || self.verdict == Verdict::Down || self.member.disabled || self.is_exempt()
     }
 
     pub(super) fn timeline(&self) -> Option<u32> {
         match self.facts? {
-            Facts::Pgsql(facts) => facts.timeline,
+            ServerFacts::Pgsql(facts) => facts.timeline,
             _ => None,
         }
     }
@@ -94,7 +94,7 @@ impl<'a> Server<'a> {
     /// How far its data has come. A diverged standby may receive WAL, but cannot replay it.
     pub(super) fn applied(&self) -> Option<&'a Position> {
         match self.facts? {
-            Facts::Pgsql(facts) if facts.in_recovery => facts.replayed.as_ref(),
+            ServerFacts::Pgsql(facts) if facts.in_recovery => facts.replayed.as_ref(),
             facts => facts.position(),
         }
     }
@@ -107,7 +107,7 @@ impl<'a> Server<'a> {
 
     pub(super) fn in_main_segment(&self, policy: &Policy) -> bool {
         let reported = match self.ballot.last_facts() {
-            Some(Facts::Galera(facts)) => facts.segment,
+            Some(ServerFacts::Galera(facts)) => facts.segment,
             _ => 0,
         };
         policy.segment_policy == SegmentPolicy::Ignore || self.member.segment.unwrap_or(reported) == policy.segment
@@ -120,16 +120,16 @@ impl<'a> Server<'a> {
         let named_by_operator = matches!(self.before.reason, Reason::Operator | Reason::Switchover);
         let stays = self.was_writer() && (!domain.policy.fail_back || named_by_operator);
         // The members of a group differ only by the moment at which they were asked.
-        let progress = self.facts.filter(|_| pair).and_then(Facts::position).map(Position::progress);
+        let progress = self.facts.filter(|_| pair).and_then(ServerFacts::position).map(Position::progress);
         let merit = (first && incumbent, self.in_main_segment(&domain.policy), self.member.weight, incumbent, progress, self.address());
         (!stays, self.member.rule, Reverse(merit))
     }
 }
 
-pub(super) fn writable(facts: &Facts) -> bool {
+pub(super) fn writable(facts: &ServerFacts) -> bool {
     facts.read_only() == Some(false)
 }
 
-pub(super) fn read_only(facts: &Facts) -> bool {
+pub(super) fn read_only(facts: &ServerFacts) -> bool {
     facts.read_only() == Some(true)
 }

@@ -4,11 +4,11 @@
 use super::draft::Draft;
 use super::memory::Topic;
 use super::plan::AlertKind;
-use crate::topology::{Facts, Kind};
+use crate::topology::{DomainKind, ServerFacts};
 
 /// Galera's primary component, or a view of Group Replication.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct View {
+struct GroupView {
     incarnation: u64,
     number: u64,
     size: usize,
@@ -18,13 +18,13 @@ struct View {
 pub(super) fn outdated(draft: &mut Draft<'_>) -> Option<Vec<usize>> {
     let ours = |at: &usize| draft.servers[*at].facts.is_some_and(|facts| facts.cluster_identity() == draft.identity);
     let members = draft.select(|server| !server.is_exempt()).into_iter().filter(ours);
-    let views: Vec<(usize, View)> = members.filter_map(|at| Some((at, view(draft.servers[at].facts?)?))).collect();
+    let views: Vec<(usize, GroupView)> = members.filter_map(|at| Some((at, view(draft.servers[at].facts?)?))).collect();
     let Some(newest) = views.iter().map(|(_, view)| *view).max() else { return Some(Vec::new()) };
-    let others: Vec<(usize, View)> = views.iter().copied().filter(|(_, view)| *view != newest).collect();
+    let others: Vec<(usize, GroupView)> = views.iter().copied().filter(|(_, view)| *view != newest).collect();
     let reporting = views.len() - others.len();
     // `pc.bootstrap` makes a primary component with a higher number out of a minority.
-    let galera = matches!(draft.domain.kind, Kind::Galera(_));
-    let succeeds = |old: View| {
+    let galera = matches!(draft.domain.kind, DomainKind::Galera(_));
+    let succeeds = |old: GroupView| {
         old.incarnation == newest.incarnation
             && old.number < newest.number
             && 2 * reporting > newest.size
@@ -57,11 +57,13 @@ pub(super) fn disagreement_persists(draft: &mut Draft<'_>, at: usize) -> bool {
 }
 
 /// The view of a member that claims to be part of a majority.
-fn view(facts: &Facts) -> Option<View> {
+fn view(facts: &ServerFacts) -> Option<GroupView> {
     match facts {
-        Facts::Galera(node) if node.primary => Some(View { incarnation: 0, number: node.conf_id?, size: node.cluster_size as usize }),
-        Facts::Group(member) if member.is_viable() => {
-            member.view.map(|(incarnation, number)| View { incarnation, number, size: member.members.len() })
+        ServerFacts::Galera(node) if node.primary => {
+            Some(GroupView { incarnation: 0, number: node.conf_id?, size: node.cluster_size as usize })
+        }
+        ServerFacts::Group(member) if member.is_viable() => {
+            member.view.map(|(incarnation, number)| GroupView { incarnation, number, size: member.members.len() })
         }
         _ => None,
     }

@@ -6,18 +6,18 @@ use serde_json::{Value, json};
 use super::report::{dry_run, plan_header};
 use crate::failover::command::{Action, ChangeOrder, CommandError, Outcome, Reply};
 use crate::failover::decide::{Refusal, Request};
-use crate::failover::entry::{Author, Change};
-use crate::failover::turn::Turn;
-use crate::failover::view::View;
+use crate::failover::entry::{Author, DomainChange};
+use crate::failover::turn::DecisionTurn;
+use crate::failover::view::DomainView;
 
 /// What has to be committed.
-enum Step {
+enum CommandStep {
     Roles(Request),
-    Other(Change),
+    Other(DomainChange),
     Nothing,
 }
 
-pub(super) async fn carry_out(turn: Turn<'_>, order: &ChangeOrder) -> Reply {
+pub(super) async fn carry_out(turn: DecisionTurn<'_>, order: &ChangeOrder) -> Reply {
     let ChangeOrder { action, options, user, address, request_id } = order;
     let author =
         |evidence| Author::Operator { name: format!("{user}@{address}"), request: json!([user, request_id, action]).to_string(), evidence };
@@ -30,27 +30,27 @@ pub(super) async fn carry_out(turn: Turn<'_>, order: &ChangeOrder) -> Reply {
     let author = author(json!({ "command": action, "reason": options.reason, "plan": plan.summary, "roles_before": roles }));
     Ok(match step {
         _ if options.dry_run => Outcome::Plans(vec![plan]),
-        Step::Nothing => Outcome::Plans(vec![Plan { result: "unchanged".into(), ..plan }]),
-        Step::Roles(request) => Outcome::Committed(turn.carry_out(&request, &author).await?.id),
-        Step::Other(change) => Outcome::Committed(turn.commit(change, &author).await?.id),
+        CommandStep::Nothing => Outcome::Plans(vec![Plan { result: "unchanged".into(), ..plan }]),
+        CommandStep::Roles(request) => Outcome::Committed(turn.carry_out(&request, &author).await?.id),
+        CommandStep::Other(change) => Outcome::Committed(turn.commit(change, &author).await?.id),
     })
 }
 
 /// What `action` takes on the present state, and the answer of its dry run.
-fn prepare(view: &View, action: &Action, reason: String) -> Result<(Step, Plan), CommandError> {
+fn prepare(view: &DomainView, action: &Action, reason: String) -> Result<(CommandStep, Plan), CommandError> {
     let header = || plan_header(view.domain.id, view.state.role_version);
     let member = |server: &str| {
         let found = view.domain.members.iter().map(|member| &member.address).find(|address| address.to_string() == server);
         found.cloned().ok_or_else(|| CommandError::NotFound(format!("{server} is not a server of {}", view.domain.id)))
     };
     let roles = |request| match view.request(&request) {
-        Ok(plan) => Ok((if plan.decision.is_some() { Step::Roles(request) } else { Step::Nothing }, dry_run(view, &plan))),
+        Ok(plan) => Ok((if plan.decision.is_some() { CommandStep::Roles(request) } else { CommandStep::Nothing }, dry_run(view, &plan))),
         Err(Refusal { reason, text }) => Err(CommandError::Refused { reason: reason.to_string(), text }),
     };
     let other = |change, action: &str, summary: &str| {
-        Ok((Step::Other(change), Plan { action: action.into(), reason: "operator".into(), summary: summary.into(), ..header() }))
+        Ok((CommandStep::Other(change), Plan { action: action.into(), reason: "operator".into(), summary: summary.into(), ..header() }))
     };
-    let nothing = |summary: &str| Ok((Step::Nothing, Plan { summary: summary.into(), ..header() }));
+    let nothing = |summary: &str| Ok((CommandStep::Nothing, Plan { summary: summary.into(), ..header() }));
     match action {
         Action::Switchover { server } => roles(Request::Switchover { server: member(server)? }),
         Action::Promote { server, force } => roles(Request::Promote { server: member(server)?, force: *force }),
@@ -60,23 +60,23 @@ fn prepare(view: &View, action: &Action, reason: String) -> Result<(Step, Plan),
         &Action::Freeze { duration_s } => {
             let end = duration_s.map_or("until FAILOVER UNFREEZE".into(), |seconds| format!("for {seconds} s"));
             other(
-                Change::Freeze { reason, duration_s },
+                DomainChange::Freeze { reason, duration_s },
                 "freeze",
                 &format!("no role changes automatically {end}, even if the writer fails"),
             )
         }
-        Action::Unfreeze if view.state.frozen => other(Change::Unfreeze, "unfreeze", "roles follow the databases again"),
+        Action::Unfreeze if view.state.frozen => other(DomainChange::Unfreeze, "unfreeze", "roles follow the databases again"),
         Action::Unfreeze => nothing("the domain is not frozen"),
         Action::Acknowledge if view.state.blocked || view.record.openings_in_window > 0 => {
-            other(Change::Acknowledge, "acknowledge", "changes of the writer are counted from 0 again")
+            other(DomainChange::Acknowledge, "acknowledge", "changes of the writer are counted from 0 again")
         }
         Action::Acknowledge => nothing("the domain is not blocked"),
         &Action::Downtime { ref server, duration_s } => {
             let summary = format!("for {duration_s} s {server} is not made the writer and raises no alert; it keeps its present role");
-            other(Change::Downtime { server: member(server)?, duration_s, reason }, "downtime", &summary)
+            other(DomainChange::Downtime { server: member(server)?, duration_s, reason }, "downtime", &summary)
         }
         Action::EndDowntime { server } if view.state.downtimes.contains(&member(server)?) => {
-            other(Change::EndDowntime(member(server)?), "end_downtime", &format!("{server} is judged like the others again"))
+            other(DomainChange::EndDowntime(member(server)?), "end_downtime", &format!("{server} is judged like the others again"))
         }
         Action::EndDowntime { server } => nothing(&format!("{server} is in no downtime")),
     }

@@ -8,7 +8,7 @@ pub(crate) use self::report::{alerts, plan_header};
 use super::command::{CommandError, Outcome, Reply, Request};
 use super::holder::Holder;
 use super::turn::CommitError;
-use super::view::View;
+use super::view::DomainView;
 
 impl From<CommitError> for CommandError {
     fn from(error: CommitError) -> Self {
@@ -28,8 +28,9 @@ pub(super) async fn carry_out(holder: &Holder, request: Request) -> Reply {
     // The asking node may have put a LOAD in force before the holder has.
     let effective = holder.node.runtime.current().await;
     let id = |name: &String| effective.committed.domains.iter().map(|domain| domain.id).find(|id| id.to_string() == *name);
-    let views =
-        |names: &[String]| names.iter().map(|name| holder.view(id(name)?)).collect::<Option<Vec<View>>>().ok_or(CommitError::NoDomain);
+    let views = |names: &[String]| {
+        names.iter().map(|name| holder.view(id(name)?)).collect::<Option<Vec<DomainView>>>().ok_or(CommitError::NoDomain)
+    };
     Ok(match request {
         Request::Alerts(domains) => Outcome::Alerts(views(&domains)?.iter().map(alerts).collect()),
         Request::Verdicts(domains) => {

@@ -6,11 +6,11 @@ use quorumsql_raft::ClusterStatus;
 use quorumsql_raft::failover::Pause;
 
 use crate::failover::decide::{self, AlertKind, Candidate};
-use crate::failover::view::View;
+use crate::failover::view::DomainView;
 use crate::topology::{Assignment, DomainId, Reason, Role};
 
 /// What the holder finds wrong, and what operators have switched off and might forget.
-pub(crate) fn alerts(view: &View) -> Vec<Alert> {
+pub(crate) fn alerts(view: &DomainView) -> Vec<Alert> {
     let alert = |name: &str, message| Alert { name: name.into(), message };
     let found = view.alerts.iter().map(|found| match &view.record.freeze {
         Some(freeze) if found.kind == AlertKind::Frozen => alert(found.kind.as_str(), format!("{}: {}", describe(freeze), found.text)),
@@ -32,7 +32,7 @@ fn describe(pause: &Pause) -> String {
 }
 
 /// One for each server. A voter that has reported nothing is `missing`.
-pub(super) fn verdicts(view: &View, cluster: &ClusterStatus) -> Vec<ServerVerdict> {
+pub(super) fn verdicts(view: &DomainView, cluster: &ClusterStatus) -> Vec<ServerVerdict> {
     let verdict = |candidate: &Candidate| {
         let (ballot, Assignment { role, reason, .. }) = (view.survey.ballot(&candidate.server), assignment(view, &candidate.server));
         let votes = cluster.members.iter().filter(|member| member.voter).map(|voter| {
@@ -56,7 +56,7 @@ pub(super) fn verdicts(view: &View, cluster: &ClusterStatus) -> Vec<ServerVerdic
 }
 
 /// The answer to EVALUATE.
-pub(super) fn evaluation(view: &View) -> Plan {
+pub(super) fn evaluation(view: &DomainView) -> Plan {
     Plan { alerts: alerts(view), ..dry_run(view, &view.plan) }
 }
 
@@ -67,7 +67,7 @@ pub(crate) fn plan_header(domain: DomainId, role_version: u64) -> Plan {
 }
 
 /// What `plan` would do. Servers whose role changes come first, as in the evidence of a decision.
-pub(super) fn dry_run(view: &View, plan: &decide::Plan) -> Plan {
+pub(super) fn dry_run(view: &DomainView, plan: &decide::Plan) -> Plan {
     let mut candidates: Vec<_> = plan.candidates.iter().collect();
     candidates.sort_by_key(|candidate| view.state.roles.get(&candidate.server) == Some(&candidate.assignment));
     let servers = candidates.into_iter().map(|candidate| ServerPlan {
@@ -83,6 +83,6 @@ pub(super) fn dry_run(view: &View, plan: &decide::Plan) -> Plan {
     }
 }
 
-fn assignment(view: &View, server: &ServerAddress) -> Assignment {
+fn assignment(view: &DomainView, server: &ServerAddress) -> Assignment {
     view.state.roles.get(server).copied().unwrap_or(Assignment::new(Role::Excluded, Reason::New))
 }

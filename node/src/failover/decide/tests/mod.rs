@@ -17,7 +17,7 @@ use quorumsql_dataplane::config::{HostgroupId, Protocol, ServerAddress};
 
 use self::observed::Observed;
 use super::*;
-use crate::topology::{CheckType, DomainId, Group, Member, Phase, Policy, PromotionRule, Readers};
+use crate::topology::{CheckType, DomainId, DomainMember, Group, Phase, Policy, PromotionRule, Readers};
 
 #[derive(Clone, Copy, PartialEq, Debug)]
 enum Flavour {
@@ -32,7 +32,7 @@ enum Flavour {
 struct Stage {
     domain: Domain,
     state: DomainState,
-    memory: Memory,
+    memory: RoundMemory,
     servers: [Observed; 3],
     observers: usize,
     now: Instant,
@@ -50,13 +50,13 @@ impl Stage {
         let group =
             Group { backup: HostgroupId(30), offline: HostgroupId(40), max_writers: 1, readers: Readers::All, max_transactions_behind: 10 };
         let kind = match flavour {
-            Flavour::Mysql | Flavour::Pgsql => Kind::Pair(CheckType::ReadOnly),
-            Flavour::Galera => Kind::Galera(group),
-            Flavour::Group => Kind::GroupReplication(group),
+            Flavour::Mysql | Flavour::Pgsql => DomainKind::Pair(CheckType::ReadOnly),
+            Flavour::Galera => DomainKind::Galera(group),
+            Flavour::Group => DomainKind::GroupReplication(group),
         };
         let members = [("a", 10, 3), ("b", 20, 2), ("c", 20, 1)].map(|(name, hostgroup, weight)| {
             let (address, hostgroup, rule) = (address(name), HostgroupId(hostgroup), PromotionRule::Neutral);
-            Member { address, hostgroup, disabled: false, rule, weight, segment: None, max_lag: 0 }
+            DomainMember { address, hostgroup, disabled: false, rule, weight, segment: None, max_lag: 0 }
         });
         let id = DomainId { protocol: if flavour == Flavour::Pgsql { Protocol::Pgsql } else { Protocol::Mysql }, writer: HostgroupId(10) };
         let domain = Domain { id, reader: HostgroupId(20), kind, policy: Policy::default(), members: members.into() };
@@ -126,11 +126,11 @@ impl Stage {
             ("retry_down", _) => policy.retry_down = value.parse().unwrap(),
             ("retry_up", _) => policy.retry_up = value.parse().unwrap(),
             ("fail_back", _) => policy.fail_back = value == "1",
-            ("max_writers", Kind::Galera(group) | Kind::GroupReplication(group)) => group.max_writers = value.parse().unwrap(),
-            ("writer_is_also_reader", Kind::Galera(group)) => group.readers = value.parse().unwrap(),
+            ("max_writers", DomainKind::Galera(group) | DomainKind::GroupReplication(group)) => group.max_writers = value.parse().unwrap(),
+            ("writer_is_also_reader", DomainKind::Galera(group)) => group.readers = value.parse().unwrap(),
             ("frozen", _) => self.state.frozen = value == "1",
             ("blocked", _) => self.state.blocked = value == "1",
-            ("new_holder", _) => self.memory = Memory::default(),
+            ("new_holder", _) => self.memory = RoundMemory::default(),
             ("nodes", _) => self.observers = value.parse().unwrap(),
             ("later", _) => self.now += Duration::from_secs(value.parse().unwrap()),
             ("delete", _) => self.domain.members.retain(|member| *member.address.host != *value),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::Flavour;
 use crate::topology::{
-    Facts, GaleraFacts, GroupFacts, GroupMember, MemberState, MysqlFacts, Observation, PgsqlFacts, Position, Source, Vote,
+    GaleraFacts, GroupFacts, GroupMember, MemberState, MysqlFacts, Observation, PgsqlFacts, Position, ReplicationSource, ServerFacts, Vote,
 };
 
 /// All settings with their defaults. `votes` has a letter for each node: `u`p, `d`own, `s`tarting, `l`ocked out, `?` for suspect.
@@ -63,21 +63,27 @@ impl Observed {
         self.settings[key] == "1"
     }
 
-    fn facts(&self) -> Facts {
+    fn facts(&self) -> ServerFacts {
         let sources = match self.settings["from"].as_str() {
             "?" => None,
             "-" => Some(Vec::new()),
-            host => Some(vec![Source { host: host.into(), port: 1, receiving: true, applying: true, ..Source::default() }]),
+            host => Some(vec![ReplicationSource {
+                host: host.into(),
+                port: 1,
+                receiving: true,
+                applying: true,
+                ..ReplicationSource::default()
+            }]),
         };
         match self.flavour {
-            Flavour::Mysql => Facts::Mysql(MysqlFacts {
+            Flavour::Mysql => ServerFacts::Mysql(MysqlFacts {
                 read_only: self.number("ro").map(|flag: u8| flag == 1),
                 position: self.number("at").map(|at: u64| Position::GtidList(format!("0-1-{at}"))),
                 sources,
                 replicated: self.number("replicated").map(|at: u64| Position::GtidList(format!("0-1-{at}"))),
                 server_id: self.number("id").unwrap(),
             }),
-            Flavour::Pgsql => Facts::Pgsql(PgsqlFacts {
+            Flavour::Pgsql => ServerFacts::Pgsql(PgsqlFacts {
                 in_recovery: self.flag("ro"),
                 default_read_only: self.flag("default_ro"),
                 system_identifier: Some(self.settings["cluster"].clone()),
@@ -86,8 +92,8 @@ impl Observed {
                 replayed: self.number("at").map(Position::Lsn),
                 sources,
             }),
-            Flavour::Galera => Facts::Galera(self.galera()),
-            Flavour::Group => Facts::Group(self.group()),
+            Flavour::Galera => ServerFacts::Galera(self.galera()),
+            Flavour::Group => ServerFacts::Group(self.group()),
         }
     }
 
