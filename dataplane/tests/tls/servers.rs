@@ -50,9 +50,12 @@ fn mysql_options(plane: &Plane) -> OptsBuilder {
         .wait_timeout(Some(1000))
 }
 
+/// With LIKE the node would answer, and tell of the client's connection.
+const SERVER_CIPHER: &str = "SHOW STATUS WHERE Variable_name = 'Ssl_cipher'";
+
 async fn reached_mysql(plane: &Plane) -> Reached {
     let mut client = Conn::new(mysql_options(plane)).await.unwrap();
-    let row: Result<Option<(String, String)>, _> = client.query_first("SHOW STATUS LIKE 'Ssl_cipher'").await;
+    let row: Result<Option<(String, String)>, _> = client.query_first(SERVER_CIPHER).await;
     match row {
         Ok(Some((_, cipher))) if cipher.is_empty() => Plain,
         Ok(Some(_)) => Encrypted,
@@ -182,7 +185,7 @@ fn ten_megabytes_there_and_back_with_tls_on_both_sides() {
         let mut client = Conn::new(mysql_options(&plane).ssl_opts(trust)).await.unwrap();
         let back: Option<Vec<u8>> = client.exec_first("SELECT ?", (&bytes,)).await.unwrap();
         assert!(back.as_ref() == Some(&bytes), "MySQL");
-        let cipher: Option<(String, String)> = client.query_first("SHOW STATUS LIKE 'Ssl_cipher'").await.unwrap();
+        let cipher: Option<(String, String)> = client.query_first(SERVER_CIPHER).await.unwrap();
         assert!(cipher.is_some_and(|(_, cipher)| !cipher.is_empty()));
 
         let plane = start(Protocol::Pgsql, shown(Protocol::Pgsql, &ours), ("localhost", postgres.port), tls());
