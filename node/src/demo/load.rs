@@ -2,8 +2,14 @@
 
 use anyhow::Context as _;
 use mysql_async::prelude::Queryable as _;
+use tokio::time::{Instant, sleep};
 
+use super::STEP;
 use super::layout::{self, Backends, Layout};
+use super::nodes::POLL;
+
+/// The admin port's error while there is no leader.
+const READ_ONLY: u16 = 1290;
 
 /// Hostgroups that scripts rely on.
 const WRITER: u32 = 10;
@@ -13,10 +19,21 @@ const READER: u32 = 20;
 pub(super) async fn load(layout: &Layout, backends: &Backends, user: &(String, String)) -> anyhow::Result<()> {
     let mut admin = connect(layout.host(1), layout::ADMIN_MYSQL, ("admin", "admin")).await?;
     for statement in statements(backends, user) {
-        admin.query_drop(&statement).await.with_context(|| statement.clone())?;
+        execute(&mut admin, &statement).await.with_context(|| statement.clone())?;
     }
     admin.disconnect().await?;
     Ok(())
+}
+
+/// On a busy machine the nodes may elect a leader anew. A statement that is refused meanwhile has changed nothing, and is repeated.
+async fn execute(admin: &mut mysql_async::Conn, statement: &str) -> Result<(), mysql_async::Error> {
+    let deadline = Instant::now() + STEP;
+    loop {
+        match admin.query_drop(statement).await {
+            Err(mysql_async::Error::Server(error)) if error.code == READ_ONLY && Instant::now() < deadline => sleep(POLL).await,
+            outcome => return outcome,
+        }
+    }
 }
 
 /// A MySQL connection without the client's habit of moving to a socket.

@@ -5,7 +5,7 @@ use quorumsql_chaos::network::Network;
 
 use crate::ledger::{Ledger, writers_in_turn};
 use crate::mariadb::Pair;
-use crate::support::{LIMIT, eventually, execute, mysql, one, pg_one, pgsql, run};
+use crate::support::{LIMIT, eventually, execute, mysql, pg_one, pgsql, run};
 
 const FENCE_WRITES: &str = "minority_policy = 'fence_writes'";
 const FENCED: &str = "are fenced on this node";
@@ -92,14 +92,16 @@ fn t125_t126_without_a_quorum_the_minority_policy_holds() {
             cluster.set_policy(&format!("minority_policy = '{policy}'")).await;
             network.isolate(&[1]);
             network.isolate(&[2]);
-            ledger.wait_error(&[1, 2, 3], "1290").await;
+            ledger.wait_error(&[1, 2, 3], "ERROR 1290").await;
             assert_eq!(client.query_drop("SELECT COUNT(*) FROM ledger").await.is_ok(), reads, "{policy}");
             network.heal();
             ledger.wait_acknowledged(&[1, 2, 3]).await;
         }
         let writes = ledger.finish().await;
-        let rows = one(&mut client, "SELECT COUNT(*) FROM ledger FOR UPDATE").await;
-        assert_eq!(rows, writes.iter().filter(|write| write.error.is_none()).count().to_string(), "a fenced write changes nothing");
+        assert_eq!(writers_in_turn(&writes, &pair.rows()), [pair.writer.port]);
+        let fenced = writes.iter().filter(|write| write.error.as_ref().is_some_and(|error| error.contains("ERROR 1290")));
+        let ids = fenced.map(|write| write.id.to_string()).collect::<Vec<_>>().join(",");
+        assert_eq!(pair.writer.root(&format!("SELECT id FROM demo.ledger WHERE id IN ({ids})")), "", "a fenced write changes nothing");
     });
 }
 

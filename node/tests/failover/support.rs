@@ -42,7 +42,16 @@ impl Cluster {
 
     /// Runs admin statements on the first node.
     pub(crate) async fn execute(&self, statements: &[&str]) {
-        execute(&mut admin(&self.demo.host(self.nodes[0])).await, statements).await;
+        let mut conn = admin(&self.demo.host(self.nodes[0])).await;
+        for sql in statements {
+            let done = async || match conn.query_drop(*sql).await {
+                Ok(()) => true,
+                // An election after a fault: nothing was changed.
+                Err(mysql_async::Error::Server(error)) if error.code == 1290 => false,
+                Err(error) => panic!("{sql}: {error}"),
+            };
+            eventually(&format!("a leader that takes {sql}"), LIMIT, done).await;
+        }
     }
 
     /// Puts variables of the protocol in force: `["monitor_ping_interval = 200"]`.
