@@ -50,8 +50,8 @@ fn mysql_options(plane: &Plane) -> OptsBuilder {
         .wait_timeout(Some(1000))
 }
 
-/// With LIKE the node would answer, and tell of the client's connection.
-const SERVER_CIPHER: &str = "SHOW STATUS WHERE Variable_name = 'Ssl_cipher'";
+/// With LIKE or `=` the node would answer, and tell of the client's connection.
+const SERVER_CIPHER: &str = "SHOW STATUS WHERE Variable_name IN ('Ssl_cipher')";
 
 async fn reached_mysql(plane: &Plane) -> Reached {
     let mut client = Conn::new(mysql_options(plane)).await.unwrap();
