@@ -3,13 +3,13 @@
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
 use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::process::{Process, run, signal_pid, wait_for};
+use crate::reservation::{can_listen, reserve};
 
 /// The binary under test: `QUORUMSQL_BIN`, which `deploy/test` sets; without it, the one beside this program.
 ///
@@ -29,15 +29,25 @@ fn beside() -> Option<PathBuf> {
 }
 
 /// An address prefix `127.A.B` that no other cluster of this machine uses: tests run side by side on standard ports.
+///
+/// # Panics
+/// When there is none.
 #[must_use]
 pub fn own_net() -> String {
-    // Process ids of living processes are distinct; the counter tells the clusters of one process apart, those of long tests from
-    // the many that others start beside them, too.
-    const CLUSTERS: u32 = 64;
-    static COUNT: AtomicU16 = AtomicU16::new(0);
-    let count = u32::from(COUNT.fetch_add(1, Ordering::Relaxed)) % CLUSTERS;
-    let number = (std::process::id() % (200 * 250 / CLUSTERS)) * CLUSTERS + count;
-    format!("127.{}.{}", 10 + number / 250, 1 + number % 250)
+    // Nodes and Galera members of a killed run may outlive its reservation.
+    let is_empty = |[a, b]: [u8; 2]| (1..=5).all(|host| [6035, 4567].iter().all(|&port| can_listen([127, a, b, host].into(), port)));
+    let [a, b] = reserve("net", 10 * 256..210 * 256, |net| is_empty(net.to_be_bytes())).expect("a free loopback net").to_be_bytes();
+    format!("127.{a}.{b}")
+}
+
+/// The nftables table that holds the cut links of the nodes in `net`.
+pub(crate) fn cuts_table(net: &str) -> String {
+    format!("quorumsql_{}", net.replace('.', "_"))
+}
+
+/// Removes that table if it exists.
+pub(crate) fn remove_cuts(net: &str) {
+    let _absent = Command::new("nft").args(["delete", "table", "ip", &cuts_table(net)]).output();
 }
 
 /// A running `quorumsql demo`.
@@ -103,6 +113,7 @@ impl Demo {
     pub fn start_binary(binary: &Path, nodes: usize, args: &[&str], environment: &[(&str, &str)]) -> Self {
         let dir = TempDir::with_prefix("quorumsql-demo-").expect("a temporary directory");
         let net = own_net();
+        remove_cuts(&net); // of a run that was killed
         let data = dir.path().join("d").display().to_string();
         let mut argv = vec!["env".to_owned()];
         argv.extend(environment.iter().map(|(name, value)| format!("{name}={value}")));

@@ -10,4 +10,5 @@ pub mod certificates;
 pub mod cluster;
 pub mod network;
 pub mod process;
+mod reservation;
 pub mod servers;

@@ -3,16 +3,15 @@
 //! All nodes dial from 127.0.0.1, so nftables tells them apart by the Unix group of their sockets. The rules stand in a table of their
 //! own and match nothing but the packets of one demo's nodes.
 
-use std::process::Command;
 use std::time::Duration;
 
-use crate::cluster::Demo;
+use crate::cluster::{Demo, cuts_table, remove_cuts};
 use crate::process::{run, wait_for};
 
 /// The links from the nodes of a demo to each other and to servers.
 #[derive(Debug)]
 pub struct Network {
-    table: String,
+    net: String,
     /// Group and address of each node.
     nodes: Vec<(u32, String)>,
 }
@@ -31,11 +30,9 @@ impl Network {
         for node in 1..=nodes {
             wait_for("a node to be ready", Duration::from_secs(60), || demo.http(node, "/readyz").filter(|(code, _)| *code == 200));
         }
-        let table = format!("quorumsql_{}", demo.group(0));
+        let table = cuts_table(&demo.net);
         nft(&format!("add table ip {table}; add chain ip {table} cuts {{ type filter hook output priority 0; }}"));
-        let network = Self { table, nodes: (1..=nodes).map(|node| (demo.group(node), demo.host(node))).collect() };
-        network.heal();
-        network
+        Self { net: demo.net.clone(), nodes: (1..=nodes).map(|node| (demo.group(node), demo.host(node))).collect() }
     }
 
     /// Cuts the link from a node to the server at this port of 127.0.0.1.
@@ -55,17 +52,18 @@ impl Network {
 
     /// Restores all links.
     pub fn heal(&self) {
-        nft(&format!("flush chain ip {} cuts", self.table));
+        nft(&format!("flush chain ip {} cuts", cuts_table(&self.net)));
     }
 
     fn cut(&self, node: usize, host: &str, port: u16) {
-        nft(&format!("add rule ip {} cuts meta skgid {} ip daddr {host} tcp dport {port} drop", self.table, self.nodes[node - 1].0));
+        let (table, group) = (cuts_table(&self.net), self.nodes[node - 1].0);
+        nft(&format!("add rule ip {table} cuts meta skgid {group} ip daddr {host} tcp dport {port} drop"));
     }
 }
 
 impl Drop for Network {
     fn drop(&mut self) {
-        let _deleted = Command::new("nft").args(["delete", "table", "ip", &self.table]).status();
+        remove_cuts(&self.net);
     }
 }
 

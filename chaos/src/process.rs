@@ -1,7 +1,8 @@
 //! Child processes that never outlive their owner, and waiting for conditions.
 
 use std::fs::{File, OpenOptions};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::thread;
@@ -10,6 +11,10 @@ use std::time::{Duration, Instant};
 pub use rustix::process::Signal;
 use rustix::process::{Pid, kill_process};
 
+use crate::reservation::{can_listen, reserve};
+
+/// Below those that Linux gives to outgoing connections and to listeners on port 0, which begin at 32768.
+const PORTS: Range<u16> = 20_000..32_000;
 /// How long a process may take to end after SIGTERM before it is killed.
 const STOP_LIMIT: Duration = Duration::from_secs(20);
 
@@ -29,14 +34,13 @@ pub fn wait_for<T>(what: &str, limit: Duration, mut test: impl FnMut() -> Option
     }
 }
 
-/// A TCP port of 127.0.0.1 that was free a moment ago.
+/// A TCP port of this process: no other test gets it, neither before its server listens nor while that is down.
 ///
 /// # Panics
 /// When the machine has no free port.
 #[must_use]
 pub fn free_port() -> u16 {
-    let listener = TcpListener::bind(("127.0.0.1", 0)).expect("a free port");
-    listener.local_addr().expect("a bound listener has an address").port()
+    reserve("port", PORTS, |port| can_listen(Ipv4Addr::UNSPECIFIED, port)).expect("a free port")
 }
 
 /// Whether something accepts connections at `address`.

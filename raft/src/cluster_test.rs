@@ -1,12 +1,12 @@
 //! Whole nodes in one process, on ports of their own: forming, forwarding, dying, coming back, catching up.
 
 use std::{
-    net::TcpListener,
     path::Path,
     sync::Arc,
     time::{Duration, Instant},
 };
 
+use quorumsql_chaos::process::free_port;
 use quorumsql_proto::peer as pb;
 use tempfile::TempDir;
 use tonic::{Code, Request as Call, transport::ClientTlsConfig};
@@ -49,7 +49,7 @@ pub(crate) struct Node {
 impl Node {
     fn new(name: &str, log_store: LogStoreKind) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+        let address = format!("127.0.0.1:{}", free_port());
         let options = RaftOptions {
             data_dir: directory.path().to_owned(),
             name: name.to_owned(),

@@ -23,6 +23,7 @@ pub(super) fn copy_data(place: &Path, program: &Path, contents: &[&str], to: &Pa
     if !kept.exists() {
         let made = make();
         let unfinished = kept.with_extension("unfinished");
+        let _absent = fs::remove_dir_all(&unfinished); // a killed run may have left it, and cp would copy into it
         let _copied = run(&["cp", "-a", "--sparse=always", &path(&made.path().join("data")), &path(&unfinished)]);
         fs::rename(unfinished, &kept).expect("a directory can be renamed");
     }

@@ -5,11 +5,12 @@
 //! name without digits); `# …` is a comment; blank lines part blocks. `…` in an expected line stands for anything.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr, TcpListener};
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorumsql_chaos::process::free_port;
 use quorumsql_dataplane::config::RuntimeState;
 use quorumsql_dataplane::{DataPlane, DataPlaneOptions};
 use quorumsql_raft::membership::init;
@@ -44,7 +45,7 @@ pub(super) struct SingleNode {
 
 pub(super) async fn single_node() -> SingleNode {
     let directory = tempfile::tempdir().unwrap();
-    let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let address = format!("127.0.0.1:{}", free_port());
     let options = RaftOptions {
         data_dir: directory.path().to_owned(),
         name: "node1".into(),
