@@ -195,17 +195,19 @@ fn limits_and_nonsense() {
 #[test]
 fn ids_and_idle_times_are_the_client_s() {
     let server = MariaDb::start(1, &[]);
-    let proxy = Setup { connections: 2, ..Setup::sharing(server.port) }.start();
+    let mut setup = Setup { connections: 2, ..Setup::sharing(server.port) };
+    setup.variables.wait_timeout = Duration::ZERO;
+    let proxy = setup.start();
     let several = PLAIN | Capabilities::MULTI_STATEMENTS;
     let (mut one, mut two) = (Raw::log_in(proxy.port, several), Raw::log_in(proxy.port, several));
     let mut ids = Vec::new();
-    for sql in ["SELECT CONNECTION_ID()", "SELECT connection_id() AS x"] {
+    for sql in ["SELECT CONNECTION_ID()", "SELECT connection_id() AS x", "SELECT connection_id() 'x' FROM DUAL"] {
         one.query(sql);
         one.columns();
         ids.push(String::from_utf8_lossy(&one.packet()[1..]).into_owned());
         one.until_eof();
     }
-    assert_eq!(ids[0], ids[1]);
+    assert!(ids.iter().all(|id| *id == ids[0]), "{ids:?}");
     for sql in ["KILL CONNECTION_ID()", "DO 1; KILL 1"] {
         two.query(sql);
         assert_eq!(two.error(), 1235, "{sql}");
@@ -213,9 +215,11 @@ fn ids_and_idle_times_are_the_client_s() {
     two.query(&format!("KILL HARD CONNECTION {}", ids[0]));
     two.ok();
     assert!(one.packet().is_empty());
-    two.query("SET wait_timeout = 1");
-    two.ok();
-    assert!(two.packet().is_empty());
+    for (mut client, seconds) in [(two, 1), (Raw::log_in(proxy.port, PLAIN), 0)] {
+        client.query(&format!("SET wait_timeout = {seconds}"));
+        client.ok();
+        assert!(client.packet().is_empty());
+    }
 }
 
 #[test]

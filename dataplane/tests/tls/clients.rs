@@ -7,8 +7,9 @@ use quorumsql_chaos::certificates::{Authority, Certified, Files, Validity};
 use quorumsql_chaos::servers::{MariaDb, Mysql9, Postgres};
 use quorumsql_dataplane::config::Protocol;
 use quorumsql_dataplane::tls::ServerTls;
+use quorumsql_wire::mysql::auth::Sha2Hash;
 
-use super::support::{Plane, program, python, shown, start};
+use super::support::{Plane, program, python, shown, start, start_with};
 
 /// Certificates that we show: a good one, one for another name, one that has expired.
 struct Shown {
@@ -91,6 +92,20 @@ fn mysql_clients_verify_our_certificate() {
         let refused = program(&[&["chroot", &*root, "mysql"], &common[..], &["--ssl-mode=DISABLED"], &ask].concat()).unwrap_err();
         assert!(refused.contains("1045") && refused.contains("SSL is required"), "{refused}");
     }
+}
+
+#[test]
+fn after_one_caching_sha2_login_over_tls_every_worker_takes_plain_ones() {
+    // All stay connected, so that they are spread over the workers.
+    const LOGINS: &str = "
+import pymysql, sys
+login = lambda **tls: pymysql.connect(host='localhost', port=int(sys.argv[1]), user='demo', password='demo', **tls)
+print(len([login(ssl={'ca': sys.argv[2]})] + [login(ssl_disabled=True) for _ in range(8)]))
+";
+    let (server, made) = (MariaDb::start(1, &[]), Shown::new());
+    let hash = String::from_utf8(Sha2Hash::new(b"demo", *b"0123456789abcdefghij").text()).unwrap();
+    let plane = start_with(4, &hash, Protocol::Mysql, shown(Protocol::Mysql, &made.good), ("127.0.0.1", server.port), ServerTls::DISABLE);
+    assert_eq!(python(LOGINS, &[&plane.port.to_string(), &made.file("ca.pem")]).as_deref(), Ok("9"));
 }
 
 #[test]

@@ -44,14 +44,26 @@ fn identity(certified: &Certified) -> TlsIdentity {
 }
 
 /// Users `demo`, and `secure` with `use_ssl=1`, in front of `host:port`.
-pub(crate) fn start(protocol: Protocol, client_tls: Option<Arc<ClientTls>>, (host, port): (&str, u16), tls: ServerTls) -> Plane {
+pub(crate) fn start(protocol: Protocol, client_tls: Option<Arc<ClientTls>>, server: (&str, u16), tls: ServerTls) -> Plane {
+    start_with(1, "demo", protocol, client_tls, server, tls)
+}
+
+/// The same with so many workers, and this stored password.
+pub(crate) fn start_with(
+    threads: usize,
+    password: &str,
+    protocol: Protocol,
+    client_tls: Option<Arc<ClientTls>>,
+    (host, port): (&str, u16),
+    tls: ServerTls,
+) -> Plane {
     let id = HostgroupId(1);
     let address = ServerAddress { host: host.into(), port };
     let server = Server { tls, ..Server::new(id, address, 10) };
     let user = |name: &str, require_tls| {
         let user = User {
             name: name.into(),
-            password: "demo".into(),
+            password: password.into(),
             additional_password: None,
             require_tls,
             default_hostgroup: id,
@@ -79,7 +91,7 @@ pub(crate) fn start(protocol: Protocol, client_tls: Option<Arc<ClientTls>>, (hos
         Protocol::Pgsql => (RuntimeConfig { pgsql: side, ..RuntimeConfig::default() }, Placement::new(Vec::new(), vec![server])),
     };
     let state = RuntimeState { config: Arc::new(config), placement: Arc::new(placement) };
-    let plane = DataPlane::start(DataPlaneOptions { threads: 1, slot: 1 }, state);
+    let plane = DataPlane::start(DataPlaneOptions { threads, slot: 1 }, state);
     let plane = plane.unwrap();
     let address = plane.listen(protocol, "127.0.0.1:0").unwrap();
     Plane { plane, port: address.rsplit(':').next().unwrap().parse().unwrap() }

@@ -240,7 +240,8 @@ impl MysqlSession {
         } else if self.held.is_some() && !affinity.hard() {
             TICK
         } else {
-            self.state.wait_timeout.map_or(variables.wait_timeout, |own| own.min(variables.wait_timeout))
+            let limit = variables.wait_timeout;
+            self.state.wait_timeout.filter(|own| *own < limit || limit.is_zero()).unwrap_or(limit)
         }
     }
 

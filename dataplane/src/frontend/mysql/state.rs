@@ -92,6 +92,7 @@ impl SessionState {
     pub(crate) fn apply(&mut self, changes: &SettingChanges) {
         self.settings.apply(changes);
         let seconds = self.settings.variables.get("wait_timeout").and_then(|literal| literal.parse().ok());
-        self.wait_timeout = seconds.map(Duration::from_secs);
+        // A server takes 0 for 1; a timer would take it for "never".
+        self.wait_timeout = seconds.map(|seconds: u64| Duration::from_secs(seconds.max(1)));
     }
 }

@@ -126,7 +126,7 @@ impl MysqlSession {
             }
             // The ids of connections are ours.
             Route::Server(_) if facts.effects.contains(Effects::KILLS) => {
-                (error_code::NOT_SUPPORTED, "KILL takes the id of a connection, as the first statement of a text".into())
+                (error_code::NOT_SUPPORTED, "KILL needs a plain number, must be first in its text, and cannot be prepared".into())
             }
             Route::Server(destination) => return Ok((traits, destination, rules.timeout)),
             Route::Refuse(refusal) => (error_of(&refusal), refusal.to_string()),

@@ -155,6 +155,13 @@ impl<'a> Parser<'a> {
         Some(name)
     }
 
+    /// A name, or a string without escapes.
+    fn alias(&mut self) -> Option<String> {
+        let Token::String(name) = self.token else { return self.name() };
+        self.advance();
+        text(name).filter(|name| !name.contains(['\\', '\'', '"']))
+    }
+
     fn schema(&mut self) -> Option<MysqlCommand> {
         self.keyword(Keyword::Use)?;
         let name = self.name()?;
@@ -206,10 +213,11 @@ impl<'a> Parser<'a> {
         let end = self.lexer.span().end;
         self.advance();
         let is_name = match self.token {
-            Token::Word(_, word) => !word.eq_ignore_ascii_case(b"limit"),
-            token => matches!(token, Token::Quoted(_)),
+            Token::Word(_, word) => !word.eq_ignore_ascii_case(b"limit") && !word.eq_ignore_ascii_case(b"from"),
+            token => matches!(token, Token::Quoted(_) | Token::String(_)),
         };
-        let name = if self.keyword(Keyword::As).is_some() || is_name { self.name()? } else { text(&self.sql[start..end])? };
+        let name = if self.keyword(Keyword::As).is_some() || is_name { self.alias()? } else { text(&self.sql[start..end])? };
+        (!self.word(b"from") || self.word(b"dual")).then_some(())?;
         if self.word(b"limit") {
             (self.token == Token::Number(b"1")).then(|| self.advance())?;
         }
@@ -263,6 +271,8 @@ mod tests {
         for (sql, value, name) in [
             ("select connection_id()", SessionValue::ConnectionId, "connection_id()"),
             ("SELECT  CONNECTION_ID ( ) AS `x`;", SessionValue::ConnectionId, "x"),
+            ("SELECT CONNECTION_ID() AS 'x'", SessionValue::ConnectionId, "x"),
+            ("SELECT CONNECTION_ID() FROM dual", SessionValue::ConnectionId, "CONNECTION_ID()"),
             ("SELECT FOUND_ROWS() total", SessionValue::FoundRows, "total"),
             ("SELECT row_count() LIMIT 1", SessionValue::RowCount, "row_count()"),
             ("select @@version_comment limit 1", SessionValue::VersionComment, "@@version_comment"),
@@ -272,8 +282,8 @@ mod tests {
         for sql in [
             "SELECT CONNECTION_ID(), 1",
             "SELECT CONNECTION_ID() + 1",
-            "SELECT CONNECTION_ID() AS 'x'",
-            "SELECT CONNECTION_ID() FROM dual",
+            "SELECT CONNECTION_ID() AS 'x''y'",
+            "SELECT CONNECTION_ID() FROM t",
             "SELECT CONNECTION_ID() LIMIT 0",
             "SELECT ROW_COUNT() LIMIT 1, 1",
             "SELECT @@version_comment limit 1",
