@@ -108,3 +108,33 @@ async fn a_write_that_was_refused_as_read_only_runs_again() {
     }
     assert_eq!(server.root("demo", "SELECT sum(i) FROM t").trim(), "4");
 }
+
+/// Before the first call of a function the proxy asks the server about it. This lock holds that question up, and the statement behind it.
+const HOLD_QUESTION: &str =
+    "CREATE TABLE t (i int); CREATE FUNCTION f() RETURNS int LANGUAGE sql AS 'SELECT 1'; COMMIT; BEGIN; LOCK pg_language";
+
+#[tokio::test]
+async fn a_write_that_was_not_sent_yet_outlives_its_connection() {
+    let (server, plane) = in_front_of_server(1);
+    let (direct, mut raw) = (connect(&config_at(server.port)).await.unwrap(), Raw::login(&plane).await);
+    direct.batch_execute(HOLD_QUESTION).await.unwrap();
+    ask(&mut raw, "INSERT INTO t VALUES (f())").await;
+    terminate_waiter(&server).await;
+    direct.batch_execute("COMMIT").await.unwrap();
+    assert_eq!(read(&mut raw, 1).await, ("CZI".into(), vec![]));
+    assert_eq!(one(&direct, "SELECT count(*) FROM t").await, "1");
+}
+
+#[tokio::test]
+async fn a_write_that_is_cancelled_before_it_was_sent_does_not_run() {
+    let (server, plane) = in_front_of_server(1);
+    let (direct, mut raw) = (connect(&config_at(server.port)).await.unwrap(), Raw::login(&plane).await);
+    direct.batch_execute(HOLD_QUESTION).await.unwrap();
+    ask(&mut raw, "INSERT INTO t VALUES (f())").await;
+    until("the question waits", || server.root("demo", "SELECT count(*) FROM pg_locks WHERE NOT granted").trim() == "1").await;
+    raw.cancel(&plane).await;
+    assert_eq!(read(&mut raw, 1).await, ("EZI".into(), vec!["57014 canceling statement due to user request".into()]));
+    direct.batch_execute("COMMIT").await.unwrap();
+    ask(&mut raw, "SELECT * FROM t").await;
+    assert_eq!(read(&mut raw, 1).await, ("TCZI".into(), vec![]));
+}

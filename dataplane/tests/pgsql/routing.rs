@@ -180,8 +180,14 @@ async fn error_and_ok_rules() {
     let refused = || ("42501".to_owned(), "not here".to_owned());
     assert_eq!(told(&client.simple_query("SELECT * FROM forbidden").await.unwrap_err()), refused());
     assert_eq!(told(&client.query("SELECT * FROM forbidden", &[]).await.unwrap_err()), refused());
+    let queries = || plane.plane.stats().sessions(Protocol::Pgsql).queries;
+    let before = queries();
     client.simple_query("UPDATE harmless SET i = 1").await.unwrap();
+    let counted = queries() - before;
     assert_eq!(client.execute("UPDATE harmless SET i = 1", &[]).await.unwrap(), 0);
+    let digests = plane.plane.digests(Protocol::Pgsql, false).await;
+    let updates = digests.iter().find(|row| row.text.starts_with(b"UPDATE")).unwrap();
+    assert_eq!((counted, updates.count), (1, 2), "each is counted once");
     client.simple_query("BEGIN").await.unwrap();
     assert_eq!(told(&client.query("SELECT * FROM forbidden", &[]).await.unwrap_err()), refused());
     assert_eq!(told(&client.simple_query("SELECT 1").await.unwrap_err()).0, "25P02", "the batch failed, and with it the transaction");

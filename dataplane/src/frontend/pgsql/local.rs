@@ -59,6 +59,7 @@ impl PgsqlSession {
             FrontendMessage::Execute { .. } => {
                 notice.iter().for_each(|notice| notice.encode(&mut out));
                 backend::command_complete(&mut out, tag);
+                self.count_answered(&text.scanned);
                 self.lost = None;
             }
             FrontendMessage::Close(target, name) => return Ok(self.answer_close(target, name, header)),

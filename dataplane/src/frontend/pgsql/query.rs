@@ -47,6 +47,7 @@ impl PgsqlSession {
         reserved_name(&facts).map_err(|fields| self.refuse(&fields, header))?;
         let is_in_batch = self.is_in_batch();
         if !is_in_batch && let Some(tag) = self.answer_to(&facts) {
+            self.ctx.stats(Protocol::Pgsql).queries.add(1);
             return Err(self.answer(&facts, None, tag, header));
         }
         let (route, RuleOutcome { multiplex, timeout, .. }) = self.route(sql, &facts, facts.class, facts.effects);
@@ -93,7 +94,6 @@ impl PgsqlSession {
 
     /// Answers a Query here.
     fn answer(&mut self, facts: &Rc<KnownStatement>, notice: Option<&ErrorFields>, tag: &str, header: Header) -> Step {
-        self.ctx.stats(Protocol::Pgsql).queries.add(1);
         self.statements.remove(&b""[..]);
         let status = self.status();
         self.say_with(|out| {
