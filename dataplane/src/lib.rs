@@ -32,6 +32,7 @@ pub mod ids;
 pub mod limits;
 pub mod logins;
 pub(crate) mod names;
+mod notifiers;
 pub mod origin;
 pub mod pool;
 pub mod probe;

@@ -22,6 +22,7 @@ use super::{WorkerContext, random_u64};
 use crate::config::{Protocol, RuntimeState};
 use crate::limits::ClientLimits;
 use crate::logins::Logins;
+use crate::notifiers::Notifiers;
 use crate::pool::ServerRows;
 use crate::routing::hints::IgnoredKeys;
 use crate::stats::WorkerCells;
@@ -55,6 +56,7 @@ pub(crate) struct SharedState {
     pub(crate) logins: Arc<Logins>,
     pub(crate) other_nodes: OtherNodes,
     pub(crate) other_pools: OtherPools,
+    pub(crate) notifiers: Arc<Notifiers>,
     pub(super) ignored_hints: Mutex<IgnoredKeys>,
 }
 
@@ -132,6 +134,7 @@ impl SharedState {
             logins: Arc::default(),
             other_nodes: OtherNodes::default(),
             other_pools: OtherPools::default(),
+            notifiers: Arc::default(),
             ignored_hints: Mutex::default(),
         };
         (Arc::new(shared), inboxes)

@@ -4,7 +4,6 @@ mod cancel;
 mod dialect;
 pub(crate) mod login;
 pub(crate) mod messages;
-pub(crate) mod senders;
 
 use std::fmt;
 use std::sync::Arc;
@@ -16,6 +15,7 @@ use quorumsql_wire::pgsql::scanner::{Scanner, Step};
 use tokio::sync::oneshot::error::TryRecvError;
 
 use crate::config::ConnectionSetup;
+use crate::notifiers::Notifier;
 use crate::session::pgsql::pending::{PendingResponses, Unexpected};
 use crate::session::pgsql::prepared::Prepared;
 use crate::session::pgsql::settings::{Settings, Step as SettingStep};
@@ -64,7 +64,7 @@ pub(crate) struct ConnectionState {
     /// To cancel what it runs; `None` for servers that tell no key.
     pub(crate) key: Option<CancelKey>,
     /// Tells listeners whose notifications come from it.
-    pub(crate) notifier: Option<senders::Notifier>,
+    pub(crate) notifier: Option<Notifier>,
 }
 
 /// Whether an error of this severity ends the connection it came on.

@@ -37,10 +37,10 @@ use quorumsql_wire::sql::SessionChange;
 
 use super::commit::CommitWatch;
 use super::drive::{Input, Needs, Next, Session, SessionEvent, drive};
-use crate::backend::pgsql::senders::ListenStart;
 use crate::backend::pgsql::{Login, Pgsql};
 use crate::config::Protocol;
 use crate::limits::Permit;
+use crate::notifiers::ListenStart;
 use crate::origin::Origin;
 use crate::pool::{Dialect as _, Pool, PoolKey, PooledConnection};
 use crate::routing::DefaultHostgroup;

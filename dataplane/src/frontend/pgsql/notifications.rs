@@ -1,11 +1,13 @@
 //! Notifications name their sender by the process id that its driver shows, where the sender is known.
 
+use std::sync::Arc;
+
 use quorumsql_wire::pgsql::frame::HEADER_LENGTH;
 use quorumsql_wire::sql::{Effects, StatementClass};
 
 use super::unit::Unit;
 use super::{Attached, PgsqlSession};
-use crate::backend::pgsql::senders::{ListenStart, Notifier};
+use crate::notifiers::Notifiers;
 
 impl Unit {
     /// Whether it may send notifications or listen to them.
@@ -16,13 +18,13 @@ impl Unit {
 
 impl Attached {
     /// Such a unit of `session` begins.
-    pub(super) fn note_notifier(&mut self, session: u32) {
+    pub(super) fn note_notifier(&mut self, notifiers: &Arc<Notifiers>, session: u32) {
         if self.unit.effects.contains(Effects::LISTEN) {
-            self.listens.get_or_insert_with(ListenStart::now);
+            self.listens.get_or_insert_with(|| notifiers.listen());
         }
         let state = &mut self.conn.state;
         if let Some(key) = &state.key {
-            state.notifier.get_or_insert_with(|| Notifier::new(&key.address, key.pid)).begin(session);
+            state.notifier.get_or_insert_with(|| notifiers.register(&key.address, key.pid)).begin(session);
         }
     }
 }
@@ -34,7 +36,8 @@ impl PgsqlSession {
         let own = server.conn.state.key.as_ref()?;
         let (pid, rest) = message.get(HEADER_LENGTH..)?.split_first_chunk()?;
         let pid = u32::from_be_bytes(*pid);
-        let sender = if pid == own.pid { self.guard.id() } else { server.listens?.sender(&own.address, pid)? };
+        let sender =
+            if pid == own.pid { self.guard.id() } else { self.ctx.shared().notifiers.sender(server.listens?, &own.address, pid)? };
         Some([&message[..HEADER_LENGTH], &sender.to_be_bytes(), rest].concat())
     }
 }

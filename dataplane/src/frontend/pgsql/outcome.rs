@@ -11,7 +11,7 @@ use quorumsql_wire::sql::{Effects, SessionChange, SettingValue, StatementClass, 
 use super::answers::Replacement;
 use super::unit::writer_of;
 use super::{PgsqlSession, TransactionChanges};
-use crate::backend::pgsql::senders::Notifier;
+use crate::notifiers::Notifier;
 use crate::routing::statement_cache::KnownStatement;
 use crate::session::pgsql::functions::{self, CallTrace};
 use crate::session::pgsql::pending::{Expects, OnSuccess, PendingResponse, TextEffects};

@@ -228,7 +228,7 @@ impl PgsqlSession {
         server.unit = unit;
         server.begin_replay();
         if server.unit.may_notify() {
-            server.note_notifier(self.guard.id());
+            server.note_notifier(&self.ctx.shared().notifiers, self.guard.id());
         }
     }
 }
