@@ -7,7 +7,9 @@ use quorumsql_wire::pgsql::frontend::{self, Target};
 use crate::bytes::Raw;
 use crate::support::{in_front_of_server, one};
 
-const OBJECTS: &str = "CREATE TABLE copied (i int); CREATE VIEW seen AS SELECT 1 AS i";
+const OBJECTS: &str = "CREATE TABLE copied (i int); CREATE VIEW seen AS SELECT 1 AS i; CREATE TABLE slow (i int); \
+    CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM pg_sleep(0.1); RAISE 'refused'; END $$; \
+    CREATE TRIGGER refuse BEFORE INSERT ON slow EXECUTE FUNCTION refuse()";
 
 /// What is sent at once, and the tags that are read up to each ReadyForQuery or the end.
 type Case = (&'static str, fn(&mut Vec<u8>), &'static [&'static str]);
@@ -54,6 +56,17 @@ const CASES: &[Case] = &[
             frontend::query(out, b"SELECT 'secret'");
         },
         &["12GEZI", "TDCZI"],
+    ),
+    (
+        "COPYs whose errors come in a later read than their start",
+        |out| {
+            for sql in ["COPY slow FROM STDIN", "SELECT 'secret'", "COPY slow FROM STDIN"] {
+                run(out, sql);
+                frontend::sync(out);
+            }
+            frontend::query(out, b"SELECT 'secret'");
+        },
+        &["12GEZI", "12DCZI", "12GEZI", "TDCZI"],
     ),
     (
         "a COPY behind a statement that fails",

@@ -137,14 +137,7 @@ impl PgsqlSession {
             _ if matches!(self.batch, BatchState::SkipToSync) => Ok(drop_message(header)),
             b'd' | b'c' | b'f' => Ok(self.on_copy_data(header)),
             b'H' => Ok(self.on_flush(header)),
-            // It would be thrown away with the rest of the batch, and never answered.
-            b'Q' | b'F' if is_copying && is_in_batch => Err(violation("a batch must be ended by Sync behind COPY")),
-            // It waits until the COPY has ended.
-            tag if is_copying => {
-                self.ask(|out| frontend::copy_fail(out, format!("unexpected message type 0x{tag:02X} during COPY from stdin").as_bytes()));
-                self.server.iter_mut().for_each(|server| server.is_copying = false);
-                Ok(Step::Hold)
-            }
+            tag if is_copying => self.interrupt_copy(tag),
             // One unit at a time: what an answer belongs to, and where the next unit goes, is known then.
             _ if !is_in_batch && self.server.as_ref().is_some_and(|server| !server.conn.due.is_empty()) => Ok(Step::Hold),
             b'Q' | b'P' | b'F' if header.body > self.ctx.config().variables(Protocol::Pgsql).max_allowed_packet as usize => {
@@ -191,6 +184,22 @@ impl PgsqlSession {
         self.ask(frontend::sync);
         self.expect(PendingResponse::own(Expects::Sync, OnSuccess::Nothing));
         drop_message(header)
+    }
+
+    /// A message that is not data makes the COPY fail, unless it has failed already, and waits for its end.
+    fn interrupt_copy(&mut self, tag: u8) -> Result<Step, Step> {
+        let has_sync = self.server.as_mut().is_some_and(|server| std::mem::take(&mut server.has_early_sync));
+        // It would be thrown away with the rest of the batch, and never answered.
+        if matches!(tag, b'Q' | b'F') && self.is_in_batch() && !has_sync {
+            return Err(violation("a batch must be ended by Sync behind COPY"));
+        }
+        self.ask(|out| frontend::copy_fail(out, format!("unexpected message type 0x{tag:02X} during COPY from stdin").as_bytes()));
+        self.server.iter_mut().for_each(|server| server.is_copying = false);
+        if has_sync {
+            self.ask(frontend::sync);
+            self.expect(PendingResponse::new(Expects::Sync));
+        }
+        Ok(Step::Hold)
     }
 
     /// CopyData, CopyDone or CopyFail.
