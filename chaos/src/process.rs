@@ -55,6 +55,8 @@ pub struct Process {
     child: Child,
     log: PathBuf,
     name: String,
+    /// Ends it when it is dropped.
+    last_signal: Signal,
 }
 
 impl Process {
@@ -73,7 +75,14 @@ impl Process {
         let output = || -> File { OpenOptions::new().create(true).append(true).open(log).expect("the log file can be opened") };
         let child = command.stdin(Stdio::null()).stdout(output()).stderr(output()).spawn();
         let child = child.unwrap_or_else(|error| panic!("cannot start {name} ({argv:?}): {error}; deploy/test installs it"));
-        Self { child, log: log.to_owned(), name: name.to_owned() }
+        Self { child, log: log.to_owned(), name: name.to_owned(), last_signal: Signal::TERM }
+    }
+
+    /// Has it ended by `signal` when it is dropped, instead of SIGTERM: a server whose data is thrown away need not save it.
+    #[must_use]
+    pub(crate) fn ended_by(mut self, signal: Signal) -> Self {
+        self.last_signal = signal;
+        self
     }
 
     /// Process id.
@@ -146,7 +155,8 @@ impl Drop for Process {
         if !self.running() {
             return;
         }
-        self.signal(Signal::TERM);
+        self.signal(self.last_signal);
+        self.signal(Signal::CONT); // a test may have paused it
         if self.wait_exit(STOP_LIMIT).is_none() {
             self.kill();
         }

@@ -83,13 +83,6 @@ impl Galera {
     }
 }
 
-impl Drop for Galera {
-    /// Leaving a cluster in good order takes seconds for each member.
-    fn drop(&mut self) {
-        self.servers.iter_mut().for_each(|server| server.process.kill());
-    }
-}
-
 fn status(server: &MariaDb, name: &str) -> String {
     let row = server.root(&format!("SHOW GLOBAL STATUS LIKE 'wsrep_{name}'"));
     row.split_once('\t').map(|(_, value)| value.trim().to_owned()).unwrap_or_default()

@@ -63,10 +63,3 @@ impl GroupReplication {
         self.servers[member].root(&sql).trim().to_owned()
     }
 }
-
-impl Drop for GroupReplication {
-    /// Leaving a group in good order takes seconds for each member.
-    fn drop(&mut self) {
-        self.servers.iter_mut().for_each(|server| server.process.kill());
-    }
-}

@@ -7,8 +7,8 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use super::prepared::copy_data;
-use super::{MYSQL_ACCOUNTS, directory, words};
-use crate::process::{Process, connects, free_port, run, wait_for};
+use super::{MYSQL_ACCOUNTS, directory, greets, words};
+use crate::process::{Process, Signal, free_port, run, wait_for};
 
 const PROGRAM: &str = "/usr/sbin/mariadbd";
 
@@ -132,7 +132,7 @@ impl MariaDb {
             "--performance-schema=OFF",
         ]));
         argv.extend(words(extra));
-        let process = Process::start("mariadbd", None, &argv, &dir.path().join("log"));
+        let process = spawn(&argv, &dir);
         let mut server = Self { port, process, argv, dir };
         server.wait_ready();
         server
@@ -159,12 +159,15 @@ impl MariaDb {
     pub fn restart_with(&mut self, extra: &[&str]) {
         self.process.kill();
         let argv = [self.argv.clone(), words(extra)].concat();
-        self.process = Process::start("mariadbd", None, &argv, &self.dir.path().join("log"));
+        self.process = spawn(&argv, &self.dir);
         self.wait_ready();
     }
 
     fn wait_ready(&mut self) {
-        let address = self.address();
-        self.process.wait_ready(Duration::from_secs(120), || connects(&address));
+        self.process.wait_ready(Duration::from_secs(120), || greets(self.port));
     }
+}
+
+fn spawn(argv: &[String], dir: &TempDir) -> Process {
+    Process::start("mariadbd", None, argv, &dir.path().join("log")).ended_by(Signal::KILL)
 }

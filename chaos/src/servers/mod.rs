@@ -22,7 +22,10 @@ pub use postgres::Postgres;
 pub use toxiproxy::Toxiproxy;
 
 use std::fs::{Permissions, set_permissions};
+use std::io::Read;
+use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
+use std::time::Duration;
 
 use tempfile::TempDir;
 
@@ -36,6 +39,12 @@ fn directory(name: &str) -> TempDir {
     let dir = TempDir::with_prefix(format!("quorumsql-{name}-")).expect("a temporary directory");
     set_permissions(dir.path(), Permissions::from_mode(0o755)).expect("the directory is ours");
     dir
+}
+
+/// Whether a server of the MySQL family sends its greeting. It listens earlier, even before it has made its Unix socket.
+fn greets(port: u16) -> bool {
+    let Ok(mut socket) = TcpStream::connect(("127.0.0.1", port)) else { return false };
+    socket.set_read_timeout(Some(Duration::from_secs(5))).and_then(|()| socket.read_exact(&mut [0])).is_ok()
 }
 
 fn words(argv: &[&str]) -> Vec<String> {

@@ -7,8 +7,8 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use super::prepared::copy_data;
-use super::{MYSQL_ACCOUNTS, words};
-use crate::process::{Process, connects, free_port, run};
+use super::{MYSQL_ACCOUNTS, greets, words};
+use crate::process::{Process, Signal, free_port, run};
 
 /// A running MySQL 9; its accounts use caching_sha2_password.
 #[derive(Debug)]
@@ -87,7 +87,7 @@ impl Mysql9 {
         ]));
         argv.extend(words(&["--performance-schema=OFF", "--innodb-buffer-pool-size=64M", "--innodb-flush-log-at-trx-commit=0"]));
         argv.extend(words(extra));
-        let process = Process::start("mysqld", None, &argv, &dir.path().join("log"));
+        let process = spawn(&argv, &dir);
         let mut server = Self { port, process, argv, dir };
         server.wait_ready();
         server
@@ -96,13 +96,12 @@ impl Mysql9 {
     /// Starts the same server again after it was killed or stopped.
     pub fn restart(&mut self) {
         self.process.kill();
-        self.process = Process::start("mysqld", None, &self.argv, &self.dir.path().join("log"));
+        self.process = spawn(&self.argv, &self.dir);
         self.wait_ready();
     }
 
     fn wait_ready(&mut self) {
-        let address = self.address();
-        self.process.wait_ready(Duration::from_secs(90), || connects(&address));
+        self.process.wait_ready(Duration::from_secs(90), || greets(self.port));
     }
 
     /// `127.0.0.1:port`.
@@ -122,4 +121,8 @@ impl Mysql9 {
 /// The path of a directory as the server in the chroot sees it.
 fn inside(dir: &TempDir) -> String {
     format!("/tmp/{}", dir.path().file_name().expect("a temporary directory has a name").to_string_lossy())
+}
+
+fn spawn(argv: &[String], dir: &TempDir) -> Process {
+    Process::start("mysqld", None, argv, &dir.path().join("log")).ended_by(Signal::KILL)
 }

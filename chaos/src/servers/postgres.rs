@@ -76,7 +76,7 @@ impl Postgres {
         for setting in settings.iter().chain(extra) {
             argv.extend(words(&["-c", setting]));
         }
-        let process = Process::start("postgres", Some("postgres"), &argv, &dir.path().join("log"));
+        let process = spawn(&argv, &dir);
         let mut server = Self { port, process, argv, dir };
         server.wait_ready();
         server
@@ -118,7 +118,7 @@ impl Postgres {
         ] {
             argv.iter_mut().filter(|word| **word == old).for_each(|word| word.clone_from(&new));
         }
-        let process = Process::start("postgres", Some("postgres"), &argv, &dir.path().join("log"));
+        let process = spawn(&argv, &dir);
         let mut server = Self { port, process, argv, dir };
         server.wait_ready();
         server
@@ -223,7 +223,7 @@ impl Postgres {
     fn launch(&mut self) {
         self.process.kill();
         self.wait_backends_gone();
-        self.process = Process::start("postgres", Some("postgres"), &self.argv, &self.dir.path().join("log"));
+        self.process = spawn(&self.argv, &self.dir);
     }
 
     /// What is left of a server holds its shared memory, and it does not start while any of it is.
@@ -246,4 +246,9 @@ impl Postgres {
         let answers = || std::process::Command::new(&ready).args(["-q", "-h", &socket, "-p", &port]).status().is_ok_and(|s| s.success());
         self.process.wait_ready(Duration::from_secs(60), || connects(&address) && answers());
     }
+}
+
+/// At SIGTERM it would wait for its clients to leave.
+fn spawn(argv: &[String], dir: &TempDir) -> Process {
+    Process::start("postgres", Some("postgres"), argv, &dir.path().join("log")).ended_by(Signal::QUIT)
 }

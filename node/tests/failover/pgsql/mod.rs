@@ -11,7 +11,6 @@ use crate::support::{Cluster, pg_one, pgsql};
 
 /// Three nodes in front of a primary `a` with the standbys `b` and `c`.
 struct Lab {
-    /// Ends first: the servers wait for their clients.
     cluster: Cluster,
     c: Postgres,
     b: Postgres,
