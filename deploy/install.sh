@@ -128,8 +128,14 @@ java_clients() {
 
 # cargo-deny checks licences, sources and banned crates (deny.toml).
 cargo_deny() {
+    export PATH="$PATH:$PWD/target/deploy/conda/bin"
     command -v cargo-deny >/dev/null && return
+    # Building it takes minutes.
+    if command -v micromamba >/dev/null; then
+        say "installing cargo-deny from conda-forge"
+        micromamba create -q -y -p "$PWD/target/deploy/conda" -c conda-forge cargo-deny=0.19.0 && return
+    fi
     say "building cargo-deny (licence check)"
-    CARGO_TARGET_DIR=target/deploy/cargo-deny cargo install --quiet --locked cargo-deny --version 0.18.5 || die "cargo install cargo-deny failed"
+    CARGO_TARGET_DIR=target/deploy/cargo-deny cargo install --quiet --locked cargo-deny --version 0.19.0 || die "cargo install cargo-deny failed"
     rm -rf target/deploy/cargo-deny
 }
