@@ -18,6 +18,8 @@ use crate::tls::ServerTls;
 const PING_TIMEOUT: Duration = Duration::from_secs(1);
 /// A connection that no session has used for so long ends, whatever its age may be: its user or database may be gone.
 const UNUSED: Duration = Duration::from_secs(600);
+/// The same beyond `free_connections_pct`. Under load many are idle for a moment, and each that is closed then costs its server a login.
+const SURPLUS: Duration = Duration::from_secs(5);
 
 /// Lists of idle things, last in, first out: few stay hot, the rest ages.
 #[derive(Debug)]
@@ -57,7 +59,7 @@ impl<T> IdleLists<T> {
     pub(super) fn pop(&mut self, peer: u64, tls: &ServerTls, key: &PoolKey, fits: impl Fn(&T) -> bool) -> Option<T> {
         let items = self.list(peer, tls, key);
         let at = items.iter().rposition(fits)?;
-        Some(items.remove(at))
+        if at + 1 == items.len() { items.pop() } else { Some(items.remove(at)) }
     }
 
     /// The youngest few of a list, oldest first: a choice among them must not cost more than it saves.
@@ -123,7 +125,7 @@ impl<D: Dialect> Sweep for Pool<D> {
                 || now - idle.last_used >= ticks(UNUSED)
                 || is_outdated(idle)
                 || !idle.is_alive()
-                || self.worker.row_cells(&idle.slot).free.get() > self.share(&idle.slot, config)
+                || now - idle.last_used >= ticks(SURPLUS) && self.worker.row_cells(&idle.slot).free.get() > self.share(&idle.slot, config)
         });
         unwanted.into_iter().for_each(|idle| drop(idle.close()));
         self.serve_waiters();

@@ -561,8 +561,9 @@ fn surplus_and_old_idle_connections_are_closed() {
         let mut users: Vec<User> = (0..5).map(|_| User::new(&workers, 0, "u", &script)).collect();
         let held: Vec<_> = users.iter_mut().map(|user| user.take(1)).collect();
         held.into_iter().for_each(PooledConnection::release);
-        assert_eq!(counts(&workers, 0).1, 5);
         workers.advance(10);
+        assert_eq!(counts(&workers, 0).1, 5, "all were in use a moment ago");
+        workers.advance(50);
         assert_eq!(counts(&workers, 0).1, 2, "10 % of 20");
     });
 }
