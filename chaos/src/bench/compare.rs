@@ -103,7 +103,7 @@ pub(crate) fn point_selects(rig: &Rig, clients: &[usize], seconds: u64) -> anyho
         format!("### {name} point selects: the node in relation to the other build, as the median of the passes and their extremes"),
         &["statements", "clients", "user before", "user", "ratio of user", "of CPU", "of q/s", "of p99"],
     );
-    let outcome = [Query::PointSelect, Query::Call]
+    let outcome = [Query::PointSelect, Query::Call, Query::Constant]
         .into_iter()
         .filter(|query| *query == Query::PointSelect || rig.protocol == Protocol::Pgsql)
         .try_for_each(|query| measure(rig, query, clients, seconds, [&mut ratios, &mut figures, &mut changes]));
@@ -117,8 +117,11 @@ pub(crate) fn point_selects(rig: &Rig, clients: &[usize], seconds: u64) -> anyho
 fn measure(rig: &Rig, query: Query, clients: &[usize], seconds: u64, [ratios, figures, changes]: [&mut Table; 3]) -> anyhow::Result<()> {
     for prepared in [false, true] {
         // A call is compared with the server's own.
-        let is_wanted =
-            |way: &&Way| (way.prepared || !prepared) && (query == Query::PointSelect || [DIRECT, BEFORE, NODE].contains(&way.name));
+        let is_wanted = |way: &&Way| match query {
+            Query::PointSelect => way.prepared || !prepared,
+            Query::Call => [DIRECT, BEFORE, NODE].contains(&way.name),
+            Query::Constant => [DIRECT, NODE].contains(&way.name),
+        };
         let ways: Vec<&Way> = rig.ways.iter().filter(is_wanted).collect();
         for &clients in clients {
             let load = Load { protocol: rig.protocol, query, prepared, clients, seconds };

@@ -17,6 +17,8 @@ pub(crate) enum Query {
     PointSelect,
     /// `SELECT f(5)`, a user's function (PostgreSQL).
     Call,
+    /// `SELECT 6`: the same answer without the call (PostgreSQL).
+    Constant,
 }
 
 /// One run of the load generator.
@@ -48,6 +50,8 @@ impl Load {
             (Query::PointSelect, true) => "prepared",
             (Query::Call, false) => "text, f(5)",
             (Query::Call, true) => "prepared, f(5)",
+            (Query::Constant, false) => "text, SELECT 6",
+            (Query::Constant, true) => "prepared, SELECT 6",
         }
     }
 
@@ -78,9 +82,9 @@ impl Load {
         let (prefix, clients) = (dir.path().join("log").display().to_string(), self.clients.to_string());
         let (threads, time) = (self.clients.min(2).to_string(), self.seconds.to_string());
         let kind = if self.prepared { "prepared" } else { "simple" };
-        let script = dir.path().join("call.sql").display().to_string();
-        fs::write(&script, "SELECT f(5);\n")?;
-        let query = if self.query == Query::Call { vec!["-f", &script] } else { vec!["-S"] };
+        let script = dir.path().join("query.sql").display().to_string();
+        fs::write(&script, if self.query == Query::Call { "SELECT f(5);\n" } else { "SELECT 6;\n" })?;
+        let query = if self.query == Query::PointSelect { vec!["-S"] } else { vec!["-f", &script] };
         let length = if self.seconds == 0 { ["-t", "1"] } else { ["-T", &time] };
         // A fifth of the transactions is enough for percentiles and spares the log.
         let options = ["-n", "-M", kind, "-c", &clients, "-j", &threads, "-l", "--log-prefix", &prefix, "--sampling-rate=0.2"];
