@@ -63,6 +63,7 @@ impl Fence {
     }
 
     /// The error text for a statement that must not be sent to `hostgroup` now.
+    #[inline(never)]
     pub(crate) fn refusal(&self, protocol: Protocol, hostgroup: HostgroupId, may_write: bool) -> Option<String> {
         let applies = self.protocol == protocol && (may_write || self.scope == FenceScope::All) && self.hostgroups.contains(&hostgroup);
         (applies && self.remaining().is_zero()).then(|| {

@@ -141,6 +141,7 @@ impl Chunk {
     }
 
     /// Appends `bytes`; moves the filled bytes to the front or grows (out of the pool) if there is no room.
+    #[inline]
     pub fn extend_from_slice(&mut self, bytes: &[u8]) {
         self.reserve(bytes.len());
         self.buffer[self.end..self.end + bytes.len()].copy_from_slice(bytes);
@@ -148,10 +149,15 @@ impl Chunk {
     }
 
     /// Makes room for `additional` bytes behind the filled ones.
+    #[inline]
     pub fn reserve(&mut self, additional: usize) {
-        if self.spare() >= additional {
-            return;
+        if self.spare() < additional {
+            self.make_room(additional);
         }
+    }
+
+    #[cold]
+    fn make_room(&mut self, additional: usize) {
         let filled = self.end - self.start;
         if filled + additional <= self.buffer.len() {
             self.buffer.copy_within(self.start..self.end, 0);
@@ -192,12 +198,14 @@ impl Drop for Chunk {
 impl Deref for Chunk {
     type Target = [u8];
 
+    #[inline]
     fn deref(&self) -> &[u8] {
         &self.buffer[self.start..self.end]
     }
 }
 
 impl DerefMut for Chunk {
+    #[inline]
     fn deref_mut(&mut self) -> &mut [u8] {
         &mut self.buffer[self.start..self.end]
     }

@@ -146,6 +146,7 @@ impl Link {
 
     /// Takes `chunk` over and sends it behind what was sent before, at once if the socket takes it: one write, and the buffer goes back
     /// to the pool. Who must not run ahead of the peer, or wants to know of errors, awaits the result.
+    #[inline]
     pub fn send(&mut self, chunk: Chunk) -> Sent<'_> {
         self.send_bytes(&chunk)
     }
@@ -201,6 +202,7 @@ impl Link {
     }
 
     /// As `recv`, for hand-written futures.
+    #[inline(always)]
     pub fn poll_recv(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Chunk>> {
         if let Some(early) = self.early.take() {
             return Poll::Ready(Ok(*early));
@@ -213,6 +215,27 @@ impl Link {
         // A large buffer that came back half empty was not needed.
         self.fills = if chunk.spare() == 0 { (self.fills + 1).min(2) } else { 2 * u8::from(self.fills >= 2 && count > SMALL) };
         Poll::Ready(Ok(chunk))
+    }
+
+    /// Puts what has arrived behind the bytes that are `kept`, and says how much; 0 means that the peer closed.
+    #[inline]
+    pub fn poll_recv_more(&mut self, cx: &mut Context<'_>, kept: &mut Option<Chunk>) -> Poll<io::Result<usize>> {
+        if self.early.is_none() && self.is_quiet(Some(cx.waker())) { Poll::Pending } else { self.poll_append(cx, kept) }
+    }
+
+    #[inline(never)]
+    fn poll_append(&mut self, cx: &mut Context<'_>, kept: &mut Option<Chunk>) -> Poll<io::Result<usize>> {
+        // Nearly every read of a long answer ends within a row. Reading into the same buffer spares a copy of all that follows.
+        if let Some(chunk) = kept.as_mut().filter(|chunk| chunk.spare() >= SMALL / 2 && self.early.is_none()) {
+            return self.poll_read(Some(cx.waker()), chunk);
+        }
+        let chunk = ready!(self.poll_recv(cx))?;
+        let count = chunk.len();
+        match kept {
+            Some(all) => all.extend_from_slice(&chunk),
+            none => *none = (count > 0).then_some(chunk),
+        }
+        Poll::Ready(Ok(count))
     }
 
     /// Ready when the socket has taken all that was sent, or has failed.
@@ -230,8 +253,9 @@ impl Link {
     }
 
     /// Ready when the peer has closed; bytes that come instead are kept for `recv`, and end the watch until then.
+    #[inline]
     pub fn poll_closed(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        if self.early.is_some() {
+        if self.early.is_some() || self.is_quiet(Some(cx.waker())) {
             return Poll::Pending;
         }
         match self.poll_recv(cx) {
@@ -272,6 +296,7 @@ impl Link {
         self.tls.is_some() || self.ends.peer.ip().is_none()
     }
 
+    #[inline(always)]
     fn poll_read(&mut self, waiting: Option<&Waker>, chunk: &mut Chunk) -> Poll<io::Result<usize>> {
         if let Some(tls) = &mut self.tls {
             return tls.poll_read(&self.socket, waiting, chunk, &self.chunks);
@@ -289,6 +314,7 @@ impl Link {
     }
 
     /// Whether there is nothing to read as far as the driver knows. `waiting` is woken when there is.
+    #[inline]
     fn is_quiet(&self, waiting: Option<&Waker>) -> bool {
         !self.tls.as_ref().is_some_and(|tls| tls.has_ended()) && self.socket.is_quiet(waiting)
     }

@@ -36,6 +36,24 @@ fn bytes_of_one_send_come_as_one_chunk_and_the_buffers_return() {
 }
 
 #[test]
+fn a_long_stream_behind_kept_bytes_stays_in_pooled_buffers() {
+    run(async {
+        let pool = ChunkPool::new();
+        let (mut a, mut b) = pair(&pool);
+        a.send_bytes(&[b'x'; 2 * SMALL]).await.unwrap();
+        let mut kept = Some(pool.copy_of(b"half a row"));
+        let count = poll_fn(|cx| b.poll_recv_more(cx, &mut kept)).await.unwrap();
+        let chunk = kept.as_ref().unwrap();
+        assert!(chunk.starts_with(b"half a rowxxx"));
+        assert_eq!((count, chunk.capacity()), (SMALL - 10, SMALL));
+        // A full buffer grows: no room is not the end of the stream.
+        drop(a);
+        while poll_fn(|cx| b.poll_recv_more(cx, &mut kept)).await.unwrap() > 0 {}
+        assert_eq!(kept.unwrap().len(), 2 * SMALL + 10);
+    });
+}
+
+#[test]
 fn a_waiting_receive_owns_no_buffer() {
     run(async {
         let pool = ChunkPool::new();

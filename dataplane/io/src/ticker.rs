@@ -193,6 +193,7 @@ impl Timer {
     }
 
     /// Ready once the deadline has passed; otherwise the task is woken when it does.
+    #[inline]
     pub fn poll_expired(&self, cx: &mut Context<'_>) -> Poll<()> {
         let slot = &mut self.wheel.slots.borrow_mut()[self.number];
         if slot.at <= self.wheel.now.get() {

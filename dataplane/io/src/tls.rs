@@ -89,6 +89,7 @@ impl TlsSession {
     }
 
     /// Appends the plain text of at least one record to `plain`, which grows if it must; 0 = the peer closed. `waiting` as for a socket.
+    #[inline(never)]
     pub(super) fn poll_read(
         &mut self,
         socket: &Driven,
@@ -106,6 +107,7 @@ impl TlsSession {
     }
 
     /// Sends bytes from the front of `bytes` and says how many. Until then, the same bytes must be given again.
+    #[inline(never)]
     pub(super) fn poll_write(&mut self, socket: &Driven, waiting: Option<&Waker>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         if self.has_failed {
             return Poll::Ready(Err(io::ErrorKind::NotConnected.into()));

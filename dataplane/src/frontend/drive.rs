@@ -7,11 +7,13 @@
 //! ```
 //! The usual path of a statement is synchronous: `on_event` decides and hands chunks to links, which never wait. What needs several
 //! waits in a row (opening a connection, bringing it to the session's state, a change of user) is seldom, and an async function in a box
-//! of its own. So a waiting session is one pointer and this poll, and a query costs no allocation.
+//! of its own. So a waiting session is one pointer and this poll.
+//!
+//! A query's user time goes mostly into fetching code that the kernel has pushed out of the caches since the last one. That is why what
+//! handles errors and rare commands is marked `#[cold]`: it keeps the usual path short and in one piece.
 
 use std::future::{Future, poll_fn};
-use std::io;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 
 use quorumsql_io::{Chunk, Link};
 
@@ -120,9 +122,10 @@ fn poll_event<D: Dialect>(needs: Needs<'_, D>, cx: &mut Context<'_>) -> Poll<Ses
         is_server_slow = server.link().unsent() > 0;
         // A client that does not read stops its server.
         if client.unsent() == 0
-            && let Poll::Ready(received) = poll_more(server.link(), kept, cx)
+            && let Poll::Ready(received) = server.link().poll_recv_more(cx, kept)
         {
             return Poll::Ready(match received {
+                Ok(0) => SessionEvent::ServerClosed("server closed the connection unexpectedly".into()),
                 Ok(count) => {
                     server.cells().bytes_recv.add(count as u64);
                     SessionEvent::Server
@@ -144,8 +147,8 @@ fn poll_event<D: Dialect>(needs: Needs<'_, D>, cx: &mut Context<'_>) -> Poll<Ses
         // And a server that does not read stops its client, as a client does that does not read its answers.
         Input::More(_) if is_server_slow || client.unsent() > BACKLOG => {}
         Input::More(kept) => {
-            if let Poll::Ready(received) = poll_more(client, kept, cx) {
-                return Poll::Ready(received.map_or(SessionEvent::ClientClosed, |count| {
+            if let Poll::Ready(received) = client.poll_recv_more(cx, kept) {
+                return Poll::Ready(received.ok().filter(|count| *count > 0).map_or(SessionEvent::ClientClosed, |count| {
                     stats.bytes_recv.add(count as u64);
                     SessionEvent::Client
                 }));
@@ -165,18 +168,4 @@ fn poll_event<D: Dialect>(needs: Needs<'_, D>, cx: &mut Context<'_>) -> Poll<Ses
 /// still find the peer's last words.
 fn flush(link: &mut Link, cx: &mut Context<'_>) -> bool {
     link.unsent() > 0 && link.poll_sent(cx).is_ready()
-}
-
-/// Puts more bytes behind those that are kept, and says how many; an error = there are none any more.
-fn poll_more(link: &mut Link, kept: &mut Option<Chunk>, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
-    let chunk = ready!(link.poll_recv(cx))?;
-    let count = chunk.len();
-    if count == 0 {
-        return Poll::Ready(Err(io::Error::new(io::ErrorKind::UnexpectedEof, "server closed the connection unexpectedly")));
-    }
-    match kept {
-        Some(all) => all.extend_from_slice(&chunk),
-        none => *none = Some(chunk),
-    }
-    Poll::Ready(Ok(count))
 }

@@ -177,6 +177,7 @@ impl<D: Dialect> Pool<D> {
     }
 
     /// `connection_warming`: a slot, while this worker has fewer connections to the candidate than may be idle.
+    #[cold]
     fn warm(&self, Candidate { server, row, .. }: &Candidate, config: &Snapshot) -> Option<Offer<D>> {
         let cells = self.worker.row_cells(row);
         let is_cold = cells.free.get() > 0 && cells.free.get() + cells.used.get() < self.share(row, config);

@@ -68,6 +68,7 @@ impl<D: Dialect> ServerConnection<D> {
     }
 
     /// Says good-bye and closes; returns the slot.
+    #[cold]
     pub(super) fn close(mut self) -> Slot {
         D::link(&mut self.backend).send_bytes(D::goodbye());
         self.slot

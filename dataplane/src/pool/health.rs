@@ -96,6 +96,7 @@ impl Health {
     }
 
     /// Takes a shunned server back if enough time has passed since its last failure.
+    #[cold]
     pub(crate) fn try_recover(&self, now: Instant, variables: &Variables) -> bool {
         let Some(wait) = recovery_time(variables) else { return false };
         let mut failures = self.failures.lock();

@@ -14,6 +14,7 @@ pub(super) type Reserved<D> = HashMap<(*const Cell<u64>, HostgroupId), (Weak<Cel
 
 impl<D: Dialect> Pool<D> {
     /// Keeps a clean connection for the session of `holder`. It counts as used.
+    #[cold]
     pub(super) fn reserve(&self, holder: &Rc<Cell<u64>>, connection: Box<ServerConnection<D>>) {
         self.worker.row_cells(&connection.slot).used.add(1);
         let key = (Rc::as_ptr(holder), connection.slot.hostgroup());
@@ -23,6 +24,7 @@ impl<D: Dialect> Pool<D> {
     }
 
     /// The session's own connection, if it still suits the request and one of the `open` servers. Else it is closed.
+    #[cold]
     pub(super) fn take_reserved<'c>(
         &self,
         request: &ConnectionRequest<'_, D>,

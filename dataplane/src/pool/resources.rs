@@ -68,19 +68,24 @@ impl WorkerResources {
     /// derived anew.
     pub fn config(&self) -> Rc<Snapshot> {
         let view = &mut *self.view.borrow_mut();
-        let newest = view.newest.load();
-        if !Arc::ptr_eq(newest, &view.state) {
-            if !Arc::ptr_eq(&newest.config, &view.state.config) {
-                view.config = Rc::new(Snapshot::new(Arc::clone(&newest.config)));
-            }
-            if !Arc::ptr_eq(&newest.placement, &view.state.placement) {
-                view.candidates = Rc::new(Candidates::new(&newest.placement, &self.rows));
-                self.placed.notify_waiters();
-            }
-            view.state = Arc::clone(newest);
-            view.generation += 1;
+        if !Arc::ptr_eq(view.newest.load(), &view.state) {
+            self.refresh(view);
         }
         Rc::clone(&view.config)
+    }
+
+    #[cold]
+    fn refresh(&self, view: &mut View) {
+        let newest = view.newest.load();
+        if !Arc::ptr_eq(&newest.config, &view.state.config) {
+            view.config = Rc::new(Snapshot::new(Arc::clone(&newest.config)));
+        }
+        if !Arc::ptr_eq(&newest.placement, &view.state.placement) {
+            view.candidates = Rc::new(Candidates::new(&newest.placement, &self.rows));
+            self.placed.notify_waiters();
+        }
+        view.state = Arc::clone(newest);
+        view.generation += 1;
     }
 
     /// Where servers stand, as this worker saw it when it last asked for the configuration: with the last statement or tick.

@@ -138,7 +138,12 @@ impl ServerRow {
 
     /// Whether the server has refused the user of `key`. A load for most.
     pub(super) fn refuses(&self, key: &PoolKey) -> bool {
-        self.has_refused.load(Ordering::Relaxed) && self.refused.lock().contains(&key.account())
+        self.has_refused.load(Ordering::Relaxed) && self.has_refused_account(key)
+    }
+
+    #[cold]
+    fn has_refused_account(&self, key: &PoolKey) -> bool {
+        self.refused.lock().contains(&key.account())
     }
 
     /// Notes how a login ended.

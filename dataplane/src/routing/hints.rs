@@ -37,6 +37,7 @@ impl IgnoredKeys {
 }
 
 /// Names each key once per node. The worker's set is asked first, so that a known key takes no lock.
+#[cold]
 pub(crate) fn warn_once(keys: &[Box<str>], user: &str, of_worker: &RefCell<IgnoredKeys>, of_node: &Mutex<IgnoredKeys>) {
     for key in keys.iter().filter(|key| of_worker.borrow_mut().is_new(key) && of_node.lock().is_new(key)) {
         tracing::warn!(user, "comment hint `{key}` is ignored: only hostgroup=NUMBER has an effect");

@@ -27,6 +27,7 @@ impl DefaultHostgroup {
     }
 
     /// As `config` has it for the user called `name`.
+    #[inline]
     pub(crate) fn under(&self, config: &RuntimeConfig, protocol: Protocol, name: &str) -> HostgroupId {
         if self.index.replace(config.index) != config.index
             && let Some(user) = config.side(protocol).users.get(name)

@@ -84,7 +84,13 @@ impl StatementCache {
         }
         let mut options = *options;
         let encoding = own(&mut options);
-        let scanned = self.read(&encoding.plain(sql), &options);
+        self.learn(&encoding.plain(sql), &options, hash)
+    }
+
+    /// Reads a text, and remembers it by the `hash` of its skeleton if that says all about it.
+    #[inline(never)]
+    fn learn(&mut self, sql: &[u8], options: &ScanOptions, hash: Option<u64>) -> Rc<KnownStatement> {
+        let scanned = self.read(sql, options);
         let Some(hash) = hash.filter(|_| scanned.is_of_skeleton()) else { return scanned };
         // A copy, because the buffer of the spare one is as large as the largest text was.
         let known = KnownStatement { scan: scanned.scan.clone(), skeleton: self.skeleton.as_slice().into(), ..KnownStatement::default() };

@@ -52,6 +52,7 @@ impl Default for RuleCache {
 
 impl RuleCache {
     /// The rules to try for `input` by the rule set that `stamp` names; `find` finds them if they are not known.
+    #[cold]
     pub(super) fn get(&mut self, stamp: u64, input: &RuleInput<'_>, find: impl FnOnce() -> Box<[u32]>) -> Rc<CandidateRules> {
         if self.stamp != stamp {
             self.known.clear();

@@ -88,6 +88,7 @@ impl RuleSet {
     }
 
     /// Positions of the rules that digest, user, schema and listener do not exclude, up to the one that surely ends it.
+    #[cold]
     fn candidates(&self, input: &RuleInput<'_>) -> Box<[u32]> {
         let mut positions = Vec::new();
         let mut flag_is_zero = true;

@@ -182,6 +182,7 @@ impl Digests {
     }
 
     /// The cells of `key`, made at its first statement. `tick` is the worker's time.
+    #[cold]
     pub(crate) fn entry(&mut self, key: &DigestKey<'_>, tick: u64) -> Arc<DigestEntry> {
         let hash = key.hash();
         let free = match self.find(hash, key) {

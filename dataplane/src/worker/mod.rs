@@ -118,16 +118,21 @@ impl WorkerContext {
     pub(crate) fn route(&self, config: &Snapshot, protocol: Protocol, input: &RouteInput<'_>, scanned: &KnownStatement) -> Route {
         let route = route(input);
         if let Route::Server(Destination { guarded: Some(_), .. }) | Route::Refuse(RouteError::Guard { .. }) = route {
-            self.stats(protocol).guarded.add(1);
-            if let Some(position) = input.rules.destination_rule {
-                config.side(protocol).rules.cells(self.index, self.shared.seats.len())[position][1].add(1);
-            }
-            let mut told = self.told_guarded.borrow_mut();
-            if told.len() < MAX_TOLD && told.insert(scanned.digest) {
-                log_guarded(scanned, &route);
-            }
+            self.note_guarded(config, protocol, input, scanned, &route);
         }
         route
+    }
+
+    #[cold]
+    fn note_guarded(&self, config: &Snapshot, protocol: Protocol, input: &RouteInput<'_>, scanned: &KnownStatement, route: &Route) {
+        self.stats(protocol).guarded.add(1);
+        if let Some(position) = input.rules.destination_rule {
+            config.side(protocol).rules.cells(self.index, self.shared.seats.len())[position][1].add(1);
+        }
+        let mut told = self.told_guarded.borrow_mut();
+        if told.len() < MAX_TOLD && told.insert(scanned.digest) {
+            log_guarded(scanned, route);
+        }
     }
 
     /// Counts a statement that began at `started` (of [`ticker::micros`]) and ends now. It ran on `hostgroup`; `None` = it was answered here.

@@ -68,10 +68,10 @@ fn wake(waker: &RefCell<Option<Waker>>) {
     }
 }
 
+#[inline]
 fn keep(waker: &RefCell<Option<Waker>>, waiting: &Waker) {
-    match &mut *waker.borrow_mut() {
-        Some(waker) => waker.clone_from(waiting),
-        none => *none = Some(waiting.clone()),
+    if !waker.borrow().as_ref().is_some_and(|kept| kept.will_wake(waiting)) {
+        waker.replace(Some(waiting.clone()));
     }
 }
 
@@ -122,6 +122,7 @@ impl Driven {
     }
 
     /// Whether there is nothing to read as far as the driver knows. `waiting` is woken when there is.
+    #[inline]
     pub(crate) fn is_quiet(&self, waiting: Option<&Waker>) -> bool {
         let quiet = !self.watch.0.readable.get();
         if let (true, Some(waiting)) = (quiet, waiting) {
@@ -132,6 +133,7 @@ impl Driven {
 
     /// Reads into `buffer` if there is something as far as the driver knows; 0 = the peer closed (or there was no room). `waiting` is
     /// woken when there is something, or at once if its task has to let others run first.
+    #[inline]
     pub(crate) fn poll_read(&self, waiting: Option<&Waker>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
         let socket = &*self.watch.0;
         if waiting.is_some_and(|waiting| !socket.driver.spend(waiting)) {

@@ -85,6 +85,7 @@ impl MysqlSession {
     }
 
     /// COM_STATISTICS, of this worker.
+    #[cold]
     fn statistics(&self) -> String {
         let uptime = self.ctx.ticker().now() / 10;
         let stats = self.ctx.stats(Protocol::Mysql);

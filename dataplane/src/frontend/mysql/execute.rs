@@ -32,6 +32,7 @@ const LONG_DATA_PIECE: usize = 512 << 10;
 
 impl MysqlSession {
     /// COM_STMT_PREPARE: prepared on a connection of the hostgroup that the rules choose, under an id of our own.
+    #[cold]
     pub(super) fn prepare(&mut self, request: Request, config: Rc<Snapshot>) -> Next {
         let sql = &request.payload()[1..];
         let Some(id) = self.state.statements.next_id(sql.len()) else {

@@ -99,6 +99,7 @@ impl RunningCommand {
 
 impl MysqlSession {
     /// Ends the running command by `remedy`; what was read last of its answer is not relayed.
+    #[cold]
     pub(super) fn apply_remedy(&mut self, remedy: Remedy) -> Next {
         let Phase::Running(running) = std::mem::replace(&mut self.phase, Phase::Idle) else { return Next::Wait };
         let RunningCommand { mut server, mut unit, scanner, .. } = *running;
@@ -126,6 +127,7 @@ impl MysqlSession {
     }
 
     /// The server of the session's connection is out of service. After a planned switchover a single statement may still finish.
+    #[cold]
     pub(super) fn on_server_gone(&mut self) -> Next {
         match &self.phase {
             Phase::Running(running) if !running.server.is_cut() => Next::Wait,
@@ -136,6 +138,7 @@ impl MysqlSession {
     }
 
     /// The server of the session's connection answers no write.
+    #[cold]
     pub(super) fn on_stall(&self) -> Next {
         if let Phase::Running(running) = &self.phase
             && running.server.claim_stall_inquiry()
@@ -157,6 +160,7 @@ impl MysqlSession {
     }
 
     /// Refuses a fenced command. An open transaction is rolled back by closing its connection.
+    #[cold]
     pub(super) fn refuse_fenced(&mut self, unit: PendingCommand, server: Option<PooledConnection<Mysql>>, text: String) -> Next {
         let ends = matches!(unit.traits.class, StatementClass::Transaction(Transaction::Commit | Transaction::Rollback));
         let next = self.fail(unit, |client, sequence| client.send_error(sequence, error_code::READ_ONLY, text.clone()));

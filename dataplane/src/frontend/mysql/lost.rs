@@ -51,6 +51,7 @@ impl From<Interruption> for LossCause {
 
 impl MysqlSession {
     /// A command fails before a server has seen it; the session goes on.
+    #[cold]
     pub(super) fn fail(&mut self, unit: PendingCommand, tell: impl FnOnce(&mut Self, u8) -> Next) -> Next {
         let sequence = unit.request.sequence;
         self.state.note_counts(None, None);
@@ -85,6 +86,7 @@ impl MysqlSession {
 
     /// The connection that the session holds is lost while nothing runs on it: the next statement hears of the transaction. The session
     /// ends if it loses more.
+    #[cold]
     pub(super) fn lose_held(&mut self) -> Next {
         let text = self.held.take().map_or(ROLLED_BACK.into(), |held| held.rollback_text());
         self.state.last_insert_id = self.state.known_insert_id();
@@ -96,6 +98,7 @@ impl MysqlSession {
     }
 
     /// The answer that the client waits for will not come to its end.
+    #[cold]
     pub(super) fn on_loss(&mut self, loss: LossCause) -> Next {
         match std::mem::replace(&mut self.phase, Phase::Idle) {
             Phase::Running(running) => {
@@ -112,6 +115,7 @@ impl MysqlSession {
     /// A connection is lost under a command, or before it if there is no `answer`. What surely has not run, and a plain read of whose answer
     /// nothing has come, runs once more on another. Else the session goes on if it loses no state by it, its data are surely as before, and the
     /// client can be told.
+    #[cold]
     pub(super) fn lose(
         &mut self,
         server: PooledConnection<Mysql>,

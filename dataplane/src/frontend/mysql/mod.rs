@@ -196,6 +196,7 @@ impl Session for MysqlSession {
 
 impl MysqlSession {
     /// Begins what takes several waits.
+    #[cold]
     fn begin(&mut self, task: Task) -> Next {
         self.phase = Phase::Dialogue(Box::new(task));
         Next::Dialogue
@@ -226,6 +227,7 @@ impl MysqlSession {
     }
 
     /// The session ends; its connection goes back clean, or is closed.
+    #[cold]
     fn end(&mut self) -> Next {
         if self.held.is_some() { self.begin(Task::End) } else { Next::End }
     }
@@ -246,6 +248,7 @@ impl MysqlSession {
     }
 
     /// Nothing came in time: a soft hold ends, or the session does.
+    #[cold]
     fn on_idle_expired(&mut self) -> Next {
         if !self.state.affinity.hard()
             && let Some(held) = &self.held

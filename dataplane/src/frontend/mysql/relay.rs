@@ -73,6 +73,7 @@ impl MysqlSession {
     }
 
     /// KILL QUERY: the server is asked to end the statement, and its 1317 is relayed. Without a statement it means nothing.
+    #[cold]
     pub(super) fn stop_statement(&mut self) -> Next {
         let Phase::Running(running) = &mut self.phase else { return Next::Wait };
         if running.unit.may_commit(&self.state) && running.commit.get_or_insert_default().is_waiting() {
@@ -89,6 +90,7 @@ impl MysqlSession {
     }
 
     /// The statement's time is over. One that may commit is called interrupted only when its server says so.
+    #[cold]
     pub(super) fn on_overdue(&mut self) -> Next {
         let Phase::Running(running) = &mut self.phase else { return Next::Wait };
         if !running.unit.may_commit(&self.state) {

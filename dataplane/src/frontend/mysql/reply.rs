@@ -57,6 +57,7 @@ impl MysqlSession {
     }
 
     /// OK with an optional text; `sequence` is that of the request's last packet + 1.
+    #[cold]
     pub(super) fn send_ok(&mut self, sequence: u8, info: &str) -> Next {
         let ok = OkPacket { status: self.status(), info: info.as_bytes(), ..OkPacket::default() };
         self.send(sequence, |packets| packets.packet(|out| ok.encode(0, out)))
@@ -69,6 +70,7 @@ impl MysqlSession {
     }
 
     /// ERR.
+    #[cold]
     pub(super) fn send_error(&mut self, sequence: u8, code: ErrorCode, message: impl Into<String>) -> Next {
         let err = ErrPacket::new(code, message);
         self.send(sequence, |packets| packets.packet(|out| err.encode(out)))
@@ -109,6 +111,7 @@ impl MysqlSession {
     }
 
     /// Answers what needs no server (mysql-dataplane 3.2, 3.3); `None` = a server must.
+    #[cold]
     pub(super) fn answer_here(&mut self, command: &MysqlCommand, sent_as: &ServerCommand, sql: &[u8], sequence: u8) -> Option<Next> {
         let format = match (sent_as, command) {
             (ServerCommand::Query, _) => RowFormat::Text,

@@ -89,6 +89,7 @@ impl SessionState {
     }
 
     /// Takes over what a SET says.
+    #[cold]
     pub(crate) fn apply(&mut self, changes: &SettingChanges) {
         self.settings.apply(changes);
         let seconds = self.settings.variables.get("wait_timeout").and_then(|literal| literal.parse().ok());

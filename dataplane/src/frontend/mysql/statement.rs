@@ -66,6 +66,7 @@ impl MysqlSession {
     }
 
     /// What no rule sees goes to the held connection, or to the user's default hostgroup.
+    #[cold]
     pub(super) fn run_without_rules(&mut self, request: Request, command: ServerCommand, facts: StatementFacts) -> Next {
         let (config, facts) = (self.ctx.config(), KnownStatement::new(facts));
         let hostgroup = self.held.as_ref().map_or_else(|| self.default_hostgroup(&config), |held| held.hostgroup());

@@ -125,6 +125,7 @@ impl PgsqlSession {
         Ok(is_hidden.then(Vec::new))
     }
 
+    #[cold]
     fn on_error(&mut self, body: &[u8], raw: &[u8]) -> Replacement {
         let fields = ErrorFields::decode(body)?;
         let Some(server) = &mut self.server else { return Ok(None) };
@@ -207,6 +208,7 @@ impl PgsqlSession {
 }
 
 /// A server that crashes or is stopped immediately says so in a warning, and closes.
+#[cold]
 fn on_warning(body: &[u8]) -> Replacement {
     match ErrorFields::decode(body) {
         Ok(fields) if fields.code == sqlstate::ADMIN_SHUTDOWN || fields.code == sqlstate::CRASH_SHUTDOWN => Err(fields.message.into()),

@@ -98,6 +98,7 @@ impl PgsqlSession {
     }
 
     /// The message at the front is the one that cannot be answered: its error, and the way on from there.
+    #[cold]
     pub(super) fn fail_front(&mut self, fields: &ErrorFields) {
         self.decided = None;
         self.server.iter_mut().for_each(|server| server.replay = None);
@@ -110,6 +111,7 @@ impl PgsqlSession {
     }
 
     /// DDL is sent: if it needs a database to itself, pooled connections to that are closed.
+    #[cold]
     pub(super) fn vacate_for(&mut self, sql: &[u8]) {
         if let (Some(server), Some(database)) = (&mut self.server, exclusive_database(sql)) {
             server.vacating = Some(Vacating::start(&self.ctx, database, self.guard.id()));
@@ -137,6 +139,7 @@ impl PgsqlSession {
     }
 
     /// Puts the connection away when the session ends: nobody sees what this client left on it.
+    #[cold]
     pub(super) fn leave(&mut self) {
         // What runs is stopped: closing the socket alone lets it run on.
         let _ends_anyway = self.cancel_running(CANCELLED);

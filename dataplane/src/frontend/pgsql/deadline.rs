@@ -85,6 +85,7 @@ impl PgsqlSession {
         self.guard.timer.arm(limit);
     }
 
+    #[cold]
     pub(super) fn on_deadline(&mut self) -> Result<(), End> {
         let (code, text) = match self.deadline {
             Deadline::Query => {
@@ -108,6 +109,7 @@ impl PgsqlSession {
         Err(End::Fatal(ErrorFields::fatal(code, text)))
     }
 
+    #[cold]
     pub(super) fn on_signal(&mut self, signal: Signal) -> Result<(), End> {
         match signal {
             Signal::Kill | Signal::Drain => Err(End::Fatal(shutdown())),

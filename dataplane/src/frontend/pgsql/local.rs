@@ -30,6 +30,7 @@ pub(super) struct LocalBatch {
 
 impl PgsqlSession {
     /// A message of a [`LocalBatch`]. One about another statement ends it: that is not done by being answered.
+    #[cold]
     pub(super) fn on_local_message(&mut self, header: Header, input: &[u8]) -> Result<Step, Step> {
         let message = decode(header, input)?;
         let BatchState::Local(LocalBatch { text, tag, notice }) = &self.batch else { return Err(Step::Hold) };
@@ -85,6 +86,7 @@ impl PgsqlSession {
     }
 
     /// Counts a statement that was answered here.
+    #[cold]
     pub(super) fn count_answered(&self, facts: &Rc<KnownStatement>) {
         self.timer(facts).into_iter().for_each(|timer| self.stop(&timer));
     }

@@ -44,6 +44,7 @@ impl Unit {
 
 impl PgsqlSession {
     /// The connection has ended because of `cause`.
+    #[cold]
     pub(super) fn lose(&mut self, cause: String) -> Result<(), End> {
         self.server.iter().for_each(|server| server.conn.suspect());
         if self.repeat_after_loss(&cause) {
@@ -104,6 +105,7 @@ impl PgsqlSession {
     }
 
     /// A message of a session whose transaction is gone.
+    #[cold]
     pub(super) fn on_lost_message(&mut self, header: Header, input: &[u8]) -> Result<Step, Step> {
         let message = decode(header, input)?;
         let text = match message {
@@ -154,6 +156,7 @@ impl PgsqlSession {
 }
 
 /// Nobody knows whether it was committed: a client that went on as if it had not been would do it twice.
+#[cold]
 pub(super) fn outcome_unknown(cause: String) -> End {
     let text = "outcome of this transaction is unknown: the writer was lost before it answered";
     End::Fatal(ErrorFields::fatal(sqlstate::TRANSACTION_RESOLUTION_UNKNOWN, text).detail(cause))

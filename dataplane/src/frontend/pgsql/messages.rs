@@ -218,6 +218,7 @@ impl PgsqlSession {
 
     /// The message at the front is not sent: its error, and the way on from there. A server in a transaction or batch fails in its place, and with it
     /// that transaction.
+    #[cold]
     pub(super) fn refuse(&mut self, fields: &ErrorFields, header: Header) -> Step {
         let ends_unit = matches!(header.tag, b'Q' | b'F');
         let must_fail =
@@ -280,6 +281,7 @@ pub(super) fn drop_message(header: Header) -> Step {
 }
 
 /// The client does not keep to the protocol as drivers do.
+#[cold]
 pub(super) fn violation(text: impl Into<String>) -> Step {
     Step::End(End::Fatal(ErrorFields::fatal(sqlstate::PROTOCOL_VIOLATION, text)))
 }

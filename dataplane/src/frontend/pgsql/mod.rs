@@ -333,6 +333,7 @@ impl PgsqlSession {
     }
 
     /// Appends messages for the client.
+    #[cold]
     fn say_with(&mut self, encode: impl FnOnce(&mut Vec<u8>)) {
         let mut bytes = Vec::with_capacity(128);
         encode(&mut bytes);
@@ -367,6 +368,7 @@ impl PgsqlSession {
     }
 
     /// Sends commands of our own, which yield one ReadyForQuery.
+    #[cold]
     fn command(&mut self, on_success: OnSuccess, encode: impl FnOnce(&mut Vec<u8>)) {
         self.ask(encode);
         self.expect(PendingResponse::own(Expects::OwnCommands, on_success));

@@ -31,6 +31,7 @@ impl Attached {
 
 impl PgsqlSession {
     /// The notification with its sender's id in place of the server's.
+    #[cold]
     pub(super) fn with_sender(&self, message: &[u8]) -> Option<Vec<u8>> {
         let server = self.server.as_ref()?;
         let own = server.conn.state.key.as_ref()?;

@@ -47,14 +47,22 @@ impl PgsqlSession {
     pub(super) fn on_success(&mut self, done: PendingResponse) {
         done.timer.iter().for_each(|timer| self.stop(timer));
         let Some(server) = &mut self.server else { return };
-        let prepared = &mut server.conn.state.prepared;
         if matches!(done.expects, Expects::Query | Expects::OwnCommands) {
-            prepared.unnamed = 0;
+            server.conn.state.prepared.unnamed = 0;
         }
-        if done.expects == Expects::Query {
+        if done.expects == Expects::Query && !self.statements.is_empty() {
             self.statements.remove(&b""[..]);
         }
-        match done.on_success {
+        if !matches!(done.on_success, OnSuccess::Nothing) {
+            self.take_effect(done.on_success);
+        }
+    }
+
+    #[inline(never)]
+    fn take_effect(&mut self, effect: OnSuccess) {
+        let Some(server) = &mut self.server else { return };
+        let prepared = &mut server.conn.state.prepared;
+        match effect {
             OnSuccess::Nothing | OnSuccess::Describe(_) | OnSuccess::Compare { .. } | OnSuccess::Judge { .. } | OnSuccess::Unpin => {}
             OnSuccess::Define { name, statement, number } => {
                 if number > 0 {
@@ -79,6 +87,7 @@ impl PgsqlSession {
     }
 
     /// A statement has changed the session.
+    #[cold]
     fn change(&mut self, change: &SessionChange) {
         let Some(server) = &mut self.server else { return };
         match change {
@@ -102,6 +111,7 @@ impl PgsqlSession {
     }
 
     /// The open transaction was rolled back, or will be; or a part of it was, if it has savepoints.
+    #[cold]
     pub(super) fn undo_settings(&mut self) {
         let Some(server) = &mut self.server else { return };
         if server.transaction.has_savepoint && server.transaction.before.is_some() {
@@ -113,6 +123,7 @@ impl PgsqlSession {
     }
 
     /// The server has told what a call of a function leaves in the session.
+    #[cold]
     pub(super) fn judge(&mut self, name: &str, asked: u64, trace: CallTrace) {
         let Some(server) = &self.server else { return };
         let database = (writer_of(&self.ctx.config(), server.conn.hostgroup()), &*self.identity.origin.schema);
@@ -147,6 +158,7 @@ impl PgsqlSession {
     }
 
     /// The server reports a parameter. What no SET has changed came by a function or trigger, and is its client's all the same.
+    #[cold]
     pub(super) fn on_parameter(&mut self, body: &[u8]) -> Replacement {
         let Some(server) = &mut self.server else { return Ok(None) };
         let (name, value) = backend::decode_parameter_status(body)?;
@@ -233,7 +245,9 @@ impl PgsqlSession {
             if has_new_functions {
                 functions::on_change();
             }
-            self.ctx.logins.new_defaults.fetch_add(redefines.into(), Ordering::Relaxed);
+            if redefines {
+                self.ctx.logins.new_defaults.fetch_add(1, Ordering::Relaxed);
+            }
             self.portals.clear();
             if sets_date_style {
                 self.complete_date_style();
@@ -242,6 +256,7 @@ impl PgsqlSession {
     }
 
     /// Keeps DateStyle as the server reports it, with both halves.
+    #[cold]
     fn complete_date_style(&mut self) {
         let Some(server) = &mut self.server else { return };
         let Some(style) = server.conn.state.reported("DateStyle") else { return };
@@ -258,7 +273,8 @@ impl PgsqlSession {
 /// Affected and returned rows of a CommandComplete: `SELECT 5`, `INSERT 0 1`, `COPY 3`.
 fn rows_of(tag: &[u8]) -> RowCounts {
     let tag = tag.strip_suffix(b"\0").unwrap_or(tag);
-    let count = tag.rsplit(|byte| *byte == b' ').next().and_then(|digits| std::str::from_utf8(digits).ok()?.parse().ok()).unwrap_or(0);
+    let digits = tag.rsplit(|byte| !byte.is_ascii_digit()).next().unwrap_or_default();
+    let count = digits.iter().try_fold(0_u64, |count, digit| count.checked_mul(10)?.checked_add(u64::from(digit - b'0'))).unwrap_or(0);
     let returns = [&b"SELECT "[..], b"FETCH ", b"SHOW "].iter().any(|start| tag.starts_with(start));
     if returns { RowCounts { affected: 0, sent: count } } else { RowCounts { affected: count, sent: 0 } }
 }

@@ -93,6 +93,7 @@ impl PgsqlSession {
     }
 
     /// Answers a Query here.
+    #[cold]
     fn answer(&mut self, facts: &Rc<KnownStatement>, notice: Option<&ErrorFields>, tag: &str, header: Header) -> Step {
         self.statements.remove(&b""[..]);
         let status = self.status();
@@ -112,6 +113,7 @@ impl PgsqlSession {
     }
 
     /// FunctionCall: it may do anything.
+    #[cold]
     pub(super) fn on_function_call(&mut self, header: Header, input: &[u8]) -> Result<Step, Step> {
         self.batch = BatchState::Served;
         if header.body < 4 {

@@ -38,7 +38,7 @@ impl RepeatOn {
 /// What is needed to take the unit in flight back.
 pub(super) struct Replay {
     /// What was taken from the client's input.
-    sent: Chunk,
+    sent: Vec<u8>,
     /// Names of the statements that it has prepared.
     pub(super) prepared: Vec<Box<[u8]>>,
 }
@@ -47,7 +47,7 @@ impl Attached {
     /// The unit begins: it is kept if it may run again.
     pub(super) fn begin_replay(&mut self) {
         let may_repeat = self.unit.repeat_on.is_some() && !self.unit.is_repeated && self.has_nothing_to_lose();
-        self.replay = may_repeat.then(|| Replay { sent: self.conn.link.chunks().take(), prepared: Vec::new() });
+        self.replay = may_repeat.then(|| Replay { sent: Vec::with_capacity(256), prepared: Vec::new() });
     }
 
     /// More of it is taken from the client's input.
@@ -83,11 +83,12 @@ impl PgsqlSession {
     }
 
     /// Closes the connection, and leaves the session as it was before the unit in flight was sent.
+    #[cold]
     pub(super) fn repeat(&mut self, cause: &str) {
         let Some(Attached { conn, unit, replay: Some(Replay { mut sent, prepared }), .. }) = self.server.take() else { return };
         tracing::info!(session.id = self.guard.id(), server.addr = %conn.address(), cause, "statement runs again on another connection");
         sent.extend_from_slice(self.input.as_deref().unwrap_or_default());
-        (self.input, self.passing) = (Some(sent), Passing::default());
+        (self.input, self.passing) = (Some(Chunk::from_vec(sent)), Passing::default());
         prepared.iter().for_each(|name| drop(self.statements.remove(name)));
         self.portals.clear();
         let avoid = Some(if unit.repeat_on == Some(RepeatOn::Refusal) { conn.avoid_refusing() } else { conn.avoid_lost() });

@@ -65,6 +65,7 @@ impl PgsqlSession {
         Ok(drop_message(header))
     }
 
+    #[inline(never)]
     fn send_parse(&mut self, parse: Parse<'_>, header: Header, input: &[u8]) -> Result<Step, Step> {
         let text = self.text(parse.sql, parse.parameter_types);
         self.evaluate_in_batch(&text).map_err(|fields| self.refuse(&fields, header))?;
@@ -122,14 +123,12 @@ impl PgsqlSession {
         self.expect(PendingResponse::new(Expects::Bind));
         let Some(there) = there else { return Ok(forward(header)) };
         let length = u32::try_from(header.body - bind.statement.len() + there.len() + 4).unwrap_or(u32::MAX);
-        self.ask(|out| {
-            out.push(b'B');
-            out.extend_from_slice(&length.to_be_bytes());
-            for text in [bind.portal, &there] {
-                out.extend_from_slice(text);
-                out.push(0);
+        if let Some(server) = &mut self.server {
+            let output = server.output.get_or_insert_with(|| self.ctx.chunks().take());
+            for part in [b"B", &length.to_be_bytes()[..], bind.portal, b"\0", &there, b"\0"] {
+                output.extend_from_slice(part);
             }
-        });
+        }
         let start = input.len().min(header.size()) - bind.rest.len();
         Ok(Step::Pass(Passing { dropped: start, forwarded: header.size() - start }))
     }
@@ -201,6 +200,12 @@ impl PgsqlSession {
         if let Some(number) = server.conn.due.number_of(key).or_else(|| server.conn.state.prepared.find(key)) {
             return Ok(ServerName::of(number));
         }
+        self.parse_again(statement, header)
+    }
+
+    #[cold]
+    fn parse_again(&mut self, statement: &PreparedStatement, header: Header) -> Result<ServerName, Step> {
+        let Some(server) = &self.server else { return Err(Step::Hold) };
         // An unnamed one that was executed at once, and nobody has asked what it means.
         let Some(parsed) = &statement.parsed else { return Err(self.refuse(&unknown_statement(b""), header)) };
         let have = server.conn.state.settings.of_texts();
@@ -213,7 +218,7 @@ impl PgsqlSession {
             return Err(self.refuse(&ErrorFields::error(sqlstate::FEATURE_NOT_SUPPORTED, text), header));
         }
         self.set_all(steps);
-        let there = self.parse(key, &statement.text.sql, &parsed.types);
+        let there = self.parse(statement.key(), &statement.text.sql, &parsed.types);
         self.set_all(have.align(want));
         if is_plain {
             return Ok(there);

@@ -123,6 +123,7 @@ impl PgsqlSession {
     }
 
     /// What the calls of a text leave in a session on a server of `hostgroup`. Functions of which that is not known are added to `unknown`.
+    #[inline(never)]
     pub(super) fn trace(&self, hostgroup: HostgroupId, facts: &KnownStatement, unknown: &mut Vec<Box<str>>) -> CallTrace {
         if !facts.effects.contains(Effects::CALLS_UNKNOWN) {
             return CallTrace::Nothing;
@@ -187,24 +188,31 @@ impl PgsqlSession {
             self.take_idle_connection(&unit);
         }
         let is_ready = self.server.as_mut().is_some_and(|server| server.conn.is_spared());
-        if is_ready && !self.prepare(&mut unit) {
-            self.begin(unit);
-            return Ok(());
+        if is_ready {
+            if self.is_prepared(&unit) {
+                self.begin(unit);
+                return Ok(());
+            }
+            self.prepare(&mut unit);
         }
         self.decided = Some(Box::new(unit));
         Err(if is_ready { Step::Hold } else { Step::Dialogue })
     }
 
-    /// Gives the connection the session's settings, and asks the server what the functions leave that the unit calls. `false` = there is no need.
-    fn prepare(&mut self, unit: &mut Unit) -> bool {
-        let Some(server) = &mut self.server else { return false };
-        // A failed transaction takes no statement of ours, and runs none of the client's.
-        if server.conn.status == TransactionStatus::Failed {
-            return false;
-        }
+    /// Whether a unit needs no commands of ours before it. A failed transaction takes none, and runs none of the client's.
+    fn is_prepared(&self, unit: &Unit) -> bool {
+        self.server.as_ref().is_none_or(|server| {
+            self.settings == server.conn.state.settings && unit.unknown_functions.is_empty()
+                || server.conn.status == TransactionStatus::Failed
+        })
+    }
+
+    /// Gives the connection the session's settings, and asks the server what the functions leave that the unit calls.
+    #[cold]
+    fn prepare(&mut self, unit: &mut Unit) {
+        let Some(server) = &mut self.server else { return };
         let (settings, functions) = (self.settings.clone(), std::mem::take(&mut unit.unknown_functions));
-        let is_aligned = settings == server.conn.state.settings;
-        if !is_aligned {
+        if settings != server.conn.state.settings {
             let mut steps = Vec::with_capacity(256);
             encode(&mut steps, &server.conn.state.steps_to(&settings));
             self.command(OnSuccess::Align(settings), |out| out.extend_from_slice(&steps));
@@ -212,7 +220,6 @@ impl PgsqlSession {
         for name in &functions {
             self.command(OnSuccess::Judge { name: name.clone(), asked: micros() }, |out| frontend::query(out, question(name).as_bytes()));
         }
-        !is_aligned || !functions.is_empty()
     }
 
     /// The unit is sent from now on.
@@ -252,14 +259,18 @@ pub(super) fn writer_of(config: &Snapshot, hostgroup: HostgroupId) -> HostgroupI
 
 /// The hostgroup of a route to a server; else what the client reads of a statement that is not run.
 pub(super) fn destination(route: &Route, facts: &KnownStatement) -> Result<HostgroupId, ErrorFields> {
-    let refusal = match route {
-        Route::Server(Destination { hostgroup, .. }) => return Ok(*hostgroup),
-        Route::Refuse(refusal) => refusal,
+    match route {
+        Route::Server(Destination { hostgroup, .. }) => Ok(*hostgroup),
+        Route::Refuse(refusal) => Err(error_of(refusal, facts)),
         Route::Answer(_) => {
             let text = "a rule answers this statement itself, which is not possible inside a transaction or batch of the extended protocol";
-            return Err(ErrorFields::error(sqlstate::FEATURE_NOT_SUPPORTED, text));
+            Err(ErrorFields::error(sqlstate::FEATURE_NOT_SUPPORTED, text))
         }
-    };
+    }
+}
+
+#[cold]
+fn error_of(refusal: &RouteError, facts: &KnownStatement) -> ErrorFields {
     let code = match refusal {
         RouteError::Rule(_) => sqlstate::INSUFFICIENT_PRIVILEGE,
         RouteError::Guard { .. } => sqlstate::READ_ONLY_SQL_TRANSACTION,
@@ -268,8 +279,8 @@ pub(super) fn destination(route: &Route, facts: &KnownStatement) -> Result<Hostg
             let verb = if facts.statements > 1 { "a statement that writes".into() } else { facts.verb() };
             let text = format!("cannot execute {verb} in a read-only transaction");
             let fields = ErrorFields::error(sqlstate::READ_ONLY_SQL_TRANSACTION, text);
-            return Err(fields.detail("the transaction has begun on a server that is for reading"));
+            return fields.detail("the transaction has begun on a server that is for reading");
         }
     };
-    Err(ErrorFields::error(code, refusal.to_string()))
+    ErrorFields::error(code, refusal.to_string())
 }
