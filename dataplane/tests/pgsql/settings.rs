@@ -322,6 +322,25 @@ async fn a_function_that_is_replaced_in_a_transaction_is_looked_at_again() {
 }
 
 #[tokio::test]
+async fn a_function_that_is_replaced_by_other_ddl_is_looked_at_again() {
+    let (_server, plane) = in_front_of_server(8);
+    let (migration, other) = (plane.client().await, plane.client().await);
+    let sets = "RETURNS text LANGUAGE sql AS $$SELECT set_config('app.x', 'mine', false)$$";
+    run(&migration, &format!("CREATE FUNCTION sets() {sets}")).await;
+    for (name, ddl) in [
+        ("renamed", "DROP FUNCTION renamed; ALTER ROUTINE sets RENAME TO renamed".to_owned()),
+        ("in_block", format!("DO $do$BEGIN CREATE OR REPLACE FUNCTION in_block() {sets}; END$do$")),
+    ] {
+        let client = plane.client().await;
+        run(&migration, &format!("CREATE FUNCTION {name}() RETURNS text LANGUAGE sql AS $$SELECT 'harmless'$$")).await;
+        assert_eq!(one(&client, &format!("SELECT {name}()")).await, "harmless");
+        run(&migration, &ddl).await;
+        assert_eq!(one(&client, &format!("SELECT {name}()")).await, "mine");
+        assert_eq!(one(&other, "SELECT coalesce(current_setting('app.x', true), '')").await, "", "{ddl}");
+    }
+}
+
+#[tokio::test]
 async fn set_local_lasts_though_a_statement_is_prepared_anew() {
     let (_server, plane) = in_front_of_server(2);
     let (client, other) = (plane.client().await, plane.client().await);

@@ -211,7 +211,14 @@ impl PgsqlSession {
                 self.settings = self.identity.start.clone();
             }
             b"DEALLOCATE ALL\0" => server.conn.state.prepared.clear(),
-            b"CREATE FUNCTION\0" | b"ALTER FUNCTION\0" | b"CREATE PROCEDURE\0" | b"ALTER PROCEDURE\0" | b"CREATE EXTENSION\0" => {
+            b"CREATE FUNCTION\0"
+            | b"ALTER FUNCTION\0"
+            | b"CREATE PROCEDURE\0"
+            | b"ALTER PROCEDURE\0"
+            | b"ALTER ROUTINE\0"
+            | b"CREATE EXTENSION\0"
+            | b"ALTER EXTENSION\0"
+            | b"DO\0" => {
                 server.transaction.has_new_functions = true;
             }
             b"ALTER ROLE\0" | b"ALTER DATABASE\0" | b"DROP DATABASE\0" => server.transaction.redefines = true,
