@@ -2,7 +2,8 @@
 
 use std::fs;
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream, UdpSocket};
+use std::net::{TcpListener, TcpStream};
+use std::process::Command;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
@@ -27,6 +28,8 @@ use crate::runtime::{MonitorSettings, Target};
 use crate::topology::Observations;
 
 const PASSWORD: &str = "what nobody may read";
+/// Not a loopback address, to which PostgreSQL's passwords may go in plain text.
+const REMOTE: &str = "192.0.2.1";
 
 /// How a server asks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -115,22 +118,29 @@ fn send(socket: &mut dyn Socket, sequence: u8, fill: impl FnOnce(&mut Vec<u8>)) 
     socket.flush()
 }
 
-/// An address of this machine that is not loopback, where passwords in plain text are nobody's business.
-fn own_address() -> String {
-    let socket = UdpSocket::bind("0.0.0.0:0").expect("a socket");
-    // Nothing is sent: only the route is looked up.
-    socket.connect("192.0.2.1:9").expect("a network");
-    socket.local_addr().expect("an address").ip().to_string()
+/// Whether this process has a network namespace of its own with [`REMOTE`] in it. If not, the calling test is run in such a process.
+fn is_in_own_network() -> bool {
+    const MARK: &str = "QUORUMSQL_OWN_NETWORK";
+    if std::env::var_os(MARK).is_some() {
+        return true;
+    }
+    let set_up = format!(r#"ip link set lo up && ip address add {REMOTE}/32 dev lo && exec "$0" --exact "$1""#);
+    let mut command = Command::new("unshare");
+    command.args(["--net", "sh", "-c", &set_up]).arg(std::env::current_exe().expect("a path")).env(MARK, "1");
+    let output = command.arg(thread::current().name().expect("a test's thread has its name")).output().expect("unshare runs");
+    let [out, errors] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+    assert!(output.status.success() && out.contains(" 1 passed"), "{out}{errors}");
+    false
 }
 
 /// Lets the monitor ask such a server; what the server heard, and what the monitor wrote down.
 async fn probe(request: Request, encrypted: bool) -> (Vec<u8>, String) {
     let protocol = if request == Request::PgsqlClear { Protocol::Pgsql } else { Protocol::Mysql };
-    let host = if protocol == Protocol::Pgsql && !encrypted { own_address() } else { "127.0.0.1".to_owned() };
+    let host = if protocol == Protocol::Pgsql && !encrypted { REMOTE } else { "127.0.0.1" };
     let certified = Authority::new("ca").issue(&["hostile"], Validity::Long);
     let identity = TlsIdentity::from_pem(certified.certificate.as_bytes(), certified.key.as_bytes()).expect("a certificate");
     let shown = ClientTls::new(protocol, &identity, Arc::new(NoKeyLog)).expect("it can be used").config().clone();
-    let listener = TcpListener::bind((&*host, 0)).expect("a free port");
+    let listener = TcpListener::bind((host, 0)).expect("a free port");
     let port = listener.local_addr().expect("it is bound").port();
     let heard = Arc::new(Mutex::new(Vec::new()));
     let hears = Arc::clone(&heard);
@@ -173,6 +183,9 @@ async fn probe(request: Request, encrypted: bool) -> (Vec<u8>, String) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unknown_server_does_not_get_the_monitors_password() {
+    if !is_in_own_network() {
+        return;
+    }
     for (request, encrypted, reason) in [
         (Request::Sha2, false, "quorumsql accept-server"),
         (Request::Sha2, true, "quorumsql accept-server"),
