@@ -74,7 +74,8 @@ pub(crate) async fn d08_d09_a_commit_that_waits_for_its_replica_is_not_cancelled
     let (proxy, _lock) = (Proxy::start(server), server.lock(224).await);
     let client = proxy.client(&[]).await;
     let (cancel, client) = (client.cancel(proxy.port), client.will_get("INSERT INTO t VALUES (224)", server.pick("1317", "57014")));
-    proxy.sent(1).await;
+    // A server ignores a cancel that comes before the statement.
+    server.until_an_insert_runs(224).await;
     cancel.await;
     let client = answered(client).await;
     if server.protocol() == Protocol::Pgsql {

@@ -110,6 +110,11 @@ impl Database {
         until("a commit to wait for its replica", || !self.ack_waiters().is_empty()).await;
     }
 
+    pub(crate) async fn until_an_insert_runs(&self, id: u32) {
+        let running = self.pick("information_schema.PROCESSLIST WHERE INFO", "pg_stat_activity WHERE state = 'active' AND query");
+        until("an INSERT to run", || self.root(&format!("SELECT 1 FROM {running} = 'INSERT INTO t VALUES ({id})'")) == "1").await;
+    }
+
     /// Stops its processes; returns what lets them go on.
     pub(crate) fn freeze(&self) -> impl FnOnce() + use<> {
         let (Self::MariaDb(MariaDb { process, .. }) | Self::Mysql9(Mysql9 { process, .. }) | Self::Postgres(Postgres { process, .. })) =

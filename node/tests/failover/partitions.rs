@@ -66,26 +66,27 @@ fn t123_t124_a_writer_that_only_some_nodes_reach() {
 
 #[test]
 fn t125_t126_without_a_quorum_the_minority_policy_holds() {
+    const INSERT: &str = "INSERT INTO fenced VALUES (1)";
     run(async {
         let (pair, network) = start(3).await;
         let (cluster, host) = (&pair.cluster, pair.cluster.demo.host(1));
         let (mut client, pg_client) = (mysql(&host).await, pgsql(&host).await);
         pg_one(&pg_client, "CREATE TABLE fenced (n INT)").await;
-        let pg_fenced = async || {
-            let written = pg_client.batch_execute("INSERT INTO fenced VALUES (1)").await;
-            written.is_err_and(|error| error.code().is_some_and(|code| code.code() == "25006"))
-        };
+        // Each on a new connection: a write that is under way when the lease ends loses its own.
+        let pg_write = async || pgsql(&host).await.batch_execute(INSERT).await;
+        let is_fence = |error: tokio_postgres::Error| error.code().is_some_and(|code| code.code() == "25006");
         let ledger = Ledger::start(cluster);
 
         // The fence of PostgreSQL's domain shows that the lease has ended while MySQL's domain goes on.
         let policy = "INSERT INTO failover_domains (protocol, writer_hostgroup, minority_policy) VALUES ('pgsql', 10, 'fence_writes')";
         cluster.execute(&[policy, "LOAD FAILOVER TO RUNTIME"]).await;
         network.isolate(&[1]);
-        eventually("PostgreSQL's writes to be fenced", LIMIT, &pg_fenced).await;
+        eventually("PostgreSQL's writes to be fenced", LIMIT, async || pg_write().await.is_err_and(is_fence)).await;
+        assert!(pg_client.batch_execute(INSERT).await.is_err_and(is_fence));
         assert_eq!(pg_one(&pg_client, "SELECT 7").await, "7");
         ledger.wait_acknowledged(&[1, 2, 3]).await;
         network.heal();
-        eventually("PostgreSQL's writes to resume", LIMIT, async || !pg_fenced().await).await;
+        eventually("PostgreSQL's writes to resume", LIMIT, async || pg_write().await.is_ok()).await;
         cluster.execute(&["DELETE FROM failover_domains"]).await;
 
         for (policy, reads) in [("fence_writes", true), ("fence_all", false)] {
