@@ -157,6 +157,8 @@ impl Nodes {
     async fn command(&self, node: u8, arguments: &[&str], token: Option<&str>) -> anyhow::Result<String> {
         let mut command = Command::new(&self.binary);
         command.args(arguments).arg("--config").arg(self.layout.config_file(node)).stdin(Stdio::null()).process_group(0).kill_on_drop(true);
+        // What the user has exported for `ctl` is about another cluster.
+        command.env_remove("QUORUMSQL_ENDPOINT").env_remove("QUORUMSQL_ADMIN_USER").env_remove("QUORUMSQL_ADMIN_PASSWORD");
         if let Some(token) = token {
             command.env("QUORUMSQL_JOIN_TOKEN", token);
         }
@@ -179,7 +181,7 @@ impl Nodes {
             endpoint: Some(self.layout.address(1, layout::GRPC)),
             ca: None,
             user: "admin".into(),
-            password_file: None,
+            password_file: Some(self.layout.admin_password_file()),
         };
         let deadline = Instant::now() + STEP;
         loop {

@@ -10,7 +10,8 @@ use super::support::{ADMIN_PGSQL, admin, eventually, execute, mysql, one, pg_one
 
 #[test]
 fn the_demo_serves_replicates_follows_its_writer_and_stops() {
-    let mut demo = Demo::start(3, &[]);
+    let for_ctl = [("QUORUMSQL_ENDPOINT", "127.0.0.1:1"), ("QUORUMSQL_ADMIN_USER", "other"), ("QUORUMSQL_ADMIN_PASSWORD", "other")];
+    let mut demo = Demo::start_with(3, &[], &for_ctl);
     run(async {
         for node in 1..=3 {
             let mut client = mysql(&demo.host(node)).await;
