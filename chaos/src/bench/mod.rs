@@ -41,8 +41,10 @@ enum Part {
     Snapshot,
     /// One node that monitors 1,000 servers.
     Monitor,
-    /// Writers of MariaDB, PostgreSQL and Galera change: the time until writes succeed again.
+    /// Writers of MariaDB and PostgreSQL change: the time until all nodes follow and writes succeed again.
     Failover,
+    /// The same for killed writers of Galera, each of which takes seconds to rejoin.
+    Galera,
 }
 
 /// Options of `bench`.
@@ -106,7 +108,7 @@ pub(crate) fn run(args: &BenchArgs) -> anyhow::Result<()> {
     let against = args.against.as_deref();
     let clients: Vec<usize> = args.clients.iter().copied().map(usize::from).collect();
     let mut failed = 0_u32;
-    for part in [Part::Mysql, Part::Pgsql, Part::Memory, Part::Consensus, Part::Snapshot, Part::Monitor, Part::Failover] {
+    for part in [Part::Mysql, Part::Pgsql, Part::Memory, Part::Consensus, Part::Snapshot, Part::Monitor, Part::Failover, Part::Galera] {
         if !args.parts.is_empty() && !args.parts.contains(&part) {
             continue;
         }
@@ -116,7 +118,8 @@ pub(crate) fn run(args: &BenchArgs) -> anyhow::Result<()> {
             Part::Pgsql => vec![point_selects(Protocol::Pgsql, against, &clients, extent.seconds)],
             Part::Memory => [Protocol::Mysql, Protocol::Pgsql].map(|protocol| memory(&runtime, protocol, against, extent.seconds)).into(),
             Part::Consensus => vec![runtime.block_on(consensus::run(extent))],
-            Part::Failover => vec![runtime.block_on(promotion::run(extent.failovers))],
+            Part::Failover => vec![runtime.block_on(promotion::run_pairs(extent.failovers))],
+            Part::Galera => vec![runtime.block_on(promotion::run_galera(extent.failovers))],
             Part::Monitor => vec![runtime.block_on(monitor::run())],
             Part::Snapshot => vec![runtime.block_on(snapshot::run(extent.users))],
         };

@@ -60,6 +60,9 @@ fn configuration(writer: u16, reader: u16) -> Vec<String> {
     let timeouts = ["ping_timeout", "read_only_timeout", "connect_timeout"].map(|name| (name, 30_000));
     let statements = [
         "LOAD MYSQL VARIABLES TO RUNTIME",
+        // The demo's own servers are not among the thousand.
+        "SET pgsql-monitor_enabled = false",
+        "LOAD PGSQL VARIABLES TO RUNTIME",
         "DELETE FROM mysql_servers",
         "DELETE FROM mysql_replication_hostgroups",
         &format!("INSERT INTO mysql_servers (hostgroup_id, hostname, port) VALUES {servers}"),

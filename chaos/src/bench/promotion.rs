@@ -6,7 +6,7 @@ use anyhow::{Context as _, ensure};
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
 use quorumsql_chaos::cluster::Demo;
-use quorumsql_chaos::process::Signal;
+use quorumsql_chaos::process::{Signal, wait_for};
 use quorumsql_chaos::servers::{Galera, MariaDb, Postgres};
 use tokio::task::JoinSet;
 
@@ -18,31 +18,41 @@ const CREATE: &str = "CREATE TABLE writes (id SERIAL PRIMARY KEY)";
 const INSERT: &str = "INSERT INTO writes VALUES (DEFAULT)";
 /// Nothing takes longer unless it hangs.
 const HANG: Duration = Duration::from_secs(60);
+const DAY_MS: f64 = 86_400_000.0;
 
 /// One change of the writer, until every node has acknowledged a write.
 struct Sample {
     since_writable_ms: f64,
     since_verdict_ms: f64,
+    /// From the verdict until the last node has applied the decision and routes by it.
+    in_force_ms: f64,
     errors: usize,
 }
 
-/// Changes each kind of writer `runs` times.
-pub(crate) async fn run(runs: usize) -> anyhow::Result<()> {
-    let title = format!("Milliseconds until every node has acknowledged a write, {runs} runs");
-    let mut table = Table::new(title, &["event", "since writable p50", "p99", "since the verdict p50", "p99", "client errors"]);
-    for (event, samples) in [
-        ("MariaDB switchover", mariadb(runs).await?),
-        ("PostgreSQL stopped, standby promoted", postgres(runs).await?),
-        ("Galera writer killed", galera(runs).await?),
-    ] {
-        let mut row = vec![event.to_owned()];
-        row.extend([0.5, 0.99].map(|share| figure(percentile(samples.iter().map(|sample| sample.since_writable_ms), share))));
-        row.extend([0.5, 0.99].map(|share| figure(percentile(samples.iter().map(|sample| sample.since_verdict_ms), share))));
-        row.push(samples.iter().map(|sample| sample.errors).sum::<usize>().to_string());
-        table.row(row);
-    }
-    println!("{table}");
+/// Switches MariaDB over and promotes PostgreSQL, `runs` times each.
+pub(crate) async fn run_pairs(runs: usize) -> anyhow::Result<()> {
+    print("MariaDB switchover", &mariadb(runs).await?);
+    print("PostgreSQL stopped, standby promoted", &postgres(runs).await?);
     Ok(())
+}
+
+/// Kills Galera's writer `runs` times.
+pub(crate) async fn run_galera(runs: usize) -> anyhow::Result<()> {
+    print("Galera writer killed", &galera(runs).await?);
+    Ok(())
+}
+
+fn print(event: &str, samples: &[Sample]) {
+    let errors: usize = samples.iter().map(|sample| sample.errors).sum();
+    let mut table = Table::new(format!("{event}: {} runs, {errors} client errors", samples.len()), &["ms", "p50", "p90", "p99"]);
+    let mut row = |what: &str, time: fn(&Sample) -> f64| {
+        let figures = [0.5, 0.9, 0.99].map(|share| figure(percentile(samples.iter().map(time), share)));
+        table.row([what.to_owned()].into_iter().chain(figures).collect());
+    };
+    row("from writable to a write through every node (goal 500)", |sample| sample.since_writable_ms);
+    row("from the verdict to the decision in force on every node (goal 20)", |sample| sample.in_force_ms);
+    row("from the verdict to a write through every node", |sample| sample.since_verdict_ms);
+    println!("{table}");
 }
 
 async fn mariadb(runs: usize) -> anyhow::Result<Vec<Sample>> {
@@ -148,7 +158,10 @@ impl Nodes {
         }
         let verdict = "SELECT MAX(proposed_at_unix_ms - decide_ms) FROM failover_decisions";
         let verdict = self.number(verdict, "writers_after <> writers_before").await?;
-        Ok(Sample { since_writable_ms: last - writable, since_verdict_ms: last - verdict, errors })
+        let index = self.number("SELECT MAX(`index`) FROM failover_decisions", "writers_after <> writers_before").await?;
+        let in_force = |node| wait_for("the decision in a node's log", HANG, || in_force_at(&self.demo.logs(node), index));
+        let in_force_ms = (1..=3).map(|node| (in_force(node) - verdict).rem_euclid(DAY_MS)).fold(0.0, f64::max);
+        Ok(Sample { in_force_ms, since_writable_ms: last - writable, since_verdict_ms: last - verdict, errors })
     }
 
     async fn number(&mut self, select: &str, condition: &str) -> anyhow::Result<f64> {
@@ -166,6 +179,14 @@ async fn first_write(protocol: Protocol, host: String, port: u16) -> anyhow::Res
         tokio::time::sleep(Duration::from_millis(5)).await; // the pause between two attempts
     }
     Ok((unix_ms(), errors))
+}
+
+/// When a node began to route by the failover state of `index` or a later one, in milliseconds of the day (UTC).
+fn in_force_at(log: &str, index: f64) -> Option<f64> {
+    let index_of = |line: &str| line.split_once("failover state in force index=")?.1.parse::<f64>().ok();
+    let line = log.lines().find(|line| index_of(line) >= Some(index))?;
+    let time = line.split(['T', 'Z']).nth(1)?;
+    time.split(':').try_fold(0.0, |sum, part| Some(sum * 60.0 + part.parse::<f64>().ok()? * 1000.0))
 }
 
 /// The clock of the nodes' audit rows.

@@ -169,13 +169,17 @@ impl Runtime {
         observations: &Observations,
     ) -> Result<(), String> {
         let mut effective = effective.clone();
-        if failover_index > effective.states.index {
+        let has_new_roles = failover_index > effective.states.index;
+        if has_new_roles {
             effective.states = Arc::new(tokio::task::block_in_place(|| {
                 States::read(&self.consensus.reader().map_err(|error| error.to_string())?).map_err(|error| error.to_string())
             })?);
         }
         let placement = place(&mut effective, observations);
         dataplane.swap(RuntimeState { config: Arc::clone(config), placement: Arc::new(placement) });
+        if has_new_roles {
+            tracing::info!(index = effective.states.index, "failover state in force");
+        }
         // Only now: this is how the node acknowledges that a writer is closed, and how LOAD gets its answer.
         self.publish(effective);
         self.consensus.runtime_live(config.index);
