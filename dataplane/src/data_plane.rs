@@ -141,7 +141,7 @@ impl DataPlane {
     /// Starts the thread of a monitor's connections; they log in as those of clients do.
     ///
     /// # Errors
-    /// The system has no thread or no descriptors left.
+    /// The system has no thread or no descriptors left, or the caller is not in a tokio runtime.
     pub fn start_prober(&self) -> io::Result<Prober> {
         Prober::start(Arc::clone(&self.plane.shared.logins))
     }

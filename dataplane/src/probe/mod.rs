@@ -1,11 +1,11 @@
 //! Questions to servers that no client asks: what a monitor does.
 //!
 //! ```text
-//! Prober::connect ─► ProbeConnection::query ─► QueryRows
+//! Prober::spawn ─► ProbeConnector::connect ─► ProbeConnection::query ─► QueryRows
 //! ```
 //! Logins are those of sessions: the same TLS, and a password goes only to a server that is verified or known ([`crate::tls::KnownServers`]).
-//! All sockets belong to one thread, so that probes neither wait for busy workers nor take their time. The futures run anywhere; there are no
-//! deadlines here: whoever stops waiting ends the question, and its connection with it.
+//! Probes run on a thread of their own, so that they neither wait for busy workers nor take their time. There are no deadlines here:
+//! whoever stops waiting ends the question, and its connection with it.
 
 mod mysql;
 mod pgsql;
@@ -13,10 +13,12 @@ mod pgsql;
 use std::fmt;
 use std::io;
 use std::sync::Arc;
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use quorumsql_io::{ChunkPool, driver};
-use tokio::sync::{mpsc, oneshot};
+use quorumsql_io::{ChunkPool, Link, driver};
+use tokio::runtime::Handle;
+use tokio::sync::mpsc;
 
 use crate::backend::LoginTarget;
 use crate::backend::mysql::{Mysql, Product};
@@ -26,8 +28,6 @@ use crate::logins::Logins;
 use crate::pool::{ConnectError, Dialect as _};
 use crate::tls::ServerTls;
 
-/// Logins that may wait for the thread before those who want more wait, too.
-const WAITING: usize = 64;
 /// Longest answer.
 const MAX_ANSWER: usize = 1 << 20;
 
@@ -62,52 +62,73 @@ pub struct QueryRows {
     pub rows: Vec<Vec<Option<String>>>,
 }
 
-/// Opens connections. Cheap to clone; its thread ends with the last clone.
-#[derive(Clone)]
+/// The thread on which probes run. Dropping it ends its tasks, and waits until they have ended.
 pub struct Prober {
-    logins: mpsc::Sender<LoginRequest>,
+    /// `None` stops the thread.
+    tasks: mpsc::UnboundedSender<Option<TaskStart>>,
+    thread: Option<JoinHandle<()>>,
+}
+
+type TaskStart = Box<dyn FnOnce(ProbeConnector) + Send>;
+
+/// Opens connections for a task of the [`Prober`].
+pub struct ProbeConnector {
+    logins: Arc<Logins>,
+    chunks: ChunkPool,
 }
 
 /// A connection, logged in. It is closed when it is dropped.
 pub struct ProbeConnection {
-    questions: mpsc::Sender<QueryRequest>,
+    protocol: Protocol,
+    /// Taken while a statement runs, so that an answer that is not read to its end closes it.
+    link: Option<Link>,
     id: u32,
     is_mariadb: bool,
 }
 
-struct LoginRequest {
-    server: ProbedServer,
-    account: Arc<ProbeAccount>,
-    answer: oneshot::Sender<Result<ProbeConnection, ConnectError>>,
-}
-
-struct QueryRequest {
-    /// Empty = a ping.
-    sql: String,
-    answer: oneshot::Sender<Result<QueryRows, ConnectError>>,
-}
-
 impl Prober {
-    pub(crate) fn start(shared: Arc<Logins>) -> io::Result<Self> {
-        let (logins, mut waiting) = mpsc::channel(WAITING);
-        driver::start_thread("prober".into(), async move || {
-            let chunks = ChunkPool::new();
-            while let Some(login) = waiting.recv().await {
-                driver::spawn(serve(login, Arc::clone(&shared), chunks.clone()));
+    pub(crate) fn start(logins: Arc<Logins>) -> io::Result<Self> {
+        let timers = Handle::try_current().map_err(io::Error::other)?;
+        #[expect(clippy::disallowed_methods, reason = "holds tasks until they start: one for each configured server")]
+        let (tasks, mut waiting) = mpsc::unbounded_channel::<Option<TaskStart>>();
+        let thread = driver::start_thread("prober".into(), async move || {
+            let (_timers, chunks) = (timers.enter(), ChunkPool::new());
+            while let Some(Some(start)) = waiting.recv().await {
+                start(ProbeConnector { logins: Arc::clone(&logins), chunks: chunks.clone() });
             }
         })?;
-        Ok(Self { logins })
+        Ok(Self { tasks, thread: Some(thread) })
     }
 
+    /// Runs a task on the thread. It may use the timers of the tokio runtime in which the prober was started.
+    pub fn spawn<F: Future<Output = ()> + 'static>(&self, task: impl FnOnce(ProbeConnector) -> F + Send + 'static) {
+        // The thread runs for as long as `self` exists.
+        let _ = self.tasks.send(Some(Box::new(move |connector| driver::spawn(task(connector)))));
+    }
+}
+
+impl Drop for Prober {
+    /// A task that outlived the runtime would panic at its next timer.
+    fn drop(&mut self) {
+        let _ = self.tasks.send(None);
+        drop(self.thread.take().map(JoinHandle::join));
+    }
+}
+
+impl ProbeConnector {
     /// Opens a connection and logs in.
     ///
     /// # Errors
     /// As for clients' connections: [`ConnectError::Server`], `UnknownServer` and `Unusable` mean that a server has answered.
-    pub async fn connect(&self, server: ProbedServer, account: Arc<ProbeAccount>) -> Result<ProbeConnection, ConnectError> {
-        let (answer, answered) = oneshot::channel();
-        // Without its thread nobody answers.
-        let _ = self.logins.send(LoginRequest { server, account, answer }).await;
-        answered.await.unwrap_or_else(|_| Err(failed()))
+    pub async fn connect(&self, server: &ProbedServer, account: &ProbeAccount) -> Result<ProbeConnection, ConnectError> {
+        let target = LoginTarget { address: &server.address, tls: &server.tls, logins: &self.logins, chunks: &self.chunks };
+        let (link, id, is_mariadb) = match server.protocol {
+            Protocol::Mysql => {
+                mysql::log_in(target, account).await.map(|login| (login.link, login.thread_id, login.product == Product::Mariadb))?
+            }
+            Protocol::Pgsql => pgsql::log_in(target, account).await.map(|login| (login.link, login.key.map_or(0, |key| key.pid), false))?,
+        };
+        Ok(ProbeConnection { protocol: server.protocol, link: Some(link), id, is_mariadb })
     }
 }
 
@@ -138,61 +159,25 @@ impl ProbeConnection {
     /// # Errors
     /// [`ConnectError::Server`] is the server's own and leaves the connection in use, unless the server closes it; behind all others it is closed.
     pub async fn query(&mut self, sql: &str) -> Result<QueryRows, ConnectError> {
-        let (answer, answered) = oneshot::channel();
-        // One that has ended does not answer.
-        let _ = self.questions.send(QueryRequest { sql: sql.to_owned(), answer }).await;
-        answered.await.unwrap_or_else(|_| Err(failed()))
+        let mut link = self.link.take().ok_or_else(|| ConnectError::Protocol("the connection has ended".into()))?;
+        let rows = match self.protocol {
+            Protocol::Mysql => mysql::ask(&mut link, sql).await,
+            Protocol::Pgsql => pgsql::ask(&mut link, sql).await,
+        };
+        self.link = matches!(rows, Ok(_) | Err(ConnectError::Server { .. })).then_some(link);
+        rows
     }
 }
 
-fn failed() -> ConnectError {
-    ConnectError::Protocol("the connection has ended".into())
-}
-
-/// The life of a connection: its login, then questions until it is dropped or broken. Whoever stops waiting for an answer breaks it.
-async fn serve(login: LoginRequest, logins: Arc<Logins>, chunks: ChunkPool) {
-    let LoginRequest { server, account, mut answer } = login;
-    let target = LoginTarget { address: &server.address, tls: &server.tls, logins: &logins, chunks: &chunks };
-    let link = async {
-        match server.protocol {
-            Protocol::Mysql => {
-                mysql::log_in(target, &account).await.map(|login| (login.link, login.thread_id, login.product == Product::Mariadb))
-            }
-            Protocol::Pgsql => pgsql::log_in(target, &account).await.map(|login| (login.link, login.key.map_or(0, |key| key.pid), false)),
-        }
-    };
-    let (mut link, id, is_mariadb) = tokio::select! {
-        () = answer.closed() => return,
-        link = link => match link {
-            Ok(link) => link,
-            Err(error) => return drop(answer.send(Err(error))),
-        },
-    };
-    let (questions, mut asked) = mpsc::channel(1);
-    // Dropped at once if nobody waits any more, which ends it below.
-    drop(answer.send(Ok(ProbeConnection { questions, id, is_mariadb })));
-    while let Some(QueryRequest { sql, mut answer }) = asked.recv().await {
-        let rows = async {
-            match server.protocol {
-                Protocol::Mysql => mysql::ask(&mut link, &sql).await,
-                Protocol::Pgsql => pgsql::ask(&mut link, &sql).await,
-            }
-        };
-        let rows = tokio::select! {
-            () = answer.closed() => return,
-            rows = rows => rows,
-        };
-        let is_whole = matches!(rows, Ok(_) | Err(ConnectError::Server { .. }));
-        drop(answer.send(rows));
-        if !is_whole {
-            return;
-        }
+impl Drop for ProbeConnection {
+    /// Servers count and log connections that end without a goodbye.
+    fn drop(&mut self) {
+        let Some(link) = &mut self.link else { return };
+        link.send_bytes(match self.protocol {
+            Protocol::Mysql => Mysql::goodbye(),
+            Protocol::Pgsql => Pgsql::goodbye(),
+        });
     }
-    // Servers count and log connections that end without it.
-    link.send_bytes(match server.protocol {
-        Protocol::Mysql => Mysql::goodbye(),
-        Protocol::Pgsql => Pgsql::goodbye(),
-    });
 }
 
 impl fmt::Debug for Prober {
@@ -203,7 +188,7 @@ impl fmt::Debug for Prober {
 
 impl fmt::Debug for ProbeConnection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ProbeConnection").field("is_open", &!self.questions.is_closed()).finish_non_exhaustive()
+        f.debug_struct("ProbeConnection").field("is_open", &self.link.is_some()).finish_non_exhaustive()
     }
 }
 

@@ -32,12 +32,11 @@ struct Steps {
 pub(super) async fn run(holder: Arc<Holder>, id: DomainId, held: Arc<HeldDomain>) {
     let mut steps = Steps::default();
     while holder.domains.borrow().get(&id).is_some_and(|current| Arc::ptr_eq(current, &held)) {
-        let news = || tokio::time::timeout(holder.node.variables().observation_interval, held.wake.notified());
         // A panic is logged by its hook, and must not end the decisions about this domain.
         match AssertUnwindSafe(steps.step(&holder, id)).catch_unwind().await {
-            Ok(Ok(None)) => drop(news().await),
+            Ok(Ok(None)) => held.wake.notified().await,
             Ok(Ok(Some(view))) => tokio::select! {
-                _ = news() => {}
+                () = held.wake.notified() => {}
                 () = holder.fence_passed(&view) => {}
             },
             Ok(Err(_)) | Err(_) => tokio::time::sleep(BACK_OFF).await,

@@ -2,6 +2,7 @@
 //!
 //! Builds of different levels talk to each other: a new field needs `#[serde(default)]`.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorumsql_dataplane::config::{Protocol, ServerAddress};
@@ -69,15 +70,15 @@ pub(super) struct Stall {
 /// A [`ServerId`] in a message.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum ReportedServer {
-    Mysql(String, u16),
-    Pgsql(String, u16),
+    Mysql(Arc<str>, u16),
+    Pgsql(Arc<str>, u16),
 }
 
 impl From<&ServerId> for ReportedServer {
     fn from((protocol, address): &ServerId) -> Self {
         match protocol {
-            Protocol::Mysql => Self::Mysql(address.host.to_string(), address.port),
-            Protocol::Pgsql => Self::Pgsql(address.host.to_string(), address.port),
+            Protocol::Mysql => Self::Mysql(Arc::clone(&address.host), address.port),
+            Protocol::Pgsql => Self::Pgsql(Arc::clone(&address.host), address.port),
         }
     }
 }
@@ -88,6 +89,6 @@ impl ReportedServer {
             Self::Mysql(host, port) => (Protocol::Mysql, host, port),
             Self::Pgsql(host, port) => (Protocol::Pgsql, host, port),
         };
-        (protocol, ServerAddress { host: host.as_str().into(), port: *port })
+        (protocol, ServerAddress { host: Arc::clone(host), port: *port })
     }
 }

@@ -45,7 +45,15 @@ async fn hold(exchange: &Arc<Exchange>, term: u64, grants: Grants) {
     exchange.holder.store(Some(holder.clone()));
     let (voters, mut reports) = (node.consensus.leadership().borrow().voters.clone(), holder.reports.subscribe());
     drop(tokio::time::timeout(FIRST_REPORTS, reports.wait_for(|reports| voters.iter().all(|voter| reports.has_heard(*voter)))).await);
-    tokio::join!(keep_locks(&holder), send_bursts(exchange, &holder));
+    tokio::join!(keep_locks(&holder), send_bursts(exchange, &holder), wake_domains(&holder));
+}
+
+/// Has every domain judged once in an observation interval. All at one moment: a timer for each cost more than the judgements.
+async fn wake_domains(holder: &Holder) {
+    loop {
+        tokio::time::sleep(holder.node.variables().observation_interval).await;
+        holder.domains.borrow().values().for_each(|held| held.wake.notify_one());
+    }
 }
 
 /// Keeps a lock and a task for each domain.
@@ -65,7 +73,9 @@ async fn keep_locks(holder: &Arc<Holder>) {
         holder.domains.send_modify(|domains| {
             let mut before: HashMap<_, _> = std::mem::take(domains);
             for (id, token) in own {
-                let held = before.remove(&id).filter(|held| held.token == token).unwrap_or_else(|| {
+                let is_kept = before.get(&id).is_some_and(|held| held.token == token);
+                let held = if is_kept { before.remove(&id) } else { None };
+                let held = held.unwrap_or_else(|| {
                     let held = Arc::new(HeldDomain { token, ..HeldDomain::default() });
                     tasks.spawn(automatic::run(holder.clone(), id, held.clone()));
                     held
@@ -75,6 +85,8 @@ async fn keep_locks(holder: &Arc<Holder>) {
                 }
                 domains.insert(id, held);
             }
+            // Their tasks end.
+            before.values().for_each(|held| held.wake.notify_one());
         });
         configured = now.committed.index;
         while tasks.try_join_next().is_some() {}

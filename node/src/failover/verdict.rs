@@ -76,12 +76,12 @@ impl<'a> Ballot<'a> {
 
     /// What the server says now: the newest of the fresh answers.
     pub(crate) fn facts(self) -> Option<&'a ServerFacts> {
-        self.newest()?.facts.as_ref()
+        self.newest()?.facts.as_deref()
     }
 
     /// What the server said last, however long ago.
     pub(crate) fn last_facts(self) -> Option<&'a ServerFacts> {
-        self.all().filter(|one| one.facts.is_some()).min_by_key(|one| one.age_ms)?.facts.as_ref()
+        self.all().filter(|one| one.facts.is_some()).min_by_key(|one| one.age_ms)?.facts.as_deref()
     }
 
     /// When the probe began that brought [`Self::facts`].

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use quorumsql_dataplane::config::Protocol;
 use quorumsql_dataplane::pool::ConnectError;
-use quorumsql_dataplane::probe::{ProbeConnection, ProbedServer, Prober};
+use quorumsql_dataplane::probe::{ProbeConnection, ProbeConnector, ProbedServer};
 use tokio::time::Instant;
 
 use super::check::{Cause, Check, CheckAnswer, Failure, Sign};
@@ -14,7 +14,7 @@ use super::{galera, group, mysql, pgsql};
 use crate::runtime::{RoleCheck, Target};
 
 pub(super) struct MonitorConnection {
-    prober: Prober,
+    connector: ProbeConnector,
     target: Arc<Target>,
     /// Taken while a probe runs, so that one that fails or is given up leaves none.
     open: Option<ProbeConnection>,
@@ -34,7 +34,8 @@ impl Probe for MonitorConnection {
         {
             return Ok(answer);
         }
-        let connection = self.connect().await?;
+        // Boxed, as the state of a login would make every probe several times larger.
+        let connection = Box::pin(self.connect()).await?;
         // A server that has just accepted a login is not absent.
         let alive = |failure: Failure| if failure.sign == Sign::Refused { Failure { sign: Sign::Answered, ..failure } } else { failure };
         self.ask_on(connection, check, deadline).await.map_err(alive)
@@ -46,9 +47,9 @@ impl Probe for MonitorConnection {
 }
 
 impl MonitorConnection {
-    pub(super) fn new(prober: Prober, target: Arc<Target>) -> Self {
+    pub(super) fn new(connector: ProbeConnector, target: Arc<Target>) -> Self {
         Self {
-            prober,
+            connector,
             target,
             open: None,
             abandoned: Abandoned::new(),
@@ -60,7 +61,7 @@ impl MonitorConnection {
     async fn connect(&mut self) -> Result<ProbeConnection, ConnectError> {
         let Target { server: (protocol, address), tls, settings, .. } = &*self.target;
         let server = ProbedServer { protocol: *protocol, address: address.clone(), tls: tls.clone() };
-        let mut connection = self.prober.connect(server, Arc::clone(&settings.account)).await?;
+        let mut connection = self.connector.connect(&server, &settings.account).await?;
         self.replication.expire();
         self.recovery.expire();
         for statement in setup(&self.target) {

@@ -41,7 +41,7 @@ impl Node {
         wait_for(what, Duration::from_secs(60), || self.monitor.observation(&(self.protocol, address(port))).filter(&test))
     }
 
-    fn facts(&self, port: u16, what: &str, test: impl Fn(&ServerFacts) -> bool) -> ServerFacts {
+    fn facts(&self, port: u16, what: &str, test: impl Fn(&ServerFacts) -> bool) -> Arc<ServerFacts> {
         self.until(port, what, |seen| seen.fresh_facts().is_some_and(&test)).facts.expect("they are fresh")
     }
 }

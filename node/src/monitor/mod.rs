@@ -12,7 +12,7 @@
 //! last value. The work for one probe does not grow with the number of servers.
 //!
 //! The connections are the data plane's ([`quorumsql_dataplane::probe`]): client libraries send a password before anybody has checked
-//! who receives it.
+//! who receives it. The servers' tasks run on the thread that owns those sockets, so a probe passes nothing between threads.
 
 mod board;
 mod check;
@@ -43,10 +43,10 @@ use self::board::Board;
 pub(crate) use self::board::Report;
 use self::connection::MonitorConnection;
 use self::phase::Phase;
-use self::rounds::Probe;
+use self::rounds::Rounds;
 pub(crate) use self::stats::MonitorStats;
 use self::task::AbortOnDrop;
-use crate::runtime::{Target, Targets};
+use crate::runtime::Targets;
 use crate::topology::{Observation, Observations, ServerId};
 
 /// Between the first probes of two servers: one thread cannot do a thousand TLS logins at once within their timeouts.
@@ -63,17 +63,22 @@ pub(crate) struct Monitor {
 impl Monitor {
     /// Starts checking `targets`, whatever they become. The receiver fires when servers have to be placed anew. Needs a tokio runtime.
     pub(crate) fn start(targets: watch::Receiver<Arc<Targets>>, prober: Prober) -> (Self, watch::Receiver<Observations>) {
-        Self::start_with(targets, Phase::of_wall_clock(), move |target| MonitorConnection::new(prober.clone(), target))
+        Self::start_with(targets, Phase::of_wall_clock(), move |rounds| {
+            AbortOnDrop::spawn_on(&prober, |connector| {
+                let connection = MonitorConnection::new(connector, Arc::clone(&rounds.target));
+                rounds::run(rounds, connection)
+            })
+        })
     }
 
-    fn start_with<P: Probe>(
+    fn start_with(
         targets: watch::Receiver<Arc<Targets>>,
         phase: Phase,
-        connection: impl Fn(Arc<Target>) -> P + Send + 'static,
+        spawn: impl Fn(Rounds) -> AbortOnDrop + Send + 'static,
     ) -> (Self, watch::Receiver<Observations>) {
         let (board, phase) = (Arc::new(Board::new()), Arc::new(phase));
         let (placement, observed) = watch::channel(Observations::new());
-        let supervisor = AbortOnDrop::spawn(supervise(targets, Arc::clone(&board), Arc::clone(&phase), connection));
+        let supervisor = AbortOnDrop::spawn(supervise(targets, Arc::clone(&board), Arc::clone(&phase), spawn));
         let publisher = AbortOnDrop::spawn(Arc::clone(&board).publish(placement));
         (Self { board, phase, _tasks: Arc::new([supervisor, publisher]) }, observed)
     }
@@ -121,20 +126,19 @@ impl Monitor {
 }
 
 /// Keeps one task running for each target. A task whose target changes starts anew.
-async fn supervise<P: Probe>(
+async fn supervise(
     mut targets: watch::Receiver<Arc<Targets>>,
     board: Arc<Board>,
     phase: Arc<Phase>,
-    connection: impl Fn(Arc<Target>) -> P,
+    spawn: impl Fn(Rounds) -> AbortOnDrop,
 ) {
     let mut tasks: HashMap<ServerId, AbortOnDrop> = HashMap::new();
     loop {
         let wanted = Arc::clone(&targets.borrow_and_update());
         tasks.retain(|server, _| wanted.contains_key(server));
         for (number, (target, requests)) in (0..).zip(board.follow(&wanted)) {
-            let (server, connection) = (target.server.clone(), connection(Arc::clone(&target)));
-            let rounds = rounds::run(target, connection, requests, Arc::clone(&board), Arc::clone(&phase), START_GAP * number);
-            tasks.insert(server, AbortOnDrop::spawn(rounds));
+            let rounds = Rounds { target, requests, board: Arc::clone(&board), phase: Arc::clone(&phase), wait: START_GAP * number };
+            tasks.insert(rounds.target.server.clone(), spawn(rounds));
         }
         if targets.changed().await.is_err() {
             return;

@@ -2,6 +2,7 @@
 //! Reads no clock.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -38,7 +39,7 @@ pub(super) struct Record {
     refused: u32,
     unanswered: u32,
     /// The last answer to the role check, and when it was asked for.
-    facts: Option<(ServerFacts, Instant)>,
+    facts: Option<(Arc<ServerFacts>, Instant)>,
     confirmed: bool,
     round: u64,
     /// Why a part of the facts, and why the lag, cannot be read.
@@ -142,13 +143,16 @@ impl Record {
     fn on_facts(&mut self, target: &Target, facts: ServerFacts, error: Option<String>, asked: Instant) -> ObservedChange {
         let (server, check) = (&target.server.1, Check::main(target).name());
         // Unconfirmed facts make the task reconnect, so an equal answer is from a second connection.
-        self.confirmed = self.facts.as_ref().is_some_and(|(old, _)| *old == facts || old.without_progress() == facts.without_progress());
+        let old = self.facts.take().map(|(old, _)| old);
+        let is_same = old.as_deref() == Some(&facts);
+        self.confirmed = is_same || old.as_ref().is_some_and(|old| old.without_progress() == facts.without_progress());
         if !self.confirmed {
             info!(%server, check, facts = %serde_json::json!(facts), "server reports a new state");
         }
         if error.is_some() && error != self.facts_error {
             warn!(%server, check, error, "check is incomplete; decisions are made without these facts");
         }
+        let facts = old.filter(|_| is_same).unwrap_or_else(|| Arc::new(facts));
         (self.facts, self.facts_error) = (Some((facts, asked)), error);
         if self.confirmed { ObservedChange::Nothing } else { ObservedChange::Opinion }
     }
@@ -196,7 +200,7 @@ impl Record {
 
     /// Whether it said last that it takes writes, and has not failed since.
     pub(super) fn is_writable(&self) -> bool {
-        let takes_writes = |(facts, _): &(ServerFacts, _)| facts.read_only() == Some(false) && fault(facts, None, 0).is_none();
+        let takes_writes = |(facts, _): &(Arc<ServerFacts>, _)| facts.read_only() == Some(false) && fault(facts, None, 0).is_none();
         matches!(self.vote(), Some(Vote::Up | Vote::UpUnknown | Vote::Abstain)) && self.facts.as_ref().is_some_and(takes_writes)
     }
 

@@ -22,9 +22,9 @@ const RECHECK_PAUSE: Duration = Duration::from_millis(5);
 const SEARCH_PAUSE: Duration = Duration::from_millis(100);
 
 /// The way to one server.
-pub(super) trait Probe: Send + 'static {
+pub(super) trait Probe {
     /// Runs a check. The caller stops waiting at `deadline`.
-    fn ask(&mut self, check: Check, cause: Cause, deadline: Instant) -> impl Future<Output = Result<CheckAnswer, Failure>> + Send;
+    fn ask(&mut self, check: Check, cause: Cause, deadline: Instant) -> impl Future<Output = Result<CheckAnswer, Failure>>;
 
     /// Makes the next check use a new connection.
     fn close(&mut self);
@@ -50,15 +50,18 @@ struct Agenda {
     next_request: Instant,
 }
 
-/// Begins after `wait`, and runs until it is aborted.
-pub(super) async fn run(
-    target: Arc<Target>,
-    mut probe: impl Probe,
-    requests: Arc<Notify>,
-    board: Arc<Board>,
-    phase: Arc<Phase>,
-    wait: Duration,
-) {
+/// What the task of a server starts with.
+pub(super) struct Rounds {
+    pub(super) target: Arc<Target>,
+    pub(super) requests: Arc<Notify>,
+    pub(super) board: Arc<Board>,
+    pub(super) phase: Arc<Phase>,
+    /// Before the first probe.
+    pub(super) wait: Duration,
+}
+
+/// Runs until it is aborted.
+pub(super) async fn run(Rounds { target, requests, board, phase, wait }: Rounds, mut probe: impl Probe) {
     let mut agenda = Agenda::new(Arc::clone(&target), Instant::now() + wait);
     // Servers do not all reconnect in the same round.
     let mut rounds = phase::slot((&target.server, FRESH_EVERY));

@@ -14,7 +14,8 @@ use tokio::time::{Instant, advance, sleep};
 use super::Monitor;
 use super::check::{Cause, Check, CheckAnswer, Failure};
 use super::phase::Phase;
-use super::rounds::Probe;
+use super::rounds::{self, Probe, Rounds};
+use super::task::AbortOnDrop;
 use crate::runtime::{MonitorSettings, RoleCheck, Target, Targets};
 use crate::topology::{CheckType, DomainId, GroupFacts, MysqlFacts, Observation, ServerFacts, ServerId, Vote};
 
@@ -100,7 +101,10 @@ impl Node {
         let plain = servers.iter().map(|(server, _)| Target::new(server.clone(), MonitorSettings::with(variables).into()));
         let targets = watch::Sender::new(targets(plain.map(|target| Target { domains: domains.clone(), role, lag: true, ..target })));
         let scripts = servers.clone();
-        let script = move |target: Arc<Target>| Arc::clone(&scripts[usize::from(target.server.1.port)].1);
+        let script = move |rounds: Rounds| {
+            let script = Arc::clone(&scripts[usize::from(rounds.target.server.1.port)].1);
+            AbortOnDrop::spawn(rounds::run(rounds, script))
+        };
         Self { monitor: Monitor::start_with(targets.subscribe(), Phase::at(Duration::ZERO), script).0, servers, _targets: targets }
     }
 

@@ -2,7 +2,8 @@
 
 use std::future::Future;
 
-use tokio::task::AbortHandle;
+use futures::future::{AbortHandle, Abortable, FutureExt as _, abortable};
+use quorumsql_dataplane::probe::{ProbeConnector, Prober};
 
 /// Aborts its task when dropped. A panic in the task stays in the task.
 #[derive(Debug)]
@@ -10,7 +11,19 @@ pub(super) struct AbortOnDrop(AbortHandle);
 
 impl AbortOnDrop {
     pub(super) fn spawn(work: impl Future<Output = ()> + Send + 'static) -> Self {
-        Self(tokio::spawn(work).abort_handle())
+        let (work, handle) = abortable(work);
+        tokio::spawn(work);
+        Self(handle)
+    }
+
+    /// On the thread that owns the monitor's sockets.
+    pub(super) fn spawn_on<F: Future<Output = ()> + 'static>(
+        prober: &Prober,
+        work: impl FnOnce(ProbeConnector) -> F + Send + 'static,
+    ) -> Self {
+        let (handle, registration) = AbortHandle::new_pair();
+        prober.spawn(|connector| Abortable::new(work(connector), registration).map(drop));
+        Self(handle)
     }
 }
 

@@ -85,7 +85,7 @@ impl Conditions<'_> {
         if let Some(state) = state.filter(|state| state.is_decided(domain)) {
             return Some(state.assignment(domain, member));
         }
-        let read_only = |member: &DomainMember| self.observed(&member.address)?.facts.as_ref().and_then(ServerFacts::read_only);
+        let read_only = |member: &DomainMember| self.observed(&member.address)?.facts.as_deref().and_then(ServerFacts::read_only);
         if read_only(member)? {
             return Some(Assignment::new(Role::Reader, Reason::FollowDatabase));
         }

@@ -33,12 +33,12 @@ fn hostgroups(name: &str, writer: u32, readers: &str) -> TableRows {
 
 fn observation(word: &str) -> Option<Observation> {
     let facts = ServerFacts::Mysql(MysqlFacts { read_only: Some(word == "ro" || word == "locked_out"), ..MysqlFacts::default() });
-    let mut seen = Observation { vote: Vote::Up, facts: Some(facts), ..Observation::default() };
+    let mut seen = Observation { vote: Vote::Up, facts: Some(facts.into()), ..Observation::default() };
     match word {
         "unprobed" => return None,
         "down" => (seen.facts, seen.local.unreachable) = (None, Some("refused".into())),
         "locked_out" => seen.vote = Vote::UpUnknown,
-        "non_primary" => seen.facts = Some(ServerFacts::Galera(GaleraFacts::default())),
+        "non_primary" => seen.facts = Some(ServerFacts::Galera(GaleraFacts::default()).into()),
         "lag" => seen.local.lag = vec![None],
         "queue" => seen.local.applier_queue = [6, 0],
         "long_queue" => seen.local.applier_queue = [6, 6],

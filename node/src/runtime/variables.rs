@@ -11,19 +11,24 @@ use crate::topology::{FailoverVariables, Policy};
 
 /// Effective variables of one node: the cluster's rows under the node's own.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct VariableMap(BTreeMap<String, String>);
+pub(crate) struct VariableMap {
+    values: BTreeMap<String, String>,
+    /// Parsed once, as every judgement of a domain needs them.
+    failover: FailoverVariables,
+}
 
 impl VariableMap {
     /// Lays `overrides` over the `cluster`'s rows.
     pub(crate) fn new(cluster: impl IntoIterator<Item = (String, String)>, overrides: impl IntoIterator<Item = (String, String)>) -> Self {
         let mut map: BTreeMap<String, String> = cluster.into_iter().collect();
         map.extend(overrides);
-        Self(map)
+        let read = Self { values: map, ..Self::default() };
+        Self { failover: read.parse_failover(), ..read }
     }
 
     /// Full name, e.g. `mysql-max_connections`.
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
-        self.0.get(name).map(String::as_str)
+        self.values.get(name).map(String::as_str)
     }
 
     /// The view of one protocol.
@@ -38,6 +43,10 @@ impl VariableMap {
 
     /// The variables that the holder reads.
     pub(crate) fn failover(&self) -> FailoverVariables {
+        self.failover
+    }
+
+    fn parse_failover(&self) -> FailoverVariables {
         let (from, d) = (self.of_failover(), FailoverVariables::default());
         FailoverVariables {
             observation_interval: from.millis("observation_interval_ms", d.observation_interval),

@@ -2,6 +2,7 @@
 //! evidence of a decision.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use quorumsql_dataplane::config::{Protocol, ServerAddress};
 use serde::{Deserialize, Serialize};
@@ -40,7 +41,7 @@ pub(crate) enum Vote {
 pub(crate) struct Observation {
     pub(crate) vote: Vote,
     /// The last answer to the role check, however old: fresh only with [`Vote::Up`].
-    pub(crate) facts: Option<ServerFacts>,
+    pub(crate) facts: Option<Arc<ServerFacts>>,
     /// Milliseconds since the probe that brought `facts` was started. Whoever holds an observation adds the time that it waited.
     pub(crate) age_ms: u64,
     /// Scheduled rounds of the role check so far. Bursts and retries do not count.
@@ -95,7 +96,7 @@ impl Vote {
 impl Observation {
     /// The facts, if the newest probe brought them.
     pub(crate) fn fresh_facts(&self) -> Option<&ServerFacts> {
-        self.facts.as_ref().filter(|_| self.vote == Vote::Up)
+        self.facts.as_deref().filter(|_| self.vote == Vote::Up)
     }
 }
 

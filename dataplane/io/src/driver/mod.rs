@@ -121,6 +121,8 @@ pub async fn next_tick() {
     let Some(driver) = current() else { return std::future::pending().await };
     std::future::poll_fn(|cx| {
         if driver.has_ticked.take() {
+            // The clock goes on when it has been read, so it does not wake a thread that never asks.
+            let _ = rustix::io::read(&driver.clock, &mut [0; 8]);
             return Poll::Ready(());
         }
         *driver.listener.borrow_mut() = Some(cx.waker().clone());
@@ -229,8 +231,6 @@ impl Driver {
                     woken.into_iter().for_each(|task| self.tasks.push(task));
                 }
                 CLOCK => {
-                    // It goes on when it has been read.
-                    let _ = rustix::io::read(&self.clock, &mut [0; 8]);
                     self.has_ticked.set(true);
                     self.listener.take().into_iter().for_each(Waker::wake);
                 }
@@ -261,7 +261,16 @@ impl Remote {
             _ => false,
         });
         if here != Ok(true) {
-            self.woken.lock().push(task);
+            self.wake_from_outside(task);
+        }
+    }
+
+    /// The bell rings once for all tasks that are woken before the driver takes them.
+    fn wake_from_outside(&self, task: usize) {
+        let mut woken = self.woken.lock();
+        woken.push(task);
+        if woken.len() == 1 {
+            drop(woken);
             // Only a driver that has ended cannot be told.
             let _ = self.bell.wake();
         }

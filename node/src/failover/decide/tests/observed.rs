@@ -49,7 +49,7 @@ impl Observed {
                 'l' => (Vote::UpUnknown, Some("Access denied".to_owned())),
                 _ => (Vote::Suspect, None),
             };
-            let (facts, age_ms, confirmed) = (Some(self.facts()), self.number("age").unwrap(), self.flag("confirmed"));
+            let (facts, age_ms, confirmed) = (Some(self.facts().into()), self.number("age").unwrap(), self.flag("confirmed"));
             Observation { vote, facts, age_ms, round, confirmed, error, ..Observation::default() }
         };
         (1..).zip(self.settings["votes"].chars().take(observers).map(observation)).collect()
