@@ -34,7 +34,7 @@ use clap::Parser as _;
 use quorumsql_raft::error::StartError;
 use quorumsql_raft::membership::{self, ClientAuthority};
 
-use crate::cli::{AcceptServerArgs, Cli, ClientCertificateArgs, Command, ConfigArgs, InitArgs, JoinArgs, RunArgs, TokenVerb};
+use crate::cli::{AcceptServerArgs, Cli, CliCommand, ClientCertificateArgs, ConfigArgs, InitArgs, JoinArgs, RunArgs, TokenVerb};
 use crate::config::NodeConfig;
 
 #[cfg(feature = "jemalloc")]
@@ -51,24 +51,24 @@ fn main() -> ExitCode {
     }
 }
 
-fn answer(command: Command) -> anyhow::Result<()> {
+fn answer(command: CliCommand) -> anyhow::Result<()> {
     match command {
-        Command::Run(args) => run(&args),
-        Command::Demo(args) => process::control_runtime()?.block_on(demo::run(&args)),
-        Command::Init(args) => process::control_runtime()?.block_on(init(&args)),
-        Command::Join(args) => process::control_runtime()?.block_on(join(&args)),
-        Command::RaftRebuild(args) => process::control_runtime()?.block_on(raft_rebuild(&args)),
-        Command::Token(args) => match args.verb {
+        CliCommand::Run(args) => run(&args),
+        CliCommand::Demo(args) => process::control_runtime()?.block_on(demo::run(&args)),
+        CliCommand::Init(args) => process::control_runtime()?.block_on(init(&args)),
+        CliCommand::Join(args) => process::control_runtime()?.block_on(join(&args)),
+        CliCommand::RaftRebuild(args) => process::control_runtime()?.block_on(raft_rebuild(&args)),
+        CliCommand::Token(args) => match args.verb {
             TokenVerb::Create(args) => {
                 println!("{}", process::control_runtime()?.block_on(ctl::create_token(&args))?);
                 Ok(())
             }
         },
-        Command::AcceptServer(args) => accept_server(&args),
-        Command::ClientCertificate(args) => client_certificate(&args),
-        Command::Ctl(args) => process::control_runtime()?.block_on(ctl::ctl(&args)),
-        Command::CheckConfig(args) => check_config(&args),
-        Command::Version => {
+        CliCommand::AcceptServer(args) => accept_server(&args),
+        CliCommand::ClientCertificate(args) => client_certificate(&args),
+        CliCommand::Ctl(args) => process::control_runtime()?.block_on(ctl::ctl(&args)),
+        CliCommand::CheckConfig(args) => check_config(&args),
+        CliCommand::Version => {
             println!("quorumsql {}", env!("QUORUMSQL_BUILD"));
             Ok(())
         }

@@ -43,45 +43,14 @@ pub(crate) async fn run(config: NodeConfig) -> anyhow::Result<()> {
         let (life, telemetry, certificates) = (life.clone(), telemetry.clone(), certificates.clone());
         tokio::spawn(async move { signals.follow(&life, &telemetry, &certificates).await });
     }
-    let consensus = Consensus::start(raft_options(&config), Arc::new(RowValidator)).await?;
-    {
-        let (consensus, telemetry) = (consensus.clone(), telemetry.clone());
-        tokio::spawn(async move { leave(&consensus, &telemetry).await });
-    }
-    let identity = consensus.identity();
-    tracing::info!(
-        version = env!("QUORUMSQL_BUILD"), cluster = identity.cluster_id, node = identity.node_id, slot = identity.slot, name = identity.name,
-        data_dir = %config.node.data_dir.display(), "node starts"
-    );
-
-    let (runtime, initial) = Runtime::start(consensus.clone(), certificates.clone());
-    if let Some(weakness) = admin_password::weakness(&variable(&runtime, "admin-admin_credentials")) {
-        tracing::warn!("{weakness}");
-    }
-    let dataplane = DataPlane::start(DataPlaneOptions { threads: config.node.threads, slot: identity.slot }, initial)?;
-    dataplane.keep_known_servers(known_servers(&config)).context("the servers that this node knows")?;
-    dataplane.hide_users_with(certificates.secret()?);
-    kill::connect(&consensus, &dataplane);
+    let consensus = start_consensus(&config, &telemetry).await?;
+    let (runtime, dataplane) = start_dataplane(&config, &consensus, &certificates)?;
     let (monitor, observed) = Monitor::start(runtime.targets(), dataplane.start_prober()?);
     let mut tasks = JoinSet::new();
     let failover = Failover::start(consensus.clone(), runtime.clone(), monitor.clone(), dataplane.clone(), &mut tasks);
-    let operator =
-        Operator { consensus: consensus.clone(), runtime: runtime.clone(), dataplane: dataplane.clone(), failover: failover.clone() };
+    let operator = Operator { consensus: consensus.clone(), runtime: runtime.clone(), dataplane: dataplane.clone(), failover };
 
-    let http = std::net::TcpListener::bind(&config.listen.http).with_context(|| format!("listen.http = {}", config.listen.http))?;
-    let seen = http::Facts {
-        life: life.clone(),
-        consensus: consensus.clone(),
-        dataplane: dataplane.clone(),
-        runtime: runtime.clone(),
-        monitor: monitor.clone(),
-        failover,
-        decisions: Arc::default(),
-        open: config.listen.allow_insecure,
-    };
-    tasks.spawn(http::DecisionTotals::count(seen.decisions.clone(), operator.clone()));
-    http::spawn(http, seen)?;
-
+    serve_http(&config, &life, &operator, &monitor, &mut tasks)?;
     let variables = own_variables(&config);
     let facts = Arc::new(NodeFacts::new(
         runtime.clone(),
@@ -107,7 +76,50 @@ pub(crate) async fn run(config: NodeConfig) -> anyhow::Result<()> {
 
     let mut requests = life.shutdown_requests();
     requests.wait_for(|count| *count > 0).await?;
-    tokio::join!(consensus.stand_down(), shutdown::drain(&config.drain, &life, &dataplane));
+    stop(&config, &life, &consensus, dataplane, tasks).await?;
+    telemetry.finish();
+    Ok(())
+}
+
+async fn start_consensus(config: &NodeConfig, telemetry: &Arc<Telemetry>) -> anyhow::Result<Consensus> {
+    let consensus = Consensus::start(raft_options(config), Arc::new(RowValidator)).await?;
+    {
+        let (consensus, telemetry) = (consensus.clone(), telemetry.clone());
+        tokio::spawn(async move { leave(&consensus, &telemetry).await });
+    }
+    let identity = consensus.identity();
+    tracing::info!(
+        version = env!("QUORUMSQL_BUILD"), cluster = identity.cluster_id, node = identity.node_id, slot = identity.slot, name = identity.name,
+        data_dir = %config.node.data_dir.display(), "node starts"
+    );
+    Ok(consensus)
+}
+
+fn start_dataplane(
+    config: &NodeConfig,
+    consensus: &Consensus,
+    certificates: &Arc<Certificates>,
+) -> anyhow::Result<(Arc<Runtime>, DataPlane)> {
+    let (runtime, initial) = Runtime::start(consensus.clone(), certificates.clone());
+    if let Some(weakness) = admin_password::weakness(&variable(&runtime, "admin-admin_credentials")) {
+        tracing::warn!("{weakness}");
+    }
+    let dataplane = DataPlane::start(DataPlaneOptions { threads: config.node.threads, slot: consensus.identity().slot }, initial)?;
+    dataplane.keep_known_servers(known_servers(config)).context("the servers that this node knows")?;
+    dataplane.hide_users_with(certificates.secret()?);
+    kill::connect(consensus, &dataplane);
+    Ok((runtime, dataplane))
+}
+
+/// Hands leadership over and drains the sessions, then ends all parts.
+async fn stop(
+    config: &NodeConfig,
+    life: &Lifecycle,
+    consensus: &Consensus,
+    dataplane: DataPlane,
+    mut tasks: JoinSet<()>,
+) -> anyhow::Result<()> {
+    tokio::join!(consensus.stand_down(), shutdown::drain(&config.drain, life, &dataplane));
     life.enter(Stage::Stopping);
     tracing::info!("node stops");
     if tokio::time::timeout(Duration::from_secs(5), consensus.shutdown()).await.is_err() {
@@ -115,7 +127,6 @@ pub(crate) async fn run(config: NodeConfig) -> anyhow::Result<()> {
     }
     tasks.shutdown().await;
     tokio::task::spawn_blocking(move || dataplane.shutdown()).await?;
-    telemetry.finish();
     Ok(())
 }
 
@@ -174,6 +185,28 @@ fn own_variables(config: &NodeConfig) -> Vec<(String, String)> {
         ("admin-pgsql_ifaces", &config.listen.admin_pgsql),
     ];
     own.into_iter().map(|(name, value)| (name.to_owned(), value.clone())).collect()
+}
+
+fn serve_http(
+    config: &NodeConfig,
+    life: &Arc<Lifecycle>,
+    operator: &Operator,
+    monitor: &Monitor,
+    tasks: &mut JoinSet<()>,
+) -> anyhow::Result<()> {
+    let http = std::net::TcpListener::bind(&config.listen.http).with_context(|| format!("listen.http = {}", config.listen.http))?;
+    let seen = http::Facts {
+        life: life.clone(),
+        consensus: operator.consensus.clone(),
+        dataplane: operator.dataplane.clone(),
+        runtime: operator.runtime.clone(),
+        monitor: monitor.clone(),
+        failover: operator.failover.clone(),
+        decisions: Arc::default(),
+        open: config.listen.allow_insecure,
+    };
+    tasks.spawn(http::DecisionTotals::count(seen.decisions.clone(), operator.clone()));
+    http::spawn(http, seen)
 }
 
 async fn serve_grpc(

@@ -15,7 +15,7 @@ use crate::{
     ClusterStatus, Consensus, LogStoreKind, RaftOptions, Timings,
     command::{Channel, Committed, Op, Origin, Outcome, ReadLevel, Request, RequestId, TableRows, Validator},
     error::StartError,
-    membership::{Token, init, join},
+    membership::{JoinToken, init, join},
     network::{client::endpoint, metadata, tls::joining},
 };
 
@@ -270,7 +270,7 @@ async fn strangers_are_refused() {
     let peer = node.options.advertise.clone();
 
     // Without a client certificate only Join is open.
-    let token = Token::decode(&first.first_token).unwrap();
+    let token = JoinToken::decode(&first.first_token).unwrap();
     let verifier = joining(token.pins.clone(), &token.cluster_id);
     let channel = endpoint(&peer).unwrap().tls_config_with_verifier(ClientTlsConfig::new(), verifier).unwrap().connect_lazy();
     let mut client = pb::internal_client::InternalClient::new(channel);
@@ -282,7 +282,7 @@ async fn strangers_are_refused() {
 
     // A token lets one node in, and a guessed one nobody.
     let (second, third) = (Node::new("n2", LogStoreKind::Sled), Node::new("n3", LogStoreKind::Sled));
-    let guessed = Token { secret: [0; 32], ..token }.encode().unwrap();
+    let guessed = JoinToken { secret: [0; 32], ..token }.encode().unwrap();
     assert!(refusal(join(&second.options, &guessed, &peer, None).await).contains("unknown"));
     join(&second.options, &first.first_token, &peer, None).await.unwrap();
     assert!(refusal(join(&third.options, &first.first_token, &peer, None).await).contains("used"));

@@ -21,7 +21,7 @@ use crate::{
     divergence::Leave,
     error::StartError,
     identity::{Identity, Layout},
-    membership::Token,
+    membership::JoinToken,
     state_machine::NodeConfig,
     tables::Schema,
 };
@@ -288,7 +288,7 @@ impl Consensus {
     pub async fn create_join_token(&self, voter: bool, ttl: Duration, origin: Origin) -> Result<String, Rejection> {
         let failed = |what: String| Rejection::read_only(format!("join token: {what}"));
         let core = &self.inner.core;
-        let token = Token::new(&core.identity.cluster_id, core.voters_keys()).map_err(|e| failed(e.to_string()))?;
+        let token = JoinToken::new(&core.identity.cluster_id, core.voters_keys()).map_err(|e| failed(e.to_string()))?;
         let mut client = [0; 16];
         getrandom::fill(&mut client).map_err(|e| failed(e.to_string()))?;
         let expires = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default() + ttl;

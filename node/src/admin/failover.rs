@@ -7,7 +7,7 @@ use quorumsql_raft::command::{Channel, Origin};
 use super::error::handler_error;
 use super::parse::{FailoverCommand, Subject};
 use crate::failover::command::CommandError;
-use crate::operator::{Operator, PlanRow, Row};
+use crate::operator::{DisplayRow, Operator, PlanRow};
 use crate::sql_server::{Rows, SqlError, Value};
 
 /// The result set of `command` without rows.
@@ -39,7 +39,7 @@ pub(super) async fn carry_out(operator: &Operator, mut command: FailoverCommand,
     answer.map_err(sql_error)
 }
 
-fn rows<R: Row>(rows: impl IntoIterator<Item = R>) -> Rows {
+fn rows<R: DisplayRow>(rows: impl IntoIterator<Item = R>) -> Rows {
     Rows::text(R::COLUMNS, rows.into_iter().map(|row| row.cells().into_iter().map(Value::Text).collect()).collect())
 }
 

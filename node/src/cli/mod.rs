@@ -16,12 +16,12 @@ use crate::config::Span;
 pub(crate) struct Cli {
     /// What to do.
     #[command(subcommand)]
-    pub(crate) command: Command,
+    pub(crate) command: CliCommand,
 }
 
 /// One verb each.
 #[derive(Subcommand, Debug)]
-pub(crate) enum Command {
+pub(crate) enum CliCommand {
     /// Runs a node that was made by `init` or `join`.
     Run(RunArgs),
     /// Starts a whole cluster on this machine, in front of an embedded or real database.
@@ -326,13 +326,13 @@ mod tests {
     #[test]
     fn a_token_may_begin_with_a_hyphen() {
         let parsed = Cli::try_parse_from(["quorumsql", "join", "--token", "-Ab_c", "--peer", "127.0.0.1:6035"]).unwrap();
-        assert!(matches!(parsed.command, Command::Join(join) if join.token == "-Ab_c" && join.peer == "127.0.0.1:6035"));
+        assert!(matches!(parsed.command, CliCommand::Join(join) if join.token == "-Ab_c" && join.peer == "127.0.0.1:6035"));
     }
 
     #[test]
     fn demo_arguments_are_parsed_and_nonsense_is_refused() {
         let demo = |arguments: &[&str]| match Cli::try_parse_from(["quorumsql", "demo"].iter().chain(arguments)).map(|cli| cli.command) {
-            Ok(Command::Demo(demo)) => Ok(demo),
+            Ok(CliCommand::Demo(demo)) => Ok(demo),
             Ok(_) => unreachable!(),
             Err(error) => Err(error.to_string()),
         };

@@ -12,7 +12,7 @@ use super::{Connection, columns, connect, refused};
 use crate::cli::GrpcArgs;
 use crate::cli::failover::{ChangeArgs, ChangeVerb, FailoverArgs, FailoverVerb, ServerArgs};
 use crate::config::Span;
-use crate::operator::{Row, not_available};
+use crate::operator::{DisplayRow, not_available};
 
 /// Makes the call and prints its answer.
 pub(super) async fn run(connection: &GrpcArgs, args: &FailoverArgs) -> anyhow::Result<()> {
@@ -108,8 +108,8 @@ fn print(text: &str, warnings: &[String]) {
     warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
 }
 
-fn table<R: Row>(rows: &[R]) -> String {
-    columns(R::COLUMNS, rows.iter().map(Row::cells))
+fn table<R: DisplayRow>(rows: &[R]) -> String {
+    columns(R::COLUMNS, rows.iter().map(DisplayRow::cells))
 }
 
 fn status(domain: &DomainStatus) -> String {

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 /// Domains are named as they are displayed.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum Request {
+pub(crate) enum HolderRequest {
     Alerts(Vec<String>),
     Verdicts(Vec<String>),
     Evaluate(Vec<String>),

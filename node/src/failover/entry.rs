@@ -7,7 +7,7 @@ use quorumsql_proto::log::{self as pb, decision::Effect};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-use super::decide::{Candidate, Decision, Plan};
+use super::decide::{Decision, Plan, WriterCandidate};
 use super::view::DomainView;
 use crate::topology::{Assignment, DomainId};
 
@@ -129,7 +129,7 @@ fn server(address: &ServerAddress) -> pb::Server {
 
 /// What every observer saw of every member, and why each was or was not chosen. Servers whose role changes come first.
 fn evidence(view: &DomainView, plan: &Plan) -> Value {
-    let server = |candidate: &Candidate| {
+    let server = |candidate: &WriterCandidate| {
         let observers = view.survey.servers.get(&candidate.server).into_iter().flatten().map(
             |(node, seen)| json!({ "node": node, "vote": seen.vote, "age_ms": seen.age_ms, "facts": seen.facts, "error": seen.error }),
         );
@@ -143,7 +143,7 @@ fn evidence(view: &DomainView, plan: &Plan) -> Value {
             "observers": observers.collect::<Value>(),
         })
     };
-    let mut candidates: Vec<&Candidate> = plan.candidates.iter().collect();
+    let mut candidates: Vec<&WriterCandidate> = plan.candidates.iter().collect();
     candidates.sort_by_key(|candidate| view.state.roles.get(&candidate.server) == Some(&candidate.assignment));
     let policy = &view.domain.policy;
     json!({

@@ -19,7 +19,7 @@ pub(super) enum PeerCall {
     /// From the holder: a burst.
     Probe(Vec<ReportedServer>),
     /// To the holder.
-    Command(Box<command::Request>),
+    Command(Box<command::HolderRequest>),
 }
 
 /// The answer to a [`PeerCall`].

@@ -69,7 +69,7 @@ impl Failover {
     ///
     /// # Errors
     /// No holder answered; the rejection says whether the request may have been carried out.
-    pub(crate) async fn ask(&self, request: command::Request, timeout: Duration) -> Result<command::Reply, Rejection> {
+    pub(crate) async fn ask(&self, request: command::HolderRequest, timeout: Duration) -> Result<command::Reply, Rejection> {
         let (node, started, mut sent) = (&self.exchange.node, Instant::now(), false);
         let reason = loop {
             if let Some(reason) = node.consensus.status().read_only_reason {

@@ -85,7 +85,7 @@ impl Reporter {
         }
     }
 
-    fn on_news(&mut self, monitor::Report { server, changed }: monitor::Report) {
+    fn on_news(&mut self, monitor::ProbeNotice { server, changed }: monitor::ProbeNotice) {
         let news = self.news.entry(server).or_insert(News::Probed);
         if changed {
             *news = News::Changed;

@@ -8,7 +8,7 @@ use quorumsql_raft::failover::{DecisionResult, ProposalError, Receipt};
 use serde::{Deserialize, Serialize};
 use tokio::sync::OwnedMutexGuard;
 
-use super::decide::{Decision, Request};
+use super::decide::{Decision, RoleRequest};
 use super::entry::{Author, DomainChange, decision_id, entry, ms};
 use super::holder::{HeldDomain, Holder, ProposalProgress};
 use super::local::PATIENCE;
@@ -95,8 +95,8 @@ impl DecisionTurn<'_> {
 
     /// Carries out an operator's request for other roles: in one entry, or by closing the writer, waiting for all nodes, and opening
     /// the new one. The request is checked again before each step.
-    pub(crate) async fn carry_out(mut self, request: &Request, author: &Author) -> Result<CommittedDecision, CommitError> {
-        let opens = matches!(request, Request::Promote { .. } | Request::Switchover { .. });
+    pub(crate) async fn carry_out(mut self, request: &RoleRequest, author: &Author) -> Result<CommittedDecision, CommitError> {
+        let opens = matches!(request, RoleRequest::Promote { .. } | RoleRequest::Switchover { .. });
         loop {
             let plan = self.view.request(request).map_err(|refusal| CommitError::Refused(refusal.to_string()))?;
             let decision = plan.decision.clone().ok_or_else(|| CommitError::Refused(plan.summary.clone()))?;

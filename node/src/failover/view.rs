@@ -2,7 +2,7 @@
 
 use quorumsql_raft::failover::DomainRecord;
 
-use super::decide::{self, Alert, Plan, Refusal, Request, RoundMemory};
+use super::decide::{self, Alert, Plan, Refusal, RoleRequest, RoundMemory};
 use super::verdict::Survey;
 use crate::topology::{Domain, DomainState};
 
@@ -22,7 +22,7 @@ pub(crate) struct DomainView {
 
 impl DomainView {
     /// The plan for an operator's request.
-    pub(crate) fn request(&self, request: &Request) -> Result<Plan, Refusal> {
+    pub(crate) fn request(&self, request: &RoleRequest) -> Result<Plan, Refusal> {
         decide::request(&self.domain, &self.state, &self.survey, &self.memory, request)
     }
 }

@@ -16,7 +16,7 @@ use tonic::{Code, Request, Response, Status};
 use super::credentials::{Credentials, Right};
 use super::details::{refused, with_reason};
 use crate::failover::command::CommandError;
-use crate::operator::{Command, Operator, Selector, Verb};
+use crate::operator::{Operator, OperatorCommand, Selector, Verb};
 
 /// How long a call waits for the leader to confirm that this node is up to date.
 const CONFIRM_TIME: Duration = Duration::from_secs(2);
@@ -38,7 +38,7 @@ impl FailoverService {
         let actor = self.credentials.check(&request, Right::Change)?;
         let client_addr = request.remote_addr().map(|address| address.ip().to_canonical().to_string()).unwrap_or_default();
         let origin = Origin { actor, channel: Channel::Grpc, node: self.consensus.identity().node_id, client_addr };
-        let command = Command::new(verb, request.into_inner())?;
+        let command = OperatorCommand::new(verb, request.into_inner())?;
         let warnings = self.barrier().await?;
         Ok(Response::new(PlanList { plans: self.operator.change(&command, origin).await?, warnings }))
     }

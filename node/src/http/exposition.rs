@@ -11,7 +11,7 @@ pub(super) struct Exposition {
 
 /// What a family counts.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Kind {
+pub(super) enum MetricKind {
     /// Only grows; its name ends in `_total`.
     Counter,
     /// Goes up and down.
@@ -28,18 +28,18 @@ pub(super) struct Family<'a> {
 
 impl Exposition {
     /// Begins a family.
-    pub(super) fn family(&mut self, name: &'static str, kind: Kind, help: &str) -> Family<'_> {
+    pub(super) fn family(&mut self, name: &'static str, kind: MetricKind, help: &str) -> Family<'_> {
         let kind = match kind {
-            Kind::Counter => "counter",
-            Kind::Gauge => "gauge",
-            Kind::Summary => "summary",
+            MetricKind::Counter => "counter",
+            MetricKind::Gauge => "gauge",
+            MetricKind::Summary => "summary",
         };
         self.push(format_args!("# HELP {name} {help}\n# TYPE {name} {kind}\n"));
         Family { text: &mut self.text, name }
     }
 
     /// A family of one sample without labels.
-    pub(super) fn single(&mut self, name: &'static str, kind: Kind, help: &str, value: impl Display) {
+    pub(super) fn single(&mut self, name: &'static str, kind: MetricKind, help: &str, value: impl Display) {
         self.family(name, kind, help).sample(&[], value);
     }
 
@@ -95,8 +95,8 @@ mod tests {
     #[test]
     fn labels_are_escaped() {
         let mut exposition = Exposition::default();
-        exposition.single("up", Kind::Gauge, "whether it runs", 1);
-        exposition.family("rows_total", Kind::Counter, "rows").sample(&[("a", "x\"y\\z\n"), ("b", "c")], 2);
+        exposition.single("up", MetricKind::Gauge, "whether it runs", 1);
+        exposition.family("rows_total", MetricKind::Counter, "rows").sample(&[("a", "x\"y\\z\n"), ("b", "c")], 2);
         assert_eq!(
             exposition.finish(),
             "# HELP up whether it runs\n# TYPE up gauge\nup 1\n# HELP rows_total rows\n# TYPE rows_total counter\nrows_total{a=\"x\\\"y\\\\z\\n\",b=\"c\"} 2\n"

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use quorumsql_proto::admin::Decision;
 
 use super::Facts;
-use super::exposition::{Exposition, Kind};
+use super::exposition::{Exposition, MetricKind};
 use crate::failover::reply::alerts;
 use crate::operator::{Operator, Selector};
 use crate::topology::{DomainId, Phase};
@@ -58,7 +58,8 @@ pub(super) fn render(out: &mut Exposition, facts: &Facts) {
 }
 
 fn decisions(out: &mut Exposition, totals: &DecisionTotals, (commits, commit_time): (u64, Duration)) {
-    let mut counts = out.family("quorumsql_failover_decisions_total", Kind::Counter, "Decisions of the cluster that this node has applied");
+    let mut counts =
+        out.family("quorumsql_failover_decisions_total", MetricKind::Counter, "Decisions of the cluster that this node has applied");
     for ([action, reason, result], count) in &totals.counts {
         counts.sample(&[("action", action), ("reason", reason), ("result", result)], count);
     }
@@ -67,7 +68,7 @@ fn decisions(out: &mut Exposition, totals: &DecisionTotals, (commits, commit_tim
         ("quorumsql_failover_fence_wait_seconds", "Wait of such a change for route leases", totals.writer_changes, totals.fence_wait),
         ("quorumsql_failover_commit_seconds", "Commits of decisions by this node", commits, commit_time),
     ] {
-        out.family(name, Kind::Summary, help).summary(&[], count, time);
+        out.family(name, MetricKind::Summary, help).summary(&[], count, time);
     }
 }
 
@@ -75,21 +76,22 @@ fn domains(out: &mut Exposition, facts: &Facts) {
     let (effective, holder) = (facts.runtime.effective(), facts.failover.holder());
     let domains = effective.committed.domains.iter();
     let records: Vec<_> = domains.clone().filter_map(|domain| Some((label(domain.id), effective.states.record(domain.id)?))).collect();
-    let mut holds = out.family("quorumsql_failover_lock_holder", Kind::Gauge, "1 on the node that decides");
+    let mut holds = out.family("quorumsql_failover_lock_holder", MetricKind::Gauge, "1 on the node that decides");
     for (domain, _) in &records {
         holds.sample(&[("domain", domain)], u8::from(holder.is_some()));
     }
-    let mut tokens = out.family("quorumsql_failover_token", Kind::Gauge, "Fencing token of the lock");
+    let mut tokens = out.family("quorumsql_failover_token", MetricKind::Gauge, "Fencing token of the lock");
     for (domain, record) in &records {
         tokens.sample(&[("domain", domain)], record.lock.map_or(0, |lock| lock.token));
     }
-    let mut phases = out.family("quorumsql_failover_phase", Kind::Gauge, "1 for the phase that a domain is in; open = it has a writer");
+    let mut phases =
+        out.family("quorumsql_failover_phase", MetricKind::Gauge, "1 for the phase that a domain is in; open = it has a writer");
     for (domain, record) in &records {
         for phase in [Phase::Open, Phase::Closed, Phase::Moving].map(Phase::as_str) {
             phases.sample(&[("domain", domain), ("phase", phase)], u8::from(record.phase == phase));
         }
     }
-    let mut raised = out.family("quorumsql_failover_alerts", Kind::Gauge, "Alerts of SHOW FAILOVER STATUS, on the holder only");
+    let mut raised = out.family("quorumsql_failover_alerts", MetricKind::Gauge, "Alerts of SHOW FAILOVER STATUS, on the holder only");
     for view in domains.filter_map(|domain| holder.as_ref()?.view(domain.id)) {
         let mut names: Vec<_> = alerts(&view).into_iter().map(|alert| alert.name).collect();
         names.sort();
@@ -101,11 +103,11 @@ fn domains(out: &mut Exposition, facts: &Facts) {
 
 fn leases(out: &mut Exposition, facts: &Facts) {
     let leases = remaining_leases(facts);
-    let mut remaining = out.family("quorumsql_route_lease_remaining_seconds", Kind::Gauge, "Route lease of a domain that fences");
+    let mut remaining = out.family("quorumsql_route_lease_remaining_seconds", MetricKind::Gauge, "Route lease of a domain that fences");
     for (domain, left) in &leases {
         remaining.sample(&[("domain", &label(*domain))], left.as_secs_f64());
     }
-    let mut fenced = out.family("quorumsql_route_fenced", Kind::Gauge, "1 while this node refuses writes for lack of a route lease");
+    let mut fenced = out.family("quorumsql_route_fenced", MetricKind::Gauge, "1 while this node refuses writes for lack of a route lease");
     for domain in facts.runtime.effective().committed.domains.iter() {
         fenced.sample(&[("domain", &label(domain.id))], u8::from(leases.get(&domain.id).is_some_and(Duration::is_zero)));
     }

@@ -25,7 +25,7 @@ const SEARCH_TIME: Duration = Duration::from_secs(60);
 
 /// The holder should get this node's observation of a server now.
 #[derive(Clone, Debug)]
-pub(crate) struct Report {
+pub(crate) struct ProbeNotice {
     pub(crate) server: ServerId,
     /// Vote or facts differ from those before: the other nodes should look, too.
     pub(crate) changed: bool,
@@ -44,7 +44,7 @@ pub(super) struct FollowUp {
 
 pub(super) struct Board {
     state: Mutex<State>,
-    reports: broadcast::Sender<Report>,
+    reports: broadcast::Sender<ProbeNotice>,
     /// `State::publish_at` has become earlier.
     publication: Notify,
 }
@@ -127,7 +127,7 @@ impl Board {
         let is_news = change == ObservedChange::Opinion;
         if is_role && (is_news || matches!(cause, Cause::Request | Cause::Recheck)) {
             // There may be no receiver.
-            let _ = self.reports.send(Report { server: target.server.clone(), changed: is_news && old_vote.is_some() });
+            let _ = self.reports.send(ProbeNotice { server: target.server.clone(), changed: is_news && old_vote.is_some() });
         }
         let recheck = match sign {
             _ if is_role => vote == Vote::Suspect || is_news && cause != Cause::Recheck && !vote.is_down(),
@@ -182,7 +182,7 @@ impl Board {
         state.observation(state.servers.get(server)?, Instant::now())
     }
 
-    pub(super) fn reports(&self) -> broadcast::Receiver<Report> {
+    pub(super) fn reports(&self) -> broadcast::Receiver<ProbeNotice> {
         self.reports.subscribe()
     }
 

@@ -40,7 +40,7 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, watch};
 
 use self::board::Board;
-pub(crate) use self::board::Report;
+pub(crate) use self::board::ProbeNotice;
 use self::connection::MonitorConnection;
 use self::phase::Phase;
 use self::rounds::Rounds;
@@ -89,7 +89,7 @@ impl Monitor {
     }
 
     /// Names the servers whose observations the holder needs at once.
-    pub(crate) fn reports(&self) -> broadcast::Receiver<Report> {
+    pub(crate) fn reports(&self) -> broadcast::Receiver<ProbeNotice> {
         self.board.reports()
     }
 

@@ -33,7 +33,7 @@ words! {
 
 /// A command whose arguments fit its verb.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Command {
+pub(crate) struct OperatorCommand {
     pub(crate) selector: Selector,
     /// Selects the domain of this decision.
     pub(super) decision_id: Option<String>,
@@ -51,7 +51,7 @@ pub(super) enum Effect {
     SavePlacement,
 }
 
-impl Command {
+impl OperatorCommand {
     /// # Errors
     /// The argument that is missing, wrong, or not one of this verb.
     pub(crate) fn new(verb: Verb, mut arguments: ChangeRequest) -> Result<Self, CommandError> {

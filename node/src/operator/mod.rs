@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! admin SQL ───┐                          ┌─► this node's tables: status, locks, history
-//!              ├─► Command ─► Operator ───┤
+//!              ├─► command ─► Operator ───┤
 //! ctl ─► gRPC ─┘   Selector               └─► the holder (failover::reply): alerts, verdicts, plans, changes
 //! ```
 //! Answers are the messages of `admin.proto`. The faces check rights, and wait for a read barrier before they call.
@@ -25,12 +25,12 @@ use quorumsql_raft::tables::needs_upgrade;
 use rusqlite::Connection;
 
 use self::command::Effect;
-pub(crate) use self::command::{Command, Verb, not_available};
-pub(crate) use self::rows::{PlanRow, Row};
+pub(crate) use self::command::{OperatorCommand, Verb, not_available};
+pub(crate) use self::rows::{DisplayRow, PlanRow};
 pub(crate) use self::selector::Selector;
 use self::selector::{listed, with_server};
 use crate::failover::Failover;
-use crate::failover::command::{ChangeOrder, CommandError, Outcome, Request};
+use crate::failover::command::{ChangeOrder, CommandError, HolderRequest, Outcome};
 use crate::failover::reply::committed_plan;
 use crate::runtime::{Effective, Runtime};
 use crate::topology::Domain;
@@ -53,7 +53,7 @@ impl Operator {
     /// What the nodes see of each server.
     pub(crate) async fn verdicts(&self, selector: Selector) -> Result<Vec<ServerVerdict>, CommandError> {
         let effective = self.current().await?;
-        match self.question(Request::Verdicts, &selector.select(&effective.committed.domains)?).await? {
+        match self.question(HolderRequest::Verdicts, &selector.select(&effective.committed.domains)?).await? {
             Outcome::Verdicts(verdicts) => Ok(verdicts),
             _ => Err(unexpected_answer()),
         }
@@ -62,14 +62,14 @@ impl Operator {
     /// What the holder would decide now.
     pub(crate) async fn evaluate(&self, selector: Selector) -> Result<Vec<Plan>, CommandError> {
         let effective = self.current().await?;
-        match self.question(Request::Evaluate, &selector.select(&effective.committed.domains)?).await? {
+        match self.question(HolderRequest::Evaluate, &selector.select(&effective.committed.domains)?).await? {
             Outcome::Plans(plans) => Ok(plans),
             _ => Err(unexpected_answer()),
         }
     }
 
     /// Carries out `command` in one domain after the other, and stops at the first error.
-    pub(crate) async fn change(&self, command: &Command, origin: Origin) -> Result<Vec<Plan>, CommandError> {
+    pub(crate) async fn change(&self, command: &OperatorCommand, origin: Origin) -> Result<Vec<Plan>, CommandError> {
         let effective = self.current().await?;
         let domains = self.concerned(command, &effective).await?;
         let Effect::Decision(action) = &command.effect else {
@@ -91,7 +91,7 @@ impl Operator {
     }
 
     /// The domains that `command` changes: at least one.
-    async fn concerned<'a>(&self, command: &Command, effective: &'a Effective) -> Result<Vec<&'a Domain>, CommandError> {
+    async fn concerned<'a>(&self, command: &OperatorCommand, effective: &'a Effective) -> Result<Vec<&'a Domain>, CommandError> {
         let mut selector = command.selector;
         if let Some(id) = &command.decision_id {
             let found = self.history(selector, 1, Some(id.clone())).await?.pop();
@@ -111,7 +111,7 @@ impl Operator {
     }
 
     async fn order(&self, domain: &Domain, order: &ChangeOrder) -> Result<Plan, CommandError> {
-        let request = Request::Change(domain.id.to_string(), order.clone());
+        let request = HolderRequest::Change(domain.id.to_string(), order.clone());
         match self.failover.ask(request, CHANGE_TIME + domain.policy.route_lease).await.map_err(rejected)?? {
             Outcome::Plans(mut plans) => plans.pop().ok_or_else(unexpected_answer),
             Outcome::Committed(id) => {
@@ -122,7 +122,7 @@ impl Operator {
         }
     }
 
-    async fn question(&self, about: fn(Vec<String>) -> Request, domains: &[&Domain]) -> Result<Outcome, CommandError> {
+    async fn question(&self, about: fn(Vec<String>) -> HolderRequest, domains: &[&Domain]) -> Result<Outcome, CommandError> {
         const NO_HOLDER: &str = "no leader answers this node: it keeps the roles that it knows, and cannot show verdicts or the cluster's \
                                  alerts. See stats_cluster_nodes, and monitor.* for its own probes";
         let request = about(domains.iter().map(|domain| domain.id.to_string()).collect());

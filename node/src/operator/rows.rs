@@ -3,17 +3,17 @@
 use quorumsql_proto::admin::{Decision, DomainLock, DomainStatus, Plan, ServerPlan, ServerVerdict};
 
 /// Something that is shown as one row.
-pub(crate) trait Row {
+pub(crate) trait DisplayRow {
     const COLUMNS: &[&str];
 
     /// One for each column.
     fn cells(&self) -> Vec<String>;
 }
 
-/// Implements [`Row`] from one list of columns and their values.
+/// Implements [`DisplayRow`] from one list of columns and their values.
 macro_rules! row {
     ($type:ty, |$row:pat_param| { $($column:ident: $value:expr,)+ }) => {
-        impl Row for $type {
+        impl DisplayRow for $type {
             const COLUMNS: &'static [&'static str] = &[$(stringify!($column)),+];
 
             fn cells(&self) -> Vec<String> {

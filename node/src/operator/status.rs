@@ -4,7 +4,7 @@ use quorumsql_proto::admin::{Alert, DomainLock, DomainStatus};
 use rusqlite::{OptionalExtension as _, Row};
 
 use super::{Operator, Selector, number, servers};
-use crate::failover::command::{CommandError, Outcome, Request};
+use crate::failover::command::{CommandError, HolderRequest, Outcome};
 use crate::topology::{Domain, DomainKind, MinorityPolicy};
 
 impl Operator {
@@ -12,7 +12,7 @@ impl Operator {
     pub(crate) async fn status(&self, selector: Selector) -> Result<Vec<DomainStatus>, CommandError> {
         let effective = self.current().await?;
         let domains = selector.select(&effective.committed.domains)?;
-        let alerts = match self.question(Request::Alerts, &domains).await {
+        let alerts = match self.question(HolderRequest::Alerts, &domains).await {
             Ok(Outcome::Alerts(alerts)) => alerts,
             Ok(_) => return Err(super::unexpected_answer()),
             Err(error) => vec![vec![Alert { name: "no_holder".into(), message: error.to_string() }]; domains.len()],

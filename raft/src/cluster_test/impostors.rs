@@ -127,7 +127,7 @@ async fn a_removed_voter_that_signs_its_own_certificates_controls_nothing() {
 async fn a_join_that_is_repeated_with_another_key_gets_nothing() {
     let nodes = cluster(1, LogStoreKind::Sqlite).await;
     let token = nodes[0].on().create_join_token(true, Duration::from_secs(60), origin()).await.unwrap();
-    let secret = Token::decode(&token).unwrap().secret.to_vec();
+    let secret = JoinToken::decode(&token).unwrap().secret.to_vec();
     let (first, other) = (KeyRequest::new().unwrap(), KeyRequest::new().unwrap());
     let request = |key: &KeyRequest| pb::JoinRequest {
         secret: secret.clone().into(),
@@ -139,7 +139,7 @@ async fn a_join_that_is_repeated_with_another_key_gets_nothing() {
         feature_level: newest_level(),
         ..Default::default()
     };
-    let joining = joining(Token::decode(&token).unwrap().pins, &nodes[0].on().identity().cluster_id);
+    let joining = joining(JoinToken::decode(&token).unwrap().pins, &nodes[0].on().identity().cluster_id);
     let channel = endpoint(&nodes[0].options.advertise).unwrap().tls_config_with_verifier(ClientTlsConfig::new(), joining).unwrap();
     let mut client = InternalClient::new(channel.connect_lazy());
     let given = client.join(request(&first)).await.unwrap().into_inner();

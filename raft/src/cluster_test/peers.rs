@@ -155,7 +155,7 @@ async fn only_certificates_of_members_speak_and_each_refusal_is_in_the_log() {
 async fn tokens(node: &Node, token: &str, log: &Log) {
     let peer = &node.options.advertise;
     let (second, third) = (Node::new("n2", LogStoreKind::Sqlite), Node::new("n3", LogStoreKind::Sqlite));
-    let guessed = Token { secret: [0; 32], ..Token::decode(token).unwrap() }.encode().unwrap();
+    let guessed = JoinToken { secret: [0; 32], ..JoinToken::decode(token).unwrap() }.encode().unwrap();
     let expired = node.on().create_join_token(true, Duration::from_millis(1), origin()).await.unwrap();
     join(&second.options, token, peer, None).await.unwrap();
     for (token, reason) in

@@ -39,7 +39,7 @@ pub(crate) use self::backend::Scanned;
 use self::{
     backend::damaged,
     tail::LogTail,
-    writer::{Command, Writer},
+    writer::{Writer, WriterCommand},
 };
 pub(crate) use self::{
     backend::{Backend, BackendReader, MetaKey},
@@ -167,7 +167,7 @@ impl LogStore {
 
     /// Waits until everything is durable and ends the writer.
     pub(crate) async fn close(&self) -> io::Result<()> {
-        self.writer.call(|done| Command::Close { done }).await
+        self.writer.call(|done| WriterCommand::Close { done }).await
     }
 }
 
@@ -185,7 +185,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         let value = convert::vote_to(vote).encode_to_vec();
-        self.writer.call(|done| Command::Meta { key: MetaKey::Vote, value, done }).await?;
+        self.writer.call(|done| WriterCommand::Meta { key: MetaKey::Vote, value, done }).await?;
         self.shared.state.lock().vote = Some(*vote);
         Ok(())
     }
@@ -193,7 +193,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         let Some(committed) = committed else { return Ok(()) };
         self.shared.state.lock().committed = Some(committed);
-        self.writer.send(Command::Committed { value: convert::log_id_to(&committed).encode_to_vec() }).await
+        self.writer.send(WriterCommand::Committed { value: convert::log_id_to(&committed).encode_to_vec() }).await
     }
 
     /// Never beyond what the log holds (R3): the mark is not flushed with the entries that it names.
@@ -227,19 +227,19 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             let flushed_below = self.shared.progress.borrow().flushed_below;
             state.evict(flushed_below);
         }
-        self.writer.send(Command::Append { entries: rows, last, callback, room }).await
+        self.writer.send(WriterCommand::Append { entries: rows, last, callback, room }).await
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
         let after = last_log_id.map(|id| id.index);
         self.shared.state.lock().truncate(last_log_id);
-        self.writer.call(|done| Command::Truncate { after, done }).await
+        self.writer.call(|done| WriterCommand::Truncate { after, done }).await
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
         let mark = convert::log_id_to(&log_id).encode_to_vec();
         self.shared.state.lock().purge(log_id);
-        self.writer.call(|done| Command::Purge { mark, index: log_id.index, done }).await
+        self.writer.call(|done| WriterCommand::Purge { mark, index: log_id.index, done }).await
     }
 }
 

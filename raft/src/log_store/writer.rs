@@ -22,7 +22,7 @@ pub(crate) type Done = oneshot::Sender<io::Result<()>>;
 /// A share of the bytes that may wait.
 pub(crate) type Room = OwnedSemaphorePermit;
 
-pub(crate) enum Command {
+pub(crate) enum WriterCommand {
     Append {
         entries: Vec<(u64, Bytes)>,
         last: u64,
@@ -67,7 +67,7 @@ pub(crate) struct Progress {
 /// The sending end of the writer's queue.
 #[derive(Clone)]
 pub(crate) struct Writer {
-    queue: mpsc::Sender<Command>,
+    queue: mpsc::Sender<WriterCommand>,
     room: Arc<Semaphore>,
     progress: watch::Receiver<Progress>,
     busy: Arc<Busy>,
@@ -89,12 +89,12 @@ impl Writer {
         self.room.clone().acquire_many_owned(share).await.map_err(io::Error::other)
     }
 
-    pub(crate) async fn send(&self, command: Command) -> io::Result<()> {
+    pub(crate) async fn send(&self, command: WriterCommand) -> io::Result<()> {
         self.queue.send(command).await.map_err(|_| io::Error::other("the log writer has stopped"))
     }
 
     /// Sends what `command` makes and waits until it is durable.
-    pub(crate) async fn call(&self, command: impl FnOnce(Done) -> Command) -> io::Result<()> {
+    pub(crate) async fn call(&self, command: impl FnOnce(Done) -> WriterCommand) -> io::Result<()> {
         let (done, answer) = oneshot::channel();
         self.send(command(done)).await?;
         answer.await.map_err(|_| io::Error::other("the log writer has stopped"))?
@@ -113,7 +113,7 @@ impl Writer {
 /// The receiving end: the only one that writes.
 pub(crate) struct WriterLoop {
     backend: Box<dyn Backend>,
-    pub(crate) commands: mpsc::Receiver<Command>,
+    pub(crate) commands: mpsc::Receiver<WriterCommand>,
     progress: watch::Sender<Progress>,
     busy: Arc<Busy>,
 }
@@ -147,26 +147,26 @@ impl WriterLoop {
         }
     }
 
-    fn write(&mut self, batch: &[Command]) -> io::Result<()> {
+    fn write(&mut self, batch: &[WriterCommand]) -> io::Result<()> {
         let _span = tracing::info_span!("raft.append", raft.commands = batch.len()).entered();
         let purge = self.stage(batch)?;
         self.sync(purge)
     }
 
     /// Hands a batch to the backend, in order; returns up to where it purges.
-    pub(crate) fn stage(&mut self, batch: &[Command]) -> io::Result<Option<u64>> {
+    pub(crate) fn stage(&mut self, batch: &[WriterCommand]) -> io::Result<Option<u64>> {
         let mut purge = None;
         for command in batch {
             match command {
-                Command::Append { entries, .. } => self.backend.append(entries)?,
-                Command::Truncate { after, .. } => self.backend.truncate_after(*after)?,
-                Command::Purge { mark, index, .. } => {
+                WriterCommand::Append { entries, .. } => self.backend.append(entries)?,
+                WriterCommand::Truncate { after, .. } => self.backend.truncate_after(*after)?,
+                WriterCommand::Purge { mark, index, .. } => {
                     self.backend.put_meta(MetaKey::Purged, mark)?;
                     purge = purge.max(Some(*index));
                 }
-                Command::Meta { key, value, .. } => self.backend.put_meta(*key, value)?,
-                Command::Committed { value } => self.backend.put_meta(MetaKey::Committed, value)?,
-                Command::Close { .. } => {}
+                WriterCommand::Meta { key, value, .. } => self.backend.put_meta(*key, value)?,
+                WriterCommand::Committed { value } => self.backend.put_meta(MetaKey::Committed, value)?,
+                WriterCommand::Close { .. } => {}
             }
         }
         Ok(purge)
@@ -186,7 +186,7 @@ impl WriterLoop {
     }
 
     /// Answers every command; `true` = closed.
-    pub(crate) fn answer(&self, batch: Vec<Command>, result: &io::Result<()>) -> bool {
+    pub(crate) fn answer(&self, batch: Vec<WriterCommand>, result: &io::Result<()>) -> bool {
         let copy = || match result {
             Ok(()) => Ok(()),
             Err(e) => Err(io::Error::new(e.kind(), e.to_string())),
@@ -197,13 +197,15 @@ impl WriterLoop {
         let mut closed = false;
         for command in batch {
             match command {
-                Command::Append { callback, room, .. } => {
+                WriterCommand::Append { callback, room, .. } => {
                     drop(room);
                     callback.io_completed(copy());
                 }
-                Command::Truncate { done, .. } | Command::Purge { done, .. } | Command::Meta { done, .. } => drop(done.send(copy())),
-                Command::Committed { .. } => {}
-                Command::Close { done } => {
+                WriterCommand::Truncate { done, .. } | WriterCommand::Purge { done, .. } | WriterCommand::Meta { done, .. } => {
+                    drop(done.send(copy()))
+                }
+                WriterCommand::Committed { .. } => {}
+                WriterCommand::Close { done } => {
                     closed = true;
                     drop(done.send(copy()));
                 }
@@ -214,12 +216,12 @@ impl WriterLoop {
 }
 
 /// The durable end of the log after a batch.
-fn flushed_below(before: u64, batch: &[Command]) -> u64 {
+fn flushed_below(before: u64, batch: &[WriterCommand]) -> u64 {
     batch.iter().fold(before, |below, command| match command {
-        Command::Append { last, .. } => below.max(last + 1),
-        Command::Truncate { after, .. } => below.min(after.map_or(0, |after| after + 1)),
-        Command::Purge { index, .. } => below.max(index + 1),
-        Command::Meta { .. } | Command::Committed { .. } | Command::Close { .. } => below,
+        WriterCommand::Append { last, .. } => below.max(last + 1),
+        WriterCommand::Truncate { after, .. } => below.min(after.map_or(0, |after| after + 1)),
+        WriterCommand::Purge { index, .. } => below.max(index + 1),
+        WriterCommand::Meta { .. } | WriterCommand::Committed { .. } | WriterCommand::Close { .. } => below,
     })
 }
 
@@ -279,7 +281,7 @@ mod tests {
         let disk = Failing::default();
         let (writer, writes) = Writer::new(Box::new(disk.clone()), 5);
         writes.spawn().unwrap();
-        let vote = |done| Command::Meta { key: MetaKey::Vote, value: vec![1], done };
+        let vote = |done| WriterCommand::Meta { key: MetaKey::Vote, value: vec![1], done };
         writer.call(vote).await.unwrap();
         disk.broken.store(true, Ordering::SeqCst);
         assert!(writer.call(vote).await.is_err());
@@ -293,10 +295,10 @@ mod tests {
     fn the_durable_end_follows_appends_truncations_and_purges() {
         let done = || oneshot::channel().0;
         let room = || Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
-        let append = |last| Command::Append { entries: Vec::new(), last, callback: IOFlushed::noop(), room: room() };
+        let append = |last| WriterCommand::Append { entries: Vec::new(), last, callback: IOFlushed::noop(), room: room() };
         assert_eq!(flushed_below(0, &[append(9)]), 10);
-        assert_eq!(flushed_below(10, &[Command::Truncate { after: Some(3), done: done() }, append(4)]), 5);
-        assert_eq!(flushed_below(10, &[Command::Truncate { after: None, done: done() }]), 0);
-        assert_eq!(flushed_below(10, &[Command::Purge { mark: Vec::new(), index: 99, done: done() }]), 100);
+        assert_eq!(flushed_below(10, &[WriterCommand::Truncate { after: Some(3), done: done() }, append(4)]), 5);
+        assert_eq!(flushed_below(10, &[WriterCommand::Truncate { after: None, done: done() }]), 0);
+        assert_eq!(flushed_below(10, &[WriterCommand::Purge { mark: Vec::new(), index: 99, done: done() }]), 100);
     }
 }

@@ -12,7 +12,7 @@ use quorumsql_proto::{
 };
 use tonic::{Code, transport::ClientTlsConfig};
 
-use super::{Token, admit::now_ms, introductions::Introductions};
+use super::{JoinToken, admit::now_ms, introductions::Introductions};
 use crate::{
     command::{Channel, Origin, RequestId, TableRows, Validator, Value},
     core::{Core, Peering, create_log, left},
@@ -92,7 +92,7 @@ pub async fn init(options: &RaftOptions, seed: Vec<SeedRow>) -> Result<InitRepor
 /// When the directory is not empty, the token is refused, `replaces` is no member, or nobody answers.
 pub async fn join(options: &RaftOptions, token: &str, peer: &str, replaces: Option<u64>) -> Result<JoinReport, StartError> {
     refuse_formed(options)?;
-    let token = Token::decode(token).ok_or_else(|| StartError::Join("this is no join token".into()))?;
+    let token = JoinToken::decode(token).ok_or_else(|| StartError::Join("this is no join token".into()))?;
     let (options, peer) = (options.clone(), peer.to_owned());
     on_own_runtime(async move { enter(options, token, peer, replaces).await }).await
 }
@@ -118,7 +118,7 @@ async fn found(options: RaftOptions, seed: Vec<SeedRow>) -> Result<InitReport, S
     certify(&identity, &options)?.write(&layout).map_err(storage)?;
 
     let core = Core::start(options.clone(), identity.clone(), Arc::new(NoRules), Peering::Alone).await?;
-    let token = Token::new(&identity.cluster_id, [core.key()]).map_err(|e| StartError::Storage(e.to_string()))?;
+    let token = JoinToken::new(&identity.cluster_id, [core.key()]).map_err(|e| StartError::Storage(e.to_string()))?;
     let formed = form(&core, &options, &seed, &token).await;
     core.shutdown().await;
     formed?;
@@ -144,7 +144,7 @@ fn certify(identity: &Identity, options: &RaftOptions) -> Result<Bundle, StartEr
 }
 
 /// Elects the only node and proposes the cluster's first entries.
-async fn form(core: &Core, options: &RaftOptions, seed: &[SeedRow], token: &Token) -> Result<(), StartError> {
+async fn form(core: &Core, options: &RaftOptions, seed: &[SeedRow], token: &JoinToken) -> Result<(), StartError> {
     let failed = |e: &dyn std::fmt::Display| StartError::Consensus(e.to_string());
     let deadline = Instant::now() + INIT_TIMEOUT;
     let member = Member { raft_addr: options.advertise.clone(), name: options.name.clone() };
@@ -256,7 +256,7 @@ fn value_to(value: &Value) -> log_pb::Value {
     log_pb::Value { kind }
 }
 
-async fn enter(options: RaftOptions, token: Token, peer: String, replaces: Option<u64>) -> Result<JoinReport, StartError> {
+async fn enter(options: RaftOptions, token: JoinToken, peer: String, replaces: Option<u64>) -> Result<JoinReport, StartError> {
     let layout = Layout::new(&options.data_dir);
     let (peer_key, server_key) = (KeyRequest::new().map_err(certificate)?, KeyRequest::new().map_err(certificate)?);
     let incarnation = new_uuid().map_err(storage)?;
@@ -300,7 +300,7 @@ async fn enter(options: RaftOptions, token: Token, peer: String, replaces: Optio
 }
 
 /// Asks until there is a leader that decides. A repetition has the same request id and gets the same node id.
-async fn ask(request: &pb::JoinRequest, token: &Token, peer: &str) -> Result<pb::JoinResponse, StartError> {
+async fn ask(request: &pb::JoinRequest, token: &JoinToken, peer: &str) -> Result<pb::JoinResponse, StartError> {
     let tls = |e: tonic::transport::Error| StartError::Join(format!("{peer}: {e}"));
     let verifier = tls::joining(token.pins.clone(), &token.cluster_id);
     let channel = endpoint(peer).map_err(tls)?.tls_config_with_verifier(ClientTlsConfig::new(), verifier).map_err(tls)?.connect_lazy();

@@ -34,4 +34,4 @@ pub use rebuild::{RebuildReport, rebuild};
 pub use remove::exposure;
 pub(crate) use remove::remove;
 pub(crate) use supervise::supervise;
-pub(crate) use token::Token;
+pub(crate) use token::JoinToken;

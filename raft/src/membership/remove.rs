@@ -9,7 +9,7 @@ use std::{collections::BTreeSet, time::Instant};
 
 use super::{
     change::{exclude, reachable_of},
-    roster::{Row, Rows},
+    roster::{MemberRow, Rows},
     transfer,
 };
 use crate::{
@@ -28,7 +28,7 @@ pub(crate) async fn remove(core: &Core, request: Request, id: u64, force: bool) 
     // The proposer knows what became of a repeated request, and refuses ids that are none.
     let rows = core.roster.refresh(core).unwrap_or_default();
     let row = rows.get(&id);
-    if row.is_some_and(Row::is_member) {
+    if row.is_some_and(MemberRow::is_member) {
         let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
         if let Some(reason) = refusal(core, &voters, id, force) {
             return refused(reason);

@@ -23,7 +23,7 @@ use crate::{
 
 /// A row of `cluster_nodes`.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Row {
+pub(crate) struct MemberRow {
     pub(crate) member: Member,
     pub(crate) slot: u8,
     /// May vote, and does once it has caught up.
@@ -39,14 +39,14 @@ pub(crate) struct Row {
     pub(crate) gone: bool,
 }
 
-impl Row {
+impl MemberRow {
     pub(crate) fn is_member(&self) -> bool {
         self.removed.is_none()
     }
 }
 
 /// By node id, removed ones included.
-pub(crate) type Rows = Arc<BTreeMap<u64, Row>>;
+pub(crate) type Rows = Arc<BTreeMap<u64, MemberRow>>;
 
 /// Why the other end of a connection is not taken for the node that it should be.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -87,7 +87,7 @@ impl Roster {
         Ok(Self::new(own, rows, Introductions::read(layout)))
     }
 
-    fn new(own: u64, rows: BTreeMap<u64, Row>, introductions: Introductions) -> Self {
+    fn new(own: u64, rows: BTreeMap<u64, MemberRow>, introductions: Introductions) -> Self {
         Self {
             own,
             rows: RwLock::new((0, Arc::new(rows))),
@@ -236,14 +236,14 @@ fn replacement(id: u64) -> String {
 }
 
 /// `members` are those of the applied membership.
-fn read(connection: &rusqlite::Connection, members: &[u64]) -> rusqlite::Result<BTreeMap<u64, Row>> {
+fn read(connection: &rusqlite::Connection, members: &[u64]) -> rusqlite::Result<BTreeMap<u64, MemberRow>> {
     let sql = "SELECT node_id, raft_addr, name, slot, role, incarnation, replaces, removed_index, cert_sha256 FROM cluster_nodes";
     let mut statement = connection.prepare_cached(sql)?;
     let rows = statement.query_map([], |row| {
         let unsigned = |value: i64| value.unsigned_abs();
         let id = row.get::<_, i64>(0)?.unsigned_abs();
         let removed = row.get::<_, Option<i64>>(7)?.map(unsigned);
-        let found = Row {
+        let found = MemberRow {
             member: Member { raft_addr: row.get(1)?, name: row.get(2)? },
             slot: row.get(3)?,
             voter: row.get::<_, String>(4)? == "voter",
@@ -262,13 +262,13 @@ fn read(connection: &rusqlite::Connection, members: &[u64]) -> rusqlite::Result<
 mod tests {
     use super::*;
 
-    fn row(incarnation: &str, removed: Option<u64>, gone: bool) -> Row {
+    fn row(incarnation: &str, removed: Option<u64>, gone: bool) -> MemberRow {
         let member = Member { raft_addr: "h:1".into(), name: "n".into() };
-        Row { member, slot: 1, voter: true, incarnation: incarnation.into(), key: None, replaces: None, removed, gone }
+        MemberRow { member, slot: 1, voter: true, incarnation: incarnation.into(), key: None, replaces: None, removed, gone }
     }
 
     fn roster(own: u64, rows: impl IntoIterator<Item = (u64, Option<u8>)>) -> Roster {
-        let rows = rows.into_iter().map(|(id, key)| (id, Row { key: key.map(key_of), ..row("a", None, false) }));
+        let rows = rows.into_iter().map(|(id, key)| (id, MemberRow { key: key.map(key_of), ..row("a", None, false) }));
         Roster::new(own, rows.collect(), Introductions::default())
     }
 

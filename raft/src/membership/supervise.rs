@@ -12,7 +12,7 @@ use quorumsql_proto::log as log_pb;
 
 use super::{
     change::{CHANGE_TIMEOUT, add_learner, exclude, finish_joint, is_joint, reachable_of, set_voters},
-    roster::{Row, Rows},
+    roster::{MemberRow, Rows},
     transfer,
 };
 use crate::{
@@ -99,15 +99,15 @@ fn leftover(metrics: &Metrics, rows: &Rows) -> Option<u64> {
 fn replaced(metrics: &Metrics, rows: &Rows, steady: impl Fn(&u64) -> bool) -> Option<u64> {
     let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
     rows.iter().filter(|(_, row)| row.is_member()).find_map(|(id, row)| {
-        let old = row.replaces.filter(|old| rows.get(old).is_some_and(Row::is_member))?;
+        let old = row.replaces.filter(|old| rows.get(old).is_some_and(MemberRow::is_member))?;
         let over = if row.voter { voters.contains(id) } else { steady(id) };
         (over && !voters.contains(&old)).then_some(old)
     })
 }
 
 /// A node whose join was interrupted between its allocation and the membership.
-fn missing<'a>(metrics: &Metrics, rows: &'a Rows) -> Option<(u64, &'a Row)> {
-    let absent = |(id, row): &(&u64, &Row)| row.is_member() && metrics.membership_config.get_node(id).is_none();
+fn missing<'a>(metrics: &Metrics, rows: &'a Rows) -> Option<(u64, &'a MemberRow)> {
+    let absent = |(id, row): &(&u64, &MemberRow)| row.is_member() && metrics.membership_config.get_node(id).is_none();
     rows.iter().find(absent).map(|(id, row)| (*id, row))
 }
 

@@ -9,7 +9,7 @@ use crate::network::tls::KeyHash;
 
 /// Lets one node in, once.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct Token {
+pub(crate) struct JoinToken {
     pub(crate) cluster_id: String,
     /// Who shows that he has one of these keys is a member.
     pub(crate) pins: Vec<[u8; 32]>,
@@ -19,7 +19,7 @@ pub(crate) struct Token {
 /// Enough for all voters.
 const MAX_PINS: usize = 9;
 
-impl Token {
+impl JoinToken {
     /// A new secret for the cluster.
     pub(crate) fn new(cluster_id: &str, members: impl IntoIterator<Item = KeyHash>) -> Result<Self, getrandom::Error> {
         let mut secret = [0; 32];
@@ -65,11 +65,12 @@ mod tests {
     #[test]
     fn tokens_survive_being_typed_and_damaged_ones_are_refused() {
         for members in 1..=MAX_PINS {
-            let token = Token::new("0b0e7a52-1234-4000-8000-0000000000ff", (0..20).map(|byte| KeyHash([byte; 32])).take(members)).unwrap();
+            let token =
+                JoinToken::new("0b0e7a52-1234-4000-8000-0000000000ff", (0..20).map(|byte| KeyHash([byte; 32])).take(members)).unwrap();
             let text = token.encode().unwrap();
-            assert!(Token::decode(&format!(" {text}\n")).is_some_and(|decoded| decoded == token));
+            assert!(JoinToken::decode(&format!(" {text}\n")).is_some_and(|decoded| decoded == token));
             for damaged in ["", "x", &text[1..], &format!("{text}AAAA"), "€"] {
-                assert!(Token::decode(damaged).is_none(), "{damaged}");
+                assert!(JoinToken::decode(damaged).is_none(), "{damaged}");
             }
         }
     }

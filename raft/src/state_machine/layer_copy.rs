@@ -17,7 +17,7 @@ use crate::tables::{ModuleDescription, TableDescription};
 const NAMED_ROWS: usize = 8;
 
 /// A key in which source and target may differ.
-struct Candidate {
+struct ChangedKey {
     key: row::Row,
     pk: Vec<u8>,
     memory_index: u64,
@@ -27,7 +27,7 @@ struct Candidate {
 
 /// What a copy did, for texts.
 #[derive(Default)]
-struct Report {
+struct CopyReport {
     changed: Vec<(&'static str, usize)>,
     warnings: Vec<String>,
 }
@@ -50,7 +50,7 @@ pub(crate) fn apply(context: &mut Context<'_>, op: &pb::LayerCopy) -> Result<App
         return Ok(refusal);
     }
     let before = if to == Layer::Runtime { hash::runtime_summary(context.connection)? } else { (0, 0) };
-    let mut report = Report::default();
+    let mut report = CopyReport::default();
     for (module, seen) in &modules {
         for name in module.tables {
             let Some(table) = context.schema().table(name) else {
@@ -77,7 +77,7 @@ fn finish(
     to: Layer,
     before: (i64, u128),
     modules: &[(&'static ModuleDescription, Option<u64>)],
-    report: Report,
+    report: CopyReport,
 ) -> ApplyResult {
     let rows = rows_text(&report.changed);
     let mut result = ApplyResult { warnings: report.warnings, ..ApplyResult::ok(context.index) };
@@ -146,7 +146,7 @@ fn copy_table(
     table: &'static TableDescription,
     (from, to, pair): (Layer, Layer, &str),
     seen: Option<u64>,
-    report: &mut Report,
+    report: &mut CopyReport,
 ) -> Result<Option<ApplyResult>, StorageError> {
     let candidates = candidates(context, pair, module, table)?;
     let rows_before = hash::read(context.connection, to, module.name, table.name)?.rows;
@@ -184,7 +184,7 @@ fn copy_table(
     Ok(None)
 }
 
-type Difference = (Candidate, Option<row::Row>, Option<row::Row>);
+type Difference = (ChangedKey, Option<row::Row>, Option<row::Row>);
 
 /// Rows that vanish or change the values of a unique key are deleted before anything is inserted, so that rows may swap such
 /// values; all others are updated in place.
@@ -224,7 +224,7 @@ fn candidates(
     pair: &str,
     module: &ModuleDescription,
     table: &'static TableDescription,
-) -> Result<Vec<Candidate>, StorageError> {
+) -> Result<Vec<ChangedKey>, StorageError> {
     let sql = r#"SELECT pk, memory_index, memory_author, memory_node FROM dirty WHERE pair = ?1 AND "table" = ?2 ORDER BY pk"#;
     let mut statement = context.connection.prepare_cached(sql)?;
     let rows = statement.query_map((pair, table.name), |row| {
@@ -239,13 +239,13 @@ fn candidates(
         };
         let mine = key.first().and_then(|first| context.schema().module_of(table, first)).is_some_and(|owner| owner.name == module.name);
         if mine {
-            found.push(Candidate { key, pk, memory_index, memory_author, memory_node });
+            found.push(ChangedKey { key, pk, memory_index, memory_author, memory_node });
         }
     }
     Ok(found)
 }
 
-fn clean(context: &Context<'_>, pair: &str, table: &TableDescription, candidate: &Candidate) -> Result<(), StorageError> {
+fn clean(context: &Context<'_>, pair: &str, table: &TableDescription, candidate: &ChangedKey) -> Result<(), StorageError> {
     let sql = r#"DELETE FROM dirty WHERE pair = ?1 AND "table" = ?2 AND pk = ?3"#;
     context.connection.prepare_cached(sql)?.execute((pair, table.name, &candidate.pk))?;
     Ok(())
@@ -259,14 +259,14 @@ fn check_editors(
     table: &TableDescription,
     seen: Option<u64>,
     differing: &[Difference],
-    report: &mut Report,
+    report: &mut CopyReport,
 ) -> Option<ApplyResult> {
     let (seen, mode) = (seen?, op.conflicts());
-    let unseen: Vec<&Candidate> =
+    let unseen: Vec<&ChangedKey> =
         differing.iter().map(|(candidate, ..)| candidate).filter(|candidate| candidate.memory_index > seen).collect();
     let first = unseen.first()?;
-    let changed_by = |candidate: &Candidate| {
-        let Candidate { memory_author, memory_node, memory_index, .. } = candidate;
+    let changed_by = |candidate: &ChangedKey| {
+        let ChangedKey { memory_author, memory_node, memory_index, .. } = candidate;
         format!(
             "was changed by {memory_author} on node {memory_node} at index {memory_index}, after index {seen} which this connection has seen"
         )

@@ -13,7 +13,7 @@ use crate::sql_server::lexer::Kind;
 pub(crate) enum FailoverCommand {
     Show(Subject, Selector),
     Evaluate(Selector),
-    Change(Box<operator::Command>),
+    Change(Box<operator::OperatorCommand>),
 }
 
 /// What SHOW FAILOVER shows.
@@ -98,7 +98,7 @@ fn change(cursor: &mut Cursor<'_>) -> Result<FailoverCommand, String> {
         let near = cursor.rest();
         clause(cursor, &mut arguments).ok_or_else(|| wrong(format!("syntax error near \"{near:.40}\"")))?;
     }
-    let command = operator::Command::new(verb, arguments).map_err(|error| wrong(error.to_string()))?;
+    let command = operator::OperatorCommand::new(verb, arguments).map_err(|error| wrong(error.to_string()))?;
     Ok(FailoverCommand::Change(Box::new(command)))
 }
 
@@ -165,7 +165,7 @@ mod tests {
             ("ACCEPT IDENTITY HOSTGROUP 1", Verb::AcceptIdentity, json!({"hostgroup": 1})),
             ("SAVE PLACEMENT HOSTGROUP 1", Verb::SavePlacement, json!({"hostgroup": 1})),
         ] {
-            let call = operator::Command::new(verb, serde_json::from_value(arguments).unwrap()).unwrap();
+            let call = operator::OperatorCommand::new(verb, serde_json::from_value(arguments).unwrap()).unwrap();
             assert_eq!(parse(&format!("FAILOVER {sql}")), Command::Failover(FailoverCommand::Change(Box::new(call))), "{sql}");
         }
         let history = FailoverCommand::Show(Subject::History { limit: 5 }, Selector::new("pgsql", Some(10)).unwrap());

@@ -24,7 +24,7 @@ mod views;
 use self::draft::Draft;
 pub(crate) use self::memory::RoundMemory;
 pub(crate) use self::plan::*;
-pub(crate) use self::request::{Request, request};
+pub(crate) use self::request::{RoleRequest, request};
 use super::verdict::Survey;
 use crate::topology::{Domain, DomainKind, DomainState};
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::draft::Draft;
 use super::memory::Topic;
-use super::plan::{Action, Candidate, Decision, Plan};
+use super::plan::{Action, Decision, Plan, WriterCandidate};
 use super::server::DraftServer;
 use super::{alerts, replicas};
 use crate::failover::verdict::Verdict;
@@ -155,7 +155,7 @@ fn describe_changes(draft: &Draft<'_>) -> String {
     draft.servers.iter().filter(|server| server.after != server.before).map(describe).collect::<Vec<_>>().join(", ")
 }
 
-fn candidate(draft: &mut Draft<'_>, at: usize) -> Candidate {
+fn candidate(draft: &mut Draft<'_>, at: usize) -> WriterCandidate {
     let server = draft.servers[at];
     let obstacle = server.why.or_else(|| draft.obstacle(at).map(|(_, text)| text));
     let reason = server.after.reason.explanation();
@@ -170,7 +170,7 @@ fn candidate(draft: &mut Draft<'_>, at: usize) -> Candidate {
         (_, Some(text)) if text != reason => format!("{reason}; {text}"),
         _ => reason.into(),
     };
-    Candidate {
+    WriterCandidate {
         server: server.address().clone(),
         verdict: server.verdict,
         witness: replicas::witness(draft, at),

@@ -15,7 +15,7 @@ pub(crate) struct Plan {
     /// One sentence: what is done, or why nothing is.
     pub(crate) summary: String,
     /// Every member, best candidate first.
-    pub(crate) candidates: Vec<Candidate>,
+    pub(crate) candidates: Vec<WriterCandidate>,
     /// Everything that needs attention now; an alert ends when a plan no longer has it.
     pub(crate) alerts: Vec<Alert>,
     /// Servers that all nodes should probe now, because a change waits for a newer observation of them.
@@ -54,7 +54,7 @@ words! {
 
 /// One member and why it is, or is not, the writer.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Candidate {
+pub(crate) struct WriterCandidate {
     pub(crate) server: ServerAddress,
     pub(crate) verdict: Verdict,
     /// Only for replicas of a pair whose writer the nodes have lost.

@@ -13,7 +13,7 @@ use crate::topology::{Assignment, Domain, DomainState, Group, Reason, Role};
 
 /// What an operator asks for.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Request {
+pub(crate) enum RoleRequest {
     /// `force` accepts missing transactions, other writable servers and a quarantine.
     Promote {
         server: ServerAddress,
@@ -37,21 +37,23 @@ pub(crate) fn request(
     state: &DomainState,
     survey: &Survey,
     memory: &RoundMemory,
-    request: &Request,
+    request: &RoleRequest,
 ) -> Result<Plan, Refusal> {
     let mut memory = memory.clone();
     let mut draft = Draft::new(domain, state, survey, &mut memory);
-    let reason = if matches!(request, Request::Switchover { .. }) { Reason::Switchover } else { Reason::Operator };
+    let reason = if matches!(request, RoleRequest::Switchover { .. }) { Reason::Switchover } else { Reason::Operator };
     draft.reason = Some(reason);
     match request {
-        Request::Promote { server, force } => on(&mut draft, server, "become the writer", |draft, at| promote(draft, at, reason, *force))?,
-        Request::Switchover { server } => on(&mut draft, server, "become the writer", |draft, at| promote(draft, at, reason, false))?,
-        Request::Quarantine { server } => on(&mut draft, server, "be quarantined", |draft, at| {
+        RoleRequest::Promote { server, force } => {
+            on(&mut draft, server, "become the writer", |draft, at| promote(draft, at, reason, *force))?
+        }
+        RoleRequest::Switchover { server } => on(&mut draft, server, "become the writer", |draft, at| promote(draft, at, reason, false))?,
+        RoleRequest::Quarantine { server } => on(&mut draft, server, "be quarantined", |draft, at| {
             draft.quarantine(at, reason, true);
             Ok(())
         })?,
-        Request::Release { server } => on(&mut draft, server, "be released", release)?,
-        Request::AcceptIdentity => accept_identity(&mut draft)?,
+        RoleRequest::Release { server } => on(&mut draft, server, "be released", release)?,
+        RoleRequest::AcceptIdentity => accept_identity(&mut draft)?,
     }
     // The first entry ends the configured placement, which must not close the configured writer as a side effect.
     if state.roles.is_empty() && draft.writer().is_none() {

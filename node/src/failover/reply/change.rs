@@ -5,14 +5,14 @@ use serde_json::{Value, json};
 
 use super::report::{dry_run, plan_header};
 use crate::failover::command::{Action, ChangeOrder, CommandError, Outcome, Reply};
-use crate::failover::decide::{Refusal, Request};
+use crate::failover::decide::{Refusal, RoleRequest};
 use crate::failover::entry::{Author, DomainChange};
 use crate::failover::turn::DecisionTurn;
 use crate::failover::view::DomainView;
 
 /// What has to be committed.
 enum CommandStep {
-    Roles(Request),
+    Roles(RoleRequest),
     Other(DomainChange),
     Nothing,
 }
@@ -52,11 +52,11 @@ fn prepare(view: &DomainView, action: &Action, reason: String) -> Result<(Comman
     };
     let nothing = |summary: &str| Ok((CommandStep::Nothing, Plan { summary: summary.into(), ..header() }));
     match action {
-        Action::Switchover { server } => roles(Request::Switchover { server: member(server)? }),
-        Action::Promote { server, force } => roles(Request::Promote { server: member(server)?, force: *force }),
-        Action::Quarantine { server } => roles(Request::Quarantine { server: member(server)? }),
-        Action::Release { server } => roles(Request::Release { server: member(server)? }),
-        Action::AcceptIdentity => roles(Request::AcceptIdentity),
+        Action::Switchover { server } => roles(RoleRequest::Switchover { server: member(server)? }),
+        Action::Promote { server, force } => roles(RoleRequest::Promote { server: member(server)?, force: *force }),
+        Action::Quarantine { server } => roles(RoleRequest::Quarantine { server: member(server)? }),
+        Action::Release { server } => roles(RoleRequest::Release { server: member(server)? }),
+        Action::AcceptIdentity => roles(RoleRequest::AcceptIdentity),
         &Action::Freeze { duration_s } => {
             let end = duration_s.map_or("until FAILOVER UNFREEZE".into(), |seconds| format!("for {seconds} s"));
             other(

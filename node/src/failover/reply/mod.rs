@@ -5,7 +5,7 @@ mod report;
 
 pub(crate) use self::change::committed_plan;
 pub(crate) use self::report::{alerts, plan_header};
-use super::command::{CommandError, Outcome, Reply, Request};
+use super::command::{CommandError, HolderRequest, Outcome, Reply};
 use super::holder::Holder;
 use super::turn::CommitError;
 use super::view::DomainView;
@@ -24,7 +24,7 @@ impl From<CommitError> for CommandError {
 }
 
 /// Answers `request` on the holder.
-pub(super) async fn carry_out(holder: &Holder, request: Request) -> Reply {
+pub(super) async fn carry_out(holder: &Holder, request: HolderRequest) -> Reply {
     // The asking node may have put a LOAD in force before the holder has.
     let effective = holder.node.runtime.current().await;
     let id = |name: &String| effective.committed.domains.iter().map(|domain| domain.id).find(|id| id.to_string() == *name);
@@ -32,12 +32,14 @@ pub(super) async fn carry_out(holder: &Holder, request: Request) -> Reply {
         names.iter().map(|name| holder.view(id(name)?)).collect::<Option<Vec<DomainView>>>().ok_or(CommitError::NoDomain)
     };
     Ok(match request {
-        Request::Alerts(domains) => Outcome::Alerts(views(&domains)?.iter().map(alerts).collect()),
-        Request::Verdicts(domains) => {
+        HolderRequest::Alerts(domains) => Outcome::Alerts(views(&domains)?.iter().map(alerts).collect()),
+        HolderRequest::Verdicts(domains) => {
             let cluster = holder.node.consensus.status();
             Outcome::Verdicts(views(&domains)?.iter().flat_map(|view| report::verdicts(view, &cluster)).collect())
         }
-        Request::Evaluate(domains) => Outcome::Plans(views(&domains)?.iter().map(report::evaluation).collect()),
-        Request::Change(domain, order) => change::carry_out(holder.turn(id(&domain).ok_or(CommitError::NoDomain)?).await?, &order).await?,
+        HolderRequest::Evaluate(domains) => Outcome::Plans(views(&domains)?.iter().map(report::evaluation).collect()),
+        HolderRequest::Change(domain, order) => {
+            change::carry_out(holder.turn(id(&domain).ok_or(CommitError::NoDomain)?).await?, &order).await?
+        }
     })
 }

@@ -5,7 +5,7 @@ use quorumsql_proto::admin::{Alert, NodeVote, Plan, ServerPlan, ServerVerdict};
 use quorumsql_raft::ClusterStatus;
 use quorumsql_raft::failover::Pause;
 
-use crate::failover::decide::{self, AlertKind, Candidate};
+use crate::failover::decide::{self, AlertKind, WriterCandidate};
 use crate::failover::view::DomainView;
 use crate::topology::{Assignment, DomainId, Reason, Role};
 
@@ -33,7 +33,7 @@ fn describe(pause: &Pause) -> String {
 
 /// One for each server. A voter that has reported nothing is `missing`.
 pub(super) fn verdicts(view: &DomainView, cluster: &ClusterStatus) -> Vec<ServerVerdict> {
-    let verdict = |candidate: &Candidate| {
+    let verdict = |candidate: &WriterCandidate| {
         let (ballot, Assignment { role, reason, .. }) = (view.survey.ballot(&candidate.server), assignment(view, &candidate.server));
         let votes = cluster.members.iter().filter(|member| member.voter).map(|voter| {
             let seen = ballot.observations.iter().find(|(node, _)| *node == voter.node_id);

@@ -160,7 +160,7 @@ impl Stage {
     }
 
     /// What the plan says about one server.
-    fn candidate(&mut self, name: &str) -> Candidate {
+    fn candidate(&mut self, name: &str) -> WriterCandidate {
         self.plan().candidates.into_iter().find(|candidate| *candidate.server.host == *name).unwrap()
     }
 
@@ -180,14 +180,14 @@ impl Stage {
     }
 }
 
-fn command(given: &str) -> Option<Request> {
+fn command(given: &str) -> Option<RoleRequest> {
     let (verb, server) = given.split_once(' ').map(|(verb, name)| (verb, address(name)))?;
     Some(match verb {
-        "PROMOTE" | "FORCE" => Request::Promote { server, force: verb == "FORCE" },
-        "SWITCHOVER" => Request::Switchover { server },
-        "QUARANTINE" => Request::Quarantine { server },
-        "RELEASE" => Request::Release { server },
-        "ACCEPT" => Request::AcceptIdentity,
+        "PROMOTE" | "FORCE" => RoleRequest::Promote { server, force: verb == "FORCE" },
+        "SWITCHOVER" => RoleRequest::Switchover { server },
+        "QUARANTINE" => RoleRequest::Quarantine { server },
+        "RELEASE" => RoleRequest::Release { server },
+        "ACCEPT" => RoleRequest::AcceptIdentity,
         _ => return None,
     })
 }
