@@ -140,6 +140,8 @@ impl Nodes {
         loop {
             first_write(self.protocol, self.demo.host(1), self.port).await?;
             if self.number("SELECT COUNT(*) FROM failover_roles", "role NOT IN ('writer', 'backup', 'reader')").await? == 0.0 {
+                // The databases share the nodes' disk and do not sync. Written back during a run, their data would hold up the raft log.
+                rustix::fs::sync();
                 return Ok(());
             }
             ensure!(Instant::now() < end, "a server does not get its role back");

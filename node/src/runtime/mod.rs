@@ -83,6 +83,8 @@ pub(crate) struct Runtime {
     targets: watch::Sender<Arc<Targets>>,
     /// What one build leaves for the next.
     carried: Mutex<[Carried; 2]>,
+    /// Kept open: a new connection would parse the whole schema while clients wait for a writer.
+    states_reader: Mutex<Option<rusqlite::Connection>>,
     /// Why something newer than what is in force is not.
     trouble: Mutex<Option<String>>,
 }
@@ -98,6 +100,7 @@ impl Runtime {
             changes: watch::Sender::default(),
             targets: watch::Sender::new(Arc::new(targets::targets(&Effective::default()))),
             carried: Mutex::default(),
+            states_reader: Mutex::default(),
             trouble: Mutex::default(),
         });
         let mut effective = Effective::default();
@@ -171,9 +174,7 @@ impl Runtime {
         let mut effective = effective.clone();
         let has_new_roles = failover_index > effective.states.index;
         if has_new_roles {
-            effective.states = Arc::new(tokio::task::block_in_place(|| {
-                States::read(&self.consensus.reader().map_err(|error| error.to_string())?).map_err(|error| error.to_string())
-            })?);
+            effective.states = Arc::new(tokio::task::block_in_place(|| self.read_states())?);
         }
         let placement = place(&mut effective, observations);
         dataplane.swap(RuntimeState { config: Arc::clone(config), placement: Arc::new(placement) });
@@ -184,6 +185,14 @@ impl Runtime {
         self.publish(effective);
         self.consensus.runtime_live(config.index);
         Ok(())
+    }
+
+    fn read_states(&self) -> Result<States, String> {
+        let mut kept = self.states_reader.lock();
+        let connection = kept.take().map_or_else(|| self.consensus.reader(), Ok).map_err(|error| error.to_string())?;
+        let states = States::read(&connection).map_err(|error| error.to_string())?;
+        *kept = Some(connection);
+        Ok(states)
     }
 
     /// What is committed, and what is in force with it; on an error all stays as it was.
@@ -243,7 +252,6 @@ impl Runtime {
     /// Reads what is committed into `effective` and builds the configuration.
     #[tracing::instrument(name = "runtime.rebuild", skip_all)]
     fn configure(&self, effective: &mut Effective) -> Result<RuntimeConfig, String> {
-        // Opened anew: an installed snapshot replaces the file.
         let connection = self.consensus.reader().map_err(|error| error.to_string())?;
         let node_id = self.consensus.identity().node_id;
         let committed = effective.committed.refresh(&connection, node_id).map_err(|error| error.to_string())?;
