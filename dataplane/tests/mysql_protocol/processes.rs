@@ -33,6 +33,8 @@ fn the_process_list_has_the_ids_that_kill_takes() {
         run(&mut own, &[&format!("KILL {}; KILL {}; INSERT INTO ran VALUES (2); SELECT 1", ids[1], ids[2])]).await;
         assert_eq!(text(&mut own, "SELECT GROUP_CONCAT(a) FROM ran").await, "2");
         assert!(sleeping.await.unwrap().is_err() && idle.ping().await.is_err());
-        assert_eq!(processes(&mut own).await.len(), 1);
+        // Another worker may close the socket before it takes the session off its list.
+        let only_own = async { while processes(&mut own).await.len() != 1 {} };
+        tokio::time::timeout(std::time::Duration::from_secs(30), only_own).await.expect("killed sessions leave the list");
     });
 }

@@ -2,7 +2,9 @@
 
 use std::io::Write as _;
 use std::process::Command;
-use std::time::Instant;
+use std::sync::mpsc;
+use std::thread;
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use tempfile::NamedTempFile;
@@ -10,6 +12,9 @@ use tempfile::NamedTempFile;
 use crate::cases::{self, Case};
 use crate::differences;
 use crate::node::Target;
+
+/// A driver that takes longer hangs.
+const LIMIT: Duration = Duration::from_secs(120);
 
 /// A driver and how to run it.
 pub(crate) struct Driver {
@@ -77,19 +82,30 @@ impl Driver {
     fn lines(&self, target: &Target, cases: &[Case]) -> Result<Vec<Value>, String> {
         let argv = match &self.program {
             Program::Process(argv) => argv,
-            Program::Here(run) => return run(target, cases).map_err(|error| format!("{error:#}")),
+            Program::Here(run) => return run_here(*run, target, cases),
         };
         let text = run(argv, target, cases)?;
         text.lines().map(|line| serde_json::from_str(line).map_err(|error| format!("printed {line:?}: {error}"))).collect()
     }
 }
 
-/// Runs a program to its end. A driver that hangs is ended after two minutes.
+/// Runs a driver on a thread, which is left behind if it hangs.
+fn run_here(driver: InProcess, target: &Target, cases: &[Case]) -> Result<Vec<Value>, String> {
+    let ((sender, result), target, cases) = (mpsc::sync_channel(1), target.clone(), cases.to_vec());
+    thread::spawn(move || sender.send(driver(&target, &cases).map_err(|error| format!("{error:#}"))));
+    result.recv_timeout(LIMIT).map_err(|error| format!("did not finish: {error}"))?
+}
+
+/// Runs a program to its end, or ends it if it hangs.
 fn run(argv: &[String], target: &Target, cases: &[Case]) -> Result<String, String> {
     let mut file = NamedTempFile::new().expect("a temporary file");
     file.write_all(&serde_json::to_vec(cases).expect("cases are plain data")).expect("the file is ours");
     let mut command = Command::new("timeout");
-    command.arg("120").args(argv).args([&target.host, &target.port.to_string(), "demo", "demo", "demo"]).arg(file.path());
+    command
+        .arg(LIMIT.as_secs().to_string())
+        .args(argv)
+        .args([&target.host, &target.port.to_string(), "demo", "demo", "demo"])
+        .arg(file.path());
     let output = command.output().map_err(|error| format!("cannot be started: {error}"))?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     if output.status.success() {
