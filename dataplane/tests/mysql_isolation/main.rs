@@ -11,6 +11,7 @@ mod remains;
 mod routines;
 mod settings;
 mod states;
+mod turns;
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder, Row};
@@ -27,6 +28,7 @@ fn no_client_of_mariadb_sees_the_state_of_another() {
     setup.variables.connect_timeout_server_max = std::time::Duration::from_millis(700);
     setup.variables.auto_increment_delay_multiplex_timeout = std::time::Duration::from_millis(300);
     let proxy = setup.start();
+    block_on(turns::all(server.port));
     block_on(routines::all(server.port));
     block_on(async {
         all(&proxy, server.port).await;
@@ -56,6 +58,7 @@ fn no_client_of_mysql_9_sees_the_state_of_another() {
     setup.variables.connect_timeout_server_max = std::time::Duration::from_millis(700);
     setup.variables.auto_increment_delay_multiplex_timeout = std::time::Duration::from_millis(300);
     let proxy = setup.start();
+    block_on(turns::all(server.port));
     block_on(routines::all(server.port));
     block_on(async {
         all(&proxy, server.port).await;

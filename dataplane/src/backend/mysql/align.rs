@@ -47,6 +47,10 @@ impl Backend {
         }
         let (names, payloads): (Vec<_>, Vec<_>) = steps.into_iter().unzip();
         let (mut settings, mut refused) = (goal.clone(), None);
+        if goal.schema.is_empty() {
+            // Nothing takes a schema off a connection, and the USE that is to replace it may fail.
+            settings.schema.clone_from(&have.schema);
+        }
         for (name, outcome) in names.into_iter().zip(self.pipeline(&payloads).await?) {
             let Err(payload) = outcome else { continue };
             match name {

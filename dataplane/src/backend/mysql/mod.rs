@@ -101,7 +101,7 @@ pub(crate) struct BackendState {
     pub(crate) kills: Vec<oneshot::Receiver<()>>,
     /// What others would find on it.
     pub(crate) traces: Traces,
-    /// Its `LAST_INSERT_ID()` is the session's.
+    /// Its `LAST_INSERT_ID()` is surely the session's.
     pub(crate) has_insert_id: bool,
     /// What a reset would not bring back.
     initial: Vec<Option<String>>,

@@ -10,6 +10,8 @@ use super::settings::Variables;
 
 /// Most statements that a connection keeps prepared; the least recently used one is closed for a new one.
 const MAX_PREPARED: usize = 64;
+/// Bytes of their texts beyond which the longest is closed for a new one.
+const MAX_BYTES: usize = 1 << 20;
 
 /// What makes two prepared statements the same on a server: names, literals and functions of a text are resolved when it is prepared. The
 /// sessions of a worker share those that are equal.
@@ -137,10 +139,15 @@ impl PreparedStatements {
         spare.map(|prepared| prepared.id).collect()
     }
 
-    /// Adds a statement. Returns the server's id of the least recently used one if that must be closed for it.
+    /// Adds a statement. Returns the server's id of the one that must be closed for it.
     pub(crate) fn add(&mut self, text: Arc<StatementText>, id: u32) -> Option<u32> {
-        let full = self.prepared.len() >= MAX_PREPARED;
-        let place = full.then(|| self.prepared.iter().position(|prepared| prepared.cursor.is_none())).flatten();
+        let length = |at: usize| self.prepared[at].text.sql.len();
+        let mut spare = (0..self.prepared.len()).filter(|at| self.prepared[*at].cursor.is_none());
+        let place = if spare.clone().map(length).sum::<usize>() > MAX_BYTES {
+            spare.max_by_key(|at| length(*at))
+        } else {
+            spare.next().filter(|_| self.prepared.len() >= MAX_PREPARED)
+        };
         let closed = place.map(|at| self.prepared.remove(at).id);
         self.prepared.push(ServerStatement { text, id, kinds: Vec::new(), cursor: None });
         closed
@@ -203,6 +210,14 @@ mod tests {
             registry.add(Arc::clone(&client.text), id);
             registry.execute(client).expect("it is there now")
         })
+    }
+
+    #[test]
+    fn long_texts_do_not_pile_up() {
+        let (mut prepared, long) = (PreparedStatements::new(Product::Mysql), vec![b' '; MAX_BYTES]);
+        let texts = [b"short", &long[..], &long[..], b"other", b"third"].into_iter().zip(1..);
+        let closed: Vec<_> = texts.map(|(sql, id)| prepared.add(StatementText::of(sql), id)).collect();
+        assert_eq!(closed, [None, None, Some(2), Some(3), None]);
     }
 
     #[test]

@@ -27,6 +27,8 @@ pub(crate) struct ConnectionAffinity {
     pub(crate) warnings: bool,
     /// SQL_CALC_FOUND_ROWS; until a statement after it.
     pub(crate) found_rows: bool,
+    /// `FOUND_ROWS()` of the connection in hand is the session's, not that of the client before. No reason to keep it.
+    pub(crate) has_selected: bool,
     /// Statements for which an insert id keeps the connection.
     pub(crate) insert_id: u32,
     /// A procedure or function has run, of whose traces no server tells all.
@@ -112,6 +114,12 @@ impl StatementTraits {
     pub(crate) fn hides_insert_id(&self) -> bool {
         self.class == StatementClass::Call
             || self.class == StatementClass::Other && self.effects.intersects(Effects::MULTI | Effects::CALLS_UNKNOWN)
+    }
+
+    /// It may count rows without returning any, as `SELECT … INTO` does.
+    pub(crate) fn may_select(&self) -> bool {
+        matches!(self.class, StatementClass::Read | StatementClass::LockingRead | StatementClass::Call)
+            || self.effects.intersects(Effects::MULTI | Effects::CALC_FOUND_ROWS)
     }
 
     /// It changes no data.

@@ -64,6 +64,11 @@ impl MysqlSession {
                 self.run_without_rules(request, ServerCommand::FieldList, facts)
             }
             Command::Quit => self.end(),
+            // A client that holds a lock pings to keep it, and to learn of its loss.
+            Command::Ping if self.state.affinity.hard() => {
+                let facts = StatementFacts { class: StatementClass::Neutral, ..StatementFacts::new() };
+                self.run_without_rules(request, ServerCommand::Ping, facts)
+            }
             Command::Ping => self.send_ok(sequence, ""),
             Command::InitDb(name) => {
                 let name = String::from_utf8_lossy(name).into_owned();

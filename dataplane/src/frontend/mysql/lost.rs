@@ -176,10 +176,16 @@ impl MysqlSession {
         let next = match cause {
             // It has what it wants.
             None if is_rolled_back && goes_on && ends_transaction && sent.class == ROLLBACK => self.send_ok(sequence, ""),
-            None if is_rolled_back && goes_on => self.send_error(sequence, error_code::DEADLOCK, rolled_back),
+            None if is_rolled_back && goes_on => {
+                // The error of a prepare or a ping may never reach the application.
+                self.state.transaction_lost = (!unit.command.runs()).then(|| rolled_back.as_str().into());
+                self.send_error(sequence, error_code::DEADLOCK, rolled_back)
+            }
             None => self.send_error(sequence, error_code::SERVER_LOST, LOST),
             Some((code, text)) => {
-                self.state.transaction_lost = is_rolled_back.then(|| rolled_back.into());
+                if is_rolled_back {
+                    self.state.transaction_lost = Some(rolled_back.into());
+                }
                 self.send_error(sequence, code, text)
             }
         };

@@ -42,9 +42,9 @@ impl MysqlSession {
     fn status(&self) -> Status {
         let state = &self.state;
         let mut status = Status(state.modes.0 & (Status::NO_BACKSLASH_ESCAPES.0 | Status::ANSI_QUOTES.0));
-        for (_, bit) in
-            [(state.settings.autocommit, Status::AUTOCOMMIT), (state.affinity.transaction, Status::IN_TRANS)].iter().filter(|(on, _)| *on)
-        {
+        // A driver that hears of no transaction may leave out the COMMIT that would tell it of the loss.
+        let is_open = state.affinity.transaction || state.transaction_lost.is_some();
+        for (_, bit) in [(state.settings.autocommit, Status::AUTOCOMMIT), (is_open, Status::IN_TRANS)].iter().filter(|(on, _)| *on) {
             status = status.with(*bit);
         }
         status
@@ -127,7 +127,8 @@ impl MysqlSession {
             }
             MysqlCommand::EndTransaction if !self.state.affinity.hard() => self.send_ok(sequence, ""),
             // The connection in hand knows of the last statement.
-            MysqlCommand::Select(SessionValue::FoundRows | SessionValue::RowCount, _) if self.held.is_some() => return None,
+            MysqlCommand::Select(SessionValue::RowCount, _) if self.held.is_some() => return None,
+            MysqlCommand::Select(SessionValue::FoundRows, _) if self.held.is_some() && self.state.affinity.has_selected => return None,
             MysqlCommand::Select(value, name) => {
                 let (column, value) = match value {
                     // KILL takes it.

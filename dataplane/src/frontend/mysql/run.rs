@@ -104,6 +104,8 @@ pub(super) enum ServerCommand {
     Fetch { id: u32 },
     /// COM_STMT_RESET of a statement with an open cursor.
     CloseCursor { id: u32 },
+    /// COM_PING of a session that depends on its connection.
+    Ping,
 }
 
 impl ServerCommand {
@@ -123,7 +125,7 @@ impl ServerCommand {
             Self::Query | Self::Execute { .. } => ResponseKind::Results,
             Self::Prepare { .. } => ResponseKind::Prepare,
             Self::FieldList | Self::Fetch { .. } => ResponseKind::Rows,
-            Self::CloseCursor { .. } => ResponseKind::Simple,
+            Self::CloseCursor { .. } | Self::Ping => ResponseKind::Simple,
         }
     }
 }
@@ -166,9 +168,9 @@ impl MysqlSession {
             && !unit.has_lost(Effects::NEXTVAL)
     }
 
-    /// `LAST_INSERT_ID()`, if the command may need it and its connection does not have it.
+    /// `LAST_INSERT_ID()`, if the command may need it and its connection may not have it.
     fn lost_insert_id(&self, server: &Backend, unit: &PendingCommand) -> Option<u64> {
-        let (id, sent) = (self.state.known_insert_id(), &unit.traits);
+        let (id, sent) = (self.state.last_insert_id, &unit.traits);
         let needs_it = sent.effects.contains(Effects::LAST_INSERT_ID) || sent.is_opaque() || sent.hides_insert_id();
         // Setting it would take the counts away.
         let needs_counts = unit.on_held && sent.effects.contains(Effects::FOUND_ROWS);
@@ -257,7 +259,8 @@ impl MysqlSession {
         let mut steps = pin!(async {
             server.align(settings, unit.changes().is_some() || unit.schema().is_some()).await?;
             if let Some(id) = insert_id {
-                let _set = server.run(&format!("DO LAST_INSERT_ID({id})")).await?;
+                // Unless an INSERT has made a newer one here. Its answer does not say whether it has made its id or was given it.
+                let _set = server.run(&format!("DO LAST_INSERT_ID(IF(LAST_INSERT_ID() = 0, {id}, LAST_INSERT_ID()))")).await?;
                 server.state.leave(Traces::OfStatement);
                 server.state.has_insert_id = true;
             }

@@ -32,6 +32,16 @@ fn is_silent(state: &BackendState, sent: StatementTraits, answer: &ServerRespons
     answer.last_rows.is_some() && state.tells_late() && sent.effects.intersects(Effects::CALLS_UNKNOWN | Effects::SETS_FOR_ITSELF)
 }
 
+/// Whether a text has changed its session in a way that cannot be repeated on another connection, beyond what its effects say.
+fn has_unknown_state(unit: &PendingCommand, answer: &ServerResponse, changed: SessionChanges) -> bool {
+    let effects = unit.traits.effects;
+    // A new schema is reported as changed state, too, and so hides a SET beside it.
+    let is_reported = changed.untracked || changed.schema && effects.contains(Effects::SESSION_SETTING);
+    // What follows the definition of a routine is read as its body, so only the number of results shows that it has run.
+    let has_run_more = answer.further_results >= unit.facts.statements.max(1) && !effects.contains(Effects::CALLS_UNKNOWN);
+    is_reported && !unit.traits.tells_all() || has_run_more
+}
+
 impl MysqlSession {
     /// The answer is whole. What it cannot tell, the server is asked.
     pub(super) fn on_answer(&mut self, mut running: Box<RunningCommand>) -> Next {
@@ -78,6 +88,7 @@ impl MysqlSession {
         }
         if !matches!(unit.command, ServerCommand::Prepare { .. }) {
             self.note_affinity(server, unit, answer, failed, changed);
+            self.note_insert_id(server, unit, answer, failed);
         }
         self.note_prepared(server, unit, answer);
         let rows = RowCounts { affected: answer.rows_affected, sent: answer.rows };
@@ -109,7 +120,7 @@ impl MysqlSession {
         let Some(changes) = unit.changes() else { return };
         // DEFAULT is not the value that `init_connect` gave, and an ignored variable is never set back: only a reset mends these.
         let spoils = |setup: &ConnectionSetup| changes.variables.iter().any(|(name, literal)| literal.is_none() || setup.ignores(name));
-        if server.state.setup.as_deref().is_some_and(spoils) {
+        if changes.has_ignored || server.state.setup.as_deref().is_some_and(spoils) {
             server.state.leave(Traces::OfSession);
         }
         let mode = changes.sql_mode.then(|| told_sql_mode(answer));
@@ -135,13 +146,16 @@ impl MysqlSession {
             let given = answer.last_rows.filter(|_| failed == Failed::No);
             state.note_counts((failed == Failed::No && given.is_none()).then_some(answer.affected), given);
         }
+        let may_select = unit.command.runs() && failed == Failed::No && (answer.last_rows.is_some() || sent.may_select());
+        state.affinity.has_selected = may_select || unit.on_held && state.affinity.has_selected;
         let affinity = &mut state.affinity;
         let autocommit = server.state.settings.autocommit;
         (state.settings.autocommit, state.modes) = (autocommit, server.state.status);
-        // An error has no status, and with autocommit off a transaction may have begun.
-        affinity.in_transaction(server.state.in_transaction() || failed == Failed::Yes && !autocommit);
+        // An error has no status, and with autocommit off a transaction may have begun, though not by a USE.
+        let may_be_open = failed == Failed::Yes && !autocommit && (affinity.transaction || unit.schema().is_none());
+        affinity.in_transaction(server.state.in_transaction() || may_be_open);
         affinity.after(sent, failed, autocommit);
-        affinity.state |= changed.untracked && !sent.tells_all();
+        affinity.state |= has_unknown_state(unit, answer, changed);
         // A schema that others have left on the connection is not to be seen behind a USE that fails.
         affinity.warnings |= unit.schema().is_none()
             && (answer.warnings > 0 || failed == Failed::Yes)
@@ -150,10 +164,18 @@ impl MysqlSession {
         if sent.is_opaque() || failed == Failed::Yes && sent.effects.intersects(Effects::PINS) {
             server.state.leave(Traces::OfSession);
         }
+    }
+
+    /// What the answer says of `LAST_INSERT_ID()`.
+    fn note_insert_id(&mut self, server: &mut PooledConnection<Mysql>, unit: &PendingCommand, answer: &ServerResponse, failed: Failed) {
+        let (sent, affinity) = (unit.traits, &mut self.state.affinity);
         // INSERT … RETURNING tells no id, nor does what runs inside of a procedure.
         let returned = sent.class == StatementClass::Write && answer.last_rows.is_some();
         let hides_id = returned || sent.hides_insert_id();
-        server.state.has_insert_id |= answer.insert_id > 0 || hides_id;
+        if sent.class == StatementClass::Write && sent.effects.contains(Effects::LAST_INSERT_ID) {
+            // `LAST_INSERT_ID(5)` sets it, which the answer to a DELETE does not tell.
+            server.state.leave(Traces::OfStatement);
+        }
         if answer.insert_id > 0 {
             (affinity.told_id, affinity.untold_id) = (answer.insert_id, false);
         } else if hides_id {
@@ -197,7 +219,7 @@ impl MysqlSession {
                     self.state.affinity.note_cursor(*id, false);
                 }
             }
-            ServerCommand::Query | ServerCommand::FieldList => {}
+            ServerCommand::Query | ServerCommand::FieldList | ServerCommand::Ping => {}
         }
     }
 

@@ -104,8 +104,8 @@ impl MysqlSession {
         config: &Snapshot,
     ) -> Result<(StatementTraits, Destination, Option<u32>), Next> {
         self.ctx.stats(Protocol::Mysql).queries.add(1);
-        // A ROLLBACK has what it wants.
-        if let Some(text) = self.state.transaction_lost.take()
+        // A ROLLBACK has what it wants. A prepare is not told: Connector/J would swallow the error, and commit the other half.
+        if let Some(text) = self.state.transaction_lost.take_if(|_| command.runs())
             && facts.class != StatementClass::Transaction(Transaction::Rollback)
         {
             return Err(self.send_error(sequence, error_code::DEADLOCK, String::from(text)));

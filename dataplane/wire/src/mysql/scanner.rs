@@ -66,6 +66,8 @@ pub struct ServerResponse {
     pub affected: u64,
     /// Affected rows of all its OKs.
     pub rows_affected: u64,
+    /// Results behind its first.
+    pub further_results: u32,
     /// Rows of all its result sets.
     pub rows: u64,
     /// Last insert id that is not 0.
@@ -411,6 +413,7 @@ impl ResponseScanner {
         self.answer.status = Some(status);
         self.answer.warnings = warnings;
         let more = status.contains(Status::MORE_RESULTS) && self.question == ResponseKind::Results;
+        self.answer.further_results = self.answer.further_results.saturating_add(more.into());
         self.state = if more { State::First } else { State::Done };
     }
 }

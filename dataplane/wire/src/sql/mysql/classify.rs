@@ -14,7 +14,7 @@ const MAX_DEPTH: u32 = 1000;
 /// Reads all of `sql` and fills class, effects and count of `scan`.
 pub(super) fn classify(sql: &[u8], options: &ScanOptions, scan: &mut StatementFacts) {
     let mut lexer = Lexer::new(sql, options.backslash_escapes, options.ansi_quotes);
-    let mut statement = Statement::default();
+    let (mut statement, mut has_set) = (Statement::default(), false);
     loop {
         let executable_before = lexer.in_executable_comment();
         let token = lexer.next();
@@ -29,11 +29,15 @@ pub(super) fn classify(sql: &[u8], options: &ScanOptions, scan: &mut StatementFa
                 let executable = executable_before || statement.executable;
                 statement.doubtful |= executable && !matches!(statement.lead, Lead::Query | Lead::Rest);
                 statement.on_token(token);
+                has_set |= statement.class == StatementClass::Set;
             }
         }
     }
     statement.finish(scan);
     scan.hints = lexer.first_comment().and_then(Hints::read);
+    if has_set && scan.statements > 1 {
+        scan.effects |= Effects::SESSION_SETTING;
+    }
     if lexer.is_ambiguous() {
         scan.effects |= Effects::AMBIGUOUS;
     }
@@ -260,6 +264,9 @@ impl<'a> Statement<'a> {
         if self.is_after(Keyword::ConnectionId) {
             self.effects |= Effects::CONNECTION_ID;
         }
+        if self.is_after(Keyword::FoundRows) || self.is_after(Keyword::RowCount) {
+            self.effects |= Effects::FOUND_ROWS;
+        }
         if self.depth > MAX_DEPTH {
             self.effects |= Effects::AMBIGUOUS;
             self.depth = MAX_DEPTH;
@@ -288,7 +295,6 @@ impl<'a> Statement<'a> {
             Keyword::ReleaseLock => self.effects |= Effects::MAY_UNPIN,
             Keyword::ReleaseAllLocks => self.effects |= Effects::RELEASE_LOCKS,
             Keyword::LastInsertId => self.effects |= Effects::LAST_INSERT_ID,
-            Keyword::FoundRows | Keyword::RowCount => self.effects |= Effects::FOUND_ROWS,
             Keyword::SqlCalcFoundRows => self.effects |= Effects::CALC_FOUND_ROWS,
             _ => {}
         }

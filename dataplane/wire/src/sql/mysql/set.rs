@@ -31,6 +31,8 @@ pub struct SettingChanges {
     pub sql_mode: bool,
     /// A server must be asked: it may refuse a value, warn of it, or tell of it.
     pub asks: bool,
+    /// It sets a variable that sessions do not remember, which stays on a connection that runs it.
+    pub has_ignored: bool,
 }
 
 /// Word before the character set of the session's texts, which sets all variables of character sets.
@@ -99,7 +101,7 @@ pub fn optional_setting(variable: &str) -> Option<&'static str> {
     }
 }
 
-/// Accepted and never sent (mysql-dataplane.md 4.3). What servers tell of changes of a session, this side must know.
+/// Accepted and not remembered (mysql-dataplane.md 4.3). What servers tell of changes of a session, this side must know.
 const IGNORED: &[&str] = &[
     "interactive_timeout",
     "net_buffer_length",
@@ -218,6 +220,10 @@ impl Reader<'_> {
                 Some(Item::Untracked)
             }
             Token::SystemVariable(prefix, name) if scope.is_none() => {
+                // `@@tx_isolation` without a scope is for the next transaction only.
+                if prefix.is_empty() && matches!(optional_setting(&text(name)?.to_ascii_lowercase()), Some(ISOLATION | ACCESS_MODE)) {
+                    return None;
+                }
                 let scope = if prefix.is_empty() { Scope::Session } else { scope_of(Keyword::find(prefix))? };
                 self.variable(scope, name)
             }
@@ -262,7 +268,7 @@ impl Reader<'_> {
                 self.changes.sql_mode = true;
                 self.changes.asks = true;
             }
-            _ if IGNORED.contains(&name) => {}
+            _ if IGNORED.contains(&name) => self.changes.has_ignored = true,
             _ => {
                 let tracked = |(kind, names): &(Kind, &[&'static str])| Some((*kind, *names.iter().find(|known| **known == name)?));
                 let (kind, name) = TRACKED.iter().find_map(tracked)?;
@@ -396,6 +402,8 @@ impl Kind {
                 let mode = if boolean(value)? == "ON" { "READ ONLY" } else { "READ WRITE" };
                 return Some((ACCESS_MODE, Some(mode.to_owned())));
             }
+            // That is the server's, not that of the session's SET NAMES.
+            Self::Charset if *value == Value::Default => return None,
             _ if *value == Value::Default => return Some((name, None)),
             Self::Number => number(value)?,
             Self::Boolean | Self::Switch => boolean(value)?.to_owned(),
