@@ -63,6 +63,8 @@ pub(crate) struct Logins {
     pub(crate) versions: ServerVersions,
     /// How often clients have changed what new PostgreSQL sessions begin with (`ALTER ROLE … SET`).
     pub(crate) new_defaults: AtomicU64,
+    /// When a client has made or changed PostgreSQL functions last, in microseconds.
+    pub(crate) new_functions: AtomicU64,
 }
 
 /// Passwords that a full authentication proved, by stored hash: the fast path needs them. In memory only.

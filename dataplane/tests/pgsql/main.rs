@@ -25,3 +25,4 @@ mod settings;
 mod simple;
 mod state;
 mod support;
+mod tenants;

@@ -242,7 +242,7 @@ async fn what_a_function_sets_is_its_clients() {
     let objects = "
         CREATE FUNCTION set_tenant(int) RETURNS text LANGUAGE sql AS $$SELECT set_config('app.tenant', $1::text, false)$$;
         CREATE FUNCTION \"Nested\"(int) RETURNS text LANGUAGE plpgsql AS $$BEGIN RETURN set_tenant($1); END$$;
-        CREATE FUNCTION sets() RETURNS int LANGUAGE plpgsql AS $$BEGIN -- for a while
+        CREATE FUNCTION sets() RETURNS int LANGUAGE plpgsql AS $$BEGIN --\tfor a while
             SET work_mem = '8MB'; RETURN 1; END$$;
         CREATE TABLE t (i int);
         CREATE FUNCTION harmless(int) RETURNS int LANGUAGE plpgsql AS $$BEGIN
@@ -304,6 +304,11 @@ async fn what_may_tie_a_session_runs_on_the_writer() {
     let _first = one(&client, "SELECT harmless()").await;
     until("it is known to be harmless", || used(&plane) == 0).await;
     assert_eq!(one(&client, "SELECT harmless()").await, reader.port.to_string());
+    run(&client, "CREATE FUNCTION writes() RETURNS text LANGUAGE sql AS $$INSERT INTO t VALUES (1) RETURNING current_setting('port')$$")
+        .await;
+    for _ in 0..3 {
+        assert_eq!(one(&client, "SELECT writes()").await, server.port.to_string(), "also when it is known");
+    }
 }
 
 /// Migrations replace functions in a transaction, while others call them.
@@ -337,6 +342,24 @@ async fn a_function_that_is_replaced_by_other_ddl_is_looked_at_again() {
         run(&migration, &ddl).await;
         assert_eq!(one(&client, &format!("SELECT {name}()")).await, "mine");
         assert_eq!(one(&other, "SELECT coalesce(current_setting('app.x', true), '')").await, "", "{ddl}");
+    }
+}
+
+#[tokio::test]
+async fn a_function_that_one_transaction_cannot_see_is_not_taken_for_harmless() {
+    let (_server, plane) = in_front_of_server(8);
+    let other = plane.client().await;
+    for (name, blinding) in [("newer", "SELECT 1"), ("dropped", "ROLLBACK; BEGIN; DROP FUNCTION dropped")] {
+        let (blind, client) = (plane.client().await, plane.client().await);
+        run(&blind, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1").await;
+        run(&other, &format!("CREATE FUNCTION {name}() RETURNS text LANGUAGE sql AS $$SELECT set_config('app.x', 'mine', false)$$")).await;
+        for sql in blinding.split("; ") {
+            run(&blind, sql).await;
+        }
+        let _may_fail = blind.simple_query(&format!("SELECT {name}()")).await;
+        run(&blind, "ROLLBACK").await;
+        assert_eq!(one(&client, &format!("SELECT {name}()")).await, "mine");
+        assert_eq!(one(&other, "SELECT coalesce(current_setting('app.x', true), '')").await, "", "{name}");
     }
 }
 

@@ -78,6 +78,7 @@ impl PgsqlSession {
             return Err(Step::Pass(Passing::default()));
         }
         unit.hostgroup = destination(&route, &first.scanned).map_err(|fields| self.refuse(&fields, header))?;
+        unit.begins = first.scanned.begins();
         (unit.multiplex, unit.timeout, unit.evaluated) = (rules.multiplex, rules.timeout, first.id);
         if others.is_empty() {
             self.place_set(&mut unit, &first.scanned);

@@ -100,7 +100,9 @@ impl PgsqlSession {
     /// The message at the front is the one that cannot be answered: its error, and the way on from there.
     #[cold]
     pub(super) fn fail_front(&mut self, fields: &ErrorFields) {
-        self.decided = None;
+        if self.decided.take().is_some_and(|unit| unit.begins) {
+            self.fail_begin(fields, true);
+        }
         self.server.iter_mut().for_each(|server| server.replay = None);
         if let Some(input) = &self.input
             && let Ok(Some(header)) = Header::decode(input, LONGEST)

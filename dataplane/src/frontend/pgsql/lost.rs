@@ -11,7 +11,7 @@ use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::{Effects, StatementClass, Transaction};
 
 use super::local::LocalBatch;
-use super::messages::{Step, decode, drop_message};
+use super::messages::{LONGEST, Step, decode, drop_message};
 use super::unit::Unit;
 use super::{BatchState, End, PgsqlSession};
 use crate::fence::UNSEEN_WRITES;
@@ -53,7 +53,7 @@ impl PgsqlSession {
         let Some(server) = self.server.take() else { return Ok(()) };
         let is_unsent = self.decided.is_some() && !server.is_kept();
         let (is_replaceable, may_commit) = (server.is_replaceable(), server.may_commit());
-        self.decided = None;
+        let unsent = self.decided.take();
         if let Some(before) = server.transaction.before {
             self.settings = before;
         }
@@ -93,15 +93,32 @@ impl PgsqlSession {
                 self.lost = in_transaction.then(|| LostTransaction { error: Box::new(fields.clone()), is_told: unfinished.is_some() });
                 if let Some(unfinished) = unfinished {
                     let is_open = unfinished == Unfinished::OpenBatch;
+                    if server.unit.begins {
+                        self.fail_begin(&fields, is_open);
+                    }
                     self.say_error(&fields, !is_open);
                     self.batch = if is_open { BatchState::SkipToSync } else { BatchState::Served };
                 } else if is_unsent && !is_replaceable {
                     // Another connection would end so, too.
+                    self.decided = unsent;
                     self.fail_front(&fields);
                 }
             }
         }
         Ok(())
+    }
+
+    /// A BEGIN has failed here. What the client has sent behind it without waiting (Npgsql does) must not run outside a transaction: it meets a
+    /// failed one. `is_at_front` = the end of the BEGIN's own unit is still in the input.
+    pub(super) fn fail_begin(&mut self, fields: &ErrorFields, mut is_at_front: bool) {
+        let mut input = self.input.as_deref().unwrap_or_default();
+        while is_at_front && let Ok(Some(header)) = Header::decode(input, LONGEST) {
+            is_at_front = !matches!(header.tag, b'Q' | b'S');
+            input = input.get(header.size()..).unwrap_or_default();
+        }
+        if !input.is_empty() && self.status() == TransactionStatus::Idle {
+            self.lost = Some(LostTransaction { error: Box::new(fields.clone()), is_told: true });
+        }
     }
 
     /// A message of a session whose transaction is gone.

@@ -191,6 +191,8 @@ struct TransactionChanges {
     local: Vec<String>,
     /// It has made or changed functions, which nobody else sees yet.
     has_new_functions: bool,
+    /// When others had changed functions last, as it began.
+    functions_changed: u64,
     /// It has changed what new sessions begin with.
     redefines: bool,
 }

@@ -3,6 +3,7 @@
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
+use quorumsql_io::ticker::micros;
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::sqlstate;
@@ -13,7 +14,7 @@ use super::unit::writer_of;
 use super::{PgsqlSession, TransactionChanges};
 use crate::notifiers::Notifier;
 use crate::routing::statement_cache::KnownStatement;
-use crate::session::pgsql::functions::{self, CallTrace};
+use crate::session::pgsql::functions::CallTrace;
 use crate::session::pgsql::pending::{Expects, OnSuccess, PendingResponse, TextEffects};
 use crate::session::pgsql::pins::{Pin, PinSet};
 use crate::session::pgsql::prepared::{ParsedStatement, shape};
@@ -122,10 +123,19 @@ impl PgsqlSession {
         }
     }
 
+    /// When functions were changed through this node last.
+    pub(super) fn functions_changed(&self) -> u64 {
+        self.ctx.logins.new_functions.load(Ordering::Relaxed)
+    }
+
     /// The server has told what a call of a function leaves in the session.
     #[cold]
     pub(super) fn judge(&mut self, name: &str, asked: u64, trace: CallTrace) {
         let Some(server) = &self.server else { return };
+        // A transaction that began before functions changed may still see the old ones.
+        if server.conn.status != TransactionStatus::Idle && server.transaction.functions_changed != self.functions_changed() {
+            return;
+        }
         let database = (writer_of(&self.ctx.config(), server.conn.hostgroup()), &*self.identity.origin.schema);
         self.identity.worker.functions.borrow_mut().note(database, name, trace, asked);
     }
@@ -211,14 +221,8 @@ impl PgsqlSession {
                 self.settings = self.identity.start.clone();
             }
             b"DEALLOCATE ALL\0" => server.conn.state.prepared.clear(),
-            b"CREATE FUNCTION\0"
-            | b"ALTER FUNCTION\0"
-            | b"CREATE PROCEDURE\0"
-            | b"ALTER PROCEDURE\0"
-            | b"ALTER ROUTINE\0"
-            | b"CREATE EXTENSION\0"
-            | b"ALTER EXTENSION\0"
-            | b"DO\0" => {
+            b"DO\0" => server.transaction.has_new_functions |= server.unit.effects.contains(Effects::DEFINES_FUNCTION),
+            _ if [&b" FUNCTION\0"[..], b" PROCEDURE\0", b" ROUTINE\0", b" EXTENSION\0"].iter().any(|object| tag.ends_with(object)) => {
                 server.transaction.has_new_functions = true;
             }
             b"ALTER ROLE\0" | b"ALTER DATABASE\0" | b"DROP DATABASE\0" => server.transaction.redefines = true,
@@ -250,7 +254,7 @@ impl PgsqlSession {
         if server.conn.status == TransactionStatus::Idle {
             let TransactionChanges { redefines, has_new_functions, sets_date_style, .. } = std::mem::take(&mut server.transaction);
             if has_new_functions {
-                functions::on_change();
+                self.ctx.logins.new_functions.store(micros(), Ordering::Relaxed);
             }
             if redefines {
                 self.ctx.logins.new_defaults.fetch_add(1, Ordering::Relaxed);

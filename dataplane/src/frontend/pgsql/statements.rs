@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::{HEADER_LENGTH, Header};
 use quorumsql_wire::pgsql::frontend::{self, Bind, FrontendMessage, Parse, Target};
@@ -164,7 +165,17 @@ impl PgsqlSession {
             response.timer = self.timer(&text.scanned);
             response.on_success = self.text_effects(&text.scanned, changes.clone(), *multiplex);
             may_copy = text.scanned.effects.contains(Effects::READS_CLIENT);
-            self.server.iter_mut().for_each(|server| server.conn.begin_write(text.scanned.class));
+            if let Some(server) = &mut self.server {
+                server.conn.begin_write(text.scanned.class);
+                // Outside a transaction block CALL and DO may commit or roll back what the batch has set, and nothing tells.
+                let may_end = matches!(text.scanned.class, StatementClass::Call | StatementClass::Other) && !server.unit.begins;
+                if may_end
+                    && server.conn.status == TransactionStatus::Idle
+                    && server.unit.effects.intersects(Effects::SESSION_SETTING | Effects::SET_CONFIG)
+                {
+                    server.pins.add(Pin::Set);
+                }
+            }
             if text.scanned.class == StatementClass::Ddl {
                 self.vacate_for(&Rc::clone(text).sql);
             }
@@ -210,16 +221,23 @@ impl PgsqlSession {
         let Some(parsed) = &statement.parsed else { return Err(self.refuse(&unknown_statement(b""), header)) };
         let have = server.conn.state.settings.of_texts();
         let is_plain = statement.text.says_all();
-        let want = if is_plain { &have } else { &parsed.settings };
-        let steps = want.align(&have);
-        if steps.iter().any(|(name, _)| server.transaction.local.iter().any(|local| local == name)) {
+        // What was set out of sight could not be restored.
+        let is_unknown = server.pins.has(Pin::Set) || server.pins.has(Pin::Hidden);
+        let want = if is_plain || is_unknown || statement.text.scanned.class == StatementClass::Set { &have } else { &parsed.settings };
+        let steps = want.align_literals(&have);
+        if !steps.is_empty() && server.conn.due.may_change_session() {
+            // What is to be restored is known when that has been answered.
+            self.ask(frontend::flush);
+            return Err(Step::Hold);
+        }
+        if steps.iter().any(|(name, _)| server.transaction.local.iter().any(|local| local == name || local.is_empty())) {
             // To parse it as it was parsed before would end what SET LOCAL has begun.
             let text = "cannot use a statement that was prepared with another value of a parameter which SET LOCAL has set";
             return Err(self.refuse(&ErrorFields::error(sqlstate::FEATURE_NOT_SUPPORTED, text), header));
         }
         self.set_all(steps);
         let there = self.parse(statement.key(), &statement.text.sql, &parsed.types);
-        self.set_all(have.align(want));
+        self.set_all(have.align_literals(want));
         if is_plain {
             return Ok(there);
         }

@@ -28,6 +28,8 @@ pub(super) struct Unit {
     pub(super) hostgroup: HostgroupId,
     pub(super) class: StatementClass,
     pub(super) effects: Effects,
+    /// Its first statement begins a transaction.
+    pub(super) begins: bool,
     /// One of its statements ends a transaction.
     pub(super) ends: bool,
     /// A rule says that the statement that was sent last does not pin (`multiplex=2`) or that the session is to be pinned (`multiplex=0`).
@@ -119,7 +121,11 @@ impl PgsqlSession {
             return false;
         }
         let functions = self.identity.worker.functions.borrow();
-        facts.calls.is_empty() || !facts.calls.iter().all(|name| functions.was_harmless((writer, &self.identity.origin.schema), name))
+        facts.calls.is_empty()
+            || !facts
+                .calls
+                .iter()
+                .all(|name| functions.was_harmless((writer, &self.identity.origin.schema), name, self.functions_changed()))
     }
 
     /// What the calls of a text leave in a session on a server of `hostgroup`. Functions of which that is not known are added to `unknown`.
@@ -139,7 +145,7 @@ impl PgsqlSession {
         let (functions, now) = (self.identity.worker.functions.borrow(), micros());
         let mut worst = CallTrace::Nothing;
         for name in &facts.calls {
-            let trace = functions.trace(database, name, now);
+            let trace = functions.trace(database, name, self.functions_changed(), now);
             if trace.is_none() {
                 unknown.push(name.clone());
             }
@@ -228,7 +234,11 @@ impl PgsqlSession {
         self.begin_sequences(&unit);
         self.deadline.on_unit();
         self.ctx.stats(Protocol::Pgsql).forwarded.add(1);
+        let functions_changed = self.functions_changed();
         let Some(server) = &mut self.server else { return };
+        if server.conn.status == TransactionStatus::Idle {
+            server.transaction.functions_changed = functions_changed;
+        }
         server.conn.cells().queries.add(1);
         server.pins.follow_rule(unit.multiplex);
         server.awaits_write = unit.writes;

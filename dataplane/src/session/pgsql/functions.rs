@@ -1,13 +1,10 @@
 //! Functions that a statement calls, and whether they leave anything in the session: the server is asked once, for it has their texts.
 //!
-//! A function is judged by its words, and by those of the functions that it functions. It may set a parameter, take a lock, make a temporary table,
+//! A function is judged by its words, and by those of the functions that it calls. It may set a parameter, take a lock, make a temporary table,
 //! listen, or run what it is given: then its caller keeps the connection, as nobody could tell what is there. So it does behind functions in other
 //! languages than SQL and PL/pgSQL, which keep variables, and in C but for [`LIBRARIES`].
 
 use std::hash::{BuildHasher as _, RandomState};
-use std::sync::atomic::{AtomicU64, Ordering};
-
-use quorumsql_io::ticker::micros;
 
 use crate::caches::HashedMap;
 use crate::config::HostgroupId;
@@ -24,14 +21,6 @@ const LIBRARIES: &str = "_int,adminpack,amcheck,autoinc,bloom,btree_gin,btree_gi
     sslinfo,tablefunc,tcn,tsm_system_rows,tsm_system_time,unaccent,uuid-ossp,address_standardizer,libpgrouting,postgis,postgis_raster,\
     postgis_topology,timescaledb,vector";
 
-/// When functions were made or changed through this node last, in microseconds: answers of before do not hold any more.
-static CHANGED: AtomicU64 = AtomicU64::new(0);
-
-/// A transaction has ended that has made or changed functions.
-pub(crate) fn on_change() {
-    CHANGED.store(micros(), Ordering::Relaxed);
-}
-
 /// Functions that a database has, by their names in all schemas.
 #[derive(Debug, Default)]
 pub(crate) struct KnownFunctions {
@@ -44,7 +33,7 @@ pub(crate) struct KnownFunctions {
 pub(crate) enum CallTrace {
     /// Nothing.
     Nothing,
-    /// It may take numbers of sequences, or ask for them.
+    /// It may write, and so take numbers of sequences, or ask for them.
     Sequences,
     /// It may set, lock, listen, make temporary objects …
     State,
@@ -68,28 +57,25 @@ struct Answer {
     time: u64,
 }
 
-impl Answer {
-    fn holds(&self) -> bool {
-        self.time > CHANGED.load(Ordering::Relaxed)
-    }
-}
-
 /// A database: the hostgroup where it is written, and its name.
 pub(crate) type Database<'d> = (HostgroupId, &'d str);
 
 impl KnownFunctions {
-    /// What a call of a function leaves in the session; `None` = the server is to be asked.
-    pub(crate) fn trace(&self, database: Database<'_>, name: &str, now: u64) -> Option<CallTrace> {
+    /// What a call of a function leaves in the session; `None` = the server is to be asked. Answers from before functions were `changed` do not hold.
+    pub(crate) fn trace(&self, database: Database<'_>, name: &str, changed: u64, now: u64) -> Option<CallTrace> {
         if !is_plain(name) {
             return Some(CallTrace::State);
         }
-        let answer = self.known.get(&self.hasher.hash_one((database, name))).filter(|answer| answer.holds() && now < answer.time + AGE_US);
+        let answer =
+            self.known.get(&self.hasher.hash_one((database, name))).filter(|answer| answer.time > changed && now < answer.time + AGE_US);
         answer.map(|answer| answer.trace)
     }
 
-    /// Whether a function left nothing in the session when the server was asked last, however long ago that is.
-    pub(crate) fn was_harmless(&self, database: Database<'_>, name: &str) -> bool {
-        self.known.get(&self.hasher.hash_one((database, name))).is_some_and(|answer| answer.holds() && answer.trace < CallTrace::State)
+    /// Whether a function neither wrote nor left anything in the session when the server was asked last, however long ago that is.
+    pub(crate) fn was_harmless(&self, database: Database<'_>, name: &str, changed: u64) -> bool {
+        self.known
+            .get(&self.hasher.hash_one((database, name)))
+            .is_some_and(|answer| answer.time > changed && answer.trace == CallTrace::Nothing)
     }
 
     /// Notes an answer.
@@ -115,7 +101,8 @@ pub(crate) fn question(name: &str) -> String {
         LATERAL pg_catalog.regexp_matches(source, '([[:alpha:]_][[:alnum:]_$]*)"?[[:space:]]*[(]', 'g') AS names (found), pg_catalog.pg_proc AS inside
         WHERE id OPERATOR(pg_catalog.>=) 16384 AND inside.proname OPERATOR(pg_catalog.=) ANY (ARRAY[found[1], pg_catalog.lower(found[1])]))
 SELECT pg_catalog.generate_series(1, pg_catalog.max(CASE WHEN leaves_state THEN 2 WHEN source OPERATOR(pg_catalog.~*)
-    '[[:<:]](insert|update|delete|merge|copy|call)[[:>:]]' OR proname OPERATOR(pg_catalog.~) '^(nextval|currval|lastval|setval)$' THEN 1 ELSE 0 END))
+    '[[:<:]](insert|update|delete|merge|copy|call|truncate|notify|create|alter|drop|refresh)[[:>:]]'
+    OR proname OPERATOR(pg_catalog.~) '^(nextval|currval|lastval|setval|pg_notify)$' THEN 1 ELSE 0 END))
 FROM called JOIN pg_catalog.pg_proc AS f ON f.oid OPERATOR(pg_catalog.=) id
     JOIN pg_catalog.pg_language AS l ON l.oid OPERATOR(pg_catalog.=) prolang
     CROSS JOIN LATERAL (SELECT CASE
@@ -125,7 +112,7 @@ FROM called JOIN pg_catalog.pg_proc AS f ON f.oid OPERATOR(pg_catalog.=) id
             AND pg_catalog.regexp_replace(probin, '^.*/|-[0-9.]+$|[.]so$', '', 'g') OPERATOR(pg_catalog.<>) ALL ('{LIBRARIES}'))
     WHEN lanname OPERATOR(pg_catalog.=) ANY ('{sql,plpgsql}') THEN source OPERATOR(pg_catalog.=) ''
         OR proconfig::pg_catalog.text OPERATOR(pg_catalog.~) '[{,"][^=]*[.][^=]*='
-        OR source OPERATOR(pg_catalog.~*) ('(^|[;>''$]|[[:<:]](begin|then|else|loop)[[:>:]])([[:space:]]|--[^[:cntrl:]]*|/[*].*?[*]/)*'
+        OR source OPERATOR(pg_catalog.~*) ('(^|[;>''$]|[[:<:]](begin|then|else|loop)[[:>:]])([[:space:]]|--([^[:cntrl:]]|[[:blank:]])*|/[*].*?[*]/)*'
             '(set|reset|listen|prepare|load|discard)[[:>:]]'
             '(?![[:space:]]+(local[[:space:]]+[a-z_]+[[:space:]]*(=|to[[:>:]])|constraints[[:>:]]|transaction[[:>:]]))'
             '|[[:<:]](temp|temporary|pg_temp|hold|pg_settings)[[:>:]]|[[:<:]]execute[[:>:]](?![[:space:]]+(function|procedure)[[:>:]])')
@@ -144,15 +131,15 @@ mod tests {
         let (here, there) = ((HostgroupId(1), "a"), (HostgroupId(1), "b"));
         functions.note(here, "f", Sequences, 5);
         functions.note(here, "g", State, 5);
-        assert_eq!((functions.trace(here, "f", 6), functions.trace(here, "g", 6)), (Some(Sequences), Some(State)));
-        assert_eq!((functions.trace(there, "f", 6), functions.trace(here, "f", 5 + AGE_US)), (None, None));
+        functions.note(here, "h", Nothing, 5);
+        assert_eq!((functions.trace(here, "f", 0, 6), functions.trace(here, "g", 0, 6)), (Some(Sequences), Some(State)));
+        assert_eq!((functions.trace(there, "f", 0, 6), functions.trace(here, "f", 0, 5 + AGE_US)), (None, None));
         assert_eq!(
-            (functions.was_harmless(here, "f"), functions.was_harmless(here, "g"), functions.was_harmless(there, "f")),
+            (functions.was_harmless(here, "h", 0), functions.was_harmless(here, "f", 0), functions.was_harmless(there, "h", 0)),
             (true, false, false)
         );
-        assert_eq!((functions.trace(here, "", 6), functions.trace(here, "a'b", 6)), (Some(State), Some(State)));
-        on_change();
-        assert_eq!(functions.trace(here, "f", 6), None);
+        assert_eq!((functions.trace(here, "", 0, 6), functions.trace(here, "a'b", 0, 6)), (Some(State), Some(State)));
+        assert_eq!((functions.trace(here, "f", 6, 7), functions.was_harmless(here, "h", 6)), (None, false));
         assert_eq!((CallTrace::of_rows(0), CallTrace::of_rows(2)), (Nothing, State));
     }
 }

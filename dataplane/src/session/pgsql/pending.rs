@@ -300,6 +300,11 @@ impl PendingResponses {
         matches!(self.due.back(), Some(PendingResponse { on_success: OnSuccess::Compare { .. }, .. }))
     }
 
+    /// Whether a statement is under way that does more than read and write.
+    pub(crate) fn may_change_session(&self) -> bool {
+        self.due.iter().any(|due| matches!(due.on_success, OnSuccess::Run(_)))
+    }
+
     /// What the client waits for.
     pub(crate) fn unfinished(&self) -> Option<Unfinished> {
         match self.due.back() {

@@ -186,6 +186,22 @@ impl Parameters {
         steps
     }
 
+    /// The same of those that decide what the literals of a text mean. Names are resolved anew under the `search_path` and role of each execution.
+    pub(crate) fn align_literals<'s>(&'s self, have: &'s Self) -> Vec<Step<'s>> {
+        const OF_LITERALS: [&str; 9] = [
+            ENCODING,
+            DATE_STYLE,
+            "intervalstyle",
+            "timezone",
+            "timezone_abbreviations",
+            "lc_monetary",
+            "array_nulls",
+            "transform_null_equals",
+            "xmloption",
+        ];
+        self.align(have).into_iter().filter(|(name, _)| OF_LITERALS.contains(name)).collect()
+    }
+
     fn set(&mut self, name: &str, value: &str) -> Result<(), NotFollowed> {
         match self.0.binary_search_by(|(known, _)| known.as_str().cmp(name)) {
             Ok(index) => value.clone_into(&mut self.0[index].1),

@@ -151,6 +151,12 @@ impl StatementFacts {
         self.digest = spooky_hash64(&self.digest_text[..hashed]);
     }
 
+    /// Whether its first statement begins a transaction.
+    #[must_use]
+    pub const fn begins(&self) -> bool {
+        matches!(self.first, StatementClass::Transaction(Transaction::Begin { .. }))
+    }
+
     /// Adds one statement of the text.
     fn add(&mut self, class: StatementClass, mut effects: Effects) {
         if self.statements == 0 {

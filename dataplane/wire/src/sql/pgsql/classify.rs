@@ -294,6 +294,9 @@ impl<'a> Statement<'a> {
         if WORDS.iter().any(|word| names(word)) {
             self.effects |= Effects::HIDDEN;
         }
+        if [&b"function"[..], b"procedure", b"routine", b"extension"].into_iter().any(names) {
+            self.effects |= Effects::DEFINES_FUNCTION;
+        }
         let (mut lexer, mut name) = (Lexer::new(body, false), None);
         loop {
             match (lexer.next(), name) {

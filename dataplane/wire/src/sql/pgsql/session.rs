@@ -20,7 +20,7 @@ pub enum SessionChange {
     Reset(String),
     /// All do, but for the role.
     ResetAll,
-    /// This parameter of the server's own has another value to the end of the transaction.
+    /// This parameter of the server's own has another value to the end of the transaction; empty = the text does not say which.
     Local(String),
     /// The prepared statement of this name is gone.
     Deallocate(String),
@@ -88,7 +88,11 @@ struct Parser<'a> {
 
 impl Parser<'_> {
     fn advance(&mut self) {
-        self.token = self.lexer.next();
+        self.token = match self.lexer.next() {
+            // `local.tenant` is a name.
+            Token::Word(_, word) if self.sql.get(self.lexer.position()) == Some(&b'.') => Token::Word(Keyword::Unknown, word),
+            token => token,
+        };
     }
 
     fn is(&self, wanted: Keyword) -> bool {
@@ -141,7 +145,8 @@ impl Parser<'_> {
     fn set(&mut self, changes: &mut Vec<SessionChange>) -> Option<()> {
         // Of the transaction, as SET CONSTRAINTS is.
         if self.is(Keyword::Transaction) || matches!(self.token, Token::Word(_, word) if word.eq_ignore_ascii_case(b"constraints")) {
-            return self.skip_rest();
+            self.advance();
+            return if self.symbol(b'.') { None } else { self.skip_rest() };
         }
         if self.keyword(Keyword::Local) {
             local(&self.parameter().unwrap_or_default(), changes);
@@ -158,7 +163,7 @@ impl Parser<'_> {
             return reset(name, changes);
         }
         let value = self.values(&name)?;
-        if !name.starts_with("transaction_") {
+        if !is_of_transaction(&name) {
             changes.push(SessionChange::set(name, value));
         }
         Some(())
@@ -244,16 +249,14 @@ impl Parser<'_> {
         let value = self.argument()?;
         self.expect(b',')?;
         if self.keyword(Keyword::True) {
-            if let SettingValue::Text(name) = &name {
-                local(name, changes);
-            }
+            local(if let SettingValue::Text(name) = &name { name } else { "" }, changes);
             return Some(());
         }
         self.keyword(Keyword::False).then_some(())?;
         let SettingValue::Text(name) = name else { return None };
         let name = name.to_ascii_lowercase();
         match value {
-            _ if name.starts_with("transaction_") => {}
+            _ if is_of_transaction(&name) => {}
             SettingValue::Text(value) => changes.push(SessionChange::set(name, value)),
             bound @ SettingValue::Bound(_) => changes.push(SessionChange::Set(name, bound)),
         }
@@ -359,9 +362,13 @@ fn local(name: &str, changes: &mut Vec<SessionChange>) {
     }
 }
 
+fn is_of_transaction(name: &str) -> bool {
+    matches!(name, "transaction_isolation" | "transaction_read_only" | "transaction_deferrable")
+}
+
 /// A parameter goes back to its start; those of the transaction end with it.
 fn reset(name: String, changes: &mut Vec<SessionChange>) -> Option<()> {
-    if !name.starts_with("transaction_") {
+    if !is_of_transaction(&name) {
         changes.push(SessionChange::Reset(name));
     }
     Some(())
@@ -467,7 +474,7 @@ mod tests {
             ("SELECT set_config('app.x', 'it''s', false)", vec![set("app.x", "it's")]),
             ("SELECT pg_catalog.set_config('App.X', '', true), set_config('b', 'c', false) AS \"New\";", vec![set("b", "c")]),
             ("SELECT current_setting('jit') AS cur, set_config('jit', $1, false) AS new", vec![bound.clone()]),
-            ("SELECT set_config($1, $2, true)", vec![]),
+            ("SELECT set_config($1, $2, true)", vec![SessionChange::Local(String::new())]),
             ("SELECT set_config($1, $2, false)", vec![Unfollowed]),
             ("SELECT set_config('a', 'b' || 'c', false)", vec![Unfollowed]),
             ("SELECT set_config('a', $65536, false)", vec![Unfollowed]),

@@ -1,0 +1,93 @@
+//! Applications keep tenants apart by settings: a statement runs under those that its client has made last, and no other client gets them.
+
+use std::time::Duration;
+
+use quorumsql_chaos::servers::Postgres;
+use quorumsql_dataplane::config::Variables;
+use quorumsql_wire::pgsql::frontend;
+
+use crate::bytes::Raw;
+use crate::support::{Setup, in_front_of_server, one, quick};
+
+/// Sends statements as one batch, where `prepared` is the statement of that name; the last value that comes back.
+async fn batch(raw: &mut Raw, statements: &[&str]) -> String {
+    raw.send(|out| {
+        for sql in statements {
+            let name = if *sql == "prepared" { sql.as_bytes() } else { b"" };
+            if name.is_empty() {
+                frontend::parse(out, b"", sql.as_bytes(), b"");
+            }
+            frontend::bind(out, b"", name, &[0; 6]);
+            frontend::execute(out, b"", 0);
+        }
+        frontend::sync(out);
+    })
+    .await;
+    let mut last = String::new();
+    loop {
+        match raw.next().await.expect("an answer") {
+            (b'D' | b'E', body) => last = String::from_utf8_lossy(&body[6..]).into(),
+            (b'Z', _) => return last,
+            _ => {}
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_statement_that_is_parsed_again_brings_back_no_earlier_setting() {
+    let server = Postgres::start(&[]);
+    for (parameter, before, is_pipelined) in [
+        ("search_path", &["SET search_path = 'cet'"][..], true),
+        ("search_path", &["BEGIN", "SET LOCAL search_path = 'cet'"], true),
+        ("search_path", &["BEGIN", "SET LOCAL search_path = 'cet'"], false),
+        ("timezone", &["SET timezone = 'cet'"], true),
+        ("timezone", &["BEGIN", "SAVEPOINT s", "SET timezone = 'cet'"], false),
+    ] {
+        let plane = Setup::writer(&server, 2).start();
+        let (mut raw, other) = (Raw::login(&plane).await, &mut Raw::login(&plane).await);
+        batch(&mut raw, &[&format!("SET {parameter} = 'utc'")]).await;
+        raw.send(|out| frontend::parse(out, b"prepared", format!("SELECT lower(current_setting('{parameter}'))").as_bytes(), b"")).await;
+        assert_eq!(batch(&mut raw, &["prepared"]).await, "utc");
+        batch(&mut raw, &[&format!("SET {parameter} = 'gmt'")]).await;
+        // The connection that knows the statement is taken.
+        batch(other, &["BEGIN"]).await;
+        let (all, mut seen) = ([before, &["prepared"]].concat(), String::new());
+        for statements in all.chunks(if is_pipelined { all.len() } else { 1 }) {
+            seen = batch(&mut raw, statements).await;
+        }
+        assert_eq!(seen, "cet", "{before:?}");
+    }
+}
+
+#[tokio::test]
+async fn settings_with_odd_names_or_committed_by_a_procedure_are_ones_own() {
+    let (server, plane) = in_front_of_server(4);
+    let _made = server.root("demo", "CREATE PROCEDURE commits() LANGUAGE plpgsql AS 'BEGIN COMMIT; END'");
+    for (name, behind) in [
+        ("transaction_context.tenant", &[][..]),
+        ("transaction.tenant", &[]),
+        ("local.tenant", &[]),
+        ("constraints.tenant", &[]),
+        ("app.tenant", &["CALL commits()", "SELECT 1/0"]),
+    ] {
+        let (mut raw, mut other) = (Raw::login(&plane).await, Raw::login(&plane).await);
+        batch(&mut raw, &[&[&*format!("SET {name} = 'mine'")], behind].concat()).await;
+        let look = format!("SELECT coalesce(current_setting('{name}', true), '')");
+        assert_eq!([batch(&mut other, &[&look]).await, batch(&mut raw, &[&look]).await], ["", "mine"], "{name}");
+    }
+}
+
+#[tokio::test]
+async fn nothing_runs_that_is_pipelined_behind_a_begin_without_a_connection() {
+    let server = Postgres::start(&[]);
+    let _made = server.root("demo", "CREATE TABLE t (i int)");
+    let variables = Variables { connect_timeout_server_max: Duration::from_secs(2), ..quick() };
+    let plane = Setup { variables: Some(variables), ..Setup::writer(&server, 1) }.start();
+    let (mut raw, mut holder) = (Raw::login(&plane).await, Raw::login(&plane).await);
+    batch(&mut holder, &["BEGIN"]).await;
+    raw.send(|out| ["BEGIN", "INSERT INTO t VALUES (1)", "COMMIT"].iter().for_each(|sql| frontend::query(out, sql.as_bytes()))).await;
+    let begin = raw.tags().await;
+    batch(&mut holder, &["COMMIT"]).await;
+    assert_eq!([begin, raw.tags().await, raw.tags().await], ["EZE", "EZE", "EZI"]);
+    assert_eq!(one(&plane.client().await, "SELECT count(*) FROM t").await, "0");
+}
