@@ -54,13 +54,13 @@ impl Core {
         if let Some(doubt) = self.divergence.pending() {
             return Some(format!("configuration is read-only: {doubt}"));
         }
-        let (voters, reachable, quorate) = self.quorum(metrics);
+        let quorum @ (_, _, quorate) = self.quorum(metrics);
         let contact = self.leader_contact(metrics);
         let silent = contact.map_or_else(|| self.contact.silent_for(), |(_, age)| age);
         if may_be_tried(self.leads(metrics), quorate, silent) {
             return None;
         }
-        Some(no_quorum(reachable, voters, self.identity.node_id, metrics.current_term, contact, silent))
+        Some(refusal(quorum, self.identity.node_id, metrics.current_term, contact, silent))
     }
 
     /// The whole view; reads `cluster_nodes`.
@@ -159,13 +159,23 @@ fn role_name(leads: bool, voter: bool, contact: Option<Duration>, report: Option
     }
 }
 
-/// The text of raft-and-storage.md 4.7.
-fn no_quorum(reachable: usize, voters: usize, node: u64, term: u64, contact: Option<(u64, Duration)>, silent: Duration) -> String {
+/// The text of raft-and-storage.md 4.7. Voters that answer can still be too slow to elect a leader, which needs another remedy.
+fn refusal(
+    (voters, reachable, quorate): (usize, usize, bool),
+    node: u64,
+    term: u64,
+    contact: Option<(u64, Duration)>,
+    silent: Duration,
+) -> String {
     let leader = match contact {
         Some((leader, age)) => format!("last leader node {leader}, {} s ago", age.as_secs()),
         None => format!("no leader heard for {} s", silent.as_secs()),
     };
-    format!("configuration is read-only: no quorum, {reachable} of {voters} voters reachable from node {node} (term {term}), {leader}")
+    let (cause, advice) =
+        if quorate { ("no leader", "; if this lasts, check the voters' CPU, disks and links") } else { ("no quorum", "") };
+    format!(
+        "configuration is read-only: {cause}, {reachable} of {voters} voters reachable from node {node} (term {term}), {leader}{advice}"
+    )
 }
 
 fn ms(duration: Duration) -> u64 {
@@ -178,11 +188,13 @@ mod tests {
 
     #[test]
     fn the_refusal_reads_as_specified() {
-        let text = no_quorum(1, 3, 1, 7, Some((2, Duration::from_millis(14_900))), Duration::ZERO);
+        let text = refusal((3, 1, false), 1, 7, Some((2, Duration::from_millis(14_900))), Duration::ZERO);
         assert_eq!(
             text,
             "configuration is read-only: no quorum, 1 of 3 voters reachable from node 1 (term 7), last leader node 2, 14 s ago"
         );
+        let starved = refusal((3, 3, true), 1, 7, None, LEADER_SILENCE);
+        assert!(starved.starts_with("configuration is read-only: no leader, 3 of 3 voters") && starved.contains("CPU"), "{starved}");
     }
 
     #[test]
