@@ -39,6 +39,8 @@ pub struct DomainRecord {
     pub highest_timeline: u32,
     /// Index of the last entry that took the role from a writer; 0 = none did.
     pub closed_index: u64,
+    /// How far a lost writer had come, if that was noted since the last opening.
+    pub last_position: Option<String>,
     /// Automatic openings of another writer since the count was reset.
     pub openings_in_window: u32,
     /// An opening was refused for the budget, and no operator has acknowledged that.
@@ -206,6 +208,7 @@ fn state(row: &Row<'_>, domain: &mut DomainRecord) -> rusqlite::Result<()> {
     domain.cluster_identity = row.get("cluster_identity")?;
     domain.highest_timeline = row.get("highest_timeline")?;
     domain.closed_index = unsigned(row.get("closed_index")?);
+    domain.last_position = row.get("last_position")?;
     domain.openings_in_window = row.get("openings_in_window")?;
     domain.blocked = row.get("blocked")?;
     if row.get("frozen")? {

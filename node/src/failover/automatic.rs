@@ -55,7 +55,10 @@ impl Steps {
         if let Some(end) = self.timers.expired(&view.record, holder.node.variables().openings_window, now) {
             return turn.commit(end, &Author::Holder).await.map(|_| None);
         }
-        let Some(decision) = view.plan.decision.clone() else { return Ok(None) };
+        let Some(decision) = view.plan.decision.clone() else {
+            let Some(position) = view.plan.last_position.clone() else { return Ok(None) };
+            return turn.commit(DomainChange::LastPosition(position), &Author::Holder).await.map(|_| None);
+        };
         if turn.must_wait(&decision) {
             return Ok(Some(turn.view().clone()));
         }

@@ -9,7 +9,7 @@ use sha2::{Digest, Sha256};
 
 use super::decide::{Decision, Plan, WriterCandidate};
 use super::view::DomainView;
-use crate::topology::{Assignment, DomainId};
+use crate::topology::{Assignment, DomainId, Position};
 
 /// Evidence beyond this is replaced by its digest.
 const MAX_EVIDENCE_BYTES: usize = 16 << 10;
@@ -34,6 +34,8 @@ pub(crate) enum DomainChange {
         reason: String,
     },
     EndDowntime(ServerAddress),
+    /// How far a lost writer had come.
+    LastPosition(Position),
 }
 
 /// Who wants a change.
@@ -60,6 +62,7 @@ pub(super) fn entry(view: &DomainView, change: DomainChange, author: &Author) ->
     let by_operator = matches!(author, Author::Operator { .. });
     let (reason, mut evidence) = match &change {
         DomainChange::Roles(decision, plan) => (decision.reason.as_str(), evidence(view, plan)),
+        DomainChange::LastPosition(_) => ("lagging", evidence(view, &view.plan)),
         _ => (if by_operator { "operator" } else { "expired" }, json!({})),
     };
     if let Author::Operator { evidence: request, .. } = author {
@@ -100,6 +103,7 @@ fn effect(change: DomainChange) -> (&'static str, Effect) {
             ("downtime", Effect::Downtime(pb::Downtime { hostname, port, duration_s, reason }))
         }
         DomainChange::EndDowntime(address) => ("end_downtime", Effect::EndDowntime(server(&address))),
+        DomainChange::LastPosition(position) => ("note_position", Effect::LastPosition(json!(position).to_string())),
     }
 }
 

@@ -62,6 +62,7 @@ fn parse(record: &DomainRecord) -> Result<DomainState, String> {
         blocked: record.blocked,
         identity: record.cluster_identity.clone(),
         highest_timeline: record.highest_timeline,
+        last_position: record.last_position.as_deref().map(serde_json::from_str).transpose().map_err(|error| error.to_string())?,
         roles: roles.collect::<Result<_, String>>()?,
         downtimes: record.downtimes.keys().map(address).collect(),
     })

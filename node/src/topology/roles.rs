@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorumsql_dataplane::config::ServerAddress;
 
-use super::{Domain, DomainMember, words};
+use super::{Domain, DomainMember, Position, words};
 
 /// The committed state of one domain. The default is a domain about which nothing has been decided.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -19,6 +19,8 @@ pub(crate) struct DomainState {
     pub(crate) identity: Option<String>,
     /// The highest timeline of a PostgreSQL writer of this domain; 0 = none yet.
     pub(crate) highest_timeline: u32,
+    /// How far a lost writer had come, if that was noted since the last opening.
+    pub(crate) last_position: Option<Position>,
     /// A member without an entry is new. An entry may outlive its member.
     pub(crate) roles: BTreeMap<ServerAddress, Assignment>,
     /// Servers in a downtime.
@@ -163,7 +165,7 @@ impl Reason {
             Self::WrongCluster => "it belongs to another cluster (its system identifier, state UUID or group name differs)",
             Self::TwoWritable => "it was found writable while another server had the writer role",
             Self::TwoComponents => "the members do not agree on one primary component",
-            Self::Diverged => "it was writable and has not been seen to apply the present writer's changes since",
+            Self::Diverged => "it was writable or followed a second primary, and has not been seen to apply the writer's changes since",
             Self::Inconsistent => "it is a secondary, but writable",
             Self::Desynced => "it is desynced",
             Self::Donor => "it is a donor",

@@ -9,7 +9,7 @@ use rusqlite::Connection;
 
 use super::changes::Changes;
 use super::connection::savepoint;
-use super::hash::{HashKey, TableHash};
+use super::hash::{self, HashKey, TableHash};
 use super::result::ApplyResult;
 use super::schema::Meta;
 use super::{ApplyOutcome, StorageError, change, failover, layer_copy, nodes, requests, upgrade};
@@ -116,6 +116,9 @@ pub(crate) fn apply_entry(
         context.finish()?;
         if context.meta.runtime_index == index {
             failover::follow_configuration(&mut context)?;
+        }
+        if context.meta.failover_index != before.failover_index {
+            context.changes.hashes.extend(hash::renew_failover(connection)?);
         }
         Ok::<_, StorageError>((true, Effect { result, hashes: context.changes.hashes }))
     });

@@ -56,7 +56,7 @@ impl Changes {
     fn add(&mut self, layer: Layer, module: &'static str, table: &'static TableDescription, row: &[crate::command::Value], sign: i64) {
         let (rows, sum) = self.tally.entry((layer, module, table.name)).or_default();
         *rows += sign;
-        let hash = hash::row_hash(table, row);
+        let hash = hash::row_hash(table.name, row);
         *sum = if sign > 0 { sum.wrapping_add(hash) } else { sum.wrapping_sub(hash) };
     }
 }

@@ -24,9 +24,9 @@ pub(crate) const fn layer_name(layer: Layer) -> &'static str {
 }
 
 /// Hash of one row of one table; a table's hash is the sum modulo 2^128, so the order of changes does not matter.
-pub(crate) fn row_hash(table: &TableDescription, row: &[Value]) -> u128 {
+pub(crate) fn row_hash(table: &str, row: &[Value]) -> u128 {
     let mut hasher = SipHasher24::new_with_key(KEY);
-    hasher.write(table.name.as_bytes());
+    hasher.write(table.as_bytes());
     hasher.write(&[0]);
     hasher.write(&row::encode(row));
     u128::from(hasher.finish128())
@@ -92,7 +92,7 @@ pub(crate) fn recompute(connection: &Connection, schema: &Schema) -> rusqlite::R
             row::for_each(connection, table, layer, |row| {
                 let hash = scopes.entry(scope_of(schema, table, row)).or_default();
                 hash.rows += 1;
-                hash.hash = hash.hash.wrapping_add(row_hash(table, row));
+                hash.hash = hash.hash.wrapping_add(row_hash(table.name, row));
             })?;
             let counter = if table.autoincrement { autoincrement(connection, &table.physical(layer))? } else { 0 };
             if counter != 0 {
@@ -101,7 +101,31 @@ pub(crate) fn recompute(connection: &Connection, schema: &Schema) -> rusqlite::R
             found.extend(scopes.into_iter().map(|(module, hash)| (key(layer, module, table.name), hash)));
         }
     }
+    if schema.version >= crate::failover::LEVEL {
+        found.extend(of_failover(connection)?.into_iter().filter(|(_, hash)| hash.rows > 0));
+    }
     Ok(found)
+}
+
+/// The hashes of the tables by which nodes route, from their rows. The audit is left out: it is large, and routes nothing.
+fn of_failover(connection: &Connection) -> rusqlite::Result<Tables> {
+    let mut found = Tables::new();
+    for table in ["failover_downtimes", "failover_locks", "failover_roles", "failover_state"] {
+        let hash = found.entry(("decided".to_owned(), String::new(), table.to_owned())).or_default();
+        let mut statement = connection.prepare_cached(&format!("SELECT * FROM main.{table}"))?;
+        for values in statement.query_map([], |row| row::values_of(row, 0, row.as_ref().column_count()))? {
+            hash.rows += 1;
+            hash.hash = hash.hash.wrapping_add(row_hash(table, &values?));
+        }
+    }
+    Ok(found)
+}
+
+/// Writes the hashes of failover's tables anew, and returns them. These tables are small and change seldom.
+pub(crate) fn renew_failover(connection: &Connection) -> rusqlite::Result<Tables> {
+    let now = of_failover(connection)?;
+    now.iter().try_for_each(|(key, hash)| write(connection, key, *hash))?;
+    Ok(now)
 }
 
 /// Writes the hashes anew for rows that have got another layout, and returns what has changed.

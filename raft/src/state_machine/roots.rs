@@ -84,7 +84,8 @@ impl Roots {
 }
 
 fn undo(tables: &mut Tables, replaced: &[(HashKey, TableHash)]) {
-    replaced.iter().for_each(|(key, before)| set(tables, key, *before));
+    // One entry may have replaced a part twice.
+    replaced.iter().rev().for_each(|(key, before)| set(tables, key, *before));
 }
 
 fn set(tables: &mut Tables, key: &HashKey, hash: TableHash) {
@@ -109,7 +110,7 @@ mod tests {
     fn earlier_indexes_are_remembered_rewound_and_forgotten() {
         let mut roots = Roots::new(7, Tables::from([part("a", 1)]));
         let empty = Roots::new(0, Tables::new()).newest().1;
-        roots.push(8, vec![part("a", 2), part("b", 1)]);
+        roots.push(8, vec![part("a", 5), part("a", 2), part("b", 1)]);
         roots.push(9, vec![]);
         roots.push(10, vec![part("a", 0), part("b", 0)]);
         assert_eq!(roots.newest(), (10, empty), "an emptied table and one that never had rows are equal");

@@ -56,7 +56,7 @@ CREATE TABLE failover_state (
     writers TEXT NOT NULL DEFAULT '[]', phase TEXT NOT NULL DEFAULT 'closed', frozen INTEGER NOT NULL DEFAULT 0,
     blocked INTEGER NOT NULL DEFAULT 0, cluster_identity TEXT, highest_timeline INTEGER NOT NULL DEFAULT 0, last_decision_id TEXT,
     frozen_by TEXT, frozen_reason TEXT, frozen_for_s INTEGER, frozen_index INTEGER, openings_in_window INTEGER NOT NULL DEFAULT 0,
-    closed_index INTEGER NOT NULL DEFAULT 0,
+    closed_index INTEGER NOT NULL DEFAULT 0, last_position TEXT,
     PRIMARY KEY (protocol, writer_hostgroup)) WITHOUT ROWID;
 CREATE TABLE failover_roles (
     protocol TEXT NOT NULL, writer_hostgroup INTEGER NOT NULL, hostname TEXT NOT NULL, port INTEGER NOT NULL, role TEXT NOT NULL,

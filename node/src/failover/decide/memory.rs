@@ -44,6 +44,7 @@ pub(super) enum Topic {
     Starting,
     WriterLost,
     Successor,
+    Behind,
 }
 
 /// How things stood when a condition was first noted.
@@ -80,9 +81,7 @@ impl RoundMemory {
             (self.writers, self.writers_since) = (state.writers().cloned().collect(), Some(now));
             (self.standbys, self.written) = Default::default();
         }
-        if let Some(facts) = servers.iter().find(|server| server.wrote_last()).and_then(|writer| writer.ballot.last_facts()) {
-            self.written = facts.position().cloned();
-        }
+        self.update_written(state, servers.iter().find(|server| server.wrote_last()));
         for server in servers {
             if matches!(server.facts, Some(ServerFacts::Pgsql(facts)) if facts.in_recovery)
                 && server.ballot.probed_at() >= self.writers_since
@@ -92,6 +91,17 @@ impl RoundMemory {
         }
         self.standbys.retain(|address| state.roles.contains_key(address));
         self.were_writable.retain(|address| state.roles.get(address).is_some_and(|assignment| assignment.role == Role::Reader));
+    }
+
+    /// A writer that answers is believed. Of a lost one the furthest position counts: nodes that restart take their answers with them.
+    fn update_written(&mut self, state: &DomainState, writer: Option<&DraftServer<'_>>) {
+        if let Some(facts) = writer.and_then(|writer| writer.facts) {
+            self.written = facts.position().cloned();
+            return;
+        }
+        let known = self.written.as_ref().or(state.last_position.as_ref());
+        let seen = writer.and_then(|writer| writer.ballot.last_facts()?.position());
+        self.written = seen.filter(|seen| known.is_none_or(|known| !known.contains(seen))).or(known).cloned();
     }
 
     /// Notes that the condition holds now.

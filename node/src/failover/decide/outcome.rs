@@ -6,7 +6,7 @@ use super::draft::Draft;
 use super::memory::Topic;
 use super::plan::{Action, Decision, Plan, WriterCandidate};
 use super::server::DraftServer;
-use super::{alerts, replicas};
+use super::{alerts, pair, replicas};
 use crate::failover::verdict::Verdict;
 use crate::topology::{MinorityPolicy, Phase, Reason, Role};
 
@@ -144,7 +144,8 @@ fn plan(mut draft: Draft<'_>, decision: Option<Decision>) -> Plan {
         None => "no server can be the writer".into(),
     };
     let candidates = (0..draft.servers.len()).map(|at| candidate(&mut draft, at)).collect();
-    Plan { decision, summary, candidates, alerts: draft.alerts, probe: draft.probe.into_iter().collect() }
+    let last_position = pair::position_to_keep(&mut draft);
+    Plan { decision, last_position, summary, candidates, alerts: draft.alerts, probe: draft.probe.into_iter().collect() }
 }
 
 fn describe_changes(draft: &Draft<'_>) -> String {

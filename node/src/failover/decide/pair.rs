@@ -6,7 +6,7 @@ use super::plan::AlertKind;
 use super::replicas;
 use super::server::{DraftServer, read_only, writable};
 use crate::failover::verdict::Verdict;
-use crate::topology::{Assignment, Reason, Role, ServerFacts};
+use crate::topology::{Assignment, Position, Reason, Role, ServerFacts};
 
 /// Follows the databases: the writer is the server that they made writable.
 pub(super) fn assign(draft: &mut Draft<'_>) {
@@ -146,6 +146,21 @@ pub(super) fn break_in_history(draft: &Draft<'_>, at: usize) -> Option<(AlertKin
         }
         _ => None,
     }
+}
+
+/// The position of a lost writer, if some server lacks it and the log does not have it yet: W9 must outlast a restart of all nodes.
+pub(super) fn position_to_keep(draft: &mut Draft<'_>) -> Option<Position> {
+    let lost = draft.servers.iter().filter(|server| server.wrote_last()).all(|writer| writer.facts.is_none() && writer.is_judged());
+    if !lost || !draft.domain.policy.active || draft.domain.has_independent_writers() || draft.memory.written == draft.state.last_position {
+        return None;
+    }
+    let written = draft.memory.written.clone().filter(|written| matches!(written, Position::GtidList(_) | Position::GtidSet(_)))?;
+    let has_it =
+        |server: &DraftServer<'_>| matches!(server.ballot.last_facts(), Some(ServerFacts::Mysql(facts)) if facts.has_executed(&written));
+    let mut behind = draft.select(|server| !server.wrote_last() && !has_it(server));
+    // A replica that is only applying its last transactions is not worth an entry.
+    behind.retain(|at| draft.note(*at, Topic::Behind).persists());
+    (!behind.is_empty()).then_some(written)
 }
 
 /// Makes a server the only writer.

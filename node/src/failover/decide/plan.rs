@@ -5,13 +5,15 @@ use std::collections::BTreeMap;
 use quorumsql_dataplane::config::ServerAddress;
 
 use crate::failover::verdict::Verdict;
-use crate::topology::{Assignment, Phase, Reason, words};
+use crate::topology::{Assignment, Phase, Position, Reason, words};
 
 /// The judgement of one domain at one moment.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Plan {
     /// What to commit; `None` = nothing.
     pub(crate) decision: Option<Decision>,
+    /// The position of a lost writer, to be committed if there is no decision.
+    pub(crate) last_position: Option<Position>,
     /// One sentence: what is done, or why nothing is.
     pub(crate) summary: String,
     /// Every member, best candidate first.

@@ -64,6 +64,9 @@ fn assign_writable(draft: &mut Draft<'_>, at: usize) {
 
 fn assign_read_only(draft: &mut Draft<'_>, at: usize) {
     let server = draft.servers[at];
+    if follows_second_primary(draft, &server) {
+        return draft.quarantine(at, Reason::Diverged, false);
+    }
     let may_differ =
         matches!(server.after.role, Role::Offline | Role::Quarantined) || draft.memory.were_writable.contains(server.address());
     if may_differ {
@@ -76,6 +79,12 @@ fn assign_read_only(draft: &mut Draft<'_>, at: usize) {
     if server.after.role != Role::Reader {
         draft.set(at, Role::Reader, Reason::FollowDatabase);
     }
+}
+
+/// Whether it takes its changes from a latched primary instead of the writer. It shows no lag, yet never gets the writer's rows.
+fn follows_second_primary(draft: &Draft<'_>, server: &DraftServer<'_>) -> bool {
+    draft.writer().is_some_and(|writer| !follows(draft, server, &draft.servers[writer]))
+        && draft.servers.iter().any(|source| source.after.latched && source.is_writable() && follows(draft, server, source))
 }
 
 /// Whether a server that was writable has shown that it shares the writer's history.

@@ -209,3 +209,30 @@ async fn statements_cannot_write_the_state() {
         }
     }
 }
+
+#[tokio::test]
+async fn the_state_is_in_the_running_hashes() {
+    let lab = Lab::with_domains().await;
+    let root = || lab.state.root_at(lab.state.applied().index);
+    for effect in [writer(Some("a")), freeze(), downtime()] {
+        let before = root();
+        lab.command(effect).await;
+        assert!(root() != before && lab.state.hashes_hold());
+    }
+    let snapshot = lab.state.build_snapshot(&lab.directory.path().join("snapshots")).unwrap();
+    Connection::open(&snapshot.path).unwrap().execute("UPDATE failover_roles SET role = 'writer'", []).unwrap();
+    let refusal = lab.state.install_snapshot(&snapshot.path, snapshot.term, snapshot.index, snapshot.membership).unwrap_err();
+    assert!(refusal.to_string().contains("decided failover_roles: 3 rows"), "{refusal}");
+}
+
+#[tokio::test]
+async fn a_lost_writers_position_passes_a_freeze_and_is_kept_until_an_opening() {
+    let lab = Lab::with_domains().await;
+    lab.decide(writer(Some("a"))).await;
+    lab.command(freeze()).await;
+    assert_eq!(lab.decide(Effect::LastPosition("7".into())).await, Committed);
+    lab.command(writer(None)).await;
+    assert_eq!((lab.domain().last_position.as_deref(), lab.domain().role_version), (Some("7"), 2));
+    lab.command(writer(Some("b"))).await;
+    assert_eq!(lab.domain().last_position, None);
+}

@@ -33,6 +33,9 @@ pub(crate) fn apply(context: &mut Context<'_>, op: &pb::Decision) -> Result<Appl
     if !writers(&before).is_subset(&writers(&after)) {
         update_state(context, op, "closed_index = ?3", params![signed(context.index)])?;
     }
+    if !writers(&after).is_subset(&writers(&before)) {
+        update_state(context, op, "last_position = NULL", &[])?;
+    }
     if result == DecisionResult::Committed {
         update_state(context, op, "last_decision_id = ?3, writers = ?4", params![op.id, writers_json(&after)])?;
     }
@@ -77,6 +80,7 @@ fn carry_out(context: &Context<'_>, op: &pb::Decision, effect: &Effect, before: 
             execute(context, op, sql, params![hostname, port, duration_s, index, reason, author])
         }
         Effect::EndDowntime(server) => delete_server(context, op, "failover_downtimes", server),
+        Effect::LastPosition(position) => update_state(context, op, "last_position = ?3", params![position]),
     }
 }
 

@@ -94,6 +94,10 @@ impl Stage {
                 None => Ok(self.plan()),
             };
             match planned {
+                Ok(Plan { decision: None, last_position: Some(position), .. }) if command.is_none() => {
+                    decisions.push(format!("note {position}"));
+                    self.state.last_position = Some(position);
+                }
                 Ok(plan) => decisions.extend(plan.decision.map(|decision| self.commit(decision))),
                 Err(refusal) => return format!("refused {}", refusal.reason),
             }
@@ -168,6 +172,7 @@ impl Stage {
         assert!(decision.phase != Phase::Moving || decision.action == Action::Close, "{decision:?}");
         let state = &mut self.state;
         (state.phase, state.identity, state.highest_timeline) = (decision.phase, decision.identity, decision.highest_timeline);
+        state.last_position.take_if(|_| matches!(decision.action, Action::Open | Action::Move));
         self.openings += usize::from(decision.counts_as_opening);
         let changes = decision.changes.into_iter().map(|(server, assignment)| {
             state.roles.remove(&server);

@@ -37,7 +37,8 @@ fn t140_mysql_pairs() {
          a rw => open follow_database: a writer follow_database",
         // W4, then the old primary returns, is never promoted, and W10
         "a down, b rw => move writer_down: a offline writer_down*, b writer follow_database
-         a up => quarantine two_writable: a quarantined two_writable* !two_writable
+         a up => quarantine two_writable: a quarantined two_writable*, c quarantined diverged !two_writable !diverged
+         c from=b => place follow_database: c reader follow_database !two_writable
          b down => !no_writable_server !two_writable
          b up at=9, a ro from=b, set retry_up=3 => quarantine diverged: a quarantined diverged* !diverged
          a at=6 => !diverged
@@ -64,14 +65,18 @@ fn t140_mysql_pairs() {
          c ro => move writer_down: a offline writer_down*, b writer follow_database, c quarantined diverged !diverged",
         // W9
         "a down at=6, b rw => !no_writable_server !stale_data
-         b at=? => !no_writable_server !stale_data
+         b at=? => note 0-1-6 !no_writable_server !stale_data
          b at=6 => move writer_down: a offline writer_down*, b writer follow_database",
         // W9 outlasts the old writer's role and row, and MariaDB's own writes do not count
         "a down at=6, b rw replicated=5 => !no_writable_server !stale_data
-         b at=9 => !no_writable_server !stale_data
+         b at=9 => note 0-1-6 !no_writable_server !stale_data
          QUARANTINE a => close operator: a quarantined operator* !no_writable_server !stale_data
-         set delete=a => place configured: a deleted !no_writable_server !stale_data
+         set delete=a new_holder => place configured: a deleted !no_writable_server !stale_data
          b replicated=6 => open follow_database: b writer follow_database",
+        // … and a restart of the nodes that saw most, or of all, even before the promotion
+        "a down at=7 => !no_writable_server
+         a at=6 => note 0-1-7 !no_writable_server
+         set new_holder, a at=?, b rw at=6 => !no_writable_server !stale_data",
         // … unless the last writer had them from this server
         "a down, b rw id=1 replicated=1 => move writer_down: a offline writer_down*, b writer follow_database",
         // W11, W12
@@ -109,7 +114,7 @@ fn t140_postgresql() {
          a cluster=x timeline=1 up =>",
         // PG4, PG3, and 4.8 with a primary that the standby knows by another name
         "a down, b rw timeline=2 => move writer_down: a offline writer_down*, b writer follow_database
-         a up => quarantine stale_timeline: a quarantined stale_timeline* !split_brain_database !stale_timeline
+         a up, c from=b => quarantine stale_timeline: a quarantined stale_timeline* !split_brain_database !stale_timeline
          a ro from=alias timeline=2 => quarantine diverged: a quarantined diverged* !diverged
          => !diverged
          ab at=6 => place follow_database: a reader follow_database",
@@ -127,7 +132,7 @@ fn t140_postgresql() {
          => !two_writable !split_brain_database
          => !two_writable !split_brain_database
          set later=30 => quarantine two_writable: b quarantined two_writable* !two_writable !split_brain_database
-         c from=b => !two_writable !split_brain_database",
+         c from=b => quarantine diverged: c quarantined diverged !two_writable !split_brain_database !diverged",
         // PG6
         "b rw, c from=b => quarantine two_writable: b quarantined two_writable !two_writable",
         // PG7, PG9
@@ -189,7 +194,7 @@ fn operators_name_the_writer_of_a_pair() {
          PROMOTE b => refused stale_data
          FORCE b => move operator: a offline writer_down*, b writer operator",
         // Two writable servers, with a fence
-        "set minority_policy=fence_writes, b rw => quarantine two_writable: b quarantined two_writable !two_writable
+        "set minority_policy=fence_writes, b rw, c from=- => quarantine two_writable: b quarantined two_writable !two_writable
          PROMOTE b => refused two_writable
          RELEASE b => refused two_writable
          FORCE b => close operator: a quarantined two_writable* | fence open operator: b writer operator !two_writable",
@@ -216,7 +221,7 @@ fn operators_accept_another_history() {
          => open follow_database: a writer follow_database, b reader follow_database",
         // Back to the old primary
         "a down, b rw timeline=2 => move writer_down: a offline writer_down*, b writer follow_database
-         a up, b down => quarantine stale_timeline: a quarantined stale_timeline* !no_writable_server !stale_timeline
+         a up, b down, c from=- => quarantine stale_timeline: a quarantined stale_timeline* !no_writable_server !stale_timeline
          PROMOTE a => refused stale_timeline
          FORCE a => move operator: a writer operator, b offline writer_down*
          =>",
