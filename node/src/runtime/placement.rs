@@ -11,8 +11,8 @@ use super::attributes::AttributeRows;
 use super::narrowing::{self, Limits};
 use super::rows::ServerRow;
 use crate::topology::{
-    Assignment, Domain, DomainKind, DomainMember, DomainState, Observation, Observations, Readers, Reason, Role, RoleAttributes,
-    ServerFacts,
+    Assignment, Domain, DomainKind, DomainMember, DomainState, MinorityPolicy, Observation, Observations, Readers, Reason, Role,
+    RoleAttributes, ServerFacts,
 };
 
 /// What the servers of one protocol are placed by, besides rows and roles.
@@ -80,16 +80,33 @@ impl Conditions<'_> {
         self.observations?.get(&(self.protocol, address.clone()))
     }
 
+    fn read_only(&self, member: &DomainMember) -> Option<bool> {
+        self.observed(&member.address)?.facts.as_deref().and_then(ServerFacts::read_only)
+    }
+
+    /// Whether the rows name more writers than the domain may have, so that writes wait for the first decision. They do not wait where
+    /// none will come: decisions are off, or the monitor can read no writable server.
+    fn has_rival_writers(&self, domain: &Domain) -> bool {
+        let configured = domain.members.iter().filter(|member| member.hostgroup == domain.id.writer && !member.disabled);
+        let mut rivals = configured.map(|member| self.read_only(member)).filter(|read_only| *read_only != Some(true));
+        domain.policy.active
+            && !domain.has_independent_writers()
+            && rivals.clone().count() > domain.kind.group().map_or(1, |group| group.max_writers)
+            && rivals.any(|read_only| read_only.is_some())
+    }
+
     /// The role that places a member; `None` = it stays where its rows are.
     fn assignment(&self, domain: &Domain, state: Option<&DomainState>, member: &DomainMember) -> Option<Assignment> {
         if let Some(state) = state.filter(|state| state.is_decided(domain)) {
             return Some(state.assignment(domain, member));
         }
-        let read_only = |member: &DomainMember| self.observed(&member.address)?.facts.as_deref().and_then(ServerFacts::read_only);
-        if read_only(member)? {
+        if state.is_some_and(|state| state.roles.is_empty()) && member.hostgroup == domain.id.writer && self.has_rival_writers(domain) {
+            return Some(Assignment::new(Role::Reader, Reason::New));
+        }
+        if self.read_only(member)? {
             return Some(Assignment::new(Role::Reader, Reason::FollowDatabase));
         }
-        let undisputed = domain.members.iter().all(|other| other == member || read_only(other) == Some(true));
+        let undisputed = domain.members.iter().all(|other| other == member || self.read_only(other) == Some(true));
         match state.filter(|_| !undisputed) {
             // A cluster that cannot decide yet follows the servers node by node. So does a new domain, where there is nothing to choose.
             None => Some(Assignment::new(Role::Writer, Reason::FollowDatabase)),
@@ -126,6 +143,14 @@ fn may_drain(assignment: Assignment) -> bool {
     assignment.role.serves() || harmless && !assignment.latched
 }
 
+/// The time for work that is left on a former writer. A member of a group that stays writable could commit it after the next writer
+/// was opened, which a domain that fences does not allow.
+fn drain(domain: &Domain, assignment: Assignment) -> Duration {
+    let stays_writable = domain.kind.group().is_some() && assignment.role != Role::Reader;
+    let fenced = stays_writable && domain.policy.minority != MinorityPolicy::ServeLastKnown;
+    if may_drain(assignment) && !fenced { domain.policy.drain } else { Duration::ZERO }
+}
+
 struct Placer<'a, 'c> {
     rows: HashMap<(HostgroupId, &'a ServerAddress), &'a ServerRow>,
     conditions: &'c Conditions<'c>,
@@ -159,7 +184,7 @@ impl<'a> Placer<'a, '_> {
             if writes {
                 writers.push((seat, member));
             } else {
-                let drain = if assignment.is_none_or(may_drain) { domain.policy.drain } else { Duration::ZERO };
+                let drain = assignment.map_or(domain.policy.drain, |assignment| drain(domain, assignment));
                 let (protocol, hostgroup, address) = (domain.id.protocol, domain.id.writer, member.address.clone());
                 self.layout.demotions.push(Demotion { protocol, hostgroup, address, drain });
             }

@@ -101,6 +101,9 @@ fn the_servers_of_a_pair_are_where_their_roles_say() {
         ("10a 20b", "", "rw rw", "", "10a 20b"),
         ("10a 20b", "", "ro rw", "", "10b 20a"),
         ("10a 20b", "", "down rw", "", "10a:Unreachable 20b"),
+        ("10a 10b", "", "rw rw", "", "20a 20b"),
+        ("10a 10b", "", "rw ro", "", "10a 20b"),
+        ("10a 10b", "", "", "monitor off", "10a 10b 20a 20b"),
         ("10b 20c", "writer", "rw rw rw", "", "20b:Shunned 20c:Shunned"),
         ("10a 20b", "", "", "monitor off", "10a 20b"),
         ("10a 20b", "", "ro rw", "not upgraded", "10b 20a"),
@@ -115,6 +118,7 @@ fn the_servers_of_a_pair_are_where_their_roles_say() {
 fn the_members_of_a_group_are_where_their_roles_say() {
     for (kind, roles, seen, expected) in [
         ("galera0", "writer backup reader", "rw rw ro", "10a 10b:Shunned 20c 30b"),
+        ("galera0", "", "rw rw down", "20a 20b 20c:Unreachable"),
         ("galera1", "writer backup reader", "rw rw ro", "10a 10b:Shunned 20a 20b 20c 30b"),
         ("galera2", "writer backup offline/down", "non_primary lag down", "10a:Shunned 10b:Shunned 20b 30b 40c:Unreachable cut c"),
         ("galera2", "writer offline/maintenance quarantined/wrong_cluster", "rw rw rw", "10a 20a 40b 40c:OfflineHard cut c"),
