@@ -3,6 +3,7 @@
 use quorumsql_chaos::process::Signal;
 use quorumsql_chaos::servers::GroupReplication;
 
+use crate::history::assert_one_history;
 use crate::ledger::{CREATE_LEDGER, Ledger, writers_in_turn};
 use crate::support::*;
 
@@ -23,10 +24,13 @@ fn the_writer_is_the_primary_that_the_group_elects() {
         t080_the_primary_is_the_writer_and_the_others_read(&setup).await;
         t081_the_writer_follows_set_as_primary(&setup).await;
         t088_a_member_in_offline_mode_is_not_used(&setup).await;
+        s49_long_applier_queues_leave_the_writer(&setup).await;
         t082_a_killed_primary_is_replaced_once(&mut setup).await;
+        setup.cluster.set_policy(FENCING).await;
         t084_a_writable_server_outside_the_group_gets_nothing(&mut setup).await;
         t083_a_primary_that_wakes_up_with_an_old_view_gets_nothing(&setup).await;
         t085_a_primary_without_a_majority_is_closed(&mut setup).await;
+        assert_one_history(&setup.cluster).await;
     });
 }
 
@@ -111,6 +115,27 @@ async fn t088_a_member_in_offline_mode_is_not_used(setup: &Setup) {
     setup.cluster.wait_online(20, &[a, c]).await;
 }
 
+/// Only secondaries have a queue in a single-primary group; the writer's is a case of the placement's table.
+async fn s49_long_applier_queues_leave_the_writer(setup: &Setup) {
+    let (cluster, [a, b, c]) = (&setup.cluster, setup.ports());
+    let limit = |queue| format!("UPDATE mysql_group_replication_hostgroups SET max_transactions_behind = {queue}");
+    cluster.execute(&[&limit(5), "LOAD MYSQL SERVERS TO RUNTIME"]).await;
+    let mut locks = Vec::new();
+    for port in [a, c] {
+        let mut lock = try_mysql("127.0.0.1", port, "demo", "demo", Some("demo")).await.expect("a direct login");
+        execute(&mut lock, &["LOCK TABLES ledger READ"]).await;
+        locks.push(lock);
+    }
+    let ledger = setup.write().await;
+    cluster.wait_online(20, &[b]).await;
+    assert_eq!(setup.finish_on(1, ledger).await, [b]);
+    for lock in &mut locks {
+        execute(lock, &["UNLOCK TABLES"]).await;
+    }
+    cluster.wait_online(20, &[a, c]).await;
+    cluster.execute(&[&limit(0), "LOAD MYSQL SERVERS TO RUNTIME"]).await;
+}
+
 async fn t082_a_killed_primary_is_replaced_once(setup: &mut Setup) {
     let [_, b, c] = setup.ports();
     setup.prefer(2, 60);
@@ -135,8 +160,11 @@ async fn t084_a_writable_server_outside_the_group_gets_nothing(setup: &mut Setup
     setup.assert_reads_on(&[0, 2]).await;
     assert_eq!(setup.finish_on(2, ledger).await, [c]);
     assert_eq!(setup.inserts(1).trim(), "Com_insert\t0");
+    // S47: the monitor's statement hangs while a member joins.
+    let ledger = setup.write().await;
     setup.group.join(1);
     setup.cluster.wait_online(20, &[a, b]).await;
+    assert_eq!(setup.finish_on(2, ledger).await, [c]);
 }
 
 async fn t083_a_primary_that_wakes_up_with_an_old_view_gets_nothing(setup: &Setup) {
@@ -145,8 +173,12 @@ async fn t083_a_primary_that_wakes_up_with_an_old_view_gets_nothing(setup: &Setu
     let _stays_out = zombie.root("SET GLOBAL group_replication_autorejoin_tries = 0");
     let inserts = setup.inserts(2);
     zombie.process.signal(Signal::STOP);
+    let goes_on = full_length(32);
     setup.cluster.wait_writer(a).await;
     let ledger = setup.write().await;
+    while goes_on() {
+        ledger.wait_acknowledged(&setup.cluster.nodes).await;
+    }
     zombie.process.signal(Signal::CONT);
     let is_expelled = async || {
         setup.assert_reads_on(&[0, 1]).await;

@@ -8,9 +8,10 @@ use quorumsql_chaos::cluster::binary;
 use quorumsql_chaos::network::Network;
 use quorumsql_chaos::process::Signal;
 
+use crate::history::assert_one_history;
 use crate::ledger::{Ledger, assert_no_errors, writers_in_turn};
 use crate::mariadb::Pair;
-use crate::support::{Cluster, Dice, LIMIT, eventually, run, seed};
+use crate::support::{Cluster, Dice, LIMIT, eventually, full_length, run, seed};
 
 #[test]
 fn t115_t116_t117_a_decision_is_made_once_whatever_happens_to_the_leader() {
@@ -26,7 +27,8 @@ fn t115_t116_t117_a_decision_is_made_once_whatever_happens_to_the_leader() {
 
 async fn t117_new_leaders_change_no_role(Pair { cluster, .. }: &Pair) {
     let (ledger, version) = (Ledger::start(cluster), cluster.role_version().await);
-    for _ in 0..10 {
+    let goes_on = full_length(60);
+    for _ in (0..).take_while(|round| *round < 10 || goes_on()) {
         let token = cluster.ask("SELECT MAX(token) FROM failover_locks").await;
         let mut transfer = Command::new(binary());
         transfer.args(["ctl", "--config"]).arg(cluster.demo.node_dir(1).join("quorumsql.toml")).arg("transfer-leadership");
@@ -58,17 +60,6 @@ async fn t115_t116_the_leader_is_lost_at_a_promotion(pair: &mut Pair, signal: Si
     ledger.wait_acknowledged(&pair.cluster.nodes).await;
     assert_eq!(writers_in_turn(&ledger.finish().await, &pair.rows()), [pair.replica.port, pair.writer.port]);
     assert_eq!(pair.openings().await, openings + 1);
-}
-
-/// All nodes have the same decisions; each begins with the version and the writers that the one before left; tokens never fall.
-async fn assert_one_history(cluster: &Cluster) {
-    let applied = "FROM failover_decisions WHERE protocol = 'mysql' AND role_version_after > role_version_before";
-    let history = format!("SELECT \"index\", decision_id, role_version_after, writers_after {applied} ORDER BY 1");
-    cluster.wait(&history, &cluster.ask(&history).await).await;
-    let follows = "role_version_before = LAG(role_version_after) OVER w AND writers_before = LAG(writers_after) OVER w \
-        AND token >= LAG(token) OVER w AND json_array_length(writers_after) <= 1";
-    let all = format!("SELECT MIN(follows) FROM (SELECT {follows} AS follows {applied} WINDOW w AS (ORDER BY \"index\"))");
-    assert_eq!(cluster.ask(&all).await, "1", "{}", cluster.report().await);
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -149,7 +140,7 @@ impl DatabaseFault {
 }
 
 /// Lets the replica go on from the idle writer's position, as after a restore: a killed writer may have transactions of its own.
-fn rebuild_replica(Pair { writer, replica, .. }: &Pair) {
+pub(crate) fn rebuild_replica(Pair { writer, replica, .. }: &Pair) {
     let position = writer.root("SELECT @@gtid_binlog_pos");
     let _reset = replica.root(&format!("STOP SLAVE; RESET MASTER; SET GLOBAL gtid_slave_pos = '{}'", position.trim()));
     replica.follow(writer);

@@ -3,8 +3,10 @@
 use quorumsql_chaos::process::Signal;
 use quorumsql_chaos::servers::MariaDb;
 
+use crate::history::assert_one_history;
 use crate::ledger::{CREATE_LEDGER, Ledger, assert_no_errors, writers_in_turn};
-use crate::support::{Cluster, mysql, one, run};
+use crate::mistakes;
+use crate::support::{Cluster, FENCING, mysql, one, run};
 
 /// Two servers behind a cluster. Each case finds `writer` writing and `replica` following it, and leaves them so.
 pub(crate) struct Pair {
@@ -89,7 +91,7 @@ impl Pair {
     }
 }
 
-const LOAD: &str = "LOAD MYSQL SERVERS TO RUNTIME";
+pub(crate) const LOAD: &str = "LOAD MYSQL SERVERS TO RUNTIME";
 
 #[test]
 fn t001_t030_t031_t039_t040_t041_t045_t048_t129_t148_switchovers_are_followed() {
@@ -102,6 +104,7 @@ fn t001_t030_t031_t039_t040_t041_t045_t048_t129_t148_switchovers_are_followed() 
         t039_the_writer_reads_only_if_the_variable_says_so(&pair).await;
         t041_an_offline_server_is_not_opened(&mut pair).await;
         t045_unknown_lag_removes_no_writer(&pair).await;
+        assert_one_history(&pair.cluster).await;
     });
 }
 
@@ -110,11 +113,15 @@ fn t010_t011_t032_to_t038_writers_die_and_come_back() {
     run(async {
         let mut pair = Pair::start(3).await;
         t010_t011_t035_a_writer_that_comes_back_costs_no_decision(&mut pair).await;
+        pair.cluster.set_policy(FENCING).await;
         t032_an_old_primary_that_returns_writable_gets_nothing(&mut pair).await;
         t033_a_latched_server_is_not_promoted(&mut pair).await;
         t034_it_reads_again_when_it_replicates(&pair).await;
+        mistakes::all(&mut pair).await;
+        assert_one_history(&pair.cluster).await;
         t036_many_writers_if_the_operator_wants_them(&pair).await;
         t037_t038_the_first_writer_among_two_writable_servers(&pair).await;
+        mistakes::new_names_for_two_writable_servers_open_neither(&pair).await;
     });
 }
 

@@ -21,6 +21,7 @@ fn checks_of_a_mariadb_pair() {
         t018_a_monitor_without_privileges_raises_an_alert_and_changes_nothing(&cluster, &replica).await;
         t015_lag_is_read_from_a_heartbeat_table(&cluster, &writer, &replica).await;
         t047_lag_that_flaps_makes_no_log_entry(&cluster, &writer, &replica).await;
+        s29_all_rows_of_a_server_agree_on_its_lag(&cluster, &writer, &replica).await;
         t026_a_server_slower_than_the_timeout_is_down(&cluster, &writer).await;
         t012_an_idle_server_returns_without_traffic(&cluster, &mut replica).await;
     });
@@ -156,7 +157,8 @@ async fn t047_lag_that_flaps_makes_no_log_entry(cluster: &Cluster, writer: &Mari
     let entries = "SELECT COUNT(*) FROM failover_decisions";
     let mut conn = admin(&cluster.demo.host(1)).await;
     let (version, before) = (cluster.role_version().await, text(&mut conn, entries).await);
-    for _ in 0..10 {
+    let goes_on = full_length(60);
+    for _ in (0..).take_while(|round| *round < 10 || goes_on()) {
         for (seconds_ago, status) in [(3, "SHUNNED_REPLICATION_LAG"), (-3600, "ONLINE")] {
             beat(writer, seconds_ago);
             wait_status(cluster, replica.port, status).await;
@@ -164,6 +166,16 @@ async fn t047_lag_that_flaps_makes_no_log_entry(cluster: &Cluster, writer: &Mari
     }
     assert_eq!(text(&mut conn, entries).await, before);
     assert_eq!(cluster.role_version().await, version);
+}
+
+async fn s29_all_rows_of_a_server_agree_on_its_lag(cluster: &Cluster, writer: &MariaDb, replica: &MariaDb) {
+    let port = replica.port;
+    let row = format!("INSERT INTO mysql_servers (hostgroup_id, hostname, port, max_replication_lag) VALUES (77, '127.0.0.1', {port}, 2)");
+    cluster.execute(&[&row, "LOAD MYSQL SERVERS TO RUNTIME"]).await;
+    for (seconds_ago, statuses) in [(3, "SHUNNED; SHUNNED"), (-3600, "ONLINE; ONLINE")] {
+        beat(writer, seconds_ago);
+        cluster.wait(&format!("SELECT status FROM runtime_mysql_servers WHERE port = {port}"), statuses).await;
+    }
 }
 
 async fn t026_a_server_slower_than_the_timeout_is_down(cluster: &Cluster, writer: &MariaDb) {

@@ -3,6 +3,7 @@
 use mysql_async::prelude::Queryable as _;
 use quorumsql_chaos::network::Network;
 
+use crate::history::assert_one_history;
 use crate::ledger::{Ledger, writers_in_turn};
 use crate::mariadb::Pair;
 use crate::support::{LIMIT, eventually, execute, mysql, pg_one, pgsql, run};
@@ -61,6 +62,7 @@ fn t123_t124_a_writer_that_only_some_nodes_reach() {
         pair.cluster.wait_writer(pair.writer.port).await;
         ledger.wait_acknowledged(&[1, 2, 3]).await;
         assert_eq!(writers_in_turn(&ledger.finish().await, &pair.rows()), [old, pair.writer.port]);
+        assert_one_history(&pair.cluster).await;
     });
 }
 
@@ -134,5 +136,6 @@ fn t127_t130_a_node_that_is_cut_off_with_the_old_writer_stops_before_the_new_one
         network.heal();
         ledger.wait_acknowledged(&[1, 2, 3]).await;
         assert_eq!(writers_in_turn(&ledger.finish().await, &pair.rows()), [old, pair.writer.port]);
+        assert_one_history(&pair.cluster).await;
     });
 }

@@ -12,6 +12,17 @@ pub(crate) use crate::clients::*;
 /// Nothing takes longer unless it hangs.
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);
 
+/// The policy for faults of servers under a fence. The lease is long, so that a busy machine fences no node.
+pub(crate) const FENCING: &str = "minority_policy = 'fence_writes', route_lease_ms = 60000";
+/// The default policy.
+pub(crate) const SERVING: &str = "minority_policy = 'serve_last_known'";
+
+/// Whether a case that the spec gives so many seconds has to go on. It runs short unless `QUORUMSQL_FULL_LENGTH` is set.
+pub(crate) fn full_length(seconds: u64) -> impl Fn() -> bool {
+    let end = std::env::var_os("QUORUMSQL_FULL_LENGTH").map(|_| Instant::now() + Duration::from_secs(seconds));
+    move || end.is_some_and(|end| Instant::now() < end)
+}
+
 pub(crate) struct Cluster {
     pub(crate) demo: Demo,
     /// `mysql` or `pgsql`.

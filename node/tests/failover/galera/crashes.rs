@@ -4,11 +4,13 @@ use mysql_async::prelude::Queryable as _;
 use rustix::process::Signal;
 
 use super::{A, B, C, Site};
-use crate::support::{LIMIT, MYSQL, eventually, try_mysql};
+use crate::support::{FENCING, LIMIT, MYSQL, SERVING, eventually, try_mysql};
 
 pub(super) async fn all(site: &mut Site) {
+    site.cluster.set_policy(FENCING).await;
     t055_an_isolated_writer_is_replaced_from_the_majority(site).await;
     t054_a_writer_that_was_frozen_gets_nothing_while_it_has_its_old_view(site).await;
+    site.cluster.set_policy(SERVING).await;
     t053_a_killed_writer_is_replaced(site).await;
     t062_a_writer_that_becomes_a_donor_stays(site).await;
     t064_readers(site, [&[A], &[A, B, C], &[B, C]]).await;
@@ -36,7 +38,8 @@ async fn t054_a_writer_that_was_frozen_gets_nothing_while_it_has_its_old_view(si
     let (ledger, old_view) = (site.start_writes().await, site.galera.status(A, "cluster_conf_id"));
     site.galera.servers[A].process.signal(Signal::STOP);
     site.wait_writer(B).await;
-    assert!(["writer_down", "stale_view"].contains(&site.last_move("reason").await.as_str()));
+    let closed = format!("SELECT reason FROM failover_roles WHERE protocol = 'mysql' AND port = {}", site.ports[A]);
+    assert!(["writer_down", "stale_view"].contains(&site.cluster.ask(&closed).await.as_str()));
     ledger.wait_acknowledged(&site.cluster.nodes).await;
     site.galera.servers[A].process.signal(Signal::CONT);
     // While the zombie rejoins, Galera itself may lose its primary component for seconds: statements may fail, and any member may write.

@@ -3,11 +3,13 @@
 //! Hostgroups: 10 writer, 30 backup, 20 reader, 40 offline. Each case starts with A as the writer and B and C as backups.
 
 mod crashes;
+mod incidents;
 mod states;
 mod switchovers;
 
 use quorumsql_chaos::servers::Galera;
 
+use crate::history::assert_one_history;
 use crate::ledger::{CREATE_LEDGER, Ledger, Write, writers_in_turn};
 use crate::support::{Cluster, run};
 
@@ -24,7 +26,9 @@ fn h3_galera() {
         let mut site = Site::start().await;
         states::all(&site).await;
         switchovers::all(&site).await;
+        incidents::all(&mut site).await;
         crashes::all(&mut site).await;
+        assert_one_history(&site.cluster).await;
     });
 }
 

@@ -2,8 +2,8 @@
 
 use mysql_async::prelude::Queryable as _;
 
-use super::{A, B, C, Site};
-use crate::ledger::assert_no_errors;
+use super::{A, B, C, LOAD, Site};
+use crate::ledger::{Ledger, assert_no_errors};
 use crate::support::{execute, mysql, try_mysql};
 
 pub(super) async fn all(site: &Site) {
@@ -17,8 +17,19 @@ pub(super) async fn all(site: &Site) {
 }
 
 async fn t051_equal_weights_are_ordered_by_address(site: &Site) {
-    site.create_domain([1, 1, 1]).await;
-    site.cluster.wait_writer(site.ports.into_iter().max().expect("there are three")).await;
+    // Frozen before its servers come, so that the time until the first decision can be looked at: nobody writes, and all read.
+    let domain = "INSERT INTO mysql_galera_hostgroups VALUES (10, 30, 20, 40, 1, 1, 2, 0, '')";
+    let rows = site.ports.map(|port| format!("(10, '127.0.0.1', {port})")).join(", ");
+    let servers = format!("INSERT INTO mysql_servers (hostgroup_id, hostname, port) VALUES {rows}");
+    site.cluster.execute(&[domain, LOAD, "FAILOVER FREEZE HOSTGROUP 10", &servers, LOAD]).await;
+    site.wait_online(20, &[A, B, C]).await;
+    site.wait_online(10, &[]).await;
+
+    let (ledger, last) = (Ledger::start(&site.cluster), site.ports.into_iter().max().expect("there are three"));
+    site.cluster.execute(&["FAILOVER UNFREEZE HOSTGROUP 10"]).await;
+    site.cluster.wait_writer(last).await;
+    ledger.wait_acknowledged(&site.cluster.nodes).await;
+    assert_eq!(site.writers_in_turn(&ledger.finish().await), [last]);
 }
 
 async fn t050_the_heaviest_member_writes(site: &Site) {

@@ -4,8 +4,9 @@ use quorumsql_chaos::process::{Signal, signal_pid};
 use tokio_postgres::error::SqlState;
 
 use super::{Lab, assert_unused, ledger_rows, read_from_writer_too, sql};
+use crate::history::assert_one_history;
 use crate::ledger::{Ledger, writers_in_turn};
-use crate::support::{Cluster, LIMIT, pg_one, pgsql, run};
+use crate::support::{Cluster, FENCING, LIMIT, full_length, pg_one, pgsql, run};
 
 #[test]
 fn d02_t094_t090_d01_t148_t091_d04_t099_two_failovers() {
@@ -16,9 +17,12 @@ fn d02_t094_t090_d01_t148_t091_d04_t099_two_failovers() {
         t094_a_leader_in_recovery_is_not_opened(&lab).await;
         t090_d01_a_promoted_standby_becomes_the_writer(&lab).await;
         t148_the_decision_has_its_evidence(&lab.cluster, lab.b.port).await;
+        lab.cluster.set_policy(FENCING).await;
         t091_the_old_primary_is_quarantined(&mut lab).await;
+        s56_an_old_timeline_does_not_lead_when_the_writer_is_away(&mut lab).await;
         d04_a_diverged_standby_serves_no_reads(&mut lab).await;
         t099_clients_of_a_frozen_primary_are_told(&lab).await;
+        assert_one_history(&lab.cluster).await;
     });
 }
 
@@ -81,11 +85,25 @@ async fn t091_the_old_primary_is_quarantined(Lab { cluster, a, b, .. }: &mut Lab
     assert_eq!(sql(a, "SELECT count(*) FROM pg_stat_activity WHERE usename = 'demo'"), "0");
 }
 
+async fn s56_an_old_timeline_does_not_lead_when_the_writer_is_away(Lab { cluster, a, b, .. }: &mut Lab) {
+    b.shut_down(Signal::INT);
+    let ledger = Ledger::start(cluster);
+    cluster.wait_alert("no_writable_server").await;
+    cluster.wait_rounds("read_only", a.port, 3).await;
+    b.restart();
+    ledger.wait_acknowledged(&cluster.nodes).await;
+    assert_eq!(writers_in_turn(&ledger.finish().await, &ledger_rows(b)), [b.port]);
+}
+
 async fn d04_a_diverged_standby_serves_no_reads(Lab { cluster, a, b, .. }: &mut Lab) {
     sql(a, "INSERT INTO notes VALUES ('never replicated')");
     a.shut_down(Signal::INT);
     a.restart_as_standby_of(b);
     assert_unused(cluster, a, b).await;
+    let goes_on = full_length(60);
+    while goes_on() {
+        assert_unused(cluster, a, b).await;
+    }
     cluster.wait_role(a.port, "quarantined").await;
 }
 

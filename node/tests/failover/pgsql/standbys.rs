@@ -2,9 +2,10 @@
 
 use quorumsql_chaos::servers::Postgres;
 
-use super::{Lab, assert_unused, read_from_writer_too, sql};
-use crate::ledger::Ledger;
-use crate::support::run;
+use super::{Lab, assert_unused, ledger_rows, read_from_writer_too, sql};
+use crate::history::assert_one_history;
+use crate::ledger::{Ledger, writers_in_turn};
+use crate::support::{Cluster, FENCING, full_length, run};
 
 const LOAD: &str = "LOAD PGSQL SERVERS TO RUNTIME";
 
@@ -27,6 +28,10 @@ async fn t019_an_idle_primary_is_no_lag(Lab { cluster, a, b, c }: &Lab) {
     sql(a, "INSERT INTO notes VALUES ('the last one')");
     b.catch_up(a);
     b.wait_true("SELECT now() - pg_last_xact_replay_timestamp() > '3 s'");
+    let goes_on = full_length(30);
+    while goes_on() {
+        cluster.wait_rounds("replication_lag", b.port, 1).await;
+    }
     cluster.wait_rounds("replication_lag", b.port, 1).await;
     let log = format!("monitor.pgsql_server_replication_lag_log WHERE port = {}", b.port);
     cluster.wait(&format!("SELECT repl_lag = 0 FROM {log} ORDER BY time_start_us DESC LIMIT 1"), "1").await;
@@ -82,16 +87,33 @@ fn t092_a_standby_that_the_other_follows_becomes_the_writer() {
     run(async {
         let Lab { cluster, a, b, c } = &Lab::start().await;
         read_from_writer_too(cluster).await;
+        cluster.set_policy(FENCING).await;
         // It must not receive what `b` never gets.
         c.set("primary_conninfo", "");
         c.wait_true("SELECT count(*) = 0 FROM pg_stat_wal_receiver");
         b.catch_up(a);
         b.promote();
         cluster.wait_role(b.port, "quarantined two_writable").await;
+        let ledger = Ledger::start(cluster);
+        ledger.wait_acknowledged(&cluster.nodes).await;
         c.follow(b);
         cluster.wait_writer(b.port).await;
+        ledger.wait_acknowledged(&cluster.nodes).await;
+        assert_eq!(writers_in_turn(&ledger.finish().await, &[a, b].map(ledger_rows).join("\n")), [a.port, b.port]);
         cluster.wait_role(a.port, "quarantined stale_timeline 1").await;
         cluster.wait_alert("split_brain_database").await;
         assert_unused(cluster, a, b).await;
+        s50_a_standby_of_the_quarantined_primary_serves_no_reads(cluster, a, b).await;
+        assert_one_history(cluster).await;
     });
+}
+
+async fn s50_a_standby_of_the_quarantined_primary_serves_no_reads(cluster: &Cluster, old: &Postgres, writer: &Postgres) {
+    let mut standby = old.standby();
+    let port = standby.port;
+    cluster.execute(&[&format!("INSERT INTO pgsql_servers (hostgroup_id, hostname, port) VALUES (20, '127.0.0.1', {port})"), LOAD]).await;
+    cluster.wait_role(port, "quarantined diverged").await;
+    cluster.wait(&format!("SELECT status FROM runtime_pgsql_servers WHERE port = {port}"), "SHUNNED").await;
+    assert_unused(cluster, &standby, writer).await;
+    standby.kill_all();
 }

@@ -19,6 +19,7 @@ fn t095_t096_d10_a_primary_that_cannot_write() {
         cluster.wait_writer(server.port).await;
         t095_read_only_by_default_is_no_writer(&cluster, &server).await;
         t096_a_server_that_starts_is_waited_for(&cluster, &mut server).await;
+        s55_a_hung_postmaster_is_down_although_old_connections_answer(&cluster, &server).await;
         d10_a_full_disk_is_an_alert_and_no_failover(&cluster, &server).await;
     });
 }
@@ -48,6 +49,14 @@ async fn t096_a_server_that_starts_is_waited_for(cluster: &Cluster, server: &mut
     for &node in &cluster.nodes {
         assert!(!cluster.demo.logs(node).contains("errors/sec"), "node {node} has shunned it for failed logins");
     }
+}
+
+async fn s55_a_hung_postmaster_is_down_although_old_connections_answer(cluster: &Cluster, server: &Postgres) {
+    server.process.signal(Signal::STOP);
+    let all_silent = |answer: &str| answer.matches("=down_silent").count() == 3;
+    cluster.wait_node(1, "SHOW FAILOVER VERDICTS PGSQL HOSTGROUP 10", "3 votes", all_silent).await;
+    server.process.signal(Signal::CONT);
+    cluster.wait_writer(server.port).await;
 }
 
 /// Only the table is on the full disk: a server that cannot write its WAL ends, which is a failure like any other.

@@ -50,7 +50,7 @@ fn t140_mysql_pairs() {
         "a votes=udd, b rw =>
          => !writer_partially_visible
          set partial_visibility=majority => close writer_down: a offline writer_down \
-            | fence open follow_database: a offline writer_down*, b writer follow_database",
+            | fence open follow_database: a offline writer_down*, b writer follow_database, c quarantined diverged !diverged",
         // W7
         "b rw => quarantine two_writable: b quarantined two_writable !two_writable
          => !two_writable
