@@ -6,6 +6,7 @@ mod bad_input;
 mod busy;
 mod clients;
 mod databases;
+mod degraded;
 mod demo;
 mod diverge;
 mod drain;
