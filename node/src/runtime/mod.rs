@@ -157,7 +157,7 @@ impl Runtime {
                 changed = applied.changed() => if changed.is_err() { return } else { troubled },
                 changed = observed.changed() => if changed.is_err() { return } else { true },
                 changed = certificates.changed() => if changed.is_err() { return } else { troubled },
-                () = tokio::time::sleep(RETRY_INTERVAL), if troubled => true,
+                () = tokio::time::sleep(RETRY_INTERVAL), if troubled || failed_at.is_some() => true,
             };
         }
     }
