@@ -43,6 +43,9 @@ fn unusable(draft: &mut Draft<'_>, at: usize, outdated: &[usize]) -> Option<Cond
         views::disagreement_persists(draft, at).then_some(Reason::StaleView)
     } else if server.verdict != Verdict::Healthy || server.facts.is_none() || server.is_read_only() && !draft.confirmed(at, read_only) {
         None
+    } else if matches!(server.before.reason, Reason::Down | Reason::WriterDown) && !views::others_probed_since_return(draft, at) {
+        draft.servers[at].why = Some("it answers again, and the other members are being asked for their view");
+        None
     } else if matches!(server.facts, Some(ServerFacts::Galera(node)) if node.local_state == JOINED) {
         // Every donor passes through this state when it has finished, so a later answer has to show it again.
         let streak = draft.note(at, Topic::Joined);

@@ -38,6 +38,7 @@ pub(super) enum Topic {
     Replicating,
     SoftFault,
     Recovered,
+    Returned,
     Joined,
     OtherView,
     PartlyVisible,

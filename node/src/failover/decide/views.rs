@@ -56,6 +56,14 @@ pub(super) fn disagreement_persists(draft: &mut Draft<'_>, at: usize) -> bool {
     streak.persists() && draft.probed_since(at, streak.since)
 }
 
+/// Whether the other members were asked after this one answered again. Earlier answers may be from before they expelled it.
+pub(super) fn others_probed_since_return(draft: &mut Draft<'_>, at: usize) -> bool {
+    let since = draft.note(at, Topic::Returned).since;
+    let mut awaited = draft.select(|server| !server.is_exempt() && server.facts.and_then(view).is_some());
+    awaited.retain(|other| *other != at && !draft.probed_since(*other, since));
+    awaited.is_empty()
+}
+
 /// The view of a member that claims to be part of a majority.
 fn view(facts: &ServerFacts) -> Option<GroupView> {
     match facts {

@@ -32,6 +32,11 @@ fn t140_galera() {
         "a down, bc view=8 size=2 => move writer_down: a offline writer_down, b writer follow_database
          a up =>
          => place stale_view: a offline stale_view",
+        // Nor if it wakes up before the others were seen in their new view
+        "a down => move writer_down: a offline writer_down, b writer follow_database
+         a up, bc age=500 =>
+         bc age=0 view=8 size=2 =>
+         abc view=9 size=3 => place surplus_writer: a backup surplus_writer",
         // A cluster that was bootstrapped again
         "abc view=1 =>
          =>",
