@@ -195,7 +195,7 @@ fn serve_http(
     tasks: &mut JoinSet<()>,
 ) -> anyhow::Result<()> {
     let http = std::net::TcpListener::bind(&config.listen.http).with_context(|| format!("listen.http = {}", config.listen.http))?;
-    let seen = http::Facts {
+    let seen = http::HealthFacts {
         life: life.clone(),
         consensus: operator.consensus.clone(),
         dataplane: operator.dataplane.clone(),

@@ -1,13 +1,13 @@
 //! What both grammars need to write steps at random.
 
 use crate::checks::marker;
-use crate::script::{Dice, Step};
+use crate::script::{SeededRandom, Step};
 use crate::statements::{Effect, Statement, is_left_out};
 
 /// Writes what one client does from a login to the end of its connection. Only the dice decide, never an answer.
 pub(crate) struct Author<'a> {
     pub(crate) client: usize,
-    pub(crate) dice: &'a mut Dice,
+    pub(crate) dice: &'a mut SeededRandom,
     /// Number of the row that was made last.
     pub(crate) rows: &'a mut u64,
     pub(crate) table: &'static [Statement],

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use crate::checks::{self, CLIENTS, Found, Stored};
 use crate::client::{Client, Dialogue, Trouble};
 use crate::ledger::Written;
-use crate::script::{Dice, Line, Step};
+use crate::script::{Line, SeededRandom, Step};
 
 /// A client that has no answer by then waits for another one, and the others go on.
 const PAUSE: Duration = Duration::from_millis(10);
@@ -34,7 +34,7 @@ pub(crate) trait Database {
     /// What is stored of a value in a client's schema.
     async fn store(&mut self, client: usize, written: &Written) -> Result<String, String>;
     /// What a client does from a login to the end of its connection.
-    fn episode(client: usize, dice: &mut Dice, rows: &mut u64) -> Vec<Step>;
+    fn episode(client: usize, dice: &mut SeededRandom, rows: &mut u64) -> Vec<Step>;
 }
 
 /// Whether clients connect to the server itself: what is found then is wrong in this test.
@@ -62,8 +62,9 @@ impl<'d, D: Database> Run<'d, D> {
 
     /// Clients do what their dice say. Whose turn it is depends on who waits; what each of them sends, on the seed alone.
     pub(crate) async fn by_dice(&mut self, seed: u64, turns: usize) -> Result<(), String> {
-        let mut turn = Dice::new(seed);
-        let mut authors: Vec<_> = (0..CLIENTS).map(|client| (Dice::new(seed * 100 + client as u64), Vec::new().into_iter(), 0)).collect();
+        let mut turn = SeededRandom::new(seed);
+        let mut authors: Vec<_> =
+            (0..CLIENTS).map(|client| (SeededRandom::new(seed * 100 + client as u64), Vec::new().into_iter(), 0)).collect();
         for _ in 0..turns {
             self.pump()?;
             let free: Vec<_> = (0..CLIENTS).filter(|client| !self.clients[*client].is_waiting()).collect();

@@ -73,9 +73,9 @@ pub(crate) fn parse(text: &str) -> Option<(String, u32, Vec<Line>)> {
 
 /// A generator of numbers (Numerical Recipes' constants).
 #[derive(Clone, Debug)]
-pub(crate) struct Dice(u64);
+pub(crate) struct SeededRandom(u64);
 
-impl Dice {
+impl SeededRandom {
     pub(crate) fn new(seed: u64) -> Self {
         let mut dice = Self(seed.wrapping_add(1).wrapping_mul(0x9E37_79B9_7F4A_7C15));
         dice.below(1);

@@ -79,9 +79,9 @@ const NAMES: &[&str] = &["", "a", "a", "b"];
 const PORTALS: &[&str] = &["", "", "", "c"];
 
 /// A generator of numbers (Numerical Recipes' constants).
-struct Dice(u64);
+struct SeededRandom(u64);
 
-impl Dice {
+impl SeededRandom {
     fn below(&mut self, end: usize) -> usize {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.0 >> 33) as usize % end
@@ -101,7 +101,7 @@ enum Step {
     Read,
 }
 
-fn message(dice: &mut Dice) -> (String, Vec<u8>) {
+fn message(dice: &mut SeededRandom) -> (String, Vec<u8>) {
     let mut out = Vec::new();
     let (name, portal) = (dice.of(NAMES), dice.of(PORTALS));
     let text = match dice.below(31) {
@@ -181,7 +181,7 @@ fn message(dice: &mut Dice) -> (String, Vec<u8>) {
 }
 
 fn dialogue(seed: u64) -> Vec<Step> {
-    let mut dice = Dice(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15));
+    let mut dice = SeededRandom(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15));
     let mut steps = Vec::new();
     let mut is_open = false;
     for _ in 0..=dice.below(14) {
@@ -227,7 +227,7 @@ fn shown(tag: u8, body: &[u8]) -> Option<String> {
 }
 
 /// Plays a dialogue. At each [`Step::Read`] so many messages are awaited as `before` has seen by then; `None` = those that come at once.
-async fn play(raw: &mut Raw, steps: &[Step], before: Option<&[usize]>, dice: &mut Dice) -> (Vec<String>, Vec<usize>) {
+async fn play(raw: &mut Raw, steps: &[Step], before: Option<&[usize]>, dice: &mut SeededRandom) -> (Vec<String>, Vec<usize>) {
     let (mut seen, mut counts) = (Vec::new(), Vec::new());
     let mut pending = Vec::new();
     for step in steps {
@@ -308,10 +308,10 @@ async fn a_client_reads_what_it_would_read_directly() {
     for seed in range.unwrap_or(DIALOGUES) {
         let steps = dialogue(seed);
         let mut direct = Raw::login_at(ports[0]).await;
-        let (expected, counts) = play(&mut direct, &steps, None, &mut Dice(seed)).await;
+        let (expected, counts) = play(&mut direct, &steps, None, &mut SeededRandom(seed)).await;
         drop(direct);
         let mut through = Raw::login_at(ports[1]).await;
-        let (seen, _) = play(&mut through, &steps, Some(&counts), &mut Dice(seed)).await;
+        let (seen, _) = play(&mut through, &steps, Some(&counts), &mut SeededRandom(seed)).await;
         drop(through);
         let mut rows = Vec::new();
         for look in &mut looks {

@@ -8,7 +8,7 @@ use futures::TryStreamExt as _;
 use parking_lot::Mutex;
 use quorumsql_proto::admin::Decision;
 
-use super::Facts;
+use super::HealthFacts;
 use super::exposition::{Exposition, MetricKind};
 use crate::failover::reply::alerts;
 use crate::operator::{Operator, Selector};
@@ -51,7 +51,7 @@ impl DecisionTotals {
     }
 }
 
-pub(super) fn render(out: &mut Exposition, facts: &Facts) {
+pub(super) fn render(out: &mut Exposition, facts: &HealthFacts) {
     decisions(out, &facts.decisions.lock(), facts.failover.commits());
     domains(out, facts);
     leases(out, facts);
@@ -72,7 +72,7 @@ fn decisions(out: &mut Exposition, totals: &DecisionTotals, (commits, commit_tim
     }
 }
 
-fn domains(out: &mut Exposition, facts: &Facts) {
+fn domains(out: &mut Exposition, facts: &HealthFacts) {
     let (effective, holder) = (facts.runtime.effective(), facts.failover.holder());
     let domains = effective.committed.domains.iter();
     let records: Vec<_> = domains.clone().filter_map(|domain| Some((label(domain.id), effective.states.record(domain.id)?))).collect();
@@ -101,7 +101,7 @@ fn domains(out: &mut Exposition, facts: &Facts) {
     }
 }
 
-fn leases(out: &mut Exposition, facts: &Facts) {
+fn leases(out: &mut Exposition, facts: &HealthFacts) {
     let leases = remaining_leases(facts);
     let mut remaining = out.family("quorumsql_route_lease_remaining_seconds", MetricKind::Gauge, "Route lease of a domain that fences");
     for (domain, left) in &leases {
@@ -114,7 +114,7 @@ fn leases(out: &mut Exposition, facts: &Facts) {
 }
 
 /// Of the domains that fence; zero = fenced.
-pub(super) fn remaining_leases(facts: &Facts) -> BTreeMap<DomainId, Duration> {
+pub(super) fn remaining_leases(facts: &HealthFacts) -> BTreeMap<DomainId, Duration> {
     facts.dataplane.fences().iter().map(|fence| (DomainId { protocol: fence.protocol, writer: fence.writer }, fence.remaining())).collect()
 }
 

@@ -4,13 +4,13 @@ use quorumsql_dataplane::Stats;
 use quorumsql_dataplane::config::Protocol;
 use quorumsql_raft::{ClusterStatus, LogStatus};
 
-use super::Facts;
+use super::HealthFacts;
 use super::exposition::{Exposition, MetricKind};
 use crate::lifecycle::{Lifecycle, Stage};
 use crate::telemetry;
 
 /// All families.
-pub(super) fn render(facts: &Facts) -> String {
+pub(super) fn render(facts: &HealthFacts) -> String {
     let mut out = Exposition::default();
     process(&mut out, &facts.life);
     raft(&mut out, &facts.consensus.status());

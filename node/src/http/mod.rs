@@ -37,7 +37,7 @@ const GUESTS: GuestLimits =
 
 /// What the answers are made of.
 #[derive(Clone)]
-pub(crate) struct Facts {
+pub(crate) struct HealthFacts {
     pub(crate) life: Arc<Lifecycle>,
     pub(crate) consensus: Consensus,
     pub(crate) dataplane: DataPlane,
@@ -90,7 +90,7 @@ impl axum::serve::Listener for Door {
 }
 
 /// Serves until the process ends.
-pub(crate) fn spawn(listener: std::net::TcpListener, facts: Facts) -> anyhow::Result<()> {
+pub(crate) fn spawn(listener: std::net::TcpListener, facts: HealthFacts) -> anyhow::Result<()> {
     listener.set_nonblocking(true)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     std::thread::Builder::new().name("http".into()).spawn(move || {
@@ -107,7 +107,7 @@ pub(crate) fn spawn(listener: std::net::TcpListener, facts: Facts) -> anyhow::Re
     Ok(())
 }
 
-fn router(facts: Facts) -> Router {
+fn router(facts: HealthFacts) -> Router {
     Router::new()
         .route("/livez", get(livez))
         .route("/healthz", get(livez))
@@ -123,26 +123,26 @@ async fn livez() -> &'static str {
     "ok\n"
 }
 
-async fn readyz(State(facts): State<Facts>) -> Response {
+async fn readyz(State(facts): State<HealthFacts>) -> Response {
     let stopped = facts.consensus.status().consensus_stopped.map(|reason| format!("consensus stopped: {reason}"));
     readiness(facts.life.stage(), facts.runtime.unready(), stopped.or_else(|| facts.runtime.trouble()).or_else(|| fenced(&facts)))
         .into_response()
 }
 
 /// For a balancer that should drop a fenced node. `/readyz` keeps it: without a quorum all nodes are fenced, and reads would end too.
-async fn ready_for_writes(State(facts): State<Facts>) -> Response {
+async fn ready_for_writes(State(facts): State<HealthFacts>) -> Response {
     match fenced(&facts) {
         Some(why) => (StatusCode::SERVICE_UNAVAILABLE, why + "\n").into_response(),
         None => readyz(State(facts)).await,
     }
 }
 
-fn fenced(facts: &Facts) -> Option<String> {
+fn fenced(facts: &HealthFacts) -> Option<String> {
     failover::remaining_leases(facts).into_iter().find(|(_, left)| left.is_zero()).map(|(domain, _)| format!("{domain} is fenced"))
 }
 
 /// Health is for balancers anywhere; metrics tell more and stay on this machine unless the operator opens them.
-async fn show_metrics(State(facts): State<Facts>, ConnectInfo(client): ConnectInfo<Peer>) -> Response {
+async fn show_metrics(State(facts): State<HealthFacts>, ConnectInfo(client): ConnectInfo<Peer>) -> Response {
     if !(facts.open || is_loopback(client.0.ip())) {
         return (StatusCode::FORBIDDEN, "metrics are for this machine only; listen.allow_insecure = true opens them\n").into_response();
     }

@@ -11,7 +11,7 @@ use quorumsql_chaos::process::Signal;
 use crate::history::assert_one_history;
 use crate::ledger::{Ledger, assert_no_errors, writers_in_turn};
 use crate::mariadb::Pair;
-use crate::support::{Cluster, Dice, LIMIT, eventually, full_length, run, seed};
+use crate::support::{Cluster, LIMIT, SeededRandom, eventually, full_length, run, seed};
 
 #[test]
 fn t115_t116_t117_a_decision_is_made_once_whatever_happens_to_the_leader() {
@@ -83,7 +83,7 @@ enum DatabaseFault {
 fn t132_random_faults_never_give_two_writers() {
     run(async {
         let minutes: u64 = std::env::var("QUORUMSQL_MINUTES").map_or(2, |minutes| minutes.parse().expect("a number of minutes"));
-        let (mut dice, end) = (Dice(seed()), Instant::now() + Duration::from_secs(60 * minutes));
+        let (mut dice, end) = (SeededRandom(seed()), Instant::now() + Duration::from_secs(60 * minutes));
         let mut pair = Pair::start(3).await;
         let network = Network::of(&mut pair.cluster.demo, 3);
         (1..=3).for_each(|node| restart_with_own_clock(&mut pair.cluster, node));

@@ -7,12 +7,12 @@ use mysql_async::prelude::Queryable;
 use quorumsql_chaos::cluster::Demo;
 
 use super::leader_killed::assert_equal_tables;
-use super::support::{Dice, admin, eventually, fingerprint, run, seed};
+use super::support::{SeededRandom, admin, eventually, fingerprint, run, seed};
 
 /// Statements of one run.
 const STATEMENTS: usize = 120;
 
-impl Dice {
+impl SeededRandom {
     fn statement(&mut self) -> String {
         let (n, m) = (self.below(6), self.below(6));
         let layer = ["", "main.", "disk."][self.below(3)];
@@ -62,7 +62,7 @@ fn random_statements_through_random_nodes_leave_equal_tables() {
     let mut cluster = Demo::start(3, &[]);
     let single = Demo::start(1, &[]);
     run(async {
-        let mut dice = Dice(seed);
+        let mut dice = SeededRandom(seed);
         let mut nodes = vec![1, 2, 3];
         let (mut down, mut accepted) = (None, 0);
         let statements = EMPTY.into_iter().chain(EMPTY_DISK).map(str::to_owned);

@@ -11,7 +11,7 @@ use quorumsql_chaos::process::{Signal, wait_for};
 
 use super::history::check;
 use super::leader_killed::assert_equal_tables;
-use super::support::{Dice, admin, eventually, leader, one, run, seed};
+use super::support::{SeededRandom, admin, eventually, leader, one, run, seed};
 use super::writers::{History, PATIENCE, Writers};
 
 /// How long the faults go on, in seconds.
@@ -22,7 +22,7 @@ const TRANSFERS: usize = 20;
 #[test]
 fn acknowledged_writes_survive_kills_and_pauses() {
     let seed = seed();
-    let mut dice = Dice(seed);
+    let mut dice = SeededRandom(seed);
     let store = ["sled", "sqlite"][dice.below(2)];
     let mut demo = Demo::start_with(3, &[], &[(LOG_STORE, store)]);
     run(async {
@@ -48,7 +48,7 @@ fn writes_are_there_once_while_leadership_goes_round() {
         for slot in 1..=3 {
             ids.push(one(&mut conn, &format!("SELECT node_id FROM stats_cluster_nodes WHERE slot = {slot}")).await);
         }
-        let writers = Writers::start(&demo, &mut Dice(seed)).await;
+        let writers = Writers::start(&demo, &mut SeededRandom(seed)).await;
         let mut leads = leader(&demo, &[1]).await.expect("a leader");
         for through in 0..TRANSFERS {
             leads = leads % 3 + 1;
@@ -62,7 +62,7 @@ fn writes_are_there_once_while_leadership_goes_round() {
 }
 
 /// One fault after the other until the time is over, and how many there were; after each, writes are acknowledged again.
-async fn disturb(demo: &mut Demo, writers: &Writers, dice: &mut Dice, store: &str) -> (usize, usize) {
+async fn disturb(demo: &mut Demo, writers: &Writers, dice: &mut SeededRandom, store: &str) -> (usize, usize) {
     let length = std::env::var(SECONDS).ok().and_then(|seconds| seconds.parse().ok()).unwrap_or(120);
     let end = Instant::now() + Duration::from_secs(length);
     let (mut kills, mut pauses) = (0, 0);
@@ -91,7 +91,7 @@ async fn disturb(demo: &mut Demo, writers: &Writers, dice: &mut Dice, store: &st
 }
 
 /// One node or two, in every other round with the leader.
-async fn victims(demo: &Demo, dice: &mut Dice) -> Vec<usize> {
+async fn victims(demo: &Demo, dice: &mut SeededRandom) -> Vec<usize> {
     let (first, two, with_leader) = (1 + dice.below(3), dice.below(3) == 0, dice.below(2) == 0);
     let leads = tokio::time::timeout(Duration::from_secs(5), leader(demo, &[1, 2, 3])).await.ok().flatten();
     let first = leads.filter(|_| with_leader).unwrap_or(first);

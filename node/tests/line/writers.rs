@@ -10,7 +10,7 @@ use quorumsql_chaos::cluster::Demo;
 use tokio::task::JoinHandle;
 
 use super::history::{Answer, Operation, Seen};
-use super::support::{ADMIN_MYSQL, Dice, admin, eventually, execute, try_mysql};
+use super::support::{ADMIN_MYSQL, SeededRandom, admin, eventually, execute, try_mysql};
 
 const CLIENTS: usize = 8;
 /// After this many statements a client turns to another node.
@@ -39,7 +39,7 @@ struct Shared {
 
 impl Writers {
     /// Inserts a first row and starts the clients.
-    pub(crate) async fn start(demo: &Demo, dice: &mut Dice) -> Self {
+    pub(crate) async fn start(demo: &Demo, dice: &mut SeededRandom) -> Self {
         let mut conn = admin(&demo.host(1)).await;
         execute(&mut conn, &["INSERT INTO mysql_query_rules (active, comment) VALUES (0, 'first')"]).await;
         let first = conn.last_insert_id().expect("the key of an inserted row");
@@ -47,7 +47,7 @@ impl Writers {
         let begin = Instant::now();
         let shared = Arc::new(Shared { hosts, first, begin, stop: AtomicBool::new(false), acknowledged: AtomicU64::new(0) });
         let clients = (0..CLIENTS)
-            .map(|number| Client { shared: shared.clone(), number, dice: Dice(dice.below(1 << 30) as u64), history: Vec::new() })
+            .map(|number| Client { shared: shared.clone(), number, dice: SeededRandom(dice.below(1 << 30) as u64), history: Vec::new() })
             .map(|client| tokio::spawn(client.work()))
             .collect();
         Self { shared, clients }
@@ -109,7 +109,7 @@ impl History {
 struct Client {
     shared: Arc<Shared>,
     number: usize,
-    dice: Dice,
+    dice: SeededRandom,
     history: Vec<Operation>,
 }
 

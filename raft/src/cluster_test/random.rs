@@ -16,9 +16,9 @@ use crate::{
 const SEED: &str = "QUORUMSQL_SEED";
 
 /// Small deterministic generator.
-struct Dice(u64);
+struct SeededRandom(u64);
 
-impl Dice {
+impl SeededRandom {
     fn below(&mut self, limit: u64) -> u64 {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.0 >> 33) % limit
@@ -132,7 +132,7 @@ impl Asked {
 }
 
 /// `count` statements through `nodes`, three at a time.
-async fn run(nodes: &[Node], asked: &Asked, dice: &mut Dice, count: usize) {
+async fn run(nodes: &[Node], asked: &Asked, dice: &mut SeededRandom, count: usize) {
     for _ in 0..count / 3 {
         let together = (0..3).map(|_| {
             let node = usize::try_from(dice.below(nodes.len() as u64)).unwrap();
@@ -218,7 +218,7 @@ async fn snapshot_and_purge(nodes: &[Node]) {
 
 async fn one_seed(seed: u64, log_store: LogStoreKind) {
     println!("{SEED}={seed}");
-    let (mut dice, asked) = (Dice(seed), Asked::default());
+    let (mut dice, asked) = (SeededRandom(seed), Asked::default());
     let mut nodes = cluster(3, log_store).await;
     run(&nodes, &asked, &mut dice, 60).await;
     assert_equal_files(&nodes, seed).await;

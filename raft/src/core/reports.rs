@@ -97,7 +97,7 @@ enum Call {
 
 /// What is known of a node: its last report with age.
 #[derive(Clone)]
-pub(crate) struct Seen {
+pub(crate) struct LastReport {
     pub(crate) report: pb::NodeReport,
     pub(crate) age: Duration,
 }
@@ -126,10 +126,10 @@ impl Reports {
         }
     }
 
-    pub(crate) fn seen(&self, id: u64) -> Option<Seen> {
+    pub(crate) fn seen(&self, id: u64) -> Option<LastReport> {
         let peers = self.peers.lock();
         let (report, at) = peers.get(&id)?.report.as_ref()?;
-        Some(Seen { report: report.clone(), age: at.elapsed() })
+        Some(LastReport { report: report.clone(), age: at.elapsed() })
     }
 
     /// Whether a peer answers and takes part; one that was never called gets the benefit of the doubt.

@@ -10,7 +10,7 @@ use std::{
     process::Command,
 };
 
-use super::Dice;
+use super::SeededRandom;
 
 const SECTOR: u64 = 512;
 
@@ -114,7 +114,7 @@ impl Recording {
     }
 
     /// A point after the first acknowledgement.
-    pub(super) fn point(&self, dice: &mut Dice) -> usize {
+    pub(super) fn point(&self, dice: &mut SeededRandom) -> usize {
         let first = self.events.iter().position(|event| matches!(event, Event::Acknowledged(_))).unwrap();
         first + 1 + dice.below((self.events.len() - first) as u64) as usize
     }
@@ -129,7 +129,7 @@ impl Recording {
     }
 
     /// Makes the directory as it could be when power is lost before the event `point`.
-    pub(super) fn lose_power(&self, point: usize, loss: Loss, dice: &mut Dice, into: &Path) {
+    pub(super) fn lose_power(&self, point: usize, loss: Loss, dice: &mut SeededRandom, into: &Path) {
         let events = &self.events[..point];
         let (mut durable_files, mut durable_names) = (HashMap::new(), HashMap::new());
         for (position, event) in events.iter().enumerate() {
@@ -195,7 +195,7 @@ struct Disk {
 }
 
 impl Disk {
-    fn take(&mut self, event: &Event, kept: Kept, dice: &mut Dice) {
+    fn take(&mut self, event: &Event, kept: Kept, dice: &mut SeededRandom) {
         let whole = matches!(kept, Kept::Whole);
         match event {
             Event::Write { file, at, bytes } => self.write(*file, *at, bytes, kept, dice),
@@ -221,7 +221,7 @@ impl Disk {
         }
     }
 
-    fn write(&mut self, file: usize, at: u64, bytes: &[u8], kept: Kept, dice: &mut Dice) {
+    fn write(&mut self, file: usize, at: u64, bytes: &[u8], kept: Kept, dice: &mut SeededRandom) {
         let content = &mut self.contents[file];
         let (end, mut from, torn_at) = (at + bytes.len() as u64, at, dice.below(bytes.len() as u64));
         while from < end {

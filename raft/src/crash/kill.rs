@@ -6,7 +6,7 @@ use std::{
 };
 
 use super::{
-    Acks, Dice, Orders,
+    Acks, Orders, SeededRandom,
     log::{Model, check},
 };
 use crate::LogStoreKind;
@@ -21,7 +21,7 @@ async fn kill_again_and_again(store: LogStoreKind) {
     let root = directory.path().join("data");
     fs::create_dir(&root).unwrap();
     let wanted: Option<u64> = std::env::var("QUORUMSQL_KILL_ROUNDS").ok().and_then(|rounds| rounds.parse().ok());
-    let (begin, mut dice, mut model) = (Instant::now(), Dice(1), Model::default());
+    let (begin, mut dice, mut model) = (Instant::now(), SeededRandom(1), Model::default());
     let (mut rounds, mut operations) = (0, 0);
     while wanted.map_or(begin.elapsed() < TIME || rounds < 3, |wanted| rounds < wanted) {
         let _absent = fs::remove_file(root.join("acks"));

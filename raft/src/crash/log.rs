@@ -11,7 +11,7 @@ use openraft::{
     type_config::TypeConfigExt,
 };
 
-use super::{Acks, Dice, Orders};
+use super::{Acks, Orders, SeededRandom};
 use crate::{
     LogStoreKind,
     error::StartError,
@@ -84,7 +84,7 @@ impl Model {
 
 /// The entry that stands at this place: some need several rows.
 fn entry(term: u64, index: u64) -> Entry {
-    let mut dice = Dice(term << 32 | index);
+    let mut dice = SeededRandom(term << 32 | index);
     let size = if dice.below(8) == 0 { dice.below(12_000) } else { dice.below(300) };
     let bytes: Vec<u8> = (0..size).map(|_| dice.next() as u8).collect();
     Entry { log_id: log_id(term, index), payload: EntryPayload::Normal(Payload(bytes.into())) }
@@ -92,7 +92,7 @@ fn entry(term: u64, index: u64) -> Entry {
 
 /// The operations of a seed on a log.
 struct Plan {
-    dice: Dice,
+    dice: SeededRandom,
     term: u64,
     model: Model,
 }
@@ -100,7 +100,7 @@ struct Plan {
 impl Plan {
     fn new(model: Model, seed: u64) -> Self {
         let terms = model.entries.values().copied().chain(model.vote.map(|(term, _)| term)).chain(model.purged.map(|(term, _)| term));
-        Self { dice: Dice(seed), term: terms.max().unwrap_or(0) + 1, model }
+        Self { dice: SeededRandom(seed), term: terms.max().unwrap_or(0) + 1, model }
     }
 
     fn next(&mut self) -> (Operation, Vec<Step>) {

@@ -25,9 +25,9 @@ const CHILD: [&str; 4] = ["CRASH_DIRECTORY", "CRASH_STORE", "CRASH_SEED", "CRASH
 
 /// Numbers that follow from a seed (SplitMix64).
 #[derive(Clone)]
-struct Dice(u64);
+struct SeededRandom(u64);
 
-impl Dice {
+impl SeededRandom {
     fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;

@@ -3,7 +3,7 @@
 use std::{path::Path, sync::Arc, time::Duration};
 
 use super::{
-    Acks, Dice, Orders,
+    Acks, Orders, SeededRandom,
     disk::{Loss, Recording},
     power::record,
 };
@@ -132,8 +132,8 @@ async fn check(directory: &Path, store: LogStoreKind, acknowledged: u64) -> Resu
     if found == expected && hashes { Ok(()) } else { Err(format!("{} rows after {acknowledged} acknowledged ones", found.len())) }
 }
 
-async fn failures(recording: &Arc<Recording>, store: LogStoreKind, loss: Loss, dice: &mut Dice) -> Vec<String> {
-    let mut points: Vec<(usize, Dice)> = (0..POINTS).map(|_| (recording.point(dice), Dice(dice.next()))).collect();
+async fn failures(recording: &Arc<Recording>, store: LogStoreKind, loss: Loss, dice: &mut SeededRandom) -> Vec<String> {
+    let mut points: Vec<(usize, SeededRandom)> = (0..POINTS).map(|_| (recording.point(dice), SeededRandom(dice.next()))).collect();
     let mut failures = Vec::new();
     while !points.is_empty() {
         let some = points.split_off(points.len().saturating_sub(AT_ONCE));
@@ -151,7 +151,7 @@ async fn failures(recording: &Arc<Recording>, store: LogStoreKind, loss: Loss, d
 async fn the_node_survives(store: LogStoreKind) {
     let directory = tempfile::tempdir().unwrap();
     let recording = Arc::new(record(directory.path(), "crash::node::worker", store, OPERATIONS));
-    let mut dice = Dice(5);
+    let mut dice = SeededRandom(5);
     for loss in Loss::ALL {
         assert_eq!(failures(&recording, store, loss, &mut dice).await, [""; 0], "{store:?}");
     }

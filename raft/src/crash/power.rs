@@ -3,7 +3,7 @@
 use std::{fs, path::Path};
 
 use super::{
-    Dice, Orders,
+    Orders, SeededRandom,
     disk::{Loss, Recording, recorder},
     log::{Model, check},
 };
@@ -26,7 +26,7 @@ pub(super) fn record(directory: &Path, test: &str, store: LogStoreKind, operatio
 }
 
 /// Failures among so many points.
-async fn failures(recording: &Recording, store: LogStoreKind, loss: Loss, dice: &mut Dice) -> Vec<String> {
+async fn failures(recording: &Recording, store: LogStoreKind, loss: Loss, dice: &mut SeededRandom) -> Vec<String> {
     let mut failures = Vec::new();
     for _ in 0..POINTS {
         let directory = tempfile::tempdir().unwrap();
@@ -42,7 +42,7 @@ async fn failures(recording: &Recording, store: LogStoreKind, loss: Loss, dice: 
 async fn the_log_survives(store: LogStoreKind, flushed: &str) {
     let directory = tempfile::tempdir().unwrap();
     let recording = record(directory.path(), "crash::log::writer", store, 400);
-    let mut dice = Dice(3);
+    let mut dice = SeededRandom(3);
     for loss in Loss::ALL {
         assert_eq!(failures(&recording, store, loss, &mut dice).await, [""; 0], "{store:?}");
     }

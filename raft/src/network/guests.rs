@@ -40,12 +40,12 @@ pub struct Guests {
 
 #[derive(Debug, Default)]
 struct Present {
-    places: BTreeMap<u64, Place>,
+    places: BTreeMap<u64, GuestSlot>,
     last: u64,
 }
 
 #[derive(Debug)]
-struct Place {
+struct GuestSlot {
     from: SocketAddr,
     /// Said = the place is needed; dropped = this is no guest any more.
     leave: oneshot::Sender<()>,
@@ -70,7 +70,7 @@ impl Guests {
         }
         present.last += 1;
         let number = present.last;
-        present.places.insert(number, Place { from, leave });
+        present.places.insert(number, GuestSlot { from, leave });
         drop(present);
         let visit = Visit {
             limits: self.limits,

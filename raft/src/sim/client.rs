@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use super::{
     checker::NO_ROW,
     cluster::{Cluster, NODES, ms},
-    dice::Dice,
+    dice::SeededRandom,
     node::{ATTEMPT, unknown},
 };
 use crate::command::{Channel, Committed, EditConflicts, Layer, LayerCopy, Op, Origin, Outcome, Request, RequestId};
@@ -28,7 +28,7 @@ pub(crate) struct Client {
     number: u64,
     written: u64,
     seq: u64,
-    dice: Dice,
+    dice: SeededRandom,
     pub(crate) ids: Ids,
     /// The mutant: believes every refusal, whatever an earlier attempt may have done.
     pub(crate) forgetful: bool,
@@ -38,7 +38,7 @@ pub(crate) struct Client {
 
 impl Client {
     pub(crate) fn new(seed: u64, number: u64) -> Self {
-        Self { number, written: 0, seq: 0, dice: Dice::of(seed, &[CLIENT, number]), ids: Ids::Right, forgetful: false, then: None }
+        Self { number, written: 0, seq: 0, dice: SeededRandom::of(seed, &[CLIENT, number]), ids: Ids::Right, forgetful: false, then: None }
     }
 
     /// Puts one row in, through the node at `door` or through any; tells the journal how it ended.

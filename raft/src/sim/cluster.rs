@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use super::{
     checker::{Journal, Violation},
-    dice::Dice,
+    dice::SeededRandom,
     disk::{Disk, Tail},
     network::Network,
     node::{Mutation, Node, Parts},
@@ -90,7 +90,7 @@ impl Cluster {
             network: Network::new(seed, delay),
             journal: Arc::new(Journal::new()),
             config: Arc::new(config),
-            disks: NODES.map(|id| (id, Disk::new(Dice::of(seed, &[DISK, id]), flush.clone()))).collect(),
+            disks: NODES.map(|id| (id, Disk::new(SeededRandom::of(seed, &[DISK, id]), flush.clone()))).collect(),
             mutations: Mutex::default(),
             lives: AtomicU64::new(0),
             directory: directory(),
@@ -121,7 +121,7 @@ impl Cluster {
     /// Starts a node that is down.
     pub(crate) async fn start(&self, id: u64) {
         let life = self.lives.fetch_add(1, Ordering::Relaxed);
-        let host = Host::new(Dice::of(self.seed, &[HOST, id, life]));
+        let host = Host::new(SeededRandom::of(self.seed, &[HOST, id, life]));
         let mutation = self.mutations.lock().get(&id).copied().unwrap_or_default();
         self.save_state(id).expect("files can be copied");
         let parts = Parts {

@@ -7,9 +7,9 @@ use std::{
 };
 
 /// A stream of SplitMix64.
-pub(crate) struct Dice(AtomicU64);
+pub(crate) struct SeededRandom(AtomicU64);
 
-impl Dice {
+impl SeededRandom {
     pub(crate) fn new(seed: u64) -> Self {
         Self(AtomicU64::new(seed))
     }

@@ -15,7 +15,7 @@ use std::{
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::dice::Dice;
+use super::dice::SeededRandom;
 use crate::log_store::{Backend, BackendReader, MetaKey, Scanned, WriterLoop};
 
 /// What survives a crash of the writes that were not flushed.
@@ -35,7 +35,7 @@ struct Inner {
     flush: Mutex<Range<Duration>>,
     /// The mutant: says that it has flushed, and then flushes.
     lies: AtomicBool,
-    dice: Dice,
+    dice: SeededRandom,
 }
 
 #[derive(Default)]
@@ -66,7 +66,7 @@ impl Content {
 }
 
 impl Disk {
-    pub(crate) fn new(dice: Dice, flush: Range<Duration>) -> Self {
+    pub(crate) fn new(dice: SeededRandom, flush: Range<Duration>) -> Self {
         let inner = Inner { content: Mutex::default(), flush: Mutex::new(flush), lies: AtomicBool::new(false), dice };
         Self(Arc::new(inner))
     }

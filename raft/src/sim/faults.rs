@@ -6,13 +6,13 @@ use tokio::{task::JoinHandle, time::Instant};
 
 use super::{
     cluster::{Cluster, NODES, Rows, ms},
-    dice::Dice,
+    dice::SeededRandom,
     disk::Tail,
 };
 
 /// One fault after the other until `end`; those that need repair are repaired after a while.
 pub(crate) async fn run(cluster: Arc<Cluster>, end: Instant) {
-    let dice = Dice::of(cluster.seed, &[FAULTS]);
+    let dice = SeededRandom::of(cluster.seed, &[FAULTS]);
     let mut repairs = Vec::new();
     while Instant::now() < end {
         // Some come in quick succession, some find a cluster at work.
@@ -29,7 +29,7 @@ pub(crate) async fn run(cluster: Arc<Cluster>, end: Instant) {
 }
 
 /// One fault, and what will repair it.
-fn strike(cluster: &Arc<Cluster>, dice: &Dice) -> Vec<JoinHandle<()>> {
+fn strike(cluster: &Arc<Cluster>, dice: &SeededRandom) -> Vec<JoinHandle<()>> {
     let any = NODES.start + dice.below(NODES.count() as u64);
     let leader = cluster.known_leader().map(|leader| leader.id);
     let victim = leader.filter(|_| dice.percent(60)).unwrap_or(any);
@@ -78,7 +78,7 @@ fn strike(cluster: &Arc<Cluster>, dice: &Dice) -> Vec<JoinHandle<()>> {
 }
 
 /// Crashes nodes; each comes back at once or after a while.
-fn crash(cluster: &Arc<Cluster>, dice: &Dice, ids: &[u64]) -> Vec<JoinHandle<()>> {
+fn crash(cluster: &Arc<Cluster>, dice: &SeededRandom, ids: &[u64]) -> Vec<JoinHandle<()>> {
     let running = ids.iter().copied().filter(|id| cluster.is_up(*id));
     let crash = |id| {
         let tail = if dice.percent(50) { Tail::Dropped } else { Tail::SomeKept };
@@ -93,7 +93,7 @@ fn crash(cluster: &Arc<Cluster>, dice: &Dice, ids: &[u64]) -> Vec<JoinHandle<()>
     running.map(crash).collect()
 }
 
-fn repair_later(cluster: &Arc<Cluster>, dice: &Dice) -> JoinHandle<()> {
+fn repair_later(cluster: &Arc<Cluster>, dice: &SeededRandom) -> JoinHandle<()> {
     let (cluster, after) = (cluster.clone(), ms(200 + dice.below(2500)));
     tokio::spawn(async move {
         tokio::time::sleep(after).await;

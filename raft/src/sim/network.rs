@@ -23,7 +23,7 @@ use prost::Message;
 use quorumsql_proto::peer as pb;
 use tokio::sync::oneshot;
 
-use super::{dice::Dice, node::Node};
+use super::{dice::SeededRandom, node::Node};
 use crate::{
     network::{client::patience, convert},
     snapshots,
@@ -43,7 +43,7 @@ struct Wires {
     cut: BTreeSet<(u64, u64)>,
     delay: Range<Duration>,
     loss_percent: u64,
-    dice: BTreeMap<(u64, u64), Dice>,
+    dice: BTreeMap<(u64, u64), SeededRandom>,
     /// The mutant: peers' pre-votes are not asked for but taken as granted, as openraft does without an implementation.
     grants_pre_votes: bool,
 }
@@ -120,7 +120,7 @@ impl Network {
         let (delay, lost) = {
             let mut wires = self.0.lock();
             let (seed, loss, delay) = (wires.seed, wires.loss_percent, wires.delay.clone());
-            let dice = wires.dice.entry((from, to)).or_insert_with(|| Dice::of(seed, &[from, to]));
+            let dice = wires.dice.entry((from, to)).or_insert_with(|| SeededRandom::of(seed, &[from, to]));
             (dice.in_range(&delay), dice.percent(loss))
         };
         tokio::time::sleep(delay).await;

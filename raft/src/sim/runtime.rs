@@ -17,7 +17,7 @@ use openraft_rt::deterministic_rng::DeterministicRng;
 use parking_lot::Mutex;
 use tokio::task::{AbortHandle, JoinHandle};
 
-use super::dice::Dice;
+use super::dice::SeededRandom;
 
 type Seeded = DeterministicRng<TokioRuntime>;
 
@@ -27,13 +27,13 @@ tokio::task_local! {
 
 /// One life of a simulated process: everything that it runs dies with it.
 pub(crate) struct Host {
-    dice: Dice,
+    dice: SeededRandom,
     dead: AtomicBool,
     tasks: Mutex<Vec<AbortHandle>>,
 }
 
 impl Host {
-    pub(crate) fn new(dice: Dice) -> Arc<Self> {
+    pub(crate) fn new(dice: SeededRandom) -> Arc<Self> {
         Arc::new(Self { dice, dead: AtomicBool::new(false), tasks: Mutex::default() })
     }
 

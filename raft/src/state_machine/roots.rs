@@ -13,11 +13,11 @@ const KEPT: usize = 4096;
 pub(crate) struct Roots {
     tables: Tables,
     /// Oldest first, never empty.
-    past: VecDeque<Past>,
+    past: VecDeque<EarlierRoot>,
 }
 
 #[derive(Debug)]
-struct Past {
+struct EarlierRoot {
     index: u64,
     root: u128,
     /// What this index replaced; the default stands for a part that was not there.
@@ -28,7 +28,7 @@ impl Roots {
     /// What is known after a start or an installation: one index.
     pub(crate) fn new(index: u64, tables: Tables) -> Self {
         let root = root_of(&tables);
-        Self { tables, past: VecDeque::from([Past { index, root, undo: Vec::new() }]) }
+        Self { tables, past: VecDeque::from([EarlierRoot { index, root, undo: Vec::new() }]) }
     }
 
     /// The newest index and its root.
@@ -67,7 +67,7 @@ impl Roots {
         if !replaced.is_empty() {
             root = root_of(&self.tables);
         }
-        self.past.push_back(Past { index, root, undo: replaced });
+        self.past.push_back(EarlierRoot { index, root, undo: replaced });
         if self.past.len() > KEPT {
             self.past.pop_front();
         }

@@ -11,14 +11,14 @@ use std::sync::Arc;
 use quorumsql_io::Link;
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus, tag};
 use quorumsql_wire::pgsql::error_fields::{ErrorFields, Severity};
-use quorumsql_wire::pgsql::scanner::{Scanner, Step};
+use quorumsql_wire::pgsql::scanner::{MessagePart, Scanner};
 use tokio::sync::oneshot::error::TryRecvError;
 
 use crate::config::ConnectionSetup;
 use crate::notifiers::Notifier;
 use crate::session::pgsql::pending::{PendingResponses, Unexpected};
-use crate::session::pgsql::prepared::Prepared;
-use crate::session::pgsql::settings::{Settings, Step as SettingStep};
+use crate::session::pgsql::prepared::HeldStatements;
+use crate::session::pgsql::settings::{ParameterChange, Settings};
 use crate::tls::{TlsError, UnknownServer};
 
 pub(crate) use cancel::{CancelKey, CancelRequest, ack_wait, send_cancel};
@@ -48,7 +48,7 @@ pub(crate) struct PgBackend {
 /// What is known of a connection on which nothing runs.
 #[derive(Default)]
 pub(crate) struct ConnectionState {
-    pub(crate) prepared: Prepared,
+    pub(crate) prepared: HeldStatements,
     /// Settings that it was opened with: what RESET leads to.
     pub(crate) opened: Settings,
     /// That of the hostgroup for which it was opened.
@@ -136,7 +136,7 @@ impl ConnectionState {
     }
 
     /// What gives it the settings of a session. Those that its hostgroup ignores go back to their first values.
-    pub(crate) fn steps_to<'s>(&'s self, want: &'s Settings) -> Vec<SettingStep<'s>> {
+    pub(crate) fn steps_to<'s>(&'s self, want: &'s Settings) -> Vec<ParameterChange<'s>> {
         let is_ignored = |name| self.setup.as_ref().is_some_and(|setup| setup.ignores(name));
         want.align(&self.settings).into_iter().map(|(name, value)| (name, value.filter(|_| !is_ignored(name)))).collect()
     }
@@ -173,11 +173,11 @@ impl PgBackend {
     pub(crate) fn on_idle_bytes(&mut self, mut bytes: &[u8]) -> bool {
         while !bytes.is_empty() {
             match self.scanner.next(bytes) {
-                Ok(Step::Whole { tag: tag::PARAMETER_STATUS, body, size }) => {
+                Ok(MessagePart::Whole { tag: tag::PARAMETER_STATUS, body, size }) => {
                     self.state.on_parameter_status(body);
                     bytes = &bytes[size..];
                 }
-                Ok(Step::Whole { tag: tag::NOTICE, size, .. }) => bytes = &bytes[size..],
+                Ok(MessagePart::Whole { tag: tag::NOTICE, size, .. }) => bytes = &bytes[size..],
                 // Half a message is as good as another: the connection can be done without.
                 Ok(_) | Err(_) => return false,
             }

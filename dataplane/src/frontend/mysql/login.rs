@@ -14,7 +14,7 @@ use super::packet::CommandReader;
 use super::proof::{AuthOccasion, Refusal, prove, read_payload};
 use super::reply::send_packets;
 use super::state::SessionState;
-use super::{Identity, MysqlSession, Phase};
+use super::{MysqlIdentity, MysqlSession, Phase};
 use crate::backend::mysql::{KEY_CAPABILITIES, Mysql, ServerLogin};
 use crate::config::{Protocol, User, Variables};
 use crate::frontend::{accept_tls, let_in};
@@ -157,7 +157,7 @@ impl ClientLogin {
         }
         let charset = response.charset;
         let Self { wire, session, ctx, .. } = self;
-        let identity = Identity { _place: place, user_place, user };
+        let identity = MysqlIdentity { _place: place, user_place, user };
         session.logged_in();
         let origin = ctx.origin(&wire.link, &identity.user.name, &schema);
         session.set_origin(&origin);

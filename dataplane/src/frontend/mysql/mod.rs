@@ -78,7 +78,7 @@ struct MysqlSession {
     /// What the sessions of this worker have prepared.
     texts: Rc<RefCell<Interner<StatementText>>>,
     pool: Rc<Pool<Mysql>>,
-    identity: Identity,
+    identity: MysqlIdentity,
     default_hostgroup: DefaultHostgroup,
     key: PoolKey,
     server_login: ServerLogin,
@@ -94,7 +94,7 @@ struct MysqlSession {
 }
 
 /// Who the client is.
-struct Identity {
+struct MysqlIdentity {
     user: Arc<User>,
     _place: Permit,
     user_place: Permit,

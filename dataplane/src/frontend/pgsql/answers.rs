@@ -4,7 +4,7 @@ use std::error::Error;
 
 use quorumsql_wire::pgsql::backend::{TransactionStatus, tag};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
-use quorumsql_wire::pgsql::scanner::Step;
+use quorumsql_wire::pgsql::scanner::MessagePart;
 use quorumsql_wire::pgsql::{frontend, sqlstate};
 
 use super::failover::ends_ack_wait;
@@ -32,8 +32,8 @@ impl PgsqlSession {
         let lost: Option<Box<dyn Error>> = loop {
             let Some(server) = &mut self.server else { break None };
             let (message, body, size) = match server.conn.scanner.next(&chunk[at..]) {
-                Ok(Step::Whole { tag, body, size } | Step::Start { tag, body, size }) => (tag, body, size),
-                Ok(Step::Rest { size }) => {
+                Ok(MessagePart::Whole { tag, body, size } | MessagePart::Start { tag, body, size }) => (tag, body, size),
+                Ok(MessagePart::Rest { size }) => {
                     if server.hides_rest {
                         edited.extend_from_slice(&chunk[done..at]);
                         done = at + size;
@@ -41,7 +41,7 @@ impl PgsqlSession {
                     at += size;
                     continue;
                 }
-                Ok(Step::Need) => break None,
+                Ok(MessagePart::Need) => break None,
                 Err(error) => break Some(error.into()),
             };
             match self.on_server_message(message, body, &chunk[at..at + size]) {

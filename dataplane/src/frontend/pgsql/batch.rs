@@ -10,7 +10,7 @@ use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::StatementClass;
 
 use super::local::{LocalBatch, empty_tag};
-use super::messages::{LONGEST, Passing, Step, decode, drop_message};
+use super::messages::{LONGEST, MessageStep, Passing, decode, drop_message};
 use super::repeat::RepeatOn;
 use super::unit::{Unit, destination};
 use super::{BatchState, PgsqlSession, SMALL_MESSAGE};
@@ -28,7 +28,7 @@ struct BatchFacts {
 
 impl PgsqlSession {
     /// Parse, Bind, Describe, Execute and Close.
-    pub(super) fn on_batch_message(&mut self, header: Header, input: &[u8]) -> Result<Step, Step> {
+    pub(super) fn on_batch_message(&mut self, header: Header, input: &[u8]) -> Result<MessageStep, MessageStep> {
         if !self.is_in_batch() {
             if self.server.is_none() {
                 self.answer_alone(header, input)?;
@@ -40,7 +40,7 @@ impl PgsqlSession {
 
     /// What no server needs to see though it is the first of a batch: Close of a statement; and Parse of BEGIN, COMMIT and their like. A client that
     /// prepares them one by one on many connections (pgbench) would otherwise wait for connections that its own transactions hold.
-    fn answer_alone(&mut self, header: Header, input: &[u8]) -> Result<(), Step> {
+    fn answer_alone(&mut self, header: Header, input: &[u8]) -> Result<(), MessageStep> {
         match header.tag {
             b'C' | b'P' => {}
             _ => return Ok(()),
@@ -66,7 +66,7 @@ impl PgsqlSession {
     }
 
     /// Looks at the batch and routes it.
-    fn decide_batch(&mut self, header: Header, input: &[u8]) -> Result<Unit, Step> {
+    fn decide_batch(&mut self, header: Header, input: &[u8]) -> Result<Unit, MessageStep> {
         let BatchFacts { mut unit, first, others } = self.look_ahead(input)?;
         // Nothing but portals, or statements that do not exist: the server says so in its own words.
         let Some(first) = first else { return Ok(Unit { effects: unit.effects, ..self.unknown_unit() }) };
@@ -75,7 +75,7 @@ impl PgsqlSession {
             let notice = Some(ErrorFields::notice(sqlstate::SUCCESSFUL_COMPLETION, &**text));
             let tag = empty_tag(&first.scanned.verb());
             self.batch = BatchState::Local(LocalBatch { text: first, tag, notice });
-            return Err(Step::Pass(Passing::default()));
+            return Err(MessageStep::Pass(Passing::default()));
         }
         unit.hostgroup = destination(&route, &first.scanned).map_err(|fields| self.refuse(&fields, header))?;
         unit.begins = first.scanned.begins();
@@ -88,16 +88,16 @@ impl PgsqlSession {
     }
 
     /// Collects what the batch does.
-    fn look_ahead(&self, input: &[u8]) -> Result<BatchFacts, Step> {
+    fn look_ahead(&self, input: &[u8]) -> Result<BatchFacts, MessageStep> {
         let mut facts = BatchFacts::default();
         let mut parsed: Vec<(&[u8], Rc<StatementText>)> = Vec::new();
         let (mut at, mut has_bound) = (0, false);
         while let Ok(header) = Header::decode(&input[at..], LONGEST) {
             let tag = header.map_or(0, |header| header.tag);
-            let name = match header.map_or(Err(Step::More(HEADER_LENGTH)), |header| decode(header, &input[at..])) {
+            let name = match header.map_or(Err(MessageStep::More(HEADER_LENGTH)), |header| decode(header, &input[at..])) {
                 // Each part that comes is looked at from the start, so that only the first may be long.
-                Err(Step::More(needed)) if at == 0 && tag == b'P' || at + needed <= 2 * SMALL_MESSAGE => {
-                    return Err(Step::More(at + needed));
+                Err(MessageStep::More(needed)) if at == 0 && tag == b'P' || at + needed <= 2 * SMALL_MESSAGE => {
+                    return Err(MessageStep::More(at + needed));
                 }
                 Ok(FrontendMessage::Sync) => return Ok(facts.complete(has_bound)),
                 // Behind it may come what is not known yet, but for statements that are only parsed.

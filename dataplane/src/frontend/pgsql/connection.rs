@@ -12,9 +12,9 @@ use quorumsql_wire::pgsql::{frontend, sqlstate};
 use quorumsql_wire::sql::{Effects, exclusive_database};
 
 use super::deadline::CANCELLED;
-use super::messages::{LONGEST, Step};
+use super::messages::{LONGEST, MessageStep};
 use super::unit::Unit;
-use super::{Attached, End, PgsqlSession, TransactionChanges, shutdown};
+use super::{AttachedServer, End, PgsqlSession, TransactionChanges, shutdown};
 use crate::backend::pgsql::Pgsql;
 use crate::config::{HostgroupId, Protocol};
 use crate::pool::{AcquireError, Avoid, ConnectionRequest, Dialect as _, PooledConnection};
@@ -43,7 +43,7 @@ impl PgsqlSession {
         if effects.contains(Effects::LAST_INSERT_ID) && !sequences.are_at(conn.state.sequences) {
             conn.prefer(|other| sequences.are_at(other.state.sequences) && Pgsql::fits(other, login));
         }
-        self.server = Some(Attached {
+        self.server = Some(AttachedServer {
             conn,
             rest: None,
             hides_rest: false,
@@ -106,7 +106,7 @@ impl PgsqlSession {
         self.server.iter_mut().for_each(|server| server.replay = None);
         if let Some(input) = &self.input
             && let Ok(Some(header)) = Header::decode(input, LONGEST)
-            && let Step::Pass(passing) = self.refuse(fields, header)
+            && let MessageStep::Pass(passing) = self.refuse(fields, header)
         {
             self.passing = passing;
         }
@@ -135,7 +135,7 @@ impl PgsqlSession {
             {
                 self.command(OnSuccess::Unpin, |out| frontend::query(out, question.as_bytes()));
             }
-        } else if let Some(Attached { conn, rest: None, .. }) = self.server.take() {
+        } else if let Some(AttachedServer { conn, rest: None, .. }) = self.server.take() {
             conn.release();
         }
     }
@@ -145,7 +145,7 @@ impl PgsqlSession {
     pub(super) fn leave(&mut self) {
         // What runs is stopped: closing the socket alone lets it run on.
         let _ends_anyway = self.cancel_running(CANCELLED);
-        let Some(Attached { mut conn, rest, pins, .. }) = self.server.take() else { return };
+        let Some(AttachedServer { mut conn, rest, pins, .. }) = self.server.take() else { return };
         let ctx = Rc::clone(&self.ctx);
         if !conn.due.is_idle() || rest.is_some() || conn.link.unsent() > 0 || conn.tainted || !conn.is_spared() {
             return;

@@ -12,10 +12,10 @@ use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::{SessionChange, StatementClass, StatementFacts, Transaction};
 
 use super::lost::outcome_unknown;
-use super::messages::{Passing, Step};
+use super::messages::{MessageStep, Passing};
 use super::repeat::RepeatOn;
 use super::unit::Unit;
-use super::{Attached, BatchState, End, PgsqlSession};
+use super::{AttachedServer, BatchState, End, PgsqlSession};
 use crate::backend::AckWait;
 use crate::backend::pgsql::{CancelKey, Credentials, ack_wait, send_cancel};
 use crate::config::Protocol;
@@ -26,7 +26,7 @@ use crate::session::pgsql::pins::PinSet;
 /// Time for a server to say whether commits wait for a standby.
 const ASK_LIMIT: Duration = Duration::from_secs(1);
 
-impl Attached {
+impl AttachedServer {
     /// Whether its server may commit something while the unit runs.
     pub(super) fn may_commit(&self) -> bool {
         let rolls_back = self.unit.class == StatementClass::Transaction(Transaction::Rollback);
@@ -85,7 +85,7 @@ impl PgsqlSession {
 
     /// Notes whether a unit writes, and refuses it if a fence keeps it from its hostgroup. An open transaction is rolled back by closing its
     /// connection.
-    pub(super) fn pass_fence(&mut self, unit: &mut Unit, header: Header) -> Result<(), Step> {
+    pub(super) fn pass_fence(&mut self, unit: &mut Unit, header: Header) -> Result<(), MessageStep> {
         let open = self.server.as_ref().filter(|server| server.conn.status != TransactionStatus::Idle || server.conn.due.awaits_sync());
         let has_written = open.is_some_and(|server| server.unit.writes);
         // Preparing a write is no write.
@@ -98,21 +98,21 @@ impl PgsqlSession {
             return Err(self.refuse(&fields, header));
         }
         if self.is_in_batch() {
-            return Err(Step::End(outcome_unknown(text)));
+            return Err(MessageStep::End(outcome_unknown(text)));
         }
-        self.lose(text).map_err(Step::End)?;
+        self.lose(text).map_err(MessageStep::End)?;
         self.lost.iter_mut().for_each(|lost| *lost.error = fields.clone());
         // The message is read again, now as one of a lost transaction.
-        Err(Step::Pass(Passing::default()))
+        Err(MessageStep::Pass(Passing::default()))
     }
 
     /// Execute, Sync and CopyDone can commit long after their unit has passed the fence. The session ends if the lease has ended since.
-    pub(super) fn pass_fence_again(&self) -> Result<(), Step> {
+    pub(super) fn pass_fence_again(&self) -> Result<(), MessageStep> {
         let Some(server) = self.server.as_ref().filter(|server| server.unit.writes) else { return Ok(()) };
         let rolls_back =
             server.unit.class == StatementClass::Transaction(Transaction::Rollback) || matches!(self.batch, BatchState::SkipToSync);
         let refusal = self.ctx.fenced(Protocol::Pgsql, server.conn.hostgroup(), true).filter(|_| !rolls_back);
-        refusal.map_or(Ok(()), |text| Err(Step::End(outcome_unknown(text))))
+        refusal.map_or(Ok(()), |text| Err(MessageStep::End(outcome_unknown(text))))
     }
 
     /// Cancels what the server runs for this session, if it runs anything; the client reads `reason`. Until the request has arrived nothing else is

@@ -10,7 +10,7 @@ use quorumsql_wire::pgsql::frontend::{FrontendMessage, Target};
 use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::Effects;
 
-use super::messages::{Step, decode, drop_message};
+use super::messages::{MessageStep, decode, drop_message};
 use super::{BatchState, PgsqlSession};
 use crate::config::Protocol;
 use crate::routing::statement_cache::KnownStatement;
@@ -31,9 +31,9 @@ pub(super) struct LocalBatch {
 impl PgsqlSession {
     /// A message of a [`LocalBatch`]. One about another statement ends it: that is not done by being answered.
     #[cold]
-    pub(super) fn on_local_message(&mut self, header: Header, input: &[u8]) -> Result<Step, Step> {
+    pub(super) fn on_local_message(&mut self, header: Header, input: &[u8]) -> Result<MessageStep, MessageStep> {
         let message = decode(header, input)?;
-        let BatchState::Local(LocalBatch { text, tag, notice }) = &self.batch else { return Err(Step::Hold) };
+        let BatchState::Local(LocalBatch { text, tag, notice }) = &self.batch else { return Err(MessageStep::Hold) };
         let is_another = match &message {
             FrontendMessage::Parse(parse) => *parse.sql != *text.sql,
             FrontendMessage::Bind(bind) => self.statement(bind.statement).is_none_or(|named| named.text.sql != text.sql),
@@ -71,7 +71,7 @@ impl PgsqlSession {
     }
 
     /// A Close that no server needs to see.
-    pub(super) fn answer_close(&mut self, target: Target, name: &[u8], header: Header) -> Step {
+    pub(super) fn answer_close(&mut self, target: Target, name: &[u8], header: Header) -> MessageStep {
         if target == Target::Statement {
             self.statements.remove(name);
         }

@@ -18,7 +18,7 @@ use super::deadline::Deadline;
 use super::messages::Passing;
 use super::sequences::Sequences;
 use super::worker::{PgWorker, variables};
-use super::{BatchState, Identity, Newcomer, PgsqlSession, shutdown};
+use super::{BatchState, Newcomer, PgsqlIdentity, PgsqlSession, shutdown};
 use crate::backend::pgsql::messages::MessageReader;
 use crate::backend::pgsql::{BackendError, Login, nonce};
 use crate::config::{HostgroupId, Protocol, User};
@@ -84,7 +84,7 @@ pub(super) async fn run(newcomer: Box<Newcomer>) -> Option<Box<PgsqlSession>> {
 }
 
 impl PgsqlSession {
-    fn new(link: Link, guard: SessionGuard, ctx: Rc<WorkerContext>, identity: Identity) -> Box<Self> {
+    fn new(link: Link, guard: SessionGuard, ctx: Rc<WorkerContext>, identity: PgsqlIdentity) -> Box<Self> {
         Box::new(Self {
             link,
             sequences: Sequences::of(guard.id()),
@@ -110,7 +110,7 @@ impl PgsqlSession {
     }
 }
 
-async fn dialogue(link: &mut Link, session: &SessionGuard, ctx: &Rc<WorkerContext>) -> Result<Option<Identity>, Refused> {
+async fn dialogue(link: &mut Link, session: &SessionGuard, ctx: &Rc<WorkerContext>) -> Result<Option<PgsqlIdentity>, Refused> {
     let Some((packet, tls)) = first_packets(link, ctx).await? else { return Ok(None) };
     let parameters = packet.parameters().map_err(|error| error.error_fields())?;
     let mut out = Vec::with_capacity(1024);
@@ -140,7 +140,7 @@ async fn dialogue(link: &mut Link, session: &SessionGuard, ctx: &Rc<WorkerContex
         return Err(ErrorFields::fatal(sqlstate::FEATURE_NOT_SUPPORTED, text).into());
     }
     let (pool, origin) = (ctx.pool(), ctx.origin(link, &name, &database));
-    let identity = Identity {
+    let identity = PgsqlIdentity {
         worker,
         key: pool.key(KeyParts { user: name, database, startup: start.opening(), ..KeyParts::default() }),
         pool,
@@ -283,11 +283,11 @@ async fn welcome(
     link: &mut Link,
     session: &SessionGuard,
     ctx: &Rc<WorkerContext>,
-    identity: &Identity,
+    identity: &PgsqlIdentity,
     hostgroup: HostgroupId,
     out: &mut Vec<u8>,
 ) -> Result<(), Refused> {
-    let (config, Identity { worker, pool, key, login, origin, start, .. }) = (ctx.config(), identity);
+    let (config, PgsqlIdentity { worker, pool, key, login, origin, start, .. }) = (ctx.config(), identity);
     if let Some(text) = ctx.fenced(Protocol::Pgsql, hostgroup, false) {
         return Err(ErrorFields::fatal(sqlstate::CANNOT_CONNECT_NOW, text).into());
     }
@@ -331,7 +331,7 @@ async fn welcome(
 }
 
 /// What a PostgreSQL server would report, when none can be asked: an outage of the servers must not lock clients out.
-fn made_up_welcome(ctx: &WorkerContext, identity: &Identity, out: &mut Vec<u8>) {
+fn made_up_welcome(ctx: &WorkerContext, identity: &PgsqlIdentity, out: &mut Vec<u8>) {
     let variables = variables(ctx);
     let encoding = match variables.default_charset.as_str() {
         "" | "utf8mb4" => "UTF8",

@@ -11,7 +11,7 @@ use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::{Effects, StatementClass, Transaction};
 
 use super::local::LocalBatch;
-use super::messages::{LONGEST, Step, decode, drop_message};
+use super::messages::{LONGEST, MessageStep, decode, drop_message};
 use super::unit::Unit;
 use super::{BatchState, End, PgsqlSession};
 use crate::fence::UNSEEN_WRITES;
@@ -123,7 +123,7 @@ impl PgsqlSession {
 
     /// A message of a session whose transaction is gone.
     #[cold]
-    pub(super) fn on_lost_message(&mut self, header: Header, input: &[u8]) -> Result<Step, Step> {
+    pub(super) fn on_lost_message(&mut self, header: Header, input: &[u8]) -> Result<MessageStep, MessageStep> {
         let message = decode(header, input)?;
         let text = match message {
             FrontendMessage::Parse(parse) => Some(self.text(parse.sql, parse.parameter_types)),
@@ -151,7 +151,7 @@ impl PgsqlSession {
                 self.on_local_message(header, input)
             }
             Some(StatementClass::Transaction(Transaction::Commit | Transaction::TwoPhase)) => {
-                let lost = self.lost.take().ok_or(Step::Hold)?;
+                let lost = self.lost.take().ok_or(MessageStep::Hold)?;
                 Ok(self.refuse(&lost.error, header))
             }
             _ => {

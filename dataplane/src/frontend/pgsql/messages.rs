@@ -6,7 +6,7 @@ use quorumsql_wire::pgsql::frame::{Frame, HEADER_LENGTH, Header};
 use quorumsql_wire::pgsql::frontend::{self, Bind, FrontendMessage};
 use quorumsql_wire::pgsql::{backend, sqlstate};
 
-use super::{Attached, BatchState, End, PgsqlSession, SMALL_MESSAGE};
+use super::{AttachedServer, BatchState, End, PgsqlSession, SMALL_MESSAGE};
 use crate::config::Protocol;
 use crate::frontend::drive::Next;
 use crate::session::pgsql::pending::{Audience, Expects, OnSuccess, PendingResponse};
@@ -16,7 +16,7 @@ pub(super) const LONGEST: usize = i32::MAX as usize;
 
 /// What becomes of the message at the front. Who deals with a message returns it as `Ok`, or leaves early with it as `Err`.
 #[derive(Debug)]
-pub(super) enum Step {
+pub(super) enum MessageStep {
     /// It is dealt with but for this.
     Pass(Passing),
     /// It stays where it is until something has happened.
@@ -58,7 +58,7 @@ impl PgsqlSession {
     fn read_messages(&mut self) -> Result<bool, End> {
         self.needed = 0;
         loop {
-            if self.server.as_ref().is_some_and(Attached::is_cut) {
+            if self.server.as_ref().is_some_and(AttachedServer::is_cut) {
                 self.lose("the server was taken out of service".into())?;
             }
             let Some(chunk) = self.input.take() else { return Ok(false) };
@@ -74,18 +74,18 @@ impl PgsqlSession {
             }
             // PostgreSQL closes without a word when a length is below its minimum.
             let header = Header::decode(&chunk, LONGEST).map_err(|_| End::Quiet)?;
-            let step = header.map_or(Ok(Step::More(HEADER_LENGTH)), |header| self.on_message(header, &chunk));
+            let step = header.map_or(Ok(MessageStep::More(HEADER_LENGTH)), |header| self.on_message(header, &chunk));
             self.input = Some(chunk);
             match step.unwrap_or_else(|step| step) {
                 // What was decided was about this message, which may have met another end.
-                Step::Pass(passing) => (self.passing, self.decided) = (passing, None),
-                Step::Hold => return Ok(false),
-                Step::More(needed) => {
+                MessageStep::Pass(passing) => (self.passing, self.decided) = (passing, None),
+                MessageStep::Hold => return Ok(false),
+                MessageStep::More(needed) => {
                     self.needed = needed;
                     return Ok(false);
                 }
-                Step::Dialogue => return Ok(true),
-                Step::End(end) => return Err(end),
+                MessageStep::Dialogue => return Ok(true),
+                MessageStep::End(end) => return Err(end),
             }
         }
     }
@@ -113,7 +113,7 @@ impl PgsqlSession {
         self.input = (!chunk.is_empty()).then_some(chunk);
     }
 
-    pub(super) fn on_message(&mut self, header: Header, input: &[u8]) -> Result<Step, Step> {
+    pub(super) fn on_message(&mut self, header: Header, input: &[u8]) -> Result<MessageStep, MessageStep> {
         let is_in_batch = self.is_in_batch();
         let is_copying = self.server.as_ref().is_some_and(|server| server.is_copying);
         if (is_in_batch || is_copying) && matches!(header.tag, b'E' | b'S' | b'c') {
@@ -122,16 +122,16 @@ impl PgsqlSession {
         match header.tag {
             tag if !FrontendMessage::is_known(tag) => Err(violation(format!("invalid frontend message type {tag}"))),
             // A batch without its Sync, or half a COPY, is undone by closing its connection.
-            b'X' if is_in_batch || is_copying => Err(Step::End(End::Quiet)),
+            b'X' if is_in_batch || is_copying => Err(MessageStep::End(End::Quiet)),
             b'X' => {
                 self.is_leaving = true;
-                Ok(Step::Hold)
+                Ok(MessageStep::Hold)
             }
             b'S' | b'H' if header.body > 0 => decode(header, input).and(Err(violation("invalid message format"))),
             // What it means is known when the server has said whether a COPY begins.
             _ if is_in_batch && self.server.as_ref().is_some_and(|server| server.unit.may_copy && !server.conn.due.is_empty()) => {
                 self.ask(frontend::flush);
-                Ok(Step::Hold)
+                Ok(MessageStep::Hold)
             }
             b'S' => Ok(self.on_sync(header)),
             _ if matches!(self.batch, BatchState::SkipToSync) => Ok(drop_message(header)),
@@ -139,7 +139,7 @@ impl PgsqlSession {
             b'H' => Ok(self.on_flush(header)),
             tag if is_copying => self.interrupt_copy(tag),
             // One unit at a time: what an answer belongs to, and where the next unit goes, is known then.
-            _ if !is_in_batch && self.server.as_ref().is_some_and(|server| !server.conn.due.is_empty()) => Ok(Step::Hold),
+            _ if !is_in_batch && self.server.as_ref().is_some_and(|server| !server.conn.due.is_empty()) => Ok(MessageStep::Hold),
             b'Q' | b'P' | b'F' if header.body > self.ctx.config().variables(Protocol::Pgsql).max_allowed_packet as usize => {
                 self.ctx.stats(Protocol::Pgsql).queries.add(1);
                 let text = "Got a packet bigger than 'max_allowed_packet' bytes";
@@ -153,7 +153,7 @@ impl PgsqlSession {
         }
     }
 
-    fn on_sync(&mut self, header: Header) -> Step {
+    fn on_sync(&mut self, header: Header) -> MessageStep {
         let step = match &mut self.server {
             // It would be ignored.
             Some(server) if server.is_copying => {
@@ -164,7 +164,7 @@ impl PgsqlSession {
                 server.conn.due.push(PendingResponse::new(Expects::Sync));
                 forward(header)
             }
-            Some(server) if !server.conn.due.is_empty() => return Step::Hold,
+            Some(server) if !server.conn.due.is_empty() => return MessageStep::Hold,
             _ => {
                 let status = self.status();
                 self.say_with(|out| backend::ready_for_query(out, status));
@@ -176,7 +176,7 @@ impl PgsqlSession {
     }
 
     /// Where nothing was sent but statements to be parsed, they are finished: what comes next may go elsewhere (asyncpg prepares so).
-    fn on_flush(&mut self, header: Header) -> Step {
+    fn on_flush(&mut self, header: Header) -> MessageStep {
         let Some(server) = self.server.as_mut().filter(|server| server.conn.due.awaits_sync()) else { return drop_message(header) };
         if server.unit.has_bound {
             return forward(header);
@@ -187,7 +187,7 @@ impl PgsqlSession {
     }
 
     /// A message that is not data makes the COPY fail, unless it has failed already, and waits for its end.
-    fn interrupt_copy(&mut self, tag: u8) -> Result<Step, Step> {
+    fn interrupt_copy(&mut self, tag: u8) -> Result<MessageStep, MessageStep> {
         let has_sync = self.server.as_mut().is_some_and(|server| std::mem::take(&mut server.has_early_sync));
         // It would be thrown away with the rest of the batch, and never answered.
         if matches!(tag, b'Q' | b'F') && self.is_in_batch() && !has_sync {
@@ -199,18 +199,18 @@ impl PgsqlSession {
             self.ask(frontend::sync);
             self.expect(PendingResponse::new(Expects::Sync));
         }
-        Ok(Step::Hold)
+        Ok(MessageStep::Hold)
     }
 
     /// CopyData, CopyDone or CopyFail.
-    fn on_copy_data(&mut self, header: Header) -> Step {
+    fn on_copy_data(&mut self, header: Header) -> MessageStep {
         match &mut self.server {
             Some(server) if server.is_copying => {
                 (server.is_copying, server.has_early_sync) = (header.tag == b'd', false);
                 forward(header)
             }
             // Whether a COPY of its Query begins is still to be said.
-            Some(server) if !server.conn.due.is_empty() && !server.conn.due.awaits_sync() => Step::Hold,
+            Some(server) if !server.conn.due.is_empty() && !server.conn.due.awaits_sync() => MessageStep::Hold,
             // Its COPY has ended.
             _ => drop_message(header),
         }
@@ -219,10 +219,10 @@ impl PgsqlSession {
     /// The message at the front is not sent: its error, and the way on from there. A server in a transaction or batch fails in its place, and with it
     /// that transaction.
     #[cold]
-    pub(super) fn refuse(&mut self, fields: &ErrorFields, header: Header) -> Step {
+    pub(super) fn refuse(&mut self, fields: &ErrorFields, header: Header) -> MessageStep {
         let ends_unit = matches!(header.tag, b'Q' | b'F');
         let must_fail =
-            |server: &Attached| server.conn.due.awaits_sync() || server.conn.status == backend::TransactionStatus::InTransaction;
+            |server: &AttachedServer| server.conn.due.awaits_sync() || server.conn.status == backend::TransactionStatus::InTransaction;
         if self.server.as_ref().is_some_and(must_fail) {
             // It fails where the client's message would have stood: such a statement never exists.
             self.ask(|out| match ends_unit {
@@ -244,7 +244,7 @@ impl PgsqlSession {
 }
 
 /// The message at the front. Of a Bind, which may be long, the names are enough.
-pub(super) fn decode(header: Header, input: &[u8]) -> Result<FrontendMessage<'_>, Step> {
+pub(super) fn decode(header: Header, input: &[u8]) -> Result<FrontendMessage<'_>, MessageStep> {
     let body = &input[HEADER_LENGTH..input.len().min(header.size())];
     if header.tag == b'B' {
         let cut = |text: &'_ [u8]| text.iter().position(|byte| *byte == 0);
@@ -262,26 +262,26 @@ pub(super) fn decode(header: Header, input: &[u8]) -> Result<FrontendMessage<'_>
     };
     // PostgreSQL closes without a word when a message is longer than one of its kind can be.
     if is_too_long {
-        return Err(Step::End(End::Quiet));
+        return Err(MessageStep::End(End::Quiet));
     }
     if body.len() < header.body {
-        return Err(Step::More(HEADER_LENGTH + if header.tag == b'B' { header.body.min(SMALL_MESSAGE + 1) } else { header.body }));
+        return Err(MessageStep::More(HEADER_LENGTH + if header.tag == b'B' { header.body.min(SMALL_MESSAGE + 1) } else { header.body }));
     }
     FrontendMessage::decode(Frame { tag: header.tag, body }).map_err(|_| violation("invalid message format"))
 }
 
 /// Sends the message at the front on.
-pub(super) fn forward(header: Header) -> Step {
-    Step::Pass(Passing { dropped: 0, forwarded: header.size() })
+pub(super) fn forward(header: Header) -> MessageStep {
+    MessageStep::Pass(Passing { dropped: 0, forwarded: header.size() })
 }
 
 /// Throws the message at the front away.
-pub(super) fn drop_message(header: Header) -> Step {
-    Step::Pass(Passing { dropped: header.size(), forwarded: 0 })
+pub(super) fn drop_message(header: Header) -> MessageStep {
+    MessageStep::Pass(Passing { dropped: header.size(), forwarded: 0 })
 }
 
 /// The client does not keep to the protocol as drivers do.
 #[cold]
-pub(super) fn violation(text: impl Into<String>) -> Step {
-    Step::End(End::Fatal(ErrorFields::fatal(sqlstate::PROTOCOL_VIOLATION, text)))
+pub(super) fn violation(text: impl Into<String>) -> MessageStep {
+    MessageStep::End(End::Fatal(ErrorFields::fatal(sqlstate::PROTOCOL_VIOLATION, text)))
 }

@@ -93,7 +93,7 @@ struct PgsqlSession {
     link: Link,
     guard: SessionGuard,
     ctx: Rc<WorkerContext>,
-    identity: Identity,
+    identity: PgsqlIdentity,
     /// What it asked for at start-up, with what it has set since.
     settings: Settings,
     /// The `application_name` that it has read last.
@@ -112,7 +112,7 @@ struct PgsqlSession {
     decided: Option<Box<Unit>>,
     /// What was bound in the open transaction.
     portals: Vec<Portal>,
-    server: Option<Attached>,
+    server: Option<AttachedServer>,
     lost: Option<LostTransaction>,
     deadline: Deadline,
     /// The client has said good-bye; and it has closed behind that.
@@ -121,7 +121,7 @@ struct PgsqlSession {
 }
 
 /// Who the client is, and what its server connections are like.
-struct Identity {
+struct PgsqlIdentity {
     worker: Rc<PgWorker>,
     pool: Rc<Pool<Pgsql>>,
     key: PoolKey,
@@ -146,7 +146,7 @@ enum BatchState {
 }
 
 /// The server connection in use.
-struct Attached {
+struct AttachedServer {
     conn: PooledConnection<Pgsql>,
     /// Bytes of the server that are not understood yet.
     rest: Option<Chunk>,
@@ -286,13 +286,13 @@ impl PgsqlSession {
 
     /// Nothing runs, and no transaction is open.
     fn is_idle(&self) -> bool {
-        let is_idle = |server: &Attached| server.conn.due.is_idle() && server.conn.status == TransactionStatus::Idle;
+        let is_idle = |server: &AttachedServer| server.conn.due.is_idle() && server.conn.status == TransactionStatus::Idle;
         self.input.is_none() && self.server.as_ref().is_none_or(is_idle)
     }
 
     /// Nothing is on its way in any direction.
     fn is_quiet(&self) -> bool {
-        let is_quiet = |server: &Attached| server.conn.due.is_empty() && server.unsent() == 0;
+        let is_quiet = |server: &AttachedServer| server.conn.due.is_empty() && server.unsent() == 0;
         self.unsent() == 0 && self.server.as_ref().is_none_or(is_quiet)
     }
 
@@ -377,7 +377,7 @@ impl PgsqlSession {
     }
 }
 
-impl Attached {
+impl AttachedServer {
     /// Bytes that wait to be written.
     fn unsent(&self) -> usize {
         self.output.as_ref().map_or(0, |output| output.len()) + self.conn.link.unsent()

@@ -6,7 +6,7 @@ use quorumsql_wire::pgsql::frame::HEADER_LENGTH;
 use quorumsql_wire::sql::{Effects, StatementClass};
 
 use super::unit::Unit;
-use super::{Attached, PgsqlSession};
+use super::{AttachedServer, PgsqlSession};
 use crate::notifiers::Notifiers;
 
 impl Unit {
@@ -16,7 +16,7 @@ impl Unit {
     }
 }
 
-impl Attached {
+impl AttachedServer {
     /// Such a unit of `session` begins.
     pub(super) fn note_notifier(&mut self, notifiers: &Arc<Notifiers>, session: u32) {
         if self.unit.effects.contains(Effects::LISTEN) {

@@ -10,7 +10,7 @@ use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::{Effects, SessionChange, StatementClass};
 
 use super::local::{empty_tag, reserved_name};
-use super::messages::{Step, decode, drop_message, forward, violation};
+use super::messages::{MessageStep, decode, drop_message, forward, violation};
 use super::repeat::RepeatOn;
 use super::unit::{Unit, destination};
 use super::{BatchState, PgsqlSession};
@@ -25,11 +25,11 @@ use crate::session::pgsql::pins::Pin;
 const LARGE_OBJECTS: [u32; 13] = [715, 952, 953, 954, 955, 956, 957, 958, 964, 1004, 3170, 3171, 3172];
 
 impl PgsqlSession {
-    pub(super) fn on_query(&mut self, header: Header, input: &[u8]) -> Result<Step, Step> {
+    pub(super) fn on_query(&mut self, header: Header, input: &[u8]) -> Result<MessageStep, MessageStep> {
         self.batch = BatchState::Served;
         let message = decode(header, input)?;
         self.begin_unit(header, |session| session.decide_query(message, header))?;
-        let Some(text) = self.server.as_ref().and_then(|server| server.unit.text.clone()) else { return Ok(Step::Hold) };
+        let Some(text) = self.server.as_ref().and_then(|server| server.unit.text.clone()) else { return Ok(MessageStep::Hold) };
         let multiplex = self.server.as_ref().and_then(|server| server.unit.multiplex);
         let on_success = self.text_effects(&text, None, multiplex);
         let timer = self.timer(&text);
@@ -41,8 +41,8 @@ impl PgsqlSession {
         Ok(forward(header))
     }
 
-    fn decide_query(&mut self, message: FrontendMessage<'_>, header: Header) -> Result<Unit, Step> {
-        let FrontendMessage::Query(sql) = message else { return Err(Step::Hold) };
+    fn decide_query(&mut self, message: FrontendMessage<'_>, header: Header) -> Result<Unit, MessageStep> {
+        let FrontendMessage::Query(sql) = message else { return Err(MessageStep::Hold) };
         let facts = self.scan(sql);
         reserved_name(&facts).map_err(|fields| self.refuse(&fields, header))?;
         let is_in_batch = self.is_in_batch();
@@ -95,7 +95,7 @@ impl PgsqlSession {
 
     /// Answers a Query here.
     #[cold]
-    fn answer(&mut self, facts: &Rc<KnownStatement>, notice: Option<&ErrorFields>, tag: &str, header: Header) -> Step {
+    fn answer(&mut self, facts: &Rc<KnownStatement>, notice: Option<&ErrorFields>, tag: &str, header: Header) -> MessageStep {
         self.statements.remove(&b""[..]);
         let status = self.status();
         self.say_with(|out| {
@@ -115,13 +115,13 @@ impl PgsqlSession {
 
     /// FunctionCall: it may do anything.
     #[cold]
-    pub(super) fn on_function_call(&mut self, header: Header, input: &[u8]) -> Result<Step, Step> {
+    pub(super) fn on_function_call(&mut self, header: Header, input: &[u8]) -> Result<MessageStep, MessageStep> {
         self.batch = BatchState::Served;
         if header.body < 4 {
             return Err(violation("invalid message format"));
         }
         let Some(number) = input.get(HEADER_LENGTH..).and_then(|body| body.first_chunk()) else {
-            return Err(Step::More(HEADER_LENGTH + 4));
+            return Err(MessageStep::More(HEADER_LENGTH + 4));
         };
         self.begin_unit(header, |session| Ok(session.unknown_unit()))?;
         if let Some(server) = self.server.as_mut().filter(|_| !LARGE_OBJECTS.contains(&u32::from_be_bytes(*number))) {

@@ -10,7 +10,7 @@ use quorumsql_wire::sql::{Effects, StatementClass};
 
 use super::messages::Passing;
 use super::unit::Unit;
-use super::{Attached, PgsqlSession};
+use super::{AttachedServer, PgsqlSession};
 
 /// Bytes of the longest unit that is kept.
 const LIMIT: usize = 1 << 20;
@@ -43,7 +43,7 @@ pub(super) struct Replay {
     pub(super) prepared: Vec<Box<[u8]>>,
 }
 
-impl Attached {
+impl AttachedServer {
     /// The unit begins: it is kept if it may run again.
     pub(super) fn begin_replay(&mut self) {
         let may_repeat = self.unit.repeat_on.is_some() && !self.unit.is_repeated && self.has_nothing_to_lose();
@@ -85,7 +85,7 @@ impl PgsqlSession {
     /// Closes the connection, and leaves the session as it was before the unit in flight was sent.
     #[cold]
     pub(super) fn repeat(&mut self, cause: &str) {
-        let Some(Attached { conn, unit, replay: Some(Replay { mut sent, prepared }), .. }) = self.server.take() else { return };
+        let Some(AttachedServer { conn, unit, replay: Some(Replay { mut sent, prepared }), .. }) = self.server.take() else { return };
         tracing::info!(session.id = self.guard.id(), server.addr = %conn.address(), cause, "statement runs again on another connection");
         sent.extend_from_slice(self.input.as_deref().unwrap_or_default());
         (self.input, self.passing) = (Some(Chunk::from_vec(sent)), Passing::default());

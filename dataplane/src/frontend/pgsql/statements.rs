@@ -11,9 +11,9 @@ use quorumsql_wire::sql::{Effects, SessionChange, SettingValue, StatementClass};
 
 use super::batch::unknown_statement;
 use super::local::reserved_name;
-use super::messages::{Passing, Step, decode, drop_message, forward, violation};
+use super::messages::{MessageStep, Passing, decode, drop_message, forward, violation};
 use super::unit::destination;
-use super::{Attached, PgsqlSession, Portal};
+use super::{AttachedServer, PgsqlSession, Portal};
 use crate::rules::RuleOutcome;
 use crate::session::pgsql::pending::{Expects, OnSuccess, PendingResponse};
 use crate::session::pgsql::pins::Pin;
@@ -29,9 +29,9 @@ const PORTALS: usize = 64;
 
 impl PgsqlSession {
     /// The message at the front goes to the server.
-    pub(super) fn send_message(&mut self, header: Header, input: &[u8]) -> Result<Step, Step> {
+    pub(super) fn send_message(&mut self, header: Header, input: &[u8]) -> Result<MessageStep, MessageStep> {
         if self.server.as_ref().is_some_and(|server| server.conn.due.is_comparing()) {
-            return Err(Step::Hold);
+            return Err(MessageStep::Hold);
         }
         match decode(header, input)? {
             FrontendMessage::Parse(parse) => return self.send_parse(parse, header, input),
@@ -67,7 +67,7 @@ impl PgsqlSession {
     }
 
     #[inline(never)]
-    fn send_parse(&mut self, parse: Parse<'_>, header: Header, input: &[u8]) -> Result<Step, Step> {
+    fn send_parse(&mut self, parse: Parse<'_>, header: Header, input: &[u8]) -> Result<MessageStep, MessageStep> {
         let text = self.text(parse.sql, parse.parameter_types);
         self.evaluate_in_batch(&text).map_err(|fields| self.refuse(&fields, header))?;
         let is_taken = !parse.name.is_empty() && self.statement(parse.name).is_some();
@@ -117,7 +117,7 @@ impl PgsqlSession {
     }
 
     /// Of a Bind only the names at its start are looked at; the rest is passed on as it comes.
-    fn send_bind(&mut self, bind: Bind<'_>, header: Header, input: &[u8]) -> Result<Step, Step> {
+    fn send_bind(&mut self, bind: Bind<'_>, header: Header, input: &[u8]) -> Result<MessageStep, MessageStep> {
         let (there, text) = self.find_on_server(bind.statement, header)?;
         self.note_portal(text, &bind);
         self.server.iter_mut().for_each(|server| server.unit.has_bound = true);
@@ -131,7 +131,7 @@ impl PgsqlSession {
             }
         }
         let start = input.len().min(header.size()) - bind.rest.len();
-        Ok(Step::Pass(Passing { dropped: start, forwarded: header.size() - start }))
+        Ok(MessageStep::Pass(Passing { dropped: start, forwarded: header.size() - start }))
     }
 
     fn note_portal(&mut self, text: Option<Rc<StatementText>>, bind: &Bind<'_>) {
@@ -186,7 +186,7 @@ impl PgsqlSession {
 
     /// What the client means by the name of a statement, and by which name the server knows it; `None` = by the same. `Err` = the message at the front
     /// waits for that, or is refused.
-    fn find_on_server(&mut self, name: &[u8], header: Header) -> Result<(Option<ServerName>, Option<Rc<StatementText>>), Step> {
+    fn find_on_server(&mut self, name: &[u8], header: Header) -> Result<(Option<ServerName>, Option<Rc<StatementText>>), MessageStep> {
         let Some(statement) = self.statement(name).cloned() else {
             // PREPARE as text makes statements that only the server knows, and only its client meets them there.
             if !name.is_empty() && !is_ours(name) {
@@ -196,7 +196,8 @@ impl PgsqlSession {
         };
         let text = Rc::clone(&statement.text);
         self.evaluate_in_batch(&text).map_err(|fields| self.refuse(&fields, header))?;
-        let holds_unnamed = |server: &Attached| server.conn.due.unnamed().unwrap_or(server.conn.state.prepared.unnamed) == statement.id();
+        let holds_unnamed =
+            |server: &AttachedServer| server.conn.due.unnamed().unwrap_or(server.conn.state.prepared.unnamed) == statement.id();
         if name.is_empty() && self.server.as_ref().is_some_and(holds_unnamed) {
             return Ok((None, Some(text)));
         }
@@ -205,8 +206,8 @@ impl PgsqlSession {
 
     /// The name by which the server knows a statement of the client's. One that it does not hold is parsed there first, and the message at the front
     /// waits until the server has said that its rows are those that the client knows.
-    fn provide(&mut self, statement: &PreparedStatement, header: Header) -> Result<ServerName, Step> {
-        let Some(server) = &self.server else { return Err(Step::Hold) };
+    fn provide(&mut self, statement: &PreparedStatement, header: Header) -> Result<ServerName, MessageStep> {
+        let Some(server) = &self.server else { return Err(MessageStep::Hold) };
         let key = statement.key();
         if let Some(number) = server.conn.due.number_of(key).or_else(|| server.conn.state.prepared.find(key)) {
             return Ok(ServerName::of(number));
@@ -215,8 +216,8 @@ impl PgsqlSession {
     }
 
     #[cold]
-    fn parse_again(&mut self, statement: &PreparedStatement, header: Header) -> Result<ServerName, Step> {
-        let Some(server) = &self.server else { return Err(Step::Hold) };
+    fn parse_again(&mut self, statement: &PreparedStatement, header: Header) -> Result<ServerName, MessageStep> {
+        let Some(server) = &self.server else { return Err(MessageStep::Hold) };
         // An unnamed one that was executed at once, and nobody has asked what it means.
         let Some(parsed) = &statement.parsed else { return Err(self.refuse(&unknown_statement(b""), header)) };
         let have = server.conn.state.settings.of_texts();
@@ -228,7 +229,7 @@ impl PgsqlSession {
         if !steps.is_empty() && server.conn.due.may_change_session() {
             // What is to be restored is known when that has been answered.
             self.ask(frontend::flush);
-            return Err(Step::Hold);
+            return Err(MessageStep::Hold);
         }
         if steps.iter().any(|(name, _)| server.transaction.local.iter().any(|local| local == name || local.is_empty())) {
             // To parse it as it was parsed before would end what SET LOCAL has begun.
@@ -247,7 +248,7 @@ impl PgsqlSession {
         });
         let ParsedStatement { id, rows, .. } = **parsed;
         self.expect(PendingResponse::own(Expects::Describe, OnSuccess::Compare { key: id, rows }));
-        Err(Step::Hold)
+        Err(MessageStep::Hold)
     }
 
     /// Sends Parse of a text and its types for the statement with this key, under a name of its own; 0 = it is used once.

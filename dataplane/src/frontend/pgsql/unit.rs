@@ -9,9 +9,9 @@ use quorumsql_wire::pgsql::frame::Header;
 use quorumsql_wire::pgsql::{frontend, sqlstate};
 use quorumsql_wire::sql::{Effects, Encoding, StatementClass};
 
-use super::messages::Step;
+use super::messages::MessageStep;
 use super::repeat::RepeatOn;
-use super::{Attached, PgsqlSession};
+use super::{AttachedServer, PgsqlSession};
 use crate::config::{HostgroupId, Protocol};
 use crate::pool::Avoid;
 use crate::pool::snapshot::Snapshot;
@@ -174,7 +174,11 @@ impl PgsqlSession {
 
     /// Begins the unit of the message at the front, on a connection that has the session's settings. `Err` = the message waits for that, or does not
     /// begin one.
-    pub(super) fn begin_unit(&mut self, header: Header, decide: impl FnOnce(&mut Self) -> Result<Unit, Step>) -> Result<(), Step> {
+    pub(super) fn begin_unit(
+        &mut self,
+        header: Header,
+        decide: impl FnOnce(&mut Self) -> Result<Unit, MessageStep>,
+    ) -> Result<(), MessageStep> {
         let mut unit = match self.decided.take() {
             Some(unit) => *unit,
             None => decide(self)?,
@@ -202,7 +206,7 @@ impl PgsqlSession {
             self.prepare(&mut unit);
         }
         self.decided = Some(Box::new(unit));
-        Err(if is_ready { Step::Hold } else { Step::Dialogue })
+        Err(if is_ready { MessageStep::Hold } else { MessageStep::Dialogue })
     }
 
     /// Whether a unit needs no commands of ours before it. A failed transaction takes none, and runs none of the client's.
@@ -250,7 +254,7 @@ impl PgsqlSession {
     }
 }
 
-impl Attached {
+impl AttachedServer {
     /// Whether the session keeps the connection, whatever its next statement is.
     pub(super) fn is_kept(&self) -> bool {
         !self.pins.is_empty() || self.conn.status != TransactionStatus::Idle

@@ -25,7 +25,7 @@ const LIBRARIES: &str = "_int,adminpack,amcheck,autoinc,bloom,btree_gin,btree_gi
 #[derive(Debug, Default)]
 pub(crate) struct KnownFunctions {
     hasher: RandomState,
-    known: HashedMap<Answer>,
+    known: HashedMap<FunctionVerdict>,
 }
 
 /// What a call of a function leaves in the session.
@@ -51,7 +51,7 @@ impl CallTrace {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Answer {
+struct FunctionVerdict {
     trace: CallTrace,
     /// When the server was asked, in microseconds.
     time: u64,
@@ -83,7 +83,7 @@ impl KnownFunctions {
         if self.known.len() >= LIMIT {
             self.known.clear();
         }
-        self.known.insert(self.hasher.hash_one((database, name)), Answer { trace, time });
+        self.known.insert(self.hasher.hash_one((database, name)), FunctionVerdict { trace, time });
     }
 }
 

@@ -35,7 +35,7 @@ pub(crate) struct Settings {
 pub(crate) struct Parameters(Vec<(String, String)>);
 
 /// A parameter and its new value; `None` = what the connection was opened with.
-pub(crate) type Step<'s> = (&'s str, Option<&'s str>);
+pub(crate) type ParameterChange<'s> = (&'s str, Option<&'s str>);
 
 /// A change that no other connection can be given: the session must keep its own.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -159,7 +159,7 @@ impl Settings {
     }
 
     /// What turns a connection that has `have` into one that has `self`, in order; empty = nothing to do.
-    pub(crate) fn align<'s>(&'s self, have: &'s Self) -> Vec<Step<'s>> {
+    pub(crate) fn align<'s>(&'s self, have: &'s Self) -> Vec<ParameterChange<'s>> {
         let mut steps = if self.parameters == have.parameters { Vec::new() } else { self.parameters.align(&have.parameters) };
         if self.application_name != have.application_name {
             steps.push((APPLICATION_NAME, Some(&self.application_name)));
@@ -170,7 +170,7 @@ impl Settings {
 
 impl Parameters {
     /// What turns a connection that has `have` into one that has `self`, in order. What only `have` has was set since the connection was opened.
-    pub(crate) fn align<'s>(&'s self, have: &'s Self) -> Vec<Step<'s>> {
+    pub(crate) fn align<'s>(&'s self, have: &'s Self) -> Vec<ParameterChange<'s>> {
         let is_reset = |name: &str, had: &str| self.get(name).is_none_or(|wanted| name == DATE_STYLE && wanted != had);
         let gone = have.iter().filter(|(name, had)| is_reset(name, had)).map(|(name, _)| (name, None));
         let new = self.iter().filter(|(name, value)| have.get(name) != Some(value)).map(|(name, value)| (name, Some(value)));
@@ -187,7 +187,7 @@ impl Parameters {
     }
 
     /// The same of those that decide what the literals of a text mean. Names are resolved anew under the `search_path` and role of each execution.
-    pub(crate) fn align_literals<'s>(&'s self, have: &'s Self) -> Vec<Step<'s>> {
+    pub(crate) fn align_literals<'s>(&'s self, have: &'s Self) -> Vec<ParameterChange<'s>> {
         const OF_LITERALS: [&str; 9] = [
             ENCODING,
             DATE_STYLE,
@@ -237,7 +237,7 @@ fn is_utf8(encoding: &str) -> bool {
 pub(crate) const SET: &[u8] = b"SELECT pg_catalog.set_config($1, $2, false)";
 
 /// Appends what takes a step by the statement of this name, which is [`SET`], in a portal of the same name.
-pub(crate) fn encode_step(out: &mut Vec<u8>, statement: &[u8], (name, value): Step<'_>) {
+pub(crate) fn encode_step(out: &mut Vec<u8>, statement: &[u8], (name, value): ParameterChange<'_>) {
     // No formats (2), two values (2), each with its length (4), no formats of results (2).
     let mut rest = vec![0, 0, 0, 2];
     for text in [Some(name), value] {
@@ -252,7 +252,7 @@ pub(crate) fn encode_step(out: &mut Vec<u8>, statement: &[u8], (name, value): St
 
 /// Appends what takes these steps, all or none: the values are parameters of one constant statement, so that none of them is ever read as SQL. Each
 /// is read in the encoding that the ones before it have set.
-pub(crate) fn encode(out: &mut Vec<u8>, steps: &[Step<'_>]) {
+pub(crate) fn encode(out: &mut Vec<u8>, steps: &[ParameterChange<'_>]) {
     frontend::parse(out, b"", SET, b"");
     steps.iter().for_each(|step| encode_step(out, b"", *step));
     frontend::sync(out);
@@ -323,7 +323,7 @@ mod tests {
 
     #[test]
     fn only_the_difference_is_set() {
-        let cases: [(&[_], &[_], &[Step<'_>]); 8] = [
+        let cases: [(&[_], &[_], &[ParameterChange<'_>]); 8] = [
             (&[], &[], &[]),
             (&[("a", "1"), ("role", "r")], &[("a", "1"), ("role", "r")], &[]),
             (&[("a", "1")], &[], &[("a", Some("1"))]),

@@ -11,7 +11,7 @@ use crate::checks::{CLIENTS, Found, marker};
 use crate::ledger::{UNKNOWN, Written};
 use crate::mysql_support::{Proxy, Setup};
 use crate::run::Database;
-use crate::script::{Dice, Step};
+use crate::script::{SeededRandom, Step};
 
 /// Types of the column `notes.value`, by client.
 const TYPES: &[&str] = &["DATETIME", "TIMESTAMP NULL", "VARCHAR(12)", "DATE", "VARCHAR(40)"];
@@ -169,7 +169,7 @@ impl<K: Kind> Database for MysqlFamily<K> {
         Ok(value.unwrap())
     }
 
-    fn episode(client: usize, dice: &mut Dice, rows: &mut u64) -> Vec<Step> {
+    fn episode(client: usize, dice: &mut SeededRandom, rows: &mut u64) -> Vec<Step> {
         grammar::episode(Author { client, dice, rows, table: grammar::STATEMENTS, steps: Vec::new() })
     }
 }

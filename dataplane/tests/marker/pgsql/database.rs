@@ -10,7 +10,7 @@ use crate::checks::{CLIENTS, Found, marker};
 use crate::ledger::Written;
 use crate::pgsql_support::{Plane, Setup, config_at, connect, quick};
 use crate::run::Database;
-use crate::script::{Dice, Step};
+use crate::script::{SeededRandom, Step};
 
 /// Types of the column `notes.value`, by client.
 const TYPES: &[&str] = &["timestamptz", "date", "timestamp", "text", "varchar(12)"];
@@ -105,7 +105,7 @@ impl Database for InPostgres {
         stored.map(|rows| rows[0][0].clone())
     }
 
-    fn episode(client: usize, dice: &mut Dice, rows: &mut u64) -> Vec<Step> {
+    fn episode(client: usize, dice: &mut SeededRandom, rows: &mut u64) -> Vec<Step> {
         grammar::episode(Author { client, dice, rows, table: grammar::STATEMENTS, steps: Vec::new() })
     }
 }

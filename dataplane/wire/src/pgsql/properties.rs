@@ -4,7 +4,7 @@ use super::auth::{CleartextPolicy, ClientAuth, Method, Secrets, ServerAuth};
 use super::error_fields::ErrorFields;
 use super::frontend::FrontendMessage;
 use super::password::StoredPassword;
-use super::scanner::{Scanner, Step};
+use super::scanner::{MessagePart, Scanner};
 use super::startup::{FirstPacket, decode_first_packet};
 use super::{backend, frame, frontend};
 
@@ -57,8 +57,8 @@ fn server_messages_never_panic() {
         let mut at = 0;
         while let Ok(step) = scanner.next(&body[at..]) {
             at += match step {
-                Step::Whole { size, .. } | Step::Start { size, .. } | Step::Rest { size } => size,
-                Step::Need => break,
+                MessagePart::Whole { size, .. } | MessagePart::Start { size, .. } | MessagePart::Rest { size } => size,
+                MessagePart::Need => break,
             };
         }
         assert!(at <= body.len());
@@ -73,17 +73,17 @@ fn seen(stream: &[u8], size: usize) -> (Vec<u8>, bool) {
         let mut at = 0;
         loop {
             match scanner.next(&held[at..]) {
-                Ok(Step::Whole { tag, size, body }) => {
+                Ok(MessagePart::Whole { tag, size, body }) => {
                     let _ = (ErrorFields::decode(body), backend::TransactionStatus::decode(body));
                     tags.push(tag);
                     at += size;
                 }
-                Ok(Step::Start { tag, size, .. }) => {
+                Ok(MessagePart::Start { tag, size, .. }) => {
                     tags.push(tag);
                     at += size;
                 }
-                Ok(Step::Rest { size }) => at += size,
-                Ok(Step::Need) => break,
+                Ok(MessagePart::Rest { size }) => at += size,
+                Ok(MessagePart::Need) => break,
                 Err(_) => return (tags, true),
             }
             assert!(at <= held.len());

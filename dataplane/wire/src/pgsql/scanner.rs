@@ -15,7 +15,7 @@ const SERVER_CAP: usize = i32::MAX as usize;
 
 /// What comes next in the stream.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Step<'a> {
+pub enum MessagePart<'a> {
     /// A whole message that a relay looks at.
     Whole {
         /// Type byte.
@@ -26,7 +26,7 @@ pub enum Step<'a> {
         size: usize,
     },
     /// A message whose body nobody looks at (a row, COPY data), or the start of such a one that is longer than [`HOLD`], or of any that is
-    /// longer than [`LOOK_CAP`]. What is not there comes as [`Step::Rest`].
+    /// longer than [`LOOK_CAP`]. What is not there comes as [`MessagePart::Rest`].
     Start {
         /// Type byte.
         tag: u8,
@@ -61,26 +61,26 @@ impl Scanner {
     ///
     /// # Errors
     /// A length below its minimum or above 2³¹−1: the stream is lost.
-    pub fn next<'a>(&mut self, input: &'a [u8]) -> Result<Step<'a>, WireError> {
+    pub fn next<'a>(&mut self, input: &'a [u8]) -> Result<MessagePart<'a>, WireError> {
         if self.pending > 0 && !input.is_empty() {
             let size = self.pending.min(input.len());
             self.pending -= size;
-            return Ok(Step::Rest { size });
+            return Ok(MessagePart::Rest { size });
         }
-        let Some(header) = Header::decode(input, SERVER_CAP)? else { return Ok(Step::Need) };
+        let Some(header) = Header::decode(input, SERVER_CAP)? else { return Ok(MessagePart::Need) };
         let here = input.len().min(header.size());
         if here < header.size() && header.size() <= HOLD {
-            return Ok(Step::Need);
+            return Ok(MessagePart::Need);
         }
         let cap = if matches!(header.tag, tag::ROW_DESCRIPTION | tag::PARAMETER_DESCRIPTION) { DESCRIPTION_CAP } else { LOOK_CAP };
         if is_bulk(header.tag) || (header.body > cap && here >= HEADER_LENGTH + cap) {
             self.pending = header.size() - here;
-            return Ok(Step::Start { tag: header.tag, body: &input[HEADER_LENGTH..here], size: here });
+            return Ok(MessagePart::Start { tag: header.tag, body: &input[HEADER_LENGTH..here], size: here });
         }
         if here < header.size() {
-            return Ok(Step::Need);
+            return Ok(MessagePart::Need);
         }
-        Ok(Step::Whole { tag: header.tag, body: &input[HEADER_LENGTH..here], size: here })
+        Ok(MessagePart::Whole { tag: header.tag, body: &input[HEADER_LENGTH..here], size: here })
     }
 }
 
@@ -102,12 +102,12 @@ mod tests {
             let mut at = 0;
             loop {
                 match scanner.next(&held[at..])? {
-                    Step::Whole { tag, size, .. } | Step::Start { tag, size, .. } => {
+                    MessagePart::Whole { tag, size, .. } | MessagePart::Start { tag, size, .. } => {
                         tags.push(tag);
                         at += size;
                     }
-                    Step::Rest { size } => at += size,
-                    Step::Need => break,
+                    MessagePart::Rest { size } => at += size,
+                    MessagePart::Need => break,
                 }
             }
             held.drain(..at);
@@ -131,14 +131,14 @@ mod tests {
     #[test]
     fn a_short_row_comes_whole_and_a_long_one_as_it_comes() {
         let mut scanner = Scanner::default();
-        assert_eq!(scanner.next(b"D\0\0\x1f\xffab").unwrap(), Step::Need);
-        assert_eq!(scanner.next(b"D\0\0\x20\0ab").unwrap(), Step::Start { tag: b'D', body: b"ab", size: 7 });
+        assert_eq!(scanner.next(b"D\0\0\x1f\xffab").unwrap(), MessagePart::Need);
+        assert_eq!(scanner.next(b"D\0\0\x20\0ab").unwrap(), MessagePart::Start { tag: b'D', body: b"ab", size: 7 });
         assert_eq!(scanner.pending(), HOLD - 6);
-        assert_eq!(scanner.next(b"").unwrap(), Step::Need);
+        assert_eq!(scanner.next(b"").unwrap(), MessagePart::Need);
         let rest = [&vec![b'x'; HOLD - 6][..], b"Z"].concat();
-        assert_eq!(scanner.next(&rest).unwrap(), Step::Rest { size: HOLD - 6 });
-        assert_eq!(scanner.next(b"Z\0\0\0\x05").unwrap(), Step::Need);
-        assert_eq!(scanner.next(b"Z\0\0\0\x05I").unwrap(), Step::Whole { tag: b'Z', body: b"I", size: 6 });
+        assert_eq!(scanner.next(&rest).unwrap(), MessagePart::Rest { size: HOLD - 6 });
+        assert_eq!(scanner.next(b"Z\0\0\0\x05").unwrap(), MessagePart::Need);
+        assert_eq!(scanner.next(b"Z\0\0\0\x05I").unwrap(), MessagePart::Whole { tag: b'Z', body: b"I", size: 6 });
     }
 
     #[test]
@@ -146,11 +146,11 @@ mod tests {
         let mut stream = Vec::new();
         super::super::error_fields::ErrorFields::error("P0001", "x".repeat(100_000)).encode(&mut stream);
         let mut scanner = Scanner::default();
-        assert_eq!(scanner.next(&stream[..1000]).unwrap(), Step::Need);
-        let Step::Start { tag: b'E', body, size } = scanner.next(&stream[..70_000]).unwrap() else { panic!("not started") };
+        assert_eq!(scanner.next(&stream[..1000]).unwrap(), MessagePart::Need);
+        let MessagePart::Start { tag: b'E', body, size } = scanner.next(&stream[..70_000]).unwrap() else { panic!("not started") };
         assert_eq!((size, body.len()), (70_000, 69_995));
         assert_eq!(super::super::error_fields::ErrorFields::decode(body).unwrap().code, "P0001");
-        assert_eq!(scanner.next(&stream[70_000..]).unwrap(), Step::Rest { size: stream.len() - 70_000 });
+        assert_eq!(scanner.next(&stream[70_000..]).unwrap(), MessagePart::Rest { size: stream.len() - 70_000 });
     }
 
     #[test]

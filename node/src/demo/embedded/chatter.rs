@@ -31,7 +31,7 @@ pub(super) enum Chatter {
 }
 
 /// What the server says about itself and the session.
-pub(super) struct Facts<'a> {
+pub(super) struct SessionFacts<'a> {
     pub(super) server: &'a Server,
     pub(super) face: Face,
     pub(super) database: &'a str,
@@ -40,7 +40,7 @@ pub(super) struct Facts<'a> {
 }
 
 /// Recognises `sql`; `None` = it is for SQLite.
-pub(super) fn recognise(sql: &str, facts: &Facts<'_>) -> Result<Option<Chatter>, SqlError> {
+pub(super) fn recognise(sql: &str, facts: &SessionFacts<'_>) -> Result<Option<Chatter>, SqlError> {
     let tokens = tokens(sql);
     let word = |at: usize, text: &str| tokens.get(at).is_some_and(|token| token.is(text));
     Ok(Some(match verb(sql).as_str() {
@@ -61,7 +61,7 @@ pub(super) fn recognise(sql: &str, facts: &Facts<'_>) -> Result<Option<Chatter>,
 }
 
 /// The value of `@@name` or `@@global.name` as a literal.
-pub(super) fn variable(name: &str, facts: &Facts<'_>) -> Option<String> {
+pub(super) fn variable(name: &str, facts: &SessionFacts<'_>) -> Option<String> {
     let bare = bare_name(name);
     let (_, value) = variables(facts).into_iter().find(|(known, _)| *known == bare)?;
     Some(match value {
@@ -98,7 +98,7 @@ fn bare_name(name: &str) -> String {
 }
 
 /// MySQL's variables, numbers where they are numbers or flags.
-fn variables(facts: &Facts<'_>) -> Vec<(&'static str, Value)> {
+fn variables(facts: &SessionFacts<'_>) -> Vec<(&'static str, Value)> {
     let number = |number: i64| Value::Integer(number);
     let text = |text: &str| Value::Text(text.into());
     let read_only = i64::from(facts.server.is_read_only());
@@ -161,7 +161,7 @@ fn set(rest: &[Token<'_>], face: Face) -> Result<Chatter, SqlError> {
     }
 }
 
-fn show(rest: &[Token<'_>], facts: &Facts<'_>) -> Result<Chatter, SqlError> {
+fn show(rest: &[Token<'_>], facts: &SessionFacts<'_>) -> Result<Chatter, SqlError> {
     if facts.face == Face::Pgsql {
         let name = rest.iter().map(|token| token.text).collect::<Vec<_>>().join(" ");
         let value = setting(&name, facts.server)
@@ -194,7 +194,7 @@ fn show(rest: &[Token<'_>], facts: &Facts<'_>) -> Result<Chatter, SqlError> {
 }
 
 /// `SHOW VARIABLES [LIKE 'pattern']`, also `WHERE Variable_name = '…'`: every quoted text is a pattern.
-fn show_variables(rest: &[Token<'_>], facts: &Facts<'_>) -> Rows {
+fn show_variables(rest: &[Token<'_>], facts: &SessionFacts<'_>) -> Rows {
     let patterns: Vec<String> =
         rest.iter().filter(|token| matches!(token.kind, Kind::String | Kind::DoubleQuoted)).map(Token::unquoted).collect();
     let flags = ["autocommit", "innodb_read_only", "performance_schema", "read_only", "super_read_only"];
@@ -232,7 +232,7 @@ mod tests {
     #[test]
     fn statements_about_the_session_are_recognised() {
         let server = Server::all(&[(1, 2), (3, 4)], "x".as_ref()).remove(1);
-        let facts = |face| Facts { server: &server, face, database: "demo", autocommit: true, connection_id: 1 };
+        let facts = |face| SessionFacts { server: &server, face, database: "demo", autocommit: true, connection_id: 1 };
         for (face, sql, expected) in [
             (Face::Mysql, "SET GLOBAL read_only=1", Some(Chatter::ReadOnly(true))),
             (Face::Mysql, "set @@global.read_only := OFF", Some(Chatter::ReadOnly(false))),

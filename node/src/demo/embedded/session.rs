@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use rusqlite::Connection;
 use rusqlite::functions::FunctionFlags;
 
-use super::chatter::{self, Chatter, Facts};
+use super::chatter::{self, Chatter, SessionFacts};
 use super::{Server, dialect, errors};
 use crate::sql_server::engine::{self, Cancel, ColumnTypes, EngineError};
 use crate::sql_server::functions::{self, ClientFacts};
@@ -36,8 +36,8 @@ impl EmbeddedSession {
         Ok(Self { server, login, database, autocommit: true, failed: false, in_transaction: false, connection })
     }
 
-    fn facts(&self) -> Facts<'_> {
-        Facts {
+    fn facts(&self) -> SessionFacts<'_> {
+        SessionFacts {
             server: &self.server,
             face: self.login.face,
             database: &self.database,

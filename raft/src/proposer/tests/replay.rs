@@ -132,9 +132,9 @@ async fn entries_of_an_older_layout_fill_new_columns_with_defaults() {
 }
 
 /// Small deterministic generator, so that a failing seed can be run again.
-struct Dice(u64);
+struct SeededRandom(u64);
 
-impl Dice {
+impl SeededRandom {
     fn below(&mut self, limit: u64) -> u64 {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.0 >> 33) % limit
@@ -144,7 +144,7 @@ impl Dice {
 #[tokio::test]
 async fn random_statements_give_equal_states_everywhere() {
     for seed in 1..=4 {
-        let mut dice = Dice(seed);
+        let mut dice = SeededRandom(seed);
         let lab = Lab::new().await;
         for _ in 0..60 {
             let (n, m) = (dice.below(6), dice.below(6));

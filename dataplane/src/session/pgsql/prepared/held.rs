@@ -9,7 +9,7 @@ const FEW: usize = 50;
 
 /// The statements of a connection.
 #[derive(Debug, Default)]
-pub(crate) struct Prepared {
+pub(crate) struct HeldStatements {
     /// The numbers of their names there, by [`super::PreparedStatement::key`].
     held: HashedMap<u64>,
     /// Numbers of those that nobody uses any more.
@@ -18,7 +18,7 @@ pub(crate) struct Prepared {
     pub(crate) unnamed: u64,
 }
 
-impl Prepared {
+impl HeldStatements {
     /// The number of a statement that it holds.
     pub(crate) fn find(&self, key: u64) -> Option<u64> {
         self.held.get(&key).copied()
@@ -69,7 +69,7 @@ mod tests {
 
     #[test]
     fn their_number_is_bounded() {
-        let mut prepared = Prepared::default();
+        let mut prepared = HeldStatements::default();
         for key in 0..LIMIT as u64 {
             prepared.add(key, key + 1000);
             assert!(prepared.take_old().is_empty());
@@ -87,7 +87,7 @@ mod tests {
 
     #[test]
     fn the_latest_of_equal_statements_is_used() {
-        let mut prepared = Prepared::default();
+        let mut prepared = HeldStatements::default();
         prepared.add(1, 1);
         prepared.add(2, 2);
         prepared.settle(2, 1);

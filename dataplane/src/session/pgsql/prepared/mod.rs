@@ -19,7 +19,7 @@ use xxhash_rust::xxh3::Xxh3;
 use super::settings::Parameters;
 use crate::routing::statement_cache::KnownStatement;
 
-pub(crate) use held::Prepared;
+pub(crate) use held::HeldStatements;
 pub(crate) use name::{ServerName, is_ours, renamed};
 pub(crate) use registry::Registry;
 
