@@ -1,25 +1,22 @@
 //! One admin connection: carries out [`Command`]s.
 
+mod reads;
+mod set;
+mod writes;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
-use quorumsql_raft::command::{
-    Channel, ClientId, Committed, EditConflicts, Layer, LayerCopy, Op, Origin, Outcome, ReadLevel, Request, RequestId, Value as RaftValue,
-};
-use quorumsql_raft::tables::{Schema, is_secret_variable, needs_upgrade};
+use quorumsql_raft::command::{Channel, ClientId, Origin, ReadLevel};
 use rusqlite::types::Value;
 
 use super::context::Context;
-use super::error::{engine_error, handler_error, rejection, sql_error, syntax_error};
+use super::error::{handler_error, sql_error, syntax_error};
 use super::explain::{self, explain};
-use super::parse::{Command, CopyCommand, FailoverCommand, SetCommand, ShowCommand, parse};
-use super::read::{Audience, Query, describe_query, execute};
-use super::running::Owner;
-use super::show::show;
-use super::variables::{decided_by_the_bootstrap_file, milliseconds, value_or_default};
-use super::{failover, freshness, masking, rewrite, versions};
-use crate::sql_server::functions::ClientFacts;
+use super::failover;
+use super::parse::{Command, FailoverCommand, SetCommand, ShowCommand, parse};
+use super::read::{Audience, describe_query};
+use super::variables::value_or_default;
 use crate::sql_server::lexer::{Kind, tokens};
 use crate::sql_server::{Description, Done, Face, Login, Rows, Session, SqlError, StatementResult, Status};
 
@@ -130,212 +127,6 @@ impl AdminSession {
         })
     }
 
-    fn query(&self, sql: &str, params: &[Value]) -> Query {
-        let database = match self.audience {
-            Audience::Admin => "admin",
-            Audience::Stats => "stats",
-        };
-        let client = ClientFacts {
-            database: database.into(),
-            user: self.login.user.clone(),
-            host: self.login.peer.to_string(),
-            version: env!("CARGO_PKG_VERSION").into(),
-            connection_id: self.login.connection_id,
-            last_insert_id: self.last_insert_id,
-        };
-        Query { sql: sql.into(), params: params.to_vec(), audience: self.audience, face: self.login.face, client }
-    }
-
-    /// Who can interrupt what this connection runs.
-    fn owner(&self) -> Option<Owner> {
-        Some((self.login.face, self.login.connection_id))
-    }
-
-    /// Waits until this node's tables are as fresh as the connection demands.
-    async fn barrier(&mut self, level: ReadLevel) -> Result<(), SqlError> {
-        let values = self.context.variables().await?;
-        let time = milliseconds(&values, "admin-read_timeout_ms");
-        let mark = self.context.consensus.barrier(level, time).await.map_err(rejection)?;
-        if mark.applied_index < self.read_after {
-            self.wait_for_apply(milliseconds(&values, "admin-write_timeout_ms")).await?;
-        }
-        if let Some(warning) = mark.warning {
-            self.warn(warning);
-        }
-        Ok(())
-    }
-
-    /// Waits for the index of `SET CONNECTION read_after`.
-    async fn wait_for_apply(&self, time: Duration) -> Result<(), SqlError> {
-        let index = self.read_after;
-        let mut watch = self.context.consensus.watch();
-        match tokio::time::timeout(time, watch.wait_for(|applied| applied.index >= index)).await {
-            Ok(Ok(_)) => Ok(()),
-            _ => Err(handler_error(format!("this node has not applied index {index} within {} ms", time.as_millis()))),
-        }
-    }
-
-    async fn read(&mut self, sql: &str, params: &[Value]) -> Result<Rows, SqlError> {
-        if self.audience == Audience::Admin
-            && let Some(level) = freshness::demanded(sql, self.read_level)
-        {
-            self.barrier(level).await?;
-        }
-        let query = self.query(sql, params);
-        let shown = self.context.read(self.owner(), move |context, connection| execute(context, connection, &query)).await?;
-        self.note_seen(shown.seen);
-        Ok(shown.rows)
-    }
-
-    fn note_seen(&mut self, seen: Vec<(String, u64)>) {
-        self.seen.extend(seen.into_iter().map(|(module, index)| (module_key(&module), index)));
-    }
-
-    async fn show(&mut self, command: ShowCommand) -> Result<Rows, SqlError> {
-        match command {
-            ShowCommand::Warnings => {
-                let rows = self
-                    .warnings
-                    .iter()
-                    .map(|warning| vec![Value::Text("Warning".into()), Value::Text("1105".into()), Value::Text(warning.clone())]);
-                Ok(Rows::text(&["Level", "Code", "Message"], rows.collect()))
-            }
-            ShowCommand::WarningCount => {
-                Ok(Rows::text(&["@@session.warning_count"], vec![vec![Value::Text(self.warnings.len().to_string())]]))
-            }
-            command => {
-                self.barrier(self.read_level).await?;
-                let template = self.query("", &[]);
-                let rows =
-                    self.context.read(self.owner(), move |context, connection| show(context, connection, &command, &template)).await?;
-                rows.notices.iter().for_each(|note| self.warn(note.clone()));
-                Ok(rows)
-            }
-        }
-    }
-
-    async fn write(&mut self, sql: &str, params: &[Value], target: Option<&(Option<String>, String)>) -> Result<StatementResult, SqlError> {
-        if target.is_some_and(|(_, name)| name == "node_overrides") {
-            return Err(handler_error("node_overrides is written by SET NODE n name=value and SET NODE n name=DEFAULT"));
-        }
-        let client = self.query("", &[]).client;
-        let evaluated = rewrite::evaluate_functions(sql, &client).map_err(|error| engine_error(&error))?;
-        let text = rewrite::numbered_parameters(&evaluated);
-        let params = params.iter().map(to_raft).collect();
-        let committed = self.submit(Op::Sql { text, params, masked: masking::masked(sql) }).await?;
-        self.last_insert_id = committed.last_insert_id;
-        if let Some((_, table)) = target.filter(|(_, table)| committed.affected == 0 && table.ends_with("_hostgroup_attributes"))
-            && sql.split_ascii_whitespace().any(|word| word.eq_ignore_ascii_case("UPDATE"))
-        {
-            self.warn(format!("no row of {table} was changed: a hostgroup has none until you INSERT one"));
-        }
-        Ok(done(Done {
-            affected: committed.affected,
-            last_insert_id: u64::try_from(committed.last_insert_id).unwrap_or(0),
-            info: String::new(),
-            ..Done::default()
-        }))
-    }
-
-    #[tracing::instrument(name = "admin.load", skip_all, fields(load.modules = ?copy.modules, load.from = ?copy.from, load.to = ?copy.to))]
-    async fn copy(&mut self, mut copy: CopyCommand) -> Result<StatementResult, SqlError> {
-        if copy.modules.len() > 1 {
-            let schema = self.context.consensus.schema();
-            copy.modules.retain(|module| schema.module(module).is_some());
-        }
-        let values = self.context.variables().await?;
-        let conflicts = match value_or_default(&values, "admin-edit_conflicts") {
-            "error" => EditConflicts::Error,
-            "off" => EditConflicts::Off,
-            _ => EditConflicts::Warn,
-        };
-        let seen = copy.modules.iter().map(|module| self.seen.get(&module_key(module)).copied()).collect();
-        let modules: Vec<String> = copy.modules.iter().map(|module| (*module).to_owned()).collect();
-        let CopyCommand { from, to, if_revision, dry_run, force, comment, .. } = copy;
-        let op = Op::LayerCopy(LayerCopy { modules: modules.clone(), from, to, if_revision, dry_run, force, comment, seen, conflicts });
-        let committed = self.submit(op).await?;
-        if to == Layer::Runtime && !dry_run {
-            let mixed = versions::mixed_products(&self.context, &modules).await;
-            self.context.facts.load_warnings(&modules).into_iter().chain(mixed).for_each(|warning| self.warn(warning));
-        }
-        Ok(done(Done { info: committed.info, ..Done::default() }))
-    }
-
-    async fn set(&mut self, set: SetCommand) -> Result<StatementResult, SqlError> {
-        let (name, affected) = match set {
-            SetCommand::ReadLevel(level) => {
-                self.read_level = match level.as_str() {
-                    "auto" => ReadLevel::Auto,
-                    "local" => ReadLevel::Local,
-                    "linearizable" => ReadLevel::Linearizable,
-                    _ => return Err(handler_error("read_level is 'auto', 'local' or 'linearizable'")),
-                };
-                return Ok(done(Done::default()));
-            }
-            SetCommand::ReadAfter(index) => {
-                self.read_after = index;
-                return Ok(done(Done::default()));
-            }
-            SetCommand::Unknown(name) => (name, 0),
-            SetCommand::Node { node_id, name, value } => return self.set_override(node_id, name, value).await,
-            SetCommand::Variable { name, value } if name == "admin-version" && value != env!("CARGO_PKG_VERSION") => {
-                return Err(handler_error("admin-version is the version of the binary and cannot be set"));
-            }
-            SetCommand::Variable { name, value } if matches!(name.as_str(), "mysql-interfaces" | "pgsql-interfaces") => {
-                let node_id = self.context.consensus.identity().node_id;
-                return self.set_override(node_id, name, Some(value)).await;
-            }
-            SetCommand::Variable { name, value } => {
-                let schema = self.context.consensus.schema();
-                if schema.variable(&name).is_none() && Schema::newest().variable(&name).is_some() {
-                    return Err(handler_error(needs_upgrade(&format!("variable {name}"))));
-                }
-                // A row that was deleted comes back: the variable is there all the same.
-                let text = if schema.variable(&name).is_some() {
-                    "INSERT INTO main.global_variables (variable_value, variable_name) VALUES (?1, ?2) \
-                     ON CONFLICT (variable_name) DO UPDATE SET variable_value = excluded.variable_value"
-                } else {
-                    "UPDATE main.global_variables SET variable_value = ?1 WHERE variable_name = ?2"
-                };
-                let text = text.to_owned();
-                let masked = if is_secret_variable(&name) { format!("SET {name}='***'") } else { format!("SET {name}='{value}'") };
-                let params = vec![RaftValue::Text(value), RaftValue::Text(name.clone())];
-                let affected = self.submit(Op::Sql { text, params, masked }).await?.affected;
-                (name, affected)
-            }
-        };
-        if affected > 0 {
-            if let Some(note) = decided_by_the_bootstrap_file(&name) {
-                self.warn(note);
-            }
-            return Ok(done(Done { affected, ..Done::default() }));
-        }
-        let info = format!("ERROR: Unknown global variable: '{name}'.");
-        self.warn(info.clone());
-        Ok(done(Done { info, ..Done::default() }))
-    }
-
-    async fn set_override(&mut self, node_id: u64, name: String, value: Option<String>) -> Result<StatementResult, SqlError> {
-        if !self.context.consensus.status().members.iter().any(|member| member.node_id == node_id) {
-            return Err(handler_error(format!("no member of the cluster has node id {node_id}; stats_cluster_nodes lists them")));
-        }
-        if name == "admin-version" || decided_by_the_bootstrap_file(&name).is_some() {
-            return Err(handler_error(format!("{name} is decided by the node itself and cannot be overridden")));
-        }
-        let schema = self.context.consensus.schema();
-        match &value {
-            Some(value) => schema.check_variable(&name, value).map_err(handler_error)?,
-            None if schema.variable(&name).is_none() => return Err(handler_error(format!("unknown variable {name}"))),
-            None => {}
-        }
-        let at_start = schema.variable(&name).is_some_and(|variable| variable.restart);
-        self.submit(Op::NodeOverride { node_id, name: name.clone(), value }).await?;
-        if at_start {
-            self.warn(format!("{name} takes effect at the next start of node {node_id}"));
-        }
-        Ok(done(Done { affected: 1, ..Done::default() }))
-    }
-
     async fn failover(&mut self, command: FailoverCommand) -> Result<Rows, SqlError> {
         self.barrier(self.read_level).await?;
         let operator = self.context.facts.operator().ok_or_else(|| handler_error("failover does not run on this node"))?;
@@ -354,30 +145,6 @@ impl AdminSession {
             },
             node: self.context.consensus.identity().node_id,
             client_addr: self.login.peer.to_string(),
-        }
-    }
-
-    /// One write: through the log, with this connection's identity.
-    async fn submit(&mut self, op: Op) -> Result<Committed, SqlError> {
-        let values = self.context.variables().await?;
-        self.sequence += 1;
-        let request = Request {
-            id: RequestId { client: self.client, seq: self.sequence },
-            origin: self.origin(),
-            op,
-            timeout: milliseconds(&values, "admin-write_timeout_ms").max(Duration::from_millis(1)),
-        };
-        match self.context.consensus.submit(request).await {
-            Outcome::Committed(committed) => {
-                self.note_seen(committed.memory.clone());
-                committed.warnings.iter().for_each(|warning| self.warn(warning.clone()));
-                let said = committed.warnings.iter().any(|warning| warning.contains("not yet live"));
-                if !committed.live && committed.revision.is_some() && !said {
-                    self.warn(format!("committed at index {}, not yet live here", committed.index));
-                }
-                Ok(committed)
-            }
-            Outcome::Rejected(refused) | Outcome::Unknown(refused) => Err(rejection(refused)),
         }
     }
 }
@@ -463,7 +230,6 @@ fn refuse_stats_user(command: &Command, sql: &str) -> Result<(), SqlError> {
     }
 }
 
-/// A statement without FROM shows nothing of the tables: it needs no leader.
 fn parameter_count(sql: &str) -> usize {
     let found = tokens(sql);
     let mut count = 0;
@@ -471,14 +237,4 @@ fn parameter_count(sql: &str) -> usize {
         count = token.text.get(1..).and_then(|digits| digits.parse().ok()).map_or(count + 1, |number: usize| count.max(number));
     }
     count
-}
-
-fn to_raft(value: &Value) -> RaftValue {
-    match value {
-        Value::Null => RaftValue::Null,
-        Value::Integer(number) => RaftValue::Integer(*number),
-        Value::Real(number) => RaftValue::Real(*number),
-        Value::Text(text) => RaftValue::Text(text.clone()),
-        Value::Blob(bytes) => RaftValue::Blob(bytes.clone()),
-    }
 }

@@ -1,0 +1,103 @@
+//! SELECT and SHOW, on tables that are as fresh as the connection demands.
+
+use std::time::Duration;
+
+use quorumsql_raft::command::ReadLevel;
+use rusqlite::types::Value;
+
+use super::{AdminSession, module_key};
+use crate::admin::error::{handler_error, rejection};
+use crate::admin::freshness;
+use crate::admin::parse::ShowCommand;
+use crate::admin::read::{Audience, Query, execute};
+use crate::admin::running::Owner;
+use crate::admin::show::show;
+use crate::admin::variables::milliseconds;
+use crate::sql_server::functions::ClientFacts;
+use crate::sql_server::{Rows, SqlError};
+
+impl AdminSession {
+    pub(super) fn query(&self, sql: &str, params: &[Value]) -> Query {
+        let database = match self.audience {
+            Audience::Admin => "admin",
+            Audience::Stats => "stats",
+        };
+        let client = ClientFacts {
+            database: database.into(),
+            user: self.login.user.clone(),
+            host: self.login.peer.to_string(),
+            version: env!("CARGO_PKG_VERSION").into(),
+            connection_id: self.login.connection_id,
+            last_insert_id: self.last_insert_id,
+        };
+        Query { sql: sql.into(), params: params.to_vec(), audience: self.audience, face: self.login.face, client }
+    }
+
+    /// Who can interrupt what this connection runs.
+    pub(super) fn owner(&self) -> Option<Owner> {
+        Some((self.login.face, self.login.connection_id))
+    }
+
+    /// Waits until this node's tables are as fresh as the connection demands.
+    pub(super) async fn barrier(&mut self, level: ReadLevel) -> Result<(), SqlError> {
+        let values = self.context.variables().await?;
+        let time = milliseconds(&values, "admin-read_timeout_ms");
+        let mark = self.context.consensus.barrier(level, time).await.map_err(rejection)?;
+        if mark.applied_index < self.read_after {
+            self.wait_for_apply(milliseconds(&values, "admin-write_timeout_ms")).await?;
+        }
+        if let Some(warning) = mark.warning {
+            self.warn(warning);
+        }
+        Ok(())
+    }
+
+    /// Waits for the index of `SET CONNECTION read_after`.
+    async fn wait_for_apply(&self, time: Duration) -> Result<(), SqlError> {
+        let index = self.read_after;
+        let mut watch = self.context.consensus.watch();
+        match tokio::time::timeout(time, watch.wait_for(|applied| applied.index >= index)).await {
+            Ok(Ok(_)) => Ok(()),
+            _ => Err(handler_error(format!("this node has not applied index {index} within {} ms", time.as_millis()))),
+        }
+    }
+
+    pub(super) async fn read(&mut self, sql: &str, params: &[Value]) -> Result<Rows, SqlError> {
+        if self.audience == Audience::Admin
+            && let Some(level) = freshness::demanded(sql, self.read_level)
+        {
+            self.barrier(level).await?;
+        }
+        let query = self.query(sql, params);
+        let shown = self.context.read(self.owner(), move |context, connection| execute(context, connection, &query)).await?;
+        self.note_seen(shown.seen);
+        Ok(shown.rows)
+    }
+
+    pub(super) fn note_seen(&mut self, seen: Vec<(String, u64)>) {
+        self.seen.extend(seen.into_iter().map(|(module, index)| (module_key(&module), index)));
+    }
+
+    pub(super) async fn show(&mut self, command: ShowCommand) -> Result<Rows, SqlError> {
+        match command {
+            ShowCommand::Warnings => {
+                let rows = self
+                    .warnings
+                    .iter()
+                    .map(|warning| vec![Value::Text("Warning".into()), Value::Text("1105".into()), Value::Text(warning.clone())]);
+                Ok(Rows::text(&["Level", "Code", "Message"], rows.collect()))
+            }
+            ShowCommand::WarningCount => {
+                Ok(Rows::text(&["@@session.warning_count"], vec![vec![Value::Text(self.warnings.len().to_string())]]))
+            }
+            command => {
+                self.barrier(self.read_level).await?;
+                let template = self.query("", &[]);
+                let rows =
+                    self.context.read(self.owner(), move |context, connection| show(context, connection, &command, &template)).await?;
+                rows.notices.iter().for_each(|note| self.warn(note.clone()));
+                Ok(rows)
+            }
+        }
+    }
+}
