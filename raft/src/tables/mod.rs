@@ -7,8 +7,10 @@
 //! the raised level has not landed yet, use that. What has landed never changes: clusters have it.
 
 mod cluster_hostgroups;
+mod common;
 mod description;
 mod failover;
+mod firewall;
 mod global_variables;
 mod hostgroup_attributes;
 #[cfg(debug_assertions)]
@@ -17,6 +19,7 @@ mod query_rules;
 mod replication_hostgroups;
 mod schema;
 mod servers;
+mod ssl_params;
 mod users;
 mod variables;
 
@@ -56,7 +59,7 @@ const fn variables_module(name: &'static str, prefix: &'static str) -> ModuleDes
 }
 
 /// All modules, in the order in which `LOAD ALL` takes them; a cluster has those of which it has tables and variables.
-static MODULES: [ModuleDescription; 11] = [
+static MODULES: [ModuleDescription; 17] = [
     module(
         "MYSQL SERVERS",
         &[
@@ -64,36 +67,67 @@ static MODULES: [ModuleDescription; 11] = [
             "mysql_replication_hostgroups",
             "mysql_group_replication_hostgroups",
             "mysql_galera_hostgroups",
+            "mysql_aws_aurora_hostgroups",
             "mysql_hostgroup_attributes",
+            "mysql_servers_ssl_params",
         ],
     ),
-    module("MYSQL USERS", &["mysql_users"]),
-    module("MYSQL QUERY RULES", &["mysql_query_rules"]),
+    module("MYSQL USERS", &["mysql_users", "mysql_ldap_mapping"]),
+    module("MYSQL QUERY RULES", &["mysql_query_rules", "mysql_query_rules_fast_routing"]),
     variables_module("MYSQL VARIABLES", "mysql-"),
-    module("PGSQL SERVERS", &["pgsql_servers", "pgsql_replication_hostgroups", "pgsql_hostgroup_attributes"]),
-    module("PGSQL USERS", &["pgsql_users"]),
-    module("PGSQL QUERY RULES", &["pgsql_query_rules"]),
+    module("PGSQL SERVERS", &["pgsql_servers", "pgsql_replication_hostgroups", "pgsql_hostgroup_attributes", "pgsql_servers_ssl_params"]),
+    module("PGSQL USERS", &["pgsql_users", "pgsql_ldap_mapping"]),
+    module("PGSQL QUERY RULES", &["pgsql_query_rules", "pgsql_query_rules_fast_routing"]),
     variables_module("PGSQL VARIABLES", "pgsql-"),
     variables_module("ADMIN VARIABLES", "admin-"),
     module("FAILOVER", &["failover_domains", "failover_servers"]),
     variables_module("FAILOVER VARIABLES", "failover-"),
+    module(
+        "MYSQL FIREWALL",
+        &["mysql_firewall_whitelist_users", "mysql_firewall_whitelist_rules", "mysql_firewall_whitelist_sqli_fingerprints"],
+    ),
+    module(
+        "PGSQL FIREWALL",
+        &["pgsql_firewall_whitelist_users", "pgsql_firewall_whitelist_rules", "pgsql_firewall_whitelist_sqli_fingerprints"],
+    ),
+    module("PROXYSQL SERVERS", &["proxysql_servers"]),
+    module("SCHEDULER", &["scheduler"]),
+    module("RESTAPI", &["restapi_routes"]),
+    module("COREDUMP", &["coredump_filters"]),
 ];
 
 /// All tables.
-static TABLES: [&TableDescription; 15] = [
+static TABLES: [&TableDescription; 32] = [
+    &common::COREDUMP_FILTERS,
     &failover::FAILOVER_DOMAINS,
     &failover::FAILOVER_SERVERS,
     &global_variables::GLOBAL_VARIABLES,
+    &cluster_hostgroups::MYSQL_AWS_AURORA_HOSTGROUPS,
+    &firewall::MYSQL_FIREWALL_WHITELIST_RULES,
+    &firewall::MYSQL_FIREWALL_WHITELIST_SQLI_FINGERPRINTS,
+    &firewall::MYSQL_FIREWALL_WHITELIST_USERS,
     &cluster_hostgroups::MYSQL_GALERA_HOSTGROUPS,
     &cluster_hostgroups::MYSQL_GROUP_REPLICATION_HOSTGROUPS,
     &hostgroup_attributes::MYSQL_HOSTGROUP_ATTRIBUTES,
+    &users::MYSQL_LDAP_MAPPING,
     &query_rules::MYSQL_QUERY_RULES,
+    &query_rules::MYSQL_QUERY_RULES_FAST_ROUTING,
     &replication_hostgroups::MYSQL_REPLICATION_HOSTGROUPS,
     &servers::MYSQL_SERVERS,
+    &ssl_params::MYSQL_SERVERS_SSL_PARAMS,
     &users::MYSQL_USERS,
+    &firewall::PGSQL_FIREWALL_WHITELIST_RULES,
+    &firewall::PGSQL_FIREWALL_WHITELIST_SQLI_FINGERPRINTS,
+    &firewall::PGSQL_FIREWALL_WHITELIST_USERS,
     &hostgroup_attributes::PGSQL_HOSTGROUP_ATTRIBUTES,
+    &users::PGSQL_LDAP_MAPPING,
     &query_rules::PGSQL_QUERY_RULES,
+    &query_rules::PGSQL_QUERY_RULES_FAST_ROUTING,
     &replication_hostgroups::PGSQL_REPLICATION_HOSTGROUPS,
     &servers::PGSQL_SERVERS,
+    &ssl_params::PGSQL_SERVERS_SSL_PARAMS,
     &users::PGSQL_USERS,
+    &common::PROXYSQL_SERVERS,
+    &common::RESTAPI_ROUTES,
+    &common::SCHEDULER,
 ];

@@ -133,3 +133,35 @@ pub(super) static PGSQL_QUERY_RULES: TableDescription = TableDescription {
     autoincrement: true,
     secrets: &[],
 };
+
+pub(super) static MYSQL_QUERY_RULES_FAST_ROUTING: TableDescription = TableDescription {
+    name: "mysql_query_rules_fast_routing",
+    since: 4,
+    columns: &[
+        column("username", "VARCHAR", "NOT NULL"),
+        column("schemaname", "VARCHAR", "NOT NULL"),
+        column("flagIN", "INT", "NOT NULL DEFAULT 0"),
+        column("destination_hostgroup", "INT", "CHECK (destination_hostgroup >= 0) NOT NULL"),
+        column("comment", "VARCHAR", "NOT NULL"),
+    ],
+    primary_key: &["username", "schemaname", "flagIN"],
+    unique: &[],
+    autoincrement: false,
+    secrets: &[],
+};
+
+pub(super) static PGSQL_QUERY_RULES_FAST_ROUTING: TableDescription = TableDescription {
+    name: "pgsql_query_rules_fast_routing",
+    since: 4,
+    columns: &[
+        column("username", "VARCHAR", "NOT NULL"),
+        column("database", "VARCHAR", "NOT NULL"),
+        column("flagIN", "INT", "NOT NULL DEFAULT 0"),
+        column("destination_hostgroup", "INT", "CHECK (destination_hostgroup >= 0) NOT NULL"),
+        column("comment", "VARCHAR", "NOT NULL"),
+    ],
+    primary_key: &["username", "database", "flagIN"],
+    unique: &[],
+    autoincrement: false,
+    secrets: &[],
+};

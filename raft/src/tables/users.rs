@@ -71,3 +71,20 @@ pub(super) static PGSQL_USERS: TableDescription = TableDescription {
     autoincrement: false,
     secrets: SECRETS,
 };
+
+pub(super) static MYSQL_LDAP_MAPPING: TableDescription = TableDescription {
+    name: "mysql_ldap_mapping",
+    since: 4,
+    columns: &[
+        column("priority", "INTEGER", "CHECK (priority >= 1 AND priority <= 1000000) NOT NULL"),
+        column("frontend_entity", "VARCHAR", "NOT NULL"),
+        column("backend_entity", "VARCHAR", "NOT NULL"),
+        column("comment", "VARCHAR", "NOT NULL DEFAULT ''"),
+    ],
+    primary_key: &["priority"],
+    unique: &[&["frontend_entity"]],
+    autoincrement: false,
+    secrets: &[],
+};
+
+pub(super) static PGSQL_LDAP_MAPPING: TableDescription = TableDescription { name: "pgsql_ldap_mapping", ..MYSQL_LDAP_MAPPING };

@@ -7,19 +7,7 @@ use super::{Command, Cursor, refused};
 use crate::sql_server::lexer::Kind;
 
 /// Modules of the reference that are not here.
-const ABSENT: [&str; 11] = [
-    "MYSQL FIREWALL",
-    "PGSQL FIREWALL",
-    "PROXYSQL SERVERS",
-    "SCHEDULER",
-    "RESTAPI",
-    "SQLITESERVER VARIABLES",
-    "CLICKHOUSE VARIABLES",
-    "CLICKHOUSE USERS",
-    "LDAP VARIABLES",
-    "DEBUG",
-    "COREDUMP",
-];
+const ABSENT: [&str; 5] = ["SQLITESERVER VARIABLES", "CLICKHOUSE VARIABLES", "CLICKHOUSE USERS", "LDAP VARIABLES", "DEBUG"];
 
 /// A LOAD or SAVE.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -156,7 +144,7 @@ mod tests {
                     let Command::Copy(command) = parse(&text) else { panic!("{text}") };
                     assert_eq!(
                         (command.from, command.to, command.modules.len()),
-                        (from, to, if module == "ALL" { 11 } else { 1 }),
+                        (from, to, if module == "ALL" { 17 } else { 1 }),
                         "{text}"
                     );
                     assert!(module == "ALL" || command.modules == [module]);
@@ -177,8 +165,7 @@ mod tests {
     fn what_is_not_here_is_refused_and_what_is_misspelt_is_a_syntax_error() {
         for sql in [
             "LOAD MYSQL SERVERS FROM CONFIG",
-            "LOAD SCHEDULER TO RUNTIME",
-            "LOAD  SCHEDULER FROM DISK",
+            "LOAD CLICKHOUSE USERS TO RUNTIME",
             "LOAD MYSQL USER bob TO RUNTIME",
             "SAVE MYSQL DIGEST TO DISK",
             "LOAD MYSQL USERS TO RUNTIME WAIT ALL 500",
