@@ -39,9 +39,9 @@ pub enum LogStoreKind {
 /// Timings that must agree in a cluster (raft-and-storage.md 1.5).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Timings {
-    /// Interval of the leader's heartbeats.
+    /// Interval of the leader's heartbeats, and the time that their answers may take. openraft wakes five times in it.
     pub heartbeat: Duration,
-    /// Shortest election timeout.
+    /// Shortest election timeout. It begins when the leader lease has ended.
     pub election_min: Duration,
     /// Longest election timeout; also the leader lease.
     pub election_max: Duration,
@@ -52,9 +52,9 @@ pub struct Timings {
 impl Default for Timings {
     fn default() -> Self {
         Self {
-            heartbeat: Duration::from_millis(100),
-            election_min: Duration::from_millis(500),
-            election_max: Duration::from_millis(1000),
+            heartbeat: Duration::from_millis(200),
+            election_min: Duration::from_millis(300),
+            election_max: Duration::from_millis(600),
             storage_timeout: Duration::from_secs(5),
         }
     }

@@ -101,7 +101,7 @@ pub(crate) struct RaftSection {
     pub(crate) log_store: LogStore,
     /// Interval of the leader's heartbeats.
     pub(crate) heartbeat: Span,
-    /// Shortest silence after which a follower stands for election.
+    /// Shortest wait of a follower between the end of the leader's lease and its own candidacy.
     pub(crate) election_min: Span,
     /// Longest one; also the leader's lease.
     pub(crate) election_max: Span,
@@ -187,9 +187,9 @@ impl Default for RaftSection {
     fn default() -> Self {
         Self {
             log_store: LogStore::Sled,
-            heartbeat: Span::from_millis(100),
-            election_min: Span::from_millis(500),
-            election_max: Span::from_millis(1000),
+            heartbeat: Span::from_millis(200),
+            election_min: Span::from_millis(300),
+            election_max: Span::from_millis(600),
             storage_timeout: Span::from_millis(5000),
         }
     }
@@ -289,8 +289,11 @@ impl NodeConfig {
             return wrong("node.threads", "must be between 0 and 255");
         }
         let raft = &self.raft;
-        if raft.heartbeat.is_zero() || raft.election_min < raft.heartbeat * 3 {
-            return wrong("raft.election_min", "must be at least three heartbeats");
+        if raft.heartbeat.is_zero() || raft.election_max < raft.heartbeat * 3 {
+            return wrong("raft.election_max", "must be at least three heartbeats");
+        }
+        if raft.election_min * 2 < raft.heartbeat * 3 {
+            return wrong("raft.election_min", "must be at least one and a half heartbeats");
         }
         if raft.election_max <= raft.election_min {
             return wrong("raft.election_max", "must be more than raft.election_min");
@@ -381,8 +384,9 @@ mod tests {
             ("[node]\nthreads = 300\n", &[], "node.threads: must be between 0 and 255"),
             ("[node]\nname = 'a b'\n", &[], "node.name: must be"),
             ("[raft]\nlog_store = 'rocksdb'\n", &[], "unknown variant `rocksdb`"),
-            ("[raft]\nheartbeat = '300ms'\n", &[], "raft.election_min: must be at least three heartbeats"),
-            ("[raft]\nelection_max = '500ms'\n", &[], "raft.election_max: must be more"),
+            ("[raft]\nheartbeat = '300ms'\n", &[], "raft.election_max: must be at least three heartbeats"),
+            ("[raft]\nelection_min = '250ms'\n", &[], "raft.election_min: must be at least one and a half"),
+            ("[raft]\nelection_min = '600ms'\n", &[], "raft.election_max: must be more"),
             ("[raft]\nstorage_timeout = '900ms'\n", &[], "raft.storage_timeout: must not be less"),
             ("[raft]\nheartbeat = '5 parsecs'\n", &[], "a number and one of ms, s, m, h, d"),
             ("[listen]\ngrpc = 'localhost'\n", &[], "listen.grpc: must be ADDRESS:PORT"),

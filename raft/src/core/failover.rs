@@ -26,7 +26,8 @@ impl Core {
         let metrics = self.metrics();
         let (_, age) = self.leader_contact(&metrics)?;
         let leads = self.leads(&metrics) && metrics.current_term == term && self.stopped.borrow().is_none();
-        let recent = age < self.options.timings.election_min.mul_f64(0.8);
+        // Followers vote for nobody else during the leader lease.
+        let recent = age < self.options.timings.election_max.mul_f64(0.8);
         (leads && recent && self.ceded_term.load(Ordering::SeqCst) < term).then_some(age)
     }
 

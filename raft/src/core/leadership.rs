@@ -10,7 +10,7 @@ use crate::{proposer::Proposer, type_config::Raft};
 /// A log larger than this is cut by a snapshot, however few entries it has.
 const SNAPSHOT_BYTES: usize = 64 << 20;
 /// How often disks and the log's size are looked at.
-const TICK: Duration = Duration::from_millis(250);
+const TICK: Duration = Duration::from_millis(500);
 
 /// Who leads whom, as far as this node knows.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -55,27 +55,26 @@ pub(crate) async fn run(core: Arc<Core>) {
 /// openraft ends; says why it did.
 pub(crate) async fn follow(raft: &Raft, node_id: u64, proposer: &Proposer, quorum: impl Fn(Duration)) -> String {
     let mut metrics = raft.metrics();
-    let mut seen = None;
+    let mut seen = (0, None, false);
     loop {
-        let now = metrics.borrow_watched().clone();
-        if let Err(fatal) = &now.running_state {
-            return fatal.to_string();
-        }
-        let leads = now.state == ServerState::Leader && now.current_leader == Some(node_id);
-        if let Some(acked) = now.last_quorum_acked.as_ref().filter(|_| leads) {
-            quorum(acked.elapsed());
-        }
-        let current = (now.current_term, now.current_leader, leads);
-        if seen != Some(current) {
-            if let Some(leader) =
-                now.current_leader.filter(|_| seen.is_none_or(|(term, leader, _)| (term, leader) != (current.0, current.1)))
-            {
-                tracing::info!(node = node_id, leader, term = now.current_term, "leader changed");
+        // The metrics change at every tick of openraft, so they are not copied.
+        let current @ (term, leader, leads) = {
+            let now = metrics.borrow_watched();
+            if let Err(fatal) = &now.running_state {
+                return fatal.to_string();
             }
-            if leads != seen.is_some_and(|(_, _, led)| led) || (leads && seen.is_some_and(|(term, _, _)| term != current.0)) {
-                proposer.lead(leads.then_some(now.current_term));
+            let leads = now.state == ServerState::Leader && now.current_leader == Some(node_id);
+            if let Some(acked) = now.last_quorum_acked.as_ref().filter(|_| leads) {
+                quorum(acked.elapsed());
             }
-            seen = Some(current);
+            (now.current_term, now.current_leader, leads)
+        };
+        let (former_term, former_leader, led) = std::mem::replace(&mut seen, current);
+        if let Some(leader) = leader.filter(|_| (former_term, former_leader) != (term, leader)) {
+            tracing::info!(node = node_id, leader, term, "leader changed");
+        }
+        if leads != led || (leads && former_term != term) {
+            proposer.lead(leads.then_some(term));
         }
         if metrics.changed().await.is_err() {
             return "openraft ended".into();

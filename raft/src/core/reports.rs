@@ -1,4 +1,4 @@
-//! What nodes say of themselves twice a second, and which of them answer.
+//! What nodes say of themselves once or twice a second, and which of them answer.
 //!
 //! Every node reports to every voter: so each can tell whether a quorum answers, with or without a leader. The leader's answers
 //! carry the reports of all others, so that followers know everybody.
@@ -198,12 +198,20 @@ pub(super) async fn run(core: Arc<Core>) {
     let busy: Arc<Mutex<BTreeSet<u64>>> = Arc::default();
     let mut tick = tokio::time::interval(INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut just_sent = None;
     loop {
         tick.tick().await;
         if core.expelled.load(Ordering::Relaxed) {
             return;
         }
         let membership = core.metrics().membership_config;
+        // While all is well, a voter without news skips every other round: reports were a fifth of an idle node's work.
+        let report = core.report();
+        let settled = report.role() != pb::Role::Learner && membership.voter_ids().all(|id| core.reports.reachable(id));
+        if just_sent.take().is_some_and(|sent| settled && sent == report) {
+            continue;
+        }
+        just_sent = Some(report);
         for id in membership.voter_ids().filter(|id| *id != core.identity.node_id) {
             let Some(address) = membership.get_node(&id).map(|node| node.raft_addr.clone()) else { continue };
             if busy.lock().insert(id) {

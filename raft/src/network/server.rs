@@ -47,7 +47,7 @@ pub(crate) fn serve(core: Arc<Core>, tls: &PeerTls, listener: TcpListener) -> Re
     let internal = InternalServer::new(service).max_decoding_message_size(MAX_INTERNAL_BYTES).max_encoding_message_size(MAX_MESSAGE_BYTES);
     let join = internal.clone().max_decoding_message_size(MAX_JOIN_BYTES);
     let router = Server::builder()
-        .http2_keepalive_interval(Some(Duration::from_secs(2)))
+        .http2_keepalive_interval(Some(Duration::from_secs(10)))
         .max_concurrent_streams(MAX_STREAMS)
         .add_service(Gate::members_only(admission.clone(), transport))
         .add_service(Gate::with_join(admission, internal, join));
