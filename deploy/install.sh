@@ -64,6 +64,18 @@ python_clients() {
         die "pip failed"
 }
 
+# Ansible's modules for ProxySQL, beside the Python clients. Of the large package `ansible` only that collection is unpacked.
+ansible_modules() {
+    "$QUORUMSQL_PYTHON" -c 'import ansible_collections.community.proxysql.plugins.modules.proxysql_scheduler' 2>/dev/null && return
+    packages unzip
+    say "installing ansible-core and community.proxysql"
+    local wheel=target/deploy/ansible-12.3.0-py3-none-any.whl site
+    site=$("$QUORUMSQL_PYTHON" -c 'import site; print(site.getsitepackages()[0])')
+    "$QUORUMSQL_PYTHON" -m pip -q install --no-compile ansible-core==2.19.15 &&
+        "$QUORUMSQL_PYTHON" -m pip -q download --no-deps -d target/deploy ansible==12.3.0 &&
+        unzip -q -o "$wheel" 'ansible_collections/community/proxysql/*' -d "$site" && rm "$wheel" || die "pip or unzip failed"
+}
+
 # Go >= 1.23; Debian's own is too old.
 golang() {
     command -v go >/dev/null && return

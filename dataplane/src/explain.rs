@@ -33,7 +33,7 @@ pub struct ExplainQuery {
 /// One step.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ExplainStep {
-    /// `parse`, `rule`, `hint`, `default`, `answer`, `guard`, `pin`, `server`.
+    /// `parse`, `rule`, `fast_routing`, `hint`, `default`, `answer`, `guard`, `pin`, `server`.
     pub kind: &'static str,
     /// The rule, where it is one.
     pub rule_id: Option<RuleId>,
@@ -142,7 +142,7 @@ fn parsed(scan: &StatementFacts) -> ExplainStep {
 }
 
 fn rule(Tried { rule_id, result, detail, effect }: Tried) -> ExplainStep {
-    ExplainStep { rule_id: Some(rule_id), ..ExplainStep::new("rule", result, detail, effect) }
+    ExplainStep { rule_id, ..ExplainStep::new(if rule_id.is_some() { "rule" } else { "fast_routing" }, result, detail, effect) }
 }
 
 fn hint(scan: &StatementFacts, side: &ProtocolConfig, user: &str, decision: &mut RuleOutcome) -> Option<ExplainStep> {

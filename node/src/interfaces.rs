@@ -59,7 +59,7 @@ fn listen(dataplane: &DataPlane, protocol: Protocol, addresses: &str) -> Result<
 }
 
 /// Writes this node's row, as soon as there is a leader to write it.
-async fn seed(consensus: &Consensus, name: &str, value: &str) {
+pub(crate) async fn seed(consensus: &Consensus, name: &str, value: &str) {
     let node_id = consensus.identity().node_id;
     let mut client = [0; 16];
     if let Err(error) = getrandom::fill(&mut client) {

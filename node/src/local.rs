@@ -9,13 +9,16 @@ use crate::admin::local::LocalTables;
 use crate::lifecycle::Lifecycle;
 use crate::monitor::{Monitor, MonitorStats};
 use crate::operator::Operator;
+use crate::programs::Programs;
 use crate::runtime::Runtime;
+use crate::scheduler;
 use crate::telemetry::Telemetry;
 use crate::tls::Certificates;
 
 /// Facts of this node for SQL.
 pub(crate) struct NodeFacts {
     runtime: Arc<Runtime>,
+    programs: Programs,
     monitor: Monitor,
     operator: Operator,
     life: Arc<Lifecycle>,
@@ -28,6 +31,7 @@ pub(crate) struct NodeFacts {
 impl NodeFacts {
     pub(crate) fn new(
         runtime: Arc<Runtime>,
+        programs: Programs,
         monitor: Monitor,
         operator: Operator,
         life: Arc<Lifecycle>,
@@ -35,7 +39,7 @@ impl NodeFacts {
         certificates: Arc<Certificates>,
         variables: Vec<(String, String)>,
     ) -> Self {
-        Self { runtime, monitor, operator, life, telemetry, certificates, variables }
+        Self { runtime, programs, monitor, operator, life, telemetry, certificates, variables }
     }
 }
 
@@ -51,7 +55,11 @@ impl LocalTables for NodeFacts {
     }
 
     fn load_warnings(&self, modules: &[String]) -> Vec<String> {
-        self.runtime.load_warnings(modules)
+        let mut warnings = self.runtime.load_warnings(modules);
+        if modules.iter().any(|module| module == "SCHEDULER") {
+            warnings.extend(scheduler::warnings(&self.runtime.effective().committed.jobs, &self.programs));
+        }
+        warnings
     }
 
     fn variables(&self) -> Vec<(String, String)> {

@@ -3,6 +3,7 @@
 
 mod admin;
 mod admin_password;
+mod admin_port;
 mod cli;
 mod config;
 mod ctl;
@@ -19,7 +20,9 @@ mod modules;
 mod monitor;
 mod operator;
 mod process;
+mod programs;
 mod runtime;
+mod scheduler;
 mod shutdown;
 mod sql_server;
 mod telemetry;

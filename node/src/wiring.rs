@@ -13,6 +13,7 @@ use tokio::task::JoinSet;
 
 use crate::admin::AdminServer;
 use crate::admin_password;
+use crate::admin_port;
 use crate::config::{LogStore, NodeConfig};
 use crate::failover::Failover;
 use crate::grpc::credentials::Credentials;
@@ -24,7 +25,9 @@ use crate::lifecycle::{Lifecycle, Stage};
 use crate::local::NodeFacts;
 use crate::monitor::Monitor;
 use crate::operator::Operator;
+use crate::programs::Programs;
 use crate::runtime::{RowValidator, Runtime};
+use crate::scheduler;
 use crate::shutdown::{self, Signals};
 use crate::sql_server::{Face, ServeOptions};
 use crate::telemetry::Telemetry;
@@ -52,8 +55,12 @@ pub(crate) async fn run(config: NodeConfig) -> anyhow::Result<()> {
 
     serve_http(&config, &life, &operator, &monitor, &mut tasks)?;
     let variables = own_variables(&config);
+    let programs = Programs(config.node.programs_dir.clone());
+    tasks.spawn(scheduler::run(consensus.clone(), runtime.clone(), programs.clone()));
+    tasks.spawn(admin_port::report(config.listen.clone(), consensus.clone(), runtime.clone()));
     let facts = Arc::new(NodeFacts::new(
         runtime.clone(),
+        programs,
         monitor.clone(),
         operator.clone(),
         life.clone(),
@@ -174,7 +181,7 @@ pub(crate) fn raft_options(config: &NodeConfig) -> RaftOptions {
 /// Variables that the bootstrap file decides.
 fn own_variables(config: &NodeConfig) -> Vec<(String, String)> {
     let threads = config.node.threads.to_string();
-    let version = env!("CARGO_PKG_VERSION").to_owned();
+    let version = quorumsql_raft::tables::ADMIN_VERSION.to_owned();
     let own = [
         ("admin-version", &version),
         ("mysql-threads", &threads),

@@ -62,4 +62,6 @@ pub use handle::{ClusterStatus, Consensus, LogStatus, LogStoreKind, MemberStatus
 pub use identity::Identity;
 pub use network::guests::{Guest, GuestLimits, Guests};
 pub use network::newcomers::{Newcomer, Newcomers};
-pub use state_machine::{ModuleLayer, NodeConfig, RevisionChange, changes_of, module_hash, module_layers, root_hash};
+pub use state_machine::{
+    AdminPort, ModuleLayer, NodeConfig, RevisionChange, admin_ports, changes_of, module_hash, module_layers, root_hash,
+};

@@ -5,20 +5,23 @@ use std::sync::{Arc, OnceLock};
 
 use super::RuleRow;
 use super::criterion::Criterion;
+use super::fast_routing::FastRoutes;
 use super::pattern::Pattern;
 use crate::ids::{HostgroupId, RuleId};
 use crate::stats::{Counter, RuleHits};
 
 /// How rules are compiled.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Debug)]
 pub struct CompileOptions {
     /// `query_processor_regex` = 1: patterns with look-around may use the backtracking engine.
     pub backtracking: bool,
+    /// What follows the rules.
+    pub fast_routes: Arc<FastRoutes>,
 }
 
 impl Default for CompileOptions {
     fn default() -> Self {
-        Self { backtracking: true }
+        Self { backtracking: true, fast_routes: Arc::default() }
     }
 }
 
@@ -38,6 +41,8 @@ pub struct RuleError {
 #[derive(Debug, Default)]
 pub struct RuleSet {
     pub(super) rules: Vec<Rule>,
+    /// `None` = there are none.
+    pub(super) fast_routes: Option<Arc<FastRoutes>>,
     /// Tells sets apart for caches; 0 = the empty set.
     pub(super) stamp: u64,
     /// By worker, made when the first of them asks.
@@ -73,9 +78,10 @@ impl RuleSet {
         static STAMPS: AtomicU64 = AtomicU64::new(1);
         rows.sort_by_key(|row| row.rule_id);
         let mut warnings = Vec::new();
-        let rules = rows.into_iter().map(|row| compile_row(row, options, &mut warnings)).collect::<Result<Vec<_>, _>>()?;
-        warn_about_flags(&rules, &mut warnings);
-        Ok((Self { rules, stamp: STAMPS.fetch_add(1, Ordering::Relaxed), hits: OnceLock::new() }, warnings))
+        let rules = rows.into_iter().map(|row| compile_row(row, &options, &mut warnings)).collect::<Result<Vec<_>, _>>()?;
+        warn_about_flags(&rules, &options.fast_routes, &mut warnings);
+        let fast_routes = Some(options.fast_routes).filter(|routes| !routes.is_empty());
+        Ok((Self { rules, fast_routes, stamp: STAMPS.fetch_add(1, Ordering::Relaxed), hits: OnceLock::new() }, warnings))
     }
 }
 
@@ -95,7 +101,7 @@ impl RuleSet {
     }
 }
 
-fn compile_row(row: RuleRow, options: CompileOptions, warnings: &mut Vec<String>) -> Result<Rule, RuleError> {
+fn compile_row(row: RuleRow, options: &CompileOptions, warnings: &mut Vec<String>) -> Result<Rule, RuleError> {
     let rule_id = row.rule_id;
     let mut compile = |column: &'static str, text: Option<String>| {
         let pattern = text.map(|text| Pattern::compile(&text, row.caseless, options.backtracking)).transpose();
@@ -146,10 +152,11 @@ fn client_addr(rule_id: i64, text: Option<String>) -> Result<Option<Box<str>>, R
 }
 
 /// A flag that only earlier rules accept leads nowhere.
-fn warn_about_flags(rules: &[Rule], warnings: &mut Vec<String>) {
+fn warn_about_flags(rules: &[Rule], fast_routes: &FastRoutes, warnings: &mut Vec<String>) {
     for (position, rule) in rules.iter().enumerate() {
         if let Some(flag) = rule.flag_out
             && !rule.apply
+            && !fast_routes.flags.contains(&flag)
             && !rules[position + 1..].iter().any(|later| later.flag_in == flag)
         {
             warnings.push(format!("rule_id {}: no later rule has flagIN = {flag}", rule.id.0));

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::cache::{CandidateRules, MAX_TEXT, RuleCache};
 use super::compile::{Rule, RuleSet};
 use super::criterion::Criterion;
+use super::fast_routing::FastRoute;
 use crate::ids::{HostgroupId, RuleId};
 use crate::origin::{Origin, OriginCache};
 
@@ -57,7 +58,7 @@ impl RuleSet {
         cache: &mut RuleCache,
         hit: impl FnMut(usize),
     ) -> RuleOutcome {
-        if self.rules.is_empty() {
+        if self.rules.is_empty() && self.fast_routes.is_none() {
             return RuleOutcome::default();
         }
         if input.digest_text.len() > MAX_TEXT {
@@ -80,11 +81,19 @@ impl RuleSet {
             hit(position);
             rule.write(position, &mut decision);
             if rule.apply {
-                break;
+                return decision;
             }
             flag = rule.flag_out.unwrap_or(flag);
         }
+        self.route_fast(input, flag, &mut decision);
         decision
+    }
+
+    /// Lets the fast route for `flag`, if there is one, give the destination.
+    fn route_fast(&self, input: &RuleInput<'_>, flag: u32, decision: &mut RuleOutcome) -> Option<&FastRoute> {
+        let route = self.fast_routes.as_ref()?.find(input.origin, flag)?;
+        (decision.destination, decision.destination_rule) = (Some(route.destination), None);
+        Some(route)
     }
 
     /// Positions of the rules that digest, user, schema and listener do not exclude, up to the one that surely ends it.
@@ -109,8 +118,8 @@ impl RuleSet {
 /// How one rule took part.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Tried {
-    /// The rule.
-    pub rule_id: RuleId,
+    /// The rule; `None` = a fast route.
+    pub rule_id: Option<RuleId>,
     /// `matched`, `applied` (it matched, and evaluation ended with it), `not matched`, `skipped` (its `flagIN` is another).
     pub result: &'static str,
     /// Why: the first of its criteria that did not hold, with both values; both flags.
@@ -136,11 +145,17 @@ impl RuleSet {
                 flag = rule.flag_out.unwrap_or(flag);
                 if rule.apply { ("applied", "apply=1: the last rule".to_owned()) } else { ("matched", String::new()) }
             };
-            tried.push(Tried { rule_id: rule.id, result, detail, effect });
+            tried.push(Tried { rule_id: Some(rule.id), result, detail, effect });
             if result == "applied" {
-                break;
+                return (tried, decision);
             }
         }
+        tried.extend(self.route_fast(input, flag, &mut decision).map(|route| Tried {
+            rule_id: None,
+            result: "applied",
+            detail: format!("user '{}', schema '{}', flagIN {flag}", route.user, input.origin.schema),
+            effect: format!("destination_hostgroup={}", route.destination.0),
+        }));
         (tried, decision)
     }
 }

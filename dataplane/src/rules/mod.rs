@@ -10,6 +10,7 @@ mod cache;
 mod compile;
 mod criterion;
 mod evaluate;
+mod fast_routing;
 mod pattern;
 
 use crate::ids::{HostgroupId, RuleId};
@@ -17,6 +18,7 @@ use crate::ids::{HostgroupId, RuleId};
 pub(crate) use cache::{CandidateRules, RuleCache};
 pub use compile::{CompileOptions, RuleError, RuleSet};
 pub use evaluate::{RuleInput, RuleOutcome, Tried};
+pub use fast_routing::{FastRoute, FastRoutes};
 
 /// The columns of an active `*_query_rules` row that have an effect; `None` = the column is NULL.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

@@ -29,7 +29,7 @@ fn input(sql: &str) -> RuleInput<'_> {
 fn evaluate(rules: &RuleSet, cache: &mut RuleCache, input: &RuleInput<'_>) -> (RuleOutcome, Vec<usize>) {
     let mut hits = [Vec::new(), Vec::new()];
     let (tried, plain) = rules.explain(input);
-    let matched = |tried: &Tried| matches!(tried.result, "matched" | "applied");
+    let matched = |tried: &Tried| tried.rule_id.is_some() && matches!(tried.result, "matched" | "applied");
     let told: Vec<usize> = tried.iter().enumerate().filter(|(_, tried)| matched(tried)).map(|(position, _)| position).collect();
     let fresh = rules.evaluate(input, &OriginCache::default(), cache, |position| hits[0].push(position));
     let cached = rules.evaluate(input, &OriginCache::default(), cache, |position| hits[1].push(position));
@@ -206,4 +206,24 @@ fn cached_and_uncached_evaluation_agree() {
             evaluate(&rules, &mut cache, &statement);
         }
     });
+}
+
+#[test]
+fn t047_fast_routes_follow_the_rules_unless_one_applied() {
+    let rows = [("app", "shop", 0, 5), ("", "shop", 0, 6), ("", "shop", 1, 7), ("app", "other", 2, 8), ("bob", "shop", 2, 9)];
+    let rows =
+        rows.map(|(user, schema, flag, to)| (schema.to_owned(), FastRoute { user: user.into(), flag, destination: HostgroupId(to) }));
+    let options = CompileOptions { fast_routes: Arc::new(rows.into_iter().collect()), ..CompileOptions::default() };
+    let passes_on = |flag_out| RuleRow { apply: false, flag_out, ..to(1, "^SELECT", 20) };
+    for (rows, expected) in [
+        (vec![], 5),
+        (vec![to(1, "^SELECT", 20)], 20),
+        (vec![to(1, "^UPDATE", 20)], 5),
+        (vec![passes_on(None)], 5),
+        (vec![passes_on(Some(1))], 7),
+        (vec![passes_on(Some(2))], 20),
+    ] {
+        let (rules, warnings) = RuleSet::compile(rows.clone(), options.clone()).unwrap();
+        assert_eq!((destination(&rules, "SELECT 1"), warnings), (Some(expected), vec![]), "{rows:?}");
+    }
 }

@@ -42,6 +42,13 @@ async fn mysql_driver() {
     client.query_drop("LOAD MYSQL SERVERS TO RUNTIME; SAVE MYSQL SERVERS TO DISK").await.unwrap();
     client.query_drop("BEGIN").await.unwrap();
     assert_eq!(client.get_warnings(), 1);
+    client.exec_drop("SET mysql-default_schema = ?", ("it's",)).await.unwrap();
+    let rows: Vec<(String, String)> = client.exec("SHOW VARIABLES LIKE ?", ("mysql-default_schema",)).await.unwrap();
+    assert_eq!(rows, [("mysql-default_schema".into(), "it's".into())]);
+    let rows: Vec<(String, String)> = client.exec("SHOW CHARSET", ()).await.unwrap();
+    assert!(rows.contains(&("latin1".into(), "latin1_swedish_ci".into())), "{rows:?}");
+    let rows: Vec<(u16, String, String, String)> = client.exec("SHOW COLLATION", ()).await.unwrap();
+    assert!(rows.contains(&(46, "utf8mb4_bin".into(), "utf8mb4".into(), String::new())), "{rows:?}");
     let mut stats = mysql(address, "stats").await;
     let error = stats.query_drop("SELECT * FROM mysql_users").await.unwrap_err().to_string();
     assert!(error.contains("no such table: mysql_users"), "{error}");
@@ -62,6 +69,13 @@ async fn pgsql_driver() {
     let found: Vec<String> = (0..4).map(|at| row.get(at)).collect();
     assert_eq!(found, ["10", "db1", "5432", "c"]);
     client.simple_query("LOAD PGSQL SERVERS TO RUNTIME; SAVE PGSQL SERVERS TO DISK").await.unwrap();
+    let sum = async || client.query_one("SELECT GLOBAL_CHECKSUM()", &[]).await.unwrap().get::<_, String>(0);
+    let before = sum().await;
+    client.execute("SET pgsql-max_connections = $1", &[&"77"]).await.unwrap();
+    assert_eq!(sum().await, before);
+    client.execute("LOAD PGSQL VARIABLES TO RUNTIME COMMENT $1", &[&"why"]).await.unwrap();
+    assert_ne!(sum().await, before);
+    assert_eq!(client.query_one("SHOW VARIABLES LIKE $1", &[&"pgsql-max_connections"]).await.unwrap().get::<_, &str>(1), "77");
     let endless = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c) SELECT count(*) FROM c";
     let (token, running) = (client.cancel_token(), client.simple_query(endless));
     tokio::pin!(running);

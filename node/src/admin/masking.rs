@@ -3,7 +3,7 @@
 use crate::sql_server::lexer::{Kind, tokens};
 
 /// Names that say that a literal beside them may be a secret.
-const SUSPECT: [&str; 4] = ["password", "credentials", "_users", "secret"];
+const SUSPECT: [&str; 5] = ["scheduler", "password", "credentials", "_users", "secret"];
 
 /// The statement for history: if it names anything secret, all its literals are masked, because any may be one.
 pub(crate) fn masked(sql: &str) -> String {

@@ -17,6 +17,8 @@ mod failover;
 mod freshness;
 pub(crate) mod local;
 mod masking;
+mod member_ports;
+mod mistakes;
 mod parse;
 mod read;
 mod rewrite;

@@ -7,6 +7,7 @@ mod failover;
 mod layers;
 mod set;
 mod show;
+mod tools;
 
 use quorumsql_dataplane::config::Protocol;
 
@@ -17,6 +18,7 @@ pub(crate) use failover::{FailoverCommand, Subject};
 pub(crate) use layers::CopyCommand;
 pub(crate) use set::SetCommand;
 pub(crate) use show::{ShowCommand, ShowFilter};
+pub(crate) use tools::ToolCommand;
 
 /// One admin statement.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -47,6 +49,8 @@ pub(crate) enum Command {
     ExplainRules(Box<ExplainCommand>),
     /// FAILOVER and SHOW FAILOVER.
     Failover(FailoverCommand),
+    /// CHECKSUM, LOGENTRY and their like.
+    Tool(ToolCommand),
     /// USE.
     Use,
     /// `TRUNCATE [TABLE] stats_mysql_query_digest`, its twins.
@@ -80,6 +84,9 @@ pub(crate) fn parse(sql: &str) -> Command {
     if found.iter().all(|token| token.is_sign(';')) {
         return Command::Empty;
     }
+    if let Some(command) = tools::parse(&mut cursor) {
+        return command;
+    }
     let word = if first.kind == crate::sql_server::lexer::Kind::Word { first.text.to_ascii_uppercase() } else { String::new() };
     match word.as_str() {
         "SELECT" if found.len() == 2 && found[1].text.starts_with('$') => Command::DollarProbe,
@@ -87,6 +94,7 @@ pub(crate) fn parse(sql: &str) -> Command {
             refused("SELECT CONFIG is not available in this version: configuration files come with import")
         }
         "EXPLAIN" => explain::parse(&mut cursor).unwrap_or(Command::Read),
+        "SELECT" if is_probe_of_mysqldump(&found) => Command::Show(ShowCommand::Nothing),
         "SELECT" | "VALUES" => Command::Read,
         "WITH" => with(&found),
         "PRAGMA" => pragma(&found),
@@ -110,9 +118,7 @@ pub(crate) fn parse(sql: &str) -> Command {
         "ATTACH" | "DETACH" => refused("Command not allowed"),
         "VACUUM" | "REINDEX" | "ANALYZE" => refused(&format!("{word} is not available: the database is maintained by the server")),
         "TRUNCATE" => truncate(&found),
-        "PURGE" | "CHECKSUM" | "PULL" | "DUMP" | "LOGENTRY" | "SIGNAL" | "PROXYSQLTEST" => {
-            refused(&format!("{word} is not available in this version"))
-        }
+        "PURGE" | "DUMP" => refused(&format!("{word} is not available in this version")),
         _ => Command::Syntax { near: first.text.into() },
     }
 }
@@ -139,6 +145,14 @@ fn kill(found: &[Token<'_>]) -> Command {
         },
         Command::KillQuery,
     )
+}
+
+/// mysqldump asks for histograms, masking policies and `session_variables`, and fails on an error.
+fn is_probe_of_mysqldump(found: &[Token<'_>]) -> bool {
+    found.iter().any(|token| token.is("information_schema") || token.is("performance_schema"))
+        && found
+            .iter()
+            .any(|token| token.is("COLUMN_STATISTICS") || token.is("column_masking_policy") || token.text == "'session_variables'")
 }
 
 fn refused(why: &str) -> Command {

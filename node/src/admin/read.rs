@@ -14,7 +14,7 @@ use rusqlite::Connection;
 use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 use rusqlite::types::Value;
 
-use super::catalog;
+use super::catalog::{self, Relation};
 use super::context::Context;
 use super::rewrite::{self, Rewritten};
 use super::tables::{TableSchema, VirtualTable, memory_indexes, variables_of_stats_users, virtual_tables};
@@ -121,7 +121,7 @@ impl PreparedRead {
         }
         connection.execute_batch("BEGIN")?;
         if catalog {
-            catalog::create(schema, connection, &table_names(schema, query.audience))?;
+            catalog::create(connection, &relations(schema, connection, query.audience)?, &query.sql)?;
         }
         for table in &made {
             table.create(connection)?;
@@ -214,18 +214,20 @@ fn made_tables(schema: &'static Schema, audience: Audience, named: &[String]) ->
     made
 }
 
-/// Tables that are visible without a schema.
-fn table_names(schema: &'static Schema, audience: Audience) -> Vec<String> {
-    let made = virtual_tables(schema)
-        .into_iter()
-        .filter(|table| table.place != TableSchema::Disk && (audience == Audience::Admin || table.place.is_for_stats()));
-    let mut names: Vec<String> = made.map(|table| table.name).filter(|name| schema.table(name).is_none()).collect();
+/// All tables that `audience` can read, each under the schema in which it answers.
+fn relations(schema: &'static Schema, connection: &Connection, audience: Audience) -> Result<Vec<Relation>, EngineError> {
+    let mut found = Vec::new();
     if audience == Audience::Admin {
-        names.extend(schema.tables.iter().map(|table| table.name.to_owned()));
-        names.extend(schema.state_tables().iter().map(ToString::to_string));
+        let mut definition = connection.prepare("SELECT sql FROM main.sqlite_schema WHERE name = ?1")?;
+        for name in schema.tables.iter().map(|table| table.name).chain(schema.state_tables().iter().copied()) {
+            found.push(Relation { schema: "main", name: name.into(), definition: definition.query_row([name], |row| row.get(0))? });
+        }
     }
-    names.sort();
-    names
+    for table in virtual_tables(schema).into_iter().filter(|table| audience == Audience::Admin || table.place.is_for_stats()) {
+        let schema = if table.place == TableSchema::Temp { "main" } else { table.place.schema() };
+        found.push(Relation { schema, definition: table.show_create(), name: table.name });
+    }
+    Ok(found)
 }
 
 /// Stored tables under whose name nothing is visible in `main`.
@@ -253,7 +255,10 @@ fn variable(context: &Context, values: &BTreeMap<String, String>, audience: Audi
     match name.as_str() {
         APPLIED_INDEX => values.get(&name).cloned(),
         "quorumsql_leader_contact_ms" => context.consensus.status().leader_contact_ms.map(|age| age.to_string()),
-        _ if audience == Audience::Admin => values.get(&name).cloned().or_else(|| client_variable(values, &name)),
+        _ if audience == Audience::Admin => {
+            let found = values.iter().find(|(known, _)| known.eq_ignore_ascii_case(&name));
+            found.map(|(_, value)| value.clone()).or_else(|| client_variable(values, &name))
+        }
         _ => client_variable(values, &name),
     }
 }

@@ -19,7 +19,7 @@ pub(crate) struct Rewritten {
 /// Tables that users see in `main` and that are made in TEMP.
 fn is_made_in_temp(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
-    name.starts_with("runtime_") || name == "node_overrides"
+    name.starts_with("runtime_") || name == "node_overrides" || name == "mysql_collations"
 }
 
 /// Rewrites `sql`; `variable` gives the values of `@@` names.
@@ -131,8 +131,8 @@ impl<'a> Rewriter<'a> {
         }
         let makes_rows = word(2, "generate_series") || word(2, "unnest");
         if word(0, "pg_catalog") && sign(1, '.') && is_call && makes_rows {
-            // Only asked about rows of tables that are empty here.
-            return self.call_length(3).is_some_and(|length| self.replace(3 + length, "(SELECT NULL)"));
+            // Only asked about rows of tables that are empty here; `\d+` calls the element x.
+            return self.call_length(3).is_some_and(|length| self.replace(3 + length, "(SELECT NULL AS x)"));
         }
         if word(0, "pg_catalog") && sign(1, '.') && is_call {
             return self.replace(2, "");
@@ -151,6 +151,14 @@ impl<'a> Rewriter<'a> {
         }
         if sign(0, '~') {
             return self.replace(1, " REGEXP ");
+        }
+        let prefix = usize::from(word(1, "E"));
+        if let Some(pattern) = self.token(1 + prefix).filter(|token| word(0, "LIKE") && token.kind == Kind::String)
+            && !word(2 + prefix, "ESCAPE")
+        {
+            // Completion asks for 'mysql\_s%'; SQLite has no escape character unless it is given one.
+            let pattern = if prefix == 1 { pattern.text.replace(r"\\", r"\") } else { pattern.text.to_owned() };
+            return self.replace(2 + prefix, &format!(r"LIKE {pattern} ESCAPE '\'"));
         }
         if word(0, "E") && self.token(1).is_some_and(|token| token.kind == Kind::String) {
             return self.replace(1, "");
@@ -215,6 +223,27 @@ pub(crate) fn numbered_parameters(sql: &str) -> String {
     out.push_str(&sql[copied..]);
     out
 }
+
+/// A command (not SQL) with its parameters written into it as quoted texts; `value` gives them by position, from 0.
+pub(crate) fn with_parameters(sql: &str, mut value: impl FnMut(usize) -> String) -> String {
+    let (mut out, mut copied, mut count) = (String::new(), 0, 0);
+    for token in tokens(sql).iter().filter(|token| token.kind == Kind::Parameter) {
+        let position = match token.text.strip_prefix('$').and_then(|digits| digits.parse::<u16>().ok()) {
+            Some(number @ 1..) => usize::from(number - 1),
+            _ if token.text == "?" => count,
+            _ => continue,
+        };
+        out.push_str(&format!("{}'{}'", &sql[copied..token.start], value(position).replace('\'', "''")));
+        (copied, count) = (token.end(), count + 1);
+        if count == MAX_COMMAND_PARAMETERS {
+            break;
+        }
+    }
+    out + &sql[copied..]
+}
+
+/// More than any command has; keeps a long value from being repeated without end.
+const MAX_COMMAND_PARAMETERS: usize = 8;
 
 #[cfg(test)]
 mod tests {

@@ -3,6 +3,7 @@
 //! A block is a statement, `----`, and what it answers: `ok AFFECTED[: info]`, `error CODE STATE: text`, or `[column | …]`
 //! and a line per row; then `warning: text` lines. `@name` in front of the statement chooses the connection (its user is the
 //! name without digits); `# …` is a comment; blank lines part blocks. `…` in an expected line stands for anything.
+//! `# admin port: ADDRESS` in front of a block makes the node report that address first, as it does when it starts.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -78,6 +79,9 @@ async fn check(path: &Path) -> Vec<String> {
     let mut sessions = BTreeMap::new();
     let mut wrong = Vec::new();
     for block in std::fs::read_to_string(path).unwrap().split("\n\n").filter(|block| !block.trim().is_empty()) {
+        if let Some(address) = block.lines().find_map(|line| line.strip_prefix("# admin port: ")) {
+            crate::interfaces::seed(&node.consensus, "admin-mysql_ifaces", address).await;
+        }
         let lines: Vec<&str> = block.lines().filter(|line| !line.starts_with('#')).collect();
         let text = lines.join("\n");
         let Some((statement, expected)) = text.split_once("\n----") else {

@@ -2,6 +2,7 @@
 
 mod reads;
 mod set;
+mod tools;
 mod writes;
 
 use std::collections::BTreeMap;
@@ -13,12 +14,12 @@ use rusqlite::types::Value;
 use super::context::Context;
 use super::error::{handler_error, sql_error, syntax_error};
 use super::explain::{self, explain};
-use super::failover;
 use super::parse::{Command, FailoverCommand, SetCommand, ShowCommand, parse};
 use super::read::{Audience, describe_query};
 use super::variables::value_or_default;
+use super::{failover, mistakes, rewrite};
 use crate::sql_server::lexer::{Kind, tokens};
-use crate::sql_server::{Description, Done, Face, Login, Rows, Session, SqlError, StatementResult, Status};
+use crate::sql_server::{Description, Done, Face, Login, Rows, Session, SqlError, StatementResult, Status, value};
 
 /// Warnings kept of one statement.
 const MAX_WARNINGS: usize = 64;
@@ -111,6 +112,7 @@ impl AdminSession {
                 }
                 Ok(done(Done { tag: "KILL".into(), ..Done::default() }))
             }
+            Command::Tool(command) => self.tool(command).await,
             Command::DollarProbe => Err(self.dollar_probe().await?),
             Command::Refused(why) => Err(handler_error(why)),
             Command::Syntax { near } => Err(syntax_error(&near)),
@@ -147,27 +149,8 @@ impl AdminSession {
             client_addr: self.login.peer.to_string(),
         }
     }
-}
 
-impl Session for AdminSession {
-    async fn execute(&mut self, sql: &str, params: &[Value]) -> Result<StatementResult, SqlError> {
-        let command = parse(sql);
-        let about_warnings = matches!(command, Command::Show(ShowCommand::Warnings | ShowCommand::WarningCount | ShowCommand::Errors));
-        if !about_warnings {
-            self.warnings.clear();
-        }
-        let mut answer = self.carry_out(command, sql, params).await?;
-        if !about_warnings {
-            match &mut answer {
-                StatementResult::Rows(rows) => rows.notices.clone_from(&self.warnings),
-                StatementResult::Done(done) => done.notices.clone_from(&self.warnings),
-            }
-        }
-        Ok(answer)
-    }
-
-    async fn describe(&mut self, sql: &str) -> Result<Description, SqlError> {
-        let command = parse(sql);
+    async fn describe_command(&mut self, command: Command, sql: &str) -> Result<Description, SqlError> {
         if self.audience == Audience::Stats {
             refuse_stats_user(&command, sql)?;
         }
@@ -179,11 +162,48 @@ impl Session for AdminSession {
             Command::Show(command) => self.show(command).await.map(|rows| Description { parameters: 0, columns: Some(rows.columns) }),
             Command::ExplainRules(_) => Ok(Description { parameters: 0, columns: Some(Rows::text(&explain::COLUMNS, Vec::new()).columns) }),
             Command::Failover(command) => Ok(Description { parameters: 0, columns: Some(failover::describe(&command).columns) }),
+            Command::Tool(command) if !command.columns().is_empty() => {
+                Ok(Description { parameters: 0, columns: Some(Rows::text(command.columns(), Vec::new()).columns) })
+            }
             Command::Write { .. } => Ok(Description { parameters: parameter_count(sql), columns: None }),
             Command::Refused(why) => Err(handler_error(why)),
             Command::Syntax { near } => Err(syntax_error(&near)),
             _ => Ok(Description::default()),
         }
+    }
+
+    /// To a stats account, commands that it may not use are syntax errors too: they are not suggested.
+    fn explained(&self, sql: &str, error: SqlError) -> SqlError {
+        if self.audience == Audience::Admin { mistakes::explained(sql, error) } else { error }
+    }
+}
+
+impl Session for AdminSession {
+    async fn execute(&mut self, sql: &str, params: &[Value]) -> Result<StatementResult, SqlError> {
+        let value = |at| params.get(at).and_then(value::text).map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default();
+        let command = if params.is_empty() { parse(sql) } else { parse(&rewrite::with_parameters(sql, value)) };
+        let about_warnings = matches!(command, Command::Show(ShowCommand::Warnings | ShowCommand::WarningCount | ShowCommand::Errors));
+        if !about_warnings {
+            self.warnings.clear();
+        }
+        let mut answer = self.carry_out(command, sql, params).await.map_err(|error| self.explained(sql, error))?;
+        if !about_warnings {
+            match &mut answer {
+                StatementResult::Rows(rows) => rows.notices.clone_from(&self.warnings),
+                StatementResult::Done(done) => done.notices.clone_from(&self.warnings),
+            }
+        }
+        Ok(answer)
+    }
+
+    async fn describe(&mut self, sql: &str) -> Result<Description, SqlError> {
+        let mut parameters = 0;
+        let command = parse(&rewrite::with_parameters(sql, |at| {
+            parameters = parameters.max(at + 1);
+            "0".into()
+        }));
+        let described = self.describe_command(command, sql).await.map_err(|error| self.explained(sql, error))?;
+        Ok(Description { parameters: described.parameters.max(parameters), ..described })
     }
 
     fn use_database(&mut self, _name: &str) -> Result<(), SqlError> {
@@ -216,6 +236,7 @@ fn refuse_stats_user(command: &Command, sql: &str) -> Result<(), SqlError> {
         Command::Set(SetCommand::Variable { .. } | SetCommand::Node { .. }) => Err(sql_error("attempt to write a readonly database")),
         Command::Copy(_)
         | Command::Shutdown
+        | Command::Tool(_)
         | Command::ReloadTls
         | Command::FlushLogs
         | Command::KillQuery(_)

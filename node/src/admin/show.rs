@@ -9,7 +9,7 @@ use rusqlite::types::Value;
 use super::context::Context;
 use super::parse::{ShowCommand, ShowFilter};
 use super::read::{Audience, Query, execute};
-use super::tables::{TableSchema, VirtualTable, virtual_tables};
+use super::tables::{TableSchema, VirtualTable, collations, virtual_tables};
 use super::variables::{Layered, client_variable, client_variable_names, effective, staged, value_or_default};
 use crate::sql_server::engine::EngineError;
 use crate::sql_server::{Face, Rows};
@@ -36,14 +36,8 @@ pub(crate) fn show(context: &Context, connection: &mut Connection, command: &Sho
             )?;
             filtered(&["Variable_name", "Value", "Variable_value"], rows.rows, filter, 2, "Variable_name")
         }
-        ShowCommand::Charset => Ok(Rows::text(
-            &["Charset", "Default collation"],
-            CHARSETS.iter().map(|(charset, collation)| texts(&[charset, collation])).collect(),
-        )),
-        ShowCommand::Collation => Ok(Rows::text(
-            &["Collation", "Charset", "Id", "Default", "Compiled", "Sortlen"],
-            COLLATIONS.iter().map(|row| texts(row)).collect(),
-        )),
+        ShowCommand::Charset => Ok(charsets()),
+        ShowCommand::Collation => Ok(Rows::text(&["Id", "Collation", "Charset", "Default"], collations())),
         ShowCommand::Fields(table) => fields(context, connection, template, table),
         ShowCommand::TableStatus(filter) => table_status(stored, filter, audience),
         ShowCommand::Nothing | ShowCommand::Errors | ShowCommand::Warnings => Ok(Rows::text(&["Level", "Code", "Message"], Vec::new())),
@@ -279,21 +273,7 @@ fn parameter(context: &Context, connection: &Connection, name: &str, face: Face)
     }
 }
 
-const CHARSETS: [(&str, &str); 5] = [
-    ("utf8", "utf8_general_ci"),
-    ("utf8mb4", "utf8mb4_general_ci"),
-    ("latin1", "latin1_swedish_ci"),
-    ("ascii", "ascii_general_ci"),
-    ("binary", "binary"),
-];
-
-/// Ids as in MySQL's `information_schema.collations`.
-const COLLATIONS: [[&str; 6]; 7] = [
-    ["utf8_general_ci", "utf8", "33", "Yes", "Yes", "1"],
-    ["utf8mb4_general_ci", "utf8mb4", "45", "Yes", "Yes", "1"],
-    ["utf8mb4_bin", "utf8mb4", "46", "", "Yes", "1"],
-    ["utf8mb4_0900_ai_ci", "utf8mb4", "255", "", "Yes", "0"],
-    ["latin1_swedish_ci", "latin1", "8", "Yes", "Yes", "1"],
-    ["ascii_general_ci", "ascii", "11", "Yes", "Yes", "1"],
-    ["binary", "binary", "63", "Yes", "Yes", "1"],
-];
+fn charsets() -> Rows {
+    let defaults = collations().into_iter().filter(|row| row[3] == Value::Text("Yes".into()));
+    Rows::text(&["Charset", "Default collation"], defaults.map(|row| vec![row[2].clone(), row[1].clone()]).collect())
+}

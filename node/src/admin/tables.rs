@@ -3,11 +3,13 @@
 //! `main.t` is stored; `runtime_t`, `disk.t`, `stats.*` and `node_overrides` are made in the TEMP or an attached
 //! in-memory schema of the reading connection, filled only if the statement names them.
 
+mod derived;
 mod digests;
 mod monitor;
 mod runtime;
 mod stats;
 
+pub(crate) use derived::collations;
 pub(crate) use stats::memory_indexes;
 
 use quorumsql_raft::tables::{Schema, TableDescription};
@@ -54,7 +56,7 @@ enum Source {
     Disk(&'static TableDescription),
     Stats(&'static stats::StatsTable),
     Monitor(&'static monitor::LogTable),
-    NodeOverrides,
+    Derived(&'static derived::DerivedTable),
 }
 
 /// A table that is made when a statement names it.
@@ -86,8 +88,9 @@ pub(crate) fn virtual_tables(schema: &'static Schema) -> Vec<VirtualTable> {
         name: table.name.into(),
         source: Source::Monitor(table),
     });
-    let overrides = VirtualTable { place: TableSchema::Temp, name: "node_overrides".into(), source: Source::NodeOverrides };
-    runtime.chain(disk).chain(stats).chain(monitor).chain([overrides]).collect()
+    let derived =
+        derived::TABLES.iter().map(|table| VirtualTable { place: table.place, name: table.name.into(), source: Source::Derived(table) });
+    runtime.chain(disk).chain(stats).chain(monitor).chain(derived).collect()
 }
 
 /// `stats.global_variables` as those see it to whom `stats` is the first schema: under its bare name.
@@ -95,9 +98,6 @@ pub(crate) fn variables_of_stats_users() -> VirtualTable {
     let table = &stats::TABLES[0];
     VirtualTable { place: TableSchema::Temp, name: table.name.into(), source: Source::Stats(table) }
 }
-
-const NODE_OVERRIDES: &str =
-    "node_id INT NOT NULL , variable_name VARCHAR NOT NULL , variable_value VARCHAR NOT NULL , PRIMARY KEY (node_id, variable_name)";
 
 impl VirtualTable {
     /// Makes it, empty. Checks and keys of the source are not repeated: its rows have passed them.
@@ -111,7 +111,7 @@ impl VirtualTable {
             }
             Source::Stats(table) => table.columns.to_owned(),
             Source::Monitor(table) => table.columns.to_owned(),
-            Source::NodeOverrides => NODE_OVERRIDES.to_owned(),
+            Source::Derived(table) => table.columns.to_owned(),
         };
         connection.execute_batch(&format!("CREATE TABLE {}.{} ({columns})", self.place.schema(), self.name))?;
         Ok(())
@@ -132,9 +132,7 @@ impl VirtualTable {
             ))?),
             Source::Stats(table) => insert(connection, &target, (table.rows)(context, connection)?),
             Source::Monitor(table) => insert(connection, &target, context.facts.monitor_log(table.name)),
-            Source::NodeOverrides => {
-                Ok(connection.execute_batch(&format!("INSERT INTO {target} SELECT node_id, name, value FROM main.node_overrides"))?)
-            }
+            Source::Derived(table) => insert(connection, &target, (table.rows)(connection)?),
         }
     }
 
@@ -145,7 +143,7 @@ impl VirtualTable {
             Source::Runtime(table) | Source::Disk(table) => table.show_create(&self.name),
             Source::Stats(table) => lines(table.columns),
             Source::Monitor(table) => lines(table.columns),
-            Source::NodeOverrides => lines(NODE_OVERRIDES),
+            Source::Derived(table) => lines(table.columns),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorumsql_raft::tables::Schema;
+use quorumsql_raft::tables::{ADMIN_VERSION, Schema};
 use rusqlite::Connection;
 
 use super::context::Context;
@@ -67,7 +67,7 @@ pub(crate) fn milliseconds(values: &BTreeMap<String, String>, name: &str) -> std
 pub(crate) fn decided_by_the_bootstrap_file(name: &str) -> Option<String> {
     let key = match name {
         "mysql-threads" | "pgsql-threads" => "node.threads",
-        "admin-mysql_ifaces" => "listen.admin_mysql",
+        "admin-mysql_ifaces" | "admin-mysql_requires_tls" => "listen.admin_mysql",
         "admin-pgsql_ifaces" => "listen.admin_pgsql",
         _ => return None,
     };
@@ -129,7 +129,7 @@ const CLIENT_VARIABLES: [(&str, &str); 51] = [
     ("tx_isolation", "READ-COMMITTED"),
     ("tx_read_only", "0"),
     ("unique_checks", "1"),
-    ("version_comment", "(ProxySQL Admin Module)"),
+    ("version_comment", concat!("(ProxySQL Admin Module) quorumsql ", env!("QUORUMSQL_BUILD"))),
     ("version_compile_os", "Linux"),
     ("wait_timeout", "28800"),
 ];
@@ -143,7 +143,7 @@ pub(crate) fn client_variable_names() -> impl Iterator<Item = &'static str> {
 pub(crate) fn client_variable(values: &BTreeMap<String, String>, name: &str) -> Option<String> {
     match name {
         "max_allowed_packet" => Some(value_or_default(values, "mysql-max_allowed_packet").to_owned()),
-        "version" => Some(env!("CARGO_PKG_VERSION").to_owned()),
+        "version" => Some(ADMIN_VERSION.to_owned()),
         _ => CLIENT_VARIABLES.iter().find(|(known, _)| *known == name).map(|(_, value)| (*value).to_owned()),
     }
 }

@@ -46,6 +46,8 @@ pub(crate) struct NodeSection {
     pub(crate) name: String,
     /// Everything that this node stores.
     pub(crate) data_dir: PathBuf,
+    /// The scheduler starts only programs below this directory; empty = none.
+    pub(crate) programs_dir: PathBuf,
     /// Workers of the data plane; 0 = one per core.
     pub(crate) threads: usize,
     /// Free text for operators: rack, availability zone.
@@ -164,7 +166,7 @@ pub(crate) struct DrainSection {
 
 impl Default for NodeSection {
     fn default() -> Self {
-        Self { name: String::new(), data_dir: "/var/lib/quorumsql".into(), threads: 0, zone: String::new() }
+        Self { name: String::new(), data_dir: "/var/lib/quorumsql".into(), programs_dir: PathBuf::new(), threads: 0, zone: String::new() }
     }
 }
 

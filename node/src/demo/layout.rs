@@ -99,7 +99,12 @@ impl Layout {
     fn config(&self, node: u8) -> NodeConfig {
         let at = |port| self.address(node, port);
         NodeConfig {
-            node: NodeSection { name: format!("node{node}"), data_dir: self.directory(node).join("data"), threads: 0, zone: "demo".into() },
+            node: NodeSection {
+                name: format!("node{node}"),
+                data_dir: self.directory(node).join("data"),
+                zone: "demo".into(),
+                ..NodeSection::default()
+            },
             listen: ListenSection {
                 mysql: at(MYSQL),
                 pgsql: at(PGSQL),

@@ -18,6 +18,12 @@ const READER: u32 = 20;
 /// Stages, publishes and saves everything.
 pub(super) async fn load(layout: &Layout, backends: &Backends, user: &(String, String)) -> anyhow::Result<()> {
     let mut admin = connect(layout.host(1), layout::ADMIN_MYSQL, ("admin", "admin")).await?;
+    // Scripts that wait for `ready` find all nodes in this table.
+    let deadline = Instant::now() + STEP;
+    while admin.query_first("SELECT count(*) FROM proxysql_servers").await? != Some(layout.nodes().count()) {
+        anyhow::ensure!(Instant::now() < deadline, "not all nodes have reported their admin ports");
+        sleep(POLL).await;
+    }
     for statement in statements(backends, user) {
         execute(&mut admin, &statement).await.with_context(|| statement.clone())?;
     }

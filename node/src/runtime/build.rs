@@ -23,7 +23,7 @@ impl CompiledRules {
     pub(crate) fn refresh(&mut self, side: &Side, regex_backtracking: bool) -> Result<Arc<RuleSet>, String> {
         let fresh = self.key.as_ref().is_some_and(|(rows, engine)| Arc::ptr_eq(rows, &side.rules) && *engine == regex_backtracking);
         if !fresh {
-            self.rules = Arc::new(super::compile_rules(side.rules.as_ref().clone(), regex_backtracking)?.0);
+            self.rules = Arc::new(super::compile_rules(side.rules.as_ref().clone(), side.fast_routes.clone(), regex_backtracking)?.0);
             self.key = Some((side.rules.clone(), regex_backtracking));
         }
         Ok(self.rules.clone())

@@ -13,6 +13,7 @@
 mod attributes;
 mod build;
 mod domains;
+mod jobs;
 mod narrowing;
 mod placement;
 #[cfg(test)]
@@ -23,6 +24,7 @@ mod servers;
 mod source;
 mod states;
 mod targets;
+mod unbuilt;
 mod validate;
 mod variables;
 mod warnings;
@@ -35,7 +37,7 @@ use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use quorumsql_dataplane::DataPlane;
 use quorumsql_dataplane::config::{Placement, Protocol, RuntimeConfig, RuntimeState};
-use quorumsql_dataplane::rules::{CompileOptions, RuleRow, RuleSet};
+use quorumsql_dataplane::rules::{CompileOptions, FastRoutes, RuleRow, RuleSet};
 use quorumsql_dataplane::tls::ServerTls;
 use quorumsql_raft::Consensus;
 use quorumsql_raft::command::Applied;
@@ -49,6 +51,7 @@ use self::servers::PlacedServers;
 use self::source::Committed;
 pub(crate) use self::validate::RowValidator;
 pub(crate) use self::{
+    jobs::Job,
     states::States,
     targets::{RoleCheck, Schedule, Target, Targets},
 };
@@ -306,8 +309,8 @@ fn caught<T>(work: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
     })
 }
 
-fn compile_rules(rows: Vec<RuleRow>, backtracking: bool) -> Result<(RuleSet, Vec<String>), String> {
-    RuleSet::compile(rows, CompileOptions { backtracking }).map_err(|error| error.to_string())
+fn compile_rules(rows: Vec<RuleRow>, fast_routes: Arc<FastRoutes>, backtracking: bool) -> Result<(RuleSet, Vec<String>), String> {
+    RuleSet::compile(rows, CompileOptions { backtracking, fast_routes }).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

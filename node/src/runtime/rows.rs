@@ -3,7 +3,7 @@
 use std::str::FromStr;
 
 use quorumsql_dataplane::config::{HostgroupId, Protocol, ServerAddress, ServerStatus, User};
-use quorumsql_dataplane::rules::RuleRow;
+use quorumsql_dataplane::rules::{FastRoute, FastRoutes, RuleRow};
 use quorumsql_raft::command::{TableRows, Value};
 
 /// One row of `*_servers` as the operator wrote it.
@@ -155,6 +155,17 @@ pub(crate) fn rules(table: &TableRows, protocol: Protocol) -> Result<(Vec<RuleRo
     Ok((rules, warnings))
 }
 
+/// Parses `*_query_rules_fast_routing`, if it is among `tables`.
+pub(crate) fn fast_routes(tables: &[TableRows]) -> Result<FastRoutes, String> {
+    let Some(table) = tables.iter().find(|table| table.table.ends_with("_fast_routing")) else { return Ok(FastRoutes::default()) };
+    let routes = each(table, |row| {
+        let schema = row.text(if row.has("database") { "database" } else { "schemaname" })?;
+        let destination = HostgroupId(row.number("destination_hostgroup")?);
+        Ok((schema, FastRoute { user: row.text("username")?.into(), flag: row.number("flagIN")?, destination }))
+    })?;
+    Ok(routes.into_iter().collect())
+}
+
 /// Parses `global_variables`.
 pub(crate) fn variables(table: &TableRows) -> Result<Vec<(String, String)>, String> {
     each(table, |row| Ok((row.text("variable_name")?, row.optional_text("variable_value")?.unwrap_or_default())))
@@ -195,7 +206,7 @@ impl Row<'_> {
         position.and_then(|at| self.values.get(at)).ok_or_else(|| format!("{}: no column {column}", self.table.table))
     }
 
-    fn optional_text(&self, column: &str) -> Result<Option<String>, String> {
+    pub(super) fn optional_text(&self, column: &str) -> Result<Option<String>, String> {
         Ok(match self.value(column)? {
             Value::Null => None,
             Value::Integer(number) => Some(number.to_string()),
@@ -251,7 +262,7 @@ impl Row<'_> {
     pub(super) fn error(&self, column: &str, message: &str) -> String {
         let width = match self.table.table.as_str() {
             "failover_domains" => 2,
-            name if name.ends_with("_servers") => 3,
+            name if name.ends_with("_servers") || name.ends_with("_fast_routing") => 3,
             _ => 1,
         };
         let key: Vec<String> = self.values.iter().take(width).map(show).collect();

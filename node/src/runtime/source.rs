@@ -4,13 +4,14 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use quorumsql_dataplane::config::{Protocol, User};
-use quorumsql_dataplane::rules::RuleRow;
+use quorumsql_dataplane::rules::{FastRoutes, RuleRow};
 use quorumsql_raft::command::{TableRows, Value};
 use rusqlite::Connection;
 use rusqlite::types::ValueRef;
 
 use super::attributes::{self, AttributeRows};
 use super::domains::{self, Policies};
+use super::jobs::{self, Job};
 use super::rows::{self, ServerRow};
 use super::variables::{VariableMap, prefix};
 use crate::topology::Domain;
@@ -32,6 +33,7 @@ pub(crate) struct Side {
     pub(crate) servers: Arc<Servers>,
     pub(crate) users: Arc<HashMap<String, Arc<User>>>,
     pub(crate) rules: Arc<Vec<RuleRow>>,
+    pub(crate) fast_routes: Arc<FastRoutes>,
 }
 
 /// Module `… SERVERS`.
@@ -57,6 +59,7 @@ pub(crate) struct Committed {
     /// Of both protocols, ordered by id.
     pub(crate) domains: Arc<Vec<Domain>>,
     pub(super) policies: Policies,
+    pub(crate) jobs: Vec<Job>,
     /// This node's rows of `node_overrides`, also in `variables`.
     pub(crate) overrides: Vec<(String, String)>,
     /// By module: the log index that changed it last.
@@ -92,7 +95,8 @@ impl Committed {
         let policies = Policies::parse(&failover, &variables).map_err(SourceError::Row)?;
         let domains = mysql.servers.domains.iter().chain(&pgsql.servers.domains);
         let domains = Arc::new(domains.map(|domain| policies.apply(domain, &variables)).collect());
-        let committed = Self { index, revision, mysql, pgsql, variables, domains, policies, overrides, indexes };
+        let jobs = jobs::parse(&existing_tables(&transaction, &["scheduler"])?).map_err(SourceError::Row)?;
+        let committed = Self { index, revision, mysql, pgsql, variables, domains, policies, jobs, overrides, indexes };
         transaction.finish()?;
         Ok(committed)
     }
@@ -131,6 +135,8 @@ impl Side {
         if changed(&module("QUERY RULES")) {
             let rules = table(connection, &format!("{name}_query_rules"), "rule_id")?;
             side.rules = Arc::new(rows::rules(&rules, protocol).map_err(SourceError::Row)?.0);
+            let routes = existing_tables(connection, &[&format!("{name}_query_rules_fast_routing")])?;
+            side.fast_routes = Arc::new(rows::fast_routes(&routes).map_err(SourceError::Row)?);
         }
         Ok(side)
     }

@@ -18,16 +18,19 @@ impl Validator for RowValidator {
     fn validate(&self, module: &str, tables: &[TableRows]) -> Result<Vec<String>, String> {
         let mut warnings = Vec::new();
         for table in tables {
+            warnings.extend(super::unbuilt::check(table)?);
             let protocol = if table.table.starts_with("pgsql_") { Protocol::Pgsql } else { Protocol::Mysql };
             match table.table.strip_prefix("mysql_").or_else(|| table.table.strip_prefix("pgsql_")) {
                 Some("servers") => warnings.extend(check_domains(&domains::parse(protocol, tables, &rows::servers(table)?)?)?),
                 None if table.table == "failover_domains" => drop(Policies::parse(tables, &VariableMap::default())?),
                 Some("hostgroup_attributes") => drop(attributes::parse(table, protocol, &mut warnings)?),
+                None if table.table == "scheduler" => drop(super::jobs::parse(tables)?),
                 Some("users") => drop(rows::users(table)?),
                 Some("query_rules") => {
                     let (rules, without_effect) = rows::rules(table, protocol)?;
                     warnings.extend(without_effect);
-                    let (_, notes) = super::compile_rules(rules, true).map_err(|error| format!("{} {error}", table.table))?;
+                    let routes = rows::fast_routes(tables)?.into();
+                    let (_, notes) = super::compile_rules(rules, routes, true).map_err(|error| format!("{} {error}", table.table))?;
                     warnings.extend(notes);
                 }
                 None if table.table == "global_variables" => {

@@ -3,7 +3,7 @@
 select @@version_comment limit 1
 ----
 [@@version_comment]
-(ProxySQL Admin Module)
+(ProxySQL Admin Module) quorumsql …
 
 SELECT DATABASE(), USER() LIMIT 1
 ----
@@ -33,7 +33,7 @@ error 1054 28000: Unknown column '$$' in 'field list'
 
 LOAD MYSQL SERVER TO RUNTIME
 ----
-error 1045 28000: ProxySQL Admin Error: near "LOAD": syntax error
+error 1045 28000: ProxySQL Admin Error: near "LOAD": syntax error; the nearest command is LOAD MYSQL SERVERS TO RUNTIME
 
 SELECT * FROM no_such_table
 ----
@@ -138,7 +138,7 @@ SELECT node_id, slot, name, role, voter, contact_ms, build FROM stats_cluster_no
 SELECT count(*), count(DISTINCT module), count(DISTINCT applied_index) FROM stats.stats_cluster_config
 ----
 [count(*) | count(DISTINCT module) | count(DISTINCT applied_index)]
-33 | 11 | 1
+51 | 17 | 1
 
 SELECT * FROM STATS_MYSQL_CONNECTION_POOL
 ----

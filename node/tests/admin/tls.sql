@@ -26,18 +26,6 @@ LOAD MYSQL VARIABLES TO RUNTIME
 ----
 ok 0…
 
-SELECT * FROM mysql_servers_ssl_params
-----
-error 1045 28000: ProxySQL Admin Error: no such table: mysql_servers_ssl_params (not available in this version: the variables mysql-ssl_p2s_* and pgsql-ssl_p2s_* set TLS for all servers with use_ssl=1)
-
-INSERT INTO pgsql_servers_ssl_params (hostname) VALUES ('a')
-----
-error 1045 28000: ProxySQL Admin Error: no such table: pgsql_servers_ssl_params (not available in this version: …)
-
-SELECT * FROM runtime_scheduler
-----
-error 1045 28000: ProxySQL Admin Error: no such table: runtime_scheduler (not available in this version: programs are to be run from outside)
-
 PROXYSQL RELOAD TLS
 ----
 ok 0

@@ -89,6 +89,9 @@ fn random_statements_through_random_nodes_leave_equal_tables() {
         assert!(accepted > STATEMENTS / 2, "seed {seed}: only {accepted} statements were accepted");
         assert_equal_tables(&cluster).await;
         let (together, alone) = (fingerprint(&cluster.host(1)).await, fingerprint(&single.host(1)).await);
+        // The members are the one thing in which the two differ.
+        let [together, alone] =
+            [together, alone].map(|rows| rows.into_iter().filter(|row| row[0] != "proxysql_servers").collect::<Vec<_>>());
         let differing: Vec<_> = together.iter().filter(|row| !alone.contains(row)).collect();
         assert!(differing.is_empty() && together.len() == alone.len(), "seed {seed}: a single node lacks {differing:#?}");
     });

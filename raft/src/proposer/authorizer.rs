@@ -20,6 +20,7 @@ pub(super) fn check(context: &AuthContext<'_>) -> Access {
             Access::Denied("extensions cannot be loaded".into())
         }
         AuthAction::Function { .. } => Access::Allowed,
+        AuthAction::Update { table_name, column_name: "weight" | "comment" } if lists_members(table_name) => Access::Allowed,
         AuthAction::Insert { table_name } | AuthAction::Delete { table_name } | AuthAction::Update { table_name, .. } => {
             write(table_name, context.accessor)
         }
@@ -37,6 +38,11 @@ pub(super) fn check(context: &AuthContext<'_>) -> Access {
 
 /// Memory and disk layers may be written; the capturing table only by our triggers.
 fn write(name: &str, accessor: Option<&str>) -> Access {
+    if lists_members(name) {
+        let why = "proxysql_servers has one row for each member, and only weight and comment can be updated: \
+                   use `quorumsql join` and `quorumsql ctl remove` to change the members";
+        return Access::Denied(why.into());
+    }
     if writable(name) || (name == CAPTURE && accessor.is_some_and(|accessor| accessor.starts_with("qs_"))) {
         return Access::Allowed;
     }
@@ -55,6 +61,10 @@ fn write(name: &str, accessor: Option<&str>) -> Access {
 pub(super) fn mirror_is_read_only(name: &str) -> String {
     let source = name.get("runtime_".len()..).unwrap_or(name);
     format!("{name} is read-only: change {source} and LOAD it TO RUNTIME")
+}
+
+fn lists_members(name: &str) -> bool {
+    matches!(name, "proxysql_servers" | "disk_proxysql_servers")
 }
 
 fn writable(name: &str) -> bool {

@@ -113,6 +113,7 @@ pub(crate) fn apply_entry(
         if result.outcome != ApplyOutcome::Ok {
             return Ok((false, result.into()));
         }
+        super::member_rows::follow(&mut context)?;
         context.finish()?;
         if context.meta.runtime_index == index {
             failover::follow_configuration(&mut context)?;

@@ -24,7 +24,12 @@ pub(crate) fn migrate(context: &mut Context<'_>, op: &pb::Migrate) -> Result<App
     let from = context.meta.schema_version;
     lay_out(context, op.to)?;
     if from < 3 {
-        clear_old_server_version(context)?;
+        // Who has kept the old default gets the new one: empty, which follows the servers.
+        replace_value(context, "mysql-server_version", Some("8.0.11"), "")?;
+    }
+    if from < 4 && op.to >= 4 {
+        // Spelled out, because every later build must apply this entry in the same way.
+        replace_value(context, "admin-version", None, "3.0.10-quorumsql")?;
     }
     add_variables(context, &op.variables)?;
     let modules: Vec<&str> = context.schema().modules.iter().map(|module| module.name).collect();
@@ -46,13 +51,14 @@ pub(crate) fn lay_out(context: &mut Context<'_>, version: u32) -> Result<(), Sto
     Ok(())
 }
 
-/// Before version 3 the default of `mysql-server_version` was 8.0.11. Who has kept it gets the new one: empty, which follows the servers.
-fn clear_old_server_version(context: &mut Context<'_>) -> Result<(), StorageError> {
+/// Gives a variable the value `new` in each layer in which it has the value `old` (`None` = any).
+fn replace_value(context: &mut Context<'_>, name: &str, old: Option<&str>, new: &str) -> Result<(), StorageError> {
     let Some(table) = context.schema().table("global_variables") else { return Ok(()) };
-    let [old, new] = ["8.0.11", ""].map(|value| vec![Value::Text("mysql-server_version".into()), Value::Text(value.into())]);
+    let with = |value: &str| vec![Value::Text(name.into()), Value::Text(value.into())];
     for layer in LAYERS {
-        if row::fetch(context.connection, table, layer, &old[..1])?.as_ref() == Some(&old) {
-            context.change_row(table, layer, Some(old.clone()), Some(new.clone()))?;
+        let found = row::fetch(context.connection, table, layer, &with(new)[..1])?;
+        if found.as_ref().is_some_and(|found| *found != with(new) && old.is_none_or(|old| *found == with(old))) {
+            context.change_row(table, layer, found, Some(with(new)))?;
         }
     }
     Ok(())

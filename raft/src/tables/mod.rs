@@ -25,7 +25,7 @@ mod variables;
 
 pub use description::{ColumnDescription, TableDescription};
 pub use schema::{Schema, needs_upgrade, newest_level};
-pub use variables::{VariableDescription, VariableKind, is_secret_variable};
+pub use variables::{ADMIN_VERSION, VariableDescription, VariableKind, is_secret_variable};
 
 /// The feature level of this build and its newest schema version, one number for both. It counts what a member must know to take part:
 /// tables and what is in them, and operations of the log (`state_machine::apply::level_of`).

@@ -2,6 +2,9 @@
 
 use super::schema::FIRST;
 
+/// `admin-version` and `version()`: the ProxySQL release whose admin interface this is. Tools choose their statements by it.
+pub const ADMIN_VERSION: &str = "3.0.10-quorumsql";
+
 /// Type of a variable's value; all values are stored as text.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum VariableKind {
@@ -64,7 +67,7 @@ pub(super) fn parse(line: &'static str) -> Option<VariableDescription> {
         "int" => VariableKind::Int,
         _ => VariableKind::String,
     };
-    let default = if name == "admin-version" { env!("CARGO_PKG_VERSION") } else { default };
+    let default = if name == "admin-version" { ADMIN_VERSION } else { default };
     Some(VariableDescription {
         name,
         kind,

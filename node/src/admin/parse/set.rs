@@ -1,7 +1,7 @@
 //! SET (admin-commands.md 5 and 11).
 
 use super::{Command, Cursor, refused};
-use crate::sql_server::lexer::Kind;
+use crate::sql_server::lexer::{Kind, Token};
 
 /// A SET statement with an effect, or with an answer of its own.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -174,13 +174,23 @@ fn is_client_word(name: &str) -> bool {
         || name.eq_ignore_ascii_case("characteristics")
 }
 
-/// A quoted text without its quotes, anything else as written.
+/// A quoted text without its quotes, the value of `60 * 1000` or `'a' || 'b'`, anything else as written.
 fn literal(value: &str) -> String {
     let found = crate::sql_server::lexer::tokens(value);
     match found.as_slice() {
         [only] if matches!(only.kind, Kind::String | Kind::DoubleQuoted | Kind::Name) => only.unquoted(),
+        [_, _, _, ..] if found.iter().all(is_operand_or_operator) => computed(value).unwrap_or_else(|_| value.trim().to_owned()),
         _ => value.trim().to_owned(),
     }
+}
+
+/// Without the dot: `8.10` is a version, not a number.
+fn is_operand_or_operator(token: &Token<'_>) -> bool {
+    matches!(token.kind, Kind::Number | Kind::String) || "+-*/|()".chars().any(|sign| token.is_sign(sign))
+}
+
+fn computed(expression: &str) -> rusqlite::Result<String> {
+    rusqlite::Connection::open_in_memory()?.query_row(&format!("SELECT CAST({expression} AS TEXT)"), [], |row| row.get(0))
 }
 
 #[cfg(test)]
@@ -193,6 +203,8 @@ mod tests {
         for (sql, name, value) in [
             ("SET mysql-max_connections=3000", "mysql-max_connections", "3000"),
             ("set mysql-max_connections = '3000'", "mysql-max_connections", "3000"),
+            ("SET mysql-wait_timeout = 8 * (3600 * 1000)", "mysql-wait_timeout", "28800000"),
+            ("SET mysql-server_version = 8.10", "mysql-server_version", "8.10"),
             ("SET admin-read_only=true", "admin-read_only", "true"),
             ("SET GLOBAL mysql-server_version = \"8.0.30\"", "mysql-server_version", "8.0.30"),
             ("SET `mysql-interfaces`='0.0.0.0:6033;/tmp/x.sock'", "mysql-interfaces", "0.0.0.0:6033;/tmp/x.sock"),

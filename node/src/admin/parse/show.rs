@@ -99,6 +99,7 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Command {
         ["GLOBAL" | "SESSION" | "ALL" | "LOCAL", "VARIABLES", ..] => variables(cursor, 2, ""),
         ["MYSQL", "VARIABLES", ..] => variables(cursor, 2, "mysql-"),
         ["PGSQL", "VARIABLES", ..] => variables(cursor, 2, "pgsql-"),
+        ["LDAP", "VARIABLES", ..] => variables(cursor, 2, "ldap-"),
         ["ADMIN", "VARIABLES", ..] => variables(cursor, 2, "admin-"),
         ["FAILOVER", "VARIABLES", ..] => variables(cursor, 2, "failover-"),
         ["FAILOVER", ..] => failover::parse_show(cursor),

@@ -26,7 +26,7 @@ impl AdminSession {
             database: database.into(),
             user: self.login.user.clone(),
             host: self.login.peer.to_string(),
-            version: env!("CARGO_PKG_VERSION").into(),
+            version: quorumsql_raft::tables::ADMIN_VERSION.into(),
             connection_id: self.login.connection_id,
             last_insert_id: self.last_insert_id,
         };

@@ -27,7 +27,7 @@ impl AdminSession {
             }
             SetCommand::Unknown(name) => (name, 0),
             SetCommand::Node { node_id, name, value } => return self.set_override(node_id, name, value).await,
-            SetCommand::Variable { name, value } if name == "admin-version" && value != env!("CARGO_PKG_VERSION") => {
+            SetCommand::Variable { name, value } if name == "admin-version" && value != quorumsql_raft::tables::ADMIN_VERSION => {
                 return Err(handler_error("admin-version is the version of the binary and cannot be set"));
             }
             SetCommand::Variable { name, value } if matches!(name.as_str(), "mysql-interfaces" | "pgsql-interfaces") => {

@@ -59,6 +59,7 @@ impl AdminSession {
         let op = Op::LayerCopy(LayerCopy { modules: modules.clone(), from, to, if_revision, dry_run, force, comment, seen, conflicts });
         let committed = self.submit(op).await?;
         if to == Layer::Runtime && !dry_run {
+            crate::admin::member_ports::warnings(&self.context, &modules).await.into_iter().for_each(|warning| self.warn(warning));
             let mixed = versions::mixed_products(&self.context, &modules).await;
             self.context.facts.load_warnings(&modules).into_iter().chain(mixed).for_each(|warning| self.warn(warning));
         }

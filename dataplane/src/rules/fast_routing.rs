@@ -1,0 +1,50 @@
+//! `*_query_rules_fast_routing`: a hostgroup by user, schema and flag, looked up when no rule applied (mysql-dataplane.md 7.4).
+
+use std::collections::{HashMap, HashSet};
+
+use crate::ids::HostgroupId;
+use crate::origin::Origin;
+
+/// A row without its schema.
+#[derive(PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct FastRoute {
+    /// `username`; empty = every user who has no row.
+    pub user: Box<str>,
+    /// `flagIN`.
+    pub flag: u32,
+    /// `destination_hostgroup`.
+    pub destination: HostgroupId,
+}
+
+/// All rows of one protocol, shared by the workers. Collected from `(schema, route)`.
+#[derive(Debug, Default)]
+pub struct FastRoutes {
+    /// Each list is sorted.
+    by_schema: HashMap<Box<str>, Vec<FastRoute>>,
+    pub(super) flags: HashSet<u32>,
+}
+
+impl FromIterator<(String, FastRoute)> for FastRoutes {
+    fn from_iter<I: IntoIterator<Item = (String, FastRoute)>>(rows: I) -> Self {
+        let mut all = Self::default();
+        for (schema, route) in rows {
+            all.flags.insert(route.flag);
+            all.by_schema.entry(schema.into()).or_insert_with(|| Vec::with_capacity(1)).push(route);
+        }
+        all.by_schema.values_mut().for_each(|routes| routes.sort_unstable());
+        all
+    }
+}
+
+impl FastRoutes {
+    pub(super) fn is_empty(&self) -> bool {
+        self.by_schema.is_empty()
+    }
+
+    #[inline(never)] // keeps hashing out of the usual path
+    pub(super) fn find(&self, origin: &Origin, flag: u32) -> Option<&FastRoute> {
+        let routes = self.by_schema.get(&origin.schema)?;
+        let of = |user: &str| routes.binary_search_by(|route| (&*route.user, route.flag).cmp(&(user, flag))).ok();
+        routes.get(of(&origin.user).or_else(|| of(""))?)
+    }
+}

@@ -1,0 +1,75 @@
+//! CHECKSUM, and the smaller commands that scripts written for ProxySQL send (admin-commands.md 7 to 9).
+
+use std::time::Duration;
+
+use quorumsql_raft::tables::Schema;
+
+use super::{Command, Cursor, refused};
+
+/// One of them. They are for admin accounts only.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum ToolCommand {
+    /// `CHECKSUM [layer] MYSQL SERVERS`: `name` is what was asked for, the rest is the key in `table_hash`.
+    Checksum { name: String, layer: &'static str, module: &'static str, table: &'static str },
+    /// `SELECT GLOBAL_CHECKSUM()`.
+    GlobalChecksum,
+    /// `PULL VERSION MYSQL SERVERS version milliseconds`.
+    PullVersion { version: u64, patience: Duration },
+    /// `LOGENTRY text`.
+    LogEntry(String),
+    /// A command that has nothing to do here, and why.
+    Needless(&'static str),
+}
+
+impl ToolCommand {
+    /// The columns of its result; none = it answers OK.
+    pub(crate) fn columns(&self) -> &'static [&'static str] {
+        match self {
+            Self::Checksum { .. } => &["table", "checksum"],
+            Self::GlobalChecksum => &["CHECKSUM"],
+            Self::PullVersion { .. } => &["version"],
+            _ => &[],
+        }
+    }
+}
+
+/// `cursor` stands on the first word; `None` = it is none of these.
+pub(super) fn parse(cursor: &mut Cursor<'_>) -> Option<Command> {
+    if cursor.accept("LOGENTRY") {
+        return Some(Command::Tool(ToolCommand::LogEntry(cursor.rest().to_owned())));
+    }
+    let words: Vec<String> = cursor.tokens.iter().take(8).map(|token| token.text.to_ascii_uppercase()).collect();
+    let command = match words.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
+        ["CHECKSUM", "DISK", what @ ..] => checksum("disk", what)?,
+        ["CHECKSUM", "RUNTIME" | "RUN", what @ ..] => checksum("runtime", what)?,
+        ["CHECKSUM", "MEMORY" | "MEM", what @ ..] | ["CHECKSUM", what @ ..] => checksum("memory", what)?,
+        ["SELECT", "GLOBAL_CHECKSUM", "(", ")"] => ToolCommand::GlobalChecksum,
+        ["PULL", "VERSION", "MYSQL", "SERVERS", numbers @ ..] => {
+            match numbers.iter().map(|number| number.parse().ok()).collect::<Vec<_>>()[..] {
+                [Some(version), Some(millis)] => ToolCommand::PullVersion { version, patience: Duration::from_millis(millis) },
+                _ => return Some(refused("Invalid argument")),
+            }
+        }
+        ["SIGNAL", "MYSQL", "THREADS"] => ToolCommand::Needless("workers notice changes by themselves"),
+        ["PROXYSQL", "FLUSH", "QUERY", "CACHE"] => ToolCommand::Needless("this version has no query cache"),
+        ["PROXYSQL", "FLUSH", "CONFIGDB"] => ToolCommand::Needless("the disk layer is replicated, not a file that can be replaced"),
+        ["PROXYSQL", "CLUSTER_NODE_UUID", ..] => {
+            return Some(refused("a ProxySQL cannot be a member of this cluster: nodes use `quorumsql join`"));
+        }
+        ["PROXYSQL", "COREDUMP" | "COMPRESSEDCOREDUMP" | "MEMPROFILE" | "GCOV", ..] | ["PROXYSQLTEST", ..] => {
+            return Some(refused("ProxySQL's debugging commands are not available: use gcore or a profiler on the node's process"));
+        }
+        _ => return None,
+    };
+    Some(Command::Tool(command))
+}
+
+/// `what` is the name of a table in words, or that of a module of variables.
+fn checksum(layer: &'static str, what: &[&str]) -> Option<ToolCommand> {
+    let name = what.join(" ");
+    let wanted = what.join("_").to_ascii_lowercase().replace("mysql_aurora", "mysql_aws_aurora");
+    let mut tables = Schema::newest().modules.iter().flat_map(|module| module.tables.iter().map(move |table| (module, *table)));
+    let (module, table) =
+        tables.find(|(module, table)| if module.variable_prefix.is_some() { module.name == name } else { *table == wanted })?;
+    Some(ToolCommand::Checksum { name, layer, module: module.name, table })
+}

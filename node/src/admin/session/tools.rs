@@ -1,0 +1,67 @@
+//! Carries out [`ToolCommand`]s.
+
+use std::time::Duration;
+
+use rusqlite::OptionalExtension;
+use rusqlite::types::Value;
+
+use super::{AdminSession, done};
+use crate::admin::parse::ToolCommand;
+use crate::modules::{self, ModuleState};
+use crate::sql_server::{Done, Rows, SqlError, StatementResult};
+
+/// Characters of a LOGENTRY that reach the log.
+const MAX_LOG_ENTRY: usize = 4096;
+/// Longest wait of PULL VERSION.
+const MAX_PATIENCE: Duration = Duration::from_secs(3600);
+
+impl AdminSession {
+    pub(super) async fn tool(&mut self, command: ToolCommand) -> Result<StatementResult, SqlError> {
+        let columns = command.columns();
+        let row = |values: Vec<String>| Ok(StatementResult::Rows(Rows::text(columns, vec![values.into_iter().map(Value::Text).collect()])));
+        if !columns.is_empty() {
+            self.barrier(self.read_level).await?;
+        }
+        match command {
+            ToolCommand::Checksum { name, layer, module, table } => return row(vec![name, self.checksum([layer, module, table]).await?]),
+            ToolCommand::GlobalChecksum => return row(vec![global_checksum(&self.modules().await?).to_string()]),
+            ToolCommand::PullVersion { version, patience } => return row(vec![self.pull_version(version, patience).await?.to_string()]),
+            ToolCommand::LogEntry(text) => {
+                let text: String = text.chars().take(MAX_LOG_ENTRY).collect();
+                tracing::info!(user = %self.login.user, client = %self.login.peer, ?text, "LOGENTRY");
+            }
+            ToolCommand::Needless(why) => self.warn(format!("nothing to do: {why}")),
+        }
+        Ok(done(Done::default()))
+    }
+
+    /// Half of the table's running hash: equal rows give equal sums, in every layer and on every node.
+    async fn checksum(&self, key: [&'static str; 3]) -> Result<String, SqlError> {
+        let sql = r#"SELECT hash FROM main.table_hash WHERE layer = ?1 AND module = ?2 AND "table" = ?3"#;
+        let hash = self.context.read(self.owner(), move |_, connection| Ok(connection.query_row(sql, key, |row| row.get(0)).optional()?));
+        Ok(format!("0x{:016X}", hash.await?.map_or(0, u128::from_be_bytes) >> 64))
+    }
+
+    async fn modules(&self) -> Result<Vec<ModuleState>, SqlError> {
+        self.context.read(self.owner(), |_, connection| Ok(modules::read(connection)?)).await
+    }
+
+    /// The revision of MYSQL SERVERS, as soon as it is at least `wanted` or the time is over.
+    async fn pull_version(&self, wanted: u64, patience: Duration) -> Result<u64, SqlError> {
+        let deadline = tokio::time::Instant::now() + patience.min(MAX_PATIENCE);
+        let mut applied = self.context.consensus.watch();
+        loop {
+            let revision = self.modules().await?.iter().find(|module| module.name == "mysql_servers").map_or(0, |module| module.revision);
+            let is_over = revision >= wanted || tokio::time::Instant::now() >= deadline;
+            if is_over || !matches!(tokio::time::timeout_at(deadline, applied.changed()).await, Ok(Ok(()))) {
+                return Ok(revision);
+            }
+        }
+    }
+}
+
+/// The sum of the checksums of all tables in RUNTIME.
+fn global_checksum(modules: &[ModuleState]) -> u64 {
+    let hashes = modules.iter().flat_map(|module| module.hash.split('-'));
+    hashes.filter_map(|hash| u64::from_str_radix(hash.get(..16)?, 16).ok()).fold(0, u64::wrapping_add)
+}

@@ -1,0 +1,107 @@
+//! Starts programs that the configuration names, but only those below `[node] programs_dir`: an admin account is not a shell account.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
+
+use rustix::fs::Access;
+use rustix::process::{Pid, Signal, kill_process_group};
+use tokio::process::{Child, Command};
+
+/// Between SIGTERM and SIGKILL.
+const GRACE: Duration = Duration::from_secs(1);
+
+/// `[node] programs_dir`; empty = nothing may be started.
+#[derive(Clone, Debug)]
+pub(crate) struct Programs(pub(crate) PathBuf);
+
+/// Why a program is not started.
+#[derive(thiserror::Error, Debug)]
+pub(crate) enum ProgramError {
+    #[error("[node] programs_dir is not set")]
+    NoDirectory,
+    #[error("it is not a file below [node] programs_dir ({})", .0.display())]
+    Outside(PathBuf),
+    #[error(transparent)]
+    System(#[from] io::Error),
+}
+
+impl Programs {
+    /// The file that `name` means, after links and `..` are resolved. A relative name starts at the directory.
+    pub(crate) fn resolve(&self, name: &Path) -> Result<PathBuf, ProgramError> {
+        if self.0.as_os_str().is_empty() {
+            return Err(ProgramError::NoDirectory);
+        }
+        match (self.0.canonicalize(), self.0.join(name).canonicalize()) {
+            (Ok(directory), Ok(file)) if file.starts_with(&directory) && file.is_file() => {
+                rustix::fs::access(&file, Access::EXEC_OK).map_err(io::Error::from)?;
+                Ok(file)
+            }
+            // One answer for all of these, so that it does not tell which files exist elsewhere.
+            _ => Err(ProgramError::Outside(self.0.clone())),
+        }
+    }
+
+    /// Starts it in the directory, with an empty environment and in a process group of its own. Its output goes where this node's goes.
+    pub(crate) fn start(&self, name: &Path, arguments: &[String]) -> Result<Program, ProgramError> {
+        let mut command = Command::new(self.resolve(name)?);
+        Ok(Program(command.args(arguments).env_clear().current_dir(&self.0).stdin(Stdio::null()).process_group(0).spawn()?))
+    }
+}
+
+/// A started program. If it still runs when this is dropped, its process group is killed.
+pub(crate) struct Program(Child);
+
+impl Program {
+    pub(crate) async fn wait(&mut self) -> io::Result<ExitStatus> {
+        self.0.wait().await
+    }
+
+    /// Asks it to end, and kills it if it does not.
+    pub(crate) async fn stop(mut self) {
+        self.signal(Signal::TERM);
+        let _ended = tokio::time::timeout(GRACE, self.wait()).await;
+    }
+
+    /// A child has an id only until it was waited for, so the id cannot be another process's.
+    fn signal(&self, signal: Signal) {
+        if let Some(group) = self.0.id().and_then(|id| Pid::from_raw(id.cast_signed())) {
+            let _already_gone = kill_process_group(group, signal);
+        }
+    }
+}
+
+impl Drop for Program {
+    fn drop(&mut self) {
+        self.signal(Signal::KILL);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::{PermissionsExt, symlink};
+
+    use super::*;
+
+    #[test]
+    fn only_executable_files_below_the_directory_are_programs() {
+        let root = tempfile::tempdir().unwrap();
+        let path = |name: &str| root.path().join(name);
+        for (name, mode) in [("bin/sub/job", 0o755), ("bin/text", 0o644), ("bin2/job", 0o755)] {
+            fs::create_dir_all(path(name).parent().unwrap()).unwrap();
+            fs::write(path(name), "").unwrap();
+            fs::set_permissions(path(name), fs::Permissions::from_mode(mode)).unwrap();
+        }
+        symlink("/bin/sh", path("bin/link")).unwrap();
+        let programs = Programs(path("bin"));
+        for name in [path("bin/sub/job"), "sub/job".into()] {
+            assert!(programs.resolve(&name).is_ok(), "{name:?}");
+            assert!(Programs(PathBuf::new()).resolve(&name).is_err(), "{name:?}");
+        }
+        for name in ["/bin/sh", "bin/link", "bin/../bin2/job", "bin2/job", "bin/sub", "bin/text", "bin/none"] {
+            assert!(programs.resolve(&path(name)).is_err(), "{name}");
+        }
+    }
+}

@@ -1,0 +1,129 @@
+# Tables of features that are not built: LOAD warns.
+
+# mysql_ldap_mapping
+INSERT INTO mysql_ldap_mapping (frontend_entity, backend_entity) VALUES ('dba', 'app')
+----
+ok 1
+
+UPDATE mysql_ldap_mapping SET priority = 0
+----
+error 1045 28000: ProxySQL Admin Error: CHECK constraint failed: priority >= 1 AND priority <= 1000000
+
+SAVE MYSQL USERS TO DISK
+----
+ok 0: 1 row changed in mysql_ldap_mapping
+
+LOAD MYSQL USERS TO RUNTIME
+----
+ok 0: revision 2, 1 row changed in mysql_ldap_mapping
+warning: mysql_ldap_mapping is stored and has no effect in this version: there are no LDAP logins
+
+SELECT 'disk' AS layer, * FROM disk.mysql_ldap_mapping UNION ALL SELECT 'runtime', * FROM runtime_mysql_ldap_mapping
+----
+[layer | priority | frontend_entity | backend_entity | comment]
+disk | 1 | dba | app | 
+runtime | 1 | dba | app |
+
+# pgsql_ldap_mapping
+INSERT INTO pgsql_ldap_mapping (frontend_entity, backend_entity) VALUES ('dba', 'app')
+----
+ok 1
+
+UPDATE pgsql_ldap_mapping SET priority = 0
+----
+error 1045 28000: ProxySQL Admin Error: CHECK constraint failed: priority >= 1 AND priority <= 1000000
+
+SAVE PGSQL USERS TO DISK
+----
+ok 0: 1 row changed in pgsql_ldap_mapping
+
+LOAD PGSQL USERS TO RUNTIME
+----
+ok 0: revision 3, 1 row changed in pgsql_ldap_mapping
+warning: pgsql_ldap_mapping is stored and has no effect in this version: there are no LDAP logins
+
+SELECT 'disk' AS layer, * FROM disk.pgsql_ldap_mapping UNION ALL SELECT 'runtime', * FROM runtime_pgsql_ldap_mapping
+----
+[layer | priority | frontend_entity | backend_entity | comment]
+disk | 1 | dba | app | 
+runtime | 1 | dba | app |
+
+# mysql_aws_aurora_hostgroups
+INSERT INTO mysql_aws_aurora_hostgroups (writer_hostgroup, reader_hostgroup, domain_name) VALUES (1, 2, '.rds.example')
+----
+ok 1
+
+UPDATE mysql_aws_aurora_hostgroups SET domain_name = 'rds.example'
+----
+error 1045 28000: ProxySQL Admin Error: CHECK constraint failed: SUBSTR(domain_name,1,1) = '.'
+
+SAVE MYSQL SERVERS TO DISK
+----
+ok 0: 1 row changed in mysql_aws_aurora_hostgroups
+
+LOAD MYSQL SERVERS TO RUNTIME
+----
+ok 0: revision 4, 1 row changed in mysql_aws_aurora_hostgroups
+warning: mysql_aws_aurora_hostgroups is stored and has no effect in this version: Aurora instances are not discovered; use mysql_replication_hostgroups with check_type innodb_read_only
+
+SELECT 'disk' AS layer, * FROM disk.mysql_aws_aurora_hostgroups UNION ALL SELECT 'runtime', * FROM runtime_mysql_aws_aurora_hostgroups
+----
+[layer | writer_hostgroup | reader_hostgroup | active | aurora_port | domain_name | max_lag_ms | check_interval_ms | check_timeout_ms | writer_is_also_reader | new_reader_weight | add_lag_ms | min_lag_ms | lag_num_checks | comment]
+disk | 1 | 2 | 1 | 3306 | .rds.example | 600000 | 1000 | 800 | 0 | 1 | 30 | 30 | 1 | NULL
+runtime | 1 | 2 | 1 | 3306 | .rds.example | 600000 | 1000 | 800 | 0 | 1 | 30 | 30 | 1 | NULL
+
+# restapi_routes
+INSERT INTO restapi_routes (timeout_ms, method, uri, script) VALUES (1000, 'get', 'flush', '/opt/flush')
+----
+ok 1
+
+UPDATE restapi_routes SET method = 'PUT'
+----
+error 1045 28000: ProxySQL Admin Error: CHECK constraint failed: UPPER(method) IN ('GET','POST')
+
+SAVE RESTAPI TO DISK
+----
+ok 0: 1 row changed in restapi_routes
+
+LOAD RESTAPI TO RUNTIME
+----
+ok 0: revision 5, 1 row changed in restapi_routes
+warning: restapi_routes is stored and has no effect in this version: REST routes are not served
+
+SELECT 'disk' AS layer, * FROM disk.restapi_routes UNION ALL SELECT 'runtime', * FROM runtime_restapi_routes
+----
+[layer | id | active | timeout_ms | method | uri | script | comment]
+disk | 1 | 1 | 1000 | get | flush | /opt/flush | 
+runtime | 1 | 1 | 1000 | get | flush | /opt/flush |
+
+DELETE FROM restapi_routes
+----
+ok 1
+
+SAVE RESTAPI TO MEMORY
+----
+ok 0: 1 row changed in restapi_routes
+
+# coredump_filters
+INSERT INTO coredump_filters (filename, line) VALUES ('main.cpp', 7)
+----
+ok 1
+
+INSERT INTO coredump_filters (filename, line) VALUES ('main.cpp', 7)
+----
+error 1045 28000: ProxySQL Admin Error: UNIQUE constraint failed: coredump_filters.filename, coredump_filters.line
+
+SAVE COREDUMP TO DISK
+----
+ok 0: 1 row changed in coredump_filters
+
+LOAD COREDUMP TO RUNTIME
+----
+ok 0: revision 6, 1 row changed in coredump_filters
+warning: coredump_filters is stored and has no effect in this version: no core files are written
+
+SELECT 'disk' AS layer, * FROM disk.coredump_filters UNION ALL SELECT 'runtime', * FROM runtime_coredump_filters
+----
+[layer | filename | line]
+disk | main.cpp | 7
+runtime | main.cpp | 7
