@@ -35,8 +35,8 @@ fn layout(state: &Path) -> Vec<(String, String)> {
     rows.map(|row| row.expect("a row")).collect()
 }
 
-/// The directories in `kept` were made by the builds of commits abe981f (level 1) and 58d1bab (level 2), killed after their last entry.
-/// One of each later level that has landed belongs beside them.
+/// The directories in `kept` were made by the builds of commits abe981f (level 1), 58d1bab (2) and d75e992 (3), killed after their last
+/// entry. One of each later level that has landed belongs beside them.
 #[test]
 fn a_data_directory_of_an_earlier_build_starts_and_goes_on_with_all_it_had() {
     (1..newest_level()).for_each(start_and_upgrade);
@@ -70,7 +70,7 @@ fn start_and_upgrade(level: u32) {
             ("SELECT group_concat(username || password) FROM mysql_users", "annsecret"),
             ("SELECT group_concat(rule_id || match_digest) FROM mysql_query_rules", "1^SELECT,3y"),
             ("SELECT @@mysql-max_connections", "777"),
-            ("SELECT @@mysql-server_version", "8.0.11"),
+            ("SELECT @@mysql-server_version", if level < 3 { "8.0.11" } else { "" }),
             ("SELECT hostname FROM runtime_pgsql_servers", "pg1"),
         ] {
             assert_eq!(one(&mut conn, sql).await, expected, "{sql}");
@@ -81,7 +81,8 @@ fn start_and_upgrade(level: u32) {
         assert_eq!(one(&mut conn, "SELECT group_concat(rule_id) FROM disk.mysql_query_rules").await, "1");
         done(&mut conn, &["REPLACE INTO pgsql_replication_hostgroups VALUES (30, 40, 'read_only', '')", "LOAD ALL TO RUNTIME"]).await;
         let holder = "SELECT count(holder) FROM failover_locks WHERE writer_hostgroup = 30";
-        for sql in [holder, "DELETE FROM failover_domains", "LOAD FAILOVER TO RUNTIME"] {
+        let news = [(3, holder), (3, "DELETE FROM failover_domains"), (3, "LOAD FAILOVER TO RUNTIME"), (4, "LOAD SCHEDULER TO RUNTIME")];
+        for (_, sql) in news.into_iter().filter(|(since, _)| level < *since) {
             let refusal = conn.query_drop(sql).await.expect_err(sql).to_string();
             assert!(refusal.contains("upgrade finalize"), "{refusal}");
         }
