@@ -9,6 +9,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorumsql_wire::proxy_protocol::Networks;
 use quorumsql_wire::sql::ScanOptions;
 
 pub use crate::attributes::{ConnectionSetup, HostgroupAttributes, Hostgroups};
@@ -218,6 +219,8 @@ impl Server {
 pub struct Variables {
     /// `connect_timeout_client`: time that a client has to log in.
     pub connect_timeout_client: Duration,
+    /// `proxy_protocol_networks`: the balancers that may name their clients.
+    pub proxy_protocol_networks: Networks,
     /// `connect_timeout_server`: time for one attempt to open a server connection.
     pub connect_timeout_server: Duration,
     /// `connect_timeout_server_max`: longest wait for a connection before the statement fails (9001).
@@ -316,6 +319,7 @@ impl Default for Variables {
     fn default() -> Self {
         Self {
             connect_timeout_client: Duration::from_millis(10_000),
+            proxy_protocol_networks: Networks::default(),
             connect_timeout_server: Duration::from_millis(3_000),
             connect_timeout_server_max: Duration::from_millis(10_000),
             dns_refresh_interval: Duration::from_secs(60),

@@ -2,13 +2,15 @@
 
 use std::fmt;
 use std::io;
+use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use quorumsql_io::Acceptor;
 use tokio::sync::broadcast;
 
 use crate::config::{Placement, Protocol, RuntimeConfig, RuntimeState, ServerAddress};
@@ -22,7 +24,10 @@ use crate::stats::{DigestRow, Stats};
 use crate::worker::kill::{KillOutcome, KillRequest, RemoteKill};
 use crate::worker::session::Signal;
 use crate::worker::vacate::RemoteVacate;
-use crate::worker::{self, Acceptor, Handlers, Message, SharedState, WorkerContext};
+use crate::worker::{self, Handlers, Message, SharedState, WorkerContext};
+
+/// Time between two log lines about clients that cannot be accepted.
+const TELL_AGAIN: Duration = Duration::from_secs(10);
 
 /// Facts that do not change while the process runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -73,13 +78,36 @@ impl DataPlane {
 
     /// Listens on `address` (`ip:port`, port 0 = any free one; or `/path` of a Unix socket) and returns the address in use.
     pub fn listen(&self, protocol: Protocol, address: &str) -> io::Result<String> {
+        self.listen_with(protocol, address, None)
+    }
+
+    /// As `listen`, with the socket of another process if there is an `inherited` one.
+    pub fn listen_with(&self, protocol: Protocol, address: &str, inherited: Option<OwnedFd>) -> io::Result<String> {
         if self.plane.shared.drain().is_some() {
             return Err(io::Error::other("the data plane is draining"));
         }
-        let acceptor = Acceptor::start(Arc::clone(&self.plane.shared), protocol, address)?;
-        let bound = acceptor.address().to_owned();
+        let (shared, mut told) = (Arc::clone(&self.plane.shared), None::<Instant>);
+        let acceptor = Acceptor::start(address, inherited, move |accepted| match accepted {
+            Ok(socket) => shared.hand_out(protocol, socket),
+            Err(_) if told.is_some_and(|told| told.elapsed() < TELL_AGAIN) => {}
+            Err(error) => {
+                told = Some(Instant::now());
+                tracing::warn!(%error, "cannot accept a client");
+            }
+        })?;
+        let bound = acceptor.bound()?;
         self.plane.acceptors.lock().push(acceptor);
         Ok(bound)
+    }
+
+    /// The listening sockets with their addresses, for another process.
+    pub fn listeners(&self) -> io::Result<Vec<(String, OwnedFd)>> {
+        self.plane.acceptors.lock().iter().map(Acceptor::share).collect()
+    }
+
+    /// Closes all listeners; sessions go on.
+    pub fn stop_listening(&self) {
+        self.plane.acceptors.lock().clear();
     }
 
     /// Puts `state` in force: every statement that starts after the return sees its configuration, running ones keep theirs; who looks
@@ -228,7 +256,7 @@ impl DataPlane {
     /// As `begin_drain`, with the sessions told evenly over `spread`, so that their clients do not all reconnect at once.
     pub fn begin_drain_over(&self, spread: Duration) {
         self.plane.shared.begin_drain(spread);
-        self.plane.acceptors.lock().clear();
+        self.stop_listening();
     }
 
     /// Tells every session that is left to close at once: what runs for it on a server is aborted. The last step of a drain;

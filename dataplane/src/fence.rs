@@ -7,9 +7,10 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::ids::{HostgroupId, Protocol};
 
-/// A moment on a monotonic clock that, unlike `Instant`, keeps running while the machine is suspended.
+/// A moment on a monotonic clock that, unlike `Instant`, keeps running while the machine is suspended, and is the same
+/// for all its processes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct BootTime(Duration);
+pub struct BootTime(pub Duration);
 
 impl BootTime {
     /// The present moment.

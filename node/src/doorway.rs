@@ -31,14 +31,19 @@ pub(crate) struct Doorway<S = TcpStream> {
 impl Doorway {
     /// Accepts on `listener` until the doorway is dropped.
     pub(crate) fn open(listener: TcpListener, limits: GuestLimits) -> Self {
-        Self::with(listener, limits, async |socket| Some(socket))
+        Self::open_until(listener, limits, std::future::pending())
+    }
+
+    /// Accepts until `end`; those who have come before are still let in.
+    pub(crate) fn open_until(listener: TcpListener, limits: GuestLimits, end: impl Future<Output = ()> + Send + 'static) -> Self {
+        Self::with(listener, limits, end, async |socket| Some(socket))
     }
 }
 
 impl Doorway<TlsStream<TcpStream>> {
     /// As [`Doorway::open`], for TLS with the certificate of the moment.
     pub(crate) fn open_tls(listener: TcpListener, limits: GuestLimits, certificates: Arc<Certificates>) -> Self {
-        Self::with(listener, limits, move |socket| {
+        Self::with(listener, limits, std::future::pending(), move |socket| {
             let handshake = TlsAcceptor::from(certificates.current().grpc.clone()).accept(socket);
             async move {
                 let ended = tokio::time::timeout(HANDSHAKE_TIME, handshake).await;
@@ -54,6 +59,7 @@ impl<S: Send + 'static> Doorway<S> {
     fn with<F: Future<Output = Option<S>> + Send + 'static>(
         listener: TcpListener,
         limits: GuestLimits,
+        end: impl Future<Output = ()> + Send + 'static,
         greet: impl Fn(TcpStream) -> F + Clone + Send + Sync + 'static,
     ) -> Self {
         let (ready, arrivals) = mpsc::channel(16);
@@ -62,6 +68,7 @@ impl<S: Send + 'static> Doorway<S> {
             tokio::select! {
                 () = accept(&listener, &guests, &ready, &greet) => {}
                 () = ready.closed() => {}
+                () = end => {}
             }
         });
         Self { arrivals }

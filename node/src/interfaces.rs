@@ -1,61 +1,71 @@
 //! The traffic listeners: per node, seeded by the bootstrap file, afterwards ruled by the node's override rows.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use quorumsql_dataplane::DataPlane;
 use quorumsql_dataplane::config::Protocol;
 use quorumsql_raft::Consensus;
 use quorumsql_raft::command::{Channel, Op, Origin, Outcome, Request, RequestId};
 
+use crate::config::ListenSection;
+use crate::handover::Sockets;
 use crate::lifecycle::{Lifecycle, Stage};
-use crate::runtime::Runtime;
+use crate::operator::Operator;
 
 /// Between two attempts to write the seed rows.
 const SEED_INTERVAL: Duration = Duration::from_secs(1);
 
-/// `listen.mysql` and `listen.pgsql`.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Interfaces {
-    pub(crate) mysql: String,
-    pub(crate) pgsql: String,
-}
-
 /// Opens the listeners once there is a configuration, goes to `Serving` once every server of a pair has been probed,
 /// and writes the seed rows.
-pub(crate) async fn open(bootstrap: Interfaces, consensus: &Consensus, runtime: &Runtime, dataplane: &DataPlane, life: &Lifecycle) {
-    let mut changes = runtime.watch();
-    let configured =
-        changes.wait_for(|effective| effective.committed.index > 0).await.map(|effective| effective.committed.overrides.clone());
-    let Ok(overrides) = configured else { return };
-    let row = |name: &str| overrides.iter().find(|(other, _)| other == name).map(|(_, value)| value.clone());
-    let interfaces = Interfaces {
-        mysql: row("mysql-interfaces").unwrap_or_else(|| bootstrap.mysql.clone()),
-        pgsql: row("pgsql-interfaces").unwrap_or_else(|| bootstrap.pgsql.clone()),
-    };
-    let opened = listen(dataplane, Protocol::Mysql, &interfaces.mysql).and_then(|()| listen(dataplane, Protocol::Pgsql, &interfaces.pgsql));
-    if let Err(error) = opened {
-        tracing::error!(error, "cannot listen for clients; the node stops");
-        life.request_shutdown();
-        return;
+pub(crate) async fn open(bootstrap: ListenSection, node: Operator, life: Arc<Lifecycle>) {
+    let mut changes = node.runtime.watch();
+    // The senders live as long as `node`.
+    drop(changes.wait_for(|effective| effective.committed.index > 0).await);
+    if life.stage() == Stage::Starting {
+        if let Err(error) = listen(&bootstrap, &node, &mut Sockets::default()) {
+            tracing::error!(error, "cannot listen for clients; the node stops");
+            return life.request_shutdown();
+        }
+        drop(changes.wait_for(|_| node.runtime.unready().is_none()).await);
+        announce(&bootstrap, &node, &life);
     }
-    if changes.wait_for(|_| runtime.unready().is_none()).await.is_err() {
-        return;
-    }
-    life.enter(Stage::Serving);
-    tracing::info!(mysql = interfaces.mysql, pgsql = interfaces.pgsql, "in service");
     for (name, value) in [("mysql-interfaces", bootstrap.mysql), ("pgsql-interfaces", bootstrap.pgsql)] {
-        if row(name).is_none() {
-            seed(consensus, name, &value).await;
+        if row(&node, name).is_none() {
+            seed(&node.consensus, name, &value).await;
         }
     }
 }
 
-/// Several addresses are separated by `;`.
-fn listen(dataplane: &DataPlane, protocol: Protocol, addresses: &str) -> Result<(), String> {
-    for address in addresses.split(';').map(str::trim).filter(|address| !address.is_empty()) {
-        dataplane.listen(protocol, address).map_err(|error| format!("{address}: {error}"))?;
+/// Opens the listeners of a node that is ready: after a pause, or in place of an old process.
+pub(crate) fn serve(bootstrap: &ListenSection, node: &Operator, life: &Lifecycle, sockets: &mut Sockets) -> Result<(), String> {
+    listen(bootstrap, node, sockets).inspect_err(|_| node.dataplane.stop_listening())?;
+    announce(bootstrap, node, life);
+    Ok(())
+}
+
+fn announce(bootstrap: &ListenSection, node: &Operator, life: &Lifecycle) {
+    life.enter(Stage::Serving);
+    let [mysql, pgsql] = addresses(bootstrap, node);
+    tracing::info!(mysql, pgsql, "in service");
+}
+
+fn listen(bootstrap: &ListenSection, node: &Operator, sockets: &mut Sockets) -> Result<(), String> {
+    for (protocol, list) in [Protocol::Mysql, Protocol::Pgsql].into_iter().zip(addresses(bootstrap, node)) {
+        for address in list.split(';').map(str::trim).filter(|address| !address.is_empty()) {
+            node.dataplane.listen_with(protocol, address, sockets.take(address)).map_err(|error| format!("{address}: {error}"))?;
+        }
     }
     Ok(())
+}
+
+/// MySQL's and PostgreSQL's; several are separated by `;`.
+fn addresses(bootstrap: &ListenSection, node: &Operator) -> [String; 2] {
+    [("mysql-interfaces", &bootstrap.mysql), ("pgsql-interfaces", &bootstrap.pgsql)]
+        .map(|(name, seed)| row(node, name).unwrap_or_else(|| seed.clone()))
+}
+
+fn row(node: &Operator, name: &str) -> Option<String> {
+    node.runtime.effective().committed.overrides.iter().find(|(other, _)| other == name).map(|(_, value)| value.clone())
 }
 
 /// Writes this node's row, as soon as there is a leader to write it.

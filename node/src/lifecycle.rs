@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant, SystemTime};
 
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, oneshot, watch};
 
 /// The stages, in order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -12,11 +12,30 @@ pub(crate) enum Stage {
     Starting,
     /// In service.
     Serving,
+    /// An operator has closed the traffic listeners.
+    Paused,
     /// Finishing what runs; load balancers shall go elsewhere.
     Draining,
+    /// Finishing what runs, while a new process serves on the same ports.
+    HandedOver,
     /// Stopping now.
     Stopping,
 }
+
+/// What an operator can tell a process besides to end.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum ProcessCommand {
+    /// Close the traffic listeners.
+    Pause,
+    /// As `Pause`, and end all sessions.
+    Stop,
+    Resume,
+    /// Hand over to a new process.
+    Restart,
+}
+
+/// A command, and where its answer goes.
+type Order = (ProcessCommand, oneshot::Sender<Result<(), String>>);
 
 /// The stage of this process, for all who ask.
 #[derive(Debug)]
@@ -26,12 +45,17 @@ pub(crate) struct Lifecycle {
     started_at: SystemTime,
     shutdown: watch::Sender<u32>,
     longest_wait: Mutex<Option<Duration>>,
+    orders: mpsc::Sender<Order>,
+    inbox: Mutex<Option<mpsc::Receiver<Order>>>,
 }
 
 impl Lifecycle {
     /// At the start of the process.
     pub(crate) fn new() -> Self {
+        let (orders, inbox) = mpsc::channel(4);
         Self {
+            orders,
+            inbox: Mutex::new(Some(inbox)),
             stage: watch::Sender::new(Stage::Starting),
             started: Instant::now(),
             started_at: SystemTime::now(),
@@ -45,15 +69,32 @@ impl Lifecycle {
         *self.stage.borrow()
     }
 
-    /// Goes on to `stage`; never back.
+    /// Goes on to `stage`; never back, but from a pause.
     pub(crate) fn enter(&self, stage: Stage) {
         self.stage.send_if_modified(|current| {
-            let forward = stage > *current;
+            let forward = stage > *current || (*current, stage) == (Stage::Paused, Stage::Serving);
             if forward {
                 *current = stage;
             }
             forward
         });
+    }
+
+    /// Waits until another process has the ports.
+    pub(crate) async fn handed_over(&self) {
+        drop(self.stage.subscribe().wait_for(|stage| *stage == Stage::HandedOver).await);
+    }
+
+    /// Queues `command` at once; the future has its answer.
+    pub(crate) fn carry_out(&self, command: ProcessCommand) -> impl Future<Output = Result<(), String>> + use<> {
+        let (answer, answered) = oneshot::channel();
+        drop(self.orders.try_send((command, answer)));
+        async { answered.await.unwrap_or_else(|_| Err("this node is restarting or shutting down".into())) }
+    }
+
+    /// The commands, for the one who carries them out.
+    pub(crate) fn commands(&self) -> Option<mpsc::Receiver<Order>> {
+        self.inbox.lock().take()
     }
 
     /// Asks for an orderly end, as SIGTERM does; asking again hurries it.

@@ -10,7 +10,7 @@ use crate::lifecycle::Lifecycle;
 use crate::monitor::{Monitor, MonitorStats};
 use crate::operator::Operator;
 use crate::programs::Programs;
-use crate::runtime::Runtime;
+use crate::runtime::{LocalOverride, Runtime};
 use crate::scheduler;
 use crate::telemetry::Telemetry;
 use crate::tls::Certificates;
@@ -50,6 +50,7 @@ impl LocalTables for NodeFacts {
         match table {
             "runtime_mysql_servers" => mysql.rows.as_ref().map(values),
             "runtime_pgsql_servers" => pgsql.rows.as_ref().map(values),
+            "local_overrides" => Some(effective.overrides.iter().map(override_row).collect()),
             _ => None,
         }
     }
@@ -65,7 +66,7 @@ impl LocalTables for NodeFacts {
     fn variables(&self) -> Vec<(String, String)> {
         let effective = self.runtime.effective();
         let own = self.variables.iter().filter(|(name, _)| !effective.committed.overrides.iter().any(|(other, _)| other == name));
-        own.cloned().collect()
+        own.cloned().chain(effective.overrides.iter().filter_map(|one| one.change.variable())).collect()
     }
 
     fn monitor_log(&self, table: &str) -> Vec<Vec<SqlValue>> {
@@ -80,6 +81,10 @@ impl LocalTables for NodeFacts {
         Some(&self.operator)
     }
 
+    fn lifecycle(&self) -> Option<&Lifecycle> {
+        Some(&self.life)
+    }
+
     fn reload_tls(&self) -> Result<(), String> {
         self.certificates.reload().map_err(|error| format!("{error:#}"))
     }
@@ -92,6 +97,11 @@ impl LocalTables for NodeFacts {
     fn shut_down(&self) {
         self.life.request_shutdown();
     }
+}
+
+fn override_row(LocalOverride { change, author, expires }: &LocalOverride) -> Vec<SqlValue> {
+    let left = expires.duration_since(std::time::SystemTime::now()).unwrap_or_default().as_secs();
+    vec![change.subject().into(), change.value().to_owned().into(), author.clone().into(), left.cast_signed().into()]
 }
 
 fn values(table: &TableRows) -> Vec<Vec<SqlValue>> {

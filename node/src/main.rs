@@ -11,6 +11,7 @@ mod demo;
 mod doorway;
 mod failover;
 mod grpc;
+mod handover;
 mod http;
 mod interfaces;
 mod kill;
@@ -23,6 +24,7 @@ mod process;
 mod programs;
 mod runtime;
 mod scheduler;
+mod service;
 mod shutdown;
 mod sql_server;
 mod telemetry;
@@ -84,10 +86,9 @@ fn run(args: &RunArgs) -> anyhow::Result<()> {
         process::stop_with_parent()?;
     }
     process::raise_descriptor_limit();
-    let _pid_file = args.pid_file.as_deref().map(process::PidFile::write).transpose()?;
     // Whoever looks for the reason looks into the log; without a file, what `main` prints is there already.
     let in_file = !config.log.file.as_os_str().is_empty();
-    process::control_runtime()?.block_on(wiring::run(config)).inspect_err(|error| {
+    process::control_runtime()?.block_on(wiring::run(config, args)).inspect_err(|error| {
         if in_file {
             tracing::error!("the node ends: {error:#}");
         }

@@ -7,7 +7,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 
 use crate::config::DrainSection;
-use crate::lifecycle::{Lifecycle, Stage};
+use crate::lifecycle::{Lifecycle, ProcessCommand, Stage};
 use crate::telemetry::Telemetry;
 use crate::tls::Certificates;
 
@@ -22,6 +22,7 @@ pub(crate) struct Signals {
     interrupt: Signal,
     quit: Signal,
     reopen: Signal,
+    restart: Signal,
     hangup: Signal,
 }
 
@@ -32,6 +33,7 @@ impl Signals {
             interrupt: signal(SignalKind::interrupt())?,
             quit: signal(SignalKind::quit())?,
             reopen: signal(SignalKind::user_defined1())?,
+            restart: signal(SignalKind::user_defined2())?,
             hangup: signal(SignalKind::hangup())?,
         })
     }
@@ -53,6 +55,8 @@ impl Signals {
                     telemetry.reopen();
                     certificates.key_log().reopen();
                 }
+                // A refusal is logged.
+                _ = self.restart.recv() => drop(life.carry_out(ProcessCommand::Restart)),
                 _ = self.hangup.recv() => {
                     tracing::info!("SIGHUP: TLS files are read again; the bootstrap file is read at start only");
                     // An error has been logged, and the former files stay in use.

@@ -3,38 +3,43 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::Context as _;
 use quorumsql_dataplane::{DataPlane, DataPlaneOptions};
 use quorumsql_raft::{Consensus, LogStoreKind, RaftOptions, Timings};
 use tokio::net::TcpListener;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::admin::AdminServer;
 use crate::admin_password;
 use crate::admin_port;
+use crate::cli::RunArgs;
 use crate::config::{LogStore, NodeConfig};
 use crate::failover::Failover;
 use crate::grpc::credentials::Credentials;
 use crate::grpc::{self, Protection};
+use crate::handover::{Predecessor, Sockets};
 use crate::http;
-use crate::interfaces::{self, Interfaces};
+use crate::interfaces;
 use crate::kill;
-use crate::lifecycle::{Lifecycle, Stage};
+use crate::lifecycle::Lifecycle;
 use crate::local::NodeFacts;
 use crate::monitor::Monitor;
 use crate::operator::Operator;
+use crate::process::PidFile;
 use crate::programs::Programs;
-use crate::runtime::{RowValidator, Runtime};
+use crate::runtime::{LocalOverrides, RowValidator, Runtime};
 use crate::scheduler;
-use crate::shutdown::{self, Signals};
+use crate::service::Service;
+use crate::shutdown::Signals;
 use crate::sql_server::{Face, ServeOptions};
 use crate::telemetry::Telemetry;
 use crate::tls::Certificates;
+use crate::topology::Observations;
 
 /// Runs a node until it is told to stop.
-pub(crate) async fn run(config: NodeConfig) -> anyhow::Result<()> {
+pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()> {
     let telemetry = Arc::new(Telemetry::start(&config.log, &config.otel)?);
     report_panics();
     let life = Arc::new(Lifecycle::new());
@@ -46,14 +51,24 @@ pub(crate) async fn run(config: NodeConfig) -> anyhow::Result<()> {
         let (life, telemetry, certificates) = (life.clone(), telemetry.clone(), certificates.clone());
         tokio::spawn(async move { signals.follow(&life, &telemetry, &certificates).await });
     }
+    let mut sockets = Sockets::default();
+    let predecessor = if args.take_over { Some(Predecessor::meet(&mut sockets).await?) } else { None };
+    let _pid_file = args.pid_file.as_deref().map(PidFile::write).transpose()?;
     let consensus = start_consensus(&config, &telemetry).await?;
     let (runtime, dataplane) = start_dataplane(&config, &consensus, &certificates)?;
+    runtime.set_predecessor(predecessor.as_ref().map(|_| 0));
     let (monitor, observed) = Monitor::start(runtime.targets(), dataplane.start_prober()?);
     let mut tasks = JoinSet::new();
     let failover = Failover::start(consensus.clone(), runtime.clone(), monitor.clone(), dataplane.clone(), &mut tasks);
     let operator = Operator { consensus: consensus.clone(), runtime: runtime.clone(), dataplane: dataplane.clone(), failover };
+    let _following = follow(&operator, &monitor, observed, &mut tasks);
+    if let Some(predecessor) = &predecessor {
+        tasks.spawn(predecessor.clone().inform(operator.clone()));
+        Predecessor::catch_up(&operator).await?;
+        interfaces::serve(&config.listen, &operator, &life, &mut sockets).map_err(anyhow::Error::msg)?;
+    }
 
-    serve_http(&config, &life, &operator, &monitor, &mut tasks)?;
+    serve_http(&config, &life, &operator, &monitor, &mut sockets, &mut tasks)?;
     let variables = own_variables(&config);
     let programs = Programs(config.node.programs_dir.clone());
     tasks.spawn(scheduler::run(consensus.clone(), runtime.clone(), programs.clone()));
@@ -68,22 +83,12 @@ pub(crate) async fn run(config: NodeConfig) -> anyhow::Result<()> {
         certificates.clone(),
         variables,
     ));
-    tasks.spawn(monitor.clone().probe_suspects(dataplane.suspects()));
-    serve_grpc(&config, operator, &certificates, &mut tasks).await?;
-    {
-        let (runtime, dataplane) = (runtime.clone(), dataplane.clone());
-        tasks.spawn(async move { runtime.follow(&dataplane, observed).await });
-    }
-    {
-        let interfaces = Interfaces { mysql: config.listen.mysql.clone(), pgsql: config.listen.pgsql.clone() };
-        let (consensus, runtime, dataplane, life) = (consensus.clone(), runtime.clone(), dataplane.clone(), life.clone());
-        tasks.spawn(async move { interfaces::open(interfaces, &consensus, &runtime, &dataplane, &life).await });
-    }
-    serve_admin(&config, AdminServer::new(consensus.clone(), dataplane.clone(), facts), &certificates, &mut tasks).await?;
+    serve_grpc(&config, operator.clone(), &certificates, &mut sockets, &mut tasks)?;
+    tasks.spawn(interfaces::open(config.listen.clone(), operator.clone(), life.clone()));
+    serve_admin(&config, AdminServer::new(consensus.clone(), dataplane.clone(), facts), &certificates, &mut sockets, &mut tasks)?;
 
-    let mut requests = life.shutdown_requests();
-    requests.wait_for(|count| *count > 0).await?;
-    stop(&config, &life, &consensus, dataplane, tasks).await?;
+    predecessor.inspect(|predecessor| predecessor.relieve(&mut sockets));
+    Service { config: &config, life: &life, node: operator, sockets, tasks }.run().await?;
     telemetry.finish();
     Ok(())
 }
@@ -107,7 +112,7 @@ fn start_dataplane(
     consensus: &Consensus,
     certificates: &Arc<Certificates>,
 ) -> anyhow::Result<(Arc<Runtime>, DataPlane)> {
-    let (runtime, initial) = Runtime::start(consensus.clone(), certificates.clone());
+    let (runtime, initial) = Runtime::start(consensus.clone(), certificates.clone(), LocalOverrides::load(&config.node.data_dir)?);
     if let Some(weakness) = admin_password::weakness(&variable(&runtime, "admin-admin_credentials")) {
         tracing::warn!("{weakness}");
     }
@@ -118,23 +123,13 @@ fn start_dataplane(
     Ok((runtime, dataplane))
 }
 
-/// Hands leadership over and drains the sessions, then ends all parts.
-async fn stop(
-    config: &NodeConfig,
-    life: &Lifecycle,
-    consensus: &Consensus,
-    dataplane: DataPlane,
-    mut tasks: JoinSet<()>,
-) -> anyhow::Result<()> {
-    tokio::join!(consensus.stand_down(), shutdown::drain(&config.drain, life, &dataplane));
-    life.enter(Stage::Stopping);
-    tracing::info!("node stops");
-    if tokio::time::timeout(Duration::from_secs(5), consensus.shutdown()).await.is_err() {
-        tracing::warn!("consensus did not stop within 5 s");
-    }
-    tasks.shutdown().await;
-    tokio::task::spawn_blocking(move || dataplane.shutdown()).await?;
-    Ok(())
+/// Keeps the data plane on what is committed and observed. Returns the tasks that go on when a new process has taken over.
+fn follow(node: &Operator, monitor: &Monitor, observed: watch::Receiver<Observations>, tasks: &mut JoinSet<()>) -> JoinSet<()> {
+    let (mut following, member, node) = (JoinSet::new(), node.clone(), node.clone());
+    tasks.spawn(async move { member.runtime.overrides.supervise(&member.consensus).await });
+    following.spawn(monitor.clone().probe_suspects(node.dataplane.suspects()));
+    following.spawn(async move { node.runtime.follow(&node.dataplane, observed).await });
+    following
 }
 
 /// Ends the process at once when it must not go on: what it would serve is not what its cluster has decided.
@@ -199,9 +194,10 @@ fn serve_http(
     life: &Arc<Lifecycle>,
     operator: &Operator,
     monitor: &Monitor,
+    sockets: &mut Sockets,
     tasks: &mut JoinSet<()>,
 ) -> anyhow::Result<()> {
-    let http = std::net::TcpListener::bind(&config.listen.http).with_context(|| format!("listen.http = {}", config.listen.http))?;
+    let http = sockets.listen(&config.listen.http).with_context(|| format!("listen.http = {}", config.listen.http))?;
     let seen = http::HealthFacts {
         life: life.clone(),
         consensus: operator.consensus.clone(),
@@ -216,16 +212,17 @@ fn serve_http(
     http::spawn(http, seen)
 }
 
-async fn serve_grpc(
+fn serve_grpc(
     config: &NodeConfig,
     operator: Operator,
     certificates: &Arc<Certificates>,
+    sockets: &mut Sockets,
     tasks: &mut JoinSet<()>,
 ) -> anyhow::Result<()> {
     if config.listen.grpc.is_empty() {
         return Ok(());
     }
-    let (listener, local) = bind("listen.grpc", &config.listen.grpc).await?;
+    let (listener, local) = bind("listen.grpc", &config.listen.grpc, sockets)?;
     let protection = if demands_tls(config, "listen.grpc", local) { Protection::Tls(certificates.clone()) } else { Protection::Plain };
     let (consensus, runtime) = (operator.consensus.clone(), operator.runtime.clone());
     tasks.spawn(async move {
@@ -237,10 +234,11 @@ async fn serve_grpc(
     Ok(())
 }
 
-async fn serve_admin(
+fn serve_admin(
     config: &NodeConfig,
     server: AdminServer,
     certificates: &Arc<Certificates>,
+    sockets: &mut Sockets,
     tasks: &mut JoinSet<()>,
 ) -> anyhow::Result<()> {
     for (key, address, face) in
@@ -249,7 +247,7 @@ async fn serve_admin(
         if address.is_empty() {
             continue;
         }
-        let (listener, local) = bind(key, address).await?;
+        let (listener, local) = bind(key, address, sockets)?;
         let options = ServeOptions { require_tls: demands_tls(config, key, local), tls: Some(certificates.clone()) };
         let server = server.clone();
         tasks.spawn(async move {
@@ -268,9 +266,9 @@ fn variable(runtime: &Runtime, name: &str) -> String {
 }
 
 /// Binds an admin listener and says whether it is on loopback.
-async fn bind(key: &str, address: &str) -> anyhow::Result<(TcpListener, bool)> {
+fn bind(key: &str, address: &str, sockets: &mut Sockets) -> anyhow::Result<(TcpListener, bool)> {
     let address: SocketAddr = address.parse().with_context(|| format!("{key} = {address}"))?;
-    let listener = TcpListener::bind(address).await.with_context(|| format!("{key} = {address}"))?;
+    let listener = sockets.listen(&address.to_string()).and_then(TcpListener::from_std).with_context(|| format!("{key} = {address}"))?;
     Ok((listener, grpc::is_loopback(address.ip())))
 }
 

@@ -341,6 +341,30 @@ impl Consensus {
         }
     }
 
+    /// As [`Self::shutdown`], but waits until nothing here writes to the data directory any more, however long the disk takes: then
+    /// another process may open it. [`Self::reader`] goes on working, and shows what that one applies.
+    pub async fn release(&self) {
+        let Some(runtime) = self.inner.runtime.lock().take() else { return };
+        let core = self.inner.core.clone();
+        core.stopped.send_replace(Some("this process has left it to a new one".into()));
+        let ended = tokio::task::spawn_blocking(move || {
+            runtime.block_on(async {
+                core.shutdown().await;
+                let _closed_before = core.log.close().await;
+            });
+            // This waits for an entry that is being applied.
+            drop(runtime);
+        });
+        if ended.await.is_err() {
+            tracing::error!("shutdown of consensus panicked");
+        }
+    }
+
+    /// After [`Self::release`]: tells [`Self::watch`] how far the other process has come.
+    pub fn applied_elsewhere(&self, runtime_index: u64, failover_index: u64) {
+        self.inner.core.state.applied_elsewhere(runtime_index, failover_index);
+    }
+
     /// Transfers leadership if this node leads, then stops. Idempotent; afterwards writes and linearizable reads fail.
     pub async fn shutdown(&self) {
         let Some(runtime) = self.inner.runtime.lock().take() else { return };

@@ -12,10 +12,12 @@ mod chunk;
 pub mod connect;
 pub mod driver;
 mod link;
+mod listen;
 pub mod ticker;
 mod tls;
 
 pub use chunk::{Chunk, ChunkPool};
 pub use link::{Endpoint, IdleCheck, Link, Sent};
+pub use listen::Acceptor;
 pub use ticker::{TICK, Ticker, Timer};
 pub use tls::TlsRole;

@@ -119,6 +119,11 @@ impl Link {
         &self.ends.peer
     }
 
+    /// Takes `client` for the other side from now on, as a balancer has announced it.
+    pub fn set_peer_addr(&mut self, client: SocketAddr) {
+        self.ends.peer = Endpoint(Some(client));
+    }
+
     /// This side's address.
     #[must_use]
     pub fn local_addr(&self) -> &Endpoint {

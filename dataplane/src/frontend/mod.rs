@@ -9,6 +9,7 @@ use std::future::poll_fn;
 use std::task::Poll;
 
 use quorumsql_io::{Link, TlsRole};
+use quorumsql_wire::proxy_protocol::ProxyHeader;
 
 use crate::config::Protocol;
 use crate::tls::{ClientTls, TlsError};
@@ -32,6 +33,31 @@ async fn let_in<T>(ctx: &WorkerContext, session: &SessionEntry, address: &str, l
         ctx.stats(session.protocol()).aborted.add(1);
     }
     entrant
+}
+
+/// Takes a balancer's PROXY header off the first bytes of `link`, if there is one; `None` = the connection is to be closed.
+async fn read_proxy_header(link: &mut Link, ctx: &WorkerContext, protocol: Protocol) -> Option<()> {
+    let (peer, mut first) = (*link.peer_addr(), None);
+    let (length, client) = loop {
+        poll_fn(|cx| link.poll_recv_more(cx, &mut first)).await.ok().filter(|count| *count > 0)?;
+        match ProxyHeader::decode(first.as_ref()?) {
+            ProxyHeader::Incomplete => {}
+            ProxyHeader::Absent => break (0, None),
+            ProxyHeader::Present { length, client } => break (length, client),
+            ProxyHeader::Malformed => {
+                ctx.logins.refusals.log(&peer.host(), "malformed PROXY header");
+                return None;
+            }
+        }
+    };
+    first.as_mut()?.advance(length);
+    link.unread(first?);
+    match (client, peer.ip()) {
+        (None, _) => {}
+        (Some(client), Some(ip)) if ctx.config().variables(protocol).proxy_protocol_networks.contains(ip) => link.set_peer_addr(client),
+        _ => ctx.logins.refusals.warn(&peer.host(), "PROXY header ignored: this peer is not in mysql- or pgsql-proxy_protocol_networks"),
+    }
+    Some(())
 }
 
 /// The TLS handshake with a client that has asked for it; counted, and logged with its address if it fails. Then there is nothing to say to it

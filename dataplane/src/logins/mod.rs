@@ -152,13 +152,24 @@ impl RefusalLog {
     pub fn log(&self, client: &str, reason: &str) {
         let end = (0..=reason.len().min(LENGTH)).rev().find(|end| reason.is_char_boundary(*end)).unwrap_or(0);
         let reason = &reason[..end];
+        if self.is_news(client, reason) {
+            tracing::info!(client, reason, "client refused");
+        }
+    }
+
+    /// As `log`, of a client that may go on.
+    pub(crate) fn warn(&self, client: &str, text: &'static str) {
+        if self.is_news(client, text) {
+            tracing::warn!(client, "{text}");
+        }
+    }
+
+    fn is_news(&self, client: &str, reason: &str) -> bool {
         let (is_told, silent) = self.0.lock().take(client, reason, Instant::now());
         if silent > 0 {
             tracing::info!(silent, "further clients were refused without a line");
         }
-        if is_told {
-            tracing::info!(client, reason, "client refused");
-        }
+        is_told
     }
 }
 

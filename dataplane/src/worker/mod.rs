@@ -14,7 +14,6 @@
 //! ctx.ticker().guard(limit, Box::pin(future)).await     // deadlines that are not per query
 //! ```
 
-mod acceptor;
 pub mod kill;
 mod runtime;
 pub mod session;
@@ -33,7 +32,6 @@ use std::sync::Arc;
 
 use quorumsql_io::{Link, ticker};
 
-pub(crate) use acceptor::Acceptor;
 pub(crate) use runtime::{Handlers, Message, SharedState, WorkerSeat, start};
 
 use crate::caches::Interner;

@@ -140,6 +140,16 @@ impl SharedState {
         (Arc::new(shared), inboxes)
     }
 
+    /// Gives a client to the worker with the fewest sessions, the first of several. Blocks while that one is far behind: later clients
+    /// wait in the kernel's queue.
+    pub(crate) fn hand_out(&self, protocol: Protocol, socket: OwnedFd) {
+        quorumsql_io::connect::tune(&socket);
+        if let Some(seat) = self.seats.iter().min_by_key(|seat| seat.sessions()) {
+            // One that has ended takes none.
+            let _ = seat.inbox.blocking_send(Message::Accept(protocol, socket, seat.take_place()));
+        }
+    }
+
     /// Has the sessions told to close, evenly over `spread`; shortens a drain that is going on.
     pub(crate) fn begin_drain(&self, spread: Duration) {
         self.drain.store(u64::try_from(spread.as_millis() / TICK.as_millis()).unwrap_or(u64::MAX - 1), Ordering::Release);

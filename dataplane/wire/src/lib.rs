@@ -3,4 +3,5 @@
 
 pub mod mysql;
 pub mod pgsql;
+pub mod proxy_protocol;
 pub mod sql;

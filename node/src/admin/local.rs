@@ -1,5 +1,6 @@
 //! What this node knows besides the replicated tables: given by `node::runtime`, the monitor and the process.
 
+use crate::lifecycle::Lifecycle;
 use crate::monitor::MonitorStats;
 use crate::operator::Operator;
 use crate::sql_server::Value;
@@ -37,6 +38,11 @@ pub(crate) trait LocalTables: Send + Sync + 'static {
 
     /// What answers `FAILOVER …` and `SHOW FAILOVER …`.
     fn operator(&self) -> Option<&Operator> {
+        None
+    }
+
+    /// What takes `PROXYSQL PAUSE` and its relatives.
+    fn lifecycle(&self) -> Option<&Lifecycle> {
         None
     }
 

@@ -5,6 +5,7 @@
 mod explain;
 mod failover;
 mod layers;
+mod node;
 mod set;
 mod show;
 mod tools;
@@ -16,6 +17,7 @@ use crate::sql_server::lexer::{Token, tokens};
 pub(crate) use explain::ExplainCommand;
 pub(crate) use failover::{FailoverCommand, Subject};
 pub(crate) use layers::CopyCommand;
+pub(crate) use node::NodeCommand;
 pub(crate) use set::SetCommand;
 pub(crate) use show::{ShowCommand, ShowFilter};
 pub(crate) use tools::ToolCommand;
@@ -51,6 +53,8 @@ pub(crate) enum Command {
     Failover(FailoverCommand),
     /// CHECKSUM, LOGENTRY and their like.
     Tool(ToolCommand),
+    /// What acts on this node alone.
+    Node(NodeCommand),
     /// USE.
     Use,
     /// `TRUNCATE [TABLE] stats_mysql_query_digest`, its twins.
@@ -84,7 +88,7 @@ pub(crate) fn parse(sql: &str) -> Command {
     if found.iter().all(|token| token.is_sign(';')) {
         return Command::Empty;
     }
-    if let Some(command) = tools::parse(&mut cursor) {
+    if let Some(command) = node::parse(&mut cursor).or_else(|| tools::parse(&mut cursor)) {
         return command;
     }
     let word = if first.kind == crate::sql_server::lexer::Kind::Word { first.text.to_ascii_uppercase() } else { String::new() };
@@ -203,13 +207,6 @@ fn proxysql(cursor: &mut Cursor<'_>) -> Command {
         ["SHUTDOWN"] | ["SHUTDOWN", "SLOW"] | ["KILL"] => Command::Shutdown,
         ["RELOAD", "TLS"] => Command::ReloadTls,
         ["FLUSH", "LOGS"] => Command::FlushLogs,
-        ["READONLY" | "READWRITE"] => refused("PROXYSQL READONLY is not available in this version: admin accounts decide who may write"),
-        [
-            "START" | "STOP" | "RESTART" | "PAUSE" | "RESUME" | "COREDUMP" | "COMPRESSEDCOREDUMP" | "MEMPROFILE" | "GCOV" | "RELOAD"
-            | "CLUSTER_NODE_UUID",
-            ..,
-        ]
-        | ["FLUSH", ..] => refused(&format!("PROXYSQL {} is not available in this version", rest.join(" "))),
         _ => Command::Syntax { near: "PROXYSQL".into() },
     }
 }
@@ -309,9 +306,7 @@ mod tests {
         ] {
             assert_eq!(parse(sql), expected, "{sql}");
         }
-        for sql in
-            ["KILL CONNECTION 3", "CREATE TABLE x (y)", "ATTACH 'x' AS y", "PRAGMA journal_mode", "PROXYSQL PAUSE", "SELECT CONFIG FILE"]
-        {
+        for sql in ["KILL CONNECTION 3", "CREATE TABLE x (y)", "ATTACH 'x' AS y", "PRAGMA journal_mode", "SELECT CONFIG FILE"] {
             assert!(matches!(parse(sql), Command::Refused(_)), "{sql}");
         }
     }

@@ -19,7 +19,7 @@ pub(crate) struct Rewritten {
 /// Tables that users see in `main` and that are made in TEMP.
 fn is_made_in_temp(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
-    name.starts_with("runtime_") || name == "node_overrides" || name == "mysql_collations"
+    name.starts_with("runtime_") || name.ends_with("_overrides") || name == "mysql_collations"
 }
 
 /// Rewrites `sql`; `variable` gives the values of `@@` names.

@@ -1,5 +1,6 @@
 //! One admin connection: carries out [`Command`]s.
 
+mod node;
 mod reads;
 mod set;
 mod tools;
@@ -78,6 +79,7 @@ impl AdminSession {
                 self.warn("transactions over admin tables are not available in this version: each statement is its own transaction");
                 Ok(done(Done { tag: tag.into(), ..Done::default() }))
             }
+            Command::Node(command) => self.act_on_node(command).await,
             Command::ExplainRules(command) => {
                 let variables = self.context.variables().await?;
                 explain(&self.context.dataplane, *command, self.login.face, &variables).map(StatementResult::Rows).map_err(handler_error)
@@ -235,6 +237,7 @@ fn refuse_stats_user(command: &Command, sql: &str) -> Result<(), SqlError> {
         Command::Write { .. } => Err(sql_error("attempt to write a readonly database")),
         Command::Set(SetCommand::Variable { .. } | SetCommand::Node { .. }) => Err(sql_error("attempt to write a readonly database")),
         Command::Copy(_)
+        | Command::Node(_)
         | Command::Shutdown
         | Command::Tool(_)
         | Command::ReloadTls

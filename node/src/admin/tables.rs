@@ -132,7 +132,7 @@ impl VirtualTable {
             ))?),
             Source::Stats(table) => insert(connection, &target, (table.rows)(context, connection)?),
             Source::Monitor(table) => insert(connection, &target, context.facts.monitor_log(table.name)),
-            Source::Derived(table) => insert(connection, &target, (table.rows)(connection)?),
+            Source::Derived(table) => insert(connection, &target, (table.rows)(context, connection)?),
         }
     }
 

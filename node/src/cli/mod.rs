@@ -112,6 +112,9 @@ pub(crate) struct RunArgs {
     /// Stops when the process that started it ends.
     #[arg(long, hide = true)]
     pub(crate) stop_with_parent: bool,
+    /// Takes the place of the node that has started it.
+    #[arg(long, hide = true)]
+    pub(crate) take_over: bool,
 }
 
 /// `demo`

@@ -1,5 +1,6 @@
 //! The node processes: formed into a cluster, watched, stopped.
 
+use std::collections::HashSet;
 use std::fs::{self, File, OpenOptions};
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
@@ -73,7 +74,8 @@ impl Nodes {
             (node, Err(error)) => Ended { node, how: error.to_string() },
         };
         self.running.retain(|(node, _)| *node != ended.node);
-        ended
+        // After `PROXYSQL RESTART` another process is the node.
+        if self.living(ended.node).is_some() { Box::pin(self.next_end()).await } else { ended }
     }
 
     /// Fails if a node has ended.
@@ -99,7 +101,8 @@ impl Nodes {
 
     /// Ends all nodes, also those that the user has started again; kills what does not end.
     pub(super) async fn stop(&mut self) {
-        let pids: Vec<Pid> = self.layout.nodes().filter_map(|node| self.living(node)).collect();
+        let children = self.running.iter().filter_map(|(_, child)| Pid::from_raw(child.id()?.cast_signed()));
+        let pids: HashSet<Pid> = self.layout.nodes().filter_map(|node| self.living(node)).chain(children).collect();
         for pid in &pids {
             signal(*pid, Signal::TERM);
         }
@@ -124,11 +127,8 @@ impl Nodes {
         }
     }
 
-    /// Process id of a node: of our child, or of a process of this program that its pid file names.
+    /// Process id of a node: of a process of this program that its pid file names.
     fn living(&self, node: u8) -> Option<Pid> {
-        if let Some(pid) = self.running.iter().find(|(other, _)| *other == node).and_then(|(_, child)| child.id()) {
-            return Pid::from_raw(i32::try_from(pid).ok()?);
-        }
         let pid: i32 = fs::read_to_string(self.layout.pid_file(node)).ok()?.trim().parse().ok()?;
         let same_program = fs::read_link(format!("/proc/{pid}/exe")).is_ok_and(|path| path == self.binary);
         if same_program { Pid::from_raw(pid) } else { None }

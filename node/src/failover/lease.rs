@@ -9,18 +9,26 @@ use std::time::{Duration, Instant};
 
 use quorumsql_dataplane::fence::{BootTime, Fence, FenceScope};
 
+use crate::runtime::Effective;
 use crate::topology::{Domain, MinorityPolicy};
 
 /// A node's last granted request.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Renewal {
-    pub(super) sent: BootTime,
+#[derive(Clone, Copy, Debug, serde::Serialize, serde::Deserialize)]
+pub(crate) struct Renewal {
+    /// As [`BootTime`].
+    pub(super) sent: Duration,
     /// Another leader may have been elected since a quorum last confirmed the holder, so this time is taken off the lease.
     pub(super) confirmed_ago: Duration,
 }
 
-/// What the data plane enforces for a domain; `None` = its policy is to serve without a lease.
-pub(super) fn fence(domain: &Domain, renewal: Option<Renewal>) -> Option<Fence> {
+/// What the data plane enforces. An operator who names a domain's writer on this node has lifted its fence.
+pub(crate) fn fences(effective: &Effective, renewal: Option<Renewal>) -> Vec<Fence> {
+    let is_overruled = |domain| effective.overrides.iter().any(|one| one.change.names_writer_of(domain));
+    effective.committed.domains.iter().filter(|domain| !is_overruled(domain)).filter_map(|domain| fence(domain, renewal)).collect()
+}
+
+/// `None` = its policy is to serve without a lease.
+fn fence(domain: &Domain, renewal: Option<Renewal>) -> Option<Fence> {
     let scope = match domain.policy.minority {
         MinorityPolicy::ServeLastKnown => return None,
         MinorityPolicy::FenceWrites => FenceScope::Writes,
@@ -31,7 +39,7 @@ pub(super) fn fence(domain: &Domain, renewal: Option<Renewal>) -> Option<Fence> 
         writer: domain.id.writer,
         hostgroups: domain.hostgroups(),
         scope,
-        renewed: renewal.map(|renewal| renewal.sent),
+        renewed: renewal.map(|renewal| BootTime(renewal.sent)),
         lease: domain.policy.route_lease.saturating_sub(renewal.map_or(Duration::ZERO, |renewal| renewal.confirmed_ago)),
     })
 }

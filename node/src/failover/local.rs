@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use quorumsql_raft::Consensus;
 use quorumsql_raft::command::ReadLevel;
 
+use super::lease::Renewal;
 use crate::monitor::Monitor;
 use crate::runtime::Runtime;
 use crate::topology::FailoverVariables;
@@ -24,6 +25,8 @@ pub(super) struct LocalNode {
     pub(super) monitor: Monitor,
     /// Decisions that it committed, and how long that took in all.
     pub(super) commits: Mutex<(u64, Duration)>,
+    /// Its route lease.
+    pub(super) renewal: Mutex<Option<Renewal>>,
 }
 
 impl LocalNode {

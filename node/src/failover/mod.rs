@@ -37,6 +37,7 @@ use tokio::task::JoinSet;
 
 use self::exchange::Exchange;
 use self::holder::Holder;
+pub(crate) use self::lease::{Renewal, fences};
 use self::local::{LocalNode, RETRY};
 use self::message::{PeerAnswer, PeerCall};
 use self::reporter::Reporter;
@@ -58,7 +59,14 @@ impl Failover {
         dataplane: DataPlane,
         tasks: &mut JoinSet<()>,
     ) -> Self {
-        let node = LocalNode { id: consensus.identity().node_id, consensus, runtime, monitor, commits: Default::default() };
+        let node = LocalNode {
+            id: consensus.identity().node_id,
+            consensus,
+            runtime,
+            monitor,
+            commits: Default::default(),
+            renewal: Default::default(),
+        };
         let exchange = Exchange::start(Arc::new(node));
         tasks.spawn(Reporter::new(exchange.clone(), dataplane).run());
         tasks.spawn(term::run(exchange.clone()));
@@ -98,6 +106,11 @@ impl Failover {
     /// Set while this node is the holder and a quorum confirms that.
     pub(crate) fn holder(&self) -> Option<Arc<Holder>> {
         self.exchange.holder.load_full().filter(|holder| holder.node.consensus.confirmed_leader(holder.term).is_some())
+    }
+
+    /// The last route lease that this process was granted.
+    pub(crate) fn renewal(&self) -> Option<Renewal> {
+        *self.exchange.node.renewal.lock()
     }
 
     /// Decisions that this node committed since its start, and how long that took in all.

@@ -31,7 +31,6 @@ pub(super) struct Reporter {
     news: HashMap<ServerId, News>,
     /// When the next complete report is due.
     complete_at: Instant,
-    renewal: Option<Renewal>,
     /// The wait after a report that brought no lease.
     back_off: Duration,
     /// The domains that are logged as fenced.
@@ -42,7 +41,7 @@ impl Reporter {
     /// Fences the domains that need a lease: a node starts without one.
     pub(super) fn new(exchange: Arc<Exchange>, dataplane: DataPlane) -> Self {
         let (news, fenced) = Default::default();
-        let mut reporter = Self { exchange, dataplane, news, complete_at: Instant::now(), renewal: None, back_off: RETRY, fenced };
+        let mut reporter = Self { exchange, dataplane, news, complete_at: Instant::now(), back_off: RETRY, fenced };
         reporter.set_fences();
         reporter
     }
@@ -63,7 +62,7 @@ impl Reporter {
                     node.monitor.set_rank(voters.iter().position(|voter| *voter == node.id).unwrap_or(0), voters.len().max(1));
                     (self.complete_at, self.back_off) = (Instant::now(), RETRY);
                 }
-                Ok(next) = effective.wait_for(|next| indexes(next) != indexes(&now)) => {
+                Ok(next) = effective.wait_for(|next| indexes(next) != indexes(&now) || next.overrides != now.overrides) => {
                     if next.committed.index != now.committed.index {
                         self.complete_at = Instant::now();
                     }
@@ -95,7 +94,7 @@ impl Reporter {
     /// Sends one report, and returns the time until the next is due.
     async fn report(&mut self, effective: &Effective) -> Duration {
         let interval = effective.committed.variables.failover().observation_interval;
-        let (started, sent) = (Instant::now(), BootTime::now());
+        let (started, sent) = (Instant::now(), BootTime::now().0);
         let complete = started >= self.complete_at;
         let answer = self.exchange.call_holder(PeerCall::Report(self.compose(effective, complete)), PATIENCE).await;
         if matches!(answer, Some(PeerAnswer::Lease { .. } | PeerAnswer::Noted)) {
@@ -105,7 +104,7 @@ impl Reporter {
             }
         }
         let pause = if let Some(PeerAnswer::Lease { confirmed_ago }) = answer {
-            (self.renewal, self.back_off) = (Some(Renewal { sent, confirmed_ago }), RETRY);
+            (*self.exchange.node.renewal.lock(), self.back_off) = (Some(Renewal { sent, confirmed_ago }), RETRY);
             self.complete_at.saturating_duration_since(Instant::now())
         } else {
             let pause = self.back_off;
@@ -126,7 +125,7 @@ impl Reporter {
                 self.exchange.node.monitor.observation(server)?,
             ))
         };
-        let in_force = effective.states.index;
+        let in_force = self.exchange.node.runtime.acknowledged_index(effective);
         if !complete {
             return Report { in_force, complete, observations: self.news.keys().filter_map(observed).collect(), stalls: Vec::new() };
         }
@@ -142,7 +141,7 @@ impl Reporter {
     /// Gives the data plane the fences for what is in force, and returns that.
     fn set_fences(&mut self) -> Arc<Effective> {
         let effective = self.exchange.node.runtime.effective();
-        let fences: Vec<_> = effective.committed.domains.iter().filter_map(|domain| lease::fence(domain, self.renewal)).collect();
+        let fences = lease::fences(&effective, *self.exchange.node.renewal.lock());
         let expired = fences.iter().filter(|fence| fence.remaining().is_zero());
         let fenced: HashSet<_> = expired.map(|fence| DomainId { protocol: fence.protocol, writer: fence.writer }).collect();
         for domain in fenced.difference(&self.fenced) {

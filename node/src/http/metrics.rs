@@ -17,6 +17,8 @@ pub(super) fn render(facts: &HealthFacts) -> String {
     raft_log(&mut out, facts.consensus.log());
     let config = facts.dataplane.config();
     out.single("quorumsql_runtime_index", MetricKind::Gauge, "Log index of the configuration in force", config.index);
+    let overrides = facts.runtime.effective().overrides.len();
+    out.single("quorumsql_config_local_overrides", MetricKind::Gauge, "Overrides by which this node differs from the cluster", overrides);
     out.single("quorumsql_revision", MetricKind::Gauge, "Revision of RUNTIME in force", config.revision);
     let stats = facts.dataplane.stats();
     sessions(&mut out, &stats);

@@ -66,9 +66,9 @@ struct Door {
 }
 
 impl Door {
-    fn open(listener: TcpListener) -> io::Result<Self> {
+    fn open(listener: TcpListener, life: Arc<Lifecycle>) -> io::Result<Self> {
         let local = listener.local_addr()?;
-        Ok(Self { doorway: Doorway::open(listener, GUESTS), local })
+        Ok(Self { doorway: Doorway::open_until(listener, GUESTS, async move { life.handed_over().await }), local })
     }
 }
 
@@ -79,7 +79,7 @@ impl axum::serve::Listener for Door {
     async fn accept(&mut self) -> (Guest<TcpStream>, SocketAddr) {
         match self.doorway.next().await {
             Some(arrival) => arrival,
-            // The doorway stands as long as its runtime.
+            // Another process accepts now.
             None => std::future::pending().await,
         }
     }
@@ -91,11 +91,10 @@ impl axum::serve::Listener for Door {
 
 /// Serves until the process ends.
 pub(crate) fn spawn(listener: std::net::TcpListener, facts: HealthFacts) -> anyhow::Result<()> {
-    listener.set_nonblocking(true)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     std::thread::Builder::new().name("http".into()).spawn(move || {
         runtime.block_on(async {
-            let served = match TcpListener::from_std(listener).and_then(Door::open) {
+            let served = match TcpListener::from_std(listener).and_then(|listener| Door::open(listener, facts.life.clone())) {
                 Ok(door) => axum::serve(door, router(facts).into_make_service_with_connect_info::<Peer>()).await,
                 Err(error) => Err(error),
             };
@@ -125,8 +124,9 @@ async fn livez() -> &'static str {
 
 async fn readyz(State(facts): State<HealthFacts>) -> Response {
     let stopped = facts.consensus.status().consensus_stopped.map(|reason| format!("consensus stopped: {reason}"));
-    readiness(facts.life.stage(), facts.runtime.unready(), stopped.or_else(|| facts.runtime.trouble()).or_else(|| fenced(&facts)))
-        .into_response()
+    let overridden = (!facts.runtime.effective().overrides.is_empty()).then(|| "local overrides are in force".into());
+    let degraded = overridden.or(stopped).or_else(|| facts.runtime.trouble()).or_else(|| fenced(&facts));
+    readiness(facts.life.stage(), facts.runtime.unready(), degraded).into_response()
 }
 
 /// For a balancer that should drop a fenced node. `/readyz` keeps it: without a quorum all nodes are fenced, and reads would end too.
@@ -154,12 +154,13 @@ async fn show_metrics(State(facts): State<HealthFacts>, ConnectInfo(client): Con
 fn readiness(stage: Stage, unready: Option<String>, degraded: Option<String>) -> (StatusCode, String) {
     match (stage, unready, degraded) {
         (Stage::Draining | Stage::Stopping, _, _) => (StatusCode::SERVICE_UNAVAILABLE, "draining\n".into()),
+        (Stage::Paused, _, _) => (StatusCode::SERVICE_UNAVAILABLE, "paused\n".into()),
         (Stage::Starting, reason, _) => {
             let reason = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
             (StatusCode::SERVICE_UNAVAILABLE, format!("starting{reason}\n"))
         }
         (Stage::Serving, _, Some(reason)) => (StatusCode::OK, format!("degraded: {reason}\n")),
-        (Stage::Serving, _, None) => (StatusCode::OK, "ok\n".into()),
+        (Stage::Serving, _, None) | (Stage::HandedOver, _, _) => (StatusCode::OK, "ok\n".into()),
     }
 }
 

@@ -15,6 +15,7 @@ mod build;
 mod domains;
 mod jobs;
 mod narrowing;
+mod overrides;
 mod placement;
 #[cfg(test)]
 mod placement_test;
@@ -52,6 +53,7 @@ use self::source::Committed;
 pub(crate) use self::validate::RowValidator;
 pub(crate) use self::{
     jobs::Job,
+    overrides::{LocalChange, LocalOverride, LocalOverrides},
     states::States,
     targets::{RoleCheck, Schedule, Target, Targets},
 };
@@ -73,6 +75,15 @@ pub(crate) struct Effective {
     pub(crate) server_tls: [ServerTls; 2],
     /// MySQL's and PostgreSQL's servers.
     pub(crate) servers: [PlacedServers; 2],
+    /// By which this node differs from the cluster.
+    pub(crate) overrides: Vec<LocalOverride>,
+}
+
+impl Effective {
+    /// Index of the failover state by which statements are routed; 0 where an operator has overruled it.
+    pub(crate) fn obeyed_index(&self) -> u64 {
+        if self.overrides.is_empty() { self.states.index } else { 0 }
+    }
 }
 
 /// What is in force and how it came about.
@@ -90,12 +101,15 @@ pub(crate) struct Runtime {
     states_reader: Mutex<Option<rusqlite::Connection>>,
     /// Why something newer than what is in force is not.
     trouble: Mutex<Option<String>>,
+    pub(crate) overrides: LocalOverrides,
+    /// While the old process of a restart drains: index of the failover state that it obeys.
+    predecessor: Mutex<Option<u64>>,
 }
 
 impl Runtime {
     /// Builds what the data plane starts with: the committed configuration, or nothing (index 0) where there is none yet or it cannot
     /// be read, and no member of a domain, because none has been asked.
-    pub(crate) fn start(consensus: Consensus, certificates: Arc<Certificates>) -> (Arc<Self>, RuntimeState) {
+    pub(crate) fn start(consensus: Consensus, certificates: Arc<Certificates>, overrides: LocalOverrides) -> (Arc<Self>, RuntimeState) {
         let runtime = Arc::new(Self {
             consensus,
             certificates,
@@ -105,6 +119,8 @@ impl Runtime {
             carried: Mutex::default(),
             states_reader: Mutex::default(),
             trouble: Mutex::default(),
+            overrides,
+            predecessor: Mutex::default(),
         });
         let mut effective = Effective::default();
         let config = runtime.configure(&mut effective).unwrap_or_else(|error| {
@@ -119,7 +135,7 @@ impl Runtime {
     /// Keeps `dataplane` on the committed configuration and roles, narrowed by what is observed, for as long as it is polled.
     pub(crate) async fn follow(&self, dataplane: &DataPlane, mut observed: watch::Receiver<Observations>) {
         let mut applied = self.consensus.watch();
-        let mut certificates = self.certificates.watch();
+        let (mut certificates, mut overrides) = (self.certificates.watch(), self.overrides.list.subscribe());
         let (mut failed_at, mut generation, mut observed_anew) = (None::<Instant>, 0, true);
         let mut config = dataplane.config();
         self.consensus.runtime_live(config.index);
@@ -129,7 +145,7 @@ impl Runtime {
             let mut effective = self.effective();
             let may_retry = failed_at.is_none_or(|failed| failed.elapsed() >= RETRY_INTERVAL);
             let mut trouble = None;
-            let configures = (index > config.index || shown != generation) && may_retry;
+            let configures = (index > config.index || shown != generation || *overrides.borrow() != effective.overrides) && may_retry;
             if configures {
                 match tokio::task::block_in_place(|| self.configured(&effective)) {
                     Ok((built, next)) => {
@@ -160,6 +176,7 @@ impl Runtime {
                 changed = applied.changed() => if changed.is_err() { return } else { troubled },
                 changed = observed.changed() => if changed.is_err() { return } else { true },
                 changed = certificates.changed() => if changed.is_err() { return } else { troubled },
+                Ok(()) = overrides.changed() => troubled,
                 () = tokio::time::sleep(RETRY_INTERVAL), if troubled || failed_at.is_some() => true,
             };
         }
@@ -214,6 +231,20 @@ impl Runtime {
         self.trouble.lock().clone()
     }
 
+    /// Says which failover state the old process of a restart obeys; `None` = there is no such process.
+    pub(crate) fn set_predecessor(&self, index: Option<u64>) {
+        *self.predecessor.lock() = index;
+    }
+
+    pub(crate) fn has_predecessor(&self) -> bool {
+        self.predecessor.lock().is_some()
+    }
+
+    /// Index of the newest failover state that every process of this node obeys.
+    pub(crate) fn acknowledged_index(&self, effective: &Effective) -> u64 {
+        effective.obeyed_index().min(self.predecessor.lock().unwrap_or(u64::MAX))
+    }
+
     /// What is in force on this node.
     pub(crate) fn effective(&self) -> Arc<Effective> {
         self.effective.load_full()
@@ -222,7 +253,11 @@ impl Runtime {
     /// As [`Self::effective`], after a short wait for what is applied but not in force yet.
     pub(crate) async fn current(&self) -> Arc<Effective> {
         let (applied, mut changes) = (*self.consensus.watch().borrow(), self.watch());
-        let in_force = changes.wait_for(|now| now.committed.index >= applied.runtime_index && now.states.index >= applied.failover_index);
+        let in_force = changes.wait_for(|now| {
+            now.committed.index >= applied.runtime_index
+                && now.states.index >= applied.failover_index
+                && now.overrides == *self.overrides.list.borrow()
+        });
         drop(tokio::time::timeout(RETRY_INTERVAL, in_force).await);
         self.effective()
     }
@@ -257,7 +292,12 @@ impl Runtime {
     fn configure(&self, effective: &mut Effective) -> Result<RuntimeConfig, String> {
         let connection = self.consensus.reader().map_err(|error| error.to_string())?;
         let node_id = self.consensus.identity().node_id;
-        let committed = effective.committed.refresh(&connection, node_id).map_err(|error| error.to_string())?;
+        let overridden = std::mem::replace(&mut effective.overrides, self.overrides.list());
+        let mut committed = effective.committed.refresh(&connection, node_id).map_err(|error| error.to_string())?;
+        if !(overridden.is_empty() && effective.overrides.is_empty()) {
+            let local = effective.overrides.iter().filter_map(|one| one.change.variable());
+            committed.override_variables(&connection, local).map_err(|error| error.to_string())?;
+        }
         effective.states = Arc::new(States::read(&connection).map_err(|error| error.to_string())?);
         let (config, server_tls) = build::build(&committed, Some(&self.certificates.current()), &mut self.carried.lock())?;
         self.certificates.key_log().follow(committed.variables.get("admin-ssl_keylog_file").unwrap_or_default());
@@ -286,7 +326,8 @@ fn place(effective: &mut Effective, observations: &Observations) -> Placement {
     let mut demotions = Vec::new();
     let [mysql, pgsql] = [Protocol::Mysql, Protocol::Pgsql].map(|protocol| {
         let (tls, before) = (&effective.server_tls[protocol.index()], &mut effective.servers[protocol.index()]);
-        let (servers, demoted, shown) = servers::place(&effective.committed, &effective.states, protocol, observations, tls);
+        let (servers, demoted, shown) =
+            servers::place(&effective.committed, &effective.states, &effective.overrides, protocol, observations, tls);
         for writers in shown.several_writers.iter().filter(|writers| !before.several_writers.contains(writers)) {
             tracing::error!(writers, "more than one server of a pair accepts writes");
         }

@@ -9,6 +9,7 @@ use quorumsql_raft::command::{TableRows, Value};
 
 use super::attributes::{self, AttributeRows};
 use super::narrowing::Limits;
+use super::overrides::LocalOverride;
 use super::placement::{self, Conditions, Placed, ServerLayout};
 use super::source::Committed;
 use super::states::States;
@@ -47,6 +48,7 @@ impl PlacedServers {
 pub(super) fn place(
     committed: &Committed,
     states: &States,
+    overrides: &[LocalOverride],
     protocol: Protocol,
     observations: &Observations,
     tls: &ServerTls,
@@ -65,6 +67,7 @@ pub(super) fn place(
     let domains = committed.domains.iter().filter(|domain| domain.id.protocol == protocol);
     let domains: Vec<_> = domains.map(|domain| (domain, states.records.is_some().then(|| states.of(domain)))).collect();
     let mut layout = placement::place(&servers.rows, &domains, &conditions);
+    overrides.iter().for_each(|one| one.change.apply(committed, protocol, &mut layout));
     let overfull = close_overfull(&mut layout, &servers.attributes, prefix);
     let hostgroups = attributes::resolve(&servers.attributes, &from, protocol);
     let in_force: Vec<_> = layout.servers.values().map(|placed| server(placed, tls, &servers.attributes, &hostgroups)).collect();

@@ -83,12 +83,7 @@ impl Committed {
         let variables_changed = self.indexes.is_empty()
             || indexes.keys().any(|module| module.ends_with(" VARIABLES") && changed(module))
             || overrides != self.overrides;
-        let variables = if variables_changed {
-            let cluster = rows::variables(&table(&transaction, "global_variables", "variable_name")?).map_err(SourceError::Row)?;
-            Arc::new(VariableMap::new(cluster, overrides.iter().cloned()))
-        } else {
-            self.variables.clone()
-        };
+        let variables = if variables_changed { variables(&transaction, overrides.iter().cloned())? } else { self.variables.clone() };
         let mysql = self.mysql.refresh(&transaction, Protocol::Mysql, changed)?;
         let pgsql = self.pgsql.refresh(&transaction, Protocol::Pgsql, changed)?;
         let failover = existing_tables(&transaction, &["failover_domains", "failover_servers"])?;
@@ -99,6 +94,16 @@ impl Committed {
         let committed = Self { index, revision, mysql, pgsql, variables, domains, policies, jobs, overrides, indexes };
         transaction.finish()?;
         Ok(committed)
+    }
+
+    /// Lays `local` over the variables, in place of what an earlier call has laid there.
+    pub(super) fn override_variables(
+        &mut self,
+        connection: &Connection,
+        local: impl Iterator<Item = (String, String)>,
+    ) -> Result<(), SourceError> {
+        self.variables = variables(connection, self.overrides.iter().cloned().chain(local))?;
+        Ok(())
     }
 
     /// The side of `protocol`.
@@ -140,6 +145,11 @@ impl Side {
         }
         Ok(side)
     }
+}
+
+fn variables(connection: &Connection, overrides: impl Iterator<Item = (String, String)>) -> Result<Arc<VariableMap>, SourceError> {
+    let cluster = rows::variables(&table(connection, "global_variables", "variable_name")?).map_err(SourceError::Row)?;
+    Ok(Arc::new(VariableMap::new(cluster, overrides)))
 }
 
 /// SQLite's integers are signed; ours here never are.

@@ -39,6 +39,9 @@ impl Validator for RowValidator {
                         let protocol = if name.starts_with("pgsql") { Protocol::Pgsql } else { Protocol::Mysql };
                         attributes::init_connect(sql, protocol).map_err(|why| format!("{name} {why}"))?;
                     }
+                    for (name, list) in rows::variables(table)?.iter().filter(|(name, _)| name.ends_with("-proxy_protocol_networks")) {
+                        list.parse::<quorumsql_wire::proxy_protocol::Networks>().map_err(|why| format!("{name}: {why}"))?;
+                    }
                     warnings.extend(crate::admin::validate::without_effect(table));
                 }
                 _ => tracing::debug!(module, table = table.table, "rows are checked by the state machine alone"),

@@ -120,6 +120,7 @@ pub(crate) fn dataplane(from: &Prefixed<'_>, protocol: Protocol) -> Variables {
     };
     Variables {
         connect_timeout_client: from.millis("connect_timeout_client", d.connect_timeout_client),
+        proxy_protocol_networks: from.text("proxy_protocol_networks").and_then(|list| list.parse().ok()).unwrap_or_default(),
         connect_timeout_server: from.millis("connect_timeout_server", d.connect_timeout_server),
         connect_timeout_server_max: from.millis("connect_timeout_server_max", d.connect_timeout_server_max),
         dns_refresh_interval: from.millis("monitor_local_dns_cache_refresh_interval", d.dns_refresh_interval),

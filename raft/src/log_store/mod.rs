@@ -76,7 +76,8 @@ pub(crate) struct LogReader {
 
 struct SharedLog {
     state: Mutex<LogTail>,
-    older: Arc<dyn BackendReader>,
+    /// `None` = the log is closed: a reader would keep its files locked.
+    older: Mutex<Option<Arc<dyn BackendReader>>>,
     progress: watch::Receiver<Progress>,
 }
 
@@ -122,7 +123,7 @@ impl LogStore {
         state.last = state.purged;
         load_entries(backend.as_mut(), &mut state)?;
         let flushed_below = state.end();
-        let older = backend.reader();
+        let older = Mutex::new(Some(backend.reader()));
         let (writer, writes) = Writer::new(backend, flushed_below);
         run(writes).map_err(storage)?;
         let shared = SharedLog { state: Mutex::new(state), older, progress: writer.progress() };
@@ -167,6 +168,7 @@ impl LogStore {
 
     /// Waits until everything is durable and ends the writer.
     pub(crate) async fn close(&self) -> io::Result<()> {
+        self.shared.older.lock().take();
         self.writer.call(|done| WriterCommand::Close { done }).await
     }
 }
@@ -269,7 +271,7 @@ impl LogReader {
         if older.is_empty() {
             return Ok(newer);
         }
-        let reader = self.shared.older.clone();
+        let reader = self.shared.older.lock().clone().ok_or_else(|| io::Error::other("the log is closed"))?;
         let (mut entries, complete) = blocking::run(move || read_older(reader.as_ref(), older, max_bytes)).await??;
         if complete && max_bytes == usize::MAX {
             entries.extend(newer);

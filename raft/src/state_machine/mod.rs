@@ -368,6 +368,11 @@ impl StateMachine {
         })
     }
 
+    /// Publishes what another process has applied to the same file.
+    pub(crate) fn applied_elsewhere(&self, runtime_index: u64, failover_index: u64) {
+        self.watch.send_modify(|applied| *applied = Applied { runtime_index, failover_index, ..*applied });
+    }
+
     /// Published after each applied batch and each installed snapshot.
     pub(crate) fn watch(&self) -> watch::Receiver<Applied> {
         self.watch.subscribe()

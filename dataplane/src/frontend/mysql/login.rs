@@ -17,7 +17,7 @@ use super::state::SessionState;
 use super::{MysqlIdentity, MysqlSession, Phase};
 use crate::backend::mysql::{KEY_CAPABILITIES, Mysql, ServerLogin};
 use crate::config::{Protocol, User, Variables};
-use crate::frontend::{accept_tls, let_in};
+use crate::frontend::{accept_tls, let_in, read_proxy_header};
 use crate::limits::Permit;
 use crate::pool::snapshot::Snapshot;
 use crate::pool::{KeyParts, Pool, PoolKey};
@@ -64,6 +64,7 @@ impl ClientLogin {
         let scramble = new_scramble().ok()?;
         let profile = profile(&self.ctx, &variables, self.wire.link.local_addr()).await;
         self.greet(&profile, offered, scramble);
+        read_proxy_header(&mut self.wire.link, &self.ctx, Protocol::Mysql).await?;
         let mut payload = self.wire.read().await?;
         if let (Some(tls), Some(_)) = (&self.config.side(Protocol::Mysql).client_tls, SslRequest::decode(&payload)) {
             accept_tls(&mut self.wire.link, tls, &self.ctx, Protocol::Mysql).await.ok()?;

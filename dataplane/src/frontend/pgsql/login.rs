@@ -22,7 +22,7 @@ use super::{BatchState, Newcomer, PgsqlIdentity, PgsqlSession, shutdown};
 use crate::backend::pgsql::messages::MessageReader;
 use crate::backend::pgsql::{BackendError, Login, nonce};
 use crate::config::{HostgroupId, Protocol, User};
-use crate::frontend::{accept_tls, let_in};
+use crate::frontend::{accept_tls, let_in, read_proxy_header};
 use crate::logins::REFUSAL_TICKS;
 use crate::pool::{AcquireError, ConnectionRequest, KeyParts};
 use crate::routing::DefaultHostgroup;
@@ -67,11 +67,12 @@ pub(super) async fn run(newcomer: Box<Newcomer>) -> Option<Box<PgsqlSession>> {
     let Newcomer { mut link, session, ctx } = *newcomer;
     let address = link.peer_addr().host();
     let login = async {
+        read_proxy_header(&mut link, &ctx, Protocol::Pgsql).await?;
         match dialogue(&mut link, &session, &ctx).await {
             Ok(identity) => return Some(identity),
             Err(Refused::Quiet) => {}
             Err(Refused::Told(fields)) => {
-                ctx.logins.refusals.log(&address, &fields.message);
+                ctx.logins.refusals.log(&link.peer_addr().host(), &fields.message);
                 let mut out = Vec::new();
                 fields.encode(&mut out);
                 link.send_bytes(&out);

@@ -137,7 +137,7 @@ fn connection(cursor: &mut Cursor<'_>) -> Command {
 }
 
 /// `name = value`, `name := value`, `name TO value`; an error is the first word of what has no sign.
-fn assignment(cursor: &mut Cursor<'_>) -> Result<(String, String), String> {
+pub(super) fn assignment(cursor: &mut Cursor<'_>) -> Result<(String, String), String> {
     let Some(first) = cursor.peek() else { return Err(String::new()) };
     let start = first.start;
     while let Some(token) = cursor.next() {
@@ -175,7 +175,7 @@ fn is_client_word(name: &str) -> bool {
 }
 
 /// A quoted text without its quotes, the value of `60 * 1000` or `'a' || 'b'`, anything else as written.
-fn literal(value: &str) -> String {
+pub(super) fn literal(value: &str) -> String {
     let found = crate::sql_server::lexer::tokens(value);
     match found.as_slice() {
         [only] if matches!(only.kind, Kind::String | Kind::DoubleQuoted | Kind::Name) => only.unquoted(),

@@ -8,6 +8,7 @@ use rusqlite::Connection;
 use rusqlite::types::Value;
 
 use super::{TableSchema, integer, select, text};
+use crate::admin::context::Context;
 use crate::sql_server::engine::EngineError;
 
 type RowsResult = Result<Vec<Vec<Value>>, EngineError>;
@@ -17,24 +18,24 @@ pub(super) struct DerivedTable {
     pub(super) place: TableSchema,
     pub(super) name: &'static str,
     pub(super) columns: &'static str,
-    pub(super) rows: fn(&Connection) -> RowsResult,
+    pub(super) rows: fn(&Context, &Connection) -> RowsResult,
 }
 
 const COLLATIONS: DerivedTable = DerivedTable {
     place: TableSchema::Temp,
     name: "mysql_collations",
     columns: "Id INTEGER NOT NULL PRIMARY KEY , Collation VARCHAR NOT NULL , Charset VARCHAR NOT NULL , `Default` VARCHAR NOT NULL",
-    rows: |_| Ok(collations()),
+    rows: |_, _| Ok(collations()),
 };
 
-pub(super) static TABLES: [DerivedTable; 5] = [
+pub(super) static TABLES: [DerivedTable; 6] = [
     COLLATIONS,
     DerivedTable { place: TableSchema::Disk, ..COLLATIONS },
     DerivedTable {
         place: TableSchema::Disk,
         name: "global_settings",
         columns: "variable_name VARCHAR NOT NULL PRIMARY KEY , variable_value VARCHAR NOT NULL",
-        rows: |connection| select(connection, "SELECT 'uuid', cluster_id FROM main.raft_meta"),
+        rows: |_, connection| select(connection, "SELECT 'uuid', cluster_id FROM main.raft_meta"),
     },
     DerivedTable {
         place: TableSchema::Temp,
@@ -46,7 +47,13 @@ pub(super) static TABLES: [DerivedTable; 5] = [
         place: TableSchema::Temp,
         name: "node_overrides",
         columns: "node_id INT NOT NULL , variable_name VARCHAR NOT NULL , variable_value VARCHAR NOT NULL , PRIMARY KEY (node_id, variable_name)",
-        rows: |connection| select(connection, "SELECT node_id, name, value FROM main.node_overrides"),
+        rows: |_, connection| select(connection, "SELECT node_id, name, value FROM main.node_overrides"),
+    },
+    DerivedTable {
+        place: TableSchema::Temp,
+        name: "local_overrides",
+        columns: "name VARCHAR NOT NULL , value VARCHAR NOT NULL , author VARCHAR NOT NULL , seconds_left INT NOT NULL",
+        rows: |context, _| Ok(context.facts.effective("local_overrides").unwrap_or_default()),
     },
 ];
 
@@ -61,7 +68,7 @@ pub(crate) fn collations() -> Vec<Vec<Value>> {
 }
 
 /// `version` is the revision that changed the module last, `epoch` its time (0 when history no longer has it).
-fn checksums(connection: &Connection) -> RowsResult {
+fn checksums(_: &Context, connection: &Connection) -> RowsResult {
     let sql = "SELECT runtime_revision, coalesce(at_ms / 1000, 0) FROM main.module_state \
                LEFT JOIN main.config_history ON revision = runtime_revision WHERE module = ?1";
     let mut rows = Vec::new();

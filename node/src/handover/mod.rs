@@ -1,0 +1,48 @@
+//! Restart of the binary without a refused connection (observability-and-operations.md 11.3).
+//!
+//! ```text
+//! old process (`successor`)                        new process (`predecessor`)
+//! starts the new one                   ◄─ Hello ─  has read its bootstrap file and certificates
+//! leaves consensus, still serves  ─ Inheritance ─► opens the data directory, probes the servers
+//! follows state.db and the lease      ◄─ Update ─  accepts on the same sockets
+//! stops accepting, drains             ─ InForce ─► acknowledges a decision only when both obey it
+//! ```
+//! To the cluster the two are one member. The messages pass between different builds: fields may be added, with defaults.
+
+mod channel;
+mod predecessor;
+mod sockets;
+mod successor;
+
+use serde::{Deserialize, Serialize};
+
+pub(crate) use self::{predecessor::Predecessor, sockets::Sockets, successor::Successor};
+use crate::failover::Renewal;
+use crate::runtime::LocalOverride;
+
+#[derive(Serialize, Deserialize)]
+struct Hello {
+    build: String,
+    /// The highest feature level that it knows.
+    level: u32,
+}
+
+/// The data directory is free. Comes with one listening socket for each address.
+#[derive(Serialize, Deserialize)]
+struct Inheritance {
+    addresses: Vec<String>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Update {
+    /// The new process accepts on all its ports.
+    serving: bool,
+    runtime_index: u64,
+    failover_index: u64,
+    renewal: Option<Renewal>,
+    overrides: Vec<LocalOverride>,
+}
+
+/// Index of the failover state by which the old process routes.
+#[derive(Serialize, Deserialize)]
+struct InForce(u64);

@@ -1,0 +1,32 @@
+//! The listening sockets that pass from one process to the next, known by their configured addresses.
+
+use std::collections::HashMap;
+use std::io;
+use std::net::TcpListener;
+use std::os::fd::OwnedFd;
+
+/// Those of this process. The data plane keeps the traffic ports' own.
+#[derive(Debug, Default)]
+pub(crate) struct Sockets {
+    /// From the old process, and not in use yet.
+    pub(super) inherited: HashMap<String, OwnedFd>,
+    /// Second descriptors of the admin and HTTP ports: they stay open while nobody accepts, and clients wait in the kernel.
+    pub(super) kept: Vec<(String, OwnedFd)>,
+}
+
+impl Sockets {
+    /// The old process's socket for `address`.
+    pub(crate) fn take(&mut self, address: &str) -> Option<OwnedFd> {
+        self.inherited.remove(address)
+    }
+
+    /// A listener that does not block: the old process's, or a new one.
+    pub(crate) fn listen(&mut self, address: &str) -> io::Result<TcpListener> {
+        let listener = self.take(address).map_or_else(|| TcpListener::bind(address), |socket| Ok(socket.into()))?;
+        // As long a queue as the system allows.
+        rustix::net::listen(&listener, i32::MAX)?;
+        listener.set_nonblocking(true)?;
+        self.kept.push((address.into(), listener.try_clone()?.into()));
+        Ok(listener)
+    }
+}

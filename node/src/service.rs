@@ -1,0 +1,100 @@
+//! A node that has started: it pauses, resumes and restarts as it is told, until it ends.
+
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use tokio::task::JoinSet;
+
+use crate::config::NodeConfig;
+use crate::handover::{Sockets, Successor};
+use crate::lifecycle::{Lifecycle, ProcessCommand, Stage};
+use crate::operator::Operator;
+use crate::{interfaces, shutdown};
+
+/// Time for answers on the admin ports to leave before their sessions end.
+const LAST_ANSWERS: Duration = Duration::from_millis(200);
+/// Time for the last clients of an old process to log in, even if `[drain]` waits for no balancer.
+const LAST_LOGINS: Duration = Duration::from_secs(1);
+
+/// What runs.
+pub(crate) struct Service<'a> {
+    pub(crate) config: &'a NodeConfig,
+    pub(crate) life: &'a Lifecycle,
+    pub(crate) node: Operator,
+    pub(crate) sockets: Sockets,
+    /// All that needs consensus; it ends when another process takes over.
+    pub(crate) tasks: JoinSet<()>,
+}
+
+impl Service<'_> {
+    /// Returns when the sessions are drained and all parts have ended.
+    pub(crate) async fn run(mut self) -> anyhow::Result<()> {
+        // Dropped last: that tells the new process that nothing is routed here any more.
+        let successor = self.obey().await;
+        let Self { config, life, node, mut tasks, .. } = self;
+        let drain = shutdown::drain(&config.drain, life, &node.dataplane);
+        if let Some(successor) = &successor {
+            life.enter(Stage::HandedOver);
+            tokio::task::block_in_place(|| node.dataplane.stop_listening());
+            tokio::select! {
+                () = tokio::time::sleep(LAST_LOGINS).then(|()| drain) => {}
+                why = successor.follow(&node) => tracing::error!(why, "the old process cannot follow the cluster: its sessions are cut"),
+            }
+        } else {
+            tokio::join!(node.consensus.stand_down(), drain);
+        }
+        life.enter(Stage::Stopping);
+        tracing::info!("{} stops", if successor.is_some() { "the old process" } else { "node" });
+        if tokio::time::timeout(Duration::from_secs(5), node.consensus.shutdown()).await.is_err() {
+            tracing::warn!("consensus did not stop within 5 s");
+        }
+        tasks.shutdown().await;
+        Ok(tokio::task::spawn_blocking(move || node.dataplane.shutdown()).await?)
+    }
+
+    /// Carries out commands one by one, until the node is to stop or another process serves in its place.
+    async fn obey(&mut self) -> Option<Successor> {
+        let (mut commands, mut shutdown) = (self.life.commands()?, self.life.shutdown_requests());
+        loop {
+            let (command, answer) = tokio::select! {
+                _ = shutdown.wait_for(|count| *count > 0) => return None,
+                next = commands.recv() => next?,
+            };
+            let outcome = self.carry_out(command).await.inspect_err(|why| tracing::error!(?command, "refused: {why}"));
+            let _gone = answer.send(outcome.as_ref().map(drop).map_err(String::clone));
+            let Ok(Some(successor)) = outcome else { continue };
+            tokio::join!(self.node.consensus.stand_down(), tokio::time::sleep(LAST_ANSWERS));
+            self.tasks.shutdown().await;
+            match successor.install(&self.node, &mut self.sockets).await {
+                Ok(successor) => return Some(successor),
+                Err(error) => tracing::error!(
+                    "restart failed ({error:#}): this process serves clients on, without consensus and admin ports; \
+                     mend what the lines above name, then send SIGUSR2 to process {}",
+                    std::process::id()
+                ),
+            }
+        }
+    }
+
+    async fn carry_out(&self, command: ProcessCommand) -> Result<Option<Successor>, String> {
+        let (life, dataplane) = (self.life, &self.node.dataplane);
+        match (command, life.stage()) {
+            (ProcessCommand::Pause, Stage::Serving) | (ProcessCommand::Stop, Stage::Serving | Stage::Paused) => {
+                life.enter(Stage::Paused);
+                tokio::task::block_in_place(|| dataplane.stop_listening());
+                if command == ProcessCommand::Stop {
+                    dataplane.kill_sessions().await;
+                }
+            }
+            (ProcessCommand::Resume, Stage::Paused) => interfaces::serve(&self.config.listen, &self.node, life, &mut Sockets::default())?,
+            (ProcessCommand::Restart, Stage::Serving) => {
+                return Successor::start(&self.node).await.map(Some).map_err(|why| format!("{why:#}"));
+            }
+            (ProcessCommand::Pause, Stage::Paused) => return Err("ProxySQL MySQL module is already paused, impossible to pause".into()),
+            (ProcessCommand::Resume, Stage::Serving) => return Err("ProxySQL MySQL module is not paused, impossible to resume".into()),
+            (ProcessCommand::Restart, Stage::Paused) => return Err("this node is paused: PROXYSQL RESUME first".into()),
+            _ => return Err("this node is still starting: /readyz says what it waits for".into()),
+        }
+        Ok(None)
+    }
+}
