@@ -2,6 +2,12 @@
 
 use std::time::Duration;
 
+/// Largest change of one statement or transaction: its old and new rows, encoded.
+pub(crate) const MAX_CHANGE_BYTES: usize = 64 << 20;
+
+/// How the message ends that refuses to empty a runtime table.
+pub const ADD_FORCE: &str = "add FORCE to confirm";
+
 /// 16 random bytes that name a writer (an admin connection, a token, a `ctl` run).
 pub type ClientId = [u8; 16];
 
@@ -104,6 +110,8 @@ pub enum Op {
     },
     /// `LOAD` and `SAVE`: one entry for all named modules.
     LayerCopy(LayerCopy),
+    /// The steps and conditions of a transaction, from [`crate::Draft::into_commit`].
+    Commit(bytes::Bytes),
     /// `SET NODE id name=value`, or per-node variables: a row of `node_overrides`; `None` removes it.
     NodeOverride {
         /// Whose override.

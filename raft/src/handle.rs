@@ -1,5 +1,6 @@
 //! What `node` holds of consensus: one cheap handle, three outcomes, no type of openraft.
 
+mod changes;
 mod failover;
 
 use std::{

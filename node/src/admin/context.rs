@@ -5,15 +5,19 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use quorumsql_dataplane::DataPlane;
-use quorumsql_raft::Consensus;
+use quorumsql_raft::command::{Channel, Origin};
+use quorumsql_raft::{Consensus, DraftReader};
 use rusqlite::Connection;
 
+use super::audit::Audit;
+use super::drafts::Drafts;
 use super::error::{engine_error, handler_error, sql_error};
 use super::local::LocalTables;
+use super::progress::Progress;
 use super::running::{Owner, Running};
 use super::variables::{Layered, effective};
-use crate::sql_server::SqlError;
 use crate::sql_server::engine::{EngineError, limit};
+use crate::sql_server::{Face, Login, SqlError};
 
 /// Longest run of a reading statement (raft-and-storage.md 4.1).
 const READ_TIME: std::time::Duration = std::time::Duration::from_secs(60);
@@ -35,13 +39,37 @@ pub(crate) struct Context {
     pub(crate) facts: Arc<dyn LocalTables>,
     /// Statements that read now.
     pub(crate) running: Running,
+    /// Open transactions.
+    pub(crate) drafts: Drafts,
+    /// Changes that are under way.
+    pub(crate) progress: Progress,
+    /// Logins and commands on this node.
+    pub(crate) audit: Audit,
     variables: Mutex<Option<CachedVariables>>,
 }
 
 impl Context {
     /// Nothing is read yet.
     pub(crate) fn new(consensus: Consensus, dataplane: DataPlane, facts: Arc<dyn LocalTables>) -> Self {
-        Self { consensus, dataplane, facts, running: Running::default(), variables: Mutex::new(None) }
+        Self {
+            consensus,
+            dataplane,
+            facts,
+            running: Running::default(),
+            drafts: Drafts::default(),
+            progress: Progress::default(),
+            audit: Audit::default(),
+            variables: Mutex::new(None),
+        }
+    }
+
+    /// Who a client is, for history and audit.
+    pub(crate) fn origin(&self, login: &Login) -> Origin {
+        let channel = match login.face {
+            Face::Mysql => Channel::Mysql,
+            Face::Pgsql => Channel::Pgsql,
+        };
+        Origin { actor: login.user.clone(), channel, node: self.consensus.identity().node_id, client_addr: login.peer.to_string() }
     }
 
     /// Runs `work` with a fresh read-only connection on a blocking thread; interrupted when the future is dropped, and when
@@ -54,11 +82,21 @@ impl Context {
         owner: Option<Owner>,
         work: impl FnOnce(&Self, &mut Connection) -> Result<T, EngineError> + Send + 'static,
     ) -> Result<T, SqlError> {
+        self.read_in(None, owner, work).await
+    }
+
+    /// As [`Self::read`], on the tables of a transaction if there is one.
+    pub(crate) async fn read_in<T: Send + 'static>(
+        self: &Arc<Self>,
+        draft: Option<DraftReader>,
+        owner: Option<Owner>,
+        work: impl FnOnce(&Self, &mut Connection) -> Result<T, EngineError> + Send + 'static,
+    ) -> Result<T, SqlError> {
         let mut place = self.running.enter(owner).await.ok_or_else(|| handler_error("the server is shutting down"))?;
         let (context, flag, permit) = (Arc::clone(self), place.flag(), place.take_permit());
         let task = tokio::task::spawn_blocking(move || {
             let _permit = permit;
-            let mut connection = context.consensus.reader()?;
+            let mut connection = draft.map_or_else(|| context.consensus.reader(), |draft| draft.connect())?;
             limit(&mut connection, READ_TIME, flag)?;
             work(&context, &mut connection)
         });

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use quorumsql_dataplane::config::FALLBACK_VERSION;
 
+use super::audit::Event;
 use super::context::Context;
 use super::error::handler_error;
 use super::read::Audience;
@@ -67,6 +68,10 @@ impl Database for AdminDatabase {
         })
     }
 
+    fn refused(&self, login: &Login, message: &str) {
+        self.context.audit.record(Event::LoginRefused, &self.context.origin(login), "", message);
+    }
+
     fn cancel(&self, connection_id: u32) {
         self.context.running.interrupt((Face::Pgsql, connection_id));
     }
@@ -76,6 +81,7 @@ impl Database for AdminDatabase {
         let audience = find(&values, &login.user).map_or(Audience::Stats, |(audience, _)| audience);
         let mut client = [0; 16];
         getrandom::fill(&mut client).map_err(|error| handler_error(format!("no random bytes: {error}")))?;
+        self.context.audit.record(Event::Login, &self.context.origin(&login), "", "");
         Ok(AdminSession::new(Arc::clone(&self.context), login, audience, client))
     }
 }

@@ -40,7 +40,7 @@ async fn mysql_driver() {
         client.exec("SELECT hostname, comment FROM mysql_servers WHERE hostgroup_id = ?", (10,)).await.unwrap();
     assert_eq!(rows, [("db1".into(), "it's".into())]);
     client.query_drop("LOAD MYSQL SERVERS TO RUNTIME; SAVE MYSQL SERVERS TO DISK").await.unwrap();
-    client.query_drop("BEGIN").await.unwrap();
+    client.query_drop("SET mysql-no_such = 1").await.unwrap();
     assert_eq!(client.get_warnings(), 1);
     client.exec_drop("SET mysql-default_schema = ?", ("it's",)).await.unwrap();
     let rows: Vec<(String, String)> = client.exec("SHOW VARIABLES LIKE ?", ("mysql-default_schema",)).await.unwrap();

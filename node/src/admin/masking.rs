@@ -1,30 +1,72 @@
 //! Secrets do not enter history or logs.
 
+use quorumsql_raft::tables::Schema;
+
 use crate::sql_server::lexer::{Kind, tokens};
 
-/// Names that say that a literal beside them may be a secret.
-const SUSPECT: [&str; 5] = ["scheduler", "password", "credentials", "_users", "secret"];
+/// Names that say that a literal beside them may be a secret; so do the names of tables with secret columns.
+const SUSPECT: [&str; 5] = ["password", "credentials", "_users", "secret", "global_variables"];
+/// History keeps no more of a statement.
+const MASKED_CHARS: usize = 4096;
 
-/// The statement for history: if it names anything secret, all its literals are masked, because any may be one.
-pub(crate) fn masked(sql: &str) -> String {
+/// Whether the text names anything that holds secrets.
+pub(crate) fn is_suspect(sql: &str) -> bool {
     let lower = sql.to_ascii_lowercase();
-    if !SUSPECT.iter().any(|word| lower.contains(word)) {
-        return sql.to_owned();
+    let tables = Schema::newest().tables.iter().filter(|table| !table.secrets.is_empty()).map(|table| table.name);
+    tables.chain(SUSPECT).any(|word| lower.contains(word))
+}
+
+/// A valid statement for history: if it names anything secret, it loses its literals and comments, because any may be one.
+pub(crate) fn masked(sql: &str) -> String {
+    let start = first_chars(sql, MASKED_CHARS);
+    if !is_suspect(sql) {
+        return start.to_owned();
     }
-    let mut out = String::with_capacity(sql.len());
-    let mut copied = 0;
-    for token in tokens(sql).iter().filter(|token| matches!(token.kind, Kind::String | Kind::DoubleQuoted)) {
-        out.push_str(&sql[copied..token.start]);
-        out.push_str("'***'");
-        copied = token.end();
+    let (mut out, mut end) = (String::new(), None);
+    for token in tokens(start) {
+        if end.replace(token.end()).is_some_and(|end| end < token.start) {
+            out.push(' ');
+        }
+        out.push_str(if matches!(token.kind, Kind::String | Kind::DoubleQuoted | Kind::Number) { "'***'" } else { token.text });
     }
-    out.push_str(&sql[copied..]);
     out
+}
+
+/// The first words of a statement, up to where values can begin. For one that may be wrong: a secret may lack its quotes there.
+pub(crate) fn outline(sql: &str) -> String {
+    let found = tokens(first_chars(sql, 256));
+    let mut out = String::new();
+    for token in &found {
+        let joins = token.is_sign('-') || token.is_sign('.');
+        if is_suspect(&out) || !(joins || matches!(token.kind, Kind::Word | Kind::Number | Kind::Name)) {
+            return out + " ...";
+        }
+        if !(joins || out.is_empty() || out.ends_with(['-', '.'])) {
+            out.push(' ');
+        }
+        out.push_str(token.text);
+    }
+    out
+}
+
+fn first_chars(text: &str, count: usize) -> &str {
+    text.char_indices().nth(count).map_or(text, |(end, _)| &text[..end])
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_outline_ends_before_the_values() {
+        for (sql, expected) in [
+            ("/* x */ KILL  QUERY 7", "KILL QUERY 7"),
+            ("INSERT INTO disk.mysql_user VALUES (bob, hunter2)", "INSERT INTO disk.mysql_user VALUES ..."),
+            ("SET mysql-monitor_password TO hunter2", "SET mysql-monitor_password ..."),
+        ] {
+            assert_eq!(outline(sql), expected);
+        }
+    }
 
     #[test]
     fn literals_of_suspect_statements_are_masked() {
@@ -36,6 +78,11 @@ mod tests {
             (
                 "UPDATE global_variables SET variable_value='x' WHERE variable_name='mysql-monitor_password'",
                 "UPDATE global_variables SET variable_value='***' WHERE variable_name='***'",
+            ),
+            ("UPDATE mysql_users /* was abc */ SET password=123456", "UPDATE mysql_users SET password='***'"),
+            (
+                "UPDATE global_variables SET variable_value='x' WHERE rowid=7",
+                "UPDATE global_variables SET variable_value='***' WHERE rowid='***'",
             ),
             ("DELETE FROM mysql_servers WHERE hostname='db1'", "DELETE FROM mysql_servers WHERE hostname='db1'"),
         ] {

@@ -6,9 +6,11 @@
 //! ```
 //! Reading order: [`parse`], [`session`], [`read`], [`tables`], [`show`], [`validate`].
 
+pub(crate) mod audit;
 mod catalog;
 mod context;
 mod database;
+mod drafts;
 mod error;
 mod explain;
 #[cfg(test)]
@@ -20,6 +22,7 @@ mod masking;
 mod member_ports;
 mod mistakes;
 mod parse;
+mod progress;
 mod read;
 mod rewrite;
 mod running;
@@ -27,6 +30,7 @@ mod running;
 mod script_test;
 mod session;
 mod show;
+mod show_config;
 mod tables;
 pub(crate) mod validate;
 mod variables;

@@ -2,6 +2,7 @@
 //!
 //! What is recognised here is a command; everything else is SQL, of which only the kind is decided.
 
+mod config;
 mod explain;
 mod failover;
 mod layers;
@@ -9,11 +10,13 @@ mod node;
 mod set;
 mod show;
 mod tools;
+mod transaction;
 
 use quorumsql_dataplane::config::Protocol;
 
 use crate::sql_server::lexer::{Token, tokens};
 
+pub(crate) use config::ShowConfig;
 pub(crate) use explain::ExplainCommand;
 pub(crate) use failover::{FailoverCommand, Subject};
 pub(crate) use layers::CopyCommand;
@@ -21,6 +24,7 @@ pub(crate) use node::NodeCommand;
 pub(crate) use set::SetCommand;
 pub(crate) use show::{ShowCommand, ShowFilter};
 pub(crate) use tools::ToolCommand;
+pub(crate) use transaction::TransactionCommand;
 
 /// One admin statement.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -42,11 +46,12 @@ pub(crate) enum Command {
     Set(SetCommand),
     /// SHOW and DESCRIBE.
     Show(ShowCommand),
-    /// BEGIN, COMMIT and their like: answered, without effect.
-    Transaction {
-        /// PostgreSQL's tag.
-        tag: &'static str,
-    },
+    /// BEGIN, COMMIT, ROLLBACK.
+    Transaction(TransactionCommand),
+    /// `SHOW CONFIG …`.
+    ShowConfig(ShowConfig),
+    /// `ROLLBACK CONFIG`: the revision, and the LOAD that brings it back.
+    RollbackConfig(u64, CopyCommand),
     /// EXPLAIN RULES.
     ExplainRules(Box<ExplainCommand>),
     /// FAILOVER and SHOW FAILOVER.
@@ -108,13 +113,8 @@ pub(crate) fn parse(sql: &str) -> Command {
         "RESET" | "DISCARD" | "DEALLOCATE" | "LOCK" | "UNLOCK" => Command::Ignored,
         "FAILOVER" => failover::parse(&mut cursor),
         "SHOW" | "DESCRIBE" | "DESC" => show::parse(&mut cursor),
-        "BEGIN" => Command::Transaction { tag: "BEGIN" },
-        "START" => Command::Transaction { tag: "START TRANSACTION" },
-        "COMMIT" | "END" => Command::Transaction { tag: "COMMIT" },
-        "ROLLBACK" if found.get(1).is_some_and(|token| token.is("CONFIG")) => refused("ROLLBACK CONFIG is not available in this version"),
-        "ROLLBACK" | "ABORT" => Command::Transaction { tag: "ROLLBACK" },
-        "SAVEPOINT" => Command::Transaction { tag: "SAVEPOINT" },
-        "RELEASE" => Command::Transaction { tag: "RELEASE" },
+        "ROLLBACK" if found.get(1).is_some_and(|token| token.is("CONFIG")) => config::rollback(&mut cursor),
+        "BEGIN" | "START" | "COMMIT" | "END" | "ROLLBACK" | "ABORT" | "SAVEPOINT" | "RELEASE" => transaction::parse(&cursor),
         "USE" => Command::Use,
         "PROXYSQL" => proxysql(&mut cursor),
         "KILL" => kill(&found),
@@ -295,7 +295,7 @@ mod tests {
             ("INSERT OR REPLACE INTO `T` VALUES (1)", Command::Write { target: Some((None, "t".into())) }),
             ("UPDATE OR IGNORE disk.t SET a=1", Command::Write { target: Some((Some("disk".into()), "t".into())) }),
             ("delete from t", Command::Write { target: Some((None, "t".into())) }),
-            ("begin", Command::Transaction { tag: "BEGIN" }),
+            ("begin", Command::Transaction(TransactionCommand::Begin)),
             ("select $$", Command::DollarProbe),
             ("PROXYSQL SHUTDOWN", Command::Shutdown),
             ("proxysql reload tls", Command::ReloadTls),
@@ -324,6 +324,8 @@ mod tests {
                 "LOAD MYSQL SERVERS TO RUNTIME ",
                 "FAILOVER PROMOTE ",
                 "SHOW FAILOVER ",
+                "SHOW CONFIG DIFF ",
+                "ROLLBACK CONFIG TO ",
                 "PROXYSQL ",
                 "INSERT ",
                 "WITH ",

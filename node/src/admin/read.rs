@@ -9,6 +9,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use quorumsql_raft::TableRead;
+use quorumsql_raft::command::Layer;
 use quorumsql_raft::tables::Schema;
 use rusqlite::Connection;
 use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
@@ -58,6 +60,8 @@ pub(crate) struct Shown {
     pub(crate) rows: Rows,
     /// `(module, memory_index)` of the modules whose MEMORY tables were read.
     pub(crate) seen: Vec<(String, u64)>,
+    /// The configuration tables that were read, themselves or through their runtime twin.
+    pub(crate) reads: Vec<(&'static str, TableRead)>,
 }
 
 /// Names that a statement touched, noted while it was prepared.
@@ -84,7 +88,7 @@ pub(crate) fn execute(context: &Context, connection: &mut Connection, query: &Qu
             if prepared.nothing {
                 rows.rows.clear();
             }
-            Ok(Shown { rows, seen })
+            Ok(Shown { rows, seen, reads: table_reads(connection, &touched)? })
         }
         StatementResult::Done(_) => Err(EngineError::Sql("not an error".into())),
     }
@@ -247,6 +251,15 @@ fn seen(schema: &Schema, connection: &Connection, touched: &[String]) -> Result<
     }
     let indexes = memory_indexes(connection)?;
     Ok(indexes.into_iter().filter(|(name, _)| modules.iter().any(|module| module.name == name || module.key() == *name)).collect())
+}
+
+/// The reads of configuration tables among those with the names `touched`.
+fn table_reads(connection: &Connection, touched: &[String]) -> rusqlite::Result<Vec<(&'static str, TableRead)>> {
+    let tables = touched.iter().filter_map(|name| {
+        let (name, layer) = name.strip_prefix("runtime_").map_or((name.as_str(), Layer::Memory), |name| (name, Layer::Runtime));
+        Some((Schema::newest().table(name)?.name, layer))
+    });
+    tables.map(|(table, layer)| Ok((table, TableRead::of(connection, table, layer)?))).collect()
 }
 
 /// The value of `@@name`.

@@ -1,26 +1,32 @@
 //! One admin connection: carries out [`Command`]s.
 
+mod audit;
+mod change_set;
 mod node;
 mod reads;
 mod set;
 mod tools;
+mod transaction;
 mod writes;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorumsql_raft::command::{Channel, ClientId, Origin, ReadLevel};
+use quorumsql_raft::TableRead;
+use quorumsql_raft::command::{ClientId, Origin, ReadLevel};
 use rusqlite::types::Value;
 
 use super::context::Context;
 use super::error::{handler_error, sql_error, syntax_error};
 use super::explain::{self, explain};
-use super::parse::{Command, FailoverCommand, SetCommand, ShowCommand, parse};
+use super::parse::{Command, CopyCommand, FailoverCommand, SetCommand, ShowCommand, parse};
 use super::read::{Audience, describe_query};
 use super::variables::value_or_default;
-use super::{failover, mistakes, rewrite};
+use super::{failover, mistakes, rewrite, show_config};
 use crate::sql_server::lexer::{Kind, tokens};
-use crate::sql_server::{Description, Done, Face, Login, Rows, Session, SqlError, StatementResult, Status, value};
+use crate::sql_server::{Description, Done, Login, Rows, Session, SqlError, StatementResult, Status, value};
+pub(crate) use change_set::ChangeSet;
+use transaction::Transaction;
 
 /// Warnings kept of one statement.
 const MAX_WARNINGS: usize = 64;
@@ -34,6 +40,9 @@ pub(crate) struct AdminSession {
     sequence: u64,
     /// Per module (in the form of its key) the `memory_index` that this connection has seen.
     seen: BTreeMap<String, u64>,
+    /// The last read of each configuration table, for conflicts at COMMIT.
+    reads: BTreeMap<&'static str, TableRead>,
+    transaction: Transaction,
     read_level: ReadLevel,
     read_after: u64,
     warnings: Vec<String>,
@@ -50,6 +59,8 @@ impl AdminSession {
             client,
             sequence: 0,
             seen: BTreeMap::new(),
+            reads: BTreeMap::new(),
+            transaction: Transaction::Closed,
             read_level: ReadLevel::Auto,
             read_after: 0,
             warnings: Vec::new(),
@@ -58,8 +69,9 @@ impl AdminSession {
     }
 
     fn warn(&mut self, text: impl Into<String>) {
-        if self.warnings.len() < MAX_WARNINGS {
-            self.warnings.push(text.into());
+        let text = text.into();
+        if self.warnings.len() < MAX_WARNINGS && !self.warnings.contains(&text) {
+            self.warnings.push(text);
         }
     }
 
@@ -75,10 +87,9 @@ impl AdminSession {
             Command::Copy(copy) => self.copy(copy).await,
             Command::Set(set) => self.set(set).await,
             Command::Show(command) => self.show(command).await.map(StatementResult::Rows),
-            Command::Transaction { tag } => {
-                self.warn("transactions over admin tables are not available in this version: each statement is its own transaction");
-                Ok(done(Done { tag: tag.into(), ..Done::default() }))
-            }
+            Command::Transaction(command) => self.control_transaction(command).await,
+            Command::ShowConfig(command) => self.show_config(command).await.map(StatementResult::Rows),
+            Command::RollbackConfig(revision, load) => self.roll_back_config(revision, load).await,
             Command::Node(command) => self.act_on_node(command).await,
             Command::ExplainRules(command) => {
                 let variables = self.context.variables().await?;
@@ -141,15 +152,7 @@ impl AdminSession {
 
     /// Who asks, for history.
     fn origin(&self) -> Origin {
-        Origin {
-            actor: self.login.user.clone(),
-            channel: match self.login.face {
-                Face::Mysql => Channel::Mysql,
-                Face::Pgsql => Channel::Pgsql,
-            },
-            node: self.context.consensus.identity().node_id,
-            client_addr: self.login.peer.to_string(),
-        }
+        self.context.origin(&self.login)
     }
 
     async fn describe_command(&mut self, command: Command, sql: &str) -> Result<Description, SqlError> {
@@ -162,10 +165,12 @@ impl AdminSession {
                 self.context.read(self.owner(), move |context, connection| describe_query(context, connection, &query)).await
             }
             Command::Show(command) => self.show(command).await.map(|rows| Description { parameters: 0, columns: Some(rows.columns) }),
-            Command::ExplainRules(_) => Ok(Description { parameters: 0, columns: Some(Rows::text(&explain::COLUMNS, Vec::new()).columns) }),
+            Command::ExplainRules(_) => Ok(text_columns(&explain::COLUMNS)),
             Command::Failover(command) => Ok(Description { parameters: 0, columns: Some(failover::describe(&command).columns) }),
-            Command::Tool(command) if !command.columns().is_empty() => {
-                Ok(Description { parameters: 0, columns: Some(Rows::text(command.columns(), Vec::new()).columns) })
+            Command::Tool(command) if !command.columns().is_empty() => Ok(text_columns(command.columns())),
+            Command::ShowConfig(command) => Ok(text_columns(show_config::columns(&command))),
+            Command::Copy(CopyCommand { dry_run: true, .. }) | Command::RollbackConfig(_, CopyCommand { dry_run: true, .. }) => {
+                Ok(text_columns(&show_config::DIFF_COLUMNS))
             }
             Command::Write { .. } => Ok(Description { parameters: parameter_count(sql), columns: None }),
             Command::Refused(why) => Err(handler_error(why)),
@@ -188,7 +193,9 @@ impl Session for AdminSession {
         if !about_warnings {
             self.warnings.clear();
         }
-        let mut answer = self.carry_out(command, sql, params).await.map_err(|error| self.explained(sql, error))?;
+        self.transaction.admit(&command)?;
+        let result = self.carry_out_audited(command, sql, params).await.inspect_err(|_| self.transaction.on_error(self.login.face));
+        let mut answer = result.map_err(|error| self.explained(sql, error))?;
         if !about_warnings {
             match &mut answer {
                 StatementResult::Rows(rows) => rows.notices.clone_from(&self.warnings),
@@ -202,9 +209,10 @@ impl Session for AdminSession {
         let mut parameters = 0;
         let command = parse(&rewrite::with_parameters(sql, |at| {
             parameters = parameters.max(at + 1);
-            "0".into()
+            "1".into()
         }));
-        let described = self.describe_command(command, sql).await.map_err(|error| self.explained(sql, error))?;
+        let result = self.describe_command(command, sql).await.inspect_err(|_| self.transaction.on_error(self.login.face));
+        let described = result.map_err(|error| self.explained(sql, error))?;
         Ok(Description { parameters: described.parameters.max(parameters), ..described })
     }
 
@@ -218,12 +226,21 @@ impl Session for AdminSession {
     }
 
     fn status(&self) -> Status {
-        Status { in_transaction: false, failed: false, autocommit: true, warnings: u16::try_from(self.warnings.len()).unwrap_or(u16::MAX) }
+        Status {
+            in_transaction: self.transaction.is_open(),
+            failed: matches!(self.transaction, Transaction::Failed),
+            autocommit: true,
+            warnings: u16::try_from(self.warnings.len()).unwrap_or(u16::MAX),
+        }
     }
 }
 
 fn done(done: Done) -> StatementResult {
     StatementResult::Done(done)
+}
+
+fn text_columns(names: &[&str]) -> Description {
+    Description { parameters: 0, columns: Some(Rows::text(names, Vec::new()).columns) }
 }
 
 fn module_key(name: &str) -> String {
@@ -236,21 +253,14 @@ fn refuse_stats_user(command: &Command, sql: &str) -> Result<(), SqlError> {
     match command {
         Command::Write { .. } => Err(sql_error("attempt to write a readonly database")),
         Command::Set(SetCommand::Variable { .. } | SetCommand::Node { .. }) => Err(sql_error("attempt to write a readonly database")),
-        Command::Copy(_)
-        | Command::Node(_)
-        | Command::Shutdown
-        | Command::Tool(_)
-        | Command::ReloadTls
-        | Command::FlushLogs
-        | Command::KillQuery(_)
-        | Command::ClearDigests(_)
-        | Command::ExplainRules(_) => Err(syntax_error(&first())),
         Command::Failover(FailoverCommand::Evaluate(_) | FailoverCommand::Change(_)) => {
             Err(SqlError::new(1227, "42000", "42501", "Access denied: FAILOVER needs an admin account; this one may use SHOW FAILOVER"))
         }
         Command::Show(ShowCommand::Rows { table, .. }) => Err(sql_error(format!("no such table: {table}"))),
         Command::Read if first().eq_ignore_ascii_case("PRAGMA") => Err(handler_error("Command not allowed")),
-        _ => Ok(()),
+        Command::Read | Command::Show(_) | Command::Set(_) | Command::Failover(_) | Command::Transaction(_) | Command::Use => Ok(()),
+        Command::Empty | Command::Ignored | Command::DollarProbe | Command::Refused(_) | Command::Syntax { .. } => Ok(()),
+        _ => Err(syntax_error(&first())),
     }
 }
 

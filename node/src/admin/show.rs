@@ -26,7 +26,7 @@ pub(crate) fn show(context: &Context, connection: &mut Connection, command: &Sho
         ShowCommand::CreateTable { schema, table } => create_table(connection, stored, schema.as_deref(), table, audience),
         ShowCommand::Databases => Ok(databases(audience)),
         ShowCommand::Variables { prefix, filter } => variables(context, connection, prefix, filter, audience),
-        ShowCommand::Rows { table, order } => run(context, connection, template, format!("SELECT * FROM main.{table} ORDER BY {order}")),
+
         ShowCommand::Status { table, filter } => {
             let rows = run(
                 context,
@@ -40,7 +40,9 @@ pub(crate) fn show(context: &Context, connection: &mut Connection, command: &Sho
         ShowCommand::Collation => Ok(Rows::text(&["Id", "Collation", "Charset", "Default"], collations())),
         ShowCommand::Fields(table) => fields(context, connection, template, table),
         ShowCommand::TableStatus(filter) => table_status(stored, filter, audience),
-        ShowCommand::Nothing | ShowCommand::Errors | ShowCommand::Warnings => Ok(Rows::text(&["Level", "Code", "Message"], Vec::new())),
+        ShowCommand::Nothing | ShowCommand::Errors | ShowCommand::Warnings | ShowCommand::Rows { .. } => {
+            Ok(Rows::text(&["Level", "Code", "Message"], Vec::new()))
+        }
         ShowCommand::WarningCount => Ok(Rows::text(&["@@session.warning_count"], vec![texts(&["0"])])),
         ShowCommand::Parameter(name) => parameter(context, connection, name, template.face),
     }

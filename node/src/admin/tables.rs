@@ -57,6 +57,7 @@ enum Source {
     Stats(&'static stats::StatsTable),
     Monitor(&'static monitor::LogTable),
     Derived(&'static derived::DerivedTable),
+    Audit,
 }
 
 /// A table that is made when a statement names it.
@@ -88,9 +89,10 @@ pub(crate) fn virtual_tables(schema: &'static Schema) -> Vec<VirtualTable> {
         name: table.name.into(),
         source: Source::Monitor(table),
     });
+    let audit = VirtualTable { place: TableSchema::Temp, name: "admin_audit".into(), source: Source::Audit };
     let derived =
         derived::TABLES.iter().map(|table| VirtualTable { place: table.place, name: table.name.into(), source: Source::Derived(table) });
-    runtime.chain(disk).chain(stats).chain(monitor).chain(derived).collect()
+    runtime.chain(disk).chain(stats).chain(monitor).chain(derived).chain([audit]).collect()
 }
 
 /// `stats.global_variables` as those see it to whom `stats` is the first schema: under its bare name.
@@ -112,6 +114,7 @@ impl VirtualTable {
             Source::Stats(table) => table.columns.to_owned(),
             Source::Monitor(table) => table.columns.to_owned(),
             Source::Derived(table) => table.columns.to_owned(),
+            Source::Audit => super::audit::COLUMNS.to_owned(),
         };
         connection.execute_batch(&format!("CREATE TABLE {}.{} ({columns})", self.place.schema(), self.name))?;
         Ok(())
@@ -133,6 +136,7 @@ impl VirtualTable {
             Source::Stats(table) => insert(connection, &target, (table.rows)(context, connection)?),
             Source::Monitor(table) => insert(connection, &target, context.facts.monitor_log(table.name)),
             Source::Derived(table) => insert(connection, &target, (table.rows)(context, connection)?),
+            Source::Audit => Ok(context.audit.fill(connection, &target)?),
         }
     }
 
@@ -144,6 +148,7 @@ impl VirtualTable {
             Source::Stats(table) => lines(table.columns),
             Source::Monitor(table) => lines(table.columns),
             Source::Derived(table) => lines(table.columns),
+            Source::Audit => lines(super::audit::COLUMNS),
         }
     }
 }

@@ -233,6 +233,11 @@ pub(crate) trait Database: Send + Sync + 'static {
     /// A refusal (too many sessions).
     fn open(&self, login: Login) -> impl Future<Output = Result<Self::Session, SqlError>> + Send;
 
+    /// A login was refused with this message.
+    fn refused(&self, login: &Login, message: &str) {
+        let _ = (login, message);
+    }
+
     /// Ends what PostgreSQL connection `connection_id` runs; who asks has shown its key.
     fn cancel(&self, connection_id: u32) {
         let _ = connection_id;

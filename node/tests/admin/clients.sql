@@ -17,7 +17,10 @@ ok 0
 BEGIN
 ----
 ok 0
-warning: transactions over admin tables are not available in this version: each statement is its own transaction
+
+COMMIT
+----
+ok 0
 
 /*!40101 SET NAMES utf8 */
 ----

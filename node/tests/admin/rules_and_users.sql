@@ -35,7 +35,11 @@ ok 1
 
 LOAD MYSQL QUERY RULES TO RUNTIME DRY RUN
 ----
-ok 0: dry run: …
+[module | table | op | key | column | old | new]
+mysql_query_rules | mysql_query_rules | ~ | (3) | active | 0 | 1
+mysql_query_rules | mysql_query_rules | ~ | (3) | match_digest | ( | x
+mysql_query_rules | mysql_query_rules | ~ | (3) | cache_ttl | NULL | 100
+mysql_query_rules | mysql_query_rules | ~ | (3) | delay | NULL | 5
 warning: …cache_ttl…
 warning: …delay…
 

@@ -1,4 +1,4 @@
-//! `stats_cluster_config` of the other nodes, asked for when somebody looks.
+//! `stats_cluster_config` of the other nodes, asked for when somebody looks or waits for them.
 
 use std::{sync::Arc, time::Duration};
 
@@ -10,6 +10,8 @@ use crate::state_machine::{ModuleLayer, NodeConfig, config_state};
 
 /// Modules in layers of one answer; there are less than a hundred.
 const MAX_LAYERS: usize = 1024;
+/// Between two questions to a member that is waited for.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 impl Core {
     /// What this node tells the others.
@@ -23,7 +25,35 @@ impl Core {
             log_index: found.log_index,
             hash: found.hash,
         };
-        Ok(pb::ConfigState { applied_index, contact_ms: contact, layers: layers.into_iter().map(layer).collect() })
+        let applied = *self.state.watch().borrow();
+        let behind = self.live.borrow().filter(|live| *live < applied.runtime_index);
+        Ok(pb::ConfigState {
+            live_index: Some(behind.unwrap_or(applied.index)),
+            applied_index,
+            contact_ms: contact,
+            layers: layers.into_iter().map(layer).collect(),
+        })
+    }
+
+    /// See [`crate::Consensus::wait_for_peers`].
+    pub(crate) async fn wait_for_peers(&self, index: u64, timeout: Duration) -> Vec<u64> {
+        let membership = self.metrics().membership_config;
+        let mut waits = Vec::new();
+        for (&id, node) in membership.nodes().filter(|(id, _)| **id != self.identity.node_id) {
+            let live = async move {
+                while self.live_index_of(id, &node.raft_addr).await < Some(index) {
+                    tokio::time::sleep(POLL_INTERVAL).await;
+                }
+            };
+            waits.push(async move { tokio::time::timeout(timeout, live).await.is_err().then_some(id) });
+        }
+        futures::future::join_all(waits).await.into_iter().flatten().collect()
+    }
+
+    async fn live_index_of(&self, id: u64, address: &str) -> Option<u64> {
+        let mut client = self.peers.internal(id, address).ok()?;
+        let state = client.read_config_state(pb::ConfigStateRequest {}).await.ok()?.into_inner();
+        Some(state.live_index.unwrap_or(state.applied_index))
     }
 
     /// The configurations of all other members that answer within `timeout`, by node id.

@@ -58,6 +58,7 @@ fn op_to(op: &Op) -> PbOp {
             params: params.iter().map(value_to).collect(),
             masked: cut(masked, proposer::MAX_HISTORY_BYTES).into(),
         }),
+        Op::Commit(commit) => PbOp::Commit(commit.clone()),
         Op::LayerCopy(copy) => PbOp::LayerCopy(copy_to(copy)),
         Op::NodeOverride { node_id, name, value } => {
             PbOp::NodeOverride(pb::NodeOverride { node_id: *node_id, name: name.clone(), value: value.clone() })
@@ -78,6 +79,7 @@ fn op_from(op: PbOp) -> Result<Op, Malformed> {
             }
             Op::Sql { text: sql.text, params: sql.params.into_iter().map(value_from).collect::<Result<_, _>>()?, masked: sql.masked }
         }
+        PbOp::Commit(commit) => Op::Commit(commit),
         PbOp::LayerCopy(copy) => Op::LayerCopy(copy_from(copy)?),
         PbOp::NodeOverride(row) => Op::NodeOverride { node_id: row.node_id, name: row.name, value: row.value },
         PbOp::JoinToken(token) => Op::JoinToken {

@@ -1,31 +1,30 @@
 //! One batch: each request is computed on the rows left by the one before it, then everything is rolled back.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::Message;
 use quorumsql_proto::log as pb;
+use quorumsql_proto::log::log_entry::Op;
 use tokio::time::Instant;
 
+use super::entry::{copy_statement, entry, layer_copy_op, now_ms};
 use super::publication::Publication;
 use super::replaced::blanked_columns;
-use super::secrets;
-use super::speculation::Speculation;
+use super::speculation::{Speculation, drop_unchanged};
 use super::work::{Computed, Lane, QueuedRequest, RequestResult, What, depends_on_rows};
-use crate::command::{Channel, Committed, EditConflicts, Layer, LayerCopy, Rejection, Validator, Value};
+use super::{commit, secrets};
+use crate::command::{Committed, MAX_CHANGE_BYTES, Rejection, Validator, Value};
 use crate::state_machine::apply::{apply_entry, level_of};
-use crate::state_machine::change::layer_to_proto;
 use crate::state_machine::schema::Meta;
-use crate::state_machine::{ApplyOutcome, StateMachine, StorageError, cut, known_result, savepoint};
-use crate::tables::{Schema, needs_upgrade};
+use crate::state_machine::{ApplyOutcome, StateMachine, StorageError, known_result, parts, savepoint, transaction};
+use crate::tables::needs_upgrade;
 
-/// A change that does not fit into one entry is refused (design.md section 4: parts come later).
-const MAX_ENTRY_BYTES: usize = 1 << 20;
+/// A batch ends at this size. An entry that cannot travel in parts is never larger.
+const MAX_BATCH_BYTES: usize = 1 << 20;
 /// A batch ends after this time: apply and the other lane wait for the writer lock meanwhile.
 pub(super) const TURN: Duration = Duration::from_millis(50);
-/// Text kept for history.
-pub(crate) const MAX_HISTORY_BYTES: usize = 4096;
 
 /// Computes the tasks in order on the tables of this node. What the time did not suffice for stays [`Computed::Deferred`]; a task that
 /// had all of it is [`Computed::Interrupted`].
@@ -57,7 +56,7 @@ pub(super) fn compute(
 
 /// Computes one task on a private copy of the tables, until its own deadline.
 pub(super) fn compute_on_copy(state: &StateMachine, validator: &dyn Validator, task: &QueuedRequest) -> Result<Computed, StorageError> {
-    let copy = Speculation::copy_of(state.path())?;
+    let copy = Speculation::copy_of(state.path(), ":memory:")?;
     copy.connection().execute_batch("BEGIN")?;
     let tried = compute_all(&copy, state.expect(), validator, std::slice::from_ref(task), task.statement_deadline)?.pop();
     drop(copy);
@@ -146,7 +145,7 @@ impl Batch<'_> {
         // A statement that SQLite interrupted has ended the transaction: what was computed before it is still right. After a `Migrate`
         // other tables have to be captured.
         self.closed
-            || self.size >= MAX_ENTRY_BYTES
+            || self.size >= MAX_BATCH_BYTES
             || self.speculation.connection().is_autocommit()
             || self.speculation.schema().version != meta.schema_version
     }
@@ -165,11 +164,7 @@ impl Batch<'_> {
             if error.is_interrupt() {
                 self.closed = true;
                 let late = Instant::now() >= task.statement_deadline;
-                return if late {
-                    Computed::RequestResult(RequestResult::Rejected(Rejection::interrupted()))
-                } else {
-                    Computed::Interrupted
-                };
+                return if late { rejected(Rejection::interrupted()) } else { Computed::Interrupted };
             }
             tracing::error!(%error, "request could not be computed");
             let rejection = Rejection::admin(format!("the change could not be computed: {error}"));
@@ -185,25 +180,19 @@ impl Batch<'_> {
             let speculative = known.outcome == ApplyOutcome::Ok && known.index > self.applied;
             return Ok(if speculative { Computed::Deferred } else { Computed::RequestResult(RequestResult::Applied(known)) });
         }
-        match self.operation(task)? {
-            Operation::RequestResult(answer) => Ok(Computed::RequestResult(answer)),
-            Operation::Propose(op) => self.speculate(meta, task, op),
-        }
-    }
-
-    /// What the entry will say.
-    fn operation(&self, task: &QueuedRequest) -> Result<Operation, StorageError> {
-        Ok(match &task.what {
-            What::Sql { text, params, .. } => return self.run_sql(task, text, params),
-            What::LayerCopy(copy) => match layer_copy_op(self.speculation.schema(), copy) {
-                Ok(op) => Operation::Propose(op),
-                Err(rejection) => Operation::RequestResult(RequestResult::Rejected(rejection)),
+        let schema = self.speculation.schema();
+        match &task.what {
+            What::Sql { text, params, masked } => self.run_sql(meta, task, text, params, masked),
+            What::Commit(encoded) => self.commit(meta, task, encoded),
+            What::LayerCopy(copy) => match layer_copy_op(schema, copy) {
+                Ok(op) => self.speculate(meta, task, Op::LayerCopy(op), &copy_statement(schema, copy), &copy.comment),
+                Err(rejection) => Ok(rejected(rejection)),
             },
             What::Op(op) => match self.check(op) {
-                Ok(()) => Operation::Propose(op.as_ref().clone()),
-                Err(reason) => Operation::RequestResult(RequestResult::Rejected(Rejection::admin(reason))),
+                Ok(()) => self.speculate(meta, task, op.as_ref().clone(), "", ""),
+                Err(reason) => Ok(rejected(Rejection::admin(reason))),
             },
-        })
+        }
     }
 
     fn check(&self, op: &pb::log_entry::Op) -> Result<(), String> {
@@ -215,55 +204,86 @@ impl Batch<'_> {
         }
     }
 
-    fn run_sql(&self, task: &QueuedRequest, text: &str, params: &[Value]) -> Result<Operation, StorageError> {
+    fn run_sql(
+        &mut self,
+        meta: &mut Meta,
+        task: &QueuedRequest,
+        text: &str,
+        params: &[Value],
+        masked: &str,
+    ) -> Result<Computed, StorageError> {
         let connection = self.speculation.connection();
-        let captured = savepoint(connection, || Ok::<_, StorageError>((false, self.speculation.run(text, params)?)))?;
-        Ok(match captured {
-            Err(rejection) => Operation::RequestResult(RequestResult::Rejected(rejection)),
-            Ok(captured) if captured.change.tables.is_empty() => {
-                let index = Meta::read(connection)?.last_index;
-                let affected = captured.change.affected;
-                Operation::RequestResult(RequestResult::Unchanged(Committed { index, affected, live: true, ..Committed::default() }))
-            }
-            Ok(mut captured) => {
-                task.add_warnings(blanked_columns(&captured.change, self.speculation.schema()));
-                secrets::hash_unused(&mut captured.change, self.validator, || self.speculation.check_time())?;
-                Operation::Propose(pb::log_entry::Op::Change(captured.change))
-            }
-        })
+        let mut change = match savepoint(connection, || Ok::<_, StorageError>((false, self.speculation.run(text, params)?)))? {
+            Ok(captured) => captured.change,
+            Err(rejection) => return Ok(rejected(rejection)),
+        };
+        drop_unchanged(&mut change);
+        if change.tables.is_empty() {
+            return Ok(unchanged(self.applied, change.affected));
+        }
+        task.add_warnings(blanked_columns(&change, self.speculation.schema()));
+        secrets::hash_unused(&mut change, self.validator, || self.speculation.check_time())?;
+        self.speculate(meta, task, Op::Change(change), masked, "")
+    }
+
+    fn commit(&mut self, meta: &mut Meta, task: &QueuedRequest, encoded: &Bytes) -> Result<Computed, StorageError> {
+        // Decoding cannot be interrupted at the end of a turn, so a large transaction is computed aside at once.
+        if encoded.len() > MAX_BATCH_BYTES && self.end < task.statement_deadline {
+            self.closed = true;
+            return Ok(Computed::Interrupted);
+        }
+        let request = pb::Commit::decode(encoded.clone()).map_err(|error| StorageError::Refused(error.to_string()))?;
+        if let Some(conflict) = commit::conflict(self.speculation.connection(), meta, &request, &task.id.client, now_ms())? {
+            return Ok(rejected(Rejection::conflict(conflict)));
+        }
+        let steps = commit::effective_steps(request.steps);
+        if steps.is_empty() {
+            return Ok(unchanged(self.applied, 0));
+        }
+        let computed = self.speculate(meta, task, Op::Transaction(pb::Transaction { steps }), &request.statement, &request.reason);
+        computed.or_else(|error| commit::clash(error).map(rejected))
     }
 
     /// Applies the entry to the speculative rows: what is refused here is never proposed.
-    fn speculate(&mut self, meta: &mut Meta, task: &QueuedRequest, op: pb::log_entry::Op) -> Result<Computed, StorageError> {
-        if level_of(&op) > meta.feature_level && !matches!(op, pb::log_entry::Op::Bootstrap(_) | pb::log_entry::Op::FeatureLevel(_)) {
-            let reason = needs_upgrade("this command");
-            return Ok(Computed::RequestResult(RequestResult::Rejected(Rejection::admin(reason))));
+    fn speculate(
+        &mut self,
+        meta: &mut Meta,
+        task: &QueuedRequest,
+        op: Op,
+        statement: &str,
+        reason: &str,
+    ) -> Result<Computed, StorageError> {
+        if level_of(&op) > meta.feature_level && !matches!(op, Op::Bootstrap(_) | Op::FeatureLevel(_)) {
+            return Ok(rejected(Rejection::admin(needs_upgrade("this command"))));
         }
         let based = depends_on_rows(&op);
-        let entry = self.entry(task, op, based);
-        let size = entry.encoded_len();
-        if size > MAX_ENTRY_BYTES {
-            return Ok(Computed::RequestResult(RequestResult::Rejected(Rejection::too_large(size, MAX_ENTRY_BYTES))));
+        let mut entry = pb::LogEntry { expect: Some(self.expect.clone()), ..entry(task, op, statement, reason) };
+        if based {
+            (entry.base_index, entry.batch, entry.batch_position) = (Some(self.base), self.id, self.position);
+        }
+        // Only one lane sends parts, so those of two entries never mix.
+        let divisible = based && meta.schema_version >= transaction::LEVEL;
+        let (size, limit) = (entry.encoded_len(), if divisible { MAX_CHANGE_BYTES } else { MAX_BATCH_BYTES });
+        if size > limit {
+            return Ok(rejected(Rejection::too_large(size, limit)));
         }
         let connection = self.speculation.connection();
         let (term, index) = (meta.last_term, meta.last_index + 1);
         let before = meta.clone();
         let answer = savepoint(connection, || {
             let result = apply_entry(connection, meta, term, index, &entry)?.result;
-            let mut answer = None;
             if result.outcome != ApplyOutcome::Ok {
-                answer = Some(RequestResult::Applied(result));
-            } else if let What::LayerCopy(copy) = &task.what {
-                if copy.to == Layer::Runtime {
-                    self.publication = Some(Publication::read(connection, self.speculation.schema(), &copy.modules)?);
-                    // Whether it takes effect is not known yet.
-                    self.closed = true;
-                }
-                answer = copy.dry_run.then(|| {
-                    let (info, warnings) = (format!("dry run: {}", result.message), result.warnings);
-                    RequestResult::Unchanged(Committed { index: index - 1, info, warnings, live: true, ..Committed::default() })
-                });
+                return Ok((false, Some(RequestResult::Applied(result))));
             }
+            if let Some(loads) = entry.op.as_ref().map(loads).filter(|loads| !loads.is_empty()) {
+                self.publication = Some(Publication::read(connection, self.speculation.schema(), &loads)?);
+                // Whether it takes effect is not known yet.
+                self.closed = true;
+            }
+            let answer = matches!(&task.what, What::LayerCopy(copy) if copy.dry_run).then(|| {
+                let (info, warnings) = (format!("dry run: {}", result.message), result.warnings);
+                RequestResult::Unchanged(Committed { index: index - 1, info, warnings, live: true, ..Committed::default() })
+            });
             Ok::<_, StorageError>((answer.is_none(), answer))
         })?;
         if let Some(answer) = answer {
@@ -273,94 +293,27 @@ impl Batch<'_> {
         meta.last_index = index;
         self.position += u32::from(based);
         self.size += size;
+        if divisible && size > parts::PART_BYTES {
+            self.closed = true;
+            return Ok(Computed::Parts(parts::split(&entry)));
+        }
         Ok(Computed::Entry(Bytes::from(entry.encode_to_vec())))
     }
+}
 
-    fn entry(&self, task: &QueuedRequest, op: pb::log_entry::Op, based: bool) -> pb::LogEntry {
-        let origin = &task.origin;
-        let (statement, reason) = match &task.what {
-            What::Sql { masked, .. } => (masked.clone(), String::new()),
-            What::LayerCopy(copy) => (copy_statement(copy), copy.comment.clone()),
-            What::Op(_) => (String::new(), String::new()),
-        };
-        pb::LogEntry {
-            format: 1,
-            required_level: level_of(&op),
-            client_id: Bytes::copy_from_slice(&task.id.client),
-            seq: task.id.seq,
-            proposed_at_ms: now_ms(),
-            actor: origin.actor.clone(),
-            channel: match origin.channel {
-                Channel::Internal => pb::Channel::Internal,
-                Channel::Mysql => pb::Channel::Mysql,
-                Channel::Pgsql => pb::Channel::Pgsql,
-                Channel::Grpc => pb::Channel::Grpc,
-            }
-            .into(),
-            origin_node: origin.node,
-            client_addr: origin.client_addr.clone(),
-            reason: cut(&reason, MAX_HISTORY_BYTES).into(),
-            statement: cut(&statement, MAX_HISTORY_BYTES).into(),
-            base_index: based.then_some(self.base),
-            expect: Some(self.expect.clone()),
-            batch: if based { self.id } else { 0 },
-            batch_position: if based { self.position } else { 0 },
-            op: Some(op),
-        }
+/// The LOADs … TO RUNTIME of an operation.
+fn loads(op: &Op) -> Vec<&pb::LayerCopy> {
+    match op {
+        Op::LayerCopy(copy) if copy.to() == pb::Layer::Runtime => vec![copy],
+        Op::Transaction(op) => op.steps.iter().filter_map(transaction::load_of).collect(),
+        _ => Vec::new(),
     }
 }
 
-enum Operation {
-    RequestResult(RequestResult),
-    Propose(pb::log_entry::Op),
+fn rejected(rejection: Rejection) -> Computed {
+    Computed::RequestResult(RequestResult::Rejected(rejection))
 }
 
-fn layer_copy_op(schema: &Schema, copy: &LayerCopy) -> Result<pb::log_entry::Op, Rejection> {
-    if !matches!((copy.from, copy.to), (Layer::Memory, Layer::Runtime | Layer::Disk) | (Layer::Runtime | Layer::Disk, Layer::Memory)) {
-        return Err(Rejection::admin(format!("no module is copied from {:?} to {:?} directly", copy.from, copy.to)));
-    }
-    let mut modules = Vec::new();
-    for (position, name) in copy.modules.iter().enumerate() {
-        let Some(module) = schema.module(name) else {
-            let newer = Schema::newest().module(name).map(|module| needs_upgrade(&format!("module {}", module.name)));
-            return Err(Rejection::admin(newer.unwrap_or_else(|| format!("unknown module {name}"))));
-        };
-        modules.push(pb::CopiedModule { name: module.name.into(), seen: copy.seen.get(position).copied().flatten() });
-    }
-    Ok(pb::log_entry::Op::LayerCopy(pb::LayerCopy {
-        modules,
-        from: layer_to_proto(copy.from).into(),
-        to: layer_to_proto(copy.to).into(),
-        if_revision: copy.if_revision,
-        allow_empty: copy.force,
-        conflicts: match copy.conflicts {
-            EditConflicts::Warn => pb::EditConflicts::Warn,
-            EditConflicts::Error => pb::EditConflicts::Error,
-            EditConflicts::Off => pb::EditConflicts::Off,
-        }
-        .into(),
-    }))
-}
-
-/// The command as history shows it.
-fn copy_statement(copy: &LayerCopy) -> String {
-    let modules = copy.modules.join(", ");
-    let mut text = match (copy.from, copy.to) {
-        (_, Layer::Runtime) => format!("LOAD {modules} TO RUNTIME"),
-        (Layer::Runtime, _) => format!("SAVE {modules} FROM RUNTIME"),
-        (_, Layer::Disk) => format!("SAVE {modules} TO DISK"),
-        (_, Layer::Memory) => format!("LOAD {modules} FROM DISK"),
-    };
-    if let Some(revision) = copy.if_revision {
-        text.push_str(&format!(" IF REVISION {revision}"));
-    }
-    if copy.force {
-        text.push_str(" FORCE");
-    }
-    text
-}
-
-/// Wall clock, for audit and ages only.
-fn now_ms() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+fn unchanged(index: u64, affected: u64) -> Computed {
+    Computed::RequestResult(RequestResult::Unchanged(Committed { index, affected, live: true, ..Committed::default() }))
 }

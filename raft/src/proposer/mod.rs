@@ -3,6 +3,9 @@
 
 mod authorizer;
 mod batch;
+mod commit;
+mod draft;
+mod entry;
 mod publication;
 mod replaced;
 mod secrets;
@@ -23,7 +26,9 @@ use tokio::sync::{mpsc, watch};
 
 use crate::command::{Origin, Outcome, Rejection, Request, RequestId, Validator};
 use crate::state_machine::{ApplyResult, StateMachine};
-pub(crate) use batch::MAX_HISTORY_BYTES;
+pub use commit::TableRead;
+pub use draft::{Draft, DraftReader};
+pub(crate) use entry::MAX_HISTORY_BYTES;
 use work::{Lane, QueuedRequest, RequestResult, What};
 use worker::Worker;
 
@@ -77,8 +82,9 @@ const QUEUE_LENGTH: usize = 256;
 const QUEUE_BYTES: usize = 8 << 20;
 
 /// Handle of both lanes.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(crate) struct Proposer {
+    validator: Arc<dyn Validator>,
     decisions: Queue,
     statements: Queue,
     lead: Arc<watch::Sender<Option<u64>>>,
@@ -116,7 +122,12 @@ impl Proposer {
         let lanes = async {
             tokio::join!(deciding, executing);
         };
-        (Self { decisions, statements, lead: Arc::new(lead) }, lanes)
+        (Self { validator, decisions, statements, lead: Arc::new(lead) }, lanes)
+    }
+
+    /// What checks the rows of a LOAD.
+    pub(crate) fn validator(&self) -> Arc<dyn Validator> {
+        self.validator.clone()
     }
 
     /// Tells it that this node leads in `term` (it opens for work once an entry of that term is applied), or that it does not.
@@ -204,6 +215,8 @@ struct Share {
 
 impl Share {
     fn take(bytes: &Arc<AtomicUsize>, size: usize) -> Option<Self> {
+        // One large transaction must not fill the queue for all small changes.
+        let size = if size > QUEUE_BYTES { QUEUE_BYTES * 3 / 4 } else { size };
         let before = bytes.fetch_add(size, Ordering::Relaxed);
         let share = Self { bytes: bytes.clone(), size };
         (before == 0 || before + size <= QUEUE_BYTES).then_some(share)

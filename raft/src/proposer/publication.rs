@@ -1,6 +1,8 @@
 //! What a LOAD would put into RUNTIME, and whether it may: rules with their expressions take their time, so this runs when nothing
 //! waits for it but other changes of the configuration.
 
+use quorumsql_proto::log as pb;
+
 use crate::command::{Layer, Rejection, TableRows, Validator, Value};
 use crate::state_machine::row::{self, Row};
 use crate::tables::{ModuleDescription, Schema};
@@ -13,9 +15,10 @@ pub(super) struct Publication {
 }
 
 impl Publication {
-    /// Reads them where the LOAD has been tried.
-    pub(super) fn read(connection: &rusqlite::Connection, schema: &'static Schema, modules: &[String]) -> rusqlite::Result<Self> {
-        let modules = modules.iter().filter_map(|name| schema.module(name));
+    /// Reads them where the LOADs have been tried.
+    pub(super) fn read(connection: &rusqlite::Connection, schema: &'static Schema, loads: &[&pb::LayerCopy]) -> rusqlite::Result<Self> {
+        let loaded = |module: &&ModuleDescription| loads.iter().flat_map(|load| &load.modules).any(|loaded| loaded.name == module.name);
+        let modules = schema.modules.iter().filter(loaded);
         let modules = modules.map(|module| Ok((module, module_rows(connection, schema, module)?)));
         Ok(Self { schema, modules: modules.collect::<rusqlite::Result<_>>()? })
     }

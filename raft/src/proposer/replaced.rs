@@ -5,7 +5,7 @@ use quorumsql_proto::log as pb;
 
 use crate::command::Value;
 use crate::state_machine::row;
-use crate::tables::{ColumnDescription, Schema};
+use crate::tables::Schema;
 
 /// Most warnings of one statement.
 const MAX_WARNINGS: usize = 16;
@@ -20,17 +20,9 @@ pub(super) fn blanked_columns(change: &pb::Change, schema: &Schema) -> Vec<Strin
         let (old, new) = (row::from_proto(&deleted.old), row::from_proto(&inserted.new));
         let cells = schema.table(table)?.columns.iter().zip(old.iter().zip(&new));
         let lost: Vec<_> =
-            cells.filter(|(column, (old, new))| old != new && is_default(column, new)).map(|(column, _)| column.name).collect();
+            cells.filter(|(column, (old, new))| old != new && **new == column.default_value()).map(|(column, _)| column.name).collect();
         let Value::Integer(hostgroup) = old.first().filter(|_| !lost.is_empty())? else { return None };
         Some(format!("{table} ({hostgroup}): REPLACE has set {} back to the default; UPDATE changes single columns", lost.join(", ")))
     });
     warnings.take(MAX_WARNINGS).collect()
-}
-
-fn is_default(column: &ColumnDescription, value: &Value) -> bool {
-    match value {
-        Value::Integer(number) => column.clause.ends_with(&format!("DEFAULT {number}")),
-        Value::Text(text) => text.is_empty(),
-        _ => false,
-    }
 }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use quorumsql_proto::log as pb;
 use rusqlite::config::DbConfig;
+use rusqlite::functions::FunctionFlags;
 use rusqlite::hooks::{AuthContext, Authorization};
 use rusqlite::limits::Limit;
 use rusqlite::{Connection, ErrorCode, params_from_iter};
@@ -28,7 +29,7 @@ const INSTRUCTIONS_PER_CHECK: i32 = 2_000;
 /// No value, row or statement is larger (raft-and-storage.md 6.4).
 const MAX_VALUE_BYTES: i32 = 16 << 20;
 
-/// Rows that one statement may touch: bounds the memory of the captured rows. What fits into one entry is far less.
+/// Rows that one statement may touch: bounds the memory of the captured rows.
 const MAX_CAPTURED_ROWS: u32 = if cfg!(test) { 5_000 } else { 500_000 };
 
 /// What the connection's hooks see.
@@ -62,7 +63,7 @@ pub(crate) struct Speculation {
 /// What a statement did.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct CapturedChange {
-    /// Its changes, in order; empty = no row changed.
+    /// The rows that it wrote, in order, even those that it left as they were.
     pub(crate) change: pb::Change,
 }
 
@@ -76,10 +77,10 @@ impl Speculation {
         Self::on(connection)
     }
 
-    /// On a copy of `state.db` in memory. What a statement sorts or collects there goes to temporary files, because it may run for
-    /// as long as its client waits.
-    pub(crate) fn copy_of(path: &Path) -> Result<Self, StorageError> {
-        let connection = copy_to_memory(path)?;
+    /// On a copy of `state.db` in the in-memory database `name`. What a statement sorts or collects there goes to temporary files,
+    /// because it may run for as long as its client waits.
+    pub(crate) fn copy_of(path: &Path, name: &str) -> Result<Self, StorageError> {
+        let connection = copy_to_memory(path, name)?;
         connection.pragma_update(None, "temp_store", "FILE")?;
         #[cfg(test)]
         super::tests::hold::register(&connection, super::tests::hold::Place::Copy)?;
@@ -95,6 +96,9 @@ impl Speculation {
         let schema = Schema::of(&connection)?;
         connection.execute_batch(&capture_ddl(schema))?;
         let guard = Arc::new(Mutex::new(Guard::default()));
+        let watched = guard.clone();
+        let flags = FunctionFlags::SQLITE_UTF8 | FunctionFlags::SQLITE_INNOCUOUS;
+        connection.create_scalar_function("qs_capturing", 0, flags, move |_| Ok(watched.lock().user))?;
         let watched = guard.clone();
         connection.authorizer(Some(move |context: AuthContext<'_>| authorize(&watched, &context)))?;
         let watched = guard.clone();
@@ -138,7 +142,7 @@ impl Speculation {
     }
 
     fn capture(&self, sql: &str, params: &[Value]) -> Result<CapturedChange, StatementFailure> {
-        let counters = self.start()?;
+        let counters = self.counters()?;
         {
             let mut guard = self.guard.lock();
             (guard.user, guard.reason) = (true, None);
@@ -159,12 +163,7 @@ impl Speculation {
         Ok(statement.execute(params_from_iter(params))?)
     }
 
-    /// Forgets rows captured while entries were applied speculatively; the counters of AUTOINCREMENT before the statement.
-    fn start(&self) -> rusqlite::Result<Vec<(String, i64)>> {
-        self.connection.prepare_cached(&format!("DELETE FROM temp.{CAPTURE}"))?.execute([])?;
-        self.counters()
-    }
-
+    /// The counters of AUTOINCREMENT.
     fn counters(&self) -> rusqlite::Result<Vec<(String, i64)>> {
         let mut statement = self.connection.prepare_cached("SELECT name, seq FROM sqlite_sequence")?;
         let rows = statement.query_map([], |row| Ok((row.get(0)?, row.get(1)?)))?;
@@ -185,9 +184,6 @@ impl Speculation {
             let values = |from: usize| row::values_of(found, from, table.columns.len());
             let old = if op == "i" { Row::new() } else { values(3)? };
             let new = if op == "d" { Row::new() } else { values(3 + width)? };
-            if row::same(&old, &new) {
-                continue;
-            }
             if op == "i"
                 && table.autoincrement
                 && let Some(Value::Integer(id)) = row::key_of(table, &new).first()
@@ -283,6 +279,15 @@ fn authorize(guard: &Mutex<Guard>, context: &AuthContext<'_>) -> Authorization {
     }
 }
 
+/// Leaves out the rows that a statement wrote without changing them.
+pub(super) fn drop_unchanged(change: &mut pb::Change) {
+    for table in &mut change.tables {
+        // Protobuf's equality takes -0.0 for 0.0; the hashes do not.
+        table.rows.retain(|row| row.old != row.new || !row::same(&row::from_proto(&row.old), &row::from_proto(&row.new)));
+    }
+    change.tables.retain(|table| !table.rows.is_empty());
+}
+
 fn table_change<'a>(change: &'a mut pb::Change, table: &TableDescription, layer: Layer) -> &'a mut pb::TableChange {
     let wanted = i32::from(change::layer_to_proto(layer));
     let found = change.tables.iter().position(|known| known.table == table.name && known.layer == wanted);
@@ -299,7 +304,7 @@ fn table_change<'a>(change: &'a mut pb::Change, table: &TableDescription, layer:
 }
 
 fn layer_named(table: &TableDescription, physical: &str) -> Option<Layer> {
-    [Layer::Memory, Layer::Disk].into_iter().find(|layer| table.physical(*layer) == physical)
+    [Layer::Memory, Layer::Disk].into_iter().find(|layer| physical.ends_with(table.name) && table.physical(*layer) == physical)
 }
 
 /// TEMP table of captured rows: position, physical table, `i` `u` `d`, then the old values and the new values.
@@ -338,7 +343,7 @@ fn trigger(table: &TableDescription, layer: Layer, event: &str, op: char) -> Str
         }
     }
     format!(
-        "CREATE TEMP TRIGGER qs_{op}_{physical} AFTER {event} ON main.{physical} BEGIN \
+        "CREATE TEMP TRIGGER qs_{op}_{physical} AFTER {event} ON main.{physical} WHEN qs_capturing() BEGIN \
          SELECT RAISE(ABORT, 'one statement cannot change more than {MAX_CAPTURED_ROWS} rows') \
          WHERE (SELECT max(seq) FROM {CAPTURE}) >= {MAX_CAPTURED_ROWS}; \
          INSERT INTO {CAPTURE} ({}) VALUES ({}); END;",

@@ -21,6 +21,8 @@ pub(super) enum What {
     Sql { text: String, params: Vec<Value>, masked: String },
     /// LOAD or SAVE.
     LayerCopy(LayerCopy),
+    /// An encoded `Commit`.
+    Commit(Bytes),
     /// An operation that needs no rows to be computed.
     Op(Box<pb::log_entry::Op>),
 }
@@ -29,6 +31,7 @@ impl What {
     pub(super) fn of(op: Op) -> Result<Self, Rejection> {
         Ok(match op {
             Op::Sql { text, params, masked } => Self::Sql { text, params, masked },
+            Op::Commit(commit) => Self::Commit(commit),
             Op::LayerCopy(copy) => Self::LayerCopy(copy),
             Op::NodeOverride { node_id, name, value } => {
                 Self::Op(Box::new(pb::log_entry::Op::NodeOverride(pb::NodeOverride { node_id, name, value })))
@@ -49,7 +52,7 @@ impl What {
     pub(super) fn lane(&self) -> Lane {
         match self {
             Self::Op(op) if !depends_on_rows(op) => Lane::Decisions,
-            Self::Sql { .. } | Self::LayerCopy(_) | Self::Op(_) => Lane::Statements,
+            Self::Sql { .. } | Self::LayerCopy(_) | Self::Commit(_) | Self::Op(_) => Lane::Statements,
         }
     }
 
@@ -58,6 +61,7 @@ impl What {
         match self {
             Self::Sql { text, params, masked } => text.len() + masked.len() + params.iter().map(Value::size).sum::<usize>(),
             Self::LayerCopy(_) => 256,
+            Self::Commit(commit) => commit.len(),
             Self::Op(op) => op.encoded_len(),
         }
     }
@@ -74,7 +78,8 @@ pub(super) enum Lane {
 
 /// Whether an entry is right only on the rows on which it was computed.
 pub(super) fn depends_on_rows(op: &pb::log_entry::Op) -> bool {
-    matches!(op, pb::log_entry::Op::Change(_) | pb::log_entry::Op::LayerCopy(_) | pb::log_entry::Op::Migrate(_))
+    use pb::log_entry::Op;
+    matches!(op, Op::Change(_) | Op::LayerCopy(_) | Op::Transaction(_) | Op::Migrate(_))
 }
 
 /// How far a task has come, seen by both ends.
@@ -170,6 +175,8 @@ pub(super) enum RequestResult {
 pub(super) enum Computed {
     /// An entry to propose.
     Entry(Bytes),
+    /// A large entry in parts; the last one of its batch.
+    Parts(Vec<Bytes>),
     /// It is done without one.
     RequestResult(RequestResult),
     /// Belongs into a later batch.

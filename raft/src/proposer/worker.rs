@@ -33,8 +33,10 @@ const BATCH_TASKS: usize = 64;
 /// A request whose entry met other rows is computed again this often.
 const MAX_RETRIES: u32 = 3;
 /// Statements that are computed aside at the same time; others wait for their turn until their deadline. Each has a copy of the tables
-/// in memory (256 MiB at most), as has one more that is computed aside again.
+/// in memory (512 MiB at most), as has one more that is computed aside again.
 const COPIES: usize = 2;
+/// Parts of a large entry that are under way at the same time: a decision waits behind no more than these.
+const PARTS_IN_FLIGHT: usize = 8;
 /// An empty entry shows that the leader lives when no decision was proposed for this long.
 const TICK: Duration = Duration::from_secs(5);
 
@@ -173,6 +175,7 @@ impl<L: Log> Worker<L> {
     async fn settle(&mut self, term: u64, computed: Vec<(QueuedRequest, Computed)>) {
         let mut proposed = Vec::new();
         let mut entries = Vec::new();
+        let mut large = Vec::new();
         for (task, computed) in computed {
             let done = match computed {
                 // Its rows were changed while it was computed aside. This time those who change them wait.
@@ -184,6 +187,7 @@ impl<L: Log> Worker<L> {
                     entries.push(entry);
                     proposed.push(task);
                 }
+                Some((task, Computed::Parts(parts))) => large.push((task, parts)),
                 Some((task, Computed::RequestResult(answer))) => task.answer(answer),
                 Some((task, Computed::Interrupted)) => self.set_aside(task),
                 Some((task, Computed::Deferred)) => self.pending.push_back(task),
@@ -193,6 +197,21 @@ impl<L: Log> Worker<L> {
         if !entries.is_empty() {
             self.propose(term, proposed, entries).await;
         }
+        for (task, parts) in large {
+            self.propose_in_parts(term, task, parts).await;
+        }
+    }
+
+    async fn propose_in_parts(&mut self, term: u64, task: QueuedRequest, mut parts: Vec<bytes::Bytes>) {
+        tracing::info!(user = task.origin.actor, parts = parts.len(), "a large change is replicated in parts");
+        let last = parts.pop();
+        for window in parts.chunks(PARTS_IN_FLIGHT) {
+            if self.log.propose(term, window.to_vec()).await.iter().any(Result::is_err) {
+                // Without its last part the change has no effect, so it can be sent again.
+                return task.answer(RequestResult::NotLeader);
+            }
+        }
+        self.propose(term, vec![task], last.into_iter().collect()).await;
     }
 
     /// Has a statement computed on a copy of the tables while others go on.

@@ -12,7 +12,7 @@ use super::connection::savepoint;
 use super::hash::{self, HashKey, TableHash};
 use super::result::ApplyResult;
 use super::schema::Meta;
-use super::{ApplyOutcome, StorageError, change, failover, layer_copy, nodes, requests, upgrade};
+use super::{ApplyOutcome, StorageError, audit, change, failover, layer_copy, nodes, parts, requests, row_versions, transaction, upgrade};
 use crate::tables::{Schema, newest_level};
 
 /// What an operation needs to know about its entry, and where it records what it did.
@@ -74,6 +74,7 @@ pub(crate) fn level_of(op: &pb::log_entry::Op) -> u32 {
         Op::Bootstrap(op) => op.level.max(1),
         Op::FeatureLevel(op) => op.level,
         Op::Migrate(op) => op.to,
+        Op::Transaction(_) | Op::Part(_) => transaction::LEVEL,
         Op::Change(_) | Op::LayerCopy(_) | Op::Tick(_) | Op::JoinToken(_) => 1,
         Op::NodeAlloc(_) | Op::NodeUpsert(_) | Op::NodeRemove(_) | Op::NodeOverride(_) => 1,
         Op::LockAcquire(_) | Op::Decision(_) => crate::failover::LEVEL,
@@ -100,6 +101,9 @@ pub(crate) fn apply_entry(
     index: u64,
     entry: &pb::LogEntry,
 ) -> Result<Effect, StorageError> {
+    if let Some(pb::log_entry::Op::Part(part)) = &entry.op {
+        return parts::apply(connection, meta, term, index, part);
+    }
     if let Some(earlier) = requests::answered(connection, index, entry)? {
         return Ok(earlier.into());
     }
@@ -115,6 +119,11 @@ pub(crate) fn apply_entry(
         }
         super::member_rows::follow(&mut context)?;
         context.finish()?;
+        if context.meta.schema_version >= transaction::LEVEL {
+            audit::record(&context, &result)?;
+            row_versions::prune(&context)?;
+            parts::drop_abandoned(&context)?;
+        }
         if context.meta.runtime_index == index {
             failover::follow_configuration(&mut context)?;
         }
@@ -153,6 +162,7 @@ fn operate(context: &mut Context<'_>) -> Result<ApplyResult, StorageError> {
     match &context.entry.op {
         Some(Op::Change(op)) => change::apply(context, op),
         Some(Op::LayerCopy(op)) => layer_copy::apply(context, op),
+        Some(Op::Transaction(op)) => transaction::apply(context, op),
         Some(Op::Bootstrap(op)) => nodes::bootstrap(context, op),
         Some(Op::NodeAlloc(op)) => nodes::allocate(context, op),
         Some(Op::NodeUpsert(op)) => nodes::upsert(context, op),
@@ -164,6 +174,6 @@ fn operate(context: &mut Context<'_>) -> Result<ApplyResult, StorageError> {
         Some(Op::LockAcquire(op)) => failover::acquire_locks(context, op),
         Some(Op::Decision(op)) => failover::decision::apply(context, op),
         Some(Op::Tick(pb::Tick {})) => Ok(ApplyResult::ok(context.index)),
-        None => Err(context.damaged("no operation")),
+        Some(Op::Part(_)) | None => Err(context.damaged("no operation")),
     }
 }

@@ -38,6 +38,11 @@ pub(crate) fn apply(context: &mut Context<'_>, op: &pb::Change) -> Result<ApplyR
     Ok(ApplyResult { affected: op.affected, last_insert_id: op.last_insert_id, memory_modules, ..ApplyResult::ok(context.index) })
 }
 
+/// The key of an old or new row that has all columns of its table; `None` = there is no such row.
+pub(crate) fn key_of(table: &TableDescription, values: &[pb::Value]) -> Option<row::Row> {
+    (values.len() == table.columns.len()).then(|| row::key_of(table, &row::from_proto(values)))
+}
+
 /// The rows of one table in one layer.
 pub(crate) fn apply_table(context: &mut Context<'_>, layer: Layer, change: &pb::TableChange) -> Result<(), StorageError> {
     let Some(table) = context.schema().table(&change.table).filter(|table| table.name == change.table) else {

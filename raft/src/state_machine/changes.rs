@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::apply::Context;
 use super::schema::{self, signed};
-use super::{StorageError, hash, history, row};
+use super::{StorageError, hash, history, row, row_versions};
 use crate::command::Layer;
 use crate::tables::TableDescription;
 
@@ -141,7 +141,11 @@ impl Context<'_> {
         for (row, sign) in [(&old, -1), (&new, 1)] {
             if let Some(row) = row {
                 self.changes.add(layer, hash::scope_of(self.schema(), table, row), table, row, sign);
-                self.mark_dirty(table, layer, &row::key_of(table, row))?;
+                let key = row::encode(&row::key_of(table, row));
+                self.mark_dirty(table, layer, &key)?;
+                if layer == Layer::Memory {
+                    row_versions::record(self, table, &key)?;
+                }
             }
         }
         if layer == Layer::Runtime
@@ -153,7 +157,7 @@ impl Context<'_> {
     }
 
     /// Two layers may differ in this key from now on; who changed MEMORY last is kept for other editors.
-    fn mark_dirty(&self, table: &TableDescription, layer: Layer, key: &[crate::command::Value]) -> Result<(), StorageError> {
+    fn mark_dirty(&self, table: &TableDescription, layer: Layer, key: &[u8]) -> Result<(), StorageError> {
         let pairs: &[&str] = match layer {
             Layer::Memory => &["mr", "md"],
             Layer::Runtime => &["mr"],
@@ -171,7 +175,7 @@ impl Context<'_> {
         let mut statement =
             self.connection.prepare_cached(&format!("INSERT INTO dirty VALUES (?1, ?2, ?3, ?4, ?5, ?6) ON CONFLICT DO {on_conflict}"))?;
         for pair in pairs {
-            statement.execute((pair, table.name, row::encode(key), signed(index), &author, signed(node)))?;
+            statement.execute((pair, table.name, key, signed(index), &author, signed(node)))?;
         }
         Ok(())
     }
@@ -198,7 +202,7 @@ impl Context<'_> {
         }
     }
 
-    fn write_hashes(&mut self) -> Result<(), StorageError> {
+    pub(super) fn write_hashes(&mut self) -> Result<(), StorageError> {
         for ((layer, module, name), (rows, sum)) in &self.changes.tally {
             let mut value = hash::read(self.connection, *layer, module, name)?;
             value.rows += rows;

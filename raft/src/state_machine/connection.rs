@@ -8,8 +8,8 @@ use rusqlite::{Connection, OpenFlags};
 
 use super::StorageError;
 
-/// Pages of 4 KiB that a copy in memory may have: 256 MiB. 100,000 users, 50,000 rules and 10,000 servers are 58 MiB.
-const MAX_COPIED_PAGES: u32 = 1 << 16;
+/// Pages of 4 KiB that a copy in memory may have: 512 MiB, several times what 100,000 users, 50,000 rules and their history take.
+const MAX_COPIED_PAGES: u32 = 1 << 17;
 
 /// A connection that may write.
 pub(crate) fn open(path: &Path) -> rusqlite::Result<Connection> {
@@ -22,10 +22,10 @@ pub(crate) fn open(path: &Path) -> rusqlite::Result<Connection> {
     configured(connection)
 }
 
-/// A private copy of the file as it is now, gone with its connection. Whoever writes to the file goes on meanwhile.
-pub(crate) fn copy_to_memory(path: &Path) -> Result<Connection, StorageError> {
+/// A private copy of the file as it is now, in the in-memory database `name`. Whoever writes to the file goes on meanwhile.
+pub(crate) fn copy_to_memory(path: &Path, name: &str) -> Result<Connection, StorageError> {
     let source = Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX)?;
-    let mut copy = Connection::open_in_memory()?;
+    let mut copy = Connection::open(name)?;
     copy.query_row(&format!("PRAGMA max_page_count = {MAX_COPIED_PAGES}"), [], |_| Ok(()))?;
     // All pages at once; rusqlite refuses the -1 of SQLite's manual.
     let step = Backup::new(&source, &mut copy)?.step(i32::MAX)?;

@@ -3,14 +3,14 @@
 //! Only the keys in `dirty` are looked at, so the cost is that of the change, not of the table.
 
 use quorumsql_proto::log as pb;
-use rusqlite::OptionalExtension;
+use rusqlite::{Connection, OptionalExtension};
 
 use super::apply::Context;
 use super::change::layer_of;
 use super::result::ApplyResult;
 use super::schema::{signed, unsigned};
-use super::{ApplyOutcome, StorageError, hash, row};
-use crate::command::{Layer, Value};
+use super::{ApplyOutcome, StorageError, hash, row, transaction};
+use crate::command::{ADD_FORCE, Layer, Value};
 use crate::tables::{ModuleDescription, TableDescription};
 
 /// Warnings name at most this many rows each.
@@ -25,14 +25,24 @@ struct ChangedKey {
     memory_node: u64,
 }
 
-/// What a copy did, for texts.
+/// What copies did, for texts.
 #[derive(Default)]
-struct CopyReport {
-    changed: Vec<(&'static str, usize)>,
-    warnings: Vec<String>,
+pub(super) struct CopyReport {
+    modules: Vec<&'static str>,
+    pub(super) changed: Vec<(&'static str, usize)>,
+    pub(super) warnings: Vec<String>,
 }
 
 pub(crate) fn apply(context: &mut Context<'_>, op: &pb::LayerCopy) -> Result<ApplyResult, StorageError> {
+    let mut report = CopyReport::default();
+    match copy(context, op, &mut report)? {
+        Some(refusal) => Ok(refusal),
+        None => finish(context, layer_of(op.to()), report),
+    }
+}
+
+/// Copies the rows and adds them to `report`, or returns the refusal.
+pub(super) fn copy(context: &mut Context<'_>, op: &pb::LayerCopy, report: &mut CopyReport) -> Result<Option<ApplyResult>, StorageError> {
     let (from, to) = (layer_of(op.from()), layer_of(op.to()));
     let Some(pair) = pair(from, to) else {
         return Err(context.damaged(format!("no copy from {from:?} to {to:?}")));
@@ -47,21 +57,20 @@ pub(crate) fn apply(context: &mut Context<'_>, op: &pb::LayerCopy) -> Result<App
     if to == Layer::Runtime
         && let Some(refusal) = check_revision(context, op, &modules)?
     {
-        return Ok(refusal);
+        return Ok(Some(refusal));
     }
-    let before = if to == Layer::Runtime { hash::runtime_summary(context.connection)? } else { (0, 0) };
-    let mut report = CopyReport::default();
     for (module, seen) in &modules {
+        report.modules.push(module.name);
         for name in module.tables {
             let Some(table) = context.schema().table(name) else {
                 return Err(context.damaged(format!("unknown table {name}")));
             };
-            if let Some(refusal) = copy_table(context, op, module, table, (from, to, pair), *seen, &mut report)? {
-                return Ok(refusal);
+            if let Some(refusal) = copy_table(context, op, module, table, (from, to, pair), *seen, report)? {
+                return Ok(Some(refusal));
             }
         }
     }
-    Ok(finish(context, to, before, &modules, report))
+    Ok(None)
 }
 
 fn pair(from: Layer, to: Layer) -> Option<&'static str> {
@@ -72,17 +81,16 @@ fn pair(from: Layer, to: Layer) -> Option<&'static str> {
     }
 }
 
-fn finish(
-    context: &mut Context<'_>,
-    to: Layer,
-    before: (i64, u128),
-    modules: &[(&'static ModuleDescription, Option<u64>)],
-    report: CopyReport,
-) -> ApplyResult {
+/// The result of the entry. What it changed in RUNTIME becomes the next revision.
+pub(super) fn finish(context: &mut Context<'_>, to: Layer, report: CopyReport) -> Result<ApplyResult, StorageError> {
     let rows = rows_text(&report.changed);
     let mut result = ApplyResult { warnings: report.warnings, ..ApplyResult::ok(context.index) };
     result.message = if to == Layer::Runtime && !report.changed.is_empty() {
-        let names: Vec<&str> = modules.iter().map(|(module, _)| module.name).collect();
+        // Earlier levels name all modules of the LOAD, changed or not.
+        let only_changed = context.meta.schema_version >= transaction::LEVEL;
+        let names = if only_changed { context.changes.modules(Layer::Runtime).into_iter().collect() } else { report.modules };
+        // The hashes of this entry are not written yet.
+        let before = hash::runtime_summary(context.connection)?;
         let revision = context.new_revision(before, names.join(","));
         result.revision = Some(revision);
         format!("revision {revision}, {rows}")
@@ -93,10 +101,10 @@ fn finish(
     };
     context.describe_revision(&result.message);
     result.memory_modules = context.changes.modules(Layer::Memory).into_iter().map(String::from).collect();
-    result
+    Ok(result)
 }
 
-fn rows_text(changed: &[(&str, usize)]) -> String {
+pub(super) fn rows_text(changed: &[(&str, usize)]) -> String {
     if changed.is_empty() {
         return "0 rows changed".into();
     }
@@ -125,18 +133,19 @@ fn check_revision(
     if current == expected {
         return Ok(None);
     }
+    Ok(Some(context.refused(ApplyOutcome::RevisionConflict, revision_conflict(context.connection, &what, current, expected)?)))
+}
+
+/// What the loser of a compare-and-set is told.
+pub(crate) fn revision_conflict(connection: &Connection, what: &str, current: u64, expected: u64) -> rusqlite::Result<String> {
     let sql = "SELECT actor, client_addr, node FROM config_history WHERE revision = ?1";
-    let by: Option<(String, String, i64)> = context
-        .connection
-        .prepare_cached(sql)?
-        .query_row([signed(current)], |row| Ok((row.get(0)?, row.get(1)?, row.get(2)?)))
-        .optional()?;
+    let by: Option<(String, String, i64)> =
+        connection.prepare_cached(sql)?.query_row([signed(current)], |row| Ok((row.get(0)?, row.get(1)?, row.get(2)?))).optional()?;
     let by = by.map_or(String::new(), |(actor, address, node)| {
         let at = if address.is_empty() { String::new() } else { format!("@{address}") };
         format!(", changed by {actor}{at} on node {node}")
     });
-    let message = format!("revision conflict: {what} is at {current}, expected {expected}{by}");
-    Ok(Some(context.refused(ApplyOutcome::RevisionConflict, message)))
+    Ok(format!("revision conflict: {what} is at {current}, expected {expected}{by}"))
 }
 
 fn copy_table(
@@ -149,7 +158,8 @@ fn copy_table(
     report: &mut CopyReport,
 ) -> Result<Option<ApplyResult>, StorageError> {
     let candidates = candidates(context, pair, module, table)?;
-    let rows_before = hash::read(context.connection, to, module.name, table.name)?.rows;
+    let rows_stored = hash::read(context.connection, to, module.name, table.name)?.rows;
+    let rows_before = rows_stored + context.changes.rows(to, module.name, table.name);
     let mut differing = Vec::new();
     for candidate in candidates {
         let source = row::fetch(context.connection, table, from, &candidate.key)?;
@@ -172,10 +182,9 @@ fn copy_table(
         return Ok(Some(refusal));
     }
     write(context, table, (to, pair), &differing)?;
-    let rows_after = rows_before + context.changes.rows(to, module.name, table.name);
+    let rows_after = rows_stored + context.changes.rows(to, module.name, table.name);
     if to == Layer::Runtime && !op.allow_empty && rows_before > 0 && rows_after == 0 {
-        let message =
-            format!("LOAD {} TO RUNTIME would remove all {rows_before} rows of {}; add FORCE to confirm", module.name, table.name);
+        let message = format!("LOAD {} TO RUNTIME would remove all {rows_before} rows of {}; {ADD_FORCE}", module.name, table.name);
         return Ok(Some(context.refused(ApplyOutcome::Refused, message)));
     }
     if !differing.is_empty() {
@@ -262,8 +271,12 @@ fn check_editors(
     report: &mut CopyReport,
 ) -> Option<ApplyResult> {
     let (seen, mode) = (seen?, op.conflicts());
-    let unseen: Vec<&ChangedKey> =
-        differing.iter().map(|(candidate, ..)| candidate).filter(|candidate| candidate.memory_index > seen).collect();
+    // Rows with the index of this entry were staged by the same transaction.
+    let unseen: Vec<&ChangedKey> = differing
+        .iter()
+        .map(|(candidate, ..)| candidate)
+        .filter(|candidate| candidate.memory_index > seen && candidate.memory_index != context.index)
+        .collect();
     let first = unseen.first()?;
     let changed_by = |candidate: &ChangedKey| {
         let ChangedKey { memory_author, memory_node, memory_index, .. } = candidate;

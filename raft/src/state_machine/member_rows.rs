@@ -50,7 +50,7 @@ pub fn admin_ports(connection: &Connection) -> rusqlite::Result<Vec<AdminPort>> 
 
 /// Adds and removes rows after an entry that may have changed the members or their addresses.
 pub(super) fn follow(context: &mut Context<'_>) -> Result<(), StorageError> {
-    let is_about_rows = matches!(context.entry.op, Some(Op::Change(_) | Op::LayerCopy(_) | Op::Decision(_)));
+    let is_about_rows = matches!(context.entry.op, Some(Op::Change(_) | Op::LayerCopy(_) | Op::Transaction(_) | Op::Decision(_)));
     let Some(table) = context.schema().table("proxysql_servers").filter(|_| !is_about_rows) else { return Ok(()) };
     // A node and the one that is about to replace it may have the same address.
     let addresses: BTreeSet<_> = admin_ports(context.connection)?.into_iter().map(|member| (member.host, member.port)).collect();

@@ -5,6 +5,7 @@
 //! connection under the same writer lock, for a moment at a time, and always rolls back.
 
 pub(crate) mod apply;
+mod audit;
 pub(crate) mod change;
 mod changes;
 mod connection;
@@ -17,12 +18,15 @@ mod member_rows;
 mod nodes;
 mod omission;
 mod overview;
+pub(crate) mod parts;
 mod requests;
 mod result;
 mod roots;
 pub(crate) mod row;
+pub(crate) mod row_versions;
 pub(crate) mod schema;
 mod snapshot;
+pub(crate) mod transaction;
 mod upgrade;
 
 use std::fmt;
@@ -44,7 +48,7 @@ pub(crate) use connection::{copy_to_memory, open as open_connection, savepoint};
 pub(crate) use error::StorageError;
 pub(crate) use hash::{TableHash, Tables, differences, root_of};
 pub use hash::{module_hash, root_hash};
-pub use history::{RevisionChange, changes_of};
+pub(crate) use layer_copy::revision_conflict;
 pub use member_rows::{AdminPort, admin_ports};
 use omission::Omission;
 pub(crate) use overview::config_state;
@@ -259,6 +263,11 @@ impl StateMachine {
     pub(crate) fn expect(&self) -> pb::Expect {
         let (index, root) = self.roots.lock().newest();
         pb::Expect { index, root: Bytes::copy_from_slice(&root.to_be_bytes()) }
+    }
+
+    /// The number of rows in all tables and layers. Cheap.
+    pub(crate) fn rows(&self) -> u64 {
+        self.roots.lock().tables().values().map(|table| table.rows.unsigned_abs()).sum()
     }
 
     /// This node's root at `index`; `None` = not applied yet, or too long ago.

@@ -96,7 +96,7 @@ pub(crate) fn encode(row: &[Value]) -> Vec<u8> {
 
 fn encode_bytes(bytes: &mut Vec<u8>, tag: u8, value: &[u8]) {
     bytes.push(tag);
-    // SQLite's values are below 2^30 bytes (its own limit), entries below 1 MiB.
+    // SQLite's values are below 2^30 bytes (its own limit), changes below 64 MiB.
     bytes.extend_from_slice(&u32::try_from(value.len()).unwrap_or(u32::MAX).to_be_bytes());
     bytes.extend_from_slice(value);
 }

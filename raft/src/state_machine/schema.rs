@@ -8,7 +8,7 @@ use crate::failover;
 use crate::tables::{Schema, TableDescription, newest_level};
 
 /// Tables besides the admin tables, by the schema version that brought them or changed them. What has landed never changes.
-static INTERNAL: [(u32, &str); 2] = [
+static INTERNAL: [(u32, &str); 3] = [
     (
         2,
         r#"
@@ -75,6 +75,19 @@ CREATE TABLE failover_decisions (
     reason TEXT NOT NULL, actor TEXT NOT NULL, token INTEGER NOT NULL, result TEXT NOT NULL, writers_before TEXT NOT NULL,
     writers_after TEXT NOT NULL, proposed_at_unix_ms INTEGER NOT NULL, detect_ms INTEGER NOT NULL, decide_ms INTEGER NOT NULL,
     fence_wait_ms INTEGER NOT NULL, evidence TEXT NOT NULL);
+"#,
+    ),
+    (
+        4,
+        r#"
+CREATE TABLE pending_parts (
+    position INTEGER PRIMARY KEY, count INTEGER NOT NULL, writer BLOB NOT NULL, term INTEGER NOT NULL, data BLOB NOT NULL);
+CREATE TABLE row_versions (
+    "table" TEXT NOT NULL, pk BLOB NOT NULL, log_index INTEGER NOT NULL, writer BLOB NOT NULL, PRIMARY KEY ("table", pk)) WITHOUT ROWID;
+CREATE TABLE config_audit (
+    id INTEGER PRIMARY KEY, log_index INTEGER NOT NULL, at_ms INTEGER NOT NULL, node INTEGER NOT NULL, actor TEXT NOT NULL,
+    client_addr TEXT NOT NULL, channel TEXT NOT NULL, statement TEXT NOT NULL, reason TEXT NOT NULL, result TEXT NOT NULL, revision INTEGER);
+CREATE INDEX config_audit_by_index ON config_audit (log_index);
 "#,
     ),
 ];

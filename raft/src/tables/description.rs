@@ -1,7 +1,7 @@
 //! The shape of a table: columns with their SQLite clauses, and the statements that follow from them.
 
 use super::schema::FIRST;
-use crate::command::Layer;
+use crate::command::{Layer, Value};
 
 /// A column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +41,16 @@ pub(super) const fn column(name: &'static str, kind: &'static str, clause: &'sta
 }
 
 impl ColumnDescription {
+    /// What a row gets that does not name it.
+    #[must_use]
+    pub fn default_value(&self) -> Value {
+        let Some((_, rest)) = self.clause.split_once("DEFAULT ") else { return Value::Null };
+        match rest.trim_start_matches('(').strip_prefix('\'').and_then(|quoted| quoted.split_once('\'')) {
+            Some((text, _)) => Value::Text(text.into()),
+            None => rest.split(' ').next().and_then(|number| number.parse().ok()).map_or(Value::Null, Value::Integer),
+        }
+    }
+
     /// The same column, brought by a later schema version.
     #[cfg_attr(not(debug_assertions), expect(dead_code, reason = "no later version has a column yet"))]
     pub(super) const fn since(self, since: u32) -> Self {
@@ -149,6 +159,12 @@ mod tests {
             let keys: Vec<String> =
                 statement.query_map([description.name], |row| row.get(0)).expect("runs").map(|row| row.expect("row")).collect();
             assert_eq!(keys, description.primary_key, "{}", description.name);
+            for column in description.columns {
+                let sql = "SELECT coalesce(dflt_value, 'NULL') FROM pragma_table_info(?1) WHERE name = ?2";
+                let default: String = connection.query_row(sql, [description.name, column.name], |row| row.get(0)).expect("runs");
+                let equal = connection.query_row(&format!("SELECT ?1 IS {default}"), [column.default_value()], |row| row.get(0));
+                assert_eq!(equal, Ok(true), "default of {}.{}", description.name, column.name);
+            }
             assert_eq!(description.key_positions().len(), description.primary_key.len());
         }
     }

@@ -1,5 +1,7 @@
 //! LOAD and SAVE (admin-commands.md 4) with the options of design.md section 3.
 
+use std::time::Duration;
+
 use quorumsql_raft::command::Layer;
 use quorumsql_raft::tables::Schema;
 
@@ -8,6 +10,9 @@ use crate::sql_server::lexer::Kind;
 
 /// Modules of the reference that are not here.
 const ABSENT: [&str; 5] = ["SQLITESERVER VARIABLES", "CLICKHOUSE VARIABLES", "CLICKHOUSE USERS", "LDAP VARIABLES", "DEBUG"];
+
+/// How long `WAIT ALL` waits unless it is told.
+const WAIT_ALL_MS: u32 = 10_000;
 
 /// A LOAD or SAVE.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -26,6 +31,16 @@ pub(crate) struct CopyCommand {
     pub(crate) force: bool,
     /// `COMMENT '…'`.
     pub(crate) comment: String,
+    /// `WAIT ALL [ms]`.
+    pub(crate) wait_all: Option<Duration>,
+}
+
+impl CopyCommand {
+    /// `LOAD modules TO RUNTIME`, without options.
+    pub(crate) fn load(modules: Vec<&'static str>) -> Self {
+        let (from, to) = (Layer::Memory, Layer::Runtime);
+        Self { modules, from, to, if_revision: None, dry_run: false, force: false, comment: String::new(), wait_all: None }
+    }
 }
 
 /// `cursor` stands on LOAD or SAVE.
@@ -58,7 +73,7 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Command {
         return refused(&format!("LOAD {name} FROM CONFIG is not available in this version: configuration files come with import"));
     }
     let Some((from, to)) = direction(load, towards, &layer) else { return syntax() };
-    let command = CopyCommand { modules, from, to, if_revision: None, dry_run: false, force: false, comment: String::new() };
+    let command = CopyCommand { from, to, ..CopyCommand::load(modules) };
     options(cursor, command).unwrap_or_else(|refusal| if refusal.is_empty() { syntax() } else { Command::Refused(refusal) })
 }
 
@@ -86,7 +101,7 @@ fn direction(load: bool, towards: bool, layer: &str) -> Option<(Layer, Layer)> {
 }
 
 /// An empty refusal is a syntax error.
-fn options(cursor: &mut Cursor<'_>, mut command: CopyCommand) -> Result<Command, String> {
+pub(super) fn options(cursor: &mut Cursor<'_>, mut command: CopyCommand) -> Result<Command, String> {
     while !cursor.at_end() {
         if cursor.accept_all(&["IF", "REVISION"]) {
             let number = cursor.next().and_then(|token| token.text.parse().ok()).ok_or("IF REVISION needs a number")?;
@@ -102,7 +117,9 @@ fn options(cursor: &mut Cursor<'_>, mut command: CopyCommand) -> Result<Command,
                 .ok_or("COMMENT needs a quoted text")?;
             command.comment = text.unquoted();
         } else if cursor.accept_all(&["WAIT", "ALL"]) {
-            return Err("WAIT ALL is not available in this version: stats_cluster_nodes shows what each node has applied".into());
+            let given: Option<u32> = cursor.peek().and_then(|token| token.text.parse().ok());
+            cursor.at += usize::from(given.is_some());
+            command.wait_all = Some(Duration::from_millis(given.unwrap_or(WAIT_ALL_MS).into()));
         } else {
             return Err(String::new());
         }
@@ -168,7 +185,6 @@ mod tests {
             "LOAD CLICKHOUSE USERS TO RUNTIME",
             "LOAD MYSQL USER bob TO RUNTIME",
             "SAVE MYSQL DIGEST TO DISK",
-            "LOAD MYSQL USERS TO RUNTIME WAIT ALL 500",
             "SAVE MYSQL USERS TO DISK FORCE",
             "LOAD MYSQL USERS TO RUNTIME IF REVISION x",
         ] {

@@ -102,6 +102,7 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Command {
         ["LDAP", "VARIABLES", ..] => variables(cursor, 2, "ldap-"),
         ["ADMIN", "VARIABLES", ..] => variables(cursor, 2, "admin-"),
         ["FAILOVER", "VARIABLES", ..] => variables(cursor, 2, "failover-"),
+        ["CONFIG", ..] => super::config::show(cursor),
         ["FAILOVER", ..] => failover::parse_show(cursor),
         ["STATUS", ..] => status(cursor, 1, "stats_mysql_global"),
         ["GLOBAL" | "SESSION" | "MYSQL", "STATUS", ..] => status(cursor, 2, "stats_mysql_global"),
@@ -128,7 +129,7 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Command {
         ["ENGINES" | "PLUGINS" | "TRIGGERS" | "EVENTS" | "INDEX" | "INDEXES" | "KEYS", ..] | ["PROCEDURE" | "FUNCTION", "STATUS", ..] => {
             show(ShowCommand::Nothing)
         }
-        ["PROCESSLIST", ..] | ["PGSQL", "PROCESSLIST", ..] | ["PROMETHEUS", "METRICS"] | ["CONFIG", ..] | ["TSDB", ..] => {
+        ["PROCESSLIST", ..] | ["PGSQL", "PROCESSLIST", ..] | ["PROMETHEUS", "METRICS"] | ["TSDB", ..] => {
             refused(&format!("SHOW {}{} is not available in this version", if full { "FULL " } else { "" }, words.join(" ")))
         }
         [name] if name.chars().all(|c| c.is_alphanumeric() || c == '_') => show(ShowCommand::Parameter(name.to_ascii_lowercase())),

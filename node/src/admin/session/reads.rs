@@ -2,17 +2,21 @@
 
 use std::time::Duration;
 
+use quorumsql_raft::TableRead;
 use quorumsql_raft::command::ReadLevel;
+use rusqlite::Connection;
 use rusqlite::types::Value;
 
 use super::{AdminSession, module_key};
+use crate::admin::context::Context;
 use crate::admin::error::{handler_error, rejection};
-use crate::admin::freshness;
-use crate::admin::parse::ShowCommand;
+use crate::admin::parse::{ShowCommand, ShowConfig};
 use crate::admin::read::{Audience, Query, execute};
 use crate::admin::running::Owner;
 use crate::admin::show::show;
 use crate::admin::variables::milliseconds;
+use crate::admin::{freshness, show_config};
+use crate::sql_server::engine::EngineError;
 use crate::sql_server::functions::ClientFacts;
 use crate::sql_server::{Rows, SqlError};
 
@@ -69,9 +73,32 @@ impl AdminSession {
             self.barrier(level).await?;
         }
         let query = self.query(sql, params);
-        let shown = self.context.read(self.owner(), move |context, connection| execute(context, connection, &query)).await?;
+        let shown = self.read_tables(move |context, connection| execute(context, connection, &query)).await?;
         self.note_seen(shown.seen);
+        self.note_reads(shown.reads);
         Ok(shown.rows)
+    }
+
+    /// Runs `work` on the tables as this connection sees them: with the changes of its transaction.
+    pub(super) async fn read_tables<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Context, &mut Connection) -> Result<T, EngineError> + Send + 'static,
+    ) -> Result<T, SqlError> {
+        self.context.read_in(self.transaction.reader().await?, self.owner(), work).await
+    }
+
+    pub(super) async fn show_config(&mut self, command: ShowConfig) -> Result<Rows, SqlError> {
+        if command != ShowConfig::Progress {
+            self.barrier(self.read_level).await?;
+        }
+        self.read_tables(move |context, connection| show_config::show(context, connection, &command)).await
+    }
+
+    fn note_reads(&mut self, reads: Vec<(&'static str, TableRead)>) {
+        for (table, read) in reads {
+            let known = self.reads.entry(table).or_default();
+            *known = TableRead { index: read.index, shown_index: read.shown_index.max(known.shown_index) };
+        }
     }
 
     pub(super) fn note_seen(&mut self, seen: Vec<(String, u64)>) {
@@ -90,11 +117,11 @@ impl AdminSession {
             ShowCommand::WarningCount => {
                 Ok(Rows::text(&["@@session.warning_count"], vec![vec![Value::Text(self.warnings.len().to_string())]]))
             }
+            ShowCommand::Rows { table, order } => self.read(&format!("SELECT * FROM {table} ORDER BY {order}"), &[]).await,
             command => {
                 self.barrier(self.read_level).await?;
                 let template = self.query("", &[]);
-                let rows =
-                    self.context.read(self.owner(), move |context, connection| show(context, connection, &command, &template)).await?;
+                let rows = self.read_tables(move |context, connection| show(context, connection, &command, &template)).await?;
                 rows.notices.iter().for_each(|note| self.warn(note.clone()));
                 Ok(rows)
             }

@@ -38,7 +38,7 @@ impl AdminSession {
     /// Half of the table's running hash: equal rows give equal sums, in every layer and on every node.
     async fn checksum(&self, key: [&'static str; 3]) -> Result<String, SqlError> {
         let sql = r#"SELECT hash FROM main.table_hash WHERE layer = ?1 AND module = ?2 AND "table" = ?3"#;
-        let hash = self.context.read(self.owner(), move |_, connection| Ok(connection.query_row(sql, key, |row| row.get(0)).optional()?));
+        let hash = self.read_tables(move |_, connection| Ok(connection.query_row(sql, key, |row| row.get(0)).optional()?));
         Ok(format!("0x{:016X}", hash.await?.map_or(0, u128::from_be_bytes) >> 64))
     }
 

@@ -1,13 +1,16 @@
 //! Statements that change rows, LOAD and SAVE.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorumsql_raft::command::{Committed, EditConflicts, Layer, LayerCopy, Op, Outcome, Request, RequestId, Value as RaftValue};
+use quorumsql_raft::command::{ADD_FORCE, Committed, EditConflicts, Layer, LayerCopy, Op, Outcome, Request, RequestId, Value as RaftValue};
+use quorumsql_raft::revisions::Baseline;
 use rusqlite::types::Value;
 
+use super::transaction::{AfterCommit, Transaction};
 use super::{AdminSession, done, module_key};
 use crate::admin::error::{engine_error, handler_error, rejection};
-use crate::admin::parse::CopyCommand;
+use crate::admin::parse::{CopyCommand, ShowConfig};
 use crate::admin::variables::{milliseconds, value_or_default};
 use crate::admin::{masking, rewrite, versions};
 use crate::sql_server::{Done, SqlError, StatementResult};
@@ -47,34 +50,83 @@ impl AdminSession {
             let schema = self.context.consensus.schema();
             copy.modules.retain(|module| schema.module(module).is_some());
         }
+        let committed = self.copy_modules(copy.clone(), &self.seen.clone()).await?;
+        if copy.dry_run { self.staged_diff(copy.modules).await } else { Ok(done(Done { info: committed.info, ..Done::default() })) }
+    }
+
+    /// The answer to a DRY RUN that found no error.
+    async fn staged_diff(&mut self, modules: Vec<&'static str>) -> Result<StatementResult, SqlError> {
+        self.show_config(ShowConfig::Diff { modules, baseline: Baseline::Runtime }).await.map(StatementResult::Rows)
+    }
+
+    /// A LOAD or SAVE by somebody who has `seen` these states of MEMORY.
+    pub(super) async fn copy_modules(&mut self, command: CopyCommand, seen: &BTreeMap<String, u64>) -> Result<Committed, SqlError> {
         let values = self.context.variables().await?;
         let conflicts = match value_or_default(&values, "admin-edit_conflicts") {
             "error" => EditConflicts::Error,
             "off" => EditConflicts::Off,
             _ => EditConflicts::Warn,
         };
-        let seen = copy.modules.iter().map(|module| self.seen.get(&module_key(module)).copied()).collect();
-        let modules: Vec<String> = copy.modules.iter().map(|module| (*module).to_owned()).collect();
-        let CopyCommand { from, to, if_revision, dry_run, force, comment, .. } = copy;
-        let op = Op::LayerCopy(LayerCopy { modules: modules.clone(), from, to, if_revision, dry_run, force, comment, seen, conflicts });
-        let committed = self.submit(op).await?;
-        if to == Layer::Runtime && !dry_run {
+        let CopyCommand { modules, from, to, if_revision, dry_run, force, comment, wait_all } = command;
+        let seen = modules.iter().map(|module| seen.get(&module_key(module)).copied()).collect();
+        let modules: Vec<String> = modules.into_iter().map(String::from).collect();
+        let after = AfterCommit { modules: if to == Layer::Runtime { modules.clone() } else { Vec::new() }, wait_all };
+        let copy = LayerCopy { modules, from, to, if_revision, dry_run, force, comment, seen, conflicts };
+        let may_empty = lists_account(value_or_default(&values, "admin-force_empty_load"), &self.login.user);
+        let mut committed = match self.submit(Op::LayerCopy(copy.clone())).await {
+            // FORCE is added only where it is needed, so that the audit shows when the variable made a difference.
+            Err(refusal) if may_empty && refusal.message.ends_with(ADD_FORCE) => {
+                let comment = format!("[admin-force_empty_load] {}", copy.comment).trim_end().to_owned();
+                self.submit(Op::LayerCopy(LayerCopy { force: true, comment, ..copy })).await?
+            }
+            result => result?,
+        };
+        match &mut self.transaction {
+            _ if dry_run => {}
+            Transaction::Writing(_, pending) => {
+                pending.modules.retain(|module| !after.modules.contains(module));
+                pending.modules.extend(after.modules);
+                pending.wait_all = pending.wait_all.max(wait_all);
+            }
+            _ => self.after_commit(after, &mut committed).await,
+        }
+        Ok(committed)
+    }
+
+    /// Warns of what the loaded modules now mean, and waits for the other members if that was asked for.
+    pub(super) async fn after_commit(&mut self, AfterCommit { modules, wait_all }: AfterCommit, committed: &mut Committed) {
+        if !modules.is_empty() {
             crate::admin::member_ports::warnings(&self.context, &modules).await.into_iter().for_each(|warning| self.warn(warning));
             let mixed = versions::mixed_products(&self.context, &modules).await;
             self.context.facts.load_warnings(&modules).into_iter().chain(mixed).for_each(|warning| self.warn(warning));
         }
-        Ok(done(Done { info: committed.info, ..Done::default() }))
+        let Some(timeout) = wait_all else { return };
+        let mut missing = self.context.consensus.wait_for_peers(committed.index, timeout).await;
+        let status = self.context.consensus.status();
+        missing.extend((!committed.live).then_some(status.node_id));
+        let names: Vec<&str> =
+            status.members.iter().filter(|member| missing.contains(&member.node_id)).map(|member| &*member.name).collect();
+        if names.is_empty() {
+            committed.info += ", live on all nodes";
+        } else {
+            let text = format!("not confirmed within {} ms by {}", timeout.as_millis(), names.join(", "));
+            committed.info += &format!(", {text}");
+            self.warn(format!("committed, but {text}"));
+        }
     }
 
-    /// One write: through the log, with this connection's identity.
+    /// One write: into the open transaction, or else through the log, with this connection's identity.
     pub(super) async fn submit(&mut self, op: Op) -> Result<Committed, SqlError> {
+        if self.transaction.is_open() {
+            return self.add_to_transaction(op).await;
+        }
         let values = self.context.variables().await?;
         self.sequence += 1;
         let request = Request {
             id: RequestId { client: self.client, seq: self.sequence },
             origin: self.origin(),
+            timeout: milliseconds(&values, "admin-write_timeout_ms").max(Duration::from_millis(1)) + self.context.consensus.extra_time(&op),
             op,
-            timeout: milliseconds(&values, "admin-write_timeout_ms").max(Duration::from_millis(1)),
         };
         match self.context.consensus.submit(request).await {
             Outcome::Committed(committed) => {
@@ -89,6 +141,11 @@ impl AdminSession {
             Outcome::Rejected(refused) | Outcome::Unknown(refused) => Err(rejection(refused)),
         }
     }
+}
+
+/// Whether a list of accounts names `user`, or is `all`.
+fn lists_account(list: &str, user: &str) -> bool {
+    list.trim().eq_ignore_ascii_case("all") || list.split([',', ';']).any(|name| name.trim() == user)
 }
 
 fn to_raft(value: &Value) -> RaftValue {

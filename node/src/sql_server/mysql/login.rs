@@ -103,12 +103,14 @@ impl Dialogue {
             peer: self.client.peer,
             connection_id: self.client.connection_id,
         };
-        let account = match database.account(&login).await {
+        let account = match database.account(&login).await.inspect_err(|refusal| database.refused(&login, &refusal.message)) {
             Ok(account) => account,
             Err(refusal) => return Ok(Err(refusal)),
         };
         if let Err(denial) = self.prove(&account, response).await? {
-            return Ok(Err(self.denied(denial, &login, !response.auth.is_empty())));
+            let refusal = self.denied(denial, &login, !response.auth.is_empty());
+            database.refused(&login, &refusal.message);
+            return Ok(Err(refusal));
         }
         let schema = login.database.clone();
         let opened = database.open(login).await.and_then(|mut session| {

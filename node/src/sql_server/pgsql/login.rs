@@ -138,12 +138,13 @@ async fn start<D: Database>(
         peer: client.peer,
         connection_id: client.connection_id,
     };
-    let account = match database.account(&login).await {
+    let account = match database.account(&login).await.inspect_err(|refusal| database.refused(&login, &refusal.message)) {
         Ok(account) => account,
         Err(refusal) => return Ok(Err(error_fields(&refusal, true))),
     };
     let secure = socket.secure;
     if let Err(error) = prove(socket, client, &login.user, &account, tls.filter(|_| secure), out).await? {
+        database.refused(&login, &error.message);
         client.logins.refusals.log(&login.peer.to_string(), &error.message);
         return Ok(Err(error));
     }

@@ -1,7 +1,7 @@
 //! LOAD and SAVE: directions, revisions, guard, editors, validation, history.
 
 use super::*;
-use crate::state_machine::{changes_of, module_hash};
+use crate::state_machine::module_hash;
 
 async fn with_servers() -> Lab {
     let lab = Lab::new().await;
@@ -191,10 +191,12 @@ async fn history_keeps_who_what_and_masks_secrets() {
         history[1],
         "2|2|admin|10.0.0.7|mysql|LOAD MYSQL USERS TO RUNTIME|MYSQL USERS|first user|revision 2, 1 row changed in mysql_users"
     );
-    let changes = changes_of(&lab.reader(), 2).expect("reads");
-    assert_eq!((changes.len(), changes[0].op.as_str(), changes[0].key.as_str()), (1, "+", "('app', 1)"));
-    let new = changes[0].new.clone().expect("a new row");
-    assert_eq!(new[..3], [Value::Text("app".into()), Value::Text("********".into()), Value::Integer(1)]);
+    let changes = crate::revisions::between(&lab.reader(), &[], 1, 2).expect("reads");
+    assert_eq!((changes.len(), changes[0].op, changes[0].key.as_str()), (1, '+', "('app', 1)"));
+    assert_eq!(
+        changes[0].columns,
+        [crate::revisions::ColumnDiff { name: "password", old: None, new: Some(Value::Text("********".into())) }]
+    );
 }
 
 #[tokio::test]

@@ -1,0 +1,140 @@
+//! `admin_audit`: who logged in, changed or tried what, and from where.
+//!
+//! Changes come from the replicated state and are the same on all nodes. The other events must be recorded without a quorum too, so
+//! they stay on the node where they happened: in memory for the table, and in the log of the process.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use parking_lot::Mutex;
+use quorumsql_raft::Draft;
+use quorumsql_raft::command::{Channel, Origin};
+use quorumsql_raft::tables::Schema;
+use rusqlite::Connection;
+
+/// Events that are kept of each kind: a flood of logins does not push out the commands.
+const KEPT_EVENTS: usize = 5_000;
+/// Longest text in a column.
+const MAX_TEXT_CHARS: usize = 256;
+
+/// The columns of `admin_audit`.
+pub(super) const COLUMNS: &str = "time VARCHAR NOT NULL , event VARCHAR NOT NULL , username VARCHAR NOT NULL , client_addr VARCHAR NOT NULL , \
+    node_id INT NOT NULL , channel VARCHAR NOT NULL , statement VARCHAR NOT NULL , result VARCHAR NOT NULL , comment VARCHAR NOT NULL , \
+    log_index INT , revision INT";
+
+/// What happened on this node.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Event {
+    /// An account logged in.
+    Login,
+    /// Somebody tried to.
+    LoginRefused,
+    /// A command that changes no table: KILL, PROXYSQL ….
+    Command,
+    /// A change or a command ended with an error.
+    Error,
+}
+
+impl Event {
+    const fn as_str(self) -> &'static str {
+        match self {
+            Self::Login => "login",
+            Self::LoginRefused => "login refused",
+            Self::Command => "command",
+            Self::Error => "error",
+        }
+    }
+}
+
+#[derive(Clone)]
+struct Record {
+    at_ms: i64,
+    origin: Origin,
+    statement: String,
+    result: String,
+}
+
+/// The events of this node. Cheap to clone; all clones are one.
+#[derive(Clone, Default)]
+pub(crate) struct Audit(Arc<Mutex<BTreeMap<Event, VecDeque<Record>>>>);
+
+impl Audit {
+    /// Adds an event. The caller has removed secrets from the texts.
+    pub(crate) fn record(&self, event: Event, origin: &Origin, statement: &str, result: &str) {
+        let [actor, statement, result] =
+            [&origin.actor, statement, result].map(|text| text.chars().take(MAX_TEXT_CHARS).collect::<String>());
+        // Strangers must not be able to fill the log. The SQL ports log refused logins themselves, at a limited rate.
+        if event != Event::LoginRefused {
+            let (client, channel) = (&origin.client_addr, channel_name(origin.channel));
+            tracing::info!(target: "audit", user = actor, client, channel, statement, result, "admin {}", event.as_str());
+        }
+        let at_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| i64::try_from(since.as_millis()).unwrap_or(0));
+        let mut events = self.0.lock();
+        let records = events.entry(event).or_default();
+        if records.len() == KEPT_EVENTS {
+            records.pop_front();
+        }
+        records.push_back(Record { at_ms, origin: Origin { actor, ..origin.clone() }, statement, result });
+    }
+
+    /// Fills `table`, which has [`COLUMNS`], with the cluster's changes and this node's events.
+    pub(super) fn fill(&self, connection: &Connection, table: &str) -> rusqlite::Result<()> {
+        if Schema::of(connection)?.version >= Draft::LEVEL {
+            connection.execute_batch(&format!(
+                "INSERT INTO {table} SELECT {}, 'change', actor, client_addr, node, channel, statement, result, reason, log_index, revision
+                 FROM main.config_audit ORDER BY id",
+                utc_time("at_ms")
+            ))?;
+        }
+        let sql = format!("INSERT INTO {table} VALUES ({}, ?2, ?3, ?4, ?5, ?6, ?7, ?8, '', NULL, NULL)", utc_time("?1"));
+        let mut insert = connection.prepare(&sql)?;
+        let events = self.0.lock().clone();
+        for (event, records) in events {
+            for Record { at_ms, origin: Origin { actor, channel, node, client_addr }, statement, result } in records {
+                insert.execute((
+                    at_ms,
+                    event.as_str(),
+                    actor,
+                    client_addr,
+                    node.cast_signed(),
+                    channel_name(channel),
+                    statement,
+                    result,
+                ))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The SQL expression that shows milliseconds since 1970 as date and time.
+pub(super) fn utc_time(milliseconds: &str) -> String {
+    format!("strftime('%Y-%m-%d %H:%M:%f', {milliseconds} / 1000.0, 'unixepoch')")
+}
+
+const fn channel_name(channel: Channel) -> &'static str {
+    match channel {
+        Channel::Mysql => "mysql",
+        Channel::Pgsql => "pgsql",
+        Channel::Grpc => "grpc",
+        Channel::Internal => "internal",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flood_of_refused_logins_is_bounded_and_pushes_out_nothing_else() {
+        let audit = Audit::default();
+        let origin = Origin { actor: "x".repeat(1000), channel: Channel::Mysql, node: 1, client_addr: "10.0.0.7".into() };
+        audit.record(Event::Login, &origin, "", "");
+        (0..=KEPT_EVENTS).for_each(|n| audit.record(Event::LoginRefused, &origin, "", &n.to_string()));
+        let events = audit.0.lock();
+        let refused = &events[&Event::LoginRefused];
+        assert_eq!((events[&Event::Login].len(), refused.len()), (1, KEPT_EVENTS));
+        assert_eq!((refused[0].result.as_str(), refused[0].origin.actor.len()), ("1", MAX_TEXT_CHARS));
+    }
+}

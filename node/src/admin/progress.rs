@@ -1,0 +1,70 @@
+//! `SHOW CONFIG PROGRESS`: how far the changes of this node's clients have come.
+
+use std::sync::{Arc, Weak};
+use std::time::Instant;
+
+use parking_lot::Mutex;
+use quorumsql_raft::Draft;
+use quorumsql_raft::command::{Origin, RequestId};
+use quorumsql_raft::tables::Schema;
+use rusqlite::types::Value;
+use rusqlite::{Connection, OptionalExtension};
+
+/// The columns of the answer.
+pub(super) const COLUMNS: [&str; 7] = ["user", "client_addr", "statement", "elapsed_ms", "phase", "parts_done", "parts"];
+
+/// The changes that are under way: at most one for each connection.
+#[derive(Default)]
+pub(crate) struct Progress(Mutex<Vec<Weak<RunningChange>>>);
+
+/// One of them.
+pub(super) struct RunningChange {
+    id: RequestId,
+    origin: Origin,
+    statement: String,
+    since: Instant,
+}
+
+impl Progress {
+    /// Lists a change for as long as the result is held.
+    pub(super) fn start(&self, id: RequestId, origin: Origin, statement: String) -> Arc<RunningChange> {
+        let change = Arc::new(RunningChange { id, origin, statement, since: Instant::now() });
+        let mut changes = self.0.lock();
+        changes.retain(|change| change.strong_count() > 0);
+        changes.push(Arc::downgrade(&change));
+        change
+    }
+
+    /// Oldest first.
+    pub(super) fn rows(&self, connection: &Connection) -> rusqlite::Result<Vec<Vec<Value>>> {
+        let changes: Vec<_> = self.0.lock().iter().filter_map(Weak::upgrade).collect();
+        changes.iter().map(|change| change.row(connection)).collect()
+    }
+}
+
+impl RunningChange {
+    fn row(&self, connection: &Connection) -> rusqlite::Result<Vec<Value>> {
+        let sql = "SELECT 1 FROM main.request_ids WHERE client_id = ?1 AND last_seq >= ?2";
+        let applied = connection.prepare(sql)?.exists((self.id.client, self.id.seq.cast_signed()))?;
+        let parts = self.parts(connection)?;
+        let phase = match parts {
+            _ if applied => "going live",
+            Some((done, all)) if done + 1 == all => "applying",
+            Some(_) => "replicating",
+            None => "executing",
+        };
+        let elapsed = self.since.elapsed().as_millis().to_string();
+        let texts = [&self.origin.actor, &self.origin.client_addr, &self.statement, &elapsed, phase].map(|text| Value::Text(text.into()));
+        let (done, all) = parts.unzip();
+        Ok(texts.into_iter().chain([done.into(), all.into()]).collect())
+    }
+
+    /// How many of its parts this node has, and how many there are.
+    fn parts(&self, connection: &Connection) -> rusqlite::Result<Option<(i64, i64)>> {
+        if Schema::of(connection)?.version < Draft::LEVEL {
+            return Ok(None);
+        }
+        let sql = "SELECT position + 1, count FROM main.pending_parts WHERE writer = ?1 ORDER BY position DESC LIMIT 1";
+        connection.query_row(sql, [self.id.client], |row| row.try_into()).optional()
+    }
+}

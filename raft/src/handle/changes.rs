@@ -1,0 +1,40 @@
+//! What transactions and large changes need of consensus.
+
+use std::time::Duration;
+
+use super::Consensus;
+use crate::Draft;
+use crate::command::{Op, Rejection, Value};
+use crate::network::request::MAX_TIMEOUT;
+
+/// The slowest pace that is expected of a change, about a tenth of what one core does.
+const ROWS_PER_SECOND: u64 = 5_000;
+const BYTES_PER_SECOND: u64 = 128 << 10;
+
+impl Consensus {
+    /// Starts a transaction on a private copy of this node's tables. Blocks while they are copied.
+    ///
+    /// # Errors
+    /// The cluster's feature level has no transactions, or the tables cannot be copied.
+    pub fn draft(&self) -> Result<Draft, Rejection> {
+        let core = &self.inner.core;
+        Draft::open(core.state.path(), core.proposer.validator())
+    }
+
+    /// How much longer than a small change `op` may take, by its own size and by that of the tables. Zero for usual sizes.
+    pub fn extra_time(&self, op: &Op) -> Duration {
+        let bytes = match op {
+            Op::Sql { text, params, .. } => text.len() + params.iter().map(Value::size).sum::<usize>(),
+            Op::Commit(commit) => commit.len(),
+            _ => 0,
+        };
+        Duration::from_secs(self.inner.core.state.rows() / ROWS_PER_SECOND + bytes as u64 / BYTES_PER_SECOND).min(MAX_TIMEOUT)
+    }
+
+    /// Waits until the entry at `index` is in force on all other members. Returns the ids of those that did not confirm it in time.
+    pub async fn wait_for_peers(&self, index: u64, timeout: Duration) -> Vec<u64> {
+        let core = self.inner.core.clone();
+        let missing = self.inner.handle.spawn(async move { core.wait_for_peers(index, timeout).await });
+        missing.await.unwrap_or_else(|_| self.status().members.iter().map(|member| member.node_id).collect())
+    }
+}

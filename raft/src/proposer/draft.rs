@@ -1,0 +1,232 @@
+//! An open transaction (raft-and-storage.md 4.4). Its statements run on a private copy of the tables, on the node of its client, and
+//! hold no lock. What they change is collected as steps, which go to the leader at COMMIT.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use prost::Message;
+use quorumsql_proto::log as pb;
+use rusqlite::Connection;
+use tokio::time::Instant;
+
+use super::commit::{TableRead, failed_condition};
+use super::entry::{MAX_HISTORY_BYTES, copy_statement, layer_copy_op};
+use super::publication::Publication;
+use super::replaced::blanked_columns;
+use super::secrets;
+use super::speculation::Speculation;
+use crate::command::{Committed, LayerCopy, MAX_CHANGE_BYTES, Op, Rejection, Validator, Value};
+use crate::revisions;
+use crate::state_machine::schema::Meta;
+use crate::state_machine::{StorageError, cut, savepoint, transaction};
+use crate::tables::needs_upgrade;
+
+/// Longest run of one statement.
+const STATEMENT_TIME: Duration = Duration::from_secs(60);
+
+/// A transaction that is not committed. All methods block. One that fails leaves the rows as they were.
+pub struct Draft {
+    tables: Speculation,
+    reader: DraftReader,
+    validator: Arc<dyn Validator>,
+    commit: pb::Commit,
+    /// Encoded size of the steps.
+    bytes: usize,
+    /// What history shows instead of the statements.
+    title: Option<String>,
+}
+
+/// Opens connections that see the tables of a [`Draft`], for as long as it exists.
+#[derive(Clone, Debug)]
+pub struct DraftReader {
+    uri: String,
+}
+
+impl DraftReader {
+    /// A connection like that of [`crate::Consensus::reader`]. It must be closed before the draft's next change.
+    ///
+    /// # Errors
+    /// Of SQLite.
+    pub fn connect(&self) -> rusqlite::Result<Connection> {
+        Connection::open(&self.uri)
+    }
+}
+
+impl Draft {
+    /// The schema version from which a cluster has transactions and the audit of changes.
+    pub const LEVEL: u32 = transaction::LEVEL;
+
+    pub(crate) fn open(state: &Path, validator: Arc<dyn Validator>) -> Result<Self, Rejection> {
+        static OPENED: AtomicU64 = AtomicU64::new(0);
+        let uri = format!("file:draft-{}?mode=memory&cache=shared", OPENED.fetch_add(1, Ordering::Relaxed));
+        let tables = Speculation::copy_of(state, &uri).map_err(failed)?;
+        let meta = Meta::read(tables.connection()).map_err(failed)?;
+        if meta.schema_version < Self::LEVEL {
+            return Err(Rejection::admin(needs_upgrade("a change in several steps (transaction, ROLLBACK CONFIG, apply, import)")));
+        }
+        let commit = pb::Commit { base_index: meta.last_index, schema_version: meta.schema_version, ..pb::Commit::default() };
+        Ok(Self { tables, reader: DraftReader { uri }, validator, commit, bytes: 0, title: None })
+    }
+
+    /// For reading the tables with the changes so far.
+    #[must_use]
+    pub fn reader(&self) -> DraftReader {
+        self.reader.clone()
+    }
+
+    /// Runs a statement, a LOAD or a SAVE. The result is what its client is told; nothing is committed yet.
+    ///
+    /// # Errors
+    /// The refusal that `op` would get outside a transaction; other operations cannot be part of one.
+    pub fn execute(&mut self, op: &Op) -> Result<Committed, Rejection> {
+        match op {
+            Op::Sql { text, params, masked } => self.run_sql(text, params).inspect(|_| append(&mut self.commit.statement, masked)),
+            Op::LayerCopy(copy) => self.copy(copy),
+            _ => Err(Rejection::admin("this command cannot be part of a transaction: COMMIT or ROLLBACK first")),
+        }
+    }
+
+    fn run_sql(&mut self, text: &str, params: &[Value]) -> Result<Committed, Rejection> {
+        let tables = &self.tables;
+        let captured = savepoint(tables.connection(), || {
+            tables.interrupt_at(Some(Instant::now() + STATEMENT_TIME));
+            let captured = tables.run(text, params).and_then(|mut captured| {
+                if let Ok(captured) = &mut captured {
+                    secrets::hash_unused(&mut captured.change, &*self.validator, || tables.check_time())?;
+                }
+                Ok(captured)
+            });
+            tables.interrupt_at(None);
+            captured.map(|captured| (false, captured))
+        });
+        let change = captured.map_err(failed)??.change;
+        let warnings = blanked_columns(&change, tables.schema());
+        let (index, affected, last_insert_id) = (self.commit.base_index, change.affected, change.last_insert_id);
+        self.change_rows(change.tables)?;
+        Ok(Committed { index, affected, last_insert_id, warnings, ..Committed::default() })
+    }
+
+    fn change_rows(&mut self, mut tables: Vec<pb::TableChange>) -> Result<(), Rejection> {
+        // Inserted keys raise the counter by themselves. The copy's own value could lower the cluster's.
+        tables.iter_mut().for_each(|table| table.autoincrement = None);
+        let bytes = self.bytes + tables.iter().flat_map(|table| &table.rows).map(Message::encoded_len).sum::<usize>();
+        if bytes > MAX_CHANGE_BYTES {
+            return Err(Rejection::too_large(bytes, MAX_CHANGE_BYTES));
+        }
+        let step = pb::Step { op: Some(pb::step::Op::Change(pb::Change { tables, ..pb::Change::default() })) };
+        self.try_step(&step, false)?;
+        self.bytes = bytes;
+        push(&mut self.commit.steps, step);
+        Ok(())
+    }
+
+    fn copy(&mut self, copy: &LayerCopy) -> Result<Committed, Rejection> {
+        let schema = self.tables.schema();
+        let step = pb::Step { op: Some(pb::step::Op::LayerCopy(layer_copy_op(schema, copy)?)) };
+        let result = self.try_step(&step, copy.dry_run)?;
+        if copy.dry_run {
+            return Ok(Committed { info: format!("dry run: {}", result.info), ..result });
+        }
+        self.bytes += step.encoded_len();
+        self.commit.steps.push(step);
+        append(&mut self.commit.statement, &copy_statement(schema, copy));
+        append(&mut self.commit.reason, &copy.comment);
+        Ok(Committed { info: format!("at COMMIT: {}", result.info), ..result })
+    }
+
+    /// Applies a step to the copy, and takes it back if it is refused or a dry run.
+    fn try_step(&self, step: &pb::Step, dry_run: bool) -> Result<Committed, Rejection> {
+        let connection = self.tables.connection();
+        let attempt = || {
+            let mut result = transaction::try_step(connection, step).map_err(failed)?.into_committed()?;
+            if let Some(load) = transaction::load_of(step) {
+                let publication = Publication::read(connection, self.tables.schema(), &[load]).map_err(failed)?;
+                result.warnings.extend(publication.validate(&*self.validator)?);
+            }
+            Ok(result)
+        };
+        let tried = savepoint(connection, || {
+            let result = attempt();
+            Ok::<_, StorageError>((result.is_ok() && !dry_run, result))
+        });
+        tried.map_err(failed)?
+    }
+
+    /// Gives MEMORY the rows that RUNTIME had at `revision`, for those of `modules` (empty = all) whose RUNTIME is different now.
+    /// Returns these modules, for the caller to load, and warnings.
+    ///
+    /// # Errors
+    /// History does not have the revision.
+    pub fn restore(&mut self, revision: u64, modules: &[&str]) -> Result<(Vec<String>, Vec<String>), Rejection> {
+        let plan =
+            revisions::plan_rollback(self.tables.connection(), modules, revision).map_err(|error| Rejection::admin(error.to_string()))?;
+        self.change_rows(plan.changes)?;
+        self.require(None, &plan.modules, Some(self.commit.base_index))?;
+        Ok((plan.modules, plan.warnings))
+    }
+
+    /// Makes COMMIT depend on the cluster's revision, and on `modules` not having changed after an index.
+    ///
+    /// # Errors
+    /// A condition has failed already.
+    pub fn require(&mut self, revision: Option<u64>, modules: &[String], unchanged_since: Option<u64>) -> Result<(), Rejection> {
+        self.commit.if_revision = revision.or(self.commit.if_revision);
+        self.commit.unchanged_since.extend(modules.iter().filter_map(|module| Some((module.clone(), unchanged_since?))));
+        let connection = self.tables.connection();
+        let conflict = Meta::read(connection).and_then(|meta| failed_condition(connection, &meta, &self.commit)).map_err(failed)?;
+        conflict.map(Rejection::conflict).map_or(Ok(()), Err)
+    }
+
+    /// History is to show `title` instead of the single statements.
+    pub fn set_title(&mut self, title: &str) {
+        self.title = Some(cut(title, MAX_HISTORY_BYTES).into());
+    }
+
+    /// The operation that commits it. `reads` says, by table, what its connection has read.
+    ///
+    /// # Errors
+    /// It is too large.
+    pub fn into_commit(self, reads: &BTreeMap<&'static str, TableRead>) -> Result<Op, Rejection> {
+        let reads =
+            reads.iter().map(|(table, read)| (table.to_string(), pb::TableRead { index: read.index, shown_index: read.shown_index }));
+        let statement = self.title.unwrap_or(self.commit.statement);
+        let encoded = pb::Commit { reads: reads.collect(), statement, ..self.commit }.encode_to_vec();
+        if encoded.len() > MAX_CHANGE_BYTES {
+            return Err(Rejection::too_large(encoded.len(), MAX_CHANGE_BYTES));
+        }
+        Ok(Op::Commit(encoded.into()))
+    }
+}
+
+/// Adds a step. Statements that follow each other become one step, and on one table they share its list of columns.
+fn push(steps: &mut Vec<pb::Step>, step: pb::Step) {
+    match (steps.last_mut().and_then(|last| last.op.as_mut()), step.op) {
+        (Some(pb::step::Op::Change(earlier)), Some(pb::step::Op::Change(change))) => {
+            for table in change.tables {
+                match earlier.tables.iter_mut().find(|known| known.table == table.table && known.layer == table.layer) {
+                    Some(known) => known.rows.extend(table.rows),
+                    None => earlier.tables.push(table),
+                }
+            }
+        }
+        (_, op) => steps.push(pb::Step { op }),
+    }
+}
+
+/// Adds to a text for history, while there is room.
+fn append(text: &mut String, more: &str) {
+    if text.len() < MAX_HISTORY_BYTES && !more.is_empty() {
+        text.push_str(if text.is_empty() { "" } else { "; " });
+        text.push_str(cut(more, MAX_HISTORY_BYTES));
+    }
+}
+
+fn failed(error: impl Into<StorageError>) -> Rejection {
+    match error.into() {
+        error if error.is_interrupt() => Rejection::interrupted(),
+        error => Rejection::admin(format!("the change could not be computed: {error}")),
+    }
+}
