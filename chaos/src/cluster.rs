@@ -228,6 +228,18 @@ impl Demo {
         Ok(path)
     }
 
+    /// Lets a further node join as a `voter` or `learner` through another one, and starts it with these environment variables.
+    ///
+    /// # Panics
+    /// When it is refused.
+    pub fn add_member(&mut self, node: usize, role: &str, through: usize, environment: &[(&str, &str)]) {
+        let [binary, config] = [binary(), self.configure(node).expect("a bootstrap file")].map(|path| path.display().to_string());
+        let [grpc, peer] = [6034, 6035].map(|port| format!("{}:{port}", self.host(through)));
+        let token = run(&[&binary, "token", "create", "--endpoint", &grpc, "--role", role]);
+        let _joined = run(&[&binary, "join", "--config", &config, "--peer", &peer, "--token", token.trim()]);
+        self.restart_with(node, environment);
+    }
+
     /// Ends the demo as Ctrl-C does and returns its exit code; `None` = it did not end in time.
     pub fn interrupt(&mut self) -> Option<i32> {
         self.process.signal(Signal::INT);
@@ -255,6 +267,12 @@ pub fn gone(pid: u32) -> bool {
 
 impl Drop for Demo {
     fn drop(&mut self) {
+        // All at once: each takes a moment to end.
+        for (_, process) in &mut self.restarted {
+            if process.running() {
+                process.signal(Signal::TERM);
+            }
+        }
         self.restarted.clear();
         let _code = self.interrupt();
         if std::thread::panicking() {

@@ -18,9 +18,12 @@ const SEED_INTERVAL: Duration = Duration::from_secs(1);
 /// Opens the listeners once there is a configuration, goes to `Serving` once every server of a pair has been probed,
 /// and writes the seed rows.
 pub(crate) async fn open(bootstrap: ListenSection, node: Operator, life: Arc<Lifecycle>) {
+    // A node that has just joined replays the log, with all former users and writers. Its id is the index of its own join.
+    let own = node.consensus.identity().node_id;
+    let Ok(joined) = node.consensus.watch().wait_for(|applied| applied.index >= own).await.map(|applied| *applied) else { return };
     let mut changes = node.runtime.watch();
     // The senders live as long as `node`.
-    drop(changes.wait_for(|effective| effective.committed.index > 0).await);
+    drop(changes.wait_for(|now| now.committed.index >= joined.runtime_index.max(1) && now.states.index >= joined.failover_index).await);
     if life.stage() == Stage::Starting {
         if let Err(error) = listen(&bootstrap, &node, &mut Sockets::default()) {
             tracing::error!(error, "cannot listen for clients; the node stops");

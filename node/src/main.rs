@@ -22,6 +22,7 @@ mod monitor;
 mod operator;
 mod process;
 mod programs;
+mod recovery;
 mod runtime;
 mod scheduler;
 mod service;
@@ -62,6 +63,7 @@ fn answer(command: CliCommand) -> anyhow::Result<()> {
         CliCommand::Demo(args) => process::control_runtime()?.block_on(demo::run(&args)),
         CliCommand::Init(args) => process::control_runtime()?.block_on(init(&args)),
         CliCommand::Join(args) => process::control_runtime()?.block_on(join(&args)),
+        CliCommand::Recovery(command) => process::control_runtime()?.block_on(recovery::run(&command)),
         CliCommand::RaftRebuild(args) => process::control_runtime()?.block_on(raft_rebuild(&args)),
         CliCommand::Token(args) => match args.verb {
             TokenVerb::Create(args) => {

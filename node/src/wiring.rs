@@ -44,6 +44,8 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
     report_panics();
     let life = Arc::new(Lifecycle::new());
     let signals = Signals::install()?;
+    // First of all files, so that a wiped directory is reported as that.
+    quorumsql_raft::membership::identity(&raft_options(&config))?;
     let (chain, key) = config.server_certificate();
     let certificates = Certificates::load(chain, key, config.node.data_dir.clone())
         .context("the certificate that clients are shown ([tls] server_cert, server_key)")?;
@@ -119,6 +121,7 @@ fn start_dataplane(
     let dataplane = DataPlane::start(DataPlaneOptions { threads: config.node.threads, slot: consensus.identity().slot }, initial)?;
     dataplane.keep_known_servers(known_servers(config)).context("the servers that this node knows")?;
     dataplane.hide_users_with(certificates.secret()?);
+    certificates.include_peers(consensus.clone());
     kill::connect(consensus, &dataplane);
     Ok((runtime, dataplane))
 }

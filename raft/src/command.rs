@@ -135,6 +135,13 @@ pub enum Op {
         /// The feature level that the asked node's build knows; refused unless all members do.
         level: u32,
     },
+    /// Changes the role or the key of a member.
+    ChangeNode {
+        /// Its id.
+        node_id: u64,
+        /// What changes.
+        change: NodeChange,
+    },
     /// Takes a member, dead or alive, out of the cluster for ever.
     RemoveNode {
         /// Its id, which is never given again.
@@ -142,6 +149,19 @@ pub enum Op {
         /// Also when a quorum of the remaining voters does not answer.
         force: bool,
     },
+}
+
+/// What can change about a member. The entry decides; the leader changes the membership afterwards.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum NodeChange {
+    /// A learner gets a vote once it has caught up.
+    Promote,
+    /// A voter becomes a learner.
+    Demote,
+    /// A learner takes the place of the voter with this id, which is removed.
+    Replace(u64),
+    /// The hash of its key, followed by that of the next one during a rotation.
+    Keys(Vec<u8>),
 }
 
 /// A copy of whole modules from one layer to another.

@@ -8,7 +8,8 @@ pub enum StartError {
     /// `run` on a directory that belongs to no cluster: a node that lost its disk must not become a new cluster.
     #[error(
         "data directory is empty: run quorumsql init for a new cluster, or quorumsql join to enter one; \
-         a member that has lost its disk takes its old place with join --replace ID"
+         a member that has lost its disk takes its old place with quorumsql join --replace ID \
+         (ask another node: quorumsql ctl status for the ID, quorumsql token create for a token)"
     )]
     Empty,
     /// `init` or `join` on a directory that belongs to a cluster.
@@ -59,12 +60,19 @@ pub enum StartError {
     /// The cluster refused, or could not be asked.
     #[error("join: {0}")]
     Join(String),
+    /// The file is no backup, or not as it was written.
+    #[error("{0}")]
+    Backup(String),
     /// openraft did not start.
     #[error("consensus: {0}")]
     Consensus(String),
 }
 
 impl StartError {
+    pub(crate) fn storage(cause: impl std::fmt::Display) -> Self {
+        Self::Storage(cause.to_string())
+    }
+
     /// The process's exit code: 74 (EX_IOERR) for storage, 78 (EX_CONFIG) for what an operator must decide, 79 for tables
     /// that differ from the cluster's, else 1.
     pub fn exit_code(&self) -> u8 {
@@ -72,7 +80,7 @@ impl StartError {
             Self::Diverged(_) => crate::divergence::EXIT_DIVERGED,
             Self::LogDamaged { .. } | Self::Storage(_) => 74,
             Self::Empty | Self::Formed { .. } | Self::Identity(_) | Self::Removed(_) | Self::NewerState(_) | Self::Options(_) => 78,
-            Self::Listen { .. } | Self::Tls(_) | Self::Join(_) | Self::Consensus(_) => 1,
+            Self::Listen { .. } | Self::Tls(_) | Self::Join(_) | Self::Backup(_) | Self::Consensus(_) => 1,
         }
     }
 }

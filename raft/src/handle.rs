@@ -2,6 +2,7 @@
 
 mod changes;
 mod failover;
+mod upkeep;
 
 use std::{
     path::PathBuf,

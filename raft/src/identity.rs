@@ -112,6 +112,10 @@ impl Identity {
         let text = match fs::read_to_string(layout.identity()) {
             Ok(text) => text,
             Err(e) if e.kind() == io::ErrorKind::NotFound && layout.is_empty() => return Err(StartError::Empty),
+            Err(e) if e.kind() == io::ErrorKind::NotFound => {
+                let remedy = "set the data directory aside and take the node's place with quorumsql join --replace ID";
+                return Err(StartError::Identity(format!("{} is missing: {remedy}", layout.identity().display())));
+            }
             Err(e) => return Err(StartError::Identity(format!("{}: {e}", layout.identity().display()))),
         };
         Self::parse(&text).ok_or_else(|| StartError::Identity(format!("{} is damaged", layout.identity().display())))

@@ -44,6 +44,7 @@ mod machine_test;
 pub mod membership;
 mod network;
 mod proposer;
+pub mod recovery;
 pub mod revisions;
 mod sha256_crypt;
 #[cfg(test)]
@@ -63,5 +64,6 @@ pub use handle::{ClusterStatus, Consensus, LogStatus, LogStoreKind, MemberStatus
 pub use identity::Identity;
 pub use network::guests::{Guest, GuestLimits, Guests};
 pub use network::newcomers::{Newcomer, Newcomers};
+pub use network::validity::expired_on;
 pub use proposer::{Draft, DraftReader, TableRead};
 pub use state_machine::{AdminPort, ModuleLayer, NodeConfig, admin_ports, module_hash, module_layers, root_hash};

@@ -204,7 +204,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Machine {
     }
 }
 
-fn to_apply(entry: &Entry) -> ApplyEntry {
+pub(crate) fn to_apply(entry: &Entry) -> ApplyEntry {
     let payload = match &entry.payload {
         // Position (0, 0) with no membership means "nothing applied": an empty membership tells it apart.
         EntryPayload::Blank if entry.log_id == log_id(0, 0) => {

@@ -121,12 +121,17 @@ impl Snapshots {
         Ok(())
     }
 
+    /// A new name for a file that the next start removes.
+    pub(crate) fn scratch_file(&self) -> io::Result<PathBuf> {
+        Ok(self.directory.join(format!("{INCOMING}{}", new_uuid()?)))
+    }
+
     /// Begins to receive a snapshot.
     pub(crate) fn receive(&self, header: &pb::SnapshotHeader) -> io::Result<Incoming> {
         if header.size > MAX_BYTES {
             return Err(io::Error::new(io::ErrorKind::InvalidData, format!("snapshot of {} bytes exceeds {MAX_BYTES}", header.size)));
         }
-        let path = self.directory.join(format!("{INCOMING}{}", new_uuid()?));
+        let path = self.scratch_file()?;
         let file = File::options().read(true).write(true).create_new(true).open(&path)?;
         Ok(Incoming { path, file: Some(file), hash: Sha256::new(), size: 0, announced: header.size, sha256: hash_of(header)? })
     }

@@ -12,10 +12,12 @@ use super::Extent;
 use super::clients::{admin, execute, traffic};
 use super::leader_loss::leader_loss;
 use super::report::{Table, figure, fine, median, percentile};
-use super::usage::Cpu;
+use super::usage::core_shares;
 
 /// Writers at once, spread over all nodes.
 const WRITERS: usize = 64;
+/// Clients that query during LOADs, spread over all nodes.
+const CLIENTS: usize = 8;
 /// Changes whose way to all nodes is followed.
 const LOADS: usize = 100;
 /// A node that does not follow within this time hangs.
@@ -39,7 +41,10 @@ pub(super) async fn run(extent: Extent) -> anyhow::Result<()> {
     let mut tables = Tables {
         times: Table::new("### Consensus", &["nodes", "what", "p50 ms", "p99 ms", "a second"]),
         gaps: Table::new(gaps, &["nodes", "how", "median", "longest", "times"]),
-        idle: Table::new("### Nodes without clients", &["nodes", "CPU % of a core, each node"]),
+        idle: Table::new(
+            "### Nodes without clients, six servers: CPU % of a core, each node",
+            &["nodes", "default probes", "the demo's probes"],
+        ),
     };
     let mut outcome = Ok(());
     for &nodes in extent.clusters {
@@ -50,14 +55,17 @@ pub(super) async fn run(extent: Extent) -> anyhow::Result<()> {
         }
     }
     println!("{}{}{}", tables.times, tables.gaps, tables.idle);
-    outcome
+    outcome?;
+    super::learners::run(extent.seconds).await
 }
 
 /// All figures of a cluster of this size.
 async fn measure(tables: &mut Tables, nodes: usize, extent: Extent) -> anyhow::Result<()> {
     let Extent { seconds, ends, .. } = extent;
     let mut demo = Demo::start(nodes, &[]);
-    tables.idle.row(vec![nodes.to_string(), idle_cpu(&demo, nodes, seconds).await?]);
+    let as_demo = idle_cpu(&demo, nodes, seconds).await?;
+    probe_at_default_intervals(&demo).await?;
+    tables.idle.row(vec![nodes.to_string(), idle_cpu(&demo, nodes, seconds).await?, as_demo]);
     let mut add = |what: &str, times: Vec<f64>, took: Duration| {
         let [p50, p99] = [0.5, 0.99].map(|share| fine(percentile(times.iter().copied(), share)));
         let rate = if took.is_zero() { String::new() } else { figure(times.len() as f64 / took.as_secs_f64()) };
@@ -67,6 +75,7 @@ async fn measure(tables: &mut Tables, nodes: usize, extent: Extent) -> anyhow::R
     let (acknowledged, live) = loads(&demo, nodes).await?;
     add("LOAD sent until acknowledged", acknowledged, Duration::ZERO);
     add("LOAD acknowledged until live on all nodes", live, Duration::ZERO);
+    add("LOAD sent until live on all nodes, 8 busy clients", loads_under_traffic(&demo, nodes).await?, Duration::ZERO);
     let leader = leader(&demo, nodes).await?;
     let duration = Duration::from_secs(seconds);
     add("linearizable read on the leader", reads(&demo.host(leader), duration).await?, duration);
@@ -104,12 +113,41 @@ pub(crate) async fn leader(demo: &Demo, nodes: usize) -> anyhow::Result<usize> {
 
 /// Share of a core that each node takes with nothing to do.
 async fn idle_cpu(demo: &Demo, nodes: usize, seconds: u64) -> anyhow::Result<String> {
-    let of_all = || (1..=nodes).map(|node| Cpu::of(demo.pid(node))).collect::<anyhow::Result<Vec<Cpu>>>();
-    let (before, begin) = (of_all()?, Instant::now());
-    tokio::time::sleep(Duration::from_secs(3 * seconds)).await; // the interval that is measured
-    let took = begin.elapsed().as_secs_f64();
-    let shares = of_all()?.into_iter().zip(before).map(|(now, before)| figure(now.since(before).total() / took * 100.0));
-    Ok(shares.collect::<Vec<_>>().join(", "))
+    let pids: Vec<u32> = (1..=nodes).map(|node| demo.pid(node)).collect();
+    let shares = core_shares(&pids, Duration::from_secs(3 * seconds)).await?;
+    Ok(shares.into_iter().map(fine).collect::<Vec<_>>().join(", "))
+}
+
+/// The demo probes its six servers almost three times as often as a node does by default.
+async fn probe_at_default_intervals(demo: &Demo) -> anyhow::Result<()> {
+    let mut conn = admin(&demo.host(1)).await?;
+    for protocol in ["mysql", "pgsql"] {
+        let intervals = [("ping", 8000), ("read_only", 1000), ("connect", 120_000)];
+        execute(&mut conn, &intervals.map(|(check, ms)| format!("SET {protocol}-monitor_{check}_interval = {ms}"))).await?;
+        execute(&mut conn, &[format!("LOAD {protocol} VARIABLES TO RUNTIME")]).await?;
+    }
+    tokio::time::sleep(Duration::from_secs(1)).await; // the work of the LOADs is not to be measured
+    Ok(())
+}
+
+/// [`loads`] while clients of all nodes query without a pause: milliseconds from sending the LOAD until it is live on all nodes.
+async fn loads_under_traffic(demo: &Demo, nodes: usize) -> anyhow::Result<Vec<f64>> {
+    let mut clients = JoinSet::new();
+    for node in (1..=nodes).cycle().take(CLIENTS) {
+        let mut client = traffic(&demo.host(node)).await?;
+        clients.spawn(async move {
+            loop {
+                if let Err(error) = client.query_drop("SELECT 1").await {
+                    return error;
+                }
+            }
+        });
+    }
+    let (acknowledged, live) = loads(demo, nodes).await?;
+    if let Some(failed) = clients.try_join_next() {
+        return Err(failed?).context("a query during the LOADs");
+    }
+    Ok(acknowledged.iter().zip(live).map(|(first, second)| first + second).collect())
 }
 
 /// A rule that moves a statement between two servers, LOADed through each node in turn: milliseconds until the LOAD is
@@ -172,7 +210,7 @@ pub(crate) fn insert(name: &str) -> String {
 }
 
 /// `count` writers on `nodes` in turn, each one INSERT after the other: milliseconds each.
-async fn writers(demo: &Demo, nodes: &[usize], count: usize, duration: Duration) -> anyhow::Result<Vec<f64>> {
+pub(super) async fn writers(demo: &Demo, nodes: &[usize], count: usize, duration: Duration) -> anyhow::Result<Vec<f64>> {
     let mut conns = Vec::new();
     for (number, node) in (0..count).zip(nodes.iter().cycle()) {
         conns.push((insert(&format!("writer {number}")), admin(&demo.host(*node)).await?));

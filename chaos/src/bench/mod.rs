@@ -5,6 +5,7 @@ mod clients;
 mod compare;
 mod consensus;
 mod leader_loss;
+mod learners;
 mod load;
 mod memory;
 mod monitor;
@@ -90,7 +91,7 @@ impl BenchArgs {
             // As many users as make a snapshot necessary, with some to spare.
             return Extent { seconds: 1, users: 21_000, clusters: &[1, 3], ends: 1, failovers: 5 };
         }
-        Extent { seconds: self.seconds, users: self.users, clusters: &[1, 3, 5], ends: 3, failovers: self.failovers }
+        Extent { seconds: self.seconds, users: self.users, clusters: &[1, 3, 5], ends: 20, failovers: self.failovers }
     }
 }
 

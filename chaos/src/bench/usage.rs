@@ -1,5 +1,7 @@
 //! What a process has used: processor time and resident memory, from /proc (proc(5)).
 
+use std::collections::HashMap;
+use std::ffi::OsString;
 use std::fs;
 use std::time::Duration;
 
@@ -38,6 +40,27 @@ fn parse_stat(stat: &str) -> Option<Cpu> {
     let (_, fields) = stat.rsplit_once(')')?;
     let mut fields = fields.split_ascii_whitespace().skip(11).map(|field| field.parse::<f64>().ok());
     Some(Cpu { user: fields.next()?? / TICKS, system: fields.next()?? / TICKS })
+}
+
+/// Seconds that each living thread has run, by its id. Unlike [`Cpu`] it is exact: an idle node uses one tick a second.
+fn thread_times(pid: u32) -> anyhow::Result<HashMap<OsString, f64>> {
+    let threads = fs::read_dir(format!("/proc/{pid}/task")).with_context(|| format!("process {pid} has ended"))?;
+    let time = |thread: fs::DirEntry| {
+        let nanoseconds: f64 = fs::read_to_string(thread.path().join("schedstat")).ok()?.split(' ').next()?.parse().ok()?;
+        Some((thread.file_name(), nanoseconds / 1e9))
+    };
+    Ok(threads.flatten().filter_map(time).collect())
+}
+
+/// Percent of a core that each process takes during the next `interval`.
+pub(crate) async fn core_shares(pids: &[u32], interval: Duration) -> anyhow::Result<Vec<f64>> {
+    let before = pids.iter().map(|pid| thread_times(*pid)).collect::<anyhow::Result<Vec<_>>>()?;
+    tokio::time::sleep(interval).await; // the interval that is measured
+    let share = |(pid, before): (&u32, HashMap<OsString, f64>)| {
+        let used: f64 = thread_times(*pid)?.iter().map(|(thread, time)| time - before.get(thread).unwrap_or(&0.0)).sum();
+        Ok(used / interval.as_secs_f64() * 100.0)
+    };
+    pids.iter().zip(before).map(share).collect()
 }
 
 /// Resident memory in KiB.

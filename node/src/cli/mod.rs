@@ -1,6 +1,7 @@
 //! The command line: what can be typed, and which function answers.
 
 pub(crate) mod failover;
+pub(crate) mod members;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -32,6 +33,8 @@ pub(crate) enum CliCommand {
     Token(TokenArgs),
     /// Makes this node a member of an existing cluster.
     Join(JoinArgs),
+    #[command(flatten)]
+    Recovery(RecoveryCommand),
     /// Gives the only voter of a cluster a new log when its own is damaged; the node must not run.
     RaftRebuild(ConfigArgs),
     /// Lets a database server have passwords though its key or certificate is another one than before.
@@ -45,6 +48,28 @@ pub(crate) enum CliCommand {
     CheckConfig(ConfigArgs),
     /// Prints the version.
     Version,
+}
+
+/// Commands for a node that does not run, after a disaster.
+#[derive(Subcommand, Debug)]
+pub(crate) enum RecoveryCommand {
+    /// Makes a new cluster of a backup, in an empty data directory (docs/backup.md).
+    Restore {
+        #[command(flatten)]
+        config: ConfigArgs,
+        /// What `ctl backup create` wrote.
+        file: PathBuf,
+    },
+    /// Prints how far the log of a stopped node goes.
+    RaftInspect(ConfigArgs),
+    /// Makes a stopped survivor the only member of a new cluster, when the majority is lost for good (docs/force-new-cluster.md).
+    ForceNewCluster {
+        #[command(flatten)]
+        config: ConfigArgs,
+        /// Changes that this node has not received are lost, and all other members must be stopped and join anew.
+        #[arg(long)]
+        yes_i_understand: bool,
+    },
 }
 
 /// After a voter was removed.
@@ -207,10 +232,11 @@ pub(crate) struct CtlArgs {
 pub(crate) enum CtlVerb {
     /// The cluster as the asked node sees it.
     Status,
-    /// Takes a member, dead or alive, out of the cluster for ever.
-    Remove(RemoveArgs),
-    /// Makes another voter the leader.
-    TransferLeadership(TransferArgs),
+    #[command(flatten)]
+    Member(members::MemberVerb),
+    /// The whole replicated state as a file (docs/backup.md).
+    #[command(subcommand)]
+    Backup(members::BackupVerb),
     /// What a newer build brings once all members run it.
     Upgrade(UpgradeArgs),
     /// Which database server writes and why; freeze, switchover, quarantine (docs/failover.md).
@@ -244,24 +270,6 @@ pub(crate) enum UpgradeVerb {
     Status,
     /// Brings the new tables, columns, variables and commands; afterwards no earlier build can run.
     Finalize,
-}
-
-/// `ctl remove`
-#[derive(Args, Debug)]
-pub(crate) struct RemoveArgs {
-    /// Its id, as `ctl status` shows it.
-    pub(crate) node_id: u64,
-    /// Also when a quorum of the remaining voters does not answer: configuration stays read-only until they do.
-    #[arg(long)]
-    pub(crate) force: bool,
-}
-
-/// `ctl transfer-leadership`
-#[derive(Args, Debug)]
-pub(crate) struct TransferArgs {
-    /// Voter that is to lead [default: the one that is furthest].
-    #[arg(long, value_name = "NODE_ID")]
-    pub(crate) to: Option<u64>,
 }
 
 /// How to reach a node's admin gRPC.

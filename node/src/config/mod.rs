@@ -389,7 +389,7 @@ mod tests {
             ("[raft]\nheartbeat = '300ms'\n", &[], "raft.election_max: must be at least three heartbeats"),
             ("[raft]\nelection_min = '250ms'\n", &[], "raft.election_min: must be at least one and a half"),
             ("[raft]\nelection_min = '600ms'\n", &[], "raft.election_max: must be more"),
-            ("[raft]\nstorage_timeout = '900ms'\n", &[], "raft.storage_timeout: must not be less"),
+            ("[raft]\nstorage_timeout = '500ms'\n", &[], "raft.storage_timeout: must not be less"),
             ("[raft]\nheartbeat = '5 parsecs'\n", &[], "a number and one of ms, s, m, h, d"),
             ("[listen]\ngrpc = 'localhost'\n", &[], "listen.grpc: must be ADDRESS:PORT"),
             ("[listen]\npeer = ''\n", &[], "listen.peer: must be ADDRESS:PORT"),

@@ -1,6 +1,8 @@
 //! The gRPC client behind `ctl` and `token`.
 
+mod backup;
 mod failover;
+mod members;
 mod pxc_handler;
 
 use std::fmt::Write as _;
@@ -12,9 +14,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use quorumsql_proto::admin::cluster_admin_client::ClusterAdminClient;
 use quorumsql_proto::admin::create_join_token_request::Role as WireRole;
-use quorumsql_proto::admin::{
-    CreateJoinTokenRequest, FinalizeUpgradeRequest, RemoveRequest, StatusRequest, StatusResponse, TransferLeadershipRequest,
-};
+use quorumsql_proto::admin::{CreateJoinTokenRequest, FinalizeUpgradeRequest, StatusRequest, StatusResponse};
 use tonic::metadata::AsciiMetadataValue;
 use tonic::service::interceptor::{InterceptedService, Interceptor};
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint};
@@ -43,17 +43,8 @@ impl Interceptor for Authorization {
 pub(crate) async fn ctl(args: &CtlArgs) -> anyhow::Result<()> {
     match &args.verb {
         CtlVerb::Status => print!("{}", table(&status(&args.connection).await?)),
-        CtlVerb::Remove(remove) => {
-            let request = RemoveRequest { node_id: remove.node_id, force: remove.force };
-            let done = cluster_admin(&args.connection).await?.remove(request).await.map_err(refused)?.into_inner();
-            println!("node {} removed at index {}", remove.node_id, done.index);
-            done.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
-        }
-        CtlVerb::TransferLeadership(transfer) => {
-            let request = TransferLeadershipRequest { to: transfer.to.unwrap_or(0), timeout_ms: 0 };
-            let done = cluster_admin(&args.connection).await?.transfer_leadership(request).await.map_err(refused)?.into_inner();
-            println!("node {} leads, after {} ms", done.new_leader, done.took_ms);
-        }
+        CtlVerb::Member(verb) => members::run(&args.connection, verb).await?,
+        CtlVerb::Backup(verb) => backup::run(&args.connection, verb).await?,
         CtlVerb::Upgrade(UpgradeArgs { verb: UpgradeVerb::Status }) => print!("{}", upgrade(&status(&args.connection).await?)),
         CtlVerb::Upgrade(UpgradeArgs { verb: UpgradeVerb::Finalize }) => {
             let done =

@@ -1,18 +1,21 @@
 //! `quorumsql.admin.v1.ClusterAdmin`.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quorumsql_proto::admin::cluster_admin_server::ClusterAdmin;
 use quorumsql_proto::admin::create_join_token_request::Role;
 use quorumsql_proto::admin::{
-    CreateJoinTokenRequest, CreateJoinTokenResponse, FinalizeUpgradeRequest, FinalizeUpgradeResponse, Member, Quorum, RemoveRequest,
-    RemoveResponse, StatusRequest, StatusResponse, TransferLeadershipRequest, TransferLeadershipResponse,
+    BackupRequest, CreateJoinTokenRequest, CreateJoinTokenResponse, FinalizeUpgradeRequest, FinalizeUpgradeResponse, LeaveRequest, Member,
+    MemberChangeResponse, MemberRequest, Quorum, RemoveRequest, RemoveResponse, ReplaceRequest, RotatePeerKeyRequest, StatusRequest,
+    StatusResponse, TransferLeadershipRequest, TransferLeadershipResponse,
 };
-use quorumsql_raft::command::{Channel, Committed, Op, Origin, Outcome, Rejection, Request as Write, RequestId};
+use quorumsql_raft::command::{Channel, Committed, NodeChange, Op, Origin, Outcome, ReadLevel, Rejection, Request as Write, RequestId};
+use quorumsql_raft::membership::exposure;
 use quorumsql_raft::tables::newest_level;
 use quorumsql_raft::{ClusterStatus, Consensus};
 use tonic::{Request, Response, Status};
 
+use super::backup::{Backups, Chunks};
 use super::credentials::{Credentials, Right};
 use super::details::refused;
 use crate::modules;
@@ -21,6 +24,8 @@ use crate::modules;
 const MAX_TTL: Duration = Duration::from_secs(30 * 24 * 3600);
 /// A removal waits for a transfer of leadership, one entry and one change of membership; an upgrade for two entries.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(12);
+/// Between two looks at a change of role that is under way.
+const POLL: Duration = Duration::from_millis(50);
 /// A transfer for which the caller gives no time.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longest that a caller may wait for a transfer.
@@ -29,11 +34,12 @@ const MAX_TRANSFER_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) struct ClusterAdminService {
     consensus: Consensus,
     credentials: Credentials,
+    backups: Backups,
 }
 
 impl ClusterAdminService {
     pub(super) fn new(consensus: Consensus, credentials: Credentials) -> Self {
-        Self { consensus, credentials }
+        Self { consensus, credentials, backups: Backups::new() }
     }
 
     /// In whose name a request acts.
@@ -51,6 +57,25 @@ impl ClusterAdminService {
             Outcome::Committed(done) => Ok(done),
             Outcome::Rejected(rejection) | Outcome::Unknown(rejection) => Err(self.refused(&rejection)),
         }
+    }
+
+    /// Decides a change of role, and waits until the leader has carried it out.
+    async fn change_role(&self, origin: Origin, node_id: u64, change: NodeChange) -> Result<Response<MemberChangeResponse>, Status> {
+        let deadline = Instant::now() + WRITE_TIMEOUT;
+        let Committed { index, mut warnings, .. } = self.write(origin, Op::ChangeNode { node_id, change: change.clone() }).await?;
+        while !is_carried_out(&self.consensus.status(), node_id, &change) {
+            if Instant::now() > deadline {
+                warnings.push("the change is decided and still under way: see quorumsql ctl status and the leader's log".into());
+                break;
+            }
+            tokio::time::sleep(POLL).await;
+        }
+        match change {
+            NodeChange::Replace(old) => warnings.push(exposure(old)),
+            NodeChange::Demote => warnings.push(format!("node {node_id} still knows the private keys of the cluster's authorities")),
+            NodeChange::Promote | NodeChange::Keys(_) => {}
+        }
+        Ok(Response::new(MemberChangeResponse { index, warnings }))
     }
 
     /// The refusal with the leader's id and address, so that a tool can go there.
@@ -112,6 +137,47 @@ impl ClusterAdmin for ClusterAdminService {
         Ok(Response::new(RemoveResponse { index: done.index, warnings: done.warnings }))
     }
 
+    #[tracing::instrument(name = "grpc.leave", skip_all)]
+    async fn leave(&self, request: Request<LeaveRequest>) -> Result<Response<RemoveResponse>, Status> {
+        self.remove(request.map(|_| RemoveRequest { node_id: self.consensus.identity().node_id, force: false })).await
+    }
+
+    #[tracing::instrument(name = "grpc.promote", skip_all)]
+    async fn promote(&self, request: Request<MemberRequest>) -> Result<Response<MemberChangeResponse>, Status> {
+        self.change_role(self.origin(&request)?, request.get_ref().node_id, NodeChange::Promote).await
+    }
+
+    #[tracing::instrument(name = "grpc.demote", skip_all)]
+    async fn demote(&self, request: Request<MemberRequest>) -> Result<Response<MemberChangeResponse>, Status> {
+        self.change_role(self.origin(&request)?, request.get_ref().node_id, NodeChange::Demote).await
+    }
+
+    #[tracing::instrument(name = "grpc.replace", skip_all)]
+    async fn replace(&self, request: Request<ReplaceRequest>) -> Result<Response<MemberChangeResponse>, Status> {
+        let ReplaceRequest { old_node_id, new_node_id } = *request.get_ref();
+        self.change_role(self.origin(&request)?, new_node_id, NodeChange::Replace(old_node_id)).await
+    }
+
+    #[tracing::instrument(name = "grpc.rotate_peer_key", skip_all)]
+    async fn rotate_peer_key(&self, request: Request<RotatePeerKeyRequest>) -> Result<Response<MemberChangeResponse>, Status> {
+        let index = self.consensus.rotate_peer_key(self.origin(&request)?).await.map_err(|rejection| self.refused(&rejection))?;
+        Ok(Response::new(MemberChangeResponse { index, warnings: Vec::new() }))
+    }
+
+    type BackupStream = Chunks;
+
+    #[tracing::instrument(name = "grpc.backup", skip_all)]
+    async fn backup(&self, request: Request<BackupRequest>) -> Result<Response<Chunks>, Status> {
+        let Origin { actor, client_addr, .. } = self.origin(&request)?;
+        let level = if request.get_ref().local { ReadLevel::Local } else { ReadLevel::Linearizable };
+        self.consensus.barrier(level, WRITE_TIMEOUT).await.map_err(|rejection| {
+            self.refused(&Rejection { message: format!("{}; --local takes what this node has", rejection.message), ..rejection })
+        })?;
+        let chunks = self.backups.begin(self.consensus.clone()).await?;
+        tracing::info!(actor, client_addr, "a backup is being sent");
+        Ok(Response::new(chunks))
+    }
+
     #[tracing::instrument(name = "grpc.finalize_upgrade", skip_all)]
     async fn finalize_upgrade(&self, request: Request<FinalizeUpgradeRequest>) -> Result<Response<FinalizeUpgradeResponse>, Status> {
         let index = self.write(self.origin(&request)?, Op::FinalizeUpgrade { level: newest_level() }).await?.index;
@@ -133,6 +199,17 @@ impl ClusterAdmin for ClusterAdminService {
         let done = done.map_err(|rejection| self.refused(&rejection))?;
         let took_ms = u64::try_from(done.took.as_millis()).unwrap_or(u64::MAX);
         Ok(Response::new(TransferLeadershipResponse { new_leader: done.new_leader, took_ms }))
+    }
+}
+
+fn is_carried_out(cluster: &ClusterStatus, node_id: u64, change: &NodeChange) -> bool {
+    let votes = |id| cluster.members.iter().any(|member| member.node_id == id && member.voter);
+    match *change {
+        NodeChange::Promote => votes(node_id),
+        NodeChange::Demote => !votes(node_id),
+        // A replaced node may be refused before it gets the last entry.
+        NodeChange::Replace(old) => !votes(old) || (old == cluster.node_id && cluster.consensus_stopped.is_some()),
+        NodeChange::Keys(_) => true,
     }
 }
 

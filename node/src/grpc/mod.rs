@@ -3,6 +3,7 @@
 //! On loopback, status, health and reflection answer without credentials; everything that changes something needs an
 //! admin account. Off loopback there is TLS or an explicit `listen.allow_insecure`, and nothing is anonymous.
 
+mod backup;
 mod cluster_admin;
 pub(crate) mod credentials;
 mod details;

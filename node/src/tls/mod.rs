@@ -10,11 +10,12 @@ mod servers;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use anyhow::Context as _;
 use quorumsql_dataplane::config::Protocol;
 use quorumsql_dataplane::tls::{ClientTls, TlsIdentity};
+use quorumsql_raft::{Consensus, expired_on};
 use rustls::ServerConfig;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::watch;
@@ -38,12 +39,19 @@ pub(crate) struct Shown {
 }
 
 /// The certificate of this node's client ports.
-#[derive(Debug)]
 pub(crate) struct Certificates {
     chain: PathBuf,
     key: PathBuf,
     key_log: Arc<KeyLogFile>,
     shown: watch::Sender<Arc<Shown>>,
+    /// Has the files of the peer port.
+    peers: OnceLock<Consensus>,
+}
+
+impl std::fmt::Debug for Certificates {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Certificates").field("chain", &self.chain).finish_non_exhaustive()
+    }
 }
 
 impl Certificates {
@@ -51,18 +59,25 @@ impl Certificates {
     pub(crate) fn load(chain: PathBuf, key: PathBuf, data_dir: PathBuf) -> anyhow::Result<Arc<Self>> {
         let key_log = Arc::new(KeyLogFile::new(data_dir));
         let shown = watch::Sender::new(Arc::new(read(&chain, &key, &key_log, 0)?));
-        Ok(Arc::new(Self { chain, key, key_log, shown }))
+        if let Err(error) = check_expiry(&chain) {
+            tracing::error!("clients that verify certificates will refuse this node: {error}");
+        }
+        Ok(Arc::new(Self { chain, key, key_log, shown, peers: OnceLock::new() }))
     }
 
-    /// Reads them again; on an error the former ones stay.
+    /// From now on a reload covers the peer port, too.
+    pub(crate) fn include_peers(&self, consensus: Consensus) {
+        self.peers.get_or_init(|| consensus);
+    }
+
+    /// Reads the files of peers and of clients again; the side that has an error keeps its former ones.
     pub(crate) fn reload(&self) -> anyhow::Result<()> {
+        let report = |error: &anyhow::Error| tracing::error!("TLS files are not reloaded, the former ones stay in use: {error:#}");
+        let peers = self.peers.get().map_or(Ok(()), |peers| Ok(peers.reload_peer_tls()?)).inspect_err(report);
         let generation = self.shown.borrow().generation + 1;
-        let shown = read(&self.chain, &self.key, &self.key_log, generation).inspect_err(|error| {
-            tracing::error!("TLS files are not reloaded, the former ones stay in use: {error:#}");
-        })?;
+        let shown = check_expiry(&self.chain).and_then(|()| read(&self.chain, &self.key, &self.key_log, generation)).inspect_err(report)?;
         self.shown.send_replace(Arc::new(shown));
-        tracing::info!(generation, "TLS files are reloaded; new connections use them");
-        Ok(())
+        peers.inspect(|()| tracing::info!(generation, "TLS files are reloaded; new connections use them"))
     }
 
     /// Made of the key: what strangers cannot know, and the same after the next start.
@@ -93,6 +108,13 @@ impl Shown {
             Protocol::Mysql => &self.mysql,
             Protocol::Pgsql => &self.pgsql,
         }
+    }
+}
+
+fn check_expiry(chain: &Path) -> anyhow::Result<()> {
+    match fs::read(chain).ok().and_then(|pem| expired_on(&pem)) {
+        Some(date) => anyhow::bail!("{} expired on {date}: renew it, then send SIGHUP or PROXYSQL RELOAD TLS", chain.display()),
+        None => Ok(()),
     }
 }
 

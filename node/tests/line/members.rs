@@ -1,5 +1,12 @@
 //! Members of a cluster of real processes: replaced, removed, and refused when they come back; leadership on request.
 
+mod certificates;
+mod disasters;
+mod growth;
+mod manuals;
+mod sandbox;
+mod traffic;
+
 use std::process::{Command, Output};
 use std::time::Duration;
 
@@ -12,6 +19,10 @@ use quorumsql_proto::admin::cluster_admin_client::ClusterAdminClient;
 use super::support::{admin, eventually, leader, mysql, one, run, text};
 
 const LIMIT: Duration = Duration::from_secs(60);
+
+/// For tests in which many debug builds share two cores, and no statement may fail.
+const SLOW_TIMINGS: &[(&str, &str)] =
+    &[("QUORUMSQL_RAFT__HEARTBEAT", "1s"), ("QUORUMSQL_RAFT__ELECTION_MIN", "1500ms"), ("QUORUMSQL_RAFT__ELECTION_MAX", "3s")];
 
 /// Runs the binary; a node that starts although it should not is ended by the time.
 fn command(arguments: &[&str]) -> Output {
@@ -63,6 +74,34 @@ async fn told_leader(endpoint: &str) -> (String, String) {
 
 async fn id(demo: &Demo, through: usize, slot: usize) -> String {
     one(&mut admin(&demo.host(through)).await, &format!("SELECT node_id FROM stats_cluster_nodes WHERE slot = {slot}")).await
+}
+
+fn grpc(demo: &Demo, node: usize) -> String {
+    format!("{}:6034", demo.host(node))
+}
+
+fn config(demo: &Demo, node: usize) -> String {
+    demo.node_dir(node).join("quorumsql.toml").display().to_string()
+}
+
+async fn ready(demo: &Demo, node: usize) {
+    eventually("a node to be ready", LIMIT, async || demo.http(node, "/readyz").is_some_and(|(code, _)| code == 200)).await;
+}
+
+/// Waits until `through` knows exactly these voters, reaches them all, and has a leader.
+async fn voters(demo: &Demo, through: usize, nodes: &[usize]) {
+    let names: Vec<String> = nodes.iter().map(|node| format!("node{node}")).collect();
+    let mut conn = admin(&demo.host(through)).await;
+    eventually(&format!("the voters {names:?}"), LIMIT, async || {
+        text(&mut conn, "SELECT name FROM stats_cluster_nodes WHERE voter ORDER BY name").await.concat() == names
+            && printed(&ctl(&grpc(demo, through), &["status"])).contains(&format!("{0} of {0} voters reachable, ", names.len()))
+            && conn.query_drop("/* linearizable */ SELECT 1 FROM mysql_servers").await.is_ok()
+    })
+    .await;
+}
+
+async fn logged(demo: &Demo, node: usize, words: &str) {
+    eventually(&format!("node {node} to log `{words}`"), LIMIT, async || demo.logs(node).contains(words)).await;
 }
 
 /// Bootstrap file of a node 4 that has node 3's name.

@@ -86,6 +86,9 @@ fn start_and_upgrade(level: u32) {
             let refusal = conn.query_drop(sql).await.expect_err(sql).to_string();
             assert!(refusal.contains("upgrade finalize"), "{refusal}");
         }
+        for verb in [&["demote", "1"][..], &["rotate-peer-key"]] {
+            assert_eq!(said(&ctl(&host, verb)).contains("need feature level 4"), level < 4, "{verb:?}");
+        }
         assert_eq!(layout(&state), before, "one can go back");
 
         assert!(

@@ -55,12 +55,7 @@ use crate::{
     log_store::{LogStore, REMEDY},
     machine::Machine,
     membership::{self, roster, roster::Roster},
-    network::{
-        client::Peers,
-        refusals::Refusals,
-        server,
-        tls::{KeyHash, PeerTls},
-    },
+    network::{client::Peers, credentials::PeerTls, refusals::Refusals, server, tls::KeyHash},
     proposer::{Log, ProposeError, Proposer},
     snapshots::Snapshots,
     state_machine::{ApplyResult, StateMachine, StorageError},
@@ -77,7 +72,7 @@ pub(crate) struct Core {
     pub(crate) log: LogStore,
     pub(crate) snapshots: Arc<Snapshots>,
     pub(crate) peers: Peers,
-    tls: PeerTls,
+    pub(crate) tls: PeerTls,
     pub(crate) proposer: Proposer,
     pub(crate) contact: Contact,
     pub(crate) reports: Reports,
@@ -89,6 +84,8 @@ pub(crate) struct Core {
     pub(crate) divergence: Divergence,
     /// One change of membership at a time.
     pub(crate) membership_turn: tokio::sync::Mutex<()>,
+    /// One rotation of this node's key at a time.
+    pub(crate) rotation_turn: tokio::sync::Mutex<()>,
     /// One join at a time.
     pub(crate) join_turn: tokio::sync::Mutex<()>,
     /// Reads `cluster_nodes` and `join_tokens`.
@@ -163,7 +160,7 @@ impl Core {
             log,
             snapshots,
             peers,
-            tls: tls.clone(),
+            tls,
             proposer,
             contact: Contact::new(),
             reports: Reports::default(),
@@ -171,6 +168,7 @@ impl Core {
             stopped: watch::Sender::new(None),
             divergence,
             membership_turn: tokio::sync::Mutex::default(),
+            rotation_turn: tokio::sync::Mutex::default(),
             join_turn: tokio::sync::Mutex::default(),
             rows: Mutex::new(None),
             tasks: Mutex::default(),
@@ -186,7 +184,7 @@ impl Core {
         });
         let mut tasks = Vec::new();
         if let Some(listener) = listener {
-            tasks.push(server::serve(core.clone(), &tls, listener)?);
+            tasks.push(server::serve(core.clone(), listener));
         }
         core.raft.run();
         tasks.push(tokio::spawn(leadership::run(core.clone())));
@@ -197,6 +195,7 @@ impl Core {
         tasks.push(tokio::spawn(reports::run(core.clone())));
         tasks.push(tokio::spawn(membership::supervise(core.clone())));
         tasks.push(tokio::spawn(membership::inquire(core.clone())));
+        tasks.push(tokio::spawn(membership::authorities::fetch_when_promoted(core.clone())));
         *core.tasks.lock() = tasks;
         Ok(core)
     }

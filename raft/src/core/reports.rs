@@ -143,6 +143,14 @@ impl Reports {
         }
     }
 
+    /// Only voters are called. How the calls to a former one ended must not count when it is promoted again.
+    fn forget_calls(&self, to: impl Iterator<Item = u64>) {
+        let mut peers = self.peers.lock();
+        for id in to {
+            peers.entry(id).and_modify(|known| known.last_call = None);
+        }
+    }
+
     /// All reports with their age, to be passed on.
     fn all(&self) -> Vec<pb::NodeReport> {
         let age_ms = |at: &Instant| u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX);
@@ -205,6 +213,7 @@ pub(super) async fn run(core: Arc<Core>) {
             return;
         }
         let membership = core.metrics().membership_config;
+        core.reports.forget_calls(membership.membership().learner_ids());
         // While all is well, a voter without news skips every other round: reports were a fifth of an idle node's work.
         let report = core.report();
         let settled = report.role() != pb::Role::Learner && membership.voter_ids().all(|id| core.reports.reachable(id));

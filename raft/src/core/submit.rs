@@ -78,6 +78,11 @@ impl Core {
         {
             return Outcome::Rejected(Rejection::admin(reason));
         }
+        if matches!(request.op, Op::ChangeNode { .. })
+            && let Err(rejection) = membership::roles::check_level(self)
+        {
+            return Outcome::Rejected(rejection);
+        }
         let started = Instant::now();
         let deadline = started + request.timeout;
         // Whether to ask what became of it before it is sent again.
@@ -212,6 +217,7 @@ impl Core {
     /// On the leader.
     async fn execute(&self, request: Request) -> ProposerAnswer {
         match request.op {
+            Op::ChangeNode { .. } => membership::roles::change(self, request).await,
             Op::RemoveNode { node_id, force } => membership::remove(self, request, node_id, force).await,
             Op::FinalizeUpgrade { level } => membership::upgrade::finalize(self, request, level).await,
             _ => self.proposer.execute(request).await,

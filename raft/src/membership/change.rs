@@ -19,9 +19,16 @@ const PAUSE: Duration = Duration::from_millis(20);
 
 type Change = ChangeMembers<u64, Member>;
 
+/// What becomes of the nodes that lose their vote in a change.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum FormerVoters {
+    Stay,
+    Leave,
+}
+
 /// Adds a node that does not vote. Does not wait until it has caught up: openraft's own check of that is not to be trusted.
 pub(crate) async fn add_learner(core: &Core, id: u64, member: Member) -> Result<(), String> {
-    change(core, |metrics| {
+    change(core, FormerVoters::Leave, |metrics| {
         let known = metrics.membership_config.get_node(&id).is_some();
         (!known).then(|| ChangeMembers::AddNodes([(id, member.clone())].into()))
     })
@@ -30,7 +37,7 @@ pub(crate) async fn add_learner(core: &Core, id: u64, member: Member) -> Result<
 
 /// Makes exactly these nodes voters; who was one and is none of them is no member afterwards.
 pub(crate) async fn set_voters(core: &Core, voters: BTreeSet<u64>) -> Result<(), String> {
-    change(core, |metrics| {
+    change(core, FormerVoters::Leave, |metrics| {
         let now: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
         (is_joint(metrics) || now != voters).then(|| ChangeMembers::ReplaceAllVoters(voters.clone()))
     })
@@ -39,7 +46,7 @@ pub(crate) async fn set_voters(core: &Core, voters: BTreeSet<u64>) -> Result<(),
 
 /// Takes a node out of the membership, whatever it was in it.
 pub(crate) async fn exclude(core: &Core, id: u64) -> Result<(), String> {
-    change(core, |metrics| {
+    change(core, FormerVoters::Leave, |metrics| {
         if metrics.membership_config.voter_ids().any(|voter| voter == id) {
             return Some(ChangeMembers::RemoveVoters([id].into()));
         }
@@ -48,9 +55,17 @@ pub(crate) async fn exclude(core: &Core, id: u64) -> Result<(), String> {
     .await
 }
 
-/// Ends a change of voters whose leader died halfway.
+/// Takes the vote from a node, which stays a member.
+pub(crate) async fn demote(core: &Core, id: u64) -> Result<(), String> {
+    change(core, FormerVoters::Stay, |metrics| {
+        metrics.membership_config.voter_ids().any(|voter| voter == id).then(|| ChangeMembers::RemoveVoters([id].into()))
+    })
+    .await
+}
+
+/// Ends a change of voters whose leader died halfway. Their rows say which former voters are excluded afterwards.
 pub(crate) async fn finish_joint(core: &Core) -> Result<(), String> {
-    change(core, |metrics| is_joint(metrics).then(|| ChangeMembers::AddVoterIds(BTreeSet::new()))).await
+    change(core, FormerVoters::Stay, |metrics| is_joint(metrics).then(|| ChangeMembers::AddVoterIds(BTreeSet::new()))).await
 }
 
 pub(crate) fn is_joint(metrics: &Metrics) -> bool {
@@ -60,7 +75,7 @@ pub(crate) fn is_joint(metrics: &Metrics) -> bool {
 /// Carries out what `next` wants, from what is in force, until it wants nothing more.
 ///
 /// openraft takes the membership from `joint` to `uniform` in one call, but leaves it joint when something comes between.
-async fn change(core: &Core, next: impl Fn(&Metrics) -> Option<Change>) -> Result<(), String> {
+async fn change(core: &Core, former: FormerVoters, next: impl Fn(&Metrics) -> Option<Change>) -> Result<(), String> {
     let _turn = core.membership_turn.lock().await;
     let deadline = Instant::now() + CHANGE_TIMEOUT;
     let mut last = "not confirmed in time".to_owned();
@@ -74,7 +89,7 @@ async fn change(core: &Core, next: impl Fn(&Metrics) -> Option<Change>) -> Resul
             return Err(last);
         }
         let as_seen = Precondition::LastMembershipLogId { last_membership_log_id: *metrics.membership_config.log_id() };
-        let changed = core.raft.change_membership_if(wanted, false, [as_seen]);
+        let changed = core.raft.change_membership_if(wanted, former == FormerVoters::Stay, [as_seen]);
         match tokio::time::timeout(left(deadline), changed).await {
             Ok(Ok(_)) => {}
             // An earlier change is not committed yet, or this one was overtaken.

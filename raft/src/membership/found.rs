@@ -97,8 +97,16 @@ pub async fn join(options: &RaftOptions, token: &str, peer: &str, replaces: Opti
     on_own_runtime(async move { enter(options, token, peer, replaces).await }).await
 }
 
-fn refuse_formed(options: &RaftOptions) -> Result<(), StartError> {
-    match Identity::read(&Layout::new(&options.data_dir)) {
+/// Whose data directory this is.
+///
+/// # Errors
+/// It is empty or damaged; the message says what to do.
+pub fn identity(options: &RaftOptions) -> Result<Identity, StartError> {
+    Identity::read(&Layout::new(&options.data_dir))
+}
+
+pub(crate) fn refuse_formed(options: &RaftOptions) -> Result<(), StartError> {
+    match identity(options) {
         Err(StartError::Empty) => Ok(()),
         Err(e) => Err(e),
         Ok(Identity { cluster_id, node_id, .. }) => Err(StartError::Formed { cluster_id, node_id }),
@@ -129,7 +137,7 @@ async fn found(options: RaftOptions, seed: Vec<SeedRow>) -> Result<InitReport, S
 }
 
 /// Both authorities of a new cluster, and what they issue for its first node.
-fn certify(identity: &Identity, options: &RaftOptions) -> Result<Bundle, StartError> {
+pub(crate) fn certify(identity: &Identity, options: &RaftOptions) -> Result<Bundle, StartError> {
     let Identity { cluster_id, node_id, name, .. } = identity;
     let authority = Authority::for_members(cluster_id).map_err(certificate)?;
     let clients = Authority::for_clients(cluster_id, &new_uuid().map_err(storage)?).map_err(certificate)?;
@@ -330,7 +338,7 @@ fn storage(e: std::io::Error) -> StartError {
     StartError::Storage(e.to_string())
 }
 
-pub(super) fn certificate(e: rcgen::Error) -> StartError {
+pub(crate) fn certificate(e: rcgen::Error) -> StartError {
     StartError::Tls(e.to_string())
 }
 

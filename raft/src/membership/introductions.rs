@@ -30,15 +30,13 @@ pub(super) struct Introduced {
     address: String,
     /// `None` = no leader has recorded it yet.
     pub(super) key: Option<KeyHash>,
+    pub(super) next_key: Option<KeyHash>,
 }
 
 impl Introduced {
     pub(super) fn from_pb(member: pb::KnownMember) -> Option<Self> {
-        let key = match member.key_sha256.len() {
-            0 => None,
-            _ => Some(KeyHash(member.key_sha256[..].try_into().ok()?)),
-        };
-        Some(Self { id: member.node_id, address: member.raft_addr, key })
+        let [key, next_key] = KeyHash::pair(&member.key_sha256);
+        matches!(member.key_sha256.len(), 0 | 32 | 64).then_some(Self { id: member.node_id, address: member.raft_addr, key, next_key })
     }
 }
 

@@ -4,6 +4,7 @@
 //! init ─► cluster id, CA, node 1 ─► first entry (Bootstrap) ─► token
 //! join ─► Join RPC ─► leader: NodeAlloc (id = its index) ─► certificate ─► learner ─► own lag check ─► voter
 //!                                                  join --replace: in one joint change with the end of the old one's vote
+//! promote, demote, replace ─► NodeUpsert (decides) ─► the leader changes the voters
 //! remove ─► NodeRemove (decides) ─► out of the membership ─► peers refuse it ─► it stops consensus and serves on
 //! ```
 //!
@@ -11,14 +12,17 @@
 //! (`introductions`).
 
 pub(crate) mod admit;
+pub(crate) mod authorities;
 mod change;
 mod clients;
 mod expel;
-mod found;
+pub(crate) mod found;
 mod introductions;
 mod rebuild;
 mod remove;
+pub(crate) mod roles;
 pub(crate) mod roster;
+pub(crate) mod rotation;
 mod supervise;
 mod token;
 pub(crate) mod transfer;
@@ -28,7 +32,7 @@ pub(crate) use admit::WAITING_JOINS;
 pub(crate) use change::add_learner;
 pub use clients::{ClientAuthority, certify_client_ports};
 pub(crate) use expel::refuse_expelled;
-pub use found::{InitReport, JoinReport, SeedRow, init, join};
+pub use found::{InitReport, JoinReport, SeedRow, identity, init, join};
 pub(crate) use introductions::inquire;
 pub use rebuild::{RebuildReport, rebuild};
 pub use remove::exposure;

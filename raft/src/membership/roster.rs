@@ -31,6 +31,8 @@ pub(crate) struct MemberRow {
     pub(crate) incarnation: String,
     /// `None` = an earlier build wrote the row, and no leader has recorded the key since.
     pub(crate) key: Option<KeyHash>,
+    /// During a rotation this key counts, too.
+    pub(crate) next_key: Option<KeyHash>,
     /// The member whose place it takes.
     pub(crate) replaces: Option<u64>,
     /// Index of its removal.
@@ -59,7 +61,8 @@ pub(crate) enum Unrecognised {
 
 /// What a node's key is known from.
 enum Acquaintance {
-    Key(KeyHash),
+    /// Its key, and the next one during a rotation.
+    Key(KeyHash, Option<KeyHash>),
     /// Nobody has recorded it: what the members' authority has signed counts.
     Certificate,
     Stranger,
@@ -113,8 +116,12 @@ impl Roster {
         }
         let members = core.applied_members();
         let rows = Arc::new(core.query(|connection| read(connection, &members))?);
-        *self.rows.write() = (applied, rows.clone());
-        Ok(rows)
+        let mut known = self.rows.write();
+        // Another thread may have read newer rows meanwhile.
+        if known.0 <= applied {
+            *known = (applied, rows);
+        }
+        Ok(known.1.clone())
     }
 
     /// Whether who has `key` is node `id`. `certified` says whether the members' authority has signed that it is.
@@ -123,9 +130,9 @@ impl Roster {
     /// It is not, or the node is a stranger: then other members are asked about it, and it may be known soon.
     pub(crate) fn recognise(&self, id: u64, key: KeyHash, certified: impl FnOnce() -> bool) -> Result<(), Unrecognised> {
         match self.acquaintance(id) {
-            Acquaintance::Key(known) if known == key => Ok(()),
+            Acquaintance::Key(known, next) if known == key || next == Some(key) => Ok(()),
             Acquaintance::Certificate if certified() => Ok(()),
-            Acquaintance::Key(_) | Acquaintance::Certificate => Err(Unrecognised::OtherKey(id)),
+            Acquaintance::Key(..) | Acquaintance::Certificate => Err(Unrecognised::OtherKey(id)),
             Acquaintance::Stranger => {
                 self.strangers.notify_one();
                 Err(Unrecognised::Stranger(id))
@@ -135,10 +142,10 @@ impl Roster {
 
     fn acquaintance(&self, id: u64) -> Acquaintance {
         let rows = self.rows();
-        let known = rows.get(&id).filter(|_| self.is_current(&rows)).map(|row| row.key);
-        match known.or_else(|| self.introductions.get(id).map(|introduced| introduced.key)) {
-            Some(Some(key)) => Acquaintance::Key(key),
-            Some(None) => Acquaintance::Certificate,
+        let known = rows.get(&id).filter(|_| self.is_current(&rows)).map(|row| (row.key, row.next_key));
+        match known.or_else(|| self.introductions.get(id).map(|introduced| (introduced.key, introduced.next_key))) {
+            Some((Some(key), next)) => Acquaintance::Key(key, next),
+            Some((None, _)) => Acquaintance::Certificate,
             None if self.earlier_builds.load(Ordering::Relaxed) => Acquaintance::Certificate,
             // A cluster of an earlier build, whose members are known by their certificates alone.
             None if rows.values().all(|row| row.key.is_none()) && !self.introductions.have_keys() => Acquaintance::Certificate,
@@ -169,7 +176,7 @@ impl Roster {
         let members = rows.iter().filter(|(_, row)| row.is_member()).map(|(id, row)| pb::KnownMember {
             node_id: *id,
             raft_addr: row.member.raft_addr.clone(),
-            key_sha256: row.key.map(|key| key.0.to_vec()).unwrap_or_default().into(),
+            key_sha256: row.key.iter().chain(&row.next_key).flat_map(|key| key.0).collect(),
         });
         pb::Members { members: members.collect() }
     }
@@ -243,12 +250,14 @@ fn read(connection: &rusqlite::Connection, members: &[u64]) -> rusqlite::Result<
         let unsigned = |value: i64| value.unsigned_abs();
         let id = row.get::<_, i64>(0)?.unsigned_abs();
         let removed = row.get::<_, Option<i64>>(7)?.map(unsigned);
+        let [key, next_key] = KeyHash::pair(&row.get::<_, Vec<u8>>(8)?);
         let found = MemberRow {
             member: Member { raft_addr: row.get(1)?, name: row.get(2)? },
             slot: row.get(3)?,
             voter: row.get::<_, String>(4)? == "voter",
             incarnation: row.get(5)?,
-            key: row.get::<_, Vec<u8>>(8)?.try_into().ok().map(KeyHash),
+            key,
+            next_key,
             replaces: row.get::<_, Option<i64>>(6)?.map(unsigned),
             removed,
             gone: removed.is_some() && !members.contains(&id),
@@ -264,7 +273,17 @@ mod tests {
 
     fn row(incarnation: &str, removed: Option<u64>, gone: bool) -> MemberRow {
         let member = Member { raft_addr: "h:1".into(), name: "n".into() };
-        MemberRow { member, slot: 1, voter: true, incarnation: incarnation.into(), key: None, replaces: None, removed, gone }
+        MemberRow {
+            member,
+            slot: 1,
+            voter: true,
+            incarnation: incarnation.into(),
+            key: None,
+            next_key: None,
+            replaces: None,
+            removed,
+            gone,
+        }
     }
 
     fn roster(own: u64, rows: impl IntoIterator<Item = (u64, Option<u8>)>) -> Roster {

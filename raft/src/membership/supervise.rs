@@ -1,5 +1,6 @@
 //! The leader's care for its members: allocated nodes become learners, learners that have caught up become voters or take the place
-//! of the node that they replace, removed ones leave the membership, and what a dead leader left half done is finished.
+//! of the node that they replace, demoted ones lose their vote, removed ones leave the membership, and what a dead leader left half
+//! done is finished.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,7 +12,7 @@ use openraft::ServerState;
 use quorumsql_proto::log as log_pb;
 
 use super::{
-    change::{CHANGE_TIMEOUT, add_learner, exclude, finish_joint, is_joint, reachable_of, set_voters},
+    change::{CHANGE_TIMEOUT, add_learner, demote, exclude, finish_joint, is_joint, reachable_of, set_voters},
     roster::{MemberRow, Rows},
     transfer,
 };
@@ -64,7 +65,7 @@ async fn care(core: &Core, metrics: &Metrics, rows: &Rows, ready_since: &mut BTr
     if is_joint(metrics) {
         return finish_joint(core).await;
     }
-    note_ready(core, metrics, ready_since);
+    note_ready(core, metrics, rows, ready_since);
     if let Some(id) = leftover(metrics, rows) {
         return if id == core.identity.node_id { hand_over(core).await } else { exclude(core, id).await };
     }
@@ -84,7 +85,13 @@ async fn care(core: &Core, metrics: &Metrics, rows: &Rows, ready_since: &mut BTr
     let candidate = rows.iter().find(|(id, row)| row.voter && row.is_member() && steady(id));
     if let Some((id, row)) = candidate {
         ready_since.remove(id);
-        return promote(core, metrics, *id, row.replaces).await;
+        let replaces = row.replaces.filter(|old| rows.get(old).is_some_and(MemberRow::is_member));
+        return promote(core, metrics, *id, replaces).await;
+    }
+    let demoted = metrics.membership_config.voter_ids().filter(|id| rows.get(id).is_some_and(|row| !row.voter));
+    // This node last: it must not hand over to another one that is demoted, too.
+    if let Some(id) = demoted.min_by_key(|id| *id == core.identity.node_id) {
+        return take_vote(core, metrics, id).await;
     }
     Ok(())
 }
@@ -111,11 +118,12 @@ fn missing<'a>(metrics: &Metrics, rows: &'a Rows) -> Option<(u64, &'a MemberRow)
     rows.iter().find(absent).map(|(id, row)| (*id, row))
 }
 
-/// Keeps, for each learner, since when it has been close to the end of the log without a break.
-fn note_ready(core: &Core, metrics: &Metrics, ready_since: &mut BTreeMap<u64, Instant>) {
+/// Keeps, for each learner that waits for a vote or a place, since when it has been close to the end of the log without a break.
+fn note_ready(core: &Core, metrics: &Metrics, rows: &Rows, ready_since: &mut BTreeMap<u64, Instant>) {
     let end = metrics.last_log_index.unwrap_or(0);
     let matched = metrics.replication.clone().unwrap_or_default();
-    let learners: BTreeSet<u64> = metrics.membership_config.membership().learner_ids().collect();
+    let waits = |id: &u64| rows.get(id).is_some_and(|row| row.voter || row.replaces.is_some());
+    let learners: BTreeSet<u64> = metrics.membership_config.membership().learner_ids().filter(waits).collect();
     ready_since.retain(|id, _| learners.contains(id));
     for id in learners {
         let close = matched.get(&id).copied().flatten().is_some_and(|matched| matched.index + MAX_LAG >= end);
@@ -148,6 +156,21 @@ async fn promote(core: &Core, metrics: &Metrics, id: u64, replaces: Option<u64>)
         Some(old) => retire(core, old).await,
         None => Ok(()),
     }
+}
+
+/// Makes a voter a learner, as soon as the others are a quorum.
+async fn take_vote(core: &Core, metrics: &Metrics, id: u64) -> Result<(), String> {
+    let others = metrics.membership_config.voter_ids().filter(|voter| *voter != id).collect();
+    let (reachable, quorate) = reachable_of(core, &others);
+    if !quorate {
+        return Err(format!("node {id} keeps its vote: only {reachable} of {} voters would answer", others.len()));
+    }
+    if id == core.identity.node_id {
+        return hand_over(core).await;
+    }
+    demote(core, id).await?;
+    tracing::info!(node = id, "voter is a learner now");
+    Ok(())
 }
 
 /// This node leads and is to leave: somebody else has to do it.

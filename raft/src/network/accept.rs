@@ -6,13 +6,15 @@ use tokio::{
     net::{TcpListener, TcpStream},
     sync::mpsc,
 };
-use tokio_rustls::{TlsAcceptor, rustls::ServerConfig, server::TlsStream};
+use tokio_rustls::{TlsAcceptor, server::TlsStream};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::{
+    credentials::PeerTls,
     guests::{Guest, Guests},
     newcomers::Newcomers,
     refusals::Refusals,
+    validity::advise,
 };
 
 /// What the server is given.
@@ -26,23 +28,18 @@ const HANDSHAKES: usize = 256;
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Connections that have shown that they are TLS, with or without a client certificate of the cluster. Ends when it is dropped.
-pub(crate) fn incoming(
-    listener: TcpListener,
-    tls: Arc<ServerConfig>,
-    guests: Guests,
-    refusals: Arc<Refusals>,
-) -> ReceiverStream<Connection> {
+pub(crate) fn incoming(listener: TcpListener, tls: PeerTls, guests: Guests, refusals: Arc<Refusals>) -> ReceiverStream<Connection> {
     let (ready, connections) = mpsc::channel(1);
     tokio::spawn(async move {
         tokio::select! {
-            () = accept(listener, tls.into(), guests, refusals, ready.clone()) => {}
+            () = accept(listener, tls, guests, refusals, ready.clone()) => {}
             () = ready.closed() => {}
         }
     });
     ReceiverStream::new(connections)
 }
 
-async fn accept(listener: TcpListener, tls: TlsAcceptor, guests: Guests, refusals: Arc<Refusals>, ready: mpsc::Sender<Connection>) {
+async fn accept(listener: TcpListener, tls: PeerTls, guests: Guests, refusals: Arc<Refusals>, ready: mpsc::Sender<Connection>) {
     let handshakes = Newcomers::new(HANDSHAKES);
     loop {
         let (socket, peer) = match listener.accept().await {
@@ -53,7 +50,7 @@ async fn accept(listener: TcpListener, tls: TlsAcceptor, guests: Guests, refusal
                 continue;
             }
         };
-        let (tls, guests, refusals, ready) = (tls.clone(), guests.clone(), refusals.clone(), ready.clone());
+        let (tls, guests, refusals, ready) = (tls.acceptor(), guests.clone(), refusals.clone(), ready.clone());
         let log = refusals.clone();
         let crowded = handshakes.admit(|place| {
             let task = async move {
@@ -84,6 +81,7 @@ fn refuse(refusals: &Refusals, peer: SocketAddr, e: &io::Error) {
     if e.kind() == io::ErrorKind::UnexpectedEof {
         tracing::debug!(%peer, "peer port: connection closed before its handshake");
     } else {
-        refusals.log(Some(peer), "tls", &e.to_string());
+        let reason = e.get_ref().and_then(|cause| cause.downcast_ref()).map_or_else(|| e.to_string(), advise);
+        refusals.log(Some(peer), "tls", &reason);
     }
 }

@@ -7,6 +7,8 @@ use std::{
     path::Path,
 };
 
+use quorumsql_proto::peer as pb;
+
 use super::authority::Authority;
 use crate::{error::StartError, identity::Layout};
 
@@ -18,6 +20,9 @@ const CLIENT_CA: &str = "client-ca.pem";
 const CLIENT_CA_KEY: &str = "client-ca-key.pem";
 const PEER_CERT: &str = "peer-cert.pem";
 const PEER_KEY: &str = "peer-key.pem";
+/// The next pair, before it takes the place of those two.
+const NEXT_CERT: &str = "peer-cert.next";
+const NEXT_KEY: &str = "peer-key.next";
 const SERVER_CERT: &str = "server-cert.pem";
 const SERVER_KEY: &str = "server-key.pem";
 
@@ -44,6 +49,20 @@ pub(crate) struct ServerFiles {
 }
 
 impl Bundle {
+    /// Takes over what clients trust from the directory of a former cluster. A learner lacks the key of that authority: then the new one
+    /// signs for nodes that join, the file has both, and the answer is `false`.
+    pub(crate) fn keep_client_trust(&mut self, former: &Layout) -> Result<bool, StartError> {
+        self.server = ServerFiles { cert_pem: read(former, SERVER_CERT)?, key_pem: read(former, SERVER_KEY)? };
+        let (cert, key) = if former.tls().join(CLIENT_CA).exists() { (CLIENT_CA, CLIENT_CA_KEY) } else { (CA, CA_KEY) };
+        let trusted = AuthorityFiles { cert_pem: read(former, cert)?, key_pem: read(former, key).ok() };
+        let whole = trusted.key_pem.is_some();
+        match &mut self.client_ca {
+            Some(new) if !whole => new.cert_pem += &trusted.cert_pem,
+            other => *other = Some(trusted),
+        }
+        Ok(whole)
+    }
+
     pub(crate) fn write(&self, layout: &Layout) -> io::Result<()> {
         self.ca.write(layout, CA, CA_KEY)?;
         if let Some(client_ca) = &self.client_ca {
@@ -77,6 +96,7 @@ impl ServerFiles {
 }
 
 /// This node's certificate for peers, its key, and the members' authority.
+#[derive(PartialEq, Eq)]
 pub(crate) struct PeerFiles {
     pub(crate) ca_pem: String,
     pub(crate) cert_pem: String,
@@ -85,8 +105,34 @@ pub(crate) struct PeerFiles {
 
 impl PeerFiles {
     pub(crate) fn read(layout: &Layout) -> Result<Self, StartError> {
+        // The process ended between the two renames of `replace_pair`.
+        if layout.tls().join(NEXT_CERT).exists() && !layout.tls().join(NEXT_KEY).exists() {
+            rename(layout, NEXT_CERT, PEER_CERT).map_err(StartError::storage)?;
+        }
         Ok(Self { ca_pem: read(layout, CA)?, cert_pem: read(layout, PEER_CERT)?, key_pem: read(layout, PEER_KEY)? })
     }
+
+    /// Writes certificate and key so that [`Self::read`] finds both or neither after a crash.
+    pub(crate) fn replace_pair(&self, layout: &Layout) -> io::Result<()> {
+        write(layout, NEXT_KEY, &self.key_pem, 0o600)?;
+        write(layout, NEXT_CERT, &self.cert_pem, 0o644)?;
+        rename(layout, NEXT_KEY, PEER_KEY)?;
+        rename(layout, NEXT_CERT, PEER_CERT)
+    }
+}
+
+/// Stores what a promoted learner has fetched. The members' key comes last and whole: it marks the others as present.
+pub(crate) fn write_authorities(layout: &Layout, given: pb::Authorities) -> io::Result<()> {
+    if !given.client_ca_pem.is_empty() {
+        AuthorityFiles { cert_pem: given.client_ca_pem, key_pem: Some(given.client_ca_key_pem) }.write_for_clients(layout)?;
+    }
+    write(layout, "ca-key.next", &given.ca_key_pem, 0o600)?;
+    rename(layout, "ca-key.next", CA_KEY)
+}
+
+fn rename(layout: &Layout, from: &str, to: &str) -> io::Result<()> {
+    fs::rename(layout.tls().join(from), layout.tls().join(to))?;
+    fs::File::open(layout.tls())?.sync_all()
 }
 
 impl Authority {

@@ -25,7 +25,7 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 
-use super::{CHUNK_BYTES, MAX_INTERNAL_BYTES, MAX_MESSAGE_BYTES, convert, metadata, tls::PeerTls};
+use super::{CHUNK_BYTES, MAX_INTERNAL_BYTES, MAX_MESSAGE_BYTES, convert, credentials::PeerTls, metadata};
 use crate::{
     identity::Identity,
     membership::roster::Roster,
@@ -56,8 +56,8 @@ struct PeerNetwork {
     tls: PeerTls,
     /// Who answers is looked up there.
     roster: Arc<Roster>,
-    /// One channel a peer for everything but Raft itself.
-    channels: Mutex<HashMap<u64, (String, PeerChannel)>>,
+    /// One channel a peer for everything but Raft itself, with its address and the generation of its credentials.
+    channels: Mutex<HashMap<u64, (String, u64, PeerChannel)>>,
     /// Snapshots on their way out: one a peer is openraft's doing.
     snapshots: Semaphore,
 }
@@ -98,7 +98,7 @@ impl Peers {
         }
     }
 
-    /// A new channel, which connects when it is first used and again after each failure.
+    /// A new channel, which connects when it is first used and again after each failure. The name is resolved each time.
     fn dial(&self, id: u64, address: &str) -> Result<PeerChannel, tonic::transport::Error> {
         let channel = self.shared.tls.towards(endpoint(address)?, id, self.shared.roster.clone())?.connect_lazy();
         let value = |text: &str| MetadataValue::try_from(text).unwrap_or_else(|_| MetadataValue::from_static("invalid"));
@@ -110,11 +110,12 @@ impl Peers {
     /// The client for everything but Raft itself.
     pub(crate) fn internal(&self, id: u64, address: &str) -> Result<InternalClient<PeerChannel>, Status> {
         let mut channels = self.shared.channels.lock();
+        let generation = self.shared.tls.generation();
         let channel = match channels.get(&id) {
-            Some((known, channel)) if known == address => channel.clone(),
+            Some((known, dialled, channel)) if known == address && *dialled == generation => channel.clone(),
             _ => {
                 let channel = self.dial(id, address).map_err(|e| Status::unavailable(format!("node {id} at {address}: {e}")))?;
-                channels.insert(id, (address.to_owned(), channel.clone()));
+                channels.insert(id, (address.to_owned(), generation, channel.clone()));
                 channel
             }
         };
@@ -137,7 +138,9 @@ pub(crate) fn explain(status: &Status) -> String {
     let mut text = status.message().to_owned();
     let mut cause = status.source();
     while let Some(e) = cause {
-        text = format!("{text}: {e}");
+        if !text.contains(&e.to_string()) {
+            text = format!("{text}: {e}");
+        }
         cause = e.source();
     }
     text
@@ -159,7 +162,7 @@ impl RaftNetworkFactory<TypeConfig> for Peers {
     type Network = Peer;
 
     async fn new_client(&mut self, target: u64, node: &Member) -> Peer {
-        Peer { shared: self.shared.clone(), target, client: self.dial(target, &node.raft_addr).map_err(|e| e.to_string()).map(transport) }
+        Peer { peers: self.clone(), target, address: node.raft_addr.clone(), client: None }
     }
 }
 
@@ -169,14 +172,21 @@ fn transport(channel: PeerChannel) -> RaftTransportClient<PeerChannel> {
 
 /// One connection to one peer. openraft asks for three: entries, heartbeats, snapshots; each dials for itself.
 pub(crate) struct Peer {
-    shared: Arc<PeerNetwork>,
+    peers: Peers,
     target: u64,
-    client: Result<RaftTransportClient<PeerChannel>, String>,
+    address: String,
+    /// With the generation of its credentials.
+    client: Option<(u64, RaftTransportClient<PeerChannel>)>,
 }
 
 impl Peer {
-    fn client(&self) -> Result<RaftTransportClient<PeerChannel>, Unreachable<TypeConfig>> {
-        self.client.clone().map_err(Unreachable::from_string)
+    fn client(&mut self) -> Result<RaftTransportClient<PeerChannel>, Unreachable<TypeConfig>> {
+        let generation = self.peers.shared.tls.generation();
+        let client = match self.client.take() {
+            Some((dialled, client)) if dialled == generation => client,
+            _ => transport(self.peers.dial(self.target, &self.address).map_err(Unreachable::from_string)?),
+        };
+        Ok(self.client.insert((generation, client)).1.clone())
     }
 
     /// Runs one unary call within the time that openraft grants it.
@@ -186,11 +196,11 @@ impl Peer {
         option: &RPCOption,
         call: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Result<T, Rpc> {
-        let timeout = option.soft_ttl();
+        let timeout = option.hard_ttl();
         match tokio::time::timeout(timeout, call).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => Err(from_status(&status)),
-            Err(_) => Err(Timeout { action, id: self.shared.node_id, target: self.target, timeout }.into()),
+            Err(_) => Err(Timeout { action, id: self.peers.shared.node_id, target: self.target, timeout }.into()),
         }
     }
 }
@@ -254,7 +264,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let mut client = self.client()?;
         let call = async {
             // The time that openraft grants is for the transfer, not for the wait.
-            let _turn = self.shared.snapshots.acquire().await;
+            let _turn = self.peers.shared.snapshots.acquire().await;
             self.call(RPCTypes::InstallSnapshot, &option, client.install_snapshot(chunks(vote, snapshot))).await
         };
         let response = tokio::select! {

@@ -5,6 +5,7 @@ pub(crate) mod authority;
 pub(crate) mod certificates;
 pub(crate) mod client;
 pub(crate) mod convert;
+pub(crate) mod credentials;
 pub(crate) mod gate;
 pub(crate) mod guests;
 pub(crate) mod newcomers;
@@ -12,6 +13,7 @@ pub(crate) mod refusals;
 pub(crate) mod request;
 pub(crate) mod server;
 pub(crate) mod tls;
+pub(crate) mod validity;
 
 /// Larger messages are refused on the peer port.
 pub(crate) const MAX_MESSAGE_BYTES: usize = 8 << 20;

@@ -67,6 +67,7 @@ fn op_to(op: &Op) -> PbOp {
             PbOp::JoinToken(pb::JoinToken { sha256: sha256.to_vec().into(), voter: *voter, expires_ms: *expires_ms })
         }
         Op::FinalizeUpgrade { level } => PbOp::FinalizeUpgrade(*level),
+        Op::ChangeNode { node_id, change } => PbOp::ChangeNode(pb::ChangeNode { node_id: *node_id, change: Some(change.into()) }),
         Op::RemoveNode { node_id, force } => PbOp::RemoveNode(pb::RemoveNode { node_id: *node_id, force: *force }),
     }
 }
@@ -88,6 +89,9 @@ fn op_from(op: PbOp) -> Result<Op, Malformed> {
             expires_ms: token.expires_ms,
         },
         PbOp::FinalizeUpgrade(level) => Op::FinalizeUpgrade { level },
+        PbOp::ChangeNode(pb::ChangeNode { node_id, change }) => {
+            Op::ChangeNode { node_id, change: change.ok_or(Malformed("change of a node"))?.into() }
+        }
         PbOp::RemoveNode(pb::RemoveNode { node_id, force }) => Op::RemoveNode { node_id, force },
     })
 }

@@ -20,10 +20,8 @@ use crate::{
     command::RequestId,
     core::Core,
     divergence,
-    error::StartError,
     identity::Identity,
-    membership::admit,
-    network::tls::PeerTls,
+    membership::{admit, authorities, rotation},
     snapshots,
     state_machine::StateMachine,
     type_config::{LogId, Snapshot, or_zero, term_of},
@@ -35,11 +33,11 @@ const GUESTS: GuestLimits = GuestLimits { places: 128, first: Duration::from_sec
 const MAX_STREAMS: u32 = 256;
 
 /// Serves peers until the task is aborted; connections end with the runtime.
-pub(crate) fn serve(core: Arc<Core>, tls: &PeerTls, listener: TcpListener) -> Result<JoinHandle<()>, StartError> {
+pub(crate) fn serve(core: Arc<Core>, listener: TcpListener) -> JoinHandle<()> {
     let Identity { cluster_id, node_id, .. } = core.identity.clone();
     let guests = Guests::new(GUESTS);
     let (roster, refusals) = (core.roster.clone(), core.refusals.clone());
-    let incoming = accept::incoming(listener, tls.server()?, guests.clone(), refusals.clone());
+    let incoming = accept::incoming(listener, core.tls.clone(), guests.clone(), refusals.clone());
     let admission = Arc::new(Admission { cluster_id, node_id, roster, guests, refusals });
     let service = Service { core };
     let transport =
@@ -51,11 +49,11 @@ pub(crate) fn serve(core: Arc<Core>, tls: &PeerTls, listener: TcpListener) -> Re
         .max_concurrent_streams(MAX_STREAMS)
         .add_service(Gate::members_only(admission.clone(), transport))
         .add_service(Gate::with_join(admission, internal, join));
-    Ok(tokio::spawn(async move {
+    tokio::spawn(async move {
         if let Err(e) = router.serve_with_incoming(incoming).await {
             tracing::error!(error = %e, "peer port failed");
         }
-    }))
+    })
 }
 
 #[derive(Clone)]
@@ -206,6 +204,19 @@ impl Internal for Service {
     async fn read_members(&self, request: Request<pb::MembersRequest>) -> Result<Response<pb::Members>, Status> {
         peer(&request)?;
         Ok(Response::new(self.core.roster.members()))
+    }
+
+    async fn read_authorities(&self, request: Request<pb::AuthoritiesRequest>) -> Result<Response<pb::Authorities>, Status> {
+        authorities::hand_out(&self.core, peer(&request)?).map(Response::new)
+    }
+
+    async fn certify_key(&self, request: Request<pb::Pem>) -> Result<Response<pb::Pem>, Status> {
+        Ok(Response::new(pb::Pem { text: authorities::certify(&self.core, peer(&request)?, &request.get_ref().text)? }))
+    }
+
+    async fn confirm_key(&self, request: Request<pb::NextKey>) -> Result<Response<pb::Blank>, Status> {
+        rotation::confirm(&self.core, peer(&request)?, &request.get_ref().sha256).await?;
+        Ok(Response::new(pb::Blank {}))
     }
 
     async fn join(&self, request: Request<pb::JoinRequest>) -> Result<Response<pb::JoinResponse>, Status> {

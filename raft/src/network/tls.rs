@@ -10,14 +10,10 @@ use rustls::{
     DigitallySignedStruct, RootCertStore, SignatureScheme,
     client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
     crypto::WebPkiSupportedAlgorithms,
-    pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject},
-    server::{ParsedCertificate, ServerConfig, WebPkiClientVerifier},
+    pki_types::{CertificateDer, ServerName, UnixTime},
+    server::ParsedCertificate,
 };
 use sha2::{Digest, Sha256};
-use tonic::transport::{ClientTlsConfig, Endpoint, Identity};
-
-use super::certificates::PeerFiles;
-use crate::{error::StartError, identity::Layout, membership::roster::Roster};
 
 /// SAN of the node `id`.
 pub(crate) fn peer_name(id: u64, cluster_id: &str) -> String {
@@ -38,66 +34,14 @@ impl KeyHash {
         Self(Sha256::digest(public_key).into())
     }
 
+    /// A member's key and its next one, as its row has them one behind the other.
+    pub(crate) fn pair(stored: &[u8]) -> [Option<Self>; 2] {
+        [0, 1].map(|at| stored.as_chunks().0.get(at).copied().map(Self))
+    }
+
     /// The key that a certificate is for; whether the other side has it, TLS has checked.
     pub(crate) fn of_certificate(certificate: &CertificateDer<'_>) -> Result<Self, rustls::Error> {
         Ok(Self::of(&ParsedCertificate::try_from(certificate)?.subject_public_key_info()))
-    }
-}
-
-/// This node's side of mutual TLS.
-#[derive(Clone)]
-pub(crate) struct PeerTls {
-    cluster_id: Arc<str>,
-    files: Arc<PeerFiles>,
-    authorities: Arc<RootCertStore>,
-    key: KeyHash,
-}
-
-impl PeerTls {
-    pub(crate) fn load(layout: &Layout, cluster_id: &str) -> Result<Self, StartError> {
-        let failed = |e: &dyn fmt::Display| StartError::Tls(e.to_string());
-        let files = PeerFiles::read(layout)?;
-        let mut authorities = RootCertStore::empty();
-        for authority in CertificateDer::pem_slice_iter(files.ca_pem.as_bytes()) {
-            authorities.add(authority.map_err(|e| failed(&e))?).map_err(|e| failed(&e))?;
-        }
-        let own = CertificateDer::from_pem_slice(files.cert_pem.as_bytes()).map_err(|e| failed(&e))?;
-        let key = KeyHash::of_certificate(&own).map_err(|e| failed(&e))?;
-        Ok(Self { cluster_id: cluster_id.into(), files: files.into(), authorities: authorities.into(), key })
-    }
-
-    /// By which the others know this node.
-    pub(crate) fn key(&self) -> KeyHash {
-        self.key
-    }
-
-    /// For connections to node `id`, and to nobody else.
-    pub(crate) fn towards(&self, endpoint: Endpoint, id: u64, roster: Arc<Roster>) -> Result<Endpoint, tonic::transport::Error> {
-        let identity = Identity::from_pem(&self.files.cert_pem, &self.files.key_pem);
-        let name = peer_name(id, &self.cluster_id);
-        let config = ClientTlsConfig::new().identity(identity).domain_name(&name);
-        let authorities = self.authorities.clone();
-        let verifier = verifier(move |certificate, _, now| {
-            let key = KeyHash::of_certificate(certificate)?;
-            let certified = || certified(&authorities, certificate, &name, now).is_ok();
-            roster.recognise(id, key, certified).map_err(|e| rustls::Error::General(e.to_string()))?;
-            roster.reached(id, key);
-            Ok(())
-        });
-        endpoint.tls_config_with_verifier(config, verifier)
-    }
-
-    /// For the peer port: a client certificate is optional here, and demanded per method.
-    pub(crate) fn server(&self) -> Result<Arc<ServerConfig>, StartError> {
-        let failed = |e: &dyn fmt::Display| StartError::Tls(e.to_string());
-        let clients = WebPkiClientVerifier::builder(self.authorities.clone()).allow_unauthenticated().build().map_err(|e| failed(&e))?;
-        let chain =
-            CertificateDer::pem_slice_iter(self.files.cert_pem.as_bytes()).collect::<Result<Vec<_>, _>>().map_err(|e| failed(&e))?;
-        let key = PrivateKeyDer::from_pem_slice(self.files.key_pem.as_bytes()).map_err(|e| failed(&e))?;
-        let config = ServerConfig::builder().with_client_cert_verifier(clients).with_single_cert(chain, key);
-        let mut config = config.map_err(|e| failed(&e))?;
-        config.alpn_protocols = vec![b"h2".to_vec()];
-        Ok(Arc::new(config))
     }
 }
 
@@ -132,12 +76,12 @@ pub(crate) fn joining(pins: Vec<[u8; 32]>, cluster_id: &str) -> Arc<dyn ServerCe
     })
 }
 
-fn algorithms() -> WebPkiSupportedAlgorithms {
+pub(super) fn algorithms() -> WebPkiSupportedAlgorithms {
     rustls::crypto::ring::default_provider().signature_verification_algorithms
 }
 
 /// Accepts the certificates that `judge` accepts; that the other side has the key of its certificate is always checked.
-fn verifier<F>(judge: F) -> Arc<dyn ServerCertVerifier>
+pub(super) fn verifier<F>(judge: F) -> Arc<dyn ServerCertVerifier>
 where
     F: Fn(&CertificateDer<'_>, &[CertificateDer<'_>], UnixTime) -> Result<(), rustls::Error> + Send + Sync + 'static,
 {
@@ -195,6 +139,8 @@ where
 
 #[cfg(test)]
 mod tests {
+    use rustls::pki_types::pem::PemObject;
+
     use super::*;
     use crate::network::authority::{Authority, KeyRequest, key_of_request};
 

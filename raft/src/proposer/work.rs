@@ -45,6 +45,7 @@ impl What {
                 let variables = added.map(|variable| pb::Override { name: variable.name.into(), value: variable.default.into() }).collect();
                 Self::Op(Box::new(pb::log_entry::Op::Migrate(pb::Migrate { to: level, variables })))
             }
+            Op::ChangeNode { node_id, change } => Self::Op(Box::new(pb::log_entry::Op::NodeUpsert(change.entry(node_id)))),
             Op::RemoveNode { node_id, force: _ } => Self::Op(Box::new(pb::log_entry::Op::NodeRemove(pb::NodeRemove { node_id }))),
         })
     }

@@ -54,7 +54,12 @@ fn statement(entry: &pb::LogEntry, op: &Op) -> String {
         },
         Op::JoinToken(token) => format!("create a join token for a {}", if token.voter { "voter" } else { "learner" }),
         Op::NodeAlloc(node) => format!("add member {}", node.name),
-        Op::NodeUpsert(node) => format!("change member {}", node.node_id),
+        Op::NodeUpsert(pb::NodeUpsert { node_id, replaces, voter, .. }) => match (replaces, voter) {
+            (Some(old), _) => format!("replace member {old} with {node_id}"),
+            (None, Some(true)) => format!("promote member {node_id}"),
+            (None, Some(false)) => format!("demote member {node_id}"),
+            (None, None) => format!("change the key of member {node_id}"),
+        },
         Op::NodeRemove(node) => format!("remove member {}", node.node_id),
         Op::FeatureLevel(pb::FeatureLevel { level }) | Op::Migrate(pb::Migrate { to: level, .. }) => format!("upgrade to level {level}"),
         Op::Decision(decision) => format!("failover {} of {} hostgroup {}", decision.action, decision.protocol, decision.writer_hostgroup),

@@ -19,6 +19,7 @@ mod nodes;
 mod omission;
 mod overview;
 pub(crate) mod parts;
+pub(crate) mod refound;
 mod requests;
 mod result;
 mod roots;

@@ -60,7 +60,7 @@ pub(crate) fn allocate(context: &mut Context<'_>, op: &pb::NodeAlloc) -> Result<
         let taken: Option<i64> =
             context.connection.prepare_cached(&sql)?.query_row((wanted, signed(op.replaces)), |row| row.get(0)).optional()?;
         if let Some(node) = taken {
-            let message = format!("node {node} has the {what} {wanted}; choose another one, or replace that node");
+            let message = format!("node {node} has the {what} {wanted}; choose another one, or replace that node: join --replace {node}");
             return Ok(context.refused(ApplyOutcome::Refused, message));
         }
     }
@@ -98,7 +98,7 @@ fn free_slot(context: &Context<'_>) -> Result<Option<u8>, StorageError> {
     Ok(SLOTS.into_iter().find(|slot| !taken.contains(slot)))
 }
 
-fn insert_node(context: &mut Context<'_>, id: u64, slot: u8, node: &pb::NodeAlloc, role: &str) -> Result<(), StorageError> {
+pub(super) fn insert_node(context: &mut Context<'_>, id: u64, slot: u8, node: &pb::NodeAlloc, role: &str) -> Result<(), StorageError> {
     let sql = "INSERT INTO cluster_nodes VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, NULL, ?10, ?11, nullif(?12, 0))";
     context.connection.prepare_cached(sql)?.execute(rusqlite::params![
         signed(id),
@@ -140,9 +140,13 @@ fn consume_token(context: &Context<'_>, sha256: &[u8]) -> Result<Result<bool, St
 
 /// Changes what is known about a member.
 pub(crate) fn upsert(context: &mut Context<'_>, op: &pb::NodeUpsert) -> Result<ApplyResult, StorageError> {
+    if let Some(message) = replacement_refusal(context, op.replaces(), true)? {
+        return Ok(context.refused(ApplyOutcome::Refused, message));
+    }
     let sql = "UPDATE cluster_nodes SET raft_addr = coalesce(?2, raft_addr), client_addr = coalesce(?3, client_addr), \
                zone = coalesce(?4, zone), build = coalesce(?5, build), incarnation = coalesce(?6, incarnation), \
-               cert_sha256 = coalesce(?7, cert_sha256), role = coalesce(?8, role) WHERE node_id = ?1 AND removed_index IS NULL";
+               cert_sha256 = coalesce(?7, cert_sha256), role = coalesce(?8, role), replaces = coalesce(?9, replaces) \
+               WHERE node_id = ?1 AND removed_index IS NULL";
     let changed = context.connection.prepare_cached(sql)?.execute(rusqlite::params![
         signed(op.node_id),
         op.raft_addr,
@@ -152,6 +156,7 @@ pub(crate) fn upsert(context: &mut Context<'_>, op: &pb::NodeUpsert) -> Result<A
         op.incarnation,
         op.cert_sha256.as_deref(),
         op.voter.map(role),
+        op.replaces.map(signed),
     ])?;
     member_changed(context, op.node_id, changed)
 }

@@ -1,0 +1,40 @@
+//! Backups and peer certificates of a running node.
+
+use std::fs::File;
+
+use super::Consensus;
+use crate::{
+    command::{Origin, Rejection},
+    error::StartError,
+    membership::rotation,
+    recovery::backup,
+};
+
+impl Consensus {
+    /// A backup of what is applied here, as a file without a name. Blocks its caller, but no write.
+    ///
+    /// # Errors
+    /// Storage fails, or the rows do not have their hashes.
+    pub fn backup(&self) -> Result<File, StartError> {
+        let core = &self.inner.core;
+        backup::unnamed(&core.state, &core.snapshots.scratch_file().map_err(StartError::storage)?)
+    }
+
+    /// Reads `ca.pem`, `peer-cert.pem` and `peer-key.pem` again.
+    ///
+    /// # Errors
+    /// Peers would refuse them; the former ones stay in use.
+    pub fn reload_peer_tls(&self) -> Result<(), StartError> {
+        self.inner.core.tls.reload()
+    }
+
+    /// Gives this node a new key for its peers, and returns the index from which on the old one is refused.
+    ///
+    /// # Errors
+    /// As [`Self::submit`], or a member does not answer. The node has a key that all accept in any case.
+    pub async fn rotate_peer_key(&self, origin: Origin) -> Result<u64, Rejection> {
+        let core = self.inner.core.clone();
+        let done = self.inner.handle.spawn(async move { rotation::rotate(&core, origin).await });
+        done.await.unwrap_or_else(|_| Err(Rejection::read_only("configuration is read-only: consensus has ended")))
+    }
+}

@@ -1,0 +1,139 @@
+//! `ctl promote`, `demote` and `replace`. The member's row in `cluster_nodes` decides, and [`mod@super::supervise`] brings the membership
+//! in line with it, so that a change survives the leader that began it.
+
+use std::collections::BTreeSet;
+
+use quorumsql_proto::{
+    log::NodeUpsert,
+    peer::{Blank, change_node::Change},
+};
+
+use crate::{
+    command::{NodeChange, Op, Outcome, Rejection, Request},
+    core::Core,
+    handle::MemberStatus,
+    proposer::ProposerAnswer,
+};
+
+/// A leader of an earlier level neither understands these requests nor carries them out.
+const LEVEL: u32 = 4;
+
+pub(crate) fn check_level(core: &Core) -> Result<(), Rejection> {
+    match core.state.watch().borrow().feature_level {
+        LEVEL.. => Ok(()),
+        level => Err(Rejection::admin(format!(
+            "promote, demote, replace and rotate-peer-key need feature level {LEVEL}, the cluster has {level}: \
+             run quorumsql ctl upgrade finalize when all members are upgraded"
+        ))),
+    }
+}
+
+/// Commits the change if this node leads and the cluster keeps its quorum.
+pub(crate) async fn change(core: &Core, request: Request) -> ProposerAnswer {
+    // Two demotions at once must not each count on the other's vote.
+    let _turn = core.membership_turn.lock().await;
+    if core.metrics().current_leader != Some(core.identity.node_id) {
+        return ProposerAnswer::NotLeader;
+    }
+    let (members, rows) = (core.status().members, core.roster.rows());
+    let voters = rows.iter().filter(|(_, row)| row.voter && row.is_member()).map(|(id, _)| *id).collect();
+    let answering = members.iter().filter(|member| answers(core, member)).map(|member| member.node_id).collect();
+    // Apply refuses ids that are no member's.
+    if let Op::ChangeNode { node_id, change } = &request.op
+        && rows.get(node_id).is_some_and(|row| row.is_member())
+        && let Some(reason) = refusal(*node_id, change, &voters, &answering)
+    {
+        return ProposerAnswer::Outcome(Outcome::Rejected(Rejection::admin(reason)));
+    }
+    core.proposer.execute(request).await
+}
+
+fn answers(core: &Core, member: &MemberStatus) -> bool {
+    let id = member.node_id;
+    if member.voter {
+        return id == core.identity.node_id || core.reports.reachable(id);
+    }
+    match core.reports.seen(id) {
+        Some(_) => member.role == "learner",
+        // It takes entries before it knows whom to report to.
+        None => core.metrics().replication.is_some_and(|matched| matches!(matched.get(&id), Some(Some(_)))),
+    }
+}
+
+fn refusal(id: u64, change: &NodeChange, voters: &BTreeSet<u64>, answering: &BTreeSet<u64>) -> Option<String> {
+    let others = voters.iter().filter(|voter| **voter != id);
+    let (remaining, reachable) = (others.clone().count(), others.filter(|voter| answering.contains(voter)).count());
+    Some(match change {
+        NodeChange::Promote | NodeChange::Replace(_) if !answering.contains(&id) => format!("node {id} does not answer: start it first"),
+        NodeChange::Replace(_) if voters.contains(&id) => format!("node {id} is a voter already: only a learner can take a voter's place"),
+        NodeChange::Replace(old) if !voters.contains(old) => format!("node {old} is not a voter of this cluster"),
+        NodeChange::Replace(old) if remaining == 1 => format!("node {old} is the only voter: promote node {id}, then remove node {old}"),
+        NodeChange::Demote if remaining == 0 => format!("node {id} is the last voter of the cluster and cannot be demoted"),
+        NodeChange::Demote if reachable <= remaining / 2 => format!(
+            "without the vote of node {id} only {reachable} of {remaining} voters would answer and the cluster would have no quorum: \
+             start the others first, or remove one of them"
+        ),
+        _ => return None,
+    })
+}
+
+impl NodeChange {
+    /// The operation of the log.
+    pub(crate) fn entry(self, node_id: u64) -> NodeUpsert {
+        let unchanged = NodeUpsert { node_id, ..Default::default() };
+        match self {
+            Self::Promote => NodeUpsert { voter: Some(true), ..unchanged },
+            Self::Demote => NodeUpsert { voter: Some(false), ..unchanged },
+            Self::Replace(old) => NodeUpsert { voter: Some(true), replaces: Some(old), ..unchanged },
+            Self::Keys(hashes) => NodeUpsert { cert_sha256: Some(hashes.into()), ..unchanged },
+        }
+    }
+}
+
+impl From<&NodeChange> for Change {
+    fn from(change: &NodeChange) -> Self {
+        match change {
+            NodeChange::Promote => Self::Promote(Blank {}),
+            NodeChange::Demote => Self::Demote(Blank {}),
+            NodeChange::Replace(old) => Self::Replace(*old),
+            NodeChange::Keys(hashes) => Self::Keys(hashes.clone().into()),
+        }
+    }
+}
+
+impl From<Change> for NodeChange {
+    fn from(change: Change) -> Self {
+        match change {
+            Change::Promote(_) => Self::Promote,
+            Change::Demote(_) => Self::Demote,
+            Change::Replace(old) => Self::Replace(old),
+            Change::Keys(hashes) => Self::Keys(hashes.into()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{NodeChange::*, *};
+
+    #[test]
+    fn no_change_of_role_costs_the_quorum() {
+        for (id, change, voters, answering, expected) in [
+            (4, Promote, &[1, 2, 3][..], &[1, 2, 4][..], ""),
+            (4, Promote, &[1], &[1], "node 4 does not answer"),
+            (3, Demote, &[1, 2, 3], &[1, 2], ""),
+            (2, Demote, &[1, 2, 3], &[1, 2], "only 1 of 2 voters would answer"),
+            (1, Demote, &[1], &[1, 4], "the last voter"),
+            (4, Replace(3), &[1, 2, 3], &[1, 2, 4], ""),
+            (4, Replace(3), &[1, 2, 3], &[1, 2, 3], "node 4 does not answer"),
+            (2, Replace(3), &[1, 2, 3], &[1, 2], "a voter already"),
+            (4, Replace(4), &[1, 2, 3], &[1, 2, 4], "node 4 is not a voter"),
+            (4, Replace(1), &[1], &[1, 4], "the only voter"),
+        ] {
+            let [voters, answering] = [voters, answering].map(|ids| ids.iter().copied().collect());
+            let found = refusal(id, &change, &voters, &answering).unwrap_or_default();
+            assert!(found.contains(expected) && found.is_empty() == expected.is_empty(), "{id} {change:?}: {found}");
+            assert_eq!(NodeChange::from(Change::from(&change)), change);
+        }
+    }
+}

@@ -1,0 +1,155 @@
+//! This node's side of mutual TLS with its peers: certificate, key and authorities, all of which can change while it runs.
+
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use parking_lot::Mutex;
+use rustls::{
+    RootCertStore,
+    pki_types::{CertificateDer, PrivateKeyDer, UnixTime, pem::PemObject},
+    server::{ParsedCertificate, ServerConfig, WebPkiClientVerifier},
+};
+use tokio_rustls::TlsAcceptor;
+use tonic::transport::{ClientTlsConfig, Endpoint, Identity};
+
+use super::{
+    certificates::PeerFiles,
+    tls::{KeyHash, algorithms, is_node, peer_name, verifier},
+    validity::advise,
+};
+use crate::{error::StartError, identity::Layout, membership::roster::Roster};
+
+/// Clones share the credentials.
+#[derive(Clone)]
+pub(crate) struct PeerTls {
+    cluster_id: Arc<str>,
+    /// Locked while the files are read or written.
+    layout: Arc<Mutex<Layout>>,
+    current: Arc<ArcSwap<Credentials>>,
+}
+
+/// One reading of the files.
+struct Credentials {
+    files: PeerFiles,
+    authorities: Arc<RootCertStore>,
+    key: KeyHash,
+    /// A client certificate is optional here, and demanded per method.
+    server: Arc<ServerConfig>,
+    /// Why a peer with the same authorities refuses this certificate.
+    fault: Option<String>,
+    generation: u64,
+}
+
+impl PeerTls {
+    /// A certificate that peers will refuse is only logged: the node can serve its clients until it gets another one.
+    pub(crate) fn load(layout: &Layout, cluster_id: &str) -> Result<Self, StartError> {
+        let credentials = Credentials::new(PeerFiles::read(layout)?, 0)?;
+        if let Some(reason) = &credentials.fault {
+            tracing::error!(reason, "peers will refuse this node's certificate");
+        }
+        let current = Arc::new(ArcSwap::from_pointee(credentials));
+        Ok(Self { cluster_id: cluster_id.into(), layout: Arc::new(Mutex::new(layout.clone())), current })
+    }
+
+    /// Reads the files again. Files that would lock this node out are refused, and the former ones stay in use.
+    pub(crate) fn reload(&self) -> Result<(), StartError> {
+        let layout = self.layout.lock();
+        let next = self.checked(PeerFiles::read(&layout)?)?;
+        if next.key != self.key() {
+            let reason = "peer-key.pem is not the key by which the members know this node: put the former files back before the next \
+                          start; quorumsql ctl rotate-peer-key changes the key";
+            return Err(StartError::Tls(reason.into()));
+        }
+        if next.files != self.current.load().files {
+            self.current.store(Arc::new(next));
+        }
+        Ok(())
+    }
+
+    /// Stores and uses a key that all members accept already.
+    pub(crate) fn replace_key(&self, cert_pem: String, key_pem: String) -> Result<(), StartError> {
+        let layout = self.layout.lock();
+        let next = self.checked(PeerFiles { cert_pem, key_pem, ..PeerFiles::read(&layout)? })?;
+        next.files.replace_pair(&layout).map_err(StartError::storage)?;
+        self.current.store(Arc::new(next));
+        Ok(())
+    }
+
+    fn checked(&self, files: PeerFiles) -> Result<Credentials, StartError> {
+        let next = Credentials::new(files, self.generation() + 1)?;
+        match &next.fault {
+            Some(reason) => Err(StartError::Tls(format!("peers would refuse this node's certificate: {reason}"))),
+            None => Ok(next),
+        }
+    }
+
+    /// By which the others know this node.
+    pub(crate) fn key(&self) -> KeyHash {
+        self.current.load().key
+    }
+
+    /// Counts changes: a channel of an earlier generation must be dialled anew.
+    pub(crate) fn generation(&self) -> u64 {
+        self.current.load().generation
+    }
+
+    /// For the next connection on the peer port.
+    pub(crate) fn acceptor(&self) -> TlsAcceptor {
+        self.current.load().server.clone().into()
+    }
+
+    /// For connections to node `id`, and to nobody else.
+    pub(crate) fn towards(&self, endpoint: Endpoint, id: u64, roster: Arc<Roster>) -> Result<Endpoint, tonic::transport::Error> {
+        let (own, cluster_id) = (self.current.load_full(), self.cluster_id.clone());
+        let identity = Identity::from_pem(&own.files.cert_pem, &own.files.key_pem);
+        let config = ClientTlsConfig::new().identity(identity).domain_name(peer_name(id, &cluster_id));
+        let verifier = verifier(move |certificate, chain, now| {
+            verify_server(&own.authorities, certificate, chain, now).map_err(|e| rustls::Error::General(advise(&e)))?;
+            let key = KeyHash::of_certificate(certificate)?;
+            roster.recognise(id, key, || is_node(certificate, id, &cluster_id)).map_err(|e| rustls::Error::General(e.to_string()))?;
+            roster.reached(id, key);
+            Ok(())
+        });
+        endpoint.tls_config_with_verifier(config, verifier)
+    }
+}
+
+impl Credentials {
+    fn new(files: PeerFiles, generation: u64) -> Result<Self, StartError> {
+        let mut authorities = RootCertStore::empty();
+        for authority in CertificateDer::pem_slice_iter(files.ca_pem.as_bytes()) {
+            authorities.add(authority.map_err(unusable("ca.pem"))?).map_err(unusable("ca.pem"))?;
+        }
+        let authorities = Arc::new(authorities);
+        let clients = WebPkiClientVerifier::builder(authorities.clone()).allow_unauthenticated().build().map_err(unusable("ca.pem"))?;
+
+        let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(files.cert_pem.as_bytes()).collect();
+        let chain = chain.map_err(unusable("peer-cert.pem"))?;
+        let (own, issuers) = chain.split_first().ok_or("no certificate").map_err(unusable("peer-cert.pem"))?;
+        let key = KeyHash::of_certificate(own).map_err(unusable("peer-cert.pem"))?;
+        let now = UnixTime::now();
+        let verdict = clients.verify_client_cert(own, issuers, now).and_then(|_| verify_server(&authorities, own, issuers, now));
+
+        let private = PrivateKeyDer::from_pem_slice(files.key_pem.as_bytes()).map_err(unusable("peer-key.pem"))?;
+        let server = ServerConfig::builder().with_client_cert_verifier(clients).with_single_cert(chain, private);
+        let mut server = server.map_err(unusable("peer-cert.pem and peer-key.pem"))?;
+        server.alpn_protocols = vec![b"h2".to_vec()];
+        // A resumed session would not show its certificate, which may have expired since.
+        server.send_tls13_tickets = 0;
+        Ok(Self { files, authorities, key, server: Arc::new(server), fault: verdict.err().as_ref().map(advise), generation })
+    }
+}
+
+fn verify_server(
+    authorities: &RootCertStore,
+    certificate: &CertificateDer<'_>,
+    issuers: &[CertificateDer<'_>],
+    now: UnixTime,
+) -> Result<(), rustls::Error> {
+    let parsed = ParsedCertificate::try_from(certificate)?;
+    rustls::client::verify_server_cert_signed_by_trust_anchor(&parsed, authorities, issuers, now, algorithms().all)
+}
+
+fn unusable<E: std::fmt::Display>(file: &'static str) -> impl Fn(E) -> StartError {
+    move |cause| StartError::Tls(format!("{file}: {cause}"))
+}

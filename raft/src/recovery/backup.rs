@@ -1,0 +1,128 @@
+//! The backup file. `sqlite3` opens it as it is, because it ignores what follows the last page.
+//!
+//! | bytes | content |
+//! |---|---|
+//! | any | a copy of `state.db`, with the hashes of its tables |
+//! | 16 | `quorumsql-backup` |
+//! | 8 | when it was made: milliseconds since 1970, big-endian |
+//! | 32 | SHA-256 of everything before |
+
+use std::{
+    fs::{self, File},
+    io::{self, Write},
+    os::unix::fs::FileExt,
+    path::Path,
+};
+
+use rusqlite::{Connection, OpenFlags};
+use sha2::{Digest, Sha256};
+
+use crate::{
+    error::StartError,
+    membership::admit::now_ms,
+    state_machine::{StateMachine, StorageError, schema::Meta},
+};
+
+const MAGIC: &[u8; 16] = b"quorumsql-backup";
+const HASH_BYTES: u64 = 32;
+const TRAILER_BYTES: u64 = 16 + 8 + HASH_BYTES;
+
+/// What a backup holds.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Manifest {
+    /// The cluster of which it was made.
+    pub cluster_id: String,
+    /// Term of the last entry in it.
+    pub term: u64,
+    /// Index of the last entry in it.
+    pub index: u64,
+    /// Number of the last change of RUNTIME.
+    pub revision: u64,
+    /// What a build must know to restore it.
+    pub feature_level: u32,
+    /// When it was made, in UTC.
+    pub created: String,
+}
+
+/// Writes a backup to `path`, which must not exist.
+pub(super) fn write(state: &StateMachine, path: &Path) -> Result<Manifest, StartError> {
+    state.copy_to(path).map_err(StartError::storage)?;
+    seal(path).map_err(StartError::storage)?;
+    verify(path)
+}
+
+/// A backup whose name, `scratch`, is gone again: its space is freed when it is closed.
+pub(crate) fn unnamed(state: &StateMachine, scratch: &Path) -> Result<File, StartError> {
+    let file = write(state, scratch).and_then(|_| File::open(scratch).map_err(StartError::storage));
+    let _absent_after_an_error = fs::remove_file(scratch);
+    file
+}
+
+fn seal(path: &Path) -> io::Result<()> {
+    let mut file = File::options().read(true).append(true).open(path)?;
+    file.write_all(MAGIC)?;
+    file.write_all(&now_ms().to_be_bytes())?;
+    file.write_all(&digest(&file, file.metadata()?.len())?)?;
+    file.sync_all()
+}
+
+/// Checks every byte against the file's hash, and every row against the hash of its table.
+///
+/// # Errors
+/// The file is no backup, is damaged, or needs a newer build.
+pub fn verify(path: &Path) -> Result<Manifest, StartError> {
+    let refused = |reason: String| StartError::Backup(format!("{}: {reason}", path.display()));
+    let created_ms = check_seal(path).map_err(|e| refused(e.to_string()))?;
+    let manifest = read_manifest(path, created_ms).map_err(|e| refused(e.to_string()))?;
+    if manifest.cluster_id.is_empty() {
+        return Err(refused("its node had not received the configuration of its cluster yet".into()));
+    }
+    Ok(manifest)
+}
+
+/// Returns when the backup was made.
+fn check_seal(path: &Path) -> io::Result<i64> {
+    let file = File::open(path)?;
+    let size = file.metadata()?.len();
+    let (mut magic, mut created, mut hash) = ([0; 16], [0; 8], [0; 32]);
+    if let Some(trailer) = size.checked_sub(TRAILER_BYTES) {
+        file.read_exact_at(&mut magic, trailer)?;
+        file.read_exact_at(&mut created, trailer + 16)?;
+        file.read_exact_at(&mut hash, size - HASH_BYTES)?;
+    }
+    if magic != *MAGIC {
+        return Err(io::Error::other("this is no backup of quorumsql, or its end is missing"));
+    }
+    if digest(&file, size - HASH_BYTES)? != hash {
+        return Err(io::Error::other("the backup is damaged: its content does not have its SHA-256"));
+    }
+    Ok(i64::from_be_bytes(created))
+}
+
+fn read_manifest(path: &Path, created_ms: i64) -> Result<Manifest, StorageError> {
+    let connection = Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_ONLY)?;
+    let Meta { cluster_id, last_term: term, last_index: index, runtime_revision: revision, feature_level, .. } = Meta::read(&connection)?;
+    StateMachine::verify_snapshot(path, term, index)?;
+    let created = connection.query_row("SELECT strftime('%Y-%m-%dT%H:%M:%SZ', ?1 / 1000, 'unixepoch')", [created_ms], |row| row.get(0))?;
+    Ok(Manifest { cluster_id, term, index, revision, feature_level, created })
+}
+
+/// Writes the database of a verified backup to `target`.
+pub(super) fn unpack(backup: &Path, target: &Path) -> io::Result<()> {
+    let mut file = File::create_new(target)?;
+    let size = io::copy(&mut File::open(backup)?, &mut file)?;
+    file.set_len(size.saturating_sub(TRAILER_BYTES))?;
+    file.sync_all()
+}
+
+/// Of the first `length` bytes.
+fn digest(file: &File, length: u64) -> io::Result<[u8; 32]> {
+    const STEP: usize = 1 << 18;
+    let (mut hash, mut buffer) = (Sha256::new(), vec![0; STEP]);
+    for at in (0..length).step_by(STEP) {
+        let part = &mut buffer[..(length - at).min(STEP as u64) as usize];
+        file.read_exact_at(part, at)?;
+        hash.update(part);
+    }
+    Ok(hash.finalize().into())
+}

@@ -1,0 +1,124 @@
+//! `raft-inspect` and `force-new-cluster`: a stopped member of a cluster whose majority is lost for good.
+
+use std::{
+    fs, io,
+    net::TcpListener,
+    path::{Path, PathBuf},
+};
+
+use openraft::{RaftLogReader, storage::RaftLogStorage};
+
+use super::{
+    backup,
+    restore::{self, NewCluster, Predecessor},
+};
+use crate::{
+    core::owner,
+    divergence,
+    error::StartError,
+    handle::RaftOptions,
+    identity::{Identity, Layout},
+    log_store::LogStore,
+    machine::to_apply,
+    membership::admit::now_ms,
+    network::convert,
+    state_machine::{ApplyEntry, StateMachine},
+    type_config::log_id,
+};
+
+/// What belongs to the old cluster. The identity is set aside first, so that no start finds a part of the rest.
+const OLD_FILES: [&str; 9] =
+    ["identity", "raft", "snapshots", "state.db", "state.db-wal", "state.db-shm", "tls", "introductions", "removed"];
+
+/// How far a stopped node has come.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Inspection {
+    /// Who it is.
+    pub identity: Identity,
+    /// Term and index of its last entry: the survivor with the highest pair has the most.
+    pub last: (u64, u64),
+    /// Index of the last entry in its tables.
+    pub applied_index: u64,
+    /// Name and peer address of the other members.
+    pub others: Vec<(String, String)>,
+}
+
+struct Survivor {
+    identity: Identity,
+    state: StateMachine,
+    unapplied: Vec<ApplyEntry>,
+    /// Keeps the node from being started meanwhile.
+    peer_port: Option<TcpListener>,
+}
+
+/// Reads the data directory of a node that does not run. Blocks.
+///
+/// # Errors
+/// The node runs, or its files are damaged.
+pub async fn inspect(options: &RaftOptions) -> Result<Inspection, StartError> {
+    let Survivor { identity, state, unapplied, .. } = open(options).await?;
+    let applied = state.applied();
+    let membership = convert::decode_membership(&applied.membership).map_err(StartError::storage)?;
+    let others = membership.nodes().filter(|(id, _)| **id != identity.node_id);
+    let others = others.map(|(_, node)| (node.name.clone(), node.raft_addr.clone())).collect();
+    let last = unapplied.last().map_or((applied.term, applied.index), |entry| (entry.term, entry.index));
+    Ok(Inspection { identity, last, applied_index: applied.index, others })
+}
+
+/// Makes a new cluster of all that this node has, and says where its old files are kept. Blocks.
+///
+/// # Errors
+/// As [`inspect`], or storage fails. Once anything is moved, the directory of the old files has a `backup` for [`super::restore()`].
+pub async fn force_new_cluster(options: &RaftOptions) -> Result<(NewCluster, PathBuf), StartError> {
+    let Survivor { identity, state, unapplied, peer_port: _held } = open(options).await?;
+    let kept = options.data_dir.join(format!("old-cluster-{}", now_ms()));
+    fs::create_dir(&kept).map_err(StartError::storage)?;
+    let file = kept.join("backup");
+    back_up(state, unapplied, &file)?;
+    set_aside(&options.data_dir, &kept).map_err(StartError::storage)?;
+    let predecessor = Predecessor { node_id: identity.node_id, files: Layout::new(&kept) };
+    let unfinished = |e| StartError::Backup(format!("{e}; go on with quorumsql restore {} into an empty data directory", file.display()));
+    Ok((restore::found(options, &file, Some(&predecessor)).await.map_err(unfinished)?, kept))
+}
+
+async fn open(options: &RaftOptions) -> Result<Survivor, StartError> {
+    let layout = Layout::new(&options.data_dir);
+    let identity = Identity::read(&layout)?;
+    let peer_port = match TcpListener::bind(&options.peer_listen) {
+        Err(e) if e.kind() == io::ErrorKind::AddrInUse => {
+            return Err(StartError::Options(format!("the node is running ({} is in use): stop it first", options.peer_listen)));
+        }
+        // The directory may be on another machine by now.
+        bound => bound.ok(),
+    };
+    divergence::refuse_contradicted(layout.root(), identity.node_id)?;
+    let state = StateMachine::open(&layout.state()).map_err(StartError::storage)?;
+    let applied = state.applied();
+    let mut entries = Vec::new();
+    if layout.has_log() {
+        let mut log = LogStore::open(&layout.raft(), options.log_store, &owner(&identity))?;
+        entries = log.get_log_reader().await.try_get_log_entries(applied.index + 1..).await.map_err(StartError::storage)?;
+        log.close().await.map_err(StartError::storage)?;
+    }
+    let unapplied = entries.iter().take_while(|entry| entry.log_id > log_id(applied.term, applied.index)).map(to_apply).collect();
+    Ok(Survivor { identity, state, unapplied, peer_port })
+}
+
+/// The leader may have acknowledged entries that this node stored and never heard the commit of, so they count, as they would after an
+/// election. They are applied to a copy: the old files stay those of a correct member.
+fn back_up(state: StateMachine, unapplied: Vec<ApplyEntry>, file: &Path) -> Result<(), StartError> {
+    let scratch = file.with_extension("db");
+    let copy = state.copy_to(&scratch).and_then(|()| StateMachine::open(&scratch)).map_err(StartError::storage)?;
+    copy.apply(unapplied).map_err(StartError::storage)?;
+    backup::write(&copy, file)?;
+    drop(copy);
+    fs::remove_file(scratch).map_err(StartError::storage)
+}
+
+fn set_aside(data_dir: &Path, kept: &Path) -> io::Result<()> {
+    for name in OLD_FILES.iter().filter(|name| data_dir.join(name).exists()) {
+        fs::rename(data_dir.join(name), kept.join(name))?;
+    }
+    fs::File::open(kept)?.sync_all()?;
+    fs::File::open(data_dir)?.sync_all()
+}

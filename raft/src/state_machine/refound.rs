@@ -1,0 +1,45 @@
+//! Makes the state of one cluster the first state of another. This is no entry of any log: all other nodes get the result as a snapshot.
+
+use std::path::Path;
+
+use quorumsql_proto::log as pb;
+
+use super::apply::Context;
+use super::changes::Changes;
+use super::schema::{Meta, signed};
+use super::{StorageError, connection, hash, member_rows, nodes};
+
+/// The new cluster and its only member.
+pub(crate) struct Foundation {
+    pub(crate) cluster_id: String,
+    /// Where its log begins, and the member's id.
+    pub(crate) index: u64,
+    pub(crate) membership: Vec<u8>,
+    pub(crate) node: pb::NodeAlloc,
+    /// The former member whose overrides it keeps.
+    pub(crate) predecessor: Option<u64>,
+    /// Who did what and when, for `config_history`.
+    pub(crate) entry: pb::LogEntry,
+}
+
+/// Rewrites a file that nobody has open. Configuration, history and failover's roles stay; members and join tokens go.
+pub(crate) fn rewrite(file: &Path, foundation: Foundation) -> Result<(), StorageError> {
+    let Foundation { cluster_id, index, membership, node, predecessor, entry } = foundation;
+    let mut connection = connection::open(file)?;
+    connection.pragma_update(None, "synchronous", "FULL")?;
+    let transaction = connection.transaction()?;
+    transaction.execute_batch("DELETE FROM cluster_nodes; DELETE FROM join_tokens")?;
+    transaction.execute("DELETE FROM node_overrides WHERE node_id IS NOT ?1", [predecessor.map(signed)])?;
+    transaction.execute("UPDATE node_overrides SET node_id = ?1", [signed(index)])?;
+
+    let mut meta = Meta { cluster_id, membership, last_index: index, runtime_index: index, ..Meta::read(&transaction)? };
+    let term = meta.last_term;
+    let mut context = Context { connection: &transaction, term, index, entry: &entry, meta: &mut meta, changes: Changes::default() };
+    context.new_revision(hash::runtime_summary(&transaction)?, String::new());
+    context.describe_revision("new cluster");
+    nodes::insert_node(&mut context, index, 1, &node, "voter")?;
+    member_rows::follow(&mut context)?;
+    context.finish()?;
+    meta.write(&transaction)?;
+    Ok(transaction.commit()?)
+}
