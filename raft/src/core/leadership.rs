@@ -86,7 +86,9 @@ pub(crate) async fn follow(raft: &Raft, node_id: u64, proposer: &Proposer, quoru
 pub(crate) async fn watch_storage(core: Arc<Core>) {
     let (mut progress, mut state) = (core.log.progress(), core.state.failure());
     let mut tick = tokio::time::interval(TICK);
+    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
     let limit = core.options.timings.storage_timeout;
+    let (mut flushing, mut committing) = (Duration::ZERO, Duration::ZERO);
     let reason = loop {
         tokio::select! {
             changed = progress.wait_for(|progress| progress.failed.is_some()) => {
@@ -98,10 +100,13 @@ pub(crate) async fn watch_storage(core: Arc<Core>) {
             }
             _ = tick.tick() => {}
         }
-        if core.log.busy_for() > limit {
+        // Each look adds one tick at most: time in which the whole process was frozen says nothing about the disk.
+        flushing = core.log.busy_for().min(flushing + TICK);
+        committing = core.state.committing_for().min(committing + TICK);
+        if flushing > limit {
             break format!("raft log: a durable point takes longer than {} ms", limit.as_millis());
         }
-        if core.state.committing_for() > limit {
+        if committing > limit {
             break format!("state.db: a commit takes longer than {} ms", limit.as_millis());
         }
     };
