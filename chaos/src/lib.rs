@@ -10,5 +10,6 @@ pub mod certificates;
 pub mod cluster;
 pub mod network;
 pub mod process;
+pub mod random;
 mod reservation;
 pub mod servers;

@@ -1,15 +1,17 @@
 //! `quorumsql-chaos lab` starts real databases on loopback and prints how to reach them, until Ctrl-C;
-//! `quorumsql-chaos bench` measures.
+//! `quorumsql-chaos bench` measures; `quorumsql-chaos run` injects faults into a cluster and checks its invariants.
 
 mod bench;
+mod run;
 
+use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Parser, Subcommand};
 use quorumsql_chaos::servers::{MariaDb, Mysql9, Postgres};
 
 #[derive(Parser)]
-#[command(name = "quorumsql-chaos", about = "labs and benchmarks around quorumsql")]
+#[command(name = "quorumsql-chaos", about = "labs, benchmarks and fault injection around quorumsql")]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -25,13 +27,20 @@ enum Command {
     },
     /// Measures queries, memory and consensus beside HAProxy and PgBouncer, and prints ratios and figures.
     Bench(bench::BenchArgs),
+    /// Injects faults into a cluster under load and writes a report. Exits with 1 if an invariant is broken. Needs root.
+    Run(run::RunArgs),
 }
 
-fn main() -> anyhow::Result<()> {
-    match Arguments::parse().command {
-        Command::Lab { mysql9 } => lab(mysql9),
-        Command::Bench(args) => bench::run(&args),
-    }
+fn main() -> ExitCode {
+    let outcome = match Arguments::parse().command {
+        Command::Lab { mysql9 } => lab(mysql9).map(|()| ExitCode::SUCCESS),
+        Command::Bench(args) => bench::run(&args).map(|()| ExitCode::SUCCESS),
+        Command::Run(args) => run::run(&args),
+    };
+    outcome.unwrap_or_else(|error| {
+        eprintln!("error: {error:#}");
+        ExitCode::from(2)
+    })
 }
 
 fn lab(mysql9: bool) -> anyhow::Result<()> {

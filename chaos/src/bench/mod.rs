@@ -1,7 +1,7 @@
 //! `quorumsql-chaos bench`: what the data plane and consensus cost, beside their peers in the same run. No test: nothing
 //! is judged here, and only a set-up that fails is an error.
 
-mod clients;
+pub(crate) mod clients;
 mod compare;
 mod consensus;
 mod leader_loss;
@@ -11,7 +11,7 @@ mod memory;
 mod monitor;
 mod promotion;
 mod report;
-mod rig;
+pub(crate) mod rig;
 mod snapshot;
 mod usage;
 
@@ -166,7 +166,7 @@ fn raise_files() -> anyhow::Result<()> {
 }
 
 /// Builds the node in the profile of this program when `cargo run` has started it and `QUORUMSQL_BIN` names no other.
-fn build() -> anyhow::Result<()> {
+pub(crate) fn build() -> anyhow::Result<()> {
     let Some(cargo) = std::env::var_os("CARGO").filter(|_| std::env::var_os("QUORUMSQL_BIN").is_none()) else { return Ok(()) };
     let mut command = Command::new(cargo);
     command.args(["build", "--quiet", "--bin", "quorumsql"]).args((!cfg!(debug_assertions)).then_some("--release"));

@@ -19,7 +19,7 @@ pub use mariadb::MariaDb;
 pub use mysql9::Mysql9;
 pub use pgbouncer::PgBouncer;
 pub use postgres::Postgres;
-pub use toxiproxy::Toxiproxy;
+pub use toxiproxy::{Toxiproxy, ToxiproxyServer};
 
 use std::fs::{Permissions, set_permissions};
 use std::io::Read;

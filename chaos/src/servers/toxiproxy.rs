@@ -1,21 +1,62 @@
-//! toxiproxy in front of one server.
+//! toxiproxy: its server with any number of proxies, or in front of one database.
 
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
 use std::time::Duration;
 
+use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::{directory, words};
-use crate::process::{Process, connects, free_port, run};
+use crate::process::{Process, connects, free_port};
+
+const LIMIT: Duration = Duration::from_secs(60);
+
+/// A running toxiproxy.
+#[derive(Debug)]
+pub struct ToxiproxyServer {
+    api: u16,
+    _process: Process,
+    _dir: TempDir,
+}
+
+impl ToxiproxyServer {
+    /// Starts the program that `QUORUMSQL_TOXIPROXY` names, or the one that `deploy/test` has installed, without proxies.
+    ///
+    /// # Panics
+    /// When it is not installed.
+    #[must_use]
+    pub fn start() -> Self {
+        let program = std::env::var("QUORUMSQL_TOXIPROXY").unwrap_or_else(|_| "target/deploy/toxiproxy/server".into());
+        let (dir, api) = (directory("toxiproxy"), free_port());
+        let argv = words(&["env", "LOG_LEVEL=fatal", &program, "-host", "127.0.0.1", "-port", &api.to_string()]);
+        let mut process = Process::start("toxiproxy", None, &argv, &dir.path().join("log"));
+        process.wait_ready(LIMIT, || connects(&format!("127.0.0.1:{api}")));
+        Self { api, _process: process, _dir: dir }
+    }
+
+    /// One call of its HTTP API.
+    ///
+    /// # Errors
+    /// When it refuses, or does not answer.
+    pub fn call(&self, method: &str, path: &str, body: &Value) -> anyhow::Result<()> {
+        let (body, mut answer) = (body.to_string(), String::new());
+        let mut socket = TcpStream::connect(("127.0.0.1", self.api)).context("toxiproxy has ended")?;
+        socket.set_read_timeout(Some(LIMIT))?;
+        socket.write_all(format!("{method} /{path} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}", body.len()).as_bytes())?;
+        socket.read_to_string(&mut answer).with_context(|| format!("toxiproxy does not answer {method} /{path}"))?;
+        ensure!(answer.starts_with("HTTP/1.0 2"), "toxiproxy refuses {method} /{path} {body}: {answer}");
+        Ok(())
+    }
+}
 
 /// A running toxiproxy with one proxy.
 #[derive(Debug)]
 pub struct Toxiproxy {
     /// Port on 127.0.0.1 that leads to the server.
     pub port: u16,
-    api: u16,
-    _process: Process,
-    _dir: TempDir,
+    server: ToxiproxyServer,
 }
 
 impl Toxiproxy {
@@ -25,12 +66,7 @@ impl Toxiproxy {
     /// When it is not installed.
     #[must_use]
     pub fn start(server: &str) -> Self {
-        let program = std::env::var("QUORUMSQL_TOXIPROXY").expect("QUORUMSQL_TOXIPROXY names toxiproxy's server; deploy/test sets it");
-        let (dir, api) = (directory("toxiproxy"), free_port());
-        let argv = words(&[&program, "-host", "127.0.0.1", "-port", &api.to_string()]);
-        let mut process = Process::start("toxiproxy", None, &argv, &dir.path().join("log"));
-        process.wait_ready(Duration::from_secs(60), || connects(&format!("127.0.0.1:{api}")));
-        let proxy = Self { port: free_port(), api, _process: process, _dir: dir };
+        let proxy = Self { port: free_port(), server: ToxiproxyServer::start() };
         proxy.post("proxies", &json!({"name": "server", "listen": proxy.address(), "upstream": server}));
         proxy
     }
@@ -52,6 +88,6 @@ impl Toxiproxy {
     }
 
     fn post(&self, path: &str, body: &Value) {
-        let _answer = run(&["curl", "-sSf", "-d", &body.to_string(), &format!("http://127.0.0.1:{}/{path}", self.api)]);
+        self.server.call("POST", path, body).expect("toxiproxy takes the call");
     }
 }

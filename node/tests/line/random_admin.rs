@@ -6,8 +6,7 @@ use std::time::Duration;
 use mysql_async::prelude::Queryable;
 use quorumsql_chaos::cluster::Demo;
 
-use super::leader_killed::assert_equal_tables;
-use super::support::{SeededRandom, admin, eventually, fingerprint, run, seed};
+use super::support::{SeededRandom, admin, eventually, fingerprint, run, seed, text};
 
 /// Statements of one run.
 const STATEMENTS: usize = 120;
@@ -95,4 +94,16 @@ fn random_statements_through_random_nodes_leave_equal_tables() {
         let differing: Vec<_> = together.iter().filter(|row| !alone.contains(row)).collect();
         assert!(differing.is_empty() && together.len() == alone.len(), "seed {seed}: a single node lacks {differing:#?}");
     });
+}
+
+/// All three nodes hold the same tables, hashes and revisions.
+async fn assert_equal_tables(demo: &Demo) {
+    let mut all = Vec::new();
+    for node in 1..=3 {
+        let mut conn = admin(&demo.host(node)).await;
+        let _linearizable = text(&mut conn, "SELECT COUNT(*) FROM mysql_servers").await;
+        all.push(fingerprint(&demo.host(node)).await);
+    }
+    assert_eq!(all[0], all[1], "nodes 1 and 2 differ");
+    assert_eq!(all[0], all[2], "nodes 1 and 3 differ");
 }

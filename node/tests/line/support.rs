@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder};
 use quorumsql_chaos::cluster::Demo;
+pub(crate) use quorumsql_chaos::random::SeededRandom;
 
 pub(crate) const MYSQL: u16 = 6033;
 pub(crate) const PGSQL: u16 = 6133;
@@ -128,16 +129,6 @@ pub(crate) fn percentile(sorted: &[f64], share: f64) -> f64 {
     let last = sorted.len().saturating_sub(1);
     #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, clippy::cast_precision_loss, reason = "an index of a short list")]
     sorted.get(((last as f64) * share).round() as usize).copied().unwrap_or_default()
-}
-
-/// Small deterministic generator.
-pub(crate) struct SeededRandom(pub(crate) u64);
-
-impl SeededRandom {
-    pub(crate) fn below(&mut self, limit: usize) -> usize {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        usize::try_from(self.0 >> 33).expect("31 bits") % limit
-    }
 }
 
 /// The seed of a random test, which it prints; a failing one is run again with the environment variable `QUORUMSQL_SEED`.

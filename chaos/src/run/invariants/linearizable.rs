@@ -1,3 +1,5 @@
+//! Every acknowledged admin write is there once, in an order that real time allows.
+//!
 //! Checks a history of answers by witness order (raft-and-storage.md 10): every answer carries its place in the one order of
 //! changes, so nothing has to be searched for.
 //!
@@ -7,37 +9,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// One operation of a client. Times are since the begin of the history, by the clock of the process that all clients are in.
-#[derive(Clone, Debug)]
-pub(crate) struct Operation {
-    pub(crate) invoked: Duration,
-    pub(crate) returned: Duration,
-    pub(crate) answer: Answer,
-}
+use anyhow::anyhow;
 
-#[derive(Clone, Debug)]
-pub(crate) enum Answer {
-    /// A write with the key of its row.
-    Acknowledged { row: String, key: u64 },
-    /// A write that has not happened.
-    Refused { row: String },
-    /// A write that may have happened, or may still happen: *outcome unknown*, or a broken connection.
-    Unknown { row: String },
-    /// A linearizable read.
-    Read(Seen),
-}
+use crate::run::history::{AdminAnswer, AdminOperation, History, TableView};
 
-/// What a read saw: the applied index, how many rows, and the one with the largest key.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Seen {
-    pub(crate) index: u64,
-    pub(crate) count: usize,
-    pub(crate) last: (u64, String),
+pub(super) fn check(history: &History) -> anyhow::Result<usize> {
+    for state in &history.final_states {
+        compare(&history.admin, &state.rules).map_err(|violation| anyhow!("on node {}: {violation:?}", state.node))?;
+    }
+    Ok(if history.final_states.is_empty() { 0 } else { history.admin.len() })
 }
 
 /// Why a history is none of a linearizable register of rows in which every write happens once.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Violation {
+enum Violation {
     /// Acknowledged, and not there.
     Lost(String),
     /// There more often than once.
@@ -49,15 +34,15 @@ pub(crate) enum Violation {
     /// The answer names another key than the row has.
     Key { row: String, answered: u64, stored: u64 },
     /// A read that saw no state which the table ever had.
-    NoState(Seen),
+    NoState(TableView),
     /// The first had returned before the second was invoked, and has a later place (the same one, where the second is a write).
     Order { first: String, second: String },
     /// Two reads of one index, or of rising indexes, saw states in another order.
-    Index(Seen, Seen),
+    Index(TableView, TableView),
 }
 
 /// An operation that has a place in the order.
-struct Placed {
+struct OrderedOperation {
     invoked: Duration,
     /// `None` = it may have happened at any later time.
     returned: Option<Duration>,
@@ -67,7 +52,7 @@ struct Placed {
 }
 
 /// Checks `history` against the rows that are there in the end, in the order of their keys.
-pub(crate) fn check(history: &[Operation], table: &[(u64, String)]) -> Result<(), Violation> {
+fn compare(history: &[AdminOperation], table: &[(u64, String)]) -> Result<(), Violation> {
     let mut keys = BTreeMap::new();
     for (key, row) in table {
         if keys.insert(row.as_str(), *key).is_some() {
@@ -75,10 +60,10 @@ pub(crate) fn check(history: &[Operation], table: &[(u64, String)]) -> Result<()
         }
     }
     let mut placed = writes(history, &keys)?;
-    let reads: Vec<(&Operation, &Seen)> = history
+    let reads: Vec<(&AdminOperation, &TableView)> = history
         .iter()
         .filter_map(|operation| match &operation.answer {
-            Answer::Read(seen) => Some((operation, seen)),
+            AdminAnswer::Read(seen) => Some((operation, seen)),
             _ => None,
         })
         .collect();
@@ -89,14 +74,14 @@ pub(crate) fn check(history: &[Operation], table: &[(u64, String)]) -> Result<()
 }
 
 /// Every write that happened, once each is there as its answer says.
-fn writes(history: &[Operation], keys: &BTreeMap<&str, u64>) -> Result<Vec<Placed>, Violation> {
+fn writes(history: &[AdminOperation], keys: &BTreeMap<&str, u64>) -> Result<Vec<OrderedOperation>, Violation> {
     let (mut placed, mut asked) = (Vec::new(), BTreeSet::new());
-    for Operation { invoked, returned, answer } in history {
+    for AdminOperation { invoked, returned, answer, .. } in history {
         let (row, answered) = match answer {
-            Answer::Acknowledged { row, key } => (row, Some(*key)),
-            Answer::Unknown { row } => (row, None),
-            Answer::Refused { row } if keys.contains_key(row.as_str()) => return Err(Violation::Refused(row.clone())),
-            Answer::Refused { .. } | Answer::Read(_) => continue,
+            AdminAnswer::Acknowledged { row, key } => (row, Some(*key)),
+            AdminAnswer::Unknown { row } => (row, None),
+            AdminAnswer::Refused { row } if keys.contains_key(row.as_str()) => return Err(Violation::Refused(row.clone())),
+            AdminAnswer::Refused { .. } | AdminAnswer::Read(_) => continue,
         };
         asked.insert(row.as_str());
         let place = match (keys.get(row.as_str()), answered) {
@@ -107,7 +92,7 @@ fn writes(history: &[Operation], keys: &BTreeMap<&str, u64>) -> Result<Vec<Place
             (None, Some(_)) => return Err(Violation::Lost(row.clone())),
             (None, None) => continue,
         };
-        placed.push(Placed { invoked: *invoked, returned: answered.map(|_| *returned), place, read: false, name: row.clone() });
+        placed.push(OrderedOperation { invoked: *invoked, returned: answered.map(|_| *returned), place, read: false, name: row.clone() });
     }
     match keys.keys().find(|row| !asked.contains(*row)) {
         Some(row) => Err(Violation::Foreign((*row).to_owned())),
@@ -115,17 +100,17 @@ fn writes(history: &[Operation], keys: &BTreeMap<&str, u64>) -> Result<Vec<Place
     }
 }
 
-fn read_at(operation: &Operation, seen: &Seen, place: u64) -> Placed {
-    Placed { invoked: operation.invoked, returned: Some(operation.returned), place, read: true, name: format!("{seen:?}") }
+fn read_at(operation: &AdminOperation, seen: &TableView, place: u64) -> OrderedOperation {
+    OrderedOperation { invoked: operation.invoked, returned: Some(operation.returned), place, read: true, name: format!("{seen:?}") }
 }
 
 /// An operation that returned before another was invoked has a smaller place; before a read, it may have the same.
-fn real_time(mut operations: Vec<Placed>) -> Result<(), Violation> {
+fn real_time(mut operations: Vec<OrderedOperation>) -> Result<(), Violation> {
     operations.sort_by_key(|operation| operation.invoked);
-    let mut returned: Vec<&Placed> = operations.iter().filter(|operation| operation.returned.is_some()).collect();
+    let mut returned: Vec<&OrderedOperation> = operations.iter().filter(|operation| operation.returned.is_some()).collect();
     returned.sort_by_key(|operation| operation.returned);
     let mut returned = returned.into_iter().peekable();
-    let mut highest: Option<&Placed> = None;
+    let mut highest: Option<&OrderedOperation> = None;
     for second in &operations {
         while let Some(next) = returned.next_if(|next| next.returned < Some(second.invoked)) {
             highest = highest.filter(|highest| highest.place >= next.place).or(Some(next));
@@ -140,10 +125,10 @@ fn real_time(mut operations: Vec<Placed>) -> Result<(), Violation> {
 }
 
 /// Every read saw all rows up to its place and no other; the states of rising indexes are those of rising places.
-fn states(mut reads: Vec<&Seen>, table: &[(u64, String)]) -> Result<(), Violation> {
+fn states(mut reads: Vec<&TableView>, table: &[(u64, String)]) -> Result<(), Violation> {
     for seen in &reads {
         let there = table.partition_point(|(key, _)| *key <= seen.last.0);
-        if there != seen.count || table[..there].last() != Some(&seen.last) {
+        if there != seen.count || table[..there].last().unwrap_or(&(0, String::new())) != &seen.last {
             return Err(Violation::NoState((*seen).clone()));
         }
     }
@@ -163,38 +148,38 @@ mod tests {
 
     type Table<'a> = &'a [(u64, &'a str)];
 
-    fn at(invoked: u64, returned: u64, answer: Answer) -> Operation {
-        Operation { invoked: Duration::from_millis(invoked), returned: Duration::from_millis(returned), answer }
+    fn at(invoked: u64, returned: u64, answer: AdminAnswer) -> AdminOperation {
+        AdminOperation { node: 1, invoked: Duration::from_millis(invoked), returned: Duration::from_millis(returned), answer }
     }
 
-    fn done(invoked: u64, returned: u64, row: &str, key: u64) -> Operation {
-        at(invoked, returned, Answer::Acknowledged { row: row.into(), key })
+    fn done(invoked: u64, returned: u64, row: &str, key: u64) -> AdminOperation {
+        at(invoked, returned, AdminAnswer::Acknowledged { row: row.into(), key })
     }
 
-    fn refused(row: &str) -> Operation {
-        at(0, 1, Answer::Refused { row: row.into() })
+    fn refused(row: &str) -> AdminOperation {
+        at(0, 1, AdminAnswer::Refused { row: row.into() })
     }
 
-    fn unknown(invoked: u64, row: &str) -> Operation {
-        at(invoked, invoked + 1, Answer::Unknown { row: row.into() })
+    fn unknown(invoked: u64, row: &str) -> AdminOperation {
+        at(invoked, invoked + 1, AdminAnswer::Unknown { row: row.into() })
     }
 
-    fn seen(index: u64, count: usize, last: (u64, &str)) -> Seen {
-        Seen { index, count, last: (last.0, last.1.into()) }
+    fn seen(index: u64, count: usize, last: (u64, &str)) -> TableView {
+        TableView { index, count, last: (last.0, last.1.into()) }
     }
 
-    fn read(invoked: u64, returned: u64, index: u64, count: usize, last: (u64, &str)) -> Operation {
-        at(invoked, returned, Answer::Read(seen(index, count, last)))
+    fn read(invoked: u64, returned: u64, index: u64, count: usize, last: (u64, &str)) -> AdminOperation {
+        at(invoked, returned, AdminAnswer::Read(seen(index, count, last)))
     }
 
-    fn verdict(history: &[Operation], table: Table<'_>) -> Result<(), Violation> {
+    fn verdict(history: &[AdminOperation], table: Table<'_>) -> Result<(), Violation> {
         let table: Vec<_> = table.iter().map(|(key, row)| (*key, (*row).to_owned())).collect();
-        check(history, &table)
+        compare(history, &table)
     }
 
     #[test]
     fn good_histories_pass() {
-        let cases: [(&str, Vec<Operation>, Table); 8] = [
+        let cases: [(&str, Vec<AdminOperation>, Table); 8] = [
             ("nothing", vec![], &[]),
             ("one after the other", vec![done(0, 1, "a", 4), done(2, 3, "b", 6), read(4, 5, 9, 2, (6, "b"))], &[(4, "a"), (6, "b")]),
             ("together, in either order", vec![done(0, 9, "a", 5), done(1, 8, "b", 4)], &[(4, "b"), (5, "a")]),
@@ -224,9 +209,9 @@ mod tests {
     #[test]
     fn bad_histories_are_named() {
         let order = |first: &str, second: &str| Violation::Order { first: first.into(), second: second.into() };
-        let name = |seen: Seen| format!("{seen:?}");
+        let name = |seen: TableView| format!("{seen:?}");
         let (a, b) = ((4, "a"), (5, "b"));
-        let cases: [(&str, Vec<Operation>, Table, Violation); 15] = [
+        let cases: [(&str, Vec<AdminOperation>, Table, Violation); 15] = [
             ("lost", vec![done(0, 1, "a", 4), done(2, 3, "b", 5)], &[b], Violation::Lost("a".into())),
             ("there twice", vec![done(0, 1, "a", 4)], &[a, (5, "a")], Violation::Repeated("a".into())),
             ("unknown, and there twice", vec![unknown(0, "a")], &[a, (5, "a")], Violation::Repeated("a".into())),

@@ -1,0 +1,138 @@
+//! The system under test: nodes behind their proxies, in front of one MariaDB and one PostgreSQL.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::ensure;
+use mysql_async::Row;
+use quorumsql_chaos::cluster::own_net;
+use quorumsql_chaos::servers::{MariaDb, Postgres};
+use quorumsql_proto::admin::TransferLeadershipRequest;
+use quorumsql_proto::admin::create_join_token_request::Role;
+
+use super::control::{as_admin, grpc, query, status, until};
+use super::history::FinalState;
+use super::links::{Layout, Links};
+use super::node::{Node, NodeTemplate};
+
+/// Without a unique key, so that a statement that ran twice leaves two rows.
+const LEDGER: &str = "CREATE TABLE ledger (id BIGINT NOT NULL); CREATE INDEX by_id ON ledger (id)";
+/// Set to a minute: a slow machine is not to look like a dead database. Raft's timings stay at their defaults.
+const TIMEOUTS: [&str; 6] = [
+    "connect_timeout_client",
+    "connect_timeout_server",
+    "connect_timeout_server_max",
+    "monitor_connect_timeout",
+    "monitor_ping_timeout",
+    "monitor_read_only_timeout",
+];
+
+pub(super) struct Cluster {
+    /// Without the guest.
+    pub(super) nodes: Vec<Node>,
+    pub(super) links: Links,
+    pub(super) template: Arc<NodeTemplate>,
+    mariadb: MariaDb,
+    postgres: Postgres,
+}
+
+impl Cluster {
+    /// Returns when all nodes vote, and know the writers of both protocols.
+    pub(super) async fn start(nodes: usize, logs: &Path, clocks_jump: bool) -> anyhow::Result<Self> {
+        let (mariadb, postgres) = (MariaDb::start(1, &[]), Postgres::start(&[]));
+        let _created = mariadb.root(&format!("GRANT SLAVE MONITOR ON *.* TO monitor@'%'; USE demo; {LEDGER}"));
+        let _created = postgres.root("demo", LEDGER);
+        let layout = Layout { net: own_net(), nodes, mysql_port: mariadb.port, pgsql_port: postgres.port };
+        let (links, template) = (Links::start(&layout)?, Arc::new(NodeTemplate::new(layout.clone(), logs, clocks_jump)?));
+        let mut cluster = Self { nodes: Vec::new(), links, template, mariadb, postgres };
+        for number in 1..=nodes {
+            let mut node = cluster.template.create(number, &format!("node{number}"))?;
+            match number {
+                1 => node.init().await?,
+                _ => until("a node to join", async || node.join(&layout, 1, Role::Voter).await).await?,
+            }
+            node.start();
+            cluster.nodes.push(node);
+        }
+        for sql in [configuration("mysql", layout.mysql_port), configuration("pgsql", layout.pgsql_port)].concat() {
+            until(&sql, async || query::<Row>(&layout.host(1), &sql).await).await?;
+        }
+        let ready = "SELECT (SELECT sum(voter) FROM stats_cluster_nodes), count(*) FROM failover_roles WHERE role = 'writer'";
+        for node in &cluster.nodes {
+            until("all voters and both writers", async || {
+                ensure!(query::<(usize, usize)>(&node.host, ready).await? == [(nodes, 2)]);
+                Ok(())
+            })
+            .await?;
+        }
+        Ok(cluster)
+    }
+
+    pub(super) fn node(&mut self, number: usize) -> &mut Node {
+        &mut self.nodes[number - 1]
+    }
+
+    /// Makes a node the leader, unless it is, and returns its term.
+    pub(super) async fn transfer_leadership(&self, number: usize) -> anyhow::Result<u64> {
+        let host = &self.nodes[number - 1].host;
+        until(&format!("node {number} to become the leader"), async || {
+            let mut own = status(host).await?;
+            if own.leader_id != own.node_id {
+                grpc(host).transfer_leadership(as_admin(TransferLeadershipRequest { to: own.node_id, ..Default::default() })).await?;
+                own = status(host).await?;
+            }
+            ensure!(own.leader_id == own.node_id);
+            Ok(own.term)
+        })
+        .await
+    }
+
+    /// The tables of all nodes, read while none of them applies an entry.
+    pub(super) async fn final_states(&self) -> anyhow::Result<Vec<FinalState>> {
+        until("all nodes to rest at one log index", async || {
+            let (mut states, mut indexes) = (Vec::new(), BTreeSet::new());
+            for (node, number) in self.nodes.iter().zip(1..) {
+                let before = status(&node.host).await?;
+                states.push(final_state(node, number, before.node_id).await?);
+                indexes.extend([before.applied_index, status(&node.host).await?.applied_index]);
+            }
+            ensure!(indexes.len() == 1, "applied indexes {indexes:?}");
+            Ok(states)
+        })
+        .await
+    }
+
+    /// The clients' rows, read directly from both databases.
+    pub(super) fn ledger(&self) -> anyhow::Result<Vec<i64>> {
+        let rows = self.mariadb.root("SELECT id FROM demo.ledger") + &self.postgres.root("demo", "SELECT id FROM ledger");
+        Ok(rows.lines().map(str::parse).collect::<Result<_, _>>()?)
+    }
+}
+
+/// A user and a failover domain of one server. Each statement can be repeated.
+fn configuration(protocol: &str, port: u16) -> Vec<String> {
+    let timeouts = TIMEOUTS.map(|name| format!("'{protocol}-{name}'")).join(", ");
+    let mut statements = vec![
+        format!("UPDATE global_variables SET variable_value = '60000' WHERE variable_name IN ({timeouts})"),
+        format!("SET {protocol}-monitor_username = 'monitor'"),
+        format!("SET {protocol}-monitor_password = 'monitor'"),
+        format!("REPLACE INTO {protocol}_users (username, password, default_hostgroup) VALUES ('demo', 'demo', 10)"),
+        format!("REPLACE INTO {protocol}_servers (hostgroup_id, hostname, port) VALUES (10, 'database', {port})"),
+        format!("REPLACE INTO {protocol}_replication_hostgroups (writer_hostgroup, reader_hostgroup) VALUES (10, 20)"),
+    ];
+    statements.extend(["VARIABLES", "USERS", "SERVERS"].map(|module| format!("LOAD {protocol} {module} TO RUNTIME")));
+    statements
+}
+
+async fn final_state(node: &Node, number: usize, id: u64) -> anyhow::Result<FinalState> {
+    let rules = query(&node.host, "/* linearizable */ SELECT rule_id, comment FROM mysql_query_rules ORDER BY rule_id").await?;
+    let mut sql = format!("SELECT printf('%s %s %s %s', module, layer, revision, hash) FROM stats_cluster_config WHERE node_id = {id}");
+    for table in ["mysql_servers", "mysql_users", "pgsql_servers", "pgsql_users", "pgsql_query_rules"] {
+        for layer in ["main.", "runtime_", "disk."] {
+            sql += &format!(" UNION SELECT printf('{layer}{table} %s', comment) FROM {layer}{table}");
+        }
+    }
+    let configuration = query::<String>(&node.host, &sql).await?.into_iter().collect();
+    Ok(FinalState { node: number, rules, configuration, integrity: node.integrity()? })
+}

@@ -1,0 +1,18 @@
+//! A client sees an error only while its own node's process, or that node's link to it or to the database, is hit. Every other error
+//! is blamed on consensus, whatever its text: partitions, elections, disks, clocks, loads and the death of other nodes excuse none.
+
+use anyhow::bail;
+
+use crate::run::history::{History, Transaction, timestamp};
+
+pub(super) fn check(history: &History) -> anyhow::Result<usize> {
+    let mut errors = history.traffic.iter().filter(|transaction| transaction.result.is_err() && !is_excused(history, transaction));
+    if let Some(Transaction { node, protocol, time, result: Err(error), .. }) = errors.next() {
+        bail!("the {protocol:?} client of node {node} at {}: {error} (and {} more)", timestamp(time.end), errors.count());
+    }
+    Ok(history.traffic.len())
+}
+
+fn is_excused(history: &History, transaction: &Transaction) -> bool {
+    history.outages.iter().any(|(node, time)| *node == transaction.node && time.contains(&transaction.time.end))
+}

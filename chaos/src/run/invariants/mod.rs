@@ -1,0 +1,51 @@
+//! What must hold whatever the faults were. Each checker returns how many cases it has checked, or the first violation.
+
+mod client_rows;
+mod convergence;
+mod data_plane;
+mod linearizable;
+mod one_holder;
+mod one_leader;
+#[cfg(test)]
+mod planted_test;
+mod prefixes;
+mod recovery;
+pub(super) mod resources;
+mod revisions;
+
+use super::history::History;
+
+type Checker = fn(&History) -> anyhow::Result<usize>;
+
+/// Name, what the checker counts, checker.
+const INVARIANTS: [(&str, &str, Checker); 10] = [
+    ("one leader a term", "terms", one_leader::check),
+    ("applied prefixes are equal", "comparisons", prefixes::check),
+    ("admin writes are linearizable", "operations", linearizable::check),
+    ("revisions never go back", "samples", revisions::check),
+    ("one holder a token", "tokens", one_holder::check),
+    ("consensus causes no client error", "transactions", data_plane::check),
+    ("clients' rows are stored once", "transactions", client_rows::check),
+    ("hashes are equal after healing", "nodes", convergence::check),
+    ("memory and descriptors return", "nodes", resources::check),
+    ("the cluster recovers", "scenarios", recovery::check),
+];
+
+pub(super) struct Verdict {
+    pub(super) invariant: &'static str,
+    /// How much was checked, or what is wrong.
+    pub(super) outcome: Result<String, String>,
+}
+
+/// An invariant for which nothing was recorded does not pass.
+pub(super) fn check(history: &History) -> Vec<Verdict> {
+    let verdict = |(invariant, unit, checker): (_, _, Checker)| {
+        let outcome = match checker(history) {
+            Ok(0) => Err("NOT CHECKED: nothing was recorded".into()),
+            Ok(count) => Ok(format!("holds ({count} {unit})")),
+            Err(violation) => Err(format!("BROKEN: {violation:#}")),
+        };
+        Verdict { invariant, outcome }
+    };
+    INVARIANTS.map(verdict).into()
+}

@@ -1,0 +1,109 @@
+//! `quorumsql-chaos run` (chaos/README.md): `scenario` turns a seed into steps, `driver` plays them against a `cluster` while
+//! `workloads` record a `history`, `invariants` judge it, and `report` shows it.
+
+mod cluster;
+mod control;
+mod driver;
+mod fault;
+mod history;
+mod invariants;
+mod links;
+mod node;
+mod recorder;
+mod report;
+mod scenario;
+mod workloads;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::{Duration, UNIX_EPOCH};
+
+use anyhow::{bail, ensure};
+use clap::Args;
+use tokio::signal::unix::{SignalKind, signal};
+
+use self::cluster::Cluster;
+use self::driver::Driver;
+use self::history::History;
+use self::report::Report;
+use self::scenario::{Scenario, Schedule};
+
+#[derive(Args)]
+pub(crate) struct RunArgs {
+    /// What to run; without any, all.
+    #[arg(value_name = "SCENARIO")]
+    scenarios: Vec<Scenario>,
+    /// Decides order, victims, leaders, strength and length of the faults. Default: taken from the clock.
+    #[arg(long)]
+    seed: Option<u64>,
+    /// After a short round of the scenarios, goes on with random longer ones until this time has passed.
+    #[arg(long, default_value_t = 0)]
+    minutes: u32,
+    /// 3 or 5; one more keeps joining and leaving.
+    #[arg(long, default_value_t = 3)]
+    nodes: usize,
+    /// Average pause of each client between two operations; up to 8 times longer while the machine is overloaded.
+    #[arg(long, default_value_t = 150)]
+    pause_ms: u64,
+    /// A new or empty directory for report.md, report.html and the nodes' logs. Default: target/chaos/TIME.
+    #[arg(long, value_name = "DIRECTORY")]
+    report: Option<PathBuf>,
+}
+
+/// An error means that there is no verdict.
+pub(crate) fn run(args: &RunArgs) -> anyhow::Result<ExitCode> {
+    ensure!([3, 5].contains(&args.nodes), "--nodes must be 3 or 5");
+    ensure!(rustix::process::geteuid().is_root(), "run as root: each node gets a mount namespace and a tmpfs");
+    crate::bench::build()?;
+    let now = UNIX_EPOCH.elapsed()?.as_secs();
+    let (seed, directory) = (args.seed.unwrap_or(now), args.report.clone().unwrap_or_else(|| format!("target/chaos/{now}").into()));
+    fs::create_dir_all(&directory)?;
+    ensure!(fs::read_dir(&directory)?.next().is_none(), "{} is not empty", directory.display());
+    let (logs, command) = (directory.join("logs"), args.command(seed));
+    fs::create_dir(&logs)?;
+    println!("seed {seed}: {command}");
+
+    let mut history = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?.block_on(async {
+        // Caught, so that the nodes' disks are unmounted.
+        let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+        tokio::select! {
+            history = record(args, seed, &logs) => history,
+            _ = interrupt.recv() => bail!("interrupted"),
+            _ = terminate.recv() => bail!("terminated"),
+        }
+    })?;
+    for file in fs::read_dir(&logs)? {
+        let path = file?.path();
+        history.read_log(&path.file_stem().unwrap_or_default().to_string_lossy(), &String::from_utf8_lossy(&fs::read(&path)?));
+    }
+
+    let verdicts = invariants::check(&history);
+    let report = Report::new(&history, &verdicts, seed, &command);
+    fs::write(directory.join("report.md"), report.markdown())?;
+    fs::write(directory.join("report.html"), report.html())?;
+    println!("{}\nreport: {}\n{}", report.summary(), directory.join("report.html").display(), report.title);
+    Ok(if verdicts.iter().all(|verdict| verdict.outcome.is_ok()) { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+async fn record(args: &RunArgs, seed: u64, logs: &Path) -> anyhow::Result<History> {
+    let clocks_jump = args.scenarios.is_empty() || args.scenarios.contains(&Scenario::ClockJump);
+    let cluster = Cluster::start(args.nodes, logs, clocks_jump).await?;
+    for node in &cluster.nodes {
+        println!("{} is at {}", node.name, node.host);
+    }
+    let driver = Driver::start(cluster, seed, Duration::from_millis(args.pause_ms));
+    Ok(driver.run(Schedule::new(seed, args.nodes, &args.scenarios), Duration::from_secs(60) * args.minutes).await)
+}
+
+impl RunArgs {
+    /// The command that repeats this run, with the settings of Raft that the nodes inherit.
+    fn command(&self, seed: u64) -> String {
+        let Self { minutes, nodes, pause_ms, .. } = self;
+        let settings = std::env::vars().filter(|(name, _)| name.starts_with("QUORUMSQL_RAFT__"));
+        let mut words: Vec<String> = settings.map(|(name, value)| format!("{name}={value}")).collect();
+        words.push("quorumsql-chaos run".into());
+        words.extend(self.scenarios.iter().map(Scenario::to_string));
+        format!("{} --seed {seed} --minutes {minutes} --nodes {nodes} --pause-ms {pause_ms}", words.join(" "))
+    }
+}

@@ -1,0 +1,134 @@
+//! `quorumsql-chaos run` with every scenario in its short form, and the commands of chaos/README.md.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::process::Command;
+use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
+use quorumsql_chaos::cluster::binary;
+use quorumsql_chaos::process::{Process, Signal, run, wait_for};
+use tempfile::TempDir;
+
+const PROGRAM: &str = env!("CARGO_BIN_EXE_quorumsql-chaos");
+const README: &str = include_str!("../README.md");
+/// A run gives up by itself long before.
+const LIMIT: Duration = Duration::from_secs(1200);
+
+/// The nodes' `[raft]` sections. A heartbeat's interval is also its timeout, and debug builds on a busy machine miss the default.
+const SLED: &str = "LOG_STORE=sled HEARTBEAT=400ms ELECTION_MIN=600ms ELECTION_MAX=1200ms";
+const SQLITE: &str = "LOG_STORE=sqlite HEARTBEAT=1s ELECTION_MIN=1500ms ELECTION_MAX=3s";
+
+const ON_THREE_NODES: &str = "kill-all latency jitter bandwidth slicer reset silence one-way flapping database-links client-links kill \
+    restart pause pause-in-fsync clock-jump full-disk slow-fsync cpu transfers mixed";
+const ON_FIVE_NODES: &str = "split bridge kill-majority";
+
+/// One run at a time: two clusters of debug builds would take the CPU from each other.
+static TURN: Mutex<()> = Mutex::new(());
+
+struct Run {
+    process: Process,
+    directory: TempDir,
+    _turn: MutexGuard<'static, ()>,
+}
+
+impl Run {
+    fn start(raft: &str, arguments: &str) -> Self {
+        let turn = TURN.lock();
+        let directory = TempDir::with_prefix("quorumsql-scenarios-").expect("a temporary directory");
+        let report = directory.path().join("report").display().to_string();
+        let mut argv = vec!["env".to_owned()];
+        argv.extend(raft.split(' ').map(|setting| format!("QUORUMSQL_RAFT__{setting}")));
+        argv.extend([PROGRAM, "run", "--seed", "1", "--report", &report].into_iter().chain(arguments.split(' ')).map(str::to_owned));
+        Self { process: Process::start("quorumsql-chaos", None, &argv, &directory.path().join("output")), directory, _turn: turn }
+    }
+
+    /// Waits for the exit with `code`, and returns the report as Markdown and as HTML.
+    fn finish(mut self, code: i32) -> [String; 2] {
+        let ended = self.process.wait_exit(LIMIT);
+        println!("{}", self.process.output());
+        assert_eq!(ended, Some(code), "report and logs are kept in {}", self.directory.keep().display());
+        ["report/report.md", "report/report.html"].map(|name| fs::read_to_string(self.directory.path().join(name)).expect("a report"))
+    }
+}
+
+/// A cell of the report's table of scenarios.
+fn figure(report: &str, scenario: &str, column: &str) -> u64 {
+    let row = |name| report.lines().find(|line| line.starts_with(&format!("| {name} "))).expect("a row").split('|').map(str::trim);
+    let (_, cell) = row("scenario").zip(row(scenario)).find(|(header, _)| *header == column).expect("a column");
+    cell.parse().expect("a number")
+}
+
+#[test]
+fn all_invariants_hold_on_three_nodes() {
+    let [report, page] = Run::start(SLED, ON_THREE_NODES).finish(0);
+    // The faults do reach the nodes.
+    for scenario in ["kill-all", "reset", "one-way", "kill", "restart", "pause", "full-disk", "transfers"] {
+        assert!(figure(&report, scenario, "elections") > 0, "{scenario}");
+    }
+    for scenario in ["client-links", "kill"] {
+        assert!(figure(&report, scenario, "client errors") > 0, "{scenario}");
+    }
+    for drawn in ["<rect class='leader'", "<rect class='fault'", "<path class='throughput'", "<path class='errors'"] {
+        assert!(page.contains(drawn), "{drawn}");
+    }
+}
+
+#[test]
+fn all_invariants_hold_on_five_nodes_with_the_log_in_sqlite() {
+    Run::start(SQLITE, &format!("{ON_FIVE_NODES} --nodes 5")).finish(0);
+}
+
+#[test]
+fn every_scenario_is_tested_and_documented() {
+    let help = run(&[PROGRAM, "run", "--help"]);
+    let scenarios: BTreeSet<&str> = help.lines().filter_map(|line| line.trim().strip_prefix("- ")?.split(':').next()).collect();
+    assert_eq!(scenarios, ON_THREE_NODES.split(' ').chain(ON_FIVE_NODES.split(' ')).collect());
+    for scenario in scenarios {
+        assert!(README.contains(&format!("`{scenario}`")), "{scenario}");
+    }
+}
+
+#[test]
+fn a_lost_write_ends_the_run_with_1() {
+    let mut run = Run::start(SLED, "bridge");
+    let output = wait_for("the first scenario", LIMIT, || {
+        assert!(run.process.running(), "{}", run.process.output());
+        Some(run.process.output()).filter(|output| output.contains("== bridge"))
+    });
+    // The harness is held, so that it cannot finish before its acknowledged rows are deleted.
+    run.process.signal(Signal::STOP);
+    let host = output.lines().find_map(|line| line.strip_prefix("node1 is at ")).expect("an address");
+    let mut delete = Command::new("mariadb");
+    delete.args(["--no-defaults", "-h", host, "-P6032", "-uadmin", "-padmin", "-e", "DELETE FROM mysql_query_rules"]);
+    wait_for("the rows to be deleted", LIMIT, || delete.status().ok().filter(|status| status.success()));
+    run.process.signal(Signal::CONT);
+    for report in run.finish(1) {
+        assert!(report.contains("FAILED: ") && report.contains("BROKEN: on node 1: Lost("), "{report}");
+    }
+}
+
+#[test]
+fn the_commands_of_the_readme_work() {
+    let script: String = README.split("```sh\n").skip(1).filter_map(|block| block.split("```").next()).collect();
+    let _turn = TURN.lock();
+    let programs = TempDir::new().unwrap();
+    let grpcurl = std::env::var("QUORUMSQL_GRPCURL").expect("QUORUMSQL_GRPCURL names grpcurl; deploy/test sets it");
+    for (name, program) in [("quorumsql", binary()), ("grpcurl", grpcurl.into())] {
+        std::os::unix::fs::symlink(program, programs.path().join(name)).unwrap();
+    }
+    // In namespaces of its own the standard ports are free, and all processes end with the shell.
+    let output = Command::new("timeout")
+        .args(["--signal=KILL", "300", "unshare", "--net", "--pid", "--mount-proc", "--kill-child", "bash", "-ec"])
+        .arg(format!("exec 2>&1; ip link set lo up; PATH={}:$PATH\n{script}", programs.path().display()))
+        .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
+        .output()
+        .unwrap();
+    let printed = String::from_utf8_lossy(&output.stdout);
+    println!("{printed}");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let mut rest = &*printed;
+    for expected in ["node3:6035", "no quorum, 1 of 3 voters", "refused, as it should be", "| with a slow link", "| without node 1"] {
+        rest = rest.split_once(expected).unwrap_or_else(|| panic!("not printed, or not in this order: {expected}")).1;
+    }
+}
