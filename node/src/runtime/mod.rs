@@ -49,7 +49,7 @@ use crate::topology::Observations;
 
 use self::build::Carried;
 use self::servers::PlacedServers;
-use self::source::Committed;
+use self::source::{Committed, SourceError};
 pub(crate) use self::validate::RowValidator;
 pub(crate) use self::{
     jobs::Job,
@@ -97,8 +97,8 @@ pub(crate) struct Runtime {
     targets: watch::Sender<Arc<Targets>>,
     /// What one build leaves for the next.
     carried: Mutex<[Carried; 2]>,
-    /// Kept open: a new connection would parse the whole schema while clients wait for a writer.
-    states_reader: Mutex<Option<rusqlite::Connection>>,
+    /// Kept open: a new connection would parse the whole schema while clients wait for a writer or a LOAD.
+    reader: Mutex<Option<rusqlite::Connection>>,
     /// Why something newer than what is in force is not.
     trouble: Mutex<Option<String>>,
     pub(crate) overrides: LocalOverrides,
@@ -117,7 +117,7 @@ impl Runtime {
             changes: watch::Sender::default(),
             targets: watch::Sender::new(Arc::new(targets::targets(&Effective::default()))),
             carried: Mutex::default(),
-            states_reader: Mutex::default(),
+            reader: Mutex::default(),
             trouble: Mutex::default(),
             overrides,
             predecessor: Mutex::default(),
@@ -194,7 +194,7 @@ impl Runtime {
         let mut effective = effective.clone();
         let has_new_roles = failover_index > effective.states.index;
         if has_new_roles {
-            effective.states = Arc::new(tokio::task::block_in_place(|| self.read_states())?);
+            effective.states = Arc::new(tokio::task::block_in_place(|| self.read(States::read))?);
         }
         let placement = place(&mut effective, observations);
         dataplane.swap(RuntimeState { config: Arc::clone(config), placement: Arc::new(placement) });
@@ -207,12 +207,12 @@ impl Runtime {
         Ok(())
     }
 
-    fn read_states(&self) -> Result<States, String> {
-        let mut kept = self.states_reader.lock();
+    fn read<T>(&self, work: impl FnOnce(&rusqlite::Connection) -> Result<T, SourceError>) -> Result<T, String> {
+        let mut kept = self.reader.lock();
         let connection = kept.take().map_or_else(|| self.consensus.reader(), Ok).map_err(|error| error.to_string())?;
-        let states = States::read(&connection).map_err(|error| error.to_string())?;
+        let found = work(&connection).map_err(|error| error.to_string())?;
         *kept = Some(connection);
-        Ok(states)
+        Ok(found)
     }
 
     /// What is committed, and what is in force with it; on an error all stays as it was.
@@ -290,15 +290,14 @@ impl Runtime {
     /// Reads what is committed into `effective` and builds the configuration.
     #[tracing::instrument(name = "runtime.rebuild", skip_all)]
     fn configure(&self, effective: &mut Effective) -> Result<RuntimeConfig, String> {
-        let connection = self.consensus.reader().map_err(|error| error.to_string())?;
         let node_id = self.consensus.identity().node_id;
         let overridden = std::mem::replace(&mut effective.overrides, self.overrides.list());
-        let mut committed = effective.committed.refresh(&connection, node_id).map_err(|error| error.to_string())?;
+        let mut committed = self.read(|connection| effective.committed.refresh(connection, node_id))?;
         if !(overridden.is_empty() && effective.overrides.is_empty()) {
             let local = effective.overrides.iter().filter_map(|one| one.change.variable());
-            committed.override_variables(&connection, local).map_err(|error| error.to_string())?;
+            self.read(|connection| committed.override_variables(connection, local))?;
         }
-        effective.states = Arc::new(States::read(&connection).map_err(|error| error.to_string())?);
+        effective.states = Arc::new(self.read(States::read)?);
         let (config, server_tls) = build::build(&committed, Some(&self.certificates.current()), &mut self.carried.lock())?;
         self.certificates.key_log().follow(committed.variables.get("admin-ssl_keylog_file").unwrap_or_default());
         (effective.committed, effective.server_tls) = (Arc::new(committed), server_tls);
