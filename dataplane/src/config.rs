@@ -269,6 +269,8 @@ pub struct Variables {
     pub routing_guard: GuardMode,
     /// `query_processor_first_comment_parsing`.
     pub hint_order: HintOrder,
+    /// `long_query_time`: a statement that takes longer counts as slow.
+    pub long_query_micros: u64,
     /// `query_digests`: statements are counted by digest.
     pub query_digests: bool,
     /// `query_digests_track_hostname`: one row per client address.
@@ -344,6 +346,7 @@ impl Default for Variables {
             default_collation_connection: String::new(),
             routing_guard: GuardMode::Redirect,
             hint_order: HintOrder::AfterRules,
+            long_query_micros: 1_000_000,
             query_digests: true,
             query_digests_track_hostname: false,
             digest_options: ScanOptions::MYSQL,

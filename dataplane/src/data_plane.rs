@@ -1,5 +1,7 @@
 //! The handle of the data plane: start, listen, swap, count, drain.
 
+mod statistics;
+
 use std::fmt;
 use std::io;
 use std::os::fd::OwnedFd;
@@ -19,8 +21,7 @@ use crate::fence::Fence;
 use crate::logins::ServerVersions;
 use crate::pool::WriteStall;
 use crate::probe::Prober;
-use crate::stats::digests::merge;
-use crate::stats::{DigestRow, Stats};
+use crate::stats::Stats;
 use crate::worker::kill::{KillOutcome, KillRequest, RemoteKill};
 use crate::worker::session::Signal;
 use crate::worker::vacate::RemoteVacate;
@@ -223,7 +224,7 @@ impl DataPlane {
             sum.add_worker(&seat.cells);
             sum.workers.push(seat.sessions());
         }
-        sum.pool = shared.rows.stats();
+        [sum.pool, sum.former_pool] = shared.rows.all_stats();
         sum.rules = [Protocol::Mysql, Protocol::Pgsql].map(|protocol| config.side(protocol).rules.hits());
         sum
     }
@@ -232,19 +233,6 @@ impl DataPlane {
     #[must_use]
     pub fn explain(&self, question: &ExplainQuery) -> Vec<ExplainStep> {
         explain::explain(&self.plane.shared.state.load(), &self.plane.shared.rows.stats(), question)
-    }
-
-    /// Statements by digest, summed over the workers; `take` empties them. Waits for each worker to answer.
-    pub async fn digests(&self, protocol: Protocol, take: bool) -> Vec<DigestRow> {
-        let list = move |ctx: &Rc<WorkerContext>| {
-            let mut digests = ctx.digests(protocol).borrow_mut();
-            (if take { digests.take() } else { digests.list() }, ctx.ticker().now())
-        };
-        let (mut workers, mut lists) = (Vec::new(), self.plane.shared.ask(list).await);
-        while let Some(list) = lists.recv().await {
-            workers.push(list);
-        }
-        merge(&workers)
     }
 
     /// Stops accepting. Idle sessions close, busy ones finish their statement or transaction first; see `drained`.

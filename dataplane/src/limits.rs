@@ -55,6 +55,11 @@ impl ClientLimits {
         }
         Permit::take(users.entry((protocol, user.to_owned())).or_default(), max)
     }
+
+    /// Clients by user; a user without any may be absent.
+    pub(crate) fn by_user(&self, protocol: Protocol) -> HashMap<String, u32> {
+        self.users.lock().iter().filter(|(key, _)| key.0 == protocol).map(|((_, user), gauge)| (user.clone(), gauge.get())).collect()
+    }
 }
 
 impl Permit {

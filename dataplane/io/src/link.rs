@@ -11,7 +11,7 @@ use std::fmt;
 use std::future::poll_fn;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd as _, AsRawFd as _, OwnedFd};
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker, ready};
 
@@ -43,7 +43,7 @@ struct Ends {
 }
 
 /// One end of a connection: its address if it is TCP, `None` for a Unix socket.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Endpoint(Option<SocketAddr>);
 
 impl Endpoint {
@@ -103,6 +103,12 @@ pub enum IdleCheck {
 }
 
 impl Link {
+    /// The number of its file descriptor.
+    #[must_use]
+    pub fn descriptor(&self) -> i32 {
+        self.socket.as_fd().as_raw_fd()
+    }
+
     /// Wraps a connected socket, which must not block, on a thread with a driver.
     pub fn new(socket: impl Into<OwnedFd>, chunks: ChunkPool) -> io::Result<Self> {
         Self::over(Driven::new(socket.into())?, chunks)

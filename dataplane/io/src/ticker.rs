@@ -79,6 +79,12 @@ impl Ticker {
         self.wheel.now.get()
     }
 
+    /// The time that has passed since `tick`.
+    #[must_use]
+    pub fn since(&self, tick: u64) -> Duration {
+        TICK * u32::try_from(self.now().saturating_sub(tick)).unwrap_or(u32::MAX)
+    }
+
     /// A timer, not armed. Keep it for the life of a session and arm it again for each wait.
     #[must_use]
     pub fn timer(&self) -> Timer {

@@ -12,20 +12,23 @@
 //! A query's user time goes mostly into fetching code that the kernel has pushed out of the caches since the last one. That is why what
 //! handles errors and rare commands is marked `#[cold]`: it keeps the usual path short and in one piece.
 
+use std::cell::RefCell;
 use std::future::{Future, poll_fn};
+use std::rc::Rc;
 use std::task::{Context, Poll};
 
 use quorumsql_io::{Chunk, Link};
 
 use crate::pool::{Dialect, PooledConnection};
 use crate::stats::ProtocolCells;
+use crate::worker::inspect::Inspect;
 use crate::worker::session::{SessionEntry, Signal};
 
 /// Bytes that may wait for a client before it is no longer listened to.
 pub(super) const BACKLOG: usize = 256 * 1024;
 
 /// A client's session, as the loop sees it.
-pub(crate) trait Session {
+pub(crate) trait Session: Inspect + 'static {
     /// Its protocol.
     type Dialect: Dialect;
 
@@ -97,18 +100,36 @@ pub(crate) enum SessionEvent {
 }
 
 /// Serves a logged-in client to its end.
-pub(crate) async fn drive<S: Session>(session: &mut S) {
+#[expect(clippy::await_holding_refcell_ref, reason = "the only other borrower, SessionView, uses try_borrow")]
+pub(crate) async fn drive<S: Session>(session: Rc<RefCell<S>>) {
+    show_to_worker(&session);
     let mut next = Next::Wait;
     loop {
         next = match next {
             Next::Wait => {
-                let event = poll_fn(|cx| poll_event(session.needs(), cx)).await;
-                session.on_event(event)
+                poll_fn(|cx| {
+                    let session = &mut *session.borrow_mut();
+                    poll_event(session.needs(), cx).map(|event| session.on_event(event))
+                })
+                .await
             }
-            Next::Dialogue => Box::pin(session.dialogue()).await,
+            Next::Dialogue => {
+                let mut session = session.borrow_mut();
+                let summary = session.summary();
+                session.needs().entry.view.before_dialogue.set(summary);
+                Box::pin(session.dialogue()).await
+            }
             Next::End => return,
         };
     }
+}
+
+fn show_to_worker<S: Session>(shared: &Rc<RefCell<S>>) {
+    let mut session = shared.borrow_mut();
+    let Needs { entry, client, .. } = session.needs();
+    // A PROXY header may have changed the address during the login.
+    entry.view.client.set(*client.peer_addr());
+    entry.view.session.get_or_init(|| Rc::<RefCell<S>>::downgrade(shared));
 }
 
 /// It has one caller a protocol: inlined, nothing of its `needs` goes through memory.

@@ -51,7 +51,10 @@ impl<D: Dialect> Pool<D> {
     /// An idle connection for a statement; `None` = `acquire` has to open one or to wait. Neither waits nor allocates.
     pub fn acquire_now(self: &Rc<Self>, config: &Snapshot, request: &ConnectionRequest<'_, D>) -> Option<PooledConnection<D>> {
         match self.offer(config, request, request.avoid.as_slice()) {
-            Offer::Connection(idle) => Some(PooledConnection::new(Rc::clone(self), Rc::clone(request.holder), idle)),
+            Offer::Connection(idle) => {
+                self.worker.stats(D::PROTOCOL).acquired_at_once.add(1);
+                Some(PooledConnection::new(Rc::clone(self), Rc::clone(request.holder), idle))
+            }
             _ => None,
         }
     }
@@ -69,6 +72,9 @@ impl<D: Dialect> Pool<D> {
         let (started, cause) = (Instant::now(), RefCell::new(String::new()));
         let limit = config.variables(D::PROTOCOL).connect_timeout_server_max;
         let found = self.worker.ticker().guard(limit, Box::pin(self.search(&request, &cause))).await;
+        let stats = self.worker.stats(D::PROTOCOL);
+        stats.acquired_later.add(u64::from(matches!(found, Ok(Ok(_)))));
+        stats.acquire_timeouts.add(u64::from(found.is_err()));
         let timeout = |_| Err(AcquireError::Timeout { hostgroup: request.hostgroup, waited: started.elapsed(), cause: cause.take() });
         Ok(PooledConnection::new(Rc::clone(self), Rc::clone(request.holder), found.unwrap_or_else(timeout)?))
     }
@@ -189,6 +195,7 @@ impl<D: Dialect> Pool<D> {
         let limit = server.attributes.connections_per_second;
         let passes = self.worker.rows.throttle.lock().admits((D::PROTOCOL, server.hostgroup), limit, Instant::now());
         if !passes {
+            self.worker.stats(D::PROTOCOL).throttled.add(1);
             *cause.borrow_mut() = format!("new connections are throttled to {limit} a second");
         }
         passes

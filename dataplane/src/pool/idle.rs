@@ -12,6 +12,7 @@ use super::snapshot::Snapshot;
 use super::{Dialect, Pool};
 use crate::caches::HashedMap;
 use crate::config::Protocol;
+use crate::stats::inventory::{ConnectionEnds, IdleRow};
 use crate::tls::ServerTls;
 
 /// Time for the answer to a ping.
@@ -147,6 +148,28 @@ impl<D: Dialect> Sweep for Pool<D> {
 }
 
 impl<D: Dialect> Pool<D> {
+    /// Shows each idle connection to `look`, with its key and with what the pool knows of it.
+    pub(crate) fn each_idle(&self, mut look: impl FnMut(&D::Backend, &PoolKey, IdleRow)) {
+        let ticker = self.worker.ticker();
+        for idle in self.idle.borrow_mut().lists.values_mut().flatten().flat_map(|list| &mut list.items) {
+            let (link, (user, schema)) = (D::link(&mut idle.backend), idle.key.account());
+            let row = IdleRow {
+                descriptor: link.descriptor(),
+                hostgroup: idle.slot.hostgroup(),
+                ends: ConnectionEnds { address: idle.slot.address().clone(), local: *link.local_addr(), id: None },
+                user,
+                schema,
+                init_connect: idle.setup.as_ref().map(|setup| setup.statements.clone()).filter(|text| !text.is_empty()),
+                time_zone: None,
+                sql_mode: None,
+                autocommit: true,
+                idle: ticker.since(idle.last_used),
+                age: ticker.since(idle.born),
+            };
+            look(&idle.backend, &idle.key, row);
+        }
+    }
+
     /// `free_connections_pct`: this worker's share of what may be idle.
     pub(super) fn share(&self, row: &ServerRow, config: &Snapshot) -> u64 {
         let side = config.side(D::PROTOCOL);

@@ -12,6 +12,7 @@ use super::slots::Slot;
 use super::snapshot::Candidate;
 use super::{Dialect, Pool};
 use crate::config::{Server, Variables};
+use crate::origin::Origin;
 
 impl<D: Dialect> Pool<D> {
     /// One attempt, under `connect_timeout_server`.
@@ -51,6 +52,12 @@ impl<D: Dialect> Pool<D> {
             }
             Err(error) => {
                 cells.err.add(1);
+                if let ConnectError::Server { error, .. } = &error {
+                    let (user, schema) = key.account();
+                    let origin = Origin { user: user.into(), schema: schema.into(), client_addr: "unknown".into(), ..Origin::default() };
+                    let code = if error.code == 0 { String::from_utf8_lossy(&error.sqlstate).into() } else { error.code.to_string() };
+                    self.worker.note_error(&slot, &origin, &code, &error.message);
+                }
                 slot.health.note(error.to_string());
                 tracing::debug!(server = %server.address, %error, "cannot open a server connection");
                 Err(error)

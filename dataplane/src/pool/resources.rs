@@ -14,7 +14,8 @@ use super::{ServerRow, ServerRows};
 use crate::config::{HostgroupId, Protocol, RuntimeState};
 use crate::fence::Fence;
 use crate::logins::Logins;
-use crate::stats::{ProtocolCells, RowCells, WorkerCells};
+use crate::origin::Origin;
+use crate::stats::{ErrorSource, ProtocolCells, RowCells, WorkerCells};
 
 /// Everything of a worker that is no session: configuration, buffers, clock, counters. It belongs to one thread.
 pub struct WorkerResources {
@@ -131,6 +132,13 @@ impl WorkerResources {
     /// This worker's counters of a server's row.
     pub(crate) fn row_cells<'a>(&self, row: &'a ServerRow) -> &'a RowCells {
         &row.cells[self.index]
+    }
+
+    /// Counts an error with which the server of `row` has answered.
+    #[cold]
+    pub(crate) fn note_error(&self, row: &ServerRow, origin: &Origin, code: &dyn fmt::Display, message: &str) {
+        let source = ErrorSource { hostgroup: row.hostgroup(), server: row.address().clone(), code: format!("{code:.5}") };
+        self.cells.errors[row.protocol.index()].lock().note(source, &origin.user, &origin.schema, &origin.client_addr, message);
     }
 
     /// A pseudo-random number (xorshift64*), for spreading, not for secrets.

@@ -177,6 +177,20 @@ impl ServerRows {
         self.all.lock().values().filter(|row| row.is_cut() && row.slots.held() > 0).map(|row| row.id).collect()
     }
 
+    /// The rows of [`Self::stats`], and all others that are remembered.
+    pub(crate) fn all_stats(&self) -> [Vec<PoolRow>; 2] {
+        let mut rows = [Vec::new(), Vec::new()];
+        self.all.lock().values().for_each(|row| rows[usize::from(!row.is_shown())].push(row.stats()));
+        rows
+    }
+
+    /// Lowers `max_used` of a worker to what it uses now. Only that worker may call it.
+    pub(crate) fn reset_max_used(&self, protocol: Protocol, worker: usize) {
+        for cells in self.all.lock().values().filter(|row| row.protocol == protocol).map(|row| &row.cells[worker]) {
+            cells.max_used.set(cells.used.get());
+        }
+    }
+
     /// Rows of the present configuration, and removed ones that still have connections.
     pub(crate) fn stats(&self) -> Vec<PoolRow> {
         self.all.lock().values().filter(|row| row.is_shown()).map(|row| row.stats()).collect()

@@ -3,6 +3,10 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use parking_lot::Mutex;
+
+use super::commands::CommandCells;
+use super::errors::ServerErrors;
 use crate::ids::Protocol;
 
 /// A counter with one writing thread.
@@ -85,6 +89,40 @@ session_counters! {
     bytes_sent,
     /// Statements for which no server connection could be had.
     acquire_failed,
+    /// Server connections that were idle when a session asked for one.
+    acquired_at_once,
+    /// Server connections that a session opened or waited for.
+    acquired_later,
+    /// Waits for a server connection that ended by `connect_timeout_server_max`.
+    acquire_timeouts,
+    /// Attempts to open a server connection that the throttle put off.
+    throttled,
+    /// Statements that took longer than `long_query_time`.
+    slow,
+    /// Statements that were refused because the session is tied to another hostgroup.
+    locked,
+    /// Logins with a wrong password or an unknown user.
+    denied_password,
+    /// Logins beyond `max_connections`.
+    denied_limit,
+    /// Logins beyond the user's `max_connections`.
+    denied_user_limit,
+    /// MySQL: errors that this node made for logged-in clients.
+    own_errors,
+    /// MySQL: COM_STMT_PREPARE of clients.
+    prepares,
+    /// MySQL: COM_STMT_EXECUTE of clients.
+    executes,
+    /// MySQL: COM_STMT_CLOSE of clients.
+    closes,
+    /// MySQL: COM_INIT_DB of clients.
+    init_dbs,
+    /// MySQL: server connections that a session has reset.
+    resets,
+    /// MySQL: attempts to end a statement on a server.
+    killed_queries,
+    /// MySQL: attempts to end a connection on a server.
+    killed_connections,
 }
 
 /// What one worker counts for a server's row.
@@ -113,6 +151,9 @@ pub struct RowCells {
 #[derive(Debug, Default)]
 pub struct WorkerCells {
     protocols: [ProtocolCells; 2],
+    pub(crate) commands: [CommandCells; 2],
+    /// Locked by the worker when a server answers with an error, and by readers.
+    pub(crate) errors: [Mutex<ServerErrors>; 2],
     /// Session tasks that ended by a panic.
     pub panics: Counter,
 }

@@ -67,6 +67,8 @@ pub(crate) struct DigestEntry {
     client: Box<str>,
     digest: u64,
     text: Box<[u8]>,
+    /// Its command class, set before its first execution is counted.
+    pub(crate) command: Counter,
     first_tick: u64,
     last_tick: Counter,
     /// Executions, their microseconds, rows affected and sent.
@@ -89,6 +91,7 @@ impl DigestEntry {
             client: key.client.into(),
             digest: key.digest,
             text: key.text.into(),
+            command: Counter::default(),
             first_tick: tick,
             last_tick,
             sums: Default::default(),
@@ -114,6 +117,11 @@ impl DigestEntry {
         self.schema == origin.schema && self.user == origin.user && (self.client.is_empty() || self.client == origin.client_addr)
     }
 
+    /// Whether nothing has been counted here.
+    pub(crate) fn is_new(&self) -> bool {
+        self.sums[0].get() == 0
+    }
+
     /// Counts one execution. Only the owning worker may call it.
     pub(crate) fn record(&self, tick: u64, micros: u64, rows: RowCounts) {
         self.add(tick, [1, micros, rows.affected, rows.sent], micros, micros);
@@ -127,8 +135,7 @@ impl DigestEntry {
     }
 
     fn add(&self, tick: u64, sums: [u64; 4], shortest: u64, longest: u64) {
-        let is_first = self.sums[0].get() == 0;
-        self.min.set(if is_first { shortest } else { self.min.get().min(shortest) });
+        self.min.set(if self.is_new() { shortest } else { self.min.get().min(shortest) });
         self.max.raise_to(longest);
         self.last_tick.raise_to(tick);
         self.sums.iter().zip(sums).for_each(|(sum, more)| sum.add(more));
@@ -170,7 +177,7 @@ type Entries = HashedMap<Arc<DigestEntry>>;
 #[derive(Debug)]
 pub(crate) struct Digests {
     entries: Entries,
-    bytes: usize,
+    pub(crate) bytes: usize,
     max_entries: usize,
     max_bytes: usize,
 }
@@ -225,8 +232,13 @@ impl Digests {
 
     /// All entries; the worker counts on from nothing.
     pub(crate) fn take(&mut self) -> Vec<Arc<DigestEntry>> {
-        self.bytes = 0;
-        let taken: Vec<_> = std::mem::take(&mut self.entries).into_values().collect();
+        self.take_until(u64::MAX)
+    }
+
+    /// The entries that have not run since `tick`.
+    pub(crate) fn take_until(&mut self, tick: u64) -> Vec<Arc<DigestEntry>> {
+        let (taken, kept): (Vec<_>, _) = std::mem::take(&mut self.entries).into_values().partition(|entry| entry.last_tick.get() <= tick);
+        self.refill(kept.iter());
         taken.iter().for_each(|entry| entry.retired.store(true, Ordering::Relaxed));
         taken
     }
@@ -242,8 +254,12 @@ impl Digests {
             folded.retired.store(true, Ordering::Relaxed);
             other.fold(&folded);
         }
+        self.refill(all.iter().chain([&other]));
+    }
+
+    fn refill<'a>(&mut self, entries: impl Iterator<Item = &'a Arc<DigestEntry>>) {
         self.bytes = 0;
-        for entry in all.iter().chain([&other]) {
+        for entry in entries {
             if let Err(free) = self.find(entry.key().hash(), &entry.key()) {
                 self.insert(free, entry);
             }

@@ -1,11 +1,16 @@
 //! Counters of the data plane: cells per worker, summed when they are read.
 
 mod cells;
+pub(crate) mod commands;
 pub(crate) mod digests;
+pub(crate) mod errors;
 mod histogram;
+pub mod inventory;
 
 pub use cells::{Counter, ProtocolCells, RowCells, SessionStats, WorkerCells};
+pub use commands::CommandRow;
 pub use digests::{DigestKey, DigestRow};
+pub use errors::{ErrorKey, ErrorRow, ErrorSource};
 pub use histogram::Percentiles;
 
 use crate::ids::{HostgroupId, Protocol, RuleId, ServerAddress, ServerStatus};
@@ -59,6 +64,8 @@ pub struct Stats {
     pub rules: [Vec<RuleHits>; 2],
     /// Rows of the connection pools, both protocols.
     pub pool: Vec<PoolRow>,
+    /// Rows that have left the configuration. Totals include them, so that they do not fall when a server moves.
+    pub former_pool: Vec<PoolRow>,
     /// MySQL's and PostgreSQL's sessions.
     pub sessions: [SessionStats; 2],
     /// Sessions that each worker has.

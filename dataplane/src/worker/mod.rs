@@ -14,6 +14,7 @@
 //! ctx.ticker().guard(limit, Box::pin(future)).await     // deadlines that are not per query
 //! ```
 
+pub(crate) mod inspect;
 pub mod kill;
 mod runtime;
 pub mod session;
@@ -43,6 +44,7 @@ use crate::routing::hints::{self, IgnoredKeys};
 use crate::routing::statement_cache::{KnownStatement, StatementCache};
 use crate::routing::{Destination, Route, RouteError, RouteInput, log_guarded, route};
 use crate::rules::{RuleCache, RuleInput, RuleOutcome};
+use crate::stats::commands::classify;
 use crate::stats::digests::{DigestEntry, DigestKey, Digests, RowCounts};
 use sessions::Sessions;
 
@@ -117,6 +119,8 @@ impl WorkerContext {
         let route = route(input);
         if let Route::Server(Destination { guarded: Some(_), .. }) | Route::Refuse(RouteError::Guard { .. }) = route {
             self.note_guarded(config, protocol, input, scanned, &route);
+        } else if let Route::Refuse(RouteError::Locked { .. }) = route {
+            self.stats(protocol).locked.add(1);
         }
         route
     }
@@ -157,10 +161,21 @@ impl WorkerContext {
                 digest: scanned.digest,
                 text: &text[..text.len().min(variables.digest_options.max_digest_length)],
             };
-            self.digests(protocol).borrow_mut().entry(&key, tick)
+            let entry = self.digests(protocol).borrow_mut().entry(&key, tick);
+            if entry.is_new() {
+                entry.command.set(classify(protocol, scanned.class, text));
+            }
+            entry
         };
         let may_count = |entry: &Arc<DigestEntry>| entry.may_count(hostgroup, by_client);
-        scanned.counted.with(origin, may_count, |entry| entry.is_of(origin), entry, |entry| entry.record(tick, taken, rows));
+        let record = |entry: &Arc<DigestEntry>| {
+            entry.record(tick, taken, rows);
+            self.cells.commands[protocol.index()].record(entry.command.get(), taken);
+        };
+        scanned.counted.with(origin, may_count, |entry| entry.is_of(origin), entry, record);
+        if taken > variables.long_query_micros {
+            self.stats(protocol).slow.add(1);
+        }
     }
 
     /// One protocol's statements by digest.

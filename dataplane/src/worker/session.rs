@@ -11,6 +11,7 @@ use std::task::{Context, Poll};
 
 use quorumsql_io::{Link, Ticker, Timer};
 
+use super::inspect::SessionView;
 use super::runtime::SessionPlace;
 use super::sessions::Sessions;
 use crate::config::Protocol;
@@ -80,8 +81,9 @@ pub struct SessionEntry {
     pub timer: Timer,
     /// Since login.
     origin: RefCell<Option<Arc<Origin>>>,
-    /// For SHOW PROCESSLIST (MySQL): the tick since which it runs this statement, or none.
+    /// For process lists: the tick since which it runs a statement or is idle, and that statement (MySQL).
     pub(crate) activity: RefCell<(u64, Option<Rc<KnownStatement>>)>,
+    pub(crate) view: SessionView,
     /// Ends its statement for whoever has it (PostgreSQL).
     pub(crate) cancel_key: Cell<Option<[u8; 4]>>,
 }
@@ -96,7 +98,8 @@ impl SessionEntry {
             holder: Rc::default(),
             timer: ticker.timer(),
             origin: RefCell::default(),
-            activity: RefCell::default(),
+            activity: RefCell::new((ticker.now(), None)),
+            view: SessionView::default(),
             cancel_key: Cell::new(None),
         }
     }

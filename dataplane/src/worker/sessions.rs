@@ -112,9 +112,10 @@ impl Sessions {
         self.ids.live.lock().remove(&id);
     }
 
-    fn signal(&self, id: u32, signal: Signal) {
+    /// Whether the session is here.
+    pub(crate) fn signal(&self, id: u32, signal: Signal) -> bool {
         let entry = self.entries.borrow().get(&id).cloned();
-        entry.iter().for_each(|entry| entry.signal(signal));
+        entry.inspect(|entry| entry.signal(signal)).is_some()
     }
 
     /// Whether `test` holds for one of them.
@@ -131,6 +132,11 @@ impl Sessions {
     /// What `describe` says of each session.
     pub(crate) fn collect<T>(&self, describe: impl Fn(&SessionEntry) -> Option<T>) -> Vec<T> {
         self.entries.borrow().values().filter_map(|entry| describe(entry)).collect()
+    }
+
+    /// Shows each session of a protocol to `look`.
+    pub(crate) fn each(&self, protocol: Protocol, mut look: impl FnMut(&SessionEntry)) {
+        self.entries.borrow().values().filter(|entry| entry.protocol() == protocol).for_each(|entry| look(entry));
     }
 
     /// Tells something to all sessions that are `meant`.

@@ -18,7 +18,7 @@ const MAX_BYTES: usize = 1 << 20;
 #[derive(PartialEq, Eq, Debug)]
 pub(crate) struct StatementText {
     /// Of the rest: what differs here differs.
-    hash: u64,
+    pub(crate) hash: u64,
     /// Text.
     pub(crate) sql: Box<[u8]>,
     /// Schema in which it was prepared.
@@ -98,6 +98,11 @@ impl PreparedStatements {
     /// Of a new connection. MariaDB resolves types at each execution.
     pub(crate) fn new(product: Product) -> Self {
         Self { prepared: Vec::new(), keeps_types: product == Product::Mysql }
+    }
+
+    /// The hashes of their texts.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = u64> {
+        self.prepared.iter().map(|prepared| prepared.text.hash)
     }
 
     /// Where a statement is that a client's may be executed by, as it was bound.

@@ -21,6 +21,7 @@ use crate::backend::mysql::align::AlignError;
 use crate::backend::mysql::call::BrokenBackend;
 use crate::backend::mysql::prepared::StatementText;
 use crate::backend::mysql::settings::Settings;
+use crate::config::Protocol;
 use crate::frontend::drive::Next;
 use crate::pool::snapshot::Snapshot;
 
@@ -34,6 +35,7 @@ impl MysqlSession {
     /// COM_STMT_PREPARE: prepared on a connection of the hostgroup that the rules choose, under an id of our own.
     #[cold]
     pub(super) fn prepare(&mut self, request: Request, config: Rc<Snapshot>) -> Next {
+        self.ctx.stats(Protocol::Mysql).prepares.add(1);
         let sql = &request.payload()[1..];
         let Some(id) = self.state.statements.next_id(sql.len()) else {
             let text = "Can't create more than max_prepared_stmt_count statements in this session";
@@ -47,6 +49,7 @@ impl MysqlSession {
 
     /// COM_STMT_EXECUTE: routed anew each time.
     pub(super) fn execute(&mut self, request: Request, id: u32, config: Rc<Snapshot>) -> Next {
+        self.ctx.stats(Protocol::Mysql).executes.add(1);
         let Some(statement) = self.state.statements.get_mut(id) else { return self.unknown_statement(id, request.sequence) };
         let checked = check_execute(&request, statement, &self.state.long_data);
         let (bound, variables) = (&mut statement.bound, &self.state.settings.variables);
@@ -97,6 +100,7 @@ impl MysqlSession {
 
     /// COM_STMT_CLOSE. What others may use on a server stays there, but for a statement with an open cursor.
     pub(super) fn close_statement(&mut self, id: u32) -> Next {
+        self.ctx.stats(Protocol::Mysql).closes.add(1);
         self.state.statements.close(id);
         self.state.long_data.forget(id);
         self.state.affinity.note_cursor(id, false);

@@ -11,6 +11,7 @@ use super::packet::Request;
 use crate::backend::mysql::call::BrokenBackend;
 use crate::backend::mysql::{Backend, Mysql};
 use crate::backend::{AckWait, stop_in_background};
+use crate::config::Protocol;
 use crate::frontend::commit::CommitWatch;
 use crate::frontend::drive::Next;
 use crate::pool::{Dialect, PooledConnection};
@@ -53,10 +54,12 @@ impl MysqlSession {
         commit: Option<&CommitWatch>,
     ) -> oneshot::Receiver<()> {
         let (thread, gate) = (victim.state.thread_id, commit.map(|watch| watch.gate(self.session.entry())));
-        let sql = match aim {
-            KillTarget::Statement => format!("KILL QUERY {thread}"),
-            KillTarget::Connection => format!("KILL {thread}"),
+        let stats = self.ctx.stats(Protocol::Mysql);
+        let (sql, attempts) = match aim {
+            KillTarget::Statement => (format!("KILL QUERY {thread}"), &stats.killed_queries),
+            KillTarget::Connection => (format!("KILL {thread}"), &stats.killed_connections),
         };
+        attempts.add(1);
         self.beside(victim, sql.clone(), async move |killer| {
             if let Some(may_go_on) = gate
                 && !may_go_on(killer.ack_wait(thread).await?)

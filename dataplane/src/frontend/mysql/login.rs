@@ -127,11 +127,13 @@ impl ClientLogin {
     fn admit(&self, user: &User, variables: &Variables) -> Result<(Permit, Permit), Refusal> {
         let limits = &self.ctx.shared().limits;
         let Some(place) = limits.client(Protocol::Mysql, variables.max_connections) else {
+            self.ctx.stats(Protocol::Mysql).denied_limit.add(1);
             return Err((error_code::CON_COUNT, "Too many connections".into()));
         };
         let (name, max) = (&user.name, user.max_connections);
         let Some(user_place) = limits.user(Protocol::Mysql, name, max) else {
             let text = format!("User '{name}' has exceeded the 'max_user_connections' resource (current value: {max})");
+            self.ctx.stats(Protocol::Mysql).denied_user_limit.add(1);
             return Err((error_code::USER_LIMIT, text));
         };
         if user.require_tls && self.wire.link.tls().is_none() {

@@ -14,6 +14,7 @@ mod commands;
 mod execute;
 mod failover;
 mod greeting;
+mod inspect;
 mod internal;
 mod kill;
 mod login;
@@ -61,6 +62,7 @@ const RESET_LIMIT: Duration = Duration::from_secs(1);
 
 /// Starts the task of a client.
 pub(crate) fn spawn(link: Link, session: SessionGuard, ctx: Rc<WorkerContext>) {
+    session.view.client.set(*link.peer_addr());
     driver::spawn(serve(Box::pin(login::log_in(link, session, ctx))));
 }
 
@@ -136,9 +138,9 @@ enum Task {
 
 /// Serves one client to its end. Small while it waits: the login is in a box of its own.
 async fn serve(login: Pin<Box<impl Future<Output = Option<Box<MysqlSession>>>>>) {
-    let Some(mut client) = login.await else { return };
-    client.rest();
-    drive(&mut *client).await;
+    let Some(client) = login.await.map(|client| Rc::new(RefCell::new(*client))) else { return };
+    client.borrow_mut().rest();
+    drive(client).await;
 }
 
 impl Session for MysqlSession {

@@ -10,7 +10,7 @@ use quorumsql_wire::mysql::packet::decode_packet;
 use quorumsql_wire::mysql::server_auth::{AuthStep, Denial, FirstReply, Proof, ServerAuth};
 
 use super::reply::send_packets;
-use crate::config::User;
+use crate::config::{Protocol, User};
 use crate::logins::{Account, REFUSAL_TICKS};
 use crate::worker::WorkerContext;
 
@@ -78,6 +78,7 @@ pub(super) async fn prove(
             }
             AuthStep::Accepted { .. } | AuthStep::Denied(_) => {
                 let denial = if let AuthStep::Denied(denial) = step { denial } else { Denial::WrongPassword };
+                ctx.stats(Protocol::Mysql).denied_password.add(1);
                 ctx.ticker().reaches(heard + REFUSAL_TICKS).await;
                 return Some(Err(denied(&user.name, link, with_password, denial)));
             }

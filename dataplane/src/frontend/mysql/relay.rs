@@ -39,6 +39,9 @@ impl MysqlSession {
             Ok(scanned) => scanned,
             Err(error) => return self.on_loss(LossCause::Protocol(error)),
         };
+        if let Some(error) = &running.scanner.answer().error {
+            self.ctx.note_error(running.server.row(), &self.state.origin, &error.code, &error.message);
+        }
         if (running.scanner.answer().error.is_some() || self.state.affinity.writes)
             && let Some(remedy) = running.remedy(&self.state, is_start)
         {

@@ -72,6 +72,7 @@ impl MysqlSession {
     /// ERR.
     #[cold]
     pub(super) fn send_error(&mut self, sequence: u8, code: ErrorCode, message: impl Into<String>) -> Next {
+        self.ctx.stats(Protocol::Mysql).own_errors.add(1);
         let err = ErrPacket::new(code, message);
         self.send(sequence, |packets| packets.packet(|out| err.encode(out)))
     }

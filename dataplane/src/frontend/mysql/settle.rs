@@ -199,7 +199,7 @@ impl MysqlSession {
                 closed.extend(prepared.add(Arc::clone(text), answer.statement));
                 server.close_statements(closed);
                 let statement = ClientStatement::new(*id, Arc::clone(text), Rc::clone(&unit.facts).kept(), answer.parameters);
-                self.state.statements.insert(statement);
+                self.state.statements.insert(ClientStatement { columns: answer.columns, ..statement });
             }
             ServerCommand::Execute { id, .. } => {
                 let opened = status.contains(Status::CURSOR_EXISTS);
@@ -308,6 +308,7 @@ impl MysqlSession {
 
     /// Takes all session state off a connection; `false` = it is of no use any more.
     pub(super) async fn reset(&self, server: &mut PooledConnection<Mysql>) -> bool {
+        self.ctx.stats(Protocol::Mysql).resets.add(1);
         matches!(self.ctx.ticker().guard(RESET_LIMIT, Box::pin(server.reset())).await, Ok(Ok(true)))
     }
 

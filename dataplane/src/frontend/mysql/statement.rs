@@ -89,6 +89,7 @@ impl MysqlSession {
     /// COM_INIT_DB: only a server knows whether the schema exists and may be used. Its answer has the number of warnings that are there, and
     /// they stay.
     pub(super) fn init_db(&mut self, request: Request, schema: String) -> Next {
+        self.ctx.stats(Protocol::Mysql).init_dbs.add(1);
         let command = Some(Box::new(MysqlCommand::Use(schema)));
         let facts = StatementFacts { class: StatementClass::Use, effects: Effects::SHOW_WARNINGS, command, ..StatementFacts::new() };
         self.run_without_rules(request, ServerCommand::Query, facts)

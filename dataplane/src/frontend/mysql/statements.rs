@@ -21,6 +21,8 @@ pub(crate) struct ClientStatement {
     pub(crate) scan: Rc<KnownStatement>,
     /// Number of parameters.
     pub(crate) parameters: u16,
+    /// Number of columns of its result.
+    pub(crate) columns: u16,
     /// Types of the last execution, two bytes a parameter; empty = none yet.
     pub(crate) types: Vec<u8>,
 }
@@ -29,7 +31,7 @@ impl ClientStatement {
     /// A statement that was just prepared.
     pub(crate) fn new(id: u32, text: Arc<StatementText>, scan: Rc<KnownStatement>, parameters: u16) -> Self {
         let bound = BoundStatement { id, text, kinds: Vec::new() };
-        Self { bound, scan, parameters, types: Vec::new() }
+        Self { bound, scan, parameters, columns: 0, types: Vec::new() }
     }
 }
 
@@ -75,6 +77,11 @@ impl Statements {
         if let Err(at) = self.find(id) {
             self.by_id.insert(at, (id, Box::new(statement)));
         }
+    }
+
+    /// All of them.
+    pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = &ClientStatement> {
+        self.by_id.iter().map(|(_, statement)| &**statement)
     }
 
     /// The statement with this id.

@@ -64,6 +64,7 @@ impl MysqlSession {
         // Who stays the same has a place.
         if user.name != self.identity.user.name {
             let Some(place) = self.ctx.shared().limits.user(Protocol::Mysql, &user.name, user.max_connections) else {
+                self.ctx.stats(Protocol::Mysql).denied_user_limit.add(1);
                 let limit = user.max_connections;
                 let text = format!("User '{name}' has exceeded the 'max_user_connections' resource (current value: {limit})");
                 return Some(self.refuse_user(sequence, (error_code::USER_LIMIT, text)));

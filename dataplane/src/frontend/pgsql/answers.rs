@@ -129,6 +129,7 @@ impl PgsqlSession {
     fn on_error(&mut self, body: &[u8], raw: &[u8]) -> Replacement {
         let fields = ErrorFields::decode(body)?;
         let Some(server) = &mut self.server else { return Ok(None) };
+        self.ctx.note_error(server.conn.row(), &self.identity.origin, &fields.code, &fields.message);
         if ends_connection(fields.severity) {
             return Err(fields.message.into());
         }

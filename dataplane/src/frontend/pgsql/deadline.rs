@@ -82,6 +82,7 @@ impl PgsqlSession {
             Deadline::Idle | Deadline::New => variables.wait_timeout,
         };
         self.deadline = deadline;
+        self.note_activity();
         self.guard.timer.arm(limit);
     }
 

@@ -28,6 +28,7 @@ use crate::pool::{AcquireError, ConnectionRequest, KeyParts};
 use crate::routing::DefaultHostgroup;
 use crate::session::pgsql::prepared::Names;
 use crate::session::pgsql::settings::{APPLICATION_NAME, Settings};
+use crate::stats::Counter;
 use crate::tls::{ALPN_POSTGRESQL, ClientTls};
 use crate::worker::WorkerContext;
 use crate::worker::kill::{KillAuthority, KillRequest};
@@ -73,6 +74,7 @@ pub(super) async fn run(newcomer: Box<Newcomer>) -> Option<Box<PgsqlSession>> {
             Err(Refused::Quiet) => {}
             Err(Refused::Told(fields)) => {
                 ctx.logins.refusals.log(&link.peer_addr().host(), &fields.message);
+                ctx.stats(Protocol::Pgsql).denied_password.add(u64::from(fields.code == sqlstate::INVALID_PASSWORD));
                 let mut out = Vec::new();
                 fields.encode(&mut out);
                 link.send_bytes(&out);
@@ -130,10 +132,15 @@ async fn dialogue(link: &mut Link, session: &SessionGuard, ctx: &Rc<WorkerContex
         return Err(ErrorFields::fatal(sqlstate::INVALID_AUTHORIZATION_SPECIFICATION, text).into());
     }
     // Not before the password is right: strangers would keep users out.
-    let max = variables(ctx).max_connections;
-    let place = ctx.shared().limits.client(Protocol::Pgsql, max).ok_or_else(|| too_many("sorry, too many clients already".into()))?;
+    let (max, stats) = (variables(ctx).max_connections, ctx.stats(Protocol::Pgsql));
+    let place = ctx
+        .shared()
+        .limits
+        .client(Protocol::Pgsql, max)
+        .ok_or_else(|| too_many(&stats.denied_limit, "sorry, too many clients already".into()))?;
     let user_place = ctx.shared().limits.user(Protocol::Pgsql, &user.name, user.max_connections);
-    let user_place = user_place.ok_or_else(|| too_many(format!("too many connections for role \"{}\"", user.name)))?;
+    let user_place =
+        user_place.ok_or_else(|| too_many(&stats.denied_user_limit, format!("too many connections for role \"{}\"", user.name)))?;
 
     let StartupParameters { user: name, database, settings, .. } = parameters;
     let start = Settings::from_startup(settings).shared(&mut worker.parameters.borrow_mut());
@@ -161,7 +168,8 @@ async fn dialogue(link: &mut Link, session: &SessionGuard, ctx: &Rc<WorkerContex
     Ok(Some(identity))
 }
 
-fn too_many(text: String) -> ErrorFields {
+fn too_many(refusals: &Counter, text: String) -> ErrorFields {
+    refusals.add(1);
     ErrorFields::fatal(sqlstate::TOO_MANY_CONNECTIONS, text)
 }
 

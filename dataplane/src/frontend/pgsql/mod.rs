@@ -13,6 +13,7 @@ mod batch;
 mod connection;
 mod deadline;
 mod failover;
+mod inspect;
 mod local;
 mod login;
 mod lost;
@@ -26,6 +27,7 @@ mod statements;
 mod unit;
 mod worker;
 
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -65,6 +67,7 @@ const SMALL_MESSAGE: usize = 64 * 1024;
 
 /// Starts the task of a client.
 pub(crate) fn spawn(link: Link, session: SessionGuard, ctx: Rc<WorkerContext>) {
+    session.view.client.set(*link.peer_addr());
     driver::spawn(serve(Box::new(Newcomer { link, session, ctx })));
 }
 
@@ -76,8 +79,8 @@ pub(crate) async fn logs_in(link: Link, session: SessionGuard, ctx: Rc<WorkerCon
 
 /// Serves one client to its end.
 async fn serve(newcomer: Box<Newcomer>) {
-    if let Some(mut session) = Box::pin(login::run(newcomer)).await {
-        drive(&mut *session).await;
+    if let Some(session) = Box::pin(login::run(newcomer)).await.map(|session| Rc::new(RefCell::new(*session))) {
+        drive(session).await;
     }
 }
 
@@ -260,6 +263,7 @@ impl Session for PgsqlSession {
     }
 
     async fn dialogue(&mut self) -> Next {
+        self.note_activity();
         let outcome = self.get_connection().await;
         self.go_on(outcome)
     }

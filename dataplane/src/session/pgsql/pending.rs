@@ -177,6 +177,11 @@ impl PendingResponse {
 }
 
 impl PendingResponses {
+    /// The first statement that is timed and has not ended.
+    pub(crate) fn running(&self) -> Option<&Rc<KnownStatement>> {
+        self.due.iter().find_map(|response| Some(&response.timer.as_ref()?.facts))
+    }
+
     /// Gives room back that only a long pipeline needs.
     pub(crate) fn shrink(&mut self) {
         if self.due.capacity() > ROOM {

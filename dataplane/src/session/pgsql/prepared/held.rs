@@ -24,6 +24,11 @@ impl HeldStatements {
         self.held.get(&key).copied()
     }
 
+    /// The keys of all that it holds.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = u64> {
+        self.held.keys().copied()
+    }
+
     /// It holds the statement by the name with this number.
     pub(crate) fn add(&mut self, key: u64, number: u64) {
         self.replaced.extend(self.held.insert(key, number));

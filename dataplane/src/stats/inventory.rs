@@ -1,0 +1,150 @@
+//! What exists at this moment: sessions, idle server connections and prepared statements. No statement keeps these up to date; a worker
+//! looks at its sessions and pools when it is asked.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorumsql_io::Endpoint;
+
+use crate::ids::{HostgroupId, ServerAddress};
+use crate::origin::Origin;
+
+/// Bytes that are shown of a statement.
+const MAX_TEXT: usize = 2048;
+
+/// A digest text as it is shown.
+pub(crate) fn shown(text: &[u8]) -> String {
+    String::from_utf8_lossy(&text[..text.len().min(MAX_TEXT)]).into_owned()
+}
+
+/// What is known of a session even while it waits for a server connection.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SessionSummary {
+    /// The hostgroup that it uses or waits for.
+    pub hostgroup: Option<HostgroupId>,
+    /// A transaction is open.
+    pub in_transaction: bool,
+    /// Session state ties it to its server connection.
+    pub is_pinned: bool,
+    /// Its prepared statements.
+    pub statements: u32,
+}
+
+/// A row of `stats_*_processlist`.
+#[derive(Clone, Debug, Default)]
+pub struct SessionRow {
+    /// Number of its worker.
+    pub worker: usize,
+    /// Connection id.
+    pub id: u32,
+    /// `None` = it has not logged in.
+    pub origin: Option<Arc<Origin>>,
+    /// The client's address.
+    pub client: Endpoint,
+    /// Hostgroup and transaction.
+    pub summary: SessionSummary,
+    /// The server connection that it holds.
+    pub server: Option<ConnectionEnds>,
+    /// What it does, in ProxySQL's words.
+    pub command: &'static str,
+    /// For how long.
+    pub time: Duration,
+    /// Digest text of the running statement.
+    pub statement: Option<String>,
+    /// Why it keeps its connection, in ProxySQL's bits.
+    pub status_flags: Option<u32>,
+}
+
+/// By what a server connection is found on its server.
+#[derive(Clone, Debug)]
+pub struct ConnectionEnds {
+    /// The server.
+    pub address: ServerAddress,
+    /// Our end.
+    pub local: Endpoint,
+    /// The server's thread id or process id.
+    pub id: Option<u32>,
+}
+
+/// A row of `stats_*_free_connections`.
+#[derive(Clone, Debug)]
+pub struct IdleRow {
+    /// File descriptor.
+    pub descriptor: i32,
+    /// The hostgroup on whose account it is.
+    pub hostgroup: HostgroupId,
+    /// Its ends.
+    pub ends: ConnectionEnds,
+    /// As whom it has logged in.
+    pub user: String,
+    /// Schema or database.
+    pub schema: String,
+    /// What ran after its login.
+    pub init_connect: Option<String>,
+    /// `None` = the server's default.
+    pub time_zone: Option<String>,
+    /// `None` = the server's default.
+    pub sql_mode: Option<String>,
+    /// MySQL's `autocommit`.
+    pub autocommit: bool,
+    /// Time since its last use.
+    pub idle: Duration,
+    /// Time since it was opened.
+    pub age: Duration,
+}
+
+/// A statement that clients of one worker have prepared.
+#[derive(Clone, Debug, Default)]
+pub struct PreparedRow {
+    /// Whose it is.
+    pub user: String,
+    /// Schema or database.
+    pub schema: String,
+    /// Its digest.
+    pub digest: u64,
+    /// Its digest text.
+    pub text: String,
+    /// Columns of its result (MySQL).
+    pub columns: u16,
+    /// Parameters; PostgreSQL: those whose types the client has named.
+    pub parameters: usize,
+    /// Handles that clients have.
+    pub clients: u64,
+    /// Handles on server connections.
+    pub servers: u64,
+}
+
+/// Handles of prepared statements, by the hash of the pool key and the key of the statement.
+#[derive(Debug, Default)]
+pub(crate) struct PreparedHandles {
+    clients: HashMap<(u64, u64), PreparedRow>,
+    servers: HashMap<(u64, u64), u64>,
+}
+
+impl PreparedHandles {
+    pub(crate) fn add_client(&mut self, pool: u64, statement: u64, describe: impl FnOnce() -> PreparedRow) {
+        self.clients.entry((pool, statement)).or_insert_with(describe).clients += 1;
+    }
+
+    pub(crate) fn add_server(&mut self, pool: u64, statements: impl Iterator<Item = u64>) {
+        statements.for_each(|statement| *self.servers.entry((pool, statement)).or_default() += 1);
+    }
+
+    pub(crate) fn rows(self) -> Vec<PreparedRow> {
+        self.clients.into_iter().map(|(key, row)| PreparedRow { servers: self.servers.get(&key).copied().unwrap_or(0), ..row }).collect()
+    }
+}
+
+/// Sums over the sessions of one worker and protocol.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct WorkerGauges {
+    /// Sessions in a transaction.
+    pub transactions: u64,
+    /// Sessions that hold a server connection or wait for one.
+    pub busy: u64,
+    /// Sessions that their state ties to a server connection.
+    pub pinned: u64,
+    /// Prepared statements of clients.
+    pub statements: u64,
+}
