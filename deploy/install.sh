@@ -76,6 +76,14 @@ ansible_modules() {
         unzip -q -o "$wheel" 'ansible_collections/community/proxysql/*' -d "$site" && rm "$wheel" || die "pip or unzip failed"
 }
 
+# dolphie, in an environment of its own: it pins other versions of the client libraries.
+dolphie() {
+    local own=target/deploy/dolphie
+    [ -x "$own/bin/dolphie" ] && return
+    say "installing dolphie 6.18.0"
+    python3 -m venv "$own" && "$own/bin/pip" -q install --no-compile dolphie==6.18.0 || die "pip failed"
+}
+
 # Go >= 1.23; Debian's own is too old.
 golang() {
     command -v go >/dev/null && return

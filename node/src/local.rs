@@ -6,12 +6,13 @@ use quorumsql_raft::command::{TableRows, Value};
 use rusqlite::types::Value as SqlValue;
 
 use crate::admin::local::LocalTables;
+use crate::http::{HealthFacts, metrics};
 use crate::lifecycle::Lifecycle;
-use crate::monitor::{Monitor, MonitorStats};
 use crate::operator::Operator;
 use crate::programs::Programs;
 use crate::runtime::{LocalOverride, Runtime};
 use crate::scheduler;
+use crate::stats::Statistics;
 use crate::telemetry::Telemetry;
 use crate::tls::Certificates;
 
@@ -19,7 +20,7 @@ use crate::tls::Certificates;
 pub(crate) struct NodeFacts {
     runtime: Arc<Runtime>,
     programs: Programs,
-    monitor: Monitor,
+    health: HealthFacts,
     operator: Operator,
     life: Arc<Lifecycle>,
     telemetry: Arc<Telemetry>,
@@ -32,14 +33,14 @@ impl NodeFacts {
     pub(crate) fn new(
         runtime: Arc<Runtime>,
         programs: Programs,
-        monitor: Monitor,
+        health: HealthFacts,
         operator: Operator,
         life: Arc<Lifecycle>,
         telemetry: Arc<Telemetry>,
         certificates: Arc<Certificates>,
         variables: Vec<(String, String)>,
     ) -> Self {
-        Self { runtime, programs, monitor, operator, life, telemetry, certificates, variables }
+        Self { runtime, programs, health, operator, life, telemetry, certificates, variables }
     }
 }
 
@@ -69,12 +70,12 @@ impl LocalTables for NodeFacts {
         own.cloned().chain(effective.overrides.iter().filter_map(|one| one.change.variable())).collect()
     }
 
-    fn monitor_log(&self, table: &str) -> Vec<Vec<SqlValue>> {
-        self.monitor.log_table(table)
+    fn statistics(&self) -> &Statistics {
+        &self.health.statistics
     }
 
-    fn monitor_stats(&self) -> MonitorStats {
-        self.monitor.stats()
+    fn metrics(&self) -> String {
+        tokio::runtime::Handle::current().block_on(metrics::render(&self.health))
     }
 
     fn operator(&self) -> Option<&Operator> {

@@ -28,6 +28,7 @@ mod scheduler;
 mod service;
 mod shutdown;
 mod sql_server;
+mod stats;
 mod telemetry;
 mod tls;
 mod topology;

@@ -34,6 +34,7 @@ use crate::scheduler;
 use crate::service::Service;
 use crate::shutdown::Signals;
 use crate::sql_server::{Face, ServeOptions};
+use crate::stats::{self, Statistics};
 use crate::telemetry::Telemetry;
 use crate::tls::Certificates;
 use crate::topology::Observations;
@@ -70,7 +71,9 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
         interfaces::serve(&config.listen, &operator, &life, &mut sockets).map_err(anyhow::Error::msg)?;
     }
 
-    serve_http(&config, &life, &operator, &monitor, &mut sockets, &mut tasks)?;
+    let statistics = Statistics::start(consensus.clone(), dataplane.clone(), monitor.clone(), life.clone(), &config.node.data_dir);
+    tasks.spawn(stats::sampler::run(statistics.clone(), runtime.clone()));
+    let health = serve_http(&config, &life, &operator, &monitor, statistics, &mut sockets, &mut tasks)?;
     let variables = own_variables(&config);
     let programs = Programs(config.node.programs_dir.clone());
     tasks.spawn(scheduler::run(consensus.clone(), runtime.clone(), programs.clone()));
@@ -78,7 +81,7 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
     let facts = Arc::new(NodeFacts::new(
         runtime.clone(),
         programs,
-        monitor.clone(),
+        health,
         operator.clone(),
         life.clone(),
         telemetry.clone(),
@@ -197,9 +200,10 @@ fn serve_http(
     life: &Arc<Lifecycle>,
     operator: &Operator,
     monitor: &Monitor,
+    statistics: Arc<Statistics>,
     sockets: &mut Sockets,
     tasks: &mut JoinSet<()>,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<http::HealthFacts> {
     let http = sockets.listen(&config.listen.http).with_context(|| format!("listen.http = {}", config.listen.http))?;
     let seen = http::HealthFacts {
         life: life.clone(),
@@ -208,11 +212,13 @@ fn serve_http(
         runtime: operator.runtime.clone(),
         monitor: monitor.clone(),
         failover: operator.failover.clone(),
+        statistics,
         decisions: Arc::default(),
         open: config.listen.allow_insecure,
     };
     tasks.spawn(http::DecisionTotals::count(seen.decisions.clone(), operator.clone()));
-    http::spawn(http, seen)
+    http::spawn(http, seen.clone())?;
+    Ok(seen)
 }
 
 fn serve_grpc(

@@ -312,6 +312,19 @@ impl Consensus {
         done.await.unwrap_or_else(|_| Err(Rejection::read_only("configuration is read-only: consensus has ended")))
     }
 
+    /// Asks another member about its sessions or counters.
+    pub async fn stats_of(&self, member: &crate::MemberStatus, question: String, limit: Duration) -> Result<String, tonic::Status> {
+        let (core, node_id, address) = (self.inner.core.clone(), member.node_id, member.raft_addr.clone());
+        let call = self.inner.handle.spawn(async move { tokio::time::timeout(limit, core.stats_of(node_id, &address, question)).await });
+        let answer = call.await.map_err(|_| tonic::Status::unavailable("consensus has ended on this node"))?;
+        answer.map_err(|_| tonic::Status::deadline_exceeded(format!("no answer within {} ms", limit.as_millis())))?
+    }
+
+    /// Says who answers such questions here. The first call counts.
+    pub fn stats_by(&self, handler: core::StatsHandler) {
+        let _ = self.inner.core.stats_handler.set(handler);
+    }
+
     /// Asks all other members to close their idle connections to a database.
     pub async fn vacate_elsewhere(&self, database: String) {
         let core = self.inner.core.clone();

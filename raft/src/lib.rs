@@ -58,7 +58,7 @@ mod storage_test;
 pub mod tables;
 mod type_config;
 
-pub use self::core::{FailoverHandler, KillHandler, Leadership, VacateHandler};
+pub use self::core::{FailoverHandler, KillHandler, Leadership, StatsHandler, VacateHandler};
 pub use divergence::Leave;
 pub use handle::{ClusterStatus, Consensus, LogStatus, LogStoreKind, MemberStatus, RaftOptions, Timings};
 pub use identity::Identity;

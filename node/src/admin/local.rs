@@ -1,9 +1,9 @@
 //! What this node knows besides the replicated tables: given by `node::runtime`, the monitor and the process.
 
 use crate::lifecycle::Lifecycle;
-use crate::monitor::MonitorStats;
 use crate::operator::Operator;
 use crate::sql_server::Value;
+use crate::stats::Statistics;
 
 /// Facts of this node for the admin interface. Methods are called on blocking threads and must not wait.
 pub(crate) trait LocalTables: Send + Sync + 'static {
@@ -25,15 +25,12 @@ pub(crate) trait LocalTables: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Rows, in column order, of a `monitor.*_log` table.
-    fn monitor_log(&self, table: &str) -> Vec<Vec<Value>> {
-        let _ = table;
-        Vec::new()
-    }
+    /// The source of `stats`, `monitor` and `stats_history`.
+    fn statistics(&self) -> &Statistics;
 
-    /// The monitor's counters.
-    fn monitor_stats(&self) -> MonitorStats {
-        MonitorStats::default()
+    /// The text of `/metrics`. This one waits, for the workers.
+    fn metrics(&self) -> String {
+        String::new()
     }
 
     /// What answers `FAILOVER …` and `SHOW FAILOVER …`.

@@ -9,10 +9,9 @@ mod layers;
 mod node;
 mod set;
 mod show;
+mod stats;
 mod tools;
 mod transaction;
-
-use quorumsql_dataplane::config::Protocol;
 
 use crate::sql_server::lexer::{Token, tokens};
 
@@ -23,6 +22,7 @@ pub(crate) use layers::CopyCommand;
 pub(crate) use node::NodeCommand;
 pub(crate) use set::SetCommand;
 pub(crate) use show::{ShowCommand, ShowFilter};
+pub(crate) use stats::StatsCommand;
 pub(crate) use tools::ToolCommand;
 pub(crate) use transaction::TransactionCommand;
 
@@ -62,12 +62,10 @@ pub(crate) enum Command {
     Node(NodeCommand),
     /// USE.
     Use,
-    /// `TRUNCATE [TABLE] stats_mysql_query_digest`, its twins.
-    ClearDigests(Protocol),
+    /// KILL, and what empties or saves digests.
+    Stats(StatsCommand),
     /// `PROXYSQL RELOAD TLS`.
     ReloadTls,
-    /// `KILL QUERY n`: what connection n of this admin port runs.
-    KillQuery(u32),
     /// `PROXYSQL FLUSH LOGS`.
     FlushLogs,
     /// `PROXYSQL SHUTDOWN [SLOW]`, `PROXYSQL KILL`.
@@ -97,6 +95,9 @@ pub(crate) fn parse(sql: &str) -> Command {
         return command;
     }
     let word = if first.kind == crate::sql_server::lexer::Kind::Word { first.text.to_ascii_uppercase() } else { String::new() };
+    if let Some(command) = stats::parse(&word, &found) {
+        return command;
+    }
     match word.as_str() {
         "SELECT" if found.len() == 2 && found[1].text.starts_with('$') => Command::DollarProbe,
         "SELECT" if found.get(1).is_some_and(|token| token.is("CONFIG")) => {
@@ -117,38 +118,12 @@ pub(crate) fn parse(sql: &str) -> Command {
         "BEGIN" | "START" | "COMMIT" | "END" | "ROLLBACK" | "ABORT" | "SAVEPOINT" | "RELEASE" => transaction::parse(&cursor),
         "USE" => Command::Use,
         "PROXYSQL" => proxysql(&mut cursor),
-        "KILL" => kill(&found),
         "CREATE" | "DROP" | "ALTER" => refused(&format!("{word} is not available: the tables of the admin interface are fixed")),
         "ATTACH" | "DETACH" => refused("Command not allowed"),
         "VACUUM" | "REINDEX" | "ANALYZE" => refused(&format!("{word} is not available: the database is maintained by the server")),
-        "TRUNCATE" => truncate(&found),
-        "PURGE" | "DUMP" => refused(&format!("{word} is not available in this version")),
+        "DUMP" => refused("DUMP EVENTSLOG is not available: this version has no event log"),
         _ => Command::Syntax { near: first.text.into() },
     }
-}
-
-/// `TRUNCATE [TABLE] [stats.]stats_mysql_query_digest[_reset]`.
-fn truncate(found: &[Token<'_>]) -> Command {
-    let mut names = found[1..].iter().skip_while(|token| token.is("TABLE")).filter(|token| !token.is_sign(';')).map(Token::unquoted);
-    let name: String = names.by_ref().collect::<Vec<_>>().concat().to_ascii_lowercase();
-    match name.strip_prefix("stats.").unwrap_or(&name) {
-        "stats_mysql_query_digest" | "stats_mysql_query_digest_reset" => Command::ClearDigests(Protocol::Mysql),
-        "stats_pgsql_query_digest" | "stats_pgsql_query_digest_reset" => Command::ClearDigests(Protocol::Pgsql),
-        _ => refused("TRUNCATE is available for stats_mysql_query_digest and stats_pgsql_query_digest"),
-    }
-}
-
-/// `KILL QUERY n` ends what an admin connection runs (clients send it on Ctrl-C).
-fn kill(found: &[Token<'_>]) -> Command {
-    let id = found.get(2).filter(|_| found[1].is("QUERY")).and_then(|id| id.text.parse().ok());
-    id.map_or_else(
-        || {
-            refused(
-                "KILL is not available for sessions of clients: close them at their client; KILL QUERY n ends a statement of an admin connection",
-            )
-        },
-        Command::KillQuery,
-    )
 }
 
 /// mysqldump asks for histograms, masking policies and `session_variables`, and fails on an error.
@@ -300,13 +275,13 @@ mod tests {
             ("PROXYSQL SHUTDOWN", Command::Shutdown),
             ("proxysql reload tls", Command::ReloadTls),
             ("PROXYSQL FLUSH LOGS", Command::FlushLogs),
-            ("KILL QUERY 7", Command::KillQuery(7)),
+            ("KILL QUERY 7", Command::Stats(StatsCommand::Kill(7, crate::stats::members::KillScope::Query))),
             ("PROXYSQL CLUSTER", Command::Syntax { near: "PROXYSQL".into() }),
             ("FOO BAR", Command::Syntax { near: "FOO".into() }),
         ] {
             assert_eq!(parse(sql), expected, "{sql}");
         }
-        for sql in ["KILL CONNECTION 3", "CREATE TABLE x (y)", "ATTACH 'x' AS y", "PRAGMA journal_mode", "SELECT CONFIG FILE"] {
+        for sql in ["KILL CONNECTION x", "CREATE TABLE x (y)", "ATTACH 'x' AS y", "PRAGMA journal_mode", "SELECT CONFIG FILE"] {
             assert!(matches!(parse(sql), Command::Refused(_)), "{sql}");
         }
     }

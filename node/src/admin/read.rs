@@ -78,8 +78,9 @@ struct Noted {
 pub(crate) fn execute(context: &Context, connection: &mut Connection, query: &Query) -> Result<Shown, EngineError> {
     let prepared = PreparedRead::new(context, connection, query)?;
     let touched = prepared.check(connection)?;
+    let mut warnings = Vec::new();
     for table in prepared.made.iter().filter(|table| touched.contains(&table.name)) {
-        table.fill(context, connection)?;
+        table.fill(context, connection, &mut warnings)?;
     }
     let seen = if query.audience == Audience::Admin { seen(context.consensus.schema(), connection, &touched)? } else { Vec::new() };
     let answer = prepared.guarded(connection, |connection| run(connection, &prepared.sql, &query.params, ColumnTypes::Text))?;
@@ -88,6 +89,7 @@ pub(crate) fn execute(context: &Context, connection: &mut Connection, query: &Qu
             if prepared.nothing {
                 rows.rows.clear();
             }
+            rows.notices.append(&mut warnings);
             Ok(Shown { rows, seen, reads: table_reads(connection, &touched)? })
         }
         StatementResult::Done(_) => Err(EngineError::Sql("not an error".into())),
@@ -122,6 +124,9 @@ impl PreparedRead {
         let needed = |schema: &&str| made.iter().any(|table| table.place.schema() == *schema) || named.iter().any(|name| name == schema);
         for schema in ["disk", "stats", "monitor"].into_iter().filter(needed).chain(catalog.then_some("pg_catalog")) {
             connection.execute_batch(&format!("ATTACH 'file:{schema}?mode=memory' AS {schema}"))?;
+        }
+        if needed(&"stats_history") {
+            context.facts.statistics().history.attach_to(connection)?;
         }
         connection.execute_batch("BEGIN")?;
         if catalog {

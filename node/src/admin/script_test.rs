@@ -21,13 +21,20 @@ use super::context::Context;
 use super::database::AdminDatabase;
 use super::local::LocalTables;
 use super::session::AdminSession;
+use crate::lifecycle::Lifecycle;
+use crate::monitor::Monitor;
 use crate::runtime::RowValidator;
 use crate::sql_server::value::text;
 use crate::sql_server::{Database as _, Face, Login, Session as _, SqlError, StatementResult};
+use crate::stats::Statistics;
 
-struct NoFacts;
+struct NoFacts(Arc<Statistics>);
 
 impl LocalTables for NoFacts {
+    fn statistics(&self) -> &Statistics {
+        &self.0
+    }
+
     fn reload_tls(&self) -> Result<(), String> {
         Ok(())
     }
@@ -63,7 +70,9 @@ pub(super) async fn single_node() -> SingleNode {
         let _ = tokio::time::timeout(Duration::from_millis(20), applied.changed()).await;
     }
     let dataplane = DataPlane::start(DataPlaneOptions { threads: 1, slot: 1 }, RuntimeState::default()).unwrap();
-    let context = Arc::new(Context::new(consensus.clone(), dataplane, Arc::new(NoFacts)));
+    let (monitor, _) = Monitor::start(tokio::sync::watch::channel(Arc::default()).1, dataplane.start_prober().unwrap());
+    let statistics = Statistics::start(consensus.clone(), dataplane.clone(), monitor, Arc::new(Lifecycle::new()), directory.path());
+    let context = Arc::new(Context::new(consensus.clone(), dataplane, Arc::new(NoFacts(statistics))));
     SingleNode { _directory: directory, database: Arc::new(AdminDatabase::new(context)), consensus }
 }
 

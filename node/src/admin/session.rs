@@ -5,6 +5,7 @@ mod change_set;
 mod node;
 mod reads;
 mod set;
+mod stats;
 mod tools;
 mod transaction;
 mod writes;
@@ -96,10 +97,7 @@ impl AdminSession {
                 explain(&self.context.dataplane, *command, self.login.face, &variables).map(StatementResult::Rows).map_err(handler_error)
             }
             Command::Failover(command) => self.failover(command).await.map(StatementResult::Rows),
-            Command::ClearDigests(protocol) => {
-                self.context.dataplane.digests(protocol, true).await;
-                Ok(done(Done { tag: "TRUNCATE".into(), ..Done::default() }))
-            }
+            Command::Stats(command) => self.stats_command(command).await.map(done),
             Command::Shutdown => {
                 tracing::warn!(user = %self.login.user, client = %self.login.peer, "shutdown asked for on the admin port");
                 self.context.facts.shut_down();
@@ -118,12 +116,6 @@ impl AdminSession {
                 let flushed = tokio::task::spawn_blocking(move || context.facts.reopen_logs()).await;
                 flushed.map_err(|error| handler_error(error.to_string()))?;
                 Ok(done(Done { tag: "FLUSH".into(), ..Done::default() }))
-            }
-            Command::KillQuery(id) => {
-                if !self.context.running.interrupt((self.login.face, id)) {
-                    return Err(SqlError::new(1094, "HY000", "22023", format!("Unknown thread id: {id}")));
-                }
-                Ok(done(Done { tag: "KILL".into(), ..Done::default() }))
             }
             Command::Tool(command) => self.tool(command).await,
             Command::DollarProbe => Err(self.dollar_probe().await?),

@@ -24,6 +24,8 @@ pub(crate) fn show(context: &Context, connection: &mut Connection, command: &Sho
     match command {
         ShowCommand::Tables { schema, filter } => tables(stored, schema, filter, audience),
         ShowCommand::CreateTable { schema, table } => create_table(connection, stored, schema.as_deref(), table, audience),
+        ShowCommand::Processes(sql) => run(context, connection, template, (*sql).into()),
+        ShowCommand::Metrics => Ok(Rows::text(&["Data"], vec![vec![Value::Text(context.facts.metrics())]])),
         ShowCommand::Databases => Ok(databases(audience)),
         ShowCommand::Variables { prefix, filter } => variables(context, connection, prefix, filter, audience),
 
@@ -103,6 +105,7 @@ fn table_names(stored: &'static Schema, schema: &str, audience: Audience) -> Vec
             .chain(made(TableSchema::Temp))
             .collect(),
         ("disk", Audience::Admin) => made(TableSchema::Disk).collect(),
+        ("stats_history", _) => made(TableSchema::History).collect(),
         ("monitor", _) => made(TableSchema::Monitor).collect(),
         _ => Vec::new(),
     };
@@ -120,6 +123,7 @@ fn find_made(stored: &'static Schema, schema: Option<&str>, table: &str, audienc
         None => None,
         Some("disk") => Some(TableSchema::Disk),
         Some("stats") => Some(TableSchema::Stats),
+        Some("stats_history") => Some(TableSchema::History),
         Some("monitor") => Some(TableSchema::Monitor),
         Some(_) => Some(TableSchema::Temp),
     };
@@ -151,8 +155,8 @@ fn create_table(
 
 fn databases(audience: Audience) -> Rows {
     let names: &[(&str, &str)] = match audience {
-        Audience::Admin => &[("0", "main"), ("2", "disk"), ("3", "stats"), ("4", "monitor")],
-        Audience::Stats => &[("0", "main"), ("2", "monitor")],
+        Audience::Admin => &[("0", "main"), ("2", "disk"), ("3", "stats"), ("4", "monitor"), ("5", "stats_history")],
+        Audience::Stats => &[("0", "main"), ("2", "monitor"), ("3", "stats_history")],
     };
     Rows::text(&["seq", "name", "file"], names.iter().map(|(seq, name)| texts(&[seq, name, ""])).collect())
 }

@@ -4,13 +4,9 @@
 //! in-memory schema of the reading connection, filled only if the statement names them.
 
 mod derived;
-mod digests;
-mod monitor;
 mod runtime;
-mod stats;
 
 pub(crate) use derived::collations;
-pub(crate) use stats::memory_indexes;
 
 use quorumsql_raft::tables::{Schema, TableDescription};
 use rusqlite::Connection;
@@ -18,6 +14,8 @@ use rusqlite::types::Value;
 
 use super::context::Context;
 use crate::sql_server::engine::EngineError;
+use crate::stats::history::HistoryTable;
+use crate::stats::tables::{MONITOR, STATS, StatsTable, history_tables};
 
 /// Schema in which a table is made.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -30,12 +28,14 @@ pub(crate) enum TableSchema {
     Stats,
     /// Seen as `monitor.t` and as `t`.
     Monitor,
+    /// Seen as `stats_history.t` and as `t`. These are stored, in a file of their own.
+    History,
 }
 
 impl TableSchema {
     /// Whether accounts that are limited to statistics see it.
     pub(crate) const fn is_for_stats(self) -> bool {
-        matches!(self, Self::Stats | Self::Monitor)
+        matches!(self, Self::Stats | Self::Monitor | Self::History)
     }
 
     /// SQLite's name of the schema.
@@ -45,6 +45,7 @@ impl TableSchema {
             Self::Disk => "disk",
             Self::Stats => "stats",
             Self::Monitor => "monitor",
+            Self::History => "stats_history",
         }
     }
 }
@@ -54,8 +55,8 @@ impl TableSchema {
 enum Source {
     Runtime(&'static TableDescription),
     Disk(&'static TableDescription),
-    Stats(&'static stats::StatsTable),
-    Monitor(&'static monitor::LogTable),
+    Stats(&'static StatsTable),
+    History(&'static HistoryTable),
     Derived(&'static derived::DerivedTable),
     Audit,
 }
@@ -79,16 +80,14 @@ pub(crate) fn virtual_tables(schema: &'static Schema) -> Vec<VirtualTable> {
     });
     let disk =
         schema.tables.iter().map(|table| VirtualTable { place: TableSchema::Disk, name: table.name.into(), source: Source::Disk(table) });
-    let stats = stats::TABLES.iter().chain(&digests::TABLES).map(|table| VirtualTable {
-        place: TableSchema::Stats,
-        name: table.name.into(),
-        source: Source::Stats(table),
-    });
-    let monitor = monitor::TABLES.iter().map(|table| VirtualTable {
-        place: TableSchema::Monitor,
-        name: table.name.into(),
-        source: Source::Monitor(table),
-    });
+    let counted = |place| move |table: &'static StatsTable| VirtualTable { place, name: table.name.clone(), source: Source::Stats(table) };
+    let history = |table: &'static HistoryTable| VirtualTable {
+        place: TableSchema::History,
+        name: table.name.clone(),
+        source: Source::History(table),
+    };
+    let stats = STATS.iter().map(counted(TableSchema::Stats)).chain(history_tables().iter().map(history));
+    let monitor = MONITOR.iter().map(counted(TableSchema::Monitor));
     let audit = VirtualTable { place: TableSchema::Temp, name: "admin_audit".into(), source: Source::Audit };
     let derived =
         derived::TABLES.iter().map(|table| VirtualTable { place: table.place, name: table.name.into(), source: Source::Derived(table) });
@@ -97,8 +96,8 @@ pub(crate) fn virtual_tables(schema: &'static Schema) -> Vec<VirtualTable> {
 
 /// `stats.global_variables` as those see it to whom `stats` is the first schema: under its bare name.
 pub(crate) fn variables_of_stats_users() -> VirtualTable {
-    let table = &stats::TABLES[0];
-    VirtualTable { place: TableSchema::Temp, name: table.name.into(), source: Source::Stats(table) }
+    let table = &STATS[0];
+    VirtualTable { place: TableSchema::Temp, name: table.name.clone(), source: Source::Stats(table) }
 }
 
 impl VirtualTable {
@@ -112,7 +111,7 @@ impl VirtualTable {
                 table.columns.iter().map(|column| format!("{} {}", column.name, column.kind)).collect::<Vec<_>>().join(", ")
             }
             Source::Stats(table) => table.columns.to_owned(),
-            Source::Monitor(table) => table.columns.to_owned(),
+            Source::History(_) => return Ok(()),
             Source::Derived(table) => table.columns.to_owned(),
             Source::Audit => super::audit::COLUMNS.to_owned(),
         };
@@ -124,7 +123,7 @@ impl VirtualTable {
     ///
     /// # Errors
     /// SQLite's.
-    pub(crate) fn fill(&self, context: &Context, connection: &Connection) -> Result<(), EngineError> {
+    pub(crate) fn fill(&self, context: &Context, connection: &Connection, warnings: &mut Vec<String>) -> Result<(), EngineError> {
         let target = format!("{}.{}", self.place.schema(), self.name);
         match self.source {
             Source::Runtime(table) => insert(connection, &target, runtime::rows(context, connection, table)?),
@@ -133,8 +132,8 @@ impl VirtualTable {
                 table.column_list(),
                 table.name
             ))?),
-            Source::Stats(table) => insert(connection, &target, (table.rows)(context, connection)?),
-            Source::Monitor(table) => insert(connection, &target, context.facts.monitor_log(table.name)),
+            Source::Stats(table) => insert(connection, &target, table.rows(context.facts.statistics(), connection, warnings)?),
+            Source::History(_) => Ok(()),
             Source::Derived(table) => insert(connection, &target, (table.rows)(context, connection)?),
             Source::Audit => Ok(context.audit.fill(connection, &target)?),
         }
@@ -145,8 +144,8 @@ impl VirtualTable {
         let lines = |columns: &str| format!("CREATE TABLE {} (\n    {})", self.name, columns.replace(" , ", ",\n    "));
         match self.source {
             Source::Runtime(table) | Source::Disk(table) => table.show_create(&self.name),
-            Source::Stats(table) => lines(table.columns),
-            Source::Monitor(table) => lines(table.columns),
+            Source::Stats(table) => lines(&table.columns),
+            Source::History(table) => lines(&table.columns),
             Source::Derived(table) => lines(table.columns),
             Source::Audit => lines(super::audit::COLUMNS),
         }
@@ -170,11 +169,21 @@ fn select(connection: &Connection, sql: &str) -> Result<Vec<Vec<Value>>, EngineE
     Ok(rows.collect::<Result<_, _>>()?)
 }
 
-/// Counters as SQLite keeps them.
-fn integer(number: u64) -> Value {
-    Value::Integer(i64::try_from(number).unwrap_or(i64::MAX))
+/// Every module's `memory_index`, for the connection's `seen`.
+pub(crate) fn memory_indexes(connection: &Connection) -> Result<Vec<(String, u64)>, EngineError> {
+    let rows = select(connection, "SELECT module, memory_index FROM main.module_state")?;
+    let pair = |row: Vec<Value>| match row.as_slice() {
+        [Value::Text(module), Value::Integer(index)] => Some((module.clone(), u64::try_from(*index).unwrap_or(0))),
+        _ => None,
+    };
+    Ok(rows.into_iter().filter_map(pair).collect())
 }
 
 fn text(text: impl Into<String>) -> Value {
     Value::Text(text.into())
+}
+
+/// Counters as SQLite keeps them.
+fn integer(number: u64) -> Value {
+    Value::Integer(i64::try_from(number).unwrap_or(i64::MAX))
 }

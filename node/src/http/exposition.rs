@@ -23,18 +23,23 @@ pub(super) enum MetricKind {
 /// Adds samples to one family.
 pub(super) struct Family<'a> {
     text: &'a mut String,
-    name: &'static str,
+    name: &'a str,
 }
 
 impl Exposition {
     /// Begins a family.
-    pub(super) fn family(&mut self, name: &'static str, kind: MetricKind, help: &str) -> Family<'_> {
+    pub(super) fn family<'a>(&'a mut self, name: &'a str, kind: MetricKind, help: &str) -> Family<'a> {
         let kind = match kind {
             MetricKind::Counter => "counter",
             MetricKind::Gauge => "gauge",
             MetricKind::Summary => "summary",
         };
         self.push(format_args!("# HELP {name} {help}\n# TYPE {name} {kind}\n"));
+        self.resume(name)
+    }
+
+    /// Goes on with the family that was begun last.
+    pub(super) fn resume<'a>(&'a mut self, name: &'a str) -> Family<'a> {
         Family { text: &mut self.text, name }
     }
 

@@ -1,4 +1,4 @@
-//! What `/metrics` shows: this node only, from counters that are read without stopping a worker.
+//! What `/metrics` shows: this node only.
 
 use quorumsql_dataplane::Stats;
 use quorumsql_dataplane::config::Protocol;
@@ -10,7 +10,7 @@ use crate::lifecycle::{Lifecycle, Stage};
 use crate::telemetry;
 
 /// All families.
-pub(super) fn render(facts: &HealthFacts) -> String {
+pub(crate) async fn render(facts: &HealthFacts) -> String {
     let mut out = Exposition::default();
     process(&mut out, &facts.life);
     raft(&mut out, &facts.consensus.status());
@@ -26,16 +26,16 @@ pub(super) fn render(facts: &HealthFacts) -> String {
     super::monitor::render(&mut out, &facts.monitor, &facts.runtime.effective().committed.domains);
     rules(&mut out, &stats);
     super::failover::render(&mut out, facts);
-    out.finish()
+    out.finish() + &super::proxysql::render(facts, &stats.pool).await
 }
 
 fn process(out: &mut Exposition, life: &Lifecycle) {
     out.family("quorumsql_build_info", MetricKind::Gauge, "Version of the binary").sample(&[("version", env!("QUORUMSQL_BUILD"))], 1);
     out.single("quorumsql_start_time_seconds", MetricKind::Gauge, "Wall clock of the start", life.started_at_seconds());
-    out.single("proxysql_uptime_seconds_total", MetricKind::Counter, "Seconds since the start", life.uptime_seconds());
     out.single("quorumsql_draining", MetricKind::Gauge, "1 while the node drains", u8::from(life.stage() >= Stage::Draining));
     let open = std::fs::read_dir("/proc/self/fd").map_or(0, std::iter::Iterator::count);
     out.single("quorumsql_open_fds", MetricKind::Gauge, "Open file descriptors", open);
+    out.single("proxysql_fds_in_use", MetricKind::Gauge, "Open file descriptors", open);
     let mut messages = out.family("quorumsql_log_messages_total", MetricKind::Counter, "Messages logged, by level");
     for (level, count) in telemetry::message_counts() {
         messages.sample(&[("level", level)], count);

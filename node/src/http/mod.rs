@@ -3,8 +3,9 @@
 
 mod exposition;
 mod failover;
-mod metrics;
+pub(crate) mod metrics;
 mod monitor;
+mod proxysql;
 
 use std::io;
 use std::net::SocketAddr;
@@ -30,6 +31,7 @@ use crate::grpc::is_loopback;
 use crate::lifecycle::{Lifecycle, Stage};
 use crate::monitor::Monitor;
 use crate::runtime::Runtime;
+use crate::stats::Statistics;
 
 /// Nobody says who he is here, and a request is a line and some headers.
 const GUESTS: GuestLimits =
@@ -43,6 +45,7 @@ pub(crate) struct HealthFacts {
     pub(crate) dataplane: DataPlane,
     pub(crate) runtime: Arc<Runtime>,
     pub(crate) monitor: Monitor,
+    pub(crate) statistics: Arc<Statistics>,
     pub(crate) failover: Failover,
     pub(crate) decisions: Arc<Mutex<DecisionTotals>>,
     /// Metrics are shown to other machines too (`listen.allow_insecure`).
@@ -146,7 +149,7 @@ async fn show_metrics(State(facts): State<HealthFacts>, ConnectInfo(client): Con
     if !(facts.open || is_loopback(client.0.ip())) {
         return (StatusCode::FORBIDDEN, "metrics are for this machine only; listen.allow_insecure = true opens them\n").into_response();
     }
-    ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], metrics::render(&facts)).into_response()
+    ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], metrics::render(&facts).await).into_response()
 }
 
 /// Whether load balancers should send traffic here. Never depends on the quorum, nor on whether something newer can be put in force: without

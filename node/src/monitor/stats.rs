@@ -46,11 +46,4 @@ impl MonitorStats {
             [(check, "ok", ok), (check, "err", err)]
         })
     }
-
-    /// Rows of `stats_*_global`.
-    pub(crate) fn global(&self, protocol: Protocol) -> Vec<(String, u64)> {
-        let prefix = ["MySQL", "PgSQL"][protocol.index()];
-        let name = |check, outcome: &str| format!("{prefix}_Monitor_{check}_check_{}", outcome.to_ascii_uppercase());
-        self.totals(protocol).map(|(check, outcome, total)| (name(check, outcome), total.count)).collect()
-    }
 }

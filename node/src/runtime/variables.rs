@@ -157,6 +157,7 @@ pub(crate) fn dataplane(from: &Prefixed<'_>, protocol: Protocol) -> Variables {
             1 => HintOrder::BeforeRules,
             _ => HintOrder::AfterRules,
         },
+        long_query_micros: from.number("long_query_time", d.long_query_micros / 1000) * 1000,
         query_digests: from.flag("query_digests", d.query_digests),
         query_digests_track_hostname: from.flag("query_digests_track_hostname", d.query_digests_track_hostname),
         digest_options: digest_options(from, protocol),

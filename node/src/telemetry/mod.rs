@@ -4,12 +4,13 @@ mod json;
 mod lines;
 mod spans;
 
+use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use opentelemetry::trace::TracerProvider as _;
 use opentelemetry_sdk::trace::SdkTracerProvider;
@@ -142,6 +143,17 @@ pub(crate) fn message_counts() -> [(&'static str, u64); 3] {
     [("error", 0), ("warn", 1), ("info", 2)].map(|(level, at): (&str, usize)| (level, MESSAGES[at].load(Ordering::Relaxed)))
 }
 
+/// Warnings and errors by file, line and module, for `stats_proxysql_message_metrics`.
+pub(crate) static SITES: Mutex<BTreeMap<(&str, u32, &str), MessageSite>> = Mutex::new(BTreeMap::new());
+
+/// What one line of the source has logged.
+pub(crate) struct MessageSite {
+    pub(crate) level: Level,
+    pub(crate) total: u64,
+    /// Count, first and last time.
+    pub(crate) since_reset: Option<(u64, SystemTime, SystemTime)>,
+}
+
 struct Counted;
 
 impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Counted {
@@ -153,6 +165,13 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Counted {
             _ => return,
         };
         MESSAGES[at].fetch_add(1, Ordering::Relaxed);
+        let source = event.metadata();
+        if let (Some(file), Some(line), level @ (Level::ERROR | Level::WARN)) = (source.file(), source.line(), *source.level()) {
+            let (mut sites, now) = (SITES.lock(), SystemTime::now());
+            let site = sites.entry((file, line, source.target())).or_insert(MessageSite { level, total: 0, since_reset: None });
+            site.total += 1;
+            site.since_reset = Some(site.since_reset.map_or((1, now, now), |(count, first, _)| (count + 1, first, now)));
+        }
     }
 }
 

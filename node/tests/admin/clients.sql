@@ -68,7 +68,7 @@ error 1045 28000: ProxySQL Admin Error: CREATE is not available: the tables of t
 
 KILL 3
 ----
-error 1045 28000: ProxySQL Admin Error: KILL is not available for sessions of clients…
+error 1094 HY000: Unknown thread id: 3
 
 SHOW TABLES LIKE '%replication%'
 ----
@@ -80,23 +80,6 @@ runtime_mysql_group_replication_hostgroups
 runtime_mysql_replication_hostgroups
 runtime_pgsql_replication_hostgroups
 
-SHOW TABLES FROM stats
-----
-[tables]
-global_variables
-stats_cluster_config
-stats_cluster_nodes
-stats_mysql_connection_pool
-stats_mysql_global
-stats_mysql_query_digest
-stats_mysql_query_digest_reset
-stats_mysql_query_rules
-stats_pgsql_connection_pool
-stats_pgsql_global
-stats_pgsql_query_digest
-stats_pgsql_query_digest_reset
-stats_pgsql_query_rules
-
 SHOW DATABASES
 ----
 [seq | name | file]
@@ -104,6 +87,7 @@ SHOW DATABASES
 2 | disk | 
 3 | stats | 
 4 | monitor | 
+5 | stats_history |
 
 SHOW CREATE TABLE mysql_replication_hostgroups
 ----
@@ -151,7 +135,7 @@ SELECT * FROM STATS_MYSQL_CONNECTION_POOL
 ----
 error 1045 28000: ProxySQL Admin Error: no such table: mysql_servers
 
-@stats SELECT variable_value FROM stats.global_variables
+@stats SELECT variable_value FROM stats.global_variables WHERE variable_name LIKE 'mysql%'
 ----
 [variable_value]
 4194304

@@ -22,6 +22,7 @@ mod proxy_protocol;
 mod random_admin;
 mod replicated_rule;
 mod restart;
+mod statistics;
 mod storage;
 mod support;
 mod tls;

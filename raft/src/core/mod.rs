@@ -15,6 +15,7 @@ mod failover;
 mod kill;
 pub(crate) mod leadership;
 mod reports;
+mod stats;
 mod status;
 pub(crate) mod submit;
 mod transfer;
@@ -45,7 +46,7 @@ use tokio::{
 use tracing::Instrument;
 
 pub(crate) use self::reports::{Contact, Reports};
-pub use self::{failover::FailoverHandler, kill::KillHandler, leadership::Leadership, vacate::VacateHandler};
+pub use self::{failover::FailoverHandler, kill::KillHandler, leadership::Leadership, stats::StatsHandler, vacate::VacateHandler};
 use crate::{
     command::Validator,
     divergence::{self, Divergence},
@@ -109,6 +110,7 @@ pub(crate) struct Core {
     pub(crate) ceded_term: AtomicU64,
     /// Closes idle connections to a database.
     pub(crate) vacate_handler: OnceLock<VacateHandler>,
+    pub(crate) stats_handler: OnceLock<StatsHandler>,
 }
 
 /// Whether the peer port is opened: not while a new cluster is made.
@@ -181,6 +183,7 @@ impl Core {
             leadership: watch::Sender::default(),
             ceded_term: AtomicU64::new(0),
             vacate_handler: OnceLock::new(),
+            stats_handler: OnceLock::new(),
         });
         let mut tasks = Vec::new();
         if let Some(listener) = listener {

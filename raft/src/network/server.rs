@@ -181,6 +181,12 @@ impl Internal for Service {
         read.map(Response::new).map_err(|e| Status::internal(e.to_string()))
     }
 
+    async fn stats(&self, request: Request<pb::StatsMessage>) -> Result<Response<pb::StatsMessage>, Status> {
+        peer(&request)?;
+        let answer = self.core.stats_handler.get().ok_or_else(|| Status::unavailable("it is starting"))?;
+        Ok(Response::new(pb::StatsMessage { json: answer(request.into_inner().json).await? }))
+    }
+
     async fn vacate(&self, request: Request<pb::VacateRequest>) -> Result<Response<pb::VacateAnswer>, Status> {
         peer(&request)?;
         let vacate = self.core.vacate_handler.get().ok_or_else(|| Status::unavailable("no pools yet"))?;

@@ -84,9 +84,8 @@ fn unknown_module(name: &str, layer: &str) -> Option<Command> {
     if name.starts_with("MYSQL USER ") {
         return Some(refused("loading a single user is not available in this version: LOAD MYSQL USERS TO RUNTIME loads what differs"));
     }
-    let digest = matches!(name, "MYSQL DIGEST" | "PGSQL DIGEST") && layer == "DISK";
     let config = name == "CONFIG" && layer == "FILE";
-    (digest || config).then(|| refused(&format!("SAVE {name} TO {layer} is not available in this version")))
+    config.then(|| refused(&format!("SAVE {name} TO {layer} is not available in this version")))
 }
 
 fn direction(load: bool, towards: bool, layer: &str) -> Option<(Layer, Layer)> {
@@ -184,7 +183,6 @@ mod tests {
             "LOAD MYSQL SERVERS FROM CONFIG",
             "LOAD CLICKHOUSE USERS TO RUNTIME",
             "LOAD MYSQL USER bob TO RUNTIME",
-            "SAVE MYSQL DIGEST TO DISK",
             "SAVE MYSQL USERS TO DISK FORCE",
             "LOAD MYSQL USERS TO RUNTIME IF REVISION x",
         ] {

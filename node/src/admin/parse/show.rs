@@ -30,6 +30,10 @@ pub(crate) enum ShowCommand {
         /// Table.
         table: String,
     },
+    /// `SHOW [FULL] [PGSQL] PROCESSLIST`, as a SELECT.
+    Processes(&'static str),
+    /// `SHOW PROMETHEUS METRICS`.
+    Metrics,
     /// `SHOW DATABASES`.
     Databases,
     /// `SHOW [GLOBAL|ADMIN|MYSQL|PGSQL] VARIABLES …`.
@@ -129,9 +133,7 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Command {
         ["ENGINES" | "PLUGINS" | "TRIGGERS" | "EVENTS" | "INDEX" | "INDEXES" | "KEYS", ..] | ["PROCEDURE" | "FUNCTION", "STATUS", ..] => {
             show(ShowCommand::Nothing)
         }
-        ["PROCESSLIST", ..] | ["PGSQL", "PROCESSLIST", ..] | ["PROMETHEUS", "METRICS"] | ["TSDB", ..] => {
-            refused(&format!("SHOW {}{} is not available in this version", if full { "FULL " } else { "" }, words.join(" ")))
-        }
+        ["TSDB", ..] => refused(&format!("SHOW {}{} is not available in this version", if full { "FULL " } else { "" }, words.join(" "))),
         [name] if name.chars().all(|c| c.is_alphanumeric() || c == '_') => show(ShowCommand::Parameter(name.to_ascii_lowercase())),
         ["TRANSACTION", "ISOLATION", "LEVEL"] => show(ShowCommand::Parameter("transaction_isolation".into())),
         ["TIME", "ZONE"] => show(ShowCommand::Parameter("timezone".into())),
@@ -213,7 +215,7 @@ mod tests {
         ] {
             assert_eq!(parse(sql), Command::Show(expected), "{sql}");
         }
-        assert!(matches!(parse("SHOW FULL PROCESSLIST"), Command::Refused(_)));
+        assert!(matches!(parse("SHOW TSDB STATUS"), Command::Refused(_)));
         assert_eq!(parse("SHOW ME THE MONEY"), Command::Syntax { near: "SHOW".into() });
     }
 }

@@ -52,6 +52,9 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Option<Command> {
         }
         ["SIGNAL", "MYSQL", "THREADS"] => ToolCommand::Needless("workers notice changes by themselves"),
         ["PROXYSQL", "FLUSH", "QUERY", "CACHE"] => ToolCommand::Needless("this version has no query cache"),
+        ["PROXYSQL", "FLUSH", "MYSQL" | "PGSQL", "CLIENT", "HOSTS"] => {
+            ToolCommand::Needless("this version blocks no hosts for failed logins")
+        }
         ["PROXYSQL", "FLUSH", "CONFIGDB"] => ToolCommand::Needless("the disk layer is replicated, not a file that can be replaced"),
         ["PROXYSQL", "CLUSTER_NODE_UUID", ..] => {
             return Some(refused("a ProxySQL cannot be a member of this cluster: nodes use `quorumsql join`"));

@@ -76,6 +76,7 @@ impl AdminSession {
         let shown = self.read_tables(move |context, connection| execute(context, connection, &query)).await?;
         self.note_seen(shown.seen);
         self.note_reads(shown.reads);
+        shown.rows.notices.iter().for_each(|note| self.warn(note.clone()));
         Ok(shown.rows)
     }
 
@@ -119,7 +120,8 @@ impl AdminSession {
             }
             ShowCommand::Rows { table, order } => self.read(&format!("SELECT * FROM {table} ORDER BY {order}"), &[]).await,
             command => {
-                self.barrier(self.read_level).await?;
+                let is_observed = matches!(command, ShowCommand::Processes(_) | ShowCommand::Metrics | ShowCommand::Status { .. });
+                self.barrier(if is_observed { ReadLevel::Local } else { self.read_level }).await?;
                 let template = self.query("", &[]);
                 let rows = self.read_tables(move |context, connection| show(context, connection, &command, &template)).await?;
                 rows.notices.iter().for_each(|note| self.warn(note.clone()));

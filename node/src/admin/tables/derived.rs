@@ -1,8 +1,5 @@
 //! Read-only tables of `main` and `disk` whose rows are computed (admin-tables.md 3, 5, 6).
 
-use quorumsql_raft::command::Layer;
-use quorumsql_raft::module_hash;
-use quorumsql_raft::tables::Schema;
 use quorumsql_wire::mysql::charset;
 use rusqlite::Connection;
 use rusqlite::types::Value;
@@ -10,6 +7,7 @@ use rusqlite::types::Value;
 use super::{TableSchema, integer, select, text};
 use crate::admin::context::Context;
 use crate::sql_server::engine::EngineError;
+use crate::stats::checksums::ModuleChecksum;
 
 type RowsResult = Result<Vec<Vec<Value>>, EngineError>;
 
@@ -67,19 +65,7 @@ pub(crate) fn collations() -> Vec<Vec<Value>> {
     (0..=u16::MAX).filter_map(row).collect()
 }
 
-/// `version` is the revision that changed the module last, `epoch` its time (0 when history no longer has it).
 fn checksums(_: &Context, connection: &Connection) -> RowsResult {
-    let sql = "SELECT runtime_revision, coalesce(at_ms / 1000, 0) FROM main.module_state \
-               LEFT JOIN main.config_history ON revision = runtime_revision WHERE module = ?1";
-    let mut rows = Vec::new();
-    for module in &Schema::of(connection)?.modules {
-        let (version, epoch): (i64, i64) = connection.query_row(sql, [module.name], |row| row.try_into())?;
-        let checksum = module_hash(connection, module.name, Layer::Runtime)?;
-        let row = |name: &str| vec![text(name), version.into(), epoch.into(), text(&checksum)];
-        rows.push(row(&module.key()));
-        if module.name == "MYSQL SERVERS" {
-            rows.push(row("mysql_servers_v2"));
-        }
-    }
-    Ok(rows)
+    let row = |module: ModuleChecksum| vec![text(module.name), module.version.into(), module.epoch.into(), text(module.checksum)];
+    Ok(ModuleChecksum::all(connection)?.into_iter().map(row).collect())
 }

@@ -1,0 +1,102 @@
+//! The series of `/metrics` that have ProxySQL's names (admin-tables.md 12.6). [`crate::stats::figures`] describes the counters.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+
+use quorumsql_dataplane::config::Protocol;
+use quorumsql_dataplane::stats::PoolRow;
+
+use super::HealthFacts;
+use super::exposition::{Exposition, MetricKind};
+use crate::stats::PROTOCOLS;
+use crate::stats::figures::{POOL, status_number};
+use crate::stats::spelling::spell;
+use crate::telemetry;
+
+/// Variables that are gauges, and the end of the series' name; `_seconds` stands for a variable in milliseconds.
+const VARIABLES: [(&str, &str); 11] = [
+    ("wait_timeout", ""),
+    ("monitor_enabled", ""),
+    ("monitor_ping_interval", ""),
+    ("monitor_ping_timeout", "_seconds"),
+    ("monitor_ping_max_failures", ""),
+    ("monitor_read_only_interval", "_seconds"),
+    ("monitor_read_only_timeout", "_seconds"),
+    ("monitor_writer_is_also_reader", ""),
+    ("monitor_replication_lag_interval", "_seconds"),
+    ("monitor_replication_lag_timeout", "_seconds"),
+    ("monitor_history", "_timeout_seconds"),
+];
+
+/// Samples by family: the format wants those of a family together.
+#[derive(Default)]
+struct Families(BTreeMap<String, Exposition>);
+
+impl Families {
+    /// `series` is written as in [`crate::stats::figures`]; `table` shows the same value.
+    fn add(&mut self, series: &str, table: &str, labels: &[(&str, &str)], value: impl Display) {
+        let (name, label) = series.split_once(' ').unwrap_or((series, ""));
+        if name.is_empty() {
+            return;
+        }
+        let name = format!("proxysql_{name}");
+        let labels = [labels, label.split_once('=').as_slice()].concat();
+        let kind = if name.ends_with("_total") { MetricKind::Counter } else { MetricKind::Gauge };
+        match self.0.get_mut(&name) {
+            Some(family) => family.resume(&name).sample(&labels, value),
+            None => self.0.entry(name.clone()).or_default().family(&name, kind, &format!("See {table}")).sample(&labels, value),
+        }
+    }
+}
+
+pub(super) async fn render(facts: &HealthFacts, pools: &[PoolRow]) -> String {
+    let of = &facts.statistics;
+    let (mysql, pgsql, memory) = tokio::join!(of.global(Protocol::Mysql), of.global(Protocol::Pgsql), of.memory());
+    let (mut out, mut errors, uptime) = (Families::default(), Exposition::default(), of.uptime());
+    out.add(&uptime.series, "stats_*_global", &[], uptime.value);
+    memory.iter().for_each(|figure| out.add(&figure.series, "stats_memory_metrics", &[], figure.value));
+    for (protocol, figures) in PROTOCOLS.into_iter().zip([mysql, pgsql]) {
+        let name = spell("{mysql|pgsql}", protocol);
+        figures.iter().for_each(|figure| out.add(&figure.series, "stats_*_global", &[("protocol", &name)], figure.value));
+        pools.iter().filter(|row| row.protocol == protocol).for_each(|row| pool(&mut out, &name, row));
+        variables(&mut out, facts, &name);
+        server_errors(&mut errors, facts, protocol);
+    }
+    for ((file, line, module), site) in telemetry::SITES.lock().iter() {
+        let labels = [("message_id", site.level.as_str()), ("filename", file), ("line", &line.to_string()), ("func", module)];
+        out.add("message_count_total", "stats_proxysql_message_metrics", &labels, site.total);
+    }
+    out.0.into_values().chain([errors]).map(Exposition::finish).collect()
+}
+
+fn pool(out: &mut Families, protocol: &str, row: &PoolRow) {
+    let labels = [("protocol", protocol), ("endpoint", &row.address.to_string()), ("hostgroup", &row.hostgroup.0.to_string())];
+    POOL.iter().for_each(|(_, series, value)| out.add(series, "stats_*_connection_pool", &labels, value(row)));
+    out.add("connpool_conns_status", "stats_*_connection_pool", &labels, status_number(row.status));
+}
+
+fn variables(out: &mut Families, facts: &HealthFacts, protocol: &str) {
+    let effective = facts.runtime.effective();
+    let mut add = |series: &str, name: &str| {
+        let value = match effective.committed.variables.get(&format!("{protocol}-{name}")).unwrap_or_default().to_ascii_lowercase().as_str()
+        {
+            "true" => Ok(1.0),
+            "false" => Ok(0.0),
+            number => number.parse().map(|number: f64| if series.ends_with("_seconds") { number / 1000.0 } else { number }),
+        };
+        value.into_iter().for_each(|value| out.add(series, "runtime_global_variables", &[("protocol", protocol)], value));
+    };
+    VARIABLES.iter().for_each(|(name, unit)| add(&format!("{protocol}_{name}{unit}"), name));
+    // Dashboards divide the clients by this series, so it has their labels and one name for both protocols.
+    add("mysql_max_connections", "max_connections");
+}
+
+/// These have no prefix in ProxySQL.
+fn server_errors(out: &mut Exposition, facts: &HealthFacts, protocol: Protocol) {
+    let name = spell("{mysql|pgsql}_error_total", protocol);
+    let mut family = out.family(&name, MetricKind::Counter, "Errors with which servers have answered");
+    for (source, count) in facts.dataplane.error_totals(protocol) {
+        let (hostgroup, port) = (source.hostgroup.0.to_string(), source.server.port.to_string());
+        family.sample(&[("hostgroup", &hostgroup), ("address", &source.server.host), ("port", &port), ("code", &source.code)], count);
+    }
+}

@@ -1,0 +1,183 @@
+//! Every figure, described once: its name in a table, its Prometheus series, and its value.
+//!
+//! A series is written as its name behind `proxysql_`, then a blank and `label=value` if it has one; empty = it has no such series.
+
+use std::time::Duration;
+
+use quorumsql_dataplane::config::{Protocol, ServerStatus};
+use quorumsql_dataplane::stats::inventory::WorkerGauges;
+use quorumsql_dataplane::stats::{CommandRow, PoolRow, SessionStats};
+
+use super::spelling::spell;
+use super::{PROTOCOLS, Statistics};
+use crate::lifecycle::Stage;
+
+/// If a worker takes longer to answer, the gauges are absent and the rest is shown.
+const WORKERS_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// Name, series and value.
+type Description<Of, Value> = (&'static str, &'static str, fn(&Of) -> Value);
+
+/// `stats_*_global`. A name that is empty for a protocol is not measured there.
+const GLOBAL: &[Description<Sample, Option<u64>>] = &[
+    ("Active_Transactions", "active_transactions", |of| of.gauge(|worker| worker.transactions)),
+    ("Client_Connections_aborted", "client_connections_total status=aborted", |of| Some(of.sessions.aborted)),
+    ("Client_Connections_created", "client_connections_total status=created", |of| Some(of.sessions.created)),
+    ("Client_Connections_connected", "client_connections_connected", |of| Some(of.sessions.connected)),
+    ("Client_Connections_non_idle", "client_connections_non_idle", |of| of.gauge(|worker| worker.busy)),
+    ("Client_Connections_hostgroup_locked", "client_connections_hostgroup_locked", |of| of.gauge(|worker| worker.pinned)),
+    ("Server_Connections_aborted", "server_connections_total status=aborted", |of| of.pools(|row| row.err)),
+    ("Server_Connections_created", "server_connections_total status=created", |of| of.pools(|row| row.ok)),
+    ("Server_Connections_delayed", "server_connections_total status=delayed", |of| Some(of.sessions.throttled)),
+    ("Server_Connections_connected", "server_connections_connected", |of| of.pools(|row| row.used + row.free)),
+    ("Access_Denied_Wrong_Password", "access_denied_wrong_password_total", |of| Some(of.sessions.denied_password)),
+    ("Access_Denied_Max_Connections", "access_denied_max_connections_total", |of| Some(of.sessions.denied_limit)),
+    ("Access_Denied_Max_User_Connections", "access_denied_max_user_connections_total", |of| Some(of.sessions.denied_user_limit)),
+    ("Questions", "questions_total", |of| Some(of.sessions.queries)),
+    ("Slow_queries", "slow_queries_total", |of| Some(of.sessions.slow)),
+    ("{Com_commit|Commit}", "com_commit_cnt_total", |of| of.command("COMMIT")),
+    ("{Com_rollback|Rollback}", "com_rollback_total", |of| of.command("ROLLBACK")),
+    ("{Com_frontend_use_db|}", "com_frontend_use_db_total", |of| of.command("USE")),
+    ("{Com_frontend_init_db|}", "com_frontend_init_db_total", |of| Some(of.sessions.init_dbs)),
+    ("{Com_frontend_stmt_prepare|}", "com_frontend_stmt_total op=prepare", |of| Some(of.sessions.prepares)),
+    ("{Com_frontend_stmt_execute|}", "com_frontend_stmt_total op=execute", |of| Some(of.sessions.executes)),
+    ("{Com_frontend_stmt_close|}", "com_frontend_stmt_total op=close", |of| Some(of.sessions.closes)),
+    ("Stmt_Client_Active_Total", "stmt_client_active", |of| of.gauge(|worker| worker.statements)),
+    ("Queries_frontends_bytes_recv", "queries_frontends_bytes_total traffic_flow=received", |of| Some(of.sessions.bytes_recv)),
+    ("Queries_frontends_bytes_sent", "queries_frontends_bytes_total traffic_flow=sent", |of| Some(of.sessions.bytes_sent)),
+    ("Queries_backends_bytes_recv", "queries_backends_bytes_total traffic_flow=received", |of| of.pools(|row| row.bytes_recv)),
+    ("Queries_backends_bytes_sent", "queries_backends_bytes_total traffic_flow=sent", |of| of.pools(|row| row.bytes_sent)),
+    ("ConnPool_get_conn_immediate", "connpool_get_conn_success_immediate_total", |of| Some(of.sessions.acquired_at_once)),
+    ("ConnPool_get_conn_success", "connpool_get_conn_success_total", |of| Some(of.acquired())),
+    ("ConnPool_get_conn_failure", "connpool_get_conn_failure_total", |of| Some(of.sessions.acquire_failed)),
+    ("{MyHGM_my|PgHGM_pg}connpoll_get", "myhgm_myconnpool_get_total", |of| Some(of.acquired() + of.sessions.acquire_failed)),
+    ("{MyHGM_my|PgHGM_pg}connpoll_get_ok", "myhgm_myconnpool_get_ok_total", |of| Some(of.acquired())),
+    ("{MyHGM_myconnpoll_reset|}", "myhgm_myconnpool_reset_total", |of| Some(of.sessions.resets)),
+    ("max_connect_timeouts", "max_connect_timeouts_total", |of| Some(of.sessions.acquire_timeouts)),
+    ("hostgroup_locked_queries", "hostgroup_locked_queries_total", |of| Some(of.sessions.locked)),
+    ("{generated_error_packets|}", "generated_error_packets_total", |of| Some(of.sessions.own_errors)),
+    ("{mysql_killed_backend_queries|}", "mysql_killed_backend_queries_total", |of| Some(of.sessions.killed_queries)),
+    ("{mysql_killed_backend_connections|}", "mysql_killed_backend_connections_total", |of| Some(of.sessions.killed_connections)),
+    ("{MySQL|PgSQL}_Thread_Workers", "{mysql|pgsql}_thread_workers", |of| Some(of.workers)),
+    ("{mysql|pgsql}_listener_paused", "{mysql|pgsql}_listener_paused", |of| Some(of.is_paused.into())),
+    ("Backend_query_forwarded", "", |of| Some(of.sessions.forwarded)),
+    ("Routing_guard_redirected", "", |of| Some(of.sessions.guarded)),
+];
+
+/// The numeric columns of `stats_*_connection_pool`, in their order. A reset zeroes those whose series is a `_total`.
+pub(crate) const POOL: &[Description<PoolRow, u64>] = &[
+    ("ConnUsed", "connpool_conns status=used", |row| row.used),
+    ("ConnFree", "connpool_conns status=free", |row| row.free),
+    ("ConnOK", "connpool_conns_total status=ok", |row| row.ok),
+    ("ConnERR", "connpool_conns_total status=err", |row| row.err),
+    ("MaxConnUsed", "", |row| row.max_used),
+    ("Queries", "connpool_conns_queries_total", |row| row.queries),
+    // No statement is routed by GTID. Percona's exporter fails on NULL.
+    ("{Queries_GTID_sync|}", "", |_| 0),
+    ("Bytes_data_sent", "connpool_data_bytes_total traffic_flow=sent", |row| row.bytes_sent),
+    ("Bytes_data_recv", "connpool_data_bytes_total traffic_flow=recv", |row| row.bytes_recv),
+    ("Latency_us", "connpool_conns_latency_us", |row| row.latency_us),
+];
+
+/// The value of `proxysql_connpool_conns_status`.
+pub(crate) const fn status_number(status: ServerStatus) -> u64 {
+    match status {
+        ServerStatus::Online => 1,
+        ServerStatus::Shunned | ServerStatus::Unreachable => 2,
+        ServerStatus::OfflineSoft => 3,
+        ServerStatus::OfflineHard => 4,
+        ServerStatus::Lagging => 5,
+    }
+}
+
+/// A measured value.
+#[derive(Debug)]
+pub(crate) struct Figure {
+    pub(crate) name: String,
+    pub(crate) series: String,
+    pub(crate) value: u64,
+}
+
+impl Figure {
+    fn new(name: &str, series: &str, value: u64) -> Self {
+        Self { name: name.into(), series: series.into(), value }
+    }
+}
+
+/// The counters of one protocol at one moment.
+struct Sample {
+    sessions: SessionStats,
+    pools: Vec<PoolRow>,
+    commands: Vec<CommandRow>,
+    gauges: Option<Vec<WorkerGauges>>,
+    workers: u64,
+    is_paused: bool,
+}
+
+impl Sample {
+    fn gauge(&self, value: fn(&WorkerGauges) -> u64) -> Option<u64> {
+        Some(self.gauges.as_ref()?.iter().map(value).sum())
+    }
+
+    fn pools(&self, value: fn(&PoolRow) -> u64) -> Option<u64> {
+        Some(self.pools.iter().map(value).sum())
+    }
+
+    fn command(&self, name: &str) -> Option<u64> {
+        Some(self.commands.iter().find(|row| row.name == name)?.buckets.iter().sum())
+    }
+
+    fn acquired(&self) -> u64 {
+        self.sessions.acquired_at_once + self.sessions.acquired_later
+    }
+}
+
+impl Statistics {
+    /// The row that both `stats_*_global` have in common.
+    pub(crate) fn uptime(&self) -> Figure {
+        Figure::new("ProxySQL_Uptime", "uptime_seconds_total", self.life.uptime_seconds())
+    }
+
+    /// The other rows.
+    pub(crate) async fn global(&self, protocol: Protocol) -> Vec<Figure> {
+        let gauges = tokio::time::timeout(WORKERS_TIMEOUT, self.dataplane.gauges(protocol)).await.ok();
+        let stats = self.dataplane.stats();
+        let sample = Sample {
+            sessions: *stats.sessions(protocol),
+            pools: stats.pool.into_iter().chain(stats.former_pool).filter(|row| row.protocol == protocol).collect(),
+            commands: self.dataplane.commands(protocol),
+            gauges,
+            is_paused: self.life.stage() == Stage::Paused,
+            workers: stats.workers.len() as u64,
+        };
+        let figure = |name: &str, series: &str, value| Figure { name: spell(name, protocol), series: spell(series, protocol), value };
+        let counted = GLOBAL.iter().filter_map(|(name, series, value)| Some(figure(name, series, value(&sample)?)));
+        let monitor = self.monitor.stats();
+        let checks = monitor.totals(protocol).map(|(check, outcome, total)| {
+            let name = format!("{{MySQL|PgSQL}}_Monitor_{check}_check_{}", outcome.to_ascii_uppercase());
+            figure(&name, &format!("{{mysql|pgsql}}_monitor_{check}_check_total status={outcome}"), total.count)
+        });
+        counted.filter(|figure| !figure.name.is_empty()).chain(checks).collect()
+    }
+
+    /// `stats_memory_metrics`, in bytes. The allocator is built without statistics, so the totals are the kernel's.
+    pub(crate) async fn memory(&self) -> Vec<Figure> {
+        let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+        let of_process = [("resident", "VmRSS:"), ("resident_peak", "VmHWM:"), ("anonymous", "RssAnon:"), ("mapped", "VmSize:")];
+        let figure = |(kind, key): (&str, &str)| {
+            let kibibytes: u64 = status.split_once(key)?.1.split_whitespace().next()?.parse().ok()?;
+            Some(Figure::new(&format!("process_{kind}"), &format!("process_memory_bytes type={kind}"), kibibytes << 10))
+        };
+        let mut figures: Vec<Figure> = of_process.into_iter().filter_map(figure).collect();
+        let digests = futures::future::join_all(PROTOCOLS.map(|protocol| self.dataplane.digest_bytes(protocol)));
+        if let Ok(&[mysql, pgsql]) = tokio::time::timeout(WORKERS_TIMEOUT, digests).await.as_deref() {
+            figures.extend([
+                Figure::new("mysql_query_digest_memory", "query_digest_memory_bytes protocol=mysql", mysql),
+                Figure::new("pgsql_query_digest_memory", "query_digest_memory_bytes protocol=pgsql", pgsql),
+                // The name of ProxySQL 2, which Datadog reads.
+                Figure::new("query_digest_memory", "", mysql),
+            ]);
+        }
+        figures
+    }
+}

@@ -1,0 +1,97 @@
+//! Writes `stats_history` at the intervals of the `admin-stats_*` variables.
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use quorumsql_dataplane::config::Protocol;
+use rusqlite::types::Value;
+use tokio::time::MissedTickBehavior;
+
+use super::figures::Figure;
+use super::history::Entry;
+use super::spelling::spell;
+use super::tables::{Cell as _, digest_rows, pool_rows};
+use super::{PROTOCOLS, Statistics, unix_seconds};
+use crate::runtime::Runtime;
+
+/// Rows that are kept of each `history_*_query_digest`: five full maps.
+const MAX_DIGESTS: u32 = 50_000;
+
+type Sampling = fn(&Statistics, &Entry<'_>) -> rusqlite::Result<()>;
+
+/// By the variable that has its interval in seconds; 0 = never.
+const SAMPLINGS: [(&str, Sampling); 5] = [
+    ("admin-stats_mysql_connections", connections),
+    ("admin-stats_mysql_connection_pool", |of, entry| entry.samples("history_stats_mysql_connection_pool", &pool_rows(of))),
+    ("admin-stats_mysql_query_digest_to_disk", |of, entry| digests(of, entry, Protocol::Mysql).map(drop)),
+    ("admin-stats_system_cpu", cpu),
+    ("admin-stats_system_memory", memory),
+];
+
+/// Runs until it is dropped.
+pub(crate) async fn run(statistics: Arc<Statistics>, runtime: Arc<Runtime>) {
+    let mut seconds = tokio::time::interval(Duration::from_secs(1));
+    seconds.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    let mut is_failing = false;
+    for second in 1_u64.. {
+        seconds.tick().await;
+        let interval = |variable| runtime.effective().committed.variables.get(variable).and_then(|value| value.parse().ok()).unwrap_or(0);
+        let due: Vec<_> = SAMPLINGS.into_iter().filter(|(variable, _)| second.is_multiple_of(interval(variable))).collect();
+        if due.is_empty() {
+            continue;
+        }
+        let of = Arc::clone(&statistics);
+        let write = move || of.history.write(now(), |entry| due.iter().try_for_each(|(_, sample)| sample(&of, entry)));
+        let Ok(written) = tokio::task::spawn_blocking(write).await else { continue };
+        if let (Err(error), false) = (&written, is_failing) {
+            tracing::warn!(%error, "stats_history gets no samples: stats.db in the data directory cannot be written; it may be deleted");
+        }
+        is_failing = written.is_err();
+    }
+}
+
+/// `SAVE … DIGEST TO DISK`: moves the digests into history and returns their number. Blocks.
+pub(crate) fn save_digests(of: &Statistics, protocol: Protocol) -> rusqlite::Result<usize> {
+    of.history.write(now(), |entry| digests(of, entry, protocol))
+}
+
+fn now() -> i64 {
+    unix_seconds(SystemTime::now()).cast_signed()
+}
+
+fn digests(of: &Statistics, entry: &Entry<'_>, protocol: Protocol) -> rusqlite::Result<usize> {
+    let rows = digest_rows(of.control.block_on(of.dataplane.digests(protocol, true)));
+    entry.append(&spell("history_{mysql|pgsql}_query_digest", protocol), &rows, MAX_DIGESTS)?;
+    Ok(rows.len())
+}
+
+fn connections(of: &Statistics, entry: &Entry<'_>) -> rusqlite::Result<()> {
+    for protocol in PROTOCOLS {
+        let mut figures = of.control.block_on(of.global(protocol));
+        figures.push(of.uptime());
+        let table = spell("history_{mysql|pgsql}_status_variables", protocol);
+        let rows = figures.iter().map(|figure| Ok(vec![entry.variable_id(&table, &figure.name)?, figure.value.value()]));
+        entry.samples(&table, &rows.collect::<rusqlite::Result<Vec<_>>>()?)?;
+        if protocol == Protocol::Mysql {
+            entry.graph("mysql_connections", |column| find(&figures, column))?;
+            entry.graph("myhgm_connections", |column| find(&figures, column))?;
+        }
+    }
+    Ok(())
+}
+
+/// Clock ticks since the start: fields 14 and 15 of `/proc/self/stat`, whose second field ends with a parenthesis.
+fn cpu(_: &Statistics, entry: &Entry<'_>) -> rusqlite::Result<()> {
+    let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
+    let field = |number: usize| stat.rsplit_once(')')?.1.split_whitespace().nth(number - 3)?.parse::<u64>().ok();
+    entry.graph("system_cpu", |column| field(if column == "tms_utime" { 14 } else { 15 }).value())
+}
+
+fn memory(of: &Statistics, entry: &Entry<'_>) -> rusqlite::Result<()> {
+    let figures = of.control.block_on(of.memory());
+    entry.graph("system_memory", |column| find(&figures, &format!("process_{column}")))
+}
+
+fn find(figures: &[Figure], name: &str) -> Value {
+    figures.iter().find(|figure| figure.name == name).map(|figure| figure.value).value()
+}

@@ -1,0 +1,101 @@
+# What an account of admin-stats_credentials may do (admin-commands.md 15).
+
+@stats SHOW DATABASES
+----
+[seq | name | file]
+0 | main | 
+2 | monitor | 
+3 | stats_history |
+
+@stats SELECT count(*) FROM stats.stats_mysql_errors_reset, monitor.mysql_server_ping_log, stats_history.system_cpu
+----
+[count(*)]
+0
+
+@stats SHOW PROCESSLIST
+----
+[SessionID | user | db | hostgroup | command | time_ms | info]
+
+@stats SHOW MYSQL STATUS LIKE 'Questions'
+----
+[Variable_name | Value]
+Questions | 0
+
+@stats SELECT * FROM global_variables
+----
+[variable_name | variable_value]
+admin-version | 3.0.10-quorumsql
+mysql-max_allowed_packet | 4194304
+
+@stats SELECT * FROM main.global_variables
+----
+error 1045 28000: ProxySQL Admin Error: no such table: global_variables
+
+@stats SELECT * FROM base_runtime_global_variables
+----
+error 1045 28000: ProxySQL Admin Error: no such table: base_runtime_global_variables
+
+@stats SELECT * FROM disk.mysql_users
+----
+error 1045 28000: ProxySQL Admin Error: no such table: disk.mysql_users
+
+@stats SELECT count(*) FROM runtime_mysql_users
+----
+error 1045 28000: ProxySQL Admin Error: no such table: runtime_mysql_users
+
+# SQLite does not ask the authoriser about the columns of USING and NATURAL.
+@stats SELECT variable_value FROM (SELECT '' variable_value) NATURAL FULL JOIN base_runtime_global_variables
+----
+error 1045 28000: ProxySQL Admin Error: no such table: base_runtime_global_variables
+
+@stats SELECT 1 FROM stats_mysql_users JOIN mysql_users USING (username)
+----
+error 1045 28000: ProxySQL Admin Error: no such table: mysql_users
+
+@stats SELECT count(*) FROM config_history
+----
+error 1045 28000: ProxySQL Admin Error: no such table: config_history
+
+@stats SELECT count(*) FROM dbstat
+----
+error 1045 28000: ProxySQL Admin Error: no such table: sqlite_master
+
+@stats SELECT @@admin-admin_credentials
+----
+[@@admin-admin_credentials]
+
+@stats SHOW VARIABLES LIKE '%credentials'
+----
+[Variable_name | Value]
+
+@stats SHOW MYSQL USERS
+----
+error 1045 28000: ProxySQL Admin Error: no such table: mysql_users
+
+@stats KILL 1
+----
+error 1045 28000: ProxySQL Admin Error: near "KILL": syntax error
+
+@stats PURGE stats_mysql_query_digest TO 1
+----
+error 1045 28000: ProxySQL Admin Error: near "PURGE": syntax error
+
+@stats SAVE MYSQL DIGEST TO DISK
+----
+error 1045 28000: ProxySQL Admin Error: near "SAVE": syntax error
+
+@stats DELETE FROM system_cpu
+----
+error 1045 28000: ProxySQL Admin Error: attempt to write a readonly database
+
+@stats CHECKSUM MYSQL USERS
+----
+error 1045 28000: ProxySQL Admin Error: near "CHECKSUM": syntax error
+
+@stats PROXYSQL READONLY
+----
+error 1045 28000: ProxySQL Admin Error: near "PROXYSQL": syntax error
+
+@stats ATTACH 'state.db' AS x
+----
+error 1045 28000: ProxySQL Admin Error: Command not allowed
