@@ -49,6 +49,26 @@ pub(crate) fn outline(sql: &str) -> String {
     out
 }
 
+/// SQLite's error for a wrong statement quotes a token of it. If the statement names anything secret, a value loses that quotation.
+pub(crate) fn masked_error(sql: &str, mut message: String) -> String {
+    if !is_suspect(sql) || !["near \"", "unrecognized token: ", "no such column: "].iter().any(|form| message.contains(form)) {
+        return message;
+    }
+    let (mut in_values, mut is_assigned) = (false, false);
+    for token in tokens(sql) {
+        // A password may lack its quotes.
+        let is_bare_value = (in_values || is_assigned) && token.text.chars().any(char::is_alphanumeric);
+        if (is_bare_value || token.text.starts_with(['\'', '"'])) && message.contains(token.text) {
+            message = message.replace(&format!("\"{}\"", token.text), "\"***\"");
+            if let Some(start) = message.strip_suffix(token.text).filter(|start| start.ends_with("no such column: ")) {
+                message = format!("{start}***");
+            }
+        }
+        (in_values, is_assigned) = (in_values || token.is("VALUES"), token.is_sign('='));
+    }
+    message
+}
+
 fn first_chars(text: &str, count: usize) -> &str {
     text.char_indices().nth(count).map_or(text, |(end, _)| &text[..end])
 }

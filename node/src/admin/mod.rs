@@ -21,6 +21,7 @@ pub(crate) mod local;
 mod masking;
 mod member_ports;
 mod mistakes;
+mod opened;
 mod parse;
 mod progress;
 mod read;

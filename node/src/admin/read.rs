@@ -18,6 +18,7 @@ use rusqlite::types::Value;
 
 use super::catalog::{self, Relation};
 use super::context::Context;
+use super::opened::opened_tables;
 use super::rewrite::{self, Rewritten};
 use super::tables::{TableSchema, VirtualTable, memory_indexes, variables_of_stats_users, virtual_tables};
 use super::variables::{Layered, client_variable, effective, plain_name};
@@ -69,6 +70,22 @@ pub(crate) struct Shown {
 struct Noted {
     tables: Vec<String>,
     denied: Option<String>,
+}
+
+impl Noted {
+    fn may_read(&mut self, schema: &str, table: &str, hidden: &[String]) -> bool {
+        let name = table.to_ascii_lowercase();
+        let internal = name.starts_with("sqlite_")
+            || (name.starts_with("pragma_") && !matches!(name.as_str(), "pragma_table_info" | "pragma_table_xinfo"));
+        if internal || (schema.eq_ignore_ascii_case("main") && hidden.contains(&name)) {
+            self.denied.get_or_insert_with(|| format!("no such table: {table}"));
+            return false;
+        }
+        if !self.tables.contains(&name) {
+            self.tables.push(name);
+        }
+        true
+    }
 }
 
 /// Runs `query`.
@@ -144,6 +161,7 @@ impl PreparedRead {
         }
         let Rewritten { sql, nothing } =
             rewrite::statement(&query.sql, query.face, |name| variable(context, &values, query.audience, name));
+        let sql = if query.audience == Audience::Stats { rewrite::main_as_stats(&sql) } else { sql };
         Ok(Self { sql, made, hidden, nothing })
     }
 
@@ -151,12 +169,19 @@ impl PreparedRead {
     fn check(&self, connection: &mut Connection) -> Result<Vec<String>, EngineError> {
         let noted = Arc::new(Mutex::new(Noted::default()));
         self.authorise(connection, &noted)?;
-        let prepared = connection.prepare(&self.sql).map(|statement| statement.readonly());
+        let prepared = connection.prepare(&self.sql).map(|statement| (statement.readonly(), statement.is_explain() > 0));
         connection.authorizer(None::<fn(AuthContext<'_>) -> Authorization>)?;
-        let noted = std::mem::take(&mut *noted.lock());
+        let mut noted = std::mem::take(&mut *noted.lock());
+        if let Ok((true, false)) = prepared {
+            for (schema, table) in opened_tables(connection, &self.sql)? {
+                if !noted.may_read(&schema, &table, &self.hidden) {
+                    return Err(EngineError::Sql(format!("no such table: {table}")));
+                }
+            }
+        }
         match (prepared, noted.denied) {
-            (Ok(true), _) => Ok(noted.tables),
-            (Ok(false), _) => Err(EngineError::Sql("attempt to write a readonly database".into())),
+            (Ok((true, _)), _) => Ok(noted.tables),
+            (Ok((false, _)), _) => Err(EngineError::Sql("attempt to write a readonly database".into())),
             (Err(_), Some(denied)) => Err(EngineError::Sql(denied)),
             (Err(error), None) => Err(error.into()),
         }
@@ -186,18 +211,11 @@ fn judge(context: &AuthContext<'_>, hidden: &[String], noted: &mut Noted) -> Aut
     match context.action {
         AuthAction::Select | AuthAction::Function { .. } | AuthAction::Recursive => Authorization::Allow,
         AuthAction::Read { table_name, .. } => {
-            let name = table_name.to_ascii_lowercase();
-            let in_main = context.database_name.is_none_or(|schema| schema == "main");
-            let internal = name.starts_with("sqlite_")
-                || (name.starts_with("pragma_") && !matches!(name.as_str(), "pragma_table_info" | "pragma_table_xinfo"));
-            if internal || (in_main && hidden.contains(&name)) {
-                noted.denied.get_or_insert_with(|| format!("no such table: {table_name}"));
-                return Authorization::Deny;
+            if noted.may_read(context.database_name.unwrap_or("main"), table_name, hidden) {
+                Authorization::Allow
+            } else {
+                Authorization::Deny
             }
-            if !noted.tables.contains(&name) {
-                noted.tables.push(name);
-            }
-            Authorization::Allow
         }
         AuthAction::Pragma { pragma_name: "table_info" | "table_xinfo", .. } => Authorization::Allow,
         _ => {

@@ -41,6 +41,18 @@ pub(crate) fn statement(sql: &str, face: Face, variable: impl Fn(&str) -> Option
     Rewritten { nothing: rewriter.variables == 1 && rewriter.unknown == 1 && found.len() <= 4, sql: rewriter.out }
 }
 
+/// For stats accounts, whose `main` is the schema `stats`.
+pub(crate) fn main_as_stats(sql: &str) -> String {
+    let mut out = sql.to_owned();
+    for name in tokens(sql).windows(3).rev().filter(|name| name[1].is_sign('.') && name[0].unquoted().eq_ignore_ascii_case("main")) {
+        let table = name[2].unquoted().to_ascii_lowercase();
+        if table.starts_with("stats_") || table == "global_variables" {
+            out.replace_range(name[0].start..name[0].end(), "\"stats\"");
+        }
+    }
+    out
+}
+
 struct Rewriter<'a> {
     sql: &'a str,
     found: &'a [Token<'a>],

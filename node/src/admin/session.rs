@@ -84,6 +84,9 @@ impl AdminSession {
             Command::Empty => Err(handler_error("Empty query")),
             Command::Ignored | Command::Use => Ok(done(Done::default())),
             Command::Read => self.read(sql, params).await.map(StatementResult::Rows),
+            Command::Write { target: Some((Some(schema), _)) } if schema == "stats_history" => {
+                Err(handler_error("stats_history is written by this node only; old rows expire by themselves"))
+            }
             Command::Write { target } => self.write(sql, params, target.as_ref()).await,
             Command::Copy(copy) => self.copy(copy).await,
             Command::Set(set) => self.set(set).await,
@@ -173,7 +176,8 @@ impl AdminSession {
 
     /// To a stats account, commands that it may not use are syntax errors too: they are not suggested.
     fn explained(&self, sql: &str, error: SqlError) -> SqlError {
-        if self.audience == Audience::Admin { mistakes::explained(sql, error) } else { error }
+        let error = if self.audience == Audience::Admin { mistakes::explained(sql, error) } else { error };
+        SqlError { message: super::masking::masked_error(sql, error.message), ..error }
     }
 }
 

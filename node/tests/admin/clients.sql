@@ -147,7 +147,9 @@ mysql-max_allowed_packet | 4194304
 
 @stats SELECT * FROM main.global_variables
 ----
-error 1045 28000: ProxySQL Admin Error: no such table: global_variables
+[variable_name | variable_value]
+admin-version | …
+mysql-max_allowed_packet | 4194304
 
 @stats SELECT count(*) FROM stats_mysql_query_rules
 ----

@@ -27,9 +27,11 @@ Questions | 0
 admin-version | 3.0.10-quorumsql
 mysql-max_allowed_packet | 4194304
 
-@stats SELECT * FROM main.global_variables
+@stats SELECT variable_name FROM main.global_variables UNION SELECT username FROM `main`.stats_mysql_users
 ----
-error 1045 28000: ProxySQL Admin Error: no such table: global_variables
+[variable_name]
+admin-version
+mysql-max_allowed_packet
 
 @stats SELECT * FROM base_runtime_global_variables
 ----
@@ -44,7 +46,7 @@ error 1045 28000: ProxySQL Admin Error: no such table: disk.mysql_users
 error 1045 28000: ProxySQL Admin Error: no such table: runtime_mysql_users
 
 # SQLite does not ask the authoriser about the columns of USING and NATURAL.
-@stats SELECT variable_value FROM (SELECT '' variable_value) NATURAL FULL JOIN base_runtime_global_variables
+@stats SELECT count(*) FROM (SELECT 'admin:admin' variable_value) NATURAL JOIN base_runtime_global_variables
 ----
 error 1045 28000: ProxySQL Admin Error: no such table: base_runtime_global_variables
 

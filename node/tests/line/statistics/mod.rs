@@ -13,7 +13,7 @@ use quorumsql_chaos::servers::{MariaDb, Postgres};
 
 use super::support::{admin, execute, run, text};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const PATIENCE: Duration = Duration::from_secs(30);
 
 #[test]
 fn statistics_tell_what_clients_did() {

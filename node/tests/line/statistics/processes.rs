@@ -61,8 +61,7 @@ pub(super) async fn a_silent_member_is_named(demo: &mut Demo) {
     shows(operator, nodes, "node1; node2; node3").await;
     let totals = "SELECT count(DISTINCT hostname), min(port), sum(Client_Connections_connected) FROM stats_proxysql_servers_metrics";
     shows(operator, totals, "3 6032 3").await;
-    let checksums =
-        "SELECT count(*), count(DISTINCT checksum), sum(diff_check) FROM stats_proxysql_servers_checksums \
+    let checksums = "SELECT count(*), count(DISTINCT checksum), sum(diff_check) FROM stats_proxysql_servers_checksums \
         JOIN runtime_checksums_values USING (name, checksum) WHERE name = 'mysql_users'";
     shows(operator, checksums, "3 1 0").await;
     demo.signal(2, Signal::STOP);

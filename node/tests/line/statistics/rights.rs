@@ -24,6 +24,7 @@ pub(super) async fn changed_accounts_hold_on_all_nodes(demo: &Demo) {
         "INSERT INTO pgsql_users (username, password) VALUES ('dora', 'hunter2')",
         "INSERT INTO pgsql_users (username, password) VALUES ('emil' 'hunter2')",
         "UPDATE pgsql_users SET password = 'hunter2",
+        "UPDATE pgsql_users SET password = hunter2",
     ] {
         shown.push(operator.query_drop(mistake).await.expect_err(mistake).to_string());
     }

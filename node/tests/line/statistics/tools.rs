@@ -28,6 +28,7 @@ pub(super) async fn collectors(demo: &Demo) {
     let mut stats = try_mysql(&demo.host(2), ADMIN_MYSQL, "stats", "stats", None).await.expect("a login");
     for sql in [
         "SELECT * FROM stats.stats_mysql_global",
+        "SELECT * FROM main.stats_mysql_global",
         "SELECT Command, Total_time_us, Total_cnt, cnt_100us, cnt_500us, cnt_1ms, cnt_5ms, cnt_10ms, cnt_50ms, cnt_100ms, cnt_500ms, \
          cnt_1s, cnt_5s, cnt_10s, cnt_INFs FROM stats.stats_mysql_commands_counters",
         "SELECT hostgroup, srv_host, srv_port, status, ConnUsed, ConnFree, ConnOK, ConnERR, Queries, Bytes_data_sent, Bytes_data_recv, \

@@ -1,0 +1,21 @@
+//! The tables that a statement opens, read from its compiled program.
+//!
+//! SQLite's authoriser does not hear of a table that only takes part in a join by USING or NATURAL.
+
+use rusqlite::Connection;
+
+/// Schema and name of each table whose rows or index `sql` reads.
+pub(super) fn opened_tables(connection: &Connection, sql: &str) -> rusqlite::Result<Vec<(String, String)>> {
+    let mut program = connection.prepare(&format!("EXPLAIN {sql}"))?;
+    let (mut steps, mut tables) = (program.raw_query(), Vec::new());
+    while let Some(step) = steps.next()? {
+        if !matches!(step.get::<_, String>(1)?.as_str(), "OpenRead" | "ReopenIdx") {
+            continue;
+        }
+        let (root_page, schema): (i64, i64) = (step.get("p2")?, step.get("p3")?);
+        let schema: String = connection.query_row("SELECT name FROM pragma_database_list WHERE seq = ?1", [schema], |row| row.get(0))?;
+        let owner = format!("SELECT coalesce(max(tbl_name), 'sqlite_master') FROM {schema}.sqlite_master WHERE rootpage = ?1");
+        tables.push((schema, connection.query_row(&owner, [root_page], |row| row.get(0))?));
+    }
+    Ok(tables)
+}
