@@ -40,6 +40,18 @@ impl<D: Dialect> Pool<D> {
         None
     }
 
+    /// Whether a connection waits here for the session of `holder`.
+    pub(crate) fn has_reserved(&self, holder: &Rc<Cell<u64>>) -> bool {
+        self.reserved.borrow().keys().any(|(session, _)| *session == Rc::as_ptr(holder))
+    }
+
+    /// Closes those of one session.
+    pub(crate) fn close_reserved_of(&self, holder: &Rc<Cell<u64>>) {
+        for (_, (_, own)) in self.reserved.borrow_mut().extract_if(|(session, _), _| *session == Rc::as_ptr(holder)) {
+            self.worker.row_cells(&own.close()).used.sub(1);
+        }
+    }
+
     /// Closes those whose session has ended, and those that are `unwanted`.
     pub(super) fn close_reserved(&self, unwanted: impl Fn(&ServerConnection<D>) -> bool) {
         for (_, (_, own)) in self.reserved.borrow_mut().extract_if(|_, (session, own)| session.strong_count() == 0 || unwanted(own)) {

@@ -1,9 +1,13 @@
 //! The server goes away.
 
+use quorumsql_chaos::process::signal_pid;
 use quorumsql_chaos::servers::Postgres;
 use quorumsql_dataplane::config::ServerStatus;
+use quorumsql_wire::pgsql::frontend;
+use rustix::process::Signal;
 use tokio_postgres::Client;
 
+use crate::bytes::Raw;
 use crate::support::{Plane, in_front_of_server, one, told, until};
 
 const KILL: &str = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'demo' AND pid <> pg_backend_pid()";
@@ -120,4 +124,33 @@ async fn a_pinned_session_ends_with_its_connection() {
     while !client.is_closed() {
         tokio::task::yield_now().await;
     }
+}
+
+/// JDBC names its ROLLBACK and uses it for the rest of the session.
+#[tokio::test]
+async fn a_rollback_that_is_prepared_in_a_lost_transaction_ends_later_ones() {
+    let (server, plane) = in_front_of_server(2);
+    let client = plane.client().await;
+    client.simple_query("CREATE TABLE lost (i int)").await.unwrap();
+    lose_a_transaction(&server, &plane, &client).await;
+    let rollback = client.prepare("ROLLBACK").await.unwrap();
+    client.execute(&rollback, &[]).await.unwrap();
+    client.simple_query("BEGIN; INSERT INTO lost VALUES (2)").await.unwrap();
+    client.execute(&rollback, &[]).await.unwrap();
+    assert_eq!(one(&client, "SELECT count(*) FROM lost").await, "0");
+}
+
+/// Rails restarts a transaction so. After a success its next writes would each commit on their own.
+#[tokio::test]
+async fn a_rollback_and_chain_whose_server_is_lost_fails() {
+    let (server, plane) = in_front_of_server(2);
+    let mut raw = Raw::login(&plane).await;
+    raw.send(|out| frontend::query(out, b"BEGIN")).await;
+    assert_eq!(raw.tags().await, "CZT");
+    let backend = server.root("demo", "SELECT pid FROM pg_stat_activity WHERE query = 'BEGIN'").trim().parse().unwrap();
+    signal_pid(backend, Signal::STOP);
+    raw.send(|out| frontend::query(out, b"ROLLBACK AND CHAIN")).await;
+    until("it is sent", || plane.queries() == 2).await;
+    signal_pid(backend, Signal::KILL);
+    assert_eq!(raw.tags().await, "EZE");
 }

@@ -134,9 +134,18 @@ impl Plane {
 
     /// Sets the status of all servers.
     pub(crate) fn set_status(&self, status: ServerStatus) {
+        self.change_servers(|server| Server { status, ..server });
+    }
+
+    pub(crate) fn change_servers(&self, change: impl Fn(Server) -> Server) {
         let placement = self.plane.placement();
-        let servers = placement.servers(Protocol::Pgsql).iter().map(|server| Server { status, ..(**server).clone() }).collect();
+        let servers = placement.servers(Protocol::Pgsql).iter().map(|server| change((**server).clone())).collect();
         self.plane.swap(RuntimeState { config: self.plane.config(), placement: Arc::new(Placement::new(Vec::new(), servers)) });
+    }
+
+    /// Statements that have been routed so far.
+    pub(crate) fn queries(&self) -> u64 {
+        self.plane.stats().sessions(Protocol::Pgsql).queries
     }
 
     /// Connections that sessions hold.

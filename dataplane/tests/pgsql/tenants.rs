@@ -1,13 +1,14 @@
 //! Applications keep tenants apart by settings: a statement runs under those that its client has made last, and no other client gets them.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorumsql_chaos::servers::Postgres;
-use quorumsql_dataplane::config::Variables;
+use quorumsql_dataplane::config::{HostgroupAttributes, Server, Variables};
 use quorumsql_wire::pgsql::frontend;
 
 use crate::bytes::Raw;
-use crate::support::{Setup, in_front_of_server, one, quick};
+use crate::support::{Setup, in_front_of_server, one, quick, told, until};
 
 /// Sends statements as one batch, where `prepared` is the statement of that name; the last value that comes back.
 async fn batch(raw: &mut Raw, statements: &[&str]) -> String {
@@ -89,5 +90,77 @@ async fn nothing_runs_that_is_pipelined_behind_a_begin_without_a_connection() {
     let begin = raw.tags().await;
     batch(&mut holder, &["COMMIT"]).await;
     assert_eq!([begin, raw.tags().await, raw.tags().await], ["EZE", "EZE", "EZI"]);
+
+    // libpq sends at each Sync: the rest of its pipeline arrives while the BEGIN waits.
+    let plane = Setup::writer(&server, 1).start();
+    let (mut raw, mut holder) = (Raw::login(&plane).await, Raw::login(&plane).await);
+    batch(&mut holder, &["BEGIN"]).await;
+    raw.socket.set_nodelay(true).unwrap();
+    raw.send(|out| frontend::query(out, b"BEGIN")).await;
+    until("the BEGIN waits", || plane.queries() == 2).await;
+    raw.send(|out| ["INSERT INTO t VALUES (1)", "ROLLBACK"].iter().for_each(|sql| frontend::query(out, sql.as_bytes()))).await;
+    raw.cancel(&plane).await;
+    let begin = raw.tags().await;
+    batch(&mut holder, &["COMMIT"]).await;
+    assert_eq!([begin, raw.tags().await, raw.tags().await], ["EZE", "EZE", "CZI"]);
     assert_eq!(one(&plane.client().await, "SELECT count(*) FROM t").await, "0");
+}
+
+#[tokio::test]
+async fn a_setting_that_the_server_reads_otherwise_than_it_is_written_reaches_nobody_else() {
+    let (_server, plane) = in_front_of_server(4);
+    let mut seen = Vec::new();
+    for (set, change, look) in [
+        ("SET app.tenant = '007'", "SET app.tenant = 007", "SHOW app.tenant"),
+        ("SET ROLE demo", "RESET session_authorization", "SHOW role"),
+    ] {
+        let (mut raw, mut other) = (Raw::login(&plane).await, Raw::login(&plane).await);
+        batch(&mut raw, &[set]).await;
+        batch(&mut other, &[set, change]).await;
+        seen.push([batch(&mut raw, &[look]).await, batch(&mut other, &[look]).await]);
+    }
+    assert_eq!(seen, [["007", "7"], ["demo", "none"]]);
+}
+
+/// lib/pq prepares the unnamed statement in one batch and executes it in the next.
+#[tokio::test]
+async fn a_syntax_error_ends_the_unnamed_statement_of_its_own_client_only() {
+    let (_server, plane) = in_front_of_server(1);
+    let (mut raw, mut other) = (Raw::login(&plane).await, Raw::login(&plane).await);
+    for client in [&mut other, &mut raw] {
+        client.send(|out| frontend::parse(out, b"", b"SELECT 1", b"")).await;
+        batch(client, &[]).await;
+    }
+    batch(&mut other, &["SELEC"]).await;
+    for (client, expected) in [(&mut raw, "2ZI"), (&mut other, "EZI")] {
+        client.send(|out| frontend::bind(out, b"", b"", &[0; 6])).await;
+        client.send(frontend::sync).await;
+        assert_eq!(client.tags().await, expected);
+    }
+}
+
+/// An application's pool hands the session to its next user behind DISCARD ALL.
+#[tokio::test]
+async fn discard_all_reaches_connections_that_the_session_does_not_hold_now() {
+    let server = Postgres::start(&[]);
+    let plane = Setup::writer(&server, 4).reader(&server, 4).start();
+    let client = plane.client().await;
+    let schema = "CREATE TABLE t (i serial); CREATE VIEW sets AS SELECT set_config('app.tenant', 'mine', false)";
+    plane.client().await.batch_execute(schema).await.unwrap();
+    for sql in ["INSERT INTO t DEFAULT VALUES", "DISCARD ALL"] {
+        client.batch_execute(sql).await.unwrap();
+    }
+    let last = client.batch_execute("SELECT lastval()").await.map_err(|error| told(&error).0);
+
+    let attributes = Arc::new(HostgroupAttributes { multiplex: false, ..HostgroupAttributes::default() });
+    plane.change_servers(|server| Server { attributes: Arc::clone(&attributes), ..server });
+    let (client, mut seen) = (plane.client().await, Vec::new());
+    for hostgroup in [10, 20] {
+        let look = format!("/* hostgroup={hostgroup} */ SELECT coalesce(current_setting('app.tenant', true), 'new connection')");
+        one(&client, &format!("/* hostgroup={hostgroup} */ TABLE sets")).await;
+        assert_eq!(one(&client, &look).await, "mine");
+        client.batch_execute("DISCARD ALL").await.unwrap();
+        seen.push(one(&client, &look).await);
+    }
+    assert_eq!((last, seen), (Err("55000".into()), vec![String::new(), "new connection".into()]));
 }

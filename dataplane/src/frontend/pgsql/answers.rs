@@ -176,8 +176,14 @@ impl PgsqlSession {
                 Some(self.statements.iter().find(|(_, statement)| statement.key() == key).map_or(&b""[..], |(name, _)| name))
             }),
         };
-        if let OnSuccess::Run(effects) = failed.on_success {
-            server.pins.join(effects.pins);
+        match failed.on_success {
+            OnSuccess::Run(effects) => server.pins.join(effects.pins),
+            // A server drops its unnamed statement before it parses the next.
+            OnSuccess::Define { name, number: 0, .. } => {
+                prepared.unnamed = 0;
+                self.statements.remove(&name);
+            }
+            _ => {}
         }
         if std::mem::take(&mut server.has_early_sync) {
             self.batch = BatchState::Served;

@@ -56,8 +56,7 @@ impl PgsqlSession {
                 if !text.says_all() {
                     return Ok(());
                 }
-                let statement = self.identity.worker.registry.borrow_mut().plain(text);
-                self.statements.insert(parse.name.into(), statement);
+                self.statements.insert(parse.name.into(), self.new_statement(text));
                 self.say_with(backend::parse_complete);
             }
             _ => return Ok(()),
@@ -145,6 +144,11 @@ impl PgsqlSession {
             scanned: self.scan(sql).kept(),
         };
         self.identity.worker.registry.borrow_mut().text((sql, encoding), types, describe)
+    }
+
+    /// What the client prepares by this text.
+    pub(super) fn new_statement(&self, text: Rc<StatementText>) -> PreparedStatement {
+        if text.says_all() { self.identity.worker.registry.borrow_mut().plain(text) } else { PreparedStatement::new(text) }
     }
 
     /// What the client means by the name of a statement, once all that it has sent is answered.

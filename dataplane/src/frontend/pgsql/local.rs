@@ -15,7 +15,7 @@ use super::{BatchState, PgsqlSession};
 use crate::config::Protocol;
 use crate::routing::statement_cache::KnownStatement;
 use crate::session::pgsql::pending::StatementTimer;
-use crate::session::pgsql::prepared::{PreparedStatement, StatementText};
+use crate::session::pgsql::prepared::StatementText;
 use crate::stats::digests::RowCounts;
 
 /// A statement that no server sees, in a batch: every message gets what one without parameters and rows would get.
@@ -47,7 +47,7 @@ impl PgsqlSession {
         match message {
             FrontendMessage::Parse(parse) => {
                 let text = self.text(parse.sql, parse.parameter_types);
-                self.statements.insert(parse.name.into(), PreparedStatement::new(text));
+                self.statements.insert(parse.name.into(), self.new_statement(text));
                 backend::parse_complete(&mut out);
             }
             FrontendMessage::Bind(_) => backend::bind_complete(&mut out),

@@ -3,6 +3,7 @@
 //! A transaction that was open reads as failed until the client ends it. A COMMIT is always an error: drivers take the tag ROLLBACK, by which a server
 //! answers it in a failed transaction, for success.
 
+use quorumsql_io::IdleCheck;
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::Header;
@@ -14,6 +15,7 @@ use super::local::LocalBatch;
 use super::messages::{LONGEST, MessageStep, decode, drop_message};
 use super::unit::Unit;
 use super::{BatchState, End, PgsqlSession};
+use crate::config::Protocol;
 use crate::fence::UNSEEN_WRITES;
 use crate::session::pgsql::pending::Unfinished;
 
@@ -85,7 +87,7 @@ impl PgsqlSession {
         };
         match unfinished {
             // It was to be rolled back, and is.
-            Some(Unfinished::Query) if rolls_back => self.say_with(|out| {
+            Some(Unfinished::Query) if rolls_back && !server.unit.effects.contains(Effects::CHAIN) => self.say_with(|out| {
                 backend::command_complete(out, "ROLLBACK");
                 backend::ready_for_query(out, TransactionStatus::Idle);
             }),
@@ -111,6 +113,11 @@ impl PgsqlSession {
     /// A BEGIN has failed here. What the client has sent behind it without waiting (Npgsql does) must not run outside a transaction: it meets a
     /// failed one. `is_at_front` = the end of the BEGIN's own unit is still in the input.
     pub(super) fn fail_begin(&mut self, fields: &ErrorFields, mut is_at_front: bool) {
+        // The client is not read while the session waits for a connection.
+        if let IdleCheck::Bytes(more) = self.link.check_idle() {
+            self.ctx.stats(Protocol::Pgsql).bytes_recv.add(more.len() as u64);
+            self.input.get_or_insert_with(|| self.ctx.chunks().take()).extend_from_slice(&more);
+        }
         let mut input = self.input.as_deref().unwrap_or_default();
         while is_at_front && let Ok(Some(header)) = Header::decode(input, LONGEST) {
             is_at_front = !matches!(header.tag, b'Q' | b'S');

@@ -219,6 +219,8 @@ impl PgsqlSession {
                 server.conn.state.forget();
                 server.conn.state.settings = self.identity.start.discarded();
                 self.settings = self.identity.start.clone();
+                self.sequences.discard();
+                self.identity.pool.close_reserved_of(self.guard.holder());
             }
             b"DEALLOCATE ALL\0" => server.conn.state.prepared.clear(),
             b"DO\0" => server.transaction.has_new_functions |= server.unit.effects.contains(Effects::DEFINES_FUNCTION),

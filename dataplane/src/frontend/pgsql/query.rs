@@ -79,18 +79,21 @@ impl PgsqlSession {
             [SessionChange::Deallocate(name)] => {
                 self.statement(name.as_bytes())?;
                 self.statements.remove(name.as_bytes());
-                return Some("DEALLOCATE");
+                Some("DEALLOCATE")
             }
-            [SessionChange::DeallocateAll] if is_free => {}
-            _ => return None,
+            [SessionChange::DeallocateAll] if is_free && !facts.effects.contains(Effects::DISCARD_ALL) => {
+                self.statements.clear();
+                Some("DEALLOCATE ALL")
+            }
+            // A server reports the settings that it resets; a connection that is reserved for the session may hold anything.
+            [SessionChange::DeallocateAll] if !is_free || self.settings != self.identity.start => None,
+            [SessionChange::DeallocateAll] if !self.identity.pool.has_reserved(self.guard.holder()) => {
+                self.statements.clear();
+                self.sequences.discard();
+                Some("DISCARD ALL")
+            }
+            _ => None,
         }
-        // Nothing of the session is on any server; what it has set is reported by one.
-        let discards = facts.effects.contains(Effects::DISCARD_ALL);
-        if discards && self.settings != self.identity.start {
-            return None;
-        }
-        self.statements.clear();
-        Some(if discards { "DISCARD ALL" } else { "DEALLOCATE ALL" })
     }
 
     /// Answers a Query here.

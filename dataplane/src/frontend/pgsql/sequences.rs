@@ -29,6 +29,11 @@ impl Sequences {
         Self { latest: u64::from(session) << 32, are_read: false }
     }
 
+    /// No connection has its latest state any more.
+    pub(super) fn discard(&mut self) {
+        self.latest += 1;
+    }
+
     /// Whether a connection with this stamp has the session's latest state.
     pub(super) fn are_at(self, stamp: u64) -> bool {
         stamp == self.latest

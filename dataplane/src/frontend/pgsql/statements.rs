@@ -91,7 +91,7 @@ impl PgsqlSession {
         };
         let sql = renamed.as_deref().unwrap_or(parse.sql);
         let says_all = text.says_all();
-        let statement = if says_all { self.identity.worker.registry.borrow_mut().plain(text) } else { PreparedStatement::new(text) };
+        let statement = self.new_statement(text);
         let number = if parse.name.is_empty() { 0 } else { next_id() };
         let on_success = OnSuccess::Define { name: parse.name.into(), statement, number };
         self.expect(PendingResponse { on_success, ..PendingResponse::new(Expects::Parse) });

@@ -323,6 +323,8 @@ impl Parser<'_> {
         let is_negative = self.symbol(b'-');
         let has_sign = is_negative || self.symbol(b'+');
         let value = match self.token {
+            // A server keeps the value, not the spelling: 007 is 7.
+            Token::Number([b'0', next, ..]) if *next != b'.' => return None,
             Token::Number(number) => format!("{}{}", if is_negative { "-" } else { "" }, std::str::from_utf8(number).ok()?),
             _ if has_sign => return None,
             Token::String(inner) => plain_string(self.sql, inner)?,
@@ -368,6 +370,8 @@ fn is_of_transaction(name: &str) -> bool {
 
 /// A parameter goes back to its start; those of the transaction end with it.
 fn reset(name: String, changes: &mut Vec<SessionChange>) -> Option<()> {
+    // It resets the role, too.
+    (name != "session_authorization").then_some(())?;
     if !is_of_transaction(&name) {
         changes.push(SessionChange::Reset(name));
     }
