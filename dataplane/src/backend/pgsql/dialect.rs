@@ -92,13 +92,8 @@ impl From<BackendError> for ConnectError {
 }
 
 fn server_error(fields: &ErrorFields) -> ServerError {
-    let mut sqlstate = *b"08006";
-    if let Ok(code) = fields.code.as_bytes().try_into() {
-        sqlstate = code;
-    }
-    let mut raw = Vec::new();
-    fields.encode(&mut raw);
-    raw.drain(..quorumsql_wire::pgsql::frame::HEADER_LENGTH);
+    let sqlstate = fields.code.as_bytes().try_into().unwrap_or(*b"08006");
+    let raw = fields.to_bytes().split_off(quorumsql_wire::pgsql::frame::HEADER_LENGTH);
     ServerError { code: 0, sqlstate, message: fields.message.clone(), raw }
 }
 

@@ -16,7 +16,7 @@ use tokio::sync::oneshot::error::TryRecvError;
 
 use crate::config::ConnectionSetup;
 use crate::notifiers::Notifier;
-use crate::session::pgsql::pending::{PendingResponses, Unexpected};
+use crate::session::pgsql::pending::PendingResponses;
 use crate::session::pgsql::prepared::HeldStatements;
 use crate::session::pgsql::settings::{ParameterChange, Settings};
 use crate::tls::{TlsError, UnknownServer};
@@ -70,12 +70,6 @@ pub(crate) struct ConnectionState {
 /// Whether an error of this severity ends the connection it came on.
 pub(crate) fn ends_connection(severity: Severity) -> bool {
     matches!(severity, Severity::Fatal | Severity::Panic)
-}
-
-impl From<Unexpected> for BackendError {
-    fn from(unexpected: Unexpected) -> Self {
-        Self::Unexpected(unexpected.0)
-    }
 }
 
 /// Why a connection cannot be used.

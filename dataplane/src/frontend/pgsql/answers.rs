@@ -5,14 +5,14 @@ use std::error::Error;
 use quorumsql_wire::pgsql::backend::{TransactionStatus, tag};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::scanner::MessagePart;
-use quorumsql_wire::pgsql::{frontend, sqlstate};
+use quorumsql_wire::pgsql::sqlstate;
 
 use super::failover::ends_ack_wait;
 use super::repeat::RepeatOn;
-use super::{BatchState, End, PgsqlSession};
+use super::{End, Exchange, PgsqlSession, Phase};
 use crate::backend::pgsql::ends_connection;
 use crate::session::pgsql::functions::CallTrace;
-use crate::session::pgsql::pending::{Audience, Expects, OnSuccess, PendingResponse, Unexpected};
+use crate::session::pgsql::pending::{Audience, Expects, OnSuccess, Unexpected};
 use crate::session::pgsql::prepared::renamed;
 
 /// What the client gets in place of a message; `None` = the message. An error = the connection cannot go on, and why.
@@ -56,7 +56,7 @@ impl PgsqlSession {
             at += size;
             self.server.iter_mut().for_each(|server| server.hides_rest = done == at);
         };
-        if let Some(server) = self.server.as_mut().filter(|server| server.replay.is_some()) {
+        if let Some(server) = self.server.as_mut().filter(|server| matches!(server.exchange, Exchange::Repeatable(_))) {
             match &lost {
                 Some(cause) if cause.is::<ReadOnly>() => {
                     self.repeat(&cause.to_string());
@@ -64,7 +64,7 @@ impl PgsqlSession {
                 }
                 Some(cause) if server.repeats_on(RepeatOn::Loss) => return self.lose(cause.to_string()),
                 // The client reads a part of the answer.
-                _ if done < at || !edited.is_empty() => server.replay = None,
+                _ if done < at || !edited.is_empty() => server.end_replay(),
                 _ => {}
             }
         }
@@ -104,12 +104,8 @@ impl PgsqlSession {
             tag::PARAMETER_STATUS => return self.on_parameter(body),
             tag::ERROR => return self.on_error(body, raw),
             tag::COMMAND_COMPLETE => self.on_complete(body),
-            tag::PARAMETER_DESCRIPTION => {
-                server.types.clear();
-                server.types.extend_from_slice(body.get(2..).unwrap_or_default());
-            }
-            tag::ROW_DESCRIPTION | tag::NO_DATA => self.on_description(body),
-            tag::COPY_IN => (server.is_copying, server.unit.may_copy) = (true, false),
+            tag::PARAMETER_DESCRIPTION | tag::ROW_DESCRIPTION | tag::NO_DATA => self.on_description(message, body),
+            tag::COPY_IN => server.exchange = Exchange::Copying { has_early_sync: false },
             tag::READY => server.conn.status = TransactionStatus::decode(body)?,
             _ => {}
         }
@@ -136,7 +132,7 @@ impl PgsqlSession {
         // Unless the session has asked for it, a writer that refuses to write may not be the writer any more.
         let is_refused = fields.code == sqlstate::READ_ONLY_SQL_TRANSACTION
             && self.ctx.config().pgsql.is_writer(server.conn.hostgroup())
-            && self.settings.get("default_transaction_read_only").is_none_or(|value| value == "off");
+            && self.state.settings.get("default_transaction_read_only").is_none_or(|value| value == "off");
         if is_refused {
             server.conn.suspect();
             if server.has_transaction_on_standby() {
@@ -151,29 +147,24 @@ impl PgsqlSession {
         if is_refused && server.repeats_on(RepeatOn::Refusal) {
             return Err(ReadOnly.into());
         }
-        server.replay = None;
         if !matches!(failed.expects, Expects::Query | Expects::Sync) && !server.conn.due.has_client_sync() {
-            self.batch = BatchState::SkipToSync;
+            self.phase = Phase::SkipToSync;
         }
         let is_whole = server.conn.scanner.pending() == 0;
-        (server.is_copying, server.is_doubtful) = (false, true);
+        server.is_doubtful = true;
         // Its plans are about what is gone.
         server.conn.tainted |= fields.code.starts_with("XX");
-        let cancelled = server.unit.cancelled.take().filter(|_| fields.code == sqlstate::QUERY_CANCELED);
+        let cancelled = server.cancellation.take().filter(|_| fields.code == sqlstate::QUERY_CANCELED);
         let prepared = &mut server.conn.state.prepared;
         let replacement = match (failed.audience, cancelled) {
-            (Audience::ClientRefused(text), _) => Some(text.into()),
-            (_, Some(reason)) => {
-                let mut text = Vec::with_capacity(128);
-                ErrorFields::error(sqlstate::QUERY_CANCELED, reason).encode(&mut text);
-                Some(text)
-            }
+            (Audience::ClientRefused(refusal), _) => Some(refusal.to_bytes()),
+            (_, Some(cancelled)) => Some(ErrorFields::error(sqlstate::QUERY_CANCELED, cancelled.reason).to_bytes()),
             _ => renamed(raw, |number| {
                 let key = prepared.key_of(number)?;
                 if fields.code == sqlstate::INVALID_SQL_STATEMENT_NAME {
                     prepared.retire(key);
                 }
-                Some(self.statements.iter().find(|(_, statement)| statement.key() == key).map_or(&b""[..], |(name, _)| name))
+                Some(self.state.statements.iter().find(|(_, statement)| statement.key() == key).map_or(&b""[..], |(name, _)| name))
             }),
         };
         match failed.on_success {
@@ -181,15 +172,11 @@ impl PgsqlSession {
             // A server drops its unnamed statement before it parses the next.
             OnSuccess::Define { name, number: 0, .. } => {
                 prepared.unnamed = 0;
-                self.statements.remove(&name);
+                self.state.statements.remove(&name);
             }
             _ => {}
         }
-        if std::mem::take(&mut server.has_early_sync) {
-            self.batch = BatchState::Served;
-            self.ask(frontend::sync);
-            self.expect(PendingResponse::new(Expects::Sync));
-        }
+        self.fail_exchange();
         failed.timer.iter().for_each(|timer| self.stop(timer));
         self.undo_settings();
         // Of a very long one only the start is here.
@@ -203,7 +190,7 @@ impl PgsqlSession {
             // What its last client has set there may be why: one that is opened in its place suits.
             OnSuccess::Align(_) if server.is_replaceable() => self.server = None,
             // Its statement was cancelled meanwhile.
-            OnSuccess::Align(_) if self.decided.is_none() => {}
+            OnSuccess::Align(_) if self.phase.waiting().is_none() => {}
             OnSuccess::Align(_) => self.fail_front(&fields.detail("while setting the session's parameters on its connection")),
             OnSuccess::Judge { name, asked } => self.judge(&name, asked, CallTrace::State),
             OnSuccess::Unpin => {}

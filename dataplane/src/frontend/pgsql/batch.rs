@@ -13,7 +13,7 @@ use super::local::{LocalBatch, empty_tag};
 use super::messages::{LONGEST, MessageStep, Passing, decode, drop_message};
 use super::repeat::RepeatOn;
 use super::unit::{Unit, destination};
-use super::{BatchState, PgsqlSession, SMALL_MESSAGE};
+use super::{PgsqlSession, Phase, SMALL_MESSAGE};
 use crate::routing::Route;
 use crate::session::pgsql::prepared::{PreparedStatement, StatementText, next_id};
 
@@ -30,7 +30,7 @@ impl PgsqlSession {
     /// Parse, Bind, Describe, Execute and Close.
     pub(super) fn on_batch_message(&mut self, header: Header, input: &[u8]) -> Result<MessageStep, MessageStep> {
         if !self.is_in_batch() {
-            if self.server.is_none() {
+            if self.server.is_none() && matches!(header.tag, b'C' | b'P') {
                 self.answer_alone(header, input)?;
             }
             self.begin_unit(header, |session| session.decide_batch(header, input))?;
@@ -41,22 +41,18 @@ impl PgsqlSession {
     /// What no server needs to see though it is the first of a batch: Close of a statement; and Parse of BEGIN, COMMIT and their like. A client that
     /// prepares them one by one on many connections (pgbench) would otherwise wait for connections that its own transactions hold.
     fn answer_alone(&mut self, header: Header, input: &[u8]) -> Result<(), MessageStep> {
-        match header.tag {
-            b'C' | b'P' => {}
-            _ => return Ok(()),
-        }
         match decode(header, input)? {
             FrontendMessage::Close(Target::Statement, name) => return Err(self.answer_close(Target::Statement, name, header)),
             FrontendMessage::Parse(parse)
                 if !parse.name.is_empty()
                     && !self.has_too_many_statements(parse.sql.len())
-                    && !self.statements.contains_key(parse.name) =>
+                    && !self.state.statements.contains_key(parse.name) =>
             {
                 let text = self.text(parse.sql, parse.parameter_types);
                 if !text.says_all() {
                     return Ok(());
                 }
-                self.statements.insert(parse.name.into(), self.new_statement(text));
+                self.state.statements.insert(parse.name.into(), self.new_statement(text));
                 self.say_with(backend::parse_complete);
             }
             _ => return Ok(()),
@@ -73,7 +69,7 @@ impl PgsqlSession {
         if let (Route::Answer(text), true) = (&route, self.server.is_none() && others.is_empty()) {
             let notice = Some(ErrorFields::notice(sqlstate::SUCCESSFUL_COMPLETION, &**text));
             let tag = empty_tag(&first.scanned.verb());
-            self.batch = BatchState::Local(LocalBatch { text: first, tag, notice });
+            self.phase = Phase::Local(LocalBatch { text: first, tag, notice });
             return Err(MessageStep::Pass(Passing::default()));
         }
         unit.hostgroup = destination(&route, &first.scanned).map_err(|fields| self.refuse(&fields, header))?;
@@ -135,7 +131,7 @@ impl PgsqlSession {
     /// This text with these types, read once.
     pub(super) fn text(&self, sql: &[u8], types: &[u8]) -> Rc<StatementText> {
         // What is not ASCII is another text to a client of another encoding.
-        let encoding = if sql.is_ascii() { None } else { self.settings.get("client_encoding") };
+        let encoding = if sql.is_ascii() { None } else { self.state.settings.get("client_encoding") };
         let describe = || StatementText {
             id: next_id(),
             sql: sql.into(),
@@ -154,7 +150,7 @@ impl PgsqlSession {
     /// What the client means by the name of a statement, once all that it has sent is answered.
     pub(super) fn statement(&self, name: &[u8]) -> Option<&PreparedStatement> {
         let pending = self.server.as_ref().and_then(|server| server.conn.due.statement(name));
-        pending.unwrap_or_else(|| self.statements.get(name))
+        pending.unwrap_or_else(|| self.state.statements.get(name))
     }
 }
 

@@ -14,32 +14,34 @@ use quorumsql_wire::sql::{Effects, exclusive_database};
 use super::deadline::CANCELLED;
 use super::messages::{LONGEST, MessageStep};
 use super::unit::Unit;
-use super::{AttachedServer, End, PgsqlSession, TransactionChanges, shutdown};
+use super::{AttachedServer, End, Exchange, PgsqlIdentity, PgsqlSession, TransactionChanges, shutdown};
 use crate::backend::pgsql::Pgsql;
-use crate::config::{HostgroupId, Protocol};
-use crate::pool::{AcquireError, Avoid, ConnectionRequest, Dialect as _, PooledConnection};
+use crate::config::Protocol;
+use crate::pool::{AcquireError, ConnectionRequest, Dialect as _, PooledConnection};
 use crate::session::pgsql::pending::OnSuccess;
 use crate::session::pgsql::pins::{Pin, PinSet};
-use crate::worker::session::{Interruption, NoConnection, Signal};
+use crate::worker::session::{Interruption, NoConnection, SessionGuard, Signal};
 use crate::worker::vacate::Vacating;
 
 /// Time for the good-bye of a client's state on its server connection.
 const RESET_LIMIT: Duration = Duration::from_secs(5);
 
-impl PgsqlSession {
-    fn request(&self, hostgroup: HostgroupId, avoid: Option<Avoid>) -> ConnectionRequest<'_, Pgsql> {
-        ConnectionRequest { holder: self.guard.holder(), key: &self.identity.key, login: &self.identity.login, hostgroup, avoid }
+impl PgsqlIdentity {
+    fn request<'a>(&'a self, session: &'a SessionGuard, unit: &Unit) -> ConnectionRequest<'a, Pgsql> {
+        ConnectionRequest { holder: session.holder(), key: &self.key, login: &self.login, hostgroup: unit.hostgroup, avoid: unit.avoid }
     }
+}
 
+impl PgsqlSession {
     /// Takes an idle connection, if there is one.
     pub(super) fn take_idle_connection(&mut self, unit: &Unit) {
-        if let Some(conn) = self.identity.pool.acquire_now(&self.ctx.config(), &self.request(unit.hostgroup, unit.avoid)) {
+        if let Some(conn) = self.identity.pool.acquire_now(&self.ctx.config(), &self.identity.request(&self.guard, unit)) {
             self.attach(conn, unit.effects);
         }
     }
 
     fn attach(&mut self, mut conn: PooledConnection<Pgsql>, effects: Effects) {
-        let (sequences, login) = (self.sequences, &self.identity.login);
+        let (sequences, login) = (self.state.sequences, &self.identity.login);
         if effects.contains(Effects::LAST_INSERT_ID) && !sequences.are_at(conn.state.sequences) {
             conn.prefer(|other| sequences.are_at(other.state.sequences) && Pgsql::fits(other, login));
         }
@@ -49,18 +51,13 @@ impl PgsqlSession {
             hides_rest: false,
             output: None,
             unit: Unit::default(),
-            replay: None,
-            vacating: None,
-            listens: None,
+            exchange: Exchange::Plain,
+            cancellation: None,
             awaits_write: false,
-            commit: None,
             pins: PinSet::default(),
             is_doubtful: false,
-            sequence_left: 0,
-            is_copying: false,
-            has_early_sync: false,
+            listens: None,
             transaction: TransactionChanges::default(),
-            types: Vec::new(),
         });
     }
 
@@ -72,9 +69,13 @@ impl PgsqlSession {
             }
             return Ok(());
         }
-        let Some(&Unit { hostgroup, effects, avoid, .. }) = self.decided.as_deref() else { return Ok(()) };
-        match self.acquire(hostgroup, avoid).await {
-            Ok(conn) => self.attach(conn, effects),
+        let Some(unit) = self.phase.waiting() else { return Ok(()) };
+        let config = self.ctx.config();
+        let acquire = self.identity.pool.acquire(&config, self.identity.request(&self.guard, unit));
+        // What stands before a Terminate is run though the client may be gone.
+        let acquired = if self.has_said_goodbye() { Ok(acquire.await) } else { self.guard.watch(&mut self.link, pin!(acquire)).await };
+        match acquired.map_err(NoConnection::from).and_then(|conn| Ok(conn?)) {
+            Ok(conn) => self.attach(conn, unit.effects),
             Err(NoConnection::Interrupted(Interruption::ClientGone)) => return Err(End::Quiet),
             Err(NoConnection::Interrupted(Interruption::Signal(Signal::Kill))) => return Err(End::Fatal(shutdown())),
             Err(error) => {
@@ -85,30 +86,18 @@ impl PgsqlSession {
         Ok(())
     }
 
-    async fn acquire(&mut self, hostgroup: HostgroupId, avoid: Option<Avoid>) -> Result<PooledConnection<Pgsql>, NoConnection> {
-        let (ctx, pool) = (Rc::clone(&self.ctx), Rc::clone(&self.identity.pool));
-        let config = ctx.config();
-        if self.has_said_goodbye() {
-            // Its statements are run though it may be gone.
-            return Ok(pool.acquire(&config, self.request(hostgroup, avoid)).await?);
-        }
-        let Self { guard, link, identity, .. } = self;
-        let request = ConnectionRequest { holder: guard.holder(), key: &identity.key, login: &identity.login, hostgroup, avoid };
-        Ok(guard.watch(link, pin!(pool.acquire(&config, request))).await??)
-    }
-
     /// The message at the front is the one that cannot be answered: its error, and the way on from there.
     #[cold]
     pub(super) fn fail_front(&mut self, fields: &ErrorFields) {
-        if self.decided.take().is_some_and(|unit| unit.begins) {
+        if self.phase.take_waiting().is_some_and(|unit| unit.begins) {
             self.fail_begin(fields, true);
         }
-        self.server.iter_mut().for_each(|server| server.replay = None);
-        if let Some(input) = &self.input
+        self.server.iter_mut().for_each(AttachedServer::end_replay);
+        if let Some(input) = &self.input.bytes
             && let Ok(Some(header)) = Header::decode(input, LONGEST)
             && let MessageStep::Pass(passing) = self.refuse(fields, header)
         {
-            self.passing = passing;
+            self.input.passing = passing;
         }
     }
 
@@ -116,15 +105,14 @@ impl PgsqlSession {
     #[cold]
     pub(super) fn vacate_for(&mut self, sql: &[u8]) {
         if let (Some(server), Some(database)) = (&mut self.server, exclusive_database(sql)) {
-            server.vacating = Some(Vacating::start(&self.ctx, database, self.guard.id()));
+            server.exchange = Exchange::Vacating { _guard: Vacating::start(&self.ctx, database, self.guard.id()) };
         }
     }
 
     /// Gives the connection back if nothing ties the session to it.
     pub(super) fn detach_if_free(&mut self) {
-        let Some(server) = &mut self.server else { return };
-        if !server.conn.due.is_idle() || server.output.is_some() || server.conn.status != TransactionStatus::Idle || self.decided.is_some()
-        {
+        let (Some(server), None) = (&mut self.server, self.phase.waiting()) else { return };
+        if !server.conn.due.is_idle() || server.output.is_some() || server.conn.status != TransactionStatus::Idle {
             return;
         }
         if !server.pins.is_empty() {

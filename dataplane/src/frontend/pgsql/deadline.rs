@@ -37,31 +37,12 @@ pub(super) enum Deadline {
     Sequence,
 }
 
-impl Deadline {
-    /// The client has said something.
-    pub(super) fn on_input(&mut self) {
-        if matches!(self, Self::Idle | Self::Transaction | Self::Sequence) {
-            *self = Self::New;
-        }
-    }
-
-    /// Another unit begins.
-    pub(super) fn on_unit(&mut self) {
-        *self = Self::New;
-    }
-}
-
 impl PgsqlSession {
     /// Runs the session's timer for what the session is waiting for.
     pub(super) fn arm(&mut self) {
         let deadline = match &self.server {
-            Some(server) if !server.conn.due.is_empty() => {
-                if self.deadline == Deadline::Cancel {
-                    Deadline::Cancel
-                } else {
-                    Deadline::Query
-                }
-            }
+            Some(server) if !server.conn.due.is_empty() && self.deadline == Deadline::Cancel => return,
+            Some(server) if !server.conn.due.is_empty() => Deadline::Query,
             Some(server) if server.conn.status != TransactionStatus::Idle || !server.conn.due.is_idle() => Deadline::Transaction,
             Some(server) if server.pins.has(Pin::Sequence) && !server.pins.hold_state() => Deadline::Sequence,
             _ => Deadline::Idle,
@@ -71,15 +52,11 @@ impl PgsqlSession {
         }
         let config = self.ctx.config();
         let variables = config.variables(Protocol::Pgsql);
-        let limit = match deadline {
-            Deadline::Query => self
-                .server
-                .as_ref()
-                .map_or(Duration::ZERO, |server| config.pgsql.query_timeout(server.unit.timeout, server.conn.hostgroup())),
-            Deadline::Transaction => variables.max_transaction_idle_time,
-            Deadline::Cancel => CANCEL_LIMIT,
-            Deadline::Sequence => SEQUENCE_LIMIT,
-            Deadline::Idle | Deadline::New => variables.wait_timeout,
+        let limit = match (deadline, &self.server) {
+            (Deadline::Query, Some(server)) => config.pgsql.query_timeout(server.unit.timeout, server.conn.hostgroup()),
+            (Deadline::Transaction, _) => variables.max_transaction_idle_time,
+            (Deadline::Sequence, _) => SEQUENCE_LIMIT,
+            _ => variables.wait_timeout,
         };
         self.deadline = deadline;
         self.note_activity();
@@ -113,19 +90,14 @@ impl PgsqlSession {
     #[cold]
     pub(super) fn on_signal(&mut self, signal: Signal) -> Result<(), End> {
         match signal {
-            Signal::Kill | Signal::Drain => Err(End::Fatal(shutdown())),
+            Signal::Kill | Signal::Drain => return Err(End::Fatal(shutdown())),
+            Signal::KillQuery if self.phase.waiting().is_none() => self.cancel_running(CANCELLED)?,
             // Only commands of our own run: the statement that waits for them is not sent.
-            Signal::KillQuery if self.decided.is_some() => {
-                self.fail_front(&ErrorFields::error(sqlstate::QUERY_CANCELED, CANCELLED));
-                Ok(())
-            }
-            Signal::KillQuery => self.cancel_running(CANCELLED),
-            Signal::Stalled => {
-                self.explain_stall();
-                Ok(())
-            }
+            Signal::KillQuery => self.fail_front(&ErrorFields::error(sqlstate::QUERY_CANCELED, CANCELLED)),
+            Signal::Stalled => self.explain_stall(),
             // The connection is looked at after each event.
-            Signal::ServerGone => Ok(()),
+            Signal::ServerGone => {}
         }
+        Ok(())
     }
 }

@@ -15,7 +15,7 @@ use super::lost::outcome_unknown;
 use super::messages::{MessageStep, Passing};
 use super::repeat::RepeatOn;
 use super::unit::Unit;
-use super::{AttachedServer, BatchState, End, PgsqlSession};
+use super::{AttachedServer, End, PgsqlSession, Phase};
 use crate::backend::AckWait;
 use crate::backend::pgsql::{CancelKey, Credentials, ack_wait, send_cancel};
 use crate::config::Protocol;
@@ -30,7 +30,7 @@ impl AttachedServer {
     /// Whether its server may commit something while the unit runs.
     pub(super) fn may_commit(&self) -> bool {
         let rolls_back = self.unit.class == StatementClass::Transaction(Transaction::Rollback);
-        !rolls_back && (self.unit.ends || self.conn.status == TransactionStatus::Idle && self.unit.may_write() && !self.is_copying)
+        !rolls_back && (self.unit.ends || self.conn.status == TransactionStatus::Idle && self.unit.may_write() && !self.is_copying())
     }
 
     /// Whether the connection is to be given up now. After a planned switchover a single statement may still finish.
@@ -47,19 +47,20 @@ impl AttachedServer {
 
     /// A success is about to be relayed; an error says why the client must not read it.
     pub(super) fn check_success(&self) -> Result<(), &'static str> {
-        let doubt = self.may_commit().then(|| doubt(&self.conn, self.commit.as_ref()));
+        let doubt = self.may_commit().then(|| doubt(&self.conn, self.cancellation.as_ref().map(|cancelled| &cancelled.commit)));
         doubt.flatten().map_or(Ok(()), Err)
     }
 
     /// The unit has ended or failed.
     pub(super) fn end_write(&mut self, is_storage_full: bool) {
-        (self.awaits_write, self.commit) = (false, None);
+        self.awaits_write = false;
         self.conn.end_write(is_storage_full);
     }
 
     /// Somebody has interrupted the wait for a standby: the unit has committed, whatever its text looks like.
     pub(super) fn unacknowledged(&mut self) -> Box<dyn std::error::Error> {
-        (self.unit.ends, self.replay) = (true, None);
+        self.unit.ends = true;
+        self.end_replay();
         UNACKNOWLEDGED.into()
     }
 }
@@ -72,7 +73,7 @@ pub(super) fn ends_ack_wait(notice: &[u8]) -> bool {
 impl PgsqlSession {
     /// A SET that ties the session to no connection does not wait for a writer.
     pub(super) fn place_set(&self, unit: &mut Unit, facts: &StatementFacts) {
-        let is_tracked = |change| self.settings.clone().apply(change, &self.identity.start).is_ok();
+        let is_tracked = |change| self.state.settings.clone().apply(change, &self.identity.start).is_ok();
         if unit.class == StatementClass::Set
             && let Some(reader) = self.ctx.stand_in(Protocol::Pgsql, unit.hostgroup)
             && unit.multiplex != Some(0)
@@ -109,8 +110,7 @@ impl PgsqlSession {
     /// Execute, Sync and CopyDone can commit long after their unit has passed the fence. The session ends if the lease has ended since.
     pub(super) fn pass_fence_again(&self) -> Result<(), MessageStep> {
         let Some(server) = self.server.as_ref().filter(|server| server.unit.writes) else { return Ok(()) };
-        let rolls_back =
-            server.unit.class == StatementClass::Transaction(Transaction::Rollback) || matches!(self.batch, BatchState::SkipToSync);
+        let rolls_back = server.unit.class == StatementClass::Transaction(Transaction::Rollback) || matches!(self.phase, Phase::SkipToSync);
         let refusal = self.ctx.fenced(Protocol::Pgsql, server.conn.hostgroup(), true).filter(|_| !rolls_back);
         refusal.map_or(Ok(()), |text| Err(MessageStep::End(outcome_unknown(text))))
     }
@@ -122,12 +122,14 @@ impl PgsqlSession {
         let Some(key) = running.and_then(|server| server.conn.state.key.clone()) else { return Ok(()) };
         let asked = self.ask_ack_wait(key.clone());
         let Some(server) = &mut self.server else { return Ok(()) };
-        let watch = if server.may_commit() { Some(&*server.commit.get_or_insert_default()) } else { None };
-        if watch.is_some_and(|watch| watch.is_waiting()) {
+        server.end_replay();
+        let may_commit = server.may_commit();
+        let cancellation = server.cancellation.get_or_insert_default();
+        if cancellation.commit.is_waiting() {
             return self.lose(UNACKNOWLEDGED.into());
         }
-        let gate = watch.map(|watch| watch.gate(self.guard.entry()));
-        server.unit.cancelled = Some(reason);
+        cancellation.reason = reason;
+        let gate = may_commit.then(|| cancellation.commit.gate(self.guard.entry()));
         // Two requests under way would need two waits for their ends.
         if server.conn.is_spared() {
             let is_wanted = async move { if let Some(may_go_on) = gate { may_go_on(asked.await) } else { true } };

@@ -18,10 +18,10 @@ impl Inspect for PgsqlSession {
     fn summary(&self) -> SessionSummary {
         let server = self.server.as_ref();
         SessionSummary {
-            hostgroup: server.map(|server| server.conn.hostgroup()).or(self.decided.as_ref().map(|unit| unit.hostgroup)),
+            hostgroup: server.map(|server| server.conn.hostgroup()).or(self.phase.waiting().map(|unit| unit.hostgroup)),
             in_transaction: self.status() != TransactionStatus::Idle,
             is_pinned: server.is_some_and(|server| !server.pins.is_empty()),
-            statements: self.statements.len() as u32,
+            statements: self.state.statements.len() as u32,
         }
     }
 
@@ -41,7 +41,7 @@ impl Inspect for PgsqlSession {
 
     fn add_prepared(&self, handles: &mut PreparedHandles) {
         let (pool, origin) = (self.identity.key.hash(), &self.identity.origin);
-        for statement in self.statements.values() {
+        for statement in self.state.statements.values() {
             handles.add_client(pool, statement.key(), || PreparedRow {
                 user: origin.user.to_string(),
                 schema: origin.schema.to_string(),

@@ -11,7 +11,7 @@ use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::Effects;
 
 use super::messages::{MessageStep, decode, drop_message};
-use super::{BatchState, PgsqlSession};
+use super::{PgsqlSession, Phase};
 use crate::config::Protocol;
 use crate::routing::statement_cache::KnownStatement;
 use crate::session::pgsql::pending::StatementTimer;
@@ -33,21 +33,21 @@ impl PgsqlSession {
     #[cold]
     pub(super) fn on_local_message(&mut self, header: Header, input: &[u8]) -> Result<MessageStep, MessageStep> {
         let message = decode(header, input)?;
-        let BatchState::Local(LocalBatch { text, tag, notice }) = &self.batch else { return Err(MessageStep::Hold) };
+        let Phase::Local(LocalBatch { text, tag, notice }) = &self.phase else { return Err(MessageStep::Hold) };
         let is_another = match &message {
             FrontendMessage::Parse(parse) => *parse.sql != *text.sql,
             FrontendMessage::Bind(bind) => self.statement(bind.statement).is_none_or(|named| named.text.sql != text.sql),
-            _ => false,
+            _ => matches!(header.tag, b'Q' | b'F'),
         };
         if is_another {
-            self.batch = BatchState::Served;
+            self.phase = Phase::Serving;
             return self.on_message(header, input);
         }
         let mut out = Vec::with_capacity(64);
         match message {
             FrontendMessage::Parse(parse) => {
                 let text = self.text(parse.sql, parse.parameter_types);
-                self.statements.insert(parse.name.into(), self.new_statement(text));
+                self.state.statements.insert(parse.name.into(), self.new_statement(text));
                 backend::parse_complete(&mut out);
             }
             FrontendMessage::Bind(_) => backend::bind_complete(&mut out),
@@ -73,7 +73,7 @@ impl PgsqlSession {
     /// A Close that no server needs to see.
     pub(super) fn answer_close(&mut self, target: Target, name: &[u8], header: Header) -> MessageStep {
         if target == Target::Statement {
-            self.statements.remove(name);
+            self.state.statements.remove(name);
         }
         self.say_with(backend::close_complete);
         drop_message(header)

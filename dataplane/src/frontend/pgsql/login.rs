@@ -14,11 +14,9 @@ use quorumsql_wire::pgsql::error_fields::{ErrorFields, Severity};
 use quorumsql_wire::pgsql::startup::{self, FirstPacket, StartupPacket, StartupParameters};
 use quorumsql_wire::pgsql::{WireError, sqlstate};
 
-use super::deadline::Deadline;
-use super::messages::Passing;
 use super::sequences::Sequences;
 use super::worker::{PgWorker, variables};
-use super::{BatchState, Newcomer, PgsqlIdentity, PgsqlSession, shutdown};
+use super::{Newcomer, PgsqlIdentity, PgsqlSession, SessionState, shutdown};
 use crate::backend::pgsql::messages::MessageReader;
 use crate::backend::pgsql::{BackendError, Login, nonce};
 use crate::config::{HostgroupId, Protocol, User};
@@ -26,7 +24,6 @@ use crate::frontend::{accept_tls, let_in, read_proxy_header};
 use crate::logins::REFUSAL_TICKS;
 use crate::pool::{AcquireError, ConnectionRequest, KeyParts};
 use crate::routing::DefaultHostgroup;
-use crate::session::pgsql::prepared::Names;
 use crate::session::pgsql::settings::{APPLICATION_NAME, Settings};
 use crate::stats::Counter;
 use crate::tls::{ALPN_POSTGRESQL, ClientTls};
@@ -75,42 +72,32 @@ pub(super) async fn run(newcomer: Box<Newcomer>) -> Option<Box<PgsqlSession>> {
             Err(Refused::Told(fields)) => {
                 ctx.logins.refusals.log(&link.peer_addr().host(), &fields.message);
                 ctx.stats(Protocol::Pgsql).denied_password.add(u64::from(fields.code == sqlstate::INVALID_PASSWORD));
-                let mut out = Vec::new();
-                fields.encode(&mut out);
-                link.send_bytes(&out);
+                link.send_bytes(&fields.to_bytes());
             }
         }
         None
     };
     let identity = let_in(&ctx, &session, &address, login).await??;
-    Some(PgsqlSession::new(link, session, ctx, identity))
-}
-
-impl PgsqlSession {
-    fn new(link: Link, guard: SessionGuard, ctx: Rc<WorkerContext>, identity: PgsqlIdentity) -> Box<Self> {
-        Box::new(Self {
-            link,
-            sequences: Sequences::of(guard.id()),
-            guard,
-            ctx,
-            told_name: identity.start.get(APPLICATION_NAME).unwrap_or_default().as_bytes().into(),
-            settings: identity.start.clone(),
-            identity,
-            statements: Names::default(),
-            input: None,
-            needed: 0,
-            passing: Passing::default(),
-            output: None,
-            batch: BatchState::default(),
-            decided: None,
-            portals: Vec::new(),
-            server: None,
-            lost: None,
-            deadline: Deadline::default(),
-            is_leaving: false,
-            has_left: false,
-        })
-    }
+    let state = SessionState {
+        settings: identity.start.clone(),
+        told_name: identity.start.get(APPLICATION_NAME).unwrap_or_default().as_bytes().into(),
+        sequences: Sequences::of(session.id()),
+        ..SessionState::default()
+    };
+    let (input, phase, deadline) = Default::default();
+    Some(Box::new(PgsqlSession {
+        link,
+        guard: session,
+        ctx,
+        identity,
+        state,
+        input,
+        output: None,
+        phase,
+        server: None,
+        lost: None,
+        deadline,
+    }))
 }
 
 async fn dialogue(link: &mut Link, session: &SessionGuard, ctx: &Rc<WorkerContext>) -> Result<Option<PgsqlIdentity>, Refused> {

@@ -14,7 +14,7 @@ use quorumsql_wire::sql::{Effects, StatementClass, Transaction};
 use super::local::LocalBatch;
 use super::messages::{LONGEST, MessageStep, decode, drop_message};
 use super::unit::Unit;
-use super::{BatchState, End, PgsqlSession};
+use super::{End, PgsqlSession, Phase};
 use crate::config::Protocol;
 use crate::fence::UNSEEN_WRITES;
 use crate::session::pgsql::pending::Unfinished;
@@ -53,13 +53,12 @@ impl PgsqlSession {
             return Ok(());
         }
         let Some(server) = self.server.take() else { return Ok(()) };
-        let is_unsent = self.decided.is_some() && !server.is_kept();
+        let is_unsent = self.phase.waiting().is_some() && !server.is_kept();
         let (is_replaceable, may_commit) = (server.is_replaceable(), server.may_commit());
-        let unsent = self.decided.take();
         if let Some(before) = server.transaction.before {
-            self.settings = before;
+            self.state.settings = before;
         }
-        self.portals.clear();
+        self.state.portals.clear();
         tracing::info!(session.id = self.guard.id(), server.addr = %server.conn.address(), cause, "lost the server connection");
         if server.conn.scanner.pending() > 0 {
             // A row that was begun cannot be finished, so that no error can be told.
@@ -75,39 +74,36 @@ impl PgsqlSession {
             let text = format!("connection to server lost together with connection state ({})", server.pins.reasons());
             return Err(End::Fatal(ErrorFields::fatal(sqlstate::ADMIN_SHUTDOWN, text).detail(cause)));
         }
-        let begins = matches!(server.unit.class, StatementClass::Transaction(Transaction::Begin { .. }));
-        let fields = match server.unit.cancelled {
-            _ if in_transaction || begins => {
-                ErrorFields::error(sqlstate::SERIALIZATION_FAILURE, server.conn.rollback_text()).detail(cause.as_str())
-            }
-            Some(text) => ErrorFields::error(sqlstate::QUERY_CANCELED, text).detail(cause.as_str()),
-            None => {
-                ErrorFields::error(sqlstate::CONNECTION_FAILURE, "Lost connection to PostgreSQL server during query").detail(cause.as_str())
-            }
+        let fields = match server.cancellation {
+            _ if in_transaction || server.unit.begins => ErrorFields::error(sqlstate::SERIALIZATION_FAILURE, server.conn.rollback_text()),
+            Some(cancelled) => ErrorFields::error(sqlstate::QUERY_CANCELED, cancelled.reason),
+            None => ErrorFields::error(sqlstate::CONNECTION_FAILURE, "Lost connection to PostgreSQL server during query"),
         };
+        let fields = fields.detail(cause);
+        self.lost = in_transaction.then(|| LostTransaction { error: Box::new(fields.clone()), is_told: unfinished.is_some() });
         match unfinished {
-            // It was to be rolled back, and is.
-            Some(Unfinished::Query) if rolls_back && !server.unit.effects.contains(Effects::CHAIN) => self.say_with(|out| {
-                backend::command_complete(out, "ROLLBACK");
-                backend::ready_for_query(out, TransactionStatus::Idle);
-            }),
-            _ => {
-                self.lost = in_transaction.then(|| LostTransaction { error: Box::new(fields.clone()), is_told: unfinished.is_some() });
-                if let Some(unfinished) = unfinished {
-                    let is_open = unfinished == Unfinished::OpenBatch;
-                    if server.unit.begins {
-                        self.fail_begin(&fields, is_open);
-                    }
-                    self.say_error(&fields, !is_open);
-                    self.batch = if is_open { BatchState::SkipToSync } else { BatchState::Served };
-                } else if is_unsent && !is_replaceable {
-                    // Another connection would end so, too.
-                    self.decided = unsent;
-                    self.fail_front(&fields);
+            Some(Unfinished::Query) if rolls_back && !server.unit.effects.contains(Effects::CHAIN) => self.answer_rollback(),
+            Some(unfinished) => {
+                let is_open = unfinished == Unfinished::OpenBatch;
+                if server.unit.begins {
+                    self.fail_begin(&fields, is_open);
                 }
+                self.say_error(&fields, !is_open);
+                self.phase = if is_open { Phase::SkipToSync } else { Phase::Serving };
             }
+            // Another connection would end so, too.
+            None if is_unsent && !is_replaceable => self.fail_front(&fields),
+            // A unit that waited is routed anew.
+            None => drop(self.phase.take_waiting()),
         }
         Ok(())
+    }
+
+    /// The transaction was to be rolled back, and is.
+    fn answer_rollback(&mut self) {
+        self.lost = None;
+        self.say_with(|out| backend::command_complete(out, "ROLLBACK"));
+        self.say_ready();
     }
 
     /// A BEGIN has failed here. What the client has sent behind it without waiting (Npgsql does) must not run outside a transaction: it meets a
@@ -116,9 +112,9 @@ impl PgsqlSession {
         // The client is not read while the session waits for a connection.
         if let IdleCheck::Bytes(more) = self.link.check_idle() {
             self.ctx.stats(Protocol::Pgsql).bytes_recv.add(more.len() as u64);
-            self.input.get_or_insert_with(|| self.ctx.chunks().take()).extend_from_slice(&more);
+            self.input.bytes.get_or_insert_with(|| self.ctx.chunks().take()).extend_from_slice(&more);
         }
-        let mut input = self.input.as_deref().unwrap_or_default();
+        let mut input = self.input.bytes.as_deref().unwrap_or_default();
         while is_at_front && let Ok(Some(header)) = Header::decode(input, LONGEST) {
             is_at_front = !matches!(header.tag, b'Q' | b'S');
             input = input.get(header.size()..).unwrap_or_default();
@@ -145,16 +141,12 @@ impl PgsqlSession {
         let begins_another = facts.as_ref().is_some_and(|facts| facts.effects.contains(Effects::CHAIN));
         match facts.map(|facts| facts.class) {
             Some(StatementClass::Transaction(Transaction::Rollback)) if !begins_another && header.tag == b'Q' => {
-                self.lost = None;
-                self.say_with(|out| {
-                    backend::command_complete(out, "ROLLBACK");
-                    backend::ready_for_query(out, TransactionStatus::Idle);
-                });
+                self.answer_rollback();
                 Ok(drop_message(header))
             }
             Some(StatementClass::Transaction(Transaction::Rollback)) if !begins_another => {
                 let tag = "ROLLBACK".into();
-                self.batch = text.map_or(BatchState::Served, |text| BatchState::Local(LocalBatch { text, tag, notice: None }));
+                self.phase = text.map_or(Phase::Serving, |text| Phase::Local(LocalBatch { text, tag, notice: None }));
                 self.on_local_message(header, input)
             }
             Some(StatementClass::Transaction(Transaction::Commit | Transaction::TwoPhase)) => {
@@ -162,17 +154,11 @@ impl PgsqlSession {
                 Ok(self.refuse(&lost.error, header))
             }
             _ => {
-                let fields = match &mut self.lost {
-                    Some(lost) if !lost.is_told => {
-                        lost.is_told = true;
-                        (*lost.error).clone()
-                    }
-                    // PostgreSQL's words in a failed transaction.
-                    _ => {
-                        let text = "current transaction is aborted, commands ignored until end of transaction block";
-                        ErrorFields::error(sqlstate::IN_FAILED_SQL_TRANSACTION, text)
-                    }
-                };
+                let lost = self.lost.as_mut().ok_or(MessageStep::Hold)?;
+                let was_told = std::mem::replace(&mut lost.is_told, true);
+                // PostgreSQL's words in a failed transaction.
+                let text = "current transaction is aborted, commands ignored until end of transaction block";
+                let fields = if was_told { ErrorFields::error(sqlstate::IN_FAILED_SQL_TRANSACTION, text) } else { (*lost.error).clone() };
                 Ok(self.refuse(&fields, header))
             }
         }

@@ -6,7 +6,7 @@ use quorumsql_wire::pgsql::frame::{Frame, HEADER_LENGTH, Header};
 use quorumsql_wire::pgsql::frontend::{self, Bind, FrontendMessage};
 use quorumsql_wire::pgsql::{backend, sqlstate};
 
-use super::{AttachedServer, BatchState, End, PgsqlSession, SMALL_MESSAGE};
+use super::{AttachedServer, End, Exchange, PgsqlSession, Phase, SMALL_MESSAGE};
 use crate::config::Protocol;
 use crate::frontend::drive::Next;
 use crate::session::pgsql::pending::{Audience, Expects, OnSuccess, PendingResponse};
@@ -25,8 +25,22 @@ pub(super) enum MessageStep {
     More(usize),
     /// The same until the session has a connection.
     Dialogue,
+    /// It is Terminate: the session ends when everything before it is answered.
+    Leave,
     /// The session ends.
     End(End),
+}
+
+/// What the client has sent that is not handled yet.
+#[derive(Default)]
+pub(super) struct ClientInput {
+    pub(super) bytes: Option<Chunk>,
+    /// The length of them that is needed to go on.
+    pub(super) needed: usize,
+    /// The rest of a message whose start has been handled.
+    pub(super) passing: Passing,
+    /// The client has closed behind its Terminate.
+    pub(super) has_closed: bool,
 }
 
 /// What is still to be done with the bytes of a message, in this order.
@@ -41,64 +55,62 @@ impl PgsqlSession {
     /// Deals with the client's messages as far as possible without waiting, and gives the connection back if it is free.
     pub(super) fn advance(&mut self) -> Result<Next, End> {
         self.detach_if_free();
-        let needs_connection = self.read_messages()?;
+        let step = self.read_messages()?;
         self.detach_if_free();
         self.flush();
-        if needs_connection {
-            return Ok(Next::Dialogue);
-        }
-        if self.is_leaving && self.is_quiet() {
-            return Err(End::Quiet);
-        }
+        let is_quiet = |server: &AttachedServer| server.conn.due.is_empty() && server.conn.link.unsent() == 0;
+        self.input.needed = match step {
+            MessageStep::Dialogue => return Ok(Next::Dialogue),
+            MessageStep::Leave if self.link.unsent() == 0 && self.server.as_ref().is_none_or(is_quiet) => return Err(End::Quiet),
+            MessageStep::More(needed) => needed,
+            _ => 0,
+        };
         self.arm();
         Ok(Next::Wait)
     }
 
-    /// `true` = the message at the front waits for a connection.
-    fn read_messages(&mut self) -> Result<bool, End> {
-        self.needed = 0;
+    /// Returns what the message at the front waits for.
+    fn read_messages(&mut self) -> Result<MessageStep, End> {
         loop {
             if self.server.as_ref().is_some_and(AttachedServer::is_cut) {
                 self.lose("the server was taken out of service".into())?;
             }
-            let Some(chunk) = self.input.take() else { return Ok(false) };
-            if self.passing != Passing::default() {
+            let Some(chunk) = self.input.bytes.take() else { return Ok(MessageStep::Hold) };
+            if self.input.passing != Passing::default() {
                 self.pass(chunk);
                 continue;
             }
             if self.server.as_ref().is_some_and(|server| server.conn.due.is_full()) {
                 // The server may keep its answers until it is asked for them.
                 self.ask(frontend::flush);
-                self.input = Some(chunk);
-                return Ok(false);
+                self.input.bytes = Some(chunk);
+                return Ok(MessageStep::Hold);
             }
             // PostgreSQL closes without a word when a length is below its minimum.
             let header = Header::decode(&chunk, LONGEST).map_err(|_| End::Quiet)?;
             let step = header.map_or(Ok(MessageStep::More(HEADER_LENGTH)), |header| self.on_message(header, &chunk));
-            self.input = Some(chunk);
+            self.input.bytes = Some(chunk);
             match step.unwrap_or_else(|step| step) {
                 // What was decided was about this message, which may have met another end.
-                MessageStep::Pass(passing) => (self.passing, self.decided) = (passing, None),
-                MessageStep::Hold => return Ok(false),
-                MessageStep::More(needed) => {
-                    self.needed = needed;
-                    return Ok(false);
+                MessageStep::Pass(passing) => {
+                    self.phase.take_waiting();
+                    self.input.passing = passing;
                 }
-                MessageStep::Dialogue => return Ok(true),
                 MessageStep::End(end) => return Err(end),
+                wait => return Ok(wait),
             }
         }
     }
 
     /// Throws away or sends on what is there of a message that was dealt with; without a copy if that is all, and nothing waits before it.
     fn pass(&mut self, mut chunk: Chunk) {
-        let dropped = self.passing.dropped.min(chunk.len());
-        let forwarded = self.passing.forwarded.min(chunk.len() - dropped);
+        let dropped = self.input.passing.dropped.min(chunk.len());
+        let forwarded = self.input.passing.forwarded.min(chunk.len() - dropped);
         self.server.iter_mut().for_each(|server| server.record(&chunk[..dropped + forwarded]));
         chunk.advance(dropped);
-        self.passing = Passing { dropped: self.passing.dropped - dropped, forwarded: self.passing.forwarded - forwarded };
+        self.input.passing = Passing { dropped: self.input.passing.dropped - dropped, forwarded: self.input.passing.forwarded - forwarded };
         if let Some(server) = &mut self.server {
-            server.conn.due.set_cut(self.passing.forwarded > 0);
+            server.conn.due.set_cut(self.input.passing.forwarded > 0);
             match &mut server.output {
                 _ if forwarded == 0 => {}
                 None if forwarded == chunk.len() => {
@@ -110,42 +122,40 @@ impl PgsqlSession {
             }
         }
         chunk.advance(forwarded);
-        self.input = (!chunk.is_empty()).then_some(chunk);
+        self.input.bytes = (!chunk.is_empty()).then_some(chunk);
     }
 
     pub(super) fn on_message(&mut self, header: Header, input: &[u8]) -> Result<MessageStep, MessageStep> {
         let is_in_batch = self.is_in_batch();
-        let is_copying = self.server.as_ref().is_some_and(|server| server.is_copying);
+        let is_copying = self.server.as_ref().is_some_and(AttachedServer::is_copying);
         if (is_in_batch || is_copying) && matches!(header.tag, b'E' | b'S' | b'c') {
             self.pass_fence_again()?;
         }
+        let running = self.server.as_ref().filter(|server| !server.conn.due.is_empty());
         match header.tag {
             tag if !FrontendMessage::is_known(tag) => Err(violation(format!("invalid frontend message type {tag}"))),
             // A batch without its Sync, or half a COPY, is undone by closing its connection.
             b'X' if is_in_batch || is_copying => Err(MessageStep::End(End::Quiet)),
-            b'X' => {
-                self.is_leaving = true;
-                Ok(MessageStep::Hold)
-            }
+            b'X' => Ok(MessageStep::Leave),
             b'S' | b'H' if header.body > 0 => decode(header, input).and(Err(violation("invalid message format"))),
             // What it means is known when the server has said whether a COPY begins.
-            _ if is_in_batch && self.server.as_ref().is_some_and(|server| server.unit.may_copy && !server.conn.due.is_empty()) => {
+            _ if is_in_batch && running.is_some_and(|server| matches!(server.exchange, Exchange::CopyExpected)) => {
                 self.ask(frontend::flush);
                 Ok(MessageStep::Hold)
             }
             b'S' => Ok(self.on_sync(header)),
-            _ if matches!(self.batch, BatchState::SkipToSync) => Ok(drop_message(header)),
+            _ if matches!(self.phase, Phase::SkipToSync) => Ok(drop_message(header)),
             b'd' | b'c' | b'f' => Ok(self.on_copy_data(header)),
             b'H' => Ok(self.on_flush(header)),
             tag if is_copying => self.interrupt_copy(tag),
             // One unit at a time: what an answer belongs to, and where the next unit goes, is known then.
-            _ if !is_in_batch && self.server.as_ref().is_some_and(|server| !server.conn.due.is_empty()) => Ok(MessageStep::Hold),
+            _ if !is_in_batch && running.is_some() => Ok(MessageStep::Hold),
             b'Q' | b'P' | b'F' if header.body > self.ctx.config().variables(Protocol::Pgsql).max_allowed_packet as usize => {
                 self.ctx.stats(Protocol::Pgsql).queries.add(1);
                 let text = "Got a packet bigger than 'max_allowed_packet' bytes";
                 Ok(self.refuse(&ErrorFields::error(sqlstate::PROGRAM_LIMIT_EXCEEDED, text), header))
             }
-            tag if matches!(self.batch, BatchState::Local(_)) && !matches!(tag, b'Q' | b'F') => self.on_local_message(header, input),
+            _ if matches!(self.phase, Phase::Local(_)) => self.on_local_message(header, input),
             _ if self.lost.is_some() => self.on_lost_message(header, input),
             b'Q' => self.on_query(header, input),
             b'F' => self.on_function_call(header, input),
@@ -156,8 +166,8 @@ impl PgsqlSession {
     fn on_sync(&mut self, header: Header) -> MessageStep {
         let step = match &mut self.server {
             // It would be ignored.
-            Some(server) if server.is_copying => {
-                server.has_early_sync = true;
+            Some(AttachedServer { exchange: Exchange::Copying { has_early_sync }, .. }) => {
+                *has_early_sync = true;
                 return drop_message(header);
             }
             Some(server) if server.conn.due.awaits_sync() => {
@@ -166,12 +176,11 @@ impl PgsqlSession {
             }
             Some(server) if !server.conn.due.is_empty() => return MessageStep::Hold,
             _ => {
-                let status = self.status();
-                self.say_with(|out| backend::ready_for_query(out, status));
+                self.say_ready();
                 drop_message(header)
             }
         };
-        self.batch = BatchState::Served;
+        self.phase = Phase::Serving;
         step
     }
 
@@ -188,25 +197,30 @@ impl PgsqlSession {
 
     /// A message that is not data makes the COPY fail, unless it has failed already, and waits for its end.
     fn interrupt_copy(&mut self, tag: u8) -> Result<MessageStep, MessageStep> {
-        let has_sync = self.server.as_mut().is_some_and(|server| std::mem::take(&mut server.has_early_sync));
+        let has_sync = matches!(self.server, Some(AttachedServer { exchange: Exchange::Copying { has_early_sync: true }, .. }));
         // It would be thrown away with the rest of the batch, and never answered.
         if matches!(tag, b'Q' | b'F') && self.is_in_batch() && !has_sync {
             return Err(violation("a batch must be ended by Sync behind COPY"));
         }
         self.ask(|out| frontend::copy_fail(out, format!("unexpected message type 0x{tag:02X} during COPY from stdin").as_bytes()));
-        self.server.iter_mut().for_each(|server| server.is_copying = false);
-        if has_sync {
+        self.fail_exchange();
+        Ok(MessageStep::Hold)
+    }
+
+    /// The unit in flight fails: a Sync that its COPY has kept back is sent.
+    pub(super) fn fail_exchange(&mut self) {
+        if let Some(Exchange::Copying { has_early_sync: true }) = self.server.as_mut().map(|server| std::mem::take(&mut server.exchange)) {
+            self.phase = Phase::Serving;
             self.ask(frontend::sync);
             self.expect(PendingResponse::new(Expects::Sync));
         }
-        Ok(MessageStep::Hold)
     }
 
     /// CopyData, CopyDone or CopyFail.
     fn on_copy_data(&mut self, header: Header) -> MessageStep {
         match &mut self.server {
-            Some(server) if server.is_copying => {
-                (server.is_copying, server.has_early_sync) = (header.tag == b'd', false);
+            Some(server) if server.is_copying() => {
+                server.exchange = if header.tag == b'd' { Exchange::Copying { has_early_sync: false } } else { Exchange::Plain };
                 forward(header)
             }
             // Whether a COPY of its Query begins is still to be said.
@@ -229,14 +243,12 @@ impl PgsqlSession {
                 true => frontend::query(out, b"EXECUTE __qsql_poison"),
                 false => frontend::describe(out, frontend::Target::Statement, b"__qsql_poison"),
             });
-            let mut text = Vec::with_capacity(128);
-            fields.encode(&mut text);
             let expects = if ends_unit { Expects::Query } else { Expects::Describe };
-            self.expect(PendingResponse { audience: Audience::ClientRefused(text.into()), ..PendingResponse::new(expects) });
+            self.expect(PendingResponse { audience: Audience::ClientRefused(Box::new(fields.clone())), ..PendingResponse::new(expects) });
         } else {
             self.say_error(fields, ends_unit);
             if !ends_unit {
-                self.batch = BatchState::SkipToSync;
+                self.phase = Phase::SkipToSync;
             }
         }
         drop_message(header)

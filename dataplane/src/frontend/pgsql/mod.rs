@@ -56,7 +56,7 @@ use crate::worker::vacate::Vacating;
 use deadline::Deadline;
 use local::LocalBatch;
 use lost::LostTransaction;
-use messages::Passing;
+use messages::ClientInput;
 use repeat::Replay;
 use sequences::Sequences;
 use unit::Unit;
@@ -97,30 +97,27 @@ struct PgsqlSession {
     guard: SessionGuard,
     ctx: Rc<WorkerContext>,
     identity: PgsqlIdentity,
+    state: SessionState,
+    input: ClientInput,
+    /// Bytes for the client.
+    output: Option<Chunk>,
+    phase: Phase,
+    server: Option<AttachedServer>,
+    lost: Option<LostTransaction>,
+    deadline: Deadline,
+}
+
+/// What a server would remember of the client, which goes with it from connection to connection.
+#[derive(Default)]
+struct SessionState {
     /// What it asked for at start-up, with what it has set since.
     settings: Settings,
     /// The `application_name` that it has read last.
     told_name: Box<[u8]>,
     statements: Names,
     sequences: Sequences,
-    /// Bytes of the client that are not handled yet, and the length of them that is needed to go on.
-    input: Option<Chunk>,
-    needed: usize,
-    /// The rest of a message whose start has been handled.
-    passing: Passing,
-    /// Bytes for the client.
-    output: Option<Chunk>,
-    batch: BatchState,
-    /// The unit at the front of `input`, if it waits for its connection.
-    decided: Option<Box<Unit>>,
-    /// What was bound in the open transaction.
+    /// What was bound in the open transaction. Kept here so that its memory serves the next.
     portals: Vec<Portal>,
-    server: Option<AttachedServer>,
-    lost: Option<LostTransaction>,
-    deadline: Deadline,
-    /// The client has said good-bye; and it has closed behind that.
-    is_leaving: bool,
-    has_left: bool,
 }
 
 /// Who the client is, and what its server connections are like.
@@ -136,16 +133,31 @@ struct PgsqlIdentity {
     _places: (Permit, Permit),
 }
 
-/// What becomes of the client's messages up to its next Sync.
+/// What becomes of the client's next message.
 #[derive(Debug, Default)]
-enum BatchState {
-    /// They are served.
+enum Phase {
+    /// It is served, as soon as the unit before it is answered.
     #[default]
-    Served,
-    /// The batch has failed: they are thrown away.
+    Serving,
+    /// It begins this unit, which waits for a connection with the session's settings.
+    Waiting(Box<Unit>),
+    /// Its batch has failed: everything up to the Sync is thrown away.
     SkipToSync,
-    /// No server sees them.
+    /// Its batch is answered without a server.
     Local(LocalBatch),
+}
+
+impl Phase {
+    /// The unit that waits for a connection.
+    fn waiting(&self) -> Option<&Unit> {
+        if let Self::Waiting(unit) = self { Some(unit) } else { None }
+    }
+
+    /// Ends that wait; any other phase stays.
+    fn take_waiting(&mut self) -> Option<Box<Unit>> {
+        self.waiting()?;
+        if let Self::Waiting(unit) = std::mem::take(self) { Some(unit) } else { None }
+    }
 }
 
 /// The server connection in use.
@@ -159,27 +171,40 @@ struct AttachedServer {
     output: Option<Chunk>,
     /// The unit in flight, or the last one.
     unit: Unit,
-    /// The unit in flight can still be taken back.
-    replay: Option<Replay>,
-    /// The unit in flight needs a database to itself.
-    vacating: Option<Vacating>,
-    listens: Option<ListenStart>,
+    exchange: Exchange,
+    cancellation: Option<Cancellation>,
     /// The unit in flight is a write to a fence, and has not failed.
     awaits_write: bool,
-    /// The unit in flight may commit, and is being cancelled.
-    commit: Option<CommitWatch>,
     pins: PinSet,
     /// Pins may be over since the server was asked last.
     is_doubtful: bool,
-    /// Statements for which a sequence's pin is to last.
-    sequence_left: u32,
-    /// It takes data of the client (COPY).
-    is_copying: bool,
-    /// The client has sent a Sync before the first data: it was kept back, and is due if the COPY fails.
-    has_early_sync: bool,
+    listens: Option<ListenStart>,
     transaction: TransactionChanges,
-    /// Parameter types that the server has just said.
-    types: Vec<u8>,
+}
+
+/// The state of the unit in flight. Its error or its ReadyForQuery leads back to `Plain`.
+#[derive(Default)]
+enum Exchange {
+    /// Messages and answers are passed on.
+    #[default]
+    Plain,
+    /// The client has read nothing of its answer, and it can run again.
+    Repeatable(Replay),
+    /// It needs a database to itself.
+    Vacating { _guard: Vacating },
+    /// A COPY of its batch may ask for data.
+    CopyExpected,
+    /// The server takes data. A Sync that came before the first data was kept back, and is due if the COPY fails.
+    Copying { has_early_sync: bool },
+}
+
+/// The unit in flight is being cancelled.
+#[derive(Default)]
+struct Cancellation {
+    /// The text of its error.
+    reason: &'static str,
+    /// What the server has said of its commit; nothing if it cannot commit.
+    commit: CommitWatch,
 }
 
 /// What the open transaction has done that its end undoes, or puts in force.
@@ -229,13 +254,13 @@ impl Session for PgsqlSession {
 
     fn needs(&mut self) -> Needs<'_, Pgsql> {
         let may_drain = self.is_idle();
-        let held = self.input.as_ref().map_or(0, |input| input.len());
-        let input = if self.has_left {
+        let held = self.input.bytes.as_ref().map_or(0, |input| input.len());
+        let input = if self.input.has_closed {
             Input::Nothing
-        } else if held >= self.needed.max(SMALL_MESSAGE) {
+        } else if held >= self.input.needed.max(SMALL_MESSAGE) {
             Input::Closing
         } else {
-            Input::More(&mut self.input)
+            Input::More(&mut self.input.bytes)
         };
         let server = self.server.as_mut().map(|server| (&mut server.conn, &mut server.rest));
         Needs { entry: &self.guard, stats: self.ctx.stats(Protocol::Pgsql), client: &mut self.link, input, server, may_drain }
@@ -243,15 +268,15 @@ impl Session for PgsqlSession {
 
     fn on_event(&mut self, event: SessionEvent) -> Next {
         let outcome = match event {
-            SessionEvent::Client => {
-                self.deadline.on_input();
+            SessionEvent::Client if !matches!(self.deadline, Deadline::Query | Deadline::Cancel) => {
+                self.deadline = Deadline::New;
                 Ok(())
             }
             SessionEvent::Server => self.on_server_bytes(),
-            SessionEvent::Sent => Ok(()),
+            SessionEvent::Client | SessionEvent::Sent => Ok(()),
             // What stands before its good-bye is finished, whether the client waits for it or not.
             SessionEvent::ClientClosed if self.has_said_goodbye() => {
-                self.has_left = true;
+                self.input.has_closed = true;
                 Ok(())
             }
             SessionEvent::ClientClosed => Err(End::Quiet),
@@ -272,42 +297,31 @@ impl Session for PgsqlSession {
 impl PgsqlSession {
     /// Deals with what the client has sent, as far as that is possible now, and says what is to be said.
     fn go_on(&mut self, outcome: Result<(), End>) -> Next {
-        match outcome.and_then(|()| self.advance()) {
-            Ok(next) => next,
-            Err(end) => {
-                // Within a message it would be read as a part of that.
-                let is_within = self.server.as_ref().is_some_and(|server| server.conn.scanner.pending() > 0);
-                if let (End::Fatal(fields), false) = (end, is_within) {
-                    self.say_with(|out| fields.encode(out));
-                    self.ctx.stats(Protocol::Pgsql).aborted.add(1);
-                }
-                self.flush();
-                self.leave();
-                Next::End
-            }
+        outcome.and_then(|()| self.advance()).unwrap_or_else(|end| self.end(end))
+    }
+
+    #[cold]
+    fn end(&mut self, end: End) -> Next {
+        // Within a message it would be read as a part of that.
+        let is_within = self.server.as_ref().is_some_and(|server| server.conn.scanner.pending() > 0);
+        if let (End::Fatal(fields), false) = (end, is_within) {
+            self.say_with(|out| fields.encode(out));
+            self.ctx.stats(Protocol::Pgsql).aborted.add(1);
         }
+        self.flush();
+        self.leave();
+        Next::End
     }
 
     /// Nothing runs, and no transaction is open.
     fn is_idle(&self) -> bool {
         let is_idle = |server: &AttachedServer| server.conn.due.is_idle() && server.conn.status == TransactionStatus::Idle;
-        self.input.is_none() && self.server.as_ref().is_none_or(is_idle)
-    }
-
-    /// Nothing is on its way in any direction.
-    fn is_quiet(&self) -> bool {
-        let is_quiet = |server: &AttachedServer| server.conn.due.is_empty() && server.unsent() == 0;
-        self.unsent() == 0 && self.server.as_ref().is_none_or(is_quiet)
+        self.input.bytes.is_none() && self.server.as_ref().is_none_or(is_idle)
     }
 
     /// The last that the client has sent is Terminate.
     fn has_said_goodbye(&self) -> bool {
-        self.input.as_ref().is_some_and(|input| input.ends_with(Pgsql::goodbye()))
-    }
-
-    /// Bytes that wait to be written to the client.
-    fn unsent(&self) -> usize {
-        self.output.as_ref().map_or(0, |output| output.len()) + self.link.unsent()
+        self.input.bytes.as_ref().is_some_and(|input| input.ends_with(Pgsql::goodbye()))
     }
 
     /// Status that a ReadyForQuery of ours must carry.
@@ -348,13 +362,16 @@ impl PgsqlSession {
 
     /// Appends an error, and ReadyForQuery behind it where the protocol wants one now.
     fn say_error(&mut self, fields: &ErrorFields, is_ready: bool) {
+        self.say_with(|out| fields.encode(out));
+        if is_ready {
+            self.say_ready();
+        }
+    }
+
+    /// Appends a ReadyForQuery of ours.
+    fn say_ready(&mut self) {
         let status = self.status();
-        self.say_with(|out| {
-            fields.encode(out);
-            if is_ready {
-                backend::ready_for_query(out, status);
-            }
-        });
+        self.say_with(|out| backend::ready_for_query(out, status));
     }
 
     /// Appends messages of our own for the server.
@@ -378,13 +395,6 @@ impl PgsqlSession {
     fn command(&mut self, on_success: OnSuccess, encode: impl FnOnce(&mut Vec<u8>)) {
         self.ask(encode);
         self.expect(PendingResponse::own(Expects::OwnCommands, on_success));
-    }
-}
-
-impl AttachedServer {
-    /// Bytes that wait to be written.
-    fn unsent(&self) -> usize {
-        self.output.as_ref().map_or(0, |output| output.len()) + self.conn.link.unsent()
     }
 }
 

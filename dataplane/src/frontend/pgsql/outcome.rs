@@ -11,7 +11,7 @@ use quorumsql_wire::sql::{Effects, SessionChange, SettingValue, StatementClass, 
 
 use super::answers::Replacement;
 use super::unit::writer_of;
-use super::{PgsqlSession, TransactionChanges};
+use super::{Exchange, PgsqlSession, TransactionChanges};
 use crate::notifiers::Notifier;
 use crate::routing::statement_cache::KnownStatement;
 use crate::session::pgsql::functions::CallTrace;
@@ -51,8 +51,8 @@ impl PgsqlSession {
         if matches!(done.expects, Expects::Query | Expects::OwnCommands) {
             server.conn.state.prepared.unnamed = 0;
         }
-        if done.expects == Expects::Query && !self.statements.is_empty() {
-            self.statements.remove(&b""[..]);
+        if done.expects == Expects::Query && !self.state.statements.is_empty() {
+            self.state.statements.remove(&b""[..]);
         }
         if !matches!(done.on_success, OnSuccess::Nothing) {
             self.take_effect(done.on_success);
@@ -64,20 +64,22 @@ impl PgsqlSession {
         let Some(server) = &mut self.server else { return };
         let prepared = &mut server.conn.state.prepared;
         match effect {
-            OnSuccess::Nothing | OnSuccess::Describe(_) | OnSuccess::Compare { .. } | OnSuccess::Judge { .. } | OnSuccess::Unpin => {}
+            OnSuccess::Nothing | OnSuccess::Describe { .. } | OnSuccess::Compare { .. } | OnSuccess::Judge { .. } | OnSuccess::Unpin => {}
             OnSuccess::Define { name, statement, number } => {
                 if number > 0 {
                     prepared.add(statement.key(), number);
-                    server.replay.iter_mut().for_each(|replay| replay.prepared.push(name.clone()));
+                    if let Exchange::Repeatable(replay) = &mut server.exchange {
+                        replay.prepared.push(name.clone());
+                    }
                 } else {
                     prepared.unnamed = statement.id();
                 }
-                self.statements.insert(name, statement);
+                self.state.statements.insert(name, statement);
             }
             OnSuccess::Hold { key, number } => prepared.add(key, number),
             OnSuccess::Forget(name) => {
-                server.replay = None;
-                self.statements.remove(&name);
+                server.end_replay();
+                self.state.statements.remove(&name);
             }
             OnSuccess::Align(settings) => server.conn.state.settings = settings,
             OnSuccess::Run(effects) => {
@@ -92,21 +94,21 @@ impl PgsqlSession {
     fn change(&mut self, change: &SessionChange) {
         let Some(server) = &mut self.server else { return };
         match change {
-            SessionChange::Deallocate(name) => drop(self.statements.remove(name.as_bytes())),
-            SessionChange::DeallocateAll => self.statements.retain(|name, _| name.is_empty()),
+            SessionChange::Deallocate(name) => drop(self.state.statements.remove(name.as_bytes())),
+            SessionChange::DeallocateAll => self.state.statements.retain(|name, _| name.is_empty()),
             SessionChange::Local(name) => server.transaction.local.push(name.clone()),
             // Whether it is undone is not told by the end of the transaction.
             _ if server.transaction.has_savepoint => server.pins.add(Pin::Set),
             _ => {
                 // What a function in `init_connect` has set does not come back.
                 server.conn.tainted |= *change == SessionChange::ResetAll && server.conn.state.init_connect().is_some();
-                server.transaction.before.get_or_insert_with(|| self.settings.clone());
+                server.transaction.before.get_or_insert_with(|| self.state.settings.clone());
                 server.transaction.sets_date_style |= matches!(change, SessionChange::Set(name, _) if name == DATE_STYLE);
-                if self.settings.apply(change, &self.identity.start).is_err() {
+                if self.state.settings.apply(change, &self.identity.start).is_err() {
                     server.pins.add(Pin::Set);
                 }
-                self.settings = std::mem::take(&mut self.settings).shared(&mut self.identity.worker.parameters.borrow_mut());
-                server.conn.state.settings = self.settings.behind(change);
+                self.state.settings = std::mem::take(&mut self.state.settings).shared(&mut self.identity.worker.parameters.borrow_mut());
+                server.conn.state.settings = self.state.settings.behind(change);
             }
         }
     }
@@ -119,7 +121,7 @@ impl PgsqlSession {
             server.pins.add(Pin::Set);
         } else if let Some(before) = server.transaction.before.take() {
             server.conn.state.settings = before.clone();
-            self.settings = before;
+            self.state.settings = before;
         }
     }
 
@@ -140,27 +142,28 @@ impl PgsqlSession {
         self.identity.worker.functions.borrow_mut().note(database, name, trace, asked);
     }
 
-    /// The server has described a statement: its rows, behind the types of its parameters.
-    pub(super) fn on_description(&mut self, rows: &[u8]) {
+    /// The server describes a statement in two messages: the types of its parameters, then its rows.
+    pub(super) fn on_description(&mut self, message: u8, body: &[u8]) {
         let Some(server) = &mut self.server else { return };
-        let rows = || shape(rows);
-        match server.conn.due.head().map(|head| &head.on_success) {
-            Some(&OnSuccess::Compare { key, rows: known }) if known != rows() => {
-                server.conn.state.prepared.retire(key);
+        let (conn, is_of_rows) = (&mut **server.conn, message != backend::tag::PARAMETER_DESCRIPTION);
+        match conn.due.head_mut().map(|head| &mut head.on_success) {
+            Some(&mut OnSuccess::Compare { key, rows }) if is_of_rows && rows != shape(body) => {
+                conn.state.prepared.retire(key);
                 let text = "cached plan must not change result type";
                 self.fail_front(&ErrorFields::error(sqlstate::FEATURE_NOT_SUPPORTED, text));
             }
-            Some(OnSuccess::Describe(name)) => {
-                let Some(statement) = self.statements.get_mut(name).filter(|statement| statement.parsed.is_none()) else { return };
+            Some(OnSuccess::Describe { types, .. }) if !is_of_rows => *types = body.get(2..).unwrap_or_default().into(),
+            Some(OnSuccess::Describe { name, types }) => {
+                let Some(statement) = self.state.statements.get_mut(name).filter(|statement| statement.parsed.is_none()) else { return };
                 let parsed = self.identity.worker.registry.borrow_mut().settle(ParsedStatement {
                     id: statement.id(),
                     text: Rc::clone(&statement.text),
-                    settings: server.conn.state.settings.of_texts(),
-                    types: server.types.as_slice().into(),
-                    rows: rows(),
+                    settings: conn.state.settings.of_texts(),
+                    types: std::mem::take(types),
+                    rows: shape(body),
                     is_private: !server.transaction.local.is_empty() || server.pins.hold_state(),
                 });
-                server.conn.state.prepared.settle(statement.id(), parsed.id);
+                conn.state.prepared.settle(statement.id(), parsed.id);
                 statement.parsed = Some(parsed);
             }
             _ => {}
@@ -188,8 +191,8 @@ impl PgsqlSession {
         // Server connections are opened without one: a reset leads to what the client has begun with.
         let value = if value.is_empty() { self.identity.start.get(APPLICATION_NAME).unwrap_or_default().as_bytes() } else { value };
         let mut message = Vec::new();
-        if *self.told_name != *value {
-            self.told_name = value.into();
+        if *self.state.told_name != *value {
+            self.state.told_name = value.into();
             backend::parameter_status(&mut message, name, value);
         }
         Ok(Some(message))
@@ -218,8 +221,8 @@ impl PgsqlSession {
                 server.pins.discard();
                 server.conn.state.forget();
                 server.conn.state.settings = self.identity.start.discarded();
-                self.settings = self.identity.start.clone();
-                self.sequences.discard();
+                self.state.settings = self.identity.start.clone();
+                self.state.sequences.discard();
                 self.identity.pool.close_reserved_of(self.guard.holder());
             }
             b"DEALLOCATE ALL\0" => server.conn.state.prepared.clear(),
@@ -248,9 +251,8 @@ impl PgsqlSession {
         let Some(server) = &mut self.server else { return };
         server.is_doubtful |= server.unit.effects.intersects(ENDS);
         server.end_write(false);
-        server.replay = None;
+        (server.exchange, server.cancellation) = (Exchange::Plain, None);
         if server.unit.may_notify() {
-            server.vacating = None;
             server.conn.state.notifier.iter_mut().for_each(Notifier::end);
         }
         if server.conn.status == TransactionStatus::Idle {
@@ -261,7 +263,7 @@ impl PgsqlSession {
             if redefines {
                 self.ctx.logins.new_defaults.fetch_add(1, Ordering::Relaxed);
             }
-            self.portals.clear();
+            self.state.portals.clear();
             if sets_date_style {
                 self.complete_date_style();
             }
@@ -274,7 +276,7 @@ impl PgsqlSession {
         let Some(server) = &mut self.server else { return };
         let Some(style) = server.conn.state.reported("DateStyle") else { return };
         let change = SessionChange::Set(DATE_STYLE.into(), SettingValue::Text(style.into()));
-        for settings in [&mut self.settings, &mut server.conn.state.settings] {
+        for settings in [&mut self.state.settings, &mut server.conn.state.settings] {
             if settings.apply(&change, &self.identity.start).is_err() {
                 server.pins.add(Pin::Set);
             }

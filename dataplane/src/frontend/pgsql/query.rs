@@ -9,11 +9,11 @@ use quorumsql_wire::pgsql::frontend::FrontendMessage;
 use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::{Effects, SessionChange, StatementClass};
 
+use super::PgsqlSession;
 use super::local::{empty_tag, reserved_name};
 use super::messages::{MessageStep, decode, drop_message, forward, violation};
 use super::repeat::RepeatOn;
 use super::unit::{Unit, destination};
-use super::{BatchState, PgsqlSession};
 use crate::config::Protocol;
 use crate::routing::Route;
 use crate::routing::statement_cache::KnownStatement;
@@ -26,23 +26,21 @@ const LARGE_OBJECTS: [u32; 13] = [715, 952, 953, 954, 955, 956, 957, 958, 964, 1
 
 impl PgsqlSession {
     pub(super) fn on_query(&mut self, header: Header, input: &[u8]) -> Result<MessageStep, MessageStep> {
-        self.batch = BatchState::Served;
-        let message = decode(header, input)?;
-        self.begin_unit(header, |session| session.decide_query(message, header))?;
+        let FrontendMessage::Query(sql) = decode(header, input)? else { return Err(MessageStep::Hold) };
+        self.begin_unit(header, |session| session.decide_query(sql, header))?;
         let Some(text) = self.server.as_ref().and_then(|server| server.unit.text.clone()) else { return Ok(MessageStep::Hold) };
         let multiplex = self.server.as_ref().and_then(|server| server.unit.multiplex);
         let on_success = self.text_effects(&text, None, multiplex);
         let timer = self.timer(&text);
         self.server.iter_mut().for_each(|server| server.conn.begin_write(text.class));
-        if let (StatementClass::Ddl, FrontendMessage::Query(sql)) = (text.class, message) {
+        if text.class == StatementClass::Ddl {
             self.vacate_for(sql);
         }
         self.expect(PendingResponse { on_success, timer, ..PendingResponse::new(Expects::Query) });
         Ok(forward(header))
     }
 
-    fn decide_query(&mut self, message: FrontendMessage<'_>, header: Header) -> Result<Unit, MessageStep> {
-        let FrontendMessage::Query(sql) = message else { return Err(MessageStep::Hold) };
+    fn decide_query(&mut self, sql: &[u8], header: Header) -> Result<Unit, MessageStep> {
         let facts = self.scan(sql);
         reserved_name(&facts).map_err(|fields| self.refuse(&fields, header))?;
         let is_in_batch = self.is_in_batch();
@@ -78,18 +76,18 @@ impl PgsqlSession {
         match &facts.changes[..] {
             [SessionChange::Deallocate(name)] => {
                 self.statement(name.as_bytes())?;
-                self.statements.remove(name.as_bytes());
+                self.state.statements.remove(name.as_bytes());
                 Some("DEALLOCATE")
             }
             [SessionChange::DeallocateAll] if is_free && !facts.effects.contains(Effects::DISCARD_ALL) => {
-                self.statements.clear();
+                self.state.statements.clear();
                 Some("DEALLOCATE ALL")
             }
             // A server reports the settings that it resets; a connection that is reserved for the session may hold anything.
-            [SessionChange::DeallocateAll] if !is_free || self.settings != self.identity.start => None,
+            [SessionChange::DeallocateAll] if !is_free || self.state.settings != self.identity.start => None,
             [SessionChange::DeallocateAll] if !self.identity.pool.has_reserved(self.guard.holder()) => {
-                self.statements.clear();
-                self.sequences.discard();
+                self.state.statements.clear();
+                self.state.sequences.discard();
                 Some("DISCARD ALL")
             }
             _ => None,
@@ -99,27 +97,21 @@ impl PgsqlSession {
     /// Answers a Query here.
     #[cold]
     fn answer(&mut self, facts: &Rc<KnownStatement>, notice: Option<&ErrorFields>, tag: &str, header: Header) -> MessageStep {
-        self.statements.remove(&b""[..]);
-        let status = self.status();
-        self.say_with(|out| {
-            notice.iter().for_each(|notice| notice.encode(out));
-            if tag.is_empty() {
-                backend::empty_query(out)
-            } else {
-                backend::command_complete(out, tag)
-            }
-            backend::ready_for_query(out, status);
-        });
-        if !tag.is_empty() {
+        self.state.statements.remove(&b""[..]);
+        notice.iter().for_each(|notice| self.say(&notice.to_bytes()));
+        if tag.is_empty() {
+            self.say_with(backend::empty_query);
+        } else {
+            self.say_with(|out| backend::command_complete(out, tag));
             self.count_answered(facts);
         }
+        self.say_ready();
         drop_message(header)
     }
 
     /// FunctionCall: it may do anything.
     #[cold]
     pub(super) fn on_function_call(&mut self, header: Header, input: &[u8]) -> Result<MessageStep, MessageStep> {
-        self.batch = BatchState::Served;
         if header.body < 4 {
             return Err(violation("invalid message format"));
         }

@@ -10,7 +10,7 @@ use quorumsql_wire::sql::{Effects, StatementClass};
 
 use super::messages::Passing;
 use super::unit::Unit;
-use super::{AttachedServer, PgsqlSession};
+use super::{AttachedServer, Exchange, PgsqlSession, Phase};
 
 /// Bytes of the longest unit that is kept.
 const LIMIT: usize = 1 << 20;
@@ -45,22 +45,31 @@ pub(super) struct Replay {
 
 impl AttachedServer {
     /// The unit begins: it is kept if it may run again.
-    pub(super) fn begin_replay(&mut self) {
-        let may_repeat = self.unit.repeat_on.is_some() && !self.unit.is_repeated && self.has_nothing_to_lose();
-        self.replay = may_repeat.then(|| Replay { sent: Vec::with_capacity(256), prepared: Vec::new() });
+    pub(super) fn begin_exchange(&mut self) {
+        (self.exchange, self.cancellation) = (Exchange::Plain, None);
+        if self.unit.repeat_on.is_some() && !self.unit.is_repeated && self.has_nothing_to_lose() {
+            self.exchange = Exchange::Repeatable(Replay { sent: Vec::with_capacity(256), prepared: Vec::new() });
+        }
     }
 
     /// More of it is taken from the client's input.
     pub(super) fn record(&mut self, bytes: &[u8]) {
-        match &mut self.replay {
-            Some(replay) if replay.sent.len() + bytes.len() <= LIMIT => replay.sent.extend_from_slice(bytes),
-            replay => *replay = None,
+        match &mut self.exchange {
+            Exchange::Repeatable(replay) if replay.sent.len() + bytes.len() <= LIMIT => replay.sent.extend_from_slice(bytes),
+            _ => self.end_replay(),
+        }
+    }
+
+    /// It cannot be taken back any more.
+    pub(super) fn end_replay(&mut self) {
+        if let Exchange::Repeatable(_) = self.exchange {
+            self.exchange = Exchange::Plain;
         }
     }
 
     /// Whether the unit in flight runs again after `event`.
     pub(super) fn repeats_on(&self, event: RepeatOn) -> bool {
-        self.replay.is_some() && self.unit.repeat_on == Some(event) && self.unit.cancelled.is_none()
+        matches!(self.exchange, Exchange::Repeatable(_)) && self.unit.repeat_on == Some(event)
     }
 
     fn has_nothing_to_lose(&self) -> bool {
@@ -72,7 +81,10 @@ impl PgsqlSession {
     /// The connection is lost. `true` = the client does not notice: its unit was not sent yet, or may run again.
     pub(super) fn repeat_after_loss(&mut self, cause: &str) -> bool {
         let Some(server) = &self.server else { return false };
-        if let Some(unsent) = self.decided.as_mut().filter(|unit| !unit.is_repeated && server.has_nothing_to_lose()) {
+        if let Phase::Waiting(unsent) = &mut self.phase
+            && !unsent.is_repeated
+            && server.has_nothing_to_lose()
+        {
             // What was held back from a server that is out of service has not had its attempt.
             (unsent.is_repeated, unsent.avoid) = (!server.conn.is_cut(), Some(server.conn.avoid_lost()));
             self.server = None;
@@ -85,14 +97,14 @@ impl PgsqlSession {
     /// Closes the connection, and leaves the session as it was before the unit in flight was sent.
     #[cold]
     pub(super) fn repeat(&mut self, cause: &str) {
-        let Some(AttachedServer { conn, unit, replay: Some(Replay { mut sent, prepared }), .. }) = self.server.take() else { return };
+        let Some(AttachedServer { conn, unit, exchange: Exchange::Repeatable(mut replay), .. }) = self.server.take() else { return };
         tracing::info!(session.id = self.guard.id(), server.addr = %conn.address(), cause, "statement runs again on another connection");
-        sent.extend_from_slice(self.input.as_deref().unwrap_or_default());
-        (self.input, self.passing) = (Some(Chunk::from_vec(sent)), Passing::default());
-        prepared.iter().for_each(|name| drop(self.statements.remove(name)));
-        self.portals.clear();
+        replay.sent.extend_from_slice(self.input.bytes.as_deref().unwrap_or_default());
+        (self.input.bytes, self.input.passing) = (Some(Chunk::from_vec(replay.sent)), Passing::default());
+        replay.prepared.iter().for_each(|name| drop(self.state.statements.remove(name)));
+        self.state.portals.clear();
         let avoid = Some(if unit.repeat_on == Some(RepeatOn::Refusal) { conn.avoid_refusing() } else { conn.avoid_lost() });
-        self.decided = Some(Box::new(Unit { is_repeated: true, avoid, has_bound: false, ..unit }));
+        self.phase = Phase::Waiting(Box::new(Unit { is_repeated: true, avoid, has_bound: false, ..unit }));
     }
 }
 

@@ -15,18 +15,20 @@ use crate::session::pgsql::pending::OnSuccess;
 use crate::session::pgsql::pins::Pin;
 
 /// What a session knows of its sequence state.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Sequences {
     /// Its last stamp: its id, and how often it may have taken a number.
     latest: u64,
     /// It has asked for its state: from then on it keeps the connection behind a write, for some statements.
     are_read: bool,
+    /// Statements for which it still keeps that connection.
+    pinned_for: u32,
 }
 
 impl Sequences {
     /// Of a session that begins.
     pub(super) fn of(session: u32) -> Self {
-        Self { latest: u64::from(session) << 32, are_read: false }
+        Self { latest: u64::from(session) << 32, ..Self::default() }
     }
 
     /// No connection has its latest state any more.
@@ -46,8 +48,8 @@ impl PgsqlSession {
         const LOOKS: Effects = Effects::CALLS_UNKNOWN.with(Effects::NEXTVAL).with(Effects::LAST_INSERT_ID).with(Effects::EXECUTE_TEXT);
         let Some(server) = &mut self.server else { return };
         if server.pins.has(Pin::Sequence) {
-            server.sequence_left = server.sequence_left.saturating_sub(1);
-            if server.sequence_left == 0 {
+            self.state.sequences.pinned_for = self.state.sequences.pinned_for.saturating_sub(1);
+            if self.state.sequences.pinned_for == 0 {
                 server.pins.remove(Pin::Sequence);
             }
         }
@@ -58,25 +60,25 @@ impl PgsqlSession {
         if is_read && !unit.effects.intersects(LOOKS) || server.conn.status == TransactionStatus::Failed {
             return;
         }
-        if server.conn.state.sequences != 0 && !self.sequences.are_at(server.conn.state.sequences) {
+        if server.conn.state.sequences != 0 && !self.state.sequences.are_at(server.conn.state.sequences) {
             server.conn.state.sequences = 0;
             self.command(OnSuccess::Nothing, |out| frontend::query(out, b"DISCARD SEQUENCES"));
         }
         let Some(server) = &mut self.server else { return };
         let reads = unit.effects.contains(Effects::LAST_INSERT_ID);
-        self.sequences.are_read |= reads;
+        self.state.sequences.are_read |= reads;
         let only_reads = reads && !unit.effects.intersects(Effects::CALLS_UNKNOWN | Effects::NEXTVAL);
         if only_reads || matches!(unit.class, StatementClass::Transaction(_)) {
             return;
         }
-        self.sequences.latest += 1;
-        server.conn.state.sequences = self.sequences.latest;
+        self.state.sequences.latest += 1;
+        server.conn.state.sequences = self.state.sequences.latest;
         let delay = self.ctx.config().variables(Protocol::Pgsql).auto_increment_delay_multiplex;
-        let is_asked_for = self.sequences.are_read && !reads;
+        let is_asked_for = self.state.sequences.are_read && !reads;
         let is_named = unit.effects.contains(Effects::NEXTVAL) && server.conn.status == TransactionStatus::Idle;
         if (is_asked_for || is_named) && delay > 0 && unit.multiplex != Some(2) {
             server.pins.add(Pin::Sequence);
-            server.sequence_left = delay;
+            self.state.sequences.pinned_for = delay;
         }
     }
 }

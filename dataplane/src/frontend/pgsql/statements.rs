@@ -13,7 +13,7 @@ use super::batch::unknown_statement;
 use super::local::reserved_name;
 use super::messages::{MessageStep, Passing, decode, drop_message, forward, violation};
 use super::unit::destination;
-use super::{AttachedServer, PgsqlSession, Portal};
+use super::{Exchange, PgsqlSession, Portal};
 use crate::rules::RuleOutcome;
 use crate::session::pgsql::pending::{Expects, OnSuccess, PendingResponse};
 use crate::session::pgsql::pins::Pin;
@@ -38,32 +38,28 @@ impl PgsqlSession {
             FrontendMessage::Bind(bind) => return self.send_bind(bind, header, input),
             FrontendMessage::Describe(Target::Statement, name) => {
                 let (there, _) = self.find_on_server(name, header)?;
-                self.expect(PendingResponse { on_success: OnSuccess::Describe(name.into()), ..PendingResponse::new(Expects::Describe) });
+                let on_success = OnSuccess::Describe { name: name.into(), types: Box::default() };
+                self.expect(PendingResponse { on_success, ..PendingResponse::new(Expects::Describe) });
                 let Some(there) = there else { return Ok(forward(header)) };
                 self.ask(|out| frontend::describe(out, Target::Statement, &there));
+                return Ok(drop_message(header));
             }
             FrontendMessage::Close(Target::Statement, name) => {
                 // By its clients' names a server knows only what was prepared as text. It closes what it does not know, too.
                 let is_text = self.statement(name).is_none() && !name.is_empty() && !is_ours(name);
                 self.expect(PendingResponse { on_success: OnSuccess::Forget(name.into()), ..PendingResponse::new(Expects::Close) });
                 self.ask(|out| frontend::close(out, Target::Statement, if is_text { name } else { ServerName::NONE }));
+                return Ok(drop_message(header));
             }
-            FrontendMessage::Execute { portal, .. } => {
-                self.expect_execute(portal);
-                return Ok(forward(header));
-            }
-            FrontendMessage::Describe(Target::Portal, _) => {
-                self.expect(PendingResponse::new(Expects::Describe));
-                return Ok(forward(header));
-            }
+            FrontendMessage::Execute { portal, .. } => self.expect_execute(portal),
+            FrontendMessage::Describe(Target::Portal, _) => self.expect(PendingResponse::new(Expects::Describe)),
             FrontendMessage::Close(Target::Portal, name) => {
-                self.portals.retain(|portal| *portal.name != *name);
+                self.state.portals.retain(|portal| *portal.name != *name);
                 self.expect(PendingResponse::new(Expects::Close));
-                return Ok(forward(header));
             }
             _ => return Err(violation("invalid message format")),
         }
-        Ok(drop_message(header))
+        Ok(forward(header))
     }
 
     #[inline(never)]
@@ -105,15 +101,15 @@ impl PgsqlSession {
         self.ask(|out| frontend::parse(out, there, sql, parse.parameter_types));
         if !is_described {
             self.ask(|out| frontend::describe(out, Target::Statement, there));
-            self.expect(PendingResponse::own(Expects::Describe, OnSuccess::Describe(parse.name.into())));
+            self.expect(PendingResponse::own(Expects::Describe, OnSuccess::Describe { name: parse.name.into(), types: Box::default() }));
         }
         Ok(drop_message(header))
     }
 
     /// Whether there is no place for another one of this length.
     pub(super) fn has_too_many_statements(&self, length: usize) -> bool {
-        let texts = || self.statements.values().map(|statement| statement.text.sql.len()).sum::<usize>();
-        self.statements.len() >= PER_CLIENT_LIMIT || length > TEXTS_LIMIT / PER_CLIENT_LIMIT && length + texts() > TEXTS_LIMIT
+        let texts = || self.state.statements.values().map(|statement| statement.text.sql.len()).sum::<usize>();
+        self.state.statements.len() >= PER_CLIENT_LIMIT || length > TEXTS_LIMIT / PER_CLIENT_LIMIT && length + texts() > TEXTS_LIMIT
     }
 
     /// Of a Bind only the names at its start are looked at; the rest is passed on as it comes.
@@ -135,53 +131,39 @@ impl PgsqlSession {
     }
 
     fn note_portal(&mut self, text: Option<Rc<StatementText>>, bind: &Bind<'_>) {
-        let known = self.portals.iter().position(|portal| *portal.name == *bind.portal);
-        let Some(text) = text else {
-            known.into_iter().for_each(|index| drop(self.portals.swap_remove(index)));
-            return;
-        };
+        self.state.portals.retain(|portal| *portal.name != *bind.portal);
+        let (Some(text), Some(server)) = (text, &mut self.server) else { return };
+        if self.state.portals.len() >= PORTALS {
+            // What it does is not followed.
+            return server.pins.add(Pin::Hidden);
+        }
         let is_bound = |change: &SessionChange| matches!(change, SessionChange::Set(_, SettingValue::Bound(_)));
         let changes = text.scanned.changes.iter().any(is_bound).then(|| {
             let values = bind.arguments().map(|arguments| arguments.values).unwrap_or_default();
             text.scanned.changes.iter().map(|change| change.bind(&values)).collect()
         });
-        let multiplex = self.server.as_ref().and_then(|server| server.unit.multiplex);
-        let portal = Portal { name: bind.portal.into(), text, changes, multiplex };
-        match known {
-            Some(index) => self.portals[index] = portal,
-            None if self.portals.len() < PORTALS => self.portals.push(portal),
-            // What it does is not followed.
-            None => {
-                if let Some(server) = &mut self.server {
-                    server.pins.add(Pin::Hidden);
-                }
-            }
-        }
+        self.state.portals.push(Portal { name: bind.portal.into(), text, changes, multiplex: server.unit.multiplex });
     }
 
     fn expect_execute(&mut self, portal: &[u8]) {
-        let (mut response, mut may_copy) = (PendingResponse::new(Expects::Execute), false);
-        if let Some(Portal { text, changes, multiplex, .. }) = self.portals.iter().find(|known| *known.name == *portal) {
-            response.timer = self.timer(&text.scanned);
-            response.on_success = self.text_effects(&text.scanned, changes.clone(), *multiplex);
-            may_copy = text.scanned.effects.contains(Effects::READS_CLIENT);
-            if let Some(server) = &mut self.server {
-                server.conn.begin_write(text.scanned.class);
-                // Outside a transaction block CALL and DO may commit or roll back what the batch has set, and nothing tells.
-                let may_end = matches!(text.scanned.class, StatementClass::Call | StatementClass::Other) && !server.unit.begins;
-                if may_end
-                    && server.conn.status == TransactionStatus::Idle
-                    && server.unit.effects.intersects(Effects::SESSION_SETTING | Effects::SET_CONFIG)
-                {
-                    server.pins.add(Pin::Set);
-                }
-            }
-            if text.scanned.class == StatementClass::Ddl {
-                self.vacate_for(&Rc::clone(text).sql);
-            }
+        let Some(Portal { text, changes, multiplex, .. }) = self.state.portals.iter().find(|known| *known.name == *portal) else {
+            return self.expect(PendingResponse::new(Expects::Execute));
+        };
+        let (timer, on_success) = (self.timer(&text.scanned), self.text_effects(&text.scanned, changes.clone(), *multiplex));
+        let Some(server) = &mut self.server else { return };
+        server.conn.due.push(PendingResponse { timer, on_success, ..PendingResponse::new(Expects::Execute) });
+        server.conn.begin_write(text.scanned.class);
+        // Outside a transaction block CALL and DO may commit or roll back what the batch has set, and nothing tells.
+        let may_end = matches!(text.scanned.class, StatementClass::Call | StatementClass::Other) && !server.unit.begins;
+        let sets = server.unit.effects.intersects(Effects::SESSION_SETTING | Effects::SET_CONFIG);
+        if may_end && sets && server.conn.status == TransactionStatus::Idle {
+            server.pins.add(Pin::Set);
         }
-        self.expect(response);
-        self.server.iter_mut().for_each(|server| server.unit.may_copy = may_copy);
+        if text.scanned.effects.contains(Effects::READS_CLIENT) {
+            server.exchange = Exchange::CopyExpected;
+        } else if text.scanned.class == StatementClass::Ddl {
+            self.vacate_for(&Rc::clone(text).sql);
+        }
     }
 
     /// What the client means by the name of a statement, and by which name the server knows it; `None` = by the same. `Err` = the message at the front
@@ -196,25 +178,20 @@ impl PgsqlSession {
         };
         let text = Rc::clone(&statement.text);
         self.evaluate_in_batch(&text).map_err(|fields| self.refuse(&fields, header))?;
-        let holds_unnamed =
-            |server: &AttachedServer| server.conn.due.unnamed().unwrap_or(server.conn.state.prepared.unnamed) == statement.id();
-        if name.is_empty() && self.server.as_ref().is_some_and(holds_unnamed) {
+        let Some(server) = &self.server else { return Err(MessageStep::Hold) };
+        let (due, held) = (&server.conn.due, &server.conn.state.prepared);
+        if name.is_empty() && due.unnamed().unwrap_or(held.unnamed) == statement.id() {
             return Ok((None, Some(text)));
         }
-        Ok((Some(self.provide(&statement, header)?), Some(text)))
+        let there = match due.number_of(statement.key()).or_else(|| held.find(statement.key())) {
+            Some(number) => ServerName::of(number),
+            None => self.parse_again(&statement, header)?,
+        };
+        Ok((Some(there), Some(text)))
     }
 
-    /// The name by which the server knows a statement of the client's. One that it does not hold is parsed there first, and the message at the front
-    /// waits until the server has said that its rows are those that the client knows.
-    fn provide(&mut self, statement: &PreparedStatement, header: Header) -> Result<ServerName, MessageStep> {
-        let Some(server) = &self.server else { return Err(MessageStep::Hold) };
-        let key = statement.key();
-        if let Some(number) = server.conn.due.number_of(key).or_else(|| server.conn.state.prepared.find(key)) {
-            return Ok(ServerName::of(number));
-        }
-        self.parse_again(statement, header)
-    }
-
+    /// Parses a statement that the server does not hold. The message at the front waits until the server has said that its rows are those that
+    /// the client knows.
     #[cold]
     fn parse_again(&mut self, statement: &PreparedStatement, header: Header) -> Result<ServerName, MessageStep> {
         let Some(server) = &self.server else { return Err(MessageStep::Hold) };

@@ -9,9 +9,10 @@ use quorumsql_wire::pgsql::frame::Header;
 use quorumsql_wire::pgsql::{frontend, sqlstate};
 use quorumsql_wire::sql::{Effects, Encoding, StatementClass};
 
+use super::deadline::Deadline;
 use super::messages::MessageStep;
 use super::repeat::RepeatOn;
-use super::{AttachedServer, PgsqlSession};
+use super::{AttachedServer, Exchange, PgsqlSession, Phase};
 use crate::config::{HostgroupId, Protocol};
 use crate::pool::Avoid;
 use crate::pool::snapshot::Snapshot;
@@ -40,8 +41,6 @@ pub(super) struct Unit {
     pub(super) text: Option<Rc<KnownStatement>>,
     /// Functions that it calls of which the server has not said yet what they leave.
     pub(super) unknown_functions: Vec<Box<str>>,
-    /// What was sent last may be a COPY that asks for data.
-    pub(super) may_copy: bool,
     /// Something was bound in its batch.
     pub(super) has_bound: bool,
     /// When it may run again, and whether this is its second connection.
@@ -53,8 +52,6 @@ pub(super) struct Unit {
     pub(super) writes: bool,
     /// `timeout` of the rules of its first statement.
     pub(super) timeout: Option<u32>,
-    /// Why it was cancelled: its error reads so.
-    pub(super) cancelled: Option<&'static str>,
 }
 
 impl PgsqlSession {
@@ -65,7 +62,7 @@ impl PgsqlSession {
             // Only a session that keeps its connection can have turned `standard_conforming_strings` off.
             options.backslash_escapes =
                 self.server.as_ref().is_some_and(|server| server.conn.state.reported("standard_conforming_strings") == Some("off"));
-            self.settings.get("client_encoding").filter(|_| !sql.is_ascii()).map_or(Encoding::Plain, Encoding::of_pgsql)
+            self.state.settings.get("client_encoding").filter(|_| !sql.is_ascii()).map_or(Encoding::Plain, Encoding::of_pgsql)
         })
     }
 
@@ -120,12 +117,8 @@ impl PgsqlSession {
         if writer == hostgroup || !effects.contains(Effects::CALLS_UNKNOWN) {
             return false;
         }
-        let functions = self.identity.worker.functions.borrow();
-        facts.calls.is_empty()
-            || !facts
-                .calls
-                .iter()
-                .all(|name| functions.was_harmless((writer, &self.identity.origin.schema), name, self.functions_changed()))
+        let (functions, database) = (self.identity.worker.functions.borrow(), (writer, &*self.identity.origin.schema));
+        facts.calls.is_empty() || !facts.calls.iter().all(|name| functions.was_harmless(database, name, self.functions_changed()))
     }
 
     /// What the calls of a text leave in a session on a server of `hostgroup`. Functions of which that is not known are added to `unknown`.
@@ -179,7 +172,7 @@ impl PgsqlSession {
         header: Header,
         decide: impl FnOnce(&mut Self) -> Result<Unit, MessageStep>,
     ) -> Result<(), MessageStep> {
-        let mut unit = match self.decided.take() {
+        let mut unit = match self.phase.take_waiting() {
             Some(unit) => *unit,
             None => decide(self)?,
         };
@@ -205,14 +198,14 @@ impl PgsqlSession {
             }
             self.prepare(&mut unit);
         }
-        self.decided = Some(Box::new(unit));
+        self.phase = Phase::Waiting(Box::new(unit));
         Err(if is_ready { MessageStep::Hold } else { MessageStep::Dialogue })
     }
 
     /// Whether a unit needs no commands of ours before it. A failed transaction takes none, and runs none of the client's.
     fn is_prepared(&self, unit: &Unit) -> bool {
         self.server.as_ref().is_none_or(|server| {
-            self.settings == server.conn.state.settings && unit.unknown_functions.is_empty()
+            self.state.settings == server.conn.state.settings && unit.unknown_functions.is_empty()
                 || server.conn.status == TransactionStatus::Failed
         })
     }
@@ -221,7 +214,7 @@ impl PgsqlSession {
     #[cold]
     fn prepare(&mut self, unit: &mut Unit) {
         let Some(server) = &mut self.server else { return };
-        let (settings, functions) = (self.settings.clone(), std::mem::take(&mut unit.unknown_functions));
+        let (settings, functions) = (self.state.settings.clone(), std::mem::take(&mut unit.unknown_functions));
         if settings != server.conn.state.settings {
             let mut steps = Vec::with_capacity(256);
             encode(&mut steps, &server.conn.state.steps_to(&settings));
@@ -236,7 +229,7 @@ impl PgsqlSession {
     fn begin(&mut self, unit: Unit) {
         self.close_old_statements();
         self.begin_sequences(&unit);
-        self.deadline.on_unit();
+        self.deadline = Deadline::New;
         self.ctx.stats(Protocol::Pgsql).forwarded.add(1);
         let functions_changed = self.functions_changed();
         let Some(server) = &mut self.server else { return };
@@ -247,7 +240,7 @@ impl PgsqlSession {
         server.pins.follow_rule(unit.multiplex);
         server.awaits_write = unit.writes;
         server.unit = unit;
-        server.begin_replay();
+        server.begin_exchange();
         if server.unit.may_notify() {
             server.note_notifier(&self.ctx.shared().notifiers, self.guard.id());
         }
@@ -255,6 +248,11 @@ impl PgsqlSession {
 }
 
 impl AttachedServer {
+    /// Whether the server takes data of the client.
+    pub(super) fn is_copying(&self) -> bool {
+        matches!(self.exchange, Exchange::Copying { .. })
+    }
+
     /// Whether the session keeps the connection, whatever its next statement is.
     pub(super) fn is_kept(&self) -> bool {
         !self.pins.is_empty() || self.conn.status != TransactionStatus::Idle

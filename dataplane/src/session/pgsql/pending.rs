@@ -10,6 +10,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use quorumsql_wire::pgsql::backend::tag;
+use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::sql::SessionChange;
 
 use super::pins::PinSet;
@@ -71,7 +72,7 @@ pub(crate) enum Audience {
     /// We alone, unless it is an error within the client's batch.
     Proxy,
     /// The client, who reads this in place of the server's error: it comes by design.
-    ClientRefused(Box<[u8]>),
+    ClientRefused(Box<ErrorFields>),
 }
 
 /// What becomes of session and connection when the answer is good.
@@ -83,8 +84,8 @@ pub(crate) enum OnSuccess {
     Define { name: Box<[u8]>, statement: PreparedStatement, number: u64 },
     /// The server holds the statement with this key by the name with this number.
     Hold { key: u64, number: u64 },
-    /// The server has described the client's statement of this name.
-    Describe(Box<[u8]>),
+    /// The server has described the client's statement of this name; `types` are those of its parameters, which come first.
+    Describe { name: Box<[u8]>, types: Box<[u8]> },
     /// The server has described the statement with this key again: whether its rows are those that the client knows.
     Compare { key: u64, rows: u64 },
     /// The client has no statement of this name any more.

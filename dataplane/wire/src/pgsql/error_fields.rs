@@ -168,6 +168,14 @@ impl ErrorFields {
             out.push(0);
         });
     }
+
+    /// The whole message.
+    #[must_use]
+    pub fn to_bytes(&self) -> Vec<u8> {
+        let mut out = Vec::with_capacity(128);
+        self.encode(&mut out);
+        out
+    }
 }
 
 #[cfg(test)]
