@@ -88,14 +88,14 @@ async fn ready(demo: &Demo, node: usize) {
     eventually("a node to be ready", LIMIT, async || demo.http(node, "/readyz").is_some_and(|(code, _)| code == 200)).await;
 }
 
-/// Waits until `through` knows exactly these voters, reaches them all, and has a leader.
+/// Waits until `through` knows exactly these voters, reaches them all, and can commit.
 async fn voters(demo: &Demo, through: usize, nodes: &[usize]) {
     let names: Vec<String> = nodes.iter().map(|node| format!("node{node}")).collect();
     let mut conn = admin(&demo.host(through)).await;
     eventually(&format!("the voters {names:?}"), LIMIT, async || {
         text(&mut conn, "SELECT name FROM stats_cluster_nodes WHERE voter ORDER BY name").await.concat() == names
             && printed(&ctl(&grpc(demo, through), &["status"])).contains(&format!("{0} of {0} voters reachable, ", names.len()))
-            && conn.query_drop("/* linearizable */ SELECT 1 FROM mysql_servers").await.is_ok()
+            && command(&["token", "create", "--endpoint", &grpc(demo, through)]).status.success()
     })
     .await;
 }

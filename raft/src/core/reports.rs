@@ -26,6 +26,8 @@ const TIMEOUT: Duration = Duration::from_millis(1000);
 const FRESH: Duration = Duration::from_millis(2500);
 /// Reports that are kept; members are never that many.
 const MAX_REPORTS: usize = 1024;
+/// Lines in the log for one outage of a peer.
+const MAX_FAILURES: usize = 8;
 const PROTOCOL: u32 = 1;
 
 /// When this node last heard from which leader.
@@ -86,6 +88,8 @@ pub(crate) struct Reports {
 struct PeerRecord {
     report: Option<(pb::NodeReport, Instant)>,
     last_call: Option<Call>,
+    /// The reasons that were logged since its last answer.
+    failures: BTreeSet<String>,
 }
 
 /// How the last call to a peer ended, and when.
@@ -116,13 +120,21 @@ impl Reports {
         }
     }
 
-    /// A call ended; the log says when a peer begins to fail and when it answers again.
+    /// A call ended; the log says when a peer answers again, and each reason why it does not: one that was down may come back with
+    /// a wrong certificate.
     fn called(&self, id: u64, call: Call, reason: &str) {
-        let before = self.peers.lock().entry(id).or_default().last_call.replace(call);
-        match (before, call) {
-            (Some(Call::Failed), Call::Answered(_)) => tracing::info!(peer = id, "peer answers again"),
-            (None | Some(Call::Answered(_)), Call::Failed) => tracing::warn!(peer = id, reason, "peer does not answer"),
-            _ => {}
+        let mut peers = self.peers.lock();
+        let known = peers.entry(id).or_default();
+        known.last_call = Some(call);
+        let is_news = match call {
+            Call::Answered(_) => !std::mem::take(&mut known.failures).is_empty(),
+            Call::Failed => known.failures.len() < MAX_FAILURES && known.failures.insert(reason.to_owned()),
+        };
+        drop(peers);
+        match call {
+            _ if !is_news => {}
+            Call::Answered(_) => tracing::info!(peer = id, "peer answers again"),
+            Call::Failed => tracing::warn!(peer = id, reason, "peer does not answer"),
         }
     }
 

@@ -8,6 +8,7 @@ use quorumsql_proto::{
     peer::{Blank, change_node::Change},
 };
 
+use super::roster::MemberRow;
 use crate::{
     command::{NodeChange, Op, Outcome, Rejection, Request},
     core::Core,
@@ -40,7 +41,7 @@ pub(crate) async fn change(core: &Core, request: Request) -> ProposerAnswer {
     let answering = members.iter().filter(|member| answers(core, member)).map(|member| member.node_id).collect();
     // Apply refuses ids that are no member's.
     if let Op::ChangeNode { node_id, change } = &request.op
-        && rows.get(node_id).is_some_and(|row| row.is_member())
+        && rows.get(node_id).is_some_and(MemberRow::is_member)
         && let Some(reason) = refusal(*node_id, change, &voters, &answering)
     {
         return ProposerAnswer::Outcome(Outcome::Rejected(Rejection::admin(reason)));

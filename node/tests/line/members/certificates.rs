@@ -9,8 +9,8 @@ use quorumsql_chaos::process::Signal;
 use rcgen::{CertificateParams, Issuer, KeyPair, date_time_ymd};
 
 use super::traffic::{Statements, Traffic};
-use super::{SLOW_TIMINGS, ctl, grpc, logged, printed, ready, refused, voters};
-use crate::support::{admin, run};
+use super::{LIMIT, SLOW_TIMINGS, ctl, grpc, logged, printed, ready, refused, voters};
+use crate::support::{admin, eventually, execute, one, run};
 
 fn read(tls: &Path, name: &str) -> String {
     fs::read_to_string(tls.join(format!("{name}.pem"))).expect(name)
@@ -69,9 +69,10 @@ fn t90_certificates_and_keys_change_without_a_restart() {
         }
         certify(&tls, "peer", "ca", 2100);
         demo.signal(3, Signal::HUP);
-        for node in [3, 1] {
-            voters(&demo, node, &[1, 2, 3]).await;
-        }
+        voters(&demo, 3, &[1, 2, 3]).await;
+        let mut conn = admin(&demo.host(3)).await;
+        execute(&mut conn, &["UPDATE mysql_servers SET comment = 'back'"]).await;
+        eventually("node 3 to follow", LIMIT, async || one(&mut conn, "SELECT comment FROM mysql_servers").await == "back").await;
     });
 }
 

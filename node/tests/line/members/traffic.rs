@@ -9,7 +9,7 @@ use tokio::task::JoinHandle;
 use crate::support::{admin, execute, mysql, one, pg_one, pgsql};
 
 /// Between two rounds, to leave the nodes some processor time.
-const PACE: Duration = Duration::from_millis(20);
+const PACE: Duration = Duration::from_millis(50);
 
 /// The statements that go through one node.
 pub(super) struct Traffic {
