@@ -169,6 +169,8 @@ pub enum NodeChange {
 pub struct LayerCopy {
     /// Names as in `tables::MODULES`, e.g. `MYSQL SERVERS`.
     pub modules: Vec<String>,
+    /// Only the rows whose first key column is this text: one user, one variable.
+    pub only: Option<String>,
     /// Source.
     pub from: Layer,
     /// Target.
@@ -185,6 +187,11 @@ pub struct LayerCopy {
     pub seen: Vec<Option<u64>>,
     /// What to do when MEMORY was changed by another connection since `seen` (`admin-edit_conflicts`).
     pub conflicts: EditConflicts,
+}
+
+impl LayerCopy {
+    /// The feature level that brought `only`.
+    pub const LEVEL_OF_ONLY: u32 = 4;
 }
 
 /// `admin-edit_conflicts`.

@@ -1,7 +1,9 @@
 //! What SQLite cannot say: `@@name`, `main.runtime_t`, and PostgreSQL's casts and operators in catalog queries.
 
+use quorumsql_raft::tables::Schema;
 use rusqlite::Connection;
 
+use super::tables::{TableSchema, virtual_tables};
 use crate::sql_server::Face;
 use crate::sql_server::engine::EngineError;
 use crate::sql_server::functions::{ClientFacts, register};
@@ -18,8 +20,7 @@ pub(crate) struct Rewritten {
 
 /// Tables that users see in `main` and that are made in TEMP.
 fn is_made_in_temp(name: &str) -> bool {
-    let name = name.to_ascii_lowercase();
-    name.starts_with("runtime_") || name.ends_with("_overrides") || name == "mysql_collations"
+    virtual_tables(Schema::newest()).iter().any(|table| table.place == TableSchema::Temp && table.name.eq_ignore_ascii_case(name))
 }
 
 /// Rewrites `sql`; `variable` gives the values of `@@` names.
@@ -95,8 +96,8 @@ impl<'a> Rewriter<'a> {
     fn main_runtime(&mut self) -> bool {
         let is_main = self.token(0).is_some_and(|token| token.is_name() && token.unquoted().eq_ignore_ascii_case("main"));
         let dotted = self.token(1).is_some_and(|token| token.is_sign('.'));
-        let made = self.token(2).is_some_and(|token| token.is_name() && is_made_in_temp(&token.unquoted()));
-        is_main && dotted && made && self.replace(1, "temp")
+        let made = || self.token(2).is_some_and(|token| token.is_name() && is_made_in_temp(&token.unquoted()));
+        is_main && dotted && made() && self.replace(1, "temp")
     }
 
     /// `x::type` → `x`.

@@ -80,10 +80,11 @@ impl AdminSession {
         if self.audience == Audience::Stats {
             refuse_stats_user(&command, sql)?;
         }
+        self.check_read_only(&command).await?;
         match command {
             Command::Empty => Err(handler_error("Empty query")),
             Command::Ignored | Command::Use => Ok(done(Done::default())),
-            Command::Read => self.read(sql, params).await.map(StatementResult::Rows),
+            Command::Read => self.select(sql, params).await.map(StatementResult::Rows),
             Command::Write { target: Some((Some(schema), _)) } if schema == "stats_history" => {
                 Err(handler_error("stats_history is written by this node only; old rows expire by themselves"))
             }

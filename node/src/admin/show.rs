@@ -10,7 +10,7 @@ use super::context::Context;
 use super::parse::{ShowCommand, ShowFilter};
 use super::read::{Audience, Query, execute};
 use super::tables::{TableSchema, VirtualTable, collations, virtual_tables};
-use super::variables::{Layered, client_variable, client_variable_names, effective, staged, value_or_default};
+use super::variables::{Layered, client_variable, client_variable_names, effective, is_read_only, staged, value_or_default};
 use crate::sql_server::engine::EngineError;
 use crate::sql_server::{Face, Rows};
 
@@ -205,7 +205,7 @@ fn asked_by_clients(values: &BTreeMap<String, String>, filter: &ShowFilter) -> V
         _ => text.split(|c: char| !c.is_alphanumeric() && c != '_').any(|word| word == name),
     };
     let value = |name: &str| match name {
-        "read_only" => Some("OFF".to_owned()),
+        "read_only" => Some(if is_read_only(values) { "ON" } else { "OFF" }.to_owned()),
         "sql_mode" => Some("STRICT_TRANS_TABLES,NO_ENGINE_SUBSTITUTION".to_owned()),
         other => client_variable(values, other),
     };

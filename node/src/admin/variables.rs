@@ -58,6 +58,13 @@ pub(crate) fn value_or_default<'a>(values: &'a BTreeMap<String, String>, name: &
     values.get(name).map(String::as_str).or_else(|| Schema::newest().variable(name).map(|variable| variable.default)).unwrap_or("")
 }
 
+/// The variable that `PROXYSQL READONLY` sets.
+pub(crate) const READ_ONLY: &str = "admin-read_only";
+
+pub(crate) fn is_read_only(values: &BTreeMap<String, String>) -> bool {
+    values.get(READ_ONLY).is_some_and(|value| value == "1" || value.eq_ignore_ascii_case("true"))
+}
+
 /// A duration in milliseconds.
 pub(crate) fn milliseconds(values: &BTreeMap<String, String>, name: &str) -> std::time::Duration {
     std::time::Duration::from_millis(value_or_default(values, name).trim().parse().unwrap_or(5_000))
@@ -80,7 +87,7 @@ pub(crate) fn credentials(list: &str) -> impl Iterator<Item = (&str, &str)> {
 }
 
 /// Session variables of MySQL and MariaDB that drivers ask for (admin-commands.md 11), and what is answered.
-const CLIENT_VARIABLES: [(&str, &str); 51] = [
+const CLIENT_VARIABLES: [(&str, &str); 50] = [
     ("auto_increment_increment", "1"),
     ("autocommit", "1"),
     ("character_set_client", "utf8"),
@@ -111,7 +118,6 @@ const CLIENT_VARIABLES: [(&str, &str); 51] = [
     ("protocol_version", "10"),
     ("query_cache_size", "0"),
     ("query_cache_type", "OFF"),
-    ("read_only", "0"),
     ("server_id", "0"),
     ("session_track_gtids", "OFF"),
     ("skip_networking", "0"),
@@ -136,13 +142,14 @@ const CLIENT_VARIABLES: [(&str, &str); 51] = [
 
 /// Names with a value in [`client_variable`].
 pub(crate) fn client_variable_names() -> impl Iterator<Item = &'static str> {
-    CLIENT_VARIABLES.iter().map(|(name, _)| *name).chain(["max_allowed_packet", "version"])
+    CLIENT_VARIABLES.iter().map(|(name, _)| *name).chain(["max_allowed_packet", "read_only", "version"])
 }
 
 /// The answer to `@@name` for names that no module has.
 pub(crate) fn client_variable(values: &BTreeMap<String, String>, name: &str) -> Option<String> {
     match name {
         "max_allowed_packet" => Some(value_or_default(values, "mysql-max_allowed_packet").to_owned()),
+        "read_only" => Some(u8::from(is_read_only(values)).to_string()),
         "version" => Some(ADMIN_VERSION.to_owned()),
         _ => CLIENT_VARIABLES.iter().find(|(known, _)| *known == name).map(|(_, value)| (*value).to_owned()),
     }

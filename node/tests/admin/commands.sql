@@ -14,6 +14,11 @@ SELECT @@mysql-query_cache_size_MB
 [@@mysql-query_cache_size_MB]
 64
 
+SELECT @@questions LIMIT 1
+----
+[@@questions]
+0
+
 SHOW LDAP VARIABLES
 ----
 [Variable_name | Value]

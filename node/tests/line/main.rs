@@ -5,6 +5,7 @@
 mod bad_input;
 mod busy;
 mod clients;
+mod config_tools;
 mod databases;
 mod degraded;
 mod demo;

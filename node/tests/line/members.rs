@@ -136,6 +136,11 @@ fn a_dead_node_is_replaced_and_a_living_one_removed_by_commands() {
         .await;
         eventually("it to serve", LIMIT, async || demo.http(4, "/readyz").is_some_and(|(code, _)| code == 200)).await;
         assert_eq!(one(&mut mysql(&demo.host(4)).await, "SELECT 41 + 1").await, "42");
+        eventually("proxysql_servers to follow the members", LIMIT, async || {
+            let hosts = "SELECT hostname FROM runtime_proxysql_servers UNION ALL SELECT hostname FROM disk.proxysql_servers ORDER BY 1";
+            text(&mut admin(&demo.host(2)).await, hosts).await.concat() == [1, 1, 2, 2, 4, 4].map(|node| demo.host(node))
+        })
+        .await;
         assert_no_way_back(&demo, 3, &old);
 
         // Leadership on request, through any node; then the leader is removed through itself.

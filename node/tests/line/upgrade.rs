@@ -109,6 +109,11 @@ fn start_and_upgrade(level: u32) {
             let sql = format!("SELECT quote(variable_value) FROM {table} WHERE variable_name = 'mysql-server_version'");
             assert_eq!(one(&mut conn, &sql).await, "''", "the old default follows the servers now: {table}");
         }
+        assert_eq!(
+            one(&mut conn, "SELECT variable_value = version() FROM global_variables WHERE variable_name = 'admin-version'").await,
+            "1"
+        );
+        eventually("the member's row", PATIENCE, async || one(&mut conn, "SELECT port FROM proxysql_servers").await == "6032").await;
         eventually("a lock for the pair", PATIENCE, async || one(&mut conn, holder).await == "1").await;
     });
 }

@@ -89,6 +89,7 @@ impl SeededRandom {
         let modules: Vec<String> =
             Schema::newest().modules.iter().zip(0..).filter(|(_, n)| all || *n == one).map(|(module, _)| module.name.to_owned()).collect();
         Op::LayerCopy(LayerCopy {
+            only: None,
             seen: vec![None; modules.len()],
             modules,
             from,

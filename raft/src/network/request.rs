@@ -139,6 +139,7 @@ fn layer_from(layer: u32) -> Result<Layer, Malformed> {
 fn copy_to(copy: &LayerCopy) -> pb::LayerCopy {
     pb::LayerCopy {
         modules: copy.modules.clone(),
+        only: copy.only.clone(),
         from: layer_to(copy.from),
         to: layer_to(copy.to),
         if_revision: copy.if_revision,
@@ -160,6 +161,7 @@ fn copy_from(copy: pb::LayerCopy) -> Result<LayerCopy, Malformed> {
     }
     Ok(LayerCopy {
         modules: copy.modules,
+        only: copy.only,
         from: layer_from(copy.from)?,
         to: layer_from(copy.to)?,
         if_revision: copy.if_revision,
@@ -267,6 +269,7 @@ mod tests {
             modules: vec!["MYSQL SERVERS".into(), "MYSQL USERS".into()],
             from: Layer::Memory,
             to: Layer::Runtime,
+            only: Some("ann".into()),
             if_revision: Some(7),
             dry_run: true,
             force: true,

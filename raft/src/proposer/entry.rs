@@ -58,6 +58,7 @@ pub(super) fn layer_copy_op(schema: &Schema, copy: &LayerCopy) -> Result<pb::Lay
         from: layer_to_proto(copy.from).into(),
         to: layer_to_proto(copy.to).into(),
         if_revision: copy.if_revision,
+        only: copy.only.clone(),
         allow_empty: copy.force,
         conflicts: match copy.conflicts {
             EditConflicts::Warn => pb::EditConflicts::Warn,
@@ -78,6 +79,7 @@ pub(super) fn copy_statement(schema: &Schema, copy: &LayerCopy) -> String {
         (_, Layer::Disk) => format!("SAVE {modules} TO DISK"),
         (_, Layer::Memory) => format!("LOAD {modules} FROM DISK"),
     };
+    text.extend(copy.only.as_ref().map(|key| format!(" (only {key})")));
     if let Some(revision) = copy.if_revision {
         text.push_str(&format!(" IF REVISION {revision}"));
     }

@@ -62,6 +62,7 @@ impl Client {
             modules: vec!["MYSQL QUERY RULES".into()],
             from: Layer::Memory,
             to: Layer::Runtime,
+            only: None,
             if_revision: None,
             dry_run: false,
             force: true,

@@ -75,6 +75,7 @@ pub(crate) fn level_of(op: &pb::log_entry::Op) -> u32 {
         Op::FeatureLevel(op) => op.level,
         Op::Migrate(op) => op.to,
         Op::Transaction(_) | Op::Part(_) => transaction::LEVEL,
+        Op::LayerCopy(op) if op.only.is_some() => crate::command::LayerCopy::LEVEL_OF_ONLY,
         Op::Change(_) | Op::LayerCopy(_) | Op::Tick(_) | Op::JoinToken(_) => 1,
         Op::NodeUpsert(op) if op.replaces.is_some() || op.cert_sha256().len() > 32 => 4,
         Op::NodeAlloc(_) | Op::NodeUpsert(_) | Op::NodeRemove(_) | Op::NodeOverride(_) => 1,

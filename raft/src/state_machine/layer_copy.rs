@@ -157,7 +157,10 @@ fn copy_table(
     seen: Option<u64>,
     report: &mut CopyReport,
 ) -> Result<Option<ApplyResult>, StorageError> {
-    let candidates = candidates(context, pair, module, table)?;
+    let mut candidates = candidates(context, pair, module, table)?;
+    if let Some(only) = op.only.clone().map(Value::Text) {
+        candidates.retain(|candidate| candidate.key.first() == Some(&only));
+    }
     let rows_stored = hash::read(context.connection, to, module.name, table.name)?.rows;
     let rows_before = rows_stored + context.changes.rows(to, module.name, table.name);
     let mut differing = Vec::new();

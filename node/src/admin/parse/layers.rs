@@ -19,6 +19,8 @@ const WAIT_ALL_MS: u32 = 10_000;
 pub(crate) struct CopyCommand {
     /// Names of modules that this build knows; for `ALL` all of them, also those that the cluster does not have yet.
     pub(crate) modules: Vec<&'static str>,
+    /// The one user or variable that is copied; `None` = all rows.
+    pub(crate) only: Option<String>,
     /// Source.
     pub(crate) from: Layer,
     /// Target.
@@ -39,7 +41,7 @@ impl CopyCommand {
     /// `LOAD modules TO RUNTIME`, without options.
     pub(crate) fn load(modules: Vec<&'static str>) -> Self {
         let (from, to) = (Layer::Memory, Layer::Runtime);
-        Self { modules, from, to, if_revision: None, dry_run: false, force: false, comment: String::new(), wait_all: None }
+        Self { modules, only: None, from, to, if_revision: None, dry_run: false, force: false, comment: String::new(), wait_all: None }
     }
 }
 
@@ -48,6 +50,9 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Command {
     let Some(verb) = cursor.next() else { return Command::Empty };
     let syntax = || Command::Syntax { near: verb.text.into() };
     let load = verb.is("LOAD");
+    if load && cursor.accept_all(&["MYSQL", "USER"]) {
+        return one_user(cursor).unwrap_or_else(syntax);
+    }
     let mut words = Vec::new();
     while let Some(token) = cursor.peek().filter(|token| token.kind == Kind::Word && !token.is("TO") && !token.is("FROM")) {
         words.push(token.text.to_ascii_uppercase());
@@ -81,11 +86,19 @@ fn unknown_module(name: &str, layer: &str) -> Option<Command> {
     if ABSENT.contains(&name) {
         return Some(refused(&format!("module {name} is not available in this version")));
     }
-    if name.starts_with("MYSQL USER ") {
-        return Some(refused("loading a single user is not available in this version: LOAD MYSQL USERS TO RUNTIME loads what differs"));
-    }
     let config = name == "CONFIG" && layer == "FILE";
     config.then(|| refused(&format!("SAVE {name} TO {layer} is not available in this version")))
+}
+
+/// `LOAD MYSQL USER name TO RUNTIME`; `cursor` stands on the name.
+fn one_user(cursor: &Cursor<'_>) -> Option<Command> {
+    let [name @ .., to, runtime] = cursor.tokens.get(cursor.at..)? else { return None };
+    let name = cursor.sql.get(name.first()?.start..name.last()?.end()).filter(|_| to.is("TO") && runtime.is("RUNTIME"))?;
+    if !name.chars().all(|c| c.is_ascii_alphanumeric() || "-+_".contains(c)) {
+        return Some(refused(&format!("Invalid name {name}")));
+    }
+    // The guard is against emptying a table by mistake; this names the row.
+    Some(Command::Copy(CopyCommand { only: Some(name.into()), force: true, ..CopyCommand::load(vec!["MYSQL USERS"]) }))
 }
 
 fn direction(load: bool, towards: bool, layer: &str) -> Option<(Layer, Layer)> {
@@ -182,7 +195,6 @@ mod tests {
         for sql in [
             "LOAD MYSQL SERVERS FROM CONFIG",
             "LOAD CLICKHOUSE USERS TO RUNTIME",
-            "LOAD MYSQL USER bob TO RUNTIME",
             "SAVE MYSQL USERS TO DISK FORCE",
             "LOAD MYSQL USERS TO RUNTIME IF REVISION x",
         ] {

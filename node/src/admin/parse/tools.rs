@@ -15,6 +15,8 @@ pub(crate) enum ToolCommand {
     GlobalChecksum,
     /// `PULL VERSION MYSQL SERVERS version milliseconds`.
     PullVersion { version: u64, patience: Duration },
+    /// `PROXYSQL READONLY`, `PROXYSQL READWRITE`.
+    ReadOnly(bool),
     /// `LOGENTRY text`.
     LogEntry(String),
     /// A command that has nothing to do here, and why.
@@ -50,6 +52,7 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Option<Command> {
                 _ => return Some(refused("Invalid argument")),
             }
         }
+        ["PROXYSQL", mode @ ("READONLY" | "READWRITE")] => ToolCommand::ReadOnly(*mode == "READONLY"),
         ["SIGNAL", "MYSQL", "THREADS"] => ToolCommand::Needless("workers notice changes by themselves"),
         ["PROXYSQL", "FLUSH", "QUERY", "CACHE"] => ToolCommand::Needless("this version has no query cache"),
         ["PROXYSQL", "FLUSH", "MYSQL" | "PGSQL", "CLIENT", "HOSTS"] => {

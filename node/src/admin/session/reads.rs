@@ -18,6 +18,7 @@ use crate::admin::variables::milliseconds;
 use crate::admin::{freshness, show_config};
 use crate::sql_server::engine::EngineError;
 use crate::sql_server::functions::ClientFacts;
+use crate::sql_server::lexer::tokens;
 use crate::sql_server::{Rows, SqlError};
 
 impl AdminSession {
@@ -104,6 +105,19 @@ impl AdminSession {
 
     pub(super) fn note_seen(&mut self, seen: Vec<(String, u64)>) {
         self.seen.extend(seen.into_iter().map(|(module, index)| (module_key(&module), index)));
+    }
+
+    /// As [`Self::read`]; `SELECT @@name` that finds no variable looks among the global counters.
+    pub(super) async fn select(&mut self, sql: &str, params: &[Value]) -> Result<Rows, SqlError> {
+        let mut found = self.read(sql, params).await?;
+        if found.rows.is_empty()
+            && let [_, only] | [_, only, _, _] = tokens(sql).as_slice()
+            && let Some(name) = only.text.strip_prefix("@@")
+        {
+            let counter = "SELECT Variable_Value FROM stats_mysql_global WHERE Variable_Name = ? COLLATE NOCASE";
+            found.rows = self.read(counter, &[Value::Text(name.into())]).await?.rows;
+        }
+        Ok(found)
     }
 
     pub(super) async fn show(&mut self, command: ShowCommand) -> Result<Rows, SqlError> {

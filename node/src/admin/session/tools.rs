@@ -2,11 +2,15 @@
 
 use std::time::Duration;
 
+use quorumsql_raft::command::LayerCopy;
+use quorumsql_raft::tables::needs_upgrade;
 use rusqlite::OptionalExtension;
 use rusqlite::types::Value;
 
 use super::{AdminSession, done};
-use crate::admin::parse::ToolCommand;
+use crate::admin::error::{handler_error, sql_error};
+use crate::admin::parse::{Command, CopyCommand, SetCommand, ToolCommand};
+use crate::admin::variables::{READ_ONLY, is_read_only};
 use crate::modules::{self, ModuleState};
 use crate::sql_server::{Done, Rows, SqlError, StatementResult};
 
@@ -26,6 +30,7 @@ impl AdminSession {
             ToolCommand::Checksum { name, layer, module, table } => return row(vec![name, self.checksum([layer, module, table]).await?]),
             ToolCommand::GlobalChecksum => return row(vec![global_checksum(&self.modules().await?).to_string()]),
             ToolCommand::PullVersion { version, patience } => return row(vec![self.pull_version(version, patience).await?.to_string()]),
+            ToolCommand::ReadOnly(on) => return self.set_read_only(on).await,
             ToolCommand::LogEntry(text) => {
                 let text: String = text.chars().take(MAX_LOG_ENTRY).collect();
                 tracing::info!(user = %self.login.user, client = %self.login.peer, ?text, "LOGENTRY");
@@ -33,6 +38,29 @@ impl AdminSession {
             ToolCommand::Needless(why) => self.warn(format!("nothing to do: {why}")),
         }
         Ok(done(Done::default()))
+    }
+
+    /// For the whole cluster, because behind a load balancer the next connection lands elsewhere. Other staged variables stay staged.
+    async fn set_read_only(&mut self, on: bool) -> Result<StatementResult, SqlError> {
+        self.require_single_row_load(if on { "PROXYSQL READONLY" } else { "PROXYSQL READWRITE" })?;
+        self.set(SetCommand::Variable { name: READ_ONLY.into(), value: on.to_string() }).await?;
+        self.copy(CopyCommand { only: Some(READ_ONLY.into()), ..CopyCommand::load(vec!["ADMIN VARIABLES"]) }).await
+    }
+
+    /// Checked here, because a leader of an older build would load all rows.
+    pub(super) fn require_single_row_load(&self, command: &str) -> Result<(), SqlError> {
+        if self.context.consensus.schema().version < LayerCopy::LEVEL_OF_ONLY { Err(handler_error(needs_upgrade(command))) } else { Ok(()) }
+    }
+
+    /// Enforces `admin-read_only`, from the level on that can also turn it off.
+    pub(super) async fn check_read_only(&self, command: &Command) -> Result<(), SqlError> {
+        if matches!(command, Command::Write { .. } | Command::Set(SetCommand::Variable { .. }))
+            && self.context.consensus.schema().version >= LayerCopy::LEVEL_OF_ONLY
+            && is_read_only(&*self.context.variables().await?)
+        {
+            return Err(sql_error("attempt to write a readonly database: admin-read_only is set; PROXYSQL READWRITE clears it"));
+        }
+        Ok(())
     }
 
     /// Half of the table's running hash: equal rows give equal sums, in every layer and on every node.

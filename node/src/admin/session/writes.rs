@@ -46,6 +46,9 @@ impl AdminSession {
 
     #[tracing::instrument(name = "admin.load", skip_all, fields(load.modules = ?copy.modules, load.from = ?copy.from, load.to = ?copy.to))]
     pub(super) async fn copy(&mut self, mut copy: CopyCommand) -> Result<StatementResult, SqlError> {
+        if copy.only.is_some() {
+            self.require_single_row_load("LOAD MYSQL USER")?;
+        }
         if copy.modules.len() > 1 {
             let schema = self.context.consensus.schema();
             copy.modules.retain(|module| schema.module(module).is_some());
@@ -67,11 +70,11 @@ impl AdminSession {
             "off" => EditConflicts::Off,
             _ => EditConflicts::Warn,
         };
-        let CopyCommand { modules, from, to, if_revision, dry_run, force, comment, wait_all } = command;
+        let CopyCommand { modules, only, from, to, if_revision, dry_run, force, comment, wait_all } = command;
         let seen = modules.iter().map(|module| seen.get(&module_key(module)).copied()).collect();
         let modules: Vec<String> = modules.into_iter().map(String::from).collect();
         let after = AfterCommit { modules: if to == Layer::Runtime { modules.clone() } else { Vec::new() }, wait_all };
-        let copy = LayerCopy { modules, from, to, if_revision, dry_run, force, comment, seen, conflicts };
+        let copy = LayerCopy { modules, only, from, to, if_revision, dry_run, force, comment, seen, conflicts };
         let may_empty = lists_account(value_or_default(&values, "admin-force_empty_load"), &self.login.user);
         let mut committed = match self.submit(Op::LayerCopy(copy.clone())).await {
             // FORCE is added only where it is needed, so that the audit shows when the variable made a difference.

@@ -203,6 +203,7 @@ fn copy(module: &str, from: Layer, to: Layer) -> LayerCopy {
         modules: vec![module.into()],
         from,
         to,
+        only: None,
         if_revision: None,
         dry_run: false,
         force: false,
