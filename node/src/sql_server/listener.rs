@@ -53,6 +53,7 @@ pub(crate) async fn serve<D: Database>(face: Face, listener: TcpListener, databa
     let newcomers = Newcomers::new(MAX_NEWCOMERS);
     let counter = AtomicU32::new(1);
     let logins = Arc::new(Logins::default());
+    let serving_since = Instant::now();
     let mut told = None::<Instant>;
     let mut sessions = JoinSet::new();
     loop {
@@ -74,7 +75,8 @@ pub(crate) async fn serve<D: Database>(face: Face, listener: TcpListener, databa
                     logins.refusals.log(&peer.to_string(), &format!("{MAX_SESSIONS} sessions are open"));
                     continue;
                 };
-                let client = Client { peer, connection_id: counter.fetch_add(1, Ordering::Relaxed), logins: Arc::clone(&logins) };
+                let client =
+                    Client { serving_since, peer, connection_id: counter.fetch_add(1, Ordering::Relaxed), logins: Arc::clone(&logins) };
                 let (database, options) = (Arc::clone(&database), options.clone());
                 let crowded = newcomers.admit(|newcomer| {
                     sessions.spawn(async move {
@@ -109,6 +111,8 @@ pub(crate) struct Logins {
 /// A client before login.
 #[derive(Clone, Debug)]
 pub(crate) struct Client {
+    /// When its listener started.
+    pub(crate) serving_since: Instant,
     /// Where it is.
     pub(crate) peer: IpAddr,
     /// Its number on this listener.

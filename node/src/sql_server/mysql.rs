@@ -6,6 +6,7 @@ mod result;
 
 use std::io;
 use std::sync::Arc;
+use std::time::Instant;
 
 use quorumsql_raft::Newcomer;
 use quorumsql_wire::mysql::response::{ErrPacket, OkPacket};
@@ -29,13 +30,15 @@ pub(super) async fn converse<D: Database>(
     database: Arc<D>,
     options: ServeOptions,
 ) -> io::Result<()> {
+    let serving_since = client.serving_since;
     let login = login::login(Socket::new(socket), client, &*database, &options);
     let Some((socket, capabilities, session)) = tokio::time::timeout(LOGIN_TIME, login).await?? else { return Ok(()) };
     drop(newcomer);
-    Connection { socket, capabilities, session, prepared: PreparedStatements::default(), out: Vec::new() }.serve().await
+    Connection { serving_since, socket, capabilities, session, prepared: PreparedStatements::default(), out: Vec::new() }.serve().await
 }
 
 struct Connection<S> {
+    serving_since: Instant,
     socket: Socket,
     capabilities: Capabilities,
     session: S,
@@ -84,7 +87,11 @@ impl<S: Session> Connection<S> {
                 }
                 self.finish(reset, sequence);
             }
-            Command::Statistics => PacketWriter::new(&mut self.out, sequence).payload(b"quorumsql"),
+            Command::Statistics => {
+                // The `status` command of MySQL's client crashes on a text of another form.
+                let text = format!("Uptime: {}", self.serving_since.elapsed().as_secs());
+                PacketWriter::new(&mut self.out, sequence).payload(text.as_bytes());
+            }
             Command::ProcessKill(_) => self.finish(Err(SqlError::new(9003, "28000", "0A000", "Command not supported")), sequence),
             Command::FieldList { .. } | Command::Fetch { .. } => {
                 self.finish(Err(SqlError::new(1045, "28000", "0A000", "Command not supported")), sequence)

@@ -35,7 +35,7 @@ pub(super) fn psql(host: &str) {
 pub(super) fn mysql_9(host: &str) {
     let root = Mysql9::chroot().display().to_string();
     let client = |program| ["chroot", &root, program, "--no-defaults", "-h", host, "-P6032", "-uadmin", "main"];
-    let status = output(&[&client("mysql")[..], &["--commands", "-N", "-e", "status; SELECT version()"]].concat());
+    let status = output(&[&client("mysql")[..], &["--commands", "-N", "-e", "\\s\nSELECT version()"]].concat());
     assert!(status.contains("(ProxySQL Admin Module) quorumsql ") && status.ends_with("3.0.10-quorumsql\n"), "{status}");
     let dump = output(&[&client("mysqldump")[..], &["--no-tablespaces", "--skip-triggers", "-t", "proxysql_servers"]].concat());
     assert!(dump.contains(&format!("('{host}','6032','0','')")), "{dump}");
