@@ -17,6 +17,8 @@ use super::processes::ProcessList;
 
 /// How long another member may take to answer.
 const TIMEOUT: Duration = Duration::from_secs(2);
+/// A KILL has no partial result to show instead.
+const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What KILL ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -113,7 +115,8 @@ impl Statistics {
         let answer = if member.node_id == self.consensus.identity().node_id {
             self.answer(request, |whole| whole).await
         } else {
-            self.consensus.stats_of(&member, serde_json::json!(request).to_string(), TIMEOUT).await
+            let limit = if matches!(request, StatsRequest::Kill(..)) { KILL_TIMEOUT } else { TIMEOUT };
+            self.consensus.stats_of(&member, serde_json::json!(request).to_string(), limit).await
         };
         let cause = match answer.map(|text| serde_json::from_str(&text)) {
             Ok(Ok(answer)) => return Ok((member, answer, started.elapsed())),

@@ -95,11 +95,9 @@ pub(super) async fn resets_leave_metrics_alone(demo: &Demo) {
         assert_eq!(one(stats, &both).await, "1", "{table}");
         shows(stats, &format!("SELECT count(*) FROM stats_{table} WHERE {count}"), "0").await;
     }
-    // The refused logins were logged.
-    let messages =
-        |suffix| format!("SELECT count(*) > 0 FROM stats_proxysql_message_metrics{suffix} WHERE func LIKE '%dataplane::logins%'");
-    shows(stats, &messages("_reset"), "1").await;
-    shows(stats, &messages(""), "0").await;
+    // The node has warned of the demo's password at its start, more than a second ago.
+    let first: u64 = one(stats, "SELECT min(first_seen) FROM stats_proxysql_message_metrics_reset").await.parse().expect("a time");
+    shows(stats, &format!("SELECT count(*) FROM stats_proxysql_message_metrics WHERE first_seen <= {first}"), "0").await;
     let digests = one(stats, "SELECT count(*) FROM stats_pgsql_query_digest").await;
     assert_ne!(digests, "0");
     for (until, purged) in [(1_u64, "0"), (9_000_000_000, &digests), (9_000_000_000, "0")] {
