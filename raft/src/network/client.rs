@@ -56,7 +56,7 @@ struct PeerNetwork {
     tls: PeerTls,
     /// Who answers is looked up there.
     roster: Arc<Roster>,
-    /// One channel a peer for everything but Raft itself, with its address and the generation of its credentials.
+    /// One channel a peer for everything but replication, with its address and the generation of its credentials.
     channels: Mutex<HashMap<u64, (String, u64, PeerChannel)>>,
     /// Snapshots on their way out: one a peer is openraft's doing.
     snapshots: Semaphore,
@@ -109,6 +109,12 @@ impl Peers {
 
     /// The client for everything but Raft itself.
     pub(crate) fn internal(&self, id: u64, address: &str) -> Result<InternalClient<PeerChannel>, Status> {
+        let channel = self.standing(id, address)?;
+        Ok(InternalClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES).max_encoding_message_size(MAX_INTERNAL_BYTES))
+    }
+
+    /// The channel that reports keep open between voters.
+    fn standing(&self, id: u64, address: &str) -> Result<PeerChannel, Status> {
         let mut channels = self.shared.channels.lock();
         let generation = self.shared.tls.generation();
         let channel = match channels.get(&id) {
@@ -119,7 +125,7 @@ impl Peers {
                 channel
             }
         };
-        Ok(InternalClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES).max_encoding_message_size(MAX_INTERNAL_BYTES))
+        Ok(channel)
     }
 }
 
@@ -189,6 +195,11 @@ impl Peer {
         Ok(self.client.insert((generation, client)).1.clone())
     }
 
+    /// openraft makes a new `Peer` for each vote. A handshake of its own would take two more round trips of the election timeout.
+    fn election_client(&self) -> Result<RaftTransportClient<PeerChannel>, Unreachable<TypeConfig>> {
+        self.peers.standing(self.target, &self.address).map(transport).map_err(Unreachable::from_string)
+    }
+
     /// Runs one unary call within the time that openraft grants it.
     async fn call<T>(
         &self,
@@ -232,14 +243,14 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     }
 
     async fn vote(&mut self, rpc: VoteRequest<TypeConfig>, option: RPCOption) -> Result<VoteResponse<TypeConfig>, Rpc> {
-        let mut client = self.client()?;
+        let mut client = self.election_client()?;
         let response = self.call(RPCTypes::Vote, &option, client.vote(convert::vote_request_to(&rpc))).await?;
         convert::vote_response_from(&response).map_err(malformed)
     }
 
     /// The default of this method grants; an unreachable peer must be an error and no grant.
     async fn pre_vote(&mut self, rpc: VoteRequest<TypeConfig>, option: RPCOption) -> Result<VoteResponse<TypeConfig>, Rpc> {
-        let mut client = self.client()?;
+        let mut client = self.election_client()?;
         let response = self.call(RPCTypes::Vote, &option, client.pre_vote(convert::vote_request_to(&rpc))).await?;
         convert::vote_response_from(&response).map_err(malformed)
     }
@@ -249,7 +260,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         req: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, Rpc> {
-        let mut client = self.client()?;
+        let mut client = self.election_client()?;
         let response = self.call(RPCTypes::TransferLeader, &option, client.transfer_leader(convert::transfer_request_to(&req))).await?;
         convert::transfer_response_from(&response).map_err(malformed)
     }

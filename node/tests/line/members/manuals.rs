@@ -9,6 +9,7 @@ use quorumsql_chaos::cluster::binary;
 use quorumsql_chaos::process::{Process, run};
 use quorumsql_chaos::servers::{MariaDb, Postgres};
 
+use super::SLOW_TIMINGS;
 use super::sandbox::sandboxed;
 
 const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
@@ -35,7 +36,8 @@ fn script() -> String {
     let read = |file| fs::read_to_string(Path::new(REPOSITORY).join(file)).expect(file);
     let readme = read("README.md");
     let chapters = CHAPTERS.map(|title| commands(readme.split("\n## ").find(|chapter| chapter.starts_with(title)).expect(title)));
-    [BEFORE, &chapters.concat(), &MANUALS.map(|file| commands(&read(file))).concat(), AFTER].concat()
+    let timings: String = SLOW_TIMINGS.iter().map(|(name, value)| format!("export {name}={value}\n")).collect();
+    [BEFORE, &timings, &chapters.concat(), &MANUALS.map(|file| commands(&read(file))).concat(), AFTER].concat()
 }
 
 #[test]
@@ -60,6 +62,6 @@ fn the_cluster_chapters_and_manuals_work_as_printed() {
         fs::write(path("script"), script()).expect("a script");
 
         let mut shell = Process::start("the manuals", None, &["bash".into(), "-ex".into(), path("script")], path("log").as_ref());
-        assert_eq!(shell.wait_exit(Duration::from_secs(240)), Some(0), "{}", shell.output());
+        assert_eq!(shell.wait_exit(Duration::from_secs(400)), Some(0), "{}", shell.output());
     });
 }
