@@ -219,18 +219,21 @@ async fn three_nodes_form_survive_the_leader_and_refuse_without_a_quorum() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn large_statements_are_refused_alike_on_every_node() {
-    let mut nodes = cluster(2, LogStoreKind::Sqlite).await;
-    for (bytes, expected) in [(7 << 20, "change of "), (15 << 20, "change of "), (17 << 20, "statement of ")] {
-        let sql = format!("INSERT INTO mysql_servers (hostgroup_id, hostname, comment) VALUES (1, 'h', '{}')", "x".repeat(bytes));
-        let mut texts = Vec::new();
-        for node in &mut nodes {
-            let Outcome::Rejected(refusal) = node.submit(sql.clone()).await else { panic!("{bytes} bytes: not refused") };
-            assert_eq!(refusal.mysql_code, 1153, "{}", refusal.message);
-            texts.push(refusal.message);
-        }
-        assert!(texts[0].starts_with(expected) && texts[0] == texts[1], "{texts:?}");
+async fn large_statements_are_taken_and_refused_alike_on_every_node() {
+    let nodes = cluster(2, LogStoreKind::Sqlite).await;
+    for (node, number) in nodes.iter().zip(1..) {
+        let insert = |seq, bytes| {
+            let text = format!("INSERT INTO mysql_servers (hostname, comment) VALUES ('h{number}', '{}')", "x".repeat(bytes));
+            let op = Op::Sql { text, params: Vec::new(), masked: String::new() };
+            node.on().submit(Request { id: RequestId { client: [number; 16], seq }, origin: origin(), op, timeout: PATIENCE })
+        };
+        // More than one message between members holds.
+        let outcome = insert(1, 9 << 20).await;
+        assert!(matches!(outcome, Outcome::Committed(_)), "{outcome:?}");
+        let Outcome::Rejected(refusal) = insert(2, 17 << 20).await else { panic!("not refused") };
+        assert!(refusal.mysql_code == 1153 && refusal.message.starts_with("statement of "), "{refusal:?}");
     }
+    assert_eq!(nodes[1].hosts(), ["h1", "h2"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

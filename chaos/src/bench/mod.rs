@@ -38,7 +38,7 @@ enum Part {
     Memory,
     /// Clusters of 1, 3 and 5 nodes: commits, LOAD until live, reads, leaders that end, idle nodes.
     Consensus,
-    /// Many users: written, loaded, taken over by a learner.
+    /// Many users, servers and rules: written, loaded, listed, put into snapshots, taken over by a learner.
     Snapshot,
     /// One node that monitors 1,000 servers.
     Monitor,
@@ -88,7 +88,6 @@ struct Extent {
 impl BenchArgs {
     fn extent(&self) -> Extent {
         if self.short {
-            // As many users as make a snapshot necessary, with some to spare.
             return Extent { seconds: 1, users: 21_000, clusters: &[1, 3], ends: 1, failovers: 5 };
         }
         Extent { seconds: self.seconds, users: self.users, clusters: &[1, 3, 5], ends: 20, failovers: self.failovers }

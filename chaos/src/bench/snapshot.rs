@@ -1,71 +1,128 @@
-//! A state with many users: written, loaded, and handed to a node that joins.
+//! A large configuration on three nodes: written, loaded, listed, put into snapshots while writes go on, and handed to a node that joins.
 
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
+use mysql_async::Row;
 use mysql_async::prelude::Queryable as _;
 use quorumsql_chaos::cluster::{Demo, binary};
 use tokio::task::JoinSet;
 
 use super::clients::{admin, execute};
 use super::consensus::millis;
-use super::report::{Table, fine};
+use super::report::Table;
 
-/// Entries after which nodes have written a snapshot and dropped the first part of their log (they do both every 10,000):
+/// Entries after which nodes have written two snapshots and dropped the first part of their log (they do both every 10,000):
 /// a node that joins must then take the snapshot.
-const ENTRIES: usize = 20_500;
+const ENTRIES: u64 = 19_990;
 /// Writers at once.
-const WRITERS: usize = 64;
+const WRITERS: usize = 8;
+const ROWS_PER_INSERT: usize = 1_000;
+/// The node that joins.
+const LEARNER: usize = 4;
 const HANG: Duration = Duration::from_secs(300);
 
-/// Fills one node with `users` and lets another join as a learner.
+/// Fills a cluster with `users`, half as many rules and a tenth as many servers.
 pub(crate) async fn run(users: usize) -> anyhow::Result<()> {
-    let mut demo = Demo::start(1, &[]);
-    let mut table = Table::new(format!("### A state of {users} users"), &["what", "seconds"]);
-    eprintln!("snapshot, {users} users");
-    let begin = Instant::now();
-    let entries = fill(&demo, users).await?;
-    table.row(vec![format!("written in {entries} commits by {WRITERS} writers"), fine(millis(begin) / 1000.0)]);
-
-    let mut conn = admin(&demo.host(1)).await?;
-    let begin = Instant::now();
-    execute(&mut conn, &["LOAD MYSQL USERS TO RUNTIME".into()]).await?;
-    table.row(vec!["LOAD MYSQL USERS TO RUNTIME".into(), fine(millis(begin) / 1000.0)]);
-    let begin = Instant::now();
-    execute(&mut conn, &["UPDATE mysql_users SET comment = 'x' WHERE username = 'user1'".into(), "LOAD MYSQL USERS TO RUNTIME".into()])
-        .await?;
-    table.row(vec!["the same after one user has changed".into(), fine(millis(begin) / 1000.0)]);
-
+    let mut demo = Demo::start(3, &[]);
+    let title = format!("### {users} users, {} servers and {} rules on three nodes", users / 10, users / 2);
+    let mut table = Table::new(title, &["what", "seconds"]);
+    let mut report = |what: &str, milliseconds: f64| {
+        eprintln!("{what}: {milliseconds:.0} ms");
+        table.row(vec![what.into(), format!("{:.3}", milliseconds / 1000.0)]);
+    };
+    let mut conn = admin(&demo.host(2)).await?;
+    // The servers do not exist.
+    execute(&mut conn, &["SET mysql-monitor_enabled = false".into(), "LOAD MYSQL VARIABLES TO RUNTIME".into(), "BEGIN".into()]).await?;
+    let load = |module: &str| format!("LOAD {module} TO RUNTIME WAIT ALL {}", HANG.as_millis());
+    let one_user = "UPDATE mysql_users SET comment = 'x' WHERE username = 'user1'".to_owned();
+    for (what, statements) in [
+        ("INSERTs in one transaction", inserts(users)),
+        ("COMMIT", vec!["COMMIT".into()]),
+        ("LOAD ALL, until it is live on all nodes", vec![load("ALL")]),
+        ("one user changed and live on all nodes", vec![one_user, load("MYSQL USERS")]),
+    ] {
+        let begin = Instant::now();
+        execute(&mut conn, &statements).await?;
+        ensure!(!conn.info().contains("not confirmed"), "{what}: {}", conn.info());
+        report(what, millis(begin));
+    }
+    let mut conn = admin(&demo.host(3)).await?;
+    for (name, least) in [("runtime_mysql_users", users), ("runtime_mysql_servers", users / 10), ("runtime_mysql_query_rules", users / 2)] {
+        let begin = Instant::now();
+        let rows = conn.query_fold(format!("SELECT * FROM {name}"), 0, |rows, _: Row| rows + 1).await?;
+        ensure!(rows >= least, "{name} has {rows} rows");
+        report(&format!("{name} listed on another node ({rows} rows)"), millis(begin));
+    }
+    let waits = write_through_snapshots(&demo).await?;
+    report(&format!("median of {} writes by {WRITERS} writers, while each node makes two snapshots", waits.len()), waits[waits.len() / 2]);
+    report("the longest of these", waits[waits.len() - 1]);
     let (took, how) = join(&mut demo).await?;
-    table.row(vec![format!("a learner joins, from its start until it has everything ({how})"), fine(took / 1000.0)]);
+    report(&format!("a learner joins, from its start until it has everything ({how})"), took);
     println!("{table}");
     Ok(())
 }
 
-/// Writes the users in at least [`ENTRIES`] statements; returns how many.
-async fn fill(demo: &Demo, users: usize) -> anyhow::Result<usize> {
-    let rows = (users / ENTRIES).max(1);
-    let statement = |first: usize| {
-        let values: Vec<String> = (first..users.min(first + rows)).map(|user| format!("('user{user}', 'password{user}', 10)")).collect();
-        format!("INSERT INTO mysql_users (username, password, default_hostgroup) VALUES {}", values.join(", "))
+fn inserts(users: usize) -> Vec<String> {
+    let into = |table: &str, count: usize, row: fn(usize) -> String| -> Vec<String> {
+        let rows: Vec<String> = (0..count).map(row).collect();
+        rows.chunks(ROWS_PER_INSERT).map(|rows| format!("INSERT INTO {table} VALUES {}", rows.join(", "))).collect()
     };
-    let statements: Vec<String> = (0..users).step_by(rows).map(statement).collect();
-    let count = statements.len();
-    let mut tasks = JoinSet::new();
-    for part in statements.chunks(count.div_ceil(WRITERS).max(1)) {
-        let (mut conn, part) = (admin(&demo.host(1)).await?, part.to_vec());
-        tasks.spawn(async move { execute(&mut conn, &part).await });
+    // A rule for each tenant; every tenth has a regular expression.
+    let rule = |n: usize| {
+        let pattern = if n.is_multiple_of(10) { format!("'^SELECT .* FROM t{n} '") } else { "NULL".into() };
+        format!("(1, 'user{n}', {pattern}, 10)")
+    };
+    [
+        into("mysql_users (username, password, default_hostgroup)", users, |n| format!("('user{n}', 'password{n}', 10)")),
+        into("mysql_servers (hostgroup_id, hostname, port)", users / 10, |n| {
+            format!("({}, '127.0.{}.{}', 9)", 100 + n / 4, n / 250, n % 250 + 1)
+        }),
+        into("mysql_query_rules (active, username, match_digest, destination_hostgroup)", users / 2, rule),
+    ]
+    .concat()
+}
+
+/// Changes single rows until every node has a snapshot beyond [`ENTRIES`]. Returns the milliseconds of each write, sorted.
+async fn write_through_snapshots(demo: &Demo) -> anyhow::Result<Vec<f64>> {
+    let (stop, stopped) = tokio::sync::watch::channel(false);
+    let mut writers = JoinSet::new();
+    for writer in 0..WRITERS {
+        let (mut conn, stopped) = (admin(&demo.host(writer % 3 + 1)).await?, stopped.clone());
+        writers.spawn(async move {
+            let mut waits = Vec::new();
+            while waits.is_empty() || !*stopped.borrow() {
+                let begin = Instant::now();
+                conn.query_drop(format!("UPDATE mysql_users SET comment = '{}' WHERE username = 'user{writer}'", waits.len())).await?;
+                waits.push(millis(begin));
+            }
+            anyhow::Ok(waits)
+        });
     }
-    while let Some(done) = tasks.join_next().await {
-        done??;
+    let begin = Instant::now();
+    while (1..=3).any(|node| newest_snapshot(demo, node) < Some(ENTRIES)) {
+        writers.try_join_next().transpose()?.transpose()?;
+        ensure!(begin.elapsed() < HANG, "no second snapshot after {} s", HANG.as_secs());
+        tokio::time::sleep(Duration::from_millis(500)).await; // the pause between two looks at the condition
     }
-    Ok(count)
+    // The log is cut right after the snapshot, and that is measured too.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    stop.send_replace(true);
+    let mut waits = writers.join_all().await.into_iter().collect::<anyhow::Result<Vec<_>>>()?.concat();
+    waits.sort_by(f64::total_cmp);
+    Ok(waits)
+}
+
+/// The index in the newest `<term>-<index>.head` of a node.
+fn newest_snapshot(demo: &Demo, node: usize) -> Option<u64> {
+    let files = std::fs::read_dir(demo.node_dir(node).join("data/snapshots")).ok()?;
+    files.filter_map(|file| file.ok()?.file_name().to_str()?.strip_suffix(".head")?.split('-').nth(1)?.parse().ok()).max()
 }
 
 /// Milliseconds from the start of a learner until it has applied what the leader has, and how it got there.
 async fn join(demo: &mut Demo) -> anyhow::Result<(f64, String)> {
-    let config = demo.configure(2)?.display().to_string();
+    let config = demo.configure(LEARNER)?.display().to_string();
     let (grpc, peer) = (format!("{}:6034", demo.host(1)), format!("{}:6035", demo.host(1)));
     let token = command(&["token", "create", "--endpoint", &grpc, "--role", "learner"])?;
     command(&["join", "--config", &config, "--peer", &peer, "--token", token.trim()])?;
@@ -73,9 +130,9 @@ async fn join(demo: &mut Demo) -> anyhow::Result<(f64, String)> {
     let applied = "SELECT applied_index FROM stats_cluster_nodes WHERE contact_ms IS NULL";
     let goal: u64 = conn.query_first(applied).await?.context("a node knows what it has applied")?;
     let begin = Instant::now();
-    demo.restart(2);
+    demo.restart(LEARNER);
     loop {
-        if let Ok(mut conn) = admin(&demo.host(2)).await
+        if let Ok(mut conn) = admin(&demo.host(LEARNER)).await
             && conn.query_first::<u64, _>(applied).await?.is_some_and(|index| index >= goal)
         {
             break;
@@ -84,7 +141,8 @@ async fn join(demo: &mut Demo) -> anyhow::Result<(f64, String)> {
         tokio::time::sleep(Duration::from_millis(10)).await; // the pause between two looks at the condition
     }
     let took = millis(begin);
-    let how = installed(&demo.logs(2)).map_or_else(|| "by the log".to_owned(), |bytes| format!("by a snapshot of {:.1} MB", bytes / 1e6));
+    let how =
+        installed(&demo.logs(LEARNER)).map_or_else(|| "by the log".to_owned(), |bytes| format!("by a snapshot of {:.1} MB", bytes / 1e6));
     Ok((took, how))
 }
 

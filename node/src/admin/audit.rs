@@ -67,7 +67,7 @@ impl Audit {
         // Strangers must not be able to fill the log. The SQL ports log refused logins themselves, at a limited rate.
         if event != Event::LoginRefused {
             let (client, channel) = (&origin.client_addr, channel_name(origin.channel));
-            tracing::info!(target: "audit", user = actor, client, channel, statement, result, "admin {}", event.as_str());
+            tracing::info!(user = actor, client, channel, statement, result, "admin {}", event.as_str());
         }
         let at_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| i64::try_from(since.as_millis()).unwrap_or(0));
         let mut events = self.0.lock();

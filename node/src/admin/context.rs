@@ -14,6 +14,7 @@ use super::drafts::Drafts;
 use super::error::{engine_error, handler_error, sql_error};
 use super::local::LocalTables;
 use super::progress::Progress;
+use super::readers::IdleReaders;
 use super::running::{Owner, Running};
 use super::variables::{Layered, effective};
 use crate::sql_server::engine::{EngineError, limit};
@@ -45,6 +46,7 @@ pub(crate) struct Context {
     pub(crate) progress: Progress,
     /// Logins and commands on this node.
     pub(crate) audit: Audit,
+    readers: IdleReaders,
     variables: Mutex<Option<CachedVariables>>,
 }
 
@@ -59,6 +61,7 @@ impl Context {
             drafts: Drafts::default(),
             progress: Progress::default(),
             audit: Audit::default(),
+            readers: IdleReaders::default(),
             variables: Mutex::new(None),
         }
     }
@@ -72,7 +75,7 @@ impl Context {
         Origin { actor: login.user.clone(), channel, node: self.consensus.identity().node_id, client_addr: login.peer.to_string() }
     }
 
-    /// Runs `work` with a fresh read-only connection on a blocking thread; interrupted when the future is dropped, and when
+    /// Runs `work` with a read-only connection on a blocking thread; interrupted when the future is dropped, and when
     /// `owner` asks for it.
     ///
     /// # Errors
@@ -96,9 +99,16 @@ impl Context {
         let (context, flag, permit) = (Arc::clone(self), place.flag(), place.take_permit());
         let task = tokio::task::spawn_blocking(move || {
             let _permit = permit;
-            let mut connection = draft.map_or_else(|| context.consensus.reader(), |draft| draft.connect())?;
+            let mut connection = match &draft {
+                Some(draft) => draft.connect()?,
+                None => context.readers.take().map_or_else(|| context.consensus.reader(), Ok)?,
+            };
             limit(&mut connection, READ_TIME, flag)?;
-            work(&context, &mut connection)
+            let result = work(&context, &mut connection);
+            if result.is_ok() && draft.is_none() {
+                context.readers.release(connection);
+            }
+            result
         });
         match task.await {
             Ok(result) => result.map_err(|error| {

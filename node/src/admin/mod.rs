@@ -25,6 +25,7 @@ mod opened;
 mod parse;
 mod progress;
 mod read;
+mod readers;
 mod rewrite;
 mod running;
 #[cfg(test)]

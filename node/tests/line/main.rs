@@ -4,6 +4,7 @@
 
 mod bad_input;
 mod busy;
+mod changes;
 mod clients;
 mod config_tools;
 mod databases;

@@ -1,6 +1,8 @@
 //! Any sequence of admin statements through any nodes leaves every node with the same file, and the same tables as one node that
 //! executes them in the order of their commits: also after a node was restarted, and after one got a snapshot.
 
+mod all_tables;
+
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use rusqlite::Connection;

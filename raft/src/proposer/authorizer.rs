@@ -3,7 +3,6 @@
 use rusqlite::hooks::{AuthAction, AuthContext};
 
 use super::speculation::CAPTURE;
-use crate::command::Layer;
 use crate::tables::Schema;
 
 /// The answer, with the reason that the client sees.
@@ -46,7 +45,7 @@ fn write(name: &str, accessor: Option<&str>) -> Access {
     if writable(name) || (name == CAPTURE && accessor.is_some_and(|accessor| accessor.starts_with("qs_"))) {
         return Access::Allowed;
     }
-    if Schema::newest().tables.iter().any(|table| table.runtime_name().eq_ignore_ascii_case(name)) {
+    if is_mirror(name) {
         return Access::Denied(mirror_is_read_only(name));
     }
     if crate::failover::TABLES.contains(&name) {
@@ -67,17 +66,20 @@ fn lists_members(name: &str) -> bool {
     matches!(name, "proxysql_servers" | "disk_proxysql_servers")
 }
 
+/// SQLite gives the authorizer names as they were declared, which is in lower case.
 fn writable(name: &str) -> bool {
-    Schema::newest().table(name).is_some()
-        || Schema::newest().tables.iter().any(|table| table.physical(Layer::Disk).eq_ignore_ascii_case(name))
+    Schema::newest().table(name.strip_prefix("disk_").unwrap_or(name)).is_some()
+}
+
+fn is_mirror(name: &str) -> bool {
+    name.strip_prefix("runtime_").is_some_and(|name| Schema::newest().table(name).is_some())
 }
 
 /// All layers may be read (RUNTIME through its mirror), nothing internal.
 fn read(name: &str, accessor: Option<&str>) -> Access {
-    let mirror = Schema::newest().tables.iter().any(|table| table.runtime_name().eq_ignore_ascii_case(name));
     let through_mirror = accessor.is_some_and(|accessor| accessor.starts_with("runtime_") || accessor.starts_with("qs_"));
     let function = matches!(name, "json_each" | "json_tree");
-    if writable(name) || crate::failover::TABLES.contains(&name) || mirror || function || through_mirror {
+    if through_mirror || function || writable(name) || is_mirror(name) || crate::failover::TABLES.contains(&name) {
         return Access::Allowed;
     }
     Access::Denied(format!("no such table: {name}"))

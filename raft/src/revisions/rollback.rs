@@ -5,7 +5,7 @@ use rusqlite::Connection;
 
 use super::delta::{self, Delta};
 use super::{RevisionError, current};
-use crate::command::Layer;
+use crate::command::{Layer, Value};
 use crate::state_machine::row::{self, Row};
 use crate::tables::{Schema, TableDescription};
 
@@ -51,6 +51,8 @@ pub(crate) fn plan(connection: &Connection, modules: &[&str], revision: u64) -> 
 fn loaded_since(connection: &Connection, table: &TableDescription, revision: u64) -> Result<Delta, RevisionError> {
     let mut loaded = delta::of_revisions(connection, table, revision, current(connection)?)?;
     if FIXED_ROWS.contains(&table.name) {
+        // An upgrade is not undone.
+        loaded.remove(&row::encode(&[Value::Text("admin-version".into())]));
         // Members come and go without a revision.
         for pair in loaded.values_mut() {
             pair.new = row::fetch(connection, table, Layer::Runtime, &pair.key)?;

@@ -70,9 +70,18 @@ impl Transaction {
 
 impl AdminSession {
     pub(super) async fn control_transaction(&mut self, command: TransactionCommand) -> Result<StatementResult, SqlError> {
+        let is_available = self.context.consensus.schema().version >= Draft::LEVEL;
+        if !is_available && command != TransactionCommand::Commit {
+            // Not an error: tools that send these must go on working during a rolling upgrade.
+            self.warn(format!("each statement is committed at once, and ROLLBACK undoes nothing: {}", needs_upgrade("BEGIN")));
+        }
         let (tag, info) = match command {
             TransactionCommand::Begin => {
-                self.begin();
+                if self.transaction.is_open() {
+                    self.warn("there is already a transaction in progress");
+                } else if is_available {
+                    self.transaction = Transaction::Reading;
+                }
                 ("BEGIN", String::new())
             }
             TransactionCommand::Commit if !matches!(self.transaction, Transaction::Failed) => {
@@ -84,17 +93,6 @@ impl AdminSession {
             }
         };
         Ok(done(Done { tag: tag.into(), info, ..Done::default() }))
-    }
-
-    fn begin(&mut self) {
-        if self.transaction.is_open() {
-            self.warn("there is already a transaction in progress");
-        } else if self.context.consensus.schema().version < Draft::LEVEL {
-            // Not an error: tools that send BEGIN must go on working during a rolling upgrade.
-            self.warn(format!("each statement is its own transaction: {}", needs_upgrade("BEGIN")));
-        } else {
-            self.transaction = Transaction::Reading;
-        }
     }
 
     /// The draft of the open transaction; the first write makes it.

@@ -4,16 +4,17 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorumsql_raft::command::{ADD_FORCE, Committed, EditConflicts, Layer, LayerCopy, Op, Outcome, Request, RequestId, Value as RaftValue};
-use quorumsql_raft::revisions::Baseline;
+use quorumsql_raft::revisions::{self, Baseline};
 use rusqlite::types::Value;
 
 use super::transaction::{AfterCommit, Transaction};
 use super::{AdminSession, done, module_key};
 use crate::admin::error::{engine_error, handler_error, rejection};
-use crate::admin::parse::{CopyCommand, ShowConfig};
+use crate::admin::parse::CopyCommand;
+use crate::admin::show_config::{DIFF_COLUMNS, diff_lines};
 use crate::admin::variables::{milliseconds, value_or_default};
 use crate::admin::{masking, rewrite, versions};
-use crate::sql_server::{Done, SqlError, StatementResult};
+use crate::sql_server::{Done, Rows, SqlError, StatementResult};
 
 impl AdminSession {
     pub(super) async fn write(
@@ -54,12 +55,16 @@ impl AdminSession {
             copy.modules.retain(|module| schema.module(module).is_some());
         }
         let committed = self.copy_modules(copy.clone(), &self.seen.clone()).await?;
-        if copy.dry_run { self.staged_diff(copy.modules).await } else { Ok(done(Done { info: committed.info, ..Done::default() })) }
+        if copy.dry_run { self.staged_diff(copy).await } else { Ok(done(Done { info: committed.info, ..Done::default() })) }
     }
 
     /// The answer to a DRY RUN that found no error.
-    async fn staged_diff(&mut self, modules: Vec<&'static str>) -> Result<StatementResult, SqlError> {
-        self.show_config(ShowConfig::Diff { modules, baseline: Baseline::Runtime }).await.map(StatementResult::Rows)
+    async fn staged_diff(&mut self, CopyCommand { modules, only, .. }: CopyCommand) -> Result<StatementResult, SqlError> {
+        self.barrier(self.read_level).await?;
+        let mut diff =
+            self.read_tables(move |_, connection| Ok(revisions::diff(&*connection.transaction()?, &modules, Baseline::Runtime)?)).await?;
+        diff.retain(|row| only.as_ref().is_none_or(|name| row.key.starts_with(&format!("('{name}'"))));
+        Ok(StatementResult::Rows(Rows::text(&DIFF_COLUMNS, diff_lines(diff))))
     }
 
     /// A LOAD or SAVE by somebody who has `seen` these states of MEMORY.

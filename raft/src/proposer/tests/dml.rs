@@ -217,7 +217,7 @@ async fn a_statement_that_ends_its_transaction_hurts_nobody_else() {
 }
 
 #[tokio::test]
-async fn a_change_above_one_entry_is_refused() {
+async fn a_change_above_one_entry_is_refused_before_level_4() {
     let lab = Lab::new().await;
     let sql = "INSERT INTO mysql_servers (hostgroup_id, hostname, comment) VALUES (1, 'a', printf('%.*c', 1100000, 'x'))";
     let rejection = lab.refused(Lab::sql_op(sql)).await;

@@ -6,8 +6,10 @@ pub(super) mod hold;
 mod lanes;
 mod layers;
 mod nodes;
+mod parts;
 mod replay;
 mod requests;
+mod rollback;
 mod upgrade;
 
 use std::path::Path;

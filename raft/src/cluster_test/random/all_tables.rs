@@ -1,0 +1,184 @@
+//! Random transactions and rollbacks over every table of the schema, across a snapshot and a restart. A transaction commits what it
+//! has seen, a rollback gives the rows of its revision, and all nodes have the same file.
+
+use std::collections::BTreeMap;
+
+use super::*;
+use crate::tables::{ColumnDescription, TableDescription};
+use crate::{Draft, revisions};
+
+impl SeededRandom {
+    fn pick<'a, T>(&mut self, items: &'a [T]) -> &'a T {
+        &items[usize::try_from(self.below(items.len() as u64)).unwrap()]
+    }
+
+    /// One of few values, so that keys collide, or a literal of the column's own CHECK and DEFAULT.
+    fn value(&mut self, column: &ColumnDescription) -> String {
+        let texts = column.clause.split('\'').skip(1).step_by(2).map(|text| format!("'{text}'"));
+        let numbers = column.clause.split(|c: char| !c.is_ascii_digit()).filter(|digits| !digits.is_empty()).map(String::from);
+        let literals: Vec<String> = texts.chain(numbers).collect();
+        match self.below(3) {
+            0 if !literals.is_empty() => self.pick(&literals).clone(),
+            _ if column.kind.contains("INT") => self.below(12).to_string(),
+            _ => format!("'ä{}'", self.below(3)),
+        }
+    }
+
+    fn insert(&mut self, layer: &str, table: &TableDescription) -> String {
+        let required = |column: &ColumnDescription| column.clause.contains("NOT NULL") && !column.clause.contains("DEFAULT");
+        let columns: Vec<_> = table.columns.iter().filter(|column| required(column) || self.below(8) == 0).collect();
+        let (names, values): (Vec<_>, Vec<_>) = columns.into_iter().map(|column| (column.name, self.value(column))).unzip();
+        format!("{} INTO {layer}{} ({}) VALUES ({})", self.of(&["INSERT", "REPLACE"]), table.name, names.join(", "), values.join(", "))
+    }
+
+    fn change(&mut self, table: &TableDescription) -> String {
+        let (name, layer, column) = (table.name, self.of(&["", "", "", "disk."]), self.pick(table.columns));
+        if name == "global_variables" {
+            return format!(
+                "REPLACE INTO {layer}{name} VALUES ('{}-max_connections', {})",
+                self.of(&["mysql", "pgsql"]),
+                self.below(9) + 1
+            );
+        }
+        match self.below(4) {
+            0 => format!("DELETE FROM {layer}{name} WHERE {} > {}", column.name, self.value(column)),
+            1 => format!("UPDATE OR REPLACE {layer}{name} SET {} = {}", column.name, self.value(column)),
+            _ => self.insert(layer, table),
+        }
+    }
+}
+
+fn sql(text: String) -> Op {
+    Op::Sql { masked: text.clone(), text, params: Vec::new() }
+}
+
+fn load(modules: Vec<String>) -> Op {
+    let (from, to, conflicts) = (Layer::Memory, Layer::Runtime, EditConflicts::Off);
+    Op::LayerCopy(LayerCopy {
+        modules,
+        only: None,
+        from,
+        to,
+        if_revision: None,
+        dry_run: false,
+        force: true,
+        comment: String::new(),
+        seen: vec![],
+        conflicts,
+    })
+}
+
+/// The rows of all tables whose physical names begin with `prefix`.
+fn rows(connection: &Connection, prefix: &str) -> Vec<String> {
+    tables(connection).into_iter().filter(|line| line.starts_with(prefix) && line.contains(": ")).collect()
+}
+
+struct Run {
+    dice: SeededRandom,
+    asked: Asked,
+    /// RUNTIME at each revision.
+    revisions: BTreeMap<u64, Vec<String>>,
+}
+
+impl Run {
+    /// Commits what `write` does through a random node. Returns the revision after it.
+    async fn transaction(&mut self, nodes: &[Node], write: impl FnOnce(&mut SeededRandom, &mut Draft)) -> u64 {
+        let node = self.dice.pick(nodes).on();
+        let begin = Instant::now();
+        while let Err(refusal) = node.barrier(ReadLevel::Linearizable, PATIENCE).await {
+            assert!(begin.elapsed() < PATIENCE, "{refusal:?}");
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        let reader = node.reader().unwrap();
+        let before = revisions::current(&reader).unwrap();
+        let mut draft = node.draft().unwrap();
+        write(&mut self.dice, &mut draft);
+        let seen = rows(&draft.reader().connect().unwrap(), "");
+        let request = self.asked.request(draft.into_commit(&[].into()).unwrap());
+        let request = Request { origin: Origin { channel: Channel::Mysql, ..origin() }, timeout: PATIENCE, ..request };
+        loop {
+            match node.submit(request.clone()).await {
+                Outcome::Committed(_) => break,
+                Outcome::Rejected(refusal) if !refusal.is_of_the_moment() => panic!("{refusal:?}"),
+                undecided => assert!(begin.elapsed() < PATIENCE, "{undecided:?}"),
+            }
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        assert!(rows(&reader, "") == seen, "the transaction saw other rows than it committed");
+        let (after, runtime) = (revisions::current(&reader).unwrap(), rows(&reader, "base_runtime_"));
+        assert!(after <= before + 1, "revision {after} follows {before}");
+        assert!(*self.revisions.entry(after).or_insert(runtime.clone()) == runtime, "RUNTIME changed without a revision");
+        after
+    }
+
+    async fn round(&mut self, nodes: &[Node]) {
+        for _ in 0..3 {
+            self.transaction(nodes, |dice, draft| {
+                for table in &Schema::newest().tables {
+                    // Many are refused, and must leave no trace.
+                    let _ = draft.execute(&sql(dice.change(table)));
+                    if dice.below(4) == 0 {
+                        let _ = draft.execute(&dice.copy());
+                    }
+                }
+            })
+            .await;
+            let table = self.dice.pick(&Schema::newest().tables);
+            let request = Request { timeout: PATIENCE, ..self.asked.request(sql(self.dice.change(table))) };
+            self.dice.pick(nodes).on().submit(request).await;
+        }
+        let target = *self.dice.pick(&self.revisions.keys().copied().collect::<Vec<_>>());
+        self.roll_back(nodes, target).await;
+    }
+
+    async fn roll_back(&mut self, nodes: &[Node], target: u64) {
+        let restore = |_: &mut SeededRandom, draft: &mut Draft| {
+            let (modules, _) = draft.restore(target, &[]).unwrap();
+            draft.execute(&load(modules)).unwrap();
+        };
+        let now = self.transaction(nodes, restore).await;
+        assert!(self.revisions[&now] == self.revisions[&target], "revision {now} is not equal to {target}");
+    }
+}
+
+/// Loads rows into every table that takes them. The others have theirs from the start.
+fn fill(dice: &mut SeededRandom, draft: &mut Draft) {
+    let schema = Schema::newest();
+    for table in schema.tables.iter().filter(|table| !["global_variables", "proxysql_servers"].contains(&table.name)) {
+        let inserted = (0..5_000).filter(|_| draft.execute(&sql(dice.insert("", table))).is_ok()).take(2).count();
+        assert_eq!(inserted, 2, "no valid rows were found for {}", table.name);
+    }
+    draft.execute(&sql("UPDATE proxysql_servers SET weight = 7".into())).unwrap();
+    draft.execute(&load(schema.modules.iter().map(|module| module.name.to_owned()).collect())).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn random_transactions_and_rollbacks_over_all_tables() {
+    let seed = std::env::var(SEED).ok().and_then(|seed| seed.parse().ok()).unwrap_or_else(|| std::process::id().into());
+    println!("{SEED}={seed}");
+    let mut run = Run { dice: SeededRandom(seed), asked: Asked::default(), revisions: BTreeMap::new() };
+    let mut nodes = cluster(3, LogStoreKind::Sqlite).await;
+    // This gives proxysql_servers a row.
+    let port = Op::NodeOverride { node_id: 1, name: "admin-mysql_ifaces".into(), value: Some("127.0.0.1:6032".into()) };
+    assert!(matches!(nodes[0].on().submit(run.asked.request(port)).await, Outcome::Committed(_)));
+    let empty = run.transaction(&nodes, |_, _| {}).await;
+    let filled = run.transaction(&nodes, fill).await;
+    run.round(&nodes).await;
+
+    let mut absent = nodes.remove(usize::try_from(run.dice.below(3)).unwrap());
+    absent.kill();
+    run.round(&nodes).await;
+    snapshot_and_purge(&nodes).await;
+    absent.start().await;
+    nodes.push(absent);
+    // Through the node whose history came with the snapshot.
+    run.roll_back(&nodes[2..], filled).await;
+    run.round(&nodes).await;
+    assert_equal_files(&nodes, seed).await;
+
+    nodes[0].kill();
+    nodes[0].start().await;
+    run.round(&nodes).await;
+    run.roll_back(&nodes[..1], empty).await;
+    assert_equal_files(&nodes, seed).await;
+}
