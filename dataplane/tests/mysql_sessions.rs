@@ -157,7 +157,10 @@ async fn tracked_state_follows_its_client(proxy: &Proxy) {
         assert_eq!(text(&mut a, "SELECT @@character_set_client").await, "latin1");
         assert_eq!(text(&mut b, "SELECT @@character_set_client").await, "utf8mb4");
     }
-    assert_eq!(server_connection(&mut a).await, server_connection(&mut b).await);
+    // With autocommit off, MySQL locks the view for A until its COMMIT.
+    let of_a = server_connection(&mut a).await;
+    run(&mut a, &["COMMIT"]).await;
+    assert_eq!(of_a, server_connection(&mut b).await);
     let level = "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED";
     run(&mut a, &["SET autocommit=1, sql_mode='NO_ZERO_DATE'", "SET time_zone='+03:00', foreign_key_checks=0, wait_timeout=9", level])
         .await;

@@ -41,6 +41,19 @@ pub(crate) async fn all(proxy: &Proxy, server: u16) {
     run(&mut a, &["SELECT SQL_CALC_FOUND_ROWS 1 FROM ten LIMIT 3"]).await;
     let found: Option<i64> = a.exec_first("SELECT FOUND_ROWS() + ?", (1,)).await.expect("the connection is kept");
     assert_eq!(found, Some(11));
+    run(&mut a, &["SELECT SQL_CALC_FOUND_ROWS 1 FROM ten LIMIT 3", "CREATE PROCEDURE idle() DO 1"]).await;
+    assert_eq!(error(&mut a, "SELECT FOUND_ROWS()").await, 1235, "10 went with the connection, and 3 would be wrong");
+    assert_eq!(last_of(&mut a, "SELECT a FROM ten LIMIT 2; SELECT FOUND_ROWS()").await, ["2"]);
+    assert_eq!(error(&mut b, "DO 1; SELECT FOUND_ROWS()").await, 1235);
+    assert_eq!(error(&mut b, "SELECT @@last_gtid").await, 1235);
+    for no_select in ["DO 1", "SHOW WARNINGS", "EXPLAIN DELETE FROM ten", "CALL idle()"] {
+        run(&mut a, &["SELECT a FROM ten LIMIT 7"]).await;
+        run(&mut b, &["BEGIN", no_select]).await;
+        assert_eq!(error(&mut b, "SELECT FOUND_ROWS() + 0").await, 1235, "{no_select}");
+        let alone = b.query_first::<u64, _>("SELECT FOUND_ROWS()").await;
+        assert!(!matches!(alone, Ok(Some(7))), "{no_select}");
+        run(&mut b, &["COMMIT"]).await;
+    }
     close(a).await;
     close(b).await;
 }

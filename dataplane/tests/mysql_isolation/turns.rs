@@ -2,11 +2,12 @@
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
+use quorumsql_dataplane::rules::RuleRow;
 
-use crate::mysql_support::{Setup, error, run, text};
+use crate::mysql_support::{Setup, WRITER, error, rule, run, text};
 use crate::{close, direct, direct_options, outcome};
 
-/// Statements, each behind the name of its client. C has no schema.
+/// Statements, each behind the name of its client. C has no schema. RESET is COM_RESET_CONNECTION.
 const SCRIPTS: &[&[&str]] = &[
     &["A SELECT 1", "C USE nowhere", "C SELECT DATABASE()"],
     &["C SET autocommit = 0", "A SELECT 1", "C USE nowhere", "C SELECT DATABASE()"],
@@ -22,20 +23,44 @@ const SCRIPTS: &[&[&str]] = &[
     &["A INSERT INTO turns VALUES ()", "A BEGIN", "A INSERT INTO turns VALUES ()", "A SELECT LAST_INSERT_ID()", "A COMMIT"],
     &["B SELECT 1", "A SELECT 1 UNION SELECT 2", "B BEGIN", "B SELECT FOUND_ROWS()", "B COMMIT"],
     &["A INSERT INTO turns (row_count) VALUES (1)", "A SELECT COUNT(*) AS found_rows FROM turns"],
+    &["A CREATE PROCEDURE turn() SELECT ROW_COUNT(), FOUND_ROWS()", "A DROP PROCEDURE turn"],
+    &["A SELECT 1 UNION SELECT 2", "B BEGIN", "B SELECT 1", "B SELECT FOUND_ROWS() + 0", "B COMMIT"],
+    &["A BEGIN", "A SET foreign_key_checks = DEFAULT", "A COMMIT", "B SELECT @@foreign_key_checks", "A SELECT @@foreign_key_checks"],
+    &["A SET session_track_state_change = OFF; SET sql_mode = 'ANSI'; DO 1", "B SELECT @@sql_mode"],
+    &["A SET autocommit = 0", "A SET TRANSACTION READ ONLY", "A SELECT x", "A SELECT 1", "B SET autocommit = 0", "B DELETE FROM turns"],
+    &["A SELECT CAST('secret' AS SIGNED); SELECT 1", "B SHOW WARNINGS"],
+    &["A INSERT INTO turns VALUES () RETURNING id; DELETE FROM beside", "B SELECT LAST_INSERT_ID()", "A SELECT LAST_INSERT_ID()"],
+    &["A LOAD DATA INFILE '/etc/shells' IGNORE INTO TABLE turns (line)", "B SELECT LAST_INSERT_ID()", "A SELECT LAST_INSERT_ID()"],
+    &["A SET @a = 5", "A SELECT 1 AS multiplex_1", "B SELECT @a", "A SELECT @a"],
+    &["A CREATE TEMPORARY TABLE own SELECT 5", "A SELECT 1 AS multiplex_1", "B SELECT * FROM own"],
+    &["A CREATE TEMPORARY TABLE own SELECT @a AS multiplex_2", "B SELECT * FROM own"],
+    &["A SET profiling = 1", "A SELECT 'secret'", "A RESET", "B SHOW PROFILES"],
+    &[
+        "A SET @@optimizer_trace = 'enabled=on'",
+        "A SELECT * FROM turns",
+        "A RESET",
+        "B SELECT query FROM information_schema.optimizer_trace",
+    ],
+    // B, on a connection of its own, is locked out if the COMMIT does not reach A's.
+    &["B SET @b = 1, lock_wait_timeout = 9", "A SET autocommit = 0", "A SELECT * FROM plain", "A COMMIT", "B TRUNCATE plain"],
+    &["B SET @b = 1, lock_wait_timeout = 9", "A SET autocommit = 0", "A SELECT x FROM turns", "A SELECT 1", "A COMMIT", "B TRUNCATE turns"],
 ];
 
 pub(crate) async fn all(server: u16) {
     let mut admin = direct(server).await;
-    run(&mut admin, &["CREATE TABLE turns (id INT PRIMARY KEY AUTO_INCREMENT, row_count INT)", "CREATE TABLE beside (a INT)"]).await;
+    run(&mut admin, &["CREATE TABLE turns (id INT PRIMARY KEY AUTO_INCREMENT, row_count INT, line TEXT)"]).await;
+    run(&mut admin, &["CREATE TABLE beside (a INT)", "CREATE TABLE plain (a INT) ENGINE = MyISAM"]).await;
+    let multiplex = |value: u8| RuleRow { multiplex: Some(value), ..rule(value.into(), &format!("multiplex_{value}"), WRITER) };
     let mut wrong = Vec::new();
     for script in SCRIPTS {
-        let proxy = Setup { connections: 3, ..Setup::sharing(server) }.start();
+        let proxy = Setup { connections: 3, rules: vec![multiplex(1), multiplex(2)], ..Setup::sharing(server) }.start();
         let (wanted, seen) = (play(&mut admin, server, script).await, play(&mut admin, proxy.port, script).await);
         wrong.extend(wanted.iter().zip(&seen).filter(|(wanted, seen)| wanted != seen).map(|both| format!("{script:?}: {both:?}")));
     }
     assert!(wrong.is_empty(), "directly and through the data plane:\n{}", wrong.join("\n"));
     a_lost_transaction_is_told_to_a_statement(&mut admin, server).await;
     a_ping_asks_the_connection_that_holds_a_lock(&mut admin, server).await;
+    the_login_of_mariadbs_java_driver_keeps_no_connection(server).await;
 }
 
 async fn play(admin: &mut Conn, port: u16, script: &[&str]) -> Vec<String> {
@@ -44,6 +69,10 @@ async fn play(admin: &mut Conn, port: u16, script: &[&str]) -> Vec<String> {
     let mut seen = Vec::new();
     for (name, sql) in script.iter().map(|step| step.split_once(' ').unwrap()) {
         let client = &mut clients["ABC".find(name).unwrap()];
+        if sql == "RESET" {
+            client.reset().await.unwrap();
+            continue;
+        }
         // Without warnings: MySQL calls FOUND_ROWS() deprecated, and an answer from memory does not.
         seen.extend(outcome(client, sql).await.split(" warnings ").next().map(str::to_owned));
         // It is answered when the session has given its connection back, if it does.
@@ -79,6 +108,17 @@ async fn a_ping_asks_the_connection_that_holds_a_lock(admin: &mut Conn, server: 
     let holder = text(admin, "SELECT IS_USED_LOCK('leader')").await;
     kill(admin, &holder).await;
     assert!(client.ping().await.is_err());
+}
+
+/// Its SET turns off the report of the `sql_mode` that it sets.
+async fn the_login_of_mariadbs_java_driver_keeps_no_connection(server: u16) {
+    const LOGIN: &str = "set sql_mode=CONCAT(@@sql_mode,',PIPES_AS_CONCAT'),\
+        session_track_system_variables = CONCAT(@@global.session_track_system_variables,',wait_timeout'),NAMES utf8mb4";
+    let proxy = Setup::sharing(server).start();
+    let (mut java, mut other) = (proxy.client().await, proxy.client().await);
+    run(&mut java, &[LOGIN]).await;
+    assert_eq!(text(&mut other, "SELECT 1 || 2").await, "1");
+    assert_eq!(text(&mut java, "SELECT 1 || 2").await, "12");
 }
 
 async fn kill(admin: &mut Conn, id: &str) {

@@ -7,7 +7,7 @@ use quorumsql_wire::mysql::ErrPacket;
 use quorumsql_wire::mysql::command::byte;
 
 use super::Backend;
-use super::call::BrokenBackend;
+use super::call::{BrokenBackend, query};
 use super::settings::Settings;
 
 /// Why a statement cannot run on the connection.
@@ -32,7 +32,6 @@ impl Backend {
     /// may take the place of.
     pub(crate) async fn align(&mut self, goal: &Settings, changes_settings: bool) -> Result<(), AlignError> {
         let have = self.state.settings.clone();
-        let query = |sql: &str| [&[byte::QUERY], sql.as_bytes()].concat();
         let mut steps = Vec::new();
         if have.autocommit != goal.autocommit {
             steps.push((None, query(if goal.autocommit { "SET autocommit=1" } else { "SET autocommit=0" })));

@@ -30,6 +30,11 @@ pub(crate) enum BrokenBackend {
 /// What came of a command: the answer, or the ERR packet's payload.
 pub(crate) type Outcome = Result<ServerResponse, Vec<u8>>;
 
+/// The payload of a COM_QUERY.
+pub(crate) fn query(sql: &str) -> Vec<u8> {
+    [&[byte::QUERY], sql.as_bytes()].concat()
+}
+
 impl Backend {
     /// Sends a command and reads its whole answer.
     pub(crate) async fn call(&mut self, question: ResponseKind, payload: &[u8]) -> Result<Outcome, BrokenBackend> {
@@ -123,7 +128,7 @@ impl Backend {
 
     /// The first row that a statement of our own selects, as texts; empty = it did not.
     pub(crate) async fn select_row(&mut self, sql: &str) -> Result<Vec<Option<String>>, BrokenBackend> {
-        self.ask(&[&[&[byte::QUERY], sql.as_bytes()].concat()]).await?;
+        self.ask(&[&query(sql)]).await?;
         let mut unread = Vec::new();
         let (outcome, payloads) = self.read_answer(ResponseKind::Results, &mut unread).await?;
         nothing_behind(&unread)?;
@@ -150,7 +155,7 @@ impl Backend {
 
     /// Runs a statement of our own that has no result set.
     pub(crate) async fn run(&mut self, sql: &str) -> Result<Outcome, BrokenBackend> {
-        self.call(ResponseKind::Results, &[&[byte::QUERY], sql.as_bytes()].concat()).await
+        self.call(ResponseKind::Results, &query(sql)).await
     }
 }
 

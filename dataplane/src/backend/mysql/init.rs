@@ -6,14 +6,14 @@ use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::{ErrPacket, Status};
 
 use super::Backend;
-use super::call::BrokenBackend;
+use super::call::{BrokenBackend, query};
 
 impl Backend {
     /// Runs it, if there is one. The inner error says what is wrong with it; the connection must be closed then.
     pub(super) async fn run_init_connect(&mut self) -> Result<Result<(), String>, BrokenBackend> {
         let Some(setup) = self.state.setup.clone().filter(|setup| !setup.statements.is_empty()) else { return Ok(Ok(())) };
         // Several statements in UTF-8, whatever the first client has. Each client's options and names are aligned before its statement.
-        self.pipeline(&[vec![byte::SET_OPTION, 0, 0], [&[byte::QUERY][..], b"SET NAMES utf8mb4"].concat()]).await?;
+        self.pipeline(&[vec![byte::SET_OPTION, 0, 0], query("SET NAMES utf8mb4")]).await?;
         (self.state.settings.multi_statements, self.state.settings.variables) = (true, Arc::default());
         let (schema, status) = (self.state.settings.schema.clone(), self.state.status);
         Ok(match self.run(&setup.statements).await? {

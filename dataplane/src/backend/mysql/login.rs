@@ -10,7 +10,7 @@ use quorumsql_wire::mysql::handshake::{Greeting, HandshakeResponse, MAX_LOGIN_PA
 use quorumsql_wire::mysql::{Capabilities, ErrPacket, OkPacket, Status, WireError};
 
 use super::super::LoginTarget;
-use super::call::BrokenBackend;
+use super::call::{BrokenBackend, query};
 use super::packets::Packets;
 use super::settings::{REPORT_CHANGES, Settings, handshake_id};
 use super::{Backend, BackendState, KEY_CAPABILITIES, PreparedStatements, Product, ServerLogin, Traces};
@@ -170,7 +170,7 @@ impl Backend {
             return Ok(false);
         }
         if self.state.capabilities.contains(Capabilities::SESSION_TRACK) {
-            commands.push([&[byte::QUERY], REPORT_CHANGES.as_bytes()].concat());
+            commands.push(query(REPORT_CHANGES));
         }
         if !self.all_succeed(&commands).await? || self.initial_state().await? != self.state.initial {
             return Ok(false);

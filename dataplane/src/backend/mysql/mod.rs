@@ -107,7 +107,7 @@ pub(crate) struct BackendState {
     initial: Vec<Option<String>>,
     /// It is as behind its login, or its last reset.
     pub(crate) is_new: bool,
-    /// It must not go to another session, reset or not: it was told its id.
+    /// It must not go to another session, reset or not: it has told its id, or keeps the texts of statements.
     pub(crate) is_ones_own: bool,
     /// MariaDB ignores `wsrep_sync_wait` on a connection that has been reset, although it shows the value: reads would be stale.
     is_galera: bool,

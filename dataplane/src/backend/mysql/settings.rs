@@ -69,10 +69,7 @@ impl Settings {
             if *name == NAMES {
                 variables.retain(|name, _| !OF_NAMES.contains(name));
             }
-            match literal {
-                Some(literal) => variables.insert(name, literal.clone()),
-                None => variables.remove(name),
-            };
+            variables.insert(name, literal.clone());
         }
         self.variables = shared(variables);
     }
@@ -140,8 +137,8 @@ pub(super) fn handshake_id(id: u8, product: Product) -> u8 {
 mod tests {
     use super::*;
 
-    fn after(variables: &[(&'static str, Option<&str>)]) -> Settings {
-        let variables = variables.iter().map(|(name, literal)| (*name, literal.map(str::to_owned))).collect();
+    fn after(variables: &[(&'static str, &str)]) -> Settings {
+        let variables = variables.iter().map(|(name, literal)| (*name, (*literal).to_owned())).collect();
         let mut settings = Settings::of_login(45, false);
         settings.apply(&SettingChanges { variables, ..SettingChanges::default() });
         settings
@@ -150,19 +147,19 @@ mod tests {
     #[test]
     fn what_is_set_for_a_session() {
         let collation = "collation_connection";
-        let results = ("character_set_results", Some("null"));
+        let results = ("character_set_results", "null");
         for (have, goal, statements) in [
             (after(&[]), after(&[]), vec![]),
-            (after(&[]), after(&[("time_zone", Some("'+01:00'"))]), vec!["SET SESSION time_zone='+01:00'"]),
-            (after(&[]), after(&[(NAMES, Some("latin1"))]), vec!["SET NAMES latin1"]),
-            (after(&[(NAMES, Some("latin1"))]), after(&[]), vec!["SET NAMES utf8mb4", "SET NAMES utf8mb4 COLLATE utf8mb4_general_ci"]),
+            (after(&[]), after(&[("time_zone", "'+01:00'")]), vec!["SET SESSION time_zone='+01:00'"]),
+            (after(&[]), after(&[(NAMES, "latin1")]), vec!["SET NAMES latin1"]),
+            (after(&[(NAMES, "latin1")]), after(&[]), vec!["SET NAMES utf8mb4", "SET NAMES utf8mb4 COLLATE utf8mb4_general_ci"]),
             // It would set the rest, too.
             (
-                after(&[(NAMES, Some("utf8mb4")), results]),
-                after(&[(NAMES, Some("utf8mb4")), (collation, Some("utf8mb4_bin")), results]),
+                after(&[(NAMES, "utf8mb4"), results]),
+                after(&[(NAMES, "utf8mb4"), (collation, "utf8mb4_bin"), results]),
                 vec!["SET NAMES utf8mb4", "SET SESSION character_set_results=null", "SET SESSION collation_connection=utf8mb4_bin"],
             ),
-            (after(&[]), after(&[(ISOLATION, Some("SERIALIZABLE"))]), vec!["SET SESSION TRANSACTION ISOLATION LEVEL SERIALIZABLE"]),
+            (after(&[]), after(&[(ISOLATION, "SERIALIZABLE")]), vec!["SET SESSION TRANSACTION ISOLATION LEVEL SERIALIZABLE"]),
         ] {
             let told: Vec<_> = have.changes_to(&goal).map(|(_, statement)| statement).collect();
             assert_eq!(told, statements);
@@ -175,9 +172,9 @@ mod tests {
 
     #[test]
     fn what_only_a_reset_takes_off() {
-        let (plain, zone) = (after(&[]), after(&[("time_zone", Some("'+01:00'"))]));
+        let (plain, zone) = (after(&[]), after(&[("time_zone", "'+01:00'")]));
         assert!(plain.can_become(&zone) && !zone.can_become(&plain));
-        assert!(after(&[("character_set_results", Some("null"))]).can_become(&plain), "SET NAMES does");
+        assert!(after(&[("character_set_results", "null")]).can_become(&plain), "SET NAMES does");
         let shop = Settings { schema: "shop".into(), ..plain.clone() };
         assert!(plain.can_become(&shop) && !shop.can_become(&plain));
     }
@@ -188,6 +185,6 @@ mod tests {
         assert_eq!(sql_mode(b"").as_deref(), Some("''"));
         assert_eq!(sql_mode(b"PIPES_AS_CONCAT,ORACLE"), None);
         assert_eq!(sql_mode(b"A'B"), None);
-        assert!(after(&[(SQL_MODE, Some("'A,ANSI_QUOTES'"))]).ansi_quotes() && !after(&[(SQL_MODE, Some("'ANSI'"))]).ansi_quotes());
+        assert!(after(&[(SQL_MODE, "'A,ANSI_QUOTES'")]).ansi_quotes() && !after(&[(SQL_MODE, "'ANSI'")]).ansi_quotes());
     }
 }

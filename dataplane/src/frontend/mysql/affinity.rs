@@ -11,12 +11,14 @@ pub(crate) struct ConnectionAffinity {
     pub(crate) transaction: bool,
     /// The statement that was sent last is a write to a fence, or its transaction has had one.
     pub(crate) writes: bool,
-    /// With autocommit off: a savepoint may be there, which alone is no transaction to a server.
-    savepoint: bool,
+    /// With autocommit off: a savepoint or a metadata lock may be there until the next COMMIT, though the server reports no transaction.
+    pub(crate) needs_commit: bool,
+    /// A rule with `multiplex = 0`; until one with `multiplex = 1`.
+    pub(crate) by_rule: bool,
     /// Session state that is not tracked; until reset or the end of the session.
     pub(crate) state: bool,
     /// SET TRANSACTION for the next one; until that has ended.
-    next_transaction: bool,
+    pub(crate) next_transaction: bool,
     /// GET_LOCK; until RELEASE_ALL_LOCKS.
     pub(crate) locks: bool,
     /// LOCK TABLES; until UNLOCK TABLES.
@@ -116,12 +118,6 @@ impl StatementTraits {
             || self.class == StatementClass::Other && self.effects.intersects(Effects::MULTI | Effects::CALLS_UNKNOWN)
     }
 
-    /// It may count rows without returning any, as `SELECT … INTO` does.
-    pub(crate) fn may_select(&self) -> bool {
-        matches!(self.class, StatementClass::Read | StatementClass::LockingRead | StatementClass::Call)
-            || self.effects.intersects(Effects::MULTI | Effects::CALC_FOUND_ROWS)
-    }
-
     /// It changes no data.
     pub(crate) fn only_reads(&self) -> bool {
         matches!(self.class, StatementClass::Read | StatementClass::LockingRead | StatementClass::Neutral | StatementClass::Use)
@@ -153,12 +149,12 @@ impl StatementTraits {
 impl ConnectionAffinity {
     /// Holds the connection whatever the next statement is.
     pub(crate) fn hard(&self) -> bool {
-        self.transaction || self.savepoint || self.beyond_transaction()
+        self.transaction || self.needs_commit || self.beyond_transaction()
     }
 
     /// Hard, by more than a transaction.
     pub(crate) fn beyond_transaction(&self) -> bool {
-        self.state || self.next_transaction || self.locks || self.tables || !self.cursors.is_empty()
+        self.state || self.by_rule || self.next_transaction || self.locks || self.tables || !self.cursors.is_empty()
     }
 
     /// The session loses more than a transaction with its connection.
@@ -211,22 +207,20 @@ impl ConnectionAffinity {
         let StatementTraits { class, effects, .. } = sent;
         let ends = matches!(class, StatementClass::Transaction(Transaction::Begin { .. } | Transaction::Commit | Transaction::Rollback));
         if autocommit || ends && failed == Failed::No {
-            self.savepoint = false;
+            self.needs_commit = false;
         } else if !ends && class != StatementClass::Set && !sent.is_single_plain() {
-            self.savepoint = true;
+            self.needs_commit = true;
         }
         self.routine |= sent.is_opaque();
         if failed == Failed::Yes && !effects.contains(Effects::MULTI) {
             return;
         }
-        let keeps = effects.intersects(STATE);
-        match sent.multiplex {
-            Some(0) => self.state = true,
-            Some(1) => self.state = keeps,
+        self.by_rule = sent.multiplex == Some(0) || self.by_rule && sent.multiplex != Some(1);
+        self.state |= match sent.multiplex {
             // The operator vouches for user variables, SETs, sequences and ids of this statement.
-            Some(2) if class == StatementClass::Set || effects.intersects(VOUCHED) => {}
-            _ => self.state |= keeps,
-        }
+            Some(2) => class != StatementClass::Set && effects.without(VOUCHED).intersects(STATE),
+            _ => effects.intersects(STATE),
+        };
         self.next_transaction |= effects.contains(Effects::TRANSACTION_SETTING);
         self.tables = effects.contains(Effects::LOCK_TABLES) || self.tables && !effects.contains(Effects::UNLOCK_TABLES);
         self.locks = effects.contains(Effects::LOCK) || self.locks && !effects.contains(Effects::RELEASE_LOCKS);
@@ -344,13 +338,13 @@ mod tests {
 
     #[test]
     fn rules_decide_multiplexing() {
-        let (mut affinity, set) = (ConnectionAffinity::default(), text("SET @a = 1"));
-        for (multiplex, is_kept) in [(2, false), (0, true), (1, true)] {
-            affinity.after(StatementTraits { multiplex: Some(multiplex), ..set }, Failed::No, true);
-            assert_eq!(affinity.state, is_kept, "{multiplex}");
+        let mut affinity = ConnectionAffinity::default();
+        for (sql, multiplex, is_kept) in
+            [("SET @a = 1", 2, false), ("DO 1", 0, true), ("DO 1", 1, false), ("SET @a = 1", 1, true), ("DO 1", 1, true)]
+        {
+            affinity.after(StatementTraits { multiplex: Some(multiplex), ..text(sql) }, Failed::No, true);
+            assert_eq!(affinity.hard(), is_kept, "{sql}: {multiplex}");
         }
-        affinity.after(StatementTraits { multiplex: Some(1), ..text("SELECT 1") }, Failed::No, true);
-        assert!(!affinity.state);
     }
 
     #[test]

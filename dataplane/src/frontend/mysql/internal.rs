@@ -23,7 +23,7 @@ impl MysqlSession {
                         "get_lock": affinity.locks,
                         "has_warnings": affinity.warnings,
                         "lock_tables": affinity.tables,
-                        "no_multiplex": affinity.state,
+                        "no_multiplex": affinity.state || affinity.by_rule,
                     },
                 },
             })
@@ -34,7 +34,7 @@ impl MysqlSession {
             "thread_session_id": self.session.id(),
             "autocommit": state.settings.autocommit,
             "default_hostgroup": self.default_hostgroup(&self.ctx.config()).0,
-            "locked_on_hostgroup": self.held.as_ref().filter(|_| affinity.state).map_or(-1, |held| i64::from(held.hostgroup().0)),
+            "locked_on_hostgroup": self.held.as_ref().filter(|_| affinity.state || affinity.by_rule).map_or(-1, |held| i64::from(held.hostgroup().0)),
             "last_insert_id": state.known_insert_id(),
             "active_transactions": u8::from(affinity.transaction),
             "default_schema": user.default_schema,

@@ -134,7 +134,7 @@ impl MysqlSession {
                 let (column, value) = match value {
                     // KILL takes it.
                     SessionValue::ConnectionId => (number(name), self.session.id().to_string()),
-                    SessionValue::FoundRows => (number(name), self.state.found_rows.to_string()),
+                    SessionValue::FoundRows => (number(name), self.state.found_rows?.to_string()),
                     SessionValue::RowCount => (number(name), self.state.row_count.to_string()),
                     SessionValue::VersionComment => (Column::text(name), "(ProxySQL)".to_owned()),
                 };

@@ -30,8 +30,8 @@ use crate::stats::digests::RowCounts;
 use crate::worker::session::{Interruption, NoConnection, Signal};
 
 /// What the client hears whose statement asks for counts that no connection of its has any more.
-const COUNTS_LOST: &str = "FOUND_ROWS() and ROW_COUNT(), when the connection of the statement before was given back; use a transaction, or \
-     one text for both";
+const COUNTS_LOST: &str = "FOUND_ROWS(), ROW_COUNT() and @@last_gtid need the server connection of the statement that they ask about; \
+     put both into one transaction or one text";
 
 /// A client's command for a server, and what is known of it.
 pub(super) struct PendingCommand {
@@ -293,7 +293,9 @@ impl MysqlSession {
         if server.is_cut() {
             return self.lose(server, unit, LossCause::out_of_service(), None);
         }
-        if unit.has_lost(Effects::FOUND_ROWS) {
+        self.state.affinity.has_selected &= unit.on_held;
+        let lacks_select = unit.facts.needs_select && unit.command.runs() && !self.state.affinity.has_selected;
+        if unit.has_lost(Effects::FOUND_ROWS) || lacks_select {
             let _ = self.fail(unit, |client, sequence| client.send_error(sequence, error_code::NOT_SUPPORTED, COUNTS_LOST));
             return self.keep_or_release(server);
         }

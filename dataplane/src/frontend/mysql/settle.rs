@@ -16,8 +16,9 @@ use super::run::{PendingCommand, ServerCommand};
 use super::statements::ClientStatement;
 use super::{MysqlSession, RESET_LIMIT, Task};
 use crate::backend::STOP_LIMIT;
-use crate::backend::mysql::settings::{SQL_MODE, sql_mode};
-use crate::backend::mysql::{BackendState, Mysql, SessionChanges, Traces};
+use crate::backend::mysql::call::query;
+use crate::backend::mysql::settings::{REPORT_CHANGES, SQL_MODE, sql_mode};
+use crate::backend::mysql::{BackendState, Mysql, Product, SessionChanges, Traces};
 use crate::config::{ConnectionSetup, Protocol};
 use crate::frontend::drive::Next;
 use crate::pool::PooledConnection;
@@ -35,11 +36,22 @@ fn is_silent(state: &BackendState, sent: StatementTraits, answer: &ServerRespons
 /// Whether a text has changed its session in a way that cannot be repeated on another connection, beyond what its effects say.
 fn has_unknown_state(unit: &PendingCommand, answer: &ServerResponse, changed: SessionChanges) -> bool {
     let effects = unit.traits.effects;
-    // A new schema is reported as changed state, too, and so hides a SET beside it.
-    let is_reported = changed.untracked || changed.schema && effects.contains(Effects::SESSION_SETTING);
+    // A SET among several statements is not always reported: a USE beside it hides it, and it may turn the reports off.
+    let is_changed = changed.untracked || effects.contains(Effects::SESSION_SETTING);
     // What follows the definition of a routine is read as its body, so only the number of results shows that it has run.
     let has_run_more = answer.further_results >= unit.facts.statements.max(1) && !effects.contains(Effects::CALLS_UNKNOWN);
-    is_reported && !unit.traits.tells_all() || has_run_more
+    is_changed && !unit.traits.tells_all() || has_run_more
+}
+
+/// Whether a SET has changed `sql_mode` and turned off the report of it, as the first one of MariaDB's Connector/J does.
+fn hides_sql_mode(unit: &PendingCommand, answer: &ServerResponse) -> bool {
+    unit.changes().is_some_and(|changes| changes.sql_mode && changes.has_ignored) && answer.error.is_none()
+}
+
+/// Whether a statement may have opened a table. With autocommit off, MySQL keeps its metadata lock until COMMIT, also where no
+/// transaction begins: for MyISAM, and after an error.
+fn may_open_table(unit: &PendingCommand) -> bool {
+    unit.facts.writes || unit.facts.selects && unit.facts.digest_text.windows(4).any(|word| word.eq_ignore_ascii_case(b"from"))
 }
 
 impl MysqlSession {
@@ -47,37 +59,41 @@ impl MysqlSession {
     pub(super) fn on_answer(&mut self, mut running: Box<RunningCommand>) -> Next {
         let RunningCommand { server, unit, scanner, .. } = &mut *running;
         let changed = server.state.on_answer(scanner.answer());
-        if !matches!(unit.command, ServerCommand::Prepare { .. }) && is_silent(&server.state, unit.traits, scanner.answer()) {
+        let must_ask = is_silent(&server.state, unit.traits, scanner.answer()) || hides_sql_mode(unit, scanner.answer());
+        if must_ask && !matches!(unit.command, ServerCommand::Prepare { .. }) {
             // If the connection is lost here, a transaction that may have begun is lost with it.
             server.state.in_doubt = true;
             return self.begin(Task::Ask(running, changed));
         }
-        self.settle(running, changed)
+        self.settle(running, changed, None)
     }
 
-    /// Asks the server by a ping, whose answer has the status and what has changed.
+    /// Asks the server by a ping, or a SET that changes nothing, whose answer has the status and what has changed.
     pub(super) async fn ask_for_changes(&mut self, mut running: Box<RunningCommand>, mut changed: SessionChanges) -> Next {
         let has_failed = running.scanner.answer().error.is_some();
+        let asks_mode = hides_sql_mode(&running.unit, running.scanner.answer());
         let server = &mut running.server;
-        let ping = Box::pin(server.call(ResponseKind::Simple, &[byte::PING]));
-        let Ok(Ok(Ok(told))) = self.ctx.ticker().guard(RESET_LIMIT, ping).await else {
-            self.state.affinity.transaction |= has_failed;
+        let question = if asks_mode { query(&format!("{REPORT_CHANGES}, sql_mode=@@sql_mode")) } else { vec![byte::PING] };
+        let asked = Box::pin(server.call(ResponseKind::Simple, &question));
+        let Ok(Ok(Ok(told))) = self.ctx.ticker().guard(RESET_LIMIT, asked).await else {
+            self.state.affinity.transaction |= has_failed || server.state.in_transaction();
+            self.state.affinity.state |= asks_mode;
             self.end_unit(&running.unit, RowCounts::default());
             return self.lose_held();
         };
         // What a statement has set for itself is over, and its report nobody else's.
         let is_own = running.unit.traits.effects.contains(Effects::CALLS_UNKNOWN) || has_failed;
         changed.untracked |= server.state.on_answer(&told).untracked && is_own;
-        self.settle(running, changed)
+        self.settle(running, changed, Some(&told))
     }
 
-    /// Takes over what the answer says, and decides whether the connection is kept.
-    fn settle(&mut self, mut running: Box<RunningCommand>, changed: SessionChanges) -> Next {
+    /// Takes over what the answer says, and decides whether the connection is kept. `told` answers our question after it.
+    fn settle(&mut self, mut running: Box<RunningCommand>, changed: SessionChanges, told: Option<&ServerResponse>) -> Next {
         let RunningCommand { server, unit, scanner, .. } = &mut *running;
         let answer = scanner.answer();
         let (sent, failed) = (unit.traits, if answer.error.is_some() { Failed::Yes } else { Failed::No });
         if failed == Failed::No {
-            self.note_settings(server, unit, answer);
+            self.note_settings(server, unit, told.unwrap_or(answer));
         }
         let enters_schema = changed.schema || failed == Failed::No && unit.schema().is_some();
         let ends_transaction = matches!(sent.class, StatementClass::Transaction(Transaction::Commit | Transaction::Rollback));
@@ -118,13 +134,14 @@ impl MysqlSession {
             schema.clone_into(&mut server.state.settings.schema);
         }
         let Some(changes) = unit.changes() else { return };
-        // DEFAULT is not the value that `init_connect` gave, and an ignored variable is never set back: only a reset mends these.
-        let spoils = |setup: &ConnectionSetup| changes.variables.iter().any(|(name, literal)| literal.is_none() || setup.ignores(name));
+        // An ignored variable is never set back: only a reset mends it.
+        let spoils = |setup: &ConnectionSetup| changes.variables.iter().any(|(name, _)| setup.ignores(name));
         if changes.has_ignored || server.state.setup.as_deref().is_some_and(spoils) {
             server.state.leave(Traces::OfSession);
         }
         let mode = changes.sql_mode.then(|| told_sql_mode(answer));
-        let told = SettingChanges { variables: mode.iter().map(|mode| (SQL_MODE, mode.clone())).collect(), ..SettingChanges::default() };
+        let told =
+            SettingChanges { variables: mode.iter().flatten().map(|mode| (SQL_MODE, mode.clone())).collect(), ..SettingChanges::default() };
         self.state.affinity.state |= mode == Some(None);
         for changes in [changes, &told] {
             self.state.apply(changes);
@@ -145,23 +162,33 @@ impl MysqlSession {
         if unit.command.runs() {
             let given = answer.last_rows.filter(|_| failed == Failed::No);
             state.note_counts((failed == Failed::No && given.is_none()).then_some(answer.affected), given);
+            let (selects, calls) = (unit.facts.selects, sent.class == StatementClass::Call);
+            state.affinity.has_selected |= failed == Failed::No && (selects || calls && answer.further_results > 0);
+            if sent.effects.contains(Effects::CALC_FOUND_ROWS) || failed == Failed::No && given.is_none() && (selects || calls) {
+                state.found_rows = None;
+            }
         }
-        let may_select = unit.command.runs() && failed == Failed::No && (answer.last_rows.is_some() || sent.may_select());
-        state.affinity.has_selected = may_select || unit.on_held && state.affinity.has_selected;
         let affinity = &mut state.affinity;
         let autocommit = server.state.settings.autocommit;
         (state.settings.autocommit, state.modes) = (autocommit, server.state.status);
-        // An error has no status, and with autocommit off a transaction may have begun, though not by a USE.
-        let may_be_open = failed == Failed::Yes && !autocommit && (affinity.transaction || unit.schema().is_none());
+        // An error has no status, and with autocommit off a transaction may have begun, though not by a USE. A guess must not
+        // use up a SET TRANSACTION, which keeps the connection anyway.
+        let may_be_open =
+            failed == Failed::Yes && !autocommit && (affinity.transaction || unit.schema().is_none() && !affinity.next_transaction);
         affinity.in_transaction(server.state.in_transaction() || may_be_open);
         affinity.after(sent, failed, autocommit);
+        affinity.needs_commit |= !autocommit
+            && !server.state.in_transaction()
+            && server.state.product == Product::Mysql
+            && sent.is_single_plain()
+            && may_open_table(unit);
         affinity.state |= has_unknown_state(unit, answer, changed);
         // A schema that others have left on the connection is not to be seen behind a USE that fails.
         affinity.warnings |= unit.schema().is_none()
             && (answer.warnings > 0 || failed == Failed::Yes)
             && unit.config.mysql.hostgroups.of(unit.hostgroup).handle_warnings;
         server.state.is_ones_own |= affinity.state && sent.effects.contains(Effects::CONNECTION_ID);
-        if sent.is_opaque() || failed == Failed::Yes && sent.effects.intersects(Effects::PINS) {
+        if sent.is_opaque() || affinity.by_rule || failed == Failed::Yes && sent.effects.intersects(Effects::PINS) {
             server.state.leave(Traces::OfSession);
         }
     }
@@ -170,10 +197,10 @@ impl MysqlSession {
     fn note_insert_id(&mut self, server: &mut PooledConnection<Mysql>, unit: &PendingCommand, answer: &ServerResponse, failed: Failed) {
         let (sent, affinity) = (unit.traits, &mut self.state.affinity);
         // INSERT … RETURNING tells no id, nor does what runs inside of a procedure.
-        let returned = sent.class == StatementClass::Write && answer.last_rows.is_some();
+        let returned = sent.class == StatementClass::Write && answer.rows > 0;
         let hides_id = returned || sent.hides_insert_id();
         if sent.class == StatementClass::Write && sent.effects.contains(Effects::LAST_INSERT_ID) {
-            // `LAST_INSERT_ID(5)` sets it, which the answer to a DELETE does not tell.
+            // `LAST_INSERT_ID(5)` sets it, which the answer to a DELETE does not tell. Nor does that to LOAD DATA.
             server.state.leave(Traces::OfStatement);
         }
         if answer.insert_id > 0 {

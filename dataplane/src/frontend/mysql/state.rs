@@ -28,8 +28,8 @@ pub(crate) struct SessionState {
     pub(crate) login_modes: Status,
     /// `LAST_INSERT_ID()`, unless the connection in hand knows better.
     pub(crate) last_insert_id: u64,
-    /// `FOUND_ROWS()`, in the same way.
-    pub(crate) found_rows: u64,
+    /// `FOUND_ROWS()`, in the same way; `None` = no answer has told it.
+    pub(crate) found_rows: Option<u64>,
     /// `ROW_COUNT()`, in the same way.
     pub(crate) row_count: i64,
     /// Prepared statements.
@@ -54,7 +54,7 @@ impl SessionState {
             modes: Status::default(),
             login_modes: Status::default(),
             last_insert_id: 0,
-            found_rows: 0,
+            found_rows: Some(0),
             row_count: 0,
             statements: Statements::default(),
             long_data: LongData::default(),
@@ -80,7 +80,7 @@ impl SessionState {
     /// A statement has changed so many rows, or given so many; neither = it has failed.
     pub(crate) fn note_counts(&mut self, changed: Option<u64>, given: Option<u64>) {
         self.row_count = changed.map_or(-1, |rows| i64::try_from(rows).unwrap_or(i64::MAX));
-        self.found_rows = given.unwrap_or(self.found_rows);
+        self.found_rows = given.or(self.found_rows);
     }
 
     /// Backslashes in strings are themselves.

@@ -60,7 +60,7 @@ enum State {
 pub struct ServerResponse {
     /// Status of the last OK or EOF; `None` = there was none.
     pub status: Option<Status>,
-    /// Warnings of the last result.
+    /// Most warnings of one result: MariaDB keeps them through statements that name no table.
     pub warnings: u16,
     /// Affected rows of the last OK.
     pub affected: u64,
@@ -411,7 +411,7 @@ impl ResponseScanner {
 
     fn on_result_end(&mut self, status: Status, warnings: u16) {
         self.answer.status = Some(status);
-        self.answer.warnings = warnings;
+        self.answer.warnings = self.answer.warnings.max(warnings);
         let more = status.contains(Status::MORE_RESULTS) && self.question == ResponseKind::Results;
         self.answer.further_results = self.answer.further_results.saturating_add(more.into());
         self.state = if more { State::First } else { State::Done };

@@ -30,11 +30,11 @@ effects! {
     UNLOCK_TABLES = 4;
     /// MySQL: gives back every connection-level lock, and does nothing else: `SELECT RELEASE_ALL_LOCKS()`.
     RELEASE_LOCKS = 5;
-    /// Reads LAST_INSERT_ID() or @@identity; in PostgreSQL currval() or lastval().
+    /// Reads LAST_INSERT_ID() or @@identity, or sets it without telling; in PostgreSQL currval() or lastval().
     LAST_INSERT_ID = 6;
     /// Says SQL_CALC_FOUND_ROWS.
     CALC_FOUND_ROWS = 7;
-    /// Reads FOUND_ROWS() or ROW_COUNT().
+    /// Reads what an earlier text has left: FOUND_ROWS(), ROW_COUNT(), `@@last_gtid`.
     FOUND_ROWS = 8;
     /// PREPARE as text, or in PostgreSQL `PREPARE n AS`.
     PREPARE_TEXT = 9;
@@ -83,7 +83,8 @@ effects! {
     /// Calls a function that is none of the server's own, or runs a procedure or block: what it leaves in the session does not show in the
     /// text.
     CALLS_UNKNOWN = 31;
-    /// MySQL: tells the id of the server connection, in another way than `SELECT CONNECTION_ID()` alone.
+    /// MySQL: no reset makes the server connection fit for another client. It tells its id, in another way than `SELECT CONNECTION_ID()`
+    /// alone, or keeps the texts of statements from now on.
     CONNECTION_ID = 32;
     /// LOCK INSTANCE, BACKUP: locks that UNLOCK TABLES leaves.
     INSTANCE_LOCK = 33;

@@ -105,6 +105,10 @@ pub struct StatementFacts {
     pub writes: bool,
     /// One of its statements ends a transaction, or prepares its end.
     pub ends: bool,
+    /// MySQL: one of its statements surely sets `FOUND_ROWS()`.
+    pub selects: bool,
+    /// MySQL: it reads `FOUND_ROWS()` before any such statement.
+    pub needs_select: bool,
     /// PostgreSQL: the functions that make it one that [`Effects::CALLS_UNKNOWN`], as they are spelled, without their schemas. An empty name
     /// stands for what has none, and for those that are too many.
     pub calls: Vec<Box<str>>,
@@ -133,6 +137,8 @@ impl StatementFacts {
         self.statements = 0;
         self.writes = false;
         self.ends = false;
+        self.selects = false;
+        self.needs_select = false;
         self.calls.clear();
         self.command = None;
         self.changes.clear();
@@ -158,15 +164,13 @@ impl StatementFacts {
     }
 
     /// Adds one statement of the text.
-    fn add(&mut self, class: StatementClass, mut effects: Effects) {
+    fn add(&mut self, class: StatementClass, effects: Effects) {
         if self.statements == 0 {
             self.first = class;
             self.class = class;
         } else {
             self.class = self.class.join(class);
             self.effects |= Effects::MULTI;
-            // The counts that it asks for are those of the statement before it in this text.
-            effects = effects.without(Effects::FOUND_ROWS);
         }
         self.statements = self.statements.saturating_add(1);
         self.effects |= effects;

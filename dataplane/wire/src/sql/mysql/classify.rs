@@ -8,6 +8,8 @@ use crate::sql::{Effects, Hints, ScanOptions, StatementClass, StatementFacts, Tr
 
 /// First words of MariaDB's statements that run others.
 const BLOCKS: [&[u8]; 6] = [b"if", b"case", b"loop", b"while", b"repeat", b"for"];
+/// Variables that make a connection keep the texts of statements, even beyond a reset.
+const RECORDERS: [&[u8]; 2] = [b"profiling", b"optimizer_trace"];
 /// Deeper parentheses are not followed: such a statement is never a plain read.
 const MAX_DEPTH: u32 = 1000;
 
@@ -116,6 +118,8 @@ struct Statement<'a> {
     accounts: bool,
     /// How much of `SELECT RELEASE_ALL_LOCKS()` it is so far.
     release: Release,
+    /// It calls `FOUND_ROWS()`.
+    needs_select: bool,
     /// The token before was the parenthesis of a call of LAST_INSERT_ID.
     calls_last_insert_id: bool,
     /// The token before, if it is a name; kept at a dot behind it.
@@ -204,6 +208,11 @@ impl<'a> Statement<'a> {
             Token::SystemVariable(_, name) => self.system_variable(name),
             _ => {}
         }
+        if let (Lead::Set, Token::Word(_, name) | Token::Quoted(name) | Token::SystemVariable(_, name)) = (self.lead, token)
+            && RECORDERS.iter().any(|recorder| name.eq_ignore_ascii_case(recorder))
+        {
+            self.effects |= Effects::CONNECTION_ID;
+        }
         if self.calls_last_insert_id && token != Token::Symbol(b'(') {
             // With an argument it sets the value, which only an answer without rows tells.
             self.calls_last_insert_id = false;
@@ -249,8 +258,13 @@ impl<'a> Statement<'a> {
         let defined = self.defines
             || matches!(name.before, Some(Keyword::As | Keyword::With))
             || self.lead == Lead::With && self.depth == self.base
-            || self.lead == Lead::Body && self.class == StatementClass::Ddl;
+            || self.defines_routine();
         !defined && (name.explicit || !functions::is_known(name.text))
+    }
+
+    /// In a body that is not run now.
+    fn defines_routine(&self) -> bool {
+        self.lead == Lead::Body && self.class == StatementClass::Ddl
     }
 
     /// Whether the token before was this word, for a server that reads executable comments or for one that skips them.
@@ -264,7 +278,8 @@ impl<'a> Statement<'a> {
         if self.is_after(Keyword::ConnectionId) {
             self.effects |= Effects::CONNECTION_ID;
         }
-        if self.is_after(Keyword::FoundRows) || self.is_after(Keyword::RowCount) {
+        if (self.is_after(Keyword::FoundRows) || self.is_after(Keyword::RowCount)) && !self.defines_routine() {
+            self.needs_select |= self.is_after(Keyword::FoundRows);
             self.effects |= Effects::FOUND_ROWS;
         }
         if self.depth > MAX_DEPTH {
@@ -283,6 +298,7 @@ impl<'a> Statement<'a> {
             Keyword::Identity | Keyword::LastInsertId => self.effects |= Effects::LAST_INSERT_ID,
             Keyword::WarningCount => self.effects |= Effects::SHOW_WARNINGS,
             _ if name.eq_ignore_ascii_case(b"error_count") => self.effects |= Effects::SHOW_WARNINGS,
+            _ if name.eq_ignore_ascii_case(b"last_gtid") => self.effects |= Effects::FOUND_ROWS,
             _ if name.eq_ignore_ascii_case(b"pseudo_thread_id") => self.effects |= Effects::CONNECTION_ID,
             _ => {}
         }
@@ -385,6 +401,7 @@ impl<'a> Statement<'a> {
                 self.effects |= Effects::READS_CLIENT;
                 self.lead = Lead::Rest;
             }
+            Lead::Load if word == Keyword::Infile => self.effects |= Effects::LAST_INSERT_ID,
             Lead::Load => {}
         }
     }
@@ -520,6 +537,12 @@ impl<'a> Statement<'a> {
         if self.doubtful {
             // What some servers skip ends nothing.
             self.effects = self.effects.without(Effects::UNLOCK_TABLES);
+        }
+        scan.needs_select |= self.needs_select && !scan.selects;
+        scan.selects |= self.lead == Lead::Query && !self.doubtful || self.effects.contains(Effects::CALC_FOUND_ROWS);
+        if scan.statements > 0 && !scan.needs_select {
+            // The counts that it asks for are those of a statement before it in this text.
+            self.effects = self.effects.without(Effects::FOUND_ROWS);
         }
         scan.add(self.class, self.effects);
     }

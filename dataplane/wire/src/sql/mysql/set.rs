@@ -25,8 +25,9 @@ pub enum MysqlSet {
 pub struct SettingChanges {
     /// New value of `autocommit`.
     pub autocommit: Option<bool>,
-    /// Variables, by the words that stand before the value, with its literal; `None` = the default again.
-    pub variables: Vec<(&'static str, Option<String>)>,
+    /// Variables, by the words that stand before the value, with its literal. DEFAULT is one like others: it is not always the
+    /// value that a new connection has.
+    pub variables: Vec<(&'static str, String)>,
     /// `sql_mode` has a new value, which the server tells: statements are read by it.
     pub sql_mode: bool,
     /// A server must be asked: it may refuse a value, warn of it, or tell of it.
@@ -126,10 +127,8 @@ enum Scope {
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Value {
     Default,
-    /// A bare word, such as `ON`, `utf8mb4`, `NULL`.
+    /// A bare word, such as `ON`, `utf8mb4`, `NULL`, or what stands in quotes. Escapes stay: no value with one is remembered.
     Word(String),
-    /// A string constant, unescaped.
-    String(String),
     /// Digits, perhaps with sign and point.
     Number(String),
     /// Anything else, as text.
@@ -145,7 +144,7 @@ enum Item {
 
 /// Reads one SET statement. What is not understood is for the connection alone.
 pub(super) fn read(sql: &[u8], backslash_escapes: bool) -> MysqlSet {
-    let mut reader = Reader { parser: Parser::new(sql, backslash_escapes), backslash_escapes, changes: SettingChanges::default() };
+    let mut reader = Reader { parser: Parser::new(sql, backslash_escapes), changes: SettingChanges::default() };
     let set = if is_conditional(sql) { None } else { reader.statement() };
     set.unwrap_or(MysqlSet::Untracked)
 }
@@ -162,7 +161,6 @@ fn is_conditional(sql: &[u8]) -> bool {
 
 struct Reader<'a> {
     parser: Parser<'a>,
-    backslash_escapes: bool,
     changes: SettingChanges,
 }
 
@@ -230,10 +228,10 @@ impl Reader<'_> {
             Token::Word(Keyword::Names, _) if scope.is_none() => {
                 self.parser.advance();
                 let charset = self.charset()?;
-                self.changes.variables.push((NAMES, Some(charset.clone())));
+                self.changes.variables.push((NAMES, charset.clone()));
                 if self.parser.keyword(Keyword::Collate).is_some() {
                     let literal = format!("{charset} COLLATE {}", self.charset()?);
-                    self.changes.variables.push((NAMES_COLLATE, Some(literal)));
+                    self.changes.variables.push((NAMES_COLLATE, literal));
                 }
                 // Servers know different collations, and warn of some character sets.
                 self.changes.asks = true;
@@ -292,7 +290,7 @@ impl Reader<'_> {
         self.parser.symbol(b':');
         self.parser.symbol(b'=').then_some(())?;
         let (first, start) = (self.parser.token, self.parser.lexer.span().start);
-        let (mut tokens, mut last, mut end, mut depth) = (0_u32, first, start, 0_u32);
+        let (mut tokens, mut end, mut depth) = (0_u32, start, 0_u32);
         loop {
             match self.parser.token {
                 Token::End => break,
@@ -302,43 +300,17 @@ impl Reader<'_> {
                 _ => {}
             }
             tokens += 1;
-            (last, end) = (self.parser.token, self.parser.lexer.span().end);
+            end = self.parser.lexer.span().end;
             self.parser.advance();
         }
-        let raw = || text(&self.parser.sql[start..end]);
-        Some(match (tokens, first, last) {
-            (0, ..) => return None,
-            (1, Token::Word(Keyword::Default, _), _) => Value::Default,
-            (1, Token::Word(_, word), _) => Value::Word(text(word)?),
-            (1, Token::Quoted(word), _) => Value::Word(text(word)?.replace("``", "`")),
-            (1, Token::String(inner), _) => Value::String(self.unescape(inner, self.parser.sql[start])?),
-            (1, Token::Number(number), _) => Value::Number(text(number)?),
+        Some(match (tokens, first) {
+            (0, _) => return None,
+            (1, Token::Word(Keyword::Default, _)) => Value::Default,
+            (1, Token::Word(_, word) | Token::Quoted(word) | Token::String(word)) => Value::Word(text(word)?),
+            (1, Token::Number(number)) => Value::Number(text(number)?),
             _ if depth > 0 => return None,
-            _ => Value::Expression(raw()?),
+            _ => Value::Expression(text(&self.parser.sql[start..end])?),
         })
-    }
-
-    /// The content of a string constant in `quote`s (manual "String Literals").
-    fn unescape(&self, inner: &[u8], quote: u8) -> Option<String> {
-        let mut out = Vec::with_capacity(inner.len());
-        let mut bytes = inner.iter().copied();
-        while let Some(byte) = bytes.next() {
-            match byte {
-                b'\\' if self.backslash_escapes => match bytes.next()? {
-                    b'0' => out.push(0),
-                    b'b' => out.push(8),
-                    b'n' => out.push(b'\n'),
-                    b'r' => out.push(b'\r'),
-                    b't' => out.push(b'\t'),
-                    b'Z' => out.push(26),
-                    other => out.push(other),
-                },
-                // A doubled quote: the lexer has seen that its twin follows.
-                _ if byte == quote => out.push(bytes.next()?),
-                _ => out.push(byte),
-            }
-        }
-        String::from_utf8(out).ok()
     }
 
     fn transaction(&mut self, scope: Option<Scope>) -> Option<MysqlSet> {
@@ -355,7 +327,7 @@ impl Reader<'_> {
                 }
                 (ACCESS_MODE, if is_read_only { "READ ONLY" } else { "READ WRITE" })
             };
-            self.changes.variables.push((change.0, Some(change.1.to_owned())));
+            self.changes.variables.push((change.0, change.1.to_owned()));
             if !self.parser.symbol(b',') {
                 break;
             }
@@ -395,23 +367,23 @@ fn scope_of(word: Keyword) -> Option<Scope> {
 
 impl Kind {
     /// The words before the value, and its literal. `None` = not a value of this kind.
-    fn literal(self, name: &'static str, value: &Value) -> Option<(&'static str, Option<String>)> {
+    fn literal(self, name: &'static str, value: &Value) -> Option<(&'static str, String)> {
         let literal = match self {
-            Self::Isolation => return Some((ISOLATION, Some(isolation(value)?))),
+            Self::Isolation => return Some((ISOLATION, isolation(value)?)),
             Self::ReadOnly => {
                 let mode = if boolean(value)? == "ON" { "READ ONLY" } else { "READ WRITE" };
-                return Some((ACCESS_MODE, Some(mode.to_owned())));
+                return Some((ACCESS_MODE, mode.to_owned()));
             }
             // That is the server's, not that of the session's SET NAMES.
             Self::Charset if *value == Value::Default => return None,
-            _ if *value == Value::Default => return Some((name, None)),
+            _ if *value == Value::Default => "DEFAULT".to_owned(),
             Self::Number => number(value)?,
             Self::Boolean | Self::Switch => boolean(value)?.to_owned(),
             Self::Text => quoted(value)?,
             Self::Charset => charset(word(value)?)?,
             Self::Off => boolean(value).filter(|literal| *literal == "OFF")?.to_owned(),
         };
-        (literal.len() <= MAX_LITERAL).then_some((name, Some(literal)))
+        (literal.len() <= MAX_LITERAL).then_some((name, literal))
     }
 }
 
@@ -422,7 +394,7 @@ fn charset(name: String) -> Option<String> {
 }
 
 fn word(value: &Value) -> Option<String> {
-    let (Value::Word(word) | Value::String(word)) = value else { return None };
+    let Value::Word(word) = value else { return None };
     Some(word.to_ascii_lowercase())
 }
 
@@ -432,14 +404,14 @@ fn number(value: &Value) -> Option<String> {
 }
 
 fn boolean(value: &Value) -> Option<&'static str> {
-    let (Value::Word(word) | Value::String(word) | Value::Number(word)) = value else { return None };
+    let (Value::Word(word) | Value::Number(word)) = value else { return None };
     let is = |words: [&str; 3]| words.iter().any(|known| known.eq_ignore_ascii_case(word));
     is(["1", "ON", "TRUE"]).then_some("ON").or_else(|| is(["0", "OFF", "FALSE"]).then_some("OFF"))
 }
 
 /// In quotes, unless it is a number, which chooses a value by its place.
 fn quoted(value: &Value) -> Option<String> {
-    let (Value::Word(text) | Value::String(text)) = value else { return number(value) };
+    let Value::Word(text) = value else { return number(value) };
     let plain = text.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '+' | '-' | '/' | ':' | ',' | '=' | '.'));
     (plain && !text.is_empty() && !text.eq_ignore_ascii_case("NULL")).then(|| format!("'{text}'"))
 }

@@ -13,8 +13,8 @@ fn settings(sql: &str) -> SettingChanges {
     }
 }
 
-fn variables(list: &[(&'static str, Option<&str>)]) -> Vec<(&'static str, Option<String>)> {
-    list.iter().map(|(name, literal)| (*name, literal.map(str::to_owned))).collect()
+fn variables(list: &[(&'static str, &str)]) -> Vec<(&'static str, String)> {
+    list.iter().map(|(name, literal)| (*name, (*literal).to_owned())).collect()
 }
 
 #[test]
@@ -37,11 +37,11 @@ fn autocommit_in_all_its_spellings() {
 #[test]
 fn names_of_character_sets() {
     for (sql, wanted) in [
-        ("SET NAMES utf8mb4", &[(NAMES, Some("utf8mb4"))][..]),
-        ("SET NAMES 'Latin1' COLLATE 'latin1_bin'", &[(NAMES, Some("latin1")), (NAMES_COLLATE, Some("latin1 COLLATE latin1_bin"))]),
-        ("SET character_set_results=NULL", &[("character_set_results", Some("null"))]),
-        ("SET character_set_client=latin1", &[("character_set_client", Some("latin1"))]),
-        ("SET NAMES latin1, collation_connection=latin1_bin", &[(NAMES, Some("latin1")), ("collation_connection", Some("latin1_bin"))]),
+        ("SET NAMES utf8mb4", &[(NAMES, "utf8mb4")][..]),
+        ("SET NAMES 'Latin1' COLLATE 'latin1_bin'", &[(NAMES, "latin1"), (NAMES_COLLATE, "latin1 COLLATE latin1_bin")]),
+        ("SET character_set_results=NULL", &[("character_set_results", "null")]),
+        ("SET character_set_client=latin1", &[("character_set_client", "latin1")]),
+        ("SET NAMES latin1, collation_connection=latin1_bin", &[(NAMES, "latin1"), ("collation_connection", "latin1_bin")]),
     ] {
         assert_eq!(settings(sql), SettingChanges { variables: variables(wanted), asks: true, ..SettingChanges::default() }, "{sql}");
     }
@@ -50,12 +50,12 @@ fn names_of_character_sets() {
 #[test]
 fn tracked_variables() {
     let list = settings("SET @@SESSION.time_zone = 'UTC', long_query_time=0.5, net_read_timeout=100, unique_checks = DEFAULT;");
-    assert_eq!(list.variables, variables(&[("time_zone", Some("'UTC'")), ("long_query_time", Some("0.5")), ("unique_checks", None)]));
+    assert_eq!(list.variables, variables(&[("time_zone", "'UTC'"), ("long_query_time", "0.5"), ("unique_checks", "DEFAULT")]));
     assert!(list.asks && !list.sql_mode);
     let told = settings("SET SESSION sql_mode=CONCAT(@@sql_mode, ',STRICT_TRANS_TABLES')");
     assert_eq!(told, SettingChanges { sql_mode: true, asks: true, ..SettingChanges::default() });
     let both = settings("SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED, READ ONLY");
-    assert_eq!(both.variables, variables(&[(ISOLATION, Some("READ COMMITTED")), (ACCESS_MODE, Some("READ ONLY"))]));
+    assert_eq!(both.variables, variables(&[(ISOLATION, "READ COMMITTED"), (ACCESS_MODE, "READ ONLY")]));
 }
 
 #[test]
@@ -81,7 +81,7 @@ fn literals_by_kind() {
         ("sql_log_bin=0", None),
         ("sql_mode=@old", None),
     ] {
-        let want = want.map(|(name, literal)| vec![(name, Some(literal.to_owned()))]);
+        let want = want.map(|(name, literal)| vec![(name, literal.to_owned())]);
         match of(&format!("SET {set}")) {
             MysqlSet::Settings(changes) => assert_eq!(Some(changes.variables), want, "{set}"),
             other => assert_eq!((other, want), (MysqlSet::Untracked, None), "{set}"),
