@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use quorumsql_io::{Chunk, Link};
+use quorumsql_wire::mysql::ErrPacket;
 use quorumsql_wire::mysql::auth::StoredPassword;
 use quorumsql_wire::mysql::error_code::{self, ErrorCode};
 use quorumsql_wire::mysql::handshake::MAX_LOGIN_PACKET;
@@ -11,11 +12,9 @@ use quorumsql_wire::mysql::server_auth::{AuthStep, Denial, FirstReply, Proof, Se
 
 use super::reply::send_packets;
 use crate::config::{Protocol, User};
+use crate::limits::Permit;
 use crate::logins::{Account, REFUSAL_TICKS};
 use crate::worker::WorkerContext;
-
-/// Why a login fails: code and text.
-pub(super) type Refusal = (ErrorCode, String);
 
 /// Which of the two dialogues.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -24,71 +23,103 @@ pub(super) enum AuthOccasion {
     ChangeUser,
 }
 
-/// The next payload of a login dialogue; `sequence` becomes the answer's. `None` = gone, or no protocol.
-pub(super) async fn read_payload(link: &mut Link, sequence: &mut u8) -> Option<Vec<u8>> {
-    let mut chunk: Chunk = link.recv().await.ok()?;
-    loop {
-        if let Some(packet) = decode_packet(&chunk, MAX_LOGIN_PACKET).ok()? {
-            let payload = packet.payload.to_vec();
-            let consumed = packet.consumed;
-            *sequence = packet.sequence.wrapping_add(1);
-            chunk.advance(consumed);
-            link.unread(chunk);
-            return Some(payload);
-        }
-        if link.recv_more(&mut chunk).await.ok()? == 0 {
-            return None;
-        }
-    }
+/// A login dialogue: one packet at a time, both ways. A step that returns `None` has refused the client, or the client has gone.
+pub(super) struct LoginWire<'a> {
+    pub(super) link: &'a mut Link,
+    /// Sequence id of the next packet.
+    pub(super) sequence: u8,
+    pub(super) ctx: &'a WorkerContext,
 }
 
-/// Lets a client prove that it is who `account` is for. `sequence` is that of the next packet, then and afterwards; `None` = it has gone.
-pub(super) async fn prove(
-    link: &mut Link,
-    sequence: &mut u8,
-    ctx: &WorkerContext,
-    account: &Account,
-    occasion: AuthOccasion,
-    first: &FirstReply<'_>,
-) -> Option<Result<Proof, Refusal>> {
-    let user = &account.user;
-    let known = ctx.shared().logins.known.of(&user.password);
-    let (mut auth, asked) = match occasion {
-        AuthOccasion::Login => ServerAuth::begin(passwords(user), known, first),
-        AuthOccasion::ChangeUser => ServerAuth::change_user(passwords(user), known, first),
-    };
-    let mut with_password = !first.reply.is_empty();
-    let mut reply = match asked {
-        None => first.reply.to_vec(),
-        Some(payload) => ask(link, sequence, &payload).await?,
-    };
-    loop {
-        with_password |= !reply.is_empty();
-        let heard = ctx.ticker().now();
-        let (next, step) = judge(link, ctx, user, auth, reply).await?;
-        auth = next;
-        match step {
-            AuthStep::Continue(payload) => reply = ask(link, sequence, &payload).await?,
-            AuthStep::Accepted { before, proof, .. } if account.exists => {
-                if !before.is_empty() {
-                    send_packets(link, *sequence, |packets| packets.payload(&before));
-                    *sequence = sequence.wrapping_add(1);
+impl LoginWire<'_> {
+    /// The client's next payload.
+    pub(super) async fn read(&mut self) -> Option<Vec<u8>> {
+        let mut chunk: Chunk = self.link.recv().await.ok()?;
+        loop {
+            if let Some(packet) = decode_packet(&chunk, MAX_LOGIN_PACKET).ok()? {
+                let payload = packet.payload.to_vec();
+                let consumed = packet.consumed;
+                self.sequence = packet.sequence.wrapping_add(1);
+                chunk.advance(consumed);
+                self.link.unread(chunk);
+                return Some(payload);
+            }
+            if self.link.recv_more(&mut chunk).await.ok()? == 0 {
+                return None;
+            }
+        }
+    }
+
+    pub(super) fn write(&mut self, fill: impl FnOnce(&mut Vec<u8>)) {
+        send_packets(self.link, self.sequence, |packets| packets.packet(fill));
+        self.sequence = self.sequence.wrapping_add(1);
+    }
+
+    async fn ask(&mut self, payload: Vec<u8>) -> Option<Vec<u8>> {
+        self.write(|out| out.extend(payload));
+        self.read().await
+    }
+
+    pub(super) fn refuse<T>(&mut self, code: ErrorCode, text: &str) -> Option<T> {
+        self.ctx.shared().logins.refusals.log(&self.link.peer_addr().host(), text);
+        self.write(|out| ErrPacket::new(code, text).encode(out));
+        None
+    }
+
+    /// Lets the client prove that it is who `account` is for.
+    pub(super) async fn prove(&mut self, account: &Account, occasion: AuthOccasion, first: &FirstReply<'_>) -> Option<Proof> {
+        let (user, ctx) = (&account.user, self.ctx);
+        let known = ctx.shared().logins.known.of(&user.password);
+        let (mut auth, asked) = match occasion {
+            AuthOccasion::Login => ServerAuth::begin(passwords(user), known, first),
+            AuthOccasion::ChangeUser => ServerAuth::change_user(passwords(user), known, first),
+        };
+        let mut with_password = !first.reply.is_empty();
+        let mut reply = match asked {
+            None => first.reply.to_vec(),
+            Some(payload) => self.ask(payload).await?,
+        };
+        loop {
+            with_password |= !reply.is_empty();
+            let heard = ctx.ticker().now();
+            let (next, step) = judge(self.link, ctx, user, auth, reply).await?;
+            auth = next;
+            match step {
+                AuthStep::Continue(payload) => reply = self.ask(payload).await?,
+                AuthStep::Accepted { before, proof, .. } if account.exists => {
+                    if !before.is_empty() {
+                        self.write(|out| out.extend(before));
+                    }
+                    return Some(proof);
                 }
-                return Some(Ok(proof));
-            }
-            AuthStep::Accepted { .. } | AuthStep::Denied(_) => {
-                let denial = if let AuthStep::Denied(denial) = step { denial } else { Denial::WrongPassword };
-                ctx.stats(Protocol::Mysql).denied_password.add(1);
-                ctx.ticker().reaches(heard + REFUSAL_TICKS).await;
-                return Some(Err(denied(&user.name, link, with_password, denial)));
+                AuthStep::Accepted { .. } | AuthStep::Denied(_) => {
+                    let denial = if let AuthStep::Denied(denial) = step { denial } else { Denial::WrongPassword };
+                    ctx.stats(Protocol::Mysql).denied_password.add(1);
+                    ctx.ticker().reaches(heard + REFUSAL_TICKS).await;
+                    return self.refuse(error_code::ACCESS_DENIED, &denied(&user.name, self.link, with_password, denial));
+                }
             }
         }
     }
-}
 
-async fn ask(link: &mut Link, sequence: &mut u8, payload: &[u8]) -> Option<Vec<u8>> {
-    send_packets(link, *sequence, |packets| packets.payload(payload));
-    read_payload(link, sequence).await
+    /// A place under the user's `max_connections`.
+    pub(super) fn user_place(&mut self, user: &User) -> Option<Permit> {
+        let (name, max) = (&user.name, user.max_connections);
+        self.ctx.shared().limits.user(Protocol::Mysql, name, max).or_else(|| {
+            self.ctx.stats(Protocol::Mysql).denied_user_limit.add(1);
+            let text = format!("User '{name}' has exceeded the 'max_user_connections' resource (current value: {max})");
+            self.refuse(error_code::USER_LIMIT, &text)
+        })
+    }
+
+    pub(super) fn check_tls(&mut self, user: &User) -> Option<()> {
+        if user.require_tls && self.link.tls().is_none() {
+            let using = if user.password.is_empty() { "NO" } else { "YES" };
+            let text = format!("ProxySQL Error: Access denied for user '{}' (using password: {using}). SSL is required", user.name);
+            return self.refuse(error_code::ACCESS_DENIED, &text);
+        }
+        Some(())
+    }
 }
 
 /// The primary password, and the additional one.
@@ -119,15 +150,14 @@ async fn judge(link: &Link, ctx: &WorkerContext, user: &User, mut auth: ServerAu
 }
 
 /// The text of 1045 (mysql-dataplane 1.8).
-fn denied(user: &str, link: &Link, with_password: bool, denial: Denial) -> Refusal {
+fn denied(user: &str, link: &Link, with_password: bool, denial: Denial) -> String {
     let (client, using) = (link.peer_addr().host(), if with_password { "YES" } else { "NO" });
-    let text = match denial {
+    match denial {
         Denial::WrongPassword => format!("ProxySQL Error: Access denied for user '{user}'@'{client}' (using password: {using})"),
         Denial::NeedsSecureChannel => format!(
             "ProxySQL Error: Access denied for user '{user}'@'{client}': the stored password is a hash that only full \
              authentication can check, which needs an encrypted connection; connect with TLS or a Unix socket, or store the \
              password in clear or as a mysql_native_password hash"
         ),
-    };
-    (error_code::ACCESS_DENIED, text)
+    }
 }

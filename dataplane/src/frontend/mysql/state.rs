@@ -44,15 +44,15 @@ pub(crate) struct SessionState {
 
 impl SessionState {
     /// The state after login.
-    pub(crate) fn new(origin: Arc<Origin>, login_charset: u8, multi_statements: bool) -> Self {
+    pub(crate) fn new(origin: Arc<Origin>, login_charset: u8, modes: Status, multi_statements: bool) -> Self {
         let settings = Settings { schema: origin.schema.to_string(), ..Settings::of_login(login_charset, multi_statements) };
         Self {
             origin,
             settings,
             wait_timeout: None,
             login_charset,
-            modes: Status::default(),
-            login_modes: Status::default(),
+            modes,
+            login_modes: modes,
             last_insert_id: 0,
             found_rows: Some(0),
             row_count: 0,
@@ -68,8 +68,8 @@ impl SessionState {
         let (statements, found_rows, row_count) = (self.statements.forgotten(), self.found_rows, self.row_count);
         let of_reset = Settings::of_reset(self.login_charset, self.settings.multi_statements);
         let settings = Settings { schema: self.origin.schema.to_string(), ..of_reset };
-        let of_login = Self::new(Arc::clone(&self.origin), self.login_charset, settings.multi_statements);
-        *self = Self { settings, statements, found_rows, row_count, modes: self.login_modes, login_modes: self.login_modes, ..of_login };
+        let of_login = Self::new(Arc::clone(&self.origin), self.login_charset, self.login_modes, settings.multi_statements);
+        *self = Self { settings, statements, found_rows, row_count, ..of_login };
     }
 
     /// `LAST_INSERT_ID()`, as far as it is known without the connection in hand.

@@ -9,7 +9,7 @@ use quorumsql_wire::mysql::{Command, error_code};
 use super::MysqlSession;
 use super::login::{first_schema, pool_key};
 use super::packet::Request;
-use super::proof::{AuthOccasion, Refusal, prove};
+use super::proof::{AuthOccasion, LoginWire};
 use super::state::SessionState;
 use crate::backend::mysql::ServerLogin;
 use crate::config::{Protocol, User};
@@ -39,10 +39,11 @@ impl MysqlSession {
         }
     }
 
-    /// `None` = the client has gone.
-    async fn try_change_user(&mut self, body: &[u8], mut sequence: u8) -> Option<Next> {
+    /// `None` = the client was refused, or has gone.
+    async fn try_change_user(&mut self, body: &[u8], sequence: u8) -> Option<Next> {
+        let mut wire = LoginWire { link: &mut self.link, sequence, ctx: &self.ctx };
         let Ok(change) = ChangeUser::decode(body, self.capabilities) else {
-            return Some(self.refuse_user(sequence, (error_code::HANDSHAKE, "Bad handshake".into())));
+            return wire.refuse(error_code::HANDSHAKE, "Bad handshake");
         };
         let config = self.ctx.config();
         let name = String::from_utf8_lossy(change.user).into_owned();
@@ -54,27 +55,16 @@ impl MysqlSession {
             client_plugin: change.plugin,
             reply: change.auth,
             fresh_scramble: new_scramble().ok()?,
-            secure: self.link.is_secure(),
+            secure: wire.link.is_secure(),
         };
-        let proof = match prove(&mut self.link, &mut sequence, &self.ctx, &account, AuthOccasion::ChangeUser, &first).await? {
-            Ok(proof) => proof,
-            Err(refusal) => return Some(self.refuse_user(sequence, refusal)),
-        };
+        let proof = wire.prove(&account, AuthOccasion::ChangeUser, &first).await?;
         let user = account.user;
         // Who stays the same has a place.
         if user.name != self.identity.user.name {
-            let Some(place) = self.ctx.shared().limits.user(Protocol::Mysql, &user.name, user.max_connections) else {
-                self.ctx.stats(Protocol::Mysql).denied_user_limit.add(1);
-                let limit = user.max_connections;
-                let text = format!("User '{name}' has exceeded the 'max_user_connections' resource (current value: {limit})");
-                return Some(self.refuse_user(sequence, (error_code::USER_LIMIT, text)));
-            };
-            self.identity.user_place = place;
+            self.identity.user_place = wire.user_place(&user)?;
         }
-        if user.require_tls && self.link.tls().is_none() {
-            let text = format!("ProxySQL Error: Access denied for user '{name}' (using password: YES). SSL is required");
-            return Some(self.refuse_user(sequence, (error_code::ACCESS_DENIED, text)));
-        }
+        wire.check_tls(&user)?;
+        let sequence = wire.sequence;
         self.give_up_connection().await;
         let schema = first_schema(change.schema, &user, &config.side(Protocol::Mysql).variables);
         let charset = change.charset.and_then(|id| u8::try_from(id).ok()).filter(|id| *id != 0).unwrap_or(self.state.login_charset);
@@ -87,20 +77,9 @@ impl MysqlSession {
         self.session.set_origin(&origin);
         self.key = pool_key(&self.pool, &user.name, self.capabilities);
         self.server_login = ServerLogin { proof, charset };
-        let statements = self.state.statements.forgotten();
-        self.state = SessionState {
-            statements,
-            modes: self.state.login_modes,
-            login_modes: self.state.login_modes,
-            ..SessionState::new(origin, charset, self.state.settings.multi_statements)
-        };
+        let of_login = SessionState::new(origin, charset, self.state.login_modes, self.state.settings.multi_statements);
+        self.state = SessionState { statements: self.state.statements.forgotten(), ..of_login };
         self.default_hostgroup = DefaultHostgroup::new(&user);
         self.identity.user = user;
-    }
-
-    fn refuse_user(&mut self, sequence: u8, (code, text): Refusal) -> Next {
-        self.ctx.shared().logins.refusals.log(&self.link.peer_addr().host(), &text);
-        let _ = self.send_error(sequence, code, text);
-        Next::End
     }
 }

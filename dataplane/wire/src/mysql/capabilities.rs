@@ -17,8 +17,6 @@ impl Capabilities {
     pub const CONNECT_WITH_DB: Self = Self(1 << 3);
     /// `database.table.column` is not allowed.
     pub const NO_SCHEMA: Self = Self(1 << 4);
-    /// zlib compression.
-    pub const COMPRESS: Self = Self(1 << 5);
     /// ODBC behaviour.
     pub const ODBC: Self = Self(1 << 6);
     /// `LOAD DATA LOCAL INFILE`.
@@ -51,22 +49,14 @@ impl Capabilities {
     pub const CONNECT_ATTRS: Self = Self(1 << 20);
     /// The authentication reply has a length-encoded length.
     pub const PLUGIN_AUTH_LENENC: Self = Self(1 << 21);
-    /// Expired passwords.
-    pub const EXPIRED_PASSWORDS: Self = Self(1 << 22);
     /// Session state in OK packets.
     pub const SESSION_TRACK: Self = Self(1 << 23);
     /// A result set ends with OK instead of EOF and has no EOF after its columns.
     pub const DEPRECATE_EOF: Self = Self(1 << 24);
     /// Column definitions may be left out.
     pub const OPTIONAL_RESULTSET_METADATA: Self = Self(1 << 25);
-    /// zstd compression.
-    pub const ZSTD: Self = Self(1 << 26);
     /// Attributes in COM_QUERY and COM_STMT_EXECUTE.
     pub const QUERY_ATTRIBUTES: Self = Self(1 << 27);
-    /// Multi-factor authentication.
-    pub const MULTI_FACTOR: Self = Self(1 << 28);
-    /// A client can do TLS but did not.
-    pub const SSL_VERIFY_SERVER_CERT: Self = Self(1 << 30);
     /// Options are remembered on reconnect.
     pub const REMEMBER_OPTIONS: Self = Self(1 << 31);
     /// `MARIADB_CLIENT_EXTENDED_METADATA`: column definitions name types that have no number, as JSON, UUID and INET6.
@@ -153,28 +143,16 @@ impl Status {
     pub const AUTOCOMMIT: Self = Self(2);
     /// Another result follows.
     pub const MORE_RESULTS: Self = Self(8);
-    /// No good index was used.
-    pub const NO_GOOD_INDEX: Self = Self(0x10);
-    /// No index was used.
-    pub const NO_INDEX: Self = Self(0x20);
     /// A cursor is open; rows come by COM_STMT_FETCH.
     pub const CURSOR_EXISTS: Self = Self(0x40);
     /// The cursor is at its end.
     pub const LAST_ROW_SENT: Self = Self(0x80);
-    /// A schema was dropped.
-    pub const DB_DROPPED: Self = Self(0x100);
     /// `NO_BACKSLASH_ESCAPES` is in `sql_mode`.
     pub const NO_BACKSLASH_ESCAPES: Self = Self(0x200);
     /// `ANSI_QUOTES` is in `sql_mode`; MariaDB says it, MySQL does not.
     pub const ANSI_QUOTES: Self = Self(0x8000);
-    /// The metadata of a prepared statement changed.
-    pub const METADATA_CHANGED: Self = Self(0x400);
     /// The statement was slow.
     pub const SLOW: Self = Self(0x800);
-    /// The result holds OUT parameters.
-    pub const PS_OUT_PARAMS: Self = Self(0x1000);
-    /// The open transaction is read-only.
-    pub const IN_TRANS_READONLY: Self = Self(0x2000);
     /// Session state data follow in this OK.
     pub const SESSION_STATE_CHANGED: Self = Self(0x4000);
 

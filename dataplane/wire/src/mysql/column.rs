@@ -49,10 +49,6 @@ pub mod kind {
     pub const SET: u8 = 248;
     /// TINYBLOB.
     pub const TINY_BLOB: u8 = 249;
-    /// MEDIUMBLOB.
-    pub const MEDIUM_BLOB: u8 = 250;
-    /// LONGBLOB.
-    pub const LONG_BLOB: u8 = 251;
     /// BLOB and TEXT.
     pub const BLOB: u8 = 252;
     /// VARCHAR and VARBINARY in results.
@@ -67,8 +63,6 @@ pub mod kind {
 pub mod flag {
     /// NOT NULL.
     pub const NOT_NULL: u16 = 1;
-    /// Part of the primary key.
-    pub const PRIMARY_KEY: u16 = 2;
     /// UNSIGNED.
     pub const UNSIGNED: u16 = 0x20;
     /// Binary collation.
