@@ -38,7 +38,13 @@ impl Inspect for MysqlSession {
         let (Some(server), ties) = (self.connection(), &self.state.affinity) else { return };
         row.server =
             Some(ConnectionEnds { address: server.address().clone(), local: *server.link.local_addr(), id: Some(server.state.thread_id) });
-        let flags = [(ties.tables, 0x10), (ties.locks, 0x40), (ties.state, 0x80), (ties.found_rows, 0x200), (ties.warnings, 0x1000)];
+        let flags = [
+            (ties.tables, 0x10),
+            (ties.locks, 0x40),
+            (ties.state || ties.by_rule, 0x80),
+            (ties.found_rows, 0x200),
+            (ties.warnings, 0x1000),
+        ];
         row.status_flags = Some(flags.iter().filter(|(is_set, _)| *is_set).map(|(_, bit)| bit).sum());
     }
 

@@ -68,7 +68,6 @@ fn statements_without_effects() {
         ("EXPLAIN ANALYZE DELETE FROM t", StatementClass::Write),
         ("ANALYZE UPDATE t SET a=1", StatementClass::Write),
         ("ANALYZE FORMAT=JSON SELECT 1", StatementClass::Read),
-        ("LOAD DATA INFILE 'x' INTO TABLE t", StatementClass::Write),
         ("CREATE TABLE t (a INT)", StatementClass::Ddl),
         ("ANALYZE TABLE t", StatementClass::Ddl),
         ("TRUNCATE t", StatementClass::Ddl),
@@ -194,6 +193,7 @@ fn statements_with_effects() {
         ("SET TRANSACTION READ ONLY", StatementClass::Set, Effects::TRANSACTION_SETTING),
         ("HANDLER t OPEN", StatementClass::Other, Effects::HANDLER),
         ("XA START 'a'", TWO_PHASE, Effects::XA),
+        ("LOAD DATA INFILE 'x' INTO TABLE t", StatementClass::Write, Effects::LAST_INSERT_ID),
         ("LOAD DATA LOCAL INFILE 'x' INTO TABLE t", StatementClass::Write, Effects::READS_CLIENT),
         ("LOAD DATA LOW_PRIORITY LOCAL INFILE 'x' INTO TABLE t", StatementClass::Write, Effects::READS_CLIENT),
     ];
