@@ -7,7 +7,7 @@ use prost::Message;
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=proto");
     let out = PathBuf::from(env::var("OUT_DIR")?);
-    let all = protox::compile(["log.proto", "peer.proto", "admin.proto"], ["proto"])?;
+    let all = protox::compile(["log.proto", "peer.proto", "admin.proto", "config.proto"], ["proto"])?;
     tonic_prost_build::configure()
         .bytes(".quorumsql.log.v1")
         .bytes(".quorumsql.peer.v1")
@@ -15,7 +15,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .message_attribute(".quorumsql.admin.v1", "#[derive(serde::Serialize, serde::Deserialize)] #[serde(default)]")
         .compile_fds(all)?;
     // Reflection shows people the admin package only; log and peers are internal.
-    let admin = protox::compile(["admin.proto"], ["proto"])?;
+    let admin = protox::compile(["admin.proto", "config.proto"], ["proto"])?;
     fs::write(out.join("admin_descriptor.bin"), admin.encode_to_vec())?;
     Ok(())
 }

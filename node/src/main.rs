@@ -8,11 +8,13 @@ mod cli;
 mod config;
 mod ctl;
 mod demo;
+mod document;
 mod doorway;
 mod failover;
 mod grpc;
 mod handover;
 mod http;
+mod import;
 mod interfaces;
 mod kill;
 mod lifecycle;
@@ -53,7 +55,8 @@ fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("error: {error:#}");
-            error.downcast_ref::<StartError>().map_or(ExitCode::FAILURE, |error| ExitCode::from(error.exit_code()))
+            let of_ctl = error.downcast_ref::<ctl::exit::Failure>().map(|failure| failure.exit_code);
+            error.downcast_ref().map(StartError::exit_code).or(of_ctl).map_or(ExitCode::FAILURE, ExitCode::from)
         }
     }
 }

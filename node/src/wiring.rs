@@ -88,9 +88,10 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
         certificates.clone(),
         variables,
     ));
-    serve_grpc(&config, operator.clone(), &certificates, &mut sockets, &mut tasks)?;
+    let admin = AdminServer::new(consensus.clone(), dataplane.clone(), facts, config.node.data_dir.join(&config.node.import_dir));
+    serve_grpc(&config, operator.clone(), admin.clone(), &certificates, &mut sockets, &mut tasks)?;
     tasks.spawn(interfaces::open(config.listen.clone(), operator.clone(), life.clone()));
-    serve_admin(&config, AdminServer::new(consensus.clone(), dataplane.clone(), facts), &certificates, &mut sockets, &mut tasks)?;
+    serve_admin(&config, admin, &certificates, &mut sockets, &mut tasks)?;
 
     predecessor.inspect(|predecessor| predecessor.relieve(&mut sockets));
     Service { config: &config, life: &life, node: operator, sockets, tasks }.run().await?;
@@ -224,6 +225,7 @@ fn serve_http(
 fn serve_grpc(
     config: &NodeConfig,
     operator: Operator,
+    admin: AdminServer,
     certificates: &Arc<Certificates>,
     sockets: &mut Sockets,
     tasks: &mut JoinSet<()>,
@@ -236,7 +238,7 @@ fn serve_grpc(
     let (consensus, runtime) = (operator.consensus.clone(), operator.runtime.clone());
     tasks.spawn(async move {
         let credentials = Credentials::new(move |name| variable(&runtime, name));
-        if let Err(error) = grpc::serve(listener, protection, consensus, operator, credentials).await {
+        if let Err(error) = grpc::serve(listener, protection, consensus, operator, admin, credentials).await {
             tracing::error!(%error, "the admin gRPC listener ended");
         }
     });

@@ -1,6 +1,7 @@
 //! What all admin sessions of this process share.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -38,6 +39,8 @@ pub(crate) struct Context {
     pub(crate) dataplane: DataPlane,
     /// This node's facts.
     pub(crate) facts: Arc<dyn LocalTables>,
+    /// `[node] import_dir`.
+    pub(crate) import_dir: PathBuf,
     /// Statements that read now.
     pub(crate) running: Running,
     /// Open transactions.
@@ -52,11 +55,12 @@ pub(crate) struct Context {
 
 impl Context {
     /// Nothing is read yet.
-    pub(crate) fn new(consensus: Consensus, dataplane: DataPlane, facts: Arc<dyn LocalTables>) -> Self {
+    pub(crate) fn new(consensus: Consensus, dataplane: DataPlane, facts: Arc<dyn LocalTables>, import_dir: PathBuf) -> Self {
         Self {
             consensus,
             dataplane,
             facts,
+            import_dir,
             running: Running::default(),
             drafts: Drafts::default(),
             progress: Progress::default(),

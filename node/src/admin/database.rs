@@ -1,9 +1,11 @@
 //! Who may log in on the admin ports (admin-commands.md 1), and with which session.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use quorumsql_dataplane::config::FALLBACK_VERSION;
+use quorumsql_raft::command::ClientId;
 
 use super::audit::Event;
 use super::context::Context;
@@ -22,6 +24,12 @@ impl AdminDatabase {
     /// Over the handles of this node.
     pub(crate) fn new(context: Arc<Context>) -> Self {
         Self { context }
+    }
+
+    /// gRPC has the dialect of the MySQL port.
+    pub(super) fn open_grpc(&self, user: String, audience: Audience, peer: IpAddr) -> Result<AdminSession, SqlError> {
+        let login = Login { face: Face::Mysql, user, database: String::new(), peer, connection_id: 0 };
+        Ok(AdminSession::new(Arc::clone(&self.context), login, audience, client_id()?).through_grpc())
     }
 }
 
@@ -79,11 +87,15 @@ impl Database for AdminDatabase {
     async fn open(&self, login: Login) -> Result<AdminSession, SqlError> {
         let values = self.context.variables().await?;
         let audience = find(&values, &login.user).map_or(Audience::Stats, |(audience, _)| audience);
-        let mut client = [0; 16];
-        getrandom::fill(&mut client).map_err(|error| handler_error(format!("no random bytes: {error}")))?;
         self.context.audit.record(Event::Login, &self.context.origin(&login), "", "");
-        Ok(AdminSession::new(Arc::clone(&self.context), login, audience, client))
+        Ok(AdminSession::new(Arc::clone(&self.context), login, audience, client_id()?))
     }
+}
+
+fn client_id() -> Result<ClientId, SqlError> {
+    let mut client = [0; 16];
+    getrandom::fill(&mut client).map_err(|error| handler_error(format!("no random bytes: {error}")))?;
+    Ok(client)
 }
 
 /// The lists in force, admin first; the monitor's user may read statistics.

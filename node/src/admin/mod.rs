@@ -30,6 +30,7 @@ mod rewrite;
 mod running;
 #[cfg(test)]
 mod script_test;
+mod secrets;
 mod session;
 mod show;
 mod show_config;
@@ -38,17 +39,21 @@ pub(crate) mod validate;
 mod variables;
 mod versions;
 
+use std::net::IpAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use quorumsql_dataplane::DataPlane;
 use quorumsql_raft::Consensus;
 use tokio::net::TcpListener;
 
-use crate::sql_server::{Face, ServeOptions, serve};
+use crate::sql_server::{Face, ServeOptions, SqlError, serve};
 use context::Context;
 use database::AdminDatabase;
 
 pub(crate) use local::LocalTables;
+pub(crate) use read::Audience;
+pub(crate) use session::{AdminSession, ChangeSet, CommitReport, ConfigError, StagedEdits};
 
 /// The admin interface of this node. Cheap to clone; all clones are one.
 #[derive(Clone)]
@@ -58,8 +63,13 @@ pub(crate) struct AdminServer {
 
 impl AdminServer {
     /// Nothing is served yet.
-    pub(crate) fn new(consensus: Consensus, dataplane: DataPlane, facts: Arc<dyn LocalTables>) -> Self {
-        Self { database: Arc::new(AdminDatabase::new(Arc::new(Context::new(consensus, dataplane, facts)))) }
+    pub(crate) fn new(consensus: Consensus, dataplane: DataPlane, facts: Arc<dyn LocalTables>, import_dir: PathBuf) -> Self {
+        Self { database: Arc::new(AdminDatabase::new(Arc::new(Context::new(consensus, dataplane, facts, import_dir)))) }
+    }
+
+    /// The session of a gRPC call whose account has been checked.
+    pub(crate) fn grpc_session(&self, user: String, audience: Audience, peer: IpAddr) -> Result<AdminSession, SqlError> {
+        self.database.open_grpc(user, audience, peer)
     }
 
     /// Serves the MySQL face until the future is dropped, which ends its sessions.

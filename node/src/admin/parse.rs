@@ -5,6 +5,7 @@
 mod config;
 mod explain;
 mod failover;
+mod files;
 mod layers;
 mod node;
 mod set;
@@ -18,6 +19,7 @@ use crate::sql_server::lexer::{Token, tokens};
 pub(crate) use config::ShowConfig;
 pub(crate) use explain::ExplainCommand;
 pub(crate) use failover::{FailoverCommand, Subject};
+pub(crate) use files::{FileCommand, ImportCommand};
 pub(crate) use layers::CopyCommand;
 pub(crate) use node::NodeCommand;
 pub(crate) use set::SetCommand;
@@ -42,6 +44,8 @@ pub(crate) enum Command {
     },
     /// LOAD or SAVE of whole modules.
     Copy(CopyCommand),
+    /// Reads or writes a configuration file.
+    File(FileCommand),
     /// SET.
     Set(SetCommand),
     /// SHOW and DESCRIBE.
@@ -94,15 +98,15 @@ pub(crate) fn parse(sql: &str) -> Command {
     if let Some(command) = node::parse(&mut cursor).or_else(|| tools::parse(&mut cursor)) {
         return command;
     }
+    if let Some(command) = files::parse(&mut cursor) {
+        return command;
+    }
     let word = if first.kind == crate::sql_server::lexer::Kind::Word { first.text.to_ascii_uppercase() } else { String::new() };
     if let Some(command) = stats::parse(&word, &found) {
         return command;
     }
     match word.as_str() {
         "SELECT" if found.len() == 2 && found[1].text.starts_with('$') => Command::DollarProbe,
-        "SELECT" if found.get(1).is_some_and(|token| token.is("CONFIG")) => {
-            refused("SELECT CONFIG is not available in this version: configuration files come with import")
-        }
         "EXPLAIN" => explain::parse(&mut cursor).unwrap_or(Command::Read),
         "SELECT" if is_probe_of_mysqldump(&found) => Command::Show(ShowCommand::Nothing),
         "SELECT" | "VALUES" => Command::Read,
@@ -281,7 +285,7 @@ mod tests {
         ] {
             assert_eq!(parse(sql), expected, "{sql}");
         }
-        for sql in ["KILL CONNECTION x", "CREATE TABLE x (y)", "ATTACH 'x' AS y", "PRAGMA journal_mode", "SELECT CONFIG FILE"] {
+        for sql in ["KILL CONNECTION x", "CREATE TABLE x (y)", "ATTACH 'x' AS y", "PRAGMA journal_mode", "IMPORT PGBOUNCER"] {
             assert!(matches!(parse(sql), Command::Refused(_)), "{sql}");
         }
     }

@@ -20,6 +20,7 @@ use super::catalog::{self, Relation};
 use super::context::Context;
 use super::opened::opened_tables;
 use super::rewrite::{self, Rewritten};
+use super::secrets::{Secrets, mask_tables};
 use super::tables::{TableSchema, VirtualTable, memory_indexes, variables_of_stats_users, virtual_tables};
 use super::variables::{Layered, client_variable, effective, plain_name};
 use crate::sql_server::engine::{ColumnTypes, EngineError, describe, run};
@@ -48,6 +49,8 @@ pub(crate) struct Query {
     pub(crate) params: Vec<Value>,
     /// Who reads.
     pub(crate) audience: Audience,
+    /// Whether passwords are masked.
+    pub(crate) secrets: Secrets,
     /// In which dialect names are written.
     pub(crate) face: Face,
     /// For functions.
@@ -93,11 +96,14 @@ impl Noted {
 /// # Errors
 /// SQLite's; names that are not visible do not exist.
 pub(crate) fn execute(context: &Context, connection: &mut Connection, query: &Query) -> Result<Shown, EngineError> {
-    let prepared = PreparedRead::new(context, connection, query)?;
+    let mut prepared = PreparedRead::new(context, connection, query)?;
     let touched = prepared.check(connection)?;
     let mut warnings = Vec::new();
     for table in prepared.made.iter().filter(|table| touched.contains(&table.name)) {
         table.fill(context, connection, &mut warnings)?;
+    }
+    if query.secrets == Secrets::Masked {
+        prepared.sql = mask_tables(connection, &touched, &prepared.sql)?;
     }
     let seen = if query.audience == Audience::Admin { seen(context.consensus.schema(), connection, &touched)? } else { Vec::new() };
     let answer = prepared.guarded(connection, |connection| run(connection, &prepared.sql, &query.params, ColumnTypes::Text))?;
@@ -154,7 +160,7 @@ impl PreparedRead {
         }
         let mut values = BTreeMap::new();
         if query.sql.contains("@@") {
-            values = effective(context, connection, Layered::Memory)?;
+            values = query.secrets.of_variables(effective(context, connection, Layered::Memory)?);
             // Of the state that this transaction sees, which is not the newest: it dates the answer.
             let index: i64 = connection.query_row("SELECT last_index FROM main.raft_meta", [], |row| row.get(0))?;
             values.insert(APPLIED_INDEX.into(), index.to_string());

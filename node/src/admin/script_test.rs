@@ -72,7 +72,7 @@ pub(super) async fn single_node() -> SingleNode {
     let dataplane = DataPlane::start(DataPlaneOptions { threads: 1, slot: 1 }, RuntimeState::default()).unwrap();
     let (monitor, _) = Monitor::start(tokio::sync::watch::channel(Arc::default()).1, dataplane.start_prober().unwrap());
     let statistics = Statistics::start(consensus.clone(), dataplane.clone(), monitor, Arc::new(Lifecycle::new()), directory.path());
-    let context = Arc::new(Context::new(consensus.clone(), dataplane, Arc::new(NoFacts(statistics))));
+    let context = Arc::new(Context::new(consensus.clone(), dataplane, Arc::new(NoFacts(statistics)), directory.path().join("import")));
     SingleNode { _directory: directory, database: Arc::new(AdminDatabase::new(context)), consensus }
 }
 

@@ -2,6 +2,8 @@
 
 mod audit;
 mod change_set;
+mod documents;
+mod files;
 mod node;
 mod reads;
 mod set;
@@ -14,7 +16,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quorumsql_raft::TableRead;
-use quorumsql_raft::command::{ClientId, Origin, ReadLevel};
+use quorumsql_raft::command::{Channel, ClientId, Origin, ReadLevel};
 use rusqlite::types::Value;
 
 use super::context::Context;
@@ -22,11 +24,13 @@ use super::error::{handler_error, sql_error, syntax_error};
 use super::explain::{self, explain};
 use super::parse::{Command, CopyCommand, FailoverCommand, SetCommand, ShowCommand, parse};
 use super::read::{Audience, describe_query};
+use super::secrets::Secrets;
 use super::variables::value_or_default;
 use super::{failover, mistakes, rewrite, show_config};
 use crate::sql_server::lexer::{Kind, tokens};
 use crate::sql_server::{Description, Done, Login, Rows, Session, SqlError, StatementResult, Status, value};
 pub(crate) use change_set::ChangeSet;
+pub(crate) use documents::{CommitReport, ConfigError, StagedEdits};
 use transaction::Transaction;
 
 /// Warnings kept of one statement.
@@ -36,6 +40,7 @@ const MAX_WARNINGS: usize = 64;
 pub(crate) struct AdminSession {
     context: Arc<Context>,
     login: Login,
+    channel: Channel,
     audience: Audience,
     client: ClientId,
     sequence: u64,
@@ -54,6 +59,7 @@ impl AdminSession {
     /// A connection of a client that has logged in.
     pub(crate) fn new(context: Arc<Context>, login: Login, audience: Audience, client: ClientId) -> Self {
         Self {
+            channel: context.origin(&login).channel,
             context,
             login,
             audience,
@@ -67,6 +73,15 @@ impl AdminSession {
             warnings: Vec::new(),
             last_insert_id: 0,
         }
+    }
+
+    pub(super) fn through_grpc(mut self) -> Self {
+        self.channel = Channel::Grpc;
+        self
+    }
+
+    fn secrets(&self) -> Secrets {
+        if self.channel == Channel::Grpc { Secrets::Masked } else { Secrets::Shown }
     }
 
     fn warn(&mut self, text: impl Into<String>) {
@@ -90,6 +105,7 @@ impl AdminSession {
             }
             Command::Write { target } => self.write(sql, params, target.as_ref()).await,
             Command::Copy(copy) => self.copy(copy).await,
+            Command::File(command) => self.file(command, sql).await,
             Command::Set(set) => self.set(set).await,
             Command::Show(command) => self.show(command).await.map(StatementResult::Rows),
             Command::Transaction(command) => self.control_transaction(command).await,
@@ -148,7 +164,7 @@ impl AdminSession {
 
     /// Who asks, for history.
     fn origin(&self) -> Origin {
-        self.context.origin(&self.login)
+        Origin { channel: self.channel, ..self.context.origin(&self.login) }
     }
 
     async fn describe_command(&mut self, command: Command, sql: &str) -> Result<Description, SqlError> {
@@ -161,6 +177,7 @@ impl AdminSession {
                 self.context.read(self.owner(), move |context, connection| describe_query(context, connection, &query)).await
             }
             Command::Show(command) => self.show(command).await.map(|rows| Description { parameters: 0, columns: Some(rows.columns) }),
+            Command::File(command) if !command.columns().is_empty() => Ok(text_columns(command.columns())),
             Command::ExplainRules(_) => Ok(text_columns(&explain::COLUMNS)),
             Command::Failover(command) => Ok(Description { parameters: 0, columns: Some(failover::describe(&command).columns) }),
             Command::Tool(command) if !command.columns().is_empty() => Ok(text_columns(command.columns())),

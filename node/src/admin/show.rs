@@ -27,7 +27,7 @@ pub(crate) fn show(context: &Context, connection: &mut Connection, command: &Sho
         ShowCommand::Processes(sql) => run(context, connection, template, (*sql).into()),
         ShowCommand::Metrics => Ok(Rows::text(&["Data"], vec![vec![Value::Text(context.facts.metrics())]])),
         ShowCommand::Databases => Ok(databases(audience)),
-        ShowCommand::Variables { prefix, filter } => variables(context, connection, prefix, filter, audience),
+        ShowCommand::Variables { prefix, filter } => variables(context, connection, prefix, filter, template),
 
         ShowCommand::Status { table, filter } => {
             let rows = run(
@@ -161,14 +161,8 @@ fn databases(audience: Audience) -> Rows {
     Rows::text(&["seq", "name", "file"], names.iter().map(|(seq, name)| texts(&[seq, name, ""])).collect())
 }
 
-fn variables(
-    context: &Context,
-    connection: &Connection,
-    prefix: &str,
-    filter: &ShowFilter,
-    audience: Audience,
-) -> Result<Rows, EngineError> {
-    let all = effective(context, connection, Layered::Memory)?;
+fn variables(context: &Context, connection: &Connection, prefix: &str, filter: &ShowFilter, query: &Query) -> Result<Rows, EngineError> {
+    let (audience, all) = (query.audience, query.secrets.of_variables(effective(context, connection, Layered::Memory)?));
     let mut rows: Vec<Vec<Value>> = Vec::new();
     if audience == Audience::Admin {
         rows.extend(all.iter().filter(|(name, _)| name.starts_with(prefix)).map(|(name, value)| texts(&[name, value])));

@@ -1,5 +1,6 @@
 //! The command line: what can be typed, and which function answers.
 
+pub(crate) mod config;
 pub(crate) mod failover;
 pub(crate) mod members;
 
@@ -241,19 +242,8 @@ pub(crate) enum CtlVerb {
     Upgrade(UpgradeArgs),
     /// Which database server writes and why; freeze, switchover, quarantine (docs/failover.md).
     Failover(Box<failover::FailoverArgs>),
-    /// Prints the configuration of another program as admin SQL; changes nothing.
-    #[command(subcommand)]
-    Import(ImportSource),
-}
-
-/// What can be imported.
-#[derive(Subcommand, Debug)]
-pub(crate) enum ImportSource {
-    /// The configuration of pxc_scheduler_handler, as a Galera domain.
-    PxcHandler {
-        /// Its TOML file.
-        file: PathBuf,
-    },
+    #[command(flatten)]
+    Config(Box<config::ConfigCommand>),
 }
 
 /// `ctl upgrade …`

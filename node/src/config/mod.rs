@@ -48,6 +48,8 @@ pub(crate) struct NodeSection {
     pub(crate) data_dir: PathBuf,
     /// The scheduler starts only programs below this directory; empty = none.
     pub(crate) programs_dir: PathBuf,
+    /// Where admin statements read and write configuration files; a relative path is below `data_dir`.
+    pub(crate) import_dir: PathBuf,
     /// Workers of the data plane; 0 = one per core.
     pub(crate) threads: usize,
     /// Free text for operators: rack, availability zone.
@@ -166,7 +168,14 @@ pub(crate) struct DrainSection {
 
 impl Default for NodeSection {
     fn default() -> Self {
-        Self { name: String::new(), data_dir: "/var/lib/quorumsql".into(), programs_dir: PathBuf::new(), threads: 0, zone: String::new() }
+        Self {
+            name: String::new(),
+            data_dir: "/var/lib/quorumsql".into(),
+            programs_dir: PathBuf::new(),
+            import_dir: "import".into(),
+            threads: 0,
+            zone: String::new(),
+        }
     }
 }
 

@@ -1,6 +1,8 @@
 //! The gRPC client behind `ctl` and `token`.
 
 mod backup;
+mod config;
+pub(crate) mod exit;
 mod failover;
 mod members;
 mod pxc_handler;
@@ -20,7 +22,7 @@ use tonic::service::interceptor::{InterceptedService, Interceptor};
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint};
 
 use crate::admin_password;
-use crate::cli::{CtlArgs, CtlVerb, GrpcArgs, ImportSource, Role, TokenCreateArgs, UpgradeArgs, UpgradeVerb};
+use crate::cli::{CtlArgs, CtlVerb, GrpcArgs, Role, TokenCreateArgs, UpgradeArgs, UpgradeVerb};
 use crate::config::NodeConfig;
 
 /// Time for the whole call.
@@ -52,7 +54,7 @@ pub(crate) async fn ctl(args: &CtlArgs) -> anyhow::Result<()> {
             println!("the cluster has feature level {} since index {}", done.feature_level, done.index);
         }
         CtlVerb::Failover(failover) => failover::run(&args.connection, failover).await?,
-        CtlVerb::Import(ImportSource::PxcHandler { file }) => print!("{}", pxc_handler::import(file)?),
+        CtlVerb::Config(command) => config::run(&args.connection, command).await?,
     }
     Ok(())
 }
@@ -89,6 +91,10 @@ pub(crate) async fn status(connection: &GrpcArgs) -> anyhow::Result<StatusRespon
 }
 
 async fn connect(args: &GrpcArgs) -> anyhow::Result<Connection> {
+    connect_for(args, CALL_TIME).await
+}
+
+async fn connect_for(args: &GrpcArgs, call_time: Duration) -> anyhow::Result<Connection> {
     let authorization = Authorization(authorization(args)?);
     let config = config_of(args)?;
     let address = match (&args.endpoint, &config) {
@@ -98,12 +104,16 @@ async fn connect(args: &GrpcArgs) -> anyhow::Result<Connection> {
     };
     anyhow::ensure!(!address.is_empty(), "listen.grpc is empty: this node has no admin gRPC");
     let scheme = if args.ca.is_some() { "https" } else { "http" };
-    let mut endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))?.connect_timeout(Duration::from_secs(5)).timeout(CALL_TIME);
+    let mut endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))?
+        .connect_timeout(Duration::from_secs(5))
+        .timeout(call_time)
+        .http2_keep_alive_interval(Duration::from_secs(20));
     if let Some(ca) = &args.ca {
         let pem = fs::read(ca).with_context(|| format!("cannot read {}", ca.display()))?;
         endpoint = endpoint.tls_config(ClientTlsConfig::new().ca_certificate(Certificate::from_pem(pem)))?;
     }
-    let channel = endpoint.connect().await.with_context(|| format!("no answer from {address}; is the node running?"))?;
+    let unreachable = || exit::Failure::from(tonic::Status::unavailable(format!("no answer from {address}; is the node running?")));
+    let channel = endpoint.connect().await.with_context(unreachable)?;
     Ok(InterceptedService::new(channel, authorization))
 }
 

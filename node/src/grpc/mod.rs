@@ -1,37 +1,51 @@
-//! Admin gRPC on port 6034: ClusterAdmin, Failover, health, reflection (raft-and-storage.md section 9).
+//! Admin gRPC on port 6034: ClusterAdmin, Config, Sql, Failover, health, reflection (raft-and-storage.md section 9).
 //!
 //! On loopback, status, health and reflection answer without credentials; everything that changes something needs an
 //! admin account. Off loopback there is TLS or an explicit `listen.allow_insecure`, and nothing is anonymous.
 
 mod backup;
 mod cluster_admin;
+mod config;
 pub(crate) mod credentials;
 mod details;
 mod failover;
 mod health;
 mod reflection;
+mod sessions;
+mod sql;
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorumsql_proto::admin::cluster_admin_server::ClusterAdminServer;
+use quorumsql_proto::admin::config_server::ConfigServer;
 use quorumsql_proto::admin::failover_server::FailoverServer;
+use quorumsql_proto::admin::sql_server::SqlServer;
 use quorumsql_raft::{Consensus, GuestLimits};
 use tokio::net::TcpListener;
 use tonic::service::InterceptorLayer;
+use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Server;
 use tonic::{Request, Status};
 
 use self::cluster_admin::ClusterAdminService;
+use self::config::ConfigService;
 use self::credentials::{Credentials, Right};
 use self::failover::FailoverService;
+use self::sessions::Sessions;
+use self::sql::{MAX_SQL_BYTES, SqlService};
+use crate::admin::AdminServer;
 use crate::doorway::Doorway;
 use crate::operator::Operator;
 use crate::tls::Certificates;
 
 /// Largest request: it is read before the account that makes it is checked.
 const MAX_MESSAGE_BYTES: usize = 16 * 1024;
+/// Largest request of the service Config, which checks the account first, and largest answer that `ctl` takes.
+pub(crate) const MAX_DOCUMENT_BYTES: usize = 64 << 20;
+/// Longest call: the largest document on a busy cluster.
+pub(crate) const CALL_TIME: Duration = Duration::from_secs(300);
 /// Bytes of requests that a connection may have under way; HTTP/2 knows no less.
 const WINDOW_BYTES: u32 = 65_535;
 /// Calls at once on a connection.
@@ -54,6 +68,7 @@ pub(crate) async fn serve(
     protection: Protection,
     consensus: Consensus,
     operator: Operator,
+    admin: AdminServer,
     credentials: Credentials,
 ) -> anyhow::Result<()> {
     let server = Server::builder()
@@ -62,14 +77,21 @@ pub(crate) async fn serve(
         .initial_stream_window_size(WINDOW_BYTES)
         .initial_connection_window_size(WINDOW_BYTES)
         .max_concurrent_streams(MAX_STREAMS)
-        .timeout(Duration::from_secs(60));
+        .timeout(CALL_TIME);
     let (health, health_updates) = health::service(consensus.clone());
     let failover = FailoverService { consensus: consensus.clone(), operator, credentials: credentials.clone() };
+    let sessions = |right| Sessions { admin: admin.clone(), credentials: credentials.clone(), right };
+    let config = ConfigServer::new(ConfigService { consensus: consensus.clone(), sessions: sessions(Right::Change) });
+    let config = InterceptedService::new(config.max_decoding_message_size(MAX_DOCUMENT_BYTES), sessions(Right::Change));
+    let sql = SqlServer::new(SqlService(sessions(Right::Read)));
+    let sql = InterceptedService::new(sql.max_decoding_message_size(MAX_SQL_BYTES), sessions(Right::Read));
     let service = ClusterAdminService::new(consensus, credentials.clone());
     let router = server
         .layer(InterceptorLayer::new(move |request| anonymous_only_from_loopback(request, &credentials)))
         .add_service(ClusterAdminServer::new(service).max_decoding_message_size(MAX_MESSAGE_BYTES))
         .add_service(FailoverServer::new(failover).max_decoding_message_size(MAX_MESSAGE_BYTES))
+        .add_service(config)
+        .add_service(sql)
         .add_service(health.max_decoding_message_size(MAX_MESSAGE_BYTES))
         .add_service(reflection::v1()?.max_decoding_message_size(MAX_MESSAGE_BYTES))
         .add_service(reflection::v1alpha()?.max_decoding_message_size(MAX_MESSAGE_BYTES));

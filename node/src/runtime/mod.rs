@@ -20,7 +20,7 @@ mod placement;
 #[cfg(test)]
 mod placement_test;
 mod rows;
-mod secrets;
+pub(crate) mod secrets;
 mod servers;
 mod source;
 mod states;

@@ -23,6 +23,22 @@ pub(super) fn stored(table: &str, column: &str, value: &str) -> Option<String> {
     }
 }
 
+/// Whether [`stored`] can have made `hash` of `value`. SCRAM has a random salt, so hashing again would not tell.
+pub(crate) fn is_hash_of(table: &str, column: &str, hash: &str, value: &str) -> bool {
+    if column == "attributes" {
+        let split = |json: &str| {
+            let mut attributes: serde_json::Value = serde_json::from_str(json).ok()?;
+            Some((attributes.get_mut("additional_password")?.take().as_str()?.to_owned(), attributes))
+        };
+        let (Some((hash, rest)), Some((value, given_rest))) = (split(hash), split(value)) else { return false };
+        rest == given_rest && is_hash_of(table, "password", &hash, &value)
+    } else if table.starts_with("pgsql_") {
+        hash.starts_with("SCRAM-") && PgsqlPassword::parse(hash).verify_cleartext("", value.as_bytes())
+    } else {
+        native(value).is_some_and(|own| own == hash)
+    }
+}
+
 /// `*` and 40 hex digits: every MySQL client can log in against it, with or without TLS.
 fn native(password: &str) -> Option<String> {
     let StoredPassword::Clear(clear) = StoredPassword::parse(password.as_bytes()) else { return None };

@@ -6,6 +6,7 @@ mod bad_input;
 mod busy;
 mod changes;
 mod clients;
+mod config;
 mod config_tools;
 mod databases;
 mod degraded;

@@ -98,7 +98,10 @@ pub fn history(connection: &Connection, module: Option<&str>, after: u64, limit:
 }
 
 /// Refuses a revision whose rows cannot be reconstructed. Revision 0 is the empty state before the cluster's first entry.
-fn check_known(connection: &Connection, revision: u64) -> Result<(), RevisionError> {
+///
+/// # Errors
+/// As [`RevisionError`].
+pub fn check_known(connection: &Connection, revision: u64) -> Result<(), RevisionError> {
     let sql = "SELECT coalesce(min(revision), 1) - 1 FROM main.config_history";
     let (oldest, newest) = (unsigned(connection.query_row(sql, [], |row| row.get(0))?), current(connection)?);
     if (oldest..=newest).contains(&revision) { Ok(()) } else { Err(RevisionError::Unknown { revision, oldest: oldest.max(1), newest }) }

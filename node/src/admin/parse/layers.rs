@@ -72,22 +72,15 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Command {
     let known = Schema::newest().modules.iter().map(|module| module.name);
     let modules: Vec<&'static str> = known.filter(|module| name == "ALL" || name == *module).collect();
     if modules.is_empty() {
-        return unknown_module(&name, &layer).unwrap_or_else(syntax);
-    }
-    if load && !towards && layer == "CONFIG" {
-        return refused(&format!("LOAD {name} FROM CONFIG is not available in this version: configuration files come with import"));
+        return unknown_module(&name).unwrap_or_else(syntax);
     }
     let Some((from, to)) = direction(load, towards, &layer) else { return syntax() };
     let command = CopyCommand { from, to, ..CopyCommand::load(modules) };
     options(cursor, command).unwrap_or_else(|refusal| if refusal.is_empty() { syntax() } else { Command::Refused(refusal) })
 }
 
-fn unknown_module(name: &str, layer: &str) -> Option<Command> {
-    if ABSENT.contains(&name) {
-        return Some(refused(&format!("module {name} is not available in this version")));
-    }
-    let config = name == "CONFIG" && layer == "FILE";
-    config.then(|| refused(&format!("SAVE {name} TO {layer} is not available in this version")))
+fn unknown_module(name: &str) -> Option<Command> {
+    ABSENT.contains(&name).then(|| refused(&format!("module {name} is not available in this version")))
 }
 
 /// `LOAD MYSQL USER name TO RUNTIME`; `cursor` stands on the name.
@@ -192,12 +185,7 @@ mod tests {
 
     #[test]
     fn what_is_not_here_is_refused_and_what_is_misspelt_is_a_syntax_error() {
-        for sql in [
-            "LOAD MYSQL SERVERS FROM CONFIG",
-            "LOAD CLICKHOUSE USERS TO RUNTIME",
-            "SAVE MYSQL USERS TO DISK FORCE",
-            "LOAD MYSQL USERS TO RUNTIME IF REVISION x",
-        ] {
+        for sql in ["LOAD CLICKHOUSE USERS TO RUNTIME", "SAVE MYSQL USERS TO DISK FORCE", "LOAD MYSQL USERS TO RUNTIME IF REVISION x"] {
             assert!(matches!(parse(sql), Command::Refused(_)), "{sql}");
         }
         for sql in [

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorumsql_raft::TableRead;
-use quorumsql_raft::command::ReadLevel;
+use quorumsql_raft::command::{Channel, ReadLevel};
 use rusqlite::Connection;
 use rusqlite::types::Value;
 
@@ -35,12 +35,12 @@ impl AdminSession {
             connection_id: self.login.connection_id,
             last_insert_id: self.last_insert_id,
         };
-        Query { sql: sql.into(), params: params.to_vec(), audience: self.audience, face: self.login.face, client }
+        Query { sql: sql.into(), params: params.to_vec(), audience: self.audience, secrets: self.secrets(), face: self.login.face, client }
     }
 
     /// Who can interrupt what this connection runs.
     pub(super) fn owner(&self) -> Option<Owner> {
-        Some((self.login.face, self.login.connection_id))
+        (self.channel != Channel::Grpc).then_some((self.login.face, self.login.connection_id))
     }
 
     /// Waits until this node's tables are as fresh as the connection demands.

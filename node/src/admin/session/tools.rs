@@ -54,10 +54,15 @@ impl AdminSession {
 
     /// Enforces `admin-read_only`, from the level on that can also turn it off.
     pub(super) async fn check_read_only(&self, command: &Command) -> Result<(), SqlError> {
-        if matches!(command, Command::Write { .. } | Command::Set(SetCommand::Variable { .. }))
-            && self.context.consensus.schema().version >= LayerCopy::LEVEL_OF_ONLY
-            && is_read_only(&*self.context.variables().await?)
-        {
+        if matches!(command, Command::Write { .. } | Command::Set(SetCommand::Variable { .. })) {
+            self.check_writable().await
+        } else {
+            Ok(())
+        }
+    }
+
+    pub(super) async fn check_writable(&self) -> Result<(), SqlError> {
+        if self.context.consensus.schema().version >= LayerCopy::LEVEL_OF_ONLY && is_read_only(&*self.context.variables().await?) {
             return Err(sql_error("attempt to write a readonly database: admin-read_only is set; PROXYSQL READWRITE clears it"));
         }
         Ok(())
