@@ -17,7 +17,7 @@ use crate::sql_server::{Account, Database, Face, Login, Parameters, SqlError};
 
 /// The admin interface as a database of the SQL server.
 pub(crate) struct AdminDatabase {
-    context: Arc<Context>,
+    pub(super) context: Arc<Context>,
 }
 
 impl AdminDatabase {

@@ -72,6 +72,11 @@ impl AdminServer {
         self.database.open_grpc(user, audience, peer)
     }
 
+    /// Where logins are recorded.
+    pub(crate) fn audit(&self) -> audit::Audit {
+        self.database.context.audit.clone()
+    }
+
     /// Serves the MySQL face until the future is dropped, which ends its sessions.
     pub(crate) async fn serve_mysql(&self, listener: TcpListener, options: ServeOptions) {
         serve(Face::Mysql, listener, Arc::clone(&self.database), options).await;

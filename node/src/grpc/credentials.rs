@@ -5,10 +5,12 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use quorumsql_raft::command::{Channel, Origin};
 use sha1::{Digest as _, Sha1};
 use tonic::{Request, Status};
 
 use super::is_local;
+use crate::admin::audit::{Audit, Event};
 
 /// Gives the value of a variable as it is in force now.
 type Source = Arc<dyn Fn(&str) -> String + Send + Sync>;
@@ -33,14 +35,24 @@ impl Credentials {
         Self { source: Arc::new(source) }
     }
 
+    /// Records a call that names an account as a login on `node`.
+    pub(super) fn audit(&self, request: &Request<()>, audit: &Audit, node: u64) {
+        let Some((actor, _)) = account_of(request) else { return };
+        let client_addr = request.remote_addr().map(|peer| peer.ip().to_canonical().to_string()).unwrap_or_default();
+        let origin = Origin { actor, channel: Channel::Grpc, node, client_addr };
+        match self.check(request, Right::Read) {
+            Ok(_) => audit.record(Event::Login, &origin, "", ""),
+            Err(refusal) => audit.record(Event::LoginRefused, &origin, "", refusal.message()),
+        }
+    }
+
     /// The user in whose name `request` acts.
     ///
     /// # Errors
     /// UNAUTHENTICATED, without saying which part was wrong; PERMISSION_DENIED for `admin` or `stats` from elsewhere, and
     /// for an account without the right.
     pub(crate) fn check<T>(&self, request: &Request<T>, right: Right) -> Result<String, Status> {
-        let header = request.metadata().get("authorization").and_then(|value| value.to_str().ok());
-        let (user, password) = header.and_then(parse_basic).ok_or_else(|| {
+        let (user, password) = account_of(request).ok_or_else(|| {
             Status::unauthenticated("this call needs an admin account: send the header `authorization: Basic …` (grpcurl: -H 'authorization: Basic '$(printf admin:PASSWORD | base64); the password is in DATA/admin-password of the node that ran `quorumsql init`)")
         })?;
         let listed_in = |variable| decide(&(self.source)(variable), &user, &password, request.remote_addr());
@@ -64,6 +76,11 @@ fn decide(accounts: &str, user: &str, password: &str, from: Option<SocketAddr>) 
         return Err(Status::unauthenticated("wrong user or password"));
     }
     Ok(())
+}
+
+/// The user and password that a call gives.
+fn account_of<T>(request: &Request<T>) -> Option<(String, String)> {
+    parse_basic(request.metadata().get("authorization")?.to_str().ok()?)
 }
 
 fn parse_basic(header: &str) -> Option<(String, String)> {

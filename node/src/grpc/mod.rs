@@ -85,9 +85,13 @@ pub(crate) async fn serve(
     let config = InterceptedService::new(config.max_decoding_message_size(MAX_DOCUMENT_BYTES), sessions(Right::Change));
     let sql = SqlServer::new(SqlService(sessions(Right::Read)));
     let sql = InterceptedService::new(sql.max_decoding_message_size(MAX_SQL_BYTES), sessions(Right::Read));
+    let (audit, node) = (admin.audit(), consensus.identity().node_id);
     let service = ClusterAdminService::new(consensus, credentials.clone());
     let router = server
-        .layer(InterceptorLayer::new(move |request| anonymous_only_from_loopback(request, &credentials)))
+        .layer(InterceptorLayer::new(move |request: tonic::Request<()>| {
+            credentials.audit(&request, &audit, node);
+            anonymous_only_from_loopback(request, &credentials)
+        }))
         .add_service(ClusterAdminServer::new(service).max_decoding_message_size(MAX_MESSAGE_BYTES))
         .add_service(FailoverServer::new(failover).max_decoding_message_size(MAX_MESSAGE_BYTES))
         .add_service(config)

@@ -5,8 +5,10 @@ use std::time::Duration;
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use quorumsql_chaos::cluster::Demo;
+use quorumsql_proto::admin::RemoveRequest;
+use quorumsql_proto::admin::cluster_admin_client::ClusterAdminClient;
 
-use super::support::{ADMIN_MYSQL, ADMIN_PGSQL, admin, eventually, execute, leader, one, pg_one, run, text, try_mysql, try_pgsql};
+use super::support::{ADMIN_MYSQL, ADMIN_PGSQL, MYSQL, admin, eventually, execute, leader, one, pg_one, run, text, try_mysql, try_pgsql};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -83,7 +85,7 @@ async fn o29_a_rollback_is_a_new_revision_with_the_old_hash(demo: &Demo) {
     let mut first = connect(demo, 1).await;
     let good = one(&mut first, "SHOW CONFIG HISTORY LIMIT 1").await;
     execute(&mut first, &["UPDATE mysql_users SET password = 'hunter2'", "LOAD MYSQL USERS TO RUNTIME WAIT ALL 60000"]).await;
-    let login = async || try_mysql(&demo.host(3), super::support::MYSQL, "demo", "demo", None).await.is_ok();
+    let login = async || try_mysql(&demo.host(3), MYSQL, "demo", "demo", None).await.is_ok();
     assert!(!login().await);
     execute(&mut admin(&demo.host(2)).await, &[&format!("ROLLBACK CONFIG TO {good} WAIT ALL 60000")]).await;
     assert!(login().await);
@@ -95,12 +97,18 @@ async fn logins_are_audited(demo: &Demo) {
     let host = demo.host(3);
     assert!(try_mysql(&host, ADMIN_MYSQL, "mallory", "hunter2", None).await.is_err());
     assert!(try_pgsql(&host, ADMIN_PGSQL, "mallory", "admin").await.is_err());
+    let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{host}:6034")).expect("an address");
+    let mut request = tonic::Request::new(RemoveRequest::default());
+    // mallory:x
+    request.metadata_mut().insert("authorization", tonic::metadata::MetadataValue::from_static("Basic bWFsbG9yeTp4"));
+    assert!(ClusterAdminClient::new(endpoint.connect().await.expect("a connection")).remove(request).await.is_err());
     let mut conn = admin(&host).await;
     let sql = "SELECT event, channel FROM admin_audit WHERE username = 'mallory' AND client_addr LIKE '127.%' ORDER BY channel";
-    assert_eq!(text(&mut conn, sql).await, [["login refused", "mysql"], ["login refused", "pgsql"]]);
+    assert_eq!(text(&mut conn, sql).await, [["login refused", "grpc"], ["login refused", "mysql"], ["login refused", "pgsql"]]);
     let all = text(&mut conn, "SELECT * FROM admin_audit").await.concat().join(" ");
     assert!(all.contains("ROLLBACK CONFIG TO") && !all.contains("hunter2"), "{all}");
-    assert!(demo.logs(3).contains("admin login") && !demo.logs(3).contains("hunter2"));
+    eventually("a login in the log", PATIENCE, async || demo.logs(3).contains("admin login")).await;
+    assert!(!demo.logs(3).contains("hunter2"));
 }
 
 async fn a_large_transaction_is_whole_although_the_leader_dies(demo: &mut Demo) {
@@ -124,7 +132,8 @@ async fn a_large_transaction_is_whole_although_the_leader_dies(demo: &mut Demo) 
     let assert_whole = |seen: String| assert!(seen == "0 0" || seen == "1000 1000", "{seen}");
     eventually("the first parts", PATIENCE, async || {
         let progress = text(&mut watcher, "SHOW CONFIG PROGRESS").await;
-        commit.is_finished() || progress.iter().inspect(|row| println!("{row:?}")).any(|row| row[2] == "COMMIT" && row[4] != "executing")
+        println!("{progress:?}");
+        commit.is_finished() || progress.iter().any(|row| row[2] == "COMMIT" && row[4] != "executing")
     })
     .await;
     demo.kill(old);
