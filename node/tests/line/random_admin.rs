@@ -11,25 +11,23 @@ use super::support::{SeededRandom, admin, eventually, fingerprint, run, seed, te
 /// Statements of one run.
 const STATEMENTS: usize = 120;
 
-impl SeededRandom {
-    fn statement(&mut self) -> String {
-        let (n, m) = (self.below(6), self.below(6));
-        let layer = ["", "main.", "disk."][self.below(3)];
-        let module = ["MYSQL SERVERS", "MYSQL QUERY RULES", "MYSQL VARIABLES", "PGSQL QUERY RULES"][self.below(4)];
-        match self.below(14) {
-            0 | 1 => format!("INSERT INTO {layer}mysql_servers (hostgroup_id, hostname, weight) VALUES ({n}, '127.0.0.1{m}', {m})"),
-            2 => format!("REPLACE INTO {layer}mysql_servers (hostgroup_id, hostname, comment) VALUES ({n}, '127.0.0.1{m}', 'c{n}')"),
-            3 => format!("DELETE FROM {layer}mysql_servers WHERE hostgroup_id < {n} AND weight > {m}"),
-            4 | 5 => format!("INSERT INTO {layer}mysql_query_rules (active, match_digest) VALUES (1, '^SELECT {n}')"),
-            6 => format!("INSERT INTO {layer}pgsql_query_rules (active, match_digest, comment) VALUES (0, '^SELECT {n}', '{m}')"),
-            7 => format!("DELETE FROM {layer}mysql_query_rules WHERE rule_id % 3 = {}", n % 3),
-            8 => format!("UPDATE mysql_query_rules SET apply = 1, comment = 'of {n}' WHERE rule_id > {m}"),
-            9 => format!("SET mysql-max_connections = {}", 100 * (n + 1)),
-            10 => format!("LOAD {module} TO RUNTIME FORCE"),
-            11 => format!("SAVE {module} TO DISK"),
-            12 => format!("LOAD {module} FROM DISK"),
-            _ => ["INSERT INTO mysql_servers (hostgroup_id) VALUES (1)", "INSERT INTO nothing VALUES (1)", "DELETE FROM"][n % 3].to_owned(),
-        }
+fn statement(random: &mut SeededRandom) -> String {
+    let (n, m) = (random.below(6), random.below(6));
+    let layer = ["", "main.", "disk."][random.below(3)];
+    let module = ["MYSQL SERVERS", "MYSQL QUERY RULES", "MYSQL VARIABLES", "PGSQL QUERY RULES"][random.below(4)];
+    match random.below(14) {
+        0 | 1 => format!("INSERT INTO {layer}mysql_servers (hostgroup_id, hostname, weight) VALUES ({n}, '127.0.0.1{m}', {m})"),
+        2 => format!("REPLACE INTO {layer}mysql_servers (hostgroup_id, hostname, comment) VALUES ({n}, '127.0.0.1{m}', 'c{n}')"),
+        3 => format!("DELETE FROM {layer}mysql_servers WHERE hostgroup_id < {n} AND weight > {m}"),
+        4 | 5 => format!("INSERT INTO {layer}mysql_query_rules (active, match_digest) VALUES (1, '^SELECT {n}')"),
+        6 => format!("INSERT INTO {layer}pgsql_query_rules (active, match_digest, comment) VALUES (0, '^SELECT {n}', '{m}')"),
+        7 => format!("DELETE FROM {layer}mysql_query_rules WHERE rule_id % 3 = {}", n % 3),
+        8 => format!("UPDATE mysql_query_rules SET apply = 1, comment = 'of {n}' WHERE rule_id > {m}"),
+        9 => format!("SET mysql-max_connections = {}", 100 * (n + 1)),
+        10 => format!("LOAD {module} TO RUNTIME FORCE"),
+        11 => format!("SAVE {module} TO DISK"),
+        12 => format!("LOAD {module} FROM DISK"),
+        _ => ["INSERT INTO mysql_servers (hostgroup_id) VALUES (1)", "INSERT INTO nothing VALUES (1)", "DELETE FROM"][n % 3].to_owned(),
     }
 }
 
@@ -65,7 +63,7 @@ fn random_statements_through_random_nodes_leave_equal_tables() {
         let mut nodes = vec![1, 2, 3];
         let (mut down, mut accepted) = (None, 0);
         let statements = EMPTY.into_iter().chain(EMPTY_DISK).map(str::to_owned);
-        let statements: Vec<String> = statements.chain((0..STATEMENTS).map(|_| dice.statement())).collect();
+        let statements: Vec<String> = statements.chain((0..STATEMENTS).map(|_| statement(&mut dice))).collect();
         for (position, sql) in statements.iter().enumerate() {
             if position == STATEMENTS / 3 {
                 let node = nodes.remove(dice.below(3));
