@@ -233,11 +233,19 @@ impl Demo {
     /// # Panics
     /// When it is refused.
     pub fn add_member(&mut self, node: usize, role: &str, through: usize, environment: &[(&str, &str)]) {
+        self.join_member(node, role, through);
+        self.restart_with(node, environment);
+    }
+
+    /// As [`Self::add_member`], without the start.
+    ///
+    /// # Panics
+    /// When it is refused.
+    pub fn join_member(&self, node: usize, role: &str, through: usize) {
         let [binary, config] = [binary(), self.configure(node).expect("a bootstrap file")].map(|path| path.display().to_string());
         let [grpc, peer] = [6034, 6035].map(|port| format!("{}:{port}", self.host(through)));
         let token = run(&[&binary, "token", "create", "--endpoint", &grpc, "--role", role]);
         let _joined = run(&[&binary, "join", "--config", &config, "--peer", &peer, "--token", token.trim()]);
-        self.restart_with(node, environment);
     }
 
     /// Ends the demo as Ctrl-C does and returns its exit code; `None` = it did not end in time.

@@ -24,6 +24,8 @@ use crate::modules;
 const MAX_TTL: Duration = Duration::from_secs(30 * 24 * 3600);
 /// A removal waits for a transfer of leadership, one entry and one change of membership; an upgrade for two entries.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(12);
+/// A backup waits so long for a leader to confirm that this node has everything.
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// Between two looks at a change of role that is under way.
 const POLL: Duration = Duration::from_millis(50);
 /// A transfer for which the caller gives no time.
@@ -170,7 +172,7 @@ impl ClusterAdmin for ClusterAdminService {
     async fn backup(&self, request: Request<BackupRequest>) -> Result<Response<Chunks>, Status> {
         let Origin { actor, client_addr, .. } = self.origin(&request)?;
         let level = if request.get_ref().local { ReadLevel::Local } else { ReadLevel::Linearizable };
-        self.consensus.barrier(level, WRITE_TIMEOUT).await.map_err(|rejection| {
+        self.consensus.barrier(level, READ_TIMEOUT).await.map_err(|rejection| {
             self.refused(&Rejection { message: format!("{}; --local takes what this node has", rejection.message), ..rejection })
         })?;
         let chunks = self.backups.begin(self.consensus.clone()).await?;

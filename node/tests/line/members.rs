@@ -16,13 +16,23 @@ use quorumsql_chaos::process::wait_for;
 use quorumsql_proto::admin::RemoveRequest;
 use quorumsql_proto::admin::cluster_admin_client::ClusterAdminClient;
 
-use super::support::{admin, eventually, leader, mysql, one, run, text};
+use super::support::{admin, eventually, execute, leader, mysql, one, run, text};
 
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// For tests in which many debug builds share two cores, and no statement may fail.
 const SLOW_TIMINGS: &[(&str, &str)] =
     &[("QUORUMSQL_RAFT__HEARTBEAT", "1s"), ("QUORUMSQL_RAFT__ELECTION_MIN", "1500ms"), ("QUORUMSQL_RAFT__ELECTION_MAX", "3s")];
+
+/// For the same tests: few probes, and no deadline that the speed of the machine decides.
+async fn allow_for_a_busy_machine(demo: &Demo) {
+    let deadlines = "UPDATE global_variables SET variable_value = '60000' WHERE variable_name = 'admin-write_timeout_ms' \
+                     OR substr(variable_name, 7) IN ('connect_timeout_client', 'connect_timeout_server', 'connect_timeout_server_max', \
+                     'monitor_connect_timeout', 'monitor_ping_timeout', 'monitor_read_only_timeout', 'monitor_connect_interval')";
+    let probes = "UPDATE global_variables SET variable_value = '3000' \
+                  WHERE substr(variable_name, 7) IN ('monitor_ping_interval', 'monitor_read_only_interval')";
+    execute(&mut admin(&demo.host(1)).await, &[deadlines, probes, "LOAD ALL TO RUNTIME"]).await;
+}
 
 /// Runs the binary; a node that starts although it should not is ended by the time.
 fn command(arguments: &[&str]) -> Output {
@@ -85,7 +95,7 @@ fn config(demo: &Demo, node: usize) -> String {
 }
 
 async fn ready(demo: &Demo, node: usize) {
-    eventually("a node to be ready", LIMIT, async || demo.http(node, "/readyz").is_some_and(|(code, _)| code == 200)).await;
+    eventually("a node to be ready", 3 * LIMIT, async || demo.http(node, "/readyz").is_some_and(|(code, _)| code == 200)).await;
 }
 
 /// Waits until `through` knows exactly these voters, reaches them all, and can commit.

@@ -9,7 +9,7 @@ use quorumsql_chaos::process::Signal;
 use rcgen::{CertificateParams, Issuer, KeyPair, date_time_ymd};
 
 use super::traffic::{Statements, Traffic};
-use super::{LIMIT, SLOW_TIMINGS, ctl, grpc, logged, printed, ready, refused, voters};
+use super::{LIMIT, SLOW_TIMINGS, allow_for_a_busy_machine, ctl, grpc, logged, printed, ready, refused, voters};
 use crate::support::{admin, eventually, execute, one, run};
 
 fn read(tls: &Path, name: &str) -> String {
@@ -33,6 +33,7 @@ fn certify(tls: &Path, port: &str, authority: &str, year: i32) {
 fn t90_certificates_and_keys_change_without_a_restart() {
     let mut demo = Demo::start_with(3, &[], SLOW_TIMINGS);
     run(async {
+        allow_for_a_busy_machine(&demo).await;
         let tls = demo.node_dir(3).join("data/tls");
         let former = ["peer-cert", "peer-key"].map(|name| (name, read(&tls, name)));
         demo.add_member(4, "learner", 1, SLOW_TIMINGS);

@@ -6,13 +6,14 @@ use quorumsql_chaos::cluster::Demo;
 
 use super::sandbox::sandboxed;
 use super::traffic::{Statements, Traffic};
-use super::{LIMIT, SLOW_TIMINGS, config, ctl, grpc, logged, printed, ready, refused, voters};
+use super::{LIMIT, SLOW_TIMINGS, allow_for_a_busy_machine, config, ctl, grpc, logged, printed, ready, refused, voters};
 use crate::support::{admin, eventually, execute, fingerprint, mysql, one, pg_one, pgsql, run};
 
 #[test]
 fn one_three_five_three_nodes_fail_no_statement() {
     let mut demo = Demo::start_with(1, &[], SLOW_TIMINGS);
     run(async {
+        allow_for_a_busy_machine(&demo).await;
         let (first, second) = (grpc(&demo, 1), grpc(&demo, 2));
         assert!(refused(&ctl(&first, &["demote", "node1"])).contains("is the last voter"));
         assert!(refused(&ctl(&first, &["promote", "99"])).contains("node 99 is not a member"));
@@ -63,9 +64,13 @@ fn twenty_learners_follow_and_serve_without_a_vote() {
     let mut demo = Demo::start_with(1, &[], SLOW_TIMINGS);
     let learners = 2..=21;
     run(async {
+        allow_for_a_busy_machine(&demo).await;
         let mut conn = admin(&demo.host(1)).await;
+        learners.clone().for_each(|node| demo.join_member(node, "learner", 1));
+        // The learners inherit this thread's priority: they must not starve the clusters of other tests.
+        rustix::process::setpriority_process(None, 10).expect("root may do this");
+        learners.clone().for_each(|node| demo.restart_with(node, SLOW_TIMINGS));
         for node in learners.clone() {
-            demo.add_member(node, "learner", 1, SLOW_TIMINGS);
             ready(&demo, node).await;
             // At the first attempt: a node is not ready while it replays configurations from before the user existed.
             assert_eq!(pg_one(&pgsql(&demo.host(node)).await, "SELECT 42").await, "42");
