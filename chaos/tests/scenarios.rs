@@ -38,7 +38,7 @@ impl Run {
         let directory = TempDir::with_prefix("quorumsql-scenarios-").expect("a temporary directory");
         let report = directory.path().join("report").display().to_string();
         let mut argv = vec!["env".to_owned()];
-        argv.extend(raft.split(' ').map(|setting| format!("QUORUMSQL_RAFT__{setting}")));
+        argv.extend(environment(raft));
         argv.extend([PROGRAM, "run", "--seed", "1", "--report", &report].into_iter().chain(arguments.split(' ')).map(str::to_owned));
         Self { process: Process::start("quorumsql-chaos", None, &argv, &directory.path().join("output")), directory, _turn: turn }
     }
@@ -50,6 +50,10 @@ impl Run {
         assert_eq!(ended, Some(code), "report and logs are kept in {}", self.directory.keep().display());
         ["report/report.md", "report/report.html"].map(|name| fs::read_to_string(self.directory.path().join(name)).expect("a report"))
     }
+}
+
+fn environment(raft: &str) -> impl Iterator<Item = String> {
+    raft.split(' ').map(|setting| format!("QUORUMSQL_RAFT__{setting}"))
 }
 
 /// A cell of the report's table of scenarios.
@@ -118,8 +122,9 @@ fn the_commands_of_the_readme_work() {
         std::os::unix::fs::symlink(program, programs.path().join(name)).unwrap();
     }
     // In namespaces of its own the standard ports are free, and all processes end with the shell.
-    let output = Command::new("timeout")
-        .args(["--signal=KILL", "300", "unshare", "--net", "--pid", "--mount-proc", "--kill-child", "bash", "-ec"])
+    let output = Command::new("env")
+        .args(environment(SLED))
+        .args(["timeout", "--signal=KILL", "300", "unshare", "--net", "--pid", "--mount-proc", "--kill-child", "bash", "-ec"])
         .arg(format!("exec 2>&1; ip link set lo up; PATH={}:$PATH\n{script}", programs.path().display()))
         .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
         .output()

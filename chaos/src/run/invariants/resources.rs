@@ -11,8 +11,8 @@ const SPARE_DESCRIPTORS: usize = 16;
 const DESCRIPTORS_PER_PEER: usize = 4;
 /// SQLite's page caches, and what the allocator keeps.
 const SPARE_KIB: u64 = 64 << 10;
-/// An entry of the log is held in the log's tail and in sled's cache.
-const KIB_PER_ENTRY: u64 = 4;
+/// An entry of the log is held in the log's tail and in sled's cache: 2.6 to 4.2 KiB were measured.
+const KIB_PER_ENTRY: u64 = 5;
 /// The log is purged so that it never has more entries.
 const KEPT_ENTRIES: u64 = 20_000;
 
