@@ -29,7 +29,7 @@ fn tables(connection: &Connection) -> rusqlite::Result<BTreeMap<String, Vec<Row>
 
 fn rows(connection: &Connection, table: &str) -> rusqlite::Result<Vec<Row>> {
     let mut statement = connection.prepare(&format!("SELECT * FROM \"{table}\""))?;
-    let columns: Vec<String> = statement.column_names().into_iter().map(str::to_owned).collect();
+    let columns: Vec<String> = statement.column_names().map(str::to_owned).collect();
     statement
         .query_map([], |row| columns.iter().enumerate().map(|(at, name)| Ok((name.clone(), cell(row.get_ref(at)?)))).collect())?
         .collect()
