@@ -31,6 +31,9 @@ pub(crate) fn all(server: u16, proxy: u16) {
         assert_eq!(told(&mut one, sql), told(&mut direct, sql), "{sql}");
         assert_eq!(told(&mut other, "DO 1"), (false, Vec::new()), "behind another's {sql}");
     }
+    // MariaDB's Connector/J asks for this report, and relies on it.
+    let (_, changes) = told(&mut one, "SET SESSION TRANSACTION ISOLATION LEVEL SERIALIZABLE");
+    assert_eq!(changes.len(), 1, "{changes:?}");
     for sql in KEPT {
         assert_eq!(told(&mut one, sql), told(&mut direct, sql), "{sql}");
     }

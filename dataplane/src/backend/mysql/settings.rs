@@ -21,8 +21,11 @@ pub(crate) const SQL_MODE: &str = "sql_mode";
 const OF_NAMES: [&str; 5] = [NAMES, NAMES_COLLATE, "character_set_client", "character_set_results", "collation_connection"];
 
 /// The statement after which a server tells of `sql_mode` and of every other change of the session, beside what it tells clients anyway.
-pub(crate) const REPORT_CHANGES: &str = "SET session_track_system_variables='autocommit,character_set_client,character_set_connection,\
-     character_set_results,time_zone,sql_mode', session_track_transaction_info=OFF, session_track_state_change=ON";
+/// MariaDB's Connector/J must hear of the isolation level, or it leaves out SETs of it. That has a new name since MariaDB 11.1.1 and MySQL 5.7.20.
+pub(crate) const REPORT_CHANGES: &str = "SET session_track_system_variables=CONCAT('autocommit,character_set_client,\
+     character_set_connection,character_set_results,time_zone,sql_mode,', \
+     IF(0 /*M!110101 +1*/ /*!50720 +1*/, 'transaction_isolation', 'tx_isolation')), \
+     session_track_transaction_info=OFF, session_track_state_change=ON";
 
 thread_local! {
     /// Sessions and connections of a worker that have set the same share it, and are compared at a glance.
