@@ -170,7 +170,8 @@ impl Demo {
         if let Some((_, process)) = self.restarted.iter_mut().rev().find(|(n, _)| *n == node) {
             process.kill();
         }
-        wait_for("a killed node to be gone", Duration::from_secs(10), || gone(pid).then_some(()));
+        // A thread that is inside an fsync ends only when the disk has answered.
+        wait_for("a killed node to be gone", Duration::from_secs(60), || gone(pid).then_some(()));
     }
 
     /// Moves the data of node `i`, which does not run, to a disk of this size; root only.

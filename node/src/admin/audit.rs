@@ -25,7 +25,7 @@ pub(super) const COLUMNS: &str = "time VARCHAR NOT NULL , event VARCHAR NOT NULL
 
 /// What happened on this node.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Event {
+pub(crate) enum AuditEvent {
     /// An account logged in.
     Login,
     /// Somebody tried to.
@@ -36,7 +36,7 @@ pub(crate) enum Event {
     Error,
 }
 
-impl Event {
+impl AuditEvent {
     const fn as_str(self) -> &'static str {
         match self {
             Self::Login => "login",
@@ -48,7 +48,7 @@ impl Event {
 }
 
 #[derive(Clone)]
-struct Record {
+struct AuditRecord {
     at_ms: i64,
     origin: Origin,
     statement: String,
@@ -57,15 +57,15 @@ struct Record {
 
 /// The events of this node. Cheap to clone; all clones are one.
 #[derive(Clone, Default)]
-pub(crate) struct Audit(Arc<Mutex<BTreeMap<Event, VecDeque<Record>>>>);
+pub(crate) struct Audit(Arc<Mutex<BTreeMap<AuditEvent, VecDeque<AuditRecord>>>>);
 
 impl Audit {
     /// Adds an event. The caller has removed secrets from the texts.
-    pub(crate) fn record(&self, event: Event, origin: &Origin, statement: &str, result: &str) {
+    pub(crate) fn record(&self, event: AuditEvent, origin: &Origin, statement: &str, result: &str) {
         let [actor, statement, result] =
             [&origin.actor, statement, result].map(|text| text.chars().take(MAX_TEXT_CHARS).collect::<String>());
         // Strangers must not be able to fill the log. The SQL ports log refused logins themselves, at a limited rate.
-        if event != Event::LoginRefused {
+        if event != AuditEvent::LoginRefused {
             let (client, channel) = (&origin.client_addr, channel_name(origin.channel));
             tracing::info!(user = actor, client, channel, statement, result, "admin {}", event.as_str());
         }
@@ -75,7 +75,7 @@ impl Audit {
         if records.len() == KEPT_EVENTS {
             records.pop_front();
         }
-        records.push_back(Record { at_ms, origin: Origin { actor, ..origin.clone() }, statement, result });
+        records.push_back(AuditRecord { at_ms, origin: Origin { actor, ..origin.clone() }, statement, result });
     }
 
     /// Fills `table`, which has [`COLUMNS`], with the cluster's changes and this node's events.
@@ -91,7 +91,7 @@ impl Audit {
         let mut insert = connection.prepare(&sql)?;
         let events = self.0.lock().clone();
         for (event, records) in events {
-            for Record { at_ms, origin: Origin { actor, channel, node, client_addr }, statement, result } in records {
+            for AuditRecord { at_ms, origin: Origin { actor, channel, node, client_addr }, statement, result } in records {
                 insert.execute((
                     at_ms,
                     event.as_str(),
@@ -130,11 +130,11 @@ mod tests {
     fn a_flood_of_refused_logins_is_bounded_and_pushes_out_nothing_else() {
         let audit = Audit::default();
         let origin = Origin { actor: "x".repeat(1000), channel: Channel::Mysql, node: 1, client_addr: "10.0.0.7".into() };
-        audit.record(Event::Login, &origin, "", "");
-        (0..=KEPT_EVENTS).for_each(|n| audit.record(Event::LoginRefused, &origin, "", &n.to_string()));
+        audit.record(AuditEvent::Login, &origin, "", "");
+        (0..=KEPT_EVENTS).for_each(|n| audit.record(AuditEvent::LoginRefused, &origin, "", &n.to_string()));
         let events = audit.0.lock();
-        let refused = &events[&Event::LoginRefused];
-        assert_eq!((events[&Event::Login].len(), refused.len()), (1, KEPT_EVENTS));
+        let refused = &events[&AuditEvent::LoginRefused];
+        assert_eq!((events[&AuditEvent::Login].len(), refused.len()), (1, KEPT_EVENTS));
         assert_eq!((refused[0].result.as_str(), refused[0].origin.actor.len()), ("1", MAX_TEXT_CHARS));
     }
 }

@@ -14,7 +14,7 @@ use super::audit::Audit;
 use super::drafts::Drafts;
 use super::error::{engine_error, handler_error, sql_error};
 use super::local::LocalTables;
-use super::progress::Progress;
+use super::progress::RunningChanges;
 use super::readers::IdleReaders;
 use super::running::{Owner, Running};
 use super::variables::{Layered, effective};
@@ -46,7 +46,7 @@ pub(crate) struct Context {
     /// Open transactions.
     pub(crate) drafts: Drafts,
     /// Changes that are under way.
-    pub(crate) progress: Progress,
+    pub(crate) progress: RunningChanges,
     /// Logins and commands on this node.
     pub(crate) audit: Audit,
     readers: IdleReaders,
@@ -63,7 +63,7 @@ impl Context {
             import_dir,
             running: Running::default(),
             drafts: Drafts::default(),
-            progress: Progress::default(),
+            progress: RunningChanges::default(),
             audit: Audit::default(),
             readers: IdleReaders::default(),
             variables: Mutex::new(None),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use quorumsql_dataplane::config::FALLBACK_VERSION;
 use quorumsql_raft::command::ClientId;
 
-use super::audit::Event;
+use super::audit::AuditEvent;
 use super::context::Context;
 use super::error::handler_error;
 use super::read::Audience;
@@ -77,7 +77,7 @@ impl Database for AdminDatabase {
     }
 
     fn refused(&self, login: &Login, message: &str) {
-        self.context.audit.record(Event::LoginRefused, &self.context.origin(login), "", message);
+        self.context.audit.record(AuditEvent::LoginRefused, &self.context.origin(login), "", message);
     }
 
     fn cancel(&self, connection_id: u32) {
@@ -87,7 +87,7 @@ impl Database for AdminDatabase {
     async fn open(&self, login: Login) -> Result<AdminSession, SqlError> {
         let values = self.context.variables().await?;
         let audience = find(&values, &login.user).map_or(Audience::Stats, |(audience, _)| audience);
-        self.context.audit.record(Event::Login, &self.context.origin(&login), "", "");
+        self.context.audit.record(AuditEvent::Login, &self.context.origin(&login), "", "");
         Ok(AdminSession::new(Arc::clone(&self.context), login, audience, client_id()?))
     }
 }

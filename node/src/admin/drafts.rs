@@ -17,9 +17,9 @@ const IDLE_TIME: Duration = Duration::from_secs(60);
 
 /// All of them.
 #[derive(Default)]
-pub(crate) struct Drafts(Mutex<Vec<Weak<Mutex<Slot>>>>);
+pub(crate) struct Drafts(Mutex<Vec<Weak<Mutex<DraftSlot>>>>);
 
-struct Slot {
+struct DraftSlot {
     /// `None` = not copied yet, or rolled back to make room.
     draft: Option<Draft>,
     used: Instant,
@@ -27,7 +27,7 @@ struct Slot {
 
 /// One of them. Dropping all clones rolls it back and frees its place.
 #[derive(Clone)]
-pub(crate) struct OpenDraft(Arc<Mutex<Slot>>);
+pub(crate) struct OpenDraft(Arc<Mutex<DraftSlot>>);
 
 impl Drafts {
     /// Copies this node's tables for a new transaction.
@@ -46,13 +46,13 @@ impl Drafts {
             };
             slots.remove(idle);
         }
-        let slot = Arc::new(Mutex::new(Slot { draft: None, used: now }));
+        let slot = Arc::new(Mutex::new(DraftSlot { draft: None, used: now }));
         slots.push(Arc::downgrade(&slot));
         Ok(OpenDraft(slot))
     }
 }
 
-fn roll_back_if_idle(slot: &Mutex<Slot>, now: Instant) -> bool {
+fn roll_back_if_idle(slot: &Mutex<DraftSlot>, now: Instant) -> bool {
     slot.try_lock().filter(|slot| now.saturating_duration_since(slot.used) >= IDLE_TIME).map(|mut slot| slot.draft = None).is_some()
 }
 

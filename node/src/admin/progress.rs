@@ -15,7 +15,7 @@ pub(super) const COLUMNS: [&str; 7] = ["user", "client_addr", "statement", "elap
 
 /// The changes that are under way: at most one for each connection.
 #[derive(Default)]
-pub(crate) struct Progress(Mutex<Vec<Weak<RunningChange>>>);
+pub(crate) struct RunningChanges(Mutex<Vec<Weak<RunningChange>>>);
 
 /// One of them.
 pub(super) struct RunningChange {
@@ -25,7 +25,7 @@ pub(super) struct RunningChange {
     since: Instant,
 }
 
-impl Progress {
+impl RunningChanges {
     /// Lists a change for as long as the result is held.
     pub(super) fn start(&self, id: RequestId, origin: Origin, statement: String) -> Arc<RunningChange> {
         let change = Arc::new(RunningChange { id, origin, statement, since: Instant::now() });

@@ -10,7 +10,7 @@ use sha1::{Digest as _, Sha1};
 use tonic::{Request, Status};
 
 use super::is_local;
-use crate::admin::audit::{Audit, Event};
+use crate::admin::audit::{Audit, AuditEvent};
 
 /// Gives the value of a variable as it is in force now.
 type Source = Arc<dyn Fn(&str) -> String + Send + Sync>;
@@ -41,8 +41,8 @@ impl Credentials {
         let client_addr = request.remote_addr().map(|peer| peer.ip().to_canonical().to_string()).unwrap_or_default();
         let origin = Origin { actor, channel: Channel::Grpc, node, client_addr };
         match self.check(request, Right::Read) {
-            Ok(_) => audit.record(Event::Login, &origin, "", ""),
-            Err(refusal) => audit.record(Event::LoginRefused, &origin, "", refusal.message()),
+            Ok(_) => audit.record(AuditEvent::Login, &origin, "", ""),
+            Err(refusal) => audit.record(AuditEvent::LoginRefused, &origin, "", refusal.message()),
         }
     }
 

@@ -218,3 +218,13 @@ error 1045 28000: …
 @stats ROLLBACK CONFIG TO 2
 ----
 error 1045 28000: …
+
+# A rollback writes MEMORY.
+
+PROXYSQL READONLY
+----
+ok …
+
+ROLLBACK CONFIG TO 2
+----
+error …read…only…

@@ -132,7 +132,6 @@ async fn a_large_transaction_is_whole_although_the_leader_dies(demo: &mut Demo) 
     let assert_whole = |seen: String| assert!(seen == "0 0" || seen == "1000 1000", "{seen}");
     eventually("the first parts", PATIENCE, async || {
         let progress = text(&mut watcher, "SHOW CONFIG PROGRESS").await;
-        println!("{progress:?}");
         commit.is_finished() || progress.iter().any(|row| row[2] == "COMMIT" && row[4] != "executing")
     })
     .await;

@@ -6,7 +6,7 @@ use quorumsql_raft::command::RequestId;
 use rusqlite::types::Value;
 
 use super::AdminSession;
-use crate::admin::audit::Event;
+use crate::admin::audit::AuditEvent;
 use crate::admin::masking;
 use crate::admin::parse::{Command, FailoverCommand};
 use crate::admin::progress::RunningChange;
@@ -14,7 +14,7 @@ use crate::sql_server::{SqlError, StatementResult};
 
 /// What a statement can change.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Reach {
+enum StatementScope {
     Nothing,
     /// Replicated tables. If it does, its log entry writes the audit.
     Tables,
@@ -22,35 +22,39 @@ enum Reach {
     Node,
 }
 
-fn reach(command: &Command) -> Reach {
+fn scope(command: &Command) -> StatementScope {
     match command {
-        Command::Read | Command::Show(_) | Command::ShowConfig(_) | Command::ExplainRules(_) | Command::DollarProbe => Reach::Nothing,
-        Command::Empty | Command::Ignored | Command::Use | Command::Syntax { .. } | Command::Refused(_) => Reach::Nothing,
-        Command::Tool(command) if !command.columns().is_empty() => Reach::Nothing,
-        Command::Failover(command) if !matches!(command, FailoverCommand::Change(_)) => Reach::Nothing,
-        Command::Write { .. } | Command::Set(_) | Command::Copy(_) | Command::Transaction(_) | Command::RollbackConfig(..) => Reach::Tables,
-        _ => Reach::Node,
+        Command::Read | Command::Show(_) | Command::ShowConfig(_) | Command::ExplainRules(_) | Command::DollarProbe => {
+            StatementScope::Nothing
+        }
+        Command::Empty | Command::Ignored | Command::Use | Command::Syntax { .. } | Command::Refused(_) => StatementScope::Nothing,
+        Command::Tool(command) if !command.columns().is_empty() => StatementScope::Nothing,
+        Command::Failover(command) if !matches!(command, FailoverCommand::Change(_)) => StatementScope::Nothing,
+        Command::Write { .. } | Command::Set(_) | Command::Copy(_) | Command::Transaction(_) | Command::RollbackConfig(..) => {
+            StatementScope::Tables
+        }
+        _ => StatementScope::Node,
     }
 }
 
 impl AdminSession {
     pub(super) async fn carry_out_audited(&mut self, command: Command, sql: &str, params: &[Value]) -> Result<StatementResult, SqlError> {
-        let reach = reach(&command);
-        if reach == Reach::Nothing {
+        let scope = scope(&command);
+        if scope == StatementScope::Nothing {
             return self.carry_out(command, sql, params).await;
         }
         // The error of a statement with values may quote one of them.
         let has_values = matches!(command, Command::Write { .. } | Command::Set(_)) || masking::is_suspect(sql);
         let statement = masking::outline(sql);
-        let _progress = (reach == Reach::Tables).then(|| self.show_progress(&statement));
+        let _progress = (scope == StatementScope::Tables).then(|| self.show_progress(&statement));
         // Recorded first: the command may end the process, and its client may leave before it is done.
-        if reach == Reach::Node {
-            self.context.audit.record(Event::Command, &self.origin(), &statement, "");
+        if scope == StatementScope::Node {
+            self.context.audit.record(AuditEvent::Command, &self.origin(), &statement, "");
         }
         let result = self.carry_out(command, sql, params).await;
         if let Err(SqlError { mysql_code, message, .. }) = &result {
             let text = if has_values { mysql_code.to_string() } else { format!("{mysql_code} {message}") };
-            self.context.audit.record(Event::Error, &self.origin(), &statement, &text);
+            self.context.audit.record(AuditEvent::Error, &self.origin(), &statement, &text);
         }
         result
     }

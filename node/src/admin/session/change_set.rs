@@ -7,7 +7,7 @@ use quorumsql_raft::revisions::{self, Baseline, RowDiff};
 
 use super::transaction::Transaction;
 use super::{AdminSession, done};
-use crate::admin::audit::Event;
+use crate::admin::audit::AuditEvent;
 use crate::admin::error::handler_error;
 use crate::admin::parse::CopyCommand;
 use crate::admin::show_config::{DIFF_COLUMNS, diff_lines};
@@ -44,7 +44,7 @@ impl AdminSession {
         let _progress = self.show_progress(&text);
         let result = self.try_changes(changes).await;
         self.transaction = Transaction::Closed;
-        result.inspect_err(|error| self.context.audit.record(Event::Error, &self.origin(), &text, &error.mysql_code.to_string()))
+        result.inspect_err(|error| self.context.audit.record(AuditEvent::Error, &self.origin(), &text, &error.mysql_code.to_string()))
     }
 
     async fn try_changes(&mut self, changes: ChangeSet) -> Result<Committed, SqlError> {
@@ -74,6 +74,12 @@ impl AdminSession {
     /// `ROLLBACK CONFIG TO revision`, with the modules (none = all) and options of `load`. Returns also what changes in RUNTIME.
     pub(crate) async fn roll_back(&mut self, revision: u64, load: CopyCommand) -> Result<(Committed, Vec<RowDiff>), SqlError> {
         self.refuse_in_transaction()?;
+        if revision == 0 {
+            return Err(handler_error("revisions count from 1"));
+        }
+        if !load.dry_run {
+            self.check_writable().await?;
+        }
         let result = self.try_rollback(revision, load).await;
         self.transaction = Transaction::Closed;
         result

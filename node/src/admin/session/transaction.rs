@@ -8,7 +8,7 @@ use quorumsql_raft::tables::needs_upgrade;
 use quorumsql_raft::{Draft, DraftReader, TableRead};
 
 use super::{AdminSession, done};
-use crate::admin::audit::Event;
+use crate::admin::audit::AuditEvent;
 use crate::admin::drafts::OpenDraft;
 use crate::admin::error::rejection;
 use crate::admin::parse::{Command, TransactionCommand};
@@ -130,7 +130,12 @@ impl Drop for AdminSession {
     /// ProxySQL ignores BEGIN, so a script written for it may lack its COMMIT.
     fn drop(&mut self) {
         if matches!(self.transaction, Transaction::Writing(..)) {
-            self.context.audit.record(Event::Error, &self.origin(), "", "the connection ended without COMMIT: its changes are discarded");
+            self.context.audit.record(
+                AuditEvent::Error,
+                &self.origin(),
+                "",
+                "the connection ended without COMMIT: its changes are discarded",
+            );
         }
     }
 }
