@@ -55,7 +55,7 @@ fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("error: {error:#}");
-            let of_ctl = error.downcast_ref::<ctl::exit::Failure>().map(|failure| failure.exit_code);
+            let of_ctl = error.downcast_ref::<ctl::exit::ExitError>().map(|failure| failure.exit_code);
             error.downcast_ref().map(StartError::exit_code).or(of_ctl).map_or(ExitCode::FAILURE, ExitCode::from)
         }
     }

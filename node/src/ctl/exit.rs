@@ -5,19 +5,19 @@ use tonic::{Code, Status};
 /// An error with its exit code.
 #[derive(thiserror::Error, Debug)]
 #[error("{message}")]
-pub(crate) struct Failure {
+pub(crate) struct ExitError {
     pub(crate) exit_code: u8,
     message: String,
 }
 
-impl Failure {
+impl ExitError {
     /// The command worked, and found something that the caller wanted to be stopped by.
     pub(super) fn differences(message: &str) -> Self {
         Self { exit_code: 8, message: message.to_owned() }
     }
 }
 
-impl From<Status> for Failure {
+impl From<Status> for ExitError {
     fn from(status: Status) -> Self {
         let exit_code = match status.code() {
             Code::NotFound => 3,

@@ -112,7 +112,7 @@ async fn connect_for(args: &GrpcArgs, call_time: Duration) -> anyhow::Result<Con
         let pem = fs::read(ca).with_context(|| format!("cannot read {}", ca.display()))?;
         endpoint = endpoint.tls_config(ClientTlsConfig::new().ca_certificate(Certificate::from_pem(pem)))?;
     }
-    let unreachable = || exit::Failure::from(tonic::Status::unavailable(format!("no answer from {address}; is the node running?")));
+    let unreachable = || exit::ExitError::from(tonic::Status::unavailable(format!("no answer from {address}; is the node running?")));
     let channel = endpoint.connect().await.with_context(unreachable)?;
     Ok(InterceptedService::new(channel, authorization))
 }

@@ -5,15 +5,15 @@ use super::{Document, DocumentError};
 
 /// The settings at the top of the file.
 pub(crate) fn parse(text: &str) -> Result<Vec<(String, Tree)>, DocumentError> {
-    Reader { rest: text, line: 1 }.settings(None, 0)
+    SettingsReader { rest: text, line: 1 }.settings(None, 0)
 }
 
-struct Reader<'a> {
+struct SettingsReader<'a> {
     rest: &'a str,
     line: usize,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> SettingsReader<'a> {
     /// Settings up to the sign `end`, or up to the end of the file.
     fn settings(&mut self, end: Option<char>, depth: usize) -> Result<Vec<(String, Tree)>, DocumentError> {
         let (line, mut members) = (self.line, Vec::new());

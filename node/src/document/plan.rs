@@ -28,7 +28,7 @@ pub(crate) enum Goal {
 
 /// The way from the stored rows to a document's.
 #[derive(Debug, Default)]
-pub(crate) struct Plan {
+pub(crate) struct DocumentPlan {
     /// The modules that the document names.
     pub(crate) modules: Vec<String>,
     /// What changes in RUNTIME.
@@ -39,7 +39,7 @@ pub(crate) struct Plan {
     pub(crate) statements: Vec<(String, Vec<Value>)>,
 }
 
-impl Plan {
+impl DocumentPlan {
     /// `read` gives the rows of a table, all from one state of the cluster.
     pub(crate) fn new(
         schema: &'static Schema,

@@ -2,12 +2,12 @@ use quorumsql_raft::command::Layer;
 use quorumsql_raft::revisions::RowDiff;
 use quorumsql_raft::tables::Schema;
 
-use super::plan::{Goal, Plan};
+use super::plan::{DocumentPlan, Goal};
 use super::{stored, yaml};
 
 /// The changes, `|`, and the discarded edits; or the error.
 fn plan(runtime: &str, memory: &str, document: &str) -> String {
-    let plan = Plan::new(Schema::newest(), &yaml::parse(document).unwrap(), Goal::Apply, |table, layer| {
+    let plan = DocumentPlan::new(Schema::newest(), &yaml::parse(document).unwrap(), Goal::Apply, |table, layer| {
         let mut present = yaml::parse(if layer == Layer::Memory { memory } else { runtime }).unwrap();
         Ok(stored::complete(table, &present.tables.remove(table.name).unwrap_or_default()).unwrap())
     });

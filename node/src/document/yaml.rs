@@ -9,7 +9,7 @@ use super::tree::{MAX_DEPTH, Tree, check_unique};
 use super::{Document, DocumentError};
 
 pub(crate) fn parse(text: &str) -> Result<Document, DocumentError> {
-    let mut reader = Reader { parser: Parser::new_from_str(text.trim_start_matches('\u{feff}')), line: 1 };
+    let mut reader = YamlReader { parser: Parser::new_from_str(text.trim_start_matches('\u{feff}')), line: 1 };
     let Some(Tree::Group(sections)) = reader.tree(0)? else {
         return Err(DocumentError::shape("the document", "sections such as mysql_servers and mysql_variables"));
     };
@@ -19,12 +19,12 @@ pub(crate) fn parse(text: &str) -> Result<Document, DocumentError> {
     Document::from_sections(sections)
 }
 
-struct Reader<'a> {
+struct YamlReader<'a> {
     parser: Parser<'a, StrInput<'a>>,
     line: usize,
 }
 
-impl Reader<'_> {
+impl YamlReader<'_> {
     /// The next value; `None` at the end of the list, group or file.
     fn tree(&mut self, depth: usize) -> Result<Option<Tree>, DocumentError> {
         if depth > MAX_DEPTH {

@@ -9,7 +9,7 @@ use super::{AdminSession, ChangeSet};
 use crate::admin::error::{handler_error, rejection};
 use crate::admin::parse::CopyCommand;
 use crate::admin::variables::milliseconds;
-use crate::document::plan::{Goal, Plan};
+use crate::document::plan::{DocumentPlan, Goal};
 use crate::document::{Document, DocumentError, stored};
 use crate::sql_server::SqlError;
 
@@ -74,11 +74,11 @@ impl AdminSession {
         options: ChangeSet,
     ) -> Result<CommitReport, ConfigError> {
         let planning = self.read_config(ReadLevel::Linearizable, move |connection| {
-            let plan = Plan::new(Schema::of(connection)?, &document, goal, |table, layer| stored::rows(connection, table, layer))?;
+            let plan = DocumentPlan::new(Schema::of(connection)?, &document, goal, |table, layer| stored::rows(connection, table, layer))?;
             let index: i64 = connection.query_row("SELECT last_index FROM main.raft_meta", [], |row| row.get(0))?;
             Ok((plan, revisions::current(connection)?, index.unsigned_abs()))
         });
-        let (Plan { modules, changes, discarded, statements }, revision, index) = planning.await?;
+        let (DocumentPlan { modules, changes, discarded, statements }, revision, index) = planning.await?;
         check_revision(options.if_revision, revision)?;
         if let Some(RowDiff { table, key, .. }) = discarded.first() {
             let edits = format!("MEMORY has edits that are not loaded ({} in all, first {table} {key})", discarded.len());

@@ -15,7 +15,7 @@ use super::{answer, client, options, print, text, warn, write};
 use crate::admin_password;
 use crate::cli::GrpcArgs;
 use crate::cli::config::{ImportArgs, ImportSource, SourceLayer};
-use crate::ctl::exit::Failure;
+use crate::ctl::exit::ExitError;
 use crate::ctl::pxc_handler;
 use crate::document::yaml;
 use crate::import::{Finding, Import, pgbouncer, proxysql};
@@ -25,7 +25,7 @@ const READ_TIME: Duration = Duration::from_secs(120);
 
 /// What is printed.
 #[derive(Serialize)]
-struct Report<'a> {
+struct ImportReport<'a> {
     findings: &'a [Finding],
     #[serde(flatten)]
     plan: Option<&'a CommitResponse>,
@@ -82,12 +82,12 @@ async fn submit(connection: &GrpcArgs, import: &Import, args: &ImportArgs, sourc
     let done = answer(client(connection).await?.apply(request).await);
     report(import, done.as_ref().ok(), args)?;
     warn(&done?.warnings);
-    anyhow::ensure!(!stopped, Failure::differences("not applied: read the findings, then use --skip or --accept-findings"));
+    anyhow::ensure!(!stopped, ExitError::differences("not applied: read the findings, then use --skip or --accept-findings"));
     Ok(())
 }
 
 fn report(import: &Import, plan: Option<&CommitResponse>, args: &ImportArgs) -> anyhow::Result<()> {
-    print(args.output.format, &Report { findings: &import.findings, plan }, |report| {
+    print(args.output.format, &ImportReport { findings: &import.findings, plan }, |report| {
         report.findings.iter().map(|finding| format!("{finding}\n")).chain(report.plan.map(text::commit)).collect()
     })
 }

@@ -13,7 +13,7 @@ use quorumsql_proto::admin::{
 };
 use serde::Serialize;
 
-use super::exit::Failure;
+use super::exit::ExitError;
 use super::{Connection, connect_for};
 use crate::cli::GrpcArgs;
 use crate::cli::config::{ApplyArgs, CommitArgs, ConfigCommand, ConfigVerb, Format};
@@ -61,7 +61,7 @@ async fn config(mut client: ConfigClient<Connection>, verb: &ConfigVerb, format:
         ConfigVerb::Watch { module, after } => {
             let request = WatchRequest { module: module.clone().unwrap_or_default(), after_revision: *after };
             let mut revisions = answer(client.watch(request).await)?;
-            while let Some(revision) = revisions.message().await.map_err(Failure::from)? {
+            while let Some(revision) = revisions.message().await.map_err(ExitError::from)? {
                 print(format, &revision, text::revision)?;
             }
             Ok(())
@@ -83,12 +83,12 @@ fn options(args: &CommitArgs) -> CommitOptions {
     CommitOptions { dry_run: false, expected_revision: args.expect_revision, force: args.force, comment }
 }
 
-fn answer<T>(response: tonic::Result<tonic::Response<T>>) -> Result<T, Failure> {
+fn answer<T>(response: tonic::Result<tonic::Response<T>>) -> Result<T, ExitError> {
     Ok(response?.into_inner())
 }
 
 fn expect_none(changes: Option<&Changes>) -> anyhow::Result<()> {
-    anyhow::ensure!(changes.is_none_or(|changes| changes.tables.is_empty()), Failure::differences("there are differences"));
+    anyhow::ensure!(changes.is_none_or(|changes| changes.tables.is_empty()), ExitError::differences("there are differences"));
     Ok(())
 }
 

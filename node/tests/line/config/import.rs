@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use mysql_async::{Conn, OptsBuilder};
 use quorumsql_chaos::servers::Postgres;
 
 use super::{Cluster, assert_has, output};
-use crate::support::{MYSQL, PGSQL, admin, eventually, one, pg_one, pgsql, try_mysql, try_pgsql};
+use crate::support::{MYSQL, PGSQL, admin, eventually, one, pg_one, pgsql, try_pgsql};
 
 pub(super) async fn t080_imported_hashes_let_users_in(cluster: &Cluster) {
     let before = cluster.revision();
@@ -18,7 +19,10 @@ pub(super) async fn t080_imported_hashes_let_users_in(cluster: &Cluster) {
     cluster.refuses("import proxysql-config proxysql.cnf --apply", 8, "needs decision: admin-admin_credentials");
     let import = "import proxysql-config proxysql.cnf --skip admin-admin_credentials";
     assert_eq!(cluster.json(2, &format!("{import} --apply --expect-revision {before}"))["revision"], before + 1);
-    let logs_in = async || try_mysql(&cluster.demo.host(3), MYSQL, "native", "password", None).await.is_ok();
+    // The servers do not have this user, so the driver must not ask them for its settings.
+    let login = OptsBuilder::default().prefer_socket(false).max_allowed_packet(Some(1 << 20)).wait_timeout(Some(60));
+    let login = login.ip_or_hostname(cluster.demo.host(3)).tcp_port(MYSQL).user(Some("native")).pass(Some("password"));
+    let logs_in = async || Conn::new(login.clone()).await.is_ok();
     eventually("the imported user", Duration::from_secs(30), logs_in).await;
     cluster.ctl(1, &format!("{import} --write imported.yaml"));
     assert_has(&cluster.ctl(3, "apply -f imported.yaml"), "no differences");
