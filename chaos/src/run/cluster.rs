@@ -13,7 +13,7 @@ use quorumsql_proto::admin::create_join_token_request::Role;
 
 use super::control::{as_admin, grpc, query, status, until};
 use super::history::FinalState;
-use super::links::{Layout, Links};
+use super::links::{AddressLayout, Links};
 use super::node::{Node, NodeTemplate};
 
 /// Without a unique key, so that a statement that ran twice leaves two rows.
@@ -43,20 +43,21 @@ impl Cluster {
         let (mariadb, postgres) = (MariaDb::start(1, &[]), Postgres::start(&[]));
         let _created = mariadb.root(&format!("GRANT SLAVE MONITOR ON *.* TO monitor@'%'; USE demo; {LEDGER}"));
         let _created = postgres.root("demo", LEDGER);
-        let layout = Layout { net: own_net(), nodes, mysql_port: mariadb.port, pgsql_port: postgres.port };
+        let layout = AddressLayout { net: own_net(), nodes, mysql_port: mariadb.port, pgsql_port: postgres.port };
         let (links, template) = (Links::start(&layout)?, Arc::new(NodeTemplate::new(layout.clone(), logs, clocks_jump)?));
         let mut cluster = Self { nodes: Vec::new(), links, template, mariadb, postgres };
-        for number in 1..=nodes {
-            let mut node = cluster.template.create(number, &format!("node{number}"))?;
-            match number {
-                1 => node.init().await?,
-                _ => until("a node to join", async || node.join(&layout, 1, Role::Voter).await).await?,
-            }
-            node.start();
-            cluster.nodes.push(node);
-        }
+        let mut first = cluster.template.create(1, "node1")?;
+        first.init().await?;
+        first.start();
+        cluster.nodes.push(first);
         for sql in [configuration("mysql", layout.mysql_port), configuration("pgsql", layout.pgsql_port)].concat() {
             until(&sql, async || query::<Row>(&layout.host(1), &sql).await).await?;
+        }
+        for number in 2..=nodes {
+            let mut node = cluster.template.create(number, &format!("node{number}"))?;
+            until("a node to join", async || node.join(&layout, 1, Role::Voter).await).await?;
+            node.start();
+            cluster.nodes.push(node);
         }
         let ready = "SELECT (SELECT sum(voter) FROM stats_cluster_nodes), count(*) FROM failover_roles WHERE role = 'writer'";
         for node in &cluster.nodes {

@@ -14,13 +14,13 @@ use super::history::{Episode, History, Resources};
 use super::invariants::resources;
 use super::links::PROTOCOLS;
 use super::recorder::Recorder;
-use super::scenario::{Schedule, Script, Step};
+use super::scenario::{Schedule, Script, ScriptStep};
 use super::workloads::Workloads;
 
 /// A client counts as served after so many transactions in a row.
 const SERVED: usize = 3;
 
-pub(super) struct Driver {
+pub(super) struct ScriptDriver {
     workloads: Workloads,
     cluster: Cluster,
     recorder: Arc<Recorder>,
@@ -30,7 +30,7 @@ pub(super) struct Driver {
     outages: BTreeMap<usize, Duration>,
 }
 
-impl Driver {
+impl ScriptDriver {
     /// Starts the workloads; each client waits for about `pause` between two operations.
     pub(super) fn start(cluster: Cluster, seed: u64, pause: Duration) -> Self {
         let recorder = Arc::new(Recorder::new());
@@ -82,12 +82,12 @@ impl Driver {
         self.recorder.event(format!("== {}, with node {} as the leader", script.scenario, script.leader));
         for step in &script.steps {
             match step {
-                Step::Inject(fault) => self.inject(fault).await?,
-                Step::Hold(length) => tokio::time::sleep(*length).await,
-                Step::AwaitTraffic => self.await_traffic().await?,
-                Step::AwaitWrite => self.await_write(None, self.recorder.now()).await?,
-                Step::Heal => self.heal().await?,
-                Step::Transfer(node) => drop(self.cluster.transfer_leadership(*node).await?),
+                ScriptStep::Inject(fault) => self.inject(fault).await?,
+                ScriptStep::Hold(length) => tokio::time::sleep(*length).await,
+                ScriptStep::AwaitTraffic => self.await_traffic().await?,
+                ScriptStep::AwaitWrite => self.await_write(None, self.recorder.now()).await?,
+                ScriptStep::Heal => self.heal().await?,
+                ScriptStep::Transfer(node) => drop(self.cluster.transfer_leadership(*node).await?),
             }
         }
         self.recover().await?;

@@ -13,7 +13,7 @@ use super::workloads::Workloads;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Fault {
-    Network(Path, Toxic),
+    Network(LinkSet, Toxic),
     Kill(usize),
     Terminate(usize),
     Pause(usize),
@@ -25,7 +25,7 @@ pub(super) enum Fault {
 
 /// The links that a toxic is put on.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Path {
+pub(super) enum LinkSet {
     /// All connections between two groups of nodes.
     Between(Vec<usize>, Vec<usize>),
     /// The connections that the first group opens to the second.
@@ -38,7 +38,7 @@ impl Fault {
     /// Returns when the fault has taken effect.
     pub(super) async fn inject(&self, cluster: &mut Cluster, workloads: &Workloads) -> anyhow::Result<()> {
         match *self {
-            Self::Network(ref path, toxic) => path.links().into_iter().try_for_each(|link| cluster.links.add_toxic(link, toxic))?,
+            Self::Network(ref set, toxic) => set.links().into_iter().try_for_each(|link| cluster.links.add_toxic(link, toxic))?,
             Self::Kill(node) => cluster.node(node).end(Signal::KILL)?,
             Self::Terminate(node) => cluster.node(node).end(Signal::TERM)?,
             Self::Pause(node) => cluster.node(node).signal(Signal::STOP),
@@ -68,7 +68,7 @@ impl Fault {
 
     pub(super) async fn heal(&self, cluster: &mut Cluster, workloads: &Workloads) -> anyhow::Result<()> {
         match *self {
-            Self::Network(ref path, _) => path.links().into_iter().try_for_each(|link| cluster.links.heal(link))?,
+            Self::Network(ref set, _) => set.links().into_iter().try_for_each(|link| cluster.links.heal(link))?,
             Self::Kill(node) | Self::Terminate(node) => cluster.node(node).start(),
             Self::Pause(node) => cluster.node(node).signal(Signal::CONT),
             Self::ClockJump { node, .. } => set_clock(cluster, node, 0).await?,
@@ -88,7 +88,9 @@ impl Fault {
     pub(super) fn outage(&self) -> Option<usize> {
         match *self {
             Self::Kill(node) | Self::Terminate(node) | Self::Pause(node) => Some(node),
-            Self::Network(Path::Databases(node) | Path::Clients(node), Toxic::Reset | Toxic::Silence | Toxic::LostAnswers) => Some(node),
+            Self::Network(LinkSet::Databases(node) | LinkSet::Clients(node), Toxic::Reset | Toxic::Silence | Toxic::LostAnswers) => {
+                Some(node)
+            }
             _ => None,
         }
     }
@@ -96,7 +98,7 @@ impl Fault {
     /// The node whose client or server connections are closed by the healing.
     pub(super) fn outage_at_healing(&self) -> Option<usize> {
         match *self {
-            Self::FullDisk(node) | Self::Network(Path::Databases(node) | Path::Clients(node), _) => Some(node),
+            Self::FullDisk(node) | Self::Network(LinkSet::Databases(node) | LinkSet::Clients(node), _) => Some(node),
             _ => None,
         }
     }
@@ -114,7 +116,7 @@ async fn set_clock(cluster: &mut Cluster, node: usize, seconds: i64) -> anyhow::
     .await
 }
 
-impl Path {
+impl LinkSet {
     fn links(&self) -> Vec<Link> {
         let pairs = |from: &[usize], to: &[usize]| -> Vec<Link> {
             from.iter().flat_map(|from| to.iter().filter(move |to| from != *to).map(|to| Link::Peer(*from, *to))).collect()
@@ -131,11 +133,11 @@ impl Path {
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Network(Path::Between(left, right), toxic) => write!(f, "{toxic} between nodes {left:?} and {right:?}"),
-            Self::Network(Path::OneWay(from, to), toxic) if from == to => write!(f, "{toxic} among nodes {from:?}"),
-            Self::Network(Path::OneWay(from, to), toxic) => write!(f, "{toxic} on connections from nodes {from:?} to {to:?}"),
-            Self::Network(Path::Databases(node), toxic) => write!(f, "{toxic} between node {node} and the databases"),
-            Self::Network(Path::Clients(node), toxic) => write!(f, "{toxic} between node {node} and its clients"),
+            Self::Network(LinkSet::Between(left, right), toxic) => write!(f, "{toxic} between nodes {left:?} and {right:?}"),
+            Self::Network(LinkSet::OneWay(from, to), toxic) if from == to => write!(f, "{toxic} among nodes {from:?}"),
+            Self::Network(LinkSet::OneWay(from, to), toxic) => write!(f, "{toxic} on connections from nodes {from:?} to {to:?}"),
+            Self::Network(LinkSet::Databases(node), toxic) => write!(f, "{toxic} between node {node} and the databases"),
+            Self::Network(LinkSet::Clients(node), toxic) => write!(f, "{toxic} between node {node} and its clients"),
             Self::Kill(node) => write!(f, "kill -9 of node {node}"),
             Self::Terminate(node) => write!(f, "SIGTERM of node {node}"),
             Self::Pause(node) => write!(f, "SIGSTOP of node {node}"),

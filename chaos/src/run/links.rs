@@ -14,7 +14,7 @@ pub(super) const PROTOCOLS: [Protocol; 2] = [Protocol::Mysql, Protocol::Pgsql];
 
 /// The addresses of a run.
 #[derive(Clone)]
-pub(super) struct Layout {
+pub(super) struct AddressLayout {
     /// `127.A.B`
     pub(super) net: String,
     /// How many nodes are members throughout.
@@ -23,7 +23,7 @@ pub(super) struct Layout {
     pub(super) pgsql_port: u16,
 }
 
-impl Layout {
+impl AddressLayout {
     /// The number of the further node that keeps joining and leaving.
     pub(super) fn guest(&self) -> usize {
         self.nodes + 1
@@ -108,12 +108,12 @@ impl fmt::Display for Toxic {
 
 /// All proxies of a run.
 pub(super) struct Links {
-    layout: Layout,
+    layout: AddressLayout,
     server: ToxiproxyServer,
 }
 
 impl Links {
-    pub(super) fn start(layout: &Layout) -> anyhow::Result<Self> {
+    pub(super) fn start(layout: &AddressLayout) -> anyhow::Result<Self> {
         let links = Self { layout: layout.clone(), server: ToxiproxyServer::start() };
         for node in 1..=layout.guest() {
             for peer in (1..=layout.guest()).filter(|peer| *peer != node) {

@@ -24,7 +24,7 @@ use clap::Args;
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::cluster::Cluster;
-use self::driver::Driver;
+use self::driver::ScriptDriver;
 use self::history::History;
 use self::report::Report;
 use self::scenario::{Scenario, Schedule};
@@ -92,7 +92,7 @@ async fn record(args: &RunArgs, seed: u64, logs: &Path) -> anyhow::Result<Histor
     for node in &cluster.nodes {
         println!("{} is at {}", node.name, node.host);
     }
-    let driver = Driver::start(cluster, seed, Duration::from_millis(args.pause_ms));
+    let driver = ScriptDriver::start(cluster, seed, Duration::from_millis(args.pause_ms));
     Ok(driver.run(Schedule::new(seed, args.nodes, &args.scenarios), Duration::from_secs(60) * args.minutes).await)
 }
 

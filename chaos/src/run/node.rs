@@ -13,14 +13,14 @@ use tempfile::TempDir;
 
 use super::control::{PATIENCE, as_admin, grpc, status};
 use super::history::Resources;
-use super::links::Layout;
+use super::links::AddressLayout;
 
 /// Of each node's tmpfs. Only what is written takes memory.
 const DISK_MIB: u32 = 2048;
 
 /// What all nodes of a run have in common.
 pub(super) struct NodeTemplate {
-    pub(super) layout: Layout,
+    pub(super) layout: AddressLayout,
     /// Where each node has its `NAME.log`.
     logs: PathBuf,
     /// `LD_PRELOAD`
@@ -30,7 +30,7 @@ pub(super) struct NodeTemplate {
 
 impl NodeTemplate {
     /// libfaketime slows every look at the clock, so it is loaded only if `clocks_jump`.
-    pub(super) fn new(layout: Layout, logs: &Path, clocks_jump: bool) -> anyhow::Result<Self> {
+    pub(super) fn new(layout: AddressLayout, logs: &Path, clocks_jump: bool) -> anyhow::Result<Self> {
         let directory = TempDir::with_prefix("quorumsql-chaos-")?;
         let [source, mut preload] = ["slow_fsync.c", "slow_fsync.so"].map(|name| directory.path().join(name).display().to_string());
         fs::write(&source, include_str!("slow_fsync.c"))?;
@@ -89,7 +89,7 @@ impl Node {
     }
 
     /// Gets a token from node `peer` and joins through it.
-    pub(super) async fn join(&self, layout: &Layout, peer: usize, role: Role) -> anyhow::Result<()> {
+    pub(super) async fn join(&self, layout: &AddressLayout, peer: usize, role: Role) -> anyhow::Result<()> {
         let request = CreateJoinTokenRequest { role: role.into(), ..Default::default() };
         let token = grpc(&layout.host(peer)).create_join_token(as_admin(request)).await?.into_inner().token;
         self.command(&["join", "--peer", &format!("node{peer}:6035"), "--token", &token]).await

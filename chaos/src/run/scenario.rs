@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::ValueEnum;
 use quorumsql_chaos::random::SeededRandom;
 
-use super::fault::{Fault, Path};
+use super::fault::{Fault, LinkSet};
 use super::links::Toxic;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
@@ -62,7 +62,7 @@ pub(super) enum Scenario {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Step {
+pub(super) enum ScriptStep {
     Inject(Fault),
     Hold(Duration),
     /// Waits until the clients of all nodes that can serve have been served.
@@ -80,7 +80,7 @@ pub(super) struct Script {
     pub(super) scenario: Scenario,
     /// Is made the leader before the first step.
     pub(super) leader: usize,
-    pub(super) steps: Vec<Step>,
+    pub(super) steps: Vec<ScriptStep>,
 }
 
 /// The scripts of a run, round by round.
@@ -131,14 +131,14 @@ impl Schedule {
         Script { scenario, leader: order[leader], steps: self.steps(scenario, &order, length) }
     }
 
-    fn steps(&mut self, scenario: Scenario, order: &[usize], length: Duration) -> Vec<Step> {
-        use Step::{AwaitTraffic, AwaitWrite, Heal, Hold, Inject, Transfer};
+    fn steps(&mut self, scenario: Scenario, order: &[usize], length: Duration) -> Vec<ScriptStep> {
+        use ScriptStep::{AwaitTraffic, AwaitWrite, Heal, Hold, Inject, Transfer};
         let (node, others, minority) = (order[0], &order[1..], self.nodes / 2);
         // Clients are served under every fault. Admin writes must go on where a majority is left untouched.
         let serving = |fault| vec![Inject(fault), Hold(length), AwaitTraffic, Heal];
         let writing = |fault| vec![Inject(fault), Hold(length), AwaitTraffic, AwaitWrite, Heal];
-        let between = |left: &[usize], right: &[usize], toxic| Fault::Network(Path::Between(left.into(), right.into()), toxic);
-        let one_way = |from: &[usize], to: &[usize], toxic| Fault::Network(Path::OneWay(from.into(), to.into()), toxic);
+        let between = |left: &[usize], right: &[usize], toxic| Fault::Network(LinkSet::Between(left.into(), right.into()), toxic);
+        let one_way = |from: &[usize], to: &[usize], toxic| Fault::Network(LinkSet::OneWay(from.into(), to.into()), toxic);
         let around = |toxic| between(&[node], others, toxic);
         let kill =
             |count| order.iter().take(count).map(|node| Inject(Fault::Kill(*node))).chain([Hold(length), AwaitTraffic, Heal]).collect();
@@ -161,8 +161,8 @@ impl Schedule {
             Scenario::Flapping => (0..length.as_secs() + 2)
                 .flat_map(|_| [Inject(around(Toxic::Silence)), Hold(self.millis(200, 1_500)), Heal, Hold(self.millis(100, 600))])
                 .collect(),
-            Scenario::DatabaseLinks => self.slow_and_broken(&Path::Databases(node)).map(writing).concat(),
-            Scenario::ClientLinks => self.slow_and_broken(&Path::Clients(node)).map(writing).concat(),
+            Scenario::DatabaseLinks => self.slow_and_broken(&LinkSet::Databases(node)).map(writing).concat(),
+            Scenario::ClientLinks => self.slow_and_broken(&LinkSet::Clients(node)).map(writing).concat(),
             Scenario::Kill => writing(Fault::Kill(node)),
             Scenario::KillMajority => kill(minority + 1),
             Scenario::KillAll => kill(self.nodes),
@@ -183,19 +183,25 @@ impl Schedule {
         }
     }
 
-    fn slow_and_broken(&mut self, path: &Path) -> [Fault; 2] {
+    fn slow_and_broken(&mut self, set: &LinkSet) -> [Fault; 2] {
         let slow = [self.jitter(30), Toxic::Bandwidth { kb_per_s: 5 }, Toxic::Slicer { bytes: 4 }];
         let broken = [Toxic::Reset, Toxic::Silence, Toxic::LostAnswers];
-        [slow, broken].map(|toxics| Fault::Network(path.clone(), toxics[self.random.below(3)]))
+        [slow, broken].map(|toxics| Fault::Network(set.clone(), toxics[self.random.below(3)]))
     }
 
     /// Cuts any node off, and kills or pauses any but node 1, for more or less than an election takes.
-    fn mixed(&mut self, order: &[usize]) -> [Step; 5] {
+    fn mixed(&mut self, order: &[usize]) -> [ScriptStep; 5] {
         let (isolated, victim) = (self.between(1, self.nodes), self.between(2, self.nodes));
         let others = order.iter().copied().filter(|node| *node != isolated).collect();
-        let cut = Fault::Network(Path::Between(vec![isolated], others), Toxic::Silence);
+        let cut = Fault::Network(LinkSet::Between(vec![isolated], others), Toxic::Silence);
         let fault = if self.random.below(2) == 0 { Fault::Kill(victim) } else { Fault::Pause(victim) };
-        [Step::Inject(cut), Step::Inject(fault), Step::Hold(self.millis(100, 3_000)), Step::Heal, Step::AwaitWrite]
+        [
+            ScriptStep::Inject(cut),
+            ScriptStep::Inject(fault),
+            ScriptStep::Hold(self.millis(100, 3_000)),
+            ScriptStep::Heal,
+            ScriptStep::AwaitWrite,
+        ]
     }
 
     fn jitter(&mut self, most_ms: usize) -> Toxic {
@@ -236,7 +242,7 @@ mod tests {
 
     #[test]
     fn node_1_is_restarted_only_by_the_first_script() {
-        let restarts = [Fault::Kill(1), Fault::Terminate(1), Fault::FullDisk(1)].map(Step::Inject);
+        let restarts = [Fault::Kill(1), Fault::Terminate(1), Fault::FullDisk(1)].map(ScriptStep::Inject);
         for script in [3, 5].into_iter().flat_map(|nodes| scripts(1, nodes).split_off(1)) {
             assert!(!script.steps.iter().any(|step| restarts.contains(step)), "{script:?}");
         }

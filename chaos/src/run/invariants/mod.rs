@@ -31,21 +31,21 @@ const INVARIANTS: [(&str, &str, Checker); 10] = [
     ("the cluster recovers", "scenarios", recovery::check),
 ];
 
-pub(super) struct Verdict {
+pub(super) struct InvariantVerdict {
     pub(super) invariant: &'static str,
     /// How much was checked, or what is wrong.
     pub(super) outcome: Result<String, String>,
 }
 
 /// An invariant for which nothing was recorded does not pass.
-pub(super) fn check(history: &History) -> Vec<Verdict> {
+pub(super) fn check(history: &History) -> Vec<InvariantVerdict> {
     let verdict = |(invariant, unit, checker): (_, _, Checker)| {
         let outcome = match checker(history) {
             Ok(0) => Err("NOT CHECKED: nothing was recorded".into()),
             Ok(count) => Ok(format!("holds ({count} {unit})")),
             Err(violation) => Err(format!("BROKEN: {violation:#}")),
         };
-        Verdict { invariant, outcome }
+        InvariantVerdict { invariant, outcome }
     };
     INVARIANTS.map(verdict).into()
 }

@@ -3,19 +3,19 @@
 mod chart;
 mod tables;
 
-use self::tables::Table;
+use self::tables::ReportTable;
 use super::history::{History, timestamp};
-use super::invariants::Verdict;
+use super::invariants::InvariantVerdict;
 
 pub(super) struct Report<'a> {
     /// The verdict in one line.
     pub(super) title: String,
     history: &'a History,
-    tables: Vec<Table>,
+    tables: Vec<ReportTable>,
 }
 
 impl<'a> Report<'a> {
-    pub(super) fn new(history: &'a History, verdicts: &[Verdict], seed: u64, command: &str) -> Self {
+    pub(super) fn new(history: &'a History, verdicts: &[InvariantVerdict], seed: u64, command: &str) -> Self {
         let title = match verdicts.iter().filter(|verdict| verdict.outcome.is_err()).count() {
             0 => format!("PASSED: all {} invariants hold (seed {seed})", verdicts.len()),
             failed => format!("FAILED: {failed} of {} invariants (seed {seed})", verdicts.len()),
@@ -56,7 +56,7 @@ impl<'a> Report<'a> {
     }
 }
 
-fn markdown_table(table: &Table) -> String {
+fn markdown_table(table: &ReportTable) -> String {
     let width = |column: usize| table.rows.iter().chain([&table.header]).map(|row| row[column].len().min(60)).max().unwrap_or(0);
     let widths: Vec<usize> = (0..table.header.len()).map(width).collect();
     let line = |row: &Vec<String>| {
@@ -67,7 +67,7 @@ fn markdown_table(table: &Table) -> String {
     format!("\n## {}\n\n{}", table.title, [&table.header, &rule].into_iter().chain(&table.rows).map(line).collect::<String>())
 }
 
-fn html_table(table: &Table) -> String {
+fn html_table(table: &ReportTable) -> String {
     let line = |tag: &str, row: &[String]| row.iter().fold("\n<tr>".to_owned(), |line, cell| line + tag + &escape(cell));
     let rows: String = table.rows.iter().map(|row| line("<td>", row)).collect();
     format!("<h2>{}</h2><table>{}{rows}</table>\n", table.title, line("<th>", &table.header))

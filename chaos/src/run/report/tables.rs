@@ -5,19 +5,19 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::run::history::{AdminAnswer, Episode, History, timestamp};
-use crate::run::invariants::Verdict;
+use crate::run::invariants::InvariantVerdict;
 
-pub(super) struct Table {
+pub(super) struct ReportTable {
     pub(super) title: &'static str,
     pub(super) header: Vec<String>,
     pub(super) rows: Vec<Vec<String>>,
 }
 
-fn table<const N: usize>(title: &'static str, header: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> Table {
-    Table { title, header: header.map(str::to_owned).into(), rows: rows.into_iter().map(Vec::from).collect() }
+fn table<const N: usize>(title: &'static str, header: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> ReportTable {
+    ReportTable { title, header: header.map(str::to_owned).into(), rows: rows.into_iter().map(Vec::from).collect() }
 }
 
-pub(super) fn run(history: &History, command: &str) -> Table {
+pub(super) fn run(history: &History, command: &str) -> ReportTable {
     let [mut acknowledged, mut refused, mut unknown, mut reads] = [0; 4];
     for operation in &history.admin {
         match operation.answer {
@@ -42,12 +42,12 @@ pub(super) fn run(history: &History, command: &str) -> Table {
     table("Run", ["what", "value"], rows.map(|(name, value)| [name.to_owned(), value]))
 }
 
-pub(super) fn invariants(verdicts: &[Verdict]) -> Table {
-    let row = |Verdict { invariant, outcome: Ok(text) | Err(text) }: &Verdict| [(*invariant).to_owned(), text.clone()];
+pub(super) fn invariants(verdicts: &[InvariantVerdict]) -> ReportTable {
+    let row = |InvariantVerdict { invariant, outcome: Ok(text) | Err(text) }: &InvariantVerdict| [(*invariant).to_owned(), text.clone()];
     table("Invariants", ["invariant", "verdict"], verdicts.iter().map(row))
 }
 
-pub(super) fn scenarios(history: &History) -> Table {
+pub(super) fn scenarios(history: &History) -> ReportTable {
     let mut by_name = BTreeMap::<&str, Vec<&Episode>>::new();
     for episode in &history.episodes {
         by_name.entry(&episode.scenario).or_default().push(episode);
@@ -73,7 +73,7 @@ fn write_gap(history: &History, episode: &Episode) -> Duration {
     times.scan(episode.time.start, |last, at| Some(at - std::mem::replace(last, at))).max().unwrap_or_default()
 }
 
-pub(super) fn resources(history: &History) -> Table {
+pub(super) fn resources(history: &History) -> ReportTable {
     let rows = history.resources.iter().enumerate().map(|(index, (before, after))| {
         [
             (index + 1).to_string(),
@@ -85,7 +85,7 @@ pub(super) fn resources(history: &History) -> Table {
     table("Before and after the faults", ["node", "memory, MiB", "descriptors", "applied index"], rows)
 }
 
-pub(super) fn errors(history: &History) -> Table {
+pub(super) fn errors(history: &History) -> ReportTable {
     let mut counts = BTreeMap::<&String, usize>::new();
     for error in history.traffic.iter().filter_map(|transaction| transaction.result.as_ref().err()) {
         *counts.entry(error).or_default() += 1;

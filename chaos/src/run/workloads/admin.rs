@@ -6,7 +6,7 @@ use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Error};
 use quorumsql_chaos::random::SeededRandom;
 
-use super::Context;
+use super::WorkloadContext;
 use crate::bench::clients::admin;
 use crate::run::history::{AdminAnswer, AdminOperation, TableView};
 
@@ -15,7 +15,7 @@ const UNKNOWN: u16 = 1105;
 const READ: &str =
     "/* linearizable */ SELECT @@quorumsql_applied_index, count(*), ifnull(max(rule_id), 0), ifnull(comment, '') FROM mysql_query_rules";
 
-pub(super) async fn run(context: Arc<Context>, node: usize, mut random: SeededRandom) {
+pub(super) async fn run(context: Arc<WorkloadContext>, node: usize, mut random: SeededRandom) {
     let (recorder, mut connection) = (&context.recorder, None);
     for number in (0_u64..).take_while(|_| context.running()) {
         context.pause(&mut random).await;

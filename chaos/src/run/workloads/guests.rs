@@ -11,7 +11,7 @@ use quorumsql_proto::admin::create_join_token_request::Role;
 use quorumsql_proto::admin::{RemoveRequest, StatusResponse};
 use tokio::time::sleep;
 
-use super::Context;
+use super::WorkloadContext;
 use crate::run::control::{POLL, as_admin, grpc, status};
 use crate::run::node::{Node, NodeTemplate};
 
@@ -19,7 +19,7 @@ use crate::run::node::{Node, NodeTemplate};
 const ADMISSION: Duration = Duration::from_secs(45);
 const RETRY: Duration = Duration::from_millis(500);
 
-pub(super) async fn run(context: Arc<Context>, template: Arc<NodeTemplate>, mut random: SeededRandom) {
+pub(super) async fn run(context: Arc<WorkloadContext>, template: Arc<NodeTemplate>, mut random: SeededRandom) {
     let wanted = || context.guests_wanted.load(Relaxed) || context.recorder.history().joins == 0;
     for number in (1_u64..).take_while(|_| wanted()) {
         context.recorder.failure(visit(&context, &template, &format!("guest{number}"), &mut random).await);
@@ -27,8 +27,8 @@ pub(super) async fn run(context: Arc<Context>, template: Arc<NodeTemplate>, mut 
     }
 }
 
-async fn visit(context: &Context, template: &NodeTemplate, name: &str, random: &mut SeededRandom) -> anyhow::Result<()> {
-    let Context { layout, recorder, .. } = context;
+async fn visit(context: &WorkloadContext, template: &NodeTemplate, name: &str, random: &mut SeededRandom) -> anyhow::Result<()> {
+    let WorkloadContext { layout, recorder, .. } = context;
     let mut guest = template.create(layout.guest(), name)?;
     let (peer, role) = (1 + random.below(layout.nodes), [Role::Voter, Role::Voter, Role::Learner][random.below(3)]);
     let admission = admit(context, &mut guest, peer, role).await;
@@ -50,7 +50,7 @@ async fn visit(context: &Context, template: &NodeTemplate, name: &str, random: &
     guest.end(Signal::KILL)
 }
 
-async fn admit(context: &Context, guest: &mut Node, peer: usize, role: Role) -> anyhow::Result<()> {
+async fn admit(context: &WorkloadContext, guest: &mut Node, peer: usize, role: Role) -> anyhow::Result<()> {
     guest.join(&context.layout, peer, role).await?;
     guest.start();
     let end = Instant::now() + ADMISSION;
@@ -64,7 +64,7 @@ async fn admit(context: &Context, guest: &mut Node, peer: usize, role: Role) -> 
 }
 
 /// Asks each node to remove the guests that it knows. True when none knows any: until then a guest's vote may be needed.
-async fn remove_guests(context: &Context) -> bool {
+async fn remove_guests(context: &WorkloadContext) -> bool {
     let mut gone = true;
     for node in 1..=context.layout.nodes {
         let host = context.layout.host(node);
@@ -81,7 +81,7 @@ async fn remove_guests(context: &Context) -> bool {
 }
 
 /// Waits for 2 to 12 s, or until the run ends.
-async fn linger(context: &Context, random: &mut SeededRandom) {
+async fn linger(context: &WorkloadContext, random: &mut SeededRandom) {
     let end = Instant::now() + Duration::from_secs(2 + random.below(11) as u64);
     while Instant::now() < end && context.guests_wanted.load(Relaxed) {
         sleep(POLL).await;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorumsql_chaos::random::SeededRandom;
 
-use super::Context;
+use super::WorkloadContext;
 use crate::bench::clients::{admin, execute};
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -21,7 +21,7 @@ const CHANGES: [(&str, &str); 5] = [
     ),
 ];
 
-pub(super) async fn run(context: Arc<Context>, mut random: SeededRandom) {
+pub(super) async fn run(context: Arc<WorkloadContext>, mut random: SeededRandom) {
     for number in (1_u64..).take_while(|_| context.running()) {
         let (module, change) = CHANGES[random.below(CHANGES.len())];
         let statements = [change.replace("$n", &number.to_string()), format!("LOAD {module} TO RUNTIME"), format!("SAVE {module} TO DISK")];

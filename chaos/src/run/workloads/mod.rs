@@ -19,20 +19,20 @@ use tokio::time::timeout;
 
 use self::slowdown::Slowdown;
 use super::control::PATIENCE;
-use super::links::{Layout, PROTOCOLS};
+use super::links::{AddressLayout, PROTOCOLS};
 use super::node::NodeTemplate;
 use super::recorder::Recorder;
 
 pub(super) struct Workloads {
-    context: Arc<Context>,
+    context: Arc<WorkloadContext>,
     random: SeededRandom,
     clients: JoinSet<()>,
     guests: JoinSet<()>,
 }
 
 /// What the tasks share.
-struct Context {
-    layout: Layout,
+struct WorkloadContext {
+    layout: AddressLayout,
     recorder: Arc<Recorder>,
     pause: Duration,
     running: AtomicBool,
@@ -43,10 +43,17 @@ struct Context {
 
 impl Workloads {
     /// Starts all but the changes of membership.
-    pub(super) fn start(layout: &Layout, recorder: Arc<Recorder>, seed: u64, pause: Duration) -> Self {
+    pub(super) fn start(layout: &AddressLayout, recorder: Arc<Recorder>, seed: u64, pause: Duration) -> Self {
         let (running, guests_wanted, saturated) = (true.into(), true.into(), false.into());
-        let context =
-            Arc::new(Context { layout: layout.clone(), recorder, pause, running, guests_wanted, saturated, slowdown: Slowdown::default() });
+        let context = Arc::new(WorkloadContext {
+            layout: layout.clone(),
+            recorder,
+            pause,
+            running,
+            guests_wanted,
+            saturated,
+            slowdown: Slowdown::default(),
+        });
         let (mut clients, mut seeds) = (JoinSet::new(), SeededRandom(seed));
         let mut random = || SeededRandom(seeds.below(1 << 31) as u64);
         for node in 1..=layout.nodes {
@@ -103,7 +110,7 @@ async fn finish(tasks: &mut JoinSet<()>) -> anyhow::Result<()> {
     Ok(())
 }
 
-impl Context {
+impl WorkloadContext {
     fn running(&self) -> bool {
         self.running.load(Relaxed)
     }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use mysql_async::prelude::Queryable as _;
 use quorumsql_proto::admin::{StatusRequest, StatusResponse};
 
-use super::Context;
+use super::WorkloadContext;
 use crate::bench::clients::admin;
 use crate::run::control::grpc;
 use crate::run::history::{Role, StatusSample};
@@ -20,7 +20,7 @@ const HASHES: &str = "SELECT applied_index, node_id, group_concat(printf('%s %s 
     FROM stats_cluster_config GROUP BY node_id";
 const LOCKS: &str = "SELECT token, holder FROM failover_locks WHERE state = 'held'";
 
-pub(super) async fn status(context: Arc<Context>, node: usize) {
+pub(super) async fn status(context: Arc<WorkloadContext>, node: usize) {
     let mut client = grpc(&context.layout.host(node));
     while context.running() {
         let asked = Instant::now();
@@ -53,14 +53,14 @@ fn record(recorder: &Recorder, node: usize, status: &StatusResponse) {
     }
 }
 
-pub(super) async fn tables(context: Arc<Context>, node: usize) {
+pub(super) async fn tables(context: Arc<WorkloadContext>, node: usize) {
     while context.running() && sample_tables(&context, node).await.is_err() {
         context.slowdown.sleep(TABLES_INTERVAL).await;
     }
 }
 
 /// Until the run ends or the connection fails.
-async fn sample_tables(context: &Context, node: usize) -> anyhow::Result<()> {
+async fn sample_tables(context: &WorkloadContext, node: usize) -> anyhow::Result<()> {
     let mut conn = admin(&context.layout.host(node)).await?;
     while context.running() {
         for (index, id, hashes) in conn.query::<(u64, u64, String), _>(HASHES).await? {

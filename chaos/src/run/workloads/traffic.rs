@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use mysql_async::prelude::Queryable as _;
 use quorumsql_chaos::random::SeededRandom;
 
-use super::Context;
+use super::WorkloadContext;
 use crate::bench::clients::Client;
 use crate::bench::rig::Protocol;
 use crate::run::history::Transaction;
@@ -15,7 +15,7 @@ use crate::run::links::Link;
 /// Logins have to work under faults, too.
 const TRANSACTIONS_PER_LOGIN: usize = 30;
 
-pub(super) async fn run(context: Arc<Context>, node: usize, protocol: Protocol, mut random: SeededRandom) {
+pub(super) async fn run(context: Arc<WorkloadContext>, node: usize, protocol: Protocol, mut random: SeededRandom) {
     let (host, port) = context.layout.entrance(Link::Client(node, protocol));
     let (recorder, mut connection) = (&context.recorder, None);
     let first_row = (10 * node as i64 + protocol as i64) * 1_000_000_000;
