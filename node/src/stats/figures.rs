@@ -16,10 +16,10 @@ use crate::lifecycle::Stage;
 const WORKERS_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Name, series and value.
-type Description<Of, Value> = (&'static str, &'static str, fn(&Of) -> Value);
+type FigureDescription<Of, Value> = (&'static str, &'static str, fn(&Of) -> Value);
 
 /// `stats_*_global`. A name that is empty for a protocol is not measured there.
-const GLOBAL: &[Description<Sample, Option<u64>>] = &[
+const GLOBAL: &[FigureDescription<ProtocolCounters, Option<u64>>] = &[
     ("Active_Transactions", "active_transactions", |of| of.gauge(|worker| worker.transactions)),
     ("Client_Connections_aborted", "client_connections_total status=aborted", |of| Some(of.sessions.aborted)),
     ("Client_Connections_created", "client_connections_total status=created", |of| Some(of.sessions.created)),
@@ -65,7 +65,7 @@ const GLOBAL: &[Description<Sample, Option<u64>>] = &[
 ];
 
 /// The numeric columns of `stats_*_connection_pool`, in their order. A reset zeroes those whose series is a `_total`.
-pub(crate) const POOL: &[Description<PoolRow, u64>] = &[
+pub(crate) const POOL: &[FigureDescription<PoolRow, u64>] = &[
     ("ConnUsed", "connpool_conns status=used", |row| row.used),
     ("ConnFree", "connpool_conns status=free", |row| row.free),
     ("ConnOK", "connpool_conns_total status=ok", |row| row.ok),
@@ -105,7 +105,7 @@ impl Figure {
 }
 
 /// The counters of one protocol at one moment.
-struct Sample {
+struct ProtocolCounters {
     sessions: SessionStats,
     pools: Vec<PoolRow>,
     commands: Vec<CommandRow>,
@@ -114,7 +114,7 @@ struct Sample {
     is_paused: bool,
 }
 
-impl Sample {
+impl ProtocolCounters {
     fn gauge(&self, value: fn(&WorkerGauges) -> u64) -> Option<u64> {
         Some(self.gauges.as_ref()?.iter().map(value).sum())
     }
@@ -142,7 +142,7 @@ impl Statistics {
     pub(crate) async fn global(&self, protocol: Protocol) -> Vec<Figure> {
         let gauges = tokio::time::timeout(WORKERS_TIMEOUT, self.dataplane.gauges(protocol)).await.ok();
         let stats = self.dataplane.stats();
-        let sample = Sample {
+        let sample = ProtocolCounters {
             sessions: *stats.sessions(protocol),
             pools: stats.pool.into_iter().chain(stats.former_pool).filter(|row| row.protocol == protocol).collect(),
             commands: self.dataplane.commands(protocol),

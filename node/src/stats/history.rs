@@ -58,13 +58,13 @@ pub(super) fn describe(pool: &str, digests: &str, events: &str) -> Vec<HistoryTa
 }
 
 /// The file; it is made when it is first needed.
-pub(crate) struct History {
+pub(crate) struct HistoryFile {
     path: PathBuf,
     tables: &'static [HistoryTable],
     writer: Mutex<Option<Connection>>,
 }
 
-impl History {
+impl HistoryFile {
     pub(super) fn new(path: PathBuf, tables: &'static [HistoryTable]) -> Self {
         Self { path, tables, writer: Mutex::default() }
     }
@@ -76,12 +76,12 @@ impl History {
     }
 
     /// One transaction whose rows have the Unix time `now`. Blocks.
-    pub(super) fn write<T>(&self, now: i64, work: impl FnOnce(&Entry<'_>) -> rusqlite::Result<T>) -> rusqlite::Result<T> {
+    pub(super) fn write<T>(&self, now: i64, work: impl FnOnce(&HistoryBatch<'_>) -> rusqlite::Result<T>) -> rusqlite::Result<T> {
         let mut writer = self.writer.lock();
         // It is opened anew after an error, and when an operator has deleted it.
         let mut connection = writer.take().filter(|_| self.path.exists()).map_or_else(|| self.open(), Ok)?;
         let transaction = connection.transaction()?;
-        let result = work(&Entry { file: &transaction, now })?;
+        let result = work(&HistoryBatch { file: &transaction, now })?;
         transaction.commit()?;
         *writer = Some(connection);
         Ok(result)
@@ -99,12 +99,12 @@ impl History {
 }
 
 /// What is written at one time.
-pub(super) struct Entry<'a> {
+pub(super) struct HistoryBatch<'a> {
     file: &'a Connection,
     now: i64,
 }
 
-impl Entry<'_> {
+impl HistoryBatch<'_> {
     /// Adds rows behind their time, and deletes the oldest beyond `max_rows`.
     pub(super) fn append(&self, table: &str, rows: &[Vec<Value>], max_rows: u32) -> rusqlite::Result<()> {
         let Some(first) = rows.first() else { return Ok(()) };
@@ -149,13 +149,13 @@ impl Entry<'_> {
 mod tests {
     use super::*;
 
-    fn history() -> (tempfile::TempDir, History) {
+    fn history() -> (tempfile::TempDir, HistoryFile) {
         let directory = tempfile::tempdir().unwrap();
-        let history = History::new(directory.path().join("stats.db"), crate::stats::tables::history_tables());
+        let history = HistoryFile::new(directory.path().join("stats.db"), crate::stats::tables::history_tables());
         (directory, history)
     }
 
-    fn listed(history: &History, columns: &str, table: &str) -> String {
+    fn listed(history: &HistoryFile, columns: &str, table: &str) -> String {
         let reader = Connection::open_in_memory().unwrap();
         history.attach_to(&reader).unwrap();
         reader.query_row(&format!("SELECT group_concat(concat_ws(' ', {columns})) FROM {table}"), [], |row| row.get(0)).unwrap()
@@ -164,7 +164,7 @@ mod tests {
     #[test]
     fn samples_are_rolled_up_and_expire() {
         let (_directory, history) = history();
-        let add = |now, value| history.write(now, |entry| entry.graph("mysql_connections", |_| Value::Integer(value))).unwrap();
+        let add = |now, value| history.write(now, |batch| batch.graph("mysql_connections", |_| Value::Integer(value))).unwrap();
         let rows = |suffix| listed(&history, "timestamp, Client_Connections_connected, Questions", &format!("mysql_connections{suffix}"));
         [(10, 2), (20, 6), (HOUR, 8), (8 * DAY, 9)].into_iter().for_each(|(now, value)| add(now, value));
         assert_eq!(["", "_hour", "_day"].map(rows), ["691200 9 9", "0 4 6,3600 8 8,691200 9 9", "0 6 8,691200 9 9"]);
@@ -175,7 +175,7 @@ mod tests {
     #[test]
     fn rows_are_bounded_and_a_deleted_file_is_made_anew() {
         let (_directory, history) = history();
-        let add = |now| history.write(now, |entry| entry.append("system_cpu", &[vec![Value::Null; 2]], 2)).unwrap();
+        let add = |now| history.write(now, |batch| batch.append("system_cpu", &[vec![Value::Null; 2]], 2)).unwrap();
         (1..=4).for_each(add);
         assert_eq!(listed(&history, "timestamp", "system_cpu"), "3,4");
         std::fs::remove_file(&history.path).unwrap();

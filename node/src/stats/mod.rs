@@ -30,7 +30,7 @@ use tokio::runtime::Handle;
 
 use crate::lifecycle::Lifecycle;
 use crate::monitor::Monitor;
-use history::History;
+use history::HistoryFile;
 
 /// Both, in the order of [`Protocol::index`].
 pub(crate) const PROTOCOLS: [Protocol; 2] = [Protocol::Mysql, Protocol::Pgsql];
@@ -45,13 +45,13 @@ pub(crate) struct Statistics {
     control: Handle,
     /// The pools of each protocol when their `_reset` table was read last. The counters themselves go on, for `/metrics`.
     pools_at_reset: [Mutex<BTreeMap<(HostgroupId, ServerAddress), PoolRow>>; 2],
-    pub(crate) history: History,
+    pub(crate) history: HistoryFile,
 }
 
 impl Statistics {
     /// Answers the other members from now on. Call it on the control plane's runtime.
     pub(crate) fn start(consensus: Consensus, dataplane: DataPlane, monitor: Monitor, life: Arc<Lifecycle>, data_dir: &Path) -> Arc<Self> {
-        let (control, history) = (Handle::current(), History::new(data_dir.join("stats.db"), tables::history_tables()));
+        let (control, history) = (Handle::current(), HistoryFile::new(data_dir.join("stats.db"), tables::history_tables()));
         let statistics = Arc::new(Self { consensus, dataplane, monitor, life, control, pools_at_reset: Default::default(), history });
         statistics.answer_members();
         statistics

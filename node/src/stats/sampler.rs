@@ -8,22 +8,22 @@ use rusqlite::types::Value;
 use tokio::time::MissedTickBehavior;
 
 use super::figures::Figure;
-use super::history::Entry;
+use super::history::HistoryBatch;
 use super::spelling::spell;
-use super::tables::{Cell as _, digest_rows, pool_rows};
+use super::tables::{IntoValue as _, digest_rows, pool_rows};
 use super::{PROTOCOLS, Statistics, unix_seconds};
 use crate::runtime::Runtime;
 
 /// Rows that are kept of each `history_*_query_digest`: five full maps.
 const MAX_DIGESTS: u32 = 50_000;
 
-type Sampling = fn(&Statistics, &Entry<'_>) -> rusqlite::Result<()>;
+type Sampling = fn(&Statistics, &HistoryBatch<'_>) -> rusqlite::Result<()>;
 
 /// By the variable that has its interval in seconds; 0 = never.
 const SAMPLINGS: [(&str, Sampling); 5] = [
     ("admin-stats_mysql_connections", connections),
-    ("admin-stats_mysql_connection_pool", |of, entry| entry.samples("history_stats_mysql_connection_pool", &pool_rows(of))),
-    ("admin-stats_mysql_query_digest_to_disk", |of, entry| digests(of, entry, Protocol::Mysql).map(drop)),
+    ("admin-stats_mysql_connection_pool", |of, batch| batch.samples("history_stats_mysql_connection_pool", &pool_rows(of))),
+    ("admin-stats_mysql_query_digest_to_disk", |of, batch| digests(of, batch, Protocol::Mysql).map(drop)),
     ("admin-stats_system_cpu", cpu),
     ("admin-stats_system_memory", memory),
 ];
@@ -41,7 +41,7 @@ pub(crate) async fn run(statistics: Arc<Statistics>, runtime: Arc<Runtime>) {
             continue;
         }
         let of = Arc::clone(&statistics);
-        let write = move || of.history.write(now(), |entry| due.iter().try_for_each(|(_, sample)| sample(&of, entry)));
+        let write = move || of.history.write(now(), |batch| due.iter().try_for_each(|(_, sample)| sample(&of, batch)));
         let Ok(written) = tokio::task::spawn_blocking(write).await else { continue };
         if let (Err(error), false) = (&written, is_failing) {
             tracing::warn!(%error, "stats_history gets no samples: stats.db in the data directory cannot be written; it may be deleted");
@@ -52,44 +52,44 @@ pub(crate) async fn run(statistics: Arc<Statistics>, runtime: Arc<Runtime>) {
 
 /// `SAVE … DIGEST TO DISK`: moves the digests into history and returns their number. Blocks.
 pub(crate) fn save_digests(of: &Statistics, protocol: Protocol) -> rusqlite::Result<usize> {
-    of.history.write(now(), |entry| digests(of, entry, protocol))
+    of.history.write(now(), |batch| digests(of, batch, protocol))
 }
 
 fn now() -> i64 {
     unix_seconds(SystemTime::now()).cast_signed()
 }
 
-fn digests(of: &Statistics, entry: &Entry<'_>, protocol: Protocol) -> rusqlite::Result<usize> {
+fn digests(of: &Statistics, batch: &HistoryBatch<'_>, protocol: Protocol) -> rusqlite::Result<usize> {
     let rows = digest_rows(of.control.block_on(of.dataplane.digests(protocol, true)));
-    entry.append(&spell("history_{mysql|pgsql}_query_digest", protocol), &rows, MAX_DIGESTS)?;
+    batch.append(&spell("history_{mysql|pgsql}_query_digest", protocol), &rows, MAX_DIGESTS)?;
     Ok(rows.len())
 }
 
-fn connections(of: &Statistics, entry: &Entry<'_>) -> rusqlite::Result<()> {
+fn connections(of: &Statistics, batch: &HistoryBatch<'_>) -> rusqlite::Result<()> {
     for protocol in PROTOCOLS {
         let mut figures = of.control.block_on(of.global(protocol));
         figures.push(of.uptime());
         let table = spell("history_{mysql|pgsql}_status_variables", protocol);
-        let rows = figures.iter().map(|figure| Ok(vec![entry.variable_id(&table, &figure.name)?, figure.value.value()]));
-        entry.samples(&table, &rows.collect::<rusqlite::Result<Vec<_>>>()?)?;
+        let rows = figures.iter().map(|figure| Ok(vec![batch.variable_id(&table, &figure.name)?, figure.value.value()]));
+        batch.samples(&table, &rows.collect::<rusqlite::Result<Vec<_>>>()?)?;
         if protocol == Protocol::Mysql {
-            entry.graph("mysql_connections", |column| find(&figures, column))?;
-            entry.graph("myhgm_connections", |column| find(&figures, column))?;
+            batch.graph("mysql_connections", |column| find(&figures, column))?;
+            batch.graph("myhgm_connections", |column| find(&figures, column))?;
         }
     }
     Ok(())
 }
 
 /// Clock ticks since the start: fields 14 and 15 of `/proc/self/stat`, whose second field ends with a parenthesis.
-fn cpu(_: &Statistics, entry: &Entry<'_>) -> rusqlite::Result<()> {
+fn cpu(_: &Statistics, batch: &HistoryBatch<'_>) -> rusqlite::Result<()> {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
     let field = |number: usize| stat.rsplit_once(')')?.1.split_whitespace().nth(number - 3)?.parse::<u64>().ok();
-    entry.graph("system_cpu", |column| field(if column == "tms_utime" { 14 } else { 15 }).value())
+    batch.graph("system_cpu", |column| field(if column == "tms_utime" { 14 } else { 15 }).value())
 }
 
-fn memory(of: &Statistics, entry: &Entry<'_>) -> rusqlite::Result<()> {
+fn memory(of: &Statistics, batch: &HistoryBatch<'_>) -> rusqlite::Result<()> {
     let figures = of.control.block_on(of.memory());
-    entry.graph("system_memory", |column| find(&figures, &format!("process_{column}")))
+    batch.graph("system_memory", |column| find(&figures, &format!("process_{column}")))
 }
 
 fn find(figures: &[Figure], name: &str) -> Value {

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use quorumsql_raft::{MemberStatus, NodeConfig, admin_ports, module_layers};
 use rusqlite::OptionalExtension as _;
 
-use super::{Reading, Rows, Table};
+use super::{RowsResult, TableReading, TableTemplate};
 use crate::stats::checksums::ModuleChecksum;
 use crate::stats::members::{NodeTotals, StatsRequest};
 use crate::stats::unix_seconds;
@@ -13,14 +13,14 @@ use crate::stats::unix_seconds;
 /// How long the other nodes may take to tell their configuration; the rows of one that does not are absent.
 const PEERS_TIMEOUT: Duration = Duration::from_millis(250);
 
-pub(super) static TABLES: &[Table] = &[
-    Table::new(
+pub(super) static TABLES: &[TableTemplate] = &[
+    TableTemplate::new(
         "stats_cluster_config",
         config,
         "node_id INT NOT NULL , module VARCHAR NOT NULL , layer VARCHAR NOT NULL , revision INT , log_index INT , hash VARCHAR NOT NULL , \
             applied_index INT NOT NULL , age_ms INT , PRIMARY KEY (node_id, module, layer)",
     ),
-    Table::new(
+    TableTemplate::new(
         "stats_cluster_nodes",
         nodes,
         "node_id INT NOT NULL PRIMARY KEY , slot INT NOT NULL , name VARCHAR NOT NULL , role VARCHAR NOT NULL , voter INT NOT NULL , \
@@ -28,26 +28,26 @@ pub(super) static TABLES: &[Table] = &[
             feature_level INT NOT NULL",
     ),
     // These two have no key: members on one host that have no admin port share `hostname` and `port`.
-    Table::new(
+    TableTemplate::new(
         "stats_proxysql_servers_checksums",
         checksums,
         "hostname VARCHAR NOT NULL , port INT NOT NULL , name VARCHAR NOT NULL , version INT NOT NULL , epoch INT NOT NULL , checksum \
         VARCHAR NOT NULL , changed_at INT NOT NULL , updated_at INT NOT NULL , diff_check INT NOT NULL",
     ),
-    Table::new(
+    TableTemplate::new(
         "stats_proxysql_servers_metrics",
         metrics,
         "hostname VARCHAR NOT NULL , port INT NOT NULL , weight INT NOT NULL , comment VARCHAR NOT NULL , response_time_ms \
         INT NOT NULL , Uptime_s INT NOT NULL , last_check_ms INT NOT NULL , Queries INT NOT NULL , \
         Client_Connections_connected INT NOT NULL , Client_Connections_created INT NOT NULL",
     ),
-    Table::new(
+    TableTemplate::new(
         "stats_proxysql_servers_clients_status",
         |read| read.always_empty("stats_cluster_nodes shows the members"),
         "uuid VARCHAR NOT NULL , hostname VARCHAR NOT NULL , port INT NOT NULL , admin_mysql_ifaces VARCHAR NOT NULL , \
         last_seen_at INT NOT NULL , PRIMARY KEY (uuid, hostname, port)",
     ),
-    Table::new(
+    TableTemplate::new(
         "stats_proxysql_servers_status",
         |read| read.always_empty("stats_cluster_nodes shows the members"),
         "hostname VARCHAR NOT NULL , port INT NOT NULL , weight INT NOT NULL , master VARCHAR NOT NULL , global_version INT \
@@ -56,7 +56,7 @@ pub(super) static TABLES: &[Table] = &[
     ),
 ];
 
-fn nodes(read: &mut Reading<'_>) -> Rows {
+fn nodes(read: &mut TableReading<'_>) -> RowsResult {
     let row = |member: MemberStatus| {
         row![
             member.node_id,
@@ -77,7 +77,7 @@ fn nodes(read: &mut Reading<'_>) -> Rows {
 }
 
 /// This node's configuration as of the statement's state, the others' as they answer now.
-fn configurations(read: &Reading<'_>) -> rusqlite::Result<Vec<NodeConfig>> {
+fn configurations(read: &TableReading<'_>) -> rusqlite::Result<Vec<NodeConfig>> {
     let status = read.of.consensus.status();
     let applied_index: i64 = read.state.query_row("SELECT last_index FROM main.raft_meta", [], |row| row.get(0))?;
     let mut nodes = read.of.consensus.config_of_peers(PEERS_TIMEOUT);
@@ -93,7 +93,7 @@ fn configurations(read: &Reading<'_>) -> rusqlite::Result<Vec<NodeConfig>> {
 
 /// One row per module, layer and node. The hash is that of the module's tables in the layer, so rows of two nodes are comparable where
 /// `applied_index` is equal.
-fn config(read: &mut Reading<'_>) -> Rows {
+fn config(read: &mut TableReading<'_>) -> RowsResult {
     let rows = |NodeConfig { node_id, applied_index, contact_ms, layers }| {
         layers.into_iter().map(move |of| row![node_id, of.module, of.layer, of.revision, of.log_index, of.hash, applied_index, contact_ms])
     };
@@ -101,7 +101,7 @@ fn config(read: &mut Reading<'_>) -> Rows {
 }
 
 /// `diff_check` is 1 where a member differs from this node.
-fn checksums(read: &mut Reading<'_>) -> Rows {
+fn checksums(read: &mut TableReading<'_>) -> RowsResult {
     let (ports, own, now) = (admin_ports(read.state)?, ModuleChecksum::all(read.state)?, unix_seconds(SystemTime::now()));
     let mut rows = Vec::new();
     for (member, modules, _) in read.ask_members::<Vec<_>>(StatsRequest::Checksums) {
@@ -115,7 +115,7 @@ fn checksums(read: &mut Reading<'_>) -> Rows {
 }
 
 /// The members are asked now, so `last_check_ms` is 0.
-fn metrics(read: &mut Reading<'_>) -> Rows {
+fn metrics(read: &mut TableReading<'_>) -> RowsResult {
     let (ports, mut rows) = (admin_ports(read.state)?, Vec::new());
     for (member, NodeTotals { uptime, queries, connected, created }, took) in read.ask_members(StatsRequest::Totals) {
         let Some(admin) = ports.iter().find(|admin| admin.node_id == member.node_id) else { continue };
@@ -125,7 +125,7 @@ fn metrics(read: &mut Reading<'_>) -> Rows {
     Ok(rows)
 }
 
-fn weight_and_comment(read: &Reading<'_>, host: &str, port: u16) -> rusqlite::Result<Option<(i64, String)>> {
+fn weight_and_comment(read: &TableReading<'_>, host: &str, port: u16) -> rusqlite::Result<Option<(i64, String)>> {
     if read.of.consensus.schema().table("proxysql_servers").is_none() {
         return Ok(None);
     }

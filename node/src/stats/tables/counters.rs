@@ -2,18 +2,18 @@
 
 use rusqlite::types::Value;
 
-use super::{Reading, Rows, Table};
+use super::{RowsResult, TableReading, TableTemplate};
 use crate::stats::figures::Figure;
 use crate::stats::unix_seconds;
 use crate::telemetry;
 
 const FIGURES: &str = "Variable_Name VARCHAR NOT NULL PRIMARY KEY , Variable_Value VARCHAR NOT NULL";
 
-pub(super) static TABLES: &[Table] = &[
-    Table::new("global_variables", variables, "variable_name VARCHAR NOT NULL PRIMARY KEY , variable_value VARCHAR NOT NULL"),
-    Table::new("stats_{mysql|pgsql}_global", global, FIGURES),
-    Table::new("stats_memory_metrics", memory, FIGURES),
-    Table::new(
+pub(super) static TABLES: &[TableTemplate] = &[
+    TableTemplate::new("global_variables", variables, "variable_name VARCHAR NOT NULL PRIMARY KEY , variable_value VARCHAR NOT NULL"),
+    TableTemplate::new("stats_{mysql|pgsql}_global", global, FIGURES),
+    TableTemplate::new("stats_memory_metrics", memory, FIGURES),
+    TableTemplate::new(
         "stats_proxysql_message_metrics",
         messages,
         "message_id VARCHAR NOT NULL , filename VARCHAR NOT NULL , line INT NOT NULL , func VARCHAR NOT NULL , count_star \
@@ -23,16 +23,16 @@ pub(super) static TABLES: &[Table] = &[
 ];
 
 /// What the client libraries and exporters of stats accounts read.
-fn variables(read: &mut Reading<'_>) -> Rows {
+fn variables(read: &mut TableReading<'_>) -> RowsResult {
     let version = read.of.consensus.schema().variable("admin-version").map(|variable| variable.default);
     Ok(vec![row!["admin-version", version], row!["mysql-max_allowed_packet", "4194304"]])
 }
 
-fn global(read: &mut Reading<'_>) -> Rows {
+fn global(read: &mut TableReading<'_>) -> RowsResult {
     Ok([read.of.uptime()].into_iter().chain(read.wait(read.of.global(read.protocol))).map(figure_row).collect())
 }
 
-fn memory(read: &mut Reading<'_>) -> Rows {
+fn memory(read: &mut TableReading<'_>) -> RowsResult {
     Ok(read.wait(read.of.memory()).into_iter().map(figure_row).collect())
 }
 
@@ -41,7 +41,7 @@ fn figure_row(figure: Figure) -> Vec<Value> {
 }
 
 /// Messages have no numbers here: `message_id` is the level, and `func` the module.
-fn messages(read: &mut Reading<'_>) -> Rows {
+fn messages(read: &mut TableReading<'_>) -> RowsResult {
     let mut sites = telemetry::SITES.lock();
     let mut rows = Vec::new();
     for (&(file, line, module), site) in sites.iter_mut() {

@@ -1,8 +1,8 @@
 //! The tables of the schemas `stats` and `monitor`: each is described once for both protocols, and filled when a statement reads it.
 
-/// A row of values of any [`Cell`] types.
+/// A row of values of any [`IntoValue`] types.
 macro_rules! row {
-    ($($cell:expr),* $(,)?) => { vec![$($crate::stats::tables::Cell::value($cell)),*] };
+    ($($cell:expr),* $(,)?) => { vec![$($crate::stats::tables::IntoValue::value($cell)),*] };
 }
 
 mod cluster;
@@ -26,21 +26,21 @@ use super::{PROTOCOLS, Statistics};
 
 pub(super) use {servers::pool_rows, statements::digest_rows};
 
-type Rows = rusqlite::Result<Vec<Vec<Value>>>;
+type RowsResult = rusqlite::Result<Vec<Vec<Value>>>;
 
 /// A table for one protocol or both: see [`spell`].
 #[derive(Debug)]
-struct Table {
+struct TableTemplate {
     name: &'static str,
-    rows: fn(&mut Reading<'_>) -> Rows,
+    rows: fn(&mut TableReading<'_>) -> RowsResult,
     /// Its definition, ` , ` between the parts.
     columns: &'static str,
     /// There is a `…_reset` of it.
     has_twin: bool,
 }
 
-impl Table {
-    const fn new(name: &'static str, rows: fn(&mut Reading<'_>) -> Rows, columns: &'static str) -> Self {
+impl TableTemplate {
+    const fn new(name: &'static str, rows: fn(&mut TableReading<'_>) -> RowsResult, columns: &'static str) -> Self {
         Self { name, rows, columns, has_twin: false }
     }
 
@@ -68,17 +68,17 @@ pub(crate) struct StatsTable {
     /// Its definition, ` , ` between the parts.
     pub(crate) columns: String,
     protocol: Protocol,
-    rows: fn(&mut Reading<'_>) -> Rows,
+    rows: fn(&mut TableReading<'_>) -> RowsResult,
 }
 
 /// The schema `stats`; `global_variables` is the first.
 pub(crate) static STATS: LazyLock<Vec<StatsTable>> = LazyLock::new(|| {
     let all = [counters::TABLES, cluster::TABLES, servers::TABLES, sessions::TABLES, statements::TABLES];
-    all.into_iter().flatten().flat_map(Table::spelled).collect()
+    all.into_iter().flatten().flat_map(TableTemplate::spelled).collect()
 });
 
 /// The schema `monitor`.
-pub(crate) static MONITOR: LazyLock<Vec<StatsTable>> = LazyLock::new(|| monitor::TABLES.iter().flat_map(Table::spelled).collect());
+pub(crate) static MONITOR: LazyLock<Vec<StatsTable>> = LazyLock::new(|| monitor::TABLES.iter().flat_map(TableTemplate::spelled).collect());
 
 /// The schema `stats_history`.
 pub(crate) fn history_tables() -> &'static [HistoryTable] {
@@ -91,13 +91,20 @@ pub(crate) fn history_tables() -> &'static [HistoryTable] {
 
 impl StatsTable {
     /// Its rows now. `state` is the statement's view of the replicated tables. Blocks.
-    pub(crate) fn rows(&self, of: &Statistics, state: &Connection, warnings: &mut Vec<String>) -> Rows {
-        (self.rows)(&mut Reading { of, state, name: &self.name, protocol: self.protocol, resets: self.name.ends_with("_reset"), warnings })
+    pub(crate) fn rows(&self, of: &Statistics, state: &Connection, warnings: &mut Vec<String>) -> RowsResult {
+        (self.rows)(&mut TableReading {
+            of,
+            state,
+            name: &self.name,
+            protocol: self.protocol,
+            resets: self.name.ends_with("_reset"),
+            warnings,
+        })
     }
 }
 
 /// One reading of one table.
-struct Reading<'a> {
+struct TableReading<'a> {
     of: &'a Statistics,
     state: &'a Connection,
     name: &'a str,
@@ -106,7 +113,7 @@ struct Reading<'a> {
     warnings: &'a mut Vec<String>,
 }
 
-impl Reading<'_> {
+impl TableReading<'_> {
     fn wait<T>(&self, work: impl Future<Output = T>) -> T {
         self.of.control.block_on(work)
     }
@@ -118,20 +125,20 @@ impl Reading<'_> {
     }
 
     /// No rows, and a warning that says why.
-    fn always_empty(&mut self, why: &str) -> Rows {
+    fn always_empty(&mut self, why: &str) -> RowsResult {
         self.warnings.push(format!("{} is always empty: {why}", self.name));
         Ok(Vec::new())
     }
 }
 
 /// What can stand in a row.
-pub(super) trait Cell {
+pub(super) trait IntoValue {
     fn value(self) -> Value;
 }
 
 macro_rules! integer_cells {
     ($($number:ty),*) => {$(
-        impl Cell for $number {
+        impl IntoValue for $number {
             fn value(self) -> Value {
                 Value::Integer(i64::try_from(self).unwrap_or(i64::MAX))
             }
@@ -140,21 +147,21 @@ macro_rules! integer_cells {
 }
 integer_cells!(bool, u8, u16, i32, u32, i64, u64, usize, u128);
 
-impl Cell for String {
+impl IntoValue for String {
     fn value(self) -> Value {
         Value::Text(self)
     }
 }
 
-impl Cell for &str {
+impl IntoValue for &str {
     fn value(self) -> Value {
         Value::Text(self.into())
     }
 }
 
-impl<T: Cell> Cell for Option<T> {
+impl<T: IntoValue> IntoValue for Option<T> {
     fn value(self) -> Value {
-        self.map_or(Value::Null, Cell::value)
+        self.map_or(Value::Null, IntoValue::value)
     }
 }
 

@@ -1,6 +1,6 @@
 //! `monitor.*`: results of the checks of this node's monitor (admin-tables.md 9).
 
-use super::{Reading, Rows, Table};
+use super::{RowsResult, TableReading, TableTemplate};
 
 const CONNECT: &str = "hostname VARCHAR NOT NULL , port INT NOT NULL , time_start_us INT NOT NULL DEFAULT 0 , connect_success_time_us INT DEFAULT 0 , \
     connect_error VARCHAR , PRIMARY KEY (hostname, port, time_start_us)";
@@ -19,14 +19,14 @@ const GALERA: &str = "hostname VARCHAR NOT NULL , port INT NOT NULL , time_start
     wsrep_sst_donor_rejects_queries VARCHAR NOT NULL DEFAULT 'NO' , pxc_maint_mode VARCHAR NOT NULL DEFAULT 'NO' , error VARCHAR , \
     wsrep_local_recv_queue_max INT DEFAULT 0 , PRIMARY KEY (hostname, port, time_start_us)";
 
-pub(super) static TABLES: &[Table] = &[
-    Table::new("{mysql|pgsql}_server_connect_log", log, CONNECT),
-    Table::new("{mysql|pgsql}_server_ping_log", log, PING),
-    Table::new("{mysql|pgsql}_server_read_only_log", log, READ_ONLY),
-    Table::new("{mysql|pgsql}_server_replication_lag_log", log, LAG),
-    Table::new("mysql_server_galera_log", log, GALERA),
-    Table::new("mysql_server_group_replication_log", log, GROUP),
-    Table::new(
+pub(super) static TABLES: &[TableTemplate] = &[
+    TableTemplate::new("{mysql|pgsql}_server_connect_log", log, CONNECT),
+    TableTemplate::new("{mysql|pgsql}_server_ping_log", log, PING),
+    TableTemplate::new("{mysql|pgsql}_server_read_only_log", log, READ_ONLY),
+    TableTemplate::new("{mysql|pgsql}_server_replication_lag_log", log, LAG),
+    TableTemplate::new("mysql_server_galera_log", log, GALERA),
+    TableTemplate::new("mysql_server_group_replication_log", log, GROUP),
+    TableTemplate::new(
         "mysql_server_aws_aurora_log",
         aurora,
         "hostname VARCHAR NOT NULL , port INT NOT NULL DEFAULT 3306 , time_start_us INT NOT NULL DEFAULT 0 , success_time_us \
@@ -34,24 +34,24 @@ pub(super) static TABLES: &[Table] = &[
         VARCHAR , replica_lag_in_milliseconds INT NOT NULL DEFAULT 0 , estimated_lag_ms INT NOT NULL DEFAULT 0 , CPU INT \
         NOT NULL DEFAULT 0 , PRIMARY KEY (hostname, port, time_start_us, SERVER_ID)",
     ),
-    Table::new(
+    TableTemplate::new(
         "mysql_server_aws_aurora_check_status",
         aurora,
         "writer_hostgroup INT NOT NULL , hostname VARCHAR NOT NULL , port INT NOT NULL DEFAULT 3306 , last_checked_at \
         VARCHAR , checks_tot INT NOT NULL DEFAULT 0 , checks_ok INT NOT NULL DEFAULT 0 , last_error VARCHAR , PRIMARY KEY \
         (writer_hostgroup, hostname, port)",
     ),
-    Table::new(
+    TableTemplate::new(
         "mysql_server_aws_aurora_failovers",
         aurora,
         "writer_hostgroup INT NOT NULL , hostname VARCHAR NOT NULL , inserted_at VARCHAR NOT NULL",
     ),
 ];
 
-fn log(read: &mut Reading<'_>) -> Rows {
+fn log(read: &mut TableReading<'_>) -> RowsResult {
     Ok(read.of.monitor.log_table(read.name))
 }
 
-fn aurora(read: &mut Reading<'_>) -> Rows {
+fn aurora(read: &mut TableReading<'_>) -> RowsResult {
     read.always_empty("this version does not monitor Aurora")
 }

@@ -8,7 +8,7 @@ use quorumsql_dataplane::stats::{ErrorKey, ErrorRow, PoolRow};
 use rusqlite::types::Value;
 use serde_json::json;
 
-use super::{Cell as _, NULL, Reading, Rows, Table};
+use super::{IntoValue as _, NULL, RowsResult, TableReading, TableTemplate};
 use crate::stats::figures::POOL;
 use crate::stats::spelling::spell;
 use crate::stats::{Statistics, unix_seconds};
@@ -18,16 +18,16 @@ pub(super) const POOL_COLUMNS: &str = "hostgroup INT , srv_host VARCHAR , srv_po
         ConnERR INT , MaxConnUsed INT , Queries INT , {Queries_GTID_sync INT , |}Bytes_data_sent INT , Bytes_data_recv INT \
         , Latency_us INT";
 
-pub(super) static TABLES: &[Table] = &[
-    Table::new("stats_{mysql|pgsql}_connection_pool", pool, POOL_COLUMNS).with_twin(),
-    Table::new(
+pub(super) static TABLES: &[TableTemplate] = &[
+    TableTemplate::new("stats_{mysql|pgsql}_connection_pool", pool, POOL_COLUMNS).with_twin(),
+    TableTemplate::new(
         "stats_{mysql|pgsql}_free_connections",
         free_connections,
         "fd INT NOT NULL , hostgroup INT NOT NULL , srv_host VARCHAR NOT NULL , srv_port INT NOT NULL , user VARCHAR NOT \
         NULL , {schema|database} VARCHAR , init_connect VARCHAR , time_zone VARCHAR , sql_mode VARCHAR , {autocommit \
         VARCHAR , |}idle_ms INT , statistics VARCHAR , {mysql|pgsql}_info VARCHAR",
     ),
-    Table::new(
+    TableTemplate::new(
         "stats_{mysql|pgsql}_errors",
         errors,
         "hostgroup INT NOT NULL , hostname VARCHAR NOT NULL , port INT NOT NULL , username VARCHAR NOT NULL , client_address \
@@ -36,10 +36,14 @@ pub(super) static TABLES: &[Table] = &[
         KEY (hostgroup, hostname, port, username, {schemaname|database}, {errno|sqlstate})",
     )
     .with_twin(),
-    Table::new("stats_mysql_gtid_executed", gtids, "hostname VARCHAR NOT NULL , port INT NOT NULL , gtid_executed VARCHAR , events INT"),
+    TableTemplate::new(
+        "stats_mysql_gtid_executed",
+        gtids,
+        "hostname VARCHAR NOT NULL , port INT NOT NULL , gtid_executed VARCHAR , events INT",
+    ),
 ];
 
-fn pool(read: &mut Reading<'_>) -> Rows {
+fn pool(read: &mut TableReading<'_>) -> RowsResult {
     let mut at_reset = read.of.pools_at_reset[read.protocol.index()].lock();
     let (stats, key) = (read.of.dataplane.stats(), |row: &PoolRow| (row.hostgroup, row.address.clone()));
     let rows = stats.pool.iter().filter(|row| row.protocol == read.protocol).map(|row| pool_row(row, at_reset.get(&key(row)))).collect();
@@ -65,7 +69,7 @@ fn pool_row(row: &PoolRow, at_reset: Option<&PoolRow>) -> Vec<Value> {
     values
 }
 
-fn free_connections(read: &mut Reading<'_>) -> Rows {
+fn free_connections(read: &mut TableReading<'_>) -> RowsResult {
     let row = |idle: IdleRow| {
         let (host, port) = (&*idle.ends.address.host, idle.ends.address.port);
         let info = json!({ spell("{thread_id|backend_pid}", read.protocol): idle.ends.id, "local_address": idle.ends.local.to_string() });
@@ -78,7 +82,7 @@ fn free_connections(read: &mut Reading<'_>) -> Rows {
     Ok(read.wait(read.of.dataplane.idle_connections(read.protocol)).into_iter().map(row).collect())
 }
 
-fn errors(read: &mut Reading<'_>) -> Rows {
+fn errors(read: &mut TableReading<'_>) -> RowsResult {
     let row = |((source, user, schema), error): (ErrorKey, ErrorRow)| {
         let (server, first, last) = (source.server, unix_seconds(error.first_seen), unix_seconds(error.last_seen));
         row![
@@ -99,7 +103,7 @@ fn errors(read: &mut Reading<'_>) -> Rows {
 }
 
 /// As the monitor's last role check found them. No binlog is read, so there are no `events`.
-fn gtids(read: &mut Reading<'_>) -> Rows {
+fn gtids(read: &mut TableReading<'_>) -> RowsResult {
     let servers: BTreeSet<_> = read.of.dataplane.placement().servers(Protocol::Mysql).iter().map(|server| server.address.clone()).collect();
     let rows =
         servers.iter().filter_map(|server| match read.of.monitor.observation(&(Protocol::Mysql, server.clone()))?.facts?.position()? {

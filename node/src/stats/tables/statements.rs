@@ -7,7 +7,7 @@ use quorumsql_dataplane::config::Protocol;
 use quorumsql_dataplane::stats::{CommandRow, DigestRow};
 use rusqlite::types::Value;
 
-use super::{Cell, NULL, Reading, Rows, Table};
+use super::{IntoValue, NULL, RowsResult, TableReading, TableTemplate};
 use crate::stats::unix_seconds;
 
 /// The percentiles are columns of our own.
@@ -22,9 +22,9 @@ pub(super) const EVENT_COLUMNS: &str = "id INTEGER PRIMARY KEY AUTOINCREMENT , t
         extra_info TEXT , affected_rows INTEGER , last_insert_id INTEGER , rows_sent INTEGER , client_stmt_id INTEGER , \
         gtid TEXT , errno INT , error TEXT";
 
-pub(super) static TABLES: &[Table] = &[
-    Table::new("stats_{mysql|pgsql}_query_digest", digests, DIGEST_COLUMNS).with_twin(),
-    Table::new(
+pub(super) static TABLES: &[TableTemplate] = &[
+    TableTemplate::new("stats_{mysql|pgsql}_query_digest", digests, DIGEST_COLUMNS).with_twin(),
+    TableTemplate::new(
         "stats_{mysql|pgsql}_commands_counters",
         commands,
         "Command VARCHAR NOT NULL , Total_Time_us INT NOT NULL , Total_cnt INT NOT NULL , cnt_100us INT NOT NULL , cnt_500us \
@@ -32,18 +32,18 @@ pub(super) static TABLES: &[Table] = &[
         cnt_100ms INT NOT NULL , cnt_500ms INT NOT NULL , cnt_1s INT NOT NULL , cnt_5s INT NOT NULL , cnt_10s INT NOT NULL \
         , cnt_INFs , PRIMARY KEY (Command)",
     ),
-    Table::new("stats_{mysql|pgsql}_query_rules", rules, "rule_id INTEGER PRIMARY KEY , hits INT NOT NULL , guarded INT NOT NULL"),
-    Table::new(
+    TableTemplate::new("stats_{mysql|pgsql}_query_rules", rules, "rule_id INTEGER PRIMARY KEY , hits INT NOT NULL , guarded INT NOT NULL"),
+    TableTemplate::new(
         "stats_{mysql|pgsql}_prepared_statements_info",
         prepared,
         "global_stmt_id INT , {schemaname|database} VARCHAR NOT NULL , username VARCHAR NOT NULL , digest VARCHAR NOT NULL , \
         ref_count_client INT NOT NULL , ref_count_server INT NOT NULL , {num_columns INT NOT NULL , \
         num_params|num_param_types} INT NOT NULL , query VARCHAR NOT NULL",
     ),
-    Table::new("stats_{mysql|pgsql}_query_events", |read| read.always_empty("this version has no event log"), EVENT_COLUMNS),
+    TableTemplate::new("stats_{mysql|pgsql}_query_events", |read| read.always_empty("this version has no event log"), EVENT_COLUMNS),
 ];
 
-fn digests(read: &mut Reading<'_>) -> Rows {
+fn digests(read: &mut TableReading<'_>) -> RowsResult {
     Ok(digest_rows(read.wait(read.of.dataplane.digests(read.protocol, read.resets))))
 }
 
@@ -54,7 +54,7 @@ pub(in crate::stats) fn digest_rows(digests: Vec<DigestRow>) -> Vec<Vec<Value>> 
         let (hostgroup, text) = (row.hostgroup.map_or(-1, |hostgroup| i64::from(hostgroup.0)), String::from_utf8_lossy(&row.text));
         let mut values = row![hostgroup, row.schema, row.user, row.client, hexadecimal(row.digest), &*text, row.count];
         values.extend([row.first_seen_ago, row.last_seen_ago].map(|ago| now.saturating_sub(ago).value()));
-        values.extend([row.sum_time, row.min_time, row.max_time, row.rows_affected, row.rows_sent].map(Cell::value));
+        values.extend([row.sum_time, row.min_time, row.max_time, row.rows_affected, row.rows_sent].map(IntoValue::value));
         // A cell's middle may lie outside of what was measured.
         values.extend([500, 950, 990].map(|per_mille| row.percentiles.get(per_mille).max(row.min_time).min(row.max_time).value()));
         values
@@ -66,20 +66,21 @@ fn hexadecimal(digest: u64) -> String {
     format!("0x{digest:016X}")
 }
 
-fn commands(read: &mut Reading<'_>) -> Rows {
+fn commands(read: &mut TableReading<'_>) -> RowsResult {
     if !read.of.dataplane.config().side(read.protocol).variables.query_digests {
         read.warnings.push("statements are not timed or counted here while query_digests is false".into());
     }
-    let row = |row: CommandRow| [row![row.name, row.micros, row.buckets.iter().sum::<u64>()], row.buckets.map(Cell::value).into()].concat();
+    let row =
+        |row: CommandRow| [row![row.name, row.micros, row.buckets.iter().sum::<u64>()], row.buckets.map(IntoValue::value).into()].concat();
     Ok(read.of.dataplane.commands(read.protocol).into_iter().map(row).collect())
 }
 
-fn rules(read: &mut Reading<'_>) -> Rows {
+fn rules(read: &mut TableReading<'_>) -> RowsResult {
     Ok(read.of.dataplane.stats().rules(read.protocol).iter().map(|rule| row![rule.rule_id.0, rule.hits, rule.guarded]).collect())
 }
 
 /// One row for all statements of a digest. Workers share no ids, so there is no `global_stmt_id`.
-fn prepared(read: &mut Reading<'_>) -> Rows {
+fn prepared(read: &mut TableReading<'_>) -> RowsResult {
     let mut handles = BTreeMap::<_, (u64, u64)>::new();
     for row in read.wait(read.of.dataplane.prepared_statements(read.protocol)) {
         let sum = handles.entry((row.schema, row.user, row.digest, row.columns, row.parameters, row.text)).or_default();
