@@ -1,6 +1,6 @@
 //! `restore`, `raft-inspect` and `force-new-cluster`: what they tell the operator.
 
-use quorumsql_raft::recovery::{self, Inspection, NewCluster};
+use quorumsql_raft::recovery::{self, NewCluster, SurvivorReport};
 
 use crate::cli::{ConfigArgs, RecoveryCommand};
 use crate::config::NodeConfig;
@@ -29,7 +29,7 @@ pub(crate) async fn run(command: &RecoveryCommand) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn print_inspection(Inspection { identity, last: (term, index), applied_index, others }: &Inspection) {
+fn print_inspection(SurvivorReport { identity, last: (term, index), applied_index, others }: &SurvivorReport) {
     println!("cluster       {}", identity.cluster_id);
     println!("node          {} (id {})", identity.name, identity.node_id);
     println!("last entry    term {term}, index {index}");

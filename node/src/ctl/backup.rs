@@ -6,7 +6,7 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use quorumsql_proto::admin::BackupRequest;
-use quorumsql_raft::recovery::{self, Manifest};
+use quorumsql_raft::recovery::{self, BackupManifest};
 use tempfile::NamedTempFile;
 
 use super::{CALL_TIME, cluster_admin, refused};
@@ -14,7 +14,7 @@ use crate::cli::GrpcArgs;
 use crate::cli::members::BackupVerb;
 
 pub(super) async fn run(connection: &GrpcArgs, verb: &BackupVerb) -> anyhow::Result<()> {
-    let Manifest { cluster_id, term, index, revision, feature_level, created } = match verb {
+    let BackupManifest { cluster_id, term, index, revision, feature_level, created } = match verb {
         BackupVerb::Create { file, local } => {
             create(connection, file, BackupRequest { local: *local }).await.with_context(|| format!("{} is not written", file.display()))?
         }
@@ -25,7 +25,7 @@ pub(super) async fn run(connection: &GrpcArgs, verb: &BackupVerb) -> anyhow::Res
     Ok(())
 }
 
-async fn create(connection: &GrpcArgs, file: &Path, request: BackupRequest) -> anyhow::Result<Manifest> {
+async fn create(connection: &GrpcArgs, file: &Path, request: BackupRequest) -> anyhow::Result<BackupManifest> {
     anyhow::ensure!(file.is_file() || !file.exists(), "it is not a regular file");
     let directory = file.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     // Only its owner can read it.

@@ -13,7 +13,7 @@ const CHUNK_BYTES: usize = 256 << 10;
 /// Each takes as much of the disk as `state.db` until its caller has read it.
 const AT_ONCE: usize = 2;
 
-pub(super) type Chunks = BoxStream<'static, Result<BackupChunk, Status>>;
+pub(super) type BackupChunks = BoxStream<'static, Result<BackupChunk, Status>>;
 
 /// The backups that are under way.
 pub(super) struct Backups(Arc<Semaphore>);
@@ -24,7 +24,7 @@ impl Backups {
     }
 
     /// Makes one of what is applied now.
-    pub(super) async fn begin(&self, consensus: Consensus) -> Result<Chunks, Status> {
+    pub(super) async fn begin(&self, consensus: Consensus) -> Result<BackupChunks, Status> {
         let crowded = |_| Status::resource_exhausted(format!("this node is sending {AT_ONCE} backups already"));
         let place = self.0.clone().try_acquire_owned().map_err(crowded)?;
         let made = tokio::task::spawn_blocking(move || consensus.backup().map(|file| (tokio::fs::File::from_std(file), place))).await;

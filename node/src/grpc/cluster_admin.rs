@@ -15,7 +15,7 @@ use quorumsql_raft::tables::newest_level;
 use quorumsql_raft::{ClusterStatus, Consensus};
 use tonic::{Request, Response, Status};
 
-use super::backup::{Backups, Chunks};
+use super::backup::{BackupChunks, Backups};
 use super::credentials::{Credentials, Right};
 use super::details::refused;
 use crate::modules;
@@ -166,10 +166,10 @@ impl ClusterAdmin for ClusterAdminService {
         Ok(Response::new(MemberChangeResponse { index, warnings: Vec::new() }))
     }
 
-    type BackupStream = Chunks;
+    type BackupStream = BackupChunks;
 
     #[tracing::instrument(name = "grpc.backup", skip_all)]
-    async fn backup(&self, request: Request<BackupRequest>) -> Result<Response<Chunks>, Status> {
+    async fn backup(&self, request: Request<BackupRequest>) -> Result<Response<BackupChunks>, Status> {
         let Origin { actor, client_addr, .. } = self.origin(&request)?;
         let level = if request.get_ref().local { ReadLevel::Local } else { ReadLevel::Linearizable };
         self.consensus.barrier(level, READ_TIMEOUT).await.map_err(|rejection| {

@@ -84,7 +84,8 @@ impl NodeChange {
         let unchanged = NodeUpsert { node_id, ..Default::default() };
         match self {
             Self::Promote => NodeUpsert { voter: Some(true), ..unchanged },
-            Self::Demote => NodeUpsert { voter: Some(false), ..unchanged },
+            // It no longer waits for another node's place either: 0 is nobody.
+            Self::Demote => NodeUpsert { voter: Some(false), replaces: Some(0), ..unchanged },
             Self::Replace(old) => NodeUpsert { voter: Some(true), replaces: Some(old), ..unchanged },
             Self::Keys(hashes) => NodeUpsert { cert_sha256: Some(hashes.into()), ..unchanged },
         }

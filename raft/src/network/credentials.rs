@@ -25,11 +25,11 @@ pub(crate) struct PeerTls {
     cluster_id: Arc<str>,
     /// Locked while the files are read or written.
     layout: Arc<Mutex<Layout>>,
-    current: Arc<ArcSwap<Credentials>>,
+    current: Arc<ArcSwap<PeerCredentials>>,
 }
 
 /// One reading of the files.
-struct Credentials {
+struct PeerCredentials {
     files: PeerFiles,
     authorities: Arc<RootCertStore>,
     key: KeyHash,
@@ -43,7 +43,7 @@ struct Credentials {
 impl PeerTls {
     /// A certificate that peers will refuse is only logged: the node can serve its clients until it gets another one.
     pub(crate) fn load(layout: &Layout, cluster_id: &str) -> Result<Self, StartError> {
-        let credentials = Credentials::new(PeerFiles::read(layout)?, 0)?;
+        let credentials = PeerCredentials::new(PeerFiles::read(layout)?, 0)?;
         if let Some(reason) = &credentials.fault {
             tracing::error!(reason, "peers will refuse this node's certificate");
         }
@@ -75,8 +75,8 @@ impl PeerTls {
         Ok(())
     }
 
-    fn checked(&self, files: PeerFiles) -> Result<Credentials, StartError> {
-        let next = Credentials::new(files, self.generation() + 1)?;
+    fn checked(&self, files: PeerFiles) -> Result<PeerCredentials, StartError> {
+        let next = PeerCredentials::new(files, self.generation() + 1)?;
         match &next.fault {
             Some(reason) => Err(StartError::Tls(format!("peers would refuse this node's certificate: {reason}"))),
             None => Ok(next),
@@ -114,7 +114,7 @@ impl PeerTls {
     }
 }
 
-impl Credentials {
+impl PeerCredentials {
     fn new(files: PeerFiles, generation: u64) -> Result<Self, StartError> {
         let mut authorities = RootCertStore::empty();
         for authority in CertificateDer::pem_slice_iter(files.ca_pem.as_bytes()) {

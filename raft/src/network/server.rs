@@ -17,7 +17,7 @@ use super::{
     guests::{GuestLimits, Guests},
 };
 use crate::{
-    command::RequestId,
+    command::{NodeChange, Op, RequestId},
     core::Core,
     divergence,
     identity::Identity,
@@ -238,7 +238,11 @@ impl Internal for Service {
     }
 
     async fn forward_sql(&self, request: Request<pb::ForwardRequest>) -> Result<Response<pb::ForwardResponse>, Status> {
+        let from = peer(&request)?;
         let request = super::request::request_from(request.into_inner())?;
+        if matches!(request.op, Op::ChangeNode { node_id, change: NodeChange::Keys(_) } if node_id != from) {
+            return Err(Status::permission_denied("a node changes its own key only"));
+        }
         Ok(Response::new(self.core.execute_forwarded(request).await))
     }
 

@@ -29,7 +29,7 @@ const TRAILER_BYTES: u64 = 16 + 8 + HASH_BYTES;
 
 /// What a backup holds.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Manifest {
+pub struct BackupManifest {
     /// The cluster of which it was made.
     pub cluster_id: String,
     /// Term of the last entry in it.
@@ -45,7 +45,7 @@ pub struct Manifest {
 }
 
 /// Writes a backup to `path`, which must not exist.
-pub(super) fn write(state: &StateMachine, path: &Path) -> Result<Manifest, StartError> {
+pub(super) fn write(state: &StateMachine, path: &Path) -> Result<BackupManifest, StartError> {
     state.copy_to(path).map_err(StartError::storage)?;
     seal(path).map_err(StartError::storage)?;
     verify(path)
@@ -70,7 +70,7 @@ fn seal(path: &Path) -> io::Result<()> {
 ///
 /// # Errors
 /// The file is no backup, is damaged, or needs a newer build.
-pub fn verify(path: &Path) -> Result<Manifest, StartError> {
+pub fn verify(path: &Path) -> Result<BackupManifest, StartError> {
     let refused = |reason: String| StartError::Backup(format!("{}: {reason}", path.display()));
     let created_ms = check_seal(path).map_err(|e| refused(e.to_string()))?;
     let manifest = read_manifest(path, created_ms).map_err(|e| refused(e.to_string()))?;
@@ -99,12 +99,12 @@ fn check_seal(path: &Path) -> io::Result<i64> {
     Ok(i64::from_be_bytes(created))
 }
 
-fn read_manifest(path: &Path, created_ms: i64) -> Result<Manifest, StorageError> {
+fn read_manifest(path: &Path, created_ms: i64) -> Result<BackupManifest, StorageError> {
     let connection = Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_ONLY)?;
     let Meta { cluster_id, last_term: term, last_index: index, runtime_revision: revision, feature_level, .. } = Meta::read(&connection)?;
     StateMachine::verify_snapshot(path, term, index)?;
     let created = connection.query_row("SELECT strftime('%Y-%m-%dT%H:%M:%SZ', ?1 / 1000, 'unixepoch')", [created_ms], |row| row.get(0))?;
-    Ok(Manifest { cluster_id, term, index, revision, feature_level, created })
+    Ok(BackupManifest { cluster_id, term, index, revision, feature_level, created })
 }
 
 /// Writes the database of a verified backup to `target`.

@@ -11,6 +11,6 @@ pub(crate) mod backup;
 mod restore;
 mod survivor;
 
-pub use backup::{Manifest, verify};
+pub use backup::{BackupManifest, verify};
 pub use restore::{NewCluster, restore};
-pub use survivor::{Inspection, force_new_cluster, inspect};
+pub use survivor::{SurvivorReport, force_new_cluster, inspect};

@@ -8,7 +8,7 @@ use std::{
 use openraft::storage::RaftLogStorage;
 use quorumsql_proto::log as pb;
 
-use super::backup::{self, Manifest};
+use super::backup::{self, BackupManifest};
 use crate::{
     core::owner,
     error::StartError,
@@ -23,7 +23,7 @@ use crate::{
     snapshots::Snapshots,
     state_machine::{
         StateMachine,
-        refound::{self, Foundation},
+        refound::{self, ClusterSeed},
     },
     type_config::{Member, Membership, StoredMembership, Vote, log_id},
 };
@@ -34,13 +34,13 @@ pub struct NewCluster {
     /// Its only member.
     pub identity: Identity,
     /// What it was made of.
-    pub source: Manifest,
+    pub source: BackupManifest,
     /// Whether the authority that clients trust is the one of the old cluster.
     pub same_client_authority: bool,
 }
 
 /// What a survivor was in the old cluster.
-pub(super) struct Predecessor {
+pub(super) struct FormerMember {
     pub(super) node_id: u64,
     pub(super) files: Layout,
 }
@@ -55,7 +55,7 @@ pub async fn restore(options: &RaftOptions, file: &Path) -> Result<NewCluster, S
 }
 
 /// The identity file comes last: a directory without it does not start.
-pub(super) async fn found(options: &RaftOptions, file: &Path, predecessor: Option<&Predecessor>) -> Result<NewCluster, StartError> {
+pub(super) async fn found(options: &RaftOptions, file: &Path, predecessor: Option<&FormerMember>) -> Result<NewCluster, StartError> {
     let (source, layout) = (backup::verify(file)?, Layout::new(&options.data_dir));
     let uuid = || new_uuid().map_err(StartError::storage);
     let node_id = first_index(source.index, now_ms().unsigned_abs());
@@ -65,7 +65,7 @@ pub(super) async fn found(options: &RaftOptions, file: &Path, predecessor: Optio
     let same_client_authority = predecessor.map_or(Ok(false), |former| bundle.keep_client_trust(&former.files))?;
     layout.create().and_then(|()| bundle.write(&layout)).map_err(StartError::storage)?;
     backup::unpack(file, &layout.state()).map_err(StartError::storage)?;
-    refound::rewrite(&layout.state(), foundation(options, &identity, &source, predecessor)?).map_err(StartError::storage)?;
+    refound::rewrite(&layout.state(), seed(options, &identity, &source, predecessor)?).map_err(StartError::storage)?;
     begin_log(options, &identity).await?;
     identity.write(&layout).map_err(StartError::storage)?;
     Ok(NewCluster { identity, source, same_client_authority })
@@ -77,19 +77,19 @@ fn first_index(last: u64, now_ms: u64) -> u64 {
     last + now_ms.max(1 << 32)
 }
 
-fn foundation(
+fn seed(
     options: &RaftOptions,
     identity: &Identity,
-    source: &Manifest,
-    predecessor: Option<&Predecessor>,
-) -> Result<Foundation, StartError> {
+    source: &BackupManifest,
+    predecessor: Option<&FormerMember>,
+) -> Result<ClusterSeed, StartError> {
     let Identity { cluster_id, node_id: index, name, incarnation, .. } = identity.clone();
     let raft_addr = options.advertise.clone();
     let member = Member { raft_addr: raft_addr.clone(), name: name.clone() };
     let alone = Membership::new(vec![BTreeSet::from([index])], BTreeMap::from([(index, member)])).map_err(StartError::storage)?;
     let cert_sha256 = PeerTls::load(&Layout::new(&options.data_dir), &cluster_id)?.key().0.to_vec().into();
     let command = if predecessor.is_some() { "force-new-cluster" } else { "restore" };
-    Ok(Foundation {
+    Ok(ClusterSeed {
         cluster_id,
         index,
         membership: convert::encode_membership(&StoredMembership::new(Some(log_id(source.term, index)), alone)),

@@ -10,7 +10,7 @@ use openraft::{RaftLogReader, storage::RaftLogStorage};
 
 use super::{
     backup,
-    restore::{self, NewCluster, Predecessor},
+    restore::{self, FormerMember, NewCluster},
 };
 use crate::{
     core::owner,
@@ -32,7 +32,7 @@ const OLD_FILES: [&str; 9] =
 
 /// How far a stopped node has come.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Inspection {
+pub struct SurvivorReport {
     /// Who it is.
     pub identity: Identity,
     /// Term and index of its last entry: the survivor with the highest pair has the most.
@@ -55,14 +55,14 @@ struct Survivor {
 ///
 /// # Errors
 /// The node runs, or its files are damaged.
-pub async fn inspect(options: &RaftOptions) -> Result<Inspection, StartError> {
+pub async fn inspect(options: &RaftOptions) -> Result<SurvivorReport, StartError> {
     let Survivor { identity, state, unapplied, .. } = open(options).await?;
     let applied = state.applied();
     let membership = convert::decode_membership(&applied.membership).map_err(StartError::storage)?;
     let others = membership.nodes().filter(|(id, _)| **id != identity.node_id);
     let others = others.map(|(_, node)| (node.name.clone(), node.raft_addr.clone())).collect();
     let last = unapplied.last().map_or((applied.term, applied.index), |entry| (entry.term, entry.index));
-    Ok(Inspection { identity, last, applied_index: applied.index, others })
+    Ok(SurvivorReport { identity, last, applied_index: applied.index, others })
 }
 
 /// Makes a new cluster of all that this node has, and says where its old files are kept. Blocks.
@@ -76,7 +76,7 @@ pub async fn force_new_cluster(options: &RaftOptions) -> Result<(NewCluster, Pat
     let file = kept.join("backup");
     back_up(state, unapplied, &file)?;
     set_aside(&options.data_dir, &kept).map_err(StartError::storage)?;
-    let predecessor = Predecessor { node_id: identity.node_id, files: Layout::new(&kept) };
+    let predecessor = FormerMember { node_id: identity.node_id, files: Layout::new(&kept) };
     let unfinished = |e| StartError::Backup(format!("{e}; go on with quorumsql restore {} into an empty data directory", file.display()));
     Ok((restore::found(options, &file, Some(&predecessor)).await.map_err(unfinished)?, kept))
 }

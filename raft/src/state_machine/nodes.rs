@@ -145,8 +145,8 @@ pub(crate) fn upsert(context: &mut Context<'_>, op: &pb::NodeUpsert) -> Result<A
     }
     let sql = "UPDATE cluster_nodes SET raft_addr = coalesce(?2, raft_addr), client_addr = coalesce(?3, client_addr), \
                zone = coalesce(?4, zone), build = coalesce(?5, build), incarnation = coalesce(?6, incarnation), \
-               cert_sha256 = coalesce(?7, cert_sha256), role = coalesce(?8, role), replaces = coalesce(?9, replaces) \
-               WHERE node_id = ?1 AND removed_index IS NULL";
+               cert_sha256 = coalesce(?7, cert_sha256), role = coalesce(?8, role), \
+               replaces = nullif(coalesce(?9, replaces), 0) WHERE node_id = ?1 AND removed_index IS NULL";
     let changed = context.connection.prepare_cached(sql)?.execute(rusqlite::params![
         signed(op.node_id),
         op.raft_addr,

@@ -10,7 +10,7 @@ use super::schema::{Meta, signed};
 use super::{StorageError, connection, hash, member_rows, nodes};
 
 /// The new cluster and its only member.
-pub(crate) struct Foundation {
+pub(crate) struct ClusterSeed {
     pub(crate) cluster_id: String,
     /// Where its log begins, and the member's id.
     pub(crate) index: u64,
@@ -23,8 +23,8 @@ pub(crate) struct Foundation {
 }
 
 /// Rewrites a file that nobody has open. Configuration, history and failover's roles stay; members and join tokens go.
-pub(crate) fn rewrite(file: &Path, foundation: Foundation) -> Result<(), StorageError> {
-    let Foundation { cluster_id, index, membership, node, predecessor, entry } = foundation;
+pub(crate) fn rewrite(file: &Path, seed: ClusterSeed) -> Result<(), StorageError> {
+    let ClusterSeed { cluster_id, index, membership, node, predecessor, entry } = seed;
     let mut connection = connection::open(file)?;
     connection.pragma_update(None, "synchronous", "FULL")?;
     let transaction = connection.transaction()?;
