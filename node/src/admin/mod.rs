@@ -8,6 +8,7 @@
 
 pub(crate) mod audit;
 mod catalog;
+mod complexity;
 mod context;
 mod database;
 mod drafts;

@@ -26,7 +26,7 @@ use super::parse::{Command, CopyCommand, FailoverCommand, SetCommand, ShowComman
 use super::read::{Audience, describe_query};
 use super::secrets::Secrets;
 use super::variables::value_or_default;
-use super::{failover, mistakes, rewrite, show_config};
+use super::{complexity, failover, mistakes, rewrite, show_config};
 use crate::sql_server::lexer::{Kind, tokens};
 use crate::sql_server::{Description, Done, Login, Rows, Session, SqlError, StatementResult, Status, value};
 pub(crate) use change_set::ChangeSet;
@@ -95,6 +95,7 @@ impl AdminSession {
         if self.audience == Audience::Stats {
             refuse_stats_user(&command, sql)?;
         }
+        complexity::check(sql)?;
         self.check_read_only(&command).await?;
         match command {
             Command::Empty => Err(handler_error("Empty query")),
@@ -171,6 +172,7 @@ impl AdminSession {
         if self.audience == Audience::Stats {
             refuse_stats_user(&command, sql)?;
         }
+        complexity::check(sql)?;
         match command {
             Command::Read => {
                 let query = self.query(sql, &[]);
