@@ -2,6 +2,7 @@
 
 use quorumsql_raft::tables::Schema;
 use rusqlite::Connection;
+use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 
 use super::parse::{Command, parse};
 use crate::sql_server::SqlError;
@@ -43,12 +44,22 @@ pub(super) fn explained(sql: &str, mut error: SqlError) -> SqlError {
 
 /// The statement that failed was a rewritten one, perhaps on another node: SQLite parses the client's own text once more.
 fn position(sql: &str, message: &str) -> Option<String> {
+    let mut connection = Connection::open_in_memory().ok()?;
+    forbid_pragmas(&mut connection).ok()?;
     // Words of the same length stand for the `@@` names that SQLite does not know.
-    let error = Connection::open_in_memory().ok()?.prepare(&sql.replace("@@", "__")).err()?;
+    let error = connection.prepare(&sql.replace("@@", "__")).err()?;
     let rusqlite::Error::SqlInputError { msg, offset, .. } = error else { return None };
     let before = sql.get(..usize::try_from(offset).ok()?).filter(|_| message.ends_with(&msg))?;
     let column = before.chars().rev().take_while(|c| *c != '\n').count() + 1;
     Some(format!(" at line {}, column {column}", before.matches('\n').count() + 1))
+}
+
+/// A PRAGMA acts while it is parsed, and some act on the whole process.
+fn forbid_pragmas(connection: &mut Connection) -> rusqlite::Result<()> {
+    connection.authorizer(Some(|context: AuthContext<'_>| match context.action {
+        AuthAction::Pragma { .. } => Authorization::Deny,
+        _ => Authorization::Allow,
+    }))
 }
 
 fn commands() -> impl Iterator<Item = String> {
@@ -86,6 +97,13 @@ fn distance(command: &str, typed: &[u8]) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn looking_for_the_position_runs_no_pragma() {
+        assert_eq!(position("SELECT #a; PRAGMA soft_heap_limit=1000000000000", "syntax error"), None);
+        let limit: i64 = Connection::open_in_memory().unwrap().query_row("PRAGMA soft_heap_limit", [], |row| row.get(0)).unwrap();
+        assert_eq!(limit, 0);
+    }
 
     #[test]
     fn a_misspelt_command_finds_the_one_that_was_meant() {
