@@ -47,7 +47,9 @@ impl AdminSession {
                     "UPDATE main.global_variables SET variable_value = ?1 WHERE variable_name = ?2"
                 };
                 let text = text.to_owned();
-                let masked = if is_secret_variable(&name) { format!("SET {name}='***'") } else { format!("SET {name}='{value}'") };
+                // A name that is not known may be a misspelt one of a secret.
+                let is_secret = is_secret_variable(&name) || schema.variable(&name).is_none();
+                let masked = if is_secret { format!("SET {name}='***'") } else { format!("SET {name}='{value}'") };
                 let params = vec![RaftValue::Text(value), RaftValue::Text(name.clone())];
                 let affected = self.submit(Op::Sql { text, params, masked }).await?.affected;
                 (name, affected)
