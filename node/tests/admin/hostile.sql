@@ -21,3 +21,13 @@ SELECT statement FROM admin_audit WHERE statement LIKE '%passwd%'
 ----
 [statement]
 SET mysql-monitor_passwd='***'; INSERT …
+
+# An override cannot lock everybody out.
+
+SET NODE 1 admin-admin_credentials=''
+----
+error 1045 28000: …must name an account…
+
+SET NODE 1 admin-admin_credentials='hunter2'
+----
+error 1045 28000: …must be user:password pairs…

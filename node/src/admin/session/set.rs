@@ -1,11 +1,12 @@
 //! SET: variables of the cluster, of one node, and of this connection.
 
-use quorumsql_raft::command::{Op, ReadLevel, Value as RaftValue};
+use quorumsql_raft::command::{Op, ReadLevel, TableRows, Value as RaftValue};
 use quorumsql_raft::tables::{Schema, is_secret_variable, needs_upgrade};
 
 use super::{AdminSession, done};
 use crate::admin::error::handler_error;
 use crate::admin::parse::SetCommand;
+use crate::admin::validate;
 use crate::admin::variables::decided_by_the_bootstrap_file;
 use crate::sql_server::{Done, SqlError, StatementResult};
 
@@ -75,7 +76,7 @@ impl AdminSession {
         }
         let schema = self.context.consensus.schema();
         match &value {
-            Some(value) => schema.check_variable(&name, value).map_err(handler_error)?,
+            Some(value) => check_override(schema, &name, value).map_err(handler_error)?,
             None if schema.variable(&name).is_none() => return Err(handler_error(format!("unknown variable {name}"))),
             None => {}
         }
@@ -86,4 +87,14 @@ impl AdminSession {
         }
         Ok(done(Done { affected: 1, ..Done::default() }))
     }
+}
+
+/// An override is in force without a LOAD, so it gets the checks that a LOAD makes of a single value.
+fn check_override(schema: &Schema, name: &str, value: &str) -> Result<(), String> {
+    schema.check_variable(name, value)?;
+    validate::global_variables(&TableRows {
+        table: "global_variables".into(),
+        columns: vec!["variable_name".into(), "variable_value".into()],
+        rows: vec![vec![RaftValue::Text(name.into()), RaftValue::Text(value.into())]],
+    })
 }
