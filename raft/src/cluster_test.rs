@@ -303,6 +303,7 @@ async fn an_empty_directory_does_not_become_a_cluster() {
     let node = Node::new("n1", LogStoreKind::Sled);
     let refused = Consensus::start(node.options.clone(), Arc::new(AcceptAll)).await.err().unwrap();
     let expected = "data directory is empty: run quorumsql init for a new cluster, or quorumsql join to enter one; \
-                    a member that has lost its disk takes its old place with join --replace ID";
+                    a member that has lost its disk takes its old place with quorumsql join --replace ID \
+                    (ask another node: quorumsql ctl status for the ID, quorumsql token create for a token)";
     assert_eq!(refused.to_string(), expected);
 }

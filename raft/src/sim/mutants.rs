@@ -87,6 +87,8 @@ fn quorum_loses_power_after_an_acknowledgement(lies: bool) -> Vec<Violation> {
         cluster.network.partition(&[&quorum, &[third, fourth]]);
         index_of(&Client::new(1, 1).insert(&cluster, Some(leader.id), ms(10_000)).await);
         quorum.into_iter().for_each(|id| cluster.crash(id, Tail::Dropped, Rows::OfTheStart));
+        // A vote has to be flushed within the election timeout.
+        quorum.into_iter().for_each(|id| cluster.disk(id).flushes_within(ms(1)..ms(2)));
         verdict(&cluster).await
     })
 }
