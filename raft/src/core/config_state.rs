@@ -35,11 +35,11 @@ impl Core {
         })
     }
 
-    /// See [`crate::Consensus::wait_for_peers`].
-    pub(crate) async fn wait_for_peers(&self, index: u64, timeout: Duration) -> Vec<u64> {
+    /// See [`crate::Consensus::wait_for_members`].
+    pub(crate) async fn wait_for_members(&self, index: u64, timeout: Duration) -> Vec<u64> {
         let membership = self.metrics().membership_config;
         let mut waits = Vec::new();
-        for (&id, node) in membership.nodes().filter(|(id, _)| **id != self.identity.node_id) {
+        for (&id, node) in membership.nodes() {
             let live = async move {
                 while self.live_index_of(id, &node.raft_addr).await < Some(index) {
                     tokio::time::sleep(POLL_INTERVAL).await;
@@ -51,6 +51,9 @@ impl Core {
     }
 
     async fn live_index_of(&self, id: u64, address: &str) -> Option<u64> {
+        if id == self.identity.node_id {
+            return self.config_state().ok()?.live_index;
+        }
         let mut client = self.peers.internal(id, address).ok()?;
         let state = client.read_config_state(pb::ConfigStateRequest {}).await.ok()?.into_inner();
         Some(state.live_index.unwrap_or(state.applied_index))

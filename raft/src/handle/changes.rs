@@ -31,10 +31,10 @@ impl Consensus {
         Duration::from_secs(self.inner.core.state.rows() / ROWS_PER_SECOND + bytes as u64 / BYTES_PER_SECOND).min(MAX_TIMEOUT)
     }
 
-    /// Waits until the entry at `index` is in force on all other members. Returns the ids of those that did not confirm it in time.
-    pub async fn wait_for_peers(&self, index: u64, timeout: Duration) -> Vec<u64> {
+    /// Waits until the entry at `index` is in force on all members. Returns the ids of those that did not confirm it in time.
+    pub async fn wait_for_members(&self, index: u64, timeout: Duration) -> Vec<u64> {
         let core = self.inner.core.clone();
-        let missing = self.inner.handle.spawn(async move { core.wait_for_peers(index, timeout).await });
+        let missing = self.inner.handle.spawn(async move { core.wait_for_members(index, timeout).await });
         missing.await.unwrap_or_else(|_| self.status().members.iter().map(|member| member.node_id).collect())
     }
 }

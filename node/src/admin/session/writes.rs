@@ -109,9 +109,8 @@ impl AdminSession {
             self.context.facts.load_warnings(&modules).into_iter().chain(mixed).for_each(|warning| self.warn(warning));
         }
         let Some(timeout) = wait_all else { return };
-        let mut missing = self.context.consensus.wait_for_peers(committed.index, timeout).await;
+        let missing = self.context.consensus.wait_for_members(committed.index, timeout).await;
         let status = self.context.consensus.status();
-        missing.extend((!committed.live).then_some(status.node_id));
         let names: Vec<&str> =
             status.members.iter().filter(|member| missing.contains(&member.node_id)).map(|member| &*member.name).collect();
         if names.is_empty() {
