@@ -83,7 +83,7 @@ pub(crate) async fn execute(conn: &mut Conn, statements: &[&str]) {
 
 /// First column of the first row of a simple query.
 pub(crate) async fn pg_one(client: &tokio_postgres::Client, sql: &str) -> String {
-    let messages = client.simple_query(sql).await.unwrap_or_else(|error| panic!("{sql}: {error}"));
+    let messages = client.simple_query(sql).await.unwrap_or_else(|error| panic!("{sql}: {error:?}"));
     let row = messages.iter().find_map(|message| match message {
         tokio_postgres::SimpleQueryMessage::Row(row) => row.get(0).map(str::to_owned),
         _ => None,
