@@ -58,7 +58,7 @@ fn convert_users(import: &mut Import, ini: &mut Ini, passwords: &Settings) {
             continue;
         }
         if password.starts_with("SCRAM-SHA-256$") {
-            import.report(Changed, "SCRAM verifiers", "each must be the very one that the servers have; otherwise set the password itself");
+            import.report(NeedsDecision, "SCRAM verifiers", "they let clients in, but servers need the passwords: set them in pgsql_users");
         }
         let limit = ini.users.get_mut(name).and_then(|own| own.remove("max_user_client_connections")).or_else(|| common_limit.clone());
         let limit = limit.filter(|limit| limit != "0").or_else(|| ini.pgbouncer.get("max_client_conn").cloned());

@@ -57,14 +57,18 @@ pub(super) async fn t081_users_of_pgbouncer_reach_their_database(cluster: &Clust
     cluster.write(&format!("{directory}/users.txt"), &format!("\"demo\" \"{}\"", verifier.trim()));
 
     let (before, statement) = (cluster.revision(), "IMPORT PGBOUNCER CONFIG FROM 'pgbouncer.ini'");
-    assert_has(&output(cluster.command(2, "sql -e").arg(statement), 1), "not supported: reserve_pool_size");
+    assert_has(&output(cluster.command(2, "sql -e").arg(statement), 1), "IGNORE WARNINGS");
+    assert_has(&cluster.sql(2, &format!("{statement} DRY RUN")), "reserve_pool_size");
     assert_has(&cluster.sql(2, &format!("{statement} DRY RUN")), "SCRAM verifiers");
     assert_has(&cluster.sql(2, &format!("{statement} IGNORE WARNINGS")), "committed");
     let again = cluster.ctl(1, &format!("import pgbouncer {directory}/pgbouncer.ini --apply --accept-findings"));
     assert_has(&again, &format!("no differences\nnothing committed; the cluster is at revision {}", before + 1));
 
     let node = cluster.demo.host(3);
-    eventually("the imported user", Duration::from_secs(30), async || try_pgsql(&node, PGSQL, "demo", "demo").await.is_ok()).await;
+    let is_told = async || format!("{:?}", pgsql(&node).await.simple_query("SELECT 1").await).contains("only a SCRAM verifier is stored");
+    eventually("the imported verifier to let the client in, but not to a server", Duration::from_secs(30), is_told).await;
+    cluster.sql(3, "UPDATE pgsql_users SET password = 'demo'; LOAD PGSQL USERS TO RUNTIME");
+    eventually("the server", Duration::from_secs(30), async || pgsql(&node).await.simple_query("SELECT 1").await.is_ok()).await;
     assert_eq!(pg_one(&pgsql(&node).await, "SELECT current_setting('work_mem')").await, "777kB");
     let unlisted = try_pgsql(&node, PGSQL, "demo", "sbtest").await.expect("a login");
     assert_has(&format!("{:?}", unlisted.simple_query("SELECT 1").await), "no such database");
