@@ -64,3 +64,32 @@ async fn a_write_whose_quorum_dies_is_unknown_after_the_time_that_was_really_wai
     let named: u128 = ms.parse().unwrap();
     assert!(named <= waited && waited - named < 1_000, "{named} of {waited} ms");
 }
+
+/// Stops the one thread of a node's consensus until the result is dropped. Its connections stay open.
+async fn freeze(node: &Node) -> std::sync::mpsc::SyncSender<()> {
+    let (thaw, thawed) = std::sync::mpsc::sync_channel(0);
+    let (freezing, frozen) = tokio::sync::oneshot::channel();
+    node.on().run(async move { drop(tokio::spawn(async move { (freezing.send(()), thawed.recv()) })) }).await;
+    frozen.await.unwrap();
+    thaw
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_read_that_waits_for_a_frozen_leader_turns_to_its_successor() {
+    // Less than a connection needs to find out by itself that its peer is silent.
+    const LIMIT: Duration = Duration::from_millis(2500);
+    let nodes = cluster(3, LogStoreKind::Sqlite).await;
+    // On a busy machine an election may take longer than that, but not each time.
+    for _ in 0..10 {
+        nodes[0].on().barrier(ReadLevel::Linearizable, PATIENCE).await.unwrap();
+        let leader = nodes[0].until("led", |status| status.leader_id.is_some()).await.leader_id;
+        let leader = nodes.iter().position(|node| Some(node.on().identity().node_id) == leader).unwrap();
+        let follower = &nodes[(leader + 1) % 3];
+        follower.on().barrier(ReadLevel::Linearizable, PATIENCE).await.unwrap();
+        let _thaw = freeze(&nodes[leader]).await;
+        if follower.on().barrier(ReadLevel::Linearizable, LIMIT).await.is_ok() {
+            return;
+        }
+    }
+    panic!("every read waited for the frozen leader until its time was over");
+}

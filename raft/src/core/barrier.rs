@@ -53,7 +53,7 @@ impl Core {
         let deadline = Instant::now() + timeout;
         let mut back_off = FIRST_BACK_OFF;
         loop {
-            match self.leader_read_index(left(deadline)).await {
+            match self.leader_read_index(deadline).await {
                 Ok(index) => {
                     self.applied_at_least(index).await.ok_or("this node's state machine has stopped")?;
                     return Ok(());
@@ -67,7 +67,7 @@ impl Core {
         }
     }
 
-    async fn leader_read_index(&self, timeout: Duration) -> Result<u64, String> {
+    async fn leader_read_index(&self, deadline: Instant) -> Result<u64, String> {
         let metrics = self.metrics();
         let leader = metrics.current_leader.ok_or("no leader")?;
         if leader == self.identity.node_id {
@@ -75,9 +75,9 @@ impl Core {
         }
         let address = metrics.membership_config.get_node(&leader).map(|node| node.raft_addr.clone()).ok_or("no leader")?;
         let mut client = self.peers.internal(leader, &address).map_err(|e| e.message().to_owned())?;
-        let answer = tokio::time::timeout(timeout, client.read_index(pb::ReadIndexRequest {})).await;
+        let answer = self.while_leading(leader, deadline, client.read_index(pb::ReadIndexRequest {})).await;
         let unreachable = || format!("leader node {leader} at {address} does not answer");
-        let answer = answer.map_err(|_| unreachable())?.map_err(|_| unreachable())?;
+        let answer = answer.and_then(Result::ok).ok_or_else(unreachable)?;
         match answer.into_inner().result {
             Some(pb::read_index_response::Result::ReadLogId(id)) => Ok(convert::log_id_from(&id).index),
             Some(pb::read_index_response::Result::NotLeader(not_leader)) => {

@@ -146,26 +146,21 @@ impl Core {
                 let Some(address) = metrics.membership_config.get_node(&leader).map(|node| node.raft_addr.clone()) else {
                     return Attempt::NoLeader;
                 };
-                tokio::select! {
-                    attempt = self.forward(request, leader, address, deadline) => attempt,
-                    // A leader that was killed or cut off may never answer: ask its successor.
-                    () = self.leader_is_not(Some(leader)) => Attempt::Unknown,
-                }
+                self.forward(request, leader, address, deadline).await
             }
         }
     }
 
     async fn forward(&self, request: &Request, leader: u64, address: String, deadline: Instant) -> Attempt {
         let Ok(mut client) = self.peers.internal(leader, &address) else { return Attempt::Unreachable { leader, address } };
-        let timeout = left(deadline);
-        match tokio::time::timeout(timeout, client.forward_sql(request::request_to(request, timeout))).await {
-            Ok(Ok(response)) => match request::outcome_from(response.into_inner()) {
+        match self.while_leading(leader, deadline, client.forward_sql(request::request_to(request, left(deadline)))).await {
+            Some(Ok(response)) => match request::outcome_from(response.into_inner()) {
                 Ok(Some(outcome)) => Attempt::Decided(outcome),
                 Ok(None) => Attempt::NoLeader,
                 Err(_) => Attempt::Unknown,
             },
-            Ok(Err(status)) if never_sent(&status) => Attempt::Unreachable { leader, address },
-            Ok(Err(_)) | Err(_) => Attempt::Unknown,
+            Some(Err(status)) if never_sent(&status) => Attempt::Unreachable { leader, address },
+            Some(Err(_)) | None => Attempt::Unknown,
         }
     }
 
@@ -179,8 +174,8 @@ impl Core {
             let Some(node) = metrics.membership_config.get_node(&leader) else { return Attempt::NoLeader };
             let Ok(mut client) = self.peers.internal(leader, &node.raft_addr) else { return Attempt::NoLeader };
             let question = pb::OutcomeRequest { client_id: id.client.to_vec().into(), seq: id.seq };
-            let answer = tokio::time::timeout(left(deadline), client.outcome(question)).await;
-            answer.ok().and_then(Result::ok).and_then(|answer| request::known_from(answer.into_inner()))
+            let answer = self.while_leading(leader, deadline, client.outcome(question)).await;
+            answer.and_then(Result::ok).and_then(|answer| request::known_from(answer.into_inner()))
         };
         match known {
             Some(Some(outcome)) => Attempt::Decided(outcome),
@@ -201,6 +196,15 @@ impl Core {
             Ok(committed) => Outcome::Committed(committed),
             Err(rejection) => Outcome::Rejected(rejection),
         }))
+    }
+
+    /// Waits for the answer to a call to `leader`; `None` = the time is over, or it no longer leads. One that is frozen or cut off may
+    /// never answer, and its successor can.
+    pub(super) async fn while_leading<T>(&self, leader: u64, deadline: Instant, call: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            answer = tokio::time::timeout(left(deadline), call) => answer.ok(),
+            () = self.leader_is_not(Some(leader)) => None,
+        }
     }
 
     /// Waits until this node knows another leader than `leader`.
