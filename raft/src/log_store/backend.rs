@@ -47,8 +47,9 @@ pub(crate) trait Backend: Send {
     /// Removes all entries after `index`, the last one first; `None` removes all.
     fn truncate_after(&mut self, index: Option<u64>) -> io::Result<()>;
 
-    /// Removes all entries up to `index`. They may come back after a crash: the durable `purged` mark hides them.
-    fn purge(&mut self, index: u64) -> io::Result<()>;
+    /// Removes the oldest rows of the entries up to `index`, and says how many: fewer than `most` = none is left. They may come back after
+    /// a crash: the durable `purged` mark hides them.
+    fn purge(&mut self, index: u64, most: usize) -> io::Result<usize>;
 
     /// Sets a small value.
     fn put_meta(&mut self, key: MetaKey, value: &[u8]) -> io::Result<()>;

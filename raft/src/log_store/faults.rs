@@ -54,8 +54,8 @@ impl Backend for Faulty {
         self.backend.truncate_after(index)
     }
 
-    fn purge(&mut self, index: u64) -> io::Result<()> {
-        self.backend.purge(index)
+    fn purge(&mut self, index: u64, most: usize) -> io::Result<usize> {
+        self.backend.purge(index, most)
     }
 
     fn put_meta(&mut self, key: MetaKey, value: &[u8]) -> io::Result<()> {

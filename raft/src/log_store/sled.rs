@@ -77,11 +77,9 @@ impl Backend for SledBackend {
         Ok(())
     }
 
-    fn purge(&mut self, index: u64) -> io::Result<()> {
-        for row in self.log.range(..=key(index, u16::MAX)).keys() {
-            self.log.remove(row.map_err(from_sled)?).map_err(from_sled)?;
-        }
-        Ok(())
+    fn purge(&mut self, index: u64, most: usize) -> io::Result<usize> {
+        let mut rows = self.log.range(..=key(index, u16::MAX)).keys().take(most);
+        rows.try_fold(0, |removed, row| self.log.remove(row?).map(|_| removed + 1)).map_err(from_sled)
     }
 
     fn put_meta(&mut self, key: MetaKey, value: &[u8]) -> io::Result<()> {

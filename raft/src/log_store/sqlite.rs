@@ -62,10 +62,10 @@ impl Backend for SqliteBackend {
         Ok(())
     }
 
-    fn purge(&mut self, index: u64) -> io::Result<()> {
+    fn purge(&mut self, index: u64, most: usize) -> io::Result<usize> {
         self.begin()?;
-        self.connection.execute("DELETE FROM log WHERE idx <= ?1", [signed(index)?]).map_err(io::Error::other)?;
-        Ok(())
+        let oldest = "DELETE FROM log WHERE idx IN (SELECT idx FROM log WHERE idx <= ?1 ORDER BY idx LIMIT ?2)";
+        self.connection.execute(oldest, [signed(index)?, signed(most as u64)?]).map_err(io::Error::other)
     }
 
     fn put_meta(&mut self, key: MetaKey, value: &[u8]) -> io::Result<()> {

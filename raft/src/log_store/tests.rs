@@ -63,6 +63,22 @@ async fn what_was_acknowledged_is_there_after_an_unclean_end() {
     }
 }
 
+#[test]
+fn a_backend_removes_purged_rows_in_steps_and_no_others() {
+    let directory = tempfile::tempdir().unwrap();
+    let backends: [Box<dyn Backend>; 2] = [
+        Box::new(sled::SledBackend::open(&directory.path().join("sled")).unwrap()),
+        Box::new(sqlite::SqliteBackend::open(&directory.path().join("sqlite")).unwrap()),
+    ];
+    for mut backend in backends {
+        backend.append(&(1..=7).map(|index| (index, Bytes::from_static(b"entry"))).collect::<Vec<_>>()).unwrap();
+        assert_eq!([(); 3].map(|()| backend.purge(5, 3).unwrap()), [3, 2, 0]);
+        let mut left = Vec::new();
+        backend.scan(0, &mut |row| left.push(row.index)).unwrap();
+        assert_eq!(left, [6, 7]);
+    }
+}
+
 #[tokio::test]
 async fn a_commit_mark_never_exceeds_the_log() {
     for kind in KINDS {

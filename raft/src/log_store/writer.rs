@@ -15,6 +15,8 @@ const QUEUE: usize = 1024;
 const QUEUE_BYTES: usize = 64 << 20;
 /// Commands answered by one durable point.
 const BATCH: usize = 512;
+/// Purged rows that are removed between two durable points: a millisecond of work. All at once held up every write.
+const PURGE_ROWS: usize = 256;
 
 /// Where the answer to a command goes.
 pub(crate) type Done = oneshot::Sender<io::Result<()>>;
@@ -44,7 +46,7 @@ pub(crate) enum WriterCommand {
         value: Vec<u8>,
         done: Done,
     },
-    /// Written in order, but nobody waits for it (R3).
+    /// Written in order, and made durable with whatever comes next (R3): a flush of its own would hold up the next entry.
     Committed {
         value: Vec<u8>,
     },
@@ -79,7 +81,7 @@ impl Writer {
         let (queue, commands) = mpsc::channel(QUEUE);
         let (published, progress) = watch::channel(Progress { flushed_below, ..Progress::default() });
         let busy = Busy::new();
-        let writes = WriterLoop { backend, commands, progress: published, busy: busy.clone() };
+        let writes = WriterLoop { backend, commands, progress: published, busy: busy.clone(), is_awaited: false, purging: None };
         (Self { queue, room: Arc::new(Semaphore::new(QUEUE_BYTES)), progress, busy }, writes)
     }
 
@@ -116,6 +118,10 @@ pub(crate) struct WriterLoop {
     pub(crate) commands: mpsc::Receiver<WriterCommand>,
     progress: watch::Sender<Progress>,
     busy: Arc<Busy>,
+    /// Somebody waits until what is staged is durable.
+    is_awaited: bool,
+    /// Rows up to this index are hidden by the mark and not all removed yet.
+    purging: Option<u64>,
 }
 
 impl WriterLoop {
@@ -126,8 +132,12 @@ impl WriterLoop {
 
     fn run(mut self) {
         let mut failed: Option<String> = None;
-        while let Some(first) = self.commands.blocking_recv() {
-            let mut batch = vec![first];
+        loop {
+            let mut batch = Vec::new();
+            if self.purging.is_none() || failed.is_some() || self.commands.is_closed() {
+                let Some(first) = self.commands.blocking_recv() else { return };
+                batch.push(first);
+            }
             while batch.len() < BATCH {
                 let Ok(next) = self.commands.try_recv() else { break };
                 batch.push(next);
@@ -149,35 +159,39 @@ impl WriterLoop {
 
     fn write(&mut self, batch: &[WriterCommand]) -> io::Result<()> {
         let _span = tracing::info_span!("raft.append", raft.commands = batch.len()).entered();
-        let purge = self.stage(batch)?;
-        self.sync(purge)
+        self.stage(batch)?;
+        self.sync()
     }
 
-    /// Hands a batch to the backend, in order; returns up to where it purges.
-    pub(crate) fn stage(&mut self, batch: &[WriterCommand]) -> io::Result<Option<u64>> {
-        let mut purge = None;
+    /// Hands a batch to the backend, in order.
+    pub(crate) fn stage(&mut self, batch: &[WriterCommand]) -> io::Result<()> {
         for command in batch {
+            self.is_awaited |= !matches!(command, WriterCommand::Committed { .. });
             match command {
                 WriterCommand::Append { entries, .. } => self.backend.append(entries)?,
                 WriterCommand::Truncate { after, .. } => self.backend.truncate_after(*after)?,
                 WriterCommand::Purge { mark, index, .. } => {
                     self.backend.put_meta(MetaKey::Purged, mark)?;
-                    purge = purge.max(Some(*index));
+                    self.purging = self.purging.max(Some(*index));
                 }
                 WriterCommand::Meta { key, value, .. } => self.backend.put_meta(*key, value)?,
                 WriterCommand::Committed { value } => self.backend.put_meta(MetaKey::Committed, value)?,
                 WriterCommand::Close { .. } => {}
             }
         }
-        Ok(purge)
+        Ok(())
     }
 
-    /// Makes what was staged durable.
-    pub(crate) fn sync(&mut self, purge: Option<u64>) -> io::Result<()> {
-        self.backend.sync()?;
+    /// Makes what was staged durable, and removes some of the purged rows.
+    pub(crate) fn sync(&mut self) -> io::Result<()> {
+        if std::mem::take(&mut self.is_awaited) {
+            self.backend.sync()?;
+        }
         // Rows go only after the mark that hides them is durable; when they come back after a crash, it still does.
-        if let Some(index) = purge {
-            self.backend.purge(index)?;
+        if let Some(index) = self.purging
+            && self.backend.purge(index, PURGE_ROWS)? < PURGE_ROWS
+        {
+            self.purging = None;
             let strays = self.backend.sync_strays()?;
             self.progress.send_if_modified(|progress| std::mem::replace(&mut progress.strays, strays) != strays);
             self.backend.sync()?;
@@ -226,79 +240,4 @@ fn flushed_below(before: u64, batch: &[WriterCommand]) -> u64 {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::{
-        ops::Range,
-        sync::atomic::{AtomicBool, Ordering},
-    };
-
-    use super::{
-        super::backend::{BackendReader, Scanned},
-        *,
-    };
-
-    /// Fails its durable points once it is told to.
-    #[derive(Clone, Default)]
-    struct Failing {
-        broken: Arc<AtomicBool>,
-    }
-
-    impl Backend for Failing {
-        fn append(&mut self, _: &[(u64, Bytes)]) -> io::Result<()> {
-            Ok(())
-        }
-        fn truncate_after(&mut self, _: Option<u64>) -> io::Result<()> {
-            Ok(())
-        }
-        fn purge(&mut self, _: u64) -> io::Result<()> {
-            Ok(())
-        }
-        fn put_meta(&mut self, _: MetaKey, _: &[u8]) -> io::Result<()> {
-            Ok(())
-        }
-        fn sync(&mut self) -> io::Result<()> {
-            if self.broken.load(Ordering::SeqCst) { Err(io::Error::other("no space")) } else { Ok(()) }
-        }
-        fn meta(&mut self, _: MetaKey) -> io::Result<Option<Vec<u8>>> {
-            Ok(None)
-        }
-        fn scan(&mut self, _: u64, _: &mut dyn FnMut(Scanned)) -> io::Result<()> {
-            Ok(())
-        }
-        fn reader(&self) -> Arc<dyn BackendReader> {
-            Arc::new(self.clone())
-        }
-    }
-
-    impl BackendReader for Failing {
-        fn read(&self, _: Range<u64>) -> io::Result<Vec<(u64, Vec<u8>)>> {
-            Ok(Vec::new())
-        }
-    }
-
-    #[tokio::test]
-    async fn an_error_is_final_even_if_the_disk_recovers() {
-        let disk = Failing::default();
-        let (writer, writes) = Writer::new(Box::new(disk.clone()), 5);
-        writes.spawn().unwrap();
-        let vote = |done| WriterCommand::Meta { key: MetaKey::Vote, value: vec![1], done };
-        writer.call(vote).await.unwrap();
-        disk.broken.store(true, Ordering::SeqCst);
-        assert!(writer.call(vote).await.is_err());
-        disk.broken.store(false, Ordering::SeqCst);
-        assert!(writer.call(vote).await.is_err());
-        let progress = writer.progress().borrow().clone();
-        assert_eq!(progress, Progress { flushed_below: 5, failed: Some("no space".into()), strays: 0 });
-    }
-
-    #[test]
-    fn the_durable_end_follows_appends_truncations_and_purges() {
-        let done = || oneshot::channel().0;
-        let room = || Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
-        let append = |last| WriterCommand::Append { entries: Vec::new(), last, callback: IOFlushed::noop(), room: room() };
-        assert_eq!(flushed_below(0, &[append(9)]), 10);
-        assert_eq!(flushed_below(10, &[WriterCommand::Truncate { after: Some(3), done: done() }, append(4)]), 5);
-        assert_eq!(flushed_below(10, &[WriterCommand::Truncate { after: None, done: done() }]), 0);
-        assert_eq!(flushed_below(10, &[WriterCommand::Purge { mark: Vec::new(), index: 99, done: done() }]), 100);
-    }
-}
+mod tests;

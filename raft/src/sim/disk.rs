@@ -104,13 +104,13 @@ impl Disk {
             while let Ok(next) = writes.commands.try_recv() {
                 batch.push(next);
             }
-            let purge = writes.stage(&batch).expect("this disk has no errors");
+            writes.stage(&batch).expect("this disk has no errors");
             let flush = self.0.dice.in_range(&self.0.flush.lock());
             if self.0.lies.load(Ordering::Relaxed) {
                 writes.answer(std::mem::take(&mut batch), &Ok(()));
             }
             tokio::time::sleep(flush).await;
-            writes.sync(purge).expect("this disk has no errors");
+            writes.sync().expect("this disk has no errors");
             if writes.answer(batch, &Ok(())) {
                 return;
             }
@@ -130,9 +130,9 @@ impl Backend for Disk {
         Ok(())
     }
 
-    fn purge(&mut self, index: u64) -> io::Result<()> {
+    fn purge(&mut self, index: u64, _most: usize) -> io::Result<usize> {
         self.0.content.lock().unflushed.push(Write::Purge(index));
-        Ok(())
+        Ok(0)
     }
 
     fn put_meta(&mut self, key: MetaKey, value: &[u8]) -> io::Result<()> {
