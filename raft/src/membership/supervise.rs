@@ -25,6 +25,8 @@ use crate::{
 };
 
 const TICK: Duration = Duration::from_millis(250);
+/// Between two looks while there is nothing to do and nothing is applied.
+const REST: Duration = Duration::from_secs(2);
 /// A learner is ready when it has been this close to the end of the log …
 const MAX_LAG: u64 = 64;
 /// … for this long, and has been heard within this time.
@@ -34,9 +36,13 @@ const STEADY: Duration = Duration::from_secs(1);
 pub(crate) async fn supervise(core: Arc<Core>) {
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let mut ready_since = BTreeMap::new();
+    let (mut ready_since, mut applied, mut may_rest) = (BTreeMap::new(), core.state.watch(), false);
     loop {
+        if std::mem::take(&mut may_rest) {
+            drop(tokio::time::timeout(REST, applied.changed()).await);
+        }
         tick.tick().await;
+        applied.mark_unchanged();
         let rows = match core.roster.refresh(&core) {
             Ok(rows) => rows,
             Err(e) => {
@@ -50,6 +56,7 @@ pub(crate) async fn supervise(core: Arc<Core>) {
             return;
         }
         let metrics = core.metrics();
+        may_rest = is_settled(&metrics, &rows);
         if metrics.state != ServerState::Leader {
             ready_since.clear();
             continue;
@@ -58,6 +65,13 @@ pub(crate) async fn supervise(core: Arc<Core>) {
             tracing::warn!(reason, "change of members put off");
         }
     }
+}
+
+/// Every member votes, by its row and in Raft: only an entry can give a leader something to do.
+fn is_settled(metrics: &Metrics, rows: &Rows) -> bool {
+    let members = rows.iter().filter(|(_, row)| row.is_member()).map(|(id, row)| row.voter.then_some(*id));
+    let membership = metrics.membership_config.membership();
+    !is_joint(metrics) && membership.learner_ids().next().is_none() && members.eq(membership.voter_ids().map(Some))
 }
 
 /// One look: the first thing that is to be done is done.
