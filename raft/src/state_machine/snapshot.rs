@@ -2,7 +2,9 @@
 
 use std::fs::{self, File};
 use std::io::Read;
+use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
+use std::thread;
 
 use rusqlite::backup::{Backup, StepResult};
 use rusqlite::{Connection, OpenFlags};
@@ -11,17 +13,36 @@ use sha2::{Digest, Sha256};
 use super::schema::{Meta, check_version};
 use super::{SnapshotFile, StorageError, Tables, hash};
 
+/// Leaves a snapshot a tenth of a busy core.
+const NICENESS: i32 = 10;
+/// A copy is flushed whenever it has grown by so much.
+const FLUSH_BYTES: u64 = 1 << 20;
+/// Of SQLite, between two looks at that: some hundred rows.
+const INSTRUCTIONS_PER_CHECK: i32 = 1000;
+
 /// Writes `<term>-<index>.db` into `dir`: copy, fsync, rename, fsync of the directory. Metadata are read from the copy, so
 /// that they agree with the rows although apply goes on.
 pub(super) fn build(state: &Path, dir: &Path) -> Result<SnapshotFile, StorageError> {
     fs::create_dir_all(dir).map_err(StorageError::io("snapshot directory"))?;
     let temporary = temporary_name(dir)?;
-    let built = write(state, dir, &temporary);
+    let built = in_background(|| write(state, dir, &temporary));
     if built.is_err() {
         // The error that matters is already there.
         let _ = fs::remove_file(&temporary);
     }
     built
+}
+
+/// Runs `work` on a thread that gives way to queries and commits. It is a new one, because a thread cannot take its priority back.
+fn in_background<T: Send>(work: impl FnOnce() -> Result<T, StorageError> + Send) -> Result<T, StorageError> {
+    thread::scope(|scope| {
+        let thread = thread::Builder::new().name("snapshot".into()).spawn_scoped(scope, || {
+            // On Linux it concerns this thread alone. If it is refused, others wait a little longer.
+            let _ = rustix::process::nice(NICENESS);
+            work()
+        });
+        thread.map_err(StorageError::io("starting a snapshot"))?.join().unwrap_or_else(|panic| resume_unwind(panic))
+    })
 }
 
 fn temporary_name(dir: &Path) -> Result<PathBuf, StorageError> {
@@ -49,8 +70,28 @@ pub(super) fn copy(state: &Path, target: &Path) -> Result<(), StorageError> {
     let Some(name) = target.to_str() else {
         return Err(StorageError::Refused(format!("{} is not UTF-8", target.display())));
     };
-    Connection::open_with_flags(state, OpenFlags::SQLITE_OPEN_READ_WRITE)?.execute("VACUUM INTO ?1", [name])?;
+    let mut source = Connection::open_with_flags(state, OpenFlags::SQLITE_OPEN_READ_WRITE)?;
+    let copy = File::create_new(target).map_err(StorageError::io("creating a copy of state.db"))?;
+    // No checkpoint can empty the WAL while the copy reads. It has none of SQLite's locks, which closing a descriptor would end.
+    let wal = File::open(format!("{}-wal", state.display())).ok();
+    source.progress_handler(INSTRUCTIONS_PER_CHECK, Some(flush_in_steps(copy, wal)))?;
+    source.execute("VACUUM INTO ?1", [name])?;
     Ok(())
+}
+
+/// A progress handler that sends both files to the disk while the copy grows. One flush of everything at the end holds up the log's
+/// flushes on the same file system, and with them every write, for half a second.
+fn flush_in_steps(copy: File, wal: Option<File>) -> impl FnMut() -> bool {
+    let mut flushed = 0;
+    move || {
+        let size = copy.metadata().map_or(0, |file| file.len());
+        if size >= flushed + FLUSH_BYTES {
+            flushed = size;
+            // An error is told to SQLite's own descriptor as well.
+            wal.iter().chain([&copy]).for_each(|file| drop(file.sync_data()));
+        }
+        false
+    }
 }
 
 fn open(file: &Path) -> Result<Connection, StorageError> {
