@@ -34,6 +34,9 @@ const SCRIPTS: &[&[&str]] = &[
     &["A SET @a = 5", "A SELECT 1 AS multiplex_1", "B SELECT @a", "A SELECT @a"],
     &["A CREATE TEMPORARY TABLE own SELECT 5", "A SELECT 1 AS multiplex_1", "B SELECT * FROM own"],
     &["A CREATE TEMPORARY TABLE own SELECT @a AS multiplex_2", "B SELECT * FROM own"],
+    &["A INSERT INTO multiplex_0 VALUES ()", "A SELECT 1", "B SELECT @who", "A SELECT @who"],
+    &["A LOCK TABLES turns READ", "A DO x; UNLOCK TABLES", "A SELECT 1", "B SELECT * FROM beside", "A UNLOCK TABLES"],
+    &["A DO GET_LOCK('l', 0)", "A DO x; DO RELEASE_ALL_LOCKS()", "A SELECT 1", "B SELECT RELEASE_LOCK('l')", "A DO RELEASE_ALL_LOCKS()"],
     &["A SET profiling = 1", "A SELECT 'secret'", "A RESET", "B SHOW PROFILES"],
     &[
         "A SET @@optimizer_trace = 'enabled=on'",
@@ -50,10 +53,12 @@ pub(crate) async fn all(server: u16) {
     let mut admin = direct(server).await;
     run(&mut admin, &["CREATE TABLE turns (id INT PRIMARY KEY AUTO_INCREMENT, row_count INT, line TEXT)"]).await;
     run(&mut admin, &["CREATE TABLE beside (a INT)", "CREATE TABLE plain (a INT) ENGINE = MyISAM"]).await;
+    let trigger = "CREATE TRIGGER refuses BEFORE INSERT ON multiplex_0 FOR EACH ROW BEGIN SET @who = 'A'; SIGNAL SQLSTATE '45000'; END";
+    run(&mut admin, &["CREATE TABLE multiplex_0 (a INT)", trigger]).await;
     let multiplex = |value: u8| RuleRow { multiplex: Some(value), ..rule(value.into(), &format!("multiplex_{value}"), WRITER) };
     let mut wrong = Vec::new();
     for script in SCRIPTS {
-        let proxy = Setup { connections: 3, rules: vec![multiplex(1), multiplex(2)], ..Setup::sharing(server) }.start();
+        let proxy = Setup { connections: 3, rules: [0, 1, 2].map(multiplex).into(), ..Setup::sharing(server) }.start();
         let (wanted, seen) = (play(&mut admin, server, script).await, play(&mut admin, proxy.port, script).await);
         wrong.extend(wanted.iter().zip(&seen).filter(|(wanted, seen)| wanted != seen).map(|both| format!("{script:?}: {both:?}")));
     }

@@ -212,18 +212,22 @@ impl ConnectionAffinity {
             self.needs_commit = true;
         }
         self.routine |= sent.is_opaque();
+        // The trigger for which the rule is there may have run before the error.
+        self.by_rule |= sent.multiplex == Some(0);
         if failed == Failed::Yes && !effects.contains(Effects::MULTI) {
             return;
         }
-        self.by_rule = sent.multiplex == Some(0) || self.by_rule && sent.multiplex != Some(1);
+        // The server has stopped at the error, perhaps before the statement that gives something up.
+        let gives_up = |effect| failed == Failed::No && effects.contains(effect);
+        self.by_rule &= sent.multiplex != Some(1);
         self.state |= match sent.multiplex {
             // The operator vouches for user variables, SETs, sequences and ids of this statement.
             Some(2) => class != StatementClass::Set && effects.without(VOUCHED).intersects(STATE),
             _ => effects.intersects(STATE),
         };
         self.next_transaction |= effects.contains(Effects::TRANSACTION_SETTING);
-        self.tables = effects.contains(Effects::LOCK_TABLES) || self.tables && !effects.contains(Effects::UNLOCK_TABLES);
-        self.locks = effects.contains(Effects::LOCK) || self.locks && !effects.contains(Effects::RELEASE_LOCKS);
+        self.tables = effects.contains(Effects::LOCK_TABLES) || self.tables && !gives_up(Effects::UNLOCK_TABLES);
+        self.locks = effects.contains(Effects::LOCK) || self.locks && !gives_up(Effects::RELEASE_LOCKS);
         self.found_rows = effects.contains(Effects::CALC_FOUND_ROWS);
     }
 }
