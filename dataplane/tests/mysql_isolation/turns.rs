@@ -7,6 +7,9 @@ use quorumsql_dataplane::rules::RuleRow;
 use crate::mysql_support::{Setup, WRITER, error, rule, run, text};
 use crate::{close, direct, direct_options, outcome};
 
+/// The server's id of the connection, without keeping it.
+const OWN_ID: &str = "SELECT id FROM information_schema.processlist WHERE info LIKE '%this very text%'";
+
 /// Statements, each behind the name of its client. C has no schema. RESET is COM_RESET_CONNECTION.
 const SCRIPTS: &[&[&str]] = &[
     &["A SELECT 1", "C USE nowhere", "C SELECT DATABASE()"],
@@ -64,6 +67,7 @@ pub(crate) async fn all(server: u16) {
     }
     assert!(wrong.is_empty(), "directly and through the data plane:\n{}", wrong.join("\n"));
     a_lost_transaction_is_told_to_a_statement(&mut admin, server).await;
+    a_transaction_that_an_error_has_ended_is_not_lost_later(&mut admin, server).await;
     a_ping_asks_the_connection_that_holds_a_lock(&mut admin, server).await;
     the_login_of_mariadbs_java_driver_keeps_no_connection(server).await;
 }
@@ -91,7 +95,6 @@ async fn play(admin: &mut Conn, port: u16, script: &[&str]) -> Vec<String> {
 
 /// Connector/J swallows the error of a prepare and goes on, as pools do with that of a ping: half a transaction would be committed.
 async fn a_lost_transaction_is_told_to_a_statement(admin: &mut Conn, server: u16) {
-    const OWN_ID: &str = "SELECT id FROM information_schema.processlist WHERE info LIKE '%this very text%'";
     let proxy = Setup::sharing(server).start();
     let mut client = proxy.client().await;
     run(&mut client, &["SET autocommit = 0", "INSERT INTO beside VALUES (1)"]).await;
@@ -102,6 +105,26 @@ async fn a_lost_transaction_is_told_to_a_statement(admin: &mut Conn, server: u16
     let status = client.last_ok_packet().unwrap().status_flags();
     assert!(status.contains(mysql_async::consts::StatusFlags::SERVER_STATUS_IN_TRANS), "else drivers leave their COMMIT out");
     assert_eq!(error(&mut client, "INSERT INTO beside VALUES (2)").await, 1213);
+    close(client).await;
+}
+
+/// Writes behind such an error commit one by one. 1213 would make their client repeat them.
+async fn a_transaction_that_an_error_has_ended_is_not_lost_later(admin: &mut Conn, server: u16) {
+    run(admin, &["TRUNCATE turns", "INSERT INTO turns (id) VALUES (1), (2), (3), (4)"]).await;
+    let proxy = Setup::sharing(server).start();
+    let mut client = proxy.client().await;
+    for (sql, code) in [("UPDATE turns SET line = 'a' WHERE id = 2", 1213), ("CREATE TABLE beside (a INT)", 1050)] {
+        run(&mut client, &["BEGIN", "UPDATE turns SET line = 'a' WHERE id = 1"]).await;
+        let id = text(&mut client, OWN_ID).await;
+        // The transaction that has changed less is the victim of the deadlock.
+        run(admin, &["BEGIN", "DELETE FROM turns WHERE id = 2", "DELETE FROM turns WHERE id = 3", "DELETE FROM turns WHERE id = 4"]).await;
+        let (got, ()) = tokio::join!(error(&mut client, sql), run(admin, &["DELETE FROM turns WHERE id = 1", "ROLLBACK"]));
+        assert_eq!(got, code);
+        // It is answered when the server has been asked about the error.
+        text(&mut client, "SELECT CONNECTION_ID()").await;
+        kill(admin, &id).await;
+        assert_eq!(text(&mut client, "SELECT 1").await, "1", "{sql}");
+    }
     close(client).await;
 }
 

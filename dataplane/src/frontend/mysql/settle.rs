@@ -25,10 +25,15 @@ use crate::pool::PooledConnection;
 use crate::stats::digests::RowCounts;
 use crate::worker::session::Signal;
 
+/// Errors with which a server may roll back the whole transaction: a changed record, a lock wait, a full lock table, a deadlock.
+const ROLLBACKS: [u16; 4] = [1020, 1205, 1206, 1213];
+
 /// Whether an answer leaves open what has changed: an error does, and MySQL's end of a result set to old clients.
 fn is_silent(state: &BackendState, sent: StatementTraits, answer: &ServerResponse) -> bool {
-    if answer.error.is_some() {
-        return !sent.is_single_plain() || sent.effects.contains(Effects::CALLS_UNKNOWN);
+    if let Some(error) = &answer.error {
+        // DDL commits before it fails. Taken for open, the transaction would be told as rolled back with writes that have committed.
+        let may_have_ended = state.in_transaction() && (sent.class == StatementClass::Ddl || ROLLBACKS.contains(&error.code));
+        return may_have_ended || !sent.is_single_plain() || sent.effects.contains(Effects::CALLS_UNKNOWN);
     }
     answer.last_rows.is_some() && state.tells_late() && sent.effects.intersects(Effects::CALLS_UNKNOWN | Effects::SETS_FOR_ITSELF)
 }
