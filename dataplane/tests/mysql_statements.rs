@@ -80,6 +80,15 @@ fn rules_and_the_guard_decide_where_statements_go() {
         run(&mut client, &["INSERT INTO t VALUES (1)"]).await;
         assert_eq!(text(&mut client, "SELECT next_no()").await, "2", "a function that writes");
         assert_eq!(client.exec_first("SELECT next_no()", ()).await.unwrap(), Some(3));
+        // The connection that is kept behind a call or a warning takes nothing that is meant for other servers.
+        for far in ["SELECT next_no() FROM elsewhere", "INSERT INTO t SELECT LAST_INSERT_ID() FROM elsewhere", "/* hostgroup=77 */ BEGIN"] {
+            let mut client = proxy.client().await;
+            run(&mut client, &["SELECT next_no()"]).await;
+            assert_eq!(error(&mut client, far).await, 9001, "{far}");
+        }
+        run(&mut client, &["SELECT CAST('x' AS SIGNED)"]).await;
+        assert_eq!(text(&mut client, "SHOW WARNINGS").await, "Warning", "of the reader");
+        run(&mut client, &["UPDATE t SET a = LAST_INSERT_ID(a + 1)"]).await;
         client.disconnect().await.unwrap();
         let mut client = proxy.client().await;
         let id: u32 = client.exec_first("SELECT @@server_id", ()).await.unwrap().unwrap();

@@ -8,7 +8,7 @@ use quorumsql_wire::mysql::error_code::{self, ErrorCode};
 use quorumsql_wire::sql::{Effects, Encoding, MysqlCommand, StatementClass, StatementFacts, Transaction};
 
 use super::MysqlSession;
-use super::affinity::StatementTraits;
+use super::affinity::{StatementTraits, has_from};
 use super::packet::Request;
 use super::run::{PendingCommand, ServerCommand};
 use crate::config::{HostgroupId, Protocol};
@@ -147,7 +147,7 @@ impl MysqlSession {
         let ties = &self.state.affinity;
         let affinity = if ties.beyond_transaction() && !ties.transaction {
             Affinity::SessionState
-        } else if ties.hard() || is_followed_set || ties.concerns(&traits) {
+        } else if ties.hard() || is_followed_set || ties.concerns(&traits) && only_asks(facts, traits) {
             Affinity::Transaction
         } else {
             Affinity::None
@@ -173,6 +173,16 @@ impl MysqlSession {
         };
         self.ctx.route(config, Protocol::Mysql, &input, facts)
     }
+}
+
+/// Whether a statement needs nothing of a server but what the statement before it has left. Whatever needs data goes where the rules say,
+/// which may be another shard; the guard brings it to the writer's connection if that is the one in hand.
+#[cold]
+fn only_asks(facts: &StatementFacts, traits: StatementTraits) -> bool {
+    const ASKS: Effects = Effects::SHOW_WARNINGS.with(Effects::LAST_INSERT_ID).with(Effects::FOUND_ROWS).with(Effects::USER_VARIABLE);
+    let needs_data = facts.writes || has_from(facts) || facts.class == StatementClass::Ddl;
+    let may_do_more = !traits.only_reads() && facts.effects.intersects(Effects::CALLS_UNKNOWN | Effects::MULTI);
+    facts.effects.intersects(ASKS) && !needs_data && !may_do_more || matches!(facts.command.as_deref(), Some(MysqlCommand::Select(..)))
 }
 
 fn error_of(refusal: &RouteError) -> ErrorCode {
