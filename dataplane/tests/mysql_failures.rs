@@ -23,6 +23,7 @@ use quorumsql_chaos::process::Signal;
 use quorumsql_chaos::servers::MariaDb;
 use quorumsql_dataplane::config::{Placement, Protocol, RuntimeState, Server, ServerStatus};
 use quorumsql_dataplane::worker::kill::KillOutcome;
+use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::{PacketWriter, error_code};
 use raw::{PLAIN, Raw};
 
@@ -269,6 +270,21 @@ fn nonsense_behind_half_a_row_ends_the_session() {
     client.query("SELECT 1");
     client.until_eof();
     assert!(client.packet().is_empty());
+}
+
+/// MariaDB's drivers send no COMMIT when the last answer has said that no transaction is open.
+#[test]
+fn a_change_of_schema_does_not_hide_a_lost_transaction() {
+    let fake = Fake::start();
+    let proxy = setup(fake.port).start();
+    let mut client = Raw::log_in(proxy.port, PLAIN);
+    client.query("BEGIN");
+    client.ok();
+    fake.script(At::Command("14:"), Act::Close, 1);
+    for (command, body) in [(byte::PING, &b""[..]), (byte::INIT_DB, b"other")] {
+        client.command(command, body);
+        assert_eq!(client.error(), 1213);
+    }
 }
 
 #[test]

@@ -90,6 +90,10 @@ impl MysqlSession {
     /// they stay.
     pub(super) fn init_db(&mut self, request: Request, schema: String) -> Next {
         self.ctx.stats(Protocol::Mysql).init_dbs.add(1);
+        // A server's answer would say that no transaction is open, and MariaDB's drivers would leave out their COMMIT.
+        if let Some(text) = self.state.transaction_lost.take() {
+            return self.send_error(request.sequence, error_code::DEADLOCK, String::from(text));
+        }
         let command = Some(Box::new(MysqlCommand::Use(schema)));
         let facts = StatementFacts { class: StatementClass::Use, effects: Effects::SHOW_WARNINGS, command, ..StatementFacts::new() };
         self.run_without_rules(request, ServerCommand::Query, facts)
