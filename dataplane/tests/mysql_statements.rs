@@ -3,6 +3,9 @@
 
 #[allow(dead_code, reason = "each test file uses a part of it")]
 mod mysql_support;
+#[path = "mysql_protocol/raw.rs"]
+#[allow(dead_code, reason = "each test file uses a part of it")]
+mod raw;
 
 use std::time::Duration;
 
@@ -12,6 +15,8 @@ use quorumsql_chaos::process::wait_for;
 use quorumsql_chaos::servers::{MariaDb, Mysql9};
 use quorumsql_dataplane::config::Protocol;
 use quorumsql_dataplane::rules::RuleRow;
+use quorumsql_wire::mysql::command::byte;
+use raw::{PLAIN, Raw};
 
 #[test]
 fn results_of_any_size_and_number_stream_through() {
@@ -46,10 +51,11 @@ fn rules_and_the_guard_decide_where_statements_go() {
         RuleRow { rule_id: 1, match_digest: Some("^DELETE".into()), error_msg: Some("no".into()), apply: true, ..RuleRow::default() };
     let ok = RuleRow { rule_id: 2, match_pattern: Some("^PLEASE".into()), ok_msg: Some("done".into()), apply: true, ..RuleRow::default() };
     let elsewhere = rule(3, "FROM elsewhere", 77);
+    let by_schema = RuleRow { schemaname: Some("far".into()), match_digest: None, ..rule(4, "", READER) };
     let setup = Setup {
         reader: Some(reader.port),
         connections: 5,
-        rules: vec![denied, ok, elsewhere],
+        rules: vec![denied, ok, elsewhere, by_schema],
         variables: quorumsql_dataplane::config::Variables {
             connect_timeout_server_max: Duration::from_millis(300),
             ..quorumsql_dataplane::config::Variables::default()
@@ -106,6 +112,13 @@ fn rules_and_the_guard_decide_where_statements_go() {
         }
         client.disconnect().await.unwrap();
     });
+    // Schemas that only the servers of their own hostgroup have.
+    let _made = (writer.root("CREATE DATABASE near"), reader.root("CREATE DATABASE far"));
+    let mut client = Raw::log_in(proxy.port, PLAIN);
+    for (command, body) in [(byte::INIT_DB, "far"), (byte::QUERY, "USE near"), (byte::QUERY, "USE far"), (byte::INIT_DB, "near")] {
+        client.command(command, body.as_bytes());
+        client.ok();
+    }
     let stats = proxy.plane.stats();
     assert!(stats.sessions(Protocol::Mysql).guarded >= 2);
     assert!(stats.pool.iter().any(|row| row.hostgroup.0 == WRITER && row.queries > 0));

@@ -69,6 +69,11 @@ impl RuleSet {
         last.with(input.origin, |known| known.stamp == self.stamp, is_for, find, |known| self.run(input, &known.positions, hit))
     }
 
+    /// The hostgroup that `evaluate` would give. Counts no hits and remembers nothing.
+    pub(crate) fn destination(&self, input: &RuleInput<'_>) -> Option<HostgroupId> {
+        self.run(input, &self.candidates(input), |_| {}).destination
+    }
+
     /// Tries the rules at `candidates`, whose static criteria hold.
     fn run(&self, input: &RuleInput<'_>, candidates: &[u32], mut hit: impl FnMut(usize)) -> RuleOutcome {
         let mut decision = RuleOutcome::default();

@@ -65,12 +65,24 @@ impl MysqlSession {
         }
     }
 
-    /// What no rule sees goes to the held connection, or to the user's default hostgroup.
+    /// Where the rules send a change to `schema`: as if it were the session's already, for only its own servers may have it.
+    #[cold]
+    fn destination_in(&self, schema: &str, facts: &StatementFacts, sql: &[u8], config: &Snapshot) -> Option<HostgroupId> {
+        let origin = &self.ctx.origin_in(&self.state.origin, schema);
+        config.mysql.rules.destination(&RuleInput { origin, digest: facts.digest, digest_text: &facts.digest_text, sql })
+    }
+
+    /// What is no statement goes to the held connection, or to the user's default hostgroup; a change of schema to that schema's.
     #[cold]
     pub(super) fn run_without_rules(&mut self, request: Request, command: ServerCommand, facts: StatementFacts) -> Next {
         let (config, facts) = (self.ctx.config(), KnownStatement::new(facts));
-        let hostgroup = self.held.as_ref().map_or_else(|| self.default_hostgroup(&config), |held| held.hostgroup());
-        let (traits, on_held) = (StatementTraits::new(&facts, None), self.held.is_some());
+        let held = self.held.as_ref().map(|held| held.hostgroup());
+        let hostgroup = match facts.command.as_deref() {
+            Some(MysqlCommand::Use(schema)) if !self.state.affinity.hard() => self.destination_in(schema, &facts, b"", &config),
+            _ => held,
+        };
+        let hostgroup = hostgroup.unwrap_or_else(|| self.default_hostgroup(&config));
+        let (traits, on_held) = (StatementTraits::new(&facts, None), held == Some(hostgroup));
         self.run(PendingCommand {
             command,
             request,
@@ -116,13 +128,15 @@ impl MysqlSession {
             return Err(self.send_error(sequence, error_code::DEADLOCK, String::from(text)));
         }
         let input = RuleInput { origin: &self.state.origin, digest: facts.digest, digest_text: &facts.digest_text, sql };
-        let rules = self.ctx.evaluate(config, Protocol::Mysql, &input, facts);
-        if let Some(own) = &facts.command
-            && !rules.is_answer()
-            && self.state.settings.encoding(sql) == Encoding::Plain
-            && let Some(next) = self.answer_here(own, command, sql, sequence)
-        {
-            return Err(next);
+        let mut rules = self.ctx.evaluate(config, Protocol::Mysql, &input, facts);
+        if let Some(own) = facts.command.as_deref().filter(|_| !rules.is_answer()) {
+            if let (MysqlCommand::Use(schema), None) = (own, &facts.hints) {
+                rules.destination = self.destination_in(schema, facts, sql, config);
+            } else if self.state.settings.encoding(sql) == Encoding::Plain
+                && let Some(next) = self.answer_here(own, command, sql, sequence)
+            {
+                return Err(next);
+            }
         }
         let traits = StatementTraits::new(facts, rules.multiplex);
         let (code, text) = match self.find_route(facts, traits, &rules, config) {
