@@ -23,6 +23,22 @@ async fn a_sequence_is_read_where_it_was_used_last() {
 }
 
 #[tokio::test]
+async fn no_text_takes_a_number_that_the_next_client_can_read() {
+    let (_server, plane) = in_front_of_server(1);
+    plane.client().await.batch_execute("CREATE TABLE t (id serial)").await.unwrap();
+    for texts in
+        [&["INSERT INTO t DEFAULT VALUES; SELECT lastval()"][..], &["BEGIN", "SELECT 1/0", "ROLLBACK; INSERT INTO t DEFAULT VALUES"]]
+    {
+        let (client, other) = (plane.client().await, plane.client().await);
+        for sql in texts {
+            assert_eq!(other.batch_execute(sql).await.is_ok(), *sql != "SELECT 1/0", "{sql}");
+        }
+        let last = client.batch_execute("SELECT lastval()").await.map_err(|error| told(&error).0);
+        assert_eq!(last, Err("55000".into()), "{texts:?}");
+    }
+}
+
+#[tokio::test]
 async fn ids_of_others_are_stored_by_nobody() {
     let (server, plane) = in_front_of_server(1);
     let _made = server.root(

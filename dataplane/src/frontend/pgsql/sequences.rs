@@ -57,7 +57,7 @@ impl PgsqlSession {
             unit.class,
             StatementClass::Read | StatementClass::LockingRead | StatementClass::Neutral | StatementClass::Set | StatementClass::Empty
         );
-        if is_read && !unit.effects.intersects(LOOKS) || server.conn.status == TransactionStatus::Failed {
+        if is_read && !unit.effects.intersects(LOOKS) {
             return;
         }
         if server.conn.state.sequences != 0 && !self.state.sequences.are_at(server.conn.state.sequences) {
@@ -67,8 +67,8 @@ impl PgsqlSession {
         let Some(server) = &mut self.server else { return };
         let reads = unit.effects.contains(Effects::LAST_INSERT_ID);
         self.state.sequences.are_read |= reads;
-        let only_reads = reads && !unit.effects.intersects(Effects::CALLS_UNKNOWN | Effects::NEXTVAL);
-        if only_reads || matches!(unit.class, StatementClass::Transaction(_)) {
+        // What asks for a number may take one, too, by a column's default.
+        if matches!(unit.class, StatementClass::Transaction(_)) {
             return;
         }
         self.state.sequences.latest += 1;
