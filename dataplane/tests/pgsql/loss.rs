@@ -3,12 +3,13 @@
 use quorumsql_chaos::process::signal_pid;
 use quorumsql_chaos::servers::Postgres;
 use quorumsql_dataplane::config::ServerStatus;
+use quorumsql_dataplane::rules::RuleRow;
 use quorumsql_wire::pgsql::frontend;
 use rustix::process::Signal;
 use tokio_postgres::Client;
 
 use crate::bytes::Raw;
-use crate::support::{Plane, in_front_of_server, one, told, until};
+use crate::support::{Plane, Setup, in_front_of_server, one, told, until};
 
 const KILL: &str = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'demo' AND pid <> pg_backend_pid()";
 
@@ -124,6 +125,20 @@ async fn a_pinned_session_ends_with_its_connection() {
     while !client.is_closed() {
         tokio::task::yield_now().await;
     }
+}
+
+/// The rule is there for what a trigger or view leaves, such as a lock: its client must not go on as if it had it.
+#[tokio::test]
+async fn a_session_that_a_rule_pins_ends_with_its_connection() {
+    let server = Postgres::start(&[]);
+    let plane = Setup::writer(&server, 1).rule(RuleRow { rule_id: 1, multiplex: Some(0), ..RuleRow::default() }).start();
+    let mut raw = Raw::login(&plane).await;
+    raw.send(|out| frontend::query(out, b"SELECT 1")).await;
+    assert_eq!(raw.tags().await, "TDCZI");
+    let _killed = server.root("demo", KILL);
+    until("the loss is noticed", || plane.used() == 0).await;
+    raw.send(|out| out.extend_from_slice(b"X\0\0\0\x04")).await;
+    assert_eq!(raw.last_words().await.0, "57P01");
 }
 
 /// JDBC names its ROLLBACK and uses it for the rest of the session.

@@ -117,9 +117,9 @@ impl PinSet {
         self.0 &= Pin::Rule.bit();
     }
 
-    /// Whether the connection holds state of the session that would be lost with it.
+    /// Whether the connection holds state of the session that would be lost with it. A rule stands for state that nobody can see.
     pub(crate) fn hold_state(self) -> bool {
-        self.0 & !(Pin::Rule.bit() | Pin::Sequence.bit()) != 0
+        self.0 & !Pin::Sequence.bit() != 0
     }
 
     /// A query without rows if all of them, but for a sequence's, are over; `None` = one is there of which no server knows.
@@ -153,7 +153,7 @@ mod tests {
         pins.add(Pin::Rule);
         assert_eq!(pins.reasons(), "temporary table, LISTEN, function or body that may change the session, rule");
         pins.discard();
-        assert_eq!((pins.hold_state(), pins.reasons().as_str()), (false, "rule"));
+        assert_eq!((pins.hold_state(), pins.reasons().as_str()), (true, "rule"));
         NAMES.iter().for_each(|(pin, _)| pins.add(*pin));
         assert_eq!(pins.reasons().split(", ").count(), NAMES.len());
     }
