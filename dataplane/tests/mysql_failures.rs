@@ -34,6 +34,8 @@ enum Doing {
     Select,
     /// The same, in a transaction.
     InTransaction,
+    /// `BEGIN`.
+    Beginning,
     /// `COMMIT` of a transaction.
     Committing,
     /// `INSERT`, without a transaction.
@@ -49,7 +51,7 @@ enum Doing {
     /// Executes on a connection on which nothing is prepared.
     Repreparing,
 }
-use Doing::{Aligning, Committing, Executing, Failing, InTransaction, Preparing, Repreparing, Select, Writing};
+use Doing::{Aligning, Beginning, Committing, Executing, Failing, InTransaction, Preparing, Repreparing, Select, Writing};
 
 /// What it gets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -90,6 +92,10 @@ const PHASES: &[(Doing, At, Act, u32, Gets, usize)] = &[
     (Select, At::Command("Q:SELECT 1"), Act::FirstOfTwo(Then::Stall), 1, Gets::Error(1907), 1),
     (Select, At::Command("Q:SELECT 1"), Act::Error(error_code::SERVER_SHUTDOWN, "Server shutdown in progress"), 1, Rows, 2),
     (Select, At::Command("Q:SELECT 1"), Act::Error(error_code::SERVER_SHUTDOWN, "Server shutdown in progress"), 2, Gets::Error(1053), 2),
+    // Statements may be on their way behind a BEGIN: it succeeds, or the session ends.
+    (Beginning, At::Command("Q:BEGIN"), Act::Close, 1, Rows, 2),
+    (Beginning, At::Command("Q:BEGIN"), Act::Close, 2, LastError(2013), 2),
+    (Beginning, At::Accept, Act::Close, 99, LastError(9001), 0),
     // In a transaction: it is surely rolled back, and the session goes on.
     (InTransaction, At::Command("Q:SELECT 1"), Act::Close, 1, Gets::Error(1213), 1),
     (InTransaction, At::Command("Q:SELECT 1"), Act::Stall, 1, LastError(1907), 1),
@@ -150,8 +156,8 @@ async fn phase(fake: &Fake, proxy: &Proxy, doing: Doing, (at, act, times): (At, 
     let mut client = client_of(proxy).await;
     let mut prepared = None;
     match doing {
-        Select if matches!(at, At::Accept | At::Login) => drop_the_connection(fake, &mut client).await,
-        Select | Preparing | InTransaction | Committing | Writing | Failing => {}
+        Select | Beginning if matches!(at, At::Accept | At::Login) => drop_the_connection(fake, &mut client).await,
+        Select | Beginning | Preparing | InTransaction | Committing | Writing | Failing => {}
         Aligning => {
             drop_the_connection(fake, &mut client).await;
             run(&mut client, &["SET unique_checks=0"]).await;
@@ -175,6 +181,7 @@ async fn phase(fake: &Fake, proxy: &Proxy, doing: Doing, (at, act, times): (At, 
             }
             client.query_drop(if doing == Committing { "COMMIT" } else { "SELECT 1" }).await
         }
+        (Beginning, _) => client.query_drop("BEGIN").await,
         (Writing, _) => client.query_drop("INSERT INTO t VALUES (1)").await,
         (Failing, _) => {
             fake.script(At::Command("Q:CALL"), Act::Error(error_code::NO_SUCH_TABLE, "gone"), 1);
@@ -187,6 +194,7 @@ async fn phase(fake: &Fake, proxy: &Proxy, doing: Doing, (at, act, times): (At, 
         Preparing => fake.count("P:"),
         Executing | Repreparing => fake.count("E:"),
         Committing | Failing => fake.count("Q:COMMIT"),
+        Beginning => fake.count("Q:BEGIN"),
         Writing => fake.count("Q:INSERT"),
         _ => fake.count("Q:SELECT 1"),
     };

@@ -32,11 +32,13 @@ pub(crate) async fn fence_writes_refuses_all_but_reads(server: &Database) {
     let mut committing = proxy.client(&["BEGIN", "INSERT INTO t VALUES (101)", "SELECT 1"]).await;
     let mut going_on = proxy.client(&[server.pick("SET autocommit = 0", "BEGIN"), "INSERT INTO t VALUES (102)"]).await;
     let mut giving_up = proxy.client(&["BEGIN", "INSERT INTO t VALUES (103)"]).await;
+    let mut beginning = proxy.client(&[]).await;
     let_the_lease_end(&proxy, FenceScope::Writes).await;
 
-    for sql in
-        ["DELETE FROM t", "DROP TABLE t", "BEGIN", "SELECT id FROM t FOR UPDATE", "SELECT adds()", "SELECT 1; DELETE FROM t", "CALL p()"]
-    {
+    beginning.gets("BEGIN", &fenced).await;
+    // Writes may be on their way behind it, and the lease be back when they come.
+    beginning.gets("SELECT 1", "closed").await;
+    for sql in ["DELETE FROM t", "DROP TABLE t", "SELECT id FROM t FOR UPDATE", "SELECT adds()", "SELECT 1; DELETE FROM t", "CALL p()"] {
         client.gets(sql, &fenced).await;
     }
     client.gets(server.pick("SET PASSWORD = 'other'", "ALTER ROLE demo PASSWORD 'other'"), &fenced).await;

@@ -44,6 +44,8 @@ pub(crate) enum Trouble {
     Lost,
     /// It said something illegal, for which a connection may be closed.
     Illegal,
+    /// Its BEGIN was interrupted, which ends a session that has no server yet.
+    NotBegun,
     /// It said good-bye.
     Leaving,
 }
@@ -146,10 +148,9 @@ impl<D: Dialogue> Client<D> {
         if !is_open {
             self.heard += 1;
             notes.push(format!("# {}: closed", self.number));
-            let is_right = self
-                .dialogue
-                .as_ref()
-                .is_some_and(|dialogue| [Trouble::Leaving, Trouble::Illegal, Trouble::Lost].iter().any(|t| dialogue.is_excused(*t)));
+            let is_right = self.dialogue.as_ref().is_some_and(|dialogue| {
+                [Trouble::Leaving, Trouble::Illegal, Trouble::Lost, Trouble::NotBegun].iter().any(|t| dialogue.is_excused(*t))
+            });
             self.disconnect();
             if !is_right {
                 return Err(format!("client {} is closed without a reason", self.number));

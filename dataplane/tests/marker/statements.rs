@@ -122,6 +122,11 @@ pub(crate) struct Said {
 }
 
 impl Said {
+    /// Whether its text begins a transaction.
+    pub(crate) fn begins(&self) -> bool {
+        ["BEGIN", "START TRANSACTION"].iter().any(|begin| self.text.starts_with(begin))
+    }
+
     /// Finds a text in the table.
     pub(crate) fn find(table: &'static [Statement], text: &str) -> Self {
         let found = table.iter().find_map(|statement| captures(statement.text, text).map(|found| (statement, found)));

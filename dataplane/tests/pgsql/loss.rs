@@ -169,3 +169,17 @@ async fn a_rollback_and_chain_whose_server_is_lost_fails() {
     signal_pid(backend, Signal::KILL);
     assert_eq!(raw.tags().await, "EZE");
 }
+
+#[tokio::test]
+async fn a_begin_whose_server_is_lost_runs_on_another_connection() {
+    let (server, plane) = in_front_of_server(2);
+    let mut raw = Raw::login(&plane).await;
+    raw.send(|out| frontend::query(out, b"SELECT 42")).await;
+    assert_eq!(raw.tags().await, "TDCZI");
+    let backend = server.root("demo", "SELECT pid FROM pg_stat_activity WHERE query = 'SELECT 42'").trim().parse().unwrap();
+    signal_pid(backend, Signal::STOP);
+    raw.send(|out| frontend::query(out, b"BEGIN")).await;
+    until("it is sent", || plane.queries() == 2).await;
+    [Signal::TERM, Signal::CONT].into_iter().for_each(|signal| signal_pid(backend, signal));
+    assert_eq!(raw.tags().await, "CZT");
+}

@@ -87,22 +87,17 @@ async fn nothing_runs_that_is_pipelined_behind_a_begin_without_a_connection() {
     let (mut raw, mut holder) = (Raw::login(&plane).await, Raw::login(&plane).await);
     batch(&mut holder, &["BEGIN"]).await;
     raw.send(|out| ["BEGIN", "INSERT INTO t VALUES (1)", "COMMIT"].iter().for_each(|sql| frontend::query(out, sql.as_bytes()))).await;
-    let begin = raw.tags().await;
-    batch(&mut holder, &["COMMIT"]).await;
-    assert_eq!([begin, raw.tags().await, raw.tags().await], ["EZE", "EZE", "EZI"]);
+    assert_eq!(raw.tags().await, "E", "the session ends");
 
-    // libpq sends at each Sync: the rest of its pipeline arrives while the BEGIN waits.
+    // The rest of the pipeline may still be on the network, which looks like a client that has read the error.
     let plane = Setup::writer(&server, 1).start();
     let (mut raw, mut holder) = (Raw::login(&plane).await, Raw::login(&plane).await);
     batch(&mut holder, &["BEGIN"]).await;
-    raw.socket.set_nodelay(true).unwrap();
     raw.send(|out| frontend::query(out, b"BEGIN")).await;
     until("the BEGIN waits", || plane.queries() == 2).await;
-    raw.send(|out| ["INSERT INTO t VALUES (1)", "ROLLBACK"].iter().for_each(|sql| frontend::query(out, sql.as_bytes()))).await;
     raw.cancel(&plane).await;
-    let begin = raw.tags().await;
+    assert_eq!(raw.tags().await, "E", "the session ends");
     batch(&mut holder, &["COMMIT"]).await;
-    assert_eq!([begin, raw.tags().await, raw.tags().await], ["EZE", "EZE", "CZI"]);
     assert_eq!(one(&plane.client().await, "SELECT count(*) FROM t").await, "0");
 }
 

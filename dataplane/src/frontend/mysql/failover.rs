@@ -165,7 +165,7 @@ impl MysqlSession {
         let ends = matches!(unit.traits.class, StatementClass::Transaction(Transaction::Commit | Transaction::Rollback));
         let next = self.fail(unit, |client, sequence| client.send_error(sequence, error_code::READ_ONLY, text.clone()));
         if !self.state.affinity.transaction {
-            return server.map_or(next, |server| self.keep_or_release(server));
+            return server.filter(|_| next != Next::End).map_or(next, |server| self.keep_or_release(server));
         }
         let next = self.lose_held();
         // From a server, 1290 leaves the transaction open: a client that goes on must learn that it is gone.

@@ -3,6 +3,7 @@
 use quorumsql_wire::mysql::{ResponseScanner, WireError, error_code};
 use quorumsql_wire::sql::{MysqlCommand, StatementClass, Transaction};
 
+use super::affinity::ConnectionAffinity;
 use super::kill::KillTarget;
 use super::relay::RunningCommand;
 use super::run::{PendingCommand, ServerCommand};
@@ -49,14 +50,33 @@ impl From<Interruption> for LossCause {
     }
 }
 
+impl PendingCommand {
+    /// Whether it is to begin a transaction. A server's BEGIN does not fail, so clients send on without waiting for it (Node.js drivers do), and
+    /// those statements would each commit on their own: the session ends with the error.
+    fn must_succeed(&self, affinity: &ConnectionAffinity) -> bool {
+        self.command.runs() && self.facts.begins() && !affinity.transaction
+    }
+}
+
 impl MysqlSession {
-    /// A command fails before a server has seen it; the session goes on.
+    /// A command fails before a server has seen it; the session goes on, unless it was to begin a transaction.
     #[cold]
     pub(super) fn fail(&mut self, unit: PendingCommand, tell: impl FnOnce(&mut Self, u8) -> Next) -> Next {
-        let sequence = unit.request.sequence;
         self.state.note_counts(None, None);
         self.end_unit(&unit, RowCounts::default());
-        tell(self, sequence)
+        let next = tell(self, unit.request.sequence);
+        if unit.must_succeed(&self.state.affinity) { Next::End } else { next }
+    }
+
+    /// The same where it has a connection already, which stays good.
+    #[cold]
+    pub(super) fn fail_on(
+        &mut self,
+        server: PooledConnection<Mysql>,
+        unit: PendingCommand,
+        tell: impl FnOnce(&mut Self, u8) -> Next,
+    ) -> Next {
+        if self.fail(unit, tell) == Next::End { Next::End } else { self.keep_or_release(server) }
     }
 
     /// There is no connection for it.
@@ -112,8 +132,8 @@ impl MysqlSession {
         }
     }
 
-    /// A connection is lost under a command, or before it if there is no `answer`. What surely has not run, and a plain read of whose answer
-    /// nothing has come, runs once more on another. Else the session goes on if it loses no state by it, its data are surely as before, and the
+    /// A connection is lost under a command, or before it if there is no `answer`. What surely has not run, and a plain read or BEGIN of whose
+    /// answer nothing has come, runs once more on another. Else the session goes on if it loses no state by it, its data are surely as before, and the
     /// client can be told.
     #[cold]
     pub(super) fn lose(
@@ -145,7 +165,9 @@ impl MysqlSession {
             LossCause::Server(error) => {
                 tracing::warn!(error, server = %server.address(), "server connection lost during a statement");
                 server.suspect();
-                let is_harmless = autocommit && sent.may_run_again() || matches!(unit.command, ServerCommand::Prepare { .. });
+                let only_begins = matches!(sent.class, StatementClass::Transaction(Transaction::Begin { .. }));
+                let is_harmless =
+                    autocommit && sent.may_run_again() || only_begins || matches!(unit.command, ServerCommand::Prepare { .. });
                 // What was held back from a server that is out of service has not had its attempt.
                 let is_attempt = answer.is_some() || !server.is_cut();
                 let may_run = (answer.is_none() || told.is_none() && is_harmless) && !(is_attempt && unit.is_repeated);
@@ -168,11 +190,10 @@ impl MysqlSession {
         if is_cut {
             return Next::End;
         }
-        let begins =
-            cause.is_none() && !affinity.transaction && matches!(sent.class, StatementClass::Transaction(Transaction::Begin { .. }));
-        let is_rolled_back = begins || (affinity.transaction || ran && !autocommit) && (!ran || sent.cannot_commit());
-        let goes_on =
-            !affinity.is_irreplaceable() && (is_rolled_back || !affinity.hard() && (cause.is_some() || !ran || sent.only_reads()));
+        let is_rolled_back = (affinity.transaction || ran && !autocommit) && (!ran || sent.cannot_commit());
+        let goes_on = !affinity.is_irreplaceable()
+            && !unit.must_succeed(&affinity)
+            && (is_rolled_back || !affinity.hard() && (cause.is_some() || !ran || sent.only_reads()));
         let next = match cause {
             // It has what it wants.
             None if is_rolled_back && goes_on && ends_transaction && sent.class == ROLLBACK => self.send_ok(sequence, ""),

@@ -212,10 +212,7 @@ impl MysqlSession {
         };
         match self.take_steps(&mut server, &unit).await {
             Ok(Ok(())) => self.send_to_server(server, unit),
-            Ok(Err(AlignError::Refused(payload))) => {
-                let _ = self.fail(unit, |client, sequence| client.send_payload(sequence, &payload));
-                self.keep_or_release(server)
-            }
+            Ok(Err(AlignError::Refused(payload))) => self.fail_on(server, unit, |client, sequence| client.send_payload(sequence, &payload)),
             Ok(Err(AlignError::Broken(error))) => self.lose(server, unit, LossCause::Server(error.to_string()), None),
             Err(loss) => self.lose(server, unit, loss, None),
         }
@@ -296,8 +293,7 @@ impl MysqlSession {
         self.state.affinity.has_selected &= unit.on_held;
         let lacks_select = unit.facts.needs_select && unit.command.runs() && !self.state.affinity.has_selected;
         if unit.has_lost(Effects::FOUND_ROWS) || lacks_select {
-            let _ = self.fail(unit, |client, sequence| client.send_error(sequence, error_code::NOT_SUPPORTED, COUNTS_LOST));
-            return self.keep_or_release(server);
+            return self.fail_on(server, unit, |client, sequence| client.send_error(sequence, error_code::NOT_SUPPORTED, COUNTS_LOST));
         }
         let sequence = unit.request.sequence;
         let mut answer_sequence = unit.request.server_sequence;

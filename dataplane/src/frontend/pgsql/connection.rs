@@ -14,7 +14,7 @@ use quorumsql_wire::sql::{Effects, exclusive_database};
 use super::deadline::CANCELLED;
 use super::messages::{LONGEST, MessageStep};
 use super::unit::Unit;
-use super::{AttachedServer, End, Exchange, PgsqlIdentity, PgsqlSession, TransactionChanges, shutdown};
+use super::{AttachedServer, End, Exchange, PgsqlIdentity, PgsqlSession, Phase, TransactionChanges, shutdown};
 use crate::backend::pgsql::Pgsql;
 use crate::config::Protocol;
 use crate::pool::{AcquireError, ConnectionRequest, Dialect as _, PooledConnection};
@@ -89,8 +89,9 @@ impl PgsqlSession {
     /// The message at the front is the one that cannot be answered: its error, and the way on from there.
     #[cold]
     pub(super) fn fail_front(&mut self, fields: &ErrorFields) {
-        if self.phase.take_waiting().is_some_and(|unit| unit.begins) {
-            self.fail_begin(fields, true);
+        if self.phase.take_waiting().is_some_and(|unit| unit.begins) && self.status() == TransactionStatus::Idle {
+            self.phase = Phase::FailedBegin(Box::new(fields.clone()));
+            return;
         }
         self.server.iter_mut().for_each(AttachedServer::end_replay);
         if let Some(input) = &self.input.bytes

@@ -11,7 +11,7 @@ use quorumsql_wire::pgsql::frame::Header;
 use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::{SessionChange, StatementClass, StatementFacts, Transaction};
 
-use super::lost::outcome_unknown;
+use super::lost::{failed_begin, outcome_unknown};
 use super::messages::{MessageStep, Passing};
 use super::repeat::RepeatOn;
 use super::unit::Unit;
@@ -90,13 +90,14 @@ impl PgsqlSession {
         let open = self.server.as_ref().filter(|server| server.conn.status != TransactionStatus::Idle || server.conn.due.awaits_sync());
         let has_written = open.is_some_and(|server| server.unit.writes);
         // Preparing a write is no write.
-        let may_write = (has_written || unit.repeat_on != Some(RepeatOn::Loss)) && fence::may_write(unit.class, unit.effects, has_written);
+        let may_write = (has_written || unit.begins || unit.repeat_on != Some(RepeatOn::Loss))
+            && fence::may_write(unit.class, unit.effects, has_written);
         unit.writes = may_write || has_written;
         let hostgroup = self.server.as_ref().map_or(unit.hostgroup, |server| server.conn.hostgroup());
         let Some(text) = self.ctx.fenced(Protocol::Pgsql, hostgroup, may_write) else { return Ok(()) };
         let fields = ErrorFields::error(sqlstate::READ_ONLY_SQL_TRANSACTION, text.as_str());
         if open.is_none() {
-            return Err(self.refuse(&fields, header));
+            return Err(if unit.begins { MessageStep::End(failed_begin(&fields)) } else { self.refuse(&fields, header) });
         }
         if self.is_in_batch() {
             return Err(MessageStep::End(outcome_unknown(text)));

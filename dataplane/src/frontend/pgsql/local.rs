@@ -10,6 +10,7 @@ use quorumsql_wire::pgsql::frontend::{FrontendMessage, Target};
 use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::Effects;
 
+use super::lost::failed_begin;
 use super::messages::{MessageStep, decode, drop_message};
 use super::{PgsqlSession, Phase};
 use crate::config::Protocol;
@@ -32,6 +33,9 @@ impl PgsqlSession {
     /// A message of a [`LocalBatch`]. One about another statement ends it: that is not done by being answered.
     #[cold]
     pub(super) fn on_local_message(&mut self, header: Header, input: &[u8]) -> Result<MessageStep, MessageStep> {
+        if let Phase::FailedBegin(fields) = &self.phase {
+            return Err(MessageStep::End(failed_begin(fields)));
+        }
         let message = decode(header, input)?;
         let Phase::Local(LocalBatch { text, tag, notice }) = &self.phase else { return Err(MessageStep::Hold) };
         let is_another = match &message {

@@ -3,19 +3,17 @@
 //! A transaction that was open reads as failed until the client ends it. A COMMIT is always an error: drivers take the tag ROLLBACK, by which a server
 //! answers it in a failed transaction, for success.
 
-use quorumsql_io::IdleCheck;
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
-use quorumsql_wire::pgsql::error_fields::ErrorFields;
+use quorumsql_wire::pgsql::error_fields::{ErrorFields, Severity};
 use quorumsql_wire::pgsql::frame::Header;
 use quorumsql_wire::pgsql::frontend::FrontendMessage;
 use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::{Effects, StatementClass, Transaction};
 
 use super::local::LocalBatch;
-use super::messages::{LONGEST, MessageStep, decode, drop_message};
+use super::messages::{MessageStep, decode, drop_message};
 use super::unit::Unit;
 use super::{End, PgsqlSession, Phase};
-use crate::config::Protocol;
 use crate::fence::UNSEEN_WRITES;
 use crate::session::pgsql::pending::Unfinished;
 
@@ -83,11 +81,9 @@ impl PgsqlSession {
         self.lost = in_transaction.then(|| LostTransaction { error: Box::new(fields.clone()), is_told: unfinished.is_some() });
         match unfinished {
             Some(Unfinished::Query) if rolls_back && !server.unit.effects.contains(Effects::CHAIN) => self.answer_rollback(),
+            Some(_) if server.unit.begins && !in_transaction => return Err(failed_begin(&fields)),
             Some(unfinished) => {
                 let is_open = unfinished == Unfinished::OpenBatch;
-                if server.unit.begins {
-                    self.fail_begin(&fields, is_open);
-                }
                 self.say_error(&fields, !is_open);
                 self.phase = if is_open { Phase::SkipToSync } else { Phase::Serving };
             }
@@ -104,24 +100,6 @@ impl PgsqlSession {
         self.lost = None;
         self.say_with(|out| backend::command_complete(out, "ROLLBACK"));
         self.say_ready();
-    }
-
-    /// A BEGIN has failed here. What the client has sent behind it without waiting (Npgsql does) must not run outside a transaction: it meets a
-    /// failed one. `is_at_front` = the end of the BEGIN's own unit is still in the input.
-    pub(super) fn fail_begin(&mut self, fields: &ErrorFields, mut is_at_front: bool) {
-        // The client is not read while the session waits for a connection.
-        if let IdleCheck::Bytes(more) = self.link.check_idle() {
-            self.ctx.stats(Protocol::Pgsql).bytes_recv.add(more.len() as u64);
-            self.input.bytes.get_or_insert_with(|| self.ctx.chunks().take()).extend_from_slice(&more);
-        }
-        let mut input = self.input.bytes.as_deref().unwrap_or_default();
-        while is_at_front && let Ok(Some(header)) = Header::decode(input, LONGEST) {
-            is_at_front = !matches!(header.tag, b'Q' | b'S');
-            input = input.get(header.size()..).unwrap_or_default();
-        }
-        if !input.is_empty() && self.status() == TransactionStatus::Idle {
-            self.lost = Some(LostTransaction { error: Box::new(fields.clone()), is_told: true });
-        }
     }
 
     /// A message of a session whose transaction is gone.
@@ -163,6 +141,13 @@ impl PgsqlSession {
             }
         }
     }
+}
+
+/// A server's BEGIN does not fail, so clients send on without waiting for it (Npgsql, libpq's pipelines). Those statements would each commit on
+/// their own, and nothing tells them from what a client sends that has read the error.
+#[cold]
+pub(super) fn failed_begin(fields: &ErrorFields) -> End {
+    End::Fatal(ErrorFields { severity: Severity::Fatal, ..fields.clone() })
 }
 
 /// Nobody knows whether it was committed: a client that went on as if it had not been would do it twice.

@@ -155,7 +155,7 @@ impl PgsqlSession {
                 let text = "Got a packet bigger than 'max_allowed_packet' bytes";
                 Ok(self.refuse(&ErrorFields::error(sqlstate::PROGRAM_LIMIT_EXCEEDED, text), header))
             }
-            _ if matches!(self.phase, Phase::Local(_)) => self.on_local_message(header, input),
+            _ if matches!(self.phase, Phase::Local(_) | Phase::FailedBegin(_)) => self.on_local_message(header, input),
             _ if self.lost.is_some() => self.on_lost_message(header, input),
             b'Q' => self.on_query(header, input),
             b'F' => self.on_function_call(header, input),

@@ -145,6 +145,8 @@ enum Phase {
     SkipToSync,
     /// Its batch is answered without a server.
     Local(LocalBatch),
+    /// It is a BEGIN that has failed here: the session ends with this error.
+    FailedBegin(Box<ErrorFields>),
 }
 
 impl Phase {

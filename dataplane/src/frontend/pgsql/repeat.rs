@@ -1,12 +1,12 @@
-//! Units that run once more on another connection (design.md 13.7): a plain read whose server is lost, and a single write that a server has
-//! refused because it is read-only. Both only outside a transaction, and only while the client has read nothing of the answer.
+//! Units that run once more on another connection (design.md 13.7): a plain read or a BEGIN whose server is lost, and a single write that a
+//! server has refused because it is read-only. Both only outside a transaction, and only while the client has read nothing of the answer.
 //!
 //! The client's messages are copied as they are sent, and put back in front of its input. A server keeps what precedes an error (ParseComplete,
 //! RowDescription) in its buffer, so that arrives in the same read as the error and is thrown away with it.
 
 use quorumsql_io::Chunk;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
-use quorumsql_wire::sql::{Effects, StatementClass};
+use quorumsql_wire::sql::{Effects, StatementClass, Transaction};
 
 use super::messages::Passing;
 use super::unit::Unit;
@@ -29,6 +29,7 @@ impl RepeatOn {
     pub(super) fn of(class: StatementClass, effects: Effects) -> Option<Self> {
         match class {
             StatementClass::Read if effects.is_empty() => Some(Self::Loss),
+            StatementClass::Transaction(Transaction::Begin { .. }) => Some(Self::Loss),
             StatementClass::Write if effects.without(Effects::NEXTVAL | Effects::CALLS_UNKNOWN).is_empty() => Some(Self::Refusal),
             _ => None,
         }
@@ -118,6 +119,8 @@ mod tests {
     fn what_runs_again() {
         for (sql, expected) in [
             ("SELECT count(*) FROM t", Some(RepeatOn::Loss)),
+            ("BEGIN ISOLATION LEVEL SERIALIZABLE", Some(RepeatOn::Loss)),
+            ("BEGIN; DELETE FROM t", None),
             ("SELECT mine(1)", None),
             ("SELECT * FROM t FOR UPDATE", None),
             ("SELECT pg_advisory_lock(1)", None),

@@ -239,6 +239,9 @@ impl MysqlDialogue {
             return Ok(note);
         }
         let is_killed = KILLED.contains(&error.code) && self.is_excused(Trouble::Killed);
+        if is_killed && due.statements.front().is_some_and(Said::begins) {
+            self.excuse(Trouble::NotBegun);
+        }
         let is_locked = LOCKED.contains(&error.code) && self.has_locked_tables;
         let Some(said) = due.statements.front().filter(|_| !is_killed && !is_locked) else { return Ok(note) };
         let Some(statement) = said.statement else { return Ok(note) };

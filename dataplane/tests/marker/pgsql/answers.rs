@@ -84,6 +84,9 @@ impl PgsqlDialogue {
 
     /// Anything may come before the end. Where a cancel or the loss of a server may have hit that, it is asked for again.
     pub(super) fn on_wild(&mut self, tag: u8, body: &[u8], out: &mut Vec<u8>) -> Option<String> {
+        if tag == b'E' && holds(body, CANCELLED) && holds(body, "SFATAL") {
+            self.excuse(Trouble::NotBegun);
+        }
         let may_be_hit = tag == b'E' && (holds(body, CANCELLED) || holds(body, "C08006")) && !self.sees_end;
         if may_be_hit {
             self.end.push('!');
@@ -240,6 +243,9 @@ impl PgsqlDialogue {
         if LOST.contains(&&*error.code) && self.is_excused(Trouble::Lost) {
             self.lose(failed, ledger);
             return Ok(note);
+        }
+        if error.code == CANCELLED && failed.iter().find_map(|due| due.said.as_ref()).is_some_and(Said::begins) {
+            self.excuse(Trouble::NotBegun);
         }
         // The whole text is parsed before the first statement of it runs.
         let breaks_text = |due: &Due| due.said.as_ref().and_then(|said| said.statement).is_some_and(|statement| statement.fails == SYNTAX);
