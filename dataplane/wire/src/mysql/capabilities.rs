@@ -21,8 +21,6 @@ impl Capabilities {
     pub const ODBC: Self = Self(1 << 6);
     /// `LOAD DATA LOCAL INFILE`.
     pub const LOCAL_FILES: Self = Self(1 << 7);
-    /// Spaces before `(`.
-    pub const IGNORE_SPACE: Self = Self(1 << 8);
     /// Protocol 4.1.
     pub const PROTOCOL_41: Self = Self(1 << 9);
     /// `interactive_timeout` instead of `wait_timeout`.
@@ -53,10 +51,6 @@ impl Capabilities {
     pub const SESSION_TRACK: Self = Self(1 << 23);
     /// A result set ends with OK instead of EOF and has no EOF after its columns.
     pub const DEPRECATE_EOF: Self = Self(1 << 24);
-    /// Column definitions may be left out.
-    pub const OPTIONAL_RESULTSET_METADATA: Self = Self(1 << 25);
-    /// Attributes in COM_QUERY and COM_STMT_EXECUTE.
-    pub const QUERY_ATTRIBUTES: Self = Self(1 << 27);
     /// Options are remembered on reconnect.
     pub const REMEMBER_OPTIONS: Self = Self(1 << 31);
     /// `MARIADB_CLIENT_EXTENDED_METADATA`: column definitions name types that have no number, as JSON, UUID and INET6.

@@ -35,8 +35,6 @@ pub enum ResponseKind {
     Rows,
     /// COM_INIT_DB, COM_PING, COM_SET_OPTION, COM_STMT_RESET, COM_RESET_CONNECTION: one OK, EOF or ERR.
     Simple,
-    /// COM_STATISTICS: one packet of text.
-    Text,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -299,7 +297,7 @@ impl ResponseScanner {
     #[inline(never)]
     fn on_control(&mut self, first: u8, packet: &mut [u8]) -> Result<usize, WireError> {
         match (self.state, first) {
-            (_, 0xff) if self.question != ResponseKind::Text => {
+            (_, 0xff) => {
                 self.answer.error = Some(ErrPacket::decode(&packet[HEADER_LEN..])?);
                 self.state = State::Done;
                 Ok(0)
@@ -322,10 +320,6 @@ impl ResponseScanner {
     fn on_first(&mut self, first: u8, packet: &mut [u8]) -> Result<usize, WireError> {
         let payload = &packet[HEADER_LEN..];
         match (self.question, first) {
-            (ResponseKind::Text, _) => {
-                self.state = State::Done;
-                Ok(0)
-            }
             (ResponseKind::Prepare, 0) => self.on_prepared(packet).map(|()| 0),
             (ResponseKind::Results | ResponseKind::Simple, 0) => {
                 self.answer.last_rows = None;

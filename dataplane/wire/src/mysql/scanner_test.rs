@@ -180,10 +180,9 @@ fn sequence_ids_are_shifted_once() {
 
 #[test]
 fn one_packet_answers() {
-    let simple: [(&[u8], ResponseKind); 4] = [
+    let simple: [(&[u8], ResponseKind); 3] = [
         (&[7, 0, 0, 1, 0, 0, 0, 2, 0, 0, 0], ResponseKind::Simple),
         (&[5, 0, 0, 1, 0xfe, 0, 0, 2, 0], ResponseKind::Simple),
-        (b"\x04\0\0\x01Up 1", ResponseKind::Text),
         (&[5, 0, 0, 1, 0xfe, 0, 0, 2, 0], ResponseKind::Rows),
     ];
     for (bytes, question) in simple {
@@ -215,8 +214,7 @@ fn servers_that_break_the_protocol() {
     }
 }
 
-const QUESTIONS: [ResponseKind; 5] =
-    [ResponseKind::Results, ResponseKind::Prepare, ResponseKind::Rows, ResponseKind::Simple, ResponseKind::Text];
+const QUESTIONS: [ResponseKind; 4] = [ResponseKind::Results, ResponseKind::Prepare, ResponseKind::Rows, ResponseKind::Simple];
 
 #[test]
 fn an_empty_packet_is_an_error_whatever_follows_it() {

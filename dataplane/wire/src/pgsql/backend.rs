@@ -165,17 +165,6 @@ pub fn decode_backend_key_data(body: &[u8]) -> Result<(u32, &[u8]), WireError> {
     if (4..=super::startup::CANCEL_KEY_LENGTH).contains(&key.len()) { Ok((pid, key)) } else { Err(WireError::Malformed) }
 }
 
-/// CommandComplete: the tag, as `SELECT 1`.
-///
-/// # Errors
-/// Not exactly one text.
-pub fn decode_command_complete(body: &[u8]) -> Result<&[u8], WireError> {
-    let mut reader = Reader::new(body);
-    let text = reader.text()?;
-    reader.end()?;
-    Ok(text)
-}
-
 /// RowDescription: the names of the columns.
 ///
 /// # Errors
@@ -493,7 +482,6 @@ mod tests {
         assert!(decode_parameter_status(b"a\0b").is_err());
         assert_eq!(decode_backend_key_data(b"\0\0\0\x01abcd"), Ok((1, &b"abcd"[..])));
         assert!(decode_backend_key_data(b"\0\0\0\x01abc").is_err());
-        assert_eq!(decode_command_complete(b"BEGIN\0"), Ok(&b"BEGIN"[..]));
         for (body, expected) in [(&b"I"[..], true), (b"X", false), (b"", false), (b"II", false)] {
             assert_eq!(TransactionStatus::decode(body).is_ok(), expected, "{body:?}");
         }

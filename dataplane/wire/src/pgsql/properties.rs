@@ -51,7 +51,6 @@ fn server_messages_never_panic() {
         let _ = backend::Authentication::decode(body);
         let _ = backend::decode_parameter_status(body);
         let _ = backend::decode_backend_key_data(body);
-        let _ = backend::decode_command_complete(body);
         let _ = frontend::decode_sasl_initial_response(body);
         let mut scanner = Scanner::default();
         let mut at = 0;

@@ -161,12 +161,6 @@ impl Effects {
     pub const fn without(self, other: Self) -> Self {
         Self(self.0 & !other.0)
     }
-
-    /// The bits, for a compact copy in a registry of statements.
-    #[must_use]
-    pub const fn bits(self) -> u64 {
-        self.0
-    }
 }
 
 impl BitOr for Effects {

@@ -340,7 +340,7 @@ impl<'a> Statement<'a> {
             }
             Lead::Rest => {}
             Lead::Body => self.body.on_word(previous, word, text),
-            Lead::Query => self.query(word, text),
+            Lead::Query => self.query(word),
             Lead::Explain(analyze) => match word {
                 Keyword::Analyze | Keyword::Analyse => self.lead = Lead::Explain(true),
                 Keyword::Off | Keyword::False if matches!(previous, Some(Keyword::Analyze | Keyword::Analyse)) => {
@@ -456,7 +456,7 @@ impl<'a> Statement<'a> {
         }
     }
 
-    fn query(&mut self, word: Keyword, text: &[u8]) {
+    fn query(&mut self, word: Keyword) {
         match (self.previous, word) {
             // FOR UPDATE, FOR SHARE, FOR NO KEY UPDATE, FOR KEY SHARE.
             (Some(Keyword::For | Keyword::Key), Keyword::Update | Keyword::Share) => self.raise(StatementClass::LockingRead),
@@ -466,7 +466,6 @@ impl<'a> Statement<'a> {
             (Some(Keyword::Into | Keyword::Local | Keyword::Global), Keyword::Temp | Keyword::Temporary) => {
                 self.effects |= Effects::TEMP_TABLE;
             }
-            (Some(Keyword::Into | Keyword::Table), _) if text.eq_ignore_ascii_case(b"pg_temp") => self.effects |= Effects::TEMP_TABLE,
             _ => {}
         }
     }
