@@ -1,7 +1,9 @@
 //! What both grammars need to write steps at random.
 
+use quorumsql_chaos::random::SeededRandom;
+
 use crate::checks::marker;
-use crate::script::{SeededRandom, Step};
+use crate::script::Step;
 use crate::statements::{Effect, Statement, is_left_out};
 
 /// Writes what one client does from a login to the end of its connection. Only the dice decide, never an answer.

@@ -34,7 +34,7 @@ use checks::CLIENTS;
 use mysql::{InMariaDb, InMysql9, MysqlFamily};
 use pgsql::InPostgres;
 use run::{Database, Run};
-use script::{Line, SeededRandom};
+use script::Line;
 
 /// Turns of one run.
 const TURNS: usize = 300;
@@ -80,7 +80,7 @@ async fn hunt<D: Database>(mut database: D) {
     let end = Instant::now() + Duration::from_secs(number("SECONDS", 12));
     let (first, mut seed) = (number("SEED", 1), number("SEED", 1));
     while Instant::now() < end {
-        let connections = 1 + SeededRandom::new(seed).below(3) as u32;
+        let connections = 1 + script::dice(seed).below(3) as u32;
         let mut run = Run::new(&mut database, connections).await;
         if let Err(found) = run.by_dice(seed, TURNS).await {
             let script = format!("# {}\n{}\n{}", found.replace('\n', "\n# "), script::header(D::NAME, connections), run.lines.join("\n"));

@@ -5,10 +5,12 @@ use std::time::{Duration, Instant};
 use futures::future::select_all;
 use tokio::time::timeout;
 
+use quorumsql_chaos::random::SeededRandom;
+
 use crate::checks::{self, CLIENTS, Found, Stored};
 use crate::client::{Client, Dialogue, Trouble};
 use crate::ledger::Written;
-use crate::script::{Line, SeededRandom, Step};
+use crate::script::{Line, Step, dice};
 
 /// A client that has no answer by then waits for another one, and the others go on.
 const PAUSE: Duration = Duration::from_millis(10);
@@ -62,9 +64,8 @@ impl<'d, D: Database> Run<'d, D> {
 
     /// Clients do what their dice say. Whose turn it is depends on who waits; what each of them sends, on the seed alone.
     pub(crate) async fn by_dice(&mut self, seed: u64, turns: usize) -> Result<(), String> {
-        let mut turn = SeededRandom::new(seed);
-        let mut authors: Vec<_> =
-            (0..CLIENTS).map(|client| (SeededRandom::new(seed * 100 + client as u64), Vec::new().into_iter(), 0)).collect();
+        let mut turn = dice(seed);
+        let mut authors: Vec<_> = (0..CLIENTS).map(|client| (dice(seed * 100 + client as u64), Vec::new().into_iter(), 0)).collect();
         for _ in 0..turns {
             self.pump()?;
             let free: Vec<_> = (0..CLIENTS).filter(|client| !self.clients[*client].is_waiting()).collect();

@@ -9,6 +9,8 @@
 
 use std::fmt;
 
+use quorumsql_chaos::random::SeededRandom;
+
 /// One write of a client, or something else that it does.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Step {
@@ -71,30 +73,11 @@ pub(crate) fn parse(text: &str) -> Option<(String, u32, Vec<Line>)> {
     Some((server.into(), connections.parse().ok()?, lines.filter_map(line).collect()))
 }
 
-/// A generator of numbers (Numerical Recipes' constants).
-#[derive(Clone, Debug)]
-pub(crate) struct SeededRandom(u64);
-
-impl SeededRandom {
-    pub(crate) fn new(seed: u64) -> Self {
-        let mut dice = Self(seed.wrapping_add(1).wrapping_mul(0x9E37_79B9_7F4A_7C15));
-        dice.below(1);
-        dice
-    }
-
-    pub(crate) fn below(&mut self, end: usize) -> usize {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) as usize % end
-    }
-
-    /// True once in so many times.
-    pub(crate) fn once_in(&mut self, times: usize) -> bool {
-        self.below(times) == 0
-    }
-
-    pub(crate) fn of<T: Copy>(&mut self, table: &[T]) -> T {
-        table[self.below(table.len())]
-    }
+/// The generator of a seed; neighbouring seeds begin far apart.
+pub(crate) fn dice(seed: u64) -> SeededRandom {
+    let mut dice = SeededRandom(seed.wrapping_add(1).wrapping_mul(0x9E37_79B9_7F4A_7C15));
+    dice.below(1);
+    dice
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use quorumsql_chaos::random::SeededRandom;
 use quorumsql_chaos::servers::Postgres;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame;
@@ -77,20 +78,6 @@ const QUERIES: &[&str] = &[
 ];
 const NAMES: &[&str] = &["", "a", "a", "b"];
 const PORTALS: &[&str] = &["", "", "", "c"];
-
-/// A generator of numbers (Numerical Recipes' constants).
-struct SeededRandom(u64);
-
-impl SeededRandom {
-    fn below(&mut self, end: usize) -> usize {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) as usize % end
-    }
-
-    fn of<'t>(&mut self, table: &[&'t str]) -> &'t str {
-        table[self.below(table.len())]
-    }
-}
 
 /// One thing that a client does.
 #[derive(Clone, Debug)]

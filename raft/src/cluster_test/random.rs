@@ -5,6 +5,7 @@ mod all_tables;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use quorumsql_chaos::random::SeededRandom;
 use rusqlite::Connection;
 
 use super::*;
@@ -17,17 +18,12 @@ use crate::{
 /// A failing seed is run again with this environment variable.
 const SEED: &str = "QUORUMSQL_SEED";
 
-/// Small deterministic generator.
-struct SeededRandom(u64);
+/// Makes operations at random.
+struct Generator(SeededRandom);
 
-impl SeededRandom {
+impl Generator {
     fn below(&mut self, limit: u64) -> u64 {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) % limit
-    }
-
-    fn of<'a, T: ?Sized>(&mut self, items: &[&'a T]) -> &'a T {
-        items[usize::try_from(self.below(items.len() as u64)).unwrap()]
+        self.0.below(usize::try_from(limit).unwrap()) as u64
     }
 
     fn op(&mut self) -> Op {
@@ -43,9 +39,9 @@ impl SeededRandom {
     /// Valid or not: refusals are part of the game.
     fn statement(&mut self) -> (String, Vec<Value>) {
         let (n, m) = (self.below(6), self.below(6));
-        let layer = self.of(&["", "", "disk.", "main."]);
-        let rules = self.of(&["mysql_query_rules", "pgsql_query_rules"]);
-        let servers = self.of(&["mysql_servers", "pgsql_servers"]);
+        let layer = self.0.of(&["", "", "disk.", "main."]);
+        let rules = self.0.of(&["mysql_query_rules", "pgsql_query_rules"]);
+        let servers = self.0.of(&["mysql_servers", "pgsql_servers"]);
         let text = match self.below(18) {
             0 | 1 => format!("INSERT INTO {layer}{servers} (hostgroup_id, hostname, weight) VALUES ({n}, 'h{m}', {m})"),
             2 => format!("REPLACE INTO {layer}{servers} (hostgroup_id, hostname, weight, comment) VALUES ({n}, 'h{m}', {m}, 'ä {n}')"),
@@ -69,6 +65,7 @@ impl SeededRandom {
                 return (text, vec![Value::Integer(n.cast_signed()), Value::Text(format!("p{m}")), word]);
             }
             _ => self
+                .0
                 .of(&[
                     "INSERT INTO mysql_servers (hostgroup_id) VALUES (1)",
                     "INSERT INTO no_such_table VALUES (1)",
@@ -85,7 +82,7 @@ impl SeededRandom {
 
     fn copy(&mut self) -> Op {
         use Layer::{Disk, Memory, Runtime};
-        let (from, to) = *self.of(&[&(Memory, Runtime), &(Memory, Runtime), &(Runtime, Memory), &(Memory, Disk), &(Disk, Memory)]);
+        let (from, to) = *self.0.of(&[&(Memory, Runtime), &(Memory, Runtime), &(Runtime, Memory), &(Memory, Disk), &(Disk, Memory)]);
         let all = self.below(4) == 0;
         let one = self.below(Schema::newest().modules.len() as u64);
         let modules: Vec<String> =
@@ -135,10 +132,10 @@ impl Asked {
 }
 
 /// `count` statements through `nodes`, three at a time.
-async fn run(nodes: &[Node], asked: &Asked, dice: &mut SeededRandom, count: usize) {
+async fn run(nodes: &[Node], asked: &Asked, dice: &mut Generator, count: usize) {
     for _ in 0..count / 3 {
         let together = (0..3).map(|_| {
-            let node = usize::try_from(dice.below(nodes.len() as u64)).unwrap();
+            let node = dice.0.below(nodes.len());
             nodes[node].on().submit(asked.request(dice.op()))
         });
         let together: Vec<_> = together.collect();
@@ -221,13 +218,13 @@ async fn snapshot_and_purge(nodes: &[Node]) {
 
 async fn one_seed(seed: u64, log_store: LogStoreKind) {
     println!("{SEED}={seed}");
-    let (mut dice, asked) = (SeededRandom(seed), Asked::default());
+    let (mut dice, asked) = (Generator(SeededRandom(seed)), Asked::default());
     let mut nodes = cluster(3, log_store).await;
     run(&nodes, &asked, &mut dice, 60).await;
     assert_equal_files(&nodes, seed).await;
 
     // One is away while the others go on and cut their logs: it comes back by a snapshot.
-    let away = usize::try_from(dice.below(3)).unwrap();
+    let away = dice.0.below(3);
     let mut absent = nodes.remove(away);
     absent.kill();
     run(&nodes, &asked, &mut dice, 45).await;
@@ -240,7 +237,7 @@ async fn one_seed(seed: u64, log_store: LogStoreKind) {
     assert_equal_files(&nodes, seed).await;
 
     // Another is restarted and reads its own log again.
-    let again = usize::try_from(dice.below(2)).unwrap();
+    let again = dice.0.below(2);
     nodes[again].kill();
     nodes[again].start().await;
     nodes[again].until("back", |status| status.applied_index >= before && status.read_only_reason.is_none()).await;

@@ -2,6 +2,7 @@
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder, Row};
+use quorumsql_chaos::random::SeededRandom;
 use quorumsql_chaos::servers::{MariaDb, Mysql9};
 
 use super::dialogue::MysqlDialogue;
@@ -11,7 +12,7 @@ use crate::checks::{CLIENTS, Found, marker};
 use crate::ledger::{UNKNOWN, Written};
 use crate::mysql_support::{Proxy, Setup};
 use crate::run::Database;
-use crate::script::{SeededRandom, Step};
+use crate::script::Step;
 
 /// Types of the column `notes.value`, by client.
 const TYPES: &[&str] = &["DATETIME", "TIMESTAMP NULL", "VARCHAR(12)", "DATE", "VARCHAR(40)"];

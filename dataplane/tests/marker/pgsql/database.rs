@@ -1,5 +1,6 @@
 //! PostgreSQL as direct connections see it.
 
+use quorumsql_chaos::random::SeededRandom;
 use quorumsql_chaos::servers::Postgres;
 use tokio_postgres::{Client, SimpleQueryMessage};
 
@@ -10,7 +11,7 @@ use crate::checks::{CLIENTS, Found, marker};
 use crate::ledger::Written;
 use crate::pgsql_support::{Plane, Setup, config_at, connect, quick};
 use crate::run::Database;
-use crate::script::{SeededRandom, Step};
+use crate::script::Step;
 
 /// Types of the column `notes.value`, by client.
 const TYPES: &[&str] = &["timestamptz", "date", "timestamp", "text", "varchar(12)"];

@@ -7,9 +7,9 @@ use super::*;
 use crate::tables::{ColumnDescription, TableDescription};
 use crate::{Draft, revisions};
 
-impl SeededRandom {
+impl Generator {
     fn pick<'a, T>(&mut self, items: &'a [T]) -> &'a T {
-        &items[usize::try_from(self.below(items.len() as u64)).unwrap()]
+        &items[self.0.below(items.len())]
     }
 
     /// One of few values, so that keys collide, or a literal of the column's own CHECK and DEFAULT.
@@ -28,15 +28,15 @@ impl SeededRandom {
         let required = |column: &ColumnDescription| column.clause.contains("NOT NULL") && !column.clause.contains("DEFAULT");
         let columns: Vec<_> = table.columns.iter().filter(|column| required(column) || self.below(8) == 0).collect();
         let (names, values): (Vec<_>, Vec<_>) = columns.into_iter().map(|column| (column.name, self.value(column))).unzip();
-        format!("{} INTO {layer}{} ({}) VALUES ({})", self.of(&["INSERT", "REPLACE"]), table.name, names.join(", "), values.join(", "))
+        format!("{} INTO {layer}{} ({}) VALUES ({})", self.0.of(&["INSERT", "REPLACE"]), table.name, names.join(", "), values.join(", "))
     }
 
     fn change(&mut self, table: &TableDescription) -> String {
-        let (name, layer, column) = (table.name, self.of(&["", "", "", "disk."]), self.pick(table.columns));
+        let (name, layer, column) = (table.name, self.0.of(&["", "", "", "disk."]), self.pick(table.columns));
         if name == "global_variables" {
             return format!(
                 "REPLACE INTO {layer}{name} VALUES ('{}-max_connections', {})",
-                self.of(&["mysql", "pgsql"]),
+                self.0.of(&["mysql", "pgsql"]),
                 self.below(9) + 1
             );
         }
@@ -74,7 +74,7 @@ fn rows(connection: &Connection, prefix: &str) -> Vec<String> {
 }
 
 struct Run {
-    dice: SeededRandom,
+    dice: Generator,
     asked: Asked,
     /// RUNTIME at each revision.
     revisions: BTreeMap<u64, Vec<String>>,
@@ -82,7 +82,7 @@ struct Run {
 
 impl Run {
     /// Commits what `write` does through a random node. Returns the revision after it.
-    async fn transaction(&mut self, nodes: &[Node], write: impl FnOnce(&mut SeededRandom, &mut Draft)) -> u64 {
+    async fn transaction(&mut self, nodes: &[Node], write: impl FnOnce(&mut Generator, &mut Draft)) -> u64 {
         let node = self.dice.pick(nodes).on();
         let begin = Instant::now();
         while let Err(refusal) = node.barrier(ReadLevel::Linearizable, PATIENCE).await {
@@ -132,7 +132,7 @@ impl Run {
     }
 
     async fn roll_back(&mut self, nodes: &[Node], target: u64) {
-        let restore = |_: &mut SeededRandom, draft: &mut Draft| {
+        let restore = |_: &mut Generator, draft: &mut Draft| {
             let (modules, _) = draft.restore(target, &[]).unwrap();
             draft.execute(&load(modules)).unwrap();
         };
@@ -142,7 +142,7 @@ impl Run {
 }
 
 /// Loads rows into every table that takes them. The others have theirs from the start.
-fn fill(dice: &mut SeededRandom, draft: &mut Draft) {
+fn fill(dice: &mut Generator, draft: &mut Draft) {
     let schema = Schema::newest();
     for table in schema.tables.iter().filter(|table| !["global_variables", "proxysql_servers"].contains(&table.name)) {
         let inserted = (0..5_000).filter(|_| draft.execute(&sql(dice.insert("", table))).is_ok()).take(2).count();
@@ -156,7 +156,7 @@ fn fill(dice: &mut SeededRandom, draft: &mut Draft) {
 async fn random_transactions_and_rollbacks_over_all_tables() {
     let seed = std::env::var(SEED).ok().and_then(|seed| seed.parse().ok()).unwrap_or_else(|| std::process::id().into());
     println!("{SEED}={seed}");
-    let mut run = Run { dice: SeededRandom(seed), asked: Asked::default(), revisions: BTreeMap::new() };
+    let mut run = Run { dice: Generator(SeededRandom(seed)), asked: Asked::default(), revisions: BTreeMap::new() };
     let mut nodes = cluster(3, LogStoreKind::Sqlite).await;
     // This gives proxysql_servers a row.
     let port = Op::NodeOverride { node_id: 1, name: "admin-mysql_ifaces".into(), value: Some("127.0.0.1:6032".into()) };
@@ -165,7 +165,7 @@ async fn random_transactions_and_rollbacks_over_all_tables() {
     let filled = run.transaction(&nodes, fill).await;
     run.round(&nodes).await;
 
-    let mut absent = nodes.remove(usize::try_from(run.dice.below(3)).unwrap());
+    let mut absent = nodes.remove(run.dice.0.below(3));
     absent.kill();
     run.round(&nodes).await;
     snapshot_and_purge(&nodes).await;

@@ -1,5 +1,7 @@
 //! The same log gives the same state: applied entry by entry, in batches, and through a snapshot.
 
+use quorumsql_chaos::random::SeededRandom;
+
 use super::*;
 use crate::state_machine::{StorageError, root_hash};
 
@@ -131,16 +133,6 @@ async fn entries_of_an_older_layout_fill_new_columns_with_defaults() {
     assert_equal_elsewhere(&lab);
 }
 
-/// Small deterministic generator, so that a failing seed can be run again.
-struct SeededRandom(u64);
-
-impl SeededRandom {
-    fn below(&mut self, limit: u64) -> u64 {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) % limit
-    }
-}
-
 #[tokio::test]
 async fn random_statements_give_equal_states_everywhere() {
     for seed in 1..=4 {
@@ -148,7 +140,7 @@ async fn random_statements_give_equal_states_everywhere() {
         let lab = Lab::new().await;
         for _ in 0..60 {
             let (n, m) = (dice.below(6), dice.below(6));
-            let layer = ["", "disk.", "main."][dice.below(3) as usize];
+            let layer = dice.of(&["", "disk.", "main."]);
             let sql = match dice.below(8) {
                 0 => format!("INSERT INTO {layer}mysql_servers (hostgroup_id, hostname, weight) VALUES ({n}, 'h{m}', {m})"),
                 1 => format!("REPLACE INTO {layer}mysql_replication_hostgroups VALUES ({n}, {}, 'read_only', '{m}')", m + 10),
@@ -161,7 +153,7 @@ async fn random_statements_give_equal_states_everywhere() {
             };
             // Constraint errors are part of the game.
             lab.outcome(Lab::sql_op(&sql)).await;
-            let module = ["MYSQL SERVERS", "MYSQL QUERY RULES"][dice.below(2) as usize];
+            let module = dice.of(&["MYSQL SERVERS", "MYSQL QUERY RULES"]);
             let direction = match dice.below(8) {
                 0 | 1 => LayerCopy { force: true, ..load(module) },
                 2 => copy(module, Layer::Runtime, Layer::Memory),
