@@ -19,6 +19,17 @@ const SCRIPTS: &[&[&str]] = &[
     &["A SET time_zone = DEFAULT, session_track_state_change = OFF", "A SET unique_checks = 0; DO 1", "B SELECT @@unique_checks"],
     &["B SET SESSION TRANSACTION READ ONLY", "A SET @@tx_read_only = 1", "A BEGIN", "A COMMIT", "B DELETE FROM turns"],
     &["B SET SESSION TRANSACTION READ ONLY", "A SET @@transaction_read_only = 1", "A BEGIN", "A COMMIT", "B DELETE FROM turns"],
+    &["A START TRANSACTION READ ONLY", "A SET autocommit = 0", "A SET autocommit = 1", "B DELETE FROM turns"],
+    &["A SET TRANSACTION READ ONLY", "A SET autocommit = 0", "A SELECT * FROM turns", "A SET autocommit = 1", "B DELETE FROM turns"],
+    &[
+        "B SET SESSION TRANSACTION READ WRITE",
+        "A SET SESSION TRANSACTION READ ONLY",
+        "A SET autocommit = 0",
+        "A SELECT * FROM turns",
+        "A SET SESSION TRANSACTION READ WRITE",
+        "A SET autocommit = 1",
+        "B DELETE FROM turns",
+    ],
     &["A SET collation_connection = DEFAULT", "B SELECT @@collation_connection"],
     &["A CREATE PROCEDURE turn() DO 1; LOCK TABLES turns READ", "B SELECT * FROM beside", "A UNLOCK TABLES", "A DROP PROCEDURE turn"],
     &["A DELETE FROM turns WHERE id = LAST_INSERT_ID(88)", "B SELECT LAST_INSERT_ID()", "A SELECT LAST_INSERT_ID()"],
@@ -68,6 +79,7 @@ pub(crate) async fn all(server: u16) {
     assert!(wrong.is_empty(), "directly and through the data plane:\n{}", wrong.join("\n"));
     a_lost_transaction_is_told_to_a_statement(&mut admin, server).await;
     a_transaction_that_an_error_has_ended_is_not_lost_later(&mut admin, server).await;
+    the_isolation_level_of_a_deadlock_s_victim_is_its_own(&mut admin, server).await;
     a_ping_asks_the_connection_that_holds_a_lock(&mut admin, server).await;
     the_login_of_mariadbs_java_driver_keeps_no_connection(server).await;
 }
@@ -116,16 +128,32 @@ async fn a_transaction_that_an_error_has_ended_is_not_lost_later(admin: &mut Con
     for (sql, code) in [("UPDATE turns SET line = 'a' WHERE id = 2", 1213), ("CREATE TABLE beside (a INT)", 1050)] {
         run(&mut client, &["BEGIN", "UPDATE turns SET line = 'a' WHERE id = 1"]).await;
         let id = text(&mut client, OWN_ID).await;
-        // The transaction that has changed less is the victim of the deadlock.
-        run(admin, &["BEGIN", "DELETE FROM turns WHERE id = 2", "DELETE FROM turns WHERE id = 3", "DELETE FROM turns WHERE id = 4"]).await;
-        let (got, ()) = tokio::join!(error(&mut client, sql), run(admin, &["DELETE FROM turns WHERE id = 1", "ROLLBACK"]));
-        assert_eq!(got, code);
+        assert_eq!(error_in_a_deadlock(admin, &mut client, sql).await, code);
         // It is answered when the server has been asked about the error.
         text(&mut client, "SELECT CONNECTION_ID()").await;
         kill(admin, &id).await;
         assert_eq!(text(&mut client, "SELECT 1").await, "1", "{sql}");
     }
     close(client).await;
+}
+
+/// The error of `sql` while another transaction has row 2 of `turns` and wants row 1. That one has changed more, and is not the victim.
+async fn error_in_a_deadlock(admin: &mut Conn, client: &mut Conn, sql: &str) -> u16 {
+    run(admin, &["BEGIN", "DELETE FROM turns WHERE id = 2", "DELETE FROM turns WHERE id = 3", "DELETE FROM turns WHERE id = 4"]).await;
+    tokio::join!(error(client, sql), run(admin, &["DELETE FROM turns WHERE id = 1", "ROLLBACK"])).0
+}
+
+/// Servers keep it for the next transaction of the connection.
+async fn the_isolation_level_of_a_deadlock_s_victim_is_its_own(admin: &mut Conn, server: u16) {
+    let proxy = Setup { connections: 2, ..Setup::sharing(server) }.start();
+    let (mut victim, mut other) = (proxy.client().await, proxy.client().await);
+    run(&mut victim, &["SET TRANSACTION ISOLATION LEVEL READ UNCOMMITTED", "BEGIN", "UPDATE turns SET line = 'b' WHERE id = 1"]).await;
+    assert_eq!(error_in_a_deadlock(admin, &mut victim, "UPDATE turns SET line = 'b' WHERE id = 2").await, 1213);
+    run(&mut victim, &["SHOW WARNINGS", "DO 1", "SELECT CONNECTION_ID()"]).await;
+    run(admin, &["BEGIN", "INSERT INTO turns (id) VALUES (5)"]).await;
+    let uncommitted = text(&mut other, "SELECT COUNT(*) FROM turns WHERE id = 5").await;
+    run(admin, &["ROLLBACK"]).await;
+    assert_eq!(uncommitted, "0");
 }
 
 async fn a_ping_asks_the_connection_that_holds_a_lock(admin: &mut Conn, server: u16) {

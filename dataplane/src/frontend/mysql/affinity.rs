@@ -17,8 +17,11 @@ pub(crate) struct ConnectionAffinity {
     pub(crate) by_rule: bool,
     /// Session state that is not tracked; until reset or the end of the session.
     pub(crate) state: bool,
-    /// SET TRANSACTION for the next one; until that has ended.
+    /// The next transaction has another isolation level or access mode than the session; until a COMMIT or ROLLBACK succeeds. A transaction
+    /// that ends otherwise, as by a deadlock, leaves its own to the next.
     pub(crate) next_transaction: bool,
+    /// The open transaction has begun with READ ONLY.
+    is_read_only: bool,
     /// GET_LOCK; until RELEASE_ALL_LOCKS.
     pub(crate) locks: bool,
     /// LOCK TABLES; until UNLOCK TABLES.
@@ -202,7 +205,7 @@ impl ConnectionAffinity {
 
     /// Whether a transaction is open now.
     pub(crate) fn in_transaction(&mut self, open: bool) {
-        self.next_transaction &= open || !self.transaction;
+        self.next_transaction |= !open && std::mem::take(&mut self.is_read_only);
         self.transaction = open;
     }
 
@@ -230,7 +233,8 @@ impl ConnectionAffinity {
             Some(2) => class != StatementClass::Set && effects.without(VOUCHED).intersects(STATE),
             _ => effects.intersects(STATE),
         };
-        self.next_transaction |= effects.contains(Effects::TRANSACTION_SETTING);
+        self.is_read_only |= class == StatementClass::Transaction(Transaction::Begin { read_only: true });
+        self.next_transaction = effects.contains(Effects::TRANSACTION_SETTING) || self.next_transaction && (self.transaction || !ends);
         self.tables = effects.contains(Effects::LOCK_TABLES) || self.tables && !gives_up(Effects::UNLOCK_TABLES);
         self.locks = effects.contains(Effects::LOCK) || self.locks && !gives_up(Effects::RELEASE_LOCKS);
         self.found_rows = effects.contains(Effects::CALC_FOUND_ROWS);
@@ -362,6 +366,9 @@ mod tests {
         affinity.in_transaction(true);
         assert!(affinity.beyond_transaction());
         affinity.in_transaction(false);
+        affinity.after(text("COMMIT"), Failed::Yes, true);
+        assert!(affinity.beyond_transaction(), "the server keeps it");
+        affinity.after(text("ROLLBACK"), Failed::No, true);
         assert!(!affinity.any());
     }
 }

@@ -8,7 +8,7 @@ use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::scanner::{ResponseKind, ServerResponse};
 use quorumsql_wire::mysql::track::{Change, changes};
 use quorumsql_wire::mysql::{Status, error_code};
-use quorumsql_wire::sql::{Effects, SettingChanges, StatementClass, Transaction};
+use quorumsql_wire::sql::{ACCESS_MODE, Effects, ISOLATION, SettingChanges, StatementClass, Transaction};
 
 use super::affinity::{Failed, StatementTraits, has_from};
 use super::relay::RunningCommand;
@@ -144,6 +144,9 @@ impl MysqlSession {
         if changes.has_ignored || server.state.setup.as_deref().is_some_and(spoils) {
             server.state.leave(Traces::OfSession);
         }
+        // The open transaction keeps what the session had before.
+        let sets_modes = changes.variables.iter().any(|(name, _)| [ISOLATION, ACCESS_MODE].contains(name));
+        self.state.affinity.next_transaction |= sets_modes && self.state.affinity.transaction;
         let mode = changes.sql_mode.then(|| told_sql_mode(answer));
         let told =
             SettingChanges { variables: mode.iter().flatten().map(|mode| (SQL_MODE, mode.clone())).collect(), ..SettingChanges::default() };
@@ -176,10 +179,8 @@ impl MysqlSession {
         let affinity = &mut state.affinity;
         let autocommit = server.state.settings.autocommit;
         (state.settings.autocommit, state.modes) = (autocommit, server.state.status);
-        // An error has no status, and with autocommit off a transaction may have begun, though not by a USE. A guess must not
-        // use up a SET TRANSACTION, which keeps the connection anyway.
-        let may_be_open =
-            failed == Failed::Yes && !autocommit && (affinity.transaction || unit.schema().is_none() && !affinity.next_transaction);
+        // An error has no status, and with autocommit off a transaction may have begun, though not by a USE.
+        let may_be_open = failed == Failed::Yes && !autocommit && (affinity.transaction || unit.schema().is_none());
         affinity.in_transaction(server.state.in_transaction() || may_be_open);
         affinity.after(sent, failed, autocommit);
         affinity.needs_commit |= !autocommit
