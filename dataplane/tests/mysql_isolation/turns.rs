@@ -7,6 +7,9 @@ use quorumsql_dataplane::rules::RuleRow;
 use crate::mysql_support::{Setup, WRITER, error, rule, run, text};
 use crate::{close, direct, direct_options, outcome};
 
+/// The server's id of the connection, without keeping it.
+const OWN_ID: &str = "SELECT id FROM information_schema.processlist WHERE info LIKE '%this very text%'";
+
 /// Statements, each behind the name of its client. C has no schema. RESET is COM_RESET_CONNECTION.
 const SCRIPTS: &[&[&str]] = &[
     &["A SELECT 1", "C USE nowhere", "C SELECT DATABASE()"],
@@ -16,6 +19,17 @@ const SCRIPTS: &[&[&str]] = &[
     &["A SET time_zone = DEFAULT, session_track_state_change = OFF", "A SET unique_checks = 0; DO 1", "B SELECT @@unique_checks"],
     &["B SET SESSION TRANSACTION READ ONLY", "A SET @@tx_read_only = 1", "A BEGIN", "A COMMIT", "B DELETE FROM turns"],
     &["B SET SESSION TRANSACTION READ ONLY", "A SET @@transaction_read_only = 1", "A BEGIN", "A COMMIT", "B DELETE FROM turns"],
+    &["A START TRANSACTION READ ONLY", "A SET autocommit = 0", "A SET autocommit = 1", "B DELETE FROM turns"],
+    &["A SET TRANSACTION READ ONLY", "A SET autocommit = 0", "A SELECT * FROM turns", "A SET autocommit = 1", "B DELETE FROM turns"],
+    &[
+        "B SET SESSION TRANSACTION READ WRITE",
+        "A SET SESSION TRANSACTION READ ONLY",
+        "A SET autocommit = 0",
+        "A SELECT * FROM turns",
+        "A SET SESSION TRANSACTION READ WRITE",
+        "A SET autocommit = 1",
+        "B DELETE FROM turns",
+    ],
     &["A SET collation_connection = DEFAULT", "B SELECT @@collation_connection"],
     &["A CREATE PROCEDURE turn() DO 1; LOCK TABLES turns READ", "B SELECT * FROM beside", "A UNLOCK TABLES", "A DROP PROCEDURE turn"],
     &["A DELETE FROM turns WHERE id = LAST_INSERT_ID(88)", "B SELECT LAST_INSERT_ID()", "A SELECT LAST_INSERT_ID()"],
@@ -34,6 +48,9 @@ const SCRIPTS: &[&[&str]] = &[
     &["A SET @a = 5", "A SELECT 1 AS multiplex_1", "B SELECT @a", "A SELECT @a"],
     &["A CREATE TEMPORARY TABLE own SELECT 5", "A SELECT 1 AS multiplex_1", "B SELECT * FROM own"],
     &["A CREATE TEMPORARY TABLE own SELECT @a AS multiplex_2", "B SELECT * FROM own"],
+    &["A INSERT INTO multiplex_0 VALUES ()", "A SELECT 1", "B SELECT @who", "A SELECT @who"],
+    &["A LOCK TABLES turns READ", "A DO x; UNLOCK TABLES", "A SELECT 1", "B SELECT * FROM beside", "A UNLOCK TABLES"],
+    &["A DO GET_LOCK('l', 0)", "A DO x; DO RELEASE_ALL_LOCKS()", "A SELECT 1", "B SELECT RELEASE_LOCK('l')", "A DO RELEASE_ALL_LOCKS()"],
     &["A SET profiling = 1", "A SELECT 'secret'", "A RESET", "B SHOW PROFILES"],
     &[
         "A SET @@optimizer_trace = 'enabled=on'",
@@ -50,15 +67,19 @@ pub(crate) async fn all(server: u16) {
     let mut admin = direct(server).await;
     run(&mut admin, &["CREATE TABLE turns (id INT PRIMARY KEY AUTO_INCREMENT, row_count INT, line TEXT)"]).await;
     run(&mut admin, &["CREATE TABLE beside (a INT)", "CREATE TABLE plain (a INT) ENGINE = MyISAM"]).await;
+    let trigger = "CREATE TRIGGER refuses BEFORE INSERT ON multiplex_0 FOR EACH ROW BEGIN SET @who = 'A'; SIGNAL SQLSTATE '45000'; END";
+    run(&mut admin, &["CREATE TABLE multiplex_0 (a INT)", trigger]).await;
     let multiplex = |value: u8| RuleRow { multiplex: Some(value), ..rule(value.into(), &format!("multiplex_{value}"), WRITER) };
     let mut wrong = Vec::new();
     for script in SCRIPTS {
-        let proxy = Setup { connections: 3, rules: vec![multiplex(1), multiplex(2)], ..Setup::sharing(server) }.start();
+        let proxy = Setup { connections: 3, rules: [0, 1, 2].map(multiplex).into(), ..Setup::sharing(server) }.start();
         let (wanted, seen) = (play(&mut admin, server, script).await, play(&mut admin, proxy.port, script).await);
         wrong.extend(wanted.iter().zip(&seen).filter(|(wanted, seen)| wanted != seen).map(|both| format!("{script:?}: {both:?}")));
     }
     assert!(wrong.is_empty(), "directly and through the data plane:\n{}", wrong.join("\n"));
     a_lost_transaction_is_told_to_a_statement(&mut admin, server).await;
+    a_transaction_that_an_error_has_ended_is_not_lost_later(&mut admin, server).await;
+    the_isolation_level_of_a_deadlock_s_victim_is_its_own(&mut admin, server).await;
     a_ping_asks_the_connection_that_holds_a_lock(&mut admin, server).await;
     the_login_of_mariadbs_java_driver_keeps_no_connection(server).await;
 }
@@ -86,7 +107,6 @@ async fn play(admin: &mut Conn, port: u16, script: &[&str]) -> Vec<String> {
 
 /// Connector/J swallows the error of a prepare and goes on, as pools do with that of a ping: half a transaction would be committed.
 async fn a_lost_transaction_is_told_to_a_statement(admin: &mut Conn, server: u16) {
-    const OWN_ID: &str = "SELECT id FROM information_schema.processlist WHERE info LIKE '%this very text%'";
     let proxy = Setup::sharing(server).start();
     let mut client = proxy.client().await;
     run(&mut client, &["SET autocommit = 0", "INSERT INTO beside VALUES (1)"]).await;
@@ -98,6 +118,42 @@ async fn a_lost_transaction_is_told_to_a_statement(admin: &mut Conn, server: u16
     assert!(status.contains(mysql_async::consts::StatusFlags::SERVER_STATUS_IN_TRANS), "else drivers leave their COMMIT out");
     assert_eq!(error(&mut client, "INSERT INTO beside VALUES (2)").await, 1213);
     close(client).await;
+}
+
+/// Writes behind such an error commit one by one. 1213 would make their client repeat them.
+async fn a_transaction_that_an_error_has_ended_is_not_lost_later(admin: &mut Conn, server: u16) {
+    run(admin, &["TRUNCATE turns", "INSERT INTO turns (id) VALUES (1), (2), (3), (4)"]).await;
+    let proxy = Setup::sharing(server).start();
+    let mut client = proxy.client().await;
+    for (sql, code) in [("UPDATE turns SET line = 'a' WHERE id = 2", 1213), ("CREATE TABLE beside (a INT)", 1050)] {
+        run(&mut client, &["BEGIN", "UPDATE turns SET line = 'a' WHERE id = 1"]).await;
+        let id = text(&mut client, OWN_ID).await;
+        assert_eq!(error_in_a_deadlock(admin, &mut client, sql).await, code);
+        // It is answered when the server has been asked about the error.
+        text(&mut client, "SELECT CONNECTION_ID()").await;
+        kill(admin, &id).await;
+        assert_eq!(text(&mut client, "SELECT 1").await, "1", "{sql}");
+    }
+    close(client).await;
+}
+
+/// The error of `sql` while another transaction has row 2 of `turns` and wants row 1. That one has changed more, and is not the victim.
+async fn error_in_a_deadlock(admin: &mut Conn, client: &mut Conn, sql: &str) -> u16 {
+    run(admin, &["BEGIN", "DELETE FROM turns WHERE id = 2", "DELETE FROM turns WHERE id = 3", "DELETE FROM turns WHERE id = 4"]).await;
+    tokio::join!(error(client, sql), run(admin, &["DELETE FROM turns WHERE id = 1", "ROLLBACK"])).0
+}
+
+/// Servers keep it for the next transaction of the connection.
+async fn the_isolation_level_of_a_deadlock_s_victim_is_its_own(admin: &mut Conn, server: u16) {
+    let proxy = Setup { connections: 2, ..Setup::sharing(server) }.start();
+    let (mut victim, mut other) = (proxy.client().await, proxy.client().await);
+    run(&mut victim, &["SET TRANSACTION ISOLATION LEVEL READ UNCOMMITTED", "BEGIN", "UPDATE turns SET line = 'b' WHERE id = 1"]).await;
+    assert_eq!(error_in_a_deadlock(admin, &mut victim, "UPDATE turns SET line = 'b' WHERE id = 2").await, 1213);
+    run(&mut victim, &["SHOW WARNINGS", "DO 1", "SELECT CONNECTION_ID()"]).await;
+    run(admin, &["BEGIN", "INSERT INTO turns (id) VALUES (5)"]).await;
+    let uncommitted = text(&mut other, "SELECT COUNT(*) FROM turns WHERE id = 5").await;
+    run(admin, &["ROLLBACK"]).await;
+    assert_eq!(uncommitted, "0");
 }
 
 async fn a_ping_asks_the_connection_that_holds_a_lock(admin: &mut Conn, server: u16) {

@@ -17,8 +17,11 @@ pub(crate) struct ConnectionAffinity {
     pub(crate) by_rule: bool,
     /// Session state that is not tracked; until reset or the end of the session.
     pub(crate) state: bool,
-    /// SET TRANSACTION for the next one; until that has ended.
+    /// The next transaction has another isolation level or access mode than the session; until a COMMIT or ROLLBACK succeeds. A transaction
+    /// that ends otherwise, as by a deadlock, leaves its own to the next.
     pub(crate) next_transaction: bool,
+    /// The open transaction has begun with READ ONLY.
+    is_read_only: bool,
     /// GET_LOCK; until RELEASE_ALL_LOCKS.
     pub(crate) locks: bool,
     /// LOCK TABLES; until UNLOCK TABLES.
@@ -80,6 +83,11 @@ pub(crate) struct StatementTraits {
 /// Whether a rule says that a statement leaves nothing on its connection.
 pub(crate) fn is_vouched(multiplex: Option<u8>) -> bool {
     matches!(multiplex, Some(1 | 2))
+}
+
+/// Whether a text may name a table to read from.
+pub(crate) fn has_from(facts: &StatementFacts) -> bool {
+    facts.digest_text.windows(4).any(|word| word.eq_ignore_ascii_case(b"from"))
 }
 
 impl StatementTraits {
@@ -197,7 +205,7 @@ impl ConnectionAffinity {
 
     /// Whether a transaction is open now.
     pub(crate) fn in_transaction(&mut self, open: bool) {
-        self.next_transaction &= open || !self.transaction;
+        self.next_transaction |= !open && std::mem::take(&mut self.is_read_only);
         self.transaction = open;
     }
 
@@ -212,18 +220,23 @@ impl ConnectionAffinity {
             self.needs_commit = true;
         }
         self.routine |= sent.is_opaque();
+        // The trigger for which the rule is there may have run before the error.
+        self.by_rule |= sent.multiplex == Some(0);
         if failed == Failed::Yes && !effects.contains(Effects::MULTI) {
             return;
         }
-        self.by_rule = sent.multiplex == Some(0) || self.by_rule && sent.multiplex != Some(1);
+        // The server has stopped at the error, perhaps before the statement that gives something up.
+        let gives_up = |effect| failed == Failed::No && effects.contains(effect);
+        self.by_rule &= sent.multiplex != Some(1);
         self.state |= match sent.multiplex {
             // The operator vouches for user variables, SETs, sequences and ids of this statement.
             Some(2) => class != StatementClass::Set && effects.without(VOUCHED).intersects(STATE),
             _ => effects.intersects(STATE),
         };
-        self.next_transaction |= effects.contains(Effects::TRANSACTION_SETTING);
-        self.tables = effects.contains(Effects::LOCK_TABLES) || self.tables && !effects.contains(Effects::UNLOCK_TABLES);
-        self.locks = effects.contains(Effects::LOCK) || self.locks && !effects.contains(Effects::RELEASE_LOCKS);
+        self.is_read_only |= class == StatementClass::Transaction(Transaction::Begin { read_only: true });
+        self.next_transaction = effects.contains(Effects::TRANSACTION_SETTING) || self.next_transaction && (self.transaction || !ends);
+        self.tables = effects.contains(Effects::LOCK_TABLES) || self.tables && !gives_up(Effects::UNLOCK_TABLES);
+        self.locks = effects.contains(Effects::LOCK) || self.locks && !gives_up(Effects::RELEASE_LOCKS);
         self.found_rows = effects.contains(Effects::CALC_FOUND_ROWS);
     }
 }
@@ -353,6 +366,9 @@ mod tests {
         affinity.in_transaction(true);
         assert!(affinity.beyond_transaction());
         affinity.in_transaction(false);
+        affinity.after(text("COMMIT"), Failed::Yes, true);
+        assert!(affinity.beyond_transaction(), "the server keeps it");
+        affinity.after(text("ROLLBACK"), Failed::No, true);
         assert!(!affinity.any());
     }
 }

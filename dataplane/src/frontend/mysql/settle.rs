@@ -8,9 +8,9 @@ use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::scanner::{ResponseKind, ServerResponse};
 use quorumsql_wire::mysql::track::{Change, changes};
 use quorumsql_wire::mysql::{Status, error_code};
-use quorumsql_wire::sql::{Effects, SettingChanges, StatementClass, Transaction};
+use quorumsql_wire::sql::{ACCESS_MODE, Effects, ISOLATION, SettingChanges, StatementClass, Transaction};
 
-use super::affinity::{Failed, StatementTraits};
+use super::affinity::{Failed, StatementTraits, has_from};
 use super::relay::RunningCommand;
 use super::run::{PendingCommand, ServerCommand};
 use super::statements::ClientStatement;
@@ -25,10 +25,15 @@ use crate::pool::PooledConnection;
 use crate::stats::digests::RowCounts;
 use crate::worker::session::Signal;
 
+/// Errors with which a server may roll back the whole transaction: a changed record, a lock wait, a full lock table, a deadlock.
+const ROLLBACKS: [u16; 4] = [1020, 1205, 1206, 1213];
+
 /// Whether an answer leaves open what has changed: an error does, and MySQL's end of a result set to old clients.
 fn is_silent(state: &BackendState, sent: StatementTraits, answer: &ServerResponse) -> bool {
-    if answer.error.is_some() {
-        return !sent.is_single_plain() || sent.effects.contains(Effects::CALLS_UNKNOWN);
+    if let Some(error) = &answer.error {
+        // DDL commits before it fails. Taken for open, the transaction would be told as rolled back with writes that have committed.
+        let may_have_ended = state.in_transaction() && (sent.class == StatementClass::Ddl || ROLLBACKS.contains(&error.code));
+        return may_have_ended || !sent.is_single_plain() || sent.effects.contains(Effects::CALLS_UNKNOWN);
     }
     answer.last_rows.is_some() && state.tells_late() && sent.effects.intersects(Effects::CALLS_UNKNOWN | Effects::SETS_FOR_ITSELF)
 }
@@ -51,7 +56,7 @@ fn hides_sql_mode(unit: &PendingCommand, answer: &ServerResponse) -> bool {
 /// Whether a statement may have opened a table. With autocommit off, MySQL keeps its metadata lock until COMMIT, also where no
 /// transaction begins: for MyISAM, and after an error.
 fn may_open_table(unit: &PendingCommand) -> bool {
-    unit.facts.writes || unit.facts.selects && unit.facts.digest_text.windows(4).any(|word| word.eq_ignore_ascii_case(b"from"))
+    unit.facts.writes || unit.facts.selects && has_from(&unit.facts)
 }
 
 impl MysqlSession {
@@ -139,6 +144,9 @@ impl MysqlSession {
         if changes.has_ignored || server.state.setup.as_deref().is_some_and(spoils) {
             server.state.leave(Traces::OfSession);
         }
+        // The open transaction keeps what the session had before.
+        let sets_modes = changes.variables.iter().any(|(name, _)| [ISOLATION, ACCESS_MODE].contains(name));
+        self.state.affinity.next_transaction |= sets_modes && self.state.affinity.transaction;
         let mode = changes.sql_mode.then(|| told_sql_mode(answer));
         let told =
             SettingChanges { variables: mode.iter().flatten().map(|mode| (SQL_MODE, mode.clone())).collect(), ..SettingChanges::default() };
@@ -171,10 +179,8 @@ impl MysqlSession {
         let affinity = &mut state.affinity;
         let autocommit = server.state.settings.autocommit;
         (state.settings.autocommit, state.modes) = (autocommit, server.state.status);
-        // An error has no status, and with autocommit off a transaction may have begun, though not by a USE. A guess must not
-        // use up a SET TRANSACTION, which keeps the connection anyway.
-        let may_be_open =
-            failed == Failed::Yes && !autocommit && (affinity.transaction || unit.schema().is_none() && !affinity.next_transaction);
+        // An error has no status, and with autocommit off a transaction may have begun, though not by a USE.
+        let may_be_open = failed == Failed::Yes && !autocommit && (affinity.transaction || unit.schema().is_none());
         affinity.in_transaction(server.state.in_transaction() || may_be_open);
         affinity.after(sent, failed, autocommit);
         affinity.needs_commit |= !autocommit

@@ -8,7 +8,7 @@ use quorumsql_wire::mysql::error_code::{self, ErrorCode};
 use quorumsql_wire::sql::{Effects, Encoding, MysqlCommand, StatementClass, StatementFacts, Transaction};
 
 use super::MysqlSession;
-use super::affinity::StatementTraits;
+use super::affinity::{StatementTraits, has_from};
 use super::packet::Request;
 use super::run::{PendingCommand, ServerCommand};
 use crate::config::{HostgroupId, Protocol};
@@ -65,12 +65,24 @@ impl MysqlSession {
         }
     }
 
-    /// What no rule sees goes to the held connection, or to the user's default hostgroup.
+    /// Where the rules send a change to `schema`: as if it were the session's already, for only its own servers may have it.
+    #[cold]
+    fn destination_in(&self, schema: &str, facts: &StatementFacts, sql: &[u8], config: &Snapshot) -> Option<HostgroupId> {
+        let origin = &self.ctx.origin_in(&self.state.origin, schema);
+        config.mysql.rules.destination(&RuleInput { origin, digest: facts.digest, digest_text: &facts.digest_text, sql })
+    }
+
+    /// What is no statement goes to the held connection, or to the user's default hostgroup; a change of schema to that schema's.
     #[cold]
     pub(super) fn run_without_rules(&mut self, request: Request, command: ServerCommand, facts: StatementFacts) -> Next {
         let (config, facts) = (self.ctx.config(), KnownStatement::new(facts));
-        let hostgroup = self.held.as_ref().map_or_else(|| self.default_hostgroup(&config), |held| held.hostgroup());
-        let (traits, on_held) = (StatementTraits::new(&facts, None), self.held.is_some());
+        let held = self.held.as_ref().map(|held| held.hostgroup());
+        let hostgroup = match facts.command.as_deref() {
+            Some(MysqlCommand::Use(schema)) if !self.state.affinity.hard() => self.destination_in(schema, &facts, b"", &config),
+            _ => held,
+        };
+        let hostgroup = hostgroup.unwrap_or_else(|| self.default_hostgroup(&config));
+        let (traits, on_held) = (StatementTraits::new(&facts, None), held == Some(hostgroup));
         self.run(PendingCommand {
             command,
             request,
@@ -90,6 +102,10 @@ impl MysqlSession {
     /// they stay.
     pub(super) fn init_db(&mut self, request: Request, schema: String) -> Next {
         self.ctx.stats(Protocol::Mysql).init_dbs.add(1);
+        // A server's answer would say that no transaction is open, and MariaDB's drivers would leave out their COMMIT.
+        if let Some(text) = self.state.transaction_lost.take() {
+            return self.send_error(request.sequence, error_code::DEADLOCK, String::from(text));
+        }
         let command = Some(Box::new(MysqlCommand::Use(schema)));
         let facts = StatementFacts { class: StatementClass::Use, effects: Effects::SHOW_WARNINGS, command, ..StatementFacts::new() };
         self.run_without_rules(request, ServerCommand::Query, facts)
@@ -112,13 +128,15 @@ impl MysqlSession {
             return Err(self.send_error(sequence, error_code::DEADLOCK, String::from(text)));
         }
         let input = RuleInput { origin: &self.state.origin, digest: facts.digest, digest_text: &facts.digest_text, sql };
-        let rules = self.ctx.evaluate(config, Protocol::Mysql, &input, facts);
-        if let Some(own) = &facts.command
-            && !rules.is_answer()
-            && self.state.settings.encoding(sql) == Encoding::Plain
-            && let Some(next) = self.answer_here(own, command, sql, sequence)
-        {
-            return Err(next);
+        let mut rules = self.ctx.evaluate(config, Protocol::Mysql, &input, facts);
+        if let Some(own) = facts.command.as_deref().filter(|_| !rules.is_answer()) {
+            if let (MysqlCommand::Use(schema), None) = (own, &facts.hints) {
+                rules.destination = self.destination_in(schema, facts, sql, config);
+            } else if self.state.settings.encoding(sql) == Encoding::Plain
+                && let Some(next) = self.answer_here(own, command, sql, sequence)
+            {
+                return Err(next);
+            }
         }
         let traits = StatementTraits::new(facts, rules.multiplex);
         let (code, text) = match self.find_route(facts, traits, &rules, config) {
@@ -147,7 +165,7 @@ impl MysqlSession {
         let ties = &self.state.affinity;
         let affinity = if ties.beyond_transaction() && !ties.transaction {
             Affinity::SessionState
-        } else if ties.hard() || is_followed_set || ties.concerns(&traits) {
+        } else if ties.hard() || is_followed_set || ties.concerns(&traits) && only_asks(facts, traits) {
             Affinity::Transaction
         } else {
             Affinity::None
@@ -173,6 +191,16 @@ impl MysqlSession {
         };
         self.ctx.route(config, Protocol::Mysql, &input, facts)
     }
+}
+
+/// Whether a statement needs nothing of a server but what the statement before it has left. Whatever needs data goes where the rules say,
+/// which may be another shard; the guard brings it to the writer's connection if that is the one in hand.
+#[cold]
+fn only_asks(facts: &StatementFacts, traits: StatementTraits) -> bool {
+    const ASKS: Effects = Effects::SHOW_WARNINGS.with(Effects::LAST_INSERT_ID).with(Effects::FOUND_ROWS).with(Effects::USER_VARIABLE);
+    let needs_data = facts.writes || has_from(facts) || facts.class == StatementClass::Ddl;
+    let may_do_more = !traits.only_reads() && facts.effects.intersects(Effects::CALLS_UNKNOWN | Effects::MULTI);
+    facts.effects.intersects(ASKS) && !needs_data && !may_do_more || matches!(facts.command.as_deref(), Some(MysqlCommand::Select(..)))
 }
 
 fn error_of(refusal: &RouteError) -> ErrorCode {
