@@ -77,7 +77,11 @@ fn is_mirror(name: &str) -> bool {
 
 /// All layers may be read (RUNTIME through its mirror), nothing internal.
 fn read(name: &str, accessor: Option<&str>) -> Access {
-    let through_mirror = accessor.is_some_and(|accessor| accessor.starts_with("runtime_") || accessor.starts_with("qs_"));
+    // A WITH can call itself like a mirror or a trigger, so the name of the accessor alone proves nothing.
+    let through_mirror = accessor.is_some_and(|accessor| {
+        name.strip_prefix("base_").is_some_and(|mirror| mirror.eq_ignore_ascii_case(accessor))
+            || (name == CAPTURE && accessor.starts_with("qs_"))
+    });
     let function = matches!(name, "json_each" | "json_tree");
     if through_mirror || function || writable(name) || is_mirror(name) || crate::failover::TABLES.contains(&name) {
         return Access::Allowed;

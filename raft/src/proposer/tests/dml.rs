@@ -147,6 +147,10 @@ async fn what_is_not_a_change_of_the_configuration_is_refused() {
         ("UPDATE sqlite_sequence SET seq = 0", "tables of the configuration cannot be created, changed or dropped"),
         ("INSERT INTO mysql_servers (hostname) SELECT cluster_id FROM raft_meta", "no such table: raft_meta"),
         (
+            "WITH runtime_x AS (SELECT cluster_id FROM raft_meta) INSERT INTO mysql_servers (hostname) SELECT * FROM runtime_x",
+            "no such table: raft_meta",
+        ),
+        (
             "INSERT INTO mysql_servers (hostname) SELECT hostgroup FROM stats_mysql_query_rules",
             "stats_mysql_query_rules is this node's own and cannot be read in a change of the configuration",
         ),
