@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use quorumsql_dataplane::config::Protocol;
 use quorumsql_raft::Consensus;
-use quorumsql_raft::command::{Channel, Op, Origin, Outcome, Request, RequestId};
+use quorumsql_raft::command::{Channel, Op, Origin, Outcome, Request, RequestId, random_id};
 
 use crate::config::ListenSection;
 use crate::handover::Sockets;
 use crate::lifecycle::{Lifecycle, Stage};
 use crate::operator::Operator;
+use crate::runtime::Runtime;
 
 /// Between two attempts to write the seed rows.
 const SEED_INTERVAL: Duration = Duration::from_secs(1);
@@ -33,7 +34,7 @@ pub(crate) async fn open(bootstrap: ListenSection, node: Operator, life: Arc<Lif
         announce(&bootstrap, &node, &life);
     }
     for (name, value) in [("mysql-interfaces", bootstrap.mysql), ("pgsql-interfaces", bootstrap.pgsql)] {
-        if row(&node, name).is_none() {
+        if row(&node.runtime, name).is_none() {
             seed(&node.consensus, name, &value).await;
         }
     }
@@ -64,21 +65,18 @@ fn listen(bootstrap: &ListenSection, node: &Operator, sockets: &mut Sockets) -> 
 /// MySQL's and PostgreSQL's; several are separated by `;`.
 fn addresses(bootstrap: &ListenSection, node: &Operator) -> [String; 2] {
     [("mysql-interfaces", &bootstrap.mysql), ("pgsql-interfaces", &bootstrap.pgsql)]
-        .map(|(name, seed)| row(node, name).unwrap_or_else(|| seed.clone()))
+        .map(|(name, seed)| row(&node.runtime, name).unwrap_or_else(|| seed.clone()))
 }
 
-fn row(node: &Operator, name: &str) -> Option<String> {
-    node.runtime.effective().committed.overrides.iter().find(|(other, _)| other == name).map(|(_, value)| value.clone())
+/// This node's row of `node_overrides`.
+pub(crate) fn row(runtime: &Runtime, name: &str) -> Option<String> {
+    runtime.effective().committed.overrides.iter().find(|(other, _)| other == name).map(|(_, value)| value.clone())
 }
 
 /// Writes this node's row, as soon as there is a leader to write it.
 pub(crate) async fn seed(consensus: &Consensus, name: &str, value: &str) {
     let node_id = consensus.identity().node_id;
-    let mut client = [0; 16];
-    if let Err(error) = getrandom::fill(&mut client) {
-        tracing::error!(%error, "no random numbers: {name} is not recorded");
-        return;
-    }
+    let Ok(client) = random_id().inspect_err(|error| tracing::error!(error, "{name} is not recorded")) else { return };
     for seq in 1.. {
         let request = Request {
             id: RequestId { client, seq },

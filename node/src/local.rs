@@ -10,7 +10,7 @@ use crate::http::{HealthFacts, metrics};
 use crate::lifecycle::Lifecycle;
 use crate::operator::Operator;
 use crate::programs::Programs;
-use crate::runtime::{LocalOverride, Runtime};
+use crate::runtime::LocalOverride;
 use crate::scheduler;
 use crate::stats::Statistics;
 use crate::telemetry::Telemetry;
@@ -18,35 +18,18 @@ use crate::tls::Certificates;
 
 /// Facts of this node for SQL.
 pub(crate) struct NodeFacts {
-    runtime: Arc<Runtime>,
-    programs: Programs,
-    health: HealthFacts,
-    operator: Operator,
-    life: Arc<Lifecycle>,
-    telemetry: Arc<Telemetry>,
-    certificates: Arc<Certificates>,
+    pub(crate) programs: Programs,
+    pub(crate) health: HealthFacts,
+    pub(crate) operator: Operator,
+    pub(crate) telemetry: Arc<Telemetry>,
+    pub(crate) certificates: Arc<Certificates>,
     /// `mysql-threads`, `mysql-interfaces` …: decided by the bootstrap file.
-    variables: Vec<(String, String)>,
-}
-
-impl NodeFacts {
-    pub(crate) fn new(
-        runtime: Arc<Runtime>,
-        programs: Programs,
-        health: HealthFacts,
-        operator: Operator,
-        life: Arc<Lifecycle>,
-        telemetry: Arc<Telemetry>,
-        certificates: Arc<Certificates>,
-        variables: Vec<(String, String)>,
-    ) -> Self {
-        Self { runtime, programs, health, operator, life, telemetry, certificates, variables }
-    }
+    pub(crate) variables: Vec<(String, String)>,
 }
 
 impl LocalTables for NodeFacts {
     fn effective(&self, table: &str) -> Option<Vec<Vec<SqlValue>>> {
-        let effective = self.runtime.effective();
+        let effective = self.health.runtime.effective();
         let [mysql, pgsql] = &effective.servers;
         match table {
             "runtime_mysql_servers" => mysql.rows.as_ref().map(values),
@@ -57,15 +40,15 @@ impl LocalTables for NodeFacts {
     }
 
     fn load_warnings(&self, modules: &[String]) -> Vec<String> {
-        let mut warnings = self.runtime.load_warnings(modules);
+        let mut warnings = self.health.runtime.load_warnings(modules);
         if modules.iter().any(|module| module == "SCHEDULER") {
-            warnings.extend(scheduler::warnings(&self.runtime.effective().committed.jobs, &self.programs));
+            warnings.extend(scheduler::warnings(&self.health.runtime.effective().committed.jobs, &self.programs));
         }
         warnings
     }
 
     fn variables(&self) -> Vec<(String, String)> {
-        let effective = self.runtime.effective();
+        let effective = self.health.runtime.effective();
         let own = self.variables.iter().filter(|(name, _)| !effective.committed.overrides.iter().any(|(other, _)| other == name));
         own.cloned().chain(effective.overrides.iter().filter_map(|one| one.change.variable())).collect()
     }
@@ -83,7 +66,7 @@ impl LocalTables for NodeFacts {
     }
 
     fn lifecycle(&self) -> Option<&Lifecycle> {
-        Some(&self.life)
+        Some(&self.health.life)
     }
 
     fn reload_tls(&self) -> Result<(), String> {
@@ -96,7 +79,7 @@ impl LocalTables for NodeFacts {
     }
 
     fn shut_down(&self) {
-        self.life.request_shutdown();
+        self.health.life.request_shutdown();
     }
 }
 

@@ -15,7 +15,7 @@ use crate::admin::AdminServer;
 use crate::admin_password;
 use crate::admin_port;
 use crate::cli::RunArgs;
-use crate::config::{LogStore, NodeConfig};
+use crate::config::{ListenSection, LogStore, NodeConfig};
 use crate::failover::Failover;
 use crate::grpc::credentials::Credentials;
 use crate::grpc::{self, Protection};
@@ -78,17 +78,15 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
     let programs = Programs(config.node.programs_dir.clone());
     tasks.spawn(scheduler::run(consensus.clone(), runtime.clone(), programs.clone()));
     tasks.spawn(admin_port::report(config.listen.clone(), consensus.clone(), runtime.clone()));
-    let facts = Arc::new(NodeFacts::new(
-        runtime.clone(),
+    let facts = NodeFacts {
         programs,
         health,
-        operator.clone(),
-        life.clone(),
-        telemetry.clone(),
-        certificates.clone(),
+        operator: operator.clone(),
+        telemetry: telemetry.clone(),
+        certificates: certificates.clone(),
         variables,
-    ));
-    let admin = AdminServer::new(consensus.clone(), dataplane.clone(), facts, config.node.data_dir.join(&config.node.import_dir));
+    };
+    let admin = AdminServer::new(consensus.clone(), dataplane.clone(), Arc::new(facts), config.node.data_dir.join(&config.node.import_dir));
     serve_grpc(&config, operator.clone(), admin.clone(), &certificates, &mut sockets, &mut tasks)?;
     tasks.spawn(interfaces::open(config.listen.clone(), operator.clone(), life.clone()));
     serve_admin(&config, admin, &certificates, &mut sockets, &mut tasks)?;
@@ -233,8 +231,8 @@ fn serve_grpc(
     if config.listen.grpc.is_empty() {
         return Ok(());
     }
-    let (listener, local) = bind("listen.grpc", &config.listen.grpc, sockets)?;
-    let protection = if demands_tls(config, "listen.grpc", local) { Protection::Tls(certificates.clone()) } else { Protection::Plain };
+    let (listener, demands_tls) = bind(&config.listen, "listen.grpc", &config.listen.grpc, sockets)?;
+    let protection = if demands_tls { Protection::Tls(certificates.clone()) } else { Protection::Plain };
     let (consensus, runtime) = (operator.consensus.clone(), operator.runtime.clone());
     tasks.spawn(async move {
         let credentials = Credentials::new(move |name| variable(&runtime, name));
@@ -258,8 +256,8 @@ fn serve_admin(
         if address.is_empty() {
             continue;
         }
-        let (listener, local) = bind(key, address, sockets)?;
-        let options = ServeOptions { require_tls: demands_tls(config, key, local), tls: Some(certificates.clone()) };
+        let (listener, require_tls) = bind(&config.listen, key, address, sockets)?;
+        let options = ServeOptions { require_tls, tls: Some(certificates.clone()) };
         let server = server.clone();
         tasks.spawn(async move {
             match face {
@@ -276,17 +274,12 @@ fn variable(runtime: &Runtime, name: &str) -> String {
     runtime.effective().committed.variables.get(name).unwrap_or_default().to_owned()
 }
 
-/// Binds an admin listener and says whether it is on loopback.
-fn bind(key: &str, address: &str, sockets: &mut Sockets) -> anyhow::Result<(TcpListener, bool)> {
-    let address: SocketAddr = address.parse().with_context(|| format!("{key} = {address}"))?;
-    let listener = sockets.listen(&address.to_string()).and_then(TcpListener::from_std).with_context(|| format!("{key} = {address}"))?;
-    Ok((listener, grpc::is_loopback(address.ip())))
-}
-
-/// Whether an admin listener refuses plain text: off loopback it does, unless `allow_insecure` is said.
-fn demands_tls(config: &NodeConfig, key: &str, local: bool) -> bool {
-    if !local && config.listen.allow_insecure {
+/// Binds an admin listener and says whether it refuses plain text.
+fn bind(listen: &ListenSection, key: &str, address: &str, sockets: &mut Sockets) -> anyhow::Result<(TcpListener, bool)> {
+    let parsed: SocketAddr = address.parse().with_context(|| format!("{key} = {address}"))?;
+    let listener = sockets.listen(&parsed.to_string()).and_then(TcpListener::from_std).with_context(|| format!("{key} = {address}"))?;
+    if listen.allow_insecure && !grpc::is_loopback(parsed.ip()) {
         tracing::warn!(listener = key, "listens off loopback without demanding TLS because listen.allow_insecure is set");
     }
-    !local && !config.listen.allow_insecure
+    Ok((listener, listen.demands_tls(address)))
 }

@@ -8,8 +8,26 @@ pub(crate) const MAX_CHANGE_BYTES: usize = 64 << 20;
 /// How the message ends that refuses to empty a runtime table.
 pub const ADD_FORCE: &str = "add FORCE to confirm";
 
+/// Stands between the module and the reason when a LOAD is refused because of its rows.
+pub const INVALID_ROW: &str = "TO RUNTIME refused:";
+
 /// 16 random bytes that name a writer (an admin connection, a token, a `ctl` run).
 pub type ClientId = [u8; 16];
+
+/// A new [`ClientId`], or another id that must be unique.
+///
+/// # Errors
+/// The system gives no randomness.
+pub fn random_id() -> Result<ClientId, String> {
+    let mut id = [0; 16];
+    getrandom::fill(&mut id).map(|()| id).map_err(|error| format!("no random bytes: {error}"))
+}
+
+/// This node's wall clock in milliseconds since 1970, for people and for the expiry of tokens.
+#[must_use]
+pub fn now_ms() -> u64 {
+    u64::try_from(std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
+}
 
 /// Makes a forwarded write exactly-once: a writer never gives a `seq` to two requests.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -42,6 +60,25 @@ pub enum Channel {
     Grpc,
     /// This process itself (bootstrap, demo, promotion).
     Internal,
+}
+
+impl Channel {
+    /// The word in history and audit.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        crate::state_machine::channel_name(self.into())
+    }
+}
+
+impl From<Channel> for quorumsql_proto::log::Channel {
+    fn from(channel: Channel) -> Self {
+        match channel {
+            Channel::Internal => Self::Internal,
+            Channel::Mysql => Self::Mysql,
+            Channel::Pgsql => Self::Pgsql,
+            Channel::Grpc => Self::Grpc,
+        }
+    }
 }
 
 /// Who asks, for history and conflict texts.

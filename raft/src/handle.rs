@@ -18,7 +18,7 @@ use tokio::{
 };
 
 use crate::{
-    command::{Applied, Op, Origin, Outcome, ReadLevel, ReadMark, Rejection, Request, RequestId, Transferred, Validator},
+    command::{Applied, Op, Origin, Outcome, ReadLevel, ReadMark, Rejection, Request, RequestId, Transferred, Validator, random_id},
     core::{self, Core, KillHandler, Peering, VacateHandler},
     divergence::Leave,
     error::StartError,
@@ -291,8 +291,7 @@ impl Consensus {
         let failed = |what: String| Rejection::read_only(format!("join token: {what}"));
         let core = &self.inner.core;
         let token = JoinToken::new(&core.identity.cluster_id, core.voters_keys()).map_err(|e| failed(e.to_string()))?;
-        let mut client = [0; 16];
-        getrandom::fill(&mut client).map_err(|e| failed(e.to_string()))?;
+        let client = random_id().map_err(failed)?;
         let expires = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default() + ttl;
         let op = Op::JoinToken { sha256: token.secret_sha256(), voter, expires_ms: u64::try_from(expires.as_millis()).unwrap_or(u64::MAX) };
         let request = Request { id: RequestId { client, seq: 1 }, origin, op, timeout: TOKEN_TIMEOUT };

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use quorumsql_dataplane::config::FALLBACK_VERSION;
-use quorumsql_raft::command::ClientId;
+use quorumsql_raft::command::random_id;
 
 use super::audit::AuditEvent;
 use super::context::Context;
@@ -29,7 +29,7 @@ impl AdminDatabase {
     /// gRPC has the dialect of the MySQL port.
     pub(super) fn open_grpc(&self, user: String, audience: Audience, peer: IpAddr) -> Result<AdminSession, SqlError> {
         let login = Login { face: Face::Mysql, user, database: String::new(), peer, connection_id: 0 };
-        Ok(AdminSession::new(Arc::clone(&self.context), login, audience, client_id()?).through_grpc())
+        Ok(AdminSession::new(Arc::clone(&self.context), login, audience, random_id().map_err(handler_error)?).through_grpc())
     }
 }
 
@@ -88,14 +88,8 @@ impl Database for AdminDatabase {
         let values = self.context.variables().await?;
         let audience = find(&values, &login.user).map_or(Audience::Stats, |(audience, _)| audience);
         self.context.audit.record(AuditEvent::Login, &self.context.origin(&login), "", "");
-        Ok(AdminSession::new(Arc::clone(&self.context), login, audience, client_id()?))
+        Ok(AdminSession::new(Arc::clone(&self.context), login, audience, random_id().map_err(handler_error)?))
     }
-}
-
-fn client_id() -> Result<ClientId, SqlError> {
-    let mut client = [0; 16];
-    getrandom::fill(&mut client).map_err(|error| handler_error(format!("no random bytes: {error}")))?;
-    Ok(client)
 }
 
 /// The lists in force, admin first; the monitor's user may read statistics.

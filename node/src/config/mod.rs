@@ -179,6 +179,13 @@ impl Default for NodeSection {
     }
 }
 
+impl ListenSection {
+    /// Whether the admin listener at `address` refuses plain text: off loopback it does, unless `allow_insecure` is said.
+    pub(crate) fn demands_tls(&self, address: &str) -> bool {
+        !self.allow_insecure && address.parse().is_ok_and(|address: std::net::SocketAddr| !crate::grpc::is_loopback(address.ip()))
+    }
+}
+
 impl Default for ListenSection {
     fn default() -> Self {
         Self {

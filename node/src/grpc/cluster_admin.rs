@@ -9,7 +9,9 @@ use quorumsql_proto::admin::{
     MemberChangeResponse, MemberRequest, Quorum, RemoveRequest, RemoveResponse, ReplaceRequest, RotatePeerKeyRequest, StatusRequest,
     StatusResponse, TransferLeadershipRequest, TransferLeadershipResponse,
 };
-use quorumsql_raft::command::{Channel, Committed, NodeChange, Op, Origin, Outcome, ReadLevel, Rejection, Request as Write, RequestId};
+use quorumsql_raft::command::{
+    Channel, Committed, NodeChange, Op, Origin, Outcome, ReadLevel, Rejection, Request as Write, RequestId, random_id,
+};
 use quorumsql_raft::membership::exposure;
 use quorumsql_raft::tables::newest_level;
 use quorumsql_raft::{ClusterStatus, Consensus};
@@ -53,8 +55,7 @@ impl ClusterAdminService {
 
     /// One write, and what became of it.
     async fn write(&self, origin: Origin, op: Op) -> Result<Committed, Status> {
-        let mut client = [0; 16];
-        getrandom::fill(&mut client).map_err(|error| Status::internal(error.to_string()))?;
+        let client = random_id().map_err(Status::internal)?;
         match self.consensus.submit(Write { id: RequestId { client, seq: 1 }, origin, op, timeout: WRITE_TIMEOUT }).await {
             Outcome::Committed(done) => Ok(done),
             Outcome::Rejected(rejection) | Outcome::Unknown(rejection) => Err(self.refused(&rejection)),

@@ -20,7 +20,7 @@ use std::time::Duration;
 use quorumsql_dataplane::DataPlane;
 use quorumsql_proto::admin::{Plan, ServerVerdict};
 use quorumsql_raft::Consensus;
-use quorumsql_raft::command::{Origin, Rejection};
+use quorumsql_raft::command::{Origin, Rejection, random_id};
 use quorumsql_raft::tables::needs_upgrade;
 use rusqlite::Connection;
 
@@ -76,7 +76,8 @@ impl Operator {
             return Ok(vec![self.save_placement(domains[0], &effective, &command.options, origin).await?]);
         };
         // Without the operator's id it still needs one: the order is sent again when the leader changes.
-        let request_id = command.request_id.clone().unwrap_or(u128::from_be_bytes(random()?).to_string());
+        let request_id =
+            command.request_id.clone().unwrap_or(u128::from_be_bytes(random_id().map_err(CommandError::Unavailable)?).to_string());
         let (action, options) = (action.clone(), command.options.clone());
         let order = ChangeOrder { action, options, user: origin.actor, address: origin.client_addr, request_id };
         let mut plans = Vec::new();
@@ -159,12 +160,6 @@ fn rejected(rejection: Rejection) -> CommandError {
 
 fn unexpected_answer() -> CommandError {
     CommandError::Unknown("the leader's answer does not fit the request".into())
-}
-
-fn random() -> Result<[u8; 16], CommandError> {
-    let mut bytes = [0; 16];
-    getrandom::fill(&mut bytes).map_err(|error| CommandError::Unavailable(format!("no random bytes: {error}")))?;
-    Ok(bytes)
 }
 
 /// A column that holds a count or an index.

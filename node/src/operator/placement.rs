@@ -1,9 +1,9 @@
 //! `FAILOVER SAVE PLACEMENT`: the hostgroups that roles give become rows of the servers table in MEMORY (monitoring-and-failover.md E2.3).
 
 use quorumsql_proto::admin::Plan;
-use quorumsql_raft::command::{Op, Origin, Outcome, Request, RequestId, TableRows, Value};
+use quorumsql_raft::command::{Op, Origin, Outcome, Request, RequestId, TableRows, Value, random_id};
 
-use super::{CHANGE_TIME, Operator, random, rejected};
+use super::{CHANGE_TIME, Operator, rejected};
 use crate::failover::command::{CommandError, Options};
 use crate::failover::reply::plan_header;
 use crate::runtime::Effective;
@@ -34,7 +34,7 @@ impl Operator {
         if options.dry_run {
             return Ok(plan);
         }
-        let (client, mut affected) = (random()?, 0);
+        let (client, mut affected) = (random_id().map_err(CommandError::Unavailable)?, 0);
         for (seq, text) in (1..).zip(statements(&placed, domain)) {
             let op = Op::Sql { text, params: placed.rows.concat(), masked: format!("FAILOVER SAVE PLACEMENT {}", domain.id) };
             match self.consensus.submit(Request { id: RequestId { client, seq }, origin: origin.clone(), op, timeout: CHANGE_TIME }).await {

@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use quorumsql_proto::{log::log_entry::Op, peer as pb};
 
 use super::Core;
-use crate::command::{Channel, Origin, RequestId};
+use crate::command::{Channel, Origin, RequestId, random_id};
 use crate::failover::ProposalError;
 use crate::proposer::CommandAnswer;
 
@@ -33,8 +33,7 @@ impl Core {
 
     /// Proposes an entry if this node leads, and returns its index when it is applied here.
     pub(crate) async fn propose_here(&self, actor: String, op: Op) -> Result<u64, ProposalError> {
-        let mut client = [0; 16];
-        getrandom::fill(&mut client).map_err(|error| ProposalError::Refused(error.to_string()))?;
+        let client = random_id().map_err(ProposalError::Refused)?;
         let origin = Origin { actor, channel: Channel::Internal, node: self.identity.node_id, client_addr: String::new() };
         let committed = match self.proposer.command(RequestId { client, seq: 1 }, origin, op, DEADLINE).await {
             CommandAnswer::Applied(result) => result.into_committed(),

@@ -2,7 +2,7 @@
 
 use std::{
     sync::Arc,
-    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+    time::{Duration, Instant},
 };
 
 use quorumsql_proto::{log as log_pb, peer as pb};
@@ -10,7 +10,7 @@ use sha2::{Digest, Sha256};
 use tonic::Status;
 
 use crate::{
-    command::{Channel, Origin, RequestId},
+    command::{Channel, Origin, RequestId, now_ms},
     core::{Core, left},
     error::StartError,
     network::{
@@ -127,7 +127,7 @@ fn refuse_expired(core: &Core, token_sha256: &[u8; 32]) -> Result<(), Status> {
         rows.next()?.map(|row| row.get::<_, i64>(0)).transpose()
     });
     match found {
-        Ok(Some(expires_ms)) if expires_ms >= now_ms() => Ok(()),
+        Ok(Some(expires_ms)) if expires_ms >= now_ms().cast_signed() => Ok(()),
         Ok(Some(_)) => Err(Status::permission_denied("join token has expired; create another one with quorumsql token create")),
         Ok(None) => Err(Status::permission_denied("join token is unknown; create one with quorumsql token create")),
         Err(e) => Err(Status::unavailable(format!("join tokens cannot be read: {e}"))),
@@ -170,10 +170,4 @@ async fn allocate(
         CommandAnswer::Unknown(rejection) => Err(Status::unavailable(rejection.message)),
         CommandAnswer::NotLeader => Err(Status::unavailable("the leader has changed")),
     }
-}
-
-/// This node's wall clock.
-pub(crate) fn now_ms() -> i64 {
-    let elapsed = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(elapsed.as_millis()).unwrap_or(i64::MAX)
 }

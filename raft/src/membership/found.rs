@@ -12,9 +12,9 @@ use quorumsql_proto::{
 };
 use tonic::{Code, transport::ClientTlsConfig};
 
-use super::{JoinToken, admit::now_ms, introductions::Introductions};
+use super::{JoinToken, introductions::Introductions};
 use crate::{
-    command::{Channel, Origin, RequestId, TableRows, Validator, Value},
+    command::{Channel, Origin, RequestId, TableRows, Validator, Value, now_ms, random_id},
     core::{Core, Peering, create_log, left},
     error::StartError,
     handle::{RaftOptions, on_own_runtime},
@@ -159,13 +159,13 @@ async fn form(core: &Core, options: &RaftOptions, seed: &[SeedRow], token: &Join
     core.raft.initialize(BTreeMap::from([(1_u64, member)])).await.map_err(|e| failed(&e))?;
     core.raft.wait(Some(INIT_TIMEOUT)).current_leader(1, "the first node leads").await.map_err(|e| failed(&e))?;
     propose(core, bootstrap(core, seed)?, deadline).await?;
-    let expires_ms = u64::try_from(now_ms()).unwrap_or(0) + u64::try_from(FIRST_TOKEN_TTL.as_millis()).unwrap_or(0);
+    let expires_ms = now_ms() + u64::try_from(FIRST_TOKEN_TTL.as_millis()).unwrap_or(0);
     let token = log_pb::JoinToken { token_sha256: token.secret_sha256().to_vec().into(), voter: true, expires_ms };
     propose(core, log_pb::log_entry::Op::JoinToken(token), deadline).await
 }
 
 async fn propose(core: &Core, op: log_pb::log_entry::Op, deadline: Instant) -> Result<(), StartError> {
-    let client = random_id()?;
+    let client = random_id().map_err(StartError::Storage)?;
     let origin = Origin { actor: "init".into(), channel: Channel::Internal, node: 1, client_addr: String::new() };
     loop {
         match core.proposer.command(RequestId { client, seq: 1 }, origin.clone(), op.clone(), left(deadline)).await {
@@ -278,7 +278,7 @@ async fn enter(options: RaftOptions, token: JoinToken, peer: String, replaces: O
         server_csr: server_key.request_pem,
         feature_level: tables::newest_level(),
         protocol: 1,
-        request_id: random_id()?.to_vec().into(),
+        request_id: random_id().map_err(StartError::Storage)?.to_vec().into(),
         replaces: replaces.unwrap_or(0),
     };
     let answer = ask(&request, &token, &peer).await?;
@@ -326,12 +326,6 @@ async fn ask(request: &pb::JoinRequest, token: &JoinToken, peer: &str) -> Result
         }
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
-}
-
-pub(super) fn random_id() -> Result<[u8; 16], StartError> {
-    let mut id = [0; 16];
-    getrandom::fill(&mut id).map_err(|e| StartError::Storage(e.to_string()))?;
-    Ok(id)
 }
 
 fn storage(e: std::io::Error) -> StartError {

@@ -12,10 +12,10 @@ use futures::future::try_join_all;
 use quorumsql_proto::peer as pb;
 use tonic::Status;
 
-use super::{authorities, found::random_id, roles};
+use super::{authorities, roles};
 use crate::{
     blocking,
-    command::{NodeChange, Op, Origin, Outcome, Rejection, Request, RequestId},
+    command::{NodeChange, Op, Origin, Outcome, Rejection, Request, RequestId, random_id},
     core::{Core, left},
     network::{
         authority::{KeyRequest, key_of_request},

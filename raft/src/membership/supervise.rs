@@ -17,7 +17,7 @@ use super::{
     transfer,
 };
 use crate::{
-    command::{Channel, Origin, RequestId},
+    command::{Channel, Origin, RequestId, random_id},
     core::Core,
     proposer::CommandAnswer,
     state_machine::ApplyOutcome,
@@ -187,8 +187,7 @@ async fn retire(core: &Core, node_id: u64) -> Result<(), String> {
 
 /// The index of the entry.
 async fn propose(core: &Core, op: log_pb::log_entry::Op) -> Result<u64, String> {
-    let mut client = [0; 16];
-    getrandom::fill(&mut client).map_err(|e| e.to_string())?;
+    let client = random_id()?;
     let origin = Origin { actor: "join".into(), channel: Channel::Internal, node: core.identity.node_id, client_addr: String::new() };
     match core.proposer.command(RequestId { client, seq: 1 }, origin, op, CHANGE_TIMEOUT).await {
         CommandAnswer::Applied(result) if result.outcome == ApplyOutcome::Ok => Ok(result.index),

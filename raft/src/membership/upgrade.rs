@@ -4,9 +4,8 @@ use std::time::Instant;
 
 use quorumsql_proto::log as pb;
 
-use super::found::random_id;
 use crate::{
-    command::{Outcome, Rejection, Request, RequestId},
+    command::{Outcome, Rejection, Request, RequestId, random_id},
     core::{Core, left},
     handle::MemberStatus,
     proposer::{CommandAnswer, ProposerAnswer},
@@ -30,7 +29,7 @@ pub(crate) async fn finalize(core: &Core, request: Request, level: u32) -> Propo
     let rejected = |rejection| ProposerAnswer::Outcome(Outcome::Rejected(rejection));
     let client = match random_id() {
         Ok(client) => client,
-        Err(error) => return rejected(Rejection::admin(error.to_string())),
+        Err(error) => return rejected(Rejection::admin(error)),
     };
     let op = pb::log_entry::Op::FeatureLevel(pb::FeatureLevel { level });
     match core.proposer.command(RequestId { client, seq: 1 }, request.origin.clone(), op, left(deadline)).await {

@@ -9,13 +9,13 @@ use quorumsql_proto::log as pb;
 use quorumsql_proto::log::log_entry::Op;
 use tokio::time::Instant;
 
-use super::entry::{copy_statement, entry, layer_copy_op, now_ms};
+use super::entry::{copy_statement, entry, layer_copy_op};
 use super::publication::Publication;
 use super::replaced::blanked_columns;
 use super::speculation::{Speculation, drop_unchanged};
 use super::work::{Computed, Lane, QueuedRequest, RequestResult, What, depends_on_rows};
 use super::{commit, secrets};
-use crate::command::{Committed, MAX_CHANGE_BYTES, Rejection, Validator, Value};
+use crate::command::{Committed, MAX_CHANGE_BYTES, Rejection, Validator, Value, now_ms};
 use crate::state_machine::apply::{apply_entry, level_of};
 use crate::state_machine::schema::Meta;
 use crate::state_machine::{ApplyOutcome, StateMachine, StorageError, known_result, parts, savepoint, transaction};

@@ -1,12 +1,10 @@
 //! What an entry says: its operation, and who asked for it in which words.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use bytes::Bytes;
 use quorumsql_proto::log as pb;
 
 use super::work::QueuedRequest;
-use crate::command::{Channel, EditConflicts, Layer, LayerCopy, Rejection};
+use crate::command::{EditConflicts, Layer, LayerCopy, Rejection, now_ms};
 use crate::state_machine::apply::level_of;
 use crate::state_machine::change::layer_to_proto;
 use crate::state_machine::cut;
@@ -25,13 +23,7 @@ pub(super) fn entry(task: &QueuedRequest, op: pb::log_entry::Op, statement: &str
         seq: task.id.seq,
         proposed_at_ms: now_ms(),
         actor: origin.actor.clone(),
-        channel: match origin.channel {
-            Channel::Internal => pb::Channel::Internal,
-            Channel::Mysql => pb::Channel::Mysql,
-            Channel::Pgsql => pb::Channel::Pgsql,
-            Channel::Grpc => pb::Channel::Grpc,
-        }
-        .into(),
+        channel: pb::Channel::from(origin.channel).into(),
         origin_node: origin.node,
         client_addr: origin.client_addr.clone(),
         reason: cut(reason, MAX_HISTORY_BYTES).into(),
@@ -87,9 +79,4 @@ pub(super) fn copy_statement(schema: &Schema, copy: &LayerCopy) -> String {
         text.push_str(" FORCE");
     }
     text
-}
-
-/// Wall clock, for audit and ages only.
-pub(super) fn now_ms() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
 }

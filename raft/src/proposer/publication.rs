@@ -3,7 +3,7 @@
 
 use quorumsql_proto::log as pb;
 
-use crate::command::{Layer, Rejection, TableRows, Validator, Value};
+use crate::command::{INVALID_ROW, Layer, Rejection, TableRows, Validator, Value};
 use crate::state_machine::row::{self, Row};
 use crate::tables::{ModuleDescription, Schema};
 
@@ -27,8 +27,8 @@ impl Publication {
     pub(super) fn validate(&self, validator: &dyn Validator) -> Result<Vec<String>, Rejection> {
         let mut warnings = Vec::new();
         for (module, rows) in &self.modules {
-            let checked = check_variables(self.schema, module, rows).and_then(|()| validator.validate(module.name, rows));
-            let refused = |reason| Rejection::admin(format!("LOAD {} TO RUNTIME refused: {reason}", module.name));
+            let checked = self.schema.check_variables(module, rows).and_then(|()| validator.validate(module.name, rows));
+            let refused = |reason| Rejection::admin(format!("LOAD {} {INVALID_ROW} {reason}", module.name));
             warnings.extend(checked.map_err(refused)?);
         }
         Ok(warnings)
@@ -53,22 +53,27 @@ fn module_rows(connection: &rusqlite::Connection, schema: &'static Schema, modul
     Ok(found)
 }
 
-/// Names, types and ranges of variables; the texts do not repeat secrets.
-fn check_variables(schema: &Schema, module: &ModuleDescription, tables: &[TableRows]) -> Result<(), String> {
-    if module.variable_prefix.is_none() {
-        return Ok(());
+impl Schema {
+    /// Names, types and ranges of variables; the texts do not repeat secrets.
+    ///
+    /// # Errors
+    /// The first row that is wrong.
+    pub fn check_variables(&self, module: &ModuleDescription, tables: &[TableRows]) -> Result<(), String> {
+        if module.variable_prefix.is_none() {
+            return Ok(());
+        }
+        for row in tables.iter().flat_map(|table| &table.rows) {
+            let (Some(Value::Text(name)), Some(value)) = (row.first(), row.get(1)) else {
+                return Err("global_variables: variable_name is not text".into());
+            };
+            let text = match value {
+                Value::Text(text) => text.clone(),
+                Value::Integer(number) => number.to_string(),
+                Value::Real(number) => number.to_string(),
+                Value::Null | Value::Blob(_) => return Err(format!("global_variables ('{name}'): variable_value is not text")),
+            };
+            self.check_variable(name, &text).map_err(|reason| format!("global_variables ('{name}'), column variable_value: {reason}"))?;
+        }
+        Ok(())
     }
-    for row in tables.iter().flat_map(|table| &table.rows) {
-        let (Some(Value::Text(name)), Some(value)) = (row.first(), row.get(1)) else {
-            return Err("global_variables: variable_name is not text".into());
-        };
-        let text = match value {
-            Value::Text(text) => text.clone(),
-            Value::Integer(number) => number.to_string(),
-            Value::Real(number) => number.to_string(),
-            Value::Null | Value::Blob(_) => return Err(format!("global_variables ('{name}'): variable_value is not text")),
-        };
-        schema.check_variable(name, &text).map_err(|reason| format!("global_variables ('{name}'), column variable_value: {reason}"))?;
-    }
-    Ok(())
 }

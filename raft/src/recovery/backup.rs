@@ -18,8 +18,8 @@ use rusqlite::{Connection, OpenFlags};
 use sha2::{Digest, Sha256};
 
 use crate::{
+    command::now_ms,
     error::StartError,
-    membership::admit::now_ms,
     state_machine::{StateMachine, StorageError, schema::Meta},
 };
 

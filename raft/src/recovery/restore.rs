@@ -10,15 +10,13 @@ use quorumsql_proto::log as pb;
 
 use super::backup::{self, BackupManifest};
 use crate::{
+    command::now_ms,
     core::owner,
     error::StartError,
     handle::RaftOptions,
     identity::{Identity, Layout, new_uuid},
     log_store::LogStore,
-    membership::{
-        admit::now_ms,
-        found::{certify, refuse_formed},
-    },
+    membership::found::{certify, refuse_formed},
     network::{convert, credentials::PeerTls},
     snapshots::Snapshots,
     state_machine::{
@@ -58,7 +56,7 @@ pub async fn restore(options: &RaftOptions, file: &Path) -> Result<NewCluster, S
 pub(super) async fn found(options: &RaftOptions, file: &Path, predecessor: Option<&FormerMember>) -> Result<NewCluster, StartError> {
     let (source, layout) = (backup::verify(file)?, Layout::new(&options.data_dir));
     let uuid = || new_uuid().map_err(StartError::storage);
-    let node_id = first_index(source.index, now_ms().unsigned_abs());
+    let node_id = first_index(source.index, now_ms());
     let identity = Identity { cluster_id: uuid()?, node_id, slot: 1, name: options.name.clone(), incarnation: uuid()? };
 
     let mut bundle = certify(&identity, options)?;
@@ -99,7 +97,7 @@ fn seed(
             actor: command.into(),
             statement: format!("{command} from cluster {} at index {}", source.cluster_id, source.index),
             origin_node: index,
-            proposed_at_ms: now_ms().unsigned_abs(),
+            proposed_at_ms: now_ms(),
             ..Default::default()
         },
     })

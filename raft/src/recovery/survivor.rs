@@ -13,6 +13,7 @@ use super::{
     restore::{self, FormerMember, NewCluster},
 };
 use crate::{
+    command::now_ms,
     core::owner,
     divergence,
     error::StartError,
@@ -20,7 +21,6 @@ use crate::{
     identity::{Identity, Layout},
     log_store::LogStore,
     machine::to_apply,
-    membership::admit::now_ms,
     network::convert,
     state_machine::{ApplyEntry, StateMachine},
     type_config::log_id,

@@ -70,7 +70,7 @@ fn record_change(context: &Context<'_>, position: usize, change: &RuntimeChange)
     Ok(i64::try_from(size).unwrap_or(i64::MAX))
 }
 
-pub(super) fn channel_name(channel: pb::Channel) -> &'static str {
+pub(crate) fn channel_name(channel: pb::Channel) -> &'static str {
     match channel {
         pb::Channel::Internal => "internal",
         pb::Channel::Mysql => "mysql",

@@ -49,6 +49,7 @@ pub(crate) use connection::{copy_to_memory, open as open_connection, savepoint};
 pub(crate) use error::StorageError;
 pub(crate) use hash::{TableHash, Tables, differences, root_of};
 pub use hash::{module_hash, root_hash};
+pub(crate) use history::channel_name;
 pub(crate) use layer_copy::revision_conflict;
 pub use member_rows::{AdminPort, admin_ports};
 use omission::Omission;
