@@ -72,3 +72,18 @@ SELECT DISTINCT username FROM runtime_mysql_users
 ----
 [username]
 App-1
+
+# READWRITE holds for a node with an override, too.
+
+SET NODE 1 admin-read_only = true
+----
+ok 1
+
+PROXYSQL READWRITE
+----
+ok …
+
+SELECT @@global.read_only, count(*) FROM node_overrides
+----
+[@@global.read_only | count(*)]
+0 | 0

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorumsql_raft::command::LayerCopy;
+use quorumsql_raft::command::{LayerCopy, Op};
 use quorumsql_raft::tables::needs_upgrade;
 use rusqlite::OptionalExtension;
 use rusqlite::types::Value;
@@ -40,10 +40,20 @@ impl AdminSession {
         Ok(done(Done::default()))
     }
 
-    /// For the whole cluster, because behind a load balancer the next connection lands elsewhere. Other staged variables stay staged.
+    /// For the whole cluster, because behind a load balancer the next connection lands elsewhere; so overrides of single nodes are
+    /// removed. Other staged variables stay staged.
     async fn set_read_only(&mut self, on: bool) -> Result<StatementResult, SqlError> {
         self.require_single_row_load(if on { "PROXYSQL READONLY" } else { "PROXYSQL READWRITE" })?;
         self.set(SetCommand::Variable { name: READ_ONLY.into(), value: on.to_string() }).await?;
+        let sql = "SELECT node_id FROM main.node_overrides WHERE name = ?1";
+        let overridden: Vec<i64> = self
+            .read_tables(|_, connection| {
+                Ok(connection.prepare(sql)?.query_map([READ_ONLY], |row| row.get(0))?.collect::<Result<_, _>>()?)
+            })
+            .await?;
+        for node_id in overridden {
+            self.submit(Op::NodeOverride { node_id: node_id.unsigned_abs(), name: READ_ONLY.into(), value: None }).await?;
+        }
         self.copy(CopyCommand { only: Some(READ_ONLY.into()), ..CopyCommand::load(vec!["ADMIN VARIABLES"]) }).await
     }
 
