@@ -14,8 +14,8 @@ use crate::runtime::secrets::is_hash_of;
 const ROWS_PER_STATEMENT: usize = 200;
 
 /// The values of a primary key, ordered as SQLite orders them.
-type Key = Vec<(i64, String)>;
-type RowsByKey = BTreeMap<Key, StoredRow>;
+pub(crate) type Key = Vec<(i64, String)>;
+pub(crate) type RowsByKey = BTreeMap<Key, StoredRow>;
 
 /// What the document is for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -37,6 +37,8 @@ pub(crate) struct DocumentPlan {
     pub(crate) discarded: Vec<RowDiff>,
     /// For MEMORY, with their parameters.
     pub(crate) statements: Vec<(String, Vec<Value>)>,
+    /// New users for which the document gives no password.
+    pub(crate) without_password: Vec<String>,
 }
 
 impl DocumentPlan {
@@ -58,6 +60,9 @@ impl DocumentPlan {
                 let mut wanted = if stays { base.clone() } else { RowsByKey::new() };
                 for (key, mut row) in by_key(module, table, given_rows(document, table)?) {
                     keep_secrets(table, &mut row, base.get(&key))?;
+                    if table.position("password").is_some_and(|at| row[at] == Value::Null) && !base.contains_key(&key) {
+                        plan.without_password.push(format!("{} ('{}')", table.name, stored::text(&row[0]).unwrap_or_default()));
+                    }
                     wanted.insert(key, row);
                 }
                 match goal {
@@ -131,7 +136,7 @@ fn given_rows(document: &Document, table: &'static TableDescription) -> Result<V
 }
 
 /// Those of `rows` that belong to `module`.
-fn by_key(module: &ModuleDescription, table: &TableDescription, rows: Vec<StoredRow>) -> RowsByKey {
+pub(crate) fn by_key(module: &ModuleDescription, table: &TableDescription, rows: Vec<StoredRow>) -> RowsByKey {
     let positions = table.key_positions();
     let part = |value: &Value| match value {
         Value::Integer(number) => (*number, String::new()),

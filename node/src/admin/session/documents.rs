@@ -78,7 +78,7 @@ impl AdminSession {
             let index: i64 = connection.query_row("SELECT last_index FROM main.raft_meta", [], |row| row.get(0))?;
             Ok((plan, revisions::current(connection)?, index.unsigned_abs()))
         });
-        let (DocumentPlan { modules, changes, discarded, statements }, revision, index) = planning.await?;
+        let (DocumentPlan { modules, changes, discarded, statements, without_password }, revision, index) = planning.await?;
         check_revision(options.if_revision, revision)?;
         if let Some(RowDiff { table, key, .. }) = discarded.first() {
             let edits = format!("MEMORY has edits that are not loaded ({} in all, first {table} {key})", discarded.len());
@@ -86,6 +86,12 @@ impl AdminSession {
                 StagedEdits::Discard => self.warn(format!("{edits}: applying discards them")),
                 StagedEdits::Refuse => return Err(conflict(format!("{edits}: load them, undo them, or use `ctl apply --discard-staged`"))),
             }
+        }
+        if let [first, others @ ..] = &without_password[..] {
+            let others = if others.is_empty() { String::new() } else { format!(" (and {} more)", others.len()) };
+            self.warn(format!(
+                "new user without a password, as whom anybody can log in: {first}{others}; `password: \"\"` says that it is meant"
+            ));
         }
         if changes.is_empty() && statements.is_empty() {
             return Ok(CommitReport { changes, revision, committed: false });

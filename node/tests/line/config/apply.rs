@@ -79,6 +79,9 @@ pub(super) fn guards_refuse_the_whole_document(cluster: &Cluster) {
 
 pub(super) fn hashed_and_masked_passwords_are_no_difference(cluster: &Cluster) {
     let user = r#"{username: bob, backend: 0, password: hunter2, attributes: '{"additional_password": "hunter2b"}'}"#;
+    cluster.write("open.yaml", "mysql_users: [{username: demo}, {username: eve}, {username: guest, password: ''}]");
+    let warnings = cluster.json(1, "apply -f open.yaml --dry-run")["warnings"].to_string();
+    assert_has(&warnings, "anybody can log in: mysql_users ('eve');");
     cluster.write("b.yaml", &format!("pgsql_users: [{user}]\npgsql_variables: {{monitor_password: hunter2}}"));
     assert_eq!(cluster.json(1, "apply -f b.yaml")["committed"], true);
     assert_has(&cluster.ctl(2, "apply -f b.yaml"), "no differences");
