@@ -79,6 +79,8 @@ fn answer(command: CliCommand) -> anyhow::Result<()> {
         CliCommand::ClientCertificate(args) => client_certificate(&args),
         CliCommand::Ctl(args) => process::control_runtime()?.block_on(ctl::ctl(&args)),
         CliCommand::CheckConfig(args) => check_config(&args),
+        CliCommand::StatsQuery => admin::sandbox::serve(),
+        CliCommand::GuardProgram => programs::guard(),
         CliCommand::Version => {
             println!("quorumsql {}", env!("QUORUMSQL_BUILD"));
             Ok(())

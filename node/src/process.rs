@@ -1,10 +1,12 @@
 //! What a process asks of the operating system: threads, descriptors, its pid file, its parent.
 
 use std::fs;
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use anyhow::Context as _;
-use rustix::process::{Resource, Signal, getrlimit, setrlimit};
+use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
 
 /// Threads of the control plane; workers and consensus have their own.
 const CONTROL_THREADS: usize = 2;
@@ -26,6 +28,27 @@ pub(crate) fn raise_descriptor_limit() {
 /// SIGTERM when the process that started this one ends, however it ends.
 pub(crate) fn stop_with_parent() -> anyhow::Result<()> {
     rustix::process::set_parent_process_death_signal(Some(Signal::TERM)).context("cannot follow the parent process")
+}
+
+/// Makes allocations beyond `bytes` fail. The process then ends without a core file, and it is the first to be killed when the machine
+/// runs out of memory.
+pub(crate) fn limit_memory(bytes: u64) -> anyhow::Result<()> {
+    for (resource, limit) in [(Resource::Data, bytes), (Resource::Core, 0)] {
+        let limit = Some(getrlimit(resource).maximum.map_or(limit, |allowed| allowed.min(limit)));
+        setrlimit(resource, Rlimit { current: limit, maximum: limit }).context("cannot limit the memory")?;
+    }
+    let _not_everywhere = fs::write("/proc/self/oom_score_adj", "1000");
+    Ok(())
+}
+
+/// Starts this program once more, even if its file has been replaced, for one of its hidden commands.
+pub(crate) fn own_program(verb: &str) -> Command {
+    #[cfg(not(test))]
+    let mut command = Command::new("/proc/self/exe");
+    #[cfg(test)]
+    let mut command = Command::new(quorumsql_chaos::cluster::binary());
+    command.arg0("quorumsql").arg(verb);
+    command
 }
 
 /// A file with this process's id, removed at the end if it is still ours.

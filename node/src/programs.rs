@@ -6,8 +6,11 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use rustix::fs::Access;
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::{Pid, Signal, kill_current_process_group, kill_process_group};
 use tokio::process::{Child, Command};
+use tokio::signal::unix::SignalKind;
+
+use crate::process;
 
 /// Between SIGTERM and SIGKILL.
 const GRACE: Duration = Duration::from_secs(1);
@@ -33,29 +36,38 @@ impl Programs {
         if self.0.as_os_str().is_empty() {
             return Err(ProgramError::NoDirectory);
         }
-        match (self.0.canonicalize(), self.0.join(name).canonicalize()) {
-            (Ok(directory), Ok(file)) if file.starts_with(&directory) && file.is_file() => {
-                rustix::fs::access(&file, Access::EXEC_OK).map_err(io::Error::from)?;
-                Ok(file)
-            }
-            // One answer for all of these, so that it does not tell which files exist elsewhere.
-            _ => Err(ProgramError::Outside(self.0.clone())),
-        }
+        let file = file_below(&self.0, &self.0.join(name)).ok_or_else(|| ProgramError::Outside(self.0.clone()))?;
+        rustix::fs::access(&file, Access::EXEC_OK).map_err(io::Error::from)?;
+        Ok(file)
     }
 
     /// Starts it in the directory, with an empty environment and in a process group of its own. Its output goes where this node's goes.
     pub(crate) fn start(&self, name: &Path, arguments: &[String]) -> Result<Program, ProgramError> {
         let mut command = Command::new(self.resolve(name)?);
-        Ok(Program(command.args(arguments).env_clear().current_dir(&self.0).stdin(Stdio::null()).process_group(0).spawn()?))
+        let guard = Command::from(process::own_program("guard-program")).stdin(Stdio::piped()).process_group(0).spawn()?;
+        let group = guard.id().and_then(|id| Pid::from_raw(id.cast_signed())).ok_or_else(|| io::Error::other("its guard has no id"))?;
+        command.args(arguments).env_clear().current_dir(&self.0).stdin(Stdio::null()).process_group(group.as_raw_pid());
+        Ok(Program { child: command.spawn()?, guard, group })
     }
 }
 
-/// A started program. If it still runs when this is dropped, its process group is killed.
-pub(crate) struct Program(Child);
+/// `path` without links and `..`, if that is a file below `directory`. The answer does not tell which files exist elsewhere.
+pub(crate) fn file_below(directory: &Path, path: &Path) -> Option<PathBuf> {
+    let directory = directory.canonicalize().ok()?;
+    path.canonicalize().ok().filter(|file| file.starts_with(directory) && file.is_file())
+}
+
+/// A started program. If it still runs when this is dropped or this process is killed, its process group is killed.
+pub(crate) struct Program {
+    child: Child,
+    /// Runs [`guard`]. It is never waited for, so its id, which is that of the group, cannot become another process's.
+    guard: Child,
+    group: Pid,
+}
 
 impl Program {
     pub(crate) async fn wait(&mut self) -> io::Result<ExitStatus> {
-        self.0.wait().await
+        self.child.wait().await
     }
 
     /// Asks it to end, and kills it if it does not.
@@ -64,10 +76,10 @@ impl Program {
         let _ended = tokio::time::timeout(GRACE, self.wait()).await;
     }
 
-    /// A child has an id only until it was waited for, so the id cannot be another process's.
+    /// What a program that has ended left running on purpose is left alone.
     fn signal(&self, signal: Signal) {
-        if let Some(group) = self.0.id().and_then(|id| Pid::from_raw(id.cast_signed())) {
-            let _already_gone = kill_process_group(group, signal);
+        if self.child.id().is_some() {
+            let _already_gone = kill_process_group(self.group, signal);
         }
     }
 }
@@ -75,7 +87,20 @@ impl Program {
 impl Drop for Program {
     fn drop(&mut self) {
         self.signal(Signal::KILL);
+        // Before its pipe is closed.
+        let _already_gone = self.guard.start_kill();
     }
+}
+
+/// `quorumsql guard-program`: kills its process group when its input ends, which it does however the node ends. Otherwise a program
+/// would outlive kill -9 of its node, and run beside that of the next leader.
+pub(crate) fn guard() -> anyhow::Result<()> {
+    tokio::runtime::Builder::new_current_thread().enable_io().build()?.block_on(async {
+        // SIGTERM to the group is meant for the program.
+        let _ignored = tokio::signal::unix::signal(SignalKind::terminate())?;
+        io::copy(&mut io::stdin(), &mut io::sink())?;
+        Ok(kill_current_process_group(Signal::KILL)?)
+    })
 }
 
 #[cfg(test)]

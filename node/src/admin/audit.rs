@@ -1,17 +1,20 @@
 //! `admin_audit`: who logged in, changed or tried what, and from where.
 //!
 //! Changes come from the replicated state and are the same on all nodes. The other events must be recorded without a quorum too, so
-//! they stay on the node where they happened: in memory for the table, and in the log of the process.
+//! they stay on the node where they happened, in memory and in the log of the process. The table asks all members for them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 use quorumsql_raft::Draft;
-use quorumsql_raft::command::{Channel, Origin};
+use quorumsql_raft::command::{Origin, now_ms};
 use quorumsql_raft::tables::Schema;
 use rusqlite::Connection;
+use serde::{Deserialize, Serialize};
+
+use crate::stats::Statistics;
+use crate::stats::members::Excerpt;
 
 /// Events that are kept of each kind: a flood of logins does not push out the commands.
 const KEPT_EVENTS: usize = 5_000;
@@ -28,12 +31,12 @@ pub(super) const COLUMNS: &str = "time VARCHAR NOT NULL , event VARCHAR NOT NULL
 pub(crate) enum AuditEvent {
     /// An account logged in.
     Login,
-    /// Somebody tried to.
-    LoginRefused,
     /// A command that changes no table: KILL, PROXYSQL ….
     Command,
     /// A change or a command ended with an error.
     Error,
+    /// Somebody tried to log in. It is the last, so strangers cannot push the others out of a list that is cut.
+    LoginRefused,
 }
 
 impl AuditEvent {
@@ -47,10 +50,14 @@ impl AuditEvent {
     }
 }
 
-#[derive(Clone)]
-struct AuditRecord {
-    at_ms: i64,
-    origin: Origin,
+/// An event, as it is kept and sent to other members.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct AuditRecord {
+    at_ms: u64,
+    event: String,
+    actor: String,
+    client: String,
+    channel: String,
     statement: String,
     result: String,
 }
@@ -64,48 +71,50 @@ impl Audit {
     pub(crate) fn record(&self, event: AuditEvent, origin: &Origin, statement: &str, result: &str) {
         let [actor, statement, result] =
             [&origin.actor, statement, result].map(|text| text.chars().take(MAX_TEXT_CHARS).collect::<String>());
+        let (client, channel) = (origin.client_addr.clone(), origin.channel.as_str());
         // Strangers must not be able to fill the log. The SQL ports log refused logins themselves, at a limited rate.
         if event != AuditEvent::LoginRefused {
-            let (client, channel) = (&origin.client_addr, channel_name(origin.channel));
             tracing::info!(user = actor, client, channel, statement, result, "admin {}", event.as_str());
         }
-        let at_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| i64::try_from(since.as_millis()).unwrap_or(0));
         let mut events = self.0.lock();
         let records = events.entry(event).or_default();
         if records.len() == KEPT_EVENTS {
             records.pop_front();
         }
-        records.push_back(AuditRecord { at_ms, origin: Origin { actor, ..origin.clone() }, statement, result });
+        records.push_back(AuditRecord {
+            at_ms: now_ms(),
+            event: event.as_str().into(),
+            actor,
+            client,
+            channel: channel.into(),
+            statement,
+            result,
+        });
     }
 
-    /// Fills `table`, which has [`COLUMNS`], with the cluster's changes and this node's events.
-    pub(super) fn fill(&self, connection: &Connection, table: &str) -> rusqlite::Result<()> {
-        if Schema::of(connection)?.version >= Draft::LEVEL {
-            connection.execute_batch(&format!(
-                "INSERT INTO {table} SELECT {}, 'change', actor, client_addr, node, channel, statement, result, reason, log_index, revision
-                 FROM main.config_audit ORDER BY id",
-                utc_time("at_ms")
-            ))?;
-        }
-        let sql = format!("INSERT INTO {table} VALUES ({}, ?2, ?3, ?4, ?5, ?6, ?7, ?8, '', NULL, NULL)", utc_time("?1"));
-        let mut insert = connection.prepare(&sql)?;
-        let events = self.0.lock().clone();
-        for (event, records) in events {
-            for AuditRecord { at_ms, origin: Origin { actor, channel, node, client_addr }, statement, result } in records {
-                insert.execute((
-                    at_ms,
-                    event.as_str(),
-                    actor,
-                    client_addr,
-                    node.cast_signed(),
-                    channel_name(channel),
-                    statement,
-                    result,
-                ))?;
-            }
-        }
-        Ok(())
+    /// All events, the newest of each kind first.
+    pub(crate) fn records(&self) -> Excerpt<AuditRecord> {
+        Excerpt::whole(self.0.lock().values().flat_map(|records| records.iter().rev().cloned()).collect())
     }
+}
+
+/// Fills `table`, which has [`COLUMNS`], with the cluster's changes and the events of all members. Blocks.
+pub(super) fn fill(statistics: &Statistics, connection: &Connection, table: &str, warnings: &mut Vec<String>) -> rusqlite::Result<()> {
+    if Schema::of(connection)?.version >= Draft::LEVEL {
+        connection.execute_batch(&format!(
+            "INSERT INTO {table} SELECT {}, 'change', actor, client_addr, node, channel, statement, result, reason, log_index, revision
+             FROM main.config_audit ORDER BY id",
+            utc_time("at_ms")
+        ))?;
+    }
+    let sql = format!("INSERT INTO {table} VALUES ({}, ?2, ?3, ?4, ?5, ?6, ?7, ?8, '', NULL, NULL)", utc_time("?1"));
+    let mut insert = connection.prepare(&sql)?;
+    for (member, records) in statistics.audit_of_members(warnings) {
+        for AuditRecord { at_ms, event, actor, client, channel, statement, result } in records.into_iter().rev() {
+            insert.execute((at_ms.cast_signed(), event, actor, client, member.node_id.cast_signed(), channel, statement, result))?;
+        }
+    }
+    Ok(())
 }
 
 /// The SQL expression that shows milliseconds since 1970 as date and time.
@@ -113,17 +122,10 @@ pub(super) fn utc_time(milliseconds: &str) -> String {
     format!("strftime('%Y-%m-%d %H:%M:%f', {milliseconds} / 1000.0, 'unixepoch')")
 }
 
-const fn channel_name(channel: Channel) -> &'static str {
-    match channel {
-        Channel::Mysql => "mysql",
-        Channel::Pgsql => "pgsql",
-        Channel::Grpc => "grpc",
-        Channel::Internal => "internal",
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use quorumsql_raft::command::Channel;
+
     use super::*;
 
     #[test]
@@ -135,6 +137,6 @@ mod tests {
         let events = audit.0.lock();
         let refused = &events[&AuditEvent::LoginRefused];
         assert_eq!((events[&AuditEvent::Login].len(), refused.len()), (1, KEPT_EVENTS));
-        assert_eq!((refused[0].result.as_str(), refused[0].origin.actor.len()), ("1", MAX_TEXT_CHARS));
+        assert_eq!((refused[0].result.as_str(), refused[0].actor.len()), ("1", MAX_TEXT_CHARS));
     }
 }

@@ -59,12 +59,12 @@ impl Context {
         Self {
             consensus,
             dataplane,
+            audit: facts.statistics().audit.clone(),
             facts,
             import_dir,
             running: Running::default(),
             drafts: Drafts::default(),
             progress: RunningChanges::default(),
-            audit: Audit::default(),
             readers: IdleReaders::default(),
             variables: Mutex::new(None),
         }

@@ -141,3 +141,38 @@ async fn the_shipped_accounts_log_in_from_loopback_only() {
         assert_eq!(node.database.account(&login(user, peer)).await.map(|account| account.exists), Ok(exists), "{user} from {peer}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stats_account_can_cancel_its_statement_and_cannot_fill_the_node() {
+    let node = single_node().await;
+    let long = format!("SELECT '{}'", "x".repeat(64 << 10));
+    let error = mysql(served(&node, Face::Mysql).await, "stats").await.query_drop(&long).await.unwrap_err();
+    assert!(error.to_string().contains("65536"), "{error}");
+
+    let address = served(&node, Face::Pgsql).await;
+    let mut config = tokio_postgres::Config::new();
+    config.host(address.ip().to_string()).port(address.port()).user("stats").password("stats");
+    let (client, connection) = config.connect(tokio_postgres::NoTls).await.unwrap();
+    tokio::spawn(connection);
+    let endless = client.batch_execute("WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i FROM n) SELECT count(*) FROM n");
+    let cancel = async {
+        loop {
+            client.cancel_token().cancel_query(tokio_postgres::NoTls).await.unwrap();
+            tokio::time::sleep(std::time::Duration::from_millis(300)).await; // the pause between two attempts
+        }
+    };
+    let error = tokio::select! { ended = endless => ended.unwrap_err(), () = cancel => unreachable!() };
+    assert_eq!(error.code(), Some(&tokio_postgres::error::SqlState::QUERY_CANCELED));
+
+    let (mut client, connection) = config.connect(tokio_postgres::NoTls).await.unwrap();
+    tokio::spawn(connection);
+    let (transaction, mut portals, mut read) = (client.transaction().await.unwrap(), Vec::new(), Vec::new());
+    // Portals that were read to their end do not count.
+    for max_rows in [0, 0, 1, 1, 1, 1, 1] {
+        portals.push(transaction.bind("SELECT $1 UNION ALL SELECT 'b'", &[&"a"]).await.unwrap());
+        read.push(transaction.query_portal(&portals[portals.len() - 1], max_rows).await.map(|rows| rows.len()).ok());
+    }
+    assert_eq!(read, [Some(2), Some(2), Some(1), Some(1), Some(1), Some(1), None]);
+    drop(transaction);
+    assert!(client.batch_execute(&long).await.is_err() && client.batch_execute("SELECT 1").await.is_err());
+}

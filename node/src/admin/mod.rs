@@ -22,7 +22,6 @@ pub(crate) mod local;
 mod masking;
 mod member_ports;
 mod mistakes;
-mod opened;
 mod parse;
 mod progress;
 mod read;
@@ -53,7 +52,7 @@ use context::Context;
 use database::AdminDatabase;
 
 pub(crate) use local::LocalTables;
-pub(crate) use read::Audience;
+pub(crate) use read::{Audience, sandbox};
 pub(crate) use session::{AdminSession, ChangeSet, CommitReport, ConfigError, StagedEdits};
 
 /// The admin interface of this node. Cheap to clone; all clones are one.

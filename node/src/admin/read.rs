@@ -3,30 +3,34 @@
 //! ```text
 //! text ─► rewrite ─► make the named tables, empty ─► prepare under the authoriser: which are read? ─► fill those ─► run
 //! ```
-//! All of it sees one state: filling and running share one read transaction.
+//! All of it sees one state: filling and running share one read transaction. For a stats account, [`sandbox`] prepares and runs.
+
+mod guard;
+mod opened;
+pub(crate) mod sandbox;
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 
-use parking_lot::Mutex;
 use quorumsql_raft::TableRead;
 use quorumsql_raft::command::Layer;
 use quorumsql_raft::tables::Schema;
 use rusqlite::Connection;
-use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 use rusqlite::types::Value;
 
+use self::guard::ReadGuard;
+pub(super) use self::opened::opened_tables;
 use super::catalog::{self, Relation};
 use super::context::Context;
-use super::opened::opened_tables;
 use super::rewrite::{self, Rewritten};
 use super::secrets::{Secrets, mask_tables};
 use super::tables::{TableSchema, VirtualTable, memory_indexes, variables_of_stats_users, virtual_tables};
 use super::variables::{Layered, client_variable, effective, plain_name};
-use crate::sql_server::engine::{ColumnTypes, EngineError, describe, run};
+use crate::sql_server::engine::{ColumnTypes, EngineError, describe, query_rows};
 use crate::sql_server::functions::{ClientFacts, register};
 use crate::sql_server::lexer::{Kind, tokens};
-use crate::sql_server::{Description, Face, Rows, StatementResult};
+use crate::sql_server::{Description, Face, Rows};
 
 /// `@@quorumsql_applied_index`: the index of the state that a statement reads (raft-and-storage.md 6.2).
 const APPLIED_INDEX: &str = "quorumsql_applied_index";
@@ -68,55 +72,33 @@ pub(crate) struct Shown {
     pub(crate) reads: Vec<(&'static str, TableRead)>,
 }
 
-/// Names that a statement touched, noted while it was prepared.
-#[derive(Debug, Default)]
-struct Noted {
-    tables: Vec<String>,
-    denied: Option<String>,
-}
-
-impl Noted {
-    fn may_read(&mut self, schema: &str, table: &str, hidden: &[String]) -> bool {
-        let name = table.to_ascii_lowercase();
-        let internal = name.starts_with("sqlite_")
-            || (name.starts_with("pragma_") && !matches!(name.as_str(), "pragma_table_info" | "pragma_table_xinfo"));
-        if internal || (schema.eq_ignore_ascii_case("main") && hidden.contains(&name)) {
-            self.denied.get_or_insert_with(|| format!("no such table: {table}"));
-            return false;
-        }
-        if !self.tables.contains(&name) {
-            self.tables.push(name);
-        }
-        true
-    }
-}
-
 /// Runs `query`.
 ///
 /// # Errors
 /// SQLite's; names that are not visible do not exist.
 pub(crate) fn execute(context: &Context, connection: &mut Connection, query: &Query) -> Result<Shown, EngineError> {
-    let mut prepared = PreparedRead::new(context, connection, query)?;
-    let touched = prepared.check(connection)?;
-    let mut warnings = Vec::new();
+    let prepared = PreparedRead::new(context, connection, query)?;
+    let mut shown = match query.audience {
+        Audience::Admin => execute_here(context, connection, query, &prepared)?,
+        Audience::Stats => Shown { rows: sandbox::execute(context, connection, query, &prepared)?, seen: Vec::new(), reads: Vec::new() },
+    };
+    if prepared.nothing {
+        shown.rows.rows.clear();
+    }
+    Ok(shown)
+}
+
+fn execute_here(context: &Context, connection: &mut Connection, query: &Query, prepared: &PreparedRead) -> Result<Shown, EngineError> {
+    let guard = prepared.guard(connection)?;
+    let touched = guard.check(connection, &prepared.sql)?;
+    let mut notices = Vec::new();
     for table in prepared.made.iter().filter(|table| touched.contains(&table.name)) {
-        table.fill(context, connection, &mut warnings)?;
+        table.fill(context, connection, &mut notices)?;
     }
-    if query.secrets == Secrets::Masked {
-        prepared.sql = mask_tables(connection, &touched, &prepared.sql)?;
-    }
-    let seen = if query.audience == Audience::Admin { seen(context.consensus.schema(), connection, &touched)? } else { Vec::new() };
-    let answer = prepared.guarded(connection, |connection| run(connection, &prepared.sql, &query.params, ColumnTypes::Text))?;
-    match answer {
-        StatementResult::Rows(mut rows) => {
-            if prepared.nothing {
-                rows.rows.clear();
-            }
-            rows.notices.append(&mut warnings);
-            Ok(Shown { rows, seen, reads: table_reads(connection, &touched)? })
-        }
-        StatementResult::Done(_) => Err(EngineError::Sql("not an error".into())),
-    }
+    let masked = (query.secrets == Secrets::Masked).then(|| mask_tables(connection, &touched, &prepared.sql)).transpose()?;
+    let seen = seen(prepared.schema, connection, &touched)?;
+    let rows = guard.run(connection, |connection| query_rows(connection, masked.as_ref().unwrap_or(&prepared.sql), &query.params))?;
+    Ok(Shown { rows: Rows { notices, ..rows }, seen, reads: table_reads(connection, &touched)? })
 }
 
 /// Columns and parameters of `query`.
@@ -125,39 +107,24 @@ pub(crate) fn execute(context: &Context, connection: &mut Connection, query: &Qu
 /// As [`execute`].
 pub(crate) fn describe_query(context: &Context, connection: &mut Connection, query: &Query) -> Result<Description, EngineError> {
     let prepared = PreparedRead::new(context, connection, query)?;
-    prepared.guarded(connection, |connection| describe(connection, &prepared.sql, ColumnTypes::Text))
+    match query.audience {
+        Audience::Admin => prepared.guard(connection)?.run(connection, |connection| describe(connection, &prepared.sql, ColumnTypes::Text)),
+        Audience::Stats => sandbox::describe_query(context, connection, query, &prepared),
+    }
 }
 
 struct PreparedRead {
     sql: String,
     made: Vec<VirtualTable>,
-    hidden: Arc<Vec<String>>,
+    schema: &'static Schema,
     /// A single unknown `@@name`: columns, but no row.
     nothing: bool,
 }
 
 impl PreparedRead {
-    fn new(context: &Context, connection: &mut Connection, query: &Query) -> Result<Self, EngineError> {
-        register(connection, &query.client)?;
-        let named = names(&query.sql);
+    fn new(context: &Context, connection: &Connection, query: &Query) -> Result<Self, EngineError> {
         let schema = context.consensus.schema();
-        let made = made_tables(schema, query.audience, &named);
-        let hidden = Arc::new(hidden_tables(schema, connection, query.audience, &made)?);
-        let catalog = query.face == Face::Pgsql && catalog::is_named(&query.sql);
-        let needed = |schema: &&str| made.iter().any(|table| table.place.schema() == *schema) || named.iter().any(|name| name == schema);
-        for schema in ["disk", "stats", "monitor"].into_iter().filter(needed).chain(catalog.then_some("pg_catalog")) {
-            connection.execute_batch(&format!("ATTACH 'file:{schema}?mode=memory' AS {schema}"))?;
-        }
-        if needed(&"stats_history") {
-            context.facts.statistics().history.attach_to(connection)?;
-        }
-        connection.execute_batch("BEGIN")?;
-        if catalog {
-            catalog::create(connection, &relations(schema, connection, query.audience)?, &query.sql)?;
-        }
-        for table in &made {
-            table.create(connection)?;
-        }
+        let made = make_tables(connection, schema, query, || context.facts.statistics().history.created())?;
         let mut values = BTreeMap::new();
         if query.sql.contains("@@") {
             values = query.secrets.of_variables(effective(context, connection, Layered::Memory)?);
@@ -168,67 +135,43 @@ impl PreparedRead {
         let Rewritten { sql, nothing } =
             rewrite::statement(&query.sql, query.face, |name| variable(context, &values, query.audience, name));
         let sql = if query.audience == Audience::Stats { rewrite::main_as_stats(&sql) } else { sql };
-        Ok(Self { sql, made, hidden, nothing })
+        Ok(Self { sql, made, schema, nothing })
     }
 
-    /// Which tables the statement reads.
-    fn check(&self, connection: &mut Connection) -> Result<Vec<String>, EngineError> {
-        let noted = Arc::new(Mutex::new(Noted::default()));
-        self.authorise(connection, &noted)?;
-        let prepared = connection.prepare(&self.sql).map(|statement| (statement.readonly(), statement.is_explain() > 0));
-        connection.authorizer(None::<fn(AuthContext<'_>) -> Authorization>)?;
-        let mut noted = std::mem::take(&mut *noted.lock());
-        if let Ok((true, false)) = prepared {
-            for (schema, table) in opened_tables(connection, &self.sql)? {
-                if !noted.may_read(&schema, &table, &self.hidden) {
-                    return Err(EngineError::Sql(format!("no such table: {table}")));
-                }
-            }
-        }
-        match (prepared, noted.denied) {
-            (Ok((true, _)), _) => Ok(noted.tables),
-            (Ok((false, _)), _) => Err(EngineError::Sql("attempt to write a readonly database".into())),
-            (Err(_), Some(denied)) => Err(EngineError::Sql(denied)),
-            (Err(error), None) => Err(error.into()),
-        }
-    }
-
-    /// Runs `work` under the authoriser.
-    fn guarded<T>(&self, connection: &mut Connection, work: impl FnOnce(&Connection) -> Result<T, EngineError>) -> Result<T, EngineError> {
-        let noted = Arc::new(Mutex::new(Noted::default()));
-        self.authorise(connection, &noted)?;
-        let result = work(connection);
-        connection.authorizer(None::<fn(AuthContext<'_>) -> Authorization>)?;
-        let denied = noted.lock().denied.take();
-        match (result, denied) {
-            (Err(_), Some(denied)) => Err(EngineError::Sql(denied)),
-            (result, _) => result,
-        }
-    }
-
-    fn authorise(&self, connection: &mut Connection, noted: &Arc<Mutex<Noted>>) -> Result<(), EngineError> {
-        let (hidden, noted) = (Arc::clone(&self.hidden), Arc::clone(noted));
-        connection.authorizer(Some(move |context: AuthContext<'_>| judge(&context, &hidden, &mut noted.lock())))?;
-        Ok(())
+    /// For an admin account: it hides the stored tables under whose name nothing is visible in `main`.
+    fn guard(&self, connection: &Connection) -> Result<ReadGuard, EngineError> {
+        let mut statement = connection.prepare("SELECT lower(name) FROM main.sqlite_master")?;
+        let mut names = statement.query_map([], |row| row.get::<_, String>(0))?.collect::<Result<Vec<_>, _>>()?;
+        let stored = |name: &str| self.schema.table(name).is_some() || self.schema.state_tables().contains(&name);
+        names.retain(|name| !stored(name) && !self.made.iter().any(|table| table.name == *name));
+        Ok(ReadGuard { hidden: Arc::new(names) })
     }
 }
 
-fn judge(context: &AuthContext<'_>, hidden: &[String], noted: &mut Noted) -> Authorization {
-    match context.action {
-        AuthAction::Select | AuthAction::Function { .. } | AuthAction::Recursive => Authorization::Allow,
-        AuthAction::Read { table_name, .. } => {
-            if noted.may_read(context.database_name.unwrap_or("main"), table_name, hidden) {
-                Authorization::Allow
-            } else {
-                Authorization::Deny
-            }
-        }
-        AuthAction::Pragma { pragma_name: "table_info" | "table_xinfo", .. } => Authorization::Allow,
-        _ => {
-            noted.denied.get_or_insert_with(|| "attempt to write a readonly database".into());
-            Authorization::Deny
-        }
+/// Begins the transaction of `query`, and makes the tables that it names, empty.
+fn make_tables<'a>(
+    connection: &Connection,
+    schema: &'static Schema,
+    query: &Query,
+    history: impl FnOnce() -> rusqlite::Result<&'a Path>,
+) -> Result<Vec<VirtualTable>, EngineError> {
+    register(connection, &query.client)?;
+    let named = names(&query.sql);
+    let made = made_tables(schema, query.audience, &named);
+    let catalog = query.face == Face::Pgsql && catalog::is_named(&query.sql);
+    let needed = |schema: &&str| made.iter().any(|table| table.place.schema() == *schema) || named.iter().any(|name| name == schema);
+    for schema in ["disk", "stats", "monitor"].into_iter().filter(needed).chain(catalog.then_some("pg_catalog")) {
+        connection.execute_batch(&format!("ATTACH 'file:{schema}?mode=memory' AS {schema}"))?;
     }
+    if needed(&"stats_history") {
+        connection.execute("ATTACH ?1 AS stats_history", [history()?.to_string_lossy()])?;
+    }
+    connection.execute_batch("BEGIN")?;
+    if catalog {
+        catalog::create(connection, &relations(schema, connection, query.audience)?, &query.sql)?;
+    }
+    made.iter().try_for_each(|table| table.create(connection))?;
+    Ok(made)
 }
 
 /// Everything in the text that can be the name of a table, in lower case.
@@ -261,15 +204,6 @@ fn relations(schema: &'static Schema, connection: &Connection, audience: Audienc
         found.push(Relation { schema, definition: table.show_create(), name: table.name });
     }
     Ok(found)
-}
-
-/// Stored tables under whose name nothing is visible in `main`.
-fn hidden_tables(schema: &Schema, connection: &Connection, audience: Audience, made: &[VirtualTable]) -> Result<Vec<String>, EngineError> {
-    let mut statement = connection.prepare("SELECT lower(name) FROM main.sqlite_master")?;
-    let names = statement.query_map([], |row| row.get::<_, String>(0))?.collect::<Result<Vec<_>, _>>()?;
-    let stored = |name: &str| schema.table(name).is_some() || schema.state_tables().contains(&name);
-    let visible = |name: &String| audience == Audience::Admin && (stored(name) || made.iter().any(|table| table.name == *name));
-    Ok(names.into_iter().filter(|name| !visible(name)).collect())
 }
 
 fn seen(schema: &Schema, connection: &Connection, touched: &[String]) -> Result<Vec<(String, u64)>, EngineError> {

@@ -5,6 +5,7 @@ mod change_set;
 mod documents;
 mod files;
 mod node;
+mod partial;
 mod reads;
 mod set;
 mod stats;
@@ -27,6 +28,7 @@ use super::read::{Audience, describe_query};
 use super::secrets::Secrets;
 use super::variables::value_or_default;
 use super::{complexity, failover, mistakes, rewrite, show_config};
+use crate::sql_server::database::MAX_MESSAGE_BYTES;
 use crate::sql_server::lexer::{Kind, tokens};
 use crate::sql_server::{Description, Done, Login, Rows, Session, SqlError, StatementResult, Status, value};
 pub(crate) use change_set::ChangeSet;
@@ -35,6 +37,8 @@ use transaction::Transaction;
 
 /// Warnings kept of one statement.
 const MAX_WARNINGS: usize = 64;
+/// Longest message of a stats account. A connection keeps up to 1,024 as prepared statements.
+const MAX_STATS_MESSAGE_BYTES: usize = 64 << 10;
 
 /// An admin connection.
 pub(crate) struct AdminSession {
@@ -248,6 +252,10 @@ impl Session for AdminSession {
             autocommit: true,
             warnings: u16::try_from(self.warnings.len()).unwrap_or(u16::MAX),
         }
+    }
+
+    fn max_message_bytes(&self) -> usize {
+        if self.audience == Audience::Stats { MAX_STATS_MESSAGE_BYTES } else { MAX_MESSAGE_BYTES }
     }
 }
 

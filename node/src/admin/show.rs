@@ -14,6 +14,9 @@ use super::variables::{Layered, client_variable, client_variable_names, effectiv
 use crate::sql_server::engine::EngineError;
 use crate::sql_server::{Face, Rows};
 
+/// Columns of SHOW VARIABLES and SHOW STATUS. A condition may call the second one `variable_value`, as ProxySQL does.
+const NAME_AND_VALUE: [&str; 2] = ["Variable_name", "Value"];
+
 /// Answers `command`; `template` says who asks. Warnings are not known here.
 ///
 /// # Errors
@@ -22,26 +25,20 @@ pub(crate) fn show(context: &Context, connection: &mut Connection, command: &Sho
     let audience = template.audience;
     let stored = context.consensus.schema();
     match command {
-        ShowCommand::Tables { schema, filter } => tables(stored, schema, filter, audience),
+        ShowCommand::Tables { schema, filter } => tables(stored, schema, audience).filtered(context, connection, template, filter),
         ShowCommand::CreateTable { schema, table } => create_table(connection, stored, schema.as_deref(), table, audience),
         ShowCommand::Processes(sql) => run(context, connection, template, (*sql).into()),
         ShowCommand::Metrics => Ok(Rows::text(&["Data"], vec![vec![Value::Text(context.facts.metrics())]])),
         ShowCommand::Databases => Ok(databases(audience)),
         ShowCommand::Variables { prefix, filter } => variables(context, connection, prefix, filter, template),
-
         ShowCommand::Status { table, filter } => {
-            let rows = run(
-                context,
-                connection,
-                template,
-                format!("SELECT Variable_Name, Variable_Value FROM stats.{table} ORDER BY Variable_Name"),
-            )?;
-            filtered(&["Variable_name", "Value", "Variable_value"], rows.rows, filter, 2, "Variable_name")
+            let source = format!("SELECT Variable_Name, Variable_Value FROM stats.{table} ORDER BY Variable_Name");
+            Listing { columns: &NAME_AND_VALUE, source, params: Vec::new() }.filtered(context, connection, template, filter)
         }
         ShowCommand::Charset => Ok(charsets()),
         ShowCommand::Collation => Ok(Rows::text(&["Id", "Collation", "Charset", "Default"], collations())),
         ShowCommand::Fields(table) => fields(context, connection, template, table),
-        ShowCommand::TableStatus(filter) => table_status(stored, filter, audience),
+        ShowCommand::TableStatus(filter) => table_status(stored, audience).filtered(context, connection, template, filter),
         ShowCommand::Nothing | ShowCommand::Errors | ShowCommand::Warnings | ShowCommand::Rows { .. } => {
             Ok(Rows::text(&["Level", "Code", "Message"], Vec::new()))
         }
@@ -58,37 +55,37 @@ fn texts(values: &[&str]) -> Vec<Value> {
     values.iter().map(|value| Value::Text((*value).into())).collect()
 }
 
-/// Rows that meet a condition, by SQLite itself, in a database that holds nothing else. `shown` columns are returned.
-fn filtered(columns: &[&str], rows: Vec<Vec<Value>>, filter: &ShowFilter, shown: usize, like_on: &str) -> Result<Rows, EngineError> {
-    let connection = Connection::open_in_memory()?;
-    let list = |names: &[&str]| names.iter().map(|name| format!("\"{name}\"")).collect::<Vec<_>>().join(", ");
-    connection.execute_batch(&format!("CREATE TABLE shown ({})", list(columns)))?;
-    {
-        let mut insert = connection.prepare(&format!("INSERT INTO shown VALUES ({})", vec!["?"; columns.len()].join(", ")))?;
-        for mut row in rows {
-            // A column beyond the row is another name of its last value.
-            while row.len() < columns.len() {
-                row.push(row.last().cloned().unwrap_or(Value::Null));
-            }
-            insert.execute(rusqlite::params_from_iter(row))?;
-        }
+/// Rows to which the LIKE or WHERE of a SHOW is applied. LIKE is about the first column.
+struct Listing<'a> {
+    columns: &'a [&'a str],
+    /// A SELECT that gives them.
+    source: String,
+    params: Vec<Value>,
+}
+
+impl<'a> Listing<'a> {
+    fn of(columns: &'a [&'a str], rows: Vec<Vec<Value>>) -> Self {
+        let marks = format!("({})", vec!["?"; columns.len()].join(", "));
+        let source = match rows.len() {
+            0 => format!("SELECT {} WHERE 0", vec!["NULL"; columns.len()].join(", ")),
+            count => format!("VALUES {}", vec![marks; count].join(", ")),
+        };
+        Self { columns, source, params: rows.into_iter().flatten().collect() }
     }
-    let condition = match filter {
-        ShowFilter::None => String::new(),
-        ShowFilter::Like(pattern) => format!("WHERE \"{like_on}\" LIKE '{}' ESCAPE '\\'", pattern.replace('\'', "''")),
-        ShowFilter::Where(condition) => format!("WHERE {condition}"),
-    };
-    let mut connection = connection;
-    connection.authorizer(Some(|context: rusqlite::hooks::AuthContext<'_>| match context.action {
-        rusqlite::hooks::AuthAction::Select | rusqlite::hooks::AuthAction::Read { .. } | rusqlite::hooks::AuthAction::Function { .. } => {
-            rusqlite::hooks::Authorization::Allow
-        }
-        _ => rusqlite::hooks::Authorization::Deny,
-    }))?;
-    let mut statement = connection.prepare(&format!("SELECT {} FROM shown {condition}", list(&columns[..shown])))?;
-    let found = statement.query_map([], |row| (0..shown).map(|at| row.get(at)).collect::<rusqlite::Result<Vec<Value>>>())?;
-    let rows = found.collect::<Result<Vec<_>, _>>()?;
-    Ok(Rows::text(&columns[..shown], rows))
+
+    /// The condition is the client's SQL, so it runs as a statement of that client, within the same limits.
+    fn filtered(self, context: &Context, connection: &mut Connection, template: &Query, filter: &ShowFilter) -> Result<Rows, EngineError> {
+        let Self { columns, source, params } = self;
+        let condition = match filter {
+            ShowFilter::None => String::new(),
+            ShowFilter::Like(pattern) => format!("WHERE \"{}\" LIKE '{}' ESCAPE '\\'", columns[0], pattern.replace('\'', "''")),
+            ShowFilter::Where(condition) => format!("WHERE {condition}"),
+        };
+        let list = columns.iter().map(|name| format!("\"{name}\"")).collect::<Vec<_>>().join(", ");
+        let alias = if columns == NAME_AND_VALUE { ", Value AS variable_value" } else { "" };
+        let sql = format!("WITH shown ({list}) AS ({source}) SELECT {list} FROM (SELECT *{alias} FROM shown) {condition}");
+        execute(context, connection, &Query { sql, params, ..template.clone() }).map(|shown| shown.rows)
+    }
 }
 
 /// Names of the tables of a schema, in order.
@@ -113,9 +110,8 @@ fn table_names(stored: &'static Schema, schema: &str, audience: Audience) -> Vec
     names
 }
 
-fn tables(stored: &'static Schema, schema: &str, filter: &ShowFilter, audience: Audience) -> Result<Rows, EngineError> {
-    let rows = table_names(stored, schema, audience).iter().map(|name| texts(&[name])).collect();
-    filtered(&["tables"], rows, filter, 1, "tables")
+fn tables(stored: &'static Schema, schema: &str, audience: Audience) -> Listing<'static> {
+    Listing::of(&["tables"], table_names(stored, schema, audience).iter().map(|name| texts(&[name])).collect())
 }
 
 fn find_made(stored: &'static Schema, schema: Option<&str>, table: &str, audience: Audience) -> Option<VirtualTable> {
@@ -161,14 +157,20 @@ fn databases(audience: Audience) -> Rows {
     Rows::text(&["seq", "name", "file"], names.iter().map(|(seq, name)| texts(&[seq, name, ""])).collect())
 }
 
-fn variables(context: &Context, connection: &Connection, prefix: &str, filter: &ShowFilter, query: &Query) -> Result<Rows, EngineError> {
+fn variables(
+    context: &Context,
+    connection: &mut Connection,
+    prefix: &str,
+    filter: &ShowFilter,
+    query: &Query,
+) -> Result<Rows, EngineError> {
     let (audience, all) = (query.audience, query.secrets.of_variables(effective(context, connection, Layered::Memory)?));
     let mut rows: Vec<Vec<Value>> = Vec::new();
     if audience == Audience::Admin {
         rows.extend(all.iter().filter(|(name, _)| name.starts_with(prefix)).map(|(name, value)| texts(&[name, value])));
     }
     rows.extend(asked_by_clients(&all, filter));
-    let mut shown = filtered(&["Variable_name", "Value", "variable_value"], rows, filter, 2, "Variable_name")?;
+    let mut shown = Listing::of(&NAME_AND_VALUE, rows).filtered(context, connection, query, filter)?;
     if audience == Audience::Admin {
         shown.notices = not_in_force(&shown, &staged(connection)?);
     }
@@ -241,7 +243,7 @@ const STATUS_COLUMNS: [&str; 18] = [
     "Comment",
 ];
 
-fn table_status(stored: &'static Schema, filter: &ShowFilter, audience: Audience) -> Result<Rows, EngineError> {
+fn table_status(stored: &'static Schema, audience: Audience) -> Listing<'static> {
     let row = |name: &String| {
         let mut row = texts(&[name, "SQLite", "10", "Dynamic"]);
         row.push(Value::Null);
@@ -252,7 +254,7 @@ fn table_status(stored: &'static Schema, filter: &ShowFilter, audience: Audience
         row.extend(texts(&["", ""]));
         row
     };
-    filtered(&STATUS_COLUMNS, table_names(stored, "main", audience).iter().map(row).collect(), filter, 18, "Name")
+    Listing::of(&STATUS_COLUMNS, table_names(stored, "main", audience).iter().map(row).collect())
 }
 
 /// PostgreSQL's run-time parameters that drivers ask for.

@@ -126,17 +126,37 @@ impl VirtualTable {
     pub(crate) fn fill(&self, context: &Context, connection: &Connection, warnings: &mut Vec<String>) -> Result<(), EngineError> {
         let target = format!("{}.{}", self.place.schema(), self.name);
         match self.source {
-            Source::Runtime(table) => insert(connection, &target, runtime::rows(context, connection, table)?),
+            Source::Runtime(table) => self.insert(connection, runtime::rows(context, connection, table)?),
             Source::Disk(table) => Ok(connection.execute_batch(&format!(
                 "INSERT INTO {target} SELECT {} FROM main.disk_{}",
                 table.column_list(),
                 table.name
             ))?),
-            Source::Stats(table) => insert(connection, &target, table.rows(context.facts.statistics(), connection, warnings)?),
-            Source::History(_) => Ok(()),
-            Source::Derived(table) => insert(connection, &target, (table.rows)(context, connection)?),
-            Source::Audit => Ok(context.audit.fill(connection, &target)?),
+            Source::Stats(_) | Source::History(_) => self.insert(connection, self.statistics(context, connection, warnings)?),
+            Source::Derived(table) => self.insert(connection, (table.rows)(context, connection)?),
+            Source::Audit => Ok(super::audit::fill(context.facts.statistics(), connection, &target, warnings)?),
         }
+    }
+
+    /// The rows of a table of `stats` or `monitor`. Those of `stats_history` are stored, so there are none to add.
+    pub(crate) fn statistics(
+        &self,
+        context: &Context,
+        connection: &Connection,
+        warnings: &mut Vec<String>,
+    ) -> rusqlite::Result<Vec<Vec<Value>>> {
+        let Source::Stats(table) = self.source else { return Ok(Vec::new()) };
+        table.rows(context.facts.statistics(), connection, warnings)
+    }
+
+    /// Adds rows that have all its columns.
+    pub(crate) fn insert(&self, connection: &Connection, rows: Vec<Vec<Value>>) -> Result<(), EngineError> {
+        let Some(marks) = rows.first().map(|row| vec!["?"; row.len()].join(", ")) else { return Ok(()) };
+        let mut statement = connection.prepare(&format!("INSERT INTO {}.{} VALUES ({marks})", self.place.schema(), self.name))?;
+        for row in rows {
+            statement.execute(rusqlite::params_from_iter(row))?;
+        }
+        Ok(())
     }
 
     /// What SHOW CREATE TABLE prints.
@@ -150,15 +170,6 @@ impl VirtualTable {
             Source::Audit => lines(super::audit::COLUMNS),
         }
     }
-}
-
-fn insert(connection: &Connection, target: &str, rows: Vec<Vec<Value>>) -> Result<(), EngineError> {
-    let Some(width) = rows.first().map(Vec::len) else { return Ok(()) };
-    let mut statement = connection.prepare(&format!("INSERT INTO {target} VALUES ({})", vec!["?"; width].join(", ")))?;
-    for row in rows {
-        statement.execute(rusqlite::params_from_iter(row))?;
-    }
-    Ok(())
 }
 
 /// Rows of a query.

@@ -62,7 +62,12 @@ pub(crate) fn value_or_default<'a>(values: &'a BTreeMap<String, String>, name: &
 pub(crate) const READ_ONLY: &str = "admin-read_only";
 
 pub(crate) fn is_read_only(values: &BTreeMap<String, String>) -> bool {
-    values.get(READ_ONLY).is_some_and(|value| value == "1" || value.eq_ignore_ascii_case("true"))
+    is_on(values, READ_ONLY)
+}
+
+/// For a variable that is off by default.
+pub(crate) fn is_on(values: &BTreeMap<String, String>, name: &str) -> bool {
+    values.get(name).is_some_and(|value| value == "1" || value.eq_ignore_ascii_case("true"))
 }
 
 /// A duration in milliseconds.

@@ -49,6 +49,12 @@ pub(crate) enum CliCommand {
     CheckConfig(ConfigArgs),
     /// Prints the version.
     Version,
+    /// Started by a node: runs one statement of a stats account.
+    #[command(hide = true)]
+    StatsQuery,
+    /// Started by a node: kills a program of the scheduler when the node is gone.
+    #[command(hide = true)]
+    GuardProgram,
 }
 
 /// Commands for a node that does not run, after a disaster.

@@ -9,7 +9,7 @@ use super::MAX_DOCUMENT_BYTES;
 use super::sessions::Sessions;
 use crate::sql_server::{Session as _, SqlError, StatementResult, Value, lexer, value};
 
-/// Largest request. Stats accounts can send it, too.
+/// Largest request.
 pub(super) const MAX_SQL_BYTES: usize = 4 << 20;
 
 pub(super) struct SqlService(pub(super) Sessions);
@@ -18,6 +18,9 @@ pub(super) struct SqlService(pub(super) Sessions);
 impl Sql for SqlService {
     async fn execute(&self, request: Request<ExecuteRequest>) -> Result<Response<ExecuteResponse>, Status> {
         let mut session = self.0.open(&request)?;
+        if request.get_ref().sql.len() > session.max_message_bytes() {
+            return Err(Status::resource_exhausted(format!("this account can send {} bytes of SQL at once", session.max_message_bytes())));
+        }
         let statements = lexer::statements(&request.get_ref().sql);
         let (mut results, mut bytes) = (Vec::new(), 0);
         for (statement, number) in statements.iter().zip(1..) {

@@ -41,7 +41,8 @@ impl Families {
         }
         let name = format!("proxysql_{name}");
         let labels = [labels, label.split_once('=').as_slice()].concat();
-        let kind = if name.ends_with("_total") { MetricKind::Counter } else { MetricKind::Gauge };
+        // ProxySQL has one gauge with the name of a counter.
+        let kind = if name.ends_with("_total") && !name.ends_with("_connected_total") { MetricKind::Counter } else { MetricKind::Gauge };
         match self.0.get_mut(&name) {
             Some(family) => family.resume(&name).sample(&labels, value),
             None => self.0.entry(name.clone()).or_default().family(&name, kind, &format!("See {table}")).sample(&labels, value),
@@ -62,11 +63,33 @@ pub(super) async fn render(facts: &HealthFacts, pools: &[PoolRow]) -> String {
         variables(&mut out, facts, &name);
         server_errors(&mut errors, facts, protocol);
     }
+    member(&mut out, facts).await;
     for ((file, line, module), site) in telemetry::SITES.lock().iter() {
         let labels = [("message_id", site.level.as_str()), ("filename", file), ("line", &line.to_string()), ("func", module)];
         out.add("message_count_total", "stats_proxysql_message_metrics", &labels, site.total);
     }
     out.0.into_values().chain([errors]).map(Exposition::finish).collect()
+}
+
+/// The series about ProxySQL's peers, for this node alone. They are absent if the tables cannot be read.
+async fn member(out: &mut Families, facts: &HealthFacts) {
+    let statistics = facts.statistics.clone();
+    let Ok(Ok(Some((admin, figures, modules)))) = tokio::task::spawn_blocking(move || statistics.as_member()).await else { return };
+    let [host, port] = [("hostname", &*admin.host), ("port", &admin.port.to_string())];
+    figures.iter().for_each(|figure| out.add(&figure.series, "stats_proxysql_servers_metrics", &[host, port], figure.value));
+    for module in modules {
+        for (series, value) in [("version_total", module.version), ("epoch", module.epoch), ("changed_at", module.epoch)] {
+            out.add(
+                &format!("servers_checksums_{series}"),
+                "stats_proxysql_servers_checksums",
+                &[host, port, ("name", &module.name)],
+                value,
+            );
+        }
+        if module.name == "mysql_servers" {
+            out.add("servers_table_version_total", "runtime_checksums_values", &[], module.version);
+        }
+    }
 }
 
 fn pool(out: &mut Families, protocol: &str, row: &PoolRow) {

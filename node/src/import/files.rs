@@ -6,11 +6,21 @@ use std::path::{Path, PathBuf};
 
 use super::ImportError;
 use crate::document::DocumentError;
+use crate::programs::file_below;
 
 /// Of a file with all that it includes.
 const MAX_BYTES: u64 = 64 << 20;
 /// As in libconfig and PgBouncer.
 const MAX_INCLUDE_DEPTH: usize = 10;
+
+/// Which files an import may open.
+#[derive(Clone, Copy)]
+pub(crate) enum FileScope<'a> {
+    /// All that its user can read (`ctl`).
+    Anywhere,
+    /// Those below this directory, after links and `..` are resolved (the admin ports).
+    Below(&'a Path),
+}
 
 /// A file with its includes in place.
 #[derive(Default)]
@@ -23,21 +33,21 @@ pub(super) struct SourceText {
 
 impl SourceText {
     /// A line that begins with `directive` is replaced by the file that it names, relative to the including file.
-    pub(super) fn read(path: &Path, directive: &str) -> Result<Self, ImportError> {
+    pub(super) fn read(path: &Path, directive: &str, scope: FileScope<'_>) -> Result<Self, ImportError> {
         let mut source = Self::default();
-        source.append(path, directive, 0)?;
+        source.append(path, directive, scope, 0)?;
         Ok(source)
     }
 
-    fn append(&mut self, path: &Path, directive: &str, depth: usize) -> Result<(), ImportError> {
+    fn append(&mut self, path: &Path, directive: &str, scope: FileScope<'_>, depth: usize) -> Result<(), ImportError> {
         if depth > MAX_INCLUDE_DEPTH || self.text.len() as u64 > MAX_BYTES {
             return Err(ImportError::File(path.to_owned(), io::Error::other("includes are nested too deeply, or exceed 64 MiB")));
         }
         let file = self.files.len();
         self.files.push(path.to_owned());
-        for (line, number) in read(path)?.split_terminator('\n').zip(1..) {
+        for (line, number) in read(path, scope)?.split_terminator('\n').zip(1..) {
             if let Some(name) = line.trim_start().strip_prefix(directive) {
-                self.append(&path.with_file_name(name.split('"').nth(1).unwrap_or(name.trim())), directive, depth + 1)?;
+                self.append(&path.with_file_name(name.split('"').nth(1).unwrap_or(name.trim())), directive, scope, depth + 1)?;
             } else {
                 self.text.extend([line, "\n"]);
                 self.origins.push((file, number));
@@ -59,8 +69,13 @@ impl SourceText {
 }
 
 /// One file.
-pub(super) fn read(path: &Path) -> Result<String, ImportError> {
-    let text = File::open(path).and_then(|file| io::read_to_string(file.take(MAX_BYTES + 1)));
+pub(super) fn read(path: &Path, scope: FileScope<'_>) -> Result<String, ImportError> {
+    let allowed = match scope {
+        FileScope::Anywhere => Ok(path.to_owned()),
+        FileScope::Below(directory) => file_below(directory, path)
+            .ok_or_else(|| io::Error::other(format!("it is not a file below [node] import_dir ({})", directory.display()))),
+    };
+    let text = allowed.and_then(File::open).and_then(|file| io::read_to_string(file.take(MAX_BYTES + 1)));
     let text = text.and_then(|text| if text.len() as u64 > MAX_BYTES { Err(io::Error::other("larger than 64 MiB")) } else { Ok(text) });
     text.map_err(|error| ImportError::File(path.to_owned(), error))
 }
@@ -75,10 +90,12 @@ mod tests {
         let (outer, inner) = (directory.path().join("outer"), directory.path().join("inner"));
         std::fs::write(&outer, "a\n @include \"inner\"\nd").unwrap();
         std::fs::write(&inner, "b\nc\n").unwrap();
-        let source = SourceText::read(&outer, "@include").unwrap();
+        let source = SourceText::read(&outer, "@include", FileScope::Anywhere).unwrap();
         assert_eq!(source.text, "a\nb\nc\nd\n");
         assert!(source.locate(DocumentError::syntax(3, "wrong")).to_string().ends_with("/inner: line 2: wrong"));
         std::fs::write(&inner, "@include outer").unwrap();
-        assert!(SourceText::read(&outer, "@include").is_err_and(|error| error.to_string().contains("nested too deeply")));
+        assert!(
+            SourceText::read(&outer, "@include", FileScope::Anywhere).is_err_and(|error| error.to_string().contains("nested too deeply"))
+        );
     }
 }

@@ -5,6 +5,8 @@ mod files;
 pub(crate) mod pgbouncer;
 pub(crate) mod proxysql;
 
+pub(crate) use files::FileScope;
+
 use std::fmt;
 use std::path::PathBuf;
 

@@ -25,7 +25,7 @@ mod servers;
 mod source;
 mod states;
 mod targets;
-mod unbuilt;
+pub(crate) mod unbuilt;
 mod validate;
 mod variables;
 mod warnings;

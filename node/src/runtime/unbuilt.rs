@@ -16,7 +16,7 @@ const PROTECTING: [(&str, &str); 2] = [
 ];
 
 /// The warning or the refusal for a LOAD of these rows.
-pub(super) fn check(table: &TableRows) -> Result<Option<String>, String> {
+pub(crate) fn check(table: &TableRows) -> Result<Option<String>, String> {
     let name = &table.table;
     let concerns = |(part, _): &(&str, &str)| name.contains(part) && !table.rows.is_empty();
     if let Some((_, missing)) = PROTECTING.into_iter().find(concerns) {

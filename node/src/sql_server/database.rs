@@ -9,8 +9,11 @@ use quorumsql_wire::{mysql, pgsql};
 
 pub(crate) use rusqlite::types::Value;
 
+/// See [`Session::max_message_bytes`].
+pub(crate) const MAX_MESSAGE_BYTES: usize = 64 << 20;
+
 /// The protocol that the client speaks.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, serde::Serialize, serde::Deserialize)]
 pub(crate) enum Face {
     /// MySQL and MariaDB clients.
     Mysql,
@@ -211,6 +214,11 @@ impl SqlError {
     pub(crate) fn new(mysql_code: u16, mysql_state: &str, pgsql_state: &str, message: impl Into<String>) -> Self {
         Self { mysql_code, mysql_state: mysql_state.into(), pgsql_state: pgsql_state.into(), message: message.into() }
     }
+
+    /// The last answer to a client whose message is broken, or longer than [`Session::max_message_bytes`].
+    pub(crate) fn unreadable(why: &impl fmt::Display) -> Self {
+        Self::new(1153, "08S01", "08P01", format!("the message cannot be read: {why}"))
+    }
 }
 
 /// A database that both faces can serve.
@@ -266,4 +274,9 @@ pub(crate) trait Session: Send + 'static {
 
     /// Flags for the next packet.
     fn status(&self) -> Status;
+
+    /// The longest message that its client may send. A longer one ends the connection.
+    fn max_message_bytes(&self) -> usize {
+        MAX_MESSAGE_BYTES
+    }
 }

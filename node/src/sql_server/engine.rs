@@ -104,6 +104,20 @@ pub(crate) fn limit(connection: &mut Connection, time: Duration, cancelled: Arc<
     Ok(())
 }
 
+/// Fails if a statement of `connection` would be interrupted now. For work that takes place outside of SQLite.
+pub(crate) fn check_interrupt(connection: &Connection) -> Result<(), EngineError> {
+    let long_enough = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i FROM n LIMIT ?1) SELECT count(*) FROM n";
+    Ok(connection.query_row(long_enough, [PROGRESS_INSTRUCTIONS / 2], |_| Ok(()))?)
+}
+
+/// As [`run`], for a statement that reads; all columns are text.
+pub(crate) fn query_rows(connection: &Connection, sql: &str, params: &[Value]) -> Result<Rows, EngineError> {
+    match run(connection, sql, params, ColumnTypes::Text)? {
+        StatementResult::Rows(rows) => Ok(rows),
+        StatementResult::Done(_) => Err(EngineError::Sql("the statement has no result".into())),
+    }
+}
+
 /// Runs the first statement of `sql`.
 ///
 /// # Errors

@@ -19,9 +19,6 @@ use super::listener::{Client, LOGIN_TIME, ServeOptions};
 use super::socket::Socket;
 use prepared::PreparedStatements;
 
-/// Largest command that is read.
-const MAX_COMMAND: usize = 64 * 1024 * 1024;
-
 /// One client from greeting to end.
 pub(super) async fn converse<D: Database>(
     socket: TcpStream,
@@ -49,7 +46,13 @@ struct Connection<S> {
 impl<S: Session> Connection<S> {
     async fn serve(mut self) -> io::Result<()> {
         loop {
-            let (payload, sequence) = read_packet(&mut self.socket, MAX_COMMAND).await?;
+            let (payload, sequence) = match read_packet(&mut self.socket, self.session.max_message_bytes()).await {
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                    self.finish(Err(SqlError::unreadable(&error)), 1);
+                    return self.socket.send(&mut self.out).await.and(Err(error));
+                }
+                packet => packet?,
+            };
             let Ok(command) = Command::decode(&payload) else { return Err(io::ErrorKind::InvalidData.into()) };
             if matches!(command, Command::Quit) {
                 return Ok(());

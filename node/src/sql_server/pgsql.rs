@@ -21,9 +21,6 @@ use super::socket::Socket;
 use extended::Extended;
 use message::{error_fields, write_error, write_notices};
 
-/// Largest message that is read.
-const MAX_MESSAGE: usize = 64 * 1024 * 1024;
-
 /// Bytes that are collected before they are sent.
 const SEND_BYTES: usize = 64 * 1024;
 
@@ -80,8 +77,13 @@ impl<S: Session> Connection<S> {
 
     async fn read(&mut self) -> io::Result<Message> {
         loop {
-            let decoded = frame::decode(&self.socket.arrived, MAX_MESSAGE)
-                .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error.to_string()))?;
+            let decoded = match frame::decode(&self.socket.arrived, self.session.max_message_bytes()) {
+                Ok(decoded) => decoded,
+                Err(error) => {
+                    error_fields(&SqlError::unreadable(&error), true).encode(&mut self.out);
+                    return self.socket.send(&mut self.out).await.and(Err(io::ErrorKind::InvalidData.into()));
+                }
+            };
             if let Some(found) = decoded {
                 let message = Message { tag: found.tag, body: found.body.to_vec() };
                 let size = found.size();

@@ -7,7 +7,9 @@ use std::time::Duration;
 use quorumsql_dataplane::config::{Protocol, ServerStatus};
 use quorumsql_dataplane::stats::inventory::WorkerGauges;
 use quorumsql_dataplane::stats::{CommandRow, PoolRow, SessionStats};
+use quorumsql_raft::{AdminPort, admin_ports};
 
+use super::checksums::ModuleChecksum;
 use super::spelling::spell;
 use super::{PROTOCOLS, Statistics};
 use crate::lifecycle::Stage;
@@ -158,6 +160,23 @@ impl Statistics {
             figure(&name, &format!("{{mysql|pgsql}}_monitor_{check}_check_total status={outcome}"), total.count)
         });
         counted.filter(|figure| !figure.name.is_empty()).chain(checks).collect()
+    }
+
+    /// This node's own rows of `stats_proxysql_servers_metrics` and `…_checksums`, with its admin port. Prometheus asks every node, so a
+    /// node does not ask the others for it. Blocks.
+    pub(crate) fn as_member(&self) -> rusqlite::Result<Option<(AdminPort, [Figure; 4], Vec<ModuleChecksum>)>> {
+        let state = self.consensus.reader()?;
+        let Some(admin) = admin_ports(&state)?.into_iter().find(|admin| admin.node_id == self.consensus.identity().node_id) else {
+            return Ok(None);
+        };
+        let totals = self.totals();
+        let figures = [
+            Figure::new("Uptime_s", "servers_metrics_uptime_s_total", totals.uptime),
+            Figure::new("Queries", "servers_metrics_queries_total", totals.queries),
+            Figure::new("Client_Connections_created", "servers_metrics_client_conns_created_total", totals.created),
+            Figure::new("Client_Connections_connected", "servers_metrics_client_conns_connected_total", totals.connected),
+        ];
+        Ok(Some((admin, figures, ModuleChecksum::all(&state)?)))
     }
 
     /// `stats_memory_metrics`, in bytes. The allocator is built without statistics, so the totals are the kernel's.

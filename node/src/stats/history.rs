@@ -1,7 +1,8 @@
 //! The schema `stats_history`: the file `stats.db` of this node (admin-tables.md 10). Nothing else depends on it; if it cannot be
 //! written, the node goes on.
 
-use std::path::PathBuf;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
 use rusqlite::types::Value;
@@ -62,17 +63,22 @@ pub(crate) struct HistoryFile {
     path: PathBuf,
     tables: &'static [HistoryTable],
     writer: Mutex<Option<Connection>>,
+    /// By table, the rows that [`Self::move_into`] has taken and could not write.
+    unwritten: Mutex<BTreeMap<String, Vec<Vec<Value>>>>,
 }
 
 impl HistoryFile {
     pub(super) fn new(path: PathBuf, tables: &'static [HistoryTable]) -> Self {
-        Self { path, tables, writer: Mutex::default() }
+        Self { path, tables, writer: Mutex::default(), unwritten: Mutex::default() }
     }
 
-    /// Makes it the schema `stats_history` of a reading connection.
-    pub(crate) fn attach_to(&self, reader: &Connection) -> rusqlite::Result<()> {
-        self.write(0, |_| Ok(()))?;
-        reader.execute("ATTACH ?1 AS stats_history", [self.path.to_string_lossy()]).map(drop)
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// The path, once the file is there with all its tables.
+    pub(crate) fn created(&self) -> rusqlite::Result<&Path> {
+        self.write(0, |_| Ok(self.path()))
     }
 
     /// One transaction whose rows have the Unix time `now`. Blocks.
@@ -85,6 +91,23 @@ impl HistoryFile {
         transaction.commit()?;
         *writer = Some(connection);
         Ok(result)
+    }
+
+    /// Appends the rows that `take` removes from their source, and returns their number. If they cannot be written they are kept for the
+    /// next call, which takes no more before it has written them. Blocks.
+    pub(super) fn move_into(
+        &self,
+        table: &str,
+        now: i64,
+        max_rows: u32,
+        take: impl FnOnce() -> Vec<Vec<Value>>,
+    ) -> rusqlite::Result<usize> {
+        let mut unwritten = self.unwritten.lock();
+        let rows = unwritten.entry(table.into()).or_default();
+        let write = |rows: &mut Vec<_>| self.write(now, |batch| batch.append(table, rows, max_rows)).map(|()| std::mem::take(rows).len());
+        let earlier = write(rows)?;
+        *rows = take();
+        Ok(earlier + write(rows)?)
     }
 
     fn open(&self) -> rusqlite::Result<Connection> {
@@ -106,7 +129,7 @@ pub(super) struct HistoryBatch<'a> {
 
 impl HistoryBatch<'_> {
     /// Adds rows behind their time, and deletes the oldest beyond `max_rows`.
-    pub(super) fn append(&self, table: &str, rows: &[Vec<Value>], max_rows: u32) -> rusqlite::Result<()> {
+    fn append(&self, table: &str, rows: &[Vec<Value>], max_rows: u32) -> rusqlite::Result<()> {
         let Some(first) = rows.first() else { return Ok(()) };
         let mut insert = self.file.prepare(&format!("REPLACE INTO {table} VALUES ({}{})", self.now, ", ?".repeat(first.len())))?;
         rows.iter().try_for_each(|row| insert.execute(params_from_iter(row)).map(drop))?;
@@ -156,8 +179,7 @@ mod tests {
     }
 
     fn listed(history: &HistoryFile, columns: &str, table: &str) -> String {
-        let reader = Connection::open_in_memory().unwrap();
-        history.attach_to(&reader).unwrap();
+        let reader = Connection::open(history.created().unwrap()).unwrap();
         reader.query_row(&format!("SELECT group_concat(concat_ws(' ', {columns})) FROM {table}"), [], |row| row.get(0)).unwrap()
     }
 
@@ -170,6 +192,18 @@ mod tests {
         assert_eq!(["", "_hour", "_day"].map(rows), ["691200 9 9", "0 4 6,3600 8 8,691200 9 9", "0 6 8,691200 9 9"]);
         add(400 * DAY, 1);
         assert_eq!(rows("_hour"), "34560000 1 1");
+    }
+
+    #[test]
+    fn rows_that_a_full_disk_refuses_are_written_later() {
+        let (_directory, history) = history();
+        let table = "history_mysql_query_digest";
+        let digest = |count| [vec![Value::Text("x".repeat(10_000)); 6], vec![Value::Integer(count); 11]].concat();
+        history.write(0, |batch| batch.file.pragma_update(None, "max_page_count", 1)).unwrap();
+        let error = history.move_into(table, 1, 10, || vec![digest(7)]).unwrap_err();
+        assert_eq!(error.sqlite_error_code(), Some(rusqlite::ErrorCode::DiskFull));
+        assert_eq!(history.move_into(table, 2, 10, || vec![digest(8)]), Ok(2));
+        assert_eq!(listed(&history, "count_star", table), "7,8");
     }
 
     #[test]

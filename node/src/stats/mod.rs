@@ -28,6 +28,7 @@ use quorumsql_dataplane::stats::PoolRow;
 use quorumsql_raft::Consensus;
 use tokio::runtime::Handle;
 
+use crate::admin::audit::Audit;
 use crate::lifecycle::Lifecycle;
 use crate::monitor::Monitor;
 use history::HistoryFile;
@@ -46,13 +47,24 @@ pub(crate) struct Statistics {
     /// The pools of each protocol when their `_reset` table was read last. The counters themselves go on, for `/metrics`.
     pools_at_reset: [Mutex<BTreeMap<(HostgroupId, ServerAddress), PoolRow>>; 2],
     pub(crate) history: HistoryFile,
+    /// Logins and commands on this node. Other members ask for them; stats accounts do not see them.
+    pub(crate) audit: Audit,
 }
 
 impl Statistics {
     /// Answers the other members from now on. Call it on the control plane's runtime.
     pub(crate) fn start(consensus: Consensus, dataplane: DataPlane, monitor: Monitor, life: Arc<Lifecycle>, data_dir: &Path) -> Arc<Self> {
         let (control, history) = (Handle::current(), HistoryFile::new(data_dir.join("stats.db"), tables::history_tables()));
-        let statistics = Arc::new(Self { consensus, dataplane, monitor, life, control, pools_at_reset: Default::default(), history });
+        let statistics = Arc::new(Self {
+            consensus,
+            dataplane,
+            monitor,
+            life,
+            control,
+            pools_at_reset: Default::default(),
+            history,
+            audit: Audit::default(),
+        });
         statistics.answer_members();
         statistics
     }

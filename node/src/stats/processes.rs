@@ -2,39 +2,14 @@
 
 use quorumsql_dataplane::config::Protocol;
 use quorumsql_dataplane::stats::inventory::SessionRow;
-use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-/// A message between nodes may have 8 MiB.
-const MAX_BYTES: usize = 7 << 20;
+use super::members::Excerpt;
 
-/// The sessions of one node and protocol.
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct ProcessList {
-    /// In the columns of `stats_*_processlist`, without `node`.
-    pub(super) rows: Vec<Vec<Value>>,
-    /// Sessions that did not fit.
-    pub(super) omitted: usize,
-}
-
-impl ProcessList {
-    /// Sessions that use a server or wait for one come first.
-    pub(super) fn new(protocol: Protocol, mut sessions: Vec<SessionRow>) -> Self {
-        sessions.sort_by_key(|session| session.summary.hostgroup.is_none());
-        Self { rows: sessions.iter().map(|session| row(protocol, session)).collect(), omitted: 0 }
-    }
-
-    /// As much of it as fits into a message.
-    pub(super) fn cut(mut self) -> Self {
-        let mut bytes = 0;
-        let fits = |row: &&Vec<Value>| {
-            bytes += serde_json::to_vec(row).map_or(0, |text| text.len() + 1);
-            bytes <= MAX_BYTES
-        };
-        let kept = self.rows.iter().take_while(fits).count();
-        self.omitted = self.rows.drain(kept..).len();
-        self
-    }
+/// The sessions in the columns of `stats_*_processlist`, without `node`. Those that use a server or wait for one come first.
+pub(super) fn list(protocol: Protocol, mut sessions: Vec<SessionRow>) -> Excerpt<Vec<Value>> {
+    sessions.sort_by_key(|session| session.summary.hostgroup.is_none());
+    Excerpt::whole(sessions.iter().map(|session| row(protocol, session)).collect())
 }
 
 fn row(protocol: Protocol, session: &SessionRow) -> Vec<Value> {
@@ -80,10 +55,10 @@ mod tests {
 
     #[test]
     fn a_long_list_keeps_the_sessions_that_work() {
-        let session = |id| SessionRow { id, statement: Some("x".repeat(MAX_BYTES / 3)), ..SessionRow::default() };
+        let session = |id| SessionRow { id, statement: Some("x".repeat(100)), ..SessionRow::default() };
         let mut sessions: Vec<_> = (0..5).map(session).collect();
         sessions[4].summary.hostgroup = Some(HostgroupId(1));
-        let list = ProcessList::new(Protocol::Mysql, sessions).cut();
+        let list = list(Protocol::Mysql, sessions).cut(500);
         assert_eq!((list.rows.len(), list.omitted, &list.rows[0][1]), (2, 3, &json!(4)));
     }
 }

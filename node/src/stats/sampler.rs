@@ -17,13 +17,13 @@ use crate::runtime::Runtime;
 /// Rows that are kept of each `history_*_query_digest`: five full maps.
 const MAX_DIGESTS: u32 = 50_000;
 
-type Sampling = fn(&Statistics, &HistoryBatch<'_>) -> rusqlite::Result<()>;
+type Sampling = fn(&Statistics) -> rusqlite::Result<()>;
 
 /// By the variable that has its interval in seconds; 0 = never.
 const SAMPLINGS: [(&str, Sampling); 5] = [
-    ("admin-stats_mysql_connections", connections),
-    ("admin-stats_mysql_connection_pool", |of, batch| batch.samples("history_stats_mysql_connection_pool", &pool_rows(of))),
-    ("admin-stats_mysql_query_digest_to_disk", |of, batch| digests(of, batch, Protocol::Mysql).map(drop)),
+    ("admin-stats_mysql_connections", |of| of.history.write(now(), |batch| connections(of, batch))),
+    ("admin-stats_mysql_connection_pool", pools),
+    ("admin-stats_mysql_query_digest_to_disk", |of| save_digests(of, Protocol::Mysql).map(drop)),
     ("admin-stats_system_cpu", cpu),
     ("admin-stats_system_memory", memory),
 ];
@@ -41,7 +41,7 @@ pub(crate) async fn run(statistics: Arc<Statistics>, runtime: Arc<Runtime>) {
             continue;
         }
         let of = Arc::clone(&statistics);
-        let write = move || of.history.write(now(), |batch| due.iter().try_for_each(|(_, sample)| sample(&of, batch)));
+        let write = move || due.iter().try_for_each(|(_, sample)| sample(&of));
         let Ok(written) = tokio::task::spawn_blocking(write).await else { continue };
         if let (Err(error), false) = (&written, is_failing) {
             tracing::warn!(%error, "stats_history gets no samples: stats.db in the data directory cannot be written; it may be deleted");
@@ -52,17 +52,12 @@ pub(crate) async fn run(statistics: Arc<Statistics>, runtime: Arc<Runtime>) {
 
 /// `SAVE … DIGEST TO DISK`: moves the digests into history and returns their number. Blocks.
 pub(crate) fn save_digests(of: &Statistics, protocol: Protocol) -> rusqlite::Result<usize> {
-    of.history.write(now(), |batch| digests(of, batch, protocol))
+    let take = || digest_rows(of.control.block_on(of.dataplane.digests(protocol, true)));
+    of.history.move_into(&spell("history_{mysql|pgsql}_query_digest", protocol), now(), MAX_DIGESTS, take)
 }
 
 fn now() -> i64 {
     unix_seconds(SystemTime::now()).cast_signed()
-}
-
-fn digests(of: &Statistics, batch: &HistoryBatch<'_>, protocol: Protocol) -> rusqlite::Result<usize> {
-    let rows = digest_rows(of.control.block_on(of.dataplane.digests(protocol, true)));
-    batch.append(&spell("history_{mysql|pgsql}_query_digest", protocol), &rows, MAX_DIGESTS)?;
-    Ok(rows.len())
 }
 
 fn connections(of: &Statistics, batch: &HistoryBatch<'_>) -> rusqlite::Result<()> {
@@ -80,16 +75,20 @@ fn connections(of: &Statistics, batch: &HistoryBatch<'_>) -> rusqlite::Result<()
     Ok(())
 }
 
-/// Clock ticks since the start: fields 14 and 15 of `/proc/self/stat`, whose second field ends with a parenthesis.
-fn cpu(_: &Statistics, batch: &HistoryBatch<'_>) -> rusqlite::Result<()> {
-    let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    let field = |number: usize| stat.rsplit_once(')')?.1.split_whitespace().nth(number - 3)?.parse::<u64>().ok();
-    batch.graph("system_cpu", |column| field(if column == "tms_utime" { 14 } else { 15 }).value())
+fn pools(of: &Statistics) -> rusqlite::Result<()> {
+    of.history.write(now(), |batch| batch.samples("history_stats_mysql_connection_pool", &pool_rows(of)))
 }
 
-fn memory(of: &Statistics, batch: &HistoryBatch<'_>) -> rusqlite::Result<()> {
+/// Clock ticks since the start: fields 14 and 15 of `/proc/self/stat`, whose second field ends with a parenthesis.
+fn cpu(of: &Statistics) -> rusqlite::Result<()> {
+    let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
+    let field = |number: usize| stat.rsplit_once(')')?.1.split_whitespace().nth(number - 3)?.parse::<u64>().ok();
+    of.history.write(now(), |batch| batch.graph("system_cpu", |column| field(if column == "tms_utime" { 14 } else { 15 }).value()))
+}
+
+fn memory(of: &Statistics) -> rusqlite::Result<()> {
     let figures = of.control.block_on(of.memory());
-    batch.graph("system_memory", |column| find(&figures, &format!("process_{column}")))
+    of.history.write(now(), |batch| batch.graph("system_memory", |column| find(&figures, &format!("process_{column}"))))
 }
 
 fn find(figures: &[Figure], name: &str) -> Value {

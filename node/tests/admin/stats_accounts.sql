@@ -101,3 +101,26 @@ error 1045 28000: ProxySQL Admin Error: near "PROXYSQL": syntax error
 @stats ATTACH 'state.db' AS x
 ----
 error 1045 28000: ProxySQL Admin Error: Command not allowed
+
+# Memory is limited while a statement is compiled, while it runs, in the condition of a SHOW, and for its result.
+
+@stats SELECT x+x+x+x+x+x+x+x+x+x x FROM (SELECT x+x+x+x+x+x+x+x+x+x x FROM (SELECT x+x+x+x+x+x+x+x+x+x x FROM (SELECT x+x+x+x+x+x+x+x+x+x x FROM (SELECT x+x+x+x+x+x+x+x+x+x x FROM (SELECT x+x+x+x+x+x+x+x+x+x x FROM (SELECT x+x+x+x+x+x+x+x+x+x x FROM (SELECT Variable_Value x FROM stats_mysql_global)))))))
+----
+error 1045 28000: ProxySQL Admin Error: out of memory: a statement of a stats account can use 256 MiB
+
+@stats WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 400) SELECT count(DISTINCT i || hex(zeroblob(500000))) FROM n
+----
+error 1045 28000: ProxySQL Admin Error: out of memory: a statement of a stats account can use 256 MiB
+
+@stats SHOW MYSQL STATUS WHERE length(hex(zeroblob(200000000))) = 0
+----
+error 1045 28000: ProxySQL Admin Error: out of memory: a statement of a stats account can use 256 MiB
+
+@stats SELECT printf('%.*c', 11200000, char(1))
+----
+error 1045 28000: ProxySQL Admin Error: the result is larger than 64 MiB; use LIMIT
+
+@stats SELECT NULL a, -7 b, 1e999 c, 'é' d, x'41' e
+----
+[a | b | c | d | e]
+NULL | -7 | Inf | é | A

@@ -102,8 +102,9 @@ async fn logins_are_audited(demo: &Demo) {
     // mallory:x
     request.metadata_mut().insert("authorization", tonic::metadata::MetadataValue::from_static("Basic bWFsbG9yeTp4"));
     assert!(ClusterAdminClient::new(endpoint.connect().await.expect("a connection")).remove(request).await.is_err());
-    let mut conn = admin(&host).await;
-    let sql = "SELECT event, channel FROM admin_audit WHERE username = 'mallory' AND client_addr LIKE '127.%' ORDER BY channel";
+    let mut conn = admin(&demo.host(1)).await;
+    let sql = "SELECT event, channel FROM admin_audit JOIN stats_cluster_nodes USING (node_id) \
+               WHERE username = 'mallory' AND client_addr LIKE '127.%' AND name = 'node3' ORDER BY channel";
     assert_eq!(text(&mut conn, sql).await, [["login refused", "grpc"], ["login refused", "mysql"], ["login refused", "pgsql"]]);
     let all = text(&mut conn, "SELECT * FROM admin_audit").await.concat().join(" ");
     assert!(all.contains("ROLLBACK CONFIG TO") && !all.contains("hunter2"), "{all}");

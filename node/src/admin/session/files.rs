@@ -12,7 +12,7 @@ use crate::admin::parse::{FileCommand, ImportCommand};
 use crate::admin::secrets::Secrets;
 use crate::document::plan::Goal;
 use crate::document::{Document, stored};
-use crate::import::{Import, pgbouncer, proxysql};
+use crate::import::{FileScope, Import, pgbouncer, proxysql};
 use crate::sql_server::{Done, Rows, SqlError, StatementResult, Value};
 
 /// What `LOAD … FROM CONFIG` reads.
@@ -32,9 +32,9 @@ impl AdminSession {
     }
 
     async fn load_from_config(&mut self, modules: &[&'static ModuleDescription], sql: &str) -> Result<Done, SqlError> {
-        let path = self.path(CONFIG_FILE)?;
+        let (path, directory) = (self.path(CONFIG_FILE)?, self.context.import_dir.clone());
         let unreadable = format!("Unable to open or parse config file {}", path.display());
-        let read = blocking(move || proxysql::file::read(&path)).await;
+        let read = blocking(move || proxysql::file::read(&path, FileScope::Below(&directory))).await;
         let mut document = read.map_err(|why| handler_error(format!("{unreadable}: {why}")))?.document;
         document.restrict(modules);
         let Import { document, findings } = proxysql::adapt(Import { document, findings: Vec::new() });
@@ -69,8 +69,8 @@ impl AdminSession {
 
     /// The findings, then the changed rows, then the revision.
     async fn import_pgbouncer(&mut self, command: ImportCommand, sql: &str) -> Result<Vec<Vec<Value>>, SqlError> {
-        let path = self.path(&command.file)?;
-        let import = blocking(move || pgbouncer::read(&path, None)).await.map_err(handler_error)?;
+        let (path, directory) = (self.path(&command.file)?, self.context.import_dir.clone());
+        let import = blocking(move || pgbouncer::read(&path, None, FileScope::Below(&directory))).await.map_err(handler_error)?;
         if import.needs_consent() && !command.dry_run && !command.ignore_warnings {
             return Err(handler_error(format!("{}. DRY RUN lists all findings, IGNORE WARNINGS accepts them", import.findings[0])));
         }

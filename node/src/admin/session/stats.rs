@@ -23,7 +23,8 @@ impl AdminSession {
                 ("PURGE", self.context.dataplane.purge_digests(protocol, age).await)
             }
             StatsCommand::SaveDigests(protocol) => {
-                ("SAVE", self.context.read(None, move |context, _| Ok(save_digests(context.facts.statistics(), protocol)?)).await?)
+                let saved = self.context.read(None, move |context, _| Ok(save_digests(context.facts.statistics(), protocol))).await?;
+                ("SAVE", saved.map_err(|error| handler_error(format!("stats.db: {error}; the digests are kept for the next SAVE")))?)
             }
         };
         Ok(Done { tag: tag.into(), affected: affected as u64, ..Done::default() })

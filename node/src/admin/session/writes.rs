@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorumsql_raft::command::{ADD_FORCE, Committed, EditConflicts, Layer, LayerCopy, Op, Outcome, Request, RequestId, Value as RaftValue};
+use quorumsql_raft::command::{
+    ADD_FORCE, Committed, EditConflicts, INVALID_ROW, Layer, LayerCopy, Op, Outcome, Request, RequestId, Value as RaftValue,
+};
 use quorumsql_raft::revisions::{self, Baseline};
 use rusqlite::types::Value;
 
@@ -11,8 +13,9 @@ use super::transaction::{AfterCommit, Transaction};
 use super::{AdminSession, done, module_key};
 use crate::admin::error::{engine_error, handler_error, rejection};
 use crate::admin::parse::CopyCommand;
+use crate::admin::secrets::{Secrets, check_write};
 use crate::admin::show_config::{DIFF_COLUMNS, diff_lines};
-use crate::admin::variables::{milliseconds, value_or_default};
+use crate::admin::variables::{is_on, milliseconds, value_or_default};
 use crate::admin::{masking, rewrite, versions};
 use crate::sql_server::{Done, Rows, SqlError, StatementResult};
 
@@ -29,6 +32,10 @@ impl AdminSession {
         let client = self.query("", &[]).client;
         let evaluated = rewrite::evaluate_functions(sql, &client).map_err(|error| engine_error(&error))?;
         let text = rewrite::numbered_parameters(&evaluated);
+        if self.secrets() == Secrets::Masked {
+            let text = text.clone();
+            self.context.read(None, move |_, connection| check_write(connection, &text)).await?;
+        }
         let params = params.iter().map(to_raft).collect();
         let committed = self.submit(Op::Sql { text, params, masked: masking::masked(sql) }).await?;
         self.last_insert_id = committed.last_insert_id;
@@ -54,7 +61,11 @@ impl AdminSession {
             let schema = self.context.consensus.schema();
             copy.modules.retain(|module| schema.module(module).is_some());
         }
-        let committed = self.copy_modules(copy.clone(), &self.seen.clone()).await?;
+        let may_skip = is_on(&*self.context.variables().await?, "admin-load_partial") && copy.only.is_none() && !self.transaction.is_open();
+        let committed = match self.copy_modules(copy.clone(), &self.seen.clone()).await {
+            Err(refusal) if may_skip && refusal.message.contains(INVALID_ROW) => self.load_valid_rows(copy.clone()).await?,
+            result => result?,
+        };
         if copy.dry_run { self.staged_diff(copy).await } else { Ok(done(Done { info: committed.info, ..Done::default() })) }
     }
 
@@ -162,5 +173,26 @@ fn to_raft(value: &Value) -> RaftValue {
         Value::Real(number) => RaftValue::Real(*number),
         Value::Text(text) => RaftValue::Text(text.clone()),
         Value::Blob(bytes) => RaftValue::Blob(bytes.clone()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::admin::script_test::single_node;
+    use crate::sql_server::Face;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn wait_all_waits_for_the_node_that_was_asked_like_for_the_others() {
+        let node = single_node().await;
+        let mut session = node.session("admin", Face::Mysql).await;
+        let consensus = session.context.consensus.clone();
+        let index = consensus.watch().borrow().index;
+        for (live_index, time, expected) in [(0, 50, ", not confirmed within 50 ms by node1"), (index, 60_000, ", live on all nodes")] {
+            consensus.runtime_live(live_index);
+            let mut late = Committed { index, live: false, ..Committed::default() };
+            session.after_commit(AfterCommit { modules: Vec::new(), wait_all: Some(Duration::from_millis(time)) }, &mut late).await;
+            assert_eq!(late.info, expected);
+        }
     }
 }

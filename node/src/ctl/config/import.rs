@@ -18,7 +18,7 @@ use crate::cli::config::{ImportArgs, ImportSource, SourceLayer};
 use crate::ctl::exit::ExitError;
 use crate::ctl::pxc_handler;
 use crate::document::yaml;
-use crate::import::{Finding, Import, pgbouncer, proxysql};
+use crate::import::{FileScope, Finding, Import, pgbouncer, proxysql};
 
 /// For reading a running ProxySQL.
 const READ_TIME: Duration = Duration::from_secs(120);
@@ -35,13 +35,13 @@ pub(super) async fn run(connection: &GrpcArgs, source: &ImportSource) -> anyhow:
     let (mut import, args, name) = match source {
         ImportSource::PxcHandler { file } => return write(&pxc_handler::import(file)?),
         ImportSource::ProxysqlConfig { file, import } => {
-            (proxysql::migrate(proxysql::file::read(file)?), import, file.display().to_string())
+            (proxysql::migrate(proxysql::file::read(file, FileScope::Anywhere)?), import, file.display().to_string())
         }
         ImportSource::ProxysqlDb { file, import } => {
             (proxysql::migrate(proxysql::database::read(file)?), import, file.display().to_string())
         }
         ImportSource::Pgbouncer { file, userlist, import } => {
-            (pgbouncer::read(file, userlist.as_deref())?, import, file.display().to_string())
+            (pgbouncer::read(file, userlist.as_deref(), FileScope::Anywhere)?, import, file.display().to_string())
         }
         ImportSource::ProxysqlLive { address: (host, port), source_user, source_password_file, layer, import } => {
             let password = match source_password_file {

@@ -10,16 +10,16 @@ use std::path::Path;
 
 use self::ini::{Ini, Settings};
 use super::FindingClass::{Changed, Ignored, NeedsDecision, NotSupported};
-use super::files::{self, SourceText};
+use super::files::{self, FileScope, SourceText};
 use super::{Import, ImportError};
 
 /// Reads the file, and `user_list` or else its `auth_file`.
-pub(crate) fn read(path: &Path, user_list: Option<&Path>) -> Result<Import, ImportError> {
-    let source = SourceText::read(path, "%include")?;
+pub(crate) fn read(path: &Path, user_list: Option<&Path>, scope: FileScope<'_>) -> Result<Import, ImportError> {
+    let source = SourceText::read(path, "%include", scope)?;
     let mut ini = ini::parse(&source.text).map_err(|error| source.locate(error))?;
     let auth_file = ini.pgbouncer.remove("auth_file").filter(|name| !name.is_empty()).map(|name| path.with_file_name(name));
     let passwords = match user_list.or(auth_file.as_deref()) {
-        Some(file) => ini::user_list(&files::read(file)?).map_err(|error| ImportError::Content(file.to_owned(), error))?,
+        Some(file) => ini::user_list(&files::read(file, scope)?).map_err(|error| ImportError::Content(file.to_owned(), error))?,
         None => Settings::new(),
     };
     Ok(convert(ini, &passwords))

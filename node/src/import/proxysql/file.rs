@@ -5,12 +5,12 @@ use std::path::Path;
 use super::rename;
 use crate::document::tree::Tree;
 use crate::document::{Document, libconfig};
-use crate::import::files::SourceText;
+use crate::import::files::{FileScope, SourceText};
 use crate::import::{FindingClass, Import, ImportError};
 
 /// All that the file says, under the names of the tables.
-pub(crate) fn read(path: &Path) -> Result<Import, ImportError> {
-    let source = SourceText::read(path, "@include")?;
+pub(crate) fn read(path: &Path, scope: FileScope<'_>) -> Result<Import, ImportError> {
+    let source = SourceText::read(path, "@include", scope)?;
     let settings = libconfig::parse(&source.text).map_err(|error| source.locate(error))?;
     let (sections, scalars): (Vec<_>, Vec<_>) = settings.into_iter().partition(|(_, tree)| matches!(tree, Tree::List(_) | Tree::Group(_)));
     let mut document = Document::from_sections(sections).map_err(|error| source.locate(error))?;

@@ -32,7 +32,7 @@ ignored: datadir
 ignored: mysql-threads
 ignored: proxysql_servers
 "#;
-    assert_eq!(migrate(file::read(source.path()).unwrap()).summary(), expected);
+    assert_eq!(migrate(file::read(source.path(), crate::import::FileScope::Anywhere).unwrap()).summary(), expected);
 }
 
 #[test]

@@ -14,6 +14,8 @@ use crate::sql_server::value::from_bytes;
 
 /// Prepared statements, and portals, per connection.
 const MAX_NAMED: usize = 1024;
+/// Portals of a connection that have been run and still hold rows.
+const MAX_OPEN_RESULTS: usize = 4;
 
 #[derive(Clone, Debug)]
 struct NamedStatement {
@@ -176,6 +178,9 @@ impl Extended {
     }
 
     fn portal(&mut self, name: &[u8]) -> Result<&mut Portal, SqlError> {
+        if self.portals.iter().filter(|(other, portal)| *other != name && portal.holds_rows()).count() >= MAX_OPEN_RESULTS {
+            return Err(SqlError::new(1461, "42000", "53400", format!("{MAX_OPEN_RESULTS} portals are not read to their end; close one")));
+        }
         let unknown = || SqlError::new(1243, "HY000", "34000", format!("portal \"{}\" does not exist", String::from_utf8_lossy(name)));
         self.portals.get_mut(name).ok_or_else(unknown)
     }
@@ -212,6 +217,10 @@ impl Portal {
             self.answer = Some(session.execute(&self.sql, &self.params).await?);
         }
         Ok(())
+    }
+
+    fn holds_rows(&self) -> bool {
+        matches!(&self.answer, Some(StatementResult::Rows(rows)) if !rows.rows.is_empty())
     }
 
     /// The columns that the client knows, else those of the result.
@@ -256,6 +265,11 @@ impl Portal {
                 backend::command_complete(out, &tag(done, &self.sql));
             }
             None => {}
+        }
+        if let Some(StatementResult::Rows(rows)) = &mut self.answer
+            && self.sent >= rows.rows.len()
+        {
+            rows.rows = Vec::new();
         }
     }
 }

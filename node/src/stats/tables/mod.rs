@@ -120,8 +120,7 @@ impl TableReading<'_> {
 
     /// The answers of all members, and a warning for each that gives none.
     fn ask_members<T: DeserializeOwned>(&mut self, request: StatsRequest) -> Vec<MemberAnswer<T>> {
-        let answers = self.wait(self.of.ask_all(request)).into_iter();
-        answers.filter_map(|answer| answer.map_err(|silent| self.warnings.push(format!("{silent}: its rows are missing"))).ok()).collect()
+        self.of.ask_all(request, self.warnings)
     }
 
     /// No rows, and a warning that says why.

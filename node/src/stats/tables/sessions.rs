@@ -4,7 +4,6 @@ use rusqlite::types::Value;
 
 use super::{IntoValue as _, RowsResult, TableReading, TableTemplate};
 use crate::stats::members::StatsRequest;
-use crate::stats::processes::ProcessList;
 
 pub(super) static TABLES: &[TableTemplate] = &[
     TableTemplate::new(
@@ -50,11 +49,8 @@ fn activity(read: &mut TableReading<'_>) -> RowsResult {
 fn of_all_members(read: &mut TableReading<'_>, request: StatsRequest) -> Vec<Vec<Value>> {
     let cell = |cell| if let serde_json::Value::String(text) = cell { text.value() } else { cell.as_i64().value() };
     let mut rows = Vec::new();
-    for (member, list, _) in read.ask_members::<ProcessList>(request) {
-        if list.omitted > 0 {
-            read.warnings.push(format!("member {} has {} more sessions; its own admin port lists all", member.name, list.omitted));
-        }
-        rows.extend(list.rows.into_iter().map(|row| row.into_iter().map(cell).chain([member.name.as_str().value()]).collect::<Vec<_>>()));
+    for (member, list) in read.of.lists::<Vec<serde_json::Value>>(request, read.warnings) {
+        rows.extend(list.into_iter().map(|row| row.into_iter().map(cell).chain([member.name.as_str().value()]).collect::<Vec<_>>()));
     }
     rows
 }

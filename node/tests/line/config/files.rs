@@ -32,4 +32,13 @@ pub(super) async fn an_export_can_be_loaded_again(cluster: &Cluster) {
     assert_has(&cluster.ctl(3, "config diff"), "mysql_query_rules: 3 removed");
     execute(&mut conn, &["DELETE FROM mysql_users", "LOAD ALL FROM CONFIG"]).await;
     cluster.ctl(1, "config diff --exit-code");
+
+    let outside = cluster.demo.node_dir(2).join("data/outside");
+    std::fs::rename(&file, &outside).expect("the export is moved");
+    std::os::unix::fs::symlink(&outside, file.with_file_name("link.ini")).expect("a link");
+    std::fs::write(&file, "@include \"../outside\"").expect("a file");
+    std::fs::write(file.with_file_name("users.ini"), "[pgbouncer]\nauth_file = ../outside").expect("a file");
+    for sql in ["LOAD ALL FROM CONFIG", "IMPORT PGBOUNCER CONFIG FROM 'link.ini'", "IMPORT PGBOUNCER CONFIG FROM 'users.ini'"] {
+        assert_has(&conn.query_drop(sql).await.expect_err(sql).to_string(), "not a file below [node] import_dir");
+    }
 }

@@ -88,6 +88,23 @@ pub(super) fn t089_no_statement_shows_a_password(cluster: &Cluster) {
     ] {
         assert_has(&cluster.sql(1, sql), "********");
     }
+    for sql in [
+        "UPDATE mysql_users SET comment = password",
+        "SELECT password FROM main.\u{feff}mysql_users",
+        "UPDATE mysql_servers SET comment = (SELECT max(password) FROM runtime_mysql_users)",
+        "DELETE FROM mysql_servers WHERE (SELECT max(json_extract('{}', password)) FROM disk.mysql_users)",
+        "UPDATE mysql_users SET comment = (SELECT max(password) FROM (SELECT NULL password) FULL JOIN mysql_users USING (password))",
+        "BEGIN; UPDATE mysql_users SET comment = (SELECT group_concat(variable_value) FROM global_variables); COMMIT",
+        "UPDATE OR REPLACE global_variables SET variable_name = 'mysql-server_version' WHERE variable_name = 'pgsql-monitor_password'",
+    ] {
+        assert_has(&output(cluster.command(2, "sql -e").arg(sql), 1), "secret");
+    }
+    let internal = "WITH runtime_x AS (SELECT value FROM node_overrides) UPDATE mysql_users SET comment = (SELECT * FROM runtime_x)";
+    assert_has(&output(cluster.command(2, "sql -e").arg(internal), 1), "no such table");
+    cluster.sql(
+        2,
+        "UPDATE mysql_users SET password = 'hunter2' WHERE username IN (SELECT username FROM runtime_mysql_users WHERE comment = '+')",
+    );
     cluster.sql(1, "SET NODE 1 pgsql-monitor_password=DEFAULT; SET pgsql-monitor_password='monitor'; LOAD PGSQL VARIABLES TO RUNTIME");
     assert_has(&cluster.ctl(2, "config diff --from 1"), "********");
     assert_has(&cluster.ctl(2, "config history"), "APPLY");

@@ -10,10 +10,12 @@ use quorumsql_chaos::cluster::{binary, gone};
 use super::{PATIENCE, patient_cluster};
 use crate::support::{admin, eventually, execute, leader, one, run, text};
 
-/// `short` notes its node, arguments and environment at every run; `endless` notes itself and ignores SIGTERM.
-const PROGRAMS: [(&str, &str); 2] = [
+/// `short` notes its node, arguments and environment at every run; `endless` notes itself and ignores SIGTERM; `parent` notes
+/// its child.
+const PROGRAMS: [(&str, &str); 3] = [
     ("short", "echo \"$PPID $# $1 [$QUORUMSQL_NODE__PROGRAMS_DIR]\" >> runs"),
     ("endless", "trap '' TERM; echo $$ >> started; exec /bin/sleep 600"),
+    ("parent", "/bin/sleep 100 & echo $! >> started; wait"),
 ];
 const ROWS: &str = "INSERT INTO scheduler (id, active, interval_ms, filename, arg1, arg3) VALUES \
     (1, 1, 100, 'short', 'a b', 'after NULL'), (2, 1, 100, 'endless', NULL, NULL), (3, 1, 100, '/bin/touch', 'forbidden', NULL), \
@@ -30,13 +32,13 @@ fn jobs_run_on_the_leader_alone() {
     let lines = |name| fs::read_to_string(path(name)).unwrap_or_default().lines().map(String::from).collect::<Vec<_>>();
     let running = || lines("started").iter().map(|pid| !gone(pid.parse().expect("a pid"))).collect::<Vec<_>>();
     let programs = directory.path().display().to_string();
-    let demo = patient_cluster(&[("QUORUMSQL_NODE__PROGRAMS_DIR", &programs)]);
+    let mut demo = patient_cluster(&[("QUORUMSQL_NODE__PROGRAMS_DIR", &programs)]);
     let runs_only_on = async |node| {
         let before = lines("runs").len();
         eventually("ten runs", PATIENCE, async || lines("runs").len() >= before + 10).await;
         assert_eq!(BTreeSet::from_iter(lines("runs").split_off(before)), [format!("{} 1 a b []", demo.pid(node))].into());
     };
-    run(async {
+    let leading = run(async {
         let first = leader(&demo, &[1]).await.expect("a leader");
         let second = first % 3 + 1;
         let mut conn = admin(&demo.host(second)).await;
@@ -57,6 +59,13 @@ fn jobs_run_on_the_leader_alone() {
         eventually("a changed job to start anew", PATIENCE, async || running() == [false, false, true]).await;
         execute(&mut conn, &["DELETE FROM scheduler", "LOAD SCHEDULER TO RUNTIME FORCE"]).await;
         eventually("a deleted job to end", PATIENCE, async || running() == [false; 3]).await;
+
+        execute(&mut conn, &["INSERT INTO scheduler (interval_ms, filename) VALUES (100, 'parent')", "LOAD SCHEDULER TO RUNTIME"]).await;
+        eventually("the child of a program", PATIENCE, async || running().get(3) == Some(&true)).await;
+        second
     });
+    // Without a quorum nobody else starts it.
+    [leading, leading % 3 + 1].into_iter().for_each(|node| demo.kill(node));
+    run(eventually("the program to end with its node", PATIENCE, async || !running().contains(&true)));
     assert!(!path("forbidden").exists());
 }

@@ -68,6 +68,7 @@ pub(super) fn proxysql_status(demo: &Demo) {
 pub(super) async fn dashboards(demo: &Demo) {
     let stats = &mut admin(&demo.host(2)).await;
     let questions = one(stats, "SELECT Variable_Value FROM stats_mysql_global WHERE Variable_Name = 'Questions'").await;
+    let version = one(stats, "SELECT version FROM runtime_checksums_values WHERE name = 'mysql_servers'").await;
     for page in [demo.http(2, "/metrics").expect("an answer").1, one(stats, "SHOW PROMETHEUS METRICS").await] {
         let mut seen = BTreeSet::new();
         for (series, _) in page.lines().filter_map(|line| line.rsplit_once(' ')) {
@@ -89,6 +90,9 @@ pub(super) async fn dashboards(demo: &Demo) {
             "mysql_killed_backend_queries_total{protocol='mysql'} 1",
             "mysql_monitor_read_only_check_total{protocol='mysql',status='ok'} ",
             "mysql_monitor_history_timeout_seconds{protocol='mysql'} 7200\n",
+            &format!("servers_metrics_queries_total{{hostname='{}',port='6032'}} ", demo.host(2)),
+            &format!("servers_checksums_version_total{{hostname='{}',port='6032',name='mysql_servers'}} {version}\n", demo.host(2)),
+            &format!("servers_table_version_total {version}\n"),
         ] {
             assert!(page.contains(&format!("\nproxysql_{}", series.replace('\'', "\""))), "{series} in\n{page}");
         }

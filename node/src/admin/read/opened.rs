@@ -5,7 +5,7 @@
 use rusqlite::Connection;
 
 /// Schema and name of each table whose rows or index `sql` reads.
-pub(super) fn opened_tables(connection: &Connection, sql: &str) -> rusqlite::Result<Vec<(String, String)>> {
+pub(crate) fn opened_tables(connection: &Connection, sql: &str) -> rusqlite::Result<Vec<(String, String)>> {
     let mut program = connection.prepare(&format!("EXPLAIN {sql}"))?;
     let (mut steps, mut tables) = (program.raw_query(), Vec::new());
     while let Some(step) = steps.next()? {
