@@ -2,6 +2,7 @@
 //! database that is dropped.
 
 use quorumsql_dataplane::DataPlane;
+use quorumsql_dataplane::config::Protocol;
 use quorumsql_dataplane::worker::kill::{KillAuthority, KillOutcome, KillRequest};
 use quorumsql_proto::peer as pb;
 use quorumsql_raft::Consensus;
@@ -55,7 +56,8 @@ fn to_peer(KillRequest { session, authority }: KillRequest) -> pb::KillRequest {
     use pb::kill_request::Authority;
     let authority = match authority {
         KillAuthority::CancelKey(key) => Authority::CancelKey(key.into()),
-        KillAuthority::User { name, query_only } => Authority::User(pb::KillByUser { name, query_only }),
+        KillAuthority::User { protocol: Protocol::Mysql, name, query_only } => Authority::User(pb::KillByUser { name, query_only }),
+        KillAuthority::User { protocol: Protocol::Pgsql, name, query_only } => Authority::PgsqlUser(pb::KillByUser { name, query_only }),
     };
     pb::KillRequest { session, authority: Some(authority) }
 }
@@ -65,7 +67,8 @@ fn from_peer(pb::KillRequest { session, authority }: pb::KillRequest) -> Option<
     use pb::kill_request::Authority;
     let authority = match authority? {
         Authority::CancelKey(key) => KillAuthority::CancelKey(key.into()),
-        Authority::User(pb::KillByUser { name, query_only }) => KillAuthority::User { name, query_only },
+        Authority::User(pb::KillByUser { name, query_only }) => KillAuthority::User { protocol: Protocol::Mysql, name, query_only },
+        Authority::PgsqlUser(pb::KillByUser { name, query_only }) => KillAuthority::User { protocol: Protocol::Pgsql, name, query_only },
     };
     Some(KillRequest { session, authority })
 }

@@ -30,8 +30,10 @@ pub struct KillRequest {
 pub enum KillAuthority {
     /// The key that a PostgreSQL session was given at its login. It ends the running statement.
     CancelKey(Vec<u8>),
-    /// Being the same MySQL user.
+    /// Being the same user.
     User {
+        /// Users of the two protocols are different accounts, whatever their names.
+        protocol: Protocol,
         /// Name.
         name: String,
         /// Only the running statement is to end.
@@ -95,7 +97,7 @@ impl SessionEntry {
             (KillAuthority::CancelKey(key), Protocol::Pgsql) => {
                 (self.cancel_key.get().is_some_and(|own| password::equal(&own, key)), Signal::KillQuery)
             }
-            (KillAuthority::User { name, query_only }, Protocol::Mysql) => {
+            (KillAuthority::User { protocol, name, query_only }, own) if *protocol == own => {
                 (self.is_of(name), if *query_only { Signal::KillQuery } else { Signal::Kill })
             }
             _ => return KillOutcome::NoSession,
@@ -112,7 +114,7 @@ impl std::fmt::Debug for KillAuthority {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::CancelKey(_) => f.write_str("CancelKey"),
-            Self::User { name, query_only } => f.debug_struct("User").field("name", name).field("query_only", query_only).finish(),
+            Self::User { name, query_only, .. } => f.debug_struct("User").field("name", name).field("query_only", query_only).finish(),
         }
     }
 }
@@ -120,11 +122,26 @@ impl std::fmt::Debug for KillAuthority {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::worker::testing::{Workers, block_on, client, config};
+    use crate::worker::testing::{Workers, block_on, client, config, poll_once};
 
     #[test]
     fn who_may_end_what() {
         block_on(async { try_them() });
+    }
+
+    #[test]
+    fn only_so_many_requests_are_on_their_way_to_other_nodes() {
+        block_on(async {
+            let workers = Workers::new(1, config(1, &[]));
+            let shared = workers.contexts[0].shared();
+            assert!(shared.other_nodes.kill.set(Box::new(|_| Box::pin(std::future::pending()))).is_ok());
+            let ask = || Box::pin(shared.kill(KillRequest { session: 2 << 24 | 1, authority: KillAuthority::CancelKey(Vec::new()) }));
+            let mut waiting: Vec<_> = (0..MAX_REMOTE).map(|_| ask()).collect();
+            assert!(waiting.iter_mut().all(|request| poll_once(request.as_mut()).is_pending()));
+            assert_eq!(poll_once(ask().as_mut()), KillOutcome::NoSession.into());
+            waiting.pop();
+            assert!(poll_once(ask().as_mut()).is_pending());
+        });
     }
 
     fn try_them() {
@@ -133,7 +150,7 @@ mod tests {
         let (_far, front, mysql) = client(ctx, Protocol::Mysql);
         let postgres = client(ctx, Protocol::Pgsql).2;
         let kill = |session, authority| ctx.sessions().kill(&KillRequest { session, authority });
-        let by = |name: &str, query_only| KillAuthority::User { name: name.into(), query_only };
+        let by = |name: &str, query_only| KillAuthority::User { protocol: Protocol::Mysql, name: name.into(), query_only };
         let with = |key: &[u8]| KillAuthority::CancelKey(key.into());
         assert_eq!(kill(mysql.id(), by("", false)), KillOutcome::Denied, "it has not logged in");
         mysql.set_origin(&ctx.origin(&front, "anna", ""));
@@ -144,7 +161,10 @@ mod tests {
         postgres.cancel_key.set(Some(*b"1234"));
         assert_eq!((kill(postgres.id(), with(b"1235")), postgres.take_signal()), (KillOutcome::Denied, None));
         assert_eq!((kill(postgres.id(), with(b"1234")), postgres.take_signal()), (KillOutcome::Killed, Some(Signal::KillQuery)));
-        for (session, authority) in [(postgres.id(), by("anna", false)), (mysql.id(), with(b"1234")), (7, by("anna", false))] {
+        let namesake = KillAuthority::User { protocol: Protocol::Pgsql, name: "anna".into(), query_only: false };
+        for (session, authority) in
+            [(postgres.id(), by("anna", false)), (mysql.id(), namesake), (mysql.id(), with(b"1234")), (7, by("anna", false))]
+        {
             assert_eq!(kill(session, authority), KillOutcome::NoSession);
         }
     }

@@ -10,6 +10,7 @@ mod extended;
 mod fake;
 mod hostile;
 mod isolation;
+mod kill;
 mod login;
 mod loss;
 mod names;

@@ -1,4 +1,4 @@
-//! KILL and cancel requests that reach another node than their session, as they do behind a load balancer.
+//! KILL, `pg_terminate_backend` and cancel requests that reach another node than their session, as they do behind a load balancer.
 
 use std::process::Command;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use quorumsql_chaos::servers::{MariaDb, Postgres};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 
-use super::support::{MYSQL, PGSQL, admin, eventually, execute, mysql, run, try_mysql};
+use super::support::{MYSQL, PGSQL, admin, eventually, execute, mysql, one, pg_one, pgsql, run, try_mysql, try_pgsql};
 
 /// More than any test waits for.
 const LONG: u32 = 120;
@@ -54,6 +54,7 @@ fn a_kill_finds_its_session_on_every_node() {
             let mut guest = try_mysql(&demo.host(other), MYSQL, "guest", "guest", None).await.expect("a login");
             assert_eq!(guest.query_drop(format!("KILL {id}")).await.map_err(code), Err(1095), "another user");
             assert_eq!(killer.query_drop(format!("KILL {}", id ^ 1 << 23)).await.map_err(code), Err(1094), "nobody");
+            assert_eq!(killer.query_drop(format!("KILL {}", id | 64 << 24)).await.map_err(code), Err(1094), "no member has that slot");
             killer.query_drop(format!("KILL {id}")).await.expect("the session is there");
             assert!(victim.query_drop("SELECT 1").await.is_err(), "{owner} by way of {other}");
 
@@ -108,6 +109,16 @@ fn a_cancel_request_finds_its_session_on_every_node() {
             let error = ended.expect_err("it was cancelled");
             assert_eq!(error.code(), Some(&tokio_postgres::error::SqlState::QUERY_CANCELED), "{owner} by way of {other}: {error}");
             client.simple_query("SELECT 1").await.expect("the session goes on");
+
+            let (mut operator, killer) = (admin(&demo.host(owner)).await, pgsql(&demo.host(other)).await);
+            let victim = try_pgsql(&demo.host(owner), PGSQL, "demo", "sbtest").await.expect("a login");
+            let id = one(&mut operator, "SELECT SessionID FROM stats_pgsql_processlist WHERE database = 'sbtest'").await;
+            assert_eq!(pg_one(&killer, &format!("SELECT pg_cancel_backend({id})")).await, "t", "{owner} by way of {other}");
+            victim.simple_query("SELECT 1").await.expect("the session goes on");
+            let mut namesake = mysql(&demo.host(other)).await;
+            assert_eq!(namesake.query_drop(format!("KILL {id}")).await.map_err(code), Err(1094), "a MySQL user is another account");
+            assert_eq!(pg_one(&killer, &format!("SELECT pg_terminate_backend({id})")).await, "t", "{owner} by way of {other}");
+            assert!(victim.simple_query("SELECT 1").await.is_err(), "{owner} by way of {other}");
         }
     });
 }

@@ -29,7 +29,7 @@ pub(super) enum KillTarget {
 impl MysqlSession {
     /// KILL, COM_PROCESS_KILL. The `rest` of its text runs if it succeeds and leaves this session alone.
     pub(super) async fn kill(&mut self, id: u32, query_only: bool, sequence: u8, rest: Option<Request>) -> Next {
-        let authority = KillAuthority::User { name: self.identity.user.name.clone(), query_only };
+        let authority = KillAuthority::User { protocol: Protocol::Mysql, name: self.identity.user.name.clone(), query_only };
         match self.ctx.shared().kill(KillRequest { session: id, authority }).await {
             KillOutcome::Killed => match rest {
                 None => self.send_ok(sequence, ""),

@@ -30,7 +30,7 @@ impl PgsqlSession {
         // What of the chunk was edited, and the end of that part.
         let (mut edited, mut done, mut at) = (Vec::new(), 0, 0);
         let lost: Option<Box<dyn Error>> = loop {
-            let Some(server) = &mut self.server else { break None };
+            let Some(server) = self.server.as_mut().filter(|server| !server.is_killing()) else { break None };
             let (message, body, size) = match server.conn.scanner.next(&chunk[at..]) {
                 Ok(MessagePart::Whole { tag, body, size } | MessagePart::Start { tag, body, size }) => (tag, body, size),
                 Ok(MessagePart::Rest { size }) => {
@@ -91,7 +91,7 @@ impl PgsqlSession {
     fn on_server_message(&mut self, message: u8, body: &[u8], raw: &[u8]) -> Replacement {
         let Some(server) = &mut self.server else { return Ok(None) };
         if message == tag::DATA_ROW && server.conn.due.relays_rows() {
-            return Ok(None);
+            return Ok(if matches!(server.exchange, Exchange::Killed) { server.confirm_kill(raw) } else { None });
         }
         if server.awaits_write && matches!(message, tag::COMMAND_COMPLETE | tag::READY) {
             server.check_success()?;
@@ -99,7 +99,7 @@ impl PgsqlSession {
         match message {
             tag::NOTICE if ends_ack_wait(body) => return Err(server.unacknowledged()),
             tag::NOTICE if server.repeats_on(RepeatOn::Loss) => return on_warning(body),
-            tag::NOTICE => return Ok(None),
+            tag::NOTICE => return Ok(server.hold_kill(body, raw).map(|()| Vec::new())),
             tag::NOTIFICATION => return Ok(self.with_sender(raw)),
             tag::PARAMETER_STATUS => return self.on_parameter(body),
             tag::ERROR => return self.on_error(body, raw),

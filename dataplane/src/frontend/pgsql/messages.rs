@@ -54,6 +54,9 @@ pub(super) struct Passing {
 impl PgsqlSession {
     /// Deals with the client's messages as far as possible without waiting, and gives the connection back if it is free.
     pub(super) fn advance(&mut self) -> Result<Next, End> {
+        if self.server.as_ref().is_some_and(AttachedServer::is_killing) {
+            return Ok(Next::Dialogue);
+        }
         self.detach_if_free();
         let step = self.read_messages()?;
         self.detach_if_free();

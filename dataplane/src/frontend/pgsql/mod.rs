@@ -14,6 +14,7 @@ mod connection;
 mod deadline;
 mod failover;
 mod inspect;
+mod kill;
 mod local;
 mod login;
 mod lost;
@@ -196,6 +197,10 @@ enum Exchange {
     CopyExpected,
     /// The server takes data. A Sync that came before the first data was kept back, and is due if the COPY fails.
     Copying { has_early_sync: bool },
+    /// The server has sent this warning because it does not know the session that is to be ended.
+    Killing { session: u32, query_only: bool, warning: Box<[u8]> },
+    /// That session was ours: the next row is to say so.
+    Killed,
 }
 
 /// The unit in flight is being cancelled.
@@ -289,7 +294,8 @@ impl Session for PgsqlSession {
 
     async fn dialogue(&mut self) -> Next {
         self.note_activity();
-        let outcome = self.get_connection().await;
+        let outcome =
+            if self.server.as_ref().is_some_and(AttachedServer::is_killing) { self.kill().await } else { self.get_connection().await };
         self.go_on(outcome)
     }
 }

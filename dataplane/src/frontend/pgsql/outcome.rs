@@ -38,7 +38,7 @@ impl PgsqlSession {
                 pins.add(Pin::Hidden);
             }
         }
-        if pins.is_empty() && text.changes.is_empty() {
+        if pins.is_empty() && text.changes.is_empty() && !text.effects.intersects(Effects::KILLS | Effects::CANCELS) {
             return OnSuccess::Nothing;
         }
         OnSuccess::Run(Box::new(TextEffects { text: Rc::clone(text), bound, pins }))

@@ -176,6 +176,16 @@ pub fn decode_command_complete(body: &[u8]) -> Result<&[u8], WireError> {
     Ok(text)
 }
 
+/// The id in the warning of `pg_terminate_backend` or `pg_cancel_backend` that there is no such process; `None` = another notice. Its text may be
+/// translated, the name of its routine is not.
+#[must_use]
+pub fn decode_unknown_process(notice: &[u8]) -> Option<u32> {
+    let fields = || notice.split(|byte| *byte == 0);
+    fields().find(|field| *field == b"Rpg_signal_backend")?;
+    let mut words = fields().find_map(|field| field.strip_prefix(b"M"))?.split(|byte| !byte.is_ascii_digit() && *byte != b'-');
+    words.find_map(|word| str::from_utf8(word).ok()?.parse().ok())
+}
+
 /// RowDescription: the names of the columns.
 ///
 /// # Errors

@@ -91,7 +91,7 @@ effects! {
     /// MySQL: sets variables for the statement alone (`SET STATEMENT … FOR`, the hint SET_VAR). They have their old values behind it,
     /// though the server reports a change.
     SETS_FOR_ITSELF = 35;
-    /// MySQL: KILL, which names a connection by its id.
+    /// MySQL: KILL, which names a connection by its id. PostgreSQL: its only column is a call of `pg_terminate_backend`.
     KILLS = 36;
     /// PostgreSQL: COMMIT or ROLLBACK, AND CHAIN: another transaction begins at once.
     CHAIN = 40;
@@ -99,6 +99,8 @@ effects! {
     RESERVED_NAME = 41;
     /// PostgreSQL: a DO block that may make or replace a function.
     DEFINES_FUNCTION = 42;
+    /// PostgreSQL: its only column is a call of `pg_cancel_backend`.
+    CANCELS = 43;
 }
 
 impl Effects {

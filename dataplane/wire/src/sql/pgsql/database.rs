@@ -27,7 +27,7 @@ pub fn exclusive_database(sql: &[u8]) -> Option<String> {
     }
 }
 
-fn is(token: Token<'_>, word: &str) -> bool {
+pub(super) fn is(token: Token<'_>, word: &str) -> bool {
     matches!(token, Token::Word(_, text) if text.eq_ignore_ascii_case(word.as_bytes()))
 }
 

@@ -5,6 +5,7 @@ mod classify;
 mod database;
 mod digest;
 mod functions;
+mod kill;
 mod lexer;
 mod literal;
 mod session;
@@ -13,13 +14,16 @@ pub use classify::RESERVED_PREFIX;
 pub use database::exclusive_database;
 pub use session::{SessionChange, SettingValue};
 
-use super::{ScanOptions, StatementFacts};
+use super::{ScanOptions, StatementClass, StatementFacts};
 
 /// Fills `scan` from the text of a Query or Parse message.
 pub fn scan_pgsql(sql: &[u8], options: &ScanOptions, scan: &mut StatementFacts) {
     scan.clear();
     digest::normalize(sql, options, &mut scan.digest_text);
     classify::classify(sql, options.backslash_escapes, scan);
+    if scan.statements == 1 && scan.class == StatementClass::Write {
+        scan.effects |= kill::effect(sql, options.backslash_escapes).unwrap_or_default();
+    }
     scan.finish(options);
 }
 
