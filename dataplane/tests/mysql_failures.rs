@@ -12,6 +12,7 @@ mod mysql_support;
 #[allow(dead_code, reason = "each test file uses a part of it")]
 mod raw;
 
+use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -548,6 +549,35 @@ fn a_transaction_ends_with_the_service_of_its_server() {
         assert!(pinned.query_drop("COMMIT").await.is_err(), "it has lost more than its transaction");
         assert_eq!(fake.count("Q:COMMIT"), 0);
     });
+}
+
+/// What has been sent of a row is followed by its rest or by the end of the connection, never by an error. KILL waits for no client.
+#[test]
+fn clients_that_do_not_read() {
+    let server = MariaDb::start(1, &[]);
+    let proxy = Setup::sharing(server.port).start();
+    let mut reader = Raw::log_in(proxy.port, PLAIN);
+    reader.query("SELECT REPEAT('r', 100000) FROM seq_1_to_100000");
+    while !server.root("SHOW PROCESSLIST").contains("Writing to net") {}
+    switch(&proxy, ServerStatus::OfflineHard);
+    while server.root("SHOW PROCESSLIST").contains("Writing to net") {}
+    reader.columns();
+    let end = std::iter::repeat_with(|| reader.packet()).find(|payload| payload.len() != 100_004).unwrap();
+    assert!(end.is_empty() && !reader.bytes.contains(&0xff) || end.first() == Some(&0xff), "{} bytes", end.len());
+    switch(&proxy, ServerStatus::Online);
+
+    // Our own answers to its questions fill all buffers, until it is not listened to any more.
+    let (mut asker, mut killer) = (Raw::log_in(proxy.port, PLAIN), Raw::log_in(proxy.port, PLAIN));
+    asker.query("SELECT CONNECTION_ID()");
+    asker.columns();
+    let kill = format!("KILL {}", String::from_utf8_lossy(&asker.packet()[1..]));
+    asker.socket.set_write_timeout(Some(Duration::from_millis(200))).unwrap();
+    let mut questions = Vec::new();
+    (0..1000).for_each(|_| PacketWriter::new(&mut questions, 0).payload(b"\x03SELECT CONNECTION_ID()"));
+    while asker.socket.write_all(&questions).is_ok() {}
+    killer.query(&kill);
+    killer.ok();
+    block_on(until(|| proxy.plane.stats().sessions(Protocol::Mysql).connected == 2 - u64::from(end.is_empty())));
 }
 
 /// Gives all servers a status.

@@ -26,7 +26,8 @@ pub(crate) const PLAIN: Capabilities = Capabilities(
 /// A client that sends what it is told to.
 pub(crate) struct Raw {
     pub(crate) socket: TcpStream,
-    bytes: Vec<u8>,
+    /// What has come, and is no whole packet yet.
+    pub(crate) bytes: Vec<u8>,
     sequence: u8,
 }
 

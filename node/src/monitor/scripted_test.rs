@@ -154,6 +154,23 @@ async fn t004_t005_t006_votes_follow_from_the_last_probes() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn read_only_max_timeout_count_says_when_a_silent_server_is_down() {
+    for count in [1, 5] {
+        let node = Node::start(&["a"], &[("read_only_max_timeout_count", &count.to_string())]).await;
+        node.script(0, [read_only(true)]);
+        sleep(SECOND * 100).await;
+        node.script(0, [Reply::Silence]);
+        let asked = || node.servers[0].1.lock().role_checks;
+        let (before, mut unanswered) = (asked(), 0);
+        while !node.sees(0).vote.is_down() {
+            unanswered = asked() - before;
+            sleep(SECOND / 10).await;
+        }
+        assert_eq!((unanswered, node.sees(0).local.unreachable.is_some()), (count, true));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn t007_a_node_that_runs_late_abstains_until_it_has_probed_again() {
     let hour = "3600000";
     let node = Node::start(&["a"], &[("ping_interval", hour), ("replication_lag_interval", hour), ("connect_interval", hour)]).await;
