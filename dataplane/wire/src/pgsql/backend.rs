@@ -165,6 +165,16 @@ pub fn decode_backend_key_data(body: &[u8]) -> Result<(u32, &[u8]), WireError> {
     if (4..=super::startup::CANCEL_KEY_LENGTH).contains(&key.len()) { Ok((pid, key)) } else { Err(WireError::Malformed) }
 }
 
+/// The id in the warning of `pg_terminate_backend` or `pg_cancel_backend` that there is no such process; `None` = another notice. Its text may be
+/// translated, the name of its routine is not.
+#[must_use]
+pub fn decode_unknown_process(notice: &[u8]) -> Option<u32> {
+    let fields = || notice.split(|byte| *byte == 0);
+    fields().find(|field| *field == b"Rpg_signal_backend")?;
+    let mut words = fields().find_map(|field| field.strip_prefix(b"M"))?.split(|byte| !byte.is_ascii_digit() && *byte != b'-');
+    words.find_map(|word| str::from_utf8(word).ok()?.parse().ok())
+}
+
 /// RowDescription: the names of the columns.
 ///
 /// # Errors
