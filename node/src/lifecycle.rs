@@ -30,6 +30,8 @@ pub(crate) enum ProcessCommand {
     /// As `Pause`, and end all sessions.
     Stop,
     Resume,
+    /// The same as `Resume`, but for the words of its refusal.
+    Start,
     /// Hand over to a new process.
     Restart,
 }

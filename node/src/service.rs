@@ -86,12 +86,15 @@ impl Service<'_> {
                     dataplane.kill_sessions().await;
                 }
             }
-            (ProcessCommand::Resume, Stage::Paused) => interfaces::serve(&self.config.listen, &self.node, life, &mut Sockets::default())?,
+            (ProcessCommand::Resume | ProcessCommand::Start, Stage::Paused) => {
+                interfaces::serve(&self.config.listen, &self.node, life, &mut Sockets::default())?;
+            }
             (ProcessCommand::Restart, Stage::Serving) => {
                 return Successor::start(&self.node).await.map(Some).map_err(|why| format!("{why:#}"));
             }
             (ProcessCommand::Pause, Stage::Paused) => return Err("ProxySQL MySQL module is already paused, impossible to pause".into()),
             (ProcessCommand::Resume, Stage::Serving) => return Err("ProxySQL MySQL module is not paused, impossible to resume".into()),
+            (ProcessCommand::Start, Stage::Serving) => return Err("ProxySQL already started".into()),
             (ProcessCommand::Restart, Stage::Paused) => return Err("this node is paused: PROXYSQL RESUME first".into()),
             _ => return Err("this node is still starting: /readyz says what it waits for".into()),
         }

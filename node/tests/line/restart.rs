@@ -132,6 +132,7 @@ fn a_paused_node_keeps_its_sessions_and_takes_no_others() {
         execute(&mut operator, &["PROXYSQL STOP"]).await;
         eventually("the session to end", PATIENCE, async || client.ping().await.is_err()).await;
         execute(&mut operator, &["PROXYSQL START"]).await;
+        assert!(operator.query_drop("PROXYSQL START").await.is_err_and(|error| error.to_string().contains("already started")));
         assert_eq!(one(&mut mysql(&host).await, "SELECT 1").await, "1");
     });
 }

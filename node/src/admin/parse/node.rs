@@ -33,7 +33,8 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Option<Command> {
     let [first, verb] = cursor.tokens else { return None };
     let command = match verb.text.to_ascii_uppercase().as_str() {
         "PAUSE" => ProcessCommand::Pause,
-        "RESUME" | "START" => ProcessCommand::Resume,
+        "RESUME" => ProcessCommand::Resume,
+        "START" => ProcessCommand::Start,
         "STOP" => ProcessCommand::Stop,
         "RESTART" => ProcessCommand::Restart,
         _ => return None,
