@@ -20,6 +20,9 @@ const WORKERS_TIMEOUT: Duration = Duration::from_secs(4);
 /// Name, series and value.
 type FigureDescription<Of, Value> = (&'static str, &'static str, fn(&Of) -> Value);
 
+/// A member's admin port, its totals, and the checksums of its modules.
+type MemberFigures = (AdminPort, [Figure; 4], Vec<ModuleChecksum>);
+
 /// `stats_*_global`. A name that is empty for a protocol is not measured there.
 const GLOBAL: &[FigureDescription<ProtocolCounters, Option<u64>>] = &[
     ("Active_Transactions", "active_transactions", |of| of.gauge(|worker| worker.transactions)),
@@ -164,7 +167,7 @@ impl Statistics {
 
     /// This node's own rows of `stats_proxysql_servers_metrics` and `…_checksums`, with its admin port. Prometheus asks every node, so a
     /// node does not ask the others for it. Blocks.
-    pub(crate) fn as_member(&self) -> rusqlite::Result<Option<(AdminPort, [Figure; 4], Vec<ModuleChecksum>)>> {
+    pub(crate) fn as_member(&self) -> rusqlite::Result<Option<MemberFigures>> {
         let state = self.consensus.reader()?;
         let Some(admin) = admin_ports(&state)?.into_iter().find(|admin| admin.node_id == self.consensus.identity().node_id) else {
             return Ok(None);
