@@ -81,11 +81,18 @@ async fn a_read_that_waits_for_a_frozen_leader_turns_to_its_successor() {
     let nodes = cluster(3, LogStoreKind::Sqlite).await;
     // On a busy machine an election may take longer than that, but not each time.
     for _ in 0..10 {
-        nodes[0].on().barrier(ReadLevel::Linearizable, PATIENCE).await.unwrap();
-        let leader = nodes[0].until("led", |status| status.leader_id.is_some()).await.leader_id;
+        let leader = loop {
+            let mut known = Vec::new();
+            for node in &nodes {
+                let status = node.until("led", |status| status.leader_id.is_some() && status.read_only_reason.is_none()).await;
+                known.push(status.leader_id);
+            }
+            if known.iter().all(|leader| *leader == known[0]) {
+                break known[0];
+            }
+        };
         let leader = nodes.iter().position(|node| Some(node.on().identity().node_id) == leader).unwrap();
         let follower = &nodes[(leader + 1) % 3];
-        follower.on().barrier(ReadLevel::Linearizable, PATIENCE).await.unwrap();
         let _thaw = freeze(&nodes[leader]).await;
         if follower.on().barrier(ReadLevel::Linearizable, LIMIT).await.is_ok() {
             return;
