@@ -60,6 +60,7 @@ const SCRIPTS: &[&[&str]] = &[
     ],
     // B, on a connection of its own, is locked out if the COMMIT does not reach A's.
     &["B SET @b = 1, lock_wait_timeout = 9", "A SET autocommit = 0", "A SELECT * FROM plain", "A COMMIT", "B TRUNCATE plain"],
+    &["B SET @b = 1, lock_wait_timeout = 9", "A SET autocommit = 0", "A TABLE plain", "A COMMIT", "B TRUNCATE plain"],
     &["B SET @b = 1, lock_wait_timeout = 9", "A SET autocommit = 0", "A SELECT x FROM turns", "A SELECT 1", "A COMMIT", "B TRUNCATE turns"],
 ];
 

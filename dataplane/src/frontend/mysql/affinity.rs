@@ -85,11 +85,6 @@ pub(crate) fn is_vouched(multiplex: Option<u8>) -> bool {
     matches!(multiplex, Some(1 | 2))
 }
 
-/// Whether a text may name a table to read from.
-pub(crate) fn has_from(facts: &StatementFacts) -> bool {
-    facts.digest_text.windows(4).any(|word| word.eq_ignore_ascii_case(b"from"))
-}
-
 impl StatementTraits {
     /// Of a text, and the rule that matches it.
     pub(crate) fn new(facts: &StatementFacts, multiplex: Option<u8>) -> Self {

@@ -10,7 +10,7 @@ use quorumsql_wire::mysql::track::{Change, changes};
 use quorumsql_wire::mysql::{Status, error_code};
 use quorumsql_wire::sql::{ACCESS_MODE, Effects, ISOLATION, SettingChanges, StatementClass, Transaction};
 
-use super::affinity::{Failed, StatementTraits, has_from};
+use super::affinity::{Failed, StatementTraits};
 use super::relay::RunningCommand;
 use super::run::{PendingCommand, ServerCommand};
 use super::statements::ClientStatement;
@@ -56,7 +56,7 @@ fn hides_sql_mode(unit: &PendingCommand, answer: &ServerResponse) -> bool {
 /// Whether a statement may have opened a table. With autocommit off, MySQL keeps its metadata lock until COMMIT, also where no
 /// transaction begins: for MyISAM, and after an error.
 fn may_open_table(unit: &PendingCommand) -> bool {
-    unit.facts.writes || unit.facts.selects && has_from(&unit.facts)
+    unit.facts.writes || unit.facts.selects && unit.facts.names_table
 }
 
 impl MysqlSession {

@@ -8,7 +8,7 @@ use quorumsql_wire::mysql::error_code::{self, ErrorCode};
 use quorumsql_wire::sql::{Effects, Encoding, MysqlCommand, StatementClass, StatementFacts, Transaction};
 
 use super::MysqlSession;
-use super::affinity::{StatementTraits, has_from};
+use super::affinity::StatementTraits;
 use super::packet::Request;
 use super::run::{PendingCommand, ServerCommand};
 use crate::config::{HostgroupId, Protocol};
@@ -198,7 +198,7 @@ impl MysqlSession {
 #[cold]
 fn only_asks(facts: &StatementFacts, traits: StatementTraits) -> bool {
     const ASKS: Effects = Effects::SHOW_WARNINGS.with(Effects::LAST_INSERT_ID).with(Effects::FOUND_ROWS).with(Effects::USER_VARIABLE);
-    let needs_data = facts.writes || has_from(facts) || facts.class == StatementClass::Ddl;
+    let needs_data = facts.writes || facts.names_table || facts.class == StatementClass::Ddl;
     let may_do_more = !traits.only_reads() && facts.effects.intersects(Effects::CALLS_UNKNOWN | Effects::MULTI);
     facts.effects.intersects(ASKS) && !needs_data && !may_do_more || matches!(facts.command.as_deref(), Some(MysqlCommand::Select(..)))
 }

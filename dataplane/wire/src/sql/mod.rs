@@ -109,6 +109,8 @@ pub struct StatementFacts {
     pub selects: bool,
     /// MySQL: it reads `FOUND_ROWS()` before any such statement.
     pub needs_select: bool,
+    /// MySQL: it has a FROM or TABLE, and so may read a table.
+    pub names_table: bool,
     /// PostgreSQL: the functions that make it one that [`Effects::CALLS_UNKNOWN`], as they are spelled, without their schemas. An empty name
     /// stands for what has none, and for those that are too many.
     pub calls: Vec<Box<str>>,
@@ -139,6 +141,7 @@ impl StatementFacts {
         self.ends = false;
         self.selects = false;
         self.needs_select = false;
+        self.names_table = false;
         self.calls.clear();
         self.command = None;
         self.changes.clear();

@@ -30,6 +30,7 @@ pub(super) fn classify(sql: &[u8], options: &ScanOptions, scan: &mut StatementFa
             token => {
                 let executable = executable_before || statement.executable;
                 statement.doubtful |= executable && !matches!(statement.lead, Lead::Query | Lead::Rest);
+                scan.names_table |= matches!(token, Token::Word(Keyword::From | Keyword::Table, _));
                 statement.on_token(token);
                 has_set |= statement.class == StatementClass::Set;
             }

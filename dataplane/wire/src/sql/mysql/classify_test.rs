@@ -310,3 +310,14 @@ fn last_insert_id_can_be_set() {
         assert_eq!(scan.effects.contains(Effects::HIDDEN), sets, "{sql}");
     }
 }
+
+#[test]
+fn a_table_is_named_by_a_keyword_however_long_the_text_is() {
+    let long = format!("SELECT {}a FROM t", "a, ".repeat(ScanOptions::MYSQL.max_query_length));
+    for sql in ["select a from t", "TABLE t", "SELECT 1; SELECT @a IN (TABLE t)", &long] {
+        assert!(scan(sql).names_table, "{sql:.40}");
+    }
+    for sql in ["SELECT FROM_UNIXTIME(@from)", "SELECT LAST_INSERT_ID() `from`", "SELECT 'from' /* from */"] {
+        assert!(!scan(sql).names_table, "{sql}");
+    }
+}
