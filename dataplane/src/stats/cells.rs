@@ -117,6 +117,32 @@ session_counters! {
     closes,
     /// MySQL: COM_INIT_DB of clients.
     init_dbs,
+    /// MySQL: SETs of `autocommit` by clients.
+    autocommits,
+    /// MySQL: those of them that needed no server.
+    autocommits_answered,
+    /// MySQL: COMMITs that needed no server.
+    commits_answered,
+    /// MySQL: ROLLBACKs that needed no server.
+    rollbacks_answered,
+    /// MySQL: SET NAMES of clients.
+    set_names,
+    /// MySQL: SETs that tie their session to its connection.
+    untracked_sets,
+    /// MySQL: locking reads with `autocommit` off.
+    locking_reads,
+    /// MySQL: commands of clients that are malformed or unknown.
+    unexpected_packets,
+    /// MySQL: COM_STMT_PREPARE to servers.
+    server_prepares,
+    /// MySQL: COM_STMT_EXECUTE to servers.
+    server_executes,
+    /// MySQL: COM_STMT_CLOSE to servers.
+    server_closes,
+    /// MySQL: COM_INIT_DB to servers.
+    server_init_dbs,
+    /// MySQL: SET NAMES that this node has sent to servers.
+    server_set_names,
     /// MySQL: server connections that a session has reset.
     resets,
     /// MySQL: attempts to end a statement on a server.

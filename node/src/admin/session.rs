@@ -31,6 +31,7 @@ use super::{complexity, failover, mistakes, rewrite, show_config};
 use crate::sql_server::database::MAX_MESSAGE_BYTES;
 use crate::sql_server::lexer::{Kind, tokens};
 use crate::sql_server::{Description, Done, Login, Rows, Session, SqlError, StatementResult, Status, value};
+use crate::stats::tables::STATS;
 pub(crate) use change_set::ChangeSet;
 pub(crate) use documents::{CommitReport, ConfigError, StagedEdits};
 use transaction::Transaction;
@@ -107,6 +108,11 @@ impl AdminSession {
             Command::Read => self.select(sql, params).await.map(StatementResult::Rows),
             Command::Write { target: Some((Some(schema), _)) } if schema == "stats_history" => {
                 Err(handler_error("stats_history is written by this node only; old rows expire by themselves"))
+            }
+            // ProxySQL empties a copy that the next SELECT fills again.
+            Command::Write { target: Some((_, table)) } if deletes_statistics(sql, &table) => {
+                self.warn("nothing to do: statistics are collected when they are read; TRUNCATE or a _reset table empties them");
+                Ok(done(Done::default()))
             }
             Command::Write { target } => self.write(sql, params, target.as_ref()).await,
             Command::Copy(copy) => self.copy(copy).await,
@@ -265,6 +271,10 @@ fn done(done: Done) -> StatementResult {
 
 fn text_columns(names: &[&str]) -> Description {
     Description { parameters: 0, columns: Some(Rows::text(names, Vec::new()).columns) }
+}
+
+fn deletes_statistics(sql: &str, table: &str) -> bool {
+    STATS.iter().any(|stats| stats.name == table) && tokens(sql).first().is_some_and(|verb| verb.is("DELETE"))
 }
 
 fn module_key(name: &str) -> String {

@@ -226,6 +226,19 @@ Com_frontend_init_db | 0
 Com_frontend_stmt_prepare | 0
 Com_frontend_stmt_execute | 0
 Com_frontend_stmt_close | 0
+Com_autocommit | 0
+Com_autocommit_filtered | 0
+Com_commit_filtered | 0
+Com_rollback_filtered | 0
+Com_frontend_set_names | 0
+Com_backend_init_db | 0
+Com_backend_set_names | 0
+Com_backend_stmt_prepare | 0
+Com_backend_stmt_execute | 0
+Com_backend_stmt_close | 0
+Selects_for_update__autocommit0 | 0
+hostgroup_locked_set_cmds | 0
+mysql_unexpected_frontend_packets | 0
 Stmt_Client_Active_Total | 0
 Queries_frontends_bytes_recv | 0
 Queries_frontends_bytes_sent | 0
@@ -494,4 +507,5 @@ error 1045 28000: ProxySQL Admin Error: DUMP EVENTSLOG is not available: this ve
 
 DELETE FROM stats_mysql_query_digest
 ----
-error 1045 28000: ProxySQL Admin Error: stats_mysql_query_digest is this node's own and cannot be read in a change of the configuration
+ok 0
+warning: nothing to do: statistics are collected when they are read; TRUNCATE or a _reset table empties them

@@ -4,7 +4,7 @@ use std::io;
 
 use quorumsql_io::IdleCheck;
 use quorumsql_wire::mysql::command::byte;
-use quorumsql_wire::mysql::packet::decode_packet;
+use quorumsql_wire::mysql::packet::{HEADER_LEN, decode_packet};
 use quorumsql_wire::mysql::reader::Reader;
 use quorumsql_wire::mysql::scanner::{MAX_CONTROL, ResponseKind, ResponseScanner, ServerResponse};
 use quorumsql_wire::mysql::{Capabilities, PacketWriter, WireError};
@@ -12,6 +12,7 @@ use thiserror::Error;
 
 use super::Backend;
 use crate::backend::AckWait;
+use crate::config::Protocol;
 
 /// The connection is of no use any more.
 #[derive(Debug, Error)]
@@ -60,7 +61,10 @@ impl Backend {
     /// Who stops waiting for the answers leaves them behind: the connection is not clean then.
     async fn ask(&mut self, payloads: &[&[u8]]) -> Result<(), BrokenBackend> {
         let mut bytes = Vec::new();
-        payloads.iter().for_each(|payload| PacketWriter::new(&mut bytes, 0).payload(payload));
+        for payload in payloads {
+            self.count(payload);
+            PacketWriter::new(&mut bytes, 0).payload(payload);
+        }
         if !bytes.is_empty() {
             self.state.due += u32::try_from(payloads.len()).unwrap_or(u32::MAX);
             self.state.is_new = false;
@@ -112,13 +116,28 @@ impl Backend {
     pub(crate) fn send(&mut self, bytes: &[u8]) {
         self.state.due += 1;
         self.state.is_new = false;
+        self.count(bytes.get(HEADER_LEN..=HEADER_LEN).unwrap_or_default());
         self.link.send_bytes(bytes);
+    }
+
+    /// Counts a command by the beginning of its payload.
+    fn count(&self, payload: &[u8]) {
+        let stats = self.cells.protocol(Protocol::Mysql);
+        match payload {
+            [byte::STMT_EXECUTE, ..] => stats.server_executes.add(1),
+            [byte::STMT_PREPARE, ..] => stats.server_prepares.add(1),
+            [byte::STMT_CLOSE, ..] => stats.server_closes.add(1),
+            [byte::INIT_DB, ..] => stats.server_init_dbs.add(1),
+            [byte::QUERY, sql @ ..] if sql.starts_with(b"SET NAMES ") => stats.server_set_names.add(1),
+            _ => {}
+        }
     }
 
     /// COM_STMT_CLOSE, which has no answer, for statements by the server's ids.
     pub(crate) fn close_statements(&mut self, ids: impl IntoIterator<Item = u32>) {
         let mut bytes = Vec::new();
         for id in ids {
+            self.count(&[byte::STMT_CLOSE]);
             PacketWriter::new(&mut bytes, 0).payload(&[&[byte::STMT_CLOSE], &id.to_le_bytes()[..]].concat());
         }
         if !bytes.is_empty() {

@@ -101,6 +101,7 @@ pub(super) async fn connect(
         log_in(LoginTarget::of_worker(worker, server), &key.parts().user, login, client & KEY_CAPABILITIES).await?;
     let mut backend = Backend {
         link,
+        cells: Arc::clone(&worker.cells),
         state: BackendState {
             thread_id,
             product,

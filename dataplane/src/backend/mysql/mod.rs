@@ -24,6 +24,7 @@ use tokio::sync::oneshot;
 use crate::config::{ConnectionSetup, Protocol, Server};
 use crate::logins::versions::is_mariadb;
 use crate::pool::{ConnectError, Dialect, Evidence, LastWord, PoolKey, WorkerResources};
+use crate::stats::WorkerCells;
 use prepared::PreparedStatements;
 use settings::Settings;
 
@@ -60,6 +61,8 @@ pub(crate) struct ServerLogin {
 pub(crate) struct Backend {
     pub(crate) link: Link,
     pub(crate) state: BackendState,
+    /// Of the worker that has opened it, and keeps it.
+    cells: Arc<WorkerCells>,
 }
 
 /// Whose server it is.

@@ -41,6 +41,7 @@ impl MysqlSession {
         }
         let sequence = request.sequence;
         let Ok(command) = Command::decode(request.payload()) else {
+            self.ctx.stats(Protocol::Mysql).unexpected_packets.add(1);
             if request.payload().first().copied().is_some_and(is_silent) {
                 return Next::Wait;
             }
@@ -85,7 +86,10 @@ impl MysqlSession {
             Command::ResetConnection => self.begin(Task::ResetSession(sequence)),
             Command::ChangeUser(_) => self.begin(Task::ChangeUser(request)),
             Command::ProcessKill(id) => self.begin(Task::Kill { id, query_only: false, sequence, rest: None }),
-            Command::SetOption(_) | Command::Other(_) => self.send_error(sequence, error_code::UNKNOWN_COMMAND, "Unknown command"),
+            Command::SetOption(_) | Command::Other(_) => {
+                self.ctx.stats(Protocol::Mysql).unexpected_packets.add(1);
+                self.send_error(sequence, error_code::UNKNOWN_COMMAND, "Unknown command")
+            }
         }
     }
 

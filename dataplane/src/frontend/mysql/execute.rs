@@ -137,6 +137,10 @@ pub(super) fn send_execute(
             });
         }
     }
+    if !bytes.is_empty() {
+        // They have no answer.
+        server.link.send_bytes(&std::mem::take(&mut bytes));
+    }
     let mut packets = PacketWriter::new(&mut bytes, 0);
     packets.packet(|out| put_execute(request.payload(), server_id, statement, types_follow, out));
     let answer_sequence = packets.sequence();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use quorumsql_io::ticker::micros;
 use quorumsql_wire::mysql::error_code::{self, ErrorCode};
-use quorumsql_wire::sql::{Effects, Encoding, MysqlCommand, StatementClass, StatementFacts, Transaction};
+use quorumsql_wire::sql::{Effects, Encoding, MysqlCommand, MysqlSet, NAMES, StatementClass, StatementFacts, Transaction};
 
 use super::MysqlSession;
 use super::affinity::StatementTraits;
@@ -42,7 +42,11 @@ impl MysqlSession {
         let started = (command.runs() && variables.query_digests).then(micros);
         let prepared = command.statement(&self.state).map(|statement| Arc::clone(&statement.text));
         let sql = prepared.as_ref().map_or_else(|| &request.payload()[1..], |text| &text.sql);
-        match self.route(sql, &facts, &command, request.sequence, &config) {
+        let routed = self.route(sql, &facts, &command, request.sequence, &config);
+        if command.runs() && (facts.command.is_some() || facts.class == StatementClass::LockingRead) {
+            self.count_kind(&facts, routed.is_err());
+        }
+        match routed {
             Ok((traits, Destination { hostgroup, on_held, .. }, timeout)) => self.run(PendingCommand {
                 command,
                 request,
@@ -62,6 +66,26 @@ impl MysqlSession {
                 }
                 next
             }
+        }
+    }
+
+    /// The statements that `stats_mysql_global` counts by their kind. `is_answered` = no server gets it.
+    #[cold]
+    fn count_kind(&self, facts: &StatementFacts, is_answered: bool) {
+        let stats = self.ctx.stats(Protocol::Mysql);
+        match (facts.class, facts.command.as_deref()) {
+            (_, Some(MysqlCommand::Set(MysqlSet::Settings(changes)))) => {
+                stats.autocommits.add(changes.autocommit.is_some().into());
+                stats.autocommits_answered.add((changes.autocommit.is_some() && is_answered).into());
+                stats.set_names.add(changes.variables.iter().any(|(name, _)| *name == NAMES).into());
+            }
+            (_, Some(MysqlCommand::Set(MysqlSet::Untracked))) if !facts.effects.contains(Effects::TRANSACTION_SETTING) => {
+                stats.untracked_sets.add((!is_answered).into());
+            }
+            (StatementClass::Transaction(Transaction::Commit), _) => stats.commits_answered.add(is_answered.into()),
+            (StatementClass::Transaction(Transaction::Rollback), _) => stats.rollbacks_answered.add(is_answered.into()),
+            (StatementClass::LockingRead, _) if !self.state.settings.autocommit => stats.locking_reads.add(1),
+            _ => {}
         }
     }
 

@@ -53,6 +53,33 @@ pub(super) async fn of_mysql(demo: &Demo) {
     shows(stats, "SELECT gtid_executed, events FROM stats_mysql_gtid_executed", &format!("{gtids} NULL")).await;
 }
 
+/// Through node 3, which has had no clients.
+pub(super) async fn of_mysql_by_kind(demo: &Demo) {
+    let (mut client, stats) = (mysql(&demo.host(3)).await, &mut admin(&demo.host(3)).await);
+    execute(&mut client, &["COMMIT", "ROLLBACK", "ROLLBACK", "SET NAMES latin1", "SET autocommit = 0"]).await;
+    execute(&mut client, &["SELECT id FROM counted FOR UPDATE", "COMMIT", "SET autocommit = 1", "SELECT id FROM counted FOR UPDATE"]).await;
+    execute(&mut client, &["SET @tied = 1"]).await;
+    let statement = client.prep("SELECT ?").await.expect("it is prepared");
+    for value in 0..3 {
+        client.exec_drop(&statement, (value,)).await.expect("it runs");
+    }
+    let expected = [
+        ("Com_autocommit", "2"),
+        ("Com_autocommit_filtered", "2"),
+        ("Com_commit_filtered", "1"),
+        ("Com_rollback_filtered", "2"),
+        ("Com_frontend_set_names", "1"),
+        ("Selects_for_update__autocommit0", "1"),
+        ("hostgroup_locked_set_cmds", "1"),
+        ("Com_backend_stmt_prepare", "1"),
+        ("Com_backend_stmt_execute", "3"),
+    ];
+    globals(stats, "mysql", &expected).await;
+    let sent = "SELECT Variable_Name FROM stats_mysql_global WHERE Variable_Name IN ('Com_backend_init_db', 'Com_backend_set_names') \
+        AND Variable_Value <> '0'";
+    shows(stats, sent, "Com_backend_init_db; Com_backend_set_names").await;
+}
+
 pub(super) async fn of_pgsql(demo: &Demo) {
     let (client, stats) = (pgsql(&demo.host(2)).await, &mut admin(&demo.host(2)).await);
     try_pgsql(&demo.host(2), PGSQL, "nobody", "demo").await.expect_err("no such user");

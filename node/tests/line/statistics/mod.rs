@@ -23,6 +23,7 @@ fn statistics_tell_what_clients_did() {
         counters::of_mysql(&demo).await;
         counters::of_pgsql(&demo).await;
         counters::resets_leave_metrics_alone(&demo).await;
+        counters::of_mysql_by_kind(&demo).await;
         processes::of_mysql(&demo).await;
         processes::of_pgsql(&demo).await;
         tools::dolphie(&demo).await;

@@ -86,6 +86,8 @@ pub(super) async fn dashboards(demo: &Demo) {
             "queries_backends_bytes_total{protocol='mysql',traffic_flow='received'} ",
             "active_transactions{protocol='mysql'} 0",
             "com_frontend_stmt_total{protocol='mysql',op='execute'} 3",
+            "com_backend_stmt_total{protocol='mysql',op='execute'} 3",
+            "selects_for_update__autocommit0_total{protocol='mysql'} 0",
             "access_denied_wrong_password_total{protocol='pgsql'} 1",
             "mysql_killed_backend_queries_total{protocol='mysql'} 1",
             "mysql_monitor_read_only_check_total{protocol='mysql',status='ok'} ",
