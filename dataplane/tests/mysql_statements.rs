@@ -119,6 +119,16 @@ fn rules_and_the_guard_decide_where_statements_go() {
         client.command(command, body.as_bytes());
         client.ok();
     }
+    let _everywhere = writer.root("CREATE DATABASE far");
+    block_on(async {
+        let (mut client, sql) = (proxy.client().await, "SHOW VARIABLES LIKE 'server_id'");
+        let statement = client.prep(sql).await.unwrap();
+        run(&mut client, &["USE far"]).await;
+        let id = |row: Option<(String, u32)>| row.unwrap().1;
+        assert_eq!(id(client.query_first(sql).await.unwrap()), 2);
+        assert_eq!(id(client.exec_first(&statement, ()).await.unwrap()), 1, "by the schema in which it was prepared");
+        client.disconnect().await.unwrap();
+    });
     let stats = proxy.plane.stats();
     assert!(stats.sessions(Protocol::Mysql).guarded >= 2);
     assert!(stats.pool.iter().any(|row| row.hostgroup.0 == WRITER && row.queries > 0));

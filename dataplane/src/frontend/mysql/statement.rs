@@ -151,7 +151,12 @@ impl MysqlSession {
         {
             return Err(self.send_error(sequence, error_code::DEADLOCK, String::from(text)));
         }
-        let input = RuleInput { origin: &self.state.origin, digest: facts.digest, digest_text: &facts.digest_text, sql };
+        // A prepared statement means the tables of the schema in which it was prepared, so it belongs to that schema's servers.
+        let schema = command.statement(&self.state).map(|statement| &*statement.text.schema);
+        let former =
+            schema.filter(|schema| *schema != self.state.settings.schema).map(|schema| self.ctx.origin_in(&self.state.origin, schema));
+        let origin = former.as_ref().unwrap_or(&self.state.origin);
+        let input = RuleInput { origin, digest: facts.digest, digest_text: &facts.digest_text, sql };
         let mut rules = self.ctx.evaluate(config, Protocol::Mysql, &input, facts);
         if let Some(own) = facts.command.as_deref().filter(|_| !rules.is_answer()) {
             if let (MysqlCommand::Use(schema), None) = (own, &facts.hints) {
