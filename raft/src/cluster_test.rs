@@ -133,6 +133,10 @@ impl Node {
     }
 }
 
+fn position_of(nodes: &[Node], id: u64) -> usize {
+    nodes.iter().position(|node| node.on().identity().node_id == id).unwrap()
+}
+
 fn origin() -> Origin {
     Origin { actor: "admin".into(), channel: Channel::Internal, node: 1, client_addr: String::new() }
 }

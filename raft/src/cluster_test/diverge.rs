@@ -3,10 +3,6 @@
 use super::*;
 use crate::{Leave, root_hash};
 
-fn position_of(nodes: &[Node], id: u64) -> usize {
-    nodes.iter().position(|node| node.on().identity().node_id == id).unwrap()
-}
-
 async fn leader_of(nodes: &[Node]) -> usize {
     let status = nodes[0].until("led", |status| status.leader_id.is_some()).await;
     position_of(nodes, status.leader_id.unwrap())

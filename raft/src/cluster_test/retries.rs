@@ -81,17 +81,13 @@ async fn a_read_that_waits_for_a_frozen_leader_turns_to_its_successor() {
     let nodes = cluster(3, LogStoreKind::Sqlite).await;
     // On a busy machine an election may take longer than that, but not each time.
     for _ in 0..10 {
-        let leader = loop {
-            let mut known = Vec::new();
-            for node in &nodes {
-                let status = node.until("led", |status| status.leader_id.is_some() && status.read_only_reason.is_none()).await;
-                known.push(status.leader_id);
-            }
-            if known.iter().all(|leader| *leader == known[0]) {
-                break known[0];
-            }
+        let is_led_by = |leader, node: &Node| {
+            let status = node.on().status();
+            status.leader_id == Some(leader) && status.read_only_reason.is_none()
         };
-        let leader = nodes.iter().position(|node| Some(node.on().identity().node_id) == leader).unwrap();
+        let is_agreed = |leader| nodes.iter().all(|node| is_led_by(leader, node));
+        let status = nodes[0].until("led like the others", |status| status.leader_id.is_some_and(is_agreed)).await;
+        let leader = position_of(&nodes, status.leader_id.unwrap());
         let follower = &nodes[(leader + 1) % 3];
         let _thaw = freeze(&nodes[leader]).await;
         if follower.on().barrier(ReadLevel::Linearizable, LIMIT).await.is_ok() {
