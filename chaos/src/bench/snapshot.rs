@@ -13,7 +13,7 @@ use super::clients::{admin, execute};
 use super::consensus::millis;
 use super::report::Table;
 
-/// Entries after which nodes have written two snapshots and dropped the first part of their log (they do both every 10,000):
+/// Entries after which nodes have written two snapshots and dropped the first part of their log (they do both every 6,000 to 10,000):
 /// a node that joins must then take the snapshot.
 const ENTRIES: u64 = 19_990;
 /// Writers at once.
@@ -56,7 +56,10 @@ pub(crate) async fn run(users: usize) -> anyhow::Result<()> {
         report(&format!("{name} listed on another node ({rows} rows)"), millis(begin));
     }
     let waits = write_through_snapshots(&demo).await?;
-    report(&format!("median of {} writes by {WRITERS} writers, while each node makes two snapshots", waits.len()), waits[waits.len() / 2]);
+    report(
+        &format!("median of {} writes by {WRITERS} writers, while each node makes two snapshots or more", waits.len()),
+        waits[waits.len() / 2],
+    );
     report("the longest of these", waits[waits.len() - 1]);
     let (took, how) = join(&mut demo).await?;
     report(&format!("a learner joins, from its start until it has everything ({how})"), took);

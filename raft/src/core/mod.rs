@@ -148,7 +148,7 @@ impl Core {
         let roster = Arc::new(roster);
         let peers = Peers::new(&identity, tls.clone(), roster.clone());
         membership::refuse_expelled(&layout, &identity, &membership, &roster.rows(), &peers).await?;
-        let config = Arc::new(config(&identity.cluster_id, &options.timings)?);
+        let config = Arc::new(config(&identity.cluster_id, identity.node_id, &options.timings)?);
         let raft = Raft::build(identity.node_id, config, peers.clone(), log.clone(), machine)
             .await
             .map_err(|e| StartError::Consensus(e.to_string()))?;
@@ -356,7 +356,7 @@ pub(crate) async fn snapshot_if_ahead(machine: &Machine, log: &LogStore) -> Resu
 }
 
 /// raft-and-storage.md 1.5; R1 is `enable_leader_restore`.
-pub(crate) fn config(cluster_id: &str, timings: &Timings) -> Result<Config, StartError> {
+pub(crate) fn config(cluster_id: &str, node_id: u64, timings: &Timings) -> Result<Config, StartError> {
     let ms = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     let config = Config {
         cluster_name: cluster_id.to_owned(),
@@ -368,7 +368,8 @@ pub(crate) fn config(cluster_id: &str, timings: &Timings) -> Result<Config, Star
         quorum_loss_probe_interval: Some(2 * ms(timings.election_max)),
         install_snapshot_timeout: 30_000,
         max_payload_entries: 256,
-        snapshot_policy: SnapshotPolicy::LogsSinceLast(10_000),
+        // Members take turns: while one writes its snapshot, the others are a quorum whose disks have nothing else to do.
+        snapshot_policy: SnapshotPolicy::LogsSinceLast(10_000 - 2_000 * (node_id % 3)),
         replication_lag_threshold: 20_000,
         max_in_snapshot_log_to_keep: 10_000,
         backoff: "100ms 200ms 400ms ...1s".into(),

@@ -42,7 +42,7 @@ pub(crate) struct Plan {
 
 impl Plan {
     pub(crate) fn new(seed: u64) -> Self {
-        let config = core::config("simulated", &Timings::default()).expect("the default timings are valid");
+        let config = core::config("simulated", 0, &Timings::default()).expect("the default timings are valid");
         Self { seed, config, delay: us(300)..us(2300), flush: us(500)..ms(15) }
     }
 }
