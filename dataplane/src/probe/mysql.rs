@@ -42,7 +42,7 @@ async fn rows(packets: &mut Packets<'_>) -> Result<QueryRows, ConnectError> {
         return Ok(rows);
     }
     for _ in 0..Reader::new(&head).lenenc("column count").map_err(protocol)? {
-        rows.columns.push(Column::decode(&packets.read().await?).map_err(protocol)?.name);
+        rows.columns.push(packets.read_with(|definition| Column::decode_name(definition).map_err(protocol)).await?);
     }
     packets.read().await?;
     loop {

@@ -23,6 +23,11 @@ impl<'a> Packets<'a> {
 
     /// The payload of the next packet.
     pub(crate) async fn read(&mut self) -> Result<Vec<u8>, ConnectError> {
+        self.read_with(|payload| Ok(payload.to_vec())).await
+    }
+
+    /// What `decode` makes of it.
+    pub(crate) async fn read_with<T>(&mut self, decode: impl FnOnce(&[u8]) -> Result<T, ConnectError>) -> Result<T, ConnectError> {
         let closed = || ConnectError::Protocol("server closed the connection".into());
         let mut chunk = match self.early.take() {
             Some(early) => early,
@@ -33,12 +38,12 @@ impl<'a> Packets<'a> {
                 return Err(closed());
             }
             if let Some(packet) = decode_packet(&chunk, self.limit).map_err(protocol)? {
-                let (payload, consumed) = (packet.payload.to_vec(), packet.consumed);
+                let (decoded, consumed) = (decode(&packet.payload), packet.consumed);
                 self.sequence = packet.sequence.wrapping_add(1);
                 chunk.advance(consumed);
                 self.limit = self.limit.saturating_sub(consumed);
                 self.early = (!chunk.is_empty()).then_some(chunk);
-                return Ok(payload);
+                return decoded;
             }
             if self.link.recv_more(&mut chunk).await? == 0 {
                 return Err(closed());

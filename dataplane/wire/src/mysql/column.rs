@@ -131,26 +131,13 @@ impl Column {
         out.u16(0);
     }
 
-    /// Reads a payload without extended metadata.
-    pub fn decode(payload: &[u8]) -> Result<Self, WireError> {
+    /// The name in the payload of a definition.
+    pub fn decode_name(payload: &[u8]) -> Result<String, WireError> {
         let mut reader = Reader::new(payload);
-        reader.lenenc_bytes("catalog")?;
-        let mut text = |what| reader.lenenc_bytes(what).map(|bytes| String::from_utf8_lossy(bytes).into_owned());
-        let (schema, table, org_table) = (text("schema")?, text("table")?, text("org table")?);
-        let (name, org_name) = (text("name")?, text("org name")?);
-        reader.lenenc("length of fixed fields")?;
-        Ok(Self {
-            schema,
-            table,
-            org_table,
-            name,
-            org_name,
-            charset: reader.u16("character set")?,
-            length: reader.u32("column length")?,
-            kind: reader.u8("type")?,
-            flags: reader.u16("flags")?,
-            decimals: reader.u8("decimals")?,
-        })
+        for what in ["catalog", "schema", "table", "org table"] {
+            reader.lenenc_bytes(what)?;
+        }
+        Ok(String::from_utf8_lossy(reader.lenenc_bytes("name")?).into_owned())
     }
 }
 
@@ -221,9 +208,9 @@ mod tests {
         column.encode(Capabilities::NONE, &mut out);
         let expected = b"\x03def\x01s\x01t\x01t\x02id\x00\x0c\x3f\x00\x15\x00\x00\x00\x08\x80\x00\x00\x00\x00";
         assert_eq!(out, expected);
-        assert_eq!(Column::decode(&out), Ok(column));
-        for end in 0..out.len() - 2 {
-            assert!(Column::decode(&out[..end]).is_err(), "{end}");
+        assert_eq!(Column::decode_name(&out), Ok(column.name));
+        for end in 0..b"\x03def\x01s\x01t\x01t\x02id".len() {
+            assert!(Column::decode_name(&out[..end]).is_err(), "{end}");
         }
     }
 
@@ -250,7 +237,7 @@ mod tests {
     #[test]
     fn definitions_never_panic() {
         bolero::check!().with_type::<Vec<u8>>().for_each(|bytes| {
-            let _ = Column::decode(bytes);
+            let _ = Column::decode_name(bytes);
         });
     }
 }
