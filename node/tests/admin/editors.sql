@@ -44,3 +44,25 @@ theirs
 LOAD MYSQL SERVERS TO RUNTIME
 ----
 ok 0: revision 4, …
+
+# What is staged while a transaction is open is unseen, even if its connection has read nothing.
+
+@admin3 BEGIN
+----
+ok 0
+
+@admin3 UPDATE mysql_servers SET weight = 2
+----
+ok 2
+
+@admin3 LOAD MYSQL SERVERS TO RUNTIME
+----
+ok 0: at COMMIT: …
+
+@admin2 INSERT INTO mysql_servers (hostgroup_id, hostname) VALUES (3, 'theirs')
+----
+ok 1
+
+@admin3 COMMIT
+----
+error 1213 40001: …was changed by…

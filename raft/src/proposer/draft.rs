@@ -125,7 +125,10 @@ impl Draft {
 
     fn copy(&mut self, copy: &LayerCopy) -> Result<Committed, Rejection> {
         let schema = self.tables.schema();
-        let step = pb::Step { op: Some(pb::step::Op::LayerCopy(layer_copy_op(schema, copy)?)) };
+        let mut op = layer_copy_op(schema, copy)?;
+        // A connection that has read nothing has still not seen what others stage between now and its COMMIT.
+        op.modules.iter_mut().for_each(|module| module.seen = module.seen.or(Some(self.commit.base_index)));
+        let step = pb::Step { op: Some(pb::step::Op::LayerCopy(op)) };
         let result = self.try_step(&step, copy.dry_run)?;
         if copy.dry_run {
             return Ok(Committed { info: format!("dry run: {}", result.info), ..result });
