@@ -87,3 +87,38 @@ SELECT @@global.read_only, count(*) FROM node_overrides
 ----
 [@@global.read_only | count(*)]
 0 | 0
+
+# READONLY stops the changes of a transaction that is open already, but no LOAD.
+
+@admin2 BEGIN
+----
+ok 0
+
+@admin2 INSERT INTO mysql_servers (hostname) VALUES ('late')
+----
+ok 1
+
+PROXYSQL READONLY
+----
+ok …
+
+@admin2 COMMIT
+----
+error 1045 28000: ProxySQL Admin Error: attempt to write a readonly database: admin-read_only is set; PROXYSQL READWRITE clears it
+
+@admin2 SELECT count(*) FROM mysql_servers
+----
+[count(*)]
+0
+
+@admin2 BEGIN
+----
+ok 0
+
+@admin2 LOAD MYSQL SERVERS TO RUNTIME
+----
+ok …
+
+@admin2 COMMIT
+----
+ok …

@@ -77,6 +77,12 @@ impl Draft {
         self.reader.clone()
     }
 
+    /// Whether a statement has matched rows, beside LOADs and SAVEs.
+    #[must_use]
+    pub fn changes_rows(&self) -> bool {
+        transaction::table_changes(&self.commit.steps).next().is_some()
+    }
+
     /// Runs a statement, a LOAD or a SAVE. The result is what its client is told; nothing is committed yet.
     ///
     /// # Errors

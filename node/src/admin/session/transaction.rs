@@ -85,6 +85,7 @@ impl AdminSession {
                 ("BEGIN", String::new())
             }
             TransactionCommand::Commit if !matches!(self.transaction, Transaction::Failed) => {
+                self.check_still_writable().await.inspect_err(|_| self.transaction = Transaction::Closed)?;
                 ("COMMIT", self.commit(self.reads.clone()).await?.info)
             }
             TransactionCommand::Commit | TransactionCommand::Rollback => {
@@ -93,6 +94,14 @@ impl AdminSession {
             }
         };
         Ok(done(Done { tag: tag.into(), info, ..Done::default() }))
+    }
+
+    /// `PROXYSQL READONLY` also stops the changes of transactions that were open before it.
+    async fn check_still_writable(&self) -> Result<(), SqlError> {
+        match &self.transaction {
+            Transaction::Writing(draft, _) if draft.run(|draft| Ok(draft.changes_rows())).await? => self.check_writable().await,
+            _ => Ok(()),
+        }
     }
 
     /// The draft of the open transaction; the first write makes it.
