@@ -58,9 +58,9 @@ pub(crate) fn masked_error(sql: &str, mut message: String) -> String {
     for token in tokens(sql) {
         // A password may lack its quotes.
         let is_bare_value = (in_values || is_assigned) && token.text.chars().any(char::is_alphanumeric);
-        if (is_bare_value || token.text.starts_with(['\'', '"'])) && message.contains(token.text) {
+        if is_bare_value || token.text.starts_with(['\'', '"']) {
             message = message.replace(&format!("\"{}\"", token.text), "\"***\"");
-            if let Some(start) = message.strip_suffix(token.text).filter(|start| start.ends_with("no such column: ")) {
+            if let Some(start) = message.strip_suffix(&token.unquoted()).filter(|start| start.ends_with("no such column: ")) {
                 message = format!("{start}***");
             }
         }

@@ -25,7 +25,9 @@ impl Validator for RowValidator {
                 None if table.table == "failover_domains" => drop(Policies::parse(tables, &VariableMap::default())?),
                 Some("hostgroup_attributes") => drop(attributes::parse(table, protocol, &mut warnings)?),
                 None if table.table == "scheduler" => drop(super::jobs::parse(tables)?),
-                Some("users") => drop(rows::users(table)?),
+                Some("users") if rows::users(table)?.is_empty() && !table.rows.is_empty() => {
+                    warnings.push(format!("no row of {} has active = 1 and frontend = 1: no client can log in", table.table));
+                }
                 Some("query_rules") => {
                     let (rules, without_effect) = rows::rules(table, protocol)?;
                     warnings.extend(without_effect);

@@ -100,3 +100,22 @@ EXPLAIN MYSQL RULES 'SELECT 1'
 EXPLAIN RULES
 ----
 error 1045 28000: ProxySQL Admin Error: say EXPLAIN [MYSQL | PGSQL] RULES '<statement>' [USER 'u'] [SCHEMA 's'] [CLIENT 'ip'] [PROXY 'ip[:port]']
+
+# Rows that are all inactive are no empty table, but lock everybody out as well.
+
+INSERT INTO pgsql_users (username, active) VALUES ('idle', 0)
+----
+ok 1
+
+UPDATE pgsql_users SET active = 0
+----
+ok …
+
+LOAD PGSQL USERS TO RUNTIME
+----
+ok 0: revision …
+warning: no row of pgsql_users has active = 1 and frontend = 1: no client can log in
+
+SELECT * FROM mysql_users WHERE password = `hunter2`
+----
+error 1045 28000: ProxySQL Admin Error: no such column: ***…
