@@ -239,6 +239,8 @@ pub(crate) struct CtlArgs {
 pub(crate) enum CtlVerb {
     /// The cluster as the asked node sees it.
     Status,
+    /// The build of this program, and that of the asked node.
+    Version,
     #[command(flatten)]
     Member(members::MemberVerb),
     /// The whole replicated state as a file (docs/backup.md).

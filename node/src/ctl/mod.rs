@@ -45,6 +45,7 @@ impl Interceptor for Authorization {
 pub(crate) async fn ctl(args: &CtlArgs) -> anyhow::Result<()> {
     match &args.verb {
         CtlVerb::Status => print!("{}", table(&status(&args.connection).await?)),
+        CtlVerb::Version => version(&args.connection).await?,
         CtlVerb::Member(verb) => members::run(&args.connection, verb).await?,
         CtlVerb::Backup(verb) => backup::run(&args.connection, verb).await?,
         CtlVerb::Upgrade(UpgradeArgs { verb: UpgradeVerb::Status }) => print!("{}", upgrade(&status(&args.connection).await?)),
@@ -56,6 +57,15 @@ pub(crate) async fn ctl(args: &CtlArgs) -> anyhow::Result<()> {
         CtlVerb::Failover(failover) => failover::run(&args.connection, failover).await?,
         CtlVerb::Config(command) => config::run(&args.connection, command).await?,
     }
+    Ok(())
+}
+
+/// Its own comes first, so that it is shown even if no node answers.
+async fn version(connection: &GrpcArgs) -> anyhow::Result<()> {
+    println!("ctl: quorumsql {}", env!("QUORUMSQL_BUILD"));
+    let status = status(connection).await?;
+    let node = status.members.iter().find(|member| member.node_id == status.node_id).context("the node is no member")?;
+    println!("{}: quorumsql {}", node.name, node.build);
     Ok(())
 }
 

@@ -26,6 +26,8 @@ fn configuration_is_applied_imported_and_exported() {
         let patience = ["SET admin-read_timeout_ms=5000", "SET admin-write_timeout_ms=60000", "LOAD ADMIN VARIABLES TO RUNTIME"];
         execute(&mut admin(&cluster.demo.host(1)).await, &patience).await;
 
+        let build = env!("QUORUMSQL_BUILD");
+        assert_eq!(cluster.ctl(2, "version"), format!("ctl: quorumsql {build}\nnode2: quorumsql {build}\n"));
         apply::t083_a_document_is_one_revision_and_can_be_undone(&cluster);
         apply::t030_one_of_two_editors_wins(&cluster);
         apply::guards_refuse_the_whole_document(&cluster);
