@@ -193,7 +193,7 @@ impl MysqlSession {
         affinity.warnings |= unit.schema().is_none()
             && (answer.warnings > 0 || failed == Failed::Yes)
             && unit.config.mysql.hostgroups.of(unit.hostgroup).handle_warnings;
-        server.state.is_ones_own |= affinity.state && sent.effects.contains(Effects::CONNECTION_ID);
+        server.state.is_ones_own |= affinity.state && sent.effects.intersects(Effects::CONNECTION_ID | Effects::AMBIGUOUS);
         if sent.is_opaque() || affinity.by_rule || failed == Failed::Yes && sent.effects.intersects(Effects::PINS) {
             server.state.leave(Traces::OfSession);
         }

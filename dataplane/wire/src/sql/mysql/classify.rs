@@ -18,18 +18,13 @@ pub(super) fn classify(sql: &[u8], options: &ScanOptions, scan: &mut StatementFa
     let mut lexer = Lexer::new(sql, options.backslash_escapes, options.ansi_quotes);
     let (mut statement, mut has_set) = (Statement::default(), false);
     loop {
-        let executable_before = lexer.in_executable_comment();
-        let token = lexer.next();
-        statement.executable = lexer.in_executable_comment();
-        match token {
+        match lexer.next() {
             Token::End => break,
             Token::Symbol(b';') if statement.lead != Lead::Body => {
                 statement.finish(scan);
                 statement = Statement::default();
             }
             token => {
-                let executable = executable_before || statement.executable;
-                statement.doubtful |= executable && !matches!(statement.lead, Lead::Query | Lead::Rest);
                 scan.names_table |= matches!(token, Token::Word(Keyword::From | Keyword::Table, _));
                 statement.on_token(token);
                 has_set |= statement.class == StatementClass::Set;
@@ -47,8 +42,10 @@ pub(super) fn classify(sql: &[u8], options: &ScanOptions, scan: &mut StatementFa
     if lexer.sets_variables() {
         scan.effects |= Effects::SETS_FOR_ITSELF;
     }
-    if scan.effects.contains(Effects::AMBIGUOUS) && scan.class != StatementClass::Set {
-        scan.class = StatementClass::Other;
+    if scan.effects.contains(Effects::AMBIGUOUS) {
+        // What a server may skip ends nothing and sets nothing.
+        (scan.class, scan.selects) = (StatementClass::Other, false);
+        scan.effects = scan.effects.without(Effects::UNLOCK_TABLES | Effects::RELEASE_LOCKS);
     }
 }
 
@@ -104,17 +101,11 @@ struct Statement<'a> {
     lead: Lead,
     /// Keyword of the token before, `Unknown` for all but words.
     previous: Option<Keyword>,
-    /// The same of the last token outside executable comments: what a server sees that skips them.
-    outside: Option<Keyword>,
     /// What was the token before, in quotes: before a parenthesis it is a function's name as well.
     quoted: Option<Keyword>,
-    /// The token is in an executable comment.
-    executable: bool,
     depth: u32,
     /// Depth at which the statement began.
     base: u32,
-    /// A word that decides came from an executable comment, which some servers skip.
-    doubtful: bool,
     /// It names accounts, whose `@` begins no user variable.
     accounts: bool,
     /// How much of `SELECT RELEASE_ALL_LOCKS()` it is so far.
@@ -157,7 +148,7 @@ impl Release {
 
 impl<'a> Statement<'a> {
     fn on_token(&mut self, token: Token<'a>) {
-        self.release = if self.executable { Release::Other } else { self.release.next(token) };
+        self.release = self.release.next(token);
         self.note_name(token);
         let mut keyword = Keyword::Unknown;
         let starting = self.lead == Lead::Start;
@@ -225,9 +216,6 @@ impl<'a> Statement<'a> {
             self.decide(StatementClass::Other, Lead::Rest);
         }
         self.previous = Some(keyword);
-        if !self.executable {
-            self.outside = Some(keyword);
-        }
     }
 
     /// Finds calls of functions that are none of the servers' own.
@@ -268,9 +256,9 @@ impl<'a> Statement<'a> {
         self.lead == Lead::Body && self.class == StatementClass::Ddl
     }
 
-    /// Whether the token before was this word, for a server that reads executable comments or for one that skips them.
+    /// Whether the token before was this word.
     fn is_after(&self, word: Keyword) -> bool {
-        self.previous == Some(word) || self.outside == Some(word)
+        self.previous == Some(word)
     }
 
     fn open(&mut self) {
@@ -529,18 +517,11 @@ impl<'a> Statement<'a> {
         if self.lead == Lead::Start {
             self.class = StatementClass::Other;
         }
-        if self.doubtful && (self.class.is_plain_read() || self.class.is_neutral()) {
-            self.class = StatementClass::Other;
-        }
         if self.release != Release::All {
             self.effects = self.effects.without(Effects::RELEASE_LOCKS);
         }
-        if self.doubtful {
-            // What some servers skip ends nothing.
-            self.effects = self.effects.without(Effects::UNLOCK_TABLES);
-        }
         scan.needs_select |= self.needs_select && !scan.selects;
-        scan.selects |= self.lead == Lead::Query && !self.doubtful || self.effects.contains(Effects::CALC_FOUND_ROWS);
+        scan.selects |= self.lead == Lead::Query || self.effects.contains(Effects::CALC_FOUND_ROWS);
         if scan.statements > 0 && !scan.needs_select {
             // The counts that it asks for are those of a statement before it in this text.
             self.effects = self.effects.without(Effects::FOUND_ROWS);

@@ -306,6 +306,8 @@ mod tests {
             ("KILL 7; SELECT 1", Some(MysqlCommand::Kill { id: 7, query_only: false, rest: Some(7) })),
             ("KILL 7 + 1; SELECT 1", None),
             ("KILL 7 /*!; SELECT */ 1", None),
+            ("/*!80000 KILL 7 */", None),
+            ("KILL /*!99999 QUERY */ 7", None),
             ("SELECT 1; KILL 7", None),
             ("show full processlist;", Some(MysqlCommand::ProcessList { full: true })),
             ("/* hostgroup=1 */ SHOW PROCESSLIST", None),

@@ -6,6 +6,9 @@ use crate::sql::bytes::{self, DIGIT, HIGH, RARE_SPACE, SPACE, WORD};
 use crate::sql::keyword::Keyword;
 use crate::sql::token::Token;
 
+/// MariaDB skips comments for versions from 5.7 on, and nobody runs what is older.
+const FIRST_SKIPPED: &[u8] = b"50700";
+
 /// Cursor over a statement text.
 #[derive(Debug)]
 pub(crate) struct Lexer<'a> {
@@ -127,8 +130,11 @@ impl<'a> Lexer<'a> {
         self.ambiguous |= self.executable;
         self.executable = true;
         self.at += bang;
-        let digits = bytes::skip(self.text, self.at, DIGIT).min(self.at + 6);
-        self.at = digits.min(self.text.len());
+        let version = &self.text[self.at..bytes::skip(self.text, self.at, DIGIT).min(self.at + 6)];
+        self.at += version.len();
+        // Which server will get the text is not known here, and one that skips the comment may read another statement altogether.
+        let is_for_all = bang == 3 && (version.is_empty() || version.len() == 5 && version < FIRST_SKIPPED);
+        self.ambiguous |= !is_for_all;
     }
 
     /// At `#` or `--`.
