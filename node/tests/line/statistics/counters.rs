@@ -58,6 +58,8 @@ pub(super) async fn of_mysql_by_kind(demo: &Demo) {
     let (mut client, stats) = (mysql(&demo.host(3)).await, &mut admin(&demo.host(3)).await);
     execute(&mut client, &["COMMIT", "ROLLBACK", "ROLLBACK", "SET NAMES latin1", "SET autocommit = 0"]).await;
     execute(&mut client, &["SELECT id FROM counted FOR UPDATE", "COMMIT", "SET autocommit = 1", "SELECT id FROM counted FOR UPDATE"]).await;
+    // The pooled connection still speaks latin1, and the session no longer.
+    client.reset().await.expect("a reset");
     execute(&mut client, &["SET @tied = 1"]).await;
     let statement = client.prep("SELECT ?").await.expect("it is prepared");
     for value in 0..3 {
