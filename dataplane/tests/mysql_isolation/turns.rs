@@ -32,6 +32,7 @@ const SCRIPTS: &[&[&str]] = &[
     ],
     &["A /*!99999 GRANT */ SELECT @x := 'A'", "B SELECT @x", "A SELECT @x"],
     &["A /*!99999 SELECT */ CREATE TEMPORARY TABLE own SELECT 1", "B SELECT * FROM own", "A SELECT * FROM own"],
+    &["A /*!99999 CREATE PROCEDURE */ SET @x = 'A'; SELECT nonsense", "B SELECT @x", "A SELECT @x"],
     &["A /*!99999 SHOW */ LOCK TABLES turns READ", "B SELECT * FROM beside", "A UNLOCK TABLES"],
     &["A SET collation_connection = DEFAULT", "B SELECT @@collation_connection"],
     &["A CREATE PROCEDURE turn() DO 1; LOCK TABLES turns READ", "B SELECT * FROM beside", "A UNLOCK TABLES", "A DROP PROCEDURE turn"],

@@ -275,7 +275,9 @@ fn text_columns(names: &[&str]) -> Description {
 
 fn deletes_statistics(sql: &str, table: &str) -> bool {
     // The schema `stats` also has a `global_variables`.
-    table.starts_with("stats_") && STATS.iter().any(|stats| stats.name == table) && tokens(sql).first().is_some_and(|verb| verb.is("DELETE"))
+    table.starts_with("stats_")
+        && STATS.iter().any(|stats| stats.name == table)
+        && tokens(sql).first().is_some_and(|verb| verb.is("DELETE"))
 }
 
 fn module_key(name: &str) -> String {

@@ -43,9 +43,9 @@ pub(super) fn classify(sql: &[u8], options: &ScanOptions, scan: &mut StatementFa
         scan.effects |= Effects::SETS_FOR_ITSELF;
     }
     if scan.effects.contains(Effects::AMBIGUOUS) {
-        // What a server may skip ends nothing and sets nothing.
+        // What a server may skip ends nothing and sets nothing, and it may hide where a statement ends.
         (scan.class, scan.selects) = (StatementClass::Other, false);
-        scan.effects = scan.effects.without(Effects::UNLOCK_TABLES | Effects::RELEASE_LOCKS);
+        scan.effects = scan.effects.without(Effects::UNLOCK_TABLES | Effects::RELEASE_LOCKS).with(Effects::MULTI);
     }
 }
 
