@@ -176,10 +176,15 @@ pub fn signal_pid(pid: u32, signal: Signal) {
 /// When it cannot be started or fails, with what it printed on stderr.
 #[must_use]
 pub fn run(argv: &[&str]) -> String {
+    try_run(argv).unwrap_or_else(|error| panic!("{argv:?} failed: {error}"))
+}
+
+/// As [`run`], for a command that may fail: the error is what it printed on stderr.
+pub(crate) fn try_run(argv: &[&str]) -> Result<String, String> {
     let output = Command::new(argv[0]).args(&argv[1..]).stdin(Stdio::null()).output();
     let output = output.unwrap_or_else(|error| panic!("cannot start {}: {error}; deploy/test installs it", argv[0]));
-    assert!(output.status.success(), "{argv:?} failed: {}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8_lossy(&output.stdout).into_owned()
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
 }
 
 fn tail(text: &str) -> &str {

@@ -11,6 +11,9 @@ use crate::process::{free_port, wait_for};
 const PROVIDER_OPTIONS: &str =
     "gcache.size=16M;evs.keepalive_period=PT0.5S;evs.suspect_timeout=PT2S;evs.inactive_timeout=PT6S;pc.recovery=false";
 
+/// How long a member may take to answer, also behind a full copy.
+const PATIENCE: Duration = Duration::from_secs(120);
+
 /// A running Galera cluster.
 #[derive(Debug)]
 pub struct Galera {
@@ -55,7 +58,7 @@ impl Galera {
     /// The status variable `wsrep_NAME` of a member.
     #[must_use]
     pub fn status(&self, member: usize, name: &str) -> String {
-        status(&self.servers[member], name)
+        wait_for("a Galera member to tell its status", PATIENCE, || status(&self.servers[member], name))
     }
 
     /// Starts a member again and returns when it is synced. One that was killed gets a full copy from a donor.
@@ -83,12 +86,13 @@ impl Galera {
     }
 }
 
-fn status(server: &MariaDb, name: &str) -> String {
-    let row = server.root(&format!("SHOW GLOBAL STATUS LIKE 'wsrep_{name}'"));
-    row.split_once('\t').map(|(_, value)| value.trim().to_owned()).unwrap_or_default()
+/// `None` = no answer this time: a member closes its clients' connections when it joins, and when its view changes.
+fn status(server: &MariaDb, name: &str) -> Option<String> {
+    let row = server.try_root(&format!("SHOW GLOBAL STATUS LIKE 'wsrep_{name}'")).ok()?;
+    Some(row.split_once('\t').map(|(_, value)| value.trim().to_owned()).unwrap_or_default())
 }
 
 fn wait_synced(server: &MariaDb) {
-    let synced = || status(server, "local_state_comment") == "Synced" && status(server, "ready") == "ON";
-    wait_for("a Galera member to be synced", Duration::from_secs(120), || synced().then_some(()));
+    let synced = || (status(server, "local_state_comment")? == "Synced" && status(server, "ready")? == "ON").then_some(());
+    wait_for("a Galera member to be synced", PATIENCE, synced);
 }

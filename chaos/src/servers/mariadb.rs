@@ -8,7 +8,7 @@ use tempfile::TempDir;
 
 use super::prepared::copy_data;
 use super::{MYSQL_ACCOUNTS, directory, greets, words};
-use crate::process::{Process, Signal, free_port, run, wait_for};
+use crate::process::{Process, Signal, free_port, run, try_run, wait_for};
 
 const PROGRAM: &str = "/usr/sbin/mariadbd";
 
@@ -145,9 +145,17 @@ impl MariaDb {
     }
 
     /// Runs statements as root through the Unix socket and returns what the client prints (no column names, tab-separated).
+    ///
+    /// # Panics
+    /// When a statement fails.
     #[must_use]
     pub fn root(&self, sql: &str) -> String {
-        run(&["mariadb", "--no-defaults", "-uroot", "-S", &self.dir.path().join("s").display().to_string(), "-N", "-e", sql])
+        self.try_root(sql).unwrap_or_else(|error| panic!("{sql} failed at port {}: {error}", self.port))
+    }
+
+    /// As [`Self::root`], for a server that may close the connection.
+    pub(super) fn try_root(&self, sql: &str) -> Result<String, String> {
+        try_run(&["mariadb", "--no-defaults", "-uroot", "-S", &self.dir.path().join("s").display().to_string(), "-N", "-e", sql])
     }
 
     /// Starts the same server again after it was killed or stopped.
