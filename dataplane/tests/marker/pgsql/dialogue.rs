@@ -140,7 +140,9 @@ impl Dialogue for PgsqlDialogue {
                 frontend::bind(out, unnamed(name).as_bytes(), unnamed(statement).as_bytes(), &arguments(&values));
             }
             "D" => {
-                self.expect(Kind::Describe, None, ledger);
+                // The Parse before it may be answered from memory: then this is where a BEGIN waits for a server.
+                let begin = self.texts.get(more).filter(|_| name == "S").map(|text| Said::find(STATEMENTS, text)).filter(Said::begins);
+                self.expect(Kind::Describe, begin, ledger);
                 frontend::describe(out, target(), unnamed(more).as_bytes());
             }
             "E" => {
