@@ -25,9 +25,7 @@ impl Validator for RowValidator {
                 None if table.table == "failover_domains" => drop(Policies::parse(tables, &VariableMap::default())?),
                 Some("hostgroup_attributes") => drop(attributes::parse(table, protocol, &mut warnings)?),
                 None if table.table == "scheduler" => drop(super::jobs::parse(tables)?),
-                Some("users") if rows::users(table)?.is_empty() && !table.rows.is_empty() => {
-                    warnings.push(format!("no row of {} has active = 1 and frontend = 1: no client can log in", table.table));
-                }
+                Some("users") => warnings.extend(check_users(table)?),
                 Some("query_rules") => {
                     let (rules, without_effect) = rows::rules(table, protocol)?;
                     warnings.extend(without_effect);
@@ -55,6 +53,12 @@ impl Validator for RowValidator {
     fn stored_secret(&self, table: &str, column: &str, clear: &str) -> Option<String> {
         super::secrets::stored(table, column, clear)
     }
+}
+
+/// Warns of users of whom none can log in.
+fn check_users(table: &TableRows) -> Result<Option<String>, String> {
+    let locks_out = rows::users(table)?.is_empty() && !table.rows.is_empty();
+    Ok(locks_out.then(|| format!("no row of {} has active = 1 and frontend = 1: no client can log in", table.table)))
 }
 
 /// Refuses a server that two domains would check in different ways, and warns of domains without servers: tools create those first.
