@@ -51,7 +51,7 @@ impl Layout {
     }
 
     /// Whether a log was ever made here, of either kind.
-    pub(crate) fn has_log(&self) -> bool {
+    fn has_log(&self) -> bool {
         ["log", "log.sqlite"].iter().any(|name| self.raft().join(name).exists())
     }
 

@@ -211,6 +211,8 @@ async fn a_node_that_lost_its_log_takes_its_place_as_the_error_says() {
     let text = start_refusal(&node).await;
     assert!(text.starts_with(&format!("node {old} of cluster {} has lost its raft log", nodes[0].on().identity().cluster_id)), "{text}");
     assert!(text.contains(&format!("quorumsql join --replace {old}, with a token of quorumsql token create")), "{text}");
+    std::fs::write(node.directory.path().join("raft/log.sqlite"), "").unwrap();
+    assert_eq!(start_refusal(&node).await, text, "an empty file is no log");
 
     let mut wiped = Node::new(&node.options.name, LogStoreKind::Sqlite);
     wiped.options.peer_listen.clone_from(&node.options.peer_listen);

@@ -134,10 +134,6 @@ impl Core {
             Peering::Listen => Some(listen(&options.peer_listen).await?),
             Peering::Alone => None,
         };
-        if peering == Peering::Listen && !layout.has_log() {
-            // It has forgotten its vote.
-            return Err(StartError::Removed(roster::lost_log_text(&identity.cluster_id, identity.node_id)));
-        }
         let (log, state, snapshots) = open_storage(&layout, &options, &identity).await?;
         let (divergence, doubts) = Divergence::new();
         let machine = Machine::new(state.clone(), snapshots.clone(), Some(log.progress())).judged_by(divergence.clone());
@@ -307,7 +303,8 @@ async fn open_storage(layout: &Layout, options: &RaftOptions, identity: &Identit
     let (cluster_id, node_id) = (identity.cluster_id.clone(), identity.node_id);
     let open = move || {
         divergence::refuse_contradicted(layout.root(), node_id)?;
-        let log = LogStore::open(&layout.raft(), kind, &owner)?;
+        let lost = || StartError::Removed(roster::lost_log_text(&cluster_id, node_id));
+        let log = LogStore::reopen(&layout.raft(), kind, &owner)?.ok_or_else(lost)?;
         let state = StateMachine::open(&layout.state()).map_err(|e| match e {
             StorageError::Altered { .. } => StartError::Diverged(format!("{e}; replace this node, or restore a backup")),
             StorageError::NewerState { .. } => StartError::NewerState(e.to_string()),
@@ -326,7 +323,7 @@ pub(crate) fn owner(identity: &Identity) -> String {
     format!("cluster {} node {} incarnation {}", identity.cluster_id, identity.node_id, identity.incarnation)
 }
 
-/// Makes the log of a node that has just joined: a node that has an identity and no log has lost its disk.
+/// Makes the log of a new node: a node that has an identity and no log has lost its disk.
 pub(crate) async fn create_log(layout: &Layout, kind: LogStoreKind, identity: &Identity) -> Result<(), StartError> {
     let (directory, owner) = (layout.raft(), owner(identity));
     let open = tokio::task::spawn_blocking(move || LogStore::open(&directory, kind, &owner));

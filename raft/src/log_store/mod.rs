@@ -19,7 +19,7 @@ use std::{
     fmt::Debug,
     io,
     ops::{Bound, Range, RangeBounds},
-    path::Path,
+    path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
 };
@@ -82,31 +82,24 @@ struct SharedLog {
 }
 
 impl LogStore {
-    /// Opens the log under `raft/`, verifying every entry (S8). `owner` must equal what an earlier open wrote.
+    /// Opens the log under `raft/`, verifying every entry (S8), or makes it. `owner` must equal what an earlier open wrote.
     pub(crate) fn open(directory: &Path, kind: LogStoreKind, owner: &str) -> Result<Self, StartError> {
-        let (sled, sqlite) = (directory.join("log"), directory.join("log.sqlite"));
-        let (other, name) = match kind {
-            LogStoreKind::Sled => (&sqlite, "sqlite"),
-            LogStoreKind::Sqlite => (&sled, "sled"),
-        };
-        // A second, empty log would have forgotten this node's vote.
-        if other.exists() {
-            return Err(StartError::Options(format!("this node's raft log is {}: set [raft] log_store = \"{name}\"", other.display())));
+        let path = place(directory, kind)?;
+        open_backend(&path, kind).and_then(|backend| Self::recover(backend, owner, WriterLoop::spawn)).map_err(|error| at(&path, error))
+    }
+
+    /// The same for a node that has had a log; `None` = it is gone or blank. It stays so: with a new one, the node would vote as if it had
+    /// never acknowledged anything.
+    pub(crate) fn reopen(directory: &Path, kind: LogStoreKind, owner: &str) -> Result<Option<Self>, StartError> {
+        let path = place(directory, kind)?;
+        if !path.exists() {
+            return Ok(None);
         }
-        let path = match kind {
-            LogStoreKind::Sled => sled,
-            LogStoreKind::Sqlite => sqlite,
+        let start = |mut backend: Box<dyn Backend>| {
+            let format = backend.meta(MetaKey::Format).map_err(storage)?;
+            format.map(|_| Self::recover(backend, owner, WriterLoop::spawn)).transpose()
         };
-        let opened: io::Result<Box<dyn Backend>> = match kind {
-            LogStoreKind::Sled => sled::SledBackend::open(&path).map(|backend| Box::new(backend) as _),
-            LogStoreKind::Sqlite => sqlite::SqliteBackend::open(&path).map(|backend| Box::new(backend) as _),
-        };
-        let recover = |backend| {
-            #[cfg(debug_assertions)]
-            let backend = faults::wrap(backend, directory);
-            Self::recover(backend, owner, WriterLoop::spawn)
-        };
-        opened.map_err(storage).and_then(recover).map_err(|error| at(&path, error))
+        open_backend(&path, kind).and_then(start).map_err(|error| at(&path, error))
     }
 
     /// Reads what `backend` holds; `run` makes the writer's loop run.
@@ -362,6 +355,30 @@ fn load_entries(backend: &mut dyn Backend, state: &mut LogTail) -> Result<(), St
         backend.truncate_after(index.checked_sub(1)).and_then(|()| backend.sync()).map_err(storage)?;
     }
     Ok(())
+}
+
+/// Where a log of this kind is under `raft/`.
+fn place(directory: &Path, kind: LogStoreKind) -> Result<PathBuf, StartError> {
+    let (sled, sqlite) = (directory.join("log"), directory.join("log.sqlite"));
+    let (path, other, name) = match kind {
+        LogStoreKind::Sled => (sled, sqlite, "sqlite"),
+        LogStoreKind::Sqlite => (sqlite, sled, "sled"),
+    };
+    // A second, empty log would have forgotten this node's vote.
+    if other.exists() {
+        return Err(StartError::Options(format!("this node's raft log is {}: set [raft] log_store = \"{name}\"", other.display())));
+    }
+    Ok(path)
+}
+
+fn open_backend(path: &Path, kind: LogStoreKind) -> Result<Box<dyn Backend>, StartError> {
+    let backend: Box<dyn Backend> = match kind {
+        LogStoreKind::Sled => Box::new(sled::SledBackend::open(path).map_err(storage)?),
+        LogStoreKind::Sqlite => Box::new(sqlite::SqliteBackend::open(path).map_err(storage)?),
+    };
+    #[cfg(debug_assertions)]
+    let backend = faults::wrap(backend, path.parent().unwrap_or(path));
+    Ok(backend)
 }
 
 /// A log belongs to one node of one cluster for ever.

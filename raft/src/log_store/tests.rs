@@ -266,6 +266,20 @@ fn until_unlocked<T, E: Debug>(mut open: impl FnMut() -> Result<T, E>) -> T {
     }
 }
 
+#[test]
+fn a_blank_log_stays_lost() {
+    for kind in KINDS {
+        let directory = tempfile::tempdir().unwrap();
+        let is_lost = || LogStore::reopen(directory.path(), kind, OWNER).unwrap().is_none();
+        assert!(is_lost(), "{kind:?}");
+        match kind {
+            LogStoreKind::Sled => std::fs::create_dir(directory.path().join("log")).unwrap(),
+            LogStoreKind::Sqlite => std::fs::write(directory.path().join("log.sqlite"), "").unwrap(),
+        }
+        assert!(is_lost() && is_lost(), "{kind:?}");
+    }
+}
+
 #[tokio::test]
 async fn a_log_belongs_to_one_node() {
     for kind in KINDS {

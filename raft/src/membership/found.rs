@@ -124,6 +124,7 @@ async fn found(options: RaftOptions, seed: Vec<SeedRow>) -> Result<InitReport, S
         incarnation: new_uuid().map_err(storage)?,
     };
     certify(&identity, &options)?.write(&layout).map_err(storage)?;
+    create_log(&layout, options.log_store, &identity).await?;
 
     let core = Core::start(options.clone(), identity.clone(), Arc::new(NoRules), Peering::Alone).await?;
     let token = JoinToken::new(&identity.cluster_id, [core.key()]).map_err(|e| StartError::Storage(e.to_string()))?;

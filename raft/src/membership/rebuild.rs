@@ -40,12 +40,15 @@ async fn renew(options: &RaftOptions) -> Result<RebuildReport, StartError> {
     let layout = Layout::new(&options.data_dir);
     let identity = Identity::read(&layout)?;
     let (directory, kind, owned_by) = (layout.raft(), options.log_store, owner(&identity));
-    match tokio::task::spawn_blocking(move || LogStore::open(&directory, kind, &owned_by).map(drop)).await {
+    match tokio::task::spawn_blocking(move || LogStore::reopen(&directory, kind, &owned_by).map(|log| log.map(drop))).await {
         // sled panics where its file contradicts itself.
-        Err(_) | Ok(Err(StartError::LogDamaged { .. })) => {}
-        Ok(Err(StartError::Storage(reason))) if !in_use(&reason) => {}
+        Err(_) | Ok(Ok(None) | Err(StartError::LogDamaged { .. })) => {}
+        Ok(Err(StartError::Storage(reason))) if in_use(&reason) => {
+            return Err(StartError::Options("the node is running (its raft log is in use): stop it first".into()));
+        }
+        Ok(Err(StartError::Storage(_))) => {}
         Ok(Err(e)) => return Err(e),
-        Ok(Ok(())) => return Err(StartError::Options("the raft log is not damaged: nothing was changed".into())),
+        Ok(Ok(Some(()))) => return Err(StartError::Options("the raft log is not damaged: nothing was changed".into())),
     }
     let state = StateMachine::open(&layout.state()).map_err(|e| StartError::Storage(e.to_string()))?;
     let applied = state.applied();
@@ -59,7 +62,7 @@ async fn renew(options: &RaftOptions) -> Result<RebuildReport, StartError> {
     if damaged.exists() {
         return Err(StartError::Options(format!("{} is in the way", damaged.display())));
     }
-    fs::rename(layout.raft(), &damaged).map_err(storage)?;
+    fs::create_dir_all(layout.raft()).and_then(|()| fs::rename(layout.raft(), &damaged)).map_err(storage)?;
     layout.create().map_err(storage)?;
     let mut log = LogStore::open(&layout.raft(), options.log_store, &owner(&identity))?;
     // The next election must be of a later term than anything that was applied.
@@ -125,5 +128,7 @@ mod tests {
         damage(&nodes[1]);
         let refused = rebuild(&nodes[1].options).await.unwrap_err().to_string();
         assert!(refused.ends_with("is not the only voter: remove this member and join it again"), "{refused}");
+        fs::remove_dir_all(nodes[1].options.data_dir.join("raft")).unwrap();
+        assert_eq!(rebuild(&nodes[1].options).await.unwrap_err().to_string(), refused, "a log that is gone is not made anew");
     }
 }

@@ -95,8 +95,7 @@ async fn open(options: &RaftOptions) -> Result<Survivor, StartError> {
     let state = StateMachine::open(&layout.state()).map_err(StartError::storage)?;
     let applied = state.applied();
     let mut entries = Vec::new();
-    if layout.has_log() {
-        let mut log = LogStore::open(&layout.raft(), options.log_store, &owner(&identity))?;
+    if let Some(mut log) = LogStore::reopen(&layout.raft(), options.log_store, &owner(&identity))? {
         entries = log.get_log_reader().await.try_get_log_entries(applied.index + 1..).await.map_err(StartError::storage)?;
         log.close().await.map_err(StartError::storage)?;
     }
