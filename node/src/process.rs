@@ -56,8 +56,13 @@ pub(crate) struct PidFile(PathBuf);
 
 impl PidFile {
     pub(crate) fn write(path: &Path) -> anyhow::Result<Self> {
-        fs::write(path, format!("{}\n", std::process::id())).with_context(|| format!("cannot write {}", path.display()))?;
-        Ok(Self(path.to_owned()))
+        let file = Self(path.to_owned());
+        file.renew().map(|()| file)
+    }
+
+    /// Puts this process's id into it, whatever another one has done to it.
+    pub(crate) fn renew(&self) -> anyhow::Result<()> {
+        fs::write(&self.0, format!("{}\n", std::process::id())).with_context(|| format!("cannot write {}", self.0.display()))
     }
 }
 

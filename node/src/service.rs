@@ -9,6 +9,7 @@ use crate::config::NodeConfig;
 use crate::handover::{Sockets, Successor};
 use crate::lifecycle::{Lifecycle, ProcessCommand, Stage};
 use crate::operator::Operator;
+use crate::process::PidFile;
 use crate::{interfaces, shutdown};
 
 /// Time for answers on the admin ports to leave before their sessions end.
@@ -24,6 +25,7 @@ pub(crate) struct Service<'a> {
     pub(crate) sockets: Sockets,
     /// All that needs consensus; it ends when another process takes over.
     pub(crate) tasks: JoinSet<()>,
+    pub(crate) pid_file: Option<&'a PidFile>,
 }
 
 impl Service<'_> {
@@ -72,6 +74,10 @@ impl Service<'_> {
                      mend what the lines above name, then send SIGUSR2 to process {}",
                     std::process::id()
                 ),
+            }
+            // The new process has taken it, and removed it at its end.
+            if let Some(Err(error)) = self.pid_file.map(PidFile::renew) {
+                tracing::warn!("{error:#}");
             }
         }
     }

@@ -56,7 +56,7 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
     }
     let mut sockets = Sockets::default();
     let predecessor = if args.take_over { Some(Predecessor::meet(&mut sockets).await?) } else { None };
-    let _pid_file = args.pid_file.as_deref().map(PidFile::write).transpose()?;
+    let pid_file = args.pid_file.as_deref().map(PidFile::write).transpose()?;
     let consensus = start_consensus(&config, &telemetry).await?;
     let (runtime, dataplane) = start_dataplane(&config, &consensus, &certificates)?;
     runtime.set_predecessor(predecessor.as_ref().map(|_| 0));
@@ -92,7 +92,7 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
     serve_admin(&config, admin, &certificates, &mut sockets, &mut tasks)?;
 
     predecessor.inspect(|predecessor| predecessor.relieve(&mut sockets));
-    Service { config: &config, life: &life, node: operator, sockets, tasks }.run().await?;
+    Service { config: &config, life: &life, node: operator, sockets, tasks, pid_file: pid_file.as_ref() }.run().await?;
     telemetry.finish();
     Ok(())
 }

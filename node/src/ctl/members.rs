@@ -57,6 +57,9 @@ fn report(node_id: u64, what: &str, index: u64, warnings: &[String]) {
 fn resolve(members: &[Member], node: &str) -> anyhow::Result<u64> {
     let named: Vec<u64> = members.iter().filter(|member| member.name == node).map(|member| member.node_id).collect();
     match (node.parse(), &named[..]) {
+        (Ok(id), &[other, ..]) if id != other => {
+            bail!("{node} is the name of node {other}, and may be an id, too: give a name or id that is not both")
+        }
         (Ok(id), _) | (_, &[id]) => Ok(id),
         (_, []) => bail!("no member is called {node}: quorumsql ctl status lists them"),
         (_, ids) => bail!("the nodes {ids:?} are called {node}, because one replaces the other: give the id"),

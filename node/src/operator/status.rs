@@ -33,6 +33,10 @@ impl Operator {
             let message = format!("this node refuses {refused} until the leader renews its route lease");
             status.alerts.insert(0, Alert { name: "fenced".into(), message });
         }
+        if let Some(local) = self.runtime.overrides.list().iter().find(|local| local.change.names_writer_of(domain)) {
+            let message = format!("this node writes to {}, by a local override of {}", local.change.value(), local.author);
+            status.alerts.insert(0, Alert { name: "local_override".into(), message });
+        }
         DomainStatus { fenced, minority_policy: domain.policy.minority.to_string(), risks: risks(domain), ..status }
     }
 

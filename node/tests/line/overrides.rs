@@ -35,6 +35,8 @@ fn u04_overrides_hold_on_a_node_without_quorum_until_it_returns() {
         eventually("the loss of the quorum to be noticed", PATIENCE, async || operator.query_drop(&writer).await.is_ok()).await;
         assert!(text(&mut operator, "SHOW WARNINGS").await[0][2].contains("on this node only"));
         eventually("the named writer", PATIENCE, async || client.query_first(WRITER).await.ok().flatten() == Some(2)).await;
+        let status = text(&mut operator, "SHOW FAILOVER STATUS HOSTGROUP 10").await.concat().join(" ");
+        assert!(status.contains(&format!("this node writes to {}, by a local override", server(2))), "{status}");
         execute(&mut operator, &[&format!("set local override server '{}' status offline_hard for 600", server(3))]).await;
         for _ in 0..20 {
             assert_eq!(one(&mut client, "SELECT @@server_id").await, "2");
