@@ -485,6 +485,12 @@ fn a_queue_at_the_limit_is_fair_and_has_a_deadline() {
         assert!(error.message.starts_with("Max connect timeout reached while reaching hostgroup 10 after "), "{}", error.message);
         assert!(error.message.ends_with(&format!("ms (1 connections of 127.0.0.1:{} are in use)", fake.port)), "{}", error.message);
         assert_eq!(fake.count("Q:SELECT 1"), 0);
+        // What is sent behind these without waiting must not run without them.
+        for first in ["USE test", "XA START 'x'", "SET TRANSACTION READ ONLY; BEGIN"] {
+            let mut client = client_of(&proxy).await;
+            assert!(matches!(client.query_drop(first).await, Err(Error::Server(error)) if error.code == 9001), "{first}");
+            assert!(client.ping().await.is_err(), "the session ends behind {first}");
+        }
         run(&mut holder, &["COMMIT"]).await;
         run(&mut other, &["SELECT 1"]).await;
     });

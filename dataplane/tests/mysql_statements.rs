@@ -92,6 +92,19 @@ fn rules_and_the_guard_decide_where_statements_go() {
             run(&mut client, &["SELECT next_no()"]).await;
             assert_eq!(error(&mut client, far).await, 9001, "{far}");
         }
+        // Nor does a reader that is kept for its warning get what would tie the session to it, or change the server.
+        for behind in [
+            &["SET TRANSACTION ISOLATION LEVEL READ COMMITTED", "START TRANSACTION"][..],
+            &["SET @id = LAST_INSERT_ID()"],
+            &["SELECT GET_LOCK('k', 0), LAST_INSERT_ID()"],
+        ] {
+            let mut client = proxy.client().await;
+            run(&mut client, &[&["SELECT CAST('x' AS SIGNED)"], behind].concat()).await;
+            assert_eq!(text(&mut client, "SELECT @@server_id").await, server("writer"), "{behind:?}");
+            client.disconnect().await.unwrap();
+        }
+        run(&mut client, &["SELECT CAST('x' AS SIGNED)", "SET GLOBAL max_connect_errors = 77"]).await;
+        assert_eq!(writer.root("SELECT @@max_connect_errors").trim(), "77");
         run(&mut client, &["SELECT CAST('x' AS SIGNED)"]).await;
         assert_eq!(text(&mut client, "SHOW WARNINGS").await, "Warning", "of the reader");
         run(&mut client, &["UPDATE t SET a = LAST_INSERT_ID(a + 1)"]).await;

@@ -44,7 +44,7 @@ pub(crate) enum Trouble {
     Lost,
     /// It said something illegal, for which a connection may be closed.
     Illegal,
-    /// Its BEGIN was interrupted, which ends a session that has no server yet.
+    /// Its BEGIN, SET or USE was interrupted, which ends a session that has no server yet.
     NotBegun,
     /// It said good-bye.
     Leaving,

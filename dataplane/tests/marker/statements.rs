@@ -122,9 +122,9 @@ pub(crate) struct Said {
 }
 
 impl Said {
-    /// Whether its text begins a transaction.
-    pub(crate) fn begins(&self) -> bool {
-        ["BEGIN", "START TRANSACTION"].iter().any(|begin| self.text.starts_with(begin))
+    /// Whether its session ends if it gets no server.
+    pub(crate) fn must_succeed(&self) -> bool {
+        ["BEGIN", "START TRANSACTION", "XA ", "SET ", "RESET ", "USE ", "DISCARD ALL"].iter().any(|start| self.text.starts_with(start))
     }
 
     /// Finds a text in the table.

@@ -41,6 +41,23 @@ async fn reads_go_to_the_standby_and_what_must_not_goes_to_the_writer() {
     assert_eq!(one(&client, place).await, "writer", "a pinned session stays");
     let rules = plane.plane.stats().rules(Protocol::Pgsql).to_vec();
     assert!(rules[0].hits >= 4 && rules[0].guarded == 2, "{rules:?}");
+
+    // The first call of a function goes to the writer, which is asked about it; the second goes where the answer allows.
+    let client = plane.client().await;
+    for (name, body, expected) in [
+        ("reads", "PERFORM 1 FROM r", "t"),
+        ("shares", "PERFORM 1 FROM r FOR SHARE", "f"),
+        ("grants", "GRANT SELECT ON r TO demo", "f"),
+        ("stores", "PERFORM lo_from_bytea(0, 'x')", "f"),
+        ("locks", "PERFORM pg_try_advisory_xact_lock(5)", "f"),
+    ] {
+        let definition =
+            format!("CREATE FUNCTION {name}() RETURNS bool LANGUAGE plpgsql AS $$BEGIN {body}; RETURN pg_is_in_recovery(); END$$");
+        client.simple_query(&definition).await.unwrap();
+        standby.catch_up(&server);
+        let call = format!("SELECT {name}()");
+        assert_eq!([one(&client, &call).await, one(&client, &call).await], ["f", expected], "{body}");
+    }
 }
 
 /// asyncpg asks for a statement's description with Flush, and sends Sync only when it runs it.

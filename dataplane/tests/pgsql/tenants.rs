@@ -79,15 +79,17 @@ async fn settings_with_odd_names_or_committed_by_a_procedure_are_ones_own() {
 }
 
 #[tokio::test]
-async fn nothing_runs_that_is_pipelined_behind_a_begin_without_a_connection() {
+async fn nothing_runs_that_is_pipelined_behind_a_begin_or_set_without_a_connection() {
     let server = Postgres::start(&[]);
     let _made = server.root("demo", "CREATE TABLE t (i int)");
     let variables = Variables { connect_timeout_server_max: Duration::from_secs(2), ..quick() };
     let plane = Setup { variables: Some(variables), ..Setup::writer(&server, 1) }.start();
-    let (mut raw, mut holder) = (Raw::login(&plane).await, Raw::login(&plane).await);
+    let [mut holder, mut begins, mut sets] = [Raw::login(&plane).await, Raw::login(&plane).await, Raw::login(&plane).await];
     batch(&mut holder, &["BEGIN"]).await;
-    raw.send(|out| ["BEGIN", "INSERT INTO t VALUES (1)", "COMMIT"].iter().for_each(|sql| frontend::query(out, sql.as_bytes()))).await;
-    assert_eq!(raw.tags().await, "E", "the session ends");
+    for (raw, first) in [(&mut begins, "BEGIN"), (&mut sets, "SET ROLE demo")] {
+        raw.send(|out| [first, "INSERT INTO t VALUES (1)", "COMMIT"].iter().for_each(|sql| frontend::query(out, sql.as_bytes()))).await;
+    }
+    assert_eq!([begins.tags().await, sets.tags().await], ["E", "E"], "the sessions end");
 
     // The rest of the pipeline may still be on the network, which looks like a client that has read the error.
     let plane = Setup::writer(&server, 1).start();

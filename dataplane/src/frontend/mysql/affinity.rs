@@ -37,7 +37,7 @@ pub(crate) struct ConnectionAffinity {
     /// Statements for which an insert id keeps the connection.
     pub(crate) insert_id: u32,
     /// A procedure or function has run, of whose traces no server tells all.
-    routine: bool,
+    pub(crate) routine: bool,
     /// The id that the connection has told last, which its `LAST_INSERT_ID()` is not if a statement has chosen it itself; 0 = none.
     pub(crate) told_id: u64,
     /// `LAST_INSERT_ID()` may be another, and no answer has told it, as behind a CALL. No reason to keep the connection, but to ask it.

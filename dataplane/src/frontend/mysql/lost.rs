@@ -51,15 +51,15 @@ impl From<Interruption> for LossCause {
 }
 
 impl PendingCommand {
-    /// Whether it is to begin a transaction. A server's BEGIN does not fail, so clients send on without waiting for it (Node.js drivers do), and
-    /// those statements would each commit on their own: the session ends with the error.
+    /// A server's BEGIN, SET or USE does not fail, so clients send on without waiting for it (Node.js drivers do). Those statements would each
+    /// commit on their own, or in the wrong schema: the session ends with the error.
     fn must_succeed(&self, affinity: &ConnectionAffinity) -> bool {
-        self.command.runs() && self.facts.begins() && !affinity.transaction
+        self.command.runs() && self.facts.sets_context() && !affinity.transaction
     }
 }
 
 impl MysqlSession {
-    /// A command fails before a server has seen it; the session goes on, unless it was to begin a transaction.
+    /// A command fails before a server has seen it; the session goes on, unless it had to succeed.
     #[cold]
     pub(super) fn fail(&mut self, unit: PendingCommand, tell: impl FnOnce(&mut Self, u8) -> Next) -> Next {
         self.state.note_counts(None, None);

@@ -131,7 +131,8 @@ impl MysqlSession {
             return self.send_error(request.sequence, error_code::DEADLOCK, String::from(text));
         }
         let command = Some(Box::new(MysqlCommand::Use(schema)));
-        let facts = StatementFacts { class: StatementClass::Use, effects: Effects::SHOW_WARNINGS, command, ..StatementFacts::new() };
+        let class = StatementClass::Use;
+        let facts = StatementFacts { class, first: class, effects: Effects::SHOW_WARNINGS, command, ..StatementFacts::new() };
         self.run_without_rules(request, ServerCommand::Query, facts)
     }
 
@@ -190,11 +191,14 @@ impl MysqlSession {
 
     fn find_route(&self, facts: &KnownStatement, traits: StatementTraits, rules: &RuleOutcome, config: &Snapshot) -> Route {
         let side = config.side(Protocol::Mysql);
-        let is_followed_set = traits.class == StatementClass::Set && !traits.effects.contains(Effects::HIDDEN);
+        let set = match facts.command.as_deref() {
+            Some(MysqlCommand::Set(set)) if !traits.effects.contains(Effects::HIDDEN) => set,
+            _ => &MysqlSet::Untracked,
+        };
         let ties = &self.state.affinity;
         let affinity = if ties.beyond_transaction() && !ties.transaction {
             Affinity::SessionState
-        } else if ties.hard() || is_followed_set || ties.concerns(&traits) && only_asks(facts, traits) {
+        } else if ties.hard() || matches!(set, MysqlSet::Settings(_)) || ties.concerns(&traits) && only_asks(facts, traits, ties.routine) {
             Affinity::Transaction
         } else {
             Affinity::None
@@ -212,7 +216,7 @@ impl MysqlSession {
             class: facts.class,
             effects: facts.effects,
             writes: facts.writes,
-            set_is_tracked: is_followed_set,
+            set_is_tracked: *set != MysqlSet::Untracked,
             read_opens_transaction: !self.state.settings.autocommit,
             functions_may_write: traits.is_opaque(),
             pairs: &side.pairs,
@@ -225,10 +229,14 @@ impl MysqlSession {
 /// Whether a statement needs nothing of a server but what the statement before it has left. Whatever needs data goes where the rules say,
 /// which may be another shard; the guard brings it to the writer's connection if that is the one in hand.
 #[cold]
-fn only_asks(facts: &StatementFacts, traits: StatementTraits) -> bool {
-    const ASKS: Effects = Effects::SHOW_WARNINGS.with(Effects::LAST_INSERT_ID).with(Effects::FOUND_ROWS).with(Effects::USER_VARIABLE);
+fn only_asks(facts: &StatementFacts, traits: StatementTraits, is_behind_routine: bool) -> bool {
+    const COUNTS: Effects = Effects::SHOW_WARNINGS.with(Effects::FOUND_ROWS);
+    const ASKS: Effects = COUNTS.with(Effects::LAST_INSERT_ID).with(Effects::USER_VARIABLE);
+    // Behind anything but a routine the connection may be a reader's. The id of an insert can be had elsewhere, counts cannot.
+    let takes_variable = facts.effects.contains(Effects::USER_VARIABLE) && !facts.effects.intersects(COUNTS);
+    let pins = !is_behind_routine && (takes_variable || facts.effects.without(ASKS).intersects(Effects::PINS));
     let needs_data = facts.writes || facts.names_table || facts.class == StatementClass::Ddl;
-    let may_do_more = !traits.only_reads() && facts.effects.intersects(Effects::CALLS_UNKNOWN | Effects::MULTI);
+    let may_do_more = pins || !traits.only_reads() && facts.effects.intersects(Effects::CALLS_UNKNOWN | Effects::MULTI);
     facts.effects.intersects(ASKS) && !needs_data && !may_do_more || matches!(facts.command.as_deref(), Some(MysqlCommand::Select(..)))
 }
 

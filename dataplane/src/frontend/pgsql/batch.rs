@@ -69,11 +69,11 @@ impl PgsqlSession {
         if let (Route::Answer(text), true) = (&route, self.server.is_none() && others.is_empty()) {
             let notice = Some(ErrorFields::notice(sqlstate::SUCCESSFUL_COMPLETION, &**text));
             let tag = empty_tag(&first.scanned.verb());
-            self.phase = Phase::Local(LocalBatch { text: first, tag, notice });
+            self.phase = Phase::Local(Box::new(LocalBatch { text: first, tag, notice }));
             return Err(MessageStep::Pass(Passing::default()));
         }
         unit.hostgroup = destination(&route, &first.scanned).map_err(|fields| self.refuse(&fields, header))?;
-        unit.begins = first.scanned.begins();
+        (unit.begins, unit.sets_context) = (first.scanned.begins(), first.scanned.sets_context());
         (unit.multiplex, unit.timeout, unit.evaluated) = (rules.multiplex, rules.timeout, first.id);
         if others.is_empty() {
             self.place_set(&mut unit, &first.scanned);

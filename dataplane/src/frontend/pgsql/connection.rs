@@ -45,7 +45,7 @@ impl PgsqlSession {
         if effects.contains(Effects::LAST_INSERT_ID) && !sequences.are_at(conn.state.sequences) {
             conn.prefer(|other| sequences.are_at(other.state.sequences) && Pgsql::fits(other, login));
         }
-        self.server = Some(AttachedServer {
+        self.server = Some(Box::new(AttachedServer {
             conn,
             rest: None,
             hides_rest: false,
@@ -58,7 +58,7 @@ impl PgsqlSession {
             is_doubtful: false,
             listens: None,
             transaction: TransactionChanges::default(),
-        });
+        }));
     }
 
     /// Gets a connection for the unit at the front, or waits until a cancel request cannot hit it any more. A failure is the unit's answer.
@@ -89,11 +89,11 @@ impl PgsqlSession {
     /// The message at the front is the one that cannot be answered: its error, and the way on from there.
     #[cold]
     pub(super) fn fail_front(&mut self, fields: &ErrorFields) {
-        if self.phase.take_waiting().is_some_and(|unit| unit.begins) && self.status() == TransactionStatus::Idle {
-            self.phase = Phase::FailedBegin(Box::new(fields.clone()));
+        if self.phase.take_waiting().is_some_and(|unit| unit.sets_context) && self.status() == TransactionStatus::Idle {
+            self.phase = Phase::Ending(Box::new(fields.clone()));
             return;
         }
-        self.server.iter_mut().for_each(AttachedServer::end_replay);
+        self.server.as_deref_mut().into_iter().for_each(AttachedServer::end_replay);
         if let Some(input) = &self.input.bytes
             && let Ok(Some(header)) = Header::decode(input, LONGEST)
             && let MessageStep::Pass(passing) = self.refuse(fields, header)
@@ -124,7 +124,7 @@ impl PgsqlSession {
             {
                 self.command(OnSuccess::Unpin, |out| frontend::query(out, question.as_bytes()));
             }
-        } else if let Some(AttachedServer { conn, rest: None, .. }) = self.server.take() {
+        } else if let Some(AttachedServer { conn, rest: None, .. }) = self.server.take().map(|server| *server) {
             conn.release();
         }
     }
@@ -134,7 +134,7 @@ impl PgsqlSession {
     pub(super) fn leave(&mut self) {
         // What runs is stopped: closing the socket alone lets it run on.
         let _ends_anyway = self.cancel_running(CANCELLED);
-        let Some(AttachedServer { mut conn, rest, pins, .. }) = self.server.take() else { return };
+        let Some(AttachedServer { mut conn, rest, pins, .. }) = self.server.take().map(|server| *server) else { return };
         let ctx = Rc::clone(&self.ctx);
         if !conn.due.is_idle() || rest.is_some() || conn.link.unsent() > 0 || conn.tainted || !conn.is_spared() {
             return;

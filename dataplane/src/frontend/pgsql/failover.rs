@@ -11,7 +11,7 @@ use quorumsql_wire::pgsql::frame::Header;
 use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::{SessionChange, StatementClass, StatementFacts, Transaction};
 
-use super::lost::{failed_begin, outcome_unknown};
+use super::lost::{failed_context, outcome_unknown};
 use super::messages::{MessageStep, Passing};
 use super::repeat::RepeatOn;
 use super::unit::Unit;
@@ -97,7 +97,7 @@ impl PgsqlSession {
         let Some(text) = self.ctx.fenced(Protocol::Pgsql, hostgroup, may_write) else { return Ok(()) };
         let fields = ErrorFields::error(sqlstate::READ_ONLY_SQL_TRANSACTION, text.as_str());
         if open.is_none() {
-            return Err(if unit.begins { MessageStep::End(failed_begin(&fields)) } else { self.refuse(&fields, header) });
+            return Err(if unit.sets_context { MessageStep::End(failed_context(&fields)) } else { self.refuse(&fields, header) });
         }
         if self.is_in_batch() {
             return Err(MessageStep::End(outcome_unknown(text)));

@@ -27,7 +27,7 @@ impl Inspect for PgsqlSession {
 
     fn describe(&self, row: &mut SessionRow) {
         row.command = "Sleep";
-        let Some(AttachedServer { conn, unit, pins, .. }) = &self.server else { return };
+        let Some(AttachedServer { conn, unit, pins, .. }) = self.server.as_deref() else { return };
         if !conn.due.is_empty() {
             row.command = if unit.text.is_some() { "Query" } else { "Execute" };
             row.statement = conn.due.running().or(unit.text.as_ref()).map(|facts| shown(&facts.digest_text));

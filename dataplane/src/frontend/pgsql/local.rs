@@ -10,7 +10,6 @@ use quorumsql_wire::pgsql::frontend::{FrontendMessage, Target};
 use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::Effects;
 
-use super::lost::failed_begin;
 use super::messages::{MessageStep, decode, drop_message};
 use super::{PgsqlSession, Phase};
 use crate::config::Protocol;
@@ -33,11 +32,9 @@ impl PgsqlSession {
     /// A message of a [`LocalBatch`]. One about another statement ends it: that is not done by being answered.
     #[cold]
     pub(super) fn on_local_message(&mut self, header: Header, input: &[u8]) -> Result<MessageStep, MessageStep> {
-        if let Phase::FailedBegin(fields) = &self.phase {
-            return Err(MessageStep::End(failed_begin(fields)));
-        }
         let message = decode(header, input)?;
-        let Phase::Local(LocalBatch { text, tag, notice }) = &self.phase else { return Err(MessageStep::Hold) };
+        let Phase::Local(batch) = &self.phase else { return Err(MessageStep::Hold) };
+        let LocalBatch { text, tag, notice } = &**batch;
         let is_another = match &message {
             FrontendMessage::Parse(parse) => *parse.sql != *text.sql,
             FrontendMessage::Bind(bind) => self.statement(bind.statement).is_none_or(|named| named.text.sql != text.sql),

@@ -50,7 +50,7 @@ impl PgsqlSession {
         if self.repeat_after_loss(&cause) {
             return Ok(());
         }
-        let Some(server) = self.server.take() else { return Ok(()) };
+        let Some(server) = self.server.take().map(|server| *server) else { return Ok(()) };
         let is_unsent = self.phase.waiting().is_some() && !server.is_kept();
         let (is_replaceable, may_commit) = (server.is_replaceable(), server.may_commit());
         if let Some(before) = server.transaction.before {
@@ -81,7 +81,7 @@ impl PgsqlSession {
         self.lost = in_transaction.then(|| LostTransaction { error: Box::new(fields.clone()), is_told: unfinished.is_some() });
         match unfinished {
             Some(Unfinished::Query) if rolls_back && !server.unit.effects.contains(Effects::CHAIN) => self.answer_rollback(),
-            Some(_) if server.unit.begins && !in_transaction => return Err(failed_begin(&fields)),
+            Some(_) if server.unit.sets_context && !in_transaction => return Err(failed_context(&fields)),
             Some(unfinished) => {
                 let is_open = unfinished == Unfinished::OpenBatch;
                 self.say_error(&fields, !is_open);
@@ -124,7 +124,7 @@ impl PgsqlSession {
             }
             Some(StatementClass::Transaction(Transaction::Rollback)) if !begins_another => {
                 let tag = "ROLLBACK".into();
-                self.phase = text.map_or(Phase::Serving, |text| Phase::Local(LocalBatch { text, tag, notice: None }));
+                self.phase = text.map_or(Phase::Serving, |text| Phase::Local(Box::new(LocalBatch { text, tag, notice: None })));
                 self.on_local_message(header, input)
             }
             Some(StatementClass::Transaction(Transaction::Commit | Transaction::TwoPhase)) => {
@@ -143,10 +143,10 @@ impl PgsqlSession {
     }
 }
 
-/// A server's BEGIN does not fail, so clients send on without waiting for it (Npgsql, libpq's pipelines). Those statements would each commit on
-/// their own, and nothing tells them from what a client sends that has read the error.
+/// A server's BEGIN or SET does not fail, so clients send on without waiting for it (Npgsql, libpq's pipelines). Those statements would each commit on
+/// their own, or run with the role before, and nothing tells them from what a client sends that has read the error.
 #[cold]
-pub(super) fn failed_begin(fields: &ErrorFields) -> End {
+pub(super) fn failed_context(fields: &ErrorFields) -> End {
     End::Fatal(ErrorFields { severity: Severity::Fatal, ..fields.clone() })
 }
 

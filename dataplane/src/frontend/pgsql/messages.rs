@@ -6,6 +6,7 @@ use quorumsql_wire::pgsql::frame::{Frame, HEADER_LENGTH, Header};
 use quorumsql_wire::pgsql::frontend::{self, Bind, FrontendMessage};
 use quorumsql_wire::pgsql::{backend, sqlstate};
 
+use super::lost::failed_context;
 use super::{AttachedServer, End, Exchange, PgsqlSession, Phase, SMALL_MESSAGE};
 use crate::config::Protocol;
 use crate::frontend::drive::Next;
@@ -54,7 +55,7 @@ pub(super) struct Passing {
 impl PgsqlSession {
     /// Deals with the client's messages as far as possible without waiting, and gives the connection back if it is free.
     pub(super) fn advance(&mut self) -> Result<Next, End> {
-        if self.server.as_ref().is_some_and(AttachedServer::is_killing) {
+        if self.server.as_deref().is_some_and(AttachedServer::is_killing) {
             return Ok(Next::Dialogue);
         }
         self.detach_if_free();
@@ -64,7 +65,7 @@ impl PgsqlSession {
         let is_quiet = |server: &AttachedServer| server.conn.due.is_empty() && server.conn.link.unsent() == 0;
         self.input.needed = match step {
             MessageStep::Dialogue => return Ok(Next::Dialogue),
-            MessageStep::Leave if self.link.unsent() == 0 && self.server.as_ref().is_none_or(is_quiet) => return Err(End::Quiet),
+            MessageStep::Leave if self.link.unsent() == 0 && self.server.as_deref().is_none_or(is_quiet) => return Err(End::Quiet),
             MessageStep::More(needed) => needed,
             _ => 0,
         };
@@ -75,7 +76,7 @@ impl PgsqlSession {
     /// Returns what the message at the front waits for.
     fn read_messages(&mut self) -> Result<MessageStep, End> {
         loop {
-            if self.server.as_ref().is_some_and(AttachedServer::is_cut) {
+            if self.server.as_deref().is_some_and(AttachedServer::is_cut) {
                 self.lose("the server was taken out of service".into())?;
             }
             let Some(chunk) = self.input.bytes.take() else { return Ok(MessageStep::Hold) };
@@ -130,7 +131,7 @@ impl PgsqlSession {
 
     pub(super) fn on_message(&mut self, header: Header, input: &[u8]) -> Result<MessageStep, MessageStep> {
         let is_in_batch = self.is_in_batch();
-        let is_copying = self.server.as_ref().is_some_and(AttachedServer::is_copying);
+        let is_copying = self.server.as_deref().is_some_and(AttachedServer::is_copying);
         if (is_in_batch || is_copying) && matches!(header.tag, b'E' | b'S' | b'c') {
             self.pass_fence_again()?;
         }
@@ -158,16 +159,19 @@ impl PgsqlSession {
                 let text = "Got a packet bigger than 'max_allowed_packet' bytes";
                 Ok(self.refuse(&ErrorFields::error(sqlstate::PROGRAM_LIMIT_EXCEEDED, text), header))
             }
-            _ if matches!(self.phase, Phase::Local(_) | Phase::FailedBegin(_)) => self.on_local_message(header, input),
-            _ if self.lost.is_some() => self.on_lost_message(header, input),
-            b'Q' => self.on_query(header, input),
-            b'F' => self.on_function_call(header, input),
-            _ => self.on_batch_message(header, input),
+            tag => match &self.phase {
+                Phase::Ending(fields) => Err(MessageStep::End(failed_context(fields))),
+                Phase::Local(_) => self.on_local_message(header, input),
+                _ if self.lost.is_some() => self.on_lost_message(header, input),
+                _ if tag == b'Q' => self.on_query(header, input),
+                _ if tag == b'F' => self.on_function_call(header, input),
+                _ => self.on_batch_message(header, input),
+            },
         }
     }
 
     fn on_sync(&mut self, header: Header) -> MessageStep {
-        let step = match &mut self.server {
+        let step = match self.server.as_deref_mut() {
             // It would be ignored.
             Some(AttachedServer { exchange: Exchange::Copying { has_early_sync }, .. }) => {
                 *has_early_sync = true;
@@ -200,7 +204,7 @@ impl PgsqlSession {
 
     /// A message that is not data makes the COPY fail, unless it has failed already, and waits for its end.
     fn interrupt_copy(&mut self, tag: u8) -> Result<MessageStep, MessageStep> {
-        let has_sync = matches!(self.server, Some(AttachedServer { exchange: Exchange::Copying { has_early_sync: true }, .. }));
+        let has_sync = matches!(self.server.as_deref(), Some(AttachedServer { exchange: Exchange::Copying { has_early_sync: true }, .. }));
         // It would be thrown away with the rest of the batch, and never answered.
         if matches!(tag, b'Q' | b'F') && self.is_in_batch() && !has_sync {
             return Err(violation("a batch must be ended by Sync behind COPY"));
@@ -240,7 +244,7 @@ impl PgsqlSession {
         let ends_unit = matches!(header.tag, b'Q' | b'F');
         let must_fail =
             |server: &AttachedServer| server.conn.due.awaits_sync() || server.conn.status == backend::TransactionStatus::InTransaction;
-        if self.server.as_ref().is_some_and(must_fail) {
+        if self.server.as_deref().is_some_and(must_fail) {
             // It fails where the client's message would have stood: such a statement never exists.
             self.ask(|out| match ends_unit {
                 true => frontend::query(out, b"EXECUTE __qsql_poison"),

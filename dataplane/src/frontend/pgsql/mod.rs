@@ -103,7 +103,8 @@ struct PgsqlSession {
     /// Bytes for the client.
     output: Option<Chunk>,
     phase: Phase,
-    server: Option<AttachedServer>,
+    /// In a box, so that an idle client does not pay for it.
+    server: Option<Box<AttachedServer>>,
     lost: Option<LostTransaction>,
     deadline: Deadline,
 }
@@ -145,9 +146,9 @@ enum Phase {
     /// Its batch has failed: everything up to the Sync is thrown away.
     SkipToSync,
     /// Its batch is answered without a server.
-    Local(LocalBatch),
-    /// It is a BEGIN that has failed here: the session ends with this error.
-    FailedBegin(Box<ErrorFields>),
+    Local(Box<LocalBatch>),
+    /// It is a BEGIN or SET that has failed here: the session ends with this error.
+    Ending(Box<ErrorFields>),
 }
 
 impl Phase {
@@ -297,7 +298,7 @@ impl Session for PgsqlSession {
     async fn dialogue(&mut self) -> Next {
         self.note_activity();
         let outcome =
-            if self.server.as_ref().is_some_and(AttachedServer::is_killing) { self.kill().await } else { self.get_connection().await };
+            if self.server.as_deref().is_some_and(AttachedServer::is_killing) { self.kill().await } else { self.get_connection().await };
         self.go_on(outcome)
     }
 }
@@ -324,7 +325,7 @@ impl PgsqlSession {
     /// Nothing runs, and no transaction is open.
     fn is_idle(&self) -> bool {
         let is_idle = |server: &AttachedServer| server.conn.due.is_idle() && server.conn.status == TransactionStatus::Idle;
-        self.input.bytes.is_none() && self.server.as_ref().is_none_or(is_idle)
+        self.input.bytes.is_none() && self.server.as_deref().is_none_or(is_idle)
     }
 
     /// The last that the client has sent is Terminate.
@@ -417,6 +418,8 @@ mod tests {
     #[test]
     fn a_waiting_client_is_cheap() {
         assert!(size_of_future(serve) <= 128, "{} bytes", size_of_future(serve));
-        assert!(size_of::<PgsqlSession>() <= 1024, "{} bytes", size_of::<PgsqlSession>());
+        // With the counts of its `Rc`, so that it fits the allocator's class of this size.
+        let size = size_of::<RefCell<PgsqlSession>>() + 2 * size_of::<usize>();
+        assert!(size <= 512, "{size} bytes");
     }
 }

@@ -59,7 +59,7 @@ impl PgsqlSession {
         })?;
         let mut unit =
             Unit { hostgroup, class: facts.class, effects: facts.effects, ends: facts.ends, multiplex, timeout, ..Unit::default() };
-        unit.begins = facts.begins();
+        (unit.begins, unit.sets_context) = (facts.begins(), facts.sets_context());
         unit.repeat_on = RepeatOn::of(unit.class, unit.effects);
         self.place_set(&mut unit, &facts);
         self.judge_functions(&mut unit, [&*facts]);

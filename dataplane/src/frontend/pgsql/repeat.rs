@@ -98,7 +98,10 @@ impl PgsqlSession {
     /// Closes the connection, and leaves the session as it was before the unit in flight was sent.
     #[cold]
     pub(super) fn repeat(&mut self, cause: &str) {
-        let Some(AttachedServer { conn, unit, exchange: Exchange::Repeatable(mut replay), .. }) = self.server.take() else { return };
+        let Some(AttachedServer { conn, unit, exchange: Exchange::Repeatable(mut replay), .. }) = self.server.take().map(|server| *server)
+        else {
+            return;
+        };
         tracing::info!(session.id = self.guard.id(), server.addr = %conn.address(), cause, "statement runs again on another connection");
         replay.sent.extend_from_slice(self.input.bytes.as_deref().unwrap_or_default());
         (self.input.bytes, self.input.passing) = (Some(Chunk::from_vec(replay.sent)), Passing::default());

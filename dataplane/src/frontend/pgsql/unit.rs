@@ -31,6 +31,8 @@ pub(super) struct Unit {
     pub(super) effects: Effects,
     /// Its first statement begins a transaction.
     pub(super) begins: bool,
+    /// Its first statement decides what those behind it do, so that the session cannot go on without it.
+    pub(super) sets_context: bool,
     /// One of its statements ends a transaction.
     pub(super) ends: bool,
     /// A rule says that the statement that was sent last does not pin (`multiplex=2`) or that the session is to be pinned (`multiplex=0`).

@@ -6,6 +6,8 @@
 
 use std::hash::{BuildHasher as _, RandomState};
 
+use quorumsql_wire::sql::writing_functions;
+
 use crate::caches::HashedMap;
 use crate::config::HostgroupId;
 
@@ -101,8 +103,9 @@ pub(crate) fn question(name: &str) -> String {
         LATERAL pg_catalog.regexp_matches(source, '([[:alpha:]_][[:alnum:]_$]*)"?[[:space:]]*[(]', 'g') AS names (found), pg_catalog.pg_proc AS inside
         WHERE id OPERATOR(pg_catalog.>=) 16384 AND inside.proname OPERATOR(pg_catalog.=) ANY (ARRAY[found[1], pg_catalog.lower(found[1])]))
 SELECT pg_catalog.generate_series(1, pg_catalog.max(CASE WHEN leaves_state THEN 2 WHEN source OPERATOR(pg_catalog.~*)
-    '[[:<:]](insert|update|delete|merge|copy|call|truncate|notify|create|alter|drop|refresh)[[:>:]]'
-    OR proname OPERATOR(pg_catalog.~) '^(nextval|currval|lastval|setval|pg_notify)$' THEN 1 ELSE 0 END))
+    '[[:<:]](insert|update|delete|merge|copy|call|truncate|notify|create|alter|drop|refresh|grant|revoke|reassign|import|analy[sz]e|reindex'
+    '|cluster|lock|checkpoint|(for|key)[[:space:]]+share|comment[[:space:]]+on|security[[:space:]]+label)[[:>:]]'
+    OR proname OPERATOR(pg_catalog.~) 'WRITING' THEN 1 ELSE 0 END))
 FROM called JOIN pg_catalog.pg_proc AS f ON f.oid OPERATOR(pg_catalog.=) id
     JOIN pg_catalog.pg_language AS l ON l.oid OPERATOR(pg_catalog.=) prolang
     CROSS JOIN LATERAL (SELECT CASE
@@ -117,7 +120,8 @@ FROM called JOIN pg_catalog.pg_proc AS f ON f.oid OPERATOR(pg_catalog.=) id
             '(?![[:space:]]+(local[[:space:]]+[a-z_]+[[:space:]]*(=|to[[:>:]])|constraints[[:>:]]|transaction[[:>:]]))'
             '|[[:<:]](temp|temporary|pg_temp|hold|pg_settings)[[:>:]]|[[:<:]]execute[[:>:]](?![[:space:]]+(function|procedure)[[:>:]])')
     ELSE true END) AS judged (leaves_state)"#;
-    TEXT.replace("NAME", name).replace("LIBRARIES", LIBRARIES)
+    // The name last: it may have one of the other words in it.
+    TEXT.replace("LIBRARIES", LIBRARIES).replace("WRITING", &writing_functions()).replace("NAME", name)
 }
 
 #[cfg(test)]

@@ -244,7 +244,7 @@ impl PgsqlDialogue {
             self.lose(failed, ledger);
             return Ok(note);
         }
-        if error.code == CANCELLED && failed.iter().find_map(|due| due.said.as_ref()).is_some_and(Said::begins) {
+        if error.code == CANCELLED && failed.iter().find_map(|due| due.said.as_ref()).is_some_and(Said::must_succeed) {
             self.excuse(Trouble::NotBegun);
         }
         // The whole text is parsed before the first statement of it runs.

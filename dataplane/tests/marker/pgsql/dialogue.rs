@@ -141,7 +141,8 @@ impl Dialogue for PgsqlDialogue {
             }
             "D" => {
                 // The Parse before it may be answered from memory: then this is where a BEGIN waits for a server.
-                let begin = self.texts.get(more).filter(|_| name == "S").map(|text| Said::find(STATEMENTS, text)).filter(Said::begins);
+                let begin =
+                    self.texts.get(more).filter(|_| name == "S").map(|text| Said::find(STATEMENTS, text)).filter(Said::must_succeed);
                 self.expect(Kind::Describe, begin, ledger);
                 frontend::describe(out, target(), unnamed(more).as_bytes());
             }

@@ -36,7 +36,7 @@ pub use mysql::{
     ACCESS_MODE, ISOLATION, MysqlCommand, MysqlSet, NAMES, NAMES_COLLATE, SessionValue, SettingChanges, TlsVariable, optional_setting,
     scan_mysql,
 };
-pub use pgsql::{RESERVED_PREFIX, SessionChange, SettingValue, exclusive_database, scan_pgsql};
+pub use pgsql::{RESERVED_PREFIX, SessionChange, SettingValue, exclusive_database, scan_pgsql, writing_functions};
 pub use skeleton::{Dialect, MAX_SKELETON, skeleton};
 pub use spooky::spooky_hash64;
 
@@ -164,6 +164,15 @@ impl StatementFacts {
     #[must_use]
     pub const fn begins(&self) -> bool {
         matches!(self.first, StatementClass::Transaction(Transaction::Begin { .. }))
+    }
+
+    /// Whether its first statement decides what those behind it do: in which transaction, in which schema, as whom, with which settings.
+    #[must_use]
+    pub fn sets_context(&self) -> bool {
+        let is_global = matches!(self.command.as_deref(), Some(MysqlCommand::Set(MysqlSet::Global)));
+        self.begins()
+            || matches!(self.first, StatementClass::Set | StatementClass::Use) && !is_global
+            || self.effects.intersects(Effects::XA.with(Effects::DISCARD_ALL))
     }
 
     /// Adds one statement of the text.

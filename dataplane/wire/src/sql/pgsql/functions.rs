@@ -191,6 +191,13 @@ pub(super) fn lookup(name: &[u8]) -> Option<Call> {
     exact.or_else(prefix).map(|(_, call)| *call)
 }
 
+/// A regular expression for the names of the server's own functions that cannot run on a standby, or must not.
+#[must_use]
+pub fn writing_functions() -> String {
+    let names = |list: &[(&str, Call)]| list.iter().filter(|(_, call)| call.writes).map(|(name, _)| *name).collect::<Vec<_>>().join("|");
+    format!("^(({})$|{})", names(EXACT), names(PREFIXES))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -12,6 +12,7 @@ mod session;
 
 pub use classify::RESERVED_PREFIX;
 pub use database::exclusive_database;
+pub use functions::writing_functions;
 pub use session::{SessionChange, SettingValue};
 
 use super::{ScanOptions, StatementClass, StatementFacts};

@@ -73,6 +73,8 @@ impl SessionChange {
             // What is made from now on may be temporary though no statement says so.
             "search_path" => !value.to_ascii_lowercase().contains("pg_temp"),
             "backslash_quote" | "local_preload_libraries" | "seed" | "session_authorization" | "session_preload_libraries" => false,
+            // No connection takes it that has ever had a temporary table.
+            "temp_buffers" => false,
             _ => name.len() <= LONGEST_NAME && name.bytes().all(is_plain),
         };
         if is_followed && value.len() <= LONGEST_VALUE { Self::Set(name, SettingValue::Text(value)) } else { Self::Unfollowed }
@@ -449,6 +451,7 @@ mod tests {
             ("RESET role", vec![Reset("role".into())]),
             ("SET ROLE TO DEFAULT", vec![Reset("role".into())]),
             ("SET idle_session_timeout = 5", vec![Unfollowed]),
+            ("SET temp_buffers = '64MB'", vec![Unfollowed]),
             ("SET idle_session_timeout = 0", vec![set("idle_session_timeout", "0")]),
             ("SET SESSION AUTHORIZATION bob", vec![Unfollowed]),
             ("RESET SESSION AUTHORIZATION", vec![Unfollowed]),
