@@ -207,8 +207,12 @@ async fn a_node_that_lost_its_log_takes_its_place_as_the_error_says() {
     let mut node = nodes.remove(follower);
     let old = id(&node);
     node.kill();
-    std::fs::remove_dir_all(node.directory.path().join("raft")).unwrap();
+    let log = rusqlite::Connection::open(node.directory.path().join("raft/log.sqlite")).unwrap();
+    assert_eq!(log.execute("DELETE FROM meta WHERE k = 'vote'", []).unwrap(), 1);
+    drop(log);
     let text = start_refusal(&node).await;
+    std::fs::remove_dir_all(node.directory.path().join("raft")).unwrap();
+    assert_eq!(start_refusal(&node).await, text, "a log without its vote is as good as none");
     assert!(text.starts_with(&format!("node {old} of cluster {} has lost its raft log", nodes[0].on().identity().cluster_id)), "{text}");
     assert!(text.contains(&format!("quorumsql join --replace {old}, with a token of quorumsql token create")), "{text}");
     std::fs::write(node.directory.path().join("raft/log.sqlite"), "").unwrap();

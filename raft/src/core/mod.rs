@@ -137,9 +137,13 @@ impl Core {
         let (log, state, snapshots) = open_storage(&layout, &options, &identity).await?;
         let (divergence, doubts) = Divergence::new();
         let machine = Machine::new(state.clone(), snapshots.clone(), Some(log.progress())).judged_by(divergence.clone());
+        let (_, membership) = machine.applied().map_err(|e| StartError::Storage(e.to_string()))?;
+        // A term is in the log before anything of it is applied. Who has lost that would vote a second time in it.
+        if log.term() < state.applied().term && membership.voter_ids().any(|voter| voter != identity.node_id) {
+            return Err(StartError::Removed(roster::lost_log_text(&identity.cluster_id, identity.node_id)));
+        }
         snapshot_if_ahead(&machine, &log).await?;
 
-        let (_, membership) = machine.applied().map_err(|e| StartError::Storage(e.to_string()))?;
         let roster = Roster::open(&layout, identity.node_id, &membership).map_err(|e| StartError::Storage(format!("state.db: {e}")))?;
         let roster = Arc::new(roster);
         let peers = Peers::new(&identity, tls.clone(), roster.clone());

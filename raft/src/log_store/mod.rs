@@ -159,6 +159,11 @@ impl LogStore {
         self.shared.state.lock().last
     }
 
+    /// The term of the last vote; 0 = there was none.
+    pub(crate) fn term(&self) -> u64 {
+        self.shared.state.lock().vote.map_or(0, |vote| vote.leader_id.term)
+    }
+
     /// Waits until everything is durable and ends the writer.
     pub(crate) async fn close(&self) -> io::Result<()> {
         self.shared.older.lock().take();

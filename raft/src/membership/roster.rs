@@ -232,7 +232,11 @@ pub(crate) fn incarnation_text(cluster_id: &str, id: u64, incarnation: &str) -> 
 
 /// What a node says whose log is gone: it has forgotten its votes.
 pub(crate) fn lost_log_text(cluster_id: &str, id: u64) -> String {
-    format!("node {id} of cluster {cluster_id} has lost its raft log and cannot go on without it: {}", replacement(id))
+    let remedy = replacement(id);
+    format!(
+        "node {id} of cluster {cluster_id} has lost its raft log, or its end, and cannot go on without it: {remedy}; \
+         a cluster's only voter is helped by quorumsql raft-rebuild"
+    )
 }
 
 fn replacement(id: u64) -> String {

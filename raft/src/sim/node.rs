@@ -146,6 +146,7 @@ fn open_storage(host: &Arc<Host>, disk: Disk, directory: &Path) -> io::Result<(L
     };
     let log = LogStore::recover(Box::new(disk), "simulated", run).map_err(io::Error::other)?;
     let state = StateMachine::open(&directory.join("state.db")).map_err(io::Error::other)?;
+    assert!(log.term() >= state.applied().term, "a real node would take this crash for the loss of its log");
     let snapshots = Snapshots::open(&directory.join("snapshots"))?;
     Ok((log, Arc::new(state), Arc::new(snapshots)))
 }
