@@ -294,6 +294,15 @@ fn a_change_of_schema_does_not_hide_a_lost_transaction() {
         client.command(command, body);
         assert_eq!(client.error(), 1213);
     }
+    // Writes may be on their way behind a USE.
+    block_on(async {
+        let mut client = client_of(&proxy).await;
+        run(&mut client, &["BEGIN"]).await;
+        fake.script(At::Command("14:"), Act::Close, 1);
+        client.ping().await.unwrap_err();
+        assert!(matches!(client.query_drop("USE other").await, Err(Error::Server(error)) if error.code == 1213));
+        assert!(client.ping().await.is_err(), "the session ends");
+    });
 }
 
 #[test]
@@ -486,7 +495,7 @@ fn a_queue_at_the_limit_is_fair_and_has_a_deadline() {
         assert!(error.message.ends_with(&format!("ms (1 connections of 127.0.0.1:{} are in use)", fake.port)), "{}", error.message);
         assert_eq!(fake.count("Q:SELECT 1"), 0);
         // What is sent behind these without waiting must not run without them.
-        for first in ["USE test", "XA START 'x'", "SET TRANSACTION READ ONLY; BEGIN"] {
+        for first in ["USE test", "XA START 'x'", "ROLLBACK; BEGIN", "CREATE TEMPORARY TABLE t (a INT)"] {
             let mut client = client_of(&proxy).await;
             assert!(matches!(client.query_drop(first).await, Err(Error::Server(error)) if error.code == 9001), "{first}");
             assert!(client.ping().await.is_err(), "the session ends behind {first}");

@@ -103,6 +103,13 @@ fn rules_and_the_guard_decide_where_statements_go() {
             assert_eq!(text(&mut client, "SELECT @@server_id").await, server("writer"), "{behind:?}");
             client.disconnect().await.unwrap();
         }
+        let mut tied = proxy.client().await;
+        assert_eq!(error(&mut tied, "SET @rows = ROW_COUNT()").await, 1235);
+        run(&mut tied, &["SELECT CAST('x' AS SIGNED)", "SET @warnings = @@warning_count"]).await;
+        for sql in ["SELECT GET_LOCK('k', 0)", "SET GLOBAL max_connect_errors = 66"] {
+            assert_eq!(error(&mut tied, sql).await, 9006, "{sql}");
+        }
+        tied.disconnect().await.unwrap();
         run(&mut client, &["SELECT CAST('x' AS SIGNED)", "SET GLOBAL max_connect_errors = 77"]).await;
         assert_eq!(writer.root("SELECT @@max_connect_errors").trim(), "77");
         run(&mut client, &["SELECT CAST('x' AS SIGNED)"]).await;

@@ -147,15 +147,18 @@ impl RouteInput<'_> {
     fn keeps_off(&self, held: HeldConnection, wanted: HostgroupId) -> Option<RouteError> {
         let here = held.hostgroup;
         let guarded = self.guarded_pair(here);
+        // A lock on a reader keeps nobody out who asks the writer.
+        let writes = self.writes || self.effects.contains(Effects::LOCK);
         if held.affinity == Affinity::Transaction {
             // It was read-only when it began there, and may have changed its mind.
-            return (self.writes && guarded.is_some()).then_some(RouteError::ReadOnlyTransaction);
+            return (writes && guarded.is_some()).then_some(RouteError::ReadOnlyTransaction);
         }
-        if self.class.is_neutral() || matches!(self.class, StatementClass::Set | StatementClass::Transaction(_)) {
-            return None;
-        }
-        if let Some(pair) = guarded.filter(|_| !self.class.is_plain_read()) {
+        let is_own = self.class.is_neutral() || matches!(self.class, StatementClass::Set | StatementClass::Transaction(_));
+        if let Some(pair) = guarded.filter(|_| writes || !is_own && !self.class.is_plain_read()) {
             return Some(RouteError::Locked { here, wanted: pair.writer });
+        }
+        if is_own {
+            return None;
         }
         let has = |pair: &ReplicationPair, hostgroup| pair.writer == hostgroup || pair.reader == hostgroup;
         let is_near = wanted == here || self.pairs.iter().any(|pair| has(pair, here) && has(pair, wanted));
@@ -275,6 +278,8 @@ mod tests {
             ("BEGIN", Some(OTHER), Some((WRITER, State)), "held 10"),
             ("SELECT 1", None, Some((READER, State)), "held 20"),
             ("UPDATE t SET a = 1", Some(READER), Some((READER, State)), &*to_writer),
+            ("SELECT GET_LOCK('k', 0), pg_advisory_lock(1)", None, Some((READER, State)), &*to_writer),
+            ("SELECT GET_LOCK('k', 0), pg_advisory_lock(1)", None, Some((READER, Open)), read_only),
         ];
         for (sql, destination, held, want) in table {
             let rules = RuleOutcome { destination, ..RuleOutcome::default() };

@@ -124,7 +124,8 @@ pub(crate) struct Said {
 impl Said {
     /// Whether its session ends if it gets no server.
     pub(crate) fn must_succeed(&self) -> bool {
-        ["BEGIN", "START TRANSACTION", "XA ", "SET ", "RESET ", "USE ", "DISCARD ALL"].iter().any(|start| self.text.starts_with(start))
+        let starts = ["BEGIN", "START TRANSACTION", "COMMIT AND CHAIN", "SET ", "RESET ", "CREATE TEMP", "LOCK TABLES"];
+        starts.iter().any(|start| self.text.starts_with(start))
     }
 
     /// Finds a text in the table.

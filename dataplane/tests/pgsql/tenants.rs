@@ -86,7 +86,7 @@ async fn nothing_runs_that_is_pipelined_behind_a_begin_or_set_without_a_connecti
     let plane = Setup { variables: Some(variables), ..Setup::writer(&server, 1) }.start();
     let [mut holder, mut begins, mut sets] = [Raw::login(&plane).await, Raw::login(&plane).await, Raw::login(&plane).await];
     batch(&mut holder, &["BEGIN"]).await;
-    for (raw, first) in [(&mut begins, "BEGIN"), (&mut sets, "SET ROLE demo")] {
+    for (raw, first) in [(&mut begins, "BEGIN"), (&mut sets, "SELECT set_config('role', 'demo', false)")] {
         raw.send(|out| [first, "INSERT INTO t VALUES (1)", "COMMIT"].iter().for_each(|sql| frontend::query(out, sql.as_bytes()))).await;
     }
     assert_eq!([begins.tags().await, sets.tags().await], ["E", "E"], "the sessions end");

@@ -1,7 +1,7 @@
 //! Commands without a connection, and connections that were lost under one (mysql-dataplane 9).
 
 use quorumsql_wire::mysql::{ResponseScanner, WireError, error_code};
-use quorumsql_wire::sql::{MysqlCommand, StatementClass, Transaction};
+use quorumsql_wire::sql::{Effects, MysqlCommand, StatementClass, Transaction};
 
 use super::affinity::ConnectionAffinity;
 use super::kill::KillTarget;
@@ -54,7 +54,8 @@ impl PendingCommand {
     /// A server's BEGIN, SET or USE does not fail, so clients send on without waiting for it (Node.js drivers do). Those statements would each
     /// commit on their own, or in the wrong schema: the session ends with the error.
     fn must_succeed(&self, affinity: &ConnectionAffinity) -> bool {
-        self.command.runs() && self.facts.sets_context() && !affinity.transaction
+        // `SET @n = ROW_COUNT()` is refused for what it says, whatever the servers do.
+        self.command.runs() && self.facts.sets_context() && !affinity.transaction && !self.facts.effects.contains(Effects::FOUND_ROWS)
     }
 }
 

@@ -128,11 +128,17 @@ impl MysqlSession {
         self.ctx.stats(Protocol::Mysql).init_dbs.add(1);
         // A server's answer would say that no transaction is open, and MariaDB's drivers would leave out their COMMIT.
         if let Some(text) = self.state.transaction_lost.take() {
-            return self.send_error(request.sequence, error_code::DEADLOCK, String::from(text));
+            let _told = self.send_error(request.sequence, error_code::DEADLOCK, String::from(text));
+            return Next::End;
         }
         let command = Some(Box::new(MysqlCommand::Use(schema)));
-        let class = StatementClass::Use;
-        let facts = StatementFacts { class, first: class, effects: Effects::SHOW_WARNINGS, command, ..StatementFacts::new() };
+        let facts = StatementFacts {
+            class: StatementClass::Use,
+            effects: Effects::SHOW_WARNINGS,
+            begins_or_sets: true,
+            command,
+            ..StatementFacts::new()
+        };
         self.run_without_rules(request, ServerCommand::Query, facts)
     }
 
@@ -150,7 +156,9 @@ impl MysqlSession {
         if let Some(text) = self.state.transaction_lost.take_if(|_| command.runs())
             && facts.class != StatementClass::Transaction(Transaction::Rollback)
         {
-            return Err(self.send_error(sequence, error_code::DEADLOCK, String::from(text)));
+            let next = self.send_error(sequence, error_code::DEADLOCK, String::from(text));
+            // What is sent behind a BEGIN or USE must not run without it.
+            return Err(if facts.sets_context() { Next::End } else { next });
         }
         // A prepared statement means the tables of the schema in which it was prepared, so it belongs to that schema's servers.
         let schema = command.statement(&self.state).map(|statement| &*statement.text.schema);
@@ -215,7 +223,7 @@ impl MysqlSession {
             held: held.map(|held| HeldConnection { hostgroup: held.hostgroup(), affinity }),
             class: facts.class,
             effects: facts.effects,
-            writes: facts.writes,
+            writes: facts.writes || *set == MysqlSet::Global,
             set_is_tracked: *set != MysqlSet::Untracked,
             read_opens_transaction: !self.state.settings.autocommit,
             functions_may_write: traits.is_opaque(),

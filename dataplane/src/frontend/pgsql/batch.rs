@@ -73,7 +73,8 @@ impl PgsqlSession {
             return Err(MessageStep::Pass(Passing::default()));
         }
         unit.hostgroup = destination(&route, &first.scanned).map_err(|fields| self.refuse(&fields, header))?;
-        (unit.begins, unit.sets_context) = (first.scanned.begins(), first.scanned.sets_context());
+        unit.begins = first.scanned.begins();
+        unit.sets_context = [&first].into_iter().chain(&others).any(|text| text.scanned.sets_context());
         (unit.multiplex, unit.timeout, unit.evaluated) = (rules.multiplex, rules.timeout, first.id);
         if others.is_empty() {
             self.place_set(&mut unit, &first.scanned);

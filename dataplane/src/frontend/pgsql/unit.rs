@@ -31,7 +31,7 @@ pub(super) struct Unit {
     pub(super) effects: Effects,
     /// Its first statement begins a transaction.
     pub(super) begins: bool,
-    /// Its first statement decides what those behind it do, so that the session cannot go on without it.
+    /// It decides what the units behind it do, so that the session cannot go on without it.
     pub(super) sets_context: bool,
     /// One of its statements ends a transaction.
     pub(super) ends: bool,

@@ -239,7 +239,7 @@ impl MysqlDialogue {
             return Ok(note);
         }
         let is_killed = KILLED.contains(&error.code) && self.is_excused(Trouble::Killed);
-        if is_killed && (due.message == "use" || due.statements.front().is_some_and(Said::must_succeed)) {
+        if is_killed && (due.message == "use" || due.statements.iter().any(Said::must_succeed)) {
             self.excuse(Trouble::NotBegun);
         }
         let is_locked = LOCKED.contains(&error.code) && self.has_locked_tables;

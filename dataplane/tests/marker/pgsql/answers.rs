@@ -244,7 +244,7 @@ impl PgsqlDialogue {
             self.lose(failed, ledger);
             return Ok(note);
         }
-        if error.code == CANCELLED && failed.iter().find_map(|due| due.said.as_ref()).is_some_and(Said::must_succeed) {
+        if error.code == CANCELLED && failed.iter().filter_map(|due| due.said.as_ref()).any(Said::must_succeed) {
             self.excuse(Trouble::NotBegun);
         }
         // The whole text is parsed before the first statement of it runs.

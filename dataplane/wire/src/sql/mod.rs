@@ -105,6 +105,8 @@ pub struct StatementFacts {
     pub writes: bool,
     /// One of its statements ends a transaction, or prepares its end.
     pub ends: bool,
+    /// One of its statements is a BEGIN, SET, RESET or USE.
+    pub begins_or_sets: bool,
     /// MySQL: one of its statements surely sets `FOUND_ROWS()`.
     pub selects: bool,
     /// MySQL: it reads `FOUND_ROWS()` before any such statement.
@@ -139,6 +141,7 @@ impl StatementFacts {
         self.statements = 0;
         self.writes = false;
         self.ends = false;
+        self.begins_or_sets = false;
         self.selects = false;
         self.needs_select = false;
         self.names_table = false;
@@ -166,13 +169,13 @@ impl StatementFacts {
         matches!(self.first, StatementClass::Transaction(Transaction::Begin { .. }))
     }
 
-    /// Whether its first statement decides what those behind it do: in which transaction, in which schema, as whom, with which settings.
+    /// Whether it decides what later statements do: in which transaction, on which tables, as whom, with which settings.
     #[must_use]
     pub fn sets_context(&self) -> bool {
+        let effects =
+            Effects::XA | Effects::CHAIN | Effects::DISCARD_ALL | Effects::SET_CONFIG | Effects::TEMP_TABLE | Effects::LOCK_TABLES;
         let is_global = matches!(self.command.as_deref(), Some(MysqlCommand::Set(MysqlSet::Global)));
-        self.begins()
-            || matches!(self.first, StatementClass::Set | StatementClass::Use) && !is_global
-            || self.effects.intersects(Effects::XA.with(Effects::DISCARD_ALL))
+        self.begins_or_sets && !is_global || self.effects.intersects(effects)
     }
 
     /// Adds one statement of the text.
@@ -186,6 +189,8 @@ impl StatementFacts {
         }
         self.statements = self.statements.saturating_add(1);
         self.effects |= effects;
+        self.begins_or_sets |=
+            matches!(class, StatementClass::Transaction(Transaction::Begin { .. }) | StatementClass::Set | StatementClass::Use);
         self.writes |= class == StatementClass::Write;
         self.ends |= matches!(class, StatementClass::Transaction(Transaction::Commit | Transaction::Rollback | Transaction::TwoPhase));
     }
