@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
@@ -191,7 +191,6 @@ pub(crate) fn start(shared: Arc<SharedState>, seat: Arc<WorkerSeat>, mut message
 }
 
 async fn run(ctx: Rc<WorkerContext>, messages: &mut mpsc::Receiver<Message>) {
-    let started = Instant::now();
     loop {
         tokio::select! {
             message = messages.recv() => match message {
@@ -203,10 +202,8 @@ async fn run(ctx: Rc<WorkerContext>, messages: &mut mpsc::Receiver<Message>) {
                 }
                 None | Some(Message::Stop) => return,
             },
-            () = driver::next_tick() => {
-                let tick = started.elapsed().as_millis() / TICK.as_millis();
-                ctx.on_tick(u64::try_from(tick).unwrap_or(u64::MAX));
-            }
+            // Counted by the clock that wakes: by any other, a tick may look like the one before it, and deadlines come early.
+            passed = driver::next_tick() => ctx.on_tick(ctx.ticker().now() + passed),
             () = ctx.rows.wanted(ctx.index) => ctx.keep_up(),
         }
     }

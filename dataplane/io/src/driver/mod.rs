@@ -116,19 +116,20 @@ async fn panics(work: impl Future<Output = ()>) -> bool {
     .await
 }
 
-/// Ready once every [`TICK`], for one task of this thread. Ticks that have passed since it asked last count as one.
-pub async fn next_tick() {
+/// Ready once every [`TICK`], for one task of this thread, with the number of ticks that have passed since it asked last.
+pub async fn next_tick() -> u64 {
     let Some(driver) = current() else { return std::future::pending().await };
     std::future::poll_fn(|cx| {
         if driver.has_ticked.take() {
             // The clock goes on when it has been read, so it does not wake a thread that never asks.
-            let _ = rustix::io::read(&driver.clock, &mut [0; 8]);
-            return Poll::Ready(());
+            let mut passed = [0; 8];
+            let _ = rustix::io::read(&driver.clock, &mut passed);
+            return Poll::Ready(u64::from_ne_bytes(passed));
         }
         *driver.listener.borrow_mut() = Some(cx.waker().clone());
         Poll::Pending
     })
-    .await;
+    .await
 }
 
 /// Runs other tasks before it goes on.

@@ -178,7 +178,8 @@ fn time_passes_for_who_waits_and_for_who_does_not() {
         next_tick().await;
         std::thread::sleep(2 * TICK);
         next_turn().await;
-        assert!(std::future::poll_fn(|cx| Poll::Ready(std::pin::pin!(next_tick()).poll(cx).is_ready())).await, "it has passed already");
+        let passed = std::future::poll_fn(|cx| Poll::Ready(std::pin::pin!(next_tick()).poll(cx))).await;
+        assert!(matches!(passed, Poll::Ready(2..)), "they have passed already, and each counts: {passed:?}");
     });
 }
 
