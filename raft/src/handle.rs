@@ -5,6 +5,8 @@ mod failover;
 mod upkeep;
 
 use std::{
+    io,
+    net::TcpListener,
     path::PathBuf,
     sync::Arc,
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
@@ -79,6 +81,19 @@ pub struct RaftOptions {
     pub advertise: String,
     /// Build shown to others.
     pub build: String,
+}
+
+impl RaftOptions {
+    /// Takes the peer port, so that the node neither runs nor starts while its files are worked on.
+    pub(crate) fn keep_stopped(&self) -> Result<Option<TcpListener>, StartError> {
+        match TcpListener::bind(&self.peer_listen) {
+            Err(e) if e.kind() == io::ErrorKind::AddrInUse => {
+                Err(StartError::Options(format!("the node is running ({} is in use): stop it first", self.peer_listen)))
+            }
+            // The directory may be on another machine by now.
+            bound => Ok(bound.ok()),
+        }
+    }
 }
 
 /// A member as this node knows it.

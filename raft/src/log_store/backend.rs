@@ -17,6 +17,8 @@ pub(crate) enum MetaKey {
     Format,
     /// Cluster, node and incarnation to which the log belongs.
     Identity,
+    /// How often the store was made durable.
+    DurablePoints,
 }
 
 impl MetaKey {
@@ -27,6 +29,7 @@ impl MetaKey {
             Self::Committed => "committed",
             Self::Format => "format",
             Self::Identity => "identity",
+            Self::DurablePoints => "durable_points",
         }
     }
 }

@@ -13,6 +13,7 @@ mod faults;
 mod sled;
 mod sqlite;
 mod tail;
+mod witness;
 mod writer;
 
 use std::{
@@ -39,6 +40,7 @@ pub(crate) use self::backend::Scanned;
 use self::{
     backend::damaged,
     tail::LogTail,
+    witness::WitnessedBackend,
     writer::{Writer, WriterCommand},
 };
 pub(crate) use self::{
@@ -85,17 +87,36 @@ impl LogStore {
     /// Opens the log under `raft/`, verifying every entry (S8), or makes it. `owner` must equal what an earlier open wrote.
     pub(crate) fn open(directory: &Path, kind: LogStoreKind, owner: &str) -> Result<Self, StartError> {
         let path = place(directory, kind)?;
-        open_backend(&path, kind).and_then(|backend| Self::recover(backend, owner, WriterLoop::spawn)).map_err(|error| at(&path, error))
+        let start = |backend| {
+            let backend = witnessed(backend, directory)?.ok_or_else(|| storage(damaged("it has lost its end")))?;
+            Self::recover(backend, owner, WriterLoop::spawn)
+        };
+        open_backend(&path, kind).and_then(start).map_err(|error| at(&path, error))
     }
 
-    /// The same for a node that has had a log; `None` = it is gone or blank. It stays so: with a new one, the node would vote as if it had
-    /// never acknowledged anything.
+    /// The same for a node that has had a log; `None` = it is gone, blank or cut short. It stays so: with a new one, the node would
+    /// vote as if it had never acknowledged anything.
     pub(crate) fn reopen(directory: &Path, kind: LogStoreKind, owner: &str) -> Result<Option<Self>, StartError> {
+        Self::open_existing(directory, kind, owner, |backend| witnessed(backend, directory))
+    }
+
+    /// As [`Self::reopen`], only to be read: also what is left of a log that was cut short.
+    pub(crate) fn salvage(directory: &Path, kind: LogStoreKind, owner: &str) -> Result<Option<Self>, StartError> {
+        Self::open_existing(directory, kind, owner, |backend| Ok(Some(backend)))
+    }
+
+    fn open_existing(
+        directory: &Path,
+        kind: LogStoreKind,
+        owner: &str,
+        admit: impl FnOnce(Box<dyn Backend>) -> Result<Option<Box<dyn Backend>>, StartError>,
+    ) -> Result<Option<Self>, StartError> {
         let path = place(directory, kind)?;
         if !path.exists() {
             return Ok(None);
         }
-        let start = |mut backend: Box<dyn Backend>| {
+        let start = |backend| {
+            let Some(mut backend) = admit(backend)? else { return Ok(None) };
             let format = backend.meta(MetaKey::Format).map_err(storage)?;
             format.map(|_| Self::recover(backend, owner, WriterLoop::spawn)).transpose()
         };
@@ -384,6 +405,11 @@ fn open_backend(path: &Path, kind: LogStoreKind) -> Result<Box<dyn Backend>, Sta
     #[cfg(debug_assertions)]
     let backend = faults::wrap(backend, path.parent().unwrap_or(path));
     Ok(backend)
+}
+
+/// `None` = it has lost its end.
+fn witnessed(backend: Box<dyn Backend>, directory: &Path) -> Result<Option<Box<dyn Backend>>, StartError> {
+    Ok(WitnessedBackend::open(backend, directory).map_err(storage)?.map(|backend| Box::new(backend) as _))
 }
 
 /// A log belongs to one node of one cluster for ever.

@@ -215,6 +215,7 @@ fn parse_header(head: &[u8]) -> Option<(u32, u16, u32, &[u8])> {
 /// Opens the store. sled gives up its lock when its last thread ends, a little after the owner has let go: wait for it.
 fn open_db(directory: &Path) -> io::Result<sled::Db> {
     let config = sled::Config::new().path(directory).flush_every_ms(None).cache_capacity(32 << 20).use_compression(false);
+    remove_unfinished_snapshots(directory)?;
     let begin = Instant::now();
     loop {
         match config.open() {
@@ -222,6 +223,12 @@ fn open_db(directory: &Path) -> io::Result<sled::Db> {
             opened => return opened.map_err(from_sled),
         }
     }
+}
+
+/// sled writes a snapshot of its page table at each start. One that a full disk or a crash has left unfinished it would read as damage.
+fn remove_unfinished_snapshots(directory: &Path) -> io::Result<()> {
+    let files = fs::read_dir(directory).into_iter().flatten().flatten().map(|file| file.path());
+    files.filter(|file| file.extension().is_some_and(|end| end == "generating")).try_for_each(fs::remove_file)
 }
 
 fn refuse_blobs(blobs: &Path) -> io::Result<()> {

@@ -29,7 +29,7 @@ impl SqliteBackend {
             )
             .map_err(io::Error::other)?;
         let reading = Connection::open(path).map_err(io::Error::other)?;
-        fs::File::open(path)?.sync_all()?;
+        // SQLite has synced the file itself. To open and close it here would end this process's locks on it.
         if let Some(parent) = path.parent() {
             fs::File::open(parent)?.sync_all()?;
         }

@@ -281,6 +281,49 @@ fn a_blank_log_stays_lost() {
 }
 
 #[tokio::test]
+async fn a_log_that_has_lost_its_end_stays_lost() {
+    for kind in KINDS {
+        let (live, cut) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let entry = |index| Entry { log_id: log_id(1, index), payload: EntryPayload::Blank };
+        let mut log = open(live.path(), kind).unwrap();
+        append(&mut log, vec![entry(0)]).await;
+        copy(live.path(), cut.path());
+        append(&mut log, vec![entry(1)]).await;
+        std::fs::copy(live.path().join("durable-points"), cut.path().join("durable-points")).unwrap();
+        let reopen = || until_unlocked(|| LogStore::reopen(cut.path(), kind, OWNER));
+        assert!(reopen().is_none(), "{kind:?}");
+        let rest = until_unlocked(|| LogStore::salvage(cut.path(), kind, OWNER)).unwrap();
+        assert_eq!(rest.last(), Some(log_id(1, 0)), "{kind:?}");
+        rest.close().await.unwrap();
+        assert!(reopen().is_none(), "{kind:?}");
+
+        // What a loss of power may leave of a file that is never synced.
+        std::fs::write(cut.path().join("durable-points"), [0xff; 12]).unwrap();
+        assert_eq!(reopen().unwrap().last(), Some(log_id(1, 0)), "{kind:?}");
+    }
+}
+
+/// Without it, another program that reads the file deletes the WAL when it ends.
+#[test]
+fn the_sqlite_log_keeps_its_lock() {
+    let directory = tempfile::tempdir().unwrap();
+    let _log = open(directory.path(), LogStoreKind::Sqlite).unwrap();
+    let inode = std::os::unix::fs::MetadataExt::ino(&directory.path().join("log.sqlite").metadata().unwrap());
+    let descriptors = std::fs::read_dir("/proc/self/fdinfo").unwrap().filter_map(|file| std::fs::read_to_string(file.ok()?.path()).ok());
+    assert!(descriptors.collect::<String>().lines().any(|line| line.starts_with("lock:") && line.contains(&format!(":{inode} "))));
+}
+
+#[tokio::test]
+async fn a_start_that_found_the_disk_full_does_not_hinder_the_next() {
+    let (live, copied) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let mut log = open(live.path(), LogStoreKind::Sled).unwrap();
+    append(&mut log, vec![Entry { log_id: log_id(1, 0), payload: EntryPayload::Blank }]).await;
+    copy(live.path(), copied.path());
+    std::fs::write(copied.path().join("log/snap.0000000000FFFFFF.generating"), "").unwrap();
+    assert_eq!(open(copied.path(), LogStoreKind::Sled).unwrap().last(), Some(log_id(1, 0)));
+}
+
+#[tokio::test]
 async fn a_log_belongs_to_one_node() {
     for kind in KINDS {
         let (live, cut) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());

@@ -39,6 +39,7 @@ pub async fn rebuild(options: &RaftOptions) -> Result<RebuildReport, StartError>
 async fn renew(options: &RaftOptions) -> Result<RebuildReport, StartError> {
     let layout = Layout::new(&options.data_dir);
     let identity = Identity::read(&layout)?;
+    let _peer_port = options.keep_stopped()?;
     let (directory, kind, owned_by) = (layout.raft(), options.log_store, owner(&identity));
     match tokio::task::spawn_blocking(move || LogStore::reopen(&directory, kind, &owned_by).map(|log| log.map(drop))).await {
         // sled panics where its file contradicts itself.
@@ -82,16 +83,28 @@ fn storage(e: std::io::Error) -> StartError {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Instant;
+
     use super::*;
     use crate::{
         LogStoreKind,
-        cluster_test::{Node, cluster},
+        cluster_test::{Node, PATIENCE, cluster},
         command::Outcome,
     };
 
     async fn insert(node: &mut Node, host: &str) {
         let outcome = node.submit(format!("INSERT INTO mysql_servers (hostgroup_id, hostname) VALUES (1, '{host}')")).await;
         assert!(matches!(outcome, Outcome::Committed(_)), "{outcome:?}");
+    }
+
+    /// Its port is free when its last thread has ended.
+    async fn stop(node: &mut Node) {
+        node.kill();
+        let begin = Instant::now();
+        while node.options.keep_stopped().is_err() {
+            assert!(begin.elapsed() < PATIENCE, "{} still listens", node.options.name);
+            tokio::task::yield_now().await;
+        }
     }
 
     /// Takes an entry out of the middle of a log that is not in use.
@@ -108,8 +121,9 @@ mod tests {
             insert(&mut nodes[0], host).await;
         }
         let before = nodes[0].on().status();
-        nodes[0].kill();
         let options = nodes[0].options.clone();
+        assert!(rebuild(&options).await.unwrap_err().to_string().contains("the node is running"));
+        stop(&mut nodes[0]).await;
         assert!(rebuild(&options).await.unwrap_err().to_string().contains("not damaged"));
         damage(&nodes[0]);
         let report = rebuild(&options).await.unwrap();
@@ -124,7 +138,7 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn one_of_several_voters_is_told_to_join_again() {
         let mut nodes = cluster(2, LogStoreKind::Sqlite).await;
-        nodes[1].kill();
+        stop(&mut nodes[1]).await;
         damage(&nodes[1]);
         let refused = rebuild(&nodes[1].options).await.unwrap_err().to_string();
         assert!(refused.ends_with("is not the only voter: remove this member and join it again"), "{refused}");

@@ -84,18 +84,12 @@ pub async fn force_new_cluster(options: &RaftOptions) -> Result<(NewCluster, Pat
 async fn open(options: &RaftOptions) -> Result<Survivor, StartError> {
     let layout = Layout::new(&options.data_dir);
     let identity = Identity::read(&layout)?;
-    let peer_port = match TcpListener::bind(&options.peer_listen) {
-        Err(e) if e.kind() == io::ErrorKind::AddrInUse => {
-            return Err(StartError::Options(format!("the node is running ({} is in use): stop it first", options.peer_listen)));
-        }
-        // The directory may be on another machine by now.
-        bound => bound.ok(),
-    };
+    let peer_port = options.keep_stopped()?;
     divergence::refuse_contradicted(layout.root(), identity.node_id)?;
     let state = StateMachine::open(&layout.state()).map_err(StartError::storage)?;
     let applied = state.applied();
     let mut entries = Vec::new();
-    if let Some(mut log) = LogStore::reopen(&layout.raft(), options.log_store, &owner(&identity))? {
+    if let Some(mut log) = LogStore::salvage(&layout.raft(), options.log_store, &owner(&identity))? {
         entries = log.get_log_reader().await.try_get_log_entries(applied.index + 1..).await.map_err(StartError::storage)?;
         log.close().await.map_err(StartError::storage)?;
     }
