@@ -76,6 +76,7 @@ impl RuleSet {
     /// The first row, by id, that is invalid.
     pub fn compile(mut rows: Vec<RuleRow>, options: CompileOptions) -> Result<(Self, Vec<String>), RuleError> {
         static STAMPS: AtomicU64 = AtomicU64::new(1);
+        Pattern::forget_unused();
         rows.sort_by_key(|row| row.rule_id);
         let mut warnings = Vec::new();
         let rules = rows.into_iter().map(|row| compile_row(row, &options, &mut warnings)).collect::<Result<Vec<_>, _>>()?;

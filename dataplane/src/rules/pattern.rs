@@ -2,8 +2,11 @@
 //! pattern has look-around or back-references, which the linear one cannot express.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 
+use parking_lot::Mutex;
 use regex::bytes::{Regex, RegexBuilder};
 use tracing::warn;
 
@@ -14,11 +17,14 @@ const SIZE_LIMIT: usize = 4 << 20;
 /// Longest pattern, bytes.
 const MAX_PATTERN: usize = 16 << 10;
 
+/// The linear patterns that rules have now, by text and `caseless`. A LOAD changes few of them, and to compile is most of its work.
+static IN_USE: Mutex<BTreeMap<(String, bool), Weak<Regex>>> = Mutex::new(BTreeMap::new());
+
 /// A compiled pattern.
 #[derive(Debug)]
 pub(super) enum Pattern {
     /// Linear in the text.
-    Linear(Regex),
+    Linear(Arc<Regex>),
     /// With look-around; boxed because it is rare and big.
     Backtracking(Box<Backtracking>),
 }
@@ -37,9 +43,16 @@ impl Pattern {
         if text.len() > MAX_PATTERN {
             return Err(format!("pattern is longer than {MAX_PATTERN} bytes"));
         }
+        let key = (text.to_owned(), caseless);
+        if let Some(regex) = IN_USE.lock().get(&key).and_then(Weak::upgrade) {
+            return Ok(Self::Linear(regex));
+        }
         let linear = RegexBuilder::new(&translate(text)).unicode(false).case_insensitive(caseless).size_limit(SIZE_LIMIT).build();
-        let refused = match linear {
-            Ok(regex) => return Ok(Self::Linear(regex)),
+        let refused = match linear.map(Arc::new) {
+            Ok(regex) => {
+                IN_USE.lock().insert(key, Arc::downgrade(&regex));
+                return Ok(Self::Linear(regex));
+            }
             Err(error) => last_line(&error.to_string()),
         };
         let fancy = fancy_regex::RegexBuilder::new(&translate(&latin1(text.as_bytes())))
@@ -52,6 +65,11 @@ impl Pattern {
             Ok(_) => Err(format!("{refused} (the pattern needs query_processor_regex = 1)")),
             Err(_) => Err(refused),
         }
+    }
+
+    /// Forgets the texts that no rule has any more.
+    pub(super) fn forget_unused() {
+        IN_USE.lock().retain(|_, regex| regex.strong_count() > 0);
     }
 
     /// True if the pattern occurs in `text`; `None` if that could not be found out within the step limit.
@@ -177,6 +195,16 @@ mod tests {
             let compiled = Pattern::compile(pattern, *caseless, true).unwrap();
             assert_eq!(compiled.is_match(text), Some(*want), "{pattern} on {}", String::from_utf8_lossy(text));
         }
+    }
+
+    #[test]
+    fn a_pattern_is_compiled_once_for_as_long_as_a_rule_has_it() {
+        let compile = |caseless| Pattern::compile("^once", caseless, true).unwrap();
+        let patterns = [compile(true), compile(true), compile(false)];
+        assert!(matches!(&patterns, [Pattern::Linear(first), Pattern::Linear(second), _] if Arc::ptr_eq(first, second)));
+        assert_eq!(patterns.map(|pattern| pattern.is_match(b"ONCE")), [Some(true), Some(true), Some(false)]);
+        Pattern::forget_unused();
+        assert!(!IN_USE.lock().keys().any(|(text, _)| text == "^once"));
     }
 
     #[test]

@@ -1,14 +1,16 @@
 //! Follows openraft's and the log's state: who leads, and whether this node can still take part.
 
-use std::{sync::Arc, time::Duration};
+use std::{fs::File, sync::Arc, time::Duration};
 
 use openraft::{Instant, ServerState, async_runtime::WatchReceiver};
 
 use super::Core;
-use crate::{proposer::Proposer, type_config::Raft};
+use crate::{blocking, proposer::Proposer, type_config::Raft};
 
 /// A log larger than this is cut by a snapshot, however few entries it has.
 const SNAPSHOT_BYTES: usize = 64 << 20;
+/// Entries that fill about a sixth of the WAL between two checkpoints.
+const FLUSH_ENTRIES: u64 = 10;
 /// How often disks and the log's size are looked at.
 const TICK: Duration = Duration::from_millis(500);
 
@@ -111,6 +113,17 @@ pub(crate) async fn watch_storage(core: Arc<Core>) {
         }
     };
     core.stop(&reason);
+}
+
+/// Sends the WAL of `state.db` to the disk in small steps. Its checkpoint is part of a commit, and would wait 20 ms for all of it.
+pub(crate) async fn flush_ahead(core: Arc<Core>) {
+    let (mut applied, mut flushed) = (core.state.watch(), 0);
+    while let Ok(index) = applied.wait_for(|applied| applied.index >= flushed + FLUSH_ENTRIES).await.map(|applied| applied.index) {
+        let wal = format!("{}-wal", core.state.path().display());
+        // An error is told to SQLite's own descriptor as well.
+        drop(blocking::run(move || File::open(wal)?.sync_data()).await);
+        flushed = index;
+    }
 }
 
 /// Bounds the log by size: a snapshot at 64 MiB, and what a snapshot holds is purged down to the newest 32 MiB.

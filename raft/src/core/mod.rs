@@ -194,6 +194,7 @@ impl Core {
         tasks.push(tokio::spawn(leadership::publish(core.clone())));
         tasks.push(tokio::spawn(leadership::watch_storage(core.clone())));
         tasks.push(tokio::spawn(leadership::bound_log(core.clone())));
+        tasks.push(tokio::spawn(leadership::flush_ahead(core.clone())));
         tasks.push(tokio::spawn(divergence::run(core.clone(), doubts)));
         tasks.push(tokio::spawn(reports::run(core.clone())));
         tasks.push(tokio::spawn(membership::supervise(core.clone())));
