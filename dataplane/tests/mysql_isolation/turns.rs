@@ -55,6 +55,13 @@ const SCRIPTS: &[&[&str]] = &[
     &["A INSERT INTO multiplex_0 VALUES ()", "A SELECT 1", "B SELECT @who", "A SELECT @who"],
     &["A LOCK TABLES turns READ", "A DO x; UNLOCK TABLES", "A SELECT 1", "B SELECT * FROM beside", "A UNLOCK TABLES"],
     &["A DO GET_LOCK('l', 0)", "A DO x; DO RELEASE_ALL_LOCKS()", "A SELECT 1", "B SELECT RELEASE_LOCK('l')", "A DO RELEASE_ALL_LOCKS()"],
+    &[
+        "A SET sql_select_limit = 0",
+        "A DO GET_LOCK('l', 0)",
+        "A SELECT RELEASE_ALL_LOCKS()",
+        "B SELECT RELEASE_LOCK('l')",
+        "A DO RELEASE_ALL_LOCKS()",
+    ],
     &["A SET profiling = 1", "A SELECT 'secret'", "A RESET", "B SHOW PROFILES"],
     &[
         "A SET @@optimizer_trace = 'enabled=on'",

@@ -182,7 +182,9 @@ impl MysqlSession {
         // An error has no status, and with autocommit off a transaction may have begun, though not by a USE.
         let may_be_open = failed == Failed::Yes && !autocommit && (affinity.transaction || unit.schema().is_none());
         affinity.in_transaction(server.state.in_transaction() || may_be_open);
-        affinity.after(sent, failed, autocommit);
+        // With `sql_select_limit = 0` a SELECT calls nothing.
+        let uncalled = if answer.last_rows == Some(0) { Effects::RELEASE_LOCKS } else { Effects::NONE };
+        affinity.after(StatementTraits { effects: sent.effects.without(uncalled), ..sent }, failed, autocommit);
         affinity.needs_commit |= !autocommit
             && !server.state.in_transaction()
             && server.state.product == Product::Mysql

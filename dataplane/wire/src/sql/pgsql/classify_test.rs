@@ -49,6 +49,8 @@ fn classes_of_the_specification() {
         ("WITH x AS (DELETE FROM t RETURNING *) SELECT * FROM x", StatementClass::Write),
         ("WITH x AS (SELECT 1) INSERT INTO t SELECT * FROM x", StatementClass::Write),
         ("SELECT pg_notify('a','b')", StatementClass::Write),
+        ("SELECT pg_current_wal_lsn()", StatementClass::Write),
+        ("SELECT pg_walfile_name('0/0')", StatementClass::Write),
         ("SELECT lo_create(0)", StatementClass::Write),
         ("EXPLAIN ANALYZE DELETE FROM t", StatementClass::Write),
         ("EXPLAIN (ANALYZE, BUFFERS) INSERT INTO t VALUES (1)", StatementClass::Write),

@@ -53,6 +53,8 @@ const PREFIXES: &[(&str, Call)] = &[
     ("pg_create_", writes(Effects::NONE)),
     ("pg_replication_origin_", writes(Effects::HIDDEN)),
     ("pg_replication_", writes(Effects::NONE)),
+    ("pg_current_wal_", writes(Effects::NONE)),
+    ("pg_walfile_name", writes(Effects::NONE)),
     ("pg_wal_replay_", writes(Effects::NONE)),
     ("pg_stat_reset", writes(Effects::NONE)),
     ("lo_", writes(Effects::NONE)),
