@@ -157,6 +157,8 @@ fn keep_secrets(table: &TableDescription, row: &mut StoredRow, present: Option<&
         let keeps = match (&row[at], present) {
             (Value::Null, Some(_)) => column == "password",
             (Value::Text(given), _) if given == MASK || given == stored::KEEP => true,
+            // `UNHEX()` makes these, and a document has only texts.
+            (Value::Text(given), Some(blob @ Value::Blob(_))) => stored::text(blob).as_ref() == Some(given),
             (Value::Text(given), Some(Value::Text(hash))) => is_hashed && given != hash && is_hash_of(table.name, column, hash, given),
             _ => false,
         };

@@ -1,6 +1,6 @@
-use quorumsql_raft::command::Layer;
+use quorumsql_raft::command::{Layer, Value};
 use quorumsql_raft::revisions::RowDiff;
-use quorumsql_raft::tables::Schema;
+use quorumsql_raft::tables::{Schema, TableDescription};
 
 use super::plan::{DocumentPlan, Goal};
 use super::{stored, yaml};
@@ -29,6 +29,19 @@ fn only_named_tables_change_and_staged_edits_are_noticed() {
         (ten, "mysql_users: []", "|"),
     ] {
         assert_eq!(plan(two, memory, document), expected, "{memory} {document}");
+    }
+}
+
+#[test]
+fn a_password_that_is_a_blob_survives_its_export() {
+    let with = |password: &str| yaml::parse(&format!("mysql_users: [{{username: ann, password: '{password}'}}]")).unwrap();
+    let read = |table: &'static TableDescription, _| {
+        let mut rows = stored::complete(table, &with("").tables.remove(table.name).unwrap_or_default()).unwrap();
+        rows.iter_mut().for_each(|row| row[1] = Value::Blob(b"a\xff".to_vec()));
+        Ok(rows)
+    };
+    for (exported, changes) in [("a\u{fffd}", 0), ("b", 1)] {
+        assert_eq!(DocumentPlan::new(Schema::newest(), &with(exported), Goal::Apply, read).unwrap().changes.len(), changes);
     }
 }
 

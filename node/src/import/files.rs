@@ -73,7 +73,7 @@ pub(super) fn read(path: &Path, scope: FileScope<'_>) -> Result<String, ImportEr
     let allowed = match scope {
         FileScope::Anywhere => Ok(path.to_owned()),
         FileScope::Below(directory) => file_below(directory, path)
-            .ok_or_else(|| io::Error::other(format!("it is not a file below [node] import_dir ({})", directory.display()))),
+            .ok_or_else(|| io::Error::other(format!("it is missing, or not a file below [node] import_dir ({})", directory.display()))),
     };
     let text = allowed.and_then(File::open).and_then(|file| io::read_to_string(file.take(MAX_BYTES + 1)));
     let text = text.and_then(|text| if text.len() as u64 > MAX_BYTES { Err(io::Error::other("larger than 64 MiB")) } else { Ok(text) });

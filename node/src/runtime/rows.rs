@@ -6,6 +6,8 @@ use quorumsql_dataplane::config::{HostgroupId, Protocol, ServerAddress, ServerSt
 use quorumsql_dataplane::rules::{FastRoute, FastRoutes, RuleRow};
 use quorumsql_raft::command::{TableRows, Value};
 
+use super::secrets;
+
 /// One row of `*_servers` as the operator wrote it.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct ServerRow {
@@ -67,7 +69,7 @@ pub(crate) fn users(table: &TableRows) -> Result<Vec<User>, String> {
         Ok(Some(User {
             name,
             password: row.optional_text("password")?.unwrap_or_default(),
-            additional_password: attributes.get("additional_password").and_then(|value| value.as_str()).map(str::to_owned),
+            additional_password: attributes.get("additional_password").and_then(|value| value.as_str()).map(secrets::additional_password),
             require_tls: row.flag("use_ssl")?,
             default_hostgroup: HostgroupId(row.number("default_hostgroup")?),
             default_schema: if row.has("default_schema") {
@@ -324,7 +326,7 @@ pub(super) mod tests {
             rules(&table("mysql_query_rules", &[&RULE.replace("rule_id=7", "rule_id=9"), RULE]), Protocol::Mysql).unwrap();
         assert_eq!(rules.iter().map(|rule| rule.rule_id).collect::<Vec<_>>(), [7, 9]);
         assert!(rules[0].apply && rules[0].caseless && warnings.is_empty());
-        let with_password = USER.replace("attributes=", r#"attributes={"additional_password":"old"}"#);
+        let with_password = USER.replace("attributes=", r#"attributes={"additional_password":"6F6C64"}"#);
         let users = users(&table("mysql_users", &[USER, &with_password, &USER.replace("active=1", "active=0")])).unwrap();
         assert_eq!(users.len(), 2);
         assert_eq!((users[0].default_schema.as_deref(), users[1].additional_password.as_deref()), (None, Some("old")));

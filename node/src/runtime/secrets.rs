@@ -16,11 +16,18 @@ pub(super) fn stored(table: &str, column: &str, value: &str) -> Option<String> {
         "attributes" => {
             let mut attributes: serde_json::Value = serde_json::from_str(value).ok()?;
             let password = attributes.get_mut("additional_password")?;
-            *password = hash(password.as_str()?)?.into();
+            *password = hash(&additional_password(password.as_str()?))?.into();
             Some(attributes.to_string())
         }
         _ => None,
     }
+}
+
+/// ProxySQL has it as `HEX(password)`. What is not that stands for itself, as the hashes that [`stored`] makes do.
+pub(super) fn additional_password(written: &str) -> String {
+    let digit = |byte: u8| char::from(byte).to_digit(16);
+    let bytes = written.as_bytes().chunks(2).map(|pair| u8::try_from(digit(pair[0])? * 16 + digit(*pair.get(1)?)?).ok());
+    bytes.collect::<Option<_>>().and_then(|bytes| String::from_utf8(bytes).ok()).unwrap_or_else(|| written.to_owned())
 }
 
 /// Whether [`stored`] can have made `hash` of `value`. SCRAM has a random salt, so hashing again would not tell.
@@ -31,7 +38,7 @@ pub(crate) fn is_hash_of(table: &str, column: &str, hash: &str, value: &str) -> 
             Some((attributes.get_mut("additional_password")?.take().as_str()?.to_owned(), attributes))
         };
         let (Some((hash, rest)), Some((value, given_rest))) = (split(hash), split(value)) else { return false };
-        rest == given_rest && is_hash_of(table, "password", &hash, &value)
+        rest == given_rest && is_hash_of(table, "password", &hash, &additional_password(&value))
     } else if table.starts_with("pgsql_") {
         hash.starts_with("SCRAM-") && PgsqlPassword::parse(hash).verify_cleartext("", value.as_bytes())
     } else {
@@ -65,6 +72,7 @@ mod tests {
             ("password", "password", Some(native.to_owned())),
             ("password", native, None),
             ("password", "", None),
+            ("attributes", r#"{"additional_password":"70617373776F7264"}"#, Some(format!(r#"{{"additional_password":"{native}"}}"#))),
             ("attributes", r#"{"additional_password":"password"}"#, Some(format!(r#"{{"additional_password":"{native}"}}"#))),
             ("attributes", "{}", None),
             ("attributes", "", None),

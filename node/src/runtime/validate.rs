@@ -19,6 +19,7 @@ impl Validator for RowValidator {
         let mut warnings = Vec::new();
         for table in tables {
             warnings.extend(super::unbuilt::check(table)?);
+            warnings.extend(super::unbuilt::ignored_values(table));
             let protocol = if table.table.starts_with("pgsql_") { Protocol::Pgsql } else { Protocol::Mysql };
             match table.table.strip_prefix("mysql_").or_else(|| table.table.strip_prefix("pgsql_")) {
                 Some("servers") => warnings.extend(check_domains(&domains::parse(protocol, tables, &rows::servers(table)?)?)?),

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorumsql_dataplane::config::{GuardMode, HintOrder, Protocol, TlsMode, Variables};
+use quorumsql_raft::tables::Schema;
 use quorumsql_wire::sql::ScanOptions;
 
 use crate::tls::ServerFiles;
@@ -20,9 +21,12 @@ pub(crate) struct VariableMap {
 impl VariableMap {
     /// Lays `overrides` over the `cluster`'s rows.
     pub(crate) fn new(cluster: impl IntoIterator<Item = (String, String)>, overrides: impl IntoIterator<Item = (String, String)>) -> Self {
-        let mut map: BTreeMap<String, String> = cluster.into_iter().collect();
-        map.extend(overrides);
-        let read = Self { values: map, ..Self::default() };
+        let mut values = BTreeMap::new();
+        for (name, value) in cluster.into_iter().chain(overrides) {
+            let value = Schema::newest().plain_value(&name, value);
+            values.insert(name, value);
+        }
+        let read = Self { values, ..Self::default() };
         Self { failover: read.parse_failover(), ..read }
     }
 
@@ -234,8 +238,8 @@ mod tests {
             &[
                 ("mysql-max_connections", "5"),
                 ("pgsql-max_connections", "6"),
-                ("mysql-query_digests", "0"),
-                ("mysql-connect_timeout_server", "250"),
+                ("mysql-query_digests", "FALSE"),
+                ("mysql-connect_timeout_server", " 250"),
                 ("pgsql-default_client_encoding", "LATIN1"),
                 ("mysql-routing_guard", "reject"),
                 ("mysql-query_processor_regex", "2"),

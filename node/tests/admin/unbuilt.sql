@@ -120,10 +120,22 @@ ok 0: 1 row changed in coredump_filters
 LOAD COREDUMP TO RUNTIME
 ----
 ok 0: revision 6, 1 row changed in coredump_filters
-warning: coredump_filters is stored and has no effect in this version: no core files are written
+warning: coredump_filters is stored and has no effect in this version: only PROXYSQL COREDUMP writes core files
 
 SELECT 'disk' AS layer, * FROM disk.coredump_filters UNION ALL SELECT 'runtime', * FROM runtime_coredump_filters
 ----
 [layer | filename | line]
 disk | main.cpp | 7
 runtime | main.cpp | 7
+
+# Columns
+INSERT INTO mysql_users (username, fast_forward, attributes) VALUES ('ann', 1, '{"default-transaction_isolation": "SERIALIZABLE"}')
+----
+ok 1
+
+LOAD MYSQL USERS TO RUNTIME
+----
+ok 0: revision …
+warning: mysql_users: fast_forward is stored and has no effect in this version: statements go by the rules…
+warning: mysql_users: default-transaction_isolation is stored and has no effect in this version: sessions begin with the server's level…
+warning: mysql_ldap_mapping is stored…

@@ -176,3 +176,28 @@ SELECT count(*) > 100 FROM global_variables
 ----
 [count(*) > 100]
 1
+
+SET mysql-default_schema = 'a', mysql-wait_timeout = 6
+----
+error 1045 28000: ProxySQL Admin Error: expected SET name = value, one variable in each statement
+
+SET mysql-monitor_password = 'a', NAMES utf8
+----
+error 1045 28000: ProxySQL Admin Error: expected SET name = value, one variable in each statement
+
+SET mysql-max_connections 5
+----
+error 1045 28000: ProxySQL Admin Error: expected SET name = value, one variable in each statement
+
+SET pgsql-query_digests = FALSE
+----
+ok 1
+
+LOAD PGSQL VARIABLES TO RUNTIME
+----
+ok 0: revision …
+
+SELECT variable_value FROM runtime_global_variables WHERE variable_name = 'pgsql-query_digests'
+----
+[variable_value]
+false

@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 use rusqlite::Connection;
 
 use super::description::TableDescription;
-use super::variables::{VariableDescription, described};
+use super::variables::{VariableDescription, VariableKind, described};
 use super::{LEVEL, MODULES, ModuleDescription, TABLES};
 use crate::command::Value;
 use crate::failover;
@@ -119,6 +119,20 @@ impl Schema {
     #[must_use]
     pub fn variable(&self, name: &str) -> Option<&VariableDescription> {
         self.variables.iter().find(|variable| variable.name == name)
+    }
+
+    /// A checked value in its one spelling: `TRUE` and `1` are `true` where the variable is a switch, and a number has no blanks.
+    #[must_use]
+    pub fn plain_value(&self, name: &str, value: String) -> String {
+        let switch = [("true", "1"), ("false", "0")].into_iter().find(|(word, digit)| value.eq_ignore_ascii_case(word) || value == *digit);
+        if switch.is_none_or(|(word, _)| value == word) && value.trim() == value {
+            return value;
+        }
+        match (self.variable(name).map(|variable| variable.kind), switch) {
+            (Some(VariableKind::Bool), Some((word, _))) => word.into(),
+            (Some(VariableKind::Int), _) => value.trim().into(),
+            _ => value,
+        }
     }
 
     /// Checks a value for RUNTIME.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::set::{assignment, literal};
+use super::set::{assignment, is_one_value, literal};
 use super::{Command, Cursor, refused};
 use crate::lifecycle::ProcessCommand;
 use crate::runtime::LocalChange;
@@ -58,7 +58,7 @@ fn local_override(cursor: &mut Cursor<'_>) -> Option<NodeCommand> {
         let hostgroup = cursor.next()?.text.parse().ok()?;
         LocalChange::Writer { protocol: String::new(), hostgroup, server: server(cursor).filter(|_| cursor.at_end())? }
     } else {
-        let (name, value) = assignment(cursor).ok().filter(|(_, value)| !value.is_empty())?;
+        let (name, value) = assignment(cursor).ok().filter(|(_, value)| is_one_value(value))?;
         LocalChange::Variable { name, value: literal(&value) }
     };
     Some(NodeCommand::Override(change, Duration::from_secs(seconds)))

@@ -85,6 +85,8 @@ const CLIENT_WORDS: [&str; 51] = [
     "ROLE",
 ];
 
+const USAGE: &str = "expected SET name = value, one variable in each statement";
+
 /// `cursor` stands on SET.
 pub(super) fn parse(cursor: &mut Cursor<'_>) -> Command {
     cursor.next();
@@ -102,14 +104,14 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Command {
                     "ERROR: Global variable 'mysql-init_connect' is not configurable using SET command. You must run UPDATE global_variables",
                 );
             }
-            if name.is_empty() || value.is_empty() {
-                return Command::Syntax { near: "SET".into() };
+            if !is_one_value(&value) {
+                return refused(USAGE);
             }
             Command::Set(SetCommand::Variable { name, value: literal(&value) })
         }
         Ok((name, _)) | Err(name) if is_client_word(&name) => Command::Ignored,
         Ok((name, _)) => Command::Set(SetCommand::Unknown(name)),
-        Err(_) => Command::Syntax { near: "SET".into() },
+        Err(_) => refused(USAGE),
     }
 }
 
@@ -118,11 +120,11 @@ fn node(cursor: &mut Cursor<'_>) -> Command {
         return refused("SET NODE needs a node id and name=value");
     };
     match assignment(cursor) {
-        Ok((name, value)) if is_ours(&name) && !value.is_empty() => {
+        Ok((name, value)) if is_ours(&name) && is_one_value(&value) => {
             let value = if value.eq_ignore_ascii_case("DEFAULT") { None } else { Some(literal(&value)) };
             Command::Set(SetCommand::Node { node_id, name, value })
         }
-        _ => refused("SET NODE needs a variable with its prefix: SET NODE 3 mysql-interfaces='…'"),
+        _ => refused("SET NODE needs one variable with its prefix: SET NODE 3 mysql-interfaces='…'"),
     }
 }
 
@@ -151,6 +153,13 @@ pub(super) fn assignment(cursor: &mut Cursor<'_>) -> Result<(String, String), St
         }
     }
     Err(first.text.to_owned())
+}
+
+/// Not nothing, and not `1, other = 2` or `'a', NAMES utf8`. A list without quotes (`ANSI,NO_ZERO_DATE`) is one value.
+pub(super) fn is_one_value(value: &str) -> bool {
+    let found = crate::sql_server::lexer::tokens(value);
+    let is_plain = |token: &Token<'_>| !token.is_sign('=') && !matches!(token.kind, Kind::String | Kind::DoubleQuoted);
+    !value.is_empty() && (found.iter().all(is_plain) || !found.iter().any(|token| token.is_sign(',')))
 }
 
 /// Names are found in any case; ours are then spelt as in `global_variables` (`mysql-query_cache_size_MB`).

@@ -2,7 +2,7 @@
 
 use quorumsql_dataplane::config::{Protocol, ServerStatus};
 use quorumsql_dataplane::stats::PoolRow;
-use quorumsql_raft::tables::TableDescription;
+use quorumsql_raft::tables::{Schema, TableDescription};
 use rusqlite::Connection;
 use rusqlite::types::Value;
 
@@ -15,7 +15,7 @@ use crate::sql_server::engine::EngineError;
 pub(super) fn rows(context: &Context, connection: &Connection, table: &TableDescription) -> Result<Vec<Vec<Value>>, EngineError> {
     if table.name == "global_variables" {
         let values = effective(context, connection, Layered::Runtime)?;
-        return Ok(values.into_iter().map(|(name, value)| vec![text(name), text(value)]).collect());
+        return Ok(values.into_iter().map(|(name, value)| vec![text(&*name), text(Schema::newest().plain_value(&name, value))]).collect());
     }
     if let Some(mut rows) = context.facts.effective(&table.runtime_name()) {
         let protocol = if table.name.starts_with("mysql") { Protocol::Mysql } else { Protocol::Pgsql };
@@ -69,7 +69,6 @@ fn users(connection: &Connection, table: &TableDescription) -> Result<Vec<Vec<Va
 #[cfg(test)]
 mod tests {
     use quorumsql_dataplane::config::{HostgroupId, ServerAddress};
-    use quorumsql_raft::tables::Schema;
 
     use super::*;
 
