@@ -4,12 +4,14 @@
 mod admin;
 mod admin_password;
 mod admin_port;
+mod allocator;
 mod cli;
 mod config;
 mod ctl;
 mod demo;
 mod document;
 mod doorway;
+mod dumps;
 mod failover;
 mod grpc;
 mod handover;
@@ -45,10 +47,6 @@ use quorumsql_raft::membership::{self, ClientAuthority};
 
 use crate::cli::{AcceptServerArgs, Cli, CliCommand, ClientCertificateArgs, ConfigArgs, InitArgs, JoinArgs, RunArgs, TokenVerb};
 use crate::config::NodeConfig;
-
-#[cfg(feature = "jemalloc")]
-#[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 fn main() -> ExitCode {
     match answer(Cli::parse().command) {

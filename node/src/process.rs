@@ -41,6 +41,13 @@ pub(crate) fn limit_memory(bytes: u64) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// A line of `/proc/self/status`, such as `VmRSS`.
+pub(crate) fn memory_bytes(key: &str) -> Option<u64> {
+    let status = fs::read_to_string("/proc/self/status").ok()?;
+    let kibibytes: u64 = status.split_once(&format!("\n{key}:"))?.1.split_whitespace().next()?.parse().ok()?;
+    Some(kibibytes << 10)
+}
+
 /// Starts this program once more, even if its file has been replaced, for one of its hidden commands.
 pub(crate) fn own_program(verb: &str) -> Command {
     #[cfg(not(test))]

@@ -11,6 +11,7 @@ use crate::backend::mysql::Mysql;
 use crate::backend::pgsql::Pgsql;
 use crate::config::Protocol;
 use crate::stats::digests::merge;
+use crate::stats::errors::ServerErrors;
 use crate::stats::inventory::{IdleRow, PreparedHandles, PreparedRow, SessionRow, WorkerGauges, shown};
 use crate::stats::{CommandRow, DigestRow, ErrorKey, ErrorRow, ErrorSource, commands};
 use crate::worker::WorkerContext;
@@ -60,8 +61,18 @@ impl DataPlane {
     /// Errors of servers since the start.
     #[must_use]
     pub fn error_totals(&self, protocol: Protocol) -> BTreeMap<ErrorSource, u64> {
+        self.sum_errors(protocol, |errors| &errors.totals)
+    }
+
+    /// Server connections that could not be opened or were lost, without an error of the server, since the start.
+    #[must_use]
+    pub fn failure_totals(&self, protocol: Protocol) -> BTreeMap<ErrorSource, u64> {
+        self.sum_errors(protocol, |errors| &errors.failures)
+    }
+
+    fn sum_errors(&self, protocol: Protocol, totals: fn(&ServerErrors) -> &BTreeMap<ErrorSource, u64>) -> BTreeMap<ErrorSource, u64> {
         let mut sum = BTreeMap::new();
-        for (source, count) in self.plane.shared.seats.iter().flat_map(|seat| seat.cells.errors[protocol.index()].lock().totals.clone()) {
+        for (source, count) in self.plane.shared.seats.iter().flat_map(|seat| totals(&seat.cells.errors[protocol.index()].lock()).clone()) {
             *sum.entry(source).or_default() += count;
         }
         sum

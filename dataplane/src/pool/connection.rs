@@ -173,6 +173,9 @@ impl<D: Dialect> PooledConnection<D> {
         let Some(mut connection) = self.take() else { return };
         let (pool, now) = (&self.pool, self.pool.worker.ticker().now());
         connection.last_used = now;
+        let stats = pool.worker.stats(D::PROTOCOL);
+        let counter = if verdict.is_ok() { &stats.released } else { &stats.discarded };
+        counter.add(1);
         match verdict {
             Err(reason) => tracing::debug!(server = %connection.slot.address(), "server connection is closed: {reason}"),
             Ok(()) if connection.is_reserved => pool.reserve(&self.holder, connection),
@@ -215,7 +218,9 @@ impl<D: Dialect> DerefMut for PooledConnection<D> {
 
 impl<D: Dialect> Drop for PooledConnection<D> {
     fn drop(&mut self) {
-        drop(self.take());
+        if self.take().is_some() {
+            self.pool.worker.stats(D::PROTOCOL).discarded.add(1);
+        }
     }
 }
 

@@ -11,7 +11,7 @@ use super::row::ServerRow;
 use super::slots::Slot;
 use super::snapshot::Candidate;
 use super::{Dialect, Pool};
-use crate::config::{Server, Variables};
+use crate::config::{Protocol, Server, Variables};
 use crate::origin::Origin;
 
 impl<D: Dialect> Pool<D> {
@@ -57,6 +57,8 @@ impl<D: Dialect> Pool<D> {
                     let origin = Origin { user: user.into(), schema: schema.into(), client_addr: "unknown".into(), ..Origin::default() };
                     let code = if error.code == 0 { String::from_utf8_lossy(&error.sqlstate).into() } else { error.code.to_string() };
                     self.worker.note_error(&slot, &origin, &code, &error.message);
+                } else {
+                    self.worker.note_failure(&slot, &if D::PROTOCOL == Protocol::Mysql { "2002" } else { "08001" });
                 }
                 slot.health.note(error.to_string());
                 tracing::debug!(server = %server.address, %error, "cannot open a server connection");

@@ -15,7 +15,7 @@ use crate::config::{HostgroupId, Protocol, RuntimeState};
 use crate::fence::Fence;
 use crate::logins::Logins;
 use crate::origin::Origin;
-use crate::stats::{ErrorSource, ProtocolCells, RowCells, WorkerCells};
+use crate::stats::{ErrorSource, ProtocolCells, RowCells, WorkerCells, errors};
 
 /// Everything of a worker that is no session: configuration, buffers, clock, counters. It belongs to one thread.
 pub struct WorkerResources {
@@ -139,6 +139,13 @@ impl WorkerResources {
     pub(crate) fn note_error(&self, row: &ServerRow, origin: &Origin, code: &dyn fmt::Display, message: &str) {
         let source = ErrorSource { hostgroup: row.hostgroup(), server: row.address().clone(), code: format!("{code:.5}") };
         self.cells.errors[row.protocol.index()].lock().note(source, &origin.user, &origin.schema, &origin.client_addr, message);
+    }
+
+    /// Counts a connection to the server of `row` that has failed without an answer, under the `code` that a driver would show.
+    #[cold]
+    pub(crate) fn note_failure(&self, row: &ServerRow, code: &dyn fmt::Display) {
+        let source = ErrorSource { hostgroup: row.hostgroup(), server: row.address().clone(), code: code.to_string() };
+        errors::count(&mut self.cells.errors[row.protocol.index()].lock().failures, source);
     }
 
     /// A pseudo-random number (xorshift64*), for spreading, not for secrets.

@@ -95,6 +95,12 @@ session_counters! {
     acquired_later,
     /// Waits for a server connection that ended by `connect_timeout_server_max`.
     acquire_timeouts,
+    /// Server connections that sessions have given back clean.
+    released,
+    /// Server connections that sessions have closed instead.
+    discarded,
+    /// Statements whose server went out of service under them.
+    cut_off,
     /// Attempts to open a server connection that the throttle put off.
     throttled,
     /// Statements that took longer than `long_query_time`.

@@ -1,4 +1,4 @@
-//! Errors with which servers have answered: `stats_*_errors` (admin-tables.md 7).
+//! Errors with which servers have answered (`stats_*_errors`, admin-tables.md 7), and connections that failed without one.
 
 use std::collections::BTreeMap;
 use std::time::SystemTime;
@@ -58,13 +58,19 @@ pub(crate) struct ServerErrors {
     pub(crate) rows: BTreeMap<ErrorKey, ErrorRow>,
     /// Since the start. When it is full, new sources are left out.
     pub(crate) totals: BTreeMap<ErrorSource, u64>,
+    /// The same for connections that could not be opened, or were lost.
+    pub(crate) failures: BTreeMap<ErrorSource, u64>,
+}
+
+pub(crate) fn count(totals: &mut BTreeMap<ErrorSource, u64>, source: ErrorSource) {
+    if totals.len() < MAX_ROWS || totals.contains_key(&source) {
+        *totals.entry(source).or_default() += 1;
+    }
 }
 
 impl ServerErrors {
     pub(crate) fn note(&mut self, source: ErrorSource, user: &str, schema: &str, client: &str, message: &str) {
-        if self.totals.len() < MAX_ROWS || self.totals.contains_key(&source) {
-            *self.totals.entry(source.clone()).or_default() += 1;
-        }
+        count(&mut self.totals, source.clone());
         let (now, cut) = (SystemTime::now(), |text: &str| text.chars().take(MAX_TEXT).collect());
         let row = ErrorRow { count: 1, first_seen: now, last_seen: now, client: client.into(), message: cut(message) };
         row.add_to((source, user.into(), cut(schema)), &mut self.rows);

@@ -1,4 +1,4 @@
-//! Helps with a syntax error: SQL gets its position, anything else the nearest command.
+//! Helps with a wrong statement: SQL gets its position, anything else the nearest command.
 
 use quorumsql_raft::tables::Schema;
 use rusqlite::Connection;
@@ -18,9 +18,11 @@ const COMMANDS: &str = "SELECT, INSERT INTO, REPLACE INTO, UPDATE, DELETE FROM, 
     SHOW PGSQL PROCESSLIST, SHOW PROMETHEUS METRICS, SHOW CHARSET, SHOW COLLATION, SHOW CONFIG, SHOW CONFIG DIFF, SHOW CONFIG HISTORY, \
     SHOW FAILOVER STATUS, SAVE MYSQL DIGEST TO DISK, SAVE PGSQL DIGEST TO DISK, PROXYSQL READONLY, PROXYSQL READWRITE, PROXYSQL PAUSE, \
     PROXYSQL RESUME, PROXYSQL START, PROXYSQL STOP, PROXYSQL RESTART, PROXYSQL SHUTDOWN, PROXYSQL FLUSH LOGS, PROXYSQL FLUSH QUERY CACHE, \
-    PROXYSQL FLUSH MYSQL CLIENT HOSTS, PROXYSQL RELOAD TLS";
-const COPIES: [(&str, &str); 6] = [
+    PROXYSQL FLUSH MYSQL CLIENT HOSTS, PROXYSQL RELOAD TLS, PROXYSQL COREDUMP, PROXYSQL COMPRESSEDCOREDUMP, \
+    PROXYSQL MEMPROFILE START, PROXYSQL MEMPROFILE STOP";
+const COPIES: [(&str, &str); 7] = [
     ("LOAD", "TO RUNTIME"),
+    ("LOAD", "TO RUNTIME DRY RUN"),
     ("SAVE", "TO DISK"),
     ("LOAD", "FROM DISK"),
     ("SAVE", "FROM RUNTIME"),
@@ -42,6 +44,16 @@ pub(super) fn explained(sql: &str, mut error: SqlError) -> SqlError {
     error
 }
 
+/// Where the table or column that does not exist is named, if that is done once.
+pub(super) fn position_of_name(sql: &str, message: &str) -> Option<String> {
+    let name = ["no such table: ", "no such column: "].iter().find_map(|words| Some(message.split_once(words)?.1))?.rsplit('.').next()?;
+    let found = tokens(sql);
+    match found.iter().filter(|token| token.is(name)).collect::<Vec<_>>()[..] {
+        [token] => Some(line_and_column(sql.get(..token.start)?)),
+        _ => None,
+    }
+}
+
 /// The statement that failed was a rewritten one, perhaps on another node: SQLite parses the client's own text once more.
 fn position(sql: &str, message: &str) -> Option<String> {
     let mut connection = Connection::open_in_memory().ok()?;
@@ -49,9 +61,12 @@ fn position(sql: &str, message: &str) -> Option<String> {
     // Words of the same length stand for the `@@` names that SQLite does not know.
     let error = connection.prepare(&sql.replace("@@", "__")).err()?;
     let rusqlite::Error::SqlInputError { msg, offset, .. } = error else { return None };
-    let before = sql.get(..usize::try_from(offset).ok()?).filter(|_| message.ends_with(&msg))?;
+    sql.get(..usize::try_from(offset).ok()?).filter(|_| message.ends_with(&msg)).map(line_and_column)
+}
+
+fn line_and_column(before: &str) -> String {
     let column = before.chars().rev().take_while(|c| *c != '\n').count() + 1;
-    Some(format!(" at line {}, column {column}", before.matches('\n').count() + 1))
+    format!(" at line {}, column {column}", before.matches('\n').count() + 1)
 }
 
 /// A PRAGMA acts while it is parsed, and some act on the whole process.
@@ -110,6 +125,7 @@ mod tests {
         for (sql, expected) in [
             ("load mysql server to runtime", Some("LOAD MYSQL SERVERS TO RUNTIME")),
             ("LOAD PGSQL RULES TO RUNTIME", Some("LOAD PGSQL QUERY RULES TO RUNTIME")),
+            ("LOAD MYSQL USERS TO RUNTIME DRYRUN", Some("LOAD MYSQL USERS TO RUNTIME DRY RUN")),
             ("LOAD MYSQL USERS", Some("LOAD MYSQL USERS TO RUNTIME")),
             ("SAVE SCHEDULAR TO DISC", Some("SAVE SCHEDULER TO DISK")),
             ("SHOW CONFIG HISTROY", Some("SHOW CONFIG HISTORY")),

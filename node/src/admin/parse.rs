@@ -125,7 +125,6 @@ pub(crate) fn parse(sql: &str) -> Command {
         "CREATE" | "DROP" | "ALTER" => refused(&format!("{word} is not available: the tables of the admin interface are fixed")),
         "ATTACH" | "DETACH" => refused("Command not allowed"),
         "VACUUM" | "REINDEX" | "ANALYZE" => refused(&format!("{word} is not available: the database is maintained by the server")),
-        "DUMP" => refused("DUMP EVENTSLOG is not available: this version has no event log"),
         _ => Command::Syntax { near: first.text.into() },
     }
 }

@@ -31,7 +31,7 @@ use super::{complexity, failover, mistakes, rewrite, show_config};
 use crate::sql_server::database::MAX_MESSAGE_BYTES;
 use crate::sql_server::lexer::{Kind, tokens};
 use crate::sql_server::{Description, Done, Login, Rows, Session, SqlError, StatementResult, Status, value};
-use crate::stats::tables::STATS;
+use crate::stats::tables::{MONITOR, STATS};
 pub(crate) use change_set::ChangeSet;
 pub(crate) use documents::{CommitReport, ConfigError, StagedEdits};
 use transaction::Transaction;
@@ -108,6 +108,9 @@ impl AdminSession {
             Command::Read => self.select(sql, params).await.map(StatementResult::Rows),
             Command::Write { target: Some((Some(schema), _)) } if schema == "stats_history" => {
                 Err(handler_error("stats_history is written by this node only; old rows expire by themselves"))
+            }
+            Command::Write { target: Some((_, table)) } if MONITOR.iter().any(|log| log.name == table) => {
+                Err(handler_error(format!("{table} is written by the monitor only; old rows expire after *-monitor_history")))
             }
             // ProxySQL empties a copy that the next SELECT fills again.
             Command::Write { target: Some((_, table)) } if deletes_statistics(sql, &table) => {
@@ -207,7 +210,10 @@ impl AdminSession {
     /// To a stats account, commands that it may not use are syntax errors too: they are not suggested.
     fn explained(&self, sql: &str, error: SqlError) -> SqlError {
         let error = if self.audience == Audience::Admin { mistakes::explained(sql, error) } else { error };
-        SqlError { message: super::masking::masked_error(sql, error.message), ..error }
+        // Masked first: that looks for a name at the end of the message.
+        let mut message = super::masking::masked_error(sql, error.message);
+        message.extend(mistakes::position_of_name(sql, &message).filter(|_| self.audience == Audience::Admin));
+        SqlError { message, ..error }
     }
 }
 

@@ -41,8 +41,9 @@ impl Families {
         }
         let name = format!("proxysql_{name}");
         let labels = [labels, label.split_once('=').as_slice()].concat();
-        // ProxySQL has one gauge with the name of a counter.
-        let kind = if name.ends_with("_total") && !name.ends_with("_connected_total") { MetricKind::Counter } else { MetricKind::Gauge };
+        // Two gauges have the names of counters.
+        let is_gauge = name.ends_with("_connected_total") || name.ends_with("_allocated_bytes_total");
+        let kind = if name.ends_with("_total") && !is_gauge { MetricKind::Counter } else { MetricKind::Gauge };
         match self.0.get_mut(&name) {
             Some(family) => family.resume(&name).sample(&labels, value),
             None => self.0.entry(name.clone()).or_default().family(&name, kind, &format!("See {table}")).sample(&labels, value),
@@ -114,12 +115,21 @@ fn variables(out: &mut Families, facts: &HealthFacts, protocol: &str) {
     add("mysql_max_connections", "max_connections");
 }
 
-/// These have no prefix in ProxySQL.
+/// The servers' own errors have no prefix in ProxySQL.
 fn server_errors(out: &mut Exposition, facts: &HealthFacts, protocol: Protocol) {
-    let name = spell("{mysql|pgsql}_error_total", protocol);
-    let mut family = out.family(&name, MetricKind::Counter, "Errors with which servers have answered");
-    for (source, count) in facts.dataplane.error_totals(protocol) {
-        let (hostgroup, port) = (source.hostgroup.0.to_string(), source.server.port.to_string());
-        family.sample(&[("hostgroup", &hostgroup), ("address", &source.server.host), ("port", &port), ("code", &source.code)], count);
+    for (name, help, totals) in [
+        ("{mysql|pgsql}_error_total", "Errors with which servers have answered", facts.dataplane.error_totals(protocol)),
+        (
+            "proxysql_{mysql|pgsql}_error_total",
+            "Server connections that failed without an answer",
+            facts.dataplane.failure_totals(protocol),
+        ),
+    ] {
+        let name = spell(name, protocol);
+        let mut family = out.family(&name, MetricKind::Counter, help);
+        for (source, count) in totals {
+            let (hostgroup, port) = (source.hostgroup.0.to_string(), source.server.port.to_string());
+            family.sample(&[("hostgroup", &hostgroup), ("address", &source.server.host), ("port", &port), ("code", &source.code)], count);
+        }
     }
 }

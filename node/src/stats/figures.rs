@@ -12,7 +12,9 @@ use quorumsql_raft::{AdminPort, admin_ports};
 use super::checksums::ModuleChecksum;
 use super::spelling::spell;
 use super::{PROTOCOLS, Statistics};
+use crate::allocator;
 use crate::lifecycle::Stage;
+use crate::process::memory_bytes;
 
 /// If a worker takes longer to answer, the gauges are absent and the rest is shown.
 const WORKERS_TIMEOUT: Duration = Duration::from_secs(4);
@@ -70,8 +72,11 @@ const GLOBAL: &[FigureDescription<ProtocolCounters, Option<u64>>] = &[
     ("ConnPool_get_conn_failure", "connpool_get_conn_failure_total", |of| Some(of.sessions.acquire_failed)),
     ("{MyHGM_my|PgHGM_pg}connpoll_get", "myhgm_myconnpool_get_total", |of| Some(of.acquired() + of.sessions.acquire_failed)),
     ("{MyHGM_my|PgHGM_pg}connpoll_get_ok", "myhgm_myconnpool_get_ok_total", |of| Some(of.acquired())),
+    ("{MyHGM_my|PgHGM_pg}connpoll_push", "myhgm_myconnpool_push_total", |of| Some(of.sessions.released)),
+    ("{MyHGM_my|PgHGM_pg}connpoll_destroy", "myhgm_myconnpool_destroy_total", |of| Some(of.sessions.discarded)),
     ("{MyHGM_myconnpoll_reset|}", "myhgm_myconnpool_reset_total", |of| Some(of.sessions.resets)),
     ("max_connect_timeouts", "max_connect_timeouts_total", |of| Some(of.sessions.acquire_timeouts)),
+    ("backend_offline_during_query", "backend_offline_during_query_total", |of| Some(of.sessions.cut_off)),
     ("hostgroup_locked_queries", "hostgroup_locked_queries_total", |of| Some(of.sessions.locked)),
     ("{generated_error_packets|}", "generated_error_packets_total", |of| Some(of.sessions.own_errors)),
     ("{mysql_killed_backend_queries|}", "mysql_killed_backend_queries_total", |of| Some(of.sessions.killed_queries)),
@@ -195,15 +200,17 @@ impl Statistics {
         Ok(Some((admin, figures, ModuleChecksum::all(&state)?)))
     }
 
-    /// `stats_memory_metrics`, in bytes. The allocator is built without statistics, so the totals are the kernel's.
+    /// `stats_memory_metrics`, in bytes. `process_*` is what the kernel says; it includes SQLite, which jemalloc does not see.
     pub(crate) async fn memory(&self) -> Vec<Figure> {
-        let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-        let of_process = [("resident", "VmRSS:"), ("resident_peak", "VmHWM:"), ("anonymous", "RssAnon:"), ("mapped", "VmSize:")];
+        let of_process = [("resident", "VmRSS"), ("resident_peak", "VmHWM"), ("anonymous", "RssAnon"), ("mapped", "VmSize")];
         let figure = |(kind, key): (&str, &str)| {
-            let kibibytes: u64 = status.split_once(key)?.1.split_whitespace().next()?.parse().ok()?;
-            Some(Figure::new(&format!("process_{kind}"), &format!("process_memory_bytes type={kind}"), kibibytes << 10))
+            Some(Figure::new(&format!("process_{kind}"), &format!("process_memory_bytes type={kind}"), memory_bytes(key)?))
         };
         let mut figures: Vec<Figure> = of_process.into_iter().filter_map(figure).collect();
+        figures.extend(allocator::figures().into_iter().map(|(kind, bytes)| {
+            let series = if kind == "allocated" { "jemalloc_allocated_bytes_total".into() } else { format!("jemalloc_bytes type={kind}") };
+            Figure { name: format!("jemalloc_{kind}"), series, value: bytes }
+        }));
         let digests = futures::future::join_all(PROTOCOLS.map(|protocol| self.dataplane.digest_bytes(protocol)));
         if let Ok(&[mysql, pgsql]) = tokio::time::timeout(WORKERS_TIMEOUT, digests).await.as_deref() {
             figures.extend([

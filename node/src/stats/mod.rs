@@ -29,6 +29,7 @@ use quorumsql_raft::Consensus;
 use tokio::runtime::Handle;
 
 use crate::admin::audit::Audit;
+use crate::dumps::Dumps;
 use crate::lifecycle::Lifecycle;
 use crate::monitor::Monitor;
 use history::HistoryFile;
@@ -47,6 +48,7 @@ pub(crate) struct Statistics {
     /// The pools of each protocol when their `_reset` table was read last. The counters themselves go on, for `/metrics`.
     pools_at_reset: [Mutex<BTreeMap<(HostgroupId, ServerAddress), PoolRow>>; 2],
     pub(crate) history: HistoryFile,
+    pub(crate) dumps: Dumps,
     /// Logins and commands on this node. Other members ask for them; stats accounts do not see them.
     pub(crate) audit: Audit,
 }
@@ -63,6 +65,7 @@ impl Statistics {
             control,
             pools_at_reset: Default::default(),
             history,
+            dumps: Dumps::new(data_dir),
             audit: Audit::default(),
         });
         statistics.answer_members();

@@ -88,7 +88,7 @@ fn cpu(of: &Statistics) -> rusqlite::Result<()> {
 
 fn memory(of: &Statistics) -> rusqlite::Result<()> {
     let figures = of.control.block_on(of.memory());
-    of.history.write(now(), |batch| batch.graph("system_memory", |column| find(&figures, &format!("process_{column}"))))
+    of.history.write(now(), |batch| batch.graph("system_memory", |column| find(&figures, &format!("jemalloc_{column}"))))
 }
 
 fn find(figures: &[Figure], name: &str) -> Value {

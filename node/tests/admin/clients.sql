@@ -40,27 +40,27 @@ error 1045 28000: ProxySQL Admin Error: near "LOAD": syntax error; the nearest c
 
 SELECT * FROM no_such_table
 ----
-error 1045 28000: ProxySQL Admin Error: no such table: no_such_table
+error 1045 28000: ProxySQL Admin Error: no such table: no_such_table at line 1, column 15
 
 SELECT * FROM raft_meta
 ----
-error 1045 28000: ProxySQL Admin Error: no such table: raft_meta
+error 1045 28000: ProxySQL Admin Error: no such table: raft_meta at line 1, column 15
 
 SELECT token_sha256 FROM main.join_tokens
 ----
-error 1045 28000: ProxySQL Admin Error: no such table: join_tokens
+error 1045 28000: ProxySQL Admin Error: no such table: join_tokens at line 1, column 31
 
 SELECT * FROM sqlite_master
 ----
-error 1045 28000: ProxySQL Admin Error: no such table: sqlite_master
+error 1045 28000: ProxySQL Admin Error: no such table: sqlite_master at line 1, column 15
 
 SELECT * FROM base_runtime_mysql_users
 ----
-error 1045 28000: ProxySQL Admin Error: no such table: base_runtime_mysql_users
+error 1045 28000: ProxySQL Admin Error: no such table: base_runtime_mysql_users at line 1, column 15
 
 SELECT no_such_column FROM mysql_users
 ----
-error 1045 28000: ProxySQL Admin Error: no such column: no_such_column
+error 1045 28000: ProxySQL Admin Error: no such column: no_such_column at line 1, column 8
 
 CREATE TABLE x (y INT)
 ----

@@ -179,9 +179,21 @@ PROXYSQL FLUSH LOGS
 ----
 ok 0
 
-PROXYSQL COREDUMP
+PROXYSQL COREDUMP ../state.db
 ----
-error 1045 28000: ProxySQL Admin Error: ProxySQL's debugging commands are not available: use gcore or a profiler on the node's process
+error 1045 28000: ProxySQL Admin Error: a core file goes into dumps/ of the data directory: its name may have letters, digits and . _ -
+
+PROXYSQL COMPRESSEDCOREDUMP -r
+----
+error 1045 28000: ProxySQL Admin Error: a core file goes into dumps/ of the data directory: its name may have letters, digits and . _ -
+
+@stats PROXYSQL COREDUMP
+----
+error 1045 28000: ProxySQL Admin Error: near "PROXYSQL": syntax error
+
+PROXYSQL MEMPROFILE STOP
+----
+error 1045 28000: ProxySQL Admin Error: no profile is being taken: PROXYSQL MEMPROFILE START begins one
 
 PROXYSQL CLUSTER_NODE_UUID 9588556f-fc4e-4ac4-8f0e-6a2f0e0f6d3a 0.0.0.0:6032
 ----

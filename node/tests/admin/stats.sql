@@ -204,6 +204,7 @@ SELECT * FROM stats_mysql_global
 ----
 [Variable_Name | Variable_Value]
 ProxySQL_Uptime | …
+Servers_table_version | …
 Active_Transactions | 0
 Client_Connections_aborted | 0
 Client_Connections_created | 0
@@ -249,8 +250,11 @@ ConnPool_get_conn_success | 0
 ConnPool_get_conn_failure | 0
 MyHGM_myconnpoll_get | 0
 MyHGM_myconnpoll_get_ok | 0
+MyHGM_myconnpoll_push | 0
+MyHGM_myconnpoll_destroy | 0
 MyHGM_myconnpoll_reset | 0
 max_connect_timeouts | 0
+backend_offline_during_query | 0
 hostgroup_locked_queries | 0
 generated_error_packets | 0
 mysql_killed_backend_queries | 0
@@ -276,6 +280,7 @@ SELECT * FROM stats_pgsql_global
 ----
 [Variable_Name | Variable_Value]
 ProxySQL_Uptime | …
+Servers_table_version | …
 Active_Transactions | 0
 Client_Connections_aborted | 0
 Client_Connections_created | 0
@@ -303,7 +308,10 @@ ConnPool_get_conn_success | 0
 ConnPool_get_conn_failure | 0
 PgHGM_pgconnpoll_get | 0
 PgHGM_pgconnpoll_get_ok | 0
+PgHGM_pgconnpoll_push | 0
+PgHGM_pgconnpoll_destroy | 0
 max_connect_timeouts | 0
+backend_offline_during_query | 0
 hostgroup_locked_queries | 0
 PgSQL_Thread_Workers | 1
 pgsql_listener_paused | false
@@ -325,6 +333,12 @@ process_resident | …
 process_resident_peak | …
 process_anonymous | …
 process_mapped | …
+jemalloc_allocated | …
+jemalloc_resident | …
+jemalloc_active | …
+jemalloc_mapped | …
+jemalloc_metadata | …
+jemalloc_retained | …
 mysql_query_digest_memory | 0
 pgsql_query_digest_memory | 0
 query_digest_memory | 0
@@ -503,7 +517,21 @@ warning: nothing to do: this version blocks no hosts for failed logins
 
 DUMP EVENTSLOG FROM BUFFER TO MEMORY
 ----
-error 1045 28000: ProxySQL Admin Error: DUMP EVENTSLOG is not available: this version has no event log
+ok 0
+warning: nothing to do: this version has no event log
+
+dump pgsql  eventslog from buffer to both
+----
+ok 0
+warning: nothing to do: this version has no event log
+
+DUMP EVENTSLOG
+----
+error 1045 28000: ProxySQL Admin Error: expected DUMP [PGSQL] EVENTSLOG FROM BUFFER TO MEMORY | DISK | BOTH
+
+DELETE FROM monitor.mysql_server_ping_log
+----
+error 1045 28000: ProxySQL Admin Error: mysql_server_ping_log is written by the monitor only; old rows expire after *-monitor_history
 
 DELETE FROM stats_mysql_query_digest
 ----

@@ -166,6 +166,8 @@ impl MysqlSession {
             LossCause::Server(error) => {
                 tracing::warn!(error, server = %server.address(), "server connection lost during a statement");
                 server.suspect();
+                self.ctx.note_failure(server.row(), &error_code::SERVER_LOST.code);
+                self.ctx.stats(Protocol::Mysql).cut_off.add((ran && server.is_cut()).into());
                 let only_begins = matches!(sent.class, StatementClass::Transaction(Transaction::Begin { .. }));
                 let is_harmless =
                     autocommit && sent.may_run_again() || only_begins || matches!(unit.command, ServerCommand::Prepare { .. });

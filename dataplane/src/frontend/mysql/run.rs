@@ -301,12 +301,14 @@ impl MysqlSession {
             ServerCommand::Execute { id, types_follow } => {
                 if let Some(statement) = self.state.statements.get(*id) {
                     answer_sequence = send_execute(&mut server, &mut unit.request, statement, &self.state.long_data, *types_follow);
+                    server.cells().bytes_sent.add(self.state.long_data.of(statement.bound.id).map(|(_, data)| data.len() as u64).sum());
                 }
             }
             _ => server.send(&unit.request.raw),
         }
         self.ctx.stats(Protocol::Mysql).forwarded.add(1);
         server.cells().queries.add(1);
+        server.cells().bytes_sent.add(unit.request.raw.len() as u64);
         if let Poll::Ready(Err(error)) = server.link().poll_sent(&mut Context::from_waker(Waker::noop())) {
             // The connection had died: the command was not whole at the server.
             return self.lose(server, unit, LossCause::Server(error.to_string()), None);

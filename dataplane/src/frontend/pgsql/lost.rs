@@ -14,6 +14,7 @@ use super::local::LocalBatch;
 use super::messages::{MessageStep, decode, drop_message};
 use super::unit::Unit;
 use super::{End, PgsqlSession, Phase};
+use crate::config::Protocol;
 use crate::fence::UNSEEN_WRITES;
 use crate::session::pgsql::pending::Unfinished;
 
@@ -46,7 +47,11 @@ impl PgsqlSession {
     /// The connection has ended because of `cause`.
     #[cold]
     pub(super) fn lose(&mut self, cause: String) -> Result<(), End> {
-        self.server.iter().for_each(|server| server.conn.suspect());
+        if let Some(server) = &self.server {
+            server.conn.suspect();
+            self.ctx.note_failure(server.conn.row(), &sqlstate::CONNECTION_FAILURE);
+            self.ctx.stats(Protocol::Pgsql).cut_off.add((!server.conn.due.is_empty() && server.conn.is_cut()).into());
+        }
         if self.repeat_after_loss(&cause) {
             return Ok(());
         }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use quorumsql_raft::tables::Schema;
 
 use super::{Command, Cursor, refused};
+use crate::dumps::CoreName;
 
 /// One of them. They are for admin accounts only.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -19,6 +20,12 @@ pub(crate) enum ToolCommand {
     ReadOnly(bool),
     /// `LOGENTRY text`.
     LogEntry(String),
+    /// `PROXYSQL COREDUMP [name]`, `PROXYSQL COMPRESSEDCOREDUMP [name]`.
+    CoreDump { name: Option<CoreName>, is_compressed: bool },
+    /// `PROXYSQL MEMPROFILE START`.
+    StartProfile,
+    /// `PROXYSQL MEMPROFILE STOP`.
+    StopProfile,
     /// A command that has nothing to do here, and why.
     Needless(&'static str),
 }
@@ -39,6 +46,11 @@ impl ToolCommand {
 pub(super) fn parse(cursor: &mut Cursor<'_>) -> Option<Command> {
     if cursor.accept("LOGENTRY") {
         return Some(Command::Tool(ToolCommand::LogEntry(cursor.rest().to_owned())));
+    }
+    for (verb, is_compressed) in [("COREDUMP", false), ("COMPRESSEDCOREDUMP", true)] {
+        if cursor.accept_all(&["PROXYSQL", verb]) {
+            return Some(core_dump(cursor.rest(), is_compressed));
+        }
     }
     let words: Vec<String> = cursor.tokens.iter().take(8).map(|token| token.text.to_ascii_uppercase()).collect();
     let command = match words.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
@@ -62,12 +74,29 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Option<Command> {
         ["PROXYSQL", "CLUSTER_NODE_UUID", ..] => {
             return Some(refused("a ProxySQL cannot be a member of this cluster: nodes use `quorumsql join`"));
         }
-        ["PROXYSQL", "COREDUMP" | "COMPRESSEDCOREDUMP" | "MEMPROFILE" | "GCOV", ..] | ["PROXYSQLTEST", ..] => {
-            return Some(refused("ProxySQL's debugging commands are not available: use gcore or a profiler on the node's process"));
+        ["PROXYSQL", "MEMPROFILE", "START"] => ToolCommand::StartProfile,
+        ["PROXYSQL", "MEMPROFILE", "STOP"] => ToolCommand::StopProfile,
+        ["PROXYSQL", "MEMPROFILE", ..] => return Some(refused("expected PROXYSQL MEMPROFILE START | STOP")),
+        ["PROXYSQL", "GCOV", ..] | ["PROXYSQLTEST", ..] => {
+            return Some(refused("the commands of ProxySQL's test builds are not available"));
         }
+        ["DUMP", "PGSQL" | "MYSQL", rest @ ..] | ["DUMP", rest @ ..] => match rest {
+            ["EVENTSLOG", "FROM", "BUFFER", "TO", "MEMORY" | "DISK" | "BOTH"] => ToolCommand::Needless("this version has no event log"),
+            _ => return Some(refused("expected DUMP [PGSQL] EVENTSLOG FROM BUFFER TO MEMORY | DISK | BOTH")),
+        },
         _ => return None,
     };
     Some(Command::Tool(command))
+}
+
+fn core_dump(written: &str, is_compressed: bool) -> Command {
+    let written = written.trim_matches(['\'', '"']);
+    match CoreName::new(written) {
+        None if !written.is_empty() => {
+            refused("a core file goes into dumps/ of the data directory: its name may have letters, digits and . _ -")
+        }
+        name => Command::Tool(ToolCommand::CoreDump { name, is_compressed }),
+    }
 }
 
 /// `what` is the name of a table in words, or that of a module of variables.

@@ -1,5 +1,6 @@
 //! Carries out [`ToolCommand`]s.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use quorumsql_raft::command::{LayerCopy, Op};
@@ -11,6 +12,8 @@ use super::{AdminSession, done};
 use crate::admin::error::{handler_error, sql_error};
 use crate::admin::parse::{Command, CopyCommand, SetCommand, ToolCommand};
 use crate::admin::variables::{READ_ONLY, is_read_only};
+use crate::allocator;
+use crate::dumps::Dumps;
 use crate::modules::{self, ModuleState};
 use crate::sql_server::{Done, Rows, SqlError, StatementResult};
 
@@ -35,9 +38,27 @@ impl AdminSession {
                 let text: String = text.chars().take(MAX_LOG_ENTRY).collect();
                 tracing::info!(user = %self.login.user, client = %self.login.peer, ?text, "LOGENTRY");
             }
+            ToolCommand::CoreDump { name, is_compressed } => {
+                return self.dump("Coredump", move |dumps| dumps.core(name, is_compressed)).await;
+            }
+            ToolCommand::StartProfile => allocator::start_profile().map_err(handler_error)?,
+            ToolCommand::StopProfile => return self.dump("Memory profile", Dumps::memory_profile).await,
             ToolCommand::Needless(why) => self.warn(format!("nothing to do: {why}")),
         }
         Ok(done(Done::default()))
+    }
+
+    /// Answers with the file that `write` has made.
+    async fn dump(
+        &self,
+        kind: &str,
+        write: impl FnOnce(&Dumps) -> Result<PathBuf, String> + Send + 'static,
+    ) -> Result<StatementResult, SqlError> {
+        let dumps = self.context.facts.statistics().dumps.clone();
+        let written = tokio::task::spawn_blocking(move || write(&dumps)).await.unwrap_or_else(|error| Err(error.to_string()));
+        let info = format!("{kind}: {}", written.map_err(handler_error)?.display());
+        tracing::warn!(user = %self.login.user, client = %self.login.peer, "{info}");
+        Ok(done(Done { info, ..Done::default() }))
     }
 
     /// For the whole cluster, because behind a load balancer the next connection lands elsewhere; so overrides of single nodes are

@@ -4,6 +4,7 @@ use rusqlite::types::Value;
 
 use super::{RowsResult, TableReading, TableTemplate};
 use crate::stats::figures::Figure;
+use crate::stats::spelling::spell;
 use crate::stats::unix_seconds;
 use crate::telemetry;
 
@@ -29,7 +30,10 @@ fn variables(read: &mut TableReading<'_>) -> RowsResult {
 }
 
 fn global(read: &mut TableReading<'_>) -> RowsResult {
-    Ok([read.of.uptime()].into_iter().chain(read.wait(read.of.global(read.protocol))).map(figure_row).collect())
+    let (sql, module) = ("SELECT runtime_revision FROM main.module_state WHERE module = ?1", spell("{MYSQL|PGSQL} SERVERS", read.protocol));
+    let revision: i64 = read.state.query_row(sql, [module], |row| row.get(0))?;
+    let counted = read.wait(read.of.global(read.protocol)).into_iter().map(figure_row);
+    Ok([figure_row(read.of.uptime()), row!["Servers_table_version", revision]].into_iter().chain(counted).collect())
 }
 
 fn memory(read: &mut TableReading<'_>) -> RowsResult {

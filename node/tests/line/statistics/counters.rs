@@ -105,6 +105,44 @@ pub(super) async fn of_pgsql(demo: &Demo) {
     shows(stats, "SELECT DISTINCT user, database, pgsql_info ->> 'backend_pid' > 0 FROM stats_pgsql_free_connections", "demo demo 1").await;
 }
 
+/// Through node 2, in both protocols: a server is taken out under a statement.
+pub(super) async fn of_lost_servers(demo: &Demo) {
+    let (mut my, pg, stats) = (mysql(&demo.host(2)).await, pgsql(&demo.host(2)).await, &mut admin(&demo.host(2)).await);
+    let take_out = async {
+        for protocol in ["mysql", "pgsql"] {
+            shows(
+                stats,
+                &format!("SELECT count(*) FROM stats_{protocol}_processlist WHERE command <> 'Connect' AND info LIKE '%sleep%'"),
+                "1",
+            )
+            .await;
+            let (out, load) =
+                (format!("UPDATE {protocol}_servers SET status = 'OFFLINE_HARD'"), format!("LOAD {protocol} SERVERS TO RUNTIME"));
+            configure(demo, &[&out, &load, &format!("UPDATE {protocol}_servers SET status = 'ONLINE'"), &load]).await;
+        }
+    };
+    let (of_mysql, of_pgsql, ()) =
+        tokio::join!(my.query_drop("SELECT SLEEP(300) FOR UPDATE"), pg.batch_execute("BEGIN; SELECT pg_sleep(300)"), take_out);
+    assert!(of_mysql.is_err() && of_pgsql.is_err());
+    for protocol in ["mysql", "pgsql"] {
+        globals(stats, protocol, &[("backend_offline_during_query", "1")]).await;
+        let returned = "Variable_Name GLOB '*connpoll_push' OR Variable_Name GLOB '*connpoll_destroy'";
+        shows(
+            stats,
+            &format!("SELECT count(*) FROM stats_{protocol}_global WHERE Variable_Name GLOB 'Queries_*_bytes_*' AND Variable_Value <> '0'"),
+            "4",
+        )
+        .await;
+        shows(stats, &format!("SELECT count(*) FROM stats_{protocol}_global WHERE ({returned}) AND Variable_Value <> '0'"), "2").await;
+    }
+    let page = one(stats, "SHOW PROMETHEUS METRICS").await;
+    for (protocol, code) in [("mysql", "2013"), ("pgsql", "08006")] {
+        let is_meant =
+            |line: &str| line.starts_with(&format!("proxysql_{protocol}_error_total{{")) && line.contains(&format!("code=\"{code}\"}} "));
+        assert!(page.lines().any(is_meant), "{protocol} in\n{page}");
+    }
+}
+
 pub(super) async fn resets_leave_metrics_alone(demo: &Demo) {
     let stats = &mut admin(&demo.host(2)).await;
     let counters = async |stats: &mut Conn| {
@@ -146,7 +184,7 @@ pub(super) async fn history(demo: &Demo) {
         "mysql_connections WHERE Questions > 5 AND GTID_consistent_queries IS NULL",
         "myhgm_connections_hour WHERE MyHGM_myconnpoll_get_ok > 0",
         "system_cpu_day WHERE tms_utime > 0",
-        "system_memory WHERE resident > 1000000",
+        "system_memory WHERE allocated > 1000000 AND resident > allocated",
         "history_stats_mysql_connection_pool WHERE hostgroup = 10 AND Queries > 5",
         "history_mysql_query_digest WHERE digest_text = 'SELECT SLEEP(?)'",
         "history_pgsql_status_variables NATURAL JOIN history_pgsql_status_variables_lookup WHERE variable_name = 'Rollback' AND variable_value",

@@ -1,6 +1,7 @@
 //! Statistics of real traffic on three nodes, as operators and their tools read them.
 
 mod counters;
+mod dumps;
 mod processes;
 mod rights;
 mod tools;
@@ -31,6 +32,9 @@ fn statistics_tell_what_clients_did() {
         tools::proxysql_status(&demo);
         tools::dashboards(&demo).await;
         counters::history(&demo).await;
+        counters::of_lost_servers(&demo).await;
+        dumps::a_memory_profile_has_what_was_allocated_meanwhile(&demo).await;
+        dumps::gdb_reads_the_core_file(&demo).await;
         rights::changed_accounts_hold_on_all_nodes(&demo).await;
         processes::a_silent_member_is_named(&mut demo).await;
         counters::history_outlives_the_process(&mut demo).await;

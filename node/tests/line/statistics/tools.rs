@@ -89,6 +89,8 @@ pub(super) async fn dashboards(demo: &Demo) {
             "com_backend_stmt_total{protocol='mysql',op='execute'} 3",
             "selects_for_update__autocommit0_total{protocol='mysql'} 0",
             "access_denied_wrong_password_total{protocol='pgsql'} 1",
+            "jemalloc_allocated_bytes_total ",
+            "jemalloc_bytes{type='resident'} ",
             "mysql_killed_backend_queries_total{protocol='mysql'} 1",
             "mysql_monitor_read_only_check_total{protocol='mysql',status='ok'} ",
             "mysql_monitor_history_timeout_seconds{protocol='mysql'} 7200\n",
