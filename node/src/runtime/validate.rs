@@ -56,10 +56,16 @@ impl Validator for RowValidator {
     }
 }
 
-/// Warns of users of whom none can log in.
+/// Warns of users of whom none can log in, and of a password that is meant for servers only.
 fn check_users(table: &TableRows) -> Result<Option<String>, String> {
-    let locks_out = rows::users(table)?.is_empty() && !table.rows.is_empty();
-    Ok(locks_out.then(|| format!("no row of {} has active = 1 and frontend = 1: no client can log in", table.table)))
+    if rows::users(table)?.is_empty() && !table.rows.is_empty() {
+        return Ok(Some(format!("no row of {} has active = 1 and frontend = 1: no client can log in", table.table)));
+    }
+    let unused = rows::each(table, |row| {
+        let is_unused = row.flag("active")? && !row.flag("frontend")?;
+        Ok(is_unused.then(|| row.error("frontend", "is 0, so the row has no effect: servers get the password of the client's login")))
+    })?;
+    Ok(unused.into_iter().flatten().next())
 }
 
 /// Refuses a server that two domains would check in different ways, and warns of domains without servers: tools create those first.

@@ -139,3 +139,22 @@ ok 0: revision …
 warning: mysql_users: fast_forward is stored and has no effect in this version: statements go by the rules…
 warning: mysql_users: default-transaction_isolation is stored and has no effect in this version: sessions begin with the server's level…
 warning: mysql_ldap_mapping is stored…
+
+UPDATE mysql_users SET fast_forward = 0, attributes = '', backend = 0 WHERE username = 'ann'
+----
+ok 1
+
+INSERT INTO mysql_users (username, password, frontend) VALUES ('ann', 'for-servers', 0)
+----
+ok 1
+
+LOAD MYSQL USERS TO RUNTIME
+----
+ok 0: revision …
+warning: mysql_users (ann): frontend is 0, so the row has no effect: servers get the password of the client's login
+warning: mysql_ldap_mapping is stored…
+
+SET NODE 1 mysql-eventslog_filename = 'queries'
+----
+ok 1
+warning: stored, and without effect in this version: mysql-eventslog_filename

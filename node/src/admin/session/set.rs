@@ -81,7 +81,11 @@ impl AdminSession {
             None => {}
         }
         let at_start = schema.variable(&name).is_some_and(|variable| variable.restart);
+        let is_unbuilt = value.is_some() && schema.variable(&name).is_some_and(|variable| !variable.effective);
         self.submit(Op::NodeOverride { node_id, name: name.clone(), value }).await?;
+        if is_unbuilt {
+            self.warn(format!("stored, and without effect in this version: {name}"));
+        }
         if at_start {
             self.warn(format!("{name} takes effect at the next start of node {node_id}"));
         }
