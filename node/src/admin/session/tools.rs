@@ -15,7 +15,7 @@ use crate::admin::variables::{READ_ONLY, is_read_only};
 use crate::allocator;
 use crate::dumps::Dumps;
 use crate::modules::{self, ModuleState};
-use crate::sql_server::{Done, Rows, SqlError, StatementResult};
+use crate::sql_server::{Done, Face, Rows, SqlError, StatementResult};
 
 /// Characters of a LOGENTRY that reach the log.
 const MAX_LOG_ENTRY: usize = 4096;
@@ -50,7 +50,7 @@ impl AdminSession {
 
     /// Answers with the file that `write` has made.
     async fn dump(
-        &self,
+        &mut self,
         kind: &str,
         write: impl FnOnce(&Dumps) -> Result<PathBuf, String> + Send + 'static,
     ) -> Result<StatementResult, SqlError> {
@@ -58,6 +58,10 @@ impl AdminSession {
         let written = tokio::task::spawn_blocking(move || write(&dumps)).await.unwrap_or_else(|error| Err(error.to_string()));
         let info = format!("{kind}: {}", written.map_err(handler_error)?.display());
         tracing::warn!(user = %self.login.user, client = %self.login.peer, "{info}");
+        // Its answers have no text.
+        if self.login.face == Face::Pgsql {
+            self.warn(info.clone());
+        }
         Ok(done(Done { info, ..Done::default() }))
     }
 

@@ -26,6 +26,9 @@ pub(super) async fn a_memory_profile_has_what_was_allocated_meanwhile(demo: &Dem
     }
     let profile = std::fs::read_to_string(written(operator, "PROXYSQL MEMPROFILE STOP", "Memory profile: ").await).expect("a text");
     assert!(profile.starts_with("heap_v2/") && profile.contains("\n@ 0x"), "{profile}");
+    let (address, sql) = (demo.host(3), "PROXYSQL MEMPROFILE START; PROXYSQL MEMPROFILE STOP");
+    let told = run(&["sh", "-c", &format!("PGPASSWORD=admin psql -X -h {address} -p 6132 -U admin -c '{sql}' 2>&1")]);
+    assert!(told.contains("Memory profile: /"), "{told}");
 }
 
 pub(super) async fn gdb_reads_the_core_file(demo: &Demo) {

@@ -20,7 +20,8 @@ const PATIENCE: Duration = Duration::from_secs(30);
 fn statistics_tell_what_clients_did() {
     run(async {
         let (mariadb, postgres) = (MariaDb::start(1, &["--log-bin"]), Postgres::start(&[]));
-        let mut demo = Demo::start(3, &["--mysql", &mariadb.address(), "--pgsql", &postgres.address()]);
+        // Each arena of the C library would add 64 MiB to the core file.
+        let mut demo = Demo::start_with(3, &["--mysql", &mariadb.address(), "--pgsql", &postgres.address()], &[("MALLOC_ARENA_MAX", "1")]);
         counters::of_mysql(&demo).await;
         counters::of_pgsql(&demo).await;
         counters::resets_leave_metrics_alone(&demo).await;
