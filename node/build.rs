@@ -14,7 +14,11 @@ fn main() {
         Err(_) => from_git(),
     };
     let version = env!("CARGO_PKG_VERSION");
-    let build = if commit.is_empty() { version.to_owned() } else { format!("{version}+{commit}") };
+    let build = if commit.is_empty() {
+        version.to_owned()
+    } else {
+        format!("{version}+{commit}")
+    };
     println!("cargo::rustc-env=QUORUMSQL_BUILD={build}");
 }
 
@@ -25,7 +29,9 @@ fn from_git() -> String {
     if Path::new(moves).exists() {
         println!("cargo::rerun-if-changed={moves}");
     }
-    let asked = Command::new("git").args(["rev-parse", "--short=7", "HEAD"]).output();
+    let asked = Command::new("git")
+        .args(["rev-parse", "--short=7", "HEAD"])
+        .output();
     asked
         .ok()
         .filter(|output| output.status.success())

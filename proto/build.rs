@@ -7,12 +7,18 @@ use prost::Message;
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=proto");
     let out = PathBuf::from(env::var("OUT_DIR")?);
-    let all = protox::compile(["log.proto", "peer.proto", "admin.proto", "config.proto"], ["proto"])?;
+    let all = protox::compile(
+        ["log.proto", "peer.proto", "admin.proto", "config.proto"],
+        ["proto"],
+    )?;
     tonic_prost_build::configure()
         .bytes(".quorumsql.log.v1")
         .bytes(".quorumsql.peer.v1")
         // The leader's answers to operators travel between nodes as JSON.
-        .message_attribute(".quorumsql.admin.v1", "#[derive(serde::Serialize, serde::Deserialize)] #[serde(default)]")
+        .message_attribute(
+            ".quorumsql.admin.v1",
+            "#[derive(serde::Serialize, serde::Deserialize)] #[serde(default)]",
+        )
         .compile_fds(all)?;
     // Reflection shows people the admin package only; log and peers are internal.
     let admin = protox::compile(["admin.proto", "config.proto"], ["proto"])?;

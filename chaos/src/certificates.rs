@@ -6,8 +6,8 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use rcgen::{
-    BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose,
-    RevokedCertParams, SanType, SerialNumber, date_time_ymd,
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType, IsCa, Issuer,
+    KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams, SanType, SerialNumber, date_time_ymd,
 };
 use tempfile::TempDir;
 
@@ -50,8 +50,14 @@ impl Authority {
         let mut params = params(name, Validity::Long);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let pem = params.self_signed(&key).expect("a certificate of its own").pem();
-        Self { issuer: Issuer::new(params, key), pem }
+        let pem = params
+            .self_signed(&key)
+            .expect("a certificate of its own")
+            .pem();
+        Self {
+            issuer: Issuer::new(params, key),
+            pem,
+        }
     }
 
     /// A certificate for these names and addresses, for servers and clients alike.
@@ -72,8 +78,15 @@ impl Authority {
                 Err(_) => SanType::DnsName((*name).try_into().expect("a name")),
             })
             .collect();
-        let certificate = params.signed_by(&key, &self.issuer).expect("a certificate").pem();
-        Certified { certificate, key: key.serialize_pem(), serial }
+        let certificate = params
+            .signed_by(&key, &self.issuer)
+            .expect("a certificate")
+            .pem();
+        Certified {
+            certificate,
+            key: key.serialize_pem(),
+            serial,
+        }
     }
 
     /// A list that takes `certified` back, PEM.
@@ -96,7 +109,10 @@ impl Authority {
             revoked_certs: vec![revoked],
             key_identifier_method: KeyIdMethod::Sha256,
         };
-        list.signed_by(&self.issuer).expect("a list").pem().expect("PEM")
+        list.signed_by(&self.issuer)
+            .expect("a list")
+            .pem()
+            .expect("PEM")
     }
 }
 
@@ -124,7 +140,8 @@ pub struct Files(TempDir);
 impl Default for Files {
     fn default() -> Self {
         let dir = TempDir::with_prefix("quorumsql-tls-").expect("a temporary directory");
-        fs::set_permissions(dir.path(), Permissions::from_mode(0o755)).expect("the directory is ours");
+        fs::set_permissions(dir.path(), Permissions::from_mode(0o755))
+            .expect("the directory is ours");
         Self(dir)
     }
 }
@@ -136,13 +153,20 @@ impl Files {
     /// When there is no such chroot.
     #[must_use]
     pub fn in_chroot(root: &Path) -> Self {
-        Self(TempDir::with_prefix_in("quorumsql-tls-", root.join("tmp")).expect("a directory in the chroot"))
+        Self(
+            TempDir::with_prefix_in("quorumsql-tls-", root.join("tmp"))
+                .expect("a directory in the chroot"),
+        )
     }
 
     /// Path of a file as a process in the chroot sees it.
     #[must_use]
     pub fn inside(&self, name: &str) -> String {
-        let directory = self.path().file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
+        let directory = self
+            .path()
+            .file_name()
+            .map(|name| name.to_string_lossy().into_owned())
+            .unwrap_or_default();
         format!("/tmp/{directory}/{name}")
     }
 

@@ -17,9 +17,15 @@ use crate::reservation::{can_listen, reserve};
 /// When there is none.
 #[must_use]
 pub fn binary() -> PathBuf {
-    let path = std::env::var_os("QUORUMSQL_BIN").map(PathBuf::from).or_else(beside);
+    let path = std::env::var_os("QUORUMSQL_BIN")
+        .map(PathBuf::from)
+        .or_else(beside);
     let path = path.expect("QUORUMSQL_BIN names the binary under test; deploy/test sets it");
-    assert!(path.exists(), "QUORUMSQL_BIN names {}, which is not there", path.display());
+    assert!(
+        path.exists(),
+        "QUORUMSQL_BIN names {}, which is not there",
+        path.display()
+    );
     path
 }
 
@@ -35,8 +41,18 @@ fn beside() -> Option<PathBuf> {
 #[must_use]
 pub fn own_net() -> String {
     // Nodes and Galera members of a killed run may outlive its reservation.
-    let is_empty = |[a, b]: [u8; 2]| (1..=5).all(|host| [6035, 4567].iter().all(|&port| can_listen([127, a, b, host].into(), port)));
-    let [a, b] = reserve("net", 10 * 256..210 * 256, |net| is_empty(net.to_be_bytes())).expect("a free loopback net").to_be_bytes();
+    let is_empty = |[a, b]: [u8; 2]| {
+        (1..=5).all(|host| {
+            [6035, 4567]
+                .iter()
+                .all(|&port| can_listen([127, a, b, host].into(), port))
+        })
+    };
+    let [a, b] = reserve("net", 10 * 256..210 * 256, |net| {
+        is_empty(net.to_be_bytes())
+    })
+    .expect("a free loopback net")
+    .to_be_bytes();
     format!("127.{a}.{b}")
 }
 
@@ -47,7 +63,9 @@ pub(crate) fn cuts_table(net: &str) -> String {
 
 /// Removes that table if it exists.
 pub(crate) fn remove_cuts(net: &str) {
-    let _absent = Command::new("nft").args(["delete", "table", "ip", &cuts_table(net)]).output();
+    let _absent = Command::new("nft")
+        .args(["delete", "table", "ip", &cuts_table(net)])
+        .output();
 }
 
 /// A running `quorumsql demo`.
@@ -75,7 +93,15 @@ impl SmallDisk {
     #[must_use]
     pub fn mount(path: PathBuf, mebibytes: u32) -> Self {
         std::fs::create_dir_all(&path).expect("a directory to mount on");
-        let _quiet = run(&["mount", "-t", "tmpfs", "-o", &format!("size={mebibytes}m"), "tmpfs", &path.display().to_string()]);
+        let _quiet = run(&[
+            "mount",
+            "-t",
+            "tmpfs",
+            "-o",
+            &format!("size={mebibytes}m"),
+            "tmpfs",
+            &path.display().to_string(),
+        ]);
         Self(path)
     }
 }
@@ -110,22 +136,43 @@ impl Demo {
     /// # Panics
     /// When it does not become ready.
     #[must_use]
-    pub fn start_binary(binary: &Path, nodes: usize, args: &[&str], environment: &[(&str, &str)]) -> Self {
+    pub fn start_binary(
+        binary: &Path,
+        nodes: usize,
+        args: &[&str],
+        environment: &[(&str, &str)],
+    ) -> Self {
         let dir = TempDir::with_prefix("quorumsql-demo-").expect("a temporary directory");
         let net = own_net();
         remove_cuts(&net); // of a run that was killed
         let data = dir.path().join("d").display().to_string();
         let mut argv = vec!["env".to_owned()];
-        argv.extend(environment.iter().map(|(name, value)| format!("{name}={value}")));
-        argv.extend([binary.display().to_string(), "demo".into(), "--nodes".into(), nodes.to_string()]);
+        argv.extend(
+            environment
+                .iter()
+                .map(|(name, value)| format!("{name}={value}")),
+        );
+        argv.extend([
+            binary.display().to_string(),
+            "demo".into(),
+            "--nodes".into(),
+            nodes.to_string(),
+        ]);
         argv.extend(["--data".into(), data, "--net".into(), net.clone()]);
         argv.extend(args.iter().map(|&a| a.to_owned()));
         let log = dir.path().join("log");
         let mut process = Process::start("quorumsql demo", None, &argv, &log);
         process.wait_ready(Duration::from_secs(120), || {
-            std::fs::read_to_string(&log).is_ok_and(|text| text.lines().any(|line| line.trim() == "ready"))
+            std::fs::read_to_string(&log)
+                .is_ok_and(|text| text.lines().any(|line| line.trim() == "ready"))
         });
-        Self { process, net, restarted: Vec::new(), disks: Vec::new(), dir }
+        Self {
+            process,
+            net,
+            restarted: Vec::new(),
+            disks: Vec::new(),
+            dir,
+        }
     }
 
     /// IP address of node `i` (from 1).
@@ -136,7 +183,10 @@ impl Demo {
 
     /// The Unix group of node `i` once it was started again, by which [`crate::network::Network`] knows its packets.
     pub(crate) fn group(&self, node: usize) -> u32 {
-        self.host(node).parse::<Ipv4Addr>().expect("a node has an IPv4 address").to_bits()
+        self.host(node)
+            .parse::<Ipv4Addr>()
+            .expect("a node has an IPv4 address")
+            .to_bits()
     }
 
     /// Directory of node `i`.
@@ -154,7 +204,8 @@ impl Demo {
         if let Some((_, process)) = self.restarted.iter().rev().find(|(n, _)| *n == node) {
             return process.pid();
         }
-        let text = std::fs::read_to_string(self.node_dir(node).join("quorumsql.pid")).expect("a node writes its pid file");
+        let text = std::fs::read_to_string(self.node_dir(node).join("quorumsql.pid"))
+            .expect("a node writes its pid file");
         text.trim().parse().expect("a pid file holds a number")
     }
 
@@ -171,7 +222,9 @@ impl Demo {
             process.kill();
         }
         // A thread that is inside an fsync ends only when the disk has answered.
-        wait_for("a killed node to be gone", Duration::from_secs(60), || gone(pid).then_some(()));
+        wait_for("a killed node to be gone", Duration::from_secs(60), || {
+            gone(pid).then_some(())
+        });
     }
 
     /// Moves the data of node `i`, which does not run, to a disk of this size; root only.
@@ -179,10 +232,18 @@ impl Demo {
     /// # Panics
     /// When it cannot be mounted, or is too small.
     pub fn move_to_small_disk(&mut self, node: usize, mebibytes: u32) {
-        let (data, aside) = (self.node_dir(node).join("data"), self.node_dir(node).join("data-before"));
+        let (data, aside) = (
+            self.node_dir(node).join("data"),
+            self.node_dir(node).join("data-before"),
+        );
         std::fs::rename(&data, &aside).expect("the data is moved aside");
         self.disks.push(SmallDisk::mount(data.clone(), mebibytes));
-        let _quiet = run(&["cp", "--archive", &format!("{}/.", aside.display()), &data.display().to_string()]);
+        let _quiet = run(&[
+            "cp",
+            "--archive",
+            &format!("{}/.", aside.display()),
+            &data.display().to_string(),
+        ]);
     }
 
     /// Starts node `i` again with `quorumsql run`, as the demo says it.
@@ -195,23 +256,46 @@ impl Demo {
         let dir = self.node_dir(node);
         let config = dir.join("quorumsql.toml").display().to_string();
         // A change of group clears the signal that ends the process with its parent, so it is set again.
-        let own_group = ["setpriv", "--regid", &self.group(node).to_string(), "--keep-groups", "--pdeathsig", "TERM", "env"];
+        let own_group = [
+            "setpriv",
+            "--regid",
+            &self.group(node).to_string(),
+            "--keep-groups",
+            "--pdeathsig",
+            "TERM",
+            "env",
+        ];
         let mut argv = own_group.map(str::to_owned).to_vec();
-        argv.extend(environment.iter().map(|(name, value)| format!("{name}={value}")));
-        argv.extend([binary().display().to_string(), "run".into(), "--config".into(), config]);
+        argv.extend(
+            environment
+                .iter()
+                .map(|(name, value)| format!("{name}={value}")),
+        );
+        argv.extend([
+            binary().display().to_string(),
+            "run".into(),
+            "--config".into(),
+            config,
+        ]);
         let process = Process::start("quorumsql run", None, &argv, &dir.join("log.restarted"));
         self.restarted.push((node, process));
     }
 
     /// Exit code of node `i`, which was started again, once it has ended; `None` = it runs longer than `limit`.
     pub fn exit_code(&mut self, node: usize, limit: Duration) -> Option<i32> {
-        self.restarted.iter_mut().rev().find(|(n, _)| *n == node)?.1.wait_exit(limit)
+        self.restarted
+            .iter_mut()
+            .rev()
+            .find(|(n, _)| *n == node)?
+            .1
+            .wait_exit(limit)
     }
 
     /// What node `i` has logged and, since it was started again, printed.
     #[must_use]
     pub fn logs(&self, node: usize) -> String {
-        let read = |name| std::fs::read_to_string(self.node_dir(node).join(name)).unwrap_or_default();
+        let read =
+            |name| std::fs::read_to_string(self.node_dir(node).join(name)).unwrap_or_default();
         read("log") + &read("log.restarted")
     }
 
@@ -221,8 +305,12 @@ impl Demo {
     /// When the files cannot be read or written.
     pub fn configure(&self, node: usize) -> std::io::Result<PathBuf> {
         let first = std::fs::read_to_string(self.node_dir(1).join("quorumsql.toml"))?;
-        let config =
-            first.replace(&format!("{}:", self.host(1)), &format!("{}:", self.host(node))).replace("node1", &format!("node{node}"));
+        let config = first
+            .replace(
+                &format!("{}:", self.host(1)),
+                &format!("{}:", self.host(node)),
+            )
+            .replace("node1", &format!("node{node}"));
         std::fs::create_dir_all(self.node_dir(node))?;
         let path = self.node_dir(node).join("quorumsql.toml");
         std::fs::write(&path, config)?;
@@ -233,7 +321,13 @@ impl Demo {
     ///
     /// # Panics
     /// When it is refused.
-    pub fn add_member(&mut self, node: usize, role: &str, through: usize, environment: &[(&str, &str)]) {
+    pub fn add_member(
+        &mut self,
+        node: usize,
+        role: &str,
+        through: usize,
+        environment: &[(&str, &str)],
+    ) {
         self.join_member(node, role, through);
         self.restart_with(node, environment);
     }
@@ -243,10 +337,28 @@ impl Demo {
     /// # Panics
     /// When it is refused.
     pub fn join_member(&self, node: usize, role: &str, through: usize) {
-        let [binary, config] = [binary(), self.configure(node).expect("a bootstrap file")].map(|path| path.display().to_string());
+        let [binary, config] = [binary(), self.configure(node).expect("a bootstrap file")]
+            .map(|path| path.display().to_string());
         let [grpc, peer] = [6034, 6035].map(|port| format!("{}:{port}", self.host(through)));
-        let token = run(&[&binary, "token", "create", "--endpoint", &grpc, "--role", role]);
-        let _joined = run(&[&binary, "join", "--config", &config, "--peer", &peer, "--token", token.trim()]);
+        let token = run(&[
+            &binary,
+            "token",
+            "create",
+            "--endpoint",
+            &grpc,
+            "--role",
+            role,
+        ]);
+        let _joined = run(&[
+            &binary,
+            "join",
+            "--config",
+            &config,
+            "--peer",
+            &peer,
+            "--token",
+            token.trim(),
+        ]);
     }
 
     /// Ends the demo as Ctrl-C does and returns its exit code; `None` = it did not end in time.
@@ -259,7 +371,10 @@ impl Demo {
     #[must_use]
     pub fn http(&self, node: usize, path: &str) -> Option<(u16, String)> {
         let url = format!("http://{}:6070{path}", self.host(node));
-        let output = Command::new("curl").args(["-s", "-m", "5", "-w", "\n%{http_code}", &url]).output().ok()?;
+        let output = Command::new("curl")
+            .args(["-s", "-m", "5", "-w", "\n%{http_code}", &url])
+            .output()
+            .ok()?;
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         let (body, code) = text.rsplit_once('\n')?;
         Some((code.trim().parse().ok()?, body.to_owned()))
@@ -269,9 +384,14 @@ impl Demo {
 /// Whether a process has ended (a zombie has) with all its threads: the last one to go closes its sockets.
 #[must_use]
 pub fn gone(pid: u32) -> bool {
-    let ended = std::fs::read_to_string(format!("/proc/{pid}/stat"))
-        .map_or(true, |stat| stat.rsplit(')').next().is_some_and(|rest| rest.trim_start().starts_with('Z')));
-    ended && std::fs::read_dir(format!("/proc/{pid}/task")).map_or(true, |threads| threads.count() <= 1)
+    let ended = std::fs::read_to_string(format!("/proc/{pid}/stat")).map_or(true, |stat| {
+        stat.rsplit(')')
+            .next()
+            .is_some_and(|rest| rest.trim_start().starts_with('Z'))
+    });
+    ended
+        && std::fs::read_dir(format!("/proc/{pid}/task"))
+            .map_or(true, |threads| threads.count() <= 1)
 }
 
 impl Drop for Demo {
@@ -285,8 +405,13 @@ impl Drop for Demo {
         self.restarted.clear();
         let _code = self.interrupt();
         if std::thread::panicking() {
-            let kept = std::env::temp_dir().join(format!("quorumsql-failed-{}", std::process::id()));
-            let _copied = Command::new("cp").arg("-r").arg(self.dir.path()).arg(&kept).status();
+            let kept =
+                std::env::temp_dir().join(format!("quorumsql-failed-{}", std::process::id()));
+            let _copied = Command::new("cp")
+                .arg("-r")
+                .arg(self.dir.path())
+                .arg(&kept)
+                .status();
             eprintln!("logs of the failed cluster are kept in {}", kept.display());
         }
         self.disks.clear();

@@ -11,7 +11,10 @@ use clap::{Parser, Subcommand};
 use quorumsql_chaos::servers::{MariaDb, Mysql9, Postgres};
 
 #[derive(Parser)]
-#[command(name = "quorumsql-chaos", about = "labs, benchmarks and fault injection around quorumsql")]
+#[command(
+    name = "quorumsql-chaos",
+    about = "labs, benchmarks and fault injection around quorumsql"
+)]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -44,16 +47,27 @@ fn main() -> ExitCode {
 }
 
 fn lab(mysql9: bool) -> anyhow::Result<()> {
-    let maria: Vec<MariaDb> = (1..=3).map(|id| MariaDb::start(id, if id == 1 { &[] } else { &["--read-only=1"] })).collect();
+    let maria: Vec<MariaDb> = (1..=3)
+        .map(|id| MariaDb::start(id, if id == 1 { &[] } else { &["--read-only=1"] }))
+        .collect();
     let postgres = Postgres::start(&[]);
     let mysql = mysql9.then(|| Mysql9::start(9, &[]));
-    println!("MariaDB     {}", maria.iter().map(MariaDb::address).collect::<Vec<_>>().join(","));
+    println!(
+        "MariaDB     {}",
+        maria
+            .iter()
+            .map(MariaDb::address)
+            .collect::<Vec<_>>()
+            .join(",")
+    );
     println!("PostgreSQL  {}", postgres.address());
     if let Some(server) = &mysql {
         println!("MySQL 9     {}", server.address());
     }
     println!("accounts demo/demo and monitor/monitor, database demo; Ctrl-C stops them");
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
     runtime.block_on(tokio::signal::ctrl_c())?;
     runtime.shutdown_timeout(Duration::from_secs(1));
     Ok(())

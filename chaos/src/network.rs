@@ -28,11 +28,20 @@ impl Network {
             demo.restart(node);
         }
         for node in 1..=nodes {
-            wait_for("a node to be ready", Duration::from_secs(60), || demo.http(node, "/readyz").filter(|(code, _)| *code == 200));
+            wait_for("a node to be ready", Duration::from_secs(60), || {
+                demo.http(node, "/readyz").filter(|(code, _)| *code == 200)
+            });
         }
         let table = cuts_table(&demo.net);
-        nft(&format!("add table ip {table}; add chain ip {table} cuts {{ type filter hook output priority 0; }}"));
-        Self { net: demo.net.clone(), nodes: (1..=nodes).map(|node| (demo.group(node), demo.host(node))).collect() }
+        nft(&format!(
+            "add table ip {table}; add chain ip {table} cuts {{ type filter hook output priority 0; }}"
+        ));
+        Self {
+            net: demo.net.clone(),
+            nodes: (1..=nodes)
+                .map(|node| (demo.group(node), demo.host(node)))
+                .collect(),
+        }
     }
 
     /// Cuts the link from a node to the server at this port of 127.0.0.1.
@@ -57,7 +66,9 @@ impl Network {
 
     fn cut(&self, node: usize, host: &str, port: u16) {
         let (table, group) = (cuts_table(&self.net), self.nodes[node - 1].0);
-        nft(&format!("add rule ip {table} cuts meta skgid {group} ip daddr {host} tcp dport {port} drop"));
+        nft(&format!(
+            "add rule ip {table} cuts meta skgid {group} ip daddr {host} tcp dport {port} drop"
+        ));
     }
 }
 

@@ -28,7 +28,11 @@ pub fn wait_for<T>(what: &str, limit: Duration, mut test: impl FnMut() -> Option
         if let Some(answer) = test() {
             return answer;
         }
-        assert!(Instant::now() < end, "waited {} s for {what}", limit.as_secs());
+        assert!(
+            Instant::now() < end,
+            "waited {} s for {what}",
+            limit.as_secs()
+        );
         // The pause between two looks at the condition; nothing depends on its length.
         thread::sleep(Duration::from_millis(20));
     }
@@ -40,13 +44,18 @@ pub fn wait_for<T>(what: &str, limit: Duration, mut test: impl FnMut() -> Option
 /// When the machine has no free port.
 #[must_use]
 pub fn free_port() -> u16 {
-    reserve("port", PORTS, |port| can_listen(Ipv4Addr::UNSPECIFIED, port)).expect("a free port")
+    reserve("port", PORTS, |port| {
+        can_listen(Ipv4Addr::UNSPECIFIED, port)
+    })
+    .expect("a free port")
 }
 
 /// Whether something accepts connections at `address`.
 #[must_use]
 pub fn connects(address: &str) -> bool {
-    address.parse::<SocketAddr>().is_ok_and(|a| TcpStream::connect_timeout(&a, Duration::from_secs(1)).is_ok())
+    address
+        .parse::<SocketAddr>()
+        .is_ok_and(|a| TcpStream::connect_timeout(&a, Duration::from_secs(1)).is_ok())
 }
 
 /// A running child process with its output in a log file.
@@ -72,10 +81,27 @@ impl Process {
             command.args(["--reuid", user, "--regid", user, "--init-groups"]);
         }
         command.arg("--").args(argv);
-        let output = || -> File { OpenOptions::new().create(true).append(true).open(log).expect("the log file can be opened") };
-        let child = command.stdin(Stdio::null()).stdout(output()).stderr(output()).spawn();
-        let child = child.unwrap_or_else(|error| panic!("cannot start {name} ({argv:?}): {error}; deploy/test installs it"));
-        Self { child, log: log.to_owned(), name: name.to_owned(), last_signal: Signal::TERM }
+        let output = || -> File {
+            OpenOptions::new()
+                .create(true)
+                .append(true)
+                .open(log)
+                .expect("the log file can be opened")
+        };
+        let child = command
+            .stdin(Stdio::null())
+            .stdout(output())
+            .stderr(output())
+            .spawn();
+        let child = child.unwrap_or_else(|error| {
+            panic!("cannot start {name} ({argv:?}): {error}; deploy/test installs it")
+        });
+        Self {
+            child,
+            log: log.to_owned(),
+            name: name.to_owned(),
+            last_signal: Signal::TERM,
+        }
     }
 
     /// Has it ended by `signal` when it is dropped, instead of SIGTERM: a server whose data is thrown away need not save it.
@@ -109,8 +135,19 @@ impl Process {
     pub fn wait_ready(&mut self, limit: Duration, mut ready: impl FnMut() -> bool) {
         let end = Instant::now() + limit;
         while !ready() {
-            assert!(self.running(), "{} ended during its start:\n{}", self.name, tail(&self.output()));
-            assert!(Instant::now() < end, "{} was not ready within {} s:\n{}", self.name, limit.as_secs(), tail(&self.output()));
+            assert!(
+                self.running(),
+                "{} ended during its start:\n{}",
+                self.name,
+                tail(&self.output())
+            );
+            assert!(
+                Instant::now() < end,
+                "{} was not ready within {} s:\n{}",
+                self.name,
+                limit.as_secs(),
+                tail(&self.output())
+            );
             thread::sleep(Duration::from_millis(30)); // the pause between two looks at the condition
         }
     }
@@ -126,7 +163,11 @@ impl Process {
     /// When it does not end.
     pub fn stop(&mut self) {
         self.signal(Signal::TERM);
-        assert!(self.wait_exit(STOP_LIMIT).is_some(), "{} does not end at SIGTERM", self.name);
+        assert!(
+            self.wait_exit(STOP_LIMIT).is_some(),
+            "{} does not end at SIGTERM",
+            self.name
+        );
     }
 
     /// SIGKILL, and waits for the end.
@@ -181,14 +222,25 @@ pub fn run(argv: &[&str]) -> String {
 
 /// As [`run`], for a command that may fail: the error is what it printed on stderr.
 pub(crate) fn try_run(argv: &[&str]) -> Result<String, String> {
-    let output = Command::new(argv[0]).args(&argv[1..]).stdin(Stdio::null()).output();
-    let output = output.unwrap_or_else(|error| panic!("cannot start {}: {error}; deploy/test installs it", argv[0]));
+    let output = Command::new(argv[0])
+        .args(&argv[1..])
+        .stdin(Stdio::null())
+        .output();
+    let output = output.unwrap_or_else(|error| {
+        panic!("cannot start {}: {error}; deploy/test installs it", argv[0])
+    });
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
+    if output.status.success() {
+        Ok(text(&output.stdout))
+    } else {
+        Err(text(&output.stderr))
+    }
 }
 
 fn tail(text: &str) -> &str {
     let from = text.len().saturating_sub(3000);
-    let from = (from..text.len()).find(|&i| text.is_char_boundary(i)).unwrap_or(text.len());
+    let from = (from..text.len())
+        .find(|&i| text.is_char_boundary(i))
+        .unwrap_or(text.len());
     &text[from..]
 }

@@ -12,22 +12,40 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use tokio::net::TcpSocket;
 
 /// Reserves one of `numbers` that is `usable`, until this process ends.
-pub(crate) fn reserve(kind: &str, numbers: Range<u16>, usable: impl Fn(u16) -> bool) -> Option<u16> {
+pub(crate) fn reserve(
+    kind: &str,
+    numbers: Range<u16>,
+    usable: impl Fn(u16) -> bool,
+) -> Option<u16> {
     // A random start keeps clear of what the last run has left, such as clients that still dial its ports.
     let start = RandomState::new().hash_one(kind) as usize % numbers.len();
-    numbers.clone().cycle().skip(start).take(numbers.len()).find(|&number| {
-        let name = SocketAddr::from_abstract_name(format!("quorumsql-{kind}-{number}")).expect("the name is short");
-        match UnixDatagram::bind_addr(&name) {
-            Ok(reservation) => usable(number).then(|| std::mem::forget(reservation)).is_some(),
-            Err(error) if error.kind() == ErrorKind::AddrInUse => false,
-            Err(error) => panic!("cannot reserve a {kind}: {error}"),
-        }
-    })
+    numbers
+        .clone()
+        .cycle()
+        .skip(start)
+        .take(numbers.len())
+        .find(|&number| {
+            let name = SocketAddr::from_abstract_name(format!("quorumsql-{kind}-{number}"))
+                .expect("the name is short");
+            match UnixDatagram::bind_addr(&name) {
+                Ok(reservation) => usable(number)
+                    .then(|| std::mem::forget(reservation))
+                    .is_some(),
+                Err(error) if error.kind() == ErrorKind::AddrInUse => false,
+                Err(error) => panic!("cannot reserve a {kind}: {error}"),
+            }
+        })
 }
 
 /// Whether a server could listen there. It only binds: a child that another thread is starting would keep a listener open.
 pub(crate) fn can_listen(host: Ipv4Addr, port: u16) -> bool {
-    TcpSocket::new_v4().and_then(|socket| socket.set_reuseaddr(true).and_then(|()| socket.bind((host, port).into()))).is_ok()
+    TcpSocket::new_v4()
+        .and_then(|socket| {
+            socket
+                .set_reuseaddr(true)
+                .and_then(|()| socket.bind((host, port).into()))
+        })
+        .is_ok()
 }
 
 #[cfg(test)]
@@ -41,8 +59,15 @@ mod tests {
     #[test]
     fn each_usable_number_is_given_out_once() {
         let kind = format!("test{}", std::process::id());
-        let take_all = || std::iter::from_fn(|| reserve(&kind, 0..100, |number| number >= 10)).collect::<Vec<_>>();
-        let mut taken = thread::scope(|scope| [(); 4].map(|()| scope.spawn(take_all)).map(|thread| thread.join().unwrap()).concat());
+        let take_all = || {
+            std::iter::from_fn(|| reserve(&kind, 0..100, |number| number >= 10)).collect::<Vec<_>>()
+        };
+        let mut taken = thread::scope(|scope| {
+            [(); 4]
+                .map(|()| scope.spawn(take_all))
+                .map(|thread| thread.join().unwrap())
+                .concat()
+        });
         taken.sort_unstable();
         assert_eq!(taken, (10..100).collect::<Vec<_>>());
     }

@@ -35,31 +35,63 @@ struct Run {
 impl Run {
     fn start(raft: &str, arguments: &str) -> Self {
         let turn = TURN.lock();
-        let directory = TempDir::with_prefix("quorumsql-scenarios-").expect("a temporary directory");
+        let directory =
+            TempDir::with_prefix("quorumsql-scenarios-").expect("a temporary directory");
         let report = directory.path().join("report").display().to_string();
         let mut argv = vec!["env".to_owned()];
         argv.extend(environment(raft));
-        argv.extend([PROGRAM, "run", "--seed", "1", "--report", &report].into_iter().chain(arguments.split(' ')).map(str::to_owned));
-        Self { process: Process::start("quorumsql-chaos", None, &argv, &directory.path().join("output")), directory, _turn: turn }
+        argv.extend(
+            [PROGRAM, "run", "--seed", "1", "--report", &report]
+                .into_iter()
+                .chain(arguments.split(' '))
+                .map(str::to_owned),
+        );
+        Self {
+            process: Process::start(
+                "quorumsql-chaos",
+                None,
+                &argv,
+                &directory.path().join("output"),
+            ),
+            directory,
+            _turn: turn,
+        }
     }
 
     /// Waits for the exit with `code`, and returns the report as Markdown and as HTML.
     fn finish(mut self, code: i32) -> [String; 2] {
         let ended = self.process.wait_exit(LIMIT);
         println!("{}", self.process.output());
-        assert_eq!(ended, Some(code), "report and logs are kept in {}", self.directory.keep().display());
-        ["report/report.md", "report/report.html"].map(|name| fs::read_to_string(self.directory.path().join(name)).expect("a report"))
+        assert_eq!(
+            ended,
+            Some(code),
+            "report and logs are kept in {}",
+            self.directory.keep().display()
+        );
+        ["report/report.md", "report/report.html"]
+            .map(|name| fs::read_to_string(self.directory.path().join(name)).expect("a report"))
     }
 }
 
 fn environment(raft: &str) -> impl Iterator<Item = String> {
-    raft.split(' ').map(|setting| format!("QUORUMSQL_RAFT__{setting}"))
+    raft.split(' ')
+        .map(|setting| format!("QUORUMSQL_RAFT__{setting}"))
 }
 
 /// A cell of the report's table of scenarios.
 fn figure(report: &str, scenario: &str, column: &str) -> u64 {
-    let row = |name| report.lines().find(|line| line.starts_with(&format!("| {name} "))).expect("a row").split('|').map(str::trim);
-    let (_, cell) = row("scenario").zip(row(scenario)).find(|(header, _)| *header == column).expect("a column");
+    let row = |name| {
+        report
+            .lines()
+            .find(|line| line.starts_with(&format!("| {name} ")))
+            .expect("a row")
+            .split('|')
+            .map(str::trim)
+    };
+    let (_, cell) = row("scenario")
+        .zip(row(scenario))
+        .find(|(header, _)| *header == column)
+        .expect("a column");
     cell.parse().expect("a number")
 }
 
@@ -67,13 +99,27 @@ fn figure(report: &str, scenario: &str, column: &str) -> u64 {
 fn all_invariants_hold_on_three_nodes() {
     let [report, page] = Run::start(SLED, ON_THREE_NODES).finish(0);
     // The faults do reach the nodes.
-    for scenario in ["kill-all", "reset", "one-way", "kill", "restart", "pause", "full-disk", "transfers"] {
+    for scenario in [
+        "kill-all",
+        "reset",
+        "one-way",
+        "kill",
+        "restart",
+        "pause",
+        "full-disk",
+        "transfers",
+    ] {
         assert!(figure(&report, scenario, "elections") > 0, "{scenario}");
     }
     for scenario in ["client-links", "kill"] {
         assert!(figure(&report, scenario, "client errors") > 0, "{scenario}");
     }
-    for drawn in ["<rect class='leader'", "<rect class='fault'", "<path class='throughput'", "<path class='errors'"] {
+    for drawn in [
+        "<rect class='leader'",
+        "<rect class='fault'",
+        "<path class='throughput'",
+        "<path class='errors'",
+    ] {
         assert!(page.contains(drawn), "{drawn}");
     }
 }
@@ -86,8 +132,17 @@ fn all_invariants_hold_on_five_nodes_with_the_log_in_sqlite() {
 #[test]
 fn every_scenario_is_tested_and_documented() {
     let help = run(&[PROGRAM, "run", "--help"]);
-    let scenarios: BTreeSet<&str> = help.lines().filter_map(|line| line.trim().strip_prefix("- ")?.split(':').next()).collect();
-    assert_eq!(scenarios, ON_THREE_NODES.split(' ').chain(ON_FIVE_NODES.split(' ')).collect());
+    let scenarios: BTreeSet<&str> = help
+        .lines()
+        .filter_map(|line| line.trim().strip_prefix("- ")?.split(':').next())
+        .collect();
+    assert_eq!(
+        scenarios,
+        ON_THREE_NODES
+            .split(' ')
+            .chain(ON_FIVE_NODES.split(' '))
+            .collect()
+    );
     for scenario in scenarios {
         assert!(README.contains(&format!("`{scenario}`")), "{scenario}");
     }
@@ -102,38 +157,87 @@ fn a_lost_write_ends_the_run_with_1() {
     });
     // The harness is held, so that it cannot finish before its acknowledged rows are deleted.
     run.process.signal(Signal::STOP);
-    let host = output.lines().find_map(|line| line.strip_prefix("node1 is at ")).expect("an address");
+    let host = output
+        .lines()
+        .find_map(|line| line.strip_prefix("node1 is at "))
+        .expect("an address");
     let mut delete = Command::new("mariadb");
-    delete.args(["--no-defaults", "-h", host, "-P6032", "-uadmin", "-padmin", "-e", "DELETE FROM mysql_query_rules"]);
-    wait_for("the rows to be deleted", LIMIT, || delete.status().ok().filter(|status| status.success()));
+    delete.args([
+        "--no-defaults",
+        "-h",
+        host,
+        "-P6032",
+        "-uadmin",
+        "-padmin",
+        "-e",
+        "DELETE FROM mysql_query_rules",
+    ]);
+    wait_for("the rows to be deleted", LIMIT, || {
+        delete.status().ok().filter(|status| status.success())
+    });
     run.process.signal(Signal::CONT);
     for report in run.finish(1) {
-        assert!(report.contains("FAILED: ") && report.contains("BROKEN: on node 1: Lost("), "{report}");
+        assert!(
+            report.contains("FAILED: ") && report.contains("BROKEN: on node 1: Lost("),
+            "{report}"
+        );
     }
 }
 
 #[test]
 fn the_commands_of_the_readme_work() {
-    let script: String = README.split("```sh\n").skip(1).filter_map(|block| block.split("```").next()).collect();
+    let script: String = README
+        .split("```sh\n")
+        .skip(1)
+        .filter_map(|block| block.split("```").next())
+        .collect();
     let _turn = TURN.lock();
     let programs = TempDir::new().unwrap();
-    let grpcurl = std::env::var("QUORUMSQL_GRPCURL").expect("QUORUMSQL_GRPCURL names grpcurl; deploy/test sets it");
+    let grpcurl = std::env::var("QUORUMSQL_GRPCURL")
+        .expect("QUORUMSQL_GRPCURL names grpcurl; deploy/test sets it");
     for (name, program) in [("quorumsql", binary()), ("grpcurl", grpcurl.into())] {
         std::os::unix::fs::symlink(program, programs.path().join(name)).unwrap();
     }
     // In namespaces of its own the standard ports are free, and all processes end with the shell.
     let output = Command::new("env")
         .args(environment(SLED))
-        .args(["timeout", "--signal=KILL", "300", "unshare", "--net", "--pid", "--mount-proc", "--kill-child", "bash", "-ec"])
-        .arg(format!("exec 2>&1; ip link set lo up; PATH={}:$PATH\n{script}", programs.path().display()))
+        .args([
+            "timeout",
+            "--signal=KILL",
+            "300",
+            "unshare",
+            "--net",
+            "--pid",
+            "--mount-proc",
+            "--kill-child",
+            "bash",
+            "-ec",
+        ])
+        .arg(format!(
+            "exec 2>&1; ip link set lo up; PATH={}:$PATH\n{script}",
+            programs.path().display()
+        ))
         .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
         .output()
         .unwrap();
     let printed = String::from_utf8_lossy(&output.stdout);
     println!("{printed}");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     let mut rest = &*printed;
-    for expected in ["node3:6035", "no quorum, 1 of 3 voters", "refused, as it should be", "| with a slow link", "| without node 1"] {
-        rest = rest.split_once(expected).unwrap_or_else(|| panic!("not printed, or not in this order: {expected}")).1;
+    for expected in [
+        "node3:6035",
+        "no quorum, 1 of 3 voters",
+        "refused, as it should be",
+        "| with a slow link",
+        "| without node 1",
+    ] {
+        rest = rest
+            .split_once(expected)
+            .unwrap_or_else(|| panic!("not printed, or not in this order: {expected}"))
+            .1;
     }
 }

@@ -7,14 +7,18 @@ use std::io::Read;
 use std::sync::Arc;
 
 use quorumsql_dataplane::config::{
-    HostgroupId, Placement, Protocol, ProtocolConfig, ReplicationPair, RuntimeConfig, RuntimeState, Server, ServerAddress, User,
+    HostgroupId, Placement, Protocol, ProtocolConfig, ReplicationPair, RuntimeConfig, RuntimeState,
+    Server, ServerAddress, User,
 };
 use quorumsql_dataplane::rules::{CompileOptions, RuleRow, RuleSet};
 use quorumsql_dataplane::{DataPlane, DataPlaneOptions};
 
 fn server(hostgroup: u32, address: &str) -> Server {
     let (host, port) = address.rsplit_once(':').expect("host:port");
-    let address = ServerAddress { host: host.into(), port: port.parse().expect("a port") };
+    let address = ServerAddress {
+        host: host.into(),
+        port: port.parse().expect("a port"),
+    };
     Server::new(HostgroupId(hostgroup), address, 1000)
 }
 
@@ -51,15 +55,38 @@ fn main() {
     let side = ProtocolConfig {
         users: HashMap::from([(name.clone(), Arc::new(user))]),
         rules: Arc::new(rules),
-        pairs: vec![ReplicationPair { writer: HostgroupId(10), reader: HostgroupId(20) }],
+        pairs: vec![ReplicationPair {
+            writer: HostgroupId(10),
+            reader: HostgroupId(20),
+        }],
         ..ProtocolConfig::default()
     };
-    let config = RuntimeConfig { index: 1, revision: 1, mysql: Arc::new(side), ..RuntimeConfig::default() };
-    let servers = servers.iter().zip([10, 20]).map(|(address, hostgroup)| server(hostgroup, address)).collect();
-    let state = RuntimeState { config: Arc::new(config), placement: Arc::new(Placement::new(servers, Vec::new())) };
-    let options = DataPlaneOptions { threads: threads.parse().expect("a number of threads"), slot: 1 };
+    let config = RuntimeConfig {
+        index: 1,
+        revision: 1,
+        mysql: Arc::new(side),
+        ..RuntimeConfig::default()
+    };
+    let servers = servers
+        .iter()
+        .zip([10, 20])
+        .map(|(address, hostgroup)| server(hostgroup, address))
+        .collect();
+    let state = RuntimeState {
+        config: Arc::new(config),
+        placement: Arc::new(Placement::new(servers, Vec::new())),
+    };
+    let options = DataPlaneOptions {
+        threads: threads.parse().expect("a number of threads"),
+        slot: 1,
+    };
     let plane = DataPlane::start(options, state).expect("workers start");
-    println!("listening on {}", plane.listen(Protocol::Mysql, listen).expect("the address is free"));
+    println!(
+        "listening on {}",
+        plane
+            .listen(Protocol::Mysql, listen)
+            .expect("the address is free")
+    );
     let _ = std::io::stdin().read_to_end(&mut Vec::new());
     plane.shutdown();
 }

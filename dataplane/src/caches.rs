@@ -40,7 +40,10 @@ pub(crate) struct Interner<T> {
 
 impl<T> Default for Interner<T> {
     fn default() -> Self {
-        Self { known: HashSet::new(), full: FEW }
+        Self {
+            known: HashSet::new(),
+            full: FEW,
+        }
     }
 }
 
@@ -77,7 +80,13 @@ type Generation<T> = HashedMap<(usize, T)>;
 impl<T: Clone> Recent<T> {
     /// For so many values and bytes in a generation.
     pub(crate) fn new(max: usize, max_bytes: usize) -> Self {
-        Self { young: HashMap::default(), old: HashMap::default(), bytes: 0, max, max_bytes }
+        Self {
+            young: HashMap::default(),
+            old: HashMap::default(),
+            bytes: 0,
+            max,
+            max_bytes,
+        }
     }
 
     /// The value with this hash, if it `is` the one.
@@ -151,10 +160,17 @@ mod tests {
         recent.insert(1, 5, "kept");
         for hash in 2..100 {
             recent.insert(hash, if hash < 50 { 1 } else { 30 }, "other");
-            assert_eq!(recent.get(1, |value| *value == "kept"), Some("kept"), "{hash}");
+            assert_eq!(
+                recent.get(1, |value| *value == "kept"),
+                Some("kept"),
+                "{hash}"
+            );
             assert!(recent.len() <= 20 && recent.bytes <= 100);
         }
-        assert_eq!(recent.get(1, |value| *value == "another of this hash"), None);
+        assert_eq!(
+            recent.get(1, |value| *value == "another of this hash"),
+            None
+        );
         recent.insert(200, 101, "too large");
         assert_eq!(recent.get(200, |_| true), None);
         recent.clear();

@@ -79,13 +79,20 @@ impl ProtocolConfig {
 
     /// Whether it is the writer or the reader hostgroup of one.
     pub(crate) fn is_in_domain(&self, hostgroup: HostgroupId) -> bool {
-        self.pairs.iter().any(|pair| pair.writer == hostgroup || pair.reader == hostgroup)
+        self.pairs
+            .iter()
+            .any(|pair| pair.writer == hostgroup || pair.reader == hostgroup)
     }
 
     /// How long a statement may run: the `timeout` of its rules in milliseconds, else its hostgroup's, else the variable. Zero = no limit.
     pub(crate) fn query_timeout(&self, rule: Option<u32>, hostgroup: HostgroupId) -> Duration {
-        let default = self.hostgroups.of(hostgroup).query_timeout.unwrap_or(self.variables.default_query_timeout);
-        rule.filter(|millis| *millis > 0).map_or(default, |millis| Duration::from_millis(millis.into()))
+        let default = self
+            .hostgroups
+            .of(hostgroup)
+            .query_timeout
+            .unwrap_or(self.variables.default_query_timeout);
+        rule.filter(|millis| *millis > 0)
+            .map_or(default, |millis| Duration::from_millis(millis.into()))
     }
 }
 
@@ -123,7 +130,10 @@ pub struct User {
 
 impl fmt::Debug for User {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("User").field("name", &self.name).field("default_hostgroup", &self.default_hostgroup).finish_non_exhaustive()
+        f.debug_struct("User")
+            .field("name", &self.name)
+            .field("default_hostgroup", &self.default_hostgroup)
+            .finish_non_exhaustive()
     }
 }
 
@@ -156,7 +166,10 @@ impl Placement {
             servers.sort_by(|a, b| (a.hostgroup, &a.address).cmp(&(b.hostgroup, &b.address)));
             servers.into_iter().map(Arc::new).collect()
         };
-        Self { servers: [sorted(mysql), sorted(pgsql)], demotions: Vec::new() }
+        Self {
+            servers: [sorted(mysql), sorted(pgsql)],
+            demotions: Vec::new(),
+        }
     }
 
     /// With the members of domains that are not writers.
@@ -209,7 +222,17 @@ impl Server {
     #[must_use]
     pub fn new(hostgroup: HostgroupId, address: ServerAddress, max_connections: u32) -> Self {
         let (status, tls) = (ServerStatus::Online, ServerTls::DISABLE);
-        Self { hostgroup, address, status, weight: 1, max_connections, tls, attributes: Arc::default(), latency_us: 0, trouble: None }
+        Self {
+            hostgroup,
+            address,
+            status,
+            weight: 1,
+            max_connections,
+            tls,
+            attributes: Arc::default(),
+            latency_us: 0,
+            trouble: None,
+        }
     }
 }
 

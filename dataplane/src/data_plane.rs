@@ -56,13 +56,29 @@ struct Plane {
 impl DataPlane {
     /// Starts the workers; nothing is listened on yet.
     pub fn start(options: DataPlaneOptions, state: RuntimeState) -> io::Result<Self> {
-        Self::start_with(options, state, [crate::frontend::mysql::spawn, crate::frontend::pgsql::spawn])
+        Self::start_with(
+            options,
+            state,
+            [crate::frontend::mysql::spawn, crate::frontend::pgsql::spawn],
+        )
     }
 
-    pub(crate) fn start_with(options: DataPlaneOptions, state: RuntimeState, handlers: Handlers) -> io::Result<Self> {
-        let (shared, inboxes) = SharedState::new(options.threads.max(1), options.slot, state, handlers);
-        let plane = Plane { shared: Arc::clone(&shared), acceptors: Mutex::default(), threads: Mutex::default(), swaps: Mutex::default() };
-        let plane = Self { plane: Arc::new(plane) };
+    pub(crate) fn start_with(
+        options: DataPlaneOptions,
+        state: RuntimeState,
+        handlers: Handlers,
+    ) -> io::Result<Self> {
+        let (shared, inboxes) =
+            SharedState::new(options.threads.max(1), options.slot, state, handlers);
+        let plane = Plane {
+            shared: Arc::clone(&shared),
+            acceptors: Mutex::default(),
+            threads: Mutex::default(),
+            swaps: Mutex::default(),
+        };
+        let plane = Self {
+            plane: Arc::new(plane),
+        };
         plane.configure_names();
         for (seat, inbox) in shared.seats.iter().zip(inboxes) {
             let thread = worker::start(Arc::clone(&shared), Arc::clone(seat), inbox)?;
@@ -83,7 +99,12 @@ impl DataPlane {
     }
 
     /// As `listen`, with the socket of another process if there is an `inherited` one.
-    pub fn listen_with(&self, protocol: Protocol, address: &str, inherited: Option<OwnedFd>) -> io::Result<String> {
+    pub fn listen_with(
+        &self,
+        protocol: Protocol,
+        address: &str,
+        inherited: Option<OwnedFd>,
+    ) -> io::Result<String> {
         if self.plane.shared.drain().is_some() {
             return Err(io::Error::other("the data plane is draining"));
         }
@@ -103,7 +124,12 @@ impl DataPlane {
 
     /// The listening sockets with their addresses, for another process.
     pub fn listeners(&self) -> io::Result<Vec<(String, OwnedFd)>> {
-        self.plane.acceptors.lock().iter().map(Acceptor::share).collect()
+        self.plane
+            .acceptors
+            .lock()
+            .iter()
+            .map(Acceptor::share)
+            .collect()
     }
 
     /// Closes all listeners; sessions go on.
@@ -145,8 +171,11 @@ impl DataPlane {
         let (stalls, unexplained) = shared.rows.write_stalls(&shared.state.load(), limit);
         for seat in shared.seats.iter().filter(|_| !unexplained.is_empty()) {
             let rows = unexplained.clone();
-            let tell =
-                move |ctx: &Rc<WorkerContext>| ctx.sessions().signal_all(Signal::Stalled, |entry| rows.contains(&entry.holder().get()));
+            let tell = move |ctx: &Rc<WorkerContext>| {
+                ctx.sessions().signal_all(Signal::Stalled, |entry| {
+                    rows.contains(&entry.holder().get())
+                })
+            };
             // A worker that is busy is asked again with the next sample.
             let _ = seat.inbox.try_send(Message::Run(Box::new(tell)));
         }
@@ -155,7 +184,8 @@ impl DataPlane {
 
     fn configure_names(&self) {
         for protocol in [Protocol::Mysql, Protocol::Pgsql] {
-            self.plane.shared.logins.names[protocol.index()].configure(&self.config().side(protocol).variables);
+            self.plane.shared.logins.names[protocol.index()]
+                .configure(&self.config().side(protocol).variables);
         }
     }
 
@@ -225,14 +255,19 @@ impl DataPlane {
             sum.workers.push(seat.sessions());
         }
         [sum.pool, sum.former_pool] = shared.rows.all_stats();
-        sum.rules = [Protocol::Mysql, Protocol::Pgsql].map(|protocol| config.side(protocol).rules.hits());
+        sum.rules =
+            [Protocol::Mysql, Protocol::Pgsql].map(|protocol| config.side(protocol).rules.hits());
         sum
     }
 
     /// What would become of a statement now.
     #[must_use]
     pub fn explain(&self, question: &ExplainQuery) -> Vec<ExplainStep> {
-        explain::explain(&self.plane.shared.state.load(), &self.plane.shared.rows.stats(), question)
+        explain::explain(
+            &self.plane.shared.state.load(),
+            &self.plane.shared.rows.stats(),
+            question,
+        )
     }
 
     /// Stops accepting. Idle sessions close, busy ones finish their statement or transaction first; see `drained`.
@@ -251,12 +286,24 @@ impl DataPlane {
     /// wait with `drained` for their ends.
     pub async fn kill_sessions(&self) {
         // They end in their own time.
-        drop(self.plane.shared.ask(|ctx| ctx.sessions().signal_all(Signal::Kill, |_| true)).await);
+        drop(
+            self.plane
+                .shared
+                .ask(|ctx| ctx.sessions().signal_all(Signal::Kill, |_| true))
+                .await,
+        );
     }
 
     /// Waits until no session is left or `deadline` has passed; returns how many are left. Runs on any tokio runtime.
     pub async fn drained(&self, deadline: Duration) -> usize {
-        let left = || self.plane.shared.seats.iter().map(|seat| seat.sessions()).sum::<usize>();
+        let left = || {
+            self.plane
+                .shared
+                .seats
+                .iter()
+                .map(|seat| seat.sessions())
+                .sum::<usize>()
+        };
         let none_left = async {
             loop {
                 let ended = self.plane.shared.ended.notified();
@@ -279,7 +326,9 @@ impl DataPlane {
         self.begin_drain();
         for seat in &self.plane.shared.seats {
             let mut stop = Message::Stop;
-            while let Err(tokio::sync::mpsc::error::TrySendError::Full(again)) = seat.inbox.try_send(stop) {
+            while let Err(tokio::sync::mpsc::error::TrySendError::Full(again)) =
+                seat.inbox.try_send(stop)
+            {
                 stop = again;
                 std::thread::yield_now();
             }
@@ -293,7 +342,9 @@ impl DataPlane {
 
 impl fmt::Debug for DataPlane {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("DataPlane").field("slot", &self.plane.shared.slot).finish_non_exhaustive()
+        f.debug_struct("DataPlane")
+            .field("slot", &self.plane.shared.slot)
+            .finish_non_exhaustive()
     }
 }
 

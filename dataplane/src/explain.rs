@@ -4,9 +4,14 @@
 
 use std::sync::Arc;
 
-use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet, StatementClass, StatementFacts, scan_mysql, scan_pgsql};
+use quorumsql_wire::sql::{
+    Effects, MysqlCommand, MysqlSet, StatementClass, StatementFacts, scan_mysql, scan_pgsql,
+};
 
-use crate::config::{GuardMode, HostgroupId, Placement, Protocol, ProtocolConfig, RuleId, RuntimeState, Server, ServerStatus, User};
+use crate::config::{
+    GuardMode, HostgroupId, Placement, Protocol, ProtocolConfig, RuleId, RuntimeState, Server,
+    ServerStatus, User,
+};
 use crate::frontend::mysql::affinity::is_vouched;
 use crate::origin::Origin;
 use crate::routing::{self, Destination, Route, RouteError, RouteInput, route};
@@ -46,18 +51,36 @@ pub struct ExplainStep {
 }
 
 impl ExplainStep {
-    fn new(kind: &'static str, result: &'static str, detail: impl Into<String>, effect: impl Into<String>) -> Self {
-        Self { kind, rule_id: None, result, detail: detail.into(), effect: effect.into() }
+    fn new(
+        kind: &'static str,
+        result: &'static str,
+        detail: impl Into<String>,
+        effect: impl Into<String>,
+    ) -> Self {
+        Self {
+            kind,
+            rule_id: None,
+            result,
+            detail: detail.into(),
+            effect: effect.into(),
+        }
     }
 }
 
 /// Tells what would become of the statement in this state; `pool` says how its servers are now.
-pub(crate) fn explain(state: &RuntimeState, pool: &[PoolRow], question: &ExplainQuery) -> Vec<ExplainStep> {
+pub(crate) fn explain(
+    state: &RuntimeState,
+    pool: &[PoolRow],
+    question: &ExplainQuery,
+) -> Vec<ExplainStep> {
     let side = state.config.side(question.protocol);
     let scan = scan(side, question);
     let mut steps = vec![parsed(&scan)];
     let user = side.users.get(question.user.as_str());
-    let schema = question.schema.clone().or_else(|| user?.default_schema.clone());
+    let schema = question
+        .schema
+        .clone()
+        .or_else(|| user?.default_schema.clone());
     let schema = schema.as_deref().unwrap_or(match question.protocol {
         Protocol::Mysql => &side.variables.default_schema,
         Protocol::Pgsql => &question.user,
@@ -108,18 +131,40 @@ pub(crate) fn explain(state: &RuntimeState, pool: &[PoolRow], question: &Explain
         guard: side.variables.routing_guard,
     };
     match route(&input) {
-        Route::Answer(text) => steps.push(ExplainStep::new("answer", "applied", "OK_msg of a rule", format!("OK: {text}"))),
-        Route::Refuse(RouteError::Rule(text)) => {
-            steps.push(ExplainStep::new("answer", "refused", "error_msg of a rule", format!("error: {text}")))
-        }
+        Route::Answer(text) => steps.push(ExplainStep::new(
+            "answer",
+            "applied",
+            "OK_msg of a rule",
+            format!("OK: {text}"),
+        )),
+        Route::Refuse(RouteError::Rule(text)) => steps.push(ExplainStep::new(
+            "answer",
+            "refused",
+            "error_msg of a rule",
+            format!("error: {text}"),
+        )),
         Route::Refuse(refusal) => {
-            let reason = if let RouteError::Guard { reason, .. } = refusal { reason } else { "" };
-            steps.push(ExplainStep::new("guard", "refused", reason, format!("error: {refusal}")));
+            let reason = if let RouteError::Guard { reason, .. } = refusal {
+                reason
+            } else {
+                ""
+            };
+            steps.push(ExplainStep::new(
+                "guard",
+                "refused",
+                reason,
+                format!("error: {refusal}"),
+            ));
         }
         Route::Server(destination) => {
             steps.push(guard(&input, destination));
             steps.extend(pins(&scan, &decision));
-            steps.extend(servers(&state.placement, pool, question.protocol, destination.hostgroup));
+            steps.extend(servers(
+                &state.placement,
+                pool,
+                question.protocol,
+                destination.hostgroup,
+            ));
         }
     }
     steps
@@ -137,31 +182,74 @@ fn scan(side: &ProtocolConfig, question: &ExplainQuery) -> StatementFacts {
 
 fn parsed(scan: &StatementFacts) -> ExplainStep {
     let text = String::from_utf8_lossy(&scan.digest_text);
-    let effects = if scan.effects == Effects::NONE { String::new() } else { format!(", effects {:?}", scan.effects) };
-    ExplainStep::new("parse", "", format!("digest 0x{:016X}: {text}", scan.digest), format!("{}{effects}", scan.class.name()))
+    let effects = if scan.effects == Effects::NONE {
+        String::new()
+    } else {
+        format!(", effects {:?}", scan.effects)
+    };
+    ExplainStep::new(
+        "parse",
+        "",
+        format!("digest 0x{:016X}: {text}", scan.digest),
+        format!("{}{effects}", scan.class.name()),
+    )
 }
 
-fn rule(Tried { rule_id, result, detail, effect }: Tried) -> ExplainStep {
-    ExplainStep { rule_id, ..ExplainStep::new(if rule_id.is_some() { "rule" } else { "fast_routing" }, result, detail, effect) }
+fn rule(
+    Tried {
+        rule_id,
+        result,
+        detail,
+        effect,
+    }: Tried,
+) -> ExplainStep {
+    ExplainStep {
+        rule_id,
+        ..ExplainStep::new(
+            if rule_id.is_some() {
+                "rule"
+            } else {
+                "fast_routing"
+            },
+            result,
+            detail,
+            effect,
+        )
+    }
 }
 
-fn hint(scan: &StatementFacts, side: &ProtocolConfig, user: &str, decision: &mut RuleOutcome) -> Option<ExplainStep> {
+fn hint(
+    scan: &StatementFacts,
+    side: &ProtocolConfig,
+    user: &str,
+    decision: &mut RuleOutcome,
+) -> Option<ExplainStep> {
     let hostgroup = scan.hints.as_ref()?.hostgroup?;
-    Some(match routing::hints::apply(hostgroup, side, user, decision) {
-        Ok(()) => ExplainStep::new("hint", "applied", "the first comment names a hostgroup", format!("hostgroup {hostgroup}")),
-        Err(reason) => ExplainStep::new("hint", "skipped", reason, ""),
-    })
+    Some(
+        match routing::hints::apply(hostgroup, side, user, decision) {
+            Ok(()) => ExplainStep::new(
+                "hint",
+                "applied",
+                "the first comment names a hostgroup",
+                format!("hostgroup {hostgroup}"),
+            ),
+            Err(reason) => ExplainStep::new("hint", "skipped", reason, ""),
+        },
+    )
 }
 
 /// What the session answers without a server.
 fn answered(scan: &StatementFacts) -> Option<ExplainStep> {
     let (detail, effect) = match &**scan.command.as_ref()? {
-        MysqlCommand::Set(MysqlSet::Settings(changes)) if !changes.asks => {
-            ("a SET that is tracked", "remembered by the session, sent before its next statement")
-        }
+        MysqlCommand::Set(MysqlSet::Settings(changes)) if !changes.asks => (
+            "a SET that is tracked",
+            "remembered by the session, sent before its next statement",
+        ),
         MysqlCommand::Use(_) | MysqlCommand::Set(_) | MysqlCommand::Kill { .. } => return None,
         MysqlCommand::EndTransaction => ("no transaction is open", "OK"),
-        MysqlCommand::Select(..) | MysqlCommand::TlsStatus(_) | MysqlCommand::InternalSession => ("known to the session", "one row"),
+        MysqlCommand::Select(..) | MysqlCommand::TlsStatus(_) | MysqlCommand::InternalSession => {
+            ("known to the session", "one row")
+        }
         MysqlCommand::ProcessList { .. } => ("known to the node", "the sessions of the user"),
     };
     Some(ExplainStep::new("answer", "applied", detail, effect))
@@ -172,44 +260,103 @@ fn default(user: Option<&Arc<User>>, question: &ExplainQuery) -> ExplainStep {
     let no_rule = "no rule names a hostgroup";
     if let Some(user) = user {
         let detail = format!("{no_rule}: default_hostgroup of '{}'", user.name);
-        return ExplainStep::new("default", "applied", detail, format!("hostgroup {}", user.default_hostgroup.0));
+        return ExplainStep::new(
+            "default",
+            "applied",
+            detail,
+            format!("hostgroup {}", user.default_hostgroup.0),
+        );
     }
-    let who = if question.user.is_empty() { "say USER '…'".to_owned() } else { format!("there is no active user '{}'", question.user) };
-    ExplainStep::new("default", "not matched", format!("{no_rule}, and the default hostgroup is the user's: {who}"), "no hostgroup")
+    let who = if question.user.is_empty() {
+        "say USER '…'".to_owned()
+    } else {
+        format!("there is no active user '{}'", question.user)
+    };
+    ExplainStep::new(
+        "default",
+        "not matched",
+        format!("{no_rule}, and the default hostgroup is the user's: {who}"),
+        "no hostgroup",
+    )
 }
 
 /// What the guard has to say of a statement that runs.
 fn guard(input: &RouteInput<'_>, destination: Destination) -> ExplainStep {
     let to = destination.hostgroup;
     // If it is off, what it would say.
-    let reason = match route(&RouteInput { guard: GuardMode::Redirect, ..*input }) {
+    let reason = match route(&RouteInput {
+        guard: GuardMode::Redirect,
+        ..*input
+    }) {
         Route::Server(Destination { guarded, .. }) => guarded,
         _ => None,
     };
-    let detail = match (reason, input.pairs.iter().find(|pair| pair.reader == to && pair.writer != to)) {
+    let detail = match (
+        reason,
+        input
+            .pairs
+            .iter()
+            .find(|pair| pair.reader == to && pair.writer != to),
+    ) {
         (Some(reason), _) => reason.to_owned(),
-        (None, Some(pair)) => format!("may run on reader hostgroup {} of writer {}", to.0, pair.writer.0),
+        (None, Some(pair)) => format!(
+            "may run on reader hostgroup {} of writer {}",
+            to.0, pair.writer.0
+        ),
         (None, None) => format!("hostgroup {} is no reader of a pair", to.0),
     };
-    let off = if input.guard == GuardMode::Off { " (routing_guard is off)" } else { "" };
-    let result = if destination.guarded.is_some() { "redirected" } else { "kept" };
+    let off = if input.guard == GuardMode::Off {
+        " (routing_guard is off)"
+    } else {
+        ""
+    };
+    let result = if destination.guarded.is_some() {
+        "redirected"
+    } else {
+        "kept"
+    };
     ExplainStep::new("guard", result, detail + off, format!("hostgroup {}", to.0))
 }
 
 fn pins(scan: &StatementFacts, decision: &RuleOutcome) -> Option<ExplainStep> {
     if decision.multiplex == Some(2) {
-        return Some(ExplainStep::new("pin", "not matched", "multiplex=2 of a rule", "the connection is not kept"));
+        return Some(ExplainStep::new(
+            "pin",
+            "not matched",
+            "multiplex=2 of a rule",
+            "the connection is not kept",
+        ));
     }
     if decision.multiplex == Some(0) {
-        return Some(ExplainStep::new("pin", "applied", "multiplex=0 of a rule", "the session keeps its connection"));
+        return Some(ExplainStep::new(
+            "pin",
+            "applied",
+            "multiplex=0 of a rule",
+            "the session keeps its connection",
+        ));
     }
     let keeps = scan.effects.intersects(Effects::PINS);
-    keeps.then(|| ExplainStep::new("pin", "applied", format!("{:?}", scan.effects), "the session keeps its connection afterwards"))
+    keeps.then(|| {
+        ExplainStep::new(
+            "pin",
+            "applied",
+            format!("{:?}", scan.effects),
+            "the session keeps its connection afterwards",
+        )
+    })
 }
 
 /// Candidates, and why the others are none.
-fn servers(placement: &Placement, pool: &[PoolRow], protocol: Protocol, hostgroup: HostgroupId) -> Vec<ExplainStep> {
-    let servers = placement.servers(protocol).iter().filter(|server| server.hostgroup == hostgroup);
+fn servers(
+    placement: &Placement,
+    pool: &[PoolRow],
+    protocol: Protocol,
+    hostgroup: HostgroupId,
+) -> Vec<ExplainStep> {
+    let servers = placement
+        .servers(protocol)
+        .iter()
+        .filter(|server| server.hostgroup == hostgroup);
     if servers.clone().next().is_none() {
         return vec![ExplainStep::new(
             "server",
@@ -218,8 +365,11 @@ fn servers(placement: &Placement, pool: &[PoolRow], protocol: Protocol, hostgrou
             "the statement waits, then 9001",
         )];
     }
-    let row_of =
-        |server: &Server| pool.iter().find(|row| row.protocol == protocol && row.hostgroup == hostgroup && row.address == server.address);
+    let row_of = |server: &Server| {
+        pool.iter().find(|row| {
+            row.protocol == protocol && row.hostgroup == hostgroup && row.address == server.address
+        })
+    };
     servers
         .map(|server| {
             let row = row_of(server);
@@ -242,13 +392,16 @@ fn servers(placement: &Placement, pool: &[PoolRow], protocol: Protocol, hostgrou
 fn eligible(server: &Server, status: ServerStatus, used: u64) -> (&'static str, &'static str) {
     match status {
         ServerStatus::Online if server.weight == 0 => ("not eligible", "weight 0: never chosen"),
-        ServerStatus::Online if used >= u64::from(server.max_connections) => {
-            ("eligible", "all connections are in use: the statement waits")
-        }
+        ServerStatus::Online if used >= u64::from(server.max_connections) => (
+            "eligible",
+            "all connections are in use: the statement waits",
+        ),
         ServerStatus::Online => ("eligible", "chosen by weight"),
         ServerStatus::Lagging => ("not eligible", "replication lag"),
         ServerStatus::Shunned | ServerStatus::Unreachable => ("not eligible", "shunned"),
-        ServerStatus::OfflineSoft | ServerStatus::OfflineHard => ("not eligible", "taken out of service"),
+        ServerStatus::OfflineSoft | ServerStatus::OfflineHard => {
+            ("not eligible", "taken out of service")
+        }
     }
 }
 
@@ -262,8 +415,15 @@ mod tests {
     use crate::rules::{CompileOptions, RuleRow, RuleSet};
 
     fn server(hostgroup: HostgroupId, host: &str, weight: u32, status: ServerStatus) -> Server {
-        let address = ServerAddress { host: host.into(), port: 3306 };
-        Server { status, weight, ..Server::new(hostgroup, address, 10) }
+        let address = ServerAddress {
+            host: host.into(),
+            port: 3306,
+        };
+        Server {
+            status,
+            weight,
+            ..Server::new(hostgroup, address, 10)
+        }
     }
 
     fn state(mode: GuardMode) -> RuntimeState {
@@ -275,8 +435,14 @@ mod tests {
             apply: true,
             ..RuleRow::default()
         };
-        let other = RuleRow { username: Some("root".into()), ..to(1, "^SELECT", writer) };
-        let later = RuleRow { flag_in: 7, ..to(2, "^SELECT", writer) };
+        let other = RuleRow {
+            username: Some("root".into()),
+            ..to(1, "^SELECT", writer)
+        };
+        let later = RuleRow {
+            flag_in: 7,
+            ..to(2, "^SELECT", writer)
+        };
         let no = RuleRow {
             rule_id: 3,
             match_pattern: Some("forbidden".into()),
@@ -298,9 +464,16 @@ mod tests {
         };
         let side = ProtocolConfig {
             users: HashMap::from([("app".to_owned(), Arc::new(user))]),
-            rules: Arc::new(RuleSet::compile(rules, CompileOptions::default()).unwrap().0),
+            rules: Arc::new(
+                RuleSet::compile(rules, CompileOptions::default())
+                    .unwrap()
+                    .0,
+            ),
             pairs: vec![ReplicationPair { writer, reader }],
-            variables: Arc::new(Variables { routing_guard: mode, ..Variables::default() }),
+            variables: Arc::new(Variables {
+                routing_guard: mode,
+                ..Variables::default()
+            }),
             ..ProtocolConfig::default()
         };
         let servers = vec![
@@ -308,18 +481,37 @@ mod tests {
             server(reader, "a", 0, ServerStatus::Online),
             server(reader, "b", 5, ServerStatus::Shunned),
         ];
-        let config = RuntimeConfig { index: 1, revision: 1, mysql: Arc::new(side), ..RuntimeConfig::default() };
-        RuntimeState { config: Arc::new(config), placement: Arc::new(Placement::new(servers, Vec::new())) }
+        let config = RuntimeConfig {
+            index: 1,
+            revision: 1,
+            mysql: Arc::new(side),
+            ..RuntimeConfig::default()
+        };
+        RuntimeState {
+            config: Arc::new(config),
+            placement: Arc::new(Placement::new(servers, Vec::new())),
+        }
     }
 
     fn told(mode: GuardMode, sql: &str, user: &str) -> Vec<String> {
         let proxy = ("127.0.0.1".to_owned(), 6033);
-        let question =
-            ExplainQuery { protocol: Protocol::Mysql, sql: sql.into(), user: user.into(), schema: None, client: "127.0.0.1".into(), proxy };
+        let question = ExplainQuery {
+            protocol: Protocol::Mysql,
+            sql: sql.into(),
+            user: user.into(),
+            schema: None,
+            client: "127.0.0.1".into(),
+            proxy,
+        };
         let steps = explain(&state(mode), &[], &question);
         let line = |step: ExplainStep| {
-            let rule = step.rule_id.map_or(String::new(), |rule| format!(" {}", rule.0));
-            format!("{}{rule} | {} | {} | {}", step.kind, step.result, step.detail, step.effect)
+            let rule = step
+                .rule_id
+                .map_or(String::new(), |rule| format!(" {}", rule.0));
+            format!(
+                "{}{rule} | {} | {} | {}",
+                step.kind, step.result, step.detail, step.effect
+            )
         };
         steps.into_iter().skip(1).map(line).collect()
     }
@@ -348,24 +540,52 @@ mod tests {
         let sql = "SELECT 1 FROM t FOR UPDATE";
         let redirected = "guard | redirected | a locking read | hostgroup 10";
         let writer = "server | eligible | w:3306 ONLINE weight 1, connections 0 of 10, latency 0 us | chosen by weight";
-        assert_eq!(told(GuardMode::Redirect, sql, "app"), [NOT_ROOT, LATER, ALLOWED, TO_READER, redirected, writer]);
+        assert_eq!(
+            told(GuardMode::Redirect, sql, "app"),
+            [NOT_ROOT, LATER, ALLOWED, TO_READER, redirected, writer]
+        );
         let refused = told(GuardMode::Reject, sql, "app");
-        assert!(refused[4].starts_with("guard | refused | a locking read | error: routing guard"), "{refused:?}");
+        assert!(
+            refused[4].starts_with("guard | refused | a locking read | error: routing guard"),
+            "{refused:?}"
+        );
         assert_eq!(refused.len(), 5);
         let off = told(GuardMode::Off, sql, "app");
-        assert_eq!(off[4], "guard | kept | a locking read (routing_guard is off) | hostgroup 20");
+        assert_eq!(
+            off[4],
+            "guard | kept | a locking read (routing_guard is off) | hostgroup 20"
+        );
     }
 
     #[test]
     fn answers_defaults_pins_and_strangers() {
         let last = |sql, user| told(GuardMode::Redirect, sql, user).pop().unwrap();
-        assert_eq!(last("UPDATE forbidden SET a = 1", "app"), "answer | refused | error_msg of a rule | error: no");
-        assert_eq!(last("COMMIT", "app"), "answer | applied | no transaction is open | OK");
+        assert_eq!(
+            last("UPDATE forbidden SET a = 1", "app"),
+            "answer | refused | error_msg of a rule | error: no"
+        );
+        assert_eq!(
+            last("COMMIT", "app"),
+            "answer | applied | no transaction is open | OK"
+        );
         let default = told(GuardMode::Redirect, "UPDATE t SET a = @x", "app");
-        assert_eq!(default[4], "default | applied | no rule names a hostgroup: default_hostgroup of 'app' | hostgroup 10");
-        assert_eq!(default[5], "guard | kept | hostgroup 10 is no reader of a pair | hostgroup 10");
-        assert!(default[6].starts_with("pin | applied | ") && default[6].contains("USER_VARIABLE"), "{default:?}");
-        assert!(last("UPDATE t SET a = 1", "").contains("say USER"), "{}", last("UPDATE t SET a = 1", ""));
+        assert_eq!(
+            default[4],
+            "default | applied | no rule names a hostgroup: default_hostgroup of 'app' | hostgroup 10"
+        );
+        assert_eq!(
+            default[5],
+            "guard | kept | hostgroup 10 is no reader of a pair | hostgroup 10"
+        );
+        assert!(
+            default[6].starts_with("pin | applied | ") && default[6].contains("USER_VARIABLE"),
+            "{default:?}"
+        );
+        assert!(
+            last("UPDATE t SET a = 1", "").contains("say USER"),
+            "{}",
+            last("UPDATE t SET a = 1", "")
+        );
         assert!(last("UPDATE t SET a = 1", "bob").contains("no active user 'bob'"));
     }
 }

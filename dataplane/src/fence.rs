@@ -20,7 +20,10 @@ impl BootTime {
         let now = clock_gettime(ClockId::Boottime);
         #[cfg(not(target_os = "linux"))]
         let now = clock_gettime(ClockId::Monotonic);
-        Self(Duration::from_secs(now.tv_sec.unsigned_abs()) + Duration::from_nanos(now.tv_nsec.unsigned_abs()))
+        Self(
+            Duration::from_secs(now.tv_sec.unsigned_abs())
+                + Duration::from_nanos(now.tv_nsec.unsigned_abs()),
+        )
     }
 
     /// The time since this moment.
@@ -60,13 +63,22 @@ impl Fence {
     /// What is left of the lease; zero = the domain is fenced.
     #[must_use]
     pub fn remaining(&self) -> Duration {
-        self.renewed.map_or(Duration::ZERO, |renewed| self.lease.saturating_sub(renewed.elapsed()))
+        self.renewed.map_or(Duration::ZERO, |renewed| {
+            self.lease.saturating_sub(renewed.elapsed())
+        })
     }
 
     /// The error text for a statement that must not be sent to `hostgroup` now.
     #[inline(never)]
-    pub(crate) fn refusal(&self, protocol: Protocol, hostgroup: HostgroupId, may_write: bool) -> Option<String> {
-        let applies = self.protocol == protocol && (may_write || self.scope == FenceScope::All) && self.hostgroups.contains(&hostgroup);
+    pub(crate) fn refusal(
+        &self,
+        protocol: Protocol,
+        hostgroup: HostgroupId,
+        may_write: bool,
+    ) -> Option<String> {
+        let applies = self.protocol == protocol
+            && (may_write || self.scope == FenceScope::All)
+            && self.hostgroups.contains(&hostgroup);
         (applies && self.remaining().is_zero()).then(|| {
             let (what, is) = if self.scope == FenceScope::All { ("traffic", "is") } else { ("writes", "are") };
             let time = self.renewed.map_or("since its start".into(), |renewed| format!("for {} ms", renewed.elapsed().as_millis()));
@@ -85,7 +97,13 @@ pub(crate) const UNSEEN_WRITES: Effects = Effects::CALLS_UNKNOWN
 
 /// Whether a statement is a write to a fence: all but what is known to change no data. `in_write_transaction` = the open transaction
 /// has had such a statement, which a BEGIN that is not READ ONLY is, too.
-pub(crate) fn may_write(class: StatementClass, effects: Effects, in_write_transaction: bool) -> bool {
+pub(crate) fn may_write(
+    class: StatementClass,
+    effects: Effects,
+    in_write_transaction: bool,
+) -> bool {
     let reads = class.is_plain_read() || class.is_neutral() || class == StatementClass::Set;
-    !reads || effects.intersects(UNSEEN_WRITES) || in_write_transaction && class != StatementClass::Transaction(Transaction::Rollback)
+    !reads
+        || effects.intersects(UNSEEN_WRITES)
+        || in_write_transaction && class != StatementClass::Transaction(Transaction::Rollback)
 }

@@ -62,12 +62,23 @@ pub enum ServerStatus {
 
 impl ServerStatus {
     /// Each at the place of its number.
-    pub(crate) const ALL: [Self; 6] = [Self::Online, Self::Shunned, Self::Lagging, Self::Unreachable, Self::OfflineSoft, Self::OfflineHard];
+    pub(crate) const ALL: [Self; 6] = [
+        Self::Online,
+        Self::Shunned,
+        Self::Lagging,
+        Self::Unreachable,
+        Self::OfflineSoft,
+        Self::OfflineHard,
+    ];
 
     /// The word in `stats_*_connection_pool`, the only table that tells lag from other reasons.
     #[must_use]
     pub const fn as_pool_str(self) -> &'static str {
-        if matches!(self, Self::Lagging) { "SHUNNED_REPLICATION_LAG" } else { self.as_str() }
+        if matches!(self, Self::Lagging) {
+            "SHUNNED_REPLICATION_LAG"
+        } else {
+            self.as_str()
+        }
     }
 
     /// The word in the other tables.

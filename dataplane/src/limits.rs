@@ -15,7 +15,11 @@ pub(crate) struct Gauge(AtomicU32);
 impl Gauge {
     /// Counts one more unless `max` are counted already.
     pub(crate) fn try_take(&self, max: u32) -> bool {
-        self.0.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |held| (held < max).then_some(held + 1)).is_ok()
+        self.0
+            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |held| {
+                (held < max).then_some(held + 1)
+            })
+            .is_ok()
     }
 
     pub(crate) fn put_back(&self) {
@@ -58,7 +62,12 @@ impl ClientLimits {
 
     /// Clients by user; a user without any may be absent.
     pub(crate) fn by_user(&self, protocol: Protocol) -> HashMap<String, u32> {
-        self.users.lock().iter().filter(|(key, _)| key.0 == protocol).map(|((_, user), gauge)| (user.clone(), gauge.get())).collect()
+        self.users
+            .lock()
+            .iter()
+            .filter(|(key, _)| key.0 == protocol)
+            .map(|((_, user), gauge)| (user.clone(), gauge.get()))
+            .collect()
     }
 }
 

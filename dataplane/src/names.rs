@@ -40,17 +40,33 @@ impl NameCache {
     /// Takes over the variables, and forgets what has expired.
     pub(crate) fn configure(&self, variables: &Variables) {
         let mut names = self.0.lock();
-        let ttl = if variables.dns_refresh_interval.is_zero() { Duration::ZERO } else { variables.dns_ttl };
+        let ttl = if variables.dns_refresh_interval.is_zero() {
+            Duration::ZERO
+        } else {
+            variables.dns_ttl
+        };
         (names.refresh, names.ttl) = (variables.dns_refresh_interval, ttl);
-        names.entries.retain(|_, entry| entry.resolved.elapsed() < ttl);
+        names
+            .entries
+            .retain(|_, entry| entry.resolved.elapsed() < ttl);
     }
 
     /// Opens a socket to `server`.
-    pub(crate) async fn connect(&self, server: &ServerAddress, chunks: &ChunkPool) -> io::Result<Link> {
+    pub(crate) async fn connect(
+        &self,
+        server: &ServerAddress,
+        chunks: &ChunkPool,
+    ) -> io::Result<Link> {
         if server.port == 0 || server.host.parse::<IpAddr>().is_ok() {
             return connect::connect(&server.host, server.port, chunks).await;
         }
-        let addresses = self.addresses(server, Instant::now(), connect::addresses(&server.host, server.port)).await?;
+        let addresses = self
+            .addresses(
+                server,
+                Instant::now(),
+                connect::addresses(&server.host, server.port),
+            )
+            .await?;
         // Set beforehand, as an attempt that times out is dropped.
         self.doubt(server, true);
         let link = connect::connect_to(&addresses, chunks).await?;
@@ -66,9 +82,19 @@ impl NameCache {
         lookup: impl Future<Output = io::Result<Vec<SocketAddr>>>,
     ) -> io::Result<Vec<SocketAddr>> {
         let old = {
-            let Names { refresh, ttl, entries } = &mut *self.0.lock();
-            match entries.get_mut(server).filter(|entry| now - entry.resolved < *ttl) {
-                Some(entry) if now - entry.asked < *refresh && (!entry.in_doubt || now - entry.asked < RETRY) => {
+            let Names {
+                refresh,
+                ttl,
+                entries,
+            } = &mut *self.0.lock();
+            match entries
+                .get_mut(server)
+                .filter(|entry| now - entry.resolved < *ttl)
+            {
+                Some(entry)
+                    if now - entry.asked < *refresh
+                        && (!entry.in_doubt || now - entry.asked < RETRY) =>
+                {
                     return Ok(entry.addresses.clone());
                 }
                 Some(entry) => {
@@ -79,10 +105,15 @@ impl NameCache {
             }
         };
         let keep = |found: &Vec<SocketAddr>| {
-            self.0
-                .lock()
-                .entries
-                .insert(server.clone(), CachedName { addresses: found.clone(), resolved: now, asked: now, in_doubt: false });
+            self.0.lock().entries.insert(
+                server.clone(),
+                CachedName {
+                    addresses: found.clone(),
+                    resolved: now,
+                    asked: now,
+                    in_doubt: false,
+                },
+            );
         };
         lookup.await.inspect(keep).or_else(|error| old.ok_or(error))
     }
@@ -100,11 +131,26 @@ mod tests {
 
     #[tokio::test]
     async fn a_name_is_looked_up_when_it_is_due_and_outlives_its_resolver_for_the_ttl() {
-        let (cache, server, start) = (NameCache::default(), ServerAddress { host: "db".into(), port: 1 }, Instant::now());
+        let (cache, server, start) = (
+            NameCache::default(),
+            ServerAddress {
+                host: "db".into(),
+                port: 1,
+            },
+            Instant::now(),
+        );
         // Addresses are told apart by their ports.
         let ask = async |second, resolver: Option<u16>| {
-            let lookup = async { resolver.map(|port| vec![([127, 0, 0, 1], port).into()]).ok_or_else(|| io::Error::other("no such name")) };
-            cache.addresses(&server, start + Duration::from_secs(second), lookup).await.ok().map(|found| found[0].port())
+            let lookup = async {
+                resolver
+                    .map(|port| vec![([127, 0, 0, 1], port).into()])
+                    .ok_or_else(|| io::Error::other("no such name"))
+            };
+            cache
+                .addresses(&server, start + Duration::from_secs(second), lookup)
+                .await
+                .ok()
+                .map(|found| found[0].port())
         };
         cache.configure(&Variables::default());
         for (second, in_doubt, resolver, expected) in [
@@ -119,7 +165,17 @@ mod tests {
             cache.doubt(&server, in_doubt);
             assert_eq!(ask(second, resolver).await, expected, "second {second}");
         }
-        cache.configure(&Variables { dns_refresh_interval: Duration::ZERO, ..Variables::default() });
-        assert_eq!([ask(400, Some(4)).await, ask(400, Some(5)).await, ask(400, None).await], [Some(4), Some(5), None]);
+        cache.configure(&Variables {
+            dns_refresh_interval: Duration::ZERO,
+            ..Variables::default()
+        });
+        assert_eq!(
+            [
+                ask(400, Some(4)).await,
+                ask(400, Some(5)).await,
+                ask(400, None).await
+            ],
+            [Some(4), Some(5), None]
+        );
     }
 }

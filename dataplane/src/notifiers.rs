@@ -38,7 +38,12 @@ impl Notifiers {
     pub(crate) fn register(self: &Arc<Self>, server: &ServerAddress, pid: u32) -> Notifier {
         let (process, turn) = ((server.clone(), pid), Arc::default());
         self.turns.lock().insert(process.clone(), Arc::clone(&turn));
-        Notifier { all: Arc::clone(self), process, turn, ended: 0 }
+        Notifier {
+            all: Arc::clone(self),
+            process,
+            turn,
+            ended: 0,
+        }
     }
 
     /// A session sends its first LISTEN.
@@ -47,7 +52,12 @@ impl Notifiers {
     }
 
     /// The session of this node that has surely sent a notification of this process.
-    pub(crate) fn sender(&self, start: ListenStart, server: &ServerAddress, pid: u32) -> Option<u32> {
+    pub(crate) fn sender(
+        &self,
+        start: ListenStart,
+        server: &ServerAddress,
+        pid: u32,
+    ) -> Option<u32> {
         let turn = *self.turns.lock().get(&(server.clone(), pid))?.lock();
         (turn.session != 0 && turn.since < start.0).then_some(turn.session)
     }
@@ -67,7 +77,10 @@ impl Notifier {
     pub(crate) fn begin(&self, session: u32) {
         let mut turn = self.turn.lock();
         if turn.session != session {
-            *turn = NotifierTurn { session, since: self.ended };
+            *turn = NotifierTurn {
+                session,
+                since: self.ended,
+            };
         }
     }
 

@@ -45,8 +45,15 @@ impl<T> OriginCache<T> {
         {
             return work(found);
         }
-        let known = last.take().map(|(_, found)| found).filter(|found| holds(found) && is_of(found));
-        work(&last.insert((Arc::clone(origin), known.unwrap_or_else(find))).1)
+        let known = last
+            .take()
+            .map(|(_, found)| found)
+            .filter(|found| holds(found) && is_of(found));
+        work(
+            &last
+                .insert((Arc::clone(origin), known.unwrap_or_else(find)))
+                .1,
+        )
     }
 
     /// Forgets it.

@@ -18,7 +18,10 @@ fn clients_of_mariadb_share_a_connection_and_nothing_else() {
     let proxy = Setup::sharing(server.port).start();
     block_on(everything(&proxy));
     drop(proxy);
-    let mut two = Setup { connections: 2, ..Setup::sharing(server.port) };
+    let mut two = Setup {
+        connections: 2,
+        ..Setup::sharing(server.port)
+    };
     // Idle connections stay: upkeep would close one of two.
     two.variables.free_connections_pct = 100;
     let proxy = two.start();
@@ -32,7 +35,10 @@ fn clients_of_mysql_9_share_a_connection_and_nothing_else() {
     let proxy = Setup::sharing(server.port).start();
     block_on(everything(&proxy));
     drop(proxy);
-    let mut two = Setup { connections: 2, ..Setup::sharing(server.port) };
+    let mut two = Setup {
+        connections: 2,
+        ..Setup::sharing(server.port)
+    };
     // Idle connections stay: upkeep would close one of two.
     two.variables.free_connections_pct = 100;
     let proxy = two.start();
@@ -42,30 +48,62 @@ fn clients_of_mysql_9_share_a_connection_and_nothing_else() {
 /// Two clients that differ, or have prepared different statements, stay each on the connection that needs no change for it.
 async fn each_gets_the_connection_that_suits(proxy: &Proxy) {
     let (mut a, mut b) = (proxy.client().await, proxy.client().await);
-    run(&mut a, &["SET time_zone = '+01:00', sql_mode = ''", "BEGIN"]).await;
+    run(
+        &mut a,
+        &["SET time_zone = '+01:00', sql_mode = ''", "BEGIN"],
+    )
+    .await;
     run(&mut b, &["SET NAMES latin1", "BEGIN"]).await;
-    let (one, two) = (server_connection(&mut a).await, server_connection(&mut b).await);
+    let (one, two) = (
+        server_connection(&mut a).await,
+        server_connection(&mut b).await,
+    );
     assert_ne!(one, two);
     run(&mut a, &["COMMIT"]).await;
     run(&mut b, &["COMMIT"]).await;
     for _ in 0..3 {
-        assert_eq!((server_connection(&mut a).await, server_connection(&mut b).await), (one.clone(), two.clone()));
-        assert_eq!(text(&mut a, "SELECT CONCAT(@@time_zone, @@character_set_client)").await, "+01:00utf8mb4");
-        assert_eq!(text(&mut b, "SELECT @@character_set_client").await, "latin1");
+        assert_eq!(
+            (
+                server_connection(&mut a).await,
+                server_connection(&mut b).await
+            ),
+            (one.clone(), two.clone())
+        );
+        assert_eq!(
+            text(&mut a, "SELECT CONCAT(@@time_zone, @@character_set_client)").await,
+            "+01:00utf8mb4"
+        );
+        assert_eq!(
+            text(&mut b, "SELECT @@character_set_client").await,
+            "latin1"
+        );
     }
     for client in [&mut a, &mut b] {
         client.reset().await.unwrap();
     }
     run(&mut a, &["BEGIN"]).await;
     run(&mut b, &["BEGIN"]).await;
-    let (first, second) = (a.prep("SELECT 1, id + ? FROM here").await.unwrap(), b.prep("SELECT 2, id + ? FROM here").await.unwrap());
+    let (first, second) = (
+        a.prep("SELECT 1, id + ? FROM here").await.unwrap(),
+        b.prep("SELECT 2, id + ? FROM here").await.unwrap(),
+    );
     run(&mut a, &["COMMIT"]).await;
     run(&mut b, &["COMMIT"]).await;
-    let ids = async |client: &mut Conn, statement| client.exec_first::<(u32, u32), _, _>(statement, (0,)).await.unwrap().unwrap().1;
+    let ids = async |client: &mut Conn, statement| {
+        client
+            .exec_first::<(u32, u32), _, _>(statement, (0,))
+            .await
+            .unwrap()
+            .unwrap()
+            .1
+    };
     let (one, two) = (ids(&mut a, &first).await, ids(&mut b, &second).await);
     assert_ne!(one, two);
     for _ in 0..3 {
-        assert_eq!((ids(&mut a, &first).await, ids(&mut b, &second).await), (one, two));
+        assert_eq!(
+            (ids(&mut a, &first).await, ids(&mut b, &second).await),
+            (one, two)
+        );
     }
     a.disconnect().await.unwrap();
     b.disconnect().await.unwrap();
@@ -74,7 +112,11 @@ async fn each_gets_the_connection_that_suits(proxy: &Proxy) {
 #[test]
 fn many_clients_on_two_workers_share_two_connections() {
     let server = MariaDb::start(1, &[]);
-    let mut setup = Setup { connections: 2, threads: 2, ..Setup::sharing(server.port) };
+    let mut setup = Setup {
+        connections: 2,
+        threads: 2,
+        ..Setup::sharing(server.port)
+    };
     setup.variables.connect_timeout_server_max = Duration::from_secs(60);
     let proxy = setup.start();
     block_on(async {
@@ -96,13 +138,32 @@ fn many_clients_on_two_workers_share_two_connections() {
 async fn one_of_many(mut client: Conn, number: u32) {
     let (schema, autocommit) = (["demo", "other"][number as usize % 2], number % 3 % 2);
     let names = ["utf8mb4", "latin1"][number as usize / 2 % 2];
-    run(&mut client, &[&format!("USE {schema}"), &format!("SET autocommit={autocommit}"), &format!("SET NAMES {names}")]).await;
+    run(
+        &mut client,
+        &[
+            &format!("USE {schema}"),
+            &format!("SET autocommit={autocommit}"),
+            &format!("SET NAMES {names}"),
+        ],
+    )
+    .await;
     let sql = "SELECT CONCAT_WS(' ', DATABASE(), @@autocommit + 0, @@character_set_client, ?)";
     let prepared = client.prep(sql).await.unwrap();
     for round in 0..20 {
         let expected = format!("{schema} {autocommit} {names}");
-        assert_eq!(text(&mut client, "SELECT CONCAT_WS(' ', DATABASE(), @@autocommit + 0, @@character_set_client)").await, expected);
-        let row: String = client.exec_first(&prepared, (number * 100 + round,)).await.unwrap().unwrap();
+        assert_eq!(
+            text(
+                &mut client,
+                "SELECT CONCAT_WS(' ', DATABASE(), @@autocommit + 0, @@character_set_client)"
+            )
+            .await,
+            expected
+        );
+        let row: String = client
+            .exec_first(&prepared, (number * 100 + round,))
+            .await
+            .unwrap()
+            .unwrap();
         assert_eq!(row, format!("{expected} {}", number * 100 + round));
         if round % 7 == 3 {
             run(&mut client, &["BEGIN", "DO 1", "ROLLBACK"]).await;
@@ -113,7 +174,14 @@ async fn one_of_many(mut client: Conn, number: u32) {
 
 async fn everything(proxy: &Proxy) {
     let mut setup = proxy.client().await;
-    run(&mut setup, &["CREATE TABLE t (id INT PRIMARY KEY AUTO_INCREMENT, v VARCHAR(50))", "CREATE DATABASE other"]).await;
+    run(
+        &mut setup,
+        &[
+            "CREATE TABLE t (id INT PRIMARY KEY AUTO_INCREMENT, v VARCHAR(50))",
+            "CREATE DATABASE other",
+        ],
+    )
+    .await;
     setup.disconnect().await.unwrap();
     tracked_state_follows_its_client(proxy).await;
     untracked_state_ends_with_its_client(proxy).await;
@@ -148,22 +216,39 @@ async fn server_connection(client: &mut Conn) -> String {
 
 async fn tracked_state_follows_its_client(proxy: &Proxy) {
     let (mut a, mut b) = (proxy.client().await, proxy.client().await);
-    run(&mut a, &["SET autocommit=0", "USE other", "SET NAMES latin1"]).await;
+    run(
+        &mut a,
+        &["SET autocommit=0", "USE other", "SET NAMES latin1"],
+    )
+    .await;
     for _ in 0..2 {
         assert_eq!(text(&mut a, "SELECT @@autocommit").await, "0");
         assert_eq!(text(&mut b, "SELECT @@autocommit").await, "1");
         assert_eq!(text(&mut a, "SELECT DATABASE()").await, "other");
         assert_eq!(text(&mut b, "SELECT DATABASE()").await, "demo");
-        assert_eq!(text(&mut a, "SELECT @@character_set_client").await, "latin1");
-        assert_eq!(text(&mut b, "SELECT @@character_set_client").await, "utf8mb4");
+        assert_eq!(
+            text(&mut a, "SELECT @@character_set_client").await,
+            "latin1"
+        );
+        assert_eq!(
+            text(&mut b, "SELECT @@character_set_client").await,
+            "utf8mb4"
+        );
     }
     // With autocommit off, MySQL locks the view for A until its COMMIT.
     let of_a = server_connection(&mut a).await;
     run(&mut a, &["COMMIT"]).await;
     assert_eq!(of_a, server_connection(&mut b).await);
     let level = "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED";
-    run(&mut a, &["SET autocommit=1, sql_mode='NO_ZERO_DATE'", "SET time_zone='+03:00', foreign_key_checks=0, wait_timeout=9", level])
-        .await;
+    run(
+        &mut a,
+        &[
+            "SET autocommit=1, sql_mode='NO_ZERO_DATE'",
+            "SET time_zone='+03:00', foreign_key_checks=0, wait_timeout=9",
+            level,
+        ],
+    )
+    .await;
     for _ in 0..2 {
         for (sql, mine, others) in [
             ("SELECT @@sql_mode = 'NO_ZERO_DATE'", "1", "0"),
@@ -178,9 +263,16 @@ async fn tracked_state_follows_its_client(proxy: &Proxy) {
     }
     assert_eq!(error(&mut b, "SET time_zone='Nowhere/Nothing'").await, 1298);
     assert_eq!(text(&mut b, "SELECT @@time_zone").await, "SYSTEM");
-    assert_eq!(error(&mut a, "USE mysql; SELECT nonsense FROM nowhere").await, 1146);
+    assert_eq!(
+        error(&mut a, "USE mysql; SELECT nonsense FROM nowhere").await,
+        1146
+    );
     assert_eq!(text(&mut b, "SELECT DATABASE()").await, "demo");
-    assert_eq!(text(&mut a, "SELECT DATABASE()").await, "mysql", "changed inside of several statements");
+    assert_eq!(
+        text(&mut a, "SELECT DATABASE()").await,
+        "mysql",
+        "changed inside of several statements"
+    );
     // A schema that does not exist is refused, and the old one stays.
     for sql in ["USE missing", "USE `mis``sing`"] {
         assert_eq!(error(&mut a, sql).await, 1049);
@@ -196,7 +288,11 @@ async fn tracked_state_follows_its_client(proxy: &Proxy) {
 
 /// A login does not ask a server, so that a schema that does not exist shows later; USE must get out of it.
 async fn a_schema_that_is_missing_at_login_can_be_left(proxy: &Proxy) {
-    let options = proxy.login_options("demo", "demo").db_name(Some("missing")).max_allowed_packet(Some(1 << 24)).wait_timeout(Some(28_800));
+    let options = proxy
+        .login_options("demo", "demo")
+        .db_name(Some("missing"))
+        .max_allowed_packet(Some(1 << 24))
+        .wait_timeout(Some(28_800));
     let mut client = Conn::new(options).await.unwrap();
     assert_eq!(error(&mut client, "SELECT 1").await, 1049);
     run(&mut client, &["USE other"]).await;
@@ -207,7 +303,15 @@ async fn a_schema_that_is_missing_at_login_can_be_left(proxy: &Proxy) {
 /// A session without a schema goes on behind one that has one, and makes its own anew.
 async fn a_schema_that_is_dropped_can_be_made_again(proxy: &Proxy) {
     let (mut a, mut b) = (proxy.client().await, proxy.client().await);
-    run(&mut a, &["CREATE DATABASE doomed", "USE doomed", "DROP DATABASE doomed"]).await;
+    run(
+        &mut a,
+        &[
+            "CREATE DATABASE doomed",
+            "USE doomed",
+            "DROP DATABASE doomed",
+        ],
+    )
+    .await;
     assert_eq!(text(&mut a, "SELECT DATABASE()").await, "NULL");
     assert_eq!(text(&mut b, "SELECT DATABASE()").await, "demo");
     assert_eq!(text(&mut a, "SELECT 1 + 0").await, "1");
@@ -221,7 +325,9 @@ async fn a_schema_that_is_dropped_can_be_made_again(proxy: &Proxy) {
 
 /// Whatever schema its connection has served before.
 async fn a_client_without_a_schema_has_none(proxy: &Proxy) {
-    let mut homeless = Conn::new(proxy.login_options("demo", "demo").db_name(None::<String>)).await.unwrap();
+    let mut homeless = Conn::new(proxy.login_options("demo", "demo").db_name(None::<String>))
+        .await
+        .unwrap();
     let mut other = proxy.client().await;
     for _ in 0..2 {
         assert_eq!(text(&mut other, "SELECT DATABASE()").await, "demo");
@@ -239,17 +345,36 @@ async fn a_client_without_a_schema_has_none(proxy: &Proxy) {
 }
 
 async fn isolation(client: &mut Conn) -> String {
-    let row: (String, String) = client.query_first("SHOW VARIABLES LIKE 't%_isolation'").await.unwrap().unwrap();
+    let row: (String, String) = client
+        .query_first("SHOW VARIABLES LIKE 't%_isolation'")
+        .await
+        .unwrap()
+        .unwrap();
     row.1
 }
 
 async fn untracked_state_ends_with_its_client(proxy: &Proxy) {
     let states = [
         ("SET @a = 7", "SELECT @a", "7", "NULL"),
-        ("SET sql_mode = 'ANSI'", "SELECT @@sql_mode LIKE '%ANSI%'", "1", "0"),
-        ("SET SESSION min_examined_row_limit = 5", "SELECT @@min_examined_row_limit", "5", "0"),
+        (
+            "SET sql_mode = 'ANSI'",
+            "SELECT @@sql_mode LIKE '%ANSI%'",
+            "1",
+            "0",
+        ),
+        (
+            "SET SESSION min_examined_row_limit = 5",
+            "SELECT @@min_examined_row_limit",
+            "5",
+            "0",
+        ),
         ("SELECT 5 INTO @b", "SELECT @b", "5", "NULL"),
-        ("SELECT GET_LOCK('mine', 1)", "SELECT IS_USED_LOCK('mine') IS NULL", "0", "1"),
+        (
+            "SELECT GET_LOCK('mine', 1)",
+            "SELECT IS_USED_LOCK('mine') IS NULL",
+            "0",
+            "1",
+        ),
     ];
     for (set, read, mine, others) in states {
         let mut a = proxy.client().await;
@@ -259,11 +384,22 @@ async fn untracked_state_ends_with_its_client(proxy: &Proxy) {
         a.disconnect().await.unwrap();
         let mut b = proxy.client().await;
         assert_eq!(text(&mut b, read).await, others, "{set}");
-        assert_eq!(server_connection(&mut b).await, connection, "reset, not replaced");
+        assert_eq!(
+            server_connection(&mut b).await,
+            connection,
+            "reset, not replaced"
+        );
         b.disconnect().await.unwrap();
     }
     let mut a = proxy.client().await;
-    run(&mut a, &["CREATE TEMPORARY TABLE tmp (a INT)", "INSERT INTO tmp VALUES (1)"]).await;
+    run(
+        &mut a,
+        &[
+            "CREATE TEMPORARY TABLE tmp (a INT)",
+            "INSERT INTO tmp VALUES (1)",
+        ],
+    )
+    .await;
     assert_eq!(text(&mut a, "SELECT COUNT(*) FROM tmp").await, "1");
     a.disconnect().await.unwrap();
     let mut b = proxy.client().await;
@@ -287,7 +423,11 @@ async fn procedures_do_not_leak(proxy: &Proxy) {
     let mut a = proxy.client().await;
     run(&mut a, &["CREATE PROCEDURE p() BEGIN SET @inside = 1; SET SESSION lock_wait_timeout = 77; SELECT 1; END"]).await;
     run(&mut a, &["CALL p()"]).await;
-    assert_eq!(text(&mut a, "SELECT @@lock_wait_timeout").await, "77", "the connection is kept");
+    assert_eq!(
+        text(&mut a, "SELECT @@lock_wait_timeout").await,
+        "77",
+        "the connection is kept"
+    );
     a.disconnect().await.unwrap();
     let mut b = proxy.client().await;
     assert_eq!(text(&mut b, "SELECT @@lock_wait_timeout = 77").await, "0");
@@ -301,15 +441,30 @@ async fn transactions_end_with_their_client(proxy: &Proxy) {
     a.disconnect().await.unwrap();
     let mut b = proxy.client().await;
     assert_eq!(text(&mut b, "SELECT COUNT(*) FROM t").await, "0");
-    run(&mut b, &["SET autocommit = 0", "INSERT INTO t (v) VALUES ('kept')", "COMMIT"]).await;
-    run(&mut b, &["INSERT INTO t (v) VALUES ('rolled back')", "ROLLBACK"]).await;
+    run(
+        &mut b,
+        &[
+            "SET autocommit = 0",
+            "INSERT INTO t (v) VALUES ('kept')",
+            "COMMIT",
+        ],
+    )
+    .await;
+    run(
+        &mut b,
+        &["INSERT INTO t (v) VALUES ('rolled back')", "ROLLBACK"],
+    )
+    .await;
     // A failed statement inside a transaction does not end it.
     run(&mut b, &["INSERT INTO t (v) VALUES ('two')"]).await;
     assert_eq!(error(&mut b, "SELECT nonsense").await, 1054);
     run(&mut b, &["COMMIT"]).await;
     b.disconnect().await.unwrap();
     let mut c = proxy.client().await;
-    assert_eq!(text(&mut c, "SELECT GROUP_CONCAT(v ORDER BY id) FROM t").await, "kept,two");
+    assert_eq!(
+        text(&mut c, "SELECT GROUP_CONCAT(v ORDER BY id) FROM t").await,
+        "kept,two"
+    );
     c.disconnect().await.unwrap();
 }
 
@@ -327,7 +482,14 @@ async fn warnings_are_their_clients_own(proxy: &Proxy) {
 
 async fn insert_ids_are_their_clients_own(proxy: &Proxy) {
     let (mut a, mut b) = (proxy.client().await, proxy.client().await);
-    run(&mut a, &["INSERT INTO t (id, v) VALUES (1000, 'x')", "INSERT INTO t (v) VALUES ('y')"]).await;
+    run(
+        &mut a,
+        &[
+            "INSERT INTO t (id, v) VALUES (1000, 'x')",
+            "INSERT INTO t (v) VALUES ('y')",
+        ],
+    )
+    .await;
     assert_eq!(text(&mut b, "SELECT LAST_INSERT_ID()").await, "0");
     assert_eq!(text(&mut a, "SELECT LAST_INSERT_ID()").await, "1001");
     a.disconnect().await.unwrap();
@@ -343,7 +505,11 @@ async fn prepared_statements_are_their_clients_own(proxy: &Proxy) {
     for number in 0..3 {
         let (sum, schema): (i64, String) = a.exec_first(&of_a, (number,)).await.unwrap().unwrap();
         assert_eq!((sum, schema.as_str()), (number + 1, "demo"));
-        let text: String = b.exec_first(&of_b, (format!("n{number}"),)).await.unwrap().unwrap();
+        let text: String = b
+            .exec_first(&of_b, (format!("n{number}"),))
+            .await
+            .unwrap()
+            .unwrap();
         assert_eq!(text, format!("n{number}!"));
         let row: (i64, String) = b.exec_first(&of_other, (number,)).await.unwrap().unwrap();
         assert_eq!(row.1, "other");
@@ -352,12 +518,20 @@ async fn prepared_statements_are_their_clients_own(proxy: &Proxy) {
     let mut pin = proxy.client().await;
     run(&mut pin, &["SET @x = 1"]).await;
     pin.disconnect().await.unwrap();
-    let row: Vec<Value> = a.exec_first::<mysql_async::Row, _, _>(&of_a, (41,)).await.unwrap().unwrap().unwrap();
+    let row: Vec<Value> = a
+        .exec_first::<mysql_async::Row, _, _>(&of_a, (41,))
+        .await
+        .unwrap()
+        .unwrap()
+        .unwrap();
     assert_eq!(row[0], Value::Int(42));
     a.close(of_a).await.unwrap();
     let nulls: (Option<i64>, String) = {
         let again = a.prep("SELECT ?, ?").await.unwrap();
-        a.exec_first(&again, (None::<i64>, "z".repeat(300_000))).await.unwrap().unwrap()
+        a.exec_first(&again, (None::<i64>, "z".repeat(300_000)))
+            .await
+            .unwrap()
+            .unwrap()
     };
     assert_eq!((nulls.0, nulls.1.len()), (None, 300_000));
     a.disconnect().await.unwrap();
@@ -367,7 +541,9 @@ async fn prepared_statements_are_their_clients_own(proxy: &Proxy) {
 async fn users_change(proxy: &Proxy) {
     let mut a = proxy.client().await;
     run(&mut a, &["SET @a = 1"]).await;
-    a.change_user(mysql_async::ChangeUserOpts::default().with_db_name(Some("other".to_owned()))).await.unwrap();
+    a.change_user(mysql_async::ChangeUserOpts::default().with_db_name(Some("other".to_owned())))
+        .await
+        .unwrap();
     assert_eq!(text(&mut a, "SELECT DATABASE()").await, "other");
     assert_eq!(text(&mut a, "SELECT @a").await, "NULL");
     a.disconnect().await.unwrap();

@@ -21,15 +21,40 @@ use raw::{PLAIN, Raw};
 #[test]
 fn results_of_any_size_and_number_stream_through() {
     let server = MariaDb::start(1, &["--max-allowed-packet=128M"]);
-    let proxy = Setup { connections: 5, ..Setup::sharing(server.port) }.start();
+    let proxy = Setup {
+        connections: 5,
+        ..Setup::sharing(server.port)
+    }
+    .start();
     block_on(async {
         let mut client = proxy.client().await;
-        assert_eq!(text(&mut client, "SELECT LENGTH(REPEAT('x', 20000000))").await, "20000000");
-        assert_eq!(text(&mut client, "SELECT REPEAT('y', 17000000)").await.len(), 17_000_000);
-        assert_eq!(text(&mut client, &format!("SELECT LENGTH('{}')", "z".repeat(17_000_000))).await, "17000000");
-        let rows: Vec<String> = client.query("SELECT REPEAT('r', 1000 + seq) FROM seq_1_to_20000").await.unwrap();
+        assert_eq!(
+            text(&mut client, "SELECT LENGTH(REPEAT('x', 20000000))").await,
+            "20000000"
+        );
+        assert_eq!(
+            text(&mut client, "SELECT REPEAT('y', 17000000)")
+                .await
+                .len(),
+            17_000_000
+        );
+        assert_eq!(
+            text(
+                &mut client,
+                &format!("SELECT LENGTH('{}')", "z".repeat(17_000_000))
+            )
+            .await,
+            "17000000"
+        );
+        let rows: Vec<String> = client
+            .query("SELECT REPEAT('r', 1000 + seq) FROM seq_1_to_20000")
+            .await
+            .unwrap();
         assert_eq!((rows.len(), rows[19_999].len()), (20_000, 21_000));
-        let mut results = client.query_iter("SELECT 1; SELECT 2, 3; DO 0; SELECT 4").await.unwrap();
+        let mut results = client
+            .query_iter("SELECT 1; SELECT 2, 3; DO 0; SELECT 4")
+            .await
+            .unwrap();
         let mut sets = 0;
         while !results.is_empty() || sets < 4 {
             let _rows: Vec<mysql_async::Row> = results.collect().await.unwrap();
@@ -46,12 +71,30 @@ fn results_of_any_size_and_number_stream_through() {
 
 #[test]
 fn rules_and_the_guard_decide_where_statements_go() {
-    let (writer, reader) = (MariaDb::start(1, &[]), MariaDb::start(2, &["--read-only=1"]));
-    let denied =
-        RuleRow { rule_id: 1, match_digest: Some("^DELETE".into()), error_msg: Some("no".into()), apply: true, ..RuleRow::default() };
-    let ok = RuleRow { rule_id: 2, match_pattern: Some("^PLEASE".into()), ok_msg: Some("done".into()), apply: true, ..RuleRow::default() };
+    let (writer, reader) = (
+        MariaDb::start(1, &[]),
+        MariaDb::start(2, &["--read-only=1"]),
+    );
+    let denied = RuleRow {
+        rule_id: 1,
+        match_digest: Some("^DELETE".into()),
+        error_msg: Some("no".into()),
+        apply: true,
+        ..RuleRow::default()
+    };
+    let ok = RuleRow {
+        rule_id: 2,
+        match_pattern: Some("^PLEASE".into()),
+        ok_msg: Some("done".into()),
+        apply: true,
+        ..RuleRow::default()
+    };
     let elsewhere = rule(3, "FROM elsewhere", 77);
-    let by_schema = RuleRow { schemaname: Some("far".into()), match_digest: None, ..rule(4, "", READER) };
+    let by_schema = RuleRow {
+        schemaname: Some("far".into()),
+        match_digest: None,
+        ..rule(4, "", READER)
+    };
     let setup = Setup {
         reader: Some(reader.port),
         connections: 5,
@@ -66,58 +109,126 @@ fn rules_and_the_guard_decide_where_statements_go() {
     block_on(async {
         let mut client = proxy.client().await;
         let server = |name: &'static str| if name == "writer" { "1" } else { "2" };
-        assert_eq!(text(&mut client, "SELECT @@server_id").await, server("reader"));
-        assert_eq!(text(&mut client, "SELECT @@server_id FOR UPDATE").await, server("writer"));
+        assert_eq!(
+            text(&mut client, "SELECT @@server_id").await,
+            server("reader")
+        );
+        assert_eq!(
+            text(&mut client, "SELECT @@server_id FOR UPDATE").await,
+            server("writer")
+        );
         run(&mut client, &["CREATE TABLE t (a INT)", "BEGIN"]).await;
-        assert_eq!(text(&mut client, "SELECT @@server_id").await, server("writer"), "in a transaction");
+        assert_eq!(
+            text(&mut client, "SELECT @@server_id").await,
+            server("writer"),
+            "in a transaction"
+        );
         run(&mut client, &["COMMIT"]).await;
-        assert_eq!(text(&mut client, "SELECT @@server_id").await, server("reader"));
+        assert_eq!(
+            text(&mut client, "SELECT @@server_id").await,
+            server("reader")
+        );
         assert_eq!(error(&mut client, "DELETE FROM t").await, 1148);
         run(&mut client, &["PLEASE"]).await;
         assert_eq!(error(&mut client, "SELECT 1 FROM elsewhere").await, 9001);
         assert_eq!(text(&mut client, "SELECT @x := 4").await, "4");
-        assert_eq!(text(&mut client, "SELECT @@server_id").await, server("writer"), "pinned by a user variable");
+        assert_eq!(
+            text(&mut client, "SELECT @@server_id").await,
+            server("writer"),
+            "pinned by a user variable"
+        );
         assert_eq!(error(&mut client, "SELECT 1 FROM elsewhere").await, 9006);
-        let id: u32 = client.exec_first("SELECT @@server_id", ()).await.unwrap().unwrap();
+        let id: u32 = client
+            .exec_first("SELECT @@server_id", ())
+            .await
+            .unwrap()
+            .unwrap();
         assert_eq!(id, 1);
         client.disconnect().await.unwrap();
         let mut client = proxy.client().await;
         run(&mut client, &["CREATE FUNCTION next_no() RETURNS INT BEGIN UPDATE t SET a = a + 1; RETURN (SELECT a FROM t); END"]).await;
         run(&mut client, &["INSERT INTO t VALUES (1)"]).await;
-        assert_eq!(text(&mut client, "SELECT next_no()").await, "2", "a function that writes");
-        assert_eq!(client.exec_first("SELECT next_no()", ()).await.unwrap(), Some(3));
+        assert_eq!(
+            text(&mut client, "SELECT next_no()").await,
+            "2",
+            "a function that writes"
+        );
+        assert_eq!(
+            client.exec_first("SELECT next_no()", ()).await.unwrap(),
+            Some(3)
+        );
         // The connection that is kept behind a call or a warning takes nothing that is meant for other servers.
-        for far in ["SELECT next_no() FROM elsewhere", "INSERT INTO t SELECT LAST_INSERT_ID() FROM elsewhere", "/* hostgroup=77 */ BEGIN"] {
+        for far in [
+            "SELECT next_no() FROM elsewhere",
+            "INSERT INTO t SELECT LAST_INSERT_ID() FROM elsewhere",
+            "/* hostgroup=77 */ BEGIN",
+        ] {
             let mut client = proxy.client().await;
             run(&mut client, &["SELECT next_no()"]).await;
             assert_eq!(error(&mut client, far).await, 9001, "{far}");
         }
         // Nor does a reader that is kept for its warning get what would tie the session to it, or change the server.
         for behind in [
-            &["SET TRANSACTION ISOLATION LEVEL READ COMMITTED", "START TRANSACTION"][..],
+            &[
+                "SET TRANSACTION ISOLATION LEVEL READ COMMITTED",
+                "START TRANSACTION",
+            ][..],
             &["SET @id = LAST_INSERT_ID()"],
             &["SELECT GET_LOCK('k', 0), LAST_INSERT_ID()"],
         ] {
             let mut client = proxy.client().await;
-            run(&mut client, &[&["SELECT CAST('x' AS SIGNED)"], behind].concat()).await;
-            assert_eq!(text(&mut client, "SELECT @@server_id").await, server("writer"), "{behind:?}");
+            run(
+                &mut client,
+                &[&["SELECT CAST('x' AS SIGNED)"], behind].concat(),
+            )
+            .await;
+            assert_eq!(
+                text(&mut client, "SELECT @@server_id").await,
+                server("writer"),
+                "{behind:?}"
+            );
             client.disconnect().await.unwrap();
         }
         let mut tied = proxy.client().await;
         assert_eq!(error(&mut tied, "SET @rows = ROW_COUNT()").await, 1235);
-        run(&mut tied, &["SELECT CAST('x' AS SIGNED)", "SET @warnings = @@warning_count"]).await;
-        for sql in ["SELECT GET_LOCK('k', 0)", "SET GLOBAL max_connect_errors = 66"] {
+        run(
+            &mut tied,
+            &[
+                "SELECT CAST('x' AS SIGNED)",
+                "SET @warnings = @@warning_count",
+            ],
+        )
+        .await;
+        for sql in [
+            "SELECT GET_LOCK('k', 0)",
+            "SET GLOBAL max_connect_errors = 66",
+        ] {
             assert_eq!(error(&mut tied, sql).await, 9006, "{sql}");
         }
         tied.disconnect().await.unwrap();
-        run(&mut client, &["SELECT CAST('x' AS SIGNED)", "SET GLOBAL max_connect_errors = 77"]).await;
+        run(
+            &mut client,
+            &[
+                "SELECT CAST('x' AS SIGNED)",
+                "SET GLOBAL max_connect_errors = 77",
+            ],
+        )
+        .await;
         assert_eq!(writer.root("SELECT @@max_connect_errors").trim(), "77");
         run(&mut client, &["SELECT CAST('x' AS SIGNED)"]).await;
-        assert_eq!(text(&mut client, "SHOW WARNINGS").await, "Warning", "of the reader");
+        assert_eq!(
+            text(&mut client, "SHOW WARNINGS").await,
+            "Warning",
+            "of the reader"
+        );
         run(&mut client, &["UPDATE t SET a = LAST_INSERT_ID(a + 1)"]).await;
         client.disconnect().await.unwrap();
         let mut client = proxy.client().await;
-        let id: u32 = client.exec_first("SELECT @@server_id", ()).await.unwrap().unwrap();
+        let id: u32 = client
+            .exec_first("SELECT @@server_id", ())
+            .await
+            .unwrap()
+            .unwrap();
         assert_eq!(id, READER / 10, "prepared statements are routed, too");
         // A backslash may be half of a character, and a blank no ASCII.
         let locking: [(&str, &[u8]); 3] = [
@@ -133,9 +244,17 @@ fn rules_and_the_guard_decide_where_statements_go() {
         client.disconnect().await.unwrap();
     });
     // Schemas that only the servers of their own hostgroup have.
-    let _made = (writer.root("CREATE DATABASE near"), reader.root("CREATE DATABASE far"));
+    let _made = (
+        writer.root("CREATE DATABASE near"),
+        reader.root("CREATE DATABASE far"),
+    );
     let mut client = Raw::log_in(proxy.port, PLAIN);
-    for (command, body) in [(byte::INIT_DB, "far"), (byte::QUERY, "USE near"), (byte::QUERY, "USE far"), (byte::INIT_DB, "near")] {
+    for (command, body) in [
+        (byte::INIT_DB, "far"),
+        (byte::QUERY, "USE near"),
+        (byte::QUERY, "USE far"),
+        (byte::INIT_DB, "near"),
+    ] {
         client.command(command, body.as_bytes());
         client.ok();
     }
@@ -146,27 +265,41 @@ fn rules_and_the_guard_decide_where_statements_go() {
         run(&mut client, &["USE far"]).await;
         let id = |row: Option<(String, u32)>| row.unwrap().1;
         assert_eq!(id(client.query_first(sql).await.unwrap()), 2);
-        assert_eq!(id(client.exec_first(&statement, ()).await.unwrap()), 1, "by the schema in which it was prepared");
+        assert_eq!(
+            id(client.exec_first(&statement, ()).await.unwrap()),
+            1,
+            "by the schema in which it was prepared"
+        );
         client.disconnect().await.unwrap();
     });
     let stats = proxy.plane.stats();
     assert!(stats.sessions(Protocol::Mysql).guarded >= 2);
-    assert!(stats.pool.iter().any(|row| row.hostgroup.0 == WRITER && row.queries > 0));
+    assert!(
+        stats
+            .pool
+            .iter()
+            .any(|row| row.hostgroup.0 == WRITER && row.queries > 0)
+    );
 }
 
 #[test]
 fn stored_password_forms_and_both_plugins() {
     let server = Mysql9::start(1, &[]);
-    let _made = server.root("CREATE USER hashed@'%' IDENTIFIED BY 'secret'; GRANT ALL ON *.* TO hashed@'%';");
+    let _made = server
+        .root("CREATE USER hashed@'%' IDENTIFIED BY 'secret'; GRANT ALL ON *.* TO hashed@'%';");
     let hash = quorumsql_wire::mysql::auth::native_hash_text(b"demo");
-    let sha2 = quorumsql_wire::mysql::auth::Sha2Hash::new(b"secret", *b"0123456789abcdefghij").text();
+    let sha2 =
+        quorumsql_wire::mysql::auth::Sha2Hash::new(b"secret", *b"0123456789abcdefghij").text();
     let users = vec![
         ("native".to_owned(), hash),
         ("hashed".to_owned(), String::from_utf8(sha2).unwrap()),
         ("unknown_there".to_owned(), "pw".to_owned()),
     ];
     for plugin in ["mysql_native_password", "caching_sha2_password"] {
-        let mut setup = Setup { users: users.clone(), ..Setup::sharing(server.port) };
+        let mut setup = Setup {
+            users: users.clone(),
+            ..Setup::sharing(server.port)
+        };
         setup.variables.default_authentication_plugin = plugin.into();
         let proxy = setup.start();
         block_on(async {
@@ -175,10 +308,16 @@ fn stored_password_forms_and_both_plugins() {
             client.disconnect().await.unwrap();
             for (name, password) in [("demo", "wrong"), ("nobody", "x"), ("hashed", "secret")] {
                 let refused = proxy.login(name, password).await.unwrap_err();
-                let mysql_async::Error::Server(refused) = refused else { panic!("{name}: {refused}") };
+                let mysql_async::Error::Server(refused) = refused else {
+                    panic!("{name}: {refused}")
+                };
                 assert_eq!((refused.code, refused.state.as_str()), (1045, "28000"));
                 // A name that is none is like one of the users, by chance.
-                assert!(refused.message.contains("TLS") == (name == "hashed") || name == "nobody", "{}", refused.message);
+                assert!(
+                    refused.message.contains("TLS") == (name == "hashed") || name == "nobody",
+                    "{}",
+                    refused.message
+                );
             }
             // The server's refusal of the account is passed on when a statement needs it.
             let mut client = proxy.login("unknown_there", "pw").await;
@@ -192,7 +331,11 @@ fn stored_password_forms_and_both_plugins() {
 #[test]
 fn a_server_that_goes_away_costs_one_statement_at_most() {
     let mut server = MariaDb::start(1, &[]);
-    let proxy = Setup { connections: 3, ..Setup::sharing(server.port) }.start();
+    let proxy = Setup {
+        connections: 3,
+        ..Setup::sharing(server.port)
+    }
+    .start();
     block_on(async {
         let (mut idle, mut busy) = (proxy.client().await, proxy.client().await);
         assert_eq!(text(&mut idle, "SELECT 1").await, "1");
@@ -201,7 +344,10 @@ fn a_server_that_goes_away_costs_one_statement_at_most() {
             (busy, code)
         });
         let plane = proxy.plane.clone();
-        wait_until("the statement runs", move || plane.stats().pool.iter().any(|row| row.used == 1)).await;
+        wait_until("the statement runs", move || {
+            plane.stats().pool.iter().any(|row| row.used == 1)
+        })
+        .await;
         server.process.kill();
         let (mut busy, code) = running.await.unwrap();
         assert_eq!(code, 2013);
@@ -227,17 +373,26 @@ fn a_server_that_goes_away_costs_one_statement_at_most() {
 #[test]
 fn a_client_that_goes_away_stops_its_statement() {
     let server = MariaDb::start(1, &[]);
-    let proxy = Setup { connections: 3, ..Setup::sharing(server.port) }.start();
+    let proxy = Setup {
+        connections: 3,
+        ..Setup::sharing(server.port)
+    }
+    .start();
     block_on(async {
         let mut other = proxy.client().await;
         // A runtime of its own: mysql_async would wait for the answer before it closes.
-        let doomed = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+        let doomed = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(1)
+            .enable_all()
+            .build()
+            .unwrap();
         let gone = proxy.login_options("demo", "demo");
         let _running = doomed.spawn(async move {
             let mut gone = mysql_async::Conn::new(gone).await.unwrap();
             let _ = gone.query_drop("SELECT SLEEP(100)").await;
         });
-        let count = "SELECT COUNT(*) FROM information_schema.processlist WHERE info LIKE 'SELECT SLEEP%'";
+        let count =
+            "SELECT COUNT(*) FROM information_schema.processlist WHERE info LIKE 'SELECT SLEEP%'";
         while text(&mut other, count).await != "1" {
             tokio::task::yield_now().await;
         }
@@ -260,35 +415,80 @@ fn a_client_that_goes_away_stops_its_statement() {
 
 /// Waits for a condition of the data plane on a thread of its own, so that clients go on.
 async fn wait_until(what: &'static str, test: impl Fn() -> bool + Send + 'static) {
-    tokio::task::spawn_blocking(move || wait_for(what, Duration::from_secs(30), || test().then_some(()))).await.unwrap();
+    tokio::task::spawn_blocking(move || {
+        wait_for(what, Duration::from_secs(30), || test().then_some(()))
+    })
+    .await
+    .unwrap();
 }
 
 /// Counts of one digest text, summed over its rows.
 async fn counted(proxy: &mysql_support::Proxy, take: bool) -> Vec<(String, u64, u64, u64)> {
     let rows = proxy.plane.digests(Protocol::Mysql, take).await;
     for row in &rows {
-        assert!(row.min_time <= row.max_time && row.sum_time >= row.max_time && row.sum_time <= row.max_time * row.count, "{row:?}");
+        assert!(
+            row.min_time <= row.max_time
+                && row.sum_time >= row.max_time
+                && row.sum_time <= row.max_time * row.count,
+            "{row:?}"
+        );
         let p99 = row.percentiles.get(990);
-        assert!(p99 * 9 / 8 >= row.min_time && p99 <= row.max_time * 9 / 8 + 1, "{row:?}");
+        assert!(
+            p99 * 9 / 8 >= row.min_time && p99 <= row.max_time * 9 / 8 + 1,
+            "{row:?}"
+        );
     }
-    rows.into_iter().map(|row| (String::from_utf8(row.text).unwrap(), row.count, row.rows_affected, row.rows_sent)).collect()
+    rows.into_iter()
+        .map(|row| {
+            (
+                String::from_utf8(row.text).unwrap(),
+                row.count,
+                row.rows_affected,
+                row.rows_sent,
+            )
+        })
+        .collect()
 }
 
 #[test]
 fn digests_are_exact_under_sixteen_clients() {
     let server = MariaDb::start(1, &[]);
-    let proxy = Setup { connections: 8, threads: 2, ..Setup::sharing(server.port) }.start();
+    let proxy = Setup {
+        connections: 8,
+        threads: 2,
+        ..Setup::sharing(server.port)
+    }
+    .start();
     block_on(async {
-        run(&mut proxy.client().await, &["CREATE TABLE demo.counted (id INT PRIMARY KEY AUTO_INCREMENT, v INT)"]).await;
+        run(
+            &mut proxy.client().await,
+            &["CREATE TABLE demo.counted (id INT PRIMARY KEY AUTO_INCREMENT, v INT)"],
+        )
+        .await;
         let one = |client: usize| {
             let proxy = &proxy;
             async move {
                 let mut conn = proxy.client().await;
                 for turn in 0..50 {
-                    run(&mut conn, &[&format!("INSERT INTO counted (v) VALUES ({client}), ({turn})")]).await;
-                    let rows: Vec<u32> = conn.query(format!("SELECT seq FROM seq_1_to_10 WHERE seq > {}", turn % 3)).await.unwrap();
+                    run(
+                        &mut conn,
+                        &[&format!(
+                            "INSERT INTO counted (v) VALUES ({client}), ({turn})"
+                        )],
+                    )
+                    .await;
+                    let rows: Vec<u32> = conn
+                        .query(format!(
+                            "SELECT seq FROM seq_1_to_10 WHERE seq > {}",
+                            turn % 3
+                        ))
+                        .await
+                        .unwrap();
                     assert_eq!(rows.len(), 10 - turn % 3);
-                    let _: Vec<u32> = conn.exec("SELECT seq FROM seq_1_to_3 WHERE seq > ?", (1,)).await.unwrap();
+                    let _: Vec<u32> = conn
+                        .exec("SELECT seq FROM seq_1_to_3 WHERE seq > ?", (1,))
+                        .await
+                        .unwrap();
                 }
                 assert_eq!(error(&mut conn, "SELECT missing FROM counted").await, 1054);
                 conn.disconnect().await.unwrap();
@@ -298,7 +498,11 @@ fn digests_are_exact_under_sixteen_clients() {
         let watch = async {
             let mut last = 0;
             while last < 16 * 50 {
-                let now = counted(&proxy, false).await.into_iter().find(|row| row.0.starts_with("INSERT")).map_or(0, |row| row.1);
+                let now = counted(&proxy, false)
+                    .await
+                    .into_iter()
+                    .find(|row| row.0.starts_with("INSERT"))
+                    .map_or(0, |row| row.1);
                 assert!(now >= last && now <= 16 * 50, "{last} then {now}");
                 last = now;
                 tokio::task::yield_now().await;
@@ -307,15 +511,27 @@ fn digests_are_exact_under_sixteen_clients() {
         futures::future::join(futures::future::join_all((0..16).map(one)), watch).await;
         let rows = counted(&proxy, true).await;
         let of = |text: &str| {
-            let row = rows.iter().find(|row| row.0 == text).unwrap_or_else(|| panic!("{text}: {rows:?}"));
+            let row = rows
+                .iter()
+                .find(|row| row.0 == text)
+                .unwrap_or_else(|| panic!("{text}: {rows:?}"));
             (row.1, row.2, row.3)
         };
         assert_eq!(of("INSERT INTO counted (v) VALUES (?),(?)"), (800, 1600, 0));
         let sent: u64 = (0..50).map(|turn| 10 - turn % 3).sum::<u64>() * 16;
-        assert_eq!(of("SELECT seq FROM seq_1_to_10 WHERE seq > ?"), (800, 0, sent));
-        assert_eq!(of("SELECT seq FROM seq_1_to_3 WHERE seq > ?"), (800, 0, 1600));
+        assert_eq!(
+            of("SELECT seq FROM seq_1_to_10 WHERE seq > ?"),
+            (800, 0, sent)
+        );
+        assert_eq!(
+            of("SELECT seq FROM seq_1_to_3 WHERE seq > ?"),
+            (800, 0, 1600)
+        );
         assert_eq!(of("SELECT missing FROM counted"), (16, 0, 0));
         let left = counted(&proxy, false).await;
-        assert!(!left.iter().any(|row| row.0.starts_with("INSERT")), "taken once: {left:?}");
+        assert!(
+            !left.iter().any(|row| row.0.starts_with("INSERT")),
+            "taken once: {left:?}"
+        );
     });
 }

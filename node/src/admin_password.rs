@@ -21,7 +21,8 @@ pub(crate) fn kept_at(data_dir: &Path) -> PathBuf {
 
 /// The content of a password file, without its end of line.
 pub(crate) fn read(file: &Path) -> anyhow::Result<String> {
-    let text = fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
+    let text =
+        fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
     Ok(text.trim_end_matches(['\r', '\n']).to_owned())
 }
 
@@ -39,13 +40,20 @@ pub(crate) fn kept(data_dir: &Path) -> anyhow::Result<Option<String>> {
 pub(crate) fn choose(file: Option<&Path>) -> anyhow::Result<String> {
     let Some(file) = file else {
         let mut random = [0; RANDOM_BYTES];
-        getrandom::fill(&mut random).map_err(|error| anyhow::anyhow!("no random bytes: {error}"))?;
+        getrandom::fill(&mut random)
+            .map_err(|error| anyhow::anyhow!("no random bytes: {error}"))?;
         return Ok(URL_SAFE_NO_PAD.encode(random));
     };
     let password = read(file)?;
-    anyhow::ensure!(!password.is_empty(), "{} is empty: the admin account needs a password", file.display());
     anyhow::ensure!(
-        !password.contains([';', '\n', '\r']) && !password.starts_with('*') && password.trim() == password,
+        !password.is_empty(),
+        "{} is empty: the admin account needs a password",
+        file.display()
+    );
+    anyhow::ensure!(
+        !password.contains([';', '\n', '\r'])
+            && !password.starts_with('*')
+            && password.trim() == password,
         "{}: an admin password has one line without `;`, without blanks at its ends, and does not begin with `*`, which marks a hash",
         file.display()
     );
@@ -57,7 +65,10 @@ pub(crate) fn seed(password: &str) -> SeedRow {
     SeedRow {
         table: "global_variables".into(),
         columns: vec!["variable_name".into(), "variable_value".into()],
-        values: vec![Value::Text("admin-admin_credentials".into()), Value::Text(format!("admin:{password}"))],
+        values: vec![
+            Value::Text("admin-admin_credentials".into()),
+            Value::Text(format!("admin:{password}")),
+        ],
     }
 }
 
@@ -69,12 +80,17 @@ pub(crate) fn keep(data_dir: &Path, password: &str) -> anyhow::Result<()> {
     {
         return Err(error).with_context(|| format!("cannot replace {}", target.display()));
     }
-    let written = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&target).and_then(|mut file| {
-        file.write_all(password.as_bytes())?;
-        file.write_all(b"\n")?;
-        file.sync_all()?;
-        fs::File::open(data_dir)?.sync_all()
-    });
+    let written = OpenOptions::new()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(&target)
+        .and_then(|mut file| {
+            file.write_all(password.as_bytes())?;
+            file.write_all(b"\n")?;
+            file.sync_all()?;
+            fs::File::open(data_dir)?.sync_all()
+        });
     written.with_context(|| format!("cannot write {}", target.display()))
 }
 
@@ -102,16 +118,30 @@ mod tests {
             keep(directory.path(), password).unwrap();
         }
         assert_eq!(kept(directory.path()).unwrap(), Some(password));
-        assert_eq!(fs::metadata(kept_at(directory.path())).unwrap().permissions().mode() & 0o777, 0o600);
+        assert_eq!(
+            fs::metadata(kept_at(directory.path()))
+                .unwrap()
+                .permissions()
+                .mode()
+                & 0o777,
+            0o600
+        );
     }
 
     #[test]
     fn a_given_password_must_fit_into_the_list_of_accounts() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("given");
-        for (content, good) in
-            [("admin\n", true), ("a:b c", true), ("", false), ("\n", false), ("a;b", false), ("a\nb", false), ("*AB", false), (" a", false)]
-        {
+        for (content, good) in [
+            ("admin\n", true),
+            ("a:b c", true),
+            ("", false),
+            ("\n", false),
+            ("a;b", false),
+            ("a\nb", false),
+            ("*AB", false),
+            (" a", false),
+        ] {
             fs::write(&file, content).unwrap();
             assert_eq!(choose(Some(&file)).is_ok(), good, "{content:?}");
         }
@@ -119,7 +149,12 @@ mod tests {
 
     #[test]
     fn the_well_known_password_is_pointed_out() {
-        for (credentials, weak) in [("admin:admin", true), ("ops:x; admin:admin", true), ("admin:adminx", false), ("", false)] {
+        for (credentials, weak) in [
+            ("admin:admin", true),
+            ("ops:x; admin:admin", true),
+            ("admin:adminx", false),
+            ("", false),
+        ] {
             assert_eq!(weakness(credentials).is_some(), weak, "{credentials}");
         }
     }

@@ -12,11 +12,16 @@ use crate::runtime::Runtime;
 pub(crate) async fn report(listen: ListenSection, consensus: Consensus, runtime: Arc<Runtime>) {
     let requires_tls = listen.demands_tls(&listen.admin_mysql).to_string();
     let mut changes = runtime.watch();
-    for (name, value, without_row) in
-        [("admin-mysql_ifaces", listen.admin_mysql, None), ("admin-mysql_requires_tls", requires_tls, Some("false"))]
-    {
+    for (name, value, without_row) in [
+        ("admin-mysql_ifaces", listen.admin_mysql, None),
+        ("admin-mysql_requires_tls", requires_tls, Some("false")),
+    ] {
         // A node that has just joined has no variables yet, and a cluster at level 3 lacks the second one.
-        if changes.wait_for(|now| now.committed.variables.get(name).is_some()).await.is_err() {
+        if changes
+            .wait_for(|now| now.committed.variables.get(name).is_some())
+            .await
+            .is_err()
+        {
             return;
         }
         if interfaces::row(&runtime, name).as_deref().or(without_row) != Some(&value) {

@@ -16,9 +16,22 @@ mod built {
 
     /// Bytes, under jemalloc's names.
     pub(crate) fn figures() -> Vec<(&'static str, u64)> {
-        let read = |name| Access::<usize>::read(format!("stats.{name}\0").name()).ok().map(|bytes| (name, bytes as u64));
+        let read = |name| {
+            Access::<usize>::read(format!("stats.{name}\0").name())
+                .ok()
+                .map(|bytes| (name, bytes as u64))
+        };
         // jemalloc adds them up when it is told to.
-        let names = epoch::advance().map(|_| ["allocated", "resident", "active", "mapped", "metadata", "retained"]);
+        let names = epoch::advance().map(|_| {
+            [
+                "allocated",
+                "resident",
+                "active",
+                "mapped",
+                "metadata",
+                "retained",
+            ]
+        });
         names.into_iter().flatten().filter_map(read).collect()
     }
 
@@ -37,7 +50,10 @@ mod built {
         }
         // The crate takes only texts that live for ever.
         let name: &'static [u8] = [file.as_os_str().as_bytes(), b"\0"].concat().leak();
-        "prof.dump\0".name().write(name).map_err(|_| format!("cannot write {}", file.display()))
+        "prof.dump\0"
+            .name()
+            .write(name)
+            .map_err(|_| format!("cannot write {}", file.display()))
     }
 }
 

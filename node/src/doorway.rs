@@ -35,20 +35,30 @@ impl Doorway {
     }
 
     /// Accepts until `end`; those who have come before are still let in.
-    pub(crate) fn open_until(listener: TcpListener, limits: GuestLimits, end: impl Future<Output = ()> + Send + 'static) -> Self {
+    pub(crate) fn open_until(
+        listener: TcpListener,
+        limits: GuestLimits,
+        end: impl Future<Output = ()> + Send + 'static,
+    ) -> Self {
         Self::with(listener, limits, end, async |socket| Some(socket))
     }
 }
 
 impl Doorway<TlsStream<TcpStream>> {
     /// As [`Doorway::open`], for TLS with the certificate of the moment.
-    pub(crate) fn open_tls(listener: TcpListener, limits: GuestLimits, certificates: Arc<Certificates>) -> Self {
+    pub(crate) fn open_tls(
+        listener: TcpListener,
+        limits: GuestLimits,
+        certificates: Arc<Certificates>,
+    ) -> Self {
         Self::with(listener, limits, std::future::pending(), move |socket| {
             let handshake = TlsAcceptor::from(certificates.current().grpc.clone()).accept(socket);
             async move {
                 let ended = tokio::time::timeout(HANDSHAKE_TIME, handshake).await;
                 let ended = ended.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-                ended.inspect_err(|error| tracing::debug!(%error, "TLS handshake failed")).ok()
+                ended
+                    .inspect_err(|error| tracing::debug!(%error, "TLS handshake failed"))
+                    .ok()
             }
         })
     }
@@ -81,7 +91,12 @@ impl<S: Send + 'static> Doorway<S> {
 
     /// As a stream for tonic.
     pub(crate) fn into_stream(self) -> impl futures::Stream<Item = io::Result<Guest<S>>> {
-        futures::stream::unfold(self, |mut doorway| async move { doorway.next().await.map(|(socket, _)| (Ok(socket), doorway)) })
+        futures::stream::unfold(self, |mut doorway| async move {
+            doorway
+                .next()
+                .await
+                .map(|(socket, _)| (Ok(socket), doorway))
+        })
     }
 }
 
@@ -105,7 +120,11 @@ async fn accept<S: Send + 'static, F: Future<Output = Option<S>> + Send + 'stati
         newcomers.admit(|place| {
             let task = async move {
                 let spoke = tokio::time::timeout(FIRST_BYTE, socket.peek(&mut [0])).await;
-                let greeted = if matches!(spoke, Ok(Ok(1..))) { greet(socket).await } else { None };
+                let greeted = if matches!(spoke, Ok(Ok(1..))) {
+                    greet(socket).await
+                } else {
+                    None
+                };
                 drop(place);
                 if let Some(stream) = greeted {
                     // The server may have ended.

@@ -29,8 +29,11 @@ pub(crate) struct CoreName(String);
 
 impl CoreName {
     pub(crate) fn new(name: &str) -> Option<Self> {
-        let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));
-        (is_plain && name.len() <= 100 && name.starts_with(|c: char| c.is_ascii_alphanumeric())).then(|| Self(name.into()))
+        let is_plain = name
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));
+        (is_plain && name.len() <= 100 && name.starts_with(|c: char| c.is_ascii_alphanumeric()))
+            .then(|| Self(name.into()))
     }
 }
 
@@ -40,17 +43,38 @@ impl Dumps {
     }
 
     /// Has gdb write a core file, for which the process stands still. Blocks.
-    pub(crate) fn core(&self, name: Option<CoreName>, is_compressed: bool) -> Result<PathBuf, String> {
-        let _alone = DUMPING.try_lock().ok_or("another core file is being written")?;
+    pub(crate) fn core(
+        &self,
+        name: Option<CoreName>,
+        is_compressed: bool,
+    ) -> Result<PathBuf, String> {
+        let _alone = DUMPING
+            .try_lock()
+            .ok_or("another core file is being written")?;
         let name = name.map_or_else(|| stamped("core"), |name| name.0);
         let (file, compressed) = (self.place(&name)?, self.place(&format!("{name}.gz"))?);
         self.check_room()?;
         // gdb keeps the mode of an empty file, and `dumps` may be a link to a place that others can read.
-        File::options().write(true).create_new(true).mode(0o600).open(&file).map_err(|error| format!("{}: {error}", file.display()))?;
+        File::options()
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(&file)
+            .map_err(|error| format!("{}: {error}", file.display()))?;
         // Where the kernel has Yama, it lets a child trace its parent only if that says so.
         let _no_yama = set_ptracer(PTracer::ProcessID(getpid()));
-        let dumped =
-            self.run("gdb", &["--nx", "--batch", "--readnever", "-p", &process::id().to_string(), "-ex", &format!("gcore {name}")]);
+        let dumped = self.run(
+            "gdb",
+            &[
+                "--nx",
+                "--batch",
+                "--readnever",
+                "-p",
+                &process::id().to_string(),
+                "-ex",
+                &format!("gcore {name}"),
+            ],
+        );
         let _no_yama = set_ptracer(PTracer::None);
         let written = match dumped {
             Ok(()) if is_compressed => self.run("gzip", &["--fast", &name]).map(|()| compressed),
@@ -61,10 +85,19 @@ impl Dumps {
 
     /// gdb takes a full disk for success, and consensus ends with it.
     fn check_room(&self) -> Result<(), String> {
-        let disk = rustix::fs::statvfs(&self.0).map_err(|error| format!("{}: {error}", self.0.display()))?;
-        let (free, needed) = (disk.f_bavail * disk.f_frsize, memory_bytes("VmSize").unwrap_or_default() + SPARE_BYTES);
+        let disk = rustix::fs::statvfs(&self.0)
+            .map_err(|error| format!("{}: {error}", self.0.display()))?;
+        let (free, needed) = (
+            disk.f_bavail * disk.f_frsize,
+            memory_bytes("VmSize").unwrap_or_default() + SPARE_BYTES,
+        );
         if free < needed {
-            return Err(format!("a core file needs {} MiB in {}, and {} are free", needed >> 20, self.0.display(), free >> 20));
+            return Err(format!(
+                "a core file needs {} MiB in {}, and {} are free",
+                needed >> 20,
+                self.0.display(),
+                free >> 20
+            ));
         }
         Ok(())
     }
@@ -76,9 +109,17 @@ impl Dumps {
     }
 
     fn place(&self, name: &str) -> Result<PathBuf, String> {
-        DirBuilder::new().recursive(true).mode(0o700).create(&self.0).map_err(|error| format!("{}: {error}", self.0.display()))?;
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&self.0)
+            .map_err(|error| format!("{}: {error}", self.0.display()))?;
         let file = self.0.join(name);
-        if file.exists() { Err(format!("{} exists", file.display())) } else { Ok(file) }
+        if file.exists() {
+            Err(format!("{} exists", file.display()))
+        } else {
+            Ok(file)
+        }
     }
 
     /// The error has what the program said. That goes through a file: nobody would empty a pipe while this process is stopped.
@@ -86,16 +127,32 @@ impl Dumps {
         let complaint = || -> io::Result<Option<String>> {
             let (mut errors, mut text) = (tempfile::tempfile_in(&self.0)?, String::new());
             let mut command = Command::new(program);
-            command.args(arguments).current_dir(&self.0).stdin(Stdio::null()).stdout(Stdio::null()).stderr(errors.try_clone()?);
+            command
+                .args(arguments)
+                .current_dir(&self.0)
+                .stdin(Stdio::null())
+                .stdout(Stdio::null())
+                .stderr(errors.try_clone()?);
             let status = command.status()?;
             errors.rewind()?;
             errors.take(1024).read_to_string(&mut text)?;
-            Ok((!status.success()).then(|| format!("{program} has failed ({status}): {}", text.trim())))
+            Ok((!status.success())
+                .then(|| format!("{program} has failed ({status}): {}", text.trim())))
         };
-        complaint().unwrap_or_else(|error| Some(format!("cannot run {program}, which must be installed: {error}"))).map_or(Ok(()), Err)
+        complaint()
+            .unwrap_or_else(|error| {
+                Some(format!(
+                    "cannot run {program}, which must be installed: {error}"
+                ))
+            })
+            .map_or(Ok(()), Err)
     }
 }
 
 fn stamped(kind: &str) -> String {
-    format!("{kind}.{}.{}", process::id(), UNIX_EPOCH.elapsed().unwrap_or_default().as_millis())
+    format!(
+        "{kind}.{}.{}",
+        process::id(),
+        UNIX_EPOCH.elapsed().unwrap_or_default().as_millis()
+    )
 }

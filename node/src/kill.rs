@@ -42,7 +42,9 @@ fn connect_sessions(consensus: &Consensus, dataplane: &DataPlane) {
     consensus.kill_by(Box::new(move |request| {
         let sessions = sessions.clone();
         Box::pin(async move {
-            let Some(request) = from_peer(request) else { return pb::KillOutcome::NoSession };
+            let Some(request) = from_peer(request) else {
+                return pb::KillOutcome::NoSession;
+            };
             match sessions.kill(request).await {
                 KillOutcome::Killed => pb::KillOutcome::Killed,
                 KillOutcome::Denied => pb::KillOutcome::Denied,
@@ -56,10 +58,21 @@ fn to_peer(KillRequest { session, authority }: KillRequest) -> pb::KillRequest {
     use pb::kill_request::Authority;
     let authority = match authority {
         KillAuthority::CancelKey(key) => Authority::CancelKey(key.into()),
-        KillAuthority::User { protocol: Protocol::Mysql, name, query_only } => Authority::User(pb::KillByUser { name, query_only }),
-        KillAuthority::User { protocol: Protocol::Pgsql, name, query_only } => Authority::PgsqlUser(pb::KillByUser { name, query_only }),
+        KillAuthority::User {
+            protocol: Protocol::Mysql,
+            name,
+            query_only,
+        } => Authority::User(pb::KillByUser { name, query_only }),
+        KillAuthority::User {
+            protocol: Protocol::Pgsql,
+            name,
+            query_only,
+        } => Authority::PgsqlUser(pb::KillByUser { name, query_only }),
     };
-    pb::KillRequest { session, authority: Some(authority) }
+    pb::KillRequest {
+        session,
+        authority: Some(authority),
+    }
 }
 
 /// `None` = by an authority of a later build.
@@ -67,8 +80,16 @@ fn from_peer(pb::KillRequest { session, authority }: pb::KillRequest) -> Option<
     use pb::kill_request::Authority;
     let authority = match authority? {
         Authority::CancelKey(key) => KillAuthority::CancelKey(key.into()),
-        Authority::User(pb::KillByUser { name, query_only }) => KillAuthority::User { protocol: Protocol::Mysql, name, query_only },
-        Authority::PgsqlUser(pb::KillByUser { name, query_only }) => KillAuthority::User { protocol: Protocol::Pgsql, name, query_only },
+        Authority::User(pb::KillByUser { name, query_only }) => KillAuthority::User {
+            protocol: Protocol::Mysql,
+            name,
+            query_only,
+        },
+        Authority::PgsqlUser(pb::KillByUser { name, query_only }) => KillAuthority::User {
+            protocol: Protocol::Pgsql,
+            name,
+            query_only,
+        },
     };
     Some(KillRequest { session, authority })
 }

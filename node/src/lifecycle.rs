@@ -84,14 +84,26 @@ impl Lifecycle {
 
     /// Waits until another process has the ports.
     pub(crate) async fn handed_over(&self) {
-        drop(self.stage.subscribe().wait_for(|stage| *stage == Stage::HandedOver).await);
+        drop(
+            self.stage
+                .subscribe()
+                .wait_for(|stage| *stage == Stage::HandedOver)
+                .await,
+        );
     }
 
     /// Queues `command` at once; the future has its answer.
-    pub(crate) fn carry_out(&self, command: ProcessCommand) -> impl Future<Output = Result<(), String>> + use<> {
+    pub(crate) fn carry_out(
+        &self,
+        command: ProcessCommand,
+    ) -> impl Future<Output = Result<(), String>> + use<> {
         let (answer, answered) = oneshot::channel();
         drop(self.orders.try_send((command, answer)));
-        async { answered.await.unwrap_or_else(|_| Err("this node is restarting or shutting down".into())) }
+        async {
+            answered
+                .await
+                .unwrap_or_else(|_| Err("this node is restarting or shutting down".into()))
+        }
     }
 
     /// The commands, for the one who carries them out.
@@ -126,7 +138,9 @@ impl Lifecycle {
 
     /// Wall clock of the start, seconds since 1970.
     pub(crate) fn started_at_seconds(&self) -> u64 {
-        self.started_at.duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_secs())
+        self.started_at
+            .duration_since(SystemTime::UNIX_EPOCH)
+            .map_or(0, |since| since.as_secs())
     }
 }
 

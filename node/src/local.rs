@@ -42,15 +42,31 @@ impl LocalTables for NodeFacts {
     fn load_warnings(&self, modules: &[String]) -> Vec<String> {
         let mut warnings = self.health.runtime.load_warnings(modules);
         if modules.iter().any(|module| module == "SCHEDULER") {
-            warnings.extend(scheduler::warnings(&self.health.runtime.effective().committed.jobs, &self.programs));
+            warnings.extend(scheduler::warnings(
+                &self.health.runtime.effective().committed.jobs,
+                &self.programs,
+            ));
         }
         warnings
     }
 
     fn variables(&self) -> Vec<(String, String)> {
         let effective = self.health.runtime.effective();
-        let own = self.variables.iter().filter(|(name, _)| !effective.committed.overrides.iter().any(|(other, _)| other == name));
-        own.cloned().chain(effective.overrides.iter().filter_map(|one| one.change.variable())).collect()
+        let own = self.variables.iter().filter(|(name, _)| {
+            !effective
+                .committed
+                .overrides
+                .iter()
+                .any(|(other, _)| other == name)
+        });
+        own.cloned()
+            .chain(
+                effective
+                    .overrides
+                    .iter()
+                    .filter_map(|one| one.change.variable()),
+            )
+            .collect()
     }
 
     fn statistics(&self) -> &Statistics {
@@ -70,7 +86,9 @@ impl LocalTables for NodeFacts {
     }
 
     fn reload_tls(&self) -> Result<(), String> {
-        self.certificates.reload().map_err(|error| format!("{error:#}"))
+        self.certificates
+            .reload()
+            .map_err(|error| format!("{error:#}"))
     }
 
     fn reopen_logs(&self) {
@@ -83,9 +101,23 @@ impl LocalTables for NodeFacts {
     }
 }
 
-fn override_row(LocalOverride { change, author, expires }: &LocalOverride) -> Vec<SqlValue> {
-    let left = expires.duration_since(std::time::SystemTime::now()).unwrap_or_default().as_secs();
-    vec![change.subject().into(), change.value().to_owned().into(), author.clone().into(), left.cast_signed().into()]
+fn override_row(
+    LocalOverride {
+        change,
+        author,
+        expires,
+    }: &LocalOverride,
+) -> Vec<SqlValue> {
+    let left = expires
+        .duration_since(std::time::SystemTime::now())
+        .unwrap_or_default()
+        .as_secs();
+    vec![
+        change.subject().into(),
+        change.value().to_owned().into(),
+        author.clone().into(),
+        left.cast_signed().into(),
+    ]
 }
 
 fn values(table: &TableRows) -> Vec<Vec<SqlValue>> {
@@ -96,5 +128,9 @@ fn values(table: &TableRows) -> Vec<Vec<SqlValue>> {
         Value::Text(text) => SqlValue::Text(text.clone()),
         Value::Blob(bytes) => SqlValue::Blob(bytes.clone()),
     };
-    table.rows.iter().map(|row| row.iter().map(value).collect()).collect()
+    table
+        .rows
+        .iter()
+        .map(|row| row.iter().map(value).collect())
+        .collect()
 }

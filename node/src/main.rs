@@ -45,7 +45,10 @@ use clap::Parser as _;
 use quorumsql_raft::error::StartError;
 use quorumsql_raft::membership::{self, ClientAuthority};
 
-use crate::cli::{AcceptServerArgs, Cli, CliCommand, ClientCertificateArgs, ConfigArgs, InitArgs, JoinArgs, RunArgs, TokenVerb};
+use crate::cli::{
+    AcceptServerArgs, Cli, CliCommand, ClientCertificateArgs, ConfigArgs, InitArgs, JoinArgs,
+    RunArgs, TokenVerb,
+};
 use crate::config::NodeConfig;
 
 fn main() -> ExitCode {
@@ -53,8 +56,14 @@ fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("error: {error:#}");
-            let of_ctl = error.downcast_ref::<ctl::exit::ExitError>().map(|failure| failure.exit_code);
-            error.downcast_ref().map(StartError::exit_code).or(of_ctl).map_or(ExitCode::FAILURE, ExitCode::from)
+            let of_ctl = error
+                .downcast_ref::<ctl::exit::ExitError>()
+                .map(|failure| failure.exit_code);
+            error
+                .downcast_ref()
+                .map(StartError::exit_code)
+                .or(of_ctl)
+                .map_or(ExitCode::FAILURE, ExitCode::from)
         }
     }
 }
@@ -65,11 +74,16 @@ fn answer(command: CliCommand) -> anyhow::Result<()> {
         CliCommand::Demo(args) => process::control_runtime()?.block_on(demo::run(&args)),
         CliCommand::Init(args) => process::control_runtime()?.block_on(init(&args)),
         CliCommand::Join(args) => process::control_runtime()?.block_on(join(&args)),
-        CliCommand::Recovery(command) => process::control_runtime()?.block_on(recovery::run(&command)),
+        CliCommand::Recovery(command) => {
+            process::control_runtime()?.block_on(recovery::run(&command))
+        }
         CliCommand::RaftRebuild(args) => process::control_runtime()?.block_on(raft_rebuild(&args)),
         CliCommand::Token(args) => match args.verb {
             TokenVerb::Create(args) => {
-                println!("{}", process::control_runtime()?.block_on(ctl::create_token(&args))?);
+                println!(
+                    "{}",
+                    process::control_runtime()?.block_on(ctl::create_token(&args))?
+                );
                 Ok(())
             }
         },
@@ -94,24 +108,39 @@ fn run(args: &RunArgs) -> anyhow::Result<()> {
     process::raise_descriptor_limit();
     // Whoever looks for the reason looks into the log; without a file, what `main` prints is there already.
     let in_file = !config.log.file.as_os_str().is_empty();
-    process::control_runtime()?.block_on(wiring::run(config, args)).inspect_err(|error| {
-        if in_file {
-            tracing::error!("the node ends: {error:#}");
-        }
-    })
+    process::control_runtime()?
+        .block_on(wiring::run(config, args))
+        .inspect_err(|error| {
+            if in_file {
+                tracing::error!("the node ends: {error:#}");
+            }
+        })
 }
 
 async fn init(args: &InitArgs) -> anyhow::Result<()> {
     let config = NodeConfig::load(args.config.config.as_deref())?;
     let password = admin_password::choose(args.admin_password_file.as_deref())?;
-    let report = membership::init(&wiring::raft_options(&config), vec![admin_password::seed(&password)]).await?;
+    let report = membership::init(
+        &wiring::raft_options(&config),
+        vec![admin_password::seed(&password)],
+    )
+    .await?;
     admin_password::keep(&config.node.data_dir, &password)?;
     let kept_at = admin_password::kept_at(&config.node.data_dir);
     match &args.admin_password_file {
-        Some(_) => eprintln!("the password of the account admin is kept in {}", kept_at.display()),
-        None => eprintln!("the password of the account admin is {password}, kept in {}", kept_at.display()),
+        Some(_) => eprintln!(
+            "the password of the account admin is kept in {}",
+            kept_at.display()
+        ),
+        None => eprintln!(
+            "the password of the account admin is {password}, kept in {}",
+            kept_at.display()
+        ),
     }
-    eprintln!("cluster {} made, this is node {} (slot {}); start it with `quorumsql run`", report.cluster_id, report.node_id, report.slot);
+    eprintln!(
+        "cluster {} made, this is node {} (slot {}); start it with `quorumsql run`",
+        report.cluster_id, report.node_id, report.slot
+    );
     eprintln!("a token with which the second node can join as a voter:");
     println!("{}", report.first_token);
     Ok(())
@@ -119,10 +148,22 @@ async fn init(args: &InitArgs) -> anyhow::Result<()> {
 
 async fn join(args: &JoinArgs) -> anyhow::Result<()> {
     let config = NodeConfig::load(args.config.config.as_deref())?;
-    let report = membership::join(&wiring::raft_options(&config), &args.token, &args.peer, args.replace).await?;
-    println!("node {} (slot {}) of cluster {}; start it with `quorumsql run`", report.node_id, report.slot, report.cluster_id);
+    let report = membership::join(
+        &wiring::raft_options(&config),
+        &args.token,
+        &args.peer,
+        args.replace,
+    )
+    .await?;
+    println!(
+        "node {} (slot {}) of cluster {}; start it with `quorumsql run`",
+        report.node_id, report.slot, report.cluster_id
+    );
     if let Some(replaced) = args.replace {
-        eprintln!("note: unless it was a learner, {}", membership::exposure(replaced));
+        eprintln!(
+            "note: unless it was a learner, {}",
+            membership::exposure(replaced)
+        );
     }
     Ok(())
 }
@@ -131,12 +172,26 @@ fn client_certificate(args: &ClientCertificateArgs) -> anyhow::Result<()> {
     let config = NodeConfig::load(args.config.config.as_deref())?;
     let shown = config.server_certificate().0;
     let own = config.node.data_dir.join("tls/server-cert.pem");
-    anyhow::ensure!(shown == own, "clients of this node are shown {}, as [tls] server_cert says: exchange that file", shown.display());
-    let authority = if args.new_authority { ClientAuthority::New } else { ClientAuthority::Present };
+    anyhow::ensure!(
+        shown == own,
+        "clients of this node are shown {}, as [tls] server_cert says: exchange that file",
+        shown.display()
+    );
+    let authority = if args.new_authority {
+        ClientAuthority::New
+    } else {
+        ClientAuthority::Present
+    };
     membership::certify_client_ports(&wiring::raft_options(&config), authority)?;
-    println!("{} is new; SIGHUP or PROXYSQL RELOAD TLS makes the node show it", own.display());
+    println!(
+        "{} is new; SIGHUP or PROXYSQL RELOAD TLS makes the node show it",
+        own.display()
+    );
     if args.new_authority {
-        println!("its authority, for clients and for the other nodes, is in {}", own.with_file_name("client-ca.pem").display());
+        println!(
+            "its authority, for clients and for the other nodes, is in {}",
+            own.with_file_name("client-ca.pem").display()
+        );
     }
     Ok(())
 }
@@ -144,19 +199,30 @@ fn client_certificate(args: &ClientCertificateArgs) -> anyhow::Result<()> {
 async fn raft_rebuild(args: &ConfigArgs) -> anyhow::Result<()> {
     let config = NodeConfig::load(args.config.as_deref())?;
     let report = membership::rebuild(&wiring::raft_options(&config)).await?;
-    println!("new raft log; this node goes on after change {}; the damaged log is in {}", report.applied_index, report.damaged.display());
+    println!(
+        "new raft log; this node goes on after change {}; the damaged log is in {}",
+        report.applied_index,
+        report.damaged.display()
+    );
     Ok(())
 }
 
 fn accept_server(args: &AcceptServerArgs) -> anyhow::Result<()> {
     let config = NodeConfig::load(args.config.config.as_deref())?;
     let file = wiring::known_servers(&config);
-    quorumsql_dataplane::tls::accept(&file, &args.server, args.fingerprint).with_context(|| format!("cannot write {}", file.display()))?;
-    println!("{} gets passwords of this node again, within seconds", args.server);
+    quorumsql_dataplane::tls::accept(&file, &args.server, args.fingerprint)
+        .with_context(|| format!("cannot write {}", file.display()))?;
+    println!(
+        "{} gets passwords of this node again, within seconds",
+        args.server
+    );
     Ok(())
 }
 
 fn check_config(args: &ConfigArgs) -> anyhow::Result<()> {
-    print!("{}", toml::to_string(&NodeConfig::load(args.config.as_deref())?)?);
+    print!(
+        "{}",
+        toml::to_string(&NodeConfig::load(args.config.as_deref())?)?
+    );
     Ok(())
 }

@@ -17,6 +17,14 @@ pub(crate) struct ModuleState {
 /// All modules in the order of `LOAD ALL`.
 pub(crate) fn read(connection: &Connection) -> Result<Vec<ModuleState>, rusqlite::Error> {
     let transaction = connection.unchecked_transaction()?;
-    let runtime = module_layers(&transaction)?.into_iter().filter(|found| found.layer == "runtime");
-    Ok(runtime.map(|found| ModuleState { name: found.module, revision: found.revision.unwrap_or(0), hash: found.hash }).collect())
+    let runtime = module_layers(&transaction)?
+        .into_iter()
+        .filter(|found| found.layer == "runtime");
+    Ok(runtime
+        .map(|found| ModuleState {
+            name: found.module,
+            revision: found.revision.unwrap_or(0),
+            hash: found.hash,
+        })
+        .collect())
 }

@@ -13,7 +13,11 @@ const CONTROL_THREADS: usize = 2;
 
 /// The runtime of everything but the data plane and consensus.
 pub(crate) fn control_runtime() -> anyhow::Result<tokio::runtime::Runtime> {
-    Ok(tokio::runtime::Builder::new_multi_thread().worker_threads(CONTROL_THREADS).thread_name("control").enable_all().build()?)
+    Ok(tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(CONTROL_THREADS)
+        .thread_name("control")
+        .enable_all()
+        .build()?)
 }
 
 /// Raises the soft limit of open files to the hard one: every client and every server connection takes one.
@@ -27,15 +31,27 @@ pub(crate) fn raise_descriptor_limit() {
 
 /// SIGTERM when the process that started this one ends, however it ends.
 pub(crate) fn stop_with_parent() -> anyhow::Result<()> {
-    rustix::process::set_parent_process_death_signal(Some(Signal::TERM)).context("cannot follow the parent process")
+    rustix::process::set_parent_process_death_signal(Some(Signal::TERM))
+        .context("cannot follow the parent process")
 }
 
 /// Makes allocations beyond `bytes` fail. The process then ends without a core file, and it is the first to be killed when the machine
 /// runs out of memory.
 pub(crate) fn limit_memory(bytes: u64) -> anyhow::Result<()> {
     for (resource, limit) in [(Resource::Data, bytes), (Resource::Core, 0)] {
-        let limit = Some(getrlimit(resource).maximum.map_or(limit, |allowed| allowed.min(limit)));
-        setrlimit(resource, Rlimit { current: limit, maximum: limit }).context("cannot limit the memory")?;
+        let limit = Some(
+            getrlimit(resource)
+                .maximum
+                .map_or(limit, |allowed| allowed.min(limit)),
+        );
+        setrlimit(
+            resource,
+            Rlimit {
+                current: limit,
+                maximum: limit,
+            },
+        )
+        .context("cannot limit the memory")?;
     }
     let _not_everywhere = fs::write("/proc/self/oom_score_adj", "1000");
     Ok(())
@@ -44,7 +60,13 @@ pub(crate) fn limit_memory(bytes: u64) -> anyhow::Result<()> {
 /// A line of `/proc/self/status`, such as `VmRSS`.
 pub(crate) fn memory_bytes(key: &str) -> Option<u64> {
     let status = fs::read_to_string("/proc/self/status").ok()?;
-    let kibibytes: u64 = status.split_once(&format!("\n{key}:"))?.1.split_whitespace().next()?.parse().ok()?;
+    let kibibytes: u64 = status
+        .split_once(&format!("\n{key}:"))?
+        .1
+        .split_whitespace()
+        .next()?
+        .parse()
+        .ok()?;
     Some(kibibytes << 10)
 }
 
@@ -69,13 +91,15 @@ impl PidFile {
 
     /// Puts this process's id into it, whatever another one has done to it.
     pub(crate) fn renew(&self) -> anyhow::Result<()> {
-        fs::write(&self.0, format!("{}\n", std::process::id())).with_context(|| format!("cannot write {}", self.0.display()))
+        fs::write(&self.0, format!("{}\n", std::process::id()))
+            .with_context(|| format!("cannot write {}", self.0.display()))
     }
 }
 
 impl Drop for PidFile {
     fn drop(&mut self) {
-        let ours = fs::read_to_string(&self.0).is_ok_and(|text| text.trim() == std::process::id().to_string());
+        let ours = fs::read_to_string(&self.0)
+            .is_ok_and(|text| text.trim() == std::process::id().to_string());
         if ours && let Err(error) = fs::remove_file(&self.0) {
             tracing::warn!(%error, path = %self.0.display(), "cannot remove the pid file");
         }

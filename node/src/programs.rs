@@ -36,7 +36,8 @@ impl Programs {
         if self.0.as_os_str().is_empty() {
             return Err(ProgramError::NoDirectory);
         }
-        let file = file_below(&self.0, &self.0.join(name)).ok_or_else(|| ProgramError::Outside(self.0.clone()))?;
+        let file = file_below(&self.0, &self.0.join(name))
+            .ok_or_else(|| ProgramError::Outside(self.0.clone()))?;
         rustix::fs::access(&file, Access::EXEC_OK).map_err(io::Error::from)?;
         Ok(file)
     }
@@ -44,17 +45,34 @@ impl Programs {
     /// Starts it in the directory, with an empty environment and in a process group of its own. Its output goes where this node's goes.
     pub(crate) fn start(&self, name: &Path, arguments: &[String]) -> Result<Program, ProgramError> {
         let mut command = Command::new(self.resolve(name)?);
-        let guard = Command::from(process::own_program("guard-program")).stdin(Stdio::piped()).process_group(0).spawn()?;
-        let group = guard.id().and_then(|id| Pid::from_raw(id.cast_signed())).ok_or_else(|| io::Error::other("its guard has no id"))?;
-        command.args(arguments).env_clear().current_dir(&self.0).stdin(Stdio::null()).process_group(group.as_raw_pid());
-        Ok(Program { child: command.spawn()?, guard, group })
+        let guard = Command::from(process::own_program("guard-program"))
+            .stdin(Stdio::piped())
+            .process_group(0)
+            .spawn()?;
+        let group = guard
+            .id()
+            .and_then(|id| Pid::from_raw(id.cast_signed()))
+            .ok_or_else(|| io::Error::other("its guard has no id"))?;
+        command
+            .args(arguments)
+            .env_clear()
+            .current_dir(&self.0)
+            .stdin(Stdio::null())
+            .process_group(group.as_raw_pid());
+        Ok(Program {
+            child: command.spawn()?,
+            guard,
+            group,
+        })
     }
 }
 
 /// `path` without links and `..`, if that is a file below `directory`. The answer does not tell which files exist elsewhere.
 pub(crate) fn file_below(directory: &Path, path: &Path) -> Option<PathBuf> {
     let directory = directory.canonicalize().ok()?;
-    path.canonicalize().ok().filter(|file| file.starts_with(directory) && file.is_file())
+    path.canonicalize()
+        .ok()
+        .filter(|file| file.starts_with(directory) && file.is_file())
 }
 
 /// A started program. If it still runs when this is dropped or this process is killed, its process group is killed.
@@ -95,12 +113,15 @@ impl Drop for Program {
 /// `quorumsql guard-program`: kills its process group when its input ends, which it does however the node ends. Otherwise a program
 /// would outlive kill -9 of its node, and run beside that of the next leader.
 pub(crate) fn guard() -> anyhow::Result<()> {
-    tokio::runtime::Builder::new_current_thread().enable_io().build()?.block_on(async {
-        // SIGTERM to the group is meant for the program.
-        let _ignored = tokio::signal::unix::signal(SignalKind::terminate())?;
-        io::copy(&mut io::stdin(), &mut io::sink())?;
-        Ok(kill_current_process_group(Signal::KILL)?)
-    })
+    tokio::runtime::Builder::new_current_thread()
+        .enable_io()
+        .build()?
+        .block_on(async {
+            // SIGTERM to the group is meant for the program.
+            let _ignored = tokio::signal::unix::signal(SignalKind::terminate())?;
+            io::copy(&mut io::stdin(), &mut io::sink())?;
+            Ok(kill_current_process_group(Signal::KILL)?)
+        })
 }
 
 #[cfg(test)]
@@ -114,7 +135,11 @@ mod tests {
     fn only_executable_files_below_the_directory_are_programs() {
         let root = tempfile::tempdir().unwrap();
         let path = |name: &str| root.path().join(name);
-        for (name, mode) in [("bin/sub/job", 0o755), ("bin/text", 0o644), ("bin2/job", 0o755)] {
+        for (name, mode) in [
+            ("bin/sub/job", 0o755),
+            ("bin/text", 0o644),
+            ("bin2/job", 0o755),
+        ] {
             fs::create_dir_all(path(name).parent().unwrap()).unwrap();
             fs::write(path(name), "").unwrap();
             fs::set_permissions(path(name), fs::Permissions::from_mode(mode)).unwrap();
@@ -125,7 +150,15 @@ mod tests {
             assert!(programs.resolve(&name).is_ok(), "{name:?}");
             assert!(Programs(PathBuf::new()).resolve(&name).is_err(), "{name:?}");
         }
-        for name in ["/bin/sh", "bin/link", "bin/../bin2/job", "bin2/job", "bin/sub", "bin/text", "bin/none"] {
+        for name in [
+            "/bin/sh",
+            "bin/link",
+            "bin/../bin2/job",
+            "bin2/job",
+            "bin/sub",
+            "bin/text",
+            "bin/none",
+        ] {
             assert!(programs.resolve(&path(name)).is_err(), "{name}");
         }
     }

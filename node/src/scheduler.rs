@@ -22,7 +22,11 @@ const LOOK: Duration = Duration::from_millis(100);
 pub(crate) fn warnings(jobs: &[Job], programs: &Programs) -> Vec<String> {
     let warning = |job: &Job| {
         let why = programs.resolve(&job.program).err()?;
-        Some(format!("scheduler ({}): {} will not be started while this node leads: {why}", job.id, job.program.display()))
+        Some(format!(
+            "scheduler ({}): {} will not be started while this node leads: {why}",
+            job.id,
+            job.program.display()
+        ))
     };
     jobs.iter().filter_map(warning).collect()
 }
@@ -36,7 +40,14 @@ pub(crate) async fn run(consensus: Consensus, runtime: Arc<Runtime>, programs: P
         for job in &changes.borrow_and_update().committed.jobs {
             let row = earlier.remove(&job.id).unwrap_or_else(|| {
                 let (sender, row) = watch::channel(job.clone());
-                tasks.spawn(Runner { consensus: consensus.clone(), programs: programs.clone(), row }.run());
+                tasks.spawn(
+                    Runner {
+                        consensus: consensus.clone(),
+                        programs: programs.clone(),
+                        row,
+                    }
+                    .run(),
+                );
                 sender
             });
             row.send_if_modified(|known| std::mem::replace(known, job.clone()) != *job);
@@ -82,11 +93,18 @@ impl Runner {
                 () = self.row_changed() => return,
                 here = due => if !here { continue },
             }
-            let failure = self.run_once(job).await.unwrap_or_else(|error| Some(format!("not started: {error}")));
+            let failure = self
+                .run_once(job)
+                .await
+                .unwrap_or_else(|error| Some(format!("not started: {error}")));
             if last.replace(failure.clone()).as_ref() != Some(&failure) {
                 match failure {
-                    None => tracing::info!(id = job.id, program = ?job.program, "scheduler job succeeded"),
-                    Some(reason) => tracing::warn!(id = job.id, program = ?job.program, reason, "scheduler job did not succeed"),
+                    None => {
+                        tracing::info!(id = job.id, program = ?job.program, "scheduler job succeeded")
+                    }
+                    Some(reason) => {
+                        tracing::warn!(id = job.id, program = ?job.program, reason, "scheduler job did not succeed")
+                    }
                 }
             }
         }
@@ -121,7 +139,11 @@ impl Runner {
     /// Waits for the proof that failover decisions need too: a quorum has just confirmed this leader. `false` = it is none.
     async fn is_confirmed(&self) -> bool {
         while self.leads() {
-            if self.consensus.confirmed_leader(self.consensus.status().term).is_some() {
+            if self
+                .consensus
+                .confirmed_leader(self.consensus.status().term)
+                .is_some()
+            {
                 return true;
             }
             tokio::time::sleep(LOOK).await;

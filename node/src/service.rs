@@ -33,7 +33,13 @@ impl Service<'_> {
     pub(crate) async fn run(mut self) -> anyhow::Result<()> {
         // Dropped last: that tells the new process that nothing is routed here any more.
         let successor = self.obey().await;
-        let Self { config, life, node, mut tasks, .. } = self;
+        let Self {
+            config,
+            life,
+            node,
+            mut tasks,
+            ..
+        } = self;
         let drain = shutdown::drain(&config.drain, life, &node.dataplane);
         if let Some(successor) = &successor {
             life.enter(Stage::HandedOver);
@@ -46,8 +52,18 @@ impl Service<'_> {
             tokio::join!(node.consensus.stand_down(), drain);
         }
         life.enter(Stage::Stopping);
-        tracing::info!("{} stops", if successor.is_some() { "the old process" } else { "node" });
-        if tokio::time::timeout(Duration::from_secs(5), node.consensus.shutdown()).await.is_err() {
+        tracing::info!(
+            "{} stops",
+            if successor.is_some() {
+                "the old process"
+            } else {
+                "node"
+            }
+        );
+        if tokio::time::timeout(Duration::from_secs(5), node.consensus.shutdown())
+            .await
+            .is_err()
+        {
             tracing::warn!("consensus did not stop within 5 s");
         }
         tasks.shutdown().await;
@@ -62,10 +78,18 @@ impl Service<'_> {
                 _ = shutdown.wait_for(|count| *count > 0) => return None,
                 next = commands.recv() => next?,
             };
-            let outcome = self.carry_out(command).await.inspect_err(|why| tracing::error!(?command, "refused: {why}"));
+            let outcome = self
+                .carry_out(command)
+                .await
+                .inspect_err(|why| tracing::error!(?command, "refused: {why}"));
             let _gone = answer.send(outcome.as_ref().map(drop).map_err(String::clone));
-            let Ok(Some(successor)) = outcome else { continue };
-            tokio::join!(self.node.consensus.stand_down(), tokio::time::sleep(LAST_ANSWERS));
+            let Ok(Some(successor)) = outcome else {
+                continue;
+            };
+            tokio::join!(
+                self.node.consensus.stand_down(),
+                tokio::time::sleep(LAST_ANSWERS)
+            );
             self.tasks.shutdown().await;
             match successor.install(&self.node, &mut self.sockets).await {
                 Ok(successor) => return Some(successor),
@@ -85,7 +109,8 @@ impl Service<'_> {
     async fn carry_out(&self, command: ProcessCommand) -> Result<Option<Successor>, String> {
         let (life, dataplane) = (self.life, &self.node.dataplane);
         match (command, life.stage()) {
-            (ProcessCommand::Pause, Stage::Serving) | (ProcessCommand::Stop, Stage::Serving | Stage::Paused) => {
+            (ProcessCommand::Pause, Stage::Serving)
+            | (ProcessCommand::Stop, Stage::Serving | Stage::Paused) => {
                 life.enter(Stage::Paused);
                 tokio::task::block_in_place(|| dataplane.stop_listening());
                 if command == ProcessCommand::Stop {
@@ -93,15 +118,31 @@ impl Service<'_> {
                 }
             }
             (ProcessCommand::Resume | ProcessCommand::Start, Stage::Paused) => {
-                interfaces::serve(&self.config.listen, &self.node, life, &mut Sockets::default())?;
+                interfaces::serve(
+                    &self.config.listen,
+                    &self.node,
+                    life,
+                    &mut Sockets::default(),
+                )?;
             }
             (ProcessCommand::Restart, Stage::Serving) => {
-                return Successor::start(&self.node).await.map(Some).map_err(|why| format!("{why:#}"));
+                return Successor::start(&self.node)
+                    .await
+                    .map(Some)
+                    .map_err(|why| format!("{why:#}"));
             }
-            (ProcessCommand::Pause, Stage::Paused) => return Err("ProxySQL MySQL module is already paused, impossible to pause".into()),
-            (ProcessCommand::Resume, Stage::Serving) => return Err("ProxySQL MySQL module is not paused, impossible to resume".into()),
-            (ProcessCommand::Start, Stage::Serving) => return Err("ProxySQL already started".into()),
-            (ProcessCommand::Restart, Stage::Paused) => return Err("this node is paused: PROXYSQL RESUME first".into()),
+            (ProcessCommand::Pause, Stage::Paused) => {
+                return Err("ProxySQL MySQL module is already paused, impossible to pause".into());
+            }
+            (ProcessCommand::Resume, Stage::Serving) => {
+                return Err("ProxySQL MySQL module is not paused, impossible to resume".into());
+            }
+            (ProcessCommand::Start, Stage::Serving) => {
+                return Err("ProxySQL already started".into());
+            }
+            (ProcessCommand::Restart, Stage::Paused) => {
+                return Err("this node is paused: PROXYSQL RESUME first".into());
+            }
             _ => return Err("this node is still starting: /readyz says what it waits for".into()),
         }
         Ok(None)

@@ -39,7 +39,12 @@ impl Signals {
     }
 
     /// Runs for as long as the process does.
-    pub(crate) async fn follow(mut self, life: &Lifecycle, telemetry: &Telemetry, certificates: &Certificates) {
+    pub(crate) async fn follow(
+        mut self,
+        life: &Lifecycle,
+        telemetry: &Telemetry,
+        certificates: &Certificates,
+    ) {
         loop {
             tokio::select! {
                 _ = self.terminate.recv() => life.request_shutdown(),
@@ -74,14 +79,22 @@ pub(crate) async fn drain(limits: &DrainSection, life: &Lifecycle, dataplane: &D
     let first = *requests.borrow_and_update();
     let most = life.longest_wait();
     let limit = |wait: Duration| most.map_or(wait, |most| wait.min(most));
-    let sessions = |stats: quorumsql_dataplane::Stats| stats.sessions.iter().map(|side| side.connected).sum::<u64>();
+    let sessions = |stats: quorumsql_dataplane::Stats| {
+        stats
+            .sessions
+            .iter()
+            .map(|side| side.connected)
+            .sum::<u64>()
+    };
     tracing::info!(sessions = sessions(dataplane.stats()), "node drains");
     // Without sessions nobody has to be told; balancers still need their time to notice.
     let announced = tokio::time::sleep(limit(*limits.initial_wait));
     let drained = async {
         announced.await;
         tokio::task::block_in_place(|| dataplane.begin_drain_over(limit(*limits.idle_spread)));
-        let left = dataplane.drained(limit(*limits.idle_spread) + limit(*limits.transactions)).await;
+        let left = dataplane
+            .drained(limit(*limits.idle_spread) + limit(*limits.transactions))
+            .await;
         if left > 0 {
             tracing::warn!(left, "sessions did not end in time and are cut");
             dataplane.kill_sessions().await;
@@ -95,7 +108,11 @@ pub(crate) async fn drain(limits: &DrainSection, life: &Lifecycle, dataplane: &D
 }
 
 async fn hurried(requests: &mut watch::Receiver<u32>, first: u32) {
-    if requests.wait_for(|count| *count > first.max(1)).await.is_err() {
+    if requests
+        .wait_for(|count| *count > first.max(1))
+        .await
+        .is_err()
+    {
         std::future::pending::<()>().await;
     }
 }

@@ -51,33 +51,72 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
     let certificates = Certificates::load(chain, key, config.node.data_dir.clone())
         .context("the certificate that clients are shown ([tls] server_cert, server_key)")?;
     {
-        let (life, telemetry, certificates) = (life.clone(), telemetry.clone(), certificates.clone());
+        let (life, telemetry, certificates) =
+            (life.clone(), telemetry.clone(), certificates.clone());
         tokio::spawn(async move { signals.follow(&life, &telemetry, &certificates).await });
     }
     let mut sockets = Sockets::default();
-    let predecessor = if args.take_over { Some(Predecessor::meet(&mut sockets).await?) } else { None };
+    let predecessor = if args.take_over {
+        Some(Predecessor::meet(&mut sockets).await?)
+    } else {
+        None
+    };
     let pid_file = args.pid_file.as_deref().map(PidFile::write).transpose()?;
     let consensus = start_consensus(&config, &telemetry).await?;
     let (runtime, dataplane) = start_dataplane(&config, &consensus, &certificates)?;
     runtime.set_predecessor(predecessor.as_ref().map(|_| 0));
     let (monitor, observed) = Monitor::start(runtime.targets(), dataplane.start_prober()?);
     let mut tasks = JoinSet::new();
-    let failover = Failover::start(consensus.clone(), runtime.clone(), monitor.clone(), dataplane.clone(), &mut tasks);
-    let operator = Operator { consensus: consensus.clone(), runtime: runtime.clone(), dataplane: dataplane.clone(), failover };
+    let failover = Failover::start(
+        consensus.clone(),
+        runtime.clone(),
+        monitor.clone(),
+        dataplane.clone(),
+        &mut tasks,
+    );
+    let operator = Operator {
+        consensus: consensus.clone(),
+        runtime: runtime.clone(),
+        dataplane: dataplane.clone(),
+        failover,
+    };
     let _following = follow(&operator, &monitor, observed, &mut tasks);
     if let Some(predecessor) = &predecessor {
         tasks.spawn(predecessor.clone().inform(operator.clone()));
         Predecessor::catch_up(&operator).await?;
-        interfaces::serve(&config.listen, &operator, &life, &mut sockets).map_err(anyhow::Error::msg)?;
+        interfaces::serve(&config.listen, &operator, &life, &mut sockets)
+            .map_err(anyhow::Error::msg)?;
     }
 
-    let statistics = Statistics::start(consensus.clone(), dataplane.clone(), monitor.clone(), life.clone(), &config.node.data_dir);
+    let statistics = Statistics::start(
+        consensus.clone(),
+        dataplane.clone(),
+        monitor.clone(),
+        life.clone(),
+        &config.node.data_dir,
+    );
     tasks.spawn(stats::sampler::run(statistics.clone(), runtime.clone()));
-    let health = serve_http(&config, &life, &operator, &monitor, statistics, &mut sockets, &mut tasks)?;
+    let health = serve_http(
+        &config,
+        &life,
+        &operator,
+        &monitor,
+        statistics,
+        &mut sockets,
+        &mut tasks,
+    )?;
     let variables = own_variables(&config);
     let programs = Programs(config.node.programs_dir.clone());
-    tasks.spawn(scheduler::run(consensus.clone(), runtime.clone(), programs.clone()));
-    tasks.spawn(admin_port::report(config.listen.clone(), consensus.clone(), runtime.clone()));
+    tasks.spawn(scheduler::run(
+        consensus.clone(),
+        runtime.clone(),
+        programs.clone(),
+    ));
+    tasks.spawn(admin_port::report(
+        config.listen.clone(),
+        consensus.clone(),
+        runtime.clone(),
+    ));
     let facts = NodeFacts {
         programs,
         health,
@@ -86,18 +125,46 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
         certificates: certificates.clone(),
         variables,
     };
-    let admin = AdminServer::new(consensus.clone(), dataplane.clone(), Arc::new(facts), config.node.data_dir.join(&config.node.import_dir));
-    serve_grpc(&config, operator.clone(), admin.clone(), &certificates, &mut sockets, &mut tasks)?;
-    tasks.spawn(interfaces::open(config.listen.clone(), operator.clone(), life.clone()));
+    let admin = AdminServer::new(
+        consensus.clone(),
+        dataplane.clone(),
+        Arc::new(facts),
+        config.node.data_dir.join(&config.node.import_dir),
+    );
+    serve_grpc(
+        &config,
+        operator.clone(),
+        admin.clone(),
+        &certificates,
+        &mut sockets,
+        &mut tasks,
+    )?;
+    tasks.spawn(interfaces::open(
+        config.listen.clone(),
+        operator.clone(),
+        life.clone(),
+    ));
     serve_admin(&config, admin, &certificates, &mut sockets, &mut tasks)?;
 
     predecessor.inspect(|predecessor| predecessor.relieve(&mut sockets));
-    Service { config: &config, life: &life, node: operator, sockets, tasks, pid_file: pid_file.as_ref() }.run().await?;
+    Service {
+        config: &config,
+        life: &life,
+        node: operator,
+        sockets,
+        tasks,
+        pid_file: pid_file.as_ref(),
+    }
+    .run()
+    .await?;
     telemetry.finish();
     Ok(())
 }
 
-async fn start_consensus(config: &NodeConfig, telemetry: &Arc<Telemetry>) -> anyhow::Result<Consensus> {
+async fn start_consensus(
+    config: &NodeConfig,
+    telemetry: &Arc<Telemetry>,
+) -> anyhow::Result<Consensus> {
     let consensus = Consensus::start(raft_options(config), Arc::new(RowValidator)).await?;
     {
         let (consensus, telemetry) = (consensus.clone(), telemetry.clone());
@@ -116,12 +183,25 @@ fn start_dataplane(
     consensus: &Consensus,
     certificates: &Arc<Certificates>,
 ) -> anyhow::Result<(Arc<Runtime>, DataPlane)> {
-    let (runtime, initial) = Runtime::start(consensus.clone(), certificates.clone(), LocalOverrides::load(&config.node.data_dir)?);
-    if let Some(weakness) = admin_password::weakness(&variable(&runtime, "admin-admin_credentials")) {
+    let (runtime, initial) = Runtime::start(
+        consensus.clone(),
+        certificates.clone(),
+        LocalOverrides::load(&config.node.data_dir)?,
+    );
+    if let Some(weakness) = admin_password::weakness(&variable(&runtime, "admin-admin_credentials"))
+    {
         tracing::warn!("{weakness}");
     }
-    let dataplane = DataPlane::start(DataPlaneOptions { threads: config.node.threads, slot: consensus.identity().slot }, initial)?;
-    dataplane.keep_known_servers(known_servers(config)).context("the servers that this node knows")?;
+    let dataplane = DataPlane::start(
+        DataPlaneOptions {
+            threads: config.node.threads,
+            slot: consensus.identity().slot,
+        },
+        initial,
+    )?;
+    dataplane
+        .keep_known_servers(known_servers(config))
+        .context("the servers that this node knows")?;
     dataplane.hide_users_with(certificates.secret()?);
     certificates.include_peers(consensus.clone());
     kill::connect(consensus, &dataplane);
@@ -129,7 +209,12 @@ fn start_dataplane(
 }
 
 /// Keeps the data plane on what is committed and observed. Returns the tasks that go on when a new process has taken over.
-fn follow(node: &Operator, monitor: &Monitor, observed: watch::Receiver<Observations>, tasks: &mut JoinSet<()>) -> JoinSet<()> {
+fn follow(
+    node: &Operator,
+    monitor: &Monitor,
+    observed: watch::Receiver<Observations>,
+    tasks: &mut JoinSet<()>,
+) -> JoinSet<()> {
     let (mut following, member, node) = (JoinSet::new(), node.clone(), node.clone());
     tasks.spawn(async move { member.runtime.overrides.supervise(&member.consensus).await });
     following.spawn(monitor.clone().probe_suspects(node.dataplane.suspects()));
@@ -140,7 +225,11 @@ fn follow(node: &Operator, monitor: &Monitor, observed: watch::Receiver<Observat
 /// Ends the process at once when it must not go on: what it would serve is not what its cluster has decided.
 async fn leave(consensus: &Consensus, telemetry: &Telemetry) {
     let leave = consensus.must_leave().await;
-    tracing::error!(exit_code = leave.exit_code, reason = leave.reason, "this process ends");
+    tracing::error!(
+        exit_code = leave.exit_code,
+        reason = leave.reason,
+        "this process ends"
+    );
     telemetry.finish();
     std::process::exit(leave.exit_code.into());
 }
@@ -191,7 +280,9 @@ fn own_variables(config: &NodeConfig) -> Vec<(String, String)> {
         ("admin-mysql_ifaces", &config.listen.admin_mysql),
         ("admin-pgsql_ifaces", &config.listen.admin_pgsql),
     ];
-    own.into_iter().map(|(name, value)| (name.to_owned(), value.clone())).collect()
+    own.into_iter()
+        .map(|(name, value)| (name.to_owned(), value.clone()))
+        .collect()
 }
 
 fn serve_http(
@@ -203,7 +294,9 @@ fn serve_http(
     sockets: &mut Sockets,
     tasks: &mut JoinSet<()>,
 ) -> anyhow::Result<http::HealthFacts> {
-    let http = sockets.listen(&config.listen.http).with_context(|| format!("listen.http = {}", config.listen.http))?;
+    let http = sockets
+        .listen(&config.listen.http)
+        .with_context(|| format!("listen.http = {}", config.listen.http))?;
     let seen = http::HealthFacts {
         life: life.clone(),
         consensus: operator.consensus.clone(),
@@ -215,7 +308,10 @@ fn serve_http(
         decisions: Arc::default(),
         open: config.listen.allow_insecure,
     };
-    tasks.spawn(http::DecisionTotals::count(seen.decisions.clone(), operator.clone()));
+    tasks.spawn(http::DecisionTotals::count(
+        seen.decisions.clone(),
+        operator.clone(),
+    ));
     http::spawn(http, seen.clone())?;
     Ok(seen)
 }
@@ -231,12 +327,26 @@ fn serve_grpc(
     if config.listen.grpc.is_empty() {
         return Ok(());
     }
-    let (listener, demands_tls) = bind(&config.listen, "listen.grpc", &config.listen.grpc, sockets)?;
-    let protection = if demands_tls { Protection::Tls(certificates.clone()) } else { Protection::Plain };
+    let (listener, demands_tls) =
+        bind(&config.listen, "listen.grpc", &config.listen.grpc, sockets)?;
+    let protection = if demands_tls {
+        Protection::Tls(certificates.clone())
+    } else {
+        Protection::Plain
+    };
     let (consensus, runtime) = (operator.consensus.clone(), operator.runtime.clone());
     tasks.spawn(async move {
         let credentials = Credentials::new(move |name| variable(&runtime, name));
-        if let Err(error) = grpc::serve(listener, protection, consensus, operator, admin, credentials).await {
+        if let Err(error) = grpc::serve(
+            listener,
+            protection,
+            consensus,
+            operator,
+            admin,
+            credentials,
+        )
+        .await
+        {
             tracing::error!(%error, "the admin gRPC listener ended");
         }
     });
@@ -250,14 +360,26 @@ fn serve_admin(
     sockets: &mut Sockets,
     tasks: &mut JoinSet<()>,
 ) -> anyhow::Result<()> {
-    for (key, address, face) in
-        [("listen.admin_mysql", &config.listen.admin_mysql, Face::Mysql), ("listen.admin_pgsql", &config.listen.admin_pgsql, Face::Pgsql)]
-    {
+    for (key, address, face) in [
+        (
+            "listen.admin_mysql",
+            &config.listen.admin_mysql,
+            Face::Mysql,
+        ),
+        (
+            "listen.admin_pgsql",
+            &config.listen.admin_pgsql,
+            Face::Pgsql,
+        ),
+    ] {
         if address.is_empty() {
             continue;
         }
         let (listener, require_tls) = bind(&config.listen, key, address, sockets)?;
-        let options = ServeOptions { require_tls, tls: Some(certificates.clone()) };
+        let options = ServeOptions {
+            require_tls,
+            tls: Some(certificates.clone()),
+        };
         let server = server.clone();
         tasks.spawn(async move {
             match face {
@@ -271,15 +393,34 @@ fn serve_admin(
 
 /// The value in force.
 fn variable(runtime: &Runtime, name: &str) -> String {
-    runtime.effective().committed.variables.get(name).unwrap_or_default().to_owned()
+    runtime
+        .effective()
+        .committed
+        .variables
+        .get(name)
+        .unwrap_or_default()
+        .to_owned()
 }
 
 /// Binds an admin listener and says whether it refuses plain text.
-fn bind(listen: &ListenSection, key: &str, address: &str, sockets: &mut Sockets) -> anyhow::Result<(TcpListener, bool)> {
-    let parsed: SocketAddr = address.parse().with_context(|| format!("{key} = {address}"))?;
-    let listener = sockets.listen(&parsed.to_string()).and_then(TcpListener::from_std).with_context(|| format!("{key} = {address}"))?;
+fn bind(
+    listen: &ListenSection,
+    key: &str,
+    address: &str,
+    sockets: &mut Sockets,
+) -> anyhow::Result<(TcpListener, bool)> {
+    let parsed: SocketAddr = address
+        .parse()
+        .with_context(|| format!("{key} = {address}"))?;
+    let listener = sockets
+        .listen(&parsed.to_string())
+        .and_then(TcpListener::from_std)
+        .with_context(|| format!("{key} = {address}"))?;
     if listen.allow_insecure && !grpc::is_loopback(parsed.ip()) {
-        tracing::warn!(listener = key, "listens off loopback without demanding TLS because listen.allow_insecure is set");
+        tracing::warn!(
+            listener = key,
+            "listens off loopback without demanding TLS because listen.allow_insecure is set"
+        );
     }
     Ok((listener, listen.demands_tls(address)))
 }

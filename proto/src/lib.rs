@@ -27,5 +27,6 @@ pub mod admin {
     tonic::include_proto!("quorumsql.admin.v1");
 
     /// The encoded descriptor set of this package, for gRPC reflection.
-    pub const DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/admin_descriptor.bin"));
+    pub const DESCRIPTOR_SET: &[u8] =
+        include_bytes!(concat!(env!("OUT_DIR"), "/admin_descriptor.bin"));
 }

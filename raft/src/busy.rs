@@ -17,7 +17,10 @@ pub(crate) struct Busy {
 
 impl Busy {
     pub(crate) fn new() -> Arc<Self> {
-        Arc::new(Self { epoch: Instant::now(), since: AtomicU64::new(0) })
+        Arc::new(Self {
+            epoch: Instant::now(),
+            since: AtomicU64::new(0),
+        })
     }
 
     /// Does `work`, one at a time, and lets others see how long it takes.

@@ -13,7 +13,10 @@ use tonic::{Code, Request as Call, transport::ClientTlsConfig};
 
 use crate::{
     ClusterStatus, Consensus, LogStoreKind, RaftOptions, Timings,
-    command::{Channel, Committed, Op, Origin, Outcome, ReadLevel, Request, RequestId, TableRows, Validator},
+    command::{
+        Channel, Committed, Op, Origin, Outcome, ReadLevel, Request, RequestId, TableRows,
+        Validator,
+    },
     error::StartError,
     membership::{JoinToken, init, join},
     network::{client::endpoint, metadata, tls::joining},
@@ -59,7 +62,12 @@ impl Node {
             advertise: address,
             build: "test".into(),
         };
-        Self { directory, options, consensus: None, next_seq: 1 }
+        Self {
+            directory,
+            options,
+            consensus: None,
+            next_seq: 1,
+        }
     }
 
     /// Starts; after a kill the lock of the log and the port are free only when the last thread has ended.
@@ -83,23 +91,45 @@ impl Node {
         self.consensus = None;
     }
 
-    pub(crate) async fn until(&self, what: &str, condition: impl Fn(&ClusterStatus) -> bool) -> ClusterStatus {
+    pub(crate) async fn until(
+        &self,
+        what: &str,
+        condition: impl Fn(&ClusterStatus) -> bool,
+    ) -> ClusterStatus {
         let begin = Instant::now();
         loop {
             let status = self.on().status();
             if condition(&status) {
                 return status;
             }
-            assert!(begin.elapsed() < PATIENCE, "{}: not {what}: {status:?}", self.options.name);
+            assert!(
+                begin.elapsed() < PATIENCE,
+                "{}: not {what}: {status:?}",
+                self.options.name
+            );
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }
 
     pub(crate) async fn submit(&mut self, sql: String) -> Outcome {
-        let id = RequestId { client: [self.options.name.as_bytes()[1]; 16], seq: self.next_seq };
+        let id = RequestId {
+            client: [self.options.name.as_bytes()[1]; 16],
+            seq: self.next_seq,
+        };
         self.next_seq += 1;
-        let op = Op::Sql { text: sql.clone(), params: Vec::new(), masked: sql };
-        self.on().submit(Request { id, origin: origin(), op, timeout: Duration::from_secs(5) }).await
+        let op = Op::Sql {
+            text: sql.clone(),
+            params: Vec::new(),
+            masked: sql,
+        };
+        self.on()
+            .submit(Request {
+                id,
+                origin: origin(),
+                op,
+                timeout: Duration::from_secs(5),
+            })
+            .await
     }
 
     /// Leaves nothing in its log of what it has applied.
@@ -110,11 +140,21 @@ impl Node {
             core.raft.trigger().snapshot().await.unwrap();
             core.raft
                 .wait(Some(PATIENCE))
-                .metrics(|metrics| metrics.snapshot.is_some_and(|id| id.index >= applied), "snapshot")
+                .metrics(
+                    |metrics| metrics.snapshot.is_some_and(|id| id.index >= applied),
+                    "snapshot",
+                )
                 .await
                 .unwrap();
             core.raft.trigger().purge_log(applied).await.unwrap();
-            core.raft.wait(Some(PATIENCE)).metrics(|metrics| metrics.purged.is_some_and(|id| id.index >= applied), "purged").await.unwrap();
+            core.raft
+                .wait(Some(PATIENCE))
+                .metrics(
+                    |metrics| metrics.purged.is_some_and(|id| id.index >= applied),
+                    "purged",
+                )
+                .await
+                .unwrap();
         };
         self.on().run(work).await;
     }
@@ -128,36 +168,75 @@ impl Node {
 
     pub(crate) fn hosts(&self) -> Vec<String> {
         let connection = self.on().reader().unwrap();
-        let mut statement = connection.prepare("SELECT hostname FROM mysql_servers ORDER BY hostname").unwrap();
-        statement.query_map([], |row| row.get(0)).unwrap().collect::<Result<_, _>>().unwrap()
+        let mut statement = connection
+            .prepare("SELECT hostname FROM mysql_servers ORDER BY hostname")
+            .unwrap();
+        statement
+            .query_map([], |row| row.get(0))
+            .unwrap()
+            .collect::<Result<_, _>>()
+            .unwrap()
     }
 }
 
 fn position_of(nodes: &[Node], id: u64) -> usize {
-    nodes.iter().position(|node| node.on().identity().node_id == id).unwrap()
+    nodes
+        .iter()
+        .position(|node| node.on().identity().node_id == id)
+        .unwrap()
 }
 
 fn origin() -> Origin {
-    Origin { actor: "admin".into(), channel: Channel::Internal, node: 1, client_addr: String::new() }
+    Origin {
+        actor: "admin".into(),
+        channel: Channel::Internal,
+        node: 1,
+        client_addr: String::new(),
+    }
 }
 
 /// A cluster of `n` voters; each node joins through the one before it.
 pub(crate) async fn cluster(n: usize, log_store: LogStoreKind) -> Vec<Node> {
     let mut nodes = vec![Node::new("n1", log_store)];
-    let mut token = init(&nodes[0].options, Vec::new()).await.unwrap().first_token;
+    let mut token = init(&nodes[0].options, Vec::new())
+        .await
+        .unwrap()
+        .first_token;
     nodes[0].start().await;
-    nodes[0].until("leading", |status| status.leader_id == Some(1)).await;
+    nodes[0]
+        .until("leading", |status| status.leader_id == Some(1))
+        .await;
     for position in 1..n {
         let mut node = Node::new(&format!("n{}", position + 1), log_store);
-        let report = join(&node.options, &token, &nodes[position - 1].options.advertise, None).await.unwrap();
+        let report = join(
+            &node.options,
+            &token,
+            &nodes[position - 1].options.advertise,
+            None,
+        )
+        .await
+        .unwrap();
         assert_eq!(usize::from(report.slot), position + 1);
         node.start().await;
-        node.until("a voter", |status| status.members.iter().any(|member| member.node_id == report.node_id && member.voter)).await;
-        token = node.on().create_join_token(true, Duration::from_secs(60), origin()).await.unwrap();
+        node.until("a voter", |status| {
+            status
+                .members
+                .iter()
+                .any(|member| member.node_id == report.node_id && member.voter)
+        })
+        .await;
+        token = node
+            .on()
+            .create_join_token(true, Duration::from_secs(60), origin())
+            .await
+            .unwrap();
         nodes.push(node);
     }
     for node in &nodes {
-        node.until("complete", |status| status.voters == n && status.voters_reachable == n && status.read_only_reason.is_none()).await;
+        node.until("complete", |status| {
+            status.voters == n && status.voters_reachable == n && status.read_only_reason.is_none()
+        })
+        .await;
     }
     nodes
 }
@@ -170,35 +249,83 @@ async fn three_nodes_form_survive_the_leader_and_refuse_without_a_quorum() {
     let committed = nodes[2].insert("10.0.0.1").await;
     assert!(committed.live && committed.affected == 1);
     for node in &nodes {
-        let mark = node.on().barrier(ReadLevel::Linearizable, Duration::from_secs(5)).await.unwrap();
+        let mark = node
+            .on()
+            .barrier(ReadLevel::Linearizable, Duration::from_secs(5))
+            .await
+            .unwrap();
         assert!(mark.applied_index >= committed.index && mark.warning.is_none());
         assert_eq!(node.hosts(), ["10.0.0.1"]);
     }
     // Followers know all members.
-    let status = nodes[1].until("told of all", |status| status.members.iter().all(|member| member.build == "test")).await;
-    assert_eq!(status.members.iter().map(|member| member.slot).collect::<Vec<_>>(), [1, 2, 3]);
-    assert_eq!(status.members.iter().filter(|member| member.role == "leader").count(), 1);
+    let status = nodes[1]
+        .until("told of all", |status| {
+            status.members.iter().all(|member| member.build == "test")
+        })
+        .await;
+    assert_eq!(
+        status
+            .members
+            .iter()
+            .map(|member| member.slot)
+            .collect::<Vec<_>>(),
+        [1, 2, 3]
+    );
+    assert_eq!(
+        status
+            .members
+            .iter()
+            .filter(|member| member.role == "leader")
+            .count(),
+        1
+    );
 
     // The leader dies: writes through a survivor go on inside their deadline.
     let leader = status.leader_id.unwrap();
-    let position = nodes.iter().position(|node| node.on().identity().node_id == leader).unwrap();
+    let position = nodes
+        .iter()
+        .position(|node| node.on().identity().node_id == leader)
+        .unwrap();
     let mut dead = vec![nodes.remove(position)];
     dead[0].kill();
     nodes[0].insert("10.0.0.2").await;
     let third = nodes[1].insert("10.0.0.3").await;
     // What the other one has in its log but was not yet told to be committed would rightly be missing below.
-    nodes[0].until("told of it", |status| status.applied_index >= third.index).await;
+    nodes[0]
+        .until("told of it", |status| status.applied_index >= third.index)
+        .await;
 
     // The second one dies: refused with the reason, and pre-vote keeps the term where it is.
     dead.push(nodes.remove(1));
     dead[1].kill();
-    let alone = nodes[0].until("without a quorum", |status| status.read_only_reason.is_some()).await;
-    let Outcome::Rejected(refusal) = nodes[0].submit("DELETE FROM mysql_servers".into()).await else { panic!("not refused") };
-    assert!(refusal.message.contains("no quorum, 1 of 3 voters reachable"), "{}", refusal.message);
-    let mark = nodes[0].on().barrier(ReadLevel::Auto, Duration::from_millis(250)).await.unwrap();
+    let alone = nodes[0]
+        .until("without a quorum", |status| {
+            status.read_only_reason.is_some()
+        })
+        .await;
+    let Outcome::Rejected(refusal) = nodes[0].submit("DELETE FROM mysql_servers".into()).await
+    else {
+        panic!("not refused")
+    };
+    assert!(
+        refusal
+            .message
+            .contains("no quorum, 1 of 3 voters reachable"),
+        "{}",
+        refusal.message
+    );
+    let mark = nodes[0]
+        .on()
+        .barrier(ReadLevel::Auto, Duration::from_millis(250))
+        .await
+        .unwrap();
     assert!(mark.warning.is_some());
     assert_eq!(nodes[0].hosts(), ["10.0.0.1", "10.0.0.2", "10.0.0.3"]);
-    let silent = nodes[0].until("silent", |status| status.leader_contact_ms.is_some_and(|ms| ms > 4_000)).await;
+    let silent = nodes[0]
+        .until("silent", |status| {
+            status.leader_contact_ms.is_some_and(|ms| ms > 4_000)
+        })
+        .await;
     assert_eq!(silent.term, alone.term);
 
     // Both come back and catch up.
@@ -206,20 +333,36 @@ async fn three_nodes_form_survive_the_leader_and_refuse_without_a_quorum() {
         node.start().await;
         nodes.push(node);
     }
-    nodes[0].until("writable", |status| status.read_only_reason.is_none() && status.leader_id.is_some()).await;
+    nodes[0]
+        .until("writable", |status| {
+            status.read_only_reason.is_none() && status.leader_id.is_some()
+        })
+        .await;
     let last = nodes[0].insert("10.0.0.4").await;
     for node in &nodes {
-        node.until("caught up", |status| status.applied_index >= last.index).await;
+        node.until("caught up", |status| status.applied_index >= last.index)
+            .await;
         assert_eq!(node.hosts().len(), 4);
     }
 
     // A planned end hands leadership over.
-    let leader = nodes[0].until("led", |status| status.leader_id.is_some()).await.leader_id.unwrap();
-    let position = nodes.iter().position(|node| node.on().identity().node_id == leader).unwrap();
+    let leader = nodes[0]
+        .until("led", |status| status.leader_id.is_some())
+        .await
+        .leader_id
+        .unwrap();
+    let position = nodes
+        .iter()
+        .position(|node| node.on().identity().node_id == leader)
+        .unwrap();
     let old = nodes.remove(position);
     old.on().shutdown().await;
     nodes[0].insert("10.0.0.5").await;
-    nodes[1].until("led by another", |status| status.leader_id.is_some_and(|now| now != leader)).await;
+    nodes[1]
+        .until("led by another", |status| {
+            status.leader_id.is_some_and(|now| now != leader)
+        })
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -227,15 +370,35 @@ async fn large_statements_are_taken_and_refused_alike_on_every_node() {
     let nodes = cluster(2, LogStoreKind::Sqlite).await;
     for (node, number) in nodes.iter().zip(1..) {
         let insert = |seq, bytes| {
-            let text = format!("INSERT INTO mysql_servers (hostname, comment) VALUES ('h{number}', '{}')", "x".repeat(bytes));
-            let op = Op::Sql { text, params: Vec::new(), masked: String::new() };
-            node.on().submit(Request { id: RequestId { client: [number; 16], seq }, origin: origin(), op, timeout: PATIENCE })
+            let text = format!(
+                "INSERT INTO mysql_servers (hostname, comment) VALUES ('h{number}', '{}')",
+                "x".repeat(bytes)
+            );
+            let op = Op::Sql {
+                text,
+                params: Vec::new(),
+                masked: String::new(),
+            };
+            node.on().submit(Request {
+                id: RequestId {
+                    client: [number; 16],
+                    seq,
+                },
+                origin: origin(),
+                op,
+                timeout: PATIENCE,
+            })
         };
         // More than one message between members holds.
         let outcome = insert(1, 9 << 20).await;
         assert!(matches!(outcome, Outcome::Committed(_)), "{outcome:?}");
-        let Outcome::Rejected(refusal) = insert(2, 17 << 20).await else { panic!("not refused") };
-        assert!(refusal.mysql_code == 1153 && refusal.message.starts_with("statement of "), "{refusal:?}");
+        let Outcome::Rejected(refusal) = insert(2, 17 << 20).await else {
+            panic!("not refused")
+        };
+        assert!(
+            refusal.mysql_code == 1153 && refusal.message.starts_with("statement of "),
+            "{refusal:?}"
+        );
     }
     assert_eq!(nodes[1].hosts(), ["h1", "h2"]);
 }
@@ -247,14 +410,28 @@ async fn a_node_that_needs_purged_entries_joins_by_snapshot() {
         nodes[0].insert(&format!("10.0.1.{host}")).await;
     }
     nodes[0].snapshot_and_purge().await;
-    let token = nodes[0].on().create_join_token(false, Duration::from_secs(60), origin()).await.unwrap();
+    let token = nodes[0]
+        .on()
+        .create_join_token(false, Duration::from_secs(60), origin())
+        .await
+        .unwrap();
     let mut learner = Node::new("n2", LogStoreKind::Sqlite);
-    join(&learner.options, &token, &nodes[0].options.advertise, None).await.unwrap();
+    join(&learner.options, &token, &nodes[0].options.advertise, None)
+        .await
+        .unwrap();
     learner.start().await;
     let last = nodes[0].insert("10.0.2.1").await;
-    let learns =
-        |status: &ClusterStatus| status.members.iter().any(|member| member.name == "n2" && member.role == "learner" && !member.voter);
-    learner.until("caught up as a learner", |status| status.applied_index >= last.index && learns(status)).await;
+    let learns = |status: &ClusterStatus| {
+        status
+            .members
+            .iter()
+            .any(|member| member.name == "n2" && member.role == "learner" && !member.voter)
+    };
+    learner
+        .until("caught up as a learner", |status| {
+            status.applied_index >= last.index && learns(status)
+        })
+        .await;
     assert_eq!(learner.hosts().len(), 21);
     // A learner writes too, through the leader, and survives a restart from its snapshot.
     learner.insert("10.0.2.2").await;
@@ -268,28 +445,56 @@ async fn a_node_that_needs_purged_entries_joins_by_snapshot() {
 async fn strangers_are_refused() {
     let node = Node::new("n1", LogStoreKind::Sled);
     let first = init(&node.options, Vec::new()).await.unwrap();
-    assert!(matches!(init(&node.options, Vec::new()).await, Err(StartError::Formed { node_id: 1, .. })));
+    assert!(matches!(
+        init(&node.options, Vec::new()).await,
+        Err(StartError::Formed { node_id: 1, .. })
+    ));
     let mut node = node;
     node.start().await;
-    node.until("leading", |status| status.leader_id == Some(1)).await;
+    node.until("leading", |status| status.leader_id == Some(1))
+        .await;
     let peer = node.options.advertise.clone();
 
     // Without a client certificate only Join is open.
     let token = JoinToken::decode(&first.first_token).unwrap();
     let verifier = joining(token.pins.clone(), &token.cluster_id);
-    let channel = endpoint(&peer).unwrap().tls_config_with_verifier(ClientTlsConfig::new(), verifier).unwrap().connect_lazy();
+    let channel = endpoint(&peer)
+        .unwrap()
+        .tls_config_with_verifier(ClientTlsConfig::new(), verifier)
+        .unwrap()
+        .connect_lazy();
     let mut client = pb::internal_client::InternalClient::new(channel);
-    let mut call = Call::new(pb::NodeReport { node_id: 1, ..Default::default() });
-    for (name, value) in [(metadata::CLUSTER, &*first.cluster_id), (metadata::FROM, "1"), (metadata::TO, "1")] {
+    let mut call = Call::new(pb::NodeReport {
+        node_id: 1,
+        ..Default::default()
+    });
+    for (name, value) in [
+        (metadata::CLUSTER, &*first.cluster_id),
+        (metadata::FROM, "1"),
+        (metadata::TO, "1"),
+    ] {
         call.metadata_mut().insert(name, value.parse().unwrap());
     }
-    assert_eq!(client.report_status(call).await.unwrap_err().code(), Code::Unauthenticated);
+    assert_eq!(
+        client.report_status(call).await.unwrap_err().code(),
+        Code::Unauthenticated
+    );
 
     // A token lets one node in, and a guessed one nobody.
-    let (second, third) = (Node::new("n2", LogStoreKind::Sled), Node::new("n3", LogStoreKind::Sled));
-    let guessed = JoinToken { secret: [0; 32], ..token }.encode().unwrap();
+    let (second, third) = (
+        Node::new("n2", LogStoreKind::Sled),
+        Node::new("n3", LogStoreKind::Sled),
+    );
+    let guessed = JoinToken {
+        secret: [0; 32],
+        ..token
+    }
+    .encode()
+    .unwrap();
     assert!(refusal(join(&second.options, &guessed, &peer, None).await).contains("unknown"));
-    join(&second.options, &first.first_token, &peer, None).await.unwrap();
+    join(&second.options, &first.first_token, &peer, None)
+        .await
+        .unwrap();
     assert!(refusal(join(&third.options, &first.first_token, &peer, None).await).contains("used"));
     assert!(empty(third.directory.path()));
 }
@@ -305,7 +510,10 @@ fn empty(directory: &Path) -> bool {
 #[tokio::test]
 async fn an_empty_directory_does_not_become_a_cluster() {
     let node = Node::new("n1", LogStoreKind::Sled);
-    let refused = Consensus::start(node.options.clone(), Arc::new(AcceptAll)).await.err().unwrap();
+    let refused = Consensus::start(node.options.clone(), Arc::new(AcceptAll))
+        .await
+        .err()
+        .unwrap();
     let expected = "data directory is empty: run quorumsql init for a new cluster, or quorumsql join to enter one; \
                     a member that has lost its disk takes its old place with quorumsql join --replace ID \
                     (ask another node: quorumsql ctl status for the ID, quorumsql token create for a token)";

@@ -20,13 +20,21 @@ pub type ClientId = [u8; 16];
 /// The system gives no randomness.
 pub fn random_id() -> Result<ClientId, String> {
     let mut id = [0; 16];
-    getrandom::fill(&mut id).map(|()| id).map_err(|error| format!("no random bytes: {error}"))
+    getrandom::fill(&mut id)
+        .map(|()| id)
+        .map_err(|error| format!("no random bytes: {error}"))
 }
 
 /// This node's wall clock in milliseconds since 1970, for people and for the expiry of tokens.
 #[must_use]
 pub fn now_ms() -> u64 {
-    u64::try_from(std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
+    u64::try_from(
+        std::time::UNIX_EPOCH
+            .elapsed()
+            .unwrap_or_default()
+            .as_millis(),
+    )
+    .unwrap_or(u64::MAX)
 }
 
 /// Makes a forwarded write exactly-once: a writer never gives a `seq` to two requests.

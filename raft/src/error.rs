@@ -27,7 +27,9 @@ pub enum StartError {
     #[error("{0}")]
     Removed(String),
     /// The log is damaged before its end (rule S8).
-    #[error("raft log damaged at index {index}: {reason}; remove this member and join it again, or run raft-rebuild on a single node")]
+    #[error(
+        "raft log damaged at index {index}: {reason}; remove this member and join it again, or run raft-rebuild on a single node"
+    )]
     LogDamaged {
         /// First damaged entry.
         index: u64,
@@ -79,8 +81,17 @@ impl StartError {
         match self {
             Self::Diverged(_) => crate::divergence::EXIT_DIVERGED,
             Self::LogDamaged { .. } | Self::Storage(_) => 74,
-            Self::Empty | Self::Formed { .. } | Self::Identity(_) | Self::Removed(_) | Self::NewerState(_) | Self::Options(_) => 78,
-            Self::Listen { .. } | Self::Tls(_) | Self::Join(_) | Self::Backup(_) | Self::Consensus(_) => 1,
+            Self::Empty
+            | Self::Formed { .. }
+            | Self::Identity(_)
+            | Self::Removed(_)
+            | Self::NewerState(_)
+            | Self::Options(_) => 78,
+            Self::Listen { .. }
+            | Self::Tls(_)
+            | Self::Join(_)
+            | Self::Backup(_)
+            | Self::Consensus(_) => 1,
         }
     }
 }
@@ -88,7 +99,12 @@ impl StartError {
 impl Rejection {
     /// 1290 / 25006: this node cannot have configuration changed now.
     pub fn read_only(message: impl Into<String>) -> Self {
-        Self { mysql_code: 1290, mysql_state: "HY000".into(), pgsql_state: "25006".into(), message: message.into() }
+        Self {
+            mysql_code: 1290,
+            mysql_state: "HY000".into(),
+            pgsql_state: "25006".into(),
+            message: message.into(),
+        }
     }
 
     /// Whether it says only that this was not the moment for the request: then it says nothing about an earlier attempt at it.
@@ -98,6 +114,11 @@ impl Rejection {
 
     /// 1105 / 08007: nobody knows whether the change was applied.
     pub fn unknown(message: impl Into<String>) -> Self {
-        Self { mysql_code: 1105, mysql_state: "HY000".into(), pgsql_state: "08007".into(), message: message.into() }
+        Self {
+            mysql_code: 1105,
+            mysql_state: "HY000".into(),
+            pgsql_state: "08007".into(),
+            message: message.into(),
+        }
     }
 }

@@ -13,7 +13,13 @@ use crate::tables::Schema;
 pub const LEVEL: u32 = 3;
 
 /// The tables of this state. Admin sessions may read them.
-pub const TABLES: [&str; 5] = ["failover_decisions", "failover_downtimes", "failover_locks", "failover_roles", "failover_state"];
+pub const TABLES: [&str; 5] = [
+    "failover_decisions",
+    "failover_downtimes",
+    "failover_locks",
+    "failover_roles",
+    "failover_state",
+];
 
 /// All domains at one index.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -133,8 +139,16 @@ impl DecisionResult {
 impl FromSql for DecisionResult {
     fn column_result(value: ValueRef<'_>) -> FromSqlResult<Self> {
         let word = value.as_str()?;
-        let all = [Self::Committed, Self::Fenced, Self::VersionConflict, Self::Frozen, Self::Blocked];
-        all.into_iter().find(|result| result.as_str() == word).ok_or(FromSqlError::InvalidType)
+        let all = [
+            Self::Committed,
+            Self::Fenced,
+            Self::VersionConflict,
+            Self::Frozen,
+            Self::Blocked,
+        ];
+        all.into_iter()
+            .find(|result| result.as_str() == word)
+            .ok_or(FromSqlError::InvalidType)
     }
 }
 
@@ -161,24 +175,49 @@ pub fn read(connection: &Connection) -> rusqlite::Result<Option<Records>> {
     if version < LEVEL {
         return Ok(None);
     }
-    Ok(Some(Records { index: index(connection, version)?, domains: select(connection, "", &[])? }))
+    Ok(Some(Records {
+        index: index(connection, version)?,
+        domains: select(connection, "", &[])?,
+    }))
 }
 
 /// One domain; the default, which has no lock, if there is none.
-pub(crate) fn read_domain(connection: &Connection, protocol: &str, writer_hostgroup: u32) -> rusqlite::Result<DomainRecord> {
-    let found = select(connection, "WHERE protocol = ?1 AND writer_hostgroup = ?2", &[&protocol, &writer_hostgroup])?;
+pub(crate) fn read_domain(
+    connection: &Connection,
+    protocol: &str,
+    writer_hostgroup: u32,
+) -> rusqlite::Result<DomainRecord> {
+    let found = select(
+        connection,
+        "WHERE protocol = ?1 AND writer_hostgroup = ?2",
+        &[&protocol, &writer_hostgroup],
+    )?;
     Ok(found.into_values().next().unwrap_or_default())
 }
 
-fn select(connection: &Connection, filter: &str, values: &[&dyn ToSql]) -> rusqlite::Result<BTreeMap<(String, u32), DomainRecord>> {
+fn select(
+    connection: &Connection,
+    filter: &str,
+    values: &[&dyn ToSql],
+) -> rusqlite::Result<BTreeMap<(String, u32), DomainRecord>> {
     let mut domains = BTreeMap::new();
-    let parts: [(&str, ReadRow); 4] =
-        [("failover_state", state), ("failover_roles", role), ("failover_locks", lock), ("failover_downtimes", downtime)];
+    let parts: [(&str, ReadRow); 4] = [
+        ("failover_state", state),
+        ("failover_roles", role),
+        ("failover_locks", lock),
+        ("failover_downtimes", downtime),
+    ];
     for (table, read_row) in parts {
-        let mut statement = connection.prepare_cached(&format!("SELECT * FROM main.{table} {filter}"))?;
+        let mut statement =
+            connection.prepare_cached(&format!("SELECT * FROM main.{table} {filter}"))?;
         let mut rows = statement.query(values)?;
         while let Some(row) = rows.next()? {
-            read_row(row, domains.entry((row.get("protocol")?, row.get("writer_hostgroup")?)).or_default())?;
+            read_row(
+                row,
+                domains
+                    .entry((row.get("protocol")?, row.get("writer_hostgroup")?))
+                    .or_default(),
+            )?;
         }
     }
     Ok(domains)
@@ -187,8 +226,17 @@ fn select(connection: &Connection, filter: &str, values: &[&dyn ToSql]) -> rusql
 /// What the audit says of the decision with this id.
 pub(crate) fn receipt(connection: &Connection, id: &str) -> rusqlite::Result<Option<Receipt>> {
     let sql = r#"SELECT result, "index", role_version_after FROM main.failover_decisions WHERE decision_id = ?1"#;
-    let read = |row: &Row<'_>| Ok(Receipt { result: row.get(0)?, index: unsigned(row.get(1)?), role_version: unsigned(row.get(2)?) });
-    connection.prepare_cached(sql)?.query_row([id], read).optional()
+    let read = |row: &Row<'_>| {
+        Ok(Receipt {
+            result: row.get(0)?,
+            index: unsigned(row.get(1)?),
+            role_version: unsigned(row.get(2)?),
+        })
+    };
+    connection
+        .prepare_cached(sql)?
+        .query_row([id], read)
+        .optional()
 }
 
 /// [`Records::index`] in a file of this schema version.
@@ -196,7 +244,10 @@ pub(crate) fn index(connection: &Connection, version: u32) -> rusqlite::Result<u
     if version < LEVEL {
         return Ok(0);
     }
-    connection.prepare_cached("SELECT failover_index FROM main.raft_meta WHERE id = 1")?.query_row([], |row| row.get(0)).map(unsigned)
+    connection
+        .prepare_cached("SELECT failover_index FROM main.raft_meta WHERE id = 1")?
+        .query_row([], |row| row.get(0))
+        .map(unsigned)
 }
 
 type ReadRow = fn(&Row<'_>, &mut DomainRecord) -> rusqlite::Result<()>;
@@ -212,25 +263,42 @@ fn state(row: &Row<'_>, domain: &mut DomainRecord) -> rusqlite::Result<()> {
     domain.openings_in_window = row.get("openings_in_window")?;
     domain.blocked = row.get("blocked")?;
     if row.get("frozen")? {
-        domain.freeze = Some(pause(row, ["frozen_by", "frozen_reason", "frozen_for_s", "frozen_index"])?);
+        domain.freeze = Some(pause(
+            row,
+            ["frozen_by", "frozen_reason", "frozen_for_s", "frozen_index"],
+        )?);
     }
     Ok(())
 }
 
 fn role(row: &Row<'_>, domain: &mut DomainRecord) -> rusqlite::Result<()> {
     let since_version = unsigned(row.get("since_version")?);
-    let role = RoleRecord { role: row.get("role")?, reason: row.get("reason")?, since_version, latched: row.get("latched")? };
-    domain.roles.insert((row.get("hostname")?, row.get("port")?), role);
+    let role = RoleRecord {
+        role: row.get("role")?,
+        reason: row.get("reason")?,
+        since_version,
+        latched: row.get("latched")?,
+    };
+    domain
+        .roles
+        .insert((row.get("hostname")?, row.get("port")?), role);
     Ok(())
 }
 
 fn lock(row: &Row<'_>, domain: &mut DomainRecord) -> rusqlite::Result<()> {
-    domain.lock = Some(Lock { holder: unsigned(row.get("holder")?), token: unsigned(row.get("token")?), term: unsigned(row.get("term")?) });
+    domain.lock = Some(Lock {
+        holder: unsigned(row.get("holder")?),
+        token: unsigned(row.get("token")?),
+        term: unsigned(row.get("term")?),
+    });
     Ok(())
 }
 
 fn downtime(row: &Row<'_>, domain: &mut DomainRecord) -> rusqlite::Result<()> {
-    domain.downtimes.insert((row.get("hostname")?, row.get("port")?), pause(row, ["author", "reason", "duration_s", "started_index"])?);
+    domain.downtimes.insert(
+        (row.get("hostname")?, row.get("port")?),
+        pause(row, ["author", "reason", "duration_s", "started_index"])?,
+    );
     Ok(())
 }
 

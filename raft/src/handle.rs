@@ -20,7 +20,10 @@ use tokio::{
 };
 
 use crate::{
-    command::{Applied, Op, Origin, Outcome, ReadLevel, ReadMark, Rejection, Request, RequestId, Transferred, Validator, random_id},
+    command::{
+        Applied, Op, Origin, Outcome, ReadLevel, ReadMark, Rejection, Request, RequestId,
+        Transferred, Validator, random_id,
+    },
     core::{self, Core, KillHandler, Peering, VacateHandler},
     divergence::Leave,
     error::StartError,
@@ -87,9 +90,10 @@ impl RaftOptions {
     /// Takes the peer port, so that the node neither runs nor starts while its files are worked on.
     pub(crate) fn keep_stopped(&self) -> Result<Option<TcpListener>, StartError> {
         match TcpListener::bind(&self.peer_listen) {
-            Err(e) if e.kind() == io::ErrorKind::AddrInUse => {
-                Err(StartError::Options(format!("the node is running ({} is in use): stop it first", self.peer_listen)))
-            }
+            Err(e) if e.kind() == io::ErrorKind::AddrInUse => Err(StartError::Options(format!(
+                "the node is running ({} is in use): stop it first",
+                self.peer_listen
+            ))),
             // The directory may be on another machine by now.
             bound => Ok(bound.ok()),
         }
@@ -195,16 +199,30 @@ impl Consensus {
     ///
     /// # Errors
     /// Nothing runs when it fails.
-    pub async fn start(options: RaftOptions, validator: Arc<dyn Validator>) -> Result<Self, StartError> {
+    pub async fn start(
+        options: RaftOptions,
+        validator: Arc<dyn Validator>,
+    ) -> Result<Self, StartError> {
         let layout = Layout::new(&options.data_dir);
         let identity = Identity::read(&layout)?;
-        if layout.make_private().map_err(|error| StartError::Storage(format!("{}: {error}", options.data_dir.display())))? {
+        if layout.make_private().map_err(|error| {
+            StartError::Storage(format!("{}: {error}", options.data_dir.display()))
+        })? {
             tracing::warn!(directory = %options.data_dir.display(), "other users could read the data directory: it is its owner's alone now");
         }
         let runtime = own_runtime()?;
         let handle = runtime.handle().clone();
-        match handle.spawn(Core::start(options, identity, validator, Peering::Listen)).await {
-            Ok(Ok(core)) => Ok(Self { inner: Arc::new(Inner { core, runtime: Mutex::new(Some(runtime)), handle }) }),
+        match handle
+            .spawn(Core::start(options, identity, validator, Peering::Listen))
+            .await
+        {
+            Ok(Ok(core)) => Ok(Self {
+                inner: Arc::new(Inner {
+                    core,
+                    runtime: Mutex::new(Some(runtime)),
+                    handle,
+                }),
+            }),
             failed => {
                 runtime.shutdown_background();
                 Err(match failed {
@@ -225,18 +243,38 @@ impl Consensus {
     /// Dropping the future does not undo the write.
     pub async fn submit(&self, request: Request) -> Outcome {
         let (core, id, started) = (self.inner.core.clone(), request.id, Instant::now());
-        let outcome = self.inner.handle.spawn(async move { core.submit(request).await });
-        outcome.await.unwrap_or_else(|_| Outcome::Unknown(Rejection::no_answer(started.elapsed().as_millis(), &id.client, id.seq)))
+        let outcome = self
+            .inner
+            .handle
+            .spawn(async move { core.submit(request).await });
+        outcome.await.unwrap_or_else(|_| {
+            Outcome::Unknown(Rejection::no_answer(
+                started.elapsed().as_millis(),
+                &id.client,
+                id.seq,
+            ))
+        })
     }
 
     /// Makes a following read of this node's tables as fresh as `level` demands.
     ///
     /// # Errors
     /// `Linearizable` without a confirming leader.
-    pub async fn barrier(&self, level: ReadLevel, timeout: Duration) -> Result<ReadMark, Rejection> {
+    pub async fn barrier(
+        &self,
+        level: ReadLevel,
+        timeout: Duration,
+    ) -> Result<ReadMark, Rejection> {
         let core = self.inner.core.clone();
-        let mark = self.inner.handle.spawn(async move { core.barrier(level, timeout).await });
-        mark.await.unwrap_or_else(|_| Err(Rejection::read_only("configuration is read-only: consensus has ended")))
+        let mark = self
+            .inner
+            .handle
+            .spawn(async move { core.barrier(level, timeout).await });
+        mark.await.unwrap_or_else(|_| {
+            Err(Rejection::read_only(
+                "configuration is read-only: consensus has ended",
+            ))
+        })
     }
 
     /// A read-only connection to the replicated tables; TEMP tables may be written.
@@ -292,7 +330,11 @@ impl Consensus {
     /// Waits until this process has to end: it does not understand its log, or a majority contradicts its tables.
     pub async fn must_leave(&self) -> Leave {
         let mut leaving = self.inner.core.divergence.leaving();
-        match leaving.wait_for(Option::is_some).await.map(|leave| leave.clone()) {
+        match leaving
+            .wait_for(Option::is_some)
+            .await
+            .map(|leave| leave.clone())
+        {
             Ok(Some(leave)) => leave,
             Ok(None) | Err(_) => std::future::pending().await,
         }
@@ -302,16 +344,36 @@ impl Consensus {
     ///
     /// # Errors
     /// As [`Self::submit`]; an unknown outcome is an error too, its token may be stored but is known to nobody.
-    pub async fn create_join_token(&self, voter: bool, ttl: Duration, origin: Origin) -> Result<String, Rejection> {
+    pub async fn create_join_token(
+        &self,
+        voter: bool,
+        ttl: Duration,
+        origin: Origin,
+    ) -> Result<String, Rejection> {
         let failed = |what: String| Rejection::read_only(format!("join token: {what}"));
         let core = &self.inner.core;
-        let token = JoinToken::new(&core.identity.cluster_id, core.voters_keys()).map_err(|e| failed(e.to_string()))?;
+        let token = JoinToken::new(&core.identity.cluster_id, core.voters_keys())
+            .map_err(|e| failed(e.to_string()))?;
         let client = random_id().map_err(failed)?;
-        let expires = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default() + ttl;
-        let op = Op::JoinToken { sha256: token.secret_sha256(), voter, expires_ms: u64::try_from(expires.as_millis()).unwrap_or(u64::MAX) };
-        let request = Request { id: RequestId { client, seq: 1 }, origin, op, timeout: TOKEN_TIMEOUT };
+        let expires = SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .unwrap_or_default()
+            + ttl;
+        let op = Op::JoinToken {
+            sha256: token.secret_sha256(),
+            voter,
+            expires_ms: u64::try_from(expires.as_millis()).unwrap_or(u64::MAX),
+        };
+        let request = Request {
+            id: RequestId { client, seq: 1 },
+            origin,
+            op,
+            timeout: TOKEN_TIMEOUT,
+        };
         match self.submit(request).await {
-            Outcome::Committed(_) => token.encode().ok_or_else(|| failed("the cluster id is no UUID".into())),
+            Outcome::Committed(_) => token
+                .encode()
+                .ok_or_else(|| failed("the cluster id is no UUID".into())),
             Outcome::Rejected(rejection) | Outcome::Unknown(rejection) => Err(rejection),
         }
     }
@@ -320,18 +382,44 @@ impl Consensus {
     ///
     /// # Errors
     /// `to` is no voter or does not answer, nobody leads, or the answer did not come in time.
-    pub async fn transfer_leadership(&self, to: Option<u64>, timeout: Duration) -> Result<Transferred, Rejection> {
+    pub async fn transfer_leadership(
+        &self,
+        to: Option<u64>,
+        timeout: Duration,
+    ) -> Result<Transferred, Rejection> {
         let core = self.inner.core.clone();
-        let done = self.inner.handle.spawn(async move { core.transfer_leadership(to, timeout).await });
-        done.await.unwrap_or_else(|_| Err(Rejection::read_only("configuration is read-only: consensus has ended")))
+        let done = self
+            .inner
+            .handle
+            .spawn(async move { core.transfer_leadership(to, timeout).await });
+        done.await.unwrap_or_else(|_| {
+            Err(Rejection::read_only(
+                "configuration is read-only: consensus has ended",
+            ))
+        })
     }
 
     /// Asks another member about its sessions or counters.
-    pub async fn stats_of(&self, member: &crate::MemberStatus, question: String, limit: Duration) -> Result<String, tonic::Status> {
-        let (core, node_id, address) = (self.inner.core.clone(), member.node_id, member.raft_addr.clone());
-        let call = self.inner.handle.spawn(async move { tokio::time::timeout(limit, core.stats_of(node_id, &address, question)).await });
-        let answer = call.await.map_err(|_| tonic::Status::unavailable("consensus has ended on this node"))?;
-        answer.map_err(|_| tonic::Status::deadline_exceeded(format!("no answer within {} ms", limit.as_millis())))?
+    pub async fn stats_of(
+        &self,
+        member: &crate::MemberStatus,
+        question: String,
+        limit: Duration,
+    ) -> Result<String, tonic::Status> {
+        let (core, node_id, address) = (
+            self.inner.core.clone(),
+            member.node_id,
+            member.raft_addr.clone(),
+        );
+        let call = self.inner.handle.spawn(async move {
+            tokio::time::timeout(limit, core.stats_of(node_id, &address, question)).await
+        });
+        let answer = call
+            .await
+            .map_err(|_| tonic::Status::unavailable("consensus has ended on this node"))?;
+        answer.map_err(|_| {
+            tonic::Status::deadline_exceeded(format!("no answer within {} ms", limit.as_millis()))
+        })?
     }
 
     /// Says who answers such questions here. The first call counts.
@@ -342,7 +430,11 @@ impl Consensus {
     /// Asks all other members to close their idle connections to a database.
     pub async fn vacate_elsewhere(&self, database: String) {
         let core = self.inner.core.clone();
-        let _done = self.inner.handle.spawn(async move { core.vacate_elsewhere(&database).await }).await;
+        let _done = self
+            .inner
+            .handle
+            .spawn(async move { core.vacate_elsewhere(&database).await })
+            .await;
     }
 
     /// Says who closes them here. The first call counts.
@@ -353,7 +445,10 @@ impl Consensus {
     /// Passes a client's request to end what runs for another one on to the member in `slot`.
     pub async fn kill_at(&self, slot: u8, request: KillRequest) -> KillOutcome {
         let core = self.inner.core.clone();
-        let answer = self.inner.handle.spawn(async move { core.kill_at(slot, request).await });
+        let answer = self
+            .inner
+            .handle
+            .spawn(async move { core.kill_at(slot, request).await });
         answer.await.unwrap_or(KillOutcome::NoSession)
     }
 
@@ -365,7 +460,13 @@ impl Consensus {
     /// Before a planned stop: this node hands leadership over if it has it, and does not stand for election any more.
     pub async fn stand_down(&self) {
         let core = self.inner.core.clone();
-        if self.inner.handle.spawn(async move { core.stand_down().await }).await.is_err() {
+        if self
+            .inner
+            .handle
+            .spawn(async move { core.stand_down().await })
+            .await
+            .is_err()
+        {
             tracing::error!("handing over leadership panicked");
         }
     }
@@ -373,9 +474,12 @@ impl Consensus {
     /// As [`Self::shutdown`], but waits until nothing here writes to the data directory any more, however long the disk takes: then
     /// another process may open it. [`Self::reader`] goes on working, and shows what that one applies.
     pub async fn release(&self) {
-        let Some(runtime) = self.inner.runtime.lock().take() else { return };
+        let Some(runtime) = self.inner.runtime.lock().take() else {
+            return;
+        };
         let core = self.inner.core.clone();
-        core.stopped.send_replace(Some("this process has left it to a new one".into()));
+        core.stopped
+            .send_replace(Some("this process has left it to a new one".into()));
         let ended = tokio::task::spawn_blocking(move || {
             runtime.block_on(async {
                 core.shutdown().await;
@@ -391,14 +495,25 @@ impl Consensus {
 
     /// After [`Self::release`]: tells [`Self::watch`] how far the other process has come.
     pub fn applied_elsewhere(&self, runtime_index: u64, failover_index: u64) {
-        self.inner.core.state.applied_elsewhere(runtime_index, failover_index);
+        self.inner
+            .core
+            .state
+            .applied_elsewhere(runtime_index, failover_index);
     }
 
     /// Transfers leadership if this node leads, then stops. Idempotent; afterwards writes and linearizable reads fail.
     pub async fn shutdown(&self) {
-        let Some(runtime) = self.inner.runtime.lock().take() else { return };
+        let Some(runtime) = self.inner.runtime.lock().take() else {
+            return;
+        };
         let core = self.inner.core.clone();
-        if self.inner.handle.spawn(async move { core.shutdown().await }).await.is_err() {
+        if self
+            .inner
+            .handle
+            .spawn(async move { core.shutdown().await })
+            .await
+            .is_err()
+        {
             tracing::error!("shutdown of consensus panicked");
         }
         runtime.shutdown_background();
@@ -412,7 +527,10 @@ impl Consensus {
     }
 
     /// Runs on the threads of consensus and waits.
-    pub(crate) async fn run<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> T {
+    pub(crate) async fn run<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> T {
         self.inner.handle.spawn(work).await.unwrap()
     }
 }
@@ -431,7 +549,11 @@ const TOKEN_TIMEOUT: Duration = Duration::from_secs(5);
 fn own_runtime() -> Result<Runtime, StartError> {
     // One thread: all that could hold it up has threads of its own (log, proposer, blocking reads and applies), and a second one was
     // woken for nothing at every heartbeat, which was a third of an idle node's wake-ups and CPU.
-    let runtime = Builder::new_multi_thread().worker_threads(1).thread_name("consensus").enable_all().build();
+    let runtime = Builder::new_multi_thread()
+        .worker_threads(1)
+        .thread_name("consensus")
+        .enable_all()
+        .build();
     runtime.map_err(|e| StartError::Consensus(format!("threads: {e}")))
 }
 

@@ -34,7 +34,9 @@ pub(crate) struct Layout {
 
 impl Layout {
     pub(crate) fn new(root: &Path) -> Self {
-        Self { root: root.to_owned() }
+        Self {
+            root: root.to_owned(),
+        }
     }
 
     pub(crate) fn root(&self) -> &Path {
@@ -52,7 +54,9 @@ impl Layout {
 
     /// Whether a log was ever made here, of either kind.
     fn has_log(&self) -> bool {
-        ["log", "log.sqlite"].iter().any(|name| self.raft().join(name).exists())
+        ["log", "log.sqlite"]
+            .iter()
+            .any(|name| self.raft().join(name).exists())
     }
 
     /// Says why this directory's node is no member any more.
@@ -85,7 +89,11 @@ impl Layout {
         }
         // What is made durable in them later must not lose its directory.
         fs::File::open(self.root())?.sync_all()?;
-        if let Some(parent) = self.root.parent().filter(|parent| new && !parent.as_os_str().is_empty()) {
+        if let Some(parent) = self
+            .root
+            .parent()
+            .filter(|parent| new && !parent.as_os_str().is_empty())
+        {
             fs::File::open(parent)?.sync_all()?;
         }
         self.make_private().map(drop)
@@ -111,14 +119,26 @@ impl Identity {
     pub(crate) fn read(layout: &Layout) -> Result<Self, StartError> {
         let text = match fs::read_to_string(layout.identity()) {
             Ok(text) => text,
-            Err(e) if e.kind() == io::ErrorKind::NotFound && layout.is_empty() => return Err(StartError::Empty),
+            Err(e) if e.kind() == io::ErrorKind::NotFound && layout.is_empty() => {
+                return Err(StartError::Empty);
+            }
             Err(e) if e.kind() == io::ErrorKind::NotFound => {
                 let remedy = "set the data directory aside and take the node's place with quorumsql join --replace ID";
-                return Err(StartError::Identity(format!("{} is missing: {remedy}", layout.identity().display())));
+                return Err(StartError::Identity(format!(
+                    "{} is missing: {remedy}",
+                    layout.identity().display()
+                )));
             }
-            Err(e) => return Err(StartError::Identity(format!("{}: {e}", layout.identity().display()))),
+            Err(e) => {
+                return Err(StartError::Identity(format!(
+                    "{}: {e}",
+                    layout.identity().display()
+                )));
+            }
         };
-        Self::parse(&text).ok_or_else(|| StartError::Identity(format!("{} is damaged", layout.identity().display())))
+        Self::parse(&text).ok_or_else(|| {
+            StartError::Identity(format!("{} is damaged", layout.identity().display()))
+        })
     }
 
     /// Writes the file: first beside, then renamed, so that it is whole or absent.
@@ -133,8 +153,16 @@ impl Identity {
     }
 
     fn render(&self) -> String {
-        let Self { cluster_id, node_id, slot, name, incarnation } = self;
-        format!("cluster_id = {cluster_id}\nnode_id = {node_id}\nslot = {slot}\nname = {name}\nincarnation = {incarnation}\n")
+        let Self {
+            cluster_id,
+            node_id,
+            slot,
+            name,
+            incarnation,
+        } = self;
+        format!(
+            "cluster_id = {cluster_id}\nnode_id = {node_id}\nslot = {slot}\nname = {name}\nincarnation = {incarnation}\n"
+        )
     }
 
     fn parse(text: &str) -> Option<Self> {
@@ -162,7 +190,14 @@ pub(crate) fn new_uuid() -> io::Result<String> {
     bytes[6] = (bytes[6] & 0x0f) | 0x40;
     bytes[8] = (bytes[8] & 0x3f) | 0x80;
     let hex: String = bytes.iter().map(|b| format!("{b:02x}")).collect();
-    Ok(format!("{}-{}-{}-{}-{}", &hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]))
+    Ok(format!(
+        "{}-{}-{}-{}-{}",
+        &hex[..8],
+        &hex[8..12],
+        &hex[12..16],
+        &hex[16..20],
+        &hex[20..]
+    ))
 }
 
 #[cfg(test)]
@@ -170,7 +205,13 @@ mod tests {
     use super::*;
 
     fn sample() -> Identity {
-        Identity { cluster_id: "c".into(), node_id: 17, slot: 3, name: "node = three".into(), incarnation: "i".into() }
+        Identity {
+            cluster_id: "c".into(),
+            node_id: 17,
+            slot: 3,
+            name: "node = three".into(),
+            incarnation: "i".into(),
+        }
     }
 
     #[test]
@@ -187,9 +228,18 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         for root in [directory.path().join("new"), directory.path().join("there")] {
             fs::create_dir_all(directory.path().join("there")).unwrap();
-            fs::set_permissions(directory.path().join("there"), fs::Permissions::from_mode(0o755)).unwrap();
+            fs::set_permissions(
+                directory.path().join("there"),
+                fs::Permissions::from_mode(0o755),
+            )
+            .unwrap();
             Layout::new(&root).create().unwrap();
-            assert_eq!(fs::metadata(&root).unwrap().permissions().mode() & 0o777, 0o700, "{}", root.display());
+            assert_eq!(
+                fs::metadata(&root).unwrap().permissions().mode() & 0o777,
+                0o700,
+                "{}",
+                root.display()
+            );
         }
     }
 
@@ -199,6 +249,9 @@ mod tests {
         let layout = Layout::new(directory.path());
         assert!(matches!(Identity::read(&layout), Err(StartError::Empty)));
         fs::write(layout.identity(), "node_id = x").unwrap();
-        assert!(matches!(Identity::read(&layout), Err(StartError::Identity(_))));
+        assert!(matches!(
+            Identity::read(&layout),
+            Err(StartError::Identity(_))
+        ));
     }
 }

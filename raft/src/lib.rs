@@ -60,10 +60,14 @@ mod type_config;
 
 pub use self::core::{FailoverHandler, KillHandler, Leadership, StatsHandler, VacateHandler};
 pub use divergence::Leave;
-pub use handle::{ClusterStatus, Consensus, LogStatus, LogStoreKind, MemberStatus, RaftOptions, Timings};
+pub use handle::{
+    ClusterStatus, Consensus, LogStatus, LogStoreKind, MemberStatus, RaftOptions, Timings,
+};
 pub use identity::Identity;
 pub use network::guests::{Guest, GuestLimits, Guests};
 pub use network::newcomers::{Newcomer, Newcomers};
 pub use network::validity::expired_on;
 pub use proposer::{Draft, DraftReader, TableRead};
-pub use state_machine::{AdminPort, ModuleLayer, NodeConfig, admin_ports, module_hash, module_layers, root_hash};
+pub use state_machine::{
+    AdminPort, ModuleLayer, NodeConfig, admin_ports, module_hash, module_layers, root_hash,
+};

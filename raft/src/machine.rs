@@ -18,7 +18,8 @@ use crate::{
     snapshots::Snapshots,
     state_machine::{ApplyEntry, ApplyResult, Payload, StateMachine, StorageError},
     type_config::{
-        ApplyAnswer, Entry, LogId, Snapshot, SnapshotData, SnapshotMeta, StoredMembership, TypeConfig, log_id, or_zero, term_of,
+        ApplyAnswer, Entry, LogId, Snapshot, SnapshotData, SnapshotMeta, StoredMembership,
+        TypeConfig, log_id, or_zero, term_of,
     },
 };
 
@@ -40,7 +41,11 @@ pub(crate) struct Machine {
 }
 
 impl Machine {
-    pub(crate) fn new(state: Arc<StateMachine>, snapshots: Arc<Snapshots>, log: Option<watch::Receiver<Progress>>) -> Self {
+    pub(crate) fn new(
+        state: Arc<StateMachine>,
+        snapshots: Arc<Snapshots>,
+        log: Option<watch::Receiver<Progress>>,
+    ) -> Self {
         Self {
             state,
             snapshots,
@@ -58,7 +63,10 @@ impl Machine {
 
     /// With somebody to judge contradictions, and to end the process when this build does not understand an entry.
     pub(crate) fn judged_by(self, divergence: Divergence) -> Self {
-        Self { divergence: Some(divergence), ..self }
+        Self {
+            divergence: Some(divergence),
+            ..self
+        }
     }
 
     pub(crate) fn snapshots(&self) -> &Arc<Snapshots> {
@@ -70,21 +78,28 @@ impl Machine {
         let applied = self.state.applied();
         // A cluster's first entry is (0, 0), a membership; without one nothing is applied.
         let some = applied.term != 0 || applied.index != 0 || !applied.membership.is_empty();
-        Ok((some.then(|| log_id(applied.term, applied.index)), convert::decode_membership(&applied.membership)?))
+        Ok((
+            some.then(|| log_id(applied.term, applied.index)),
+            convert::decode_membership(&applied.membership)?,
+        ))
     }
 
     /// Builds a snapshot and makes it the current one.
     pub(crate) async fn snapshot(&self) -> io::Result<Snapshot> {
         let (state, snapshots) = (self.state.clone(), self.snapshots.clone());
         let built = move || {
-            let file = state.build_snapshot(snapshots.directory()).map_err(io::Error::other)?;
+            let file = state
+                .build_snapshot(snapshots.directory())
+                .map_err(io::Error::other)?;
             snapshots.adopt_built(&file)
         };
         blocking::run(built).await?
     }
 
     async fn wait_until_durable(&mut self, index: u64) -> io::Result<()> {
-        let Some(log) = &mut self.log else { return Ok(()) };
+        let Some(log) = &mut self.log else {
+            return Ok(());
+        };
         let progress = log
             .wait_for(|progress| progress.flushed_below > index || progress.failed.is_some())
             .await
@@ -106,19 +121,38 @@ impl Machine {
                     results.extend(more);
                     return Ok(results);
                 }
-                Err(StorageError::Diverged { index, at, reason }) => (index, at, format!("entry {index} does not fit: {reason}")),
+                Err(StorageError::Diverged { index, at, reason }) => {
+                    (index, at, format!("entry {index} does not fit: {reason}"))
+                }
                 Err(e) => return Err(self.leave_if_undecodable(e)),
             };
             // What comes before the entry is beyond doubt.
-            let rest = rows.split_off(rows.iter().position(|row| row.index == index).unwrap_or_default());
-            results.extend(self.apply_once(rows, Some(index)).await?.map_err(io::Error::other)?);
-            let Some(divergence) = &self.divergence else { return Err(io::Error::other(reason)) };
-            divergence.judge(at, reason).await.map_err(io::Error::other)?;
+            let rest = rows.split_off(
+                rows.iter()
+                    .position(|row| row.index == index)
+                    .unwrap_or_default(),
+            );
+            results.extend(
+                self.apply_once(rows, Some(index))
+                    .await?
+                    .map_err(io::Error::other)?,
+            );
+            let Some(divergence) = &self.divergence else {
+                return Err(io::Error::other(reason));
+            };
+            divergence
+                .judge(at, reason)
+                .await
+                .map_err(io::Error::other)?;
             (rows, judged) = (rest, Some(index));
         }
     }
 
-    async fn apply_once(&self, rows: Vec<ApplyEntry>, judged: Option<u64>) -> io::Result<Result<Vec<ApplyResult>, StorageError>> {
+    async fn apply_once(
+        &self,
+        rows: Vec<ApplyEntry>,
+        judged: Option<u64>,
+    ) -> io::Result<Result<Vec<ApplyResult>, StorageError>> {
         let (state, span) = (self.state.clone(), tracing::Span::current());
         let work = move || match judged {
             None => state.apply(rows),
@@ -150,21 +184,36 @@ impl RaftStateMachine<TypeConfig> for Machine {
     {
         let mut batches = entries.ready_chunks(BATCH);
         while let Some(batch) = batches.next().await {
-            let (mut rows, mut responders) = (Vec::with_capacity(batch.len()), Vec::with_capacity(batch.len()));
+            let (mut rows, mut responders) = (
+                Vec::with_capacity(batch.len()),
+                Vec::with_capacity(batch.len()),
+            );
             for item in batch {
                 let (entry, responder) = item?;
                 let row = to_apply(&entry);
                 #[cfg(test)]
-                let row = if self.skipped == Some(row.index) { ApplyEntry { payload: Payload::Blank, ..row } } else { row };
+                let row = if self.skipped == Some(row.index) {
+                    ApplyEntry {
+                        payload: Payload::Blank,
+                        ..row
+                    }
+                } else {
+                    row
+                };
                 rows.push(row);
                 responders.push(responder);
             }
-            let Some(last) = rows.last().map(|row| row.index) else { continue };
+            let Some(last) = rows.last().map(|row| row.index) else {
+                continue;
+            };
             self.wait_until_durable(last).await?;
-            let span = tracing::info_span!("raft.apply", raft.index = last, raft.entries = rows.len());
+            let span =
+                tracing::info_span!("raft.apply", raft.index = last, raft.entries = rows.len());
             let results = self.apply_rows(rows).instrument(span).await?;
             if results.len() != responders.len() {
-                return Err(io::Error::other("apply answered another number of entries than it was given"));
+                return Err(io::Error::other(
+                    "apply answered another number of entries than it was given",
+                ));
             }
             for (responder, result) in responders.into_iter().zip(results) {
                 if let Some(responder) = responder {
@@ -179,13 +228,29 @@ impl RaftStateMachine<TypeConfig> for Machine {
         self.clone()
     }
 
-    async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotData) -> Result<(), io::Error> {
-        let (machine, state, snapshots, meta) = (self.clone(), self.state.clone(), self.snapshots.clone(), meta.clone());
+    async fn install_snapshot(
+        &mut self,
+        meta: &SnapshotMeta,
+        snapshot: SnapshotData,
+    ) -> Result<(), io::Error> {
+        let (machine, state, snapshots, meta) = (
+            self.clone(),
+            self.state.clone(),
+            self.snapshots.clone(),
+            meta.clone(),
+        );
         let install = move || {
             let id = or_zero(meta.last_log_id);
             let membership = convert::encode_membership(&meta.last_membership);
-            state.install_snapshot(&snapshot.path, term_of(&id), id.index, membership).map_err(|e| machine.leave_if_undecodable(e))?;
-            tracing::info!(term = term_of(&id), index = id.index, bytes = snapshot.size, "snapshot installed");
+            state
+                .install_snapshot(&snapshot.path, term_of(&id), id.index, membership)
+                .map_err(|e| machine.leave_if_undecodable(e))?;
+            tracing::info!(
+                term = term_of(&id),
+                index = id.index,
+                bytes = snapshot.size,
+                "snapshot installed"
+            );
             snapshots.adopt_installed(&meta, snapshot)
         };
         blocking::run(install).await?
@@ -217,5 +282,9 @@ pub(crate) fn to_apply(entry: &Entry) -> ApplyEntry {
             Payload::Membership(convert::encode_membership(&stored))
         }
     };
-    ApplyEntry { term: term_of(&entry.log_id), index: entry.log_id.index, payload }
+    ApplyEntry {
+        term: term_of(&entry.log_id),
+        index: entry.log_id.index,
+        payload,
+    }
 }

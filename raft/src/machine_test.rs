@@ -28,7 +28,11 @@ impl StoreBuilder<TypeConfig, LogStore, Machine, TempDir> for Builder {
         let state = StateMachine::open(&directory.path().join("state.db")).unwrap();
         let snapshots = Snapshots::open(&directory.path().join("snapshots")).unwrap();
         // The suite applies entries that no log holds: nothing to wait for (R2).
-        Ok((directory, log, Machine::new(Arc::new(state), Arc::new(snapshots), None)))
+        Ok((
+            directory,
+            log,
+            Machine::new(Arc::new(state), Arc::new(snapshots), None),
+        ))
     }
 }
 
@@ -37,10 +41,19 @@ async fn a_state_ahead_of_its_log_gets_a_snapshot_first() {
     let (_directory, log, mut machine) = Builder(LogStoreKind::Sled).build().await.unwrap();
     snapshot_if_ahead(&machine, &log).await.unwrap();
     assert!(machine.snapshots().current().is_none());
-    let applied = Entry { log_id: log_id(1, 1), payload: EntryPayload::Blank };
-    machine.apply(futures::stream::iter([Ok((applied, None))])).await.unwrap();
+    let applied = Entry {
+        log_id: log_id(1, 1),
+        payload: EntryPayload::Blank,
+    };
+    machine
+        .apply(futures::stream::iter([Ok((applied, None))]))
+        .await
+        .unwrap();
     snapshot_if_ahead(&machine, &log).await.unwrap();
-    assert_eq!(machine.snapshots().current().unwrap().meta.last_log_id, Some(log_id(1, 1)));
+    assert_eq!(
+        machine.snapshots().current().unwrap().meta.last_log_id,
+        Some(log_id(1, 1))
+    );
 }
 
 #[tokio::test]
@@ -50,7 +63,15 @@ async fn apply_waits_for_the_own_log_and_fails_with_it() {
     let state = Arc::new(StateMachine::open(&directory.path().join("other.db")).unwrap());
     let mut machine = Machine::new(state.clone(), machine.snapshots().clone(), Some(watch));
     let mut other = machine.clone();
-    let entry = |index| Ok((Entry { log_id: log_id(1, index), payload: EntryPayload::Blank }, None));
+    let entry = |index| {
+        Ok((
+            Entry {
+                log_id: log_id(1, index),
+                payload: EntryPayload::Blank,
+            },
+            None,
+        ))
+    };
     let mut applying = std::pin::pin!(machine.apply(futures::stream::iter([entry(1)])));
     assert!(futures::poll!(applying.as_mut()).is_pending());
     assert_eq!(state.applied().index, 0);
@@ -59,7 +80,12 @@ async fn apply_waits_for_the_own_log_and_fails_with_it() {
     assert_eq!(state.applied().index, 1);
 
     progress.send_modify(|progress| progress.failed = Some("disk".into()));
-    assert!(other.apply(futures::stream::iter([entry(2)])).await.is_err());
+    assert!(
+        other
+            .apply(futures::stream::iter([entry(2)]))
+            .await
+            .is_err()
+    );
 }
 
 #[tokio::test]
@@ -69,5 +95,7 @@ async fn sled_and_the_state_machine_keep_openrafts_contract() {
 
 #[tokio::test]
 async fn sqlite_and_the_state_machine_keep_openrafts_contract() {
-    Suite::test_all(Builder(LogStoreKind::Sqlite)).await.unwrap();
+    Suite::test_all(Builder(LogStoreKind::Sqlite))
+        .await
+        .unwrap();
 }

@@ -5,7 +5,11 @@ use sha2::{Digest, Sha256};
 
 /// The 43 characters after the salt.
 pub(crate) fn hash(password: &[u8], salt: &[u8], rounds: u32) -> String {
-    let alternate = Sha256::new().chain_update(password).chain_update(salt).chain_update(password).finalize();
+    let alternate = Sha256::new()
+        .chain_update(password)
+        .chain_update(salt)
+        .chain_update(password)
+        .finalize();
     let mut first = Sha256::new().chain_update(password).chain_update(salt);
     repeat(&mut first, &alternate, password.len());
     let mut bits = password.len();
@@ -54,7 +58,13 @@ fn repeat(hasher: &mut Sha256, block: &[u8], length: usize) {
 fn stretched(text: &[u8], times: usize, length: usize) -> Vec<u8> {
     let mut hasher = Sha256::new();
     (0..times).for_each(|_| hasher.update(text));
-    hasher.finalize().iter().copied().cycle().take(length).collect()
+    hasher
+        .finalize()
+        .iter()
+        .copied()
+        .cycle()
+        .take(length)
+        .collect()
 }
 
 /// crypt's base 64, three bytes at a time in the order that the specification lists.
@@ -69,7 +79,10 @@ fn encode(digest: &[u8]) -> String {
     };
     let (mut a, mut b, mut c) = (0, 10, 20);
     for _ in 0..10 {
-        push(u32::from(digest[a]) << 16 | u32::from(digest[b]) << 8 | u32::from(digest[c]), 4);
+        push(
+            u32::from(digest[a]) << 16 | u32::from(digest[b]) << 8 | u32::from(digest[c]),
+            4,
+        );
         (a, b, c) = (c + 1, a + 1, b + 1);
     }
     push(u32::from(digest[31]) << 8 | u32::from(digest[30]), 3);
@@ -82,6 +95,9 @@ mod tests {
 
     #[test]
     fn the_specification_s_vector() {
-        assert_eq!(hash(b"Hello world!", b"saltstring", 5000), "5B8vYYiY.CVt1RlTTf8KbXBH3hsxY/GNooZaBBGWEc5");
+        assert_eq!(
+            hash(b"Hello world!", b"saltstring", 5000),
+            "5B8vYYiY.CVt1RlTTf8KbXBH3hsxY/GNooZaBBGWEc5"
+        );
     }
 }

@@ -40,19 +40,34 @@ impl Snapshots {
         let mut newest: Option<Snapshot> = None;
         for entry in fs::read_dir(directory)? {
             let path = entry?.path();
-            if path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(INCOMING)) {
+            if path
+                .file_name()
+                .is_some_and(|name| name.to_string_lossy().starts_with(INCOMING))
+            {
                 fs::remove_file(&path)?;
-            } else if path.extension().is_some_and(|extension| extension == "head") {
+            } else if path
+                .extension()
+                .is_some_and(|extension| extension == "head")
+            {
                 match load(&path) {
-                    Ok(found) if newest.as_ref().is_none_or(|newest| newest.meta.last_log_id < found.meta.last_log_id) => {
+                    Ok(found)
+                        if newest.as_ref().is_none_or(|newest| {
+                            newest.meta.last_log_id < found.meta.last_log_id
+                        }) =>
+                    {
                         newest = Some(found)
                     }
                     Ok(_) => {}
-                    Err(e) => tracing::warn!(file = %path.display(), error = %e, "snapshot ignored"),
+                    Err(e) => {
+                        tracing::warn!(file = %path.display(), error = %e, "snapshot ignored")
+                    }
                 }
             }
         }
-        Ok(Self { directory: directory.to_owned(), current: Mutex::new(newest) })
+        Ok(Self {
+            directory: directory.to_owned(),
+            current: Mutex::new(newest),
+        })
     }
 
     pub(crate) fn directory(&self) -> &Path {
@@ -65,17 +80,35 @@ impl Snapshots {
 
     /// Makes a file that the state machine has built the current snapshot.
     pub(crate) fn adopt_built(&self, built: &SnapshotFile) -> io::Result<Snapshot> {
-        let last_log_id = (built.term != 0 || built.index != 0 || !built.membership.is_empty()).then(|| log_id(built.term, built.index));
-        let meta = SnapshotMeta { last_log_id, last_membership: convert::decode_membership(&built.membership)? };
+        let last_log_id = (built.term != 0 || built.index != 0 || !built.membership.is_empty())
+            .then(|| log_id(built.term, built.index));
+        let meta = SnapshotMeta {
+            last_log_id,
+            last_membership: convert::decode_membership(&built.membership)?,
+        };
         let file = Arc::new(File::open(&built.path)?);
-        let data = SnapshotData { file, path: built.path.clone(), size: built.size, sha256: built.sha256 };
-        self.publish(Snapshot { meta, snapshot: data })
+        let data = SnapshotData {
+            file,
+            path: built.path.clone(),
+            size: built.size,
+            sha256: built.sha256,
+        };
+        self.publish(Snapshot {
+            meta,
+            snapshot: data,
+        })
     }
 
     /// Makes a file that was installed the current snapshot.
-    pub(crate) fn adopt_installed(&self, meta: &SnapshotMeta, data: SnapshotData) -> io::Result<()> {
+    pub(crate) fn adopt_installed(
+        &self,
+        meta: &SnapshotMeta,
+        data: SnapshotData,
+    ) -> io::Result<()> {
         let id = or_zero(meta.last_log_id);
-        let target = self.directory.join(format!("{}-{}.db", term_of(&id), id.index));
+        let target = self
+            .directory
+            .join(format!("{}-{}.db", term_of(&id), id.index));
         if data.path != target {
             if data.path.parent() == Some(self.directory.as_path()) {
                 fs::rename(&data.path, &target)?;
@@ -85,7 +118,15 @@ impl Snapshots {
         }
         let file = Arc::new(File::open(&target)?);
         file.sync_all()?;
-        self.publish(Snapshot { meta: meta.clone(), snapshot: SnapshotData { file, path: target, ..data } }).map(drop)
+        self.publish(Snapshot {
+            meta: meta.clone(),
+            snapshot: SnapshotData {
+                file,
+                path: target,
+                ..data
+            },
+        })
+        .map(drop)
     }
 
     fn publish(&self, snapshot: Snapshot) -> io::Result<Snapshot> {
@@ -106,7 +147,10 @@ impl Snapshots {
         let mut heads = Vec::new();
         for entry in fs::read_dir(&self.directory)? {
             let path = entry?.path();
-            if path.extension().is_some_and(|extension| extension == "head") {
+            if path
+                .extension()
+                .is_some_and(|extension| extension == "head")
+            {
                 heads.push((fs::metadata(&path)?.modified()?, path));
             }
         }
@@ -129,11 +173,25 @@ impl Snapshots {
     /// Begins to receive a snapshot.
     pub(crate) fn receive(&self, header: &pb::SnapshotHeader) -> io::Result<Incoming> {
         if header.size > MAX_BYTES {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, format!("snapshot of {} bytes exceeds {MAX_BYTES}", header.size)));
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidData,
+                format!("snapshot of {} bytes exceeds {MAX_BYTES}", header.size),
+            ));
         }
         let path = self.scratch_file()?;
-        let file = File::options().read(true).write(true).create_new(true).open(&path)?;
-        Ok(Incoming { path, file: Some(file), hash: Sha256::new(), size: 0, announced: header.size, sha256: hash_of(header)? })
+        let file = File::options()
+            .read(true)
+            .write(true)
+            .create_new(true)
+            .open(&path)?;
+        Ok(Incoming {
+            path,
+            file: Some(file),
+            hash: Sha256::new(),
+            size: 0,
+            announced: header.size,
+            sha256: hash_of(header)?,
+        })
     }
 }
 
@@ -156,7 +214,10 @@ impl Incoming {
             return Err(mismatch("longer than announced"));
         }
         self.hash.update(chunk);
-        self.file.as_ref().ok_or_else(|| mismatch("already complete"))?.write_all(chunk)
+        self.file
+            .as_ref()
+            .ok_or_else(|| mismatch("already complete"))?
+            .write_all(chunk)
     }
 
     /// Verifies size and hash.
@@ -167,9 +228,17 @@ impl Incoming {
         if <[u8; 32]>::from(std::mem::take(&mut self.hash).finalize()) != self.sha256 {
             return Err(mismatch("wrong hash"));
         }
-        let file = self.file.take().ok_or_else(|| mismatch("already complete"))?;
+        let file = self
+            .file
+            .take()
+            .ok_or_else(|| mismatch("already complete"))?;
         file.sync_all()?;
-        Ok(SnapshotData { file: Arc::new(file), path: self.path.clone(), size: self.size, sha256: self.sha256 })
+        Ok(SnapshotData {
+            file: Arc::new(file),
+            path: self.path.clone(),
+            size: self.size,
+            sha256: self.sha256,
+        })
     }
 }
 
@@ -186,7 +255,9 @@ pub(crate) fn header(snapshot: &Snapshot) -> pb::SnapshotHeader {
     pb::SnapshotHeader {
         vote: None,
         last_log_id: snapshot.meta.last_log_id.as_ref().map(convert::log_id_to),
-        membership: Some(convert::stored_membership_to(&snapshot.meta.last_membership)),
+        membership: Some(convert::stored_membership_to(
+            &snapshot.meta.last_membership,
+        )),
         size: snapshot.snapshot.size,
         sha256: snapshot.snapshot.sha256.to_vec().into(),
     }
@@ -201,7 +272,9 @@ pub(crate) fn meta_of(header: &pb::SnapshotHeader) -> io::Result<SnapshotMeta> {
 }
 
 fn hash_of(header: &pb::SnapshotHeader) -> io::Result<[u8; 32]> {
-    header.sha256[..].try_into().map_err(|_| mismatch("no hash"))
+    header.sha256[..]
+        .try_into()
+        .map_err(|_| mismatch("no hash"))
 }
 
 fn load(head: &Path) -> io::Result<Snapshot> {
@@ -211,8 +284,16 @@ fn load(head: &Path) -> io::Result<Snapshot> {
     if file.metadata()?.len() != header.size || digest(&file)? != hash_of(&header)? {
         return Err(mismatch("file differs from its head"));
     }
-    let data = SnapshotData { file: Arc::new(file), path, size: header.size, sha256: hash_of(&header)? };
-    Ok(Snapshot { meta: meta_of(&header)?, snapshot: data })
+    let data = SnapshotData {
+        file: Arc::new(file),
+        path,
+        size: header.size,
+        sha256: hash_of(&header)?,
+    };
+    Ok(Snapshot {
+        meta: meta_of(&header)?,
+        snapshot: data,
+    })
 }
 
 fn digest(file: &File) -> io::Result<[u8; 32]> {
@@ -238,7 +319,12 @@ mod tests {
 
     fn announced(content: &[u8]) -> pb::SnapshotHeader {
         let sha256 = <[u8; 32]>::from(Sha256::digest(content)).to_vec().into();
-        pb::SnapshotHeader { size: content.len() as u64, sha256, last_log_id: Some(pb::LogId { term: 2, index: 9 }), ..Default::default() }
+        pb::SnapshotHeader {
+            size: content.len() as u64,
+            sha256,
+            last_log_id: Some(pb::LogId { term: 2, index: 9 }),
+            ..Default::default()
+        }
     }
 
     #[test]
@@ -249,9 +335,17 @@ mod tests {
         let mut incoming = store.receive(&header).unwrap();
         incoming.write(b"all ").unwrap();
         incoming.write(b"rows").unwrap();
-        store.adopt_installed(&meta_of(&header).unwrap(), incoming.finish().unwrap()).unwrap();
-        let current = Snapshots::open(directory.path()).unwrap().current().unwrap();
-        assert_eq!((current.meta, current.snapshot.size), (meta_of(&header).unwrap(), 8));
+        store
+            .adopt_installed(&meta_of(&header).unwrap(), incoming.finish().unwrap())
+            .unwrap();
+        let current = Snapshots::open(directory.path())
+            .unwrap()
+            .current()
+            .unwrap();
+        assert_eq!(
+            (current.meta, current.snapshot.size),
+            (meta_of(&header).unwrap(), 8)
+        );
     }
 
     #[test]

@@ -39,7 +39,10 @@ pub fn tokens(sql: &str) -> Vec<Token> {
     let mut start = 0;
     while start < bytes.len() {
         let (kind, end) = next(bytes, start);
-        found.push(Token { kind, range: start..end });
+        found.push(Token {
+            kind,
+            range: start..end,
+        });
         start = end;
     }
     found
@@ -47,20 +50,44 @@ pub fn tokens(sql: &str) -> Vec<Token> {
 
 fn next(bytes: &[u8], start: usize) -> (TokenKind, usize) {
     let rest = &bytes[start..];
-    let until = |position: Option<usize>, extra: usize| position.map_or(bytes.len(), |found| start + found + extra);
+    let until = |position: Option<usize>, extra: usize| {
+        position.map_or(bytes.len(), |found| start + found + extra)
+    };
     match rest[0] {
-        b' ' | b'\t' | b'\n' | b'\r' | 0x0c => {
-            (TokenKind::Space, until(rest.iter().position(|byte| !matches!(byte, b' ' | b'\t' | b'\n' | b'\r' | 0x0c)), 0))
-        }
-        b'-' if rest.starts_with(b"--") => (TokenKind::Space, until(rest.iter().position(|byte| *byte == b'\n'), 1)),
-        b'/' if rest.starts_with(b"/*") => (TokenKind::Space, until(rest[2..].windows(2).position(|pair| pair == b"*/"), 4)),
+        b' ' | b'\t' | b'\n' | b'\r' | 0x0c => (
+            TokenKind::Space,
+            until(
+                rest.iter()
+                    .position(|byte| !matches!(byte, b' ' | b'\t' | b'\n' | b'\r' | 0x0c)),
+                0,
+            ),
+        ),
+        b'-' if rest.starts_with(b"--") => (
+            TokenKind::Space,
+            until(rest.iter().position(|byte| *byte == b'\n'), 1),
+        ),
+        b'/' if rest.starts_with(b"/*") => (
+            TokenKind::Space,
+            until(rest[2..].windows(2).position(|pair| pair == b"*/"), 4),
+        ),
         b'\'' => (TokenKind::Literal, quoted(bytes, start, b'\'')),
-        b'x' | b'X' if rest.get(1) == Some(&b'\'') => (TokenKind::Literal, quoted(bytes, start + 1, b'\'')),
+        b'x' | b'X' if rest.get(1) == Some(&b'\'') => {
+            (TokenKind::Literal, quoted(bytes, start + 1, b'\''))
+        }
         quote @ (b'"' | b'`') => (TokenKind::Quoted, quoted(bytes, start, quote)),
-        b'[' => (TokenKind::Quoted, until(rest.iter().position(|byte| *byte == b']'), 1)),
-        byte if is_name(byte) && !byte.is_ascii_digit() => (TokenKind::Word, until(rest.iter().position(|byte| !is_name(*byte)), 0)),
+        b'[' => (
+            TokenKind::Quoted,
+            until(rest.iter().position(|byte| *byte == b']'), 1),
+        ),
+        byte if is_name(byte) && !byte.is_ascii_digit() => (
+            TokenKind::Word,
+            until(rest.iter().position(|byte| !is_name(*byte)), 0),
+        ),
         byte if byte.is_ascii_digit() || matches!(byte, b'?' | b':' | b'@' | b'#') => {
-            let end = rest[1..].iter().position(|byte| !is_name(*byte) && *byte != b'.').map(|found| found + 1);
+            let end = rest[1..]
+                .iter()
+                .position(|byte| !is_name(*byte) && *byte != b'.')
+                .map(|found| found + 1);
             (TokenKind::Number, until(end, 0))
         }
         _ => (TokenKind::Other, start + 1),
@@ -96,7 +123,11 @@ pub fn name_of(sql: &str, token: &Token) -> Option<String> {
             let quote = text.chars().next()?;
             let close = if quote == '[' { ']' } else { quote };
             let inner = text.strip_prefix(quote)?.strip_suffix(close)?;
-            Some(if quote == '[' { inner.to_string() } else { inner.replace(&format!("{quote}{quote}"), &quote.to_string()) })
+            Some(if quote == '[' {
+                inner.to_string()
+            } else {
+                inner.replace(&format!("{quote}{quote}"), &quote.to_string())
+            })
         }
         _ => None,
     }
@@ -109,9 +140,19 @@ pub fn name_of(sql: &str, token: &Token) -> Option<String> {
 #[must_use]
 pub fn rewrite_qualified(sql: &str, resolve: impl Fn(&str, &str) -> Option<String>) -> String {
     let tokens = tokens(sql);
-    let solid: Vec<usize> = (0..tokens.len()).filter(|position| tokens[*position].kind != TokenKind::Space).collect();
-    let is_dot = |position: usize| solid.get(position).is_some_and(|token| &sql[tokens[*token].range.clone()] == ".");
-    let name = |position: usize| solid.get(position).and_then(|token| name_of(sql, &tokens[*token]));
+    let solid: Vec<usize> = (0..tokens.len())
+        .filter(|position| tokens[*position].kind != TokenKind::Space)
+        .collect();
+    let is_dot = |position: usize| {
+        solid
+            .get(position)
+            .is_some_and(|token| &sql[tokens[*token].range.clone()] == ".")
+    };
+    let name = |position: usize| {
+        solid
+            .get(position)
+            .and_then(|token| name_of(sql, &tokens[*token]))
+    };
     let mut edits: Vec<(Range<usize>, String)> = Vec::new();
     let mut renamed: Vec<(String, String)> = Vec::new();
     let mut kept: Vec<String> = Vec::new();
@@ -123,10 +164,15 @@ pub fn rewrite_qualified(sql: &str, resolve: impl Fn(&str, &str) -> Option<Strin
             continue;
         };
         let qualified = is_dot(position + 1);
-        let replacement = if qualified { name(position + 2).and_then(|second| Some((resolve(&first, &second)?, second))) } else { None };
+        let replacement = if qualified {
+            name(position + 2).and_then(|second| Some((resolve(&first, &second)?, second)))
+        } else {
+            None
+        };
         match replacement {
             Some((new, old)) => {
-                let range = tokens[solid[position]].range.start..tokens[solid[position + 2]].range.end;
+                let range =
+                    tokens[solid[position]].range.start..tokens[solid[position + 2]].range.end;
                 edits.push((range, new.clone()));
                 if new.eq_ignore_ascii_case(&old) {
                     kept.push(old.to_ascii_lowercase());
@@ -171,11 +217,20 @@ fn apply_edits(sql: &str, mut edits: Vec<(Range<usize>, String)>) -> String {
 /// The physical or mirrored name behind `main.t`, `disk.t`, `main.runtime_t` for the replicated tables; `None` for others.
 #[must_use]
 pub fn replicated_name(schema: &str, name: &str) -> Option<String> {
-    let bare = name.get(.."runtime_".len()).filter(|prefix| prefix.eq_ignore_ascii_case("runtime_")).map(|prefix| &name[prefix.len()..]);
+    let bare = name
+        .get(.."runtime_".len())
+        .filter(|prefix| prefix.eq_ignore_ascii_case("runtime_"))
+        .map(|prefix| &name[prefix.len()..]);
     match (schema.to_ascii_lowercase().as_str(), bare) {
-        ("main", Some(bare)) => crate::tables::Schema::newest().table(bare).map(|table| table.runtime_name()),
-        ("main", None) => crate::tables::Schema::newest().table(name).map(|table| table.name.to_string()),
-        ("disk", None) => crate::tables::Schema::newest().table(name).map(|table| table.physical(crate::command::Layer::Disk)),
+        ("main", Some(bare)) => crate::tables::Schema::newest()
+            .table(bare)
+            .map(|table| table.runtime_name()),
+        ("main", None) => crate::tables::Schema::newest()
+            .table(name)
+            .map(|table| table.name.to_string()),
+        ("disk", None) => crate::tables::Schema::newest()
+            .table(name)
+            .map(|table| table.physical(crate::command::Layer::Disk)),
         _ => None,
     }
 }
@@ -187,8 +242,14 @@ mod tests {
     #[test]
     fn only_qualified_names_of_known_tables_change() {
         let cases = [
-            ("SELECT * FROM disk.mysql_servers", "SELECT * FROM disk_mysql_servers"),
-            ("select 1 from DISK . `Mysql_Servers` s", "select 1 from disk_mysql_servers s"),
+            (
+                "SELECT * FROM disk.mysql_servers",
+                "SELECT * FROM disk_mysql_servers",
+            ),
+            (
+                "select 1 from DISK . `Mysql_Servers` s",
+                "select 1 from disk_mysql_servers s",
+            ),
             (
                 "INSERT INTO main.mysql_servers SELECT * FROM disk.mysql_servers",
                 "INSERT INTO mysql_servers SELECT * FROM disk_mysql_servers",
@@ -201,15 +262,30 @@ mod tests {
                 "/* disk.mysql_users */ SELECT x'00', 'it''s disk.mysql_users'",
                 "/* disk.mysql_users */ SELECT x'00', 'it''s disk.mysql_users'",
             ),
-            ("DELETE FROM disk.mysql_servers WHERE mysql_servers.port=1", "DELETE FROM disk_mysql_servers WHERE disk_mysql_servers.port=1"),
+            (
+                "DELETE FROM disk.mysql_servers WHERE mysql_servers.port=1",
+                "DELETE FROM disk_mysql_servers WHERE disk_mysql_servers.port=1",
+            ),
             (
                 "SELECT mysql_servers.port FROM mysql_servers JOIN disk.mysql_servers d ON d.port=mysql_servers.port",
                 "SELECT mysql_servers.port FROM mysql_servers JOIN disk_mysql_servers d ON d.port=mysql_servers.port",
             ),
-            ("SELECT disk.mysql_users.username FROM disk.mysql_users", "SELECT disk_mysql_users.username FROM disk_mysql_users"),
-            ("SELECT disk.port FROM mysql_servers AS disk", "SELECT disk.port FROM mysql_servers AS disk"),
-            ("SELECT * FROM main.runtime_mysql_users", "SELECT * FROM runtime_mysql_users"),
-            ("SELECT * FROM disk.no_such, main.sqlite_master", "SELECT * FROM disk.no_such, main.sqlite_master"),
+            (
+                "SELECT disk.mysql_users.username FROM disk.mysql_users",
+                "SELECT disk_mysql_users.username FROM disk_mysql_users",
+            ),
+            (
+                "SELECT disk.port FROM mysql_servers AS disk",
+                "SELECT disk.port FROM mysql_servers AS disk",
+            ),
+            (
+                "SELECT * FROM main.runtime_mysql_users",
+                "SELECT * FROM runtime_mysql_users",
+            ),
+            (
+                "SELECT * FROM disk.no_such, main.sqlite_master",
+                "SELECT * FROM disk.no_such, main.sqlite_master",
+            ),
             ("SELECT 1.5, ?1, :a, 'open", "SELECT 1.5, ?1, :a, 'open"),
         ];
         for (sql, expected) in cases {
@@ -219,7 +295,22 @@ mod tests {
 
     #[test]
     fn tokens_cover_every_byte_of_any_text() {
-        for sql in ["", "a", "'", "''", "'''", "[x", "\"ä\"\"b\"", "/* x", "/*/", "-- y", "x'0", "ä.ö", "1e5.x", "\u{0}\u{7f}€"] {
+        for sql in [
+            "",
+            "a",
+            "'",
+            "''",
+            "'''",
+            "[x",
+            "\"ä\"\"b\"",
+            "/* x",
+            "/*/",
+            "-- y",
+            "x'0",
+            "ä.ö",
+            "1e5.x",
+            "\u{0}\u{7f}€",
+        ] {
             let mut position = 0;
             for token in tokens(sql) {
                 assert_eq!(token.range.start, position, "{sql:?}");

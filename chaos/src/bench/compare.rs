@@ -52,12 +52,32 @@ impl Cell {
 /// One run over one way. Logins are no queries: what they cost is taken off, and pgbench, whose time begins with them, gets so much more of it.
 pub(crate) fn pass(load: &Load, way: &Way) -> anyhow::Result<Pass> {
     let begin = Instant::now();
-    let (_, logins) = measured(&Load { seconds: 0, ..*load }, way)?;
-    let more = if load.protocol == Protocol::Pgsql { begin.elapsed().as_secs() + 1 } else { 0 };
-    let (done, used) = measured(&Load { seconds: load.seconds + more, ..*load }, way)?;
+    let (_, logins) = measured(
+        &Load {
+            seconds: 0,
+            ..*load
+        },
+        way,
+    )?;
+    let more = if load.protocol == Protocol::Pgsql {
+        begin.elapsed().as_secs() + 1
+    } else {
+        0
+    };
+    let (done, used) = measured(
+        &Load {
+            seconds: load.seconds + more,
+            ..*load
+        },
+        way,
+    )?;
     let micros = |seconds: f64| seconds / done.queries * 1e6;
     let used = used.since(logins);
-    Ok(Pass { done, user: micros(used.user), system: micros(used.system) })
+    Ok(Pass {
+        done,
+        user: micros(used.user),
+        system: micros(used.system),
+    })
 }
 
 /// A run, and what the process in between has used for it; NaN without one.
@@ -66,7 +86,10 @@ fn measured(load: &Load, way: &Way) -> anyhow::Result<(Done, Cpu)> {
     let done = load.run(way)?;
     let used = match (way.pid, before) {
         (Some(pid), Some(before)) => Cpu::of(pid)?.since(before),
-        _ => Cpu { user: f64::NAN, system: f64::NAN },
+        _ => Cpu {
+            user: f64::NAN,
+            system: f64::NAN,
+        },
     };
     Ok((done, used))
 }
@@ -74,39 +97,83 @@ fn measured(load: &Load, way: &Way) -> anyhow::Result<(Done, Cpu)> {
 /// Runs `load` over `ways` in turns.
 pub(crate) fn interleaved(load: &Load, ways: &[&Way]) -> anyhow::Result<Vec<Cell>> {
     let mut passes: Vec<Vec<Pass>> = vec![Vec::new(); ways.len()];
-    let warm_up = Load { seconds: 1, ..*load };
+    let warm_up = Load {
+        seconds: 1,
+        ..*load
+    };
     for way in ways {
         warm_up.run(way)?;
     }
     for turn in 0..PASSES {
         let forwards = 0..ways.len();
-        let order: Vec<usize> = if turn % 2 == 0 { forwards.collect() } else { forwards.rev().collect() };
+        let order: Vec<usize> = if turn % 2 == 0 {
+            forwards.collect()
+        } else {
+            forwards.rev().collect()
+        };
         for position in order {
             passes[position].push(pass(load, ways[position])?);
         }
     }
-    Ok(ways.iter().zip(&passes).map(|(way, passes)| Cell::new(way.name, passes)).collect())
+    Ok(ways
+        .iter()
+        .zip(&passes)
+        .map(|(way, passes)| Cell::new(way.name, passes))
+        .collect())
 }
 
 /// Point selects at each number of clients, text and prepared: the ratios of the node to the others, then the figures.
 pub(crate) fn point_selects(rig: &Rig, clients: &[usize], seconds: u64) -> anyhow::Result<()> {
     let name = rig.protocol.name();
     let mut ratios = Table::new(
-        format!("### {name} point selects: the node in relation to the others (CPU a query and p99: below 1 is better; q/s: above 1)"),
+        format!(
+            "### {name} point selects: the node in relation to the others (CPU a query and p99: below 1 is better; q/s: above 1)"
+        ),
         &["statements", "clients", "to", "CPU", "q/s", "p50", "p99"],
     );
     let mut figures = Table::new(
-        format!("### {name} point selects: figures (CPU: seconds of the process in between for a million queries)"),
-        &["statements", "clients", "way", "q/s", "p50 ms", "p99 ms", "CPU", "user", "system"],
+        format!(
+            "### {name} point selects: figures (CPU: seconds of the process in between for a million queries)"
+        ),
+        &[
+            "statements",
+            "clients",
+            "way",
+            "q/s",
+            "p50 ms",
+            "p99 ms",
+            "CPU",
+            "user",
+            "system",
+        ],
     );
     let mut changes = Table::new(
-        format!("### {name} point selects: the node in relation to the other build, as the median of the passes and their extremes"),
-        &["statements", "clients", "user before", "user", "ratio of user", "of CPU", "of q/s", "of p99"],
+        format!(
+            "### {name} point selects: the node in relation to the other build, as the median of the passes and their extremes"
+        ),
+        &[
+            "statements",
+            "clients",
+            "user before",
+            "user",
+            "ratio of user",
+            "of CPU",
+            "of q/s",
+            "of p99",
+        ],
     );
     let outcome = [Query::PointSelect, Query::Call, Query::Constant]
         .into_iter()
         .filter(|query| *query == Query::PointSelect || rig.protocol == Protocol::Pgsql)
-        .try_for_each(|query| measure(rig, query, clients, seconds, [&mut ratios, &mut figures, &mut changes]));
+        .try_for_each(|query| {
+            measure(
+                rig,
+                query,
+                clients,
+                seconds,
+                [&mut ratios, &mut figures, &mut changes],
+            )
+        });
     println!("{ratios}{figures}");
     if rig.nodes().count() > 1 {
         println!("{changes}");
@@ -114,7 +181,13 @@ pub(crate) fn point_selects(rig: &Rig, clients: &[usize], seconds: u64) -> anyho
     outcome
 }
 
-fn measure(rig: &Rig, query: Query, clients: &[usize], seconds: u64, [ratios, figures, changes]: [&mut Table; 3]) -> anyhow::Result<()> {
+fn measure(
+    rig: &Rig,
+    query: Query,
+    clients: &[usize],
+    seconds: u64,
+    [ratios, figures, changes]: [&mut Table; 3],
+) -> anyhow::Result<()> {
     for prepared in [false, true] {
         // A call is compared with the server's own.
         let is_wanted = |way: &&Way| match query {
@@ -124,8 +197,18 @@ fn measure(rig: &Rig, query: Query, clients: &[usize], seconds: u64, [ratios, fi
         };
         let ways: Vec<&Way> = rig.ways.iter().filter(is_wanted).collect();
         for &clients in clients {
-            let load = Load { protocol: rig.protocol, query, prepared, clients, seconds };
-            eprintln!("{}, {}, {clients} clients", rig.protocol.name(), load.kind());
+            let load = Load {
+                protocol: rig.protocol,
+                query,
+                prepared,
+                clients,
+                seconds,
+            };
+            eprintln!(
+                "{}, {}, {clients} clients",
+                rig.protocol.name(),
+                load.kind()
+            );
             let cells = interleaved(&load, &ways)?;
             let about = || vec![load.kind().to_owned(), clients.to_string()];
             for row in compared(&cells) {
@@ -134,7 +217,9 @@ fn measure(rig: &Rig, query: Query, clients: &[usize], seconds: u64, [ratios, fi
             for cell in &cells {
                 figures.row([about(), row(cell)].concat());
             }
-            changed(&cells).into_iter().for_each(|cells| changes.row([about(), cells].concat()));
+            changed(&cells)
+                .into_iter()
+                .for_each(|cells| changes.row([about(), cells].concat()));
         }
     }
     Ok(())
@@ -142,11 +227,22 @@ fn measure(rig: &Rig, query: Query, clients: &[usize], seconds: u64, [ratios, fi
 
 /// The node's cell divided by each other one.
 fn compared(cells: &[Cell]) -> Vec<Vec<String>> {
-    let Some(node) = cells.iter().find(|cell| cell.way == NODE) else { return Vec::new() };
+    let Some(node) = cells.iter().find(|cell| cell.way == NODE) else {
+        return Vec::new();
+    };
     let others = cells.iter().filter(|cell| cell.way != NODE);
     let ratios = others.map(|other| {
-        let cpu = if other.way == DIRECT { f64::NAN } else { node.cpu / other.cpu };
-        let of = [cpu, node.per_second / other.per_second, node.p50_ms / other.p50_ms, node.p99_ms / other.p99_ms];
+        let cpu = if other.way == DIRECT {
+            f64::NAN
+        } else {
+            node.cpu / other.cpu
+        };
+        let of = [
+            cpu,
+            node.per_second / other.per_second,
+            node.p50_ms / other.p50_ms,
+            node.p99_ms / other.p99_ms,
+        ];
         [vec![other.way.to_owned()], of.map(fine).to_vec()].concat()
     });
     ratios.collect()
@@ -157,8 +253,19 @@ fn changed(cells: &[Cell]) -> Option<Vec<String>> {
     let of = |name| cells.iter().find(|cell| cell.way == name);
     let (before, now) = (of(BEFORE)?, of(NODE)?);
     let ratio = |field: fn(&Pass) -> f64| {
-        let of_passes = || before.passes.iter().zip(&now.passes).map(|(before, now)| field(now) / field(before));
-        format!("{:.2} ({:.2}–{:.2})", median(of_passes()), percentile(of_passes(), 0.0), percentile(of_passes(), 1.0))
+        let of_passes = || {
+            before
+                .passes
+                .iter()
+                .zip(&now.passes)
+                .map(|(before, now)| field(now) / field(before))
+        };
+        format!(
+            "{:.2} ({:.2}–{:.2})",
+            median(of_passes()),
+            percentile(of_passes(), 0.0),
+            percentile(of_passes(), 1.0)
+        )
     };
     let ratios = [
         ratio(|pass| pass.user),
@@ -170,8 +277,25 @@ fn changed(cells: &[Cell]) -> Option<Vec<String>> {
 }
 
 fn row(cell: &Cell) -> Vec<String> {
-    let Cell { way, per_second, p50_ms, p99_ms, user, system, cpu, .. } = *cell;
-    vec![way.into(), format!("{per_second:.0}"), fine(p50_ms), fine(p99_ms), figure(cpu), figure(user), figure(system)]
+    let Cell {
+        way,
+        per_second,
+        p50_ms,
+        p99_ms,
+        user,
+        system,
+        cpu,
+        ..
+    } = *cell;
+    vec![
+        way.into(),
+        format!("{per_second:.0}"),
+        fine(p50_ms),
+        fine(p99_ms),
+        figure(cpu),
+        figure(user),
+        figure(system),
+    ]
 }
 
 #[cfg(test)]
@@ -179,20 +303,52 @@ mod tests {
     use super::*;
 
     fn pass_of(per_second: f64, user: f64) -> Pass {
-        Pass { done: Done { queries: 10.0, per_second, p50_ms: 1.0, p99_ms: 4.0 }, user, system: 2.0 * user }
+        Pass {
+            done: Done {
+                queries: 10.0,
+                per_second,
+                p50_ms: 1.0,
+                p99_ms: 4.0,
+            },
+            user,
+            system: 2.0 * user,
+        }
     }
 
     #[test]
     fn cells_are_medians_and_ratios_are_the_node_to_the_others() {
-        let node = Cell::new(NODE, &[pass_of(50.0, 9.0), pass_of(100.0, 10.0), pass_of(400.0, 99.0)]);
+        let node = Cell::new(
+            NODE,
+            &[
+                pass_of(50.0, 9.0),
+                pass_of(100.0, 10.0),
+                pass_of(400.0, 99.0),
+            ],
+        );
         assert_eq!((node.per_second, node.user, node.cpu), (100.0, 10.0, 30.0));
         let peer = Cell::new("HAProxy", &[pass_of(200.0, 20.0)]);
-        let direct = Cell::new(DIRECT, &[Pass { user: f64::NAN, system: f64::NAN, ..pass_of(400.0, 0.0) }]);
+        let direct = Cell::new(
+            DIRECT,
+            &[Pass {
+                user: f64::NAN,
+                system: f64::NAN,
+                ..pass_of(400.0, 0.0)
+            }],
+        );
         let rows = compared(&[direct, peer, node]);
-        assert_eq!(rows, [vec!["direct", "", "0.25", "1.00", "1.00"], vec!["HAProxy", "0.50", "0.50", "1.00", "1.00"]]);
+        assert_eq!(
+            rows,
+            [
+                vec!["direct", "", "0.25", "1.00", "1.00"],
+                vec!["HAProxy", "0.50", "0.50", "1.00", "1.00"]
+            ]
+        );
         assert!(compared(&[]).is_empty());
         let build = |way, user: [f64; 3]| Cell::new(way, &user.map(|user| pass_of(100.0, user)));
-        let row = changed(&[build(BEFORE, [10.0, 20.0, 30.0]), build(NODE, [5.0, 16.0, 30.0])]);
+        let row = changed(&[
+            build(BEFORE, [10.0, 20.0, 30.0]),
+            build(NODE, [5.0, 16.0, 30.0]),
+        ]);
         assert_eq!(row.unwrap()[..3], ["20.0", "16.0", "0.80 (0.50–1.00)"]);
     }
 }

@@ -14,13 +14,20 @@ use super::consensus::{insert, leader, millis};
 const HANG: Duration = Duration::from_secs(60);
 
 /// Milliseconds for each way of ending, `ends` times each.
-pub(crate) async fn leader_loss(demo: &mut Demo, nodes: usize, ends: usize) -> anyhow::Result<Vec<(&'static str, Vec<f64>)>> {
+pub(crate) async fn leader_loss(
+    demo: &mut Demo,
+    nodes: usize,
+    ends: usize,
+) -> anyhow::Result<Vec<(&'static str, Vec<f64>)>> {
     let (mut killed, mut stopped) = (Vec::new(), Vec::new());
     for _ in 0..ends {
         killed.push(kill(demo, nodes).await?);
         stopped.push(stop(demo, nodes).await?);
     }
-    Ok(vec![("kill -9", killed), ("SIGTERM, the slowest write meanwhile", stopped)])
+    Ok(vec![
+        ("kill -9", killed),
+        ("SIGTERM, the slowest write meanwhile", stopped),
+    ])
 }
 
 /// From kill -9 of the leader to the acknowledgement of a write that was begun after it.
@@ -32,7 +39,10 @@ async fn kill(demo: &mut Demo, nodes: usize) -> anyhow::Result<f64> {
     let mut refusal = String::new();
     while let Err(error) = conn.query_drop(insert("after kill -9")).await {
         refusal = error.to_string();
-        ensure!(begin.elapsed() < HANG, "no write is accepted after the leader's end: {refusal}");
+        ensure!(
+            begin.elapsed() < HANG,
+            "no write is accepted after the leader's end: {refusal}"
+        );
         tokio::time::sleep(Duration::from_millis(1)).await; // the pause between two attempts
     }
     let took = millis(begin);
@@ -55,9 +65,14 @@ async fn stop(demo: &mut Demo, nodes: usize) -> anyhow::Result<f64> {
     while !ended {
         ended = gone(pid);
         let sent = Instant::now();
-        conn.query_drop(insert("during a planned stop")).await.context("a write during a planned stop of the leader")?;
+        conn.query_drop(insert("during a planned stop"))
+            .await
+            .context("a write during a planned stop of the leader")?;
         slowest = slowest.max(millis(sent));
-        ensure!(begin.elapsed() < HANG, "the leader does not end after SIGTERM");
+        ensure!(
+            begin.elapsed() < HANG,
+            "the leader does not end after SIGTERM"
+        );
     }
     come_back(demo, led).await?;
     Ok(slowest)
@@ -65,7 +80,9 @@ async fn stop(demo: &mut Demo, nodes: usize) -> anyhow::Result<f64> {
 
 async fn leader_and_other(demo: &Demo, nodes: usize) -> anyhow::Result<(usize, usize)> {
     let led = leader(demo, nodes).await?;
-    let other = (1..=nodes).find(|&node| node != led).context("a cluster of one has no other node")?;
+    let other = (1..=nodes)
+        .find(|&node| node != led)
+        .context("a cluster of one has no other node")?;
     Ok((led, other))
 }
 
@@ -73,8 +90,14 @@ async fn leader_and_other(demo: &Demo, nodes: usize) -> anyhow::Result<(usize, u
 async fn come_back(demo: &mut Demo, node: usize) -> anyhow::Result<()> {
     demo.restart(node);
     let end = Instant::now() + HANG;
-    while demo.http(node, "/readyz").is_none_or(|(code, _)| code != 200) {
-        ensure!(Instant::now() < end, "node {node} does not become ready again");
+    while demo
+        .http(node, "/readyz")
+        .is_none_or(|(code, _)| code != 200)
+    {
+        ensure!(
+            Instant::now() < end,
+            "node {node} does not become ready again"
+        );
         tokio::time::sleep(Duration::from_millis(50)).await; // the pause between two looks at the condition
     }
     Ok(())

@@ -19,14 +19,26 @@ pub(super) async fn run(seconds: u64) -> anyhow::Result<()> {
     let without = measure(&demo, seconds).await?;
     for node in VOTERS + 1..=VOTERS + LEARNERS {
         demo.add_member(node, "learner", 1, &[]);
-        wait_for("a learner to be ready", Duration::from_secs(60), || demo.http(node, "/readyz").filter(|(code, _)| *code == 200));
+        wait_for("a learner to be ready", Duration::from_secs(60), || {
+            demo.http(node, "/readyz").filter(|(code, _)| *code == 200)
+        });
     }
     let with = measure(&demo, seconds).await?;
     let each = std::array::from_fn(|at| (with[at] - without[at]) / LEARNERS as f64);
 
-    let columns = ["learners", "idle CPU % of a core", "CPU ms a commit", "commit p50 ms", "MiB resident"];
+    let columns = [
+        "learners",
+        "idle CPU % of a core",
+        "CPU ms a commit",
+        "commit p50 ms",
+        "MiB resident",
+    ];
     let mut table = Table::new("### What learners cost the leader", &columns);
-    for (name, figures) in [("0".to_owned(), without), (LEARNERS.to_string(), with), ("each".to_owned(), each)] {
+    for (name, figures) in [
+        ("0".to_owned(), without),
+        (LEARNERS.to_string(), with),
+        ("each".to_owned(), each),
+    ] {
         table.row([name].into_iter().chain(figures.map(fine)).collect());
     }
     println!("{table}");
@@ -41,5 +53,10 @@ async fn measure(demo: &Demo, seconds: u64) -> anyhow::Result<[f64; 4]> {
     let before = Cpu::of(pid)?;
     let commits = writers(demo, &[leader], 1, Duration::from_secs(seconds)).await?;
     let per_commit = Cpu::of(pid)?.since(before).total() * 1000.0 / commits.len() as f64;
-    Ok([idle, per_commit, median(commits), settled_rss(pid).await? / 1024.0])
+    Ok([
+        idle,
+        per_commit,
+        median(commits),
+        settled_rss(pid).await? / 1024.0,
+    ])
 }

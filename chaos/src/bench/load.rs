@@ -60,18 +60,40 @@ impl Load {
     /// # Errors
     /// When the tool fails, with what it printed.
     pub(crate) fn run(&self, way: &Way) -> anyhow::Result<Done> {
-        self.run_over(way)
-            .with_context(|| format!("{} queries ({}, {} clients), {}", self.protocol.name(), self.kind(), self.clients, way.name))
+        self.run_over(way).with_context(|| {
+            format!(
+                "{} queries ({}, {} clients), {}",
+                self.protocol.name(),
+                self.kind(),
+                self.clients,
+                way.name
+            )
+        })
     }
 
     fn run_over(&self, way: &Way) -> anyhow::Result<Done> {
         match self.protocol {
             Protocol::Mysql => {
-                let options = ["--db-ps-mode", if self.prepared { "auto" } else { "disable" }].join("=");
-                let (threads, time) = (format!("--threads={}", self.clients), format!("--time={}", self.seconds));
-                let events = format!("--events={}", if self.seconds == 0 { self.clients } else { 0 });
-                let text = sysbench(&way.host, way.port, &[&options, &threads, &time, &events, "--histogram", "run"])?;
-                parse_sysbench(&text).with_context(|| format!("sysbench printed no figures:\n{text}"))
+                let options = [
+                    "--db-ps-mode",
+                    if self.prepared { "auto" } else { "disable" },
+                ]
+                .join("=");
+                let (threads, time) = (
+                    format!("--threads={}", self.clients),
+                    format!("--time={}", self.seconds),
+                );
+                let events = format!(
+                    "--events={}",
+                    if self.seconds == 0 { self.clients } else { 0 }
+                );
+                let text = sysbench(
+                    &way.host,
+                    way.port,
+                    &[&options, &threads, &time, &events, "--histogram", "run"],
+                )?;
+                parse_sysbench(&text)
+                    .with_context(|| format!("sysbench printed no figures:\n{text}"))
             }
             Protocol::Pgsql => self.pgbench(way),
         }
@@ -79,24 +101,56 @@ impl Load {
 
     fn pgbench(&self, way: &Way) -> anyhow::Result<Done> {
         let dir = TempDir::with_prefix("quorumsql-pgbench-")?;
-        let (prefix, clients) = (dir.path().join("log").display().to_string(), self.clients.to_string());
+        let (prefix, clients) = (
+            dir.path().join("log").display().to_string(),
+            self.clients.to_string(),
+        );
         let (threads, time) = (self.clients.min(2).to_string(), self.seconds.to_string());
         let kind = if self.prepared { "prepared" } else { "simple" };
         let script = dir.path().join("query.sql").display().to_string();
-        fs::write(&script, if self.query == Query::Call { "SELECT f(5);\n" } else { "SELECT 6;\n" })?;
-        let query = if self.query == Query::PointSelect { vec!["-S"] } else { vec!["-f", &script] };
-        let length = if self.seconds == 0 { ["-t", "1"] } else { ["-T", &time] };
+        fs::write(
+            &script,
+            if self.query == Query::Call {
+                "SELECT f(5);\n"
+            } else {
+                "SELECT 6;\n"
+            },
+        )?;
+        let query = if self.query == Query::PointSelect {
+            vec!["-S"]
+        } else {
+            vec!["-f", &script]
+        };
+        let length = if self.seconds == 0 {
+            ["-t", "1"]
+        } else {
+            ["-T", &time]
+        };
         // A fifth of the transactions is enough for percentiles and spares the log.
-        let options = ["-n", "-M", kind, "-c", &clients, "-j", &threads, "-l", "--log-prefix", &prefix, "--sampling-rate=0.2"];
+        let options = [
+            "-n",
+            "-M",
+            kind,
+            "-c",
+            &clients,
+            "-j",
+            &threads,
+            "-l",
+            "--log-prefix",
+            &prefix,
+            "--sampling-rate=0.2",
+        ];
         let text = pgbench(way, &[&options[..], &query, &length, &["demo"]].concat())?;
         let latencies = logged_latencies(dir.path())?;
-        parse_pgbench(&text, &latencies).with_context(|| format!("pgbench printed no figures:\n{text}"))
+        parse_pgbench(&text, &latencies)
+            .with_context(|| format!("pgbench printed no figures:\n{text}"))
     }
 }
 
 /// Makes the tables that the loads read, and the function that they call; `way` must lead straight to the server.
 pub(crate) fn prepare(protocol: Protocol, way: &Way) -> anyhow::Result<()> {
-    const FUNCTION: &str = "CREATE FUNCTION f(a int) RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN a + 1; END'\n";
+    const FUNCTION: &str =
+        "CREATE FUNCTION f(a int) RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN a + 1; END'\n";
     if protocol == Protocol::Mysql {
         sysbench(&way.host, way.port, &["prepare"])?;
         return Ok(());
@@ -104,29 +158,67 @@ pub(crate) fn prepare(protocol: Protocol, way: &Way) -> anyhow::Result<()> {
     pgbench(way, &["-i", "-q", "demo"])?;
     let mut script = NamedTempFile::new()?;
     script.write_all(FUNCTION.as_bytes())?;
-    pgbench(way, &["-n", "-t", "1", "-f", &script.path().display().to_string(), "demo"])?;
+    pgbench(
+        way,
+        &[
+            "-n",
+            "-t",
+            "1",
+            "-f",
+            &script.path().display().to_string(),
+            "demo",
+        ],
+    )?;
     Ok(())
 }
 
 fn sysbench(host: &str, port: u16, options: &[&str]) -> anyhow::Result<String> {
     let mut command = Command::new("sysbench");
-    command.args(["oltp_point_select", "--db-driver=mysql", "--mysql-user=demo", "--mysql-password=demo", "--mysql-db=sbtest"]);
-    command.args([format!("--mysql-host={host}"), format!("--mysql-port={port}")]);
-    output(command.args(["--tables=4", "--table-size=10000", "--rand-type=uniform"]).args(options))
+    command.args([
+        "oltp_point_select",
+        "--db-driver=mysql",
+        "--mysql-user=demo",
+        "--mysql-password=demo",
+        "--mysql-db=sbtest",
+    ]);
+    command.args([
+        format!("--mysql-host={host}"),
+        format!("--mysql-port={port}"),
+    ]);
+    output(
+        command
+            .args(["--tables=4", "--table-size=10000", "--rand-type=uniform"])
+            .args(options),
+    )
 }
 
 fn pgbench(way: &Way, options: &[&str]) -> anyhow::Result<String> {
     let mut command = Command::new("pgbench");
     // pgbench takes TLS wherever it is offered, and only the node offers it.
     command.env("PGSSLMODE", "disable");
-    command.env("PGPASSWORD", "demo").args(["-h", &way.host, "-p", &way.port.to_string(), "-U", "demo"]);
+    command.env("PGPASSWORD", "demo").args([
+        "-h",
+        &way.host,
+        "-p",
+        &way.port.to_string(),
+        "-U",
+        "demo",
+    ]);
     output(command.args(options))
 }
 
 fn output(command: &mut Command) -> anyhow::Result<String> {
-    let output = command.output().with_context(|| format!("cannot start {command:?}"))?;
-    let (text, error) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    ensure!(output.status.success(), "{command:?} failed:\n{text}{error}");
+    let output = command
+        .output()
+        .with_context(|| format!("cannot start {command:?}"))?;
+    let (text, error) = (
+        String::from_utf8_lossy(&output.stdout),
+        String::from_utf8_lossy(&output.stderr),
+    );
+    ensure!(
+        output.status.success(),
+        "{command:?} failed:\n{text}{error}"
+    );
     Ok(text.into_owned())
 }
 
@@ -140,10 +232,18 @@ fn parse_sysbench(text: &str) -> Option<Done> {
     // "       0.052 |****                                     123"
     let bucket = |line: &str| -> Option<(f64, u64)> {
         let (value, bar) = line.split_once('|')?;
-        Some((value.trim().parse().ok()?, bar.split_ascii_whitespace().next_back()?.parse().ok()?))
+        Some((
+            value.trim().parse().ok()?,
+            bar.split_ascii_whitespace().next_back()?.parse().ok()?,
+        ))
     };
     let buckets: Vec<(f64, u64)> = text.lines().filter_map(bucket).collect();
-    Some(Done { queries, per_second, p50_ms: weighted_percentile(&buckets, 0.5), p99_ms: weighted_percentile(&buckets, 0.99) })
+    Some(Done {
+        queries,
+        per_second,
+        p50_ms: weighted_percentile(&buckets, 0.5),
+        p99_ms: weighted_percentile(&buckets, 0.99),
+    })
 }
 
 /// Figures of `pgbench -S` (15), with the latencies of its log in milliseconds.
@@ -165,7 +265,11 @@ fn parse_pgbench(text: &str, latencies: &[f64]) -> Option<Done> {
 fn logged_latencies(dir: &Path) -> anyhow::Result<Vec<f64>> {
     let mut latencies = Vec::new();
     for file in fs::read_dir(dir)? {
-        latencies.extend(fs::read_to_string(file?.path())?.lines().filter_map(parse_log_line));
+        latencies.extend(
+            fs::read_to_string(file?.path())?
+                .lines()
+                .filter_map(parse_log_line),
+        );
     }
     Ok(latencies)
 }
@@ -197,7 +301,12 @@ SQL statistics:
 
     #[test]
     fn sysbench_is_understood() {
-        let done = Done { queries: 100.0, per_second: 49.9, p50_ms: 0.075, p99_ms: 0.077 };
+        let done = Done {
+            queries: 100.0,
+            per_second: 49.9,
+            p50_ms: 0.075,
+            p99_ms: 0.077,
+        };
         assert_eq!(parse_sysbench(SYSBENCH), Some(done));
         assert_eq!(parse_sysbench("FATAL: unable to connect"), None);
     }
@@ -206,13 +315,26 @@ SQL statistics:
     fn pgbench_is_understood() {
         let text = "transaction type: <builtin: select only>\nnumber of transactions actually processed: 9876\n\
             number of failed transactions: 0 (0.000%)\nlatency average = 0.1 ms\ntps = 4938.5 (without initial connection time)\n";
-        let latencies: Vec<f64> = ["0 5 199 0 1412881037 912698", "0 6 207 0 1412881037 914578", "1 1 failed 0 1 1", ""]
-            .iter()
-            .filter_map(|l| parse_log_line(l))
-            .collect();
-        let done = Done { queries: 9876.0, per_second: 4938.5, p50_ms: 0.199, p99_ms: 0.207 };
+        let latencies: Vec<f64> = [
+            "0 5 199 0 1412881037 912698",
+            "0 6 207 0 1412881037 914578",
+            "1 1 failed 0 1 1",
+            "",
+        ]
+        .iter()
+        .filter_map(|l| parse_log_line(l))
+        .collect();
+        let done = Done {
+            queries: 9876.0,
+            per_second: 4938.5,
+            p50_ms: 0.199,
+            p99_ms: 0.207,
+        };
         assert_eq!(parse_pgbench(text, &latencies), Some(done));
-        assert_eq!(parse_pgbench(&text.replace("9876", "9876/9876"), &latencies), Some(done));
+        assert_eq!(
+            parse_pgbench(&text.replace("9876", "9876/9876"), &latencies),
+            Some(done)
+        );
         let none = parse_pgbench("number of transactions actually processed: 0\nnumber of failed transactions: 0 (NaN%)\n", &[]).unwrap();
         assert!(none.queries == 0.0 && none.per_second == 0.0 && none.p50_ms.is_nan());
         assert_eq!(parse_pgbench("pgbench: error", &latencies), None);

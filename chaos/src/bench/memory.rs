@@ -35,7 +35,10 @@ pub(crate) async fn run(rig: &Rig, seconds: u64) -> anyhow::Result<()> {
 async fn idle_memory(rig: &Rig) -> anyhow::Result<()> {
     let name = rig.protocol.name();
     let columns = ["way", "KiB a client", "MiB for 1000", "MiB before"];
-    let mut table = Table::new(format!("### Memory of {IDLE} idle {name} clients that have run one query"), &columns);
+    let mut table = Table::new(
+        format!("### Memory of {IDLE} idle {name} clients that have run one query"),
+        &columns,
+    );
     for (way, pid) in rig.proxies() {
         eprintln!("{name}, {IDLE} idle clients through {}", way.name);
         drop(idle(rig.protocol, way, 1).await?);
@@ -43,7 +46,12 @@ async fn idle_memory(rig: &Rig) -> anyhow::Result<()> {
         let clients = idle(rig.protocol, way, IDLE).await?;
         let grown = settled_rss(pid).await? - before;
         drop(clients);
-        table.row(vec![way.name.into(), fine(grown / IDLE as f64), figure(grown / IDLE as f64 * 1000.0 / 1024.0), figure(before / 1024.0)]);
+        table.row(vec![
+            way.name.into(),
+            fine(grown / IDLE as f64),
+            figure(grown / IDLE as f64 * 1000.0 / 1024.0),
+            figure(before / 1024.0),
+        ]);
     }
     println!("{table}");
     Ok(())
@@ -65,19 +73,42 @@ async fn big_results(rig: &Rig, seconds: u64) -> anyhow::Result<()> {
         }
     }
     let columns = ["way", "to HAProxy", "MB a CPU second", "MB a second"];
-    let mut table = Table::new(format!("### {name} results of 10 MB, one client (above 1 is better)"), &columns);
-    let medians = |of_way: &[(f64, f64)]| (median(of_way.iter().map(|m| m.0)), median(of_way.iter().map(|m| m.1)));
-    let peer = rig.proxies().zip(&measured).find(|((way, _), _)| way.name == HAPROXY).map_or(f64::NAN, |(_, of_way)| medians(of_way).0);
+    let mut table = Table::new(
+        format!("### {name} results of 10 MB, one client (above 1 is better)"),
+        &columns,
+    );
+    let medians = |of_way: &[(f64, f64)]| {
+        (
+            median(of_way.iter().map(|m| m.0)),
+            median(of_way.iter().map(|m| m.1)),
+        )
+    };
+    let peer = rig
+        .proxies()
+        .zip(&measured)
+        .find(|((way, _), _)| way.name == HAPROXY)
+        .map_or(f64::NAN, |(_, of_way)| medians(of_way).0);
     for ((way, _), of_way) in rig.proxies().zip(&measured) {
         let (per_cpu, per_second) = medians(of_way);
-        table.row(vec![way.name.into(), fine(per_cpu / peer), format!("{per_cpu:.0}"), format!("{per_second:.0}")]);
+        table.row(vec![
+            way.name.into(),
+            fine(per_cpu / peer),
+            format!("{per_cpu:.0}"),
+            format!("{per_second:.0}"),
+        ]);
     }
     println!("{table}");
     Ok(())
 }
 
 /// MB a second of the process's time, and of the clock.
-async fn stream(protocol: Protocol, way: &Way, pid: u32, sql: &str, seconds: u64) -> anyhow::Result<(f64, f64)> {
+async fn stream(
+    protocol: Protocol,
+    way: &Way,
+    pid: u32,
+    sql: &str,
+    seconds: u64,
+) -> anyhow::Result<(f64, f64)> {
     let mut client = Client::connect(protocol, &way.host, way.port).await?;
     client.read(sql).await?;
     let (before, begin, mut bytes) = (Cpu::of(pid)?, Instant::now(), 0);
@@ -85,7 +116,10 @@ async fn stream(protocol: Protocol, way: &Way, pid: u32, sql: &str, seconds: u64
         bytes += client.read(sql).await?;
     }
     let megabytes = bytes as f64 / 1e6;
-    Ok((megabytes / Cpu::of(pid)?.since(before).total(), megabytes / begin.elapsed().as_secs_f64()))
+    Ok((
+        megabytes / Cpu::of(pid)?.since(before).total(),
+        megabytes / begin.elapsed().as_secs_f64(),
+    ))
 }
 
 /// Point selects with and without [`RULES`] rules before the one that matches.
@@ -97,31 +131,61 @@ async fn rules(node: &Way, seconds: u64) -> anyhow::Result<()> {
         )
     };
     let mut setup = vec!["DELETE FROM mysql_query_rules".to_owned()];
-    setup.extend((1..=RULES).map(|id| rule(id, &format!("^SELECT nothing_{id} FROM table_{id}"), 10)));
-    setup.extend([rule(RULES + 1, "^SELECT.*FOR UPDATE", 10), rule(RULES + 2, "^SELECT", 20)]);
+    setup.extend(
+        (1..=RULES).map(|id| rule(id, &format!("^SELECT nothing_{id} FROM table_{id}"), 10)),
+    );
+    setup.extend([
+        rule(RULES + 1, "^SELECT.*FOR UPDATE", 10),
+        rule(RULES + 2, "^SELECT", 20),
+    ]);
     execute(&mut conn, &setup).await?;
 
-    let load = Load { protocol: Protocol::Mysql, query: Query::PointSelect, prepared: false, clients: ACTIVE, seconds };
+    let load = Load {
+        protocol: Protocol::Mysql,
+        query: Query::PointSelect,
+        prepared: false,
+        clients: ACTIVE,
+        seconds,
+    };
     let mut passes = [Vec::new(), Vec::new()];
     for turn in 0..PASSES {
         eprintln!("MySQL, {RULES} rules that do not match, pass {}", turn + 1);
         // Each has the first turn as often as the other, but for one.
         let order = if turn % 2 == 0 { [0, 1] } else { [1, 0] };
         for active in order {
-            let update = format!("UPDATE mysql_query_rules SET active = {active} WHERE rule_id <= {RULES}");
-            execute(&mut conn, &[update, "LOAD MYSQL QUERY RULES TO RUNTIME".into()]).await?;
+            let update =
+                format!("UPDATE mysql_query_rules SET active = {active} WHERE rule_id <= {RULES}");
+            execute(
+                &mut conn,
+                &[update, "LOAD MYSQL QUERY RULES TO RUNTIME".into()],
+            )
+            .await?;
             Load { seconds: 1, ..load }.run(node)?;
             passes[active].push(pass(&load, node)?);
         }
     }
-    let off = [format!("UPDATE mysql_query_rules SET active = 0 WHERE rule_id <= {RULES}"), "LOAD MYSQL QUERY RULES TO RUNTIME".into()];
+    let off = [
+        format!("UPDATE mysql_query_rules SET active = 0 WHERE rule_id <= {RULES}"),
+        "LOAD MYSQL QUERY RULES TO RUNTIME".into(),
+    ];
     execute(&mut conn, &off[..]).await?;
     let [without, with] = passes.map(|of_kind| Cell::new(NODE, &of_kind));
     let columns = ["rules", "CPU more %", "CPU s/million", "q/s"];
-    let mut table = Table::new(format!("### {RULES} MySQL rules that do not match, {ACTIVE} clients, {}", node.name), &columns);
+    let mut table = Table::new(
+        format!(
+            "### {RULES} MySQL rules that do not match, {ACTIVE} clients, {}",
+            node.name
+        ),
+        &columns,
+    );
     for (count, cell) in [(0, &without), (RULES, &with)] {
         let more = (cell.cpu / without.cpu - 1.0) * 100.0;
-        table.row(vec![count.to_string(), figure(more), figure(cell.cpu), format!("{:.0}", cell.per_second)]);
+        table.row(vec![
+            count.to_string(),
+            figure(more),
+            figure(cell.cpu),
+            format!("{:.0}", cell.per_second),
+        ]);
     }
     println!("{table}");
     Ok(())
@@ -129,10 +193,26 @@ async fn rules(node: &Way, seconds: u64) -> anyhow::Result<()> {
 
 /// Point selects beside a growing number of idle clients; HAProxy without any in the same passes shows the noise.
 async fn crowd(rig: &Rig, node: &Way, seconds: u64) -> anyhow::Result<()> {
-    let load = Load { protocol: rig.protocol, query: Query::PointSelect, prepared: false, clients: ACTIVE, seconds };
+    let load = Load {
+        protocol: rig.protocol,
+        query: Query::PointSelect,
+        prepared: false,
+        clients: ACTIVE,
+        seconds,
+    };
     let haproxy = rig.ways.iter().find(|way| way.name == HAPROXY);
-    let columns = ["idle", "CPU to none idle", "CPU to HAProxy", "CPU s/million", "q/s", "p99 ms"];
-    let mut table = Table::new(format!("### {ACTIVE} MySQL clients beside idle ones, {}", node.name), &columns);
+    let columns = [
+        "idle",
+        "CPU to none idle",
+        "CPU to HAProxy",
+        "CPU s/million",
+        "q/s",
+        "p99 ms",
+    ];
+    let mut table = Table::new(
+        format!("### {ACTIVE} MySQL clients beside idle ones, {}", node.name),
+        &columns,
+    );
     let (mut clients, mut alone) = (Vec::new(), f64::NAN);
     for count in [0, IDLE, CROWD] {
         eprintln!("MySQL, {ACTIVE} clients beside {count} idle ones");
@@ -146,7 +226,13 @@ async fn crowd(rig: &Rig, node: &Way, seconds: u64) -> anyhow::Result<()> {
         if count == 0 {
             alone = own.cpu;
         }
-        let ratios = [fine(own.cpu / alone), fine(own.cpu / peer.cpu), figure(own.cpu), format!("{:.0}", own.per_second), fine(own.p99_ms)];
+        let ratios = [
+            fine(own.cpu / alone),
+            fine(own.cpu / peer.cpu),
+            figure(own.cpu),
+            format!("{:.0}", own.per_second),
+            fine(own.p99_ms),
+        ];
         table.row([vec![count.to_string()], ratios.to_vec()].concat());
     }
     println!("{table}");

@@ -88,9 +88,21 @@ struct Extent {
 impl BenchArgs {
     fn extent(&self) -> Extent {
         if self.short {
-            return Extent { seconds: 1, users: 21_000, clusters: &[1, 3], ends: 1, failovers: 5 };
+            return Extent {
+                seconds: 1,
+                users: 21_000,
+                clusters: &[1, 3],
+                ends: 1,
+                failovers: 5,
+            };
         }
-        Extent { seconds: self.seconds, users: self.users, clusters: &[1, 3, 5], ends: 20, failovers: self.failovers }
+        Extent {
+            seconds: self.seconds,
+            users: self.users,
+            clusters: &[1, 3, 5],
+            ends: 20,
+            failovers: self.failovers,
+        }
     }
 }
 
@@ -103,20 +115,44 @@ pub(crate) fn run(args: &BenchArgs) -> anyhow::Result<()> {
     raise_files()?;
     build()?;
     println!("## quorumsql-chaos bench\n\n{}", machine());
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .enable_all()
+        .build()?;
     let (extent, started) = (args.extent(), Instant::now());
     let against = args.against.as_deref();
     let clients: Vec<usize> = args.clients.iter().copied().map(usize::from).collect();
     let mut failed = 0_u32;
-    for part in [Part::Mysql, Part::Pgsql, Part::Memory, Part::Consensus, Part::Snapshot, Part::Monitor, Part::Failover, Part::Galera] {
+    for part in [
+        Part::Mysql,
+        Part::Pgsql,
+        Part::Memory,
+        Part::Consensus,
+        Part::Snapshot,
+        Part::Monitor,
+        Part::Failover,
+        Part::Galera,
+    ] {
         if !args.parts.is_empty() && !args.parts.contains(&part) {
             continue;
         }
         let begin = Instant::now();
         let outcomes = match part {
-            Part::Mysql => vec![point_selects(Protocol::Mysql, against, &clients, extent.seconds)],
-            Part::Pgsql => vec![point_selects(Protocol::Pgsql, against, &clients, extent.seconds)],
-            Part::Memory => [Protocol::Mysql, Protocol::Pgsql].map(|protocol| memory(&runtime, protocol, against, extent.seconds)).into(),
+            Part::Mysql => vec![point_selects(
+                Protocol::Mysql,
+                against,
+                &clients,
+                extent.seconds,
+            )],
+            Part::Pgsql => vec![point_selects(
+                Protocol::Pgsql,
+                against,
+                &clients,
+                extent.seconds,
+            )],
+            Part::Memory => [Protocol::Mysql, Protocol::Pgsql]
+                .map(|protocol| memory(&runtime, protocol, against, extent.seconds))
+                .into(),
             Part::Consensus => vec![runtime.block_on(consensus::run(extent))],
             Part::Failover => vec![runtime.block_on(promotion::run_pairs(extent.failovers))],
             Part::Galera => vec![runtime.block_on(promotion::run_galera(extent.failovers))],
@@ -127,14 +163,26 @@ pub(crate) fn run(args: &BenchArgs) -> anyhow::Result<()> {
             println!("\nended before its time: {error:#}\n");
             failed += 1;
         }
-        println!("{part:?}: {} s, load {} at its end", begin.elapsed().as_secs(), load());
+        println!(
+            "{part:?}: {} s, load {} at its end",
+            begin.elapsed().as_secs(),
+            load()
+        );
     }
     println!("all: {} s", started.elapsed().as_secs());
-    ensure!(failed == 0, "{failed} measurements ended before their time, for the reasons above");
+    ensure!(
+        failed == 0,
+        "{failed} measurements ended before their time, for the reasons above"
+    );
     Ok(())
 }
 
-fn memory(runtime: &Runtime, protocol: Protocol, against: Option<&Path>, seconds: u64) -> anyhow::Result<()> {
+fn memory(
+    runtime: &Runtime,
+    protocol: Protocol,
+    against: Option<&Path>,
+    seconds: u64,
+) -> anyhow::Result<()> {
     if !generator(protocol) {
         return Ok(());
     }
@@ -142,7 +190,12 @@ fn memory(runtime: &Runtime, protocol: Protocol, against: Option<&Path>, seconds
     runtime.block_on(memory::run(&rig, seconds))
 }
 
-fn point_selects(protocol: Protocol, against: Option<&Path>, clients: &[usize], seconds: u64) -> anyhow::Result<()> {
+fn point_selects(
+    protocol: Protocol,
+    against: Option<&Path>,
+    clients: &[usize],
+    seconds: u64,
+) -> anyhow::Result<()> {
     if !generator(protocol) {
         return Ok(());
     }
@@ -166,9 +219,15 @@ fn raise_files() -> anyhow::Result<()> {
 
 /// Builds the node in the profile of this program when `cargo run` has started it and `QUORUMSQL_BIN` names no other.
 pub(crate) fn build() -> anyhow::Result<()> {
-    let Some(cargo) = std::env::var_os("CARGO").filter(|_| std::env::var_os("QUORUMSQL_BIN").is_none()) else { return Ok(()) };
+    let Some(cargo) =
+        std::env::var_os("CARGO").filter(|_| std::env::var_os("QUORUMSQL_BIN").is_none())
+    else {
+        return Ok(());
+    };
     let mut command = Command::new(cargo);
-    command.args(["build", "--quiet", "--bin", "quorumsql"]).args((!cfg!(debug_assertions)).then_some("--release"));
+    command
+        .args(["build", "--quiet", "--bin", "quorumsql"])
+        .args((!cfg!(debug_assertions)).then_some("--release"));
     ensure!(command.status()?.success(), "{command:?} failed");
     Ok(())
 }
@@ -186,9 +245,15 @@ fn machine() -> String {
     let model = read("/proc/cpuinfo")
         .lines()
         .find_map(|line| line.strip_prefix("model name"))
-        .map_or_else(String::new, |name| name.trim_start_matches(['\t', ' ', ':']).to_owned());
+        .map_or_else(String::new, |name| {
+            name.trim_start_matches(['\t', ' ', ':']).to_owned()
+        });
     let kernel = read("/proc/sys/kernel/osrelease");
-    let profile = if cfg!(debug_assertions) { "; a debug build: its figures say nothing about speed" } else { "" };
+    let profile = if cfg!(debug_assertions) {
+        "; a debug build: its figures say nothing about speed"
+    } else {
+        ""
+    };
     format!(
         "{cores} cores ({model}), Linux {}, load {} at the start; node {}{profile}; everything on loopback, medians of {} interleaved runs",
         kernel.trim(),

@@ -36,28 +36,71 @@ pub(crate) async fn run() -> anyhow::Result<()> {
     let (pid, before) = (demo.pid(1), metrics(&demo)?);
     let (cpu, begin) = (Cpu::of(pid)?, Instant::now());
     tokio::time::sleep(RUN).await; // the time that is measured
-    let (cpu, seconds, memory, after) = (Cpu::of(pid)?.since(cpu), begin.elapsed().as_secs_f64(), rss(pid)?, metrics(&demo)?);
-    let probes = |outcome| sum(&after, "seconds_count", outcome) - sum(&before, "seconds_count", outcome);
+    let (cpu, seconds, memory, after) = (
+        Cpu::of(pid)?.since(cpu),
+        begin.elapsed().as_secs_f64(),
+        rss(pid)?,
+        metrics(&demo)?,
+    );
+    let probes =
+        |outcome| sum(&after, "seconds_count", outcome) - sum(&before, "seconds_count", outcome);
 
-    let columns = ["probes/s", "failed", "% of a core (goal 5)", "of it in the kernel", "latest probe, ms (goal 800)", "RSS, MiB"];
-    let mut table = Table::new(format!("one node that monitors {SERVERS} servers and holds their locks"), &columns);
-    let (share, delay) = (|used| 100.0 * used / seconds, sum(&after, "delay_max_seconds", "") * 1000.0);
-    table.row([probes("") / seconds, probes("\"err\""), share(cpu.total()), share(cpu.system), delay, memory / 1024.0].map(figure).into());
+    let columns = [
+        "probes/s",
+        "failed",
+        "% of a core (goal 5)",
+        "of it in the kernel",
+        "latest probe, ms (goal 800)",
+        "RSS, MiB",
+    ];
+    let mut table = Table::new(
+        format!("one node that monitors {SERVERS} servers and holds their locks"),
+        &columns,
+    );
+    let (share, delay) = (
+        |used| 100.0 * used / seconds,
+        sum(&after, "delay_max_seconds", "") * 1000.0,
+    );
+    table.row(
+        [
+            probes("") / seconds,
+            probes("\"err\""),
+            share(cpu.total()),
+            share(cpu.system),
+            delay,
+            memory / 1024.0,
+        ]
+        .map(figure)
+        .into(),
+    );
     println!("{table}");
     Ok(())
 }
 
 fn configuration(writer: u16, reader: u16) -> Vec<String> {
     let server = |number: usize| {
-        let (hostgroup, port) = if number.is_multiple_of(DOMAIN_SIZE) { (100, writer) } else { (101, reader) };
+        let (hostgroup, port) = if number.is_multiple_of(DOMAIN_SIZE) {
+            (100, writer)
+        } else {
+            (101, reader)
+        };
         // Leading zeros make many names for 127.0.0.1, the only address at which the servers listen.
-        let [b, c, d] = [number / 100, number / 10 % 10, number % 10].map(|zeros| "0".repeat(zeros));
-        format!("({}, '127.{b}0.{c}0.{d}1', {port})", hostgroup + number / DOMAIN_SIZE * 2)
+        let [b, c, d] =
+            [number / 100, number / 10 % 10, number % 10].map(|zeros| "0".repeat(zeros));
+        format!(
+            "({}, '127.{b}0.{c}0.{d}1', {port})",
+            hostgroup + number / DOMAIN_SIZE * 2
+        )
     };
     let servers = (0..SERVERS).map(server).collect::<Vec<_>>().join(", ");
-    let defaults = [("ping_interval", 8000), ("read_only_interval", 1000), ("connect_interval", 120_000)];
+    let defaults = [
+        ("ping_interval", 8000),
+        ("read_only_interval", 1000),
+        ("connect_interval", 120_000),
+    ];
     // Timeouts cost nothing. They are long because two processes answer for all servers, and must not look dead when they are busy.
-    let timeouts = ["ping_timeout", "read_only_timeout", "connect_timeout"].map(|name| (name, 30_000));
+    let timeouts =
+        ["ping_timeout", "read_only_timeout", "connect_timeout"].map(|name| (name, 30_000));
     let statements = [
         "LOAD MYSQL VARIABLES TO RUNTIME",
         // The demo's own servers are not among the thousand.
@@ -79,12 +122,19 @@ fn configuration(writer: u16, reader: u16) -> Vec<String> {
 }
 
 fn metrics(demo: &Demo) -> anyhow::Result<String> {
-    Ok(demo.http(1, "/metrics").context("the node shows no metrics")?.1)
+    Ok(demo
+        .http(1, "/metrics")
+        .context("the node shows no metrics")?
+        .1)
 }
 
 /// The sum of the samples of `quorumsql_monitor_probe_NAME` whose lines contain `label`.
 fn sum(metrics: &str, name: &str, label: &str) -> f64 {
     let name = format!("quorumsql_monitor_probe_{name}");
-    let samples = metrics.lines().filter(|line| line.starts_with(&name) && line.contains(label));
-    samples.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum()
+    let samples = metrics
+        .lines()
+        .filter(|line| line.starts_with(&name) && line.contains(label));
+    samples
+        .filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok())
+        .sum()
 }

@@ -12,7 +12,11 @@ pub(crate) struct Table {
 
 impl Table {
     pub(crate) fn new(title: impl Into<String>, columns: &[&'static str]) -> Self {
-        Self { title: title.into(), columns: columns.to_vec(), rows: Vec::new() }
+        Self {
+            title: title.into(),
+            columns: columns.to_vec(),
+            rows: Vec::new(),
+        }
     }
 
     pub(crate) fn row(&mut self, cells: Vec<String>) {
@@ -23,8 +27,15 @@ impl Table {
 impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let width = |column: usize| {
-            let cells = self.rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count());
-            cells.chain([self.columns[column].chars().count()]).max().unwrap_or_default()
+            let cells = self
+                .rows
+                .iter()
+                .filter_map(|row| row.get(column))
+                .map(|cell| cell.chars().count());
+            cells
+                .chain([self.columns[column].chars().count()])
+                .max()
+                .unwrap_or_default()
         };
         let widths: Vec<usize> = (0..self.columns.len()).map(width).collect();
         writeln!(f, "\n{}\n", self.title)?;
@@ -42,12 +53,20 @@ impl fmt::Display for Table {
 
 /// A number with one digit after the point; empty when it is unknown.
 pub(crate) fn figure(value: f64) -> String {
-    if value.is_finite() { format!("{value:.1}") } else { String::new() }
+    if value.is_finite() {
+        format!("{value:.1}")
+    } else {
+        String::new()
+    }
 }
 
 /// Milliseconds or a ratio: two digits after the point; empty when it is unknown.
 pub(crate) fn fine(value: f64) -> String {
-    if value.is_finite() { format!("{value:.2}") } else { String::new() }
+    if value.is_finite() {
+        format!("{value:.2}")
+    } else {
+        String::new()
+    }
 }
 
 /// The middle value; NaN without values.
@@ -104,6 +123,9 @@ mod tests {
         let mut table = Table::new("T", &["way", "q/s"]);
         table.row(vec!["direct".into(), figure(12.34)]);
         table.row(vec!["node".into(), fine(f64::NAN)]);
-        assert_eq!(table.to_string(), "\nT\n\n| way    | q/s  |\n| ------ | ---- |\n| direct | 12.3 |\n| node   |      |\n");
+        assert_eq!(
+            table.to_string(),
+            "\nT\n\n| way    | q/s  |\n| ------ | ---- |\n| direct | 12.3 |\n| node   |      |\n"
+        );
     }
 }

@@ -63,7 +63,13 @@ impl Server {
     fn start(protocol: Protocol) -> Self {
         match protocol {
             // One connection a client through HAProxy, one statement a connection where clients prepare.
-            Protocol::Mysql => Self::Maria(MariaDb::start(1, &["--max-connections=4000", "--max-prepared-stmt-count=1000000"])),
+            Protocol::Mysql => Self::Maria(MariaDb::start(
+                1,
+                &[
+                    "--max-connections=4000",
+                    "--max-prepared-stmt-count=1000000",
+                ],
+            )),
             Protocol::Pgsql => Self::Postgres(Postgres::start(&["max_connections=2000"])),
         }
     }
@@ -81,20 +87,36 @@ impl Rig {
     pub(crate) fn start(protocol: Protocol, against: Option<&Path>) -> anyhow::Result<Self> {
         let server = Server::start(protocol);
         let address = format!("127.0.0.1:{}", server.port());
-        let way = |name, port, pid| Way { name, host: "127.0.0.1".into(), port, pid, prepared: true };
+        let way = |name, port, pid| Way {
+            name,
+            host: "127.0.0.1".into(),
+            port,
+            pid,
+            prepared: true,
+        };
         let mut ways = vec![way(DIRECT, server.port(), None)];
         load::prepare(protocol, &ways[0])?;
 
-        let haproxy = wanted("haproxy", HAPROXY).then(|| HaProxy::start(&[(address.clone(), String::new())]));
-        ways.extend(haproxy.as_ref().map(|peer| way(HAPROXY, peer.port, Some(peer.process.pid()))));
+        let haproxy =
+            wanted("haproxy", HAPROXY).then(|| HaProxy::start(&[(address.clone(), String::new())]));
+        ways.extend(
+            haproxy
+                .as_ref()
+                .map(|peer| way(HAPROXY, peer.port, Some(peer.process.pid()))),
+        );
         let pooled = protocol == Protocol::Pgsql && wanted("pgbouncer", PGBOUNCER);
         let pgbouncer = pooled.then(|| PgBouncer::start(server.port()));
         if let Some(peer) = &pgbouncer {
             let prepared = PgBouncer::keeps_prepared_statements();
             if !prepared {
-                println!("{PGBOUNCER} is older than 1.21: it is left out where statements are prepared");
+                println!(
+                    "{PGBOUNCER} is older than 1.21: it is left out where statements are prepared"
+                );
             }
-            ways.push(Way { prepared, ..way(PGBOUNCER, peer.port, Some(peer.process.pid())) });
+            ways.push(Way {
+                prepared,
+                ..way(PGBOUNCER, peer.port, Some(peer.process.pid()))
+            });
         }
 
         let (option, port) = match protocol {
@@ -102,22 +124,40 @@ impl Rig {
             Protocol::Pgsql => ("--pgsql", 6133),
         };
         let mut nodes = Vec::new();
-        for (name, binary) in against.map(|path| (BEFORE, path.to_owned())).into_iter().chain([(NODE, binary())]) {
+        for (name, binary) in against
+            .map(|path| (BEFORE, path.to_owned()))
+            .into_iter()
+            .chain([(NODE, binary())])
+        {
             let demo = Demo::start_binary(&binary, 1, &[option, &address], &[]);
-            ways.push(Way { host: demo.host(1), ..way(name, port, Some(demo.pid(1))) });
+            ways.push(Way {
+                host: demo.host(1),
+                ..way(name, port, Some(demo.pid(1)))
+            });
             nodes.push(demo);
         }
-        Ok(Self { protocol, ways, _nodes: nodes, _haproxy: haproxy, _pgbouncer: pgbouncer, _server: server })
+        Ok(Self {
+            protocol,
+            ways,
+            _nodes: nodes,
+            _haproxy: haproxy,
+            _pgbouncer: pgbouncer,
+            _server: server,
+        })
     }
 
     /// The ways through nodes; their hosts have admin ports.
     pub(crate) fn nodes(&self) -> impl Iterator<Item = &Way> {
-        self.ways.iter().filter(|way| [BEFORE, NODE].contains(&way.name))
+        self.ways
+            .iter()
+            .filter(|way| [BEFORE, NODE].contains(&way.name))
     }
 
     /// The ways with a process in between.
     pub(crate) fn proxies(&self) -> impl Iterator<Item = (&Way, u32)> {
-        self.ways.iter().filter_map(|way| way.pid.map(|pid| (way, pid)))
+        self.ways
+            .iter()
+            .filter_map(|way| way.pid.map(|pid| (way, pid)))
     }
 }
 

@@ -20,13 +20,17 @@ pub(crate) struct Cpu {
 impl Cpu {
     /// What the process has used since it was started.
     pub(crate) fn of(pid: u32) -> anyhow::Result<Self> {
-        let stat = fs::read_to_string(format!("/proc/{pid}/stat")).with_context(|| format!("process {pid} has ended"))?;
+        let stat = fs::read_to_string(format!("/proc/{pid}/stat"))
+            .with_context(|| format!("process {pid} has ended"))?;
         parse_stat(&stat).with_context(|| format!("/proc/{pid}/stat is not understood: {stat}"))
     }
 
     /// What it has used since `before`.
     pub(crate) fn since(self, before: Self) -> Self {
-        Self { user: self.user - before.user, system: self.system - before.system }
+        Self {
+            user: self.user - before.user,
+            system: self.system - before.system,
+        }
     }
 
     /// Both kinds together.
@@ -38,15 +42,27 @@ impl Cpu {
 /// Fields 14 and 15, counted behind the name, which may itself hold blanks and brackets.
 fn parse_stat(stat: &str) -> Option<Cpu> {
     let (_, fields) = stat.rsplit_once(')')?;
-    let mut fields = fields.split_ascii_whitespace().skip(11).map(|field| field.parse::<f64>().ok());
-    Some(Cpu { user: fields.next()?? / TICKS, system: fields.next()?? / TICKS })
+    let mut fields = fields
+        .split_ascii_whitespace()
+        .skip(11)
+        .map(|field| field.parse::<f64>().ok());
+    Some(Cpu {
+        user: fields.next()?? / TICKS,
+        system: fields.next()?? / TICKS,
+    })
 }
 
 /// Seconds that each living thread has run, by its id. Unlike [`Cpu`] it is exact: an idle node uses one tick a second.
 fn thread_times(pid: u32) -> anyhow::Result<HashMap<OsString, f64>> {
-    let threads = fs::read_dir(format!("/proc/{pid}/task")).with_context(|| format!("process {pid} has ended"))?;
+    let threads = fs::read_dir(format!("/proc/{pid}/task"))
+        .with_context(|| format!("process {pid} has ended"))?;
     let time = |thread: fs::DirEntry| {
-        let nanoseconds: f64 = fs::read_to_string(thread.path().join("schedstat")).ok()?.split(' ').next()?.parse().ok()?;
+        let nanoseconds: f64 = fs::read_to_string(thread.path().join("schedstat"))
+            .ok()?
+            .split(' ')
+            .next()?
+            .parse()
+            .ok()?;
         Some((thread.file_name(), nanoseconds / 1e9))
     };
     Ok(threads.flatten().filter_map(time).collect())
@@ -54,10 +70,16 @@ fn thread_times(pid: u32) -> anyhow::Result<HashMap<OsString, f64>> {
 
 /// Percent of a core that each process takes during the next `interval`.
 pub(crate) async fn core_shares(pids: &[u32], interval: Duration) -> anyhow::Result<Vec<f64>> {
-    let before = pids.iter().map(|pid| thread_times(*pid)).collect::<anyhow::Result<Vec<_>>>()?;
+    let before = pids
+        .iter()
+        .map(|pid| thread_times(*pid))
+        .collect::<anyhow::Result<Vec<_>>>()?;
     tokio::time::sleep(interval).await; // the interval that is measured
     let share = |(pid, before): (&u32, HashMap<OsString, f64>)| {
-        let used: f64 = thread_times(*pid)?.iter().map(|(thread, time)| time - before.get(thread).unwrap_or(&0.0)).sum();
+        let used: f64 = thread_times(*pid)?
+            .iter()
+            .map(|(thread, time)| time - before.get(thread).unwrap_or(&0.0))
+            .sum();
         Ok(used / interval.as_secs_f64() * 100.0)
     };
     pids.iter().zip(before).map(share).collect()
@@ -65,12 +87,15 @@ pub(crate) async fn core_shares(pids: &[u32], interval: Duration) -> anyhow::Res
 
 /// Resident memory in KiB.
 pub(crate) fn rss(pid: u32) -> anyhow::Result<f64> {
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).with_context(|| format!("process {pid} has ended"))?;
+    let status = fs::read_to_string(format!("/proc/{pid}/status"))
+        .with_context(|| format!("process {pid} has ended"))?;
     parse_rss(&status).with_context(|| format!("/proc/{pid}/status has no VmRSS"))
 }
 
 fn parse_rss(status: &str) -> Option<f64> {
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
+    let line = status
+        .lines()
+        .find_map(|line| line.strip_prefix("VmRSS:"))?;
     line.split_ascii_whitespace().next()?.parse().ok()
 }
 
@@ -97,19 +122,43 @@ mod tests {
     fn processor_time_is_found_behind_any_name() {
         let rest = "S 1 2 3 4 5 6 7 8 9 10 250 75 0 0 20 0 5 0 100";
         for name in ["haproxy", "a b", "odd) (name"] {
-            let expected = Cpu { user: 2.5, system: 0.75 };
-            assert_eq!(parse_stat(&format!("42 ({name}) {rest}")), Some(expected), "{name}");
+            let expected = Cpu {
+                user: 2.5,
+                system: 0.75,
+            };
+            assert_eq!(
+                parse_stat(&format!("42 ({name}) {rest}")),
+                Some(expected),
+                "{name}"
+            );
         }
-        for broken in ["", "42 (x", "42 (x) S 1 2", "42 (x) S 1 2 3 4 5 6 7 8 9 10 many 75"] {
+        for broken in [
+            "",
+            "42 (x",
+            "42 (x) S 1 2",
+            "42 (x) S 1 2 3 4 5 6 7 8 9 10 many 75",
+        ] {
             assert_eq!(parse_stat(broken), None, "{broken}");
         }
-        let (before, after) = (Cpu { user: 1.0, system: 2.0 }, Cpu { user: 1.5, system: 4.0 });
+        let (before, after) = (
+            Cpu {
+                user: 1.0,
+                system: 2.0,
+            },
+            Cpu {
+                user: 1.5,
+                system: 4.0,
+            },
+        );
         assert_eq!(after.since(before).total(), 2.5);
     }
 
     #[test]
     fn resident_memory_is_the_line_of_that_name() {
-        assert_eq!(parse_rss("VmHWM:\t   99 kB\nVmRSS:\t  2048 kB\nRssAnon:\t 1 kB\n"), Some(2048.0));
+        assert_eq!(
+            parse_rss("VmHWM:\t   99 kB\nVmRSS:\t  2048 kB\nRssAnon:\t 1 kB\n"),
+            Some(2048.0)
+        );
         assert_eq!(parse_rss("VmHWM:\t   99 kB\n"), None);
     }
 

@@ -39,23 +39,51 @@ pub(super) struct Cluster {
 
 impl Cluster {
     /// Returns when all nodes vote, and know the writers of both protocols.
-    pub(super) async fn start(nodes: usize, logs: &Path, clocks_jump: bool) -> anyhow::Result<Self> {
+    pub(super) async fn start(
+        nodes: usize,
+        logs: &Path,
+        clocks_jump: bool,
+    ) -> anyhow::Result<Self> {
         let (mariadb, postgres) = (MariaDb::start(1, &[]), Postgres::start(&[]));
-        let _created = mariadb.root(&format!("GRANT SLAVE MONITOR ON *.* TO monitor@'%'; USE demo; {LEDGER}"));
+        let _created = mariadb.root(&format!(
+            "GRANT SLAVE MONITOR ON *.* TO monitor@'%'; USE demo; {LEDGER}"
+        ));
         let _created = postgres.root("demo", LEDGER);
-        let layout = AddressLayout { net: own_net(), nodes, mysql_port: mariadb.port, pgsql_port: postgres.port };
-        let (links, template) = (Links::start(&layout)?, Arc::new(NodeTemplate::new(layout.clone(), logs, clocks_jump)?));
-        let mut cluster = Self { nodes: Vec::new(), links, template, mariadb, postgres };
+        let layout = AddressLayout {
+            net: own_net(),
+            nodes,
+            mysql_port: mariadb.port,
+            pgsql_port: postgres.port,
+        };
+        let (links, template) = (
+            Links::start(&layout)?,
+            Arc::new(NodeTemplate::new(layout.clone(), logs, clocks_jump)?),
+        );
+        let mut cluster = Self {
+            nodes: Vec::new(),
+            links,
+            template,
+            mariadb,
+            postgres,
+        };
         let mut first = cluster.template.create(1, "node1")?;
         first.init().await?;
         first.start();
         cluster.nodes.push(first);
-        for sql in [configuration("mysql", layout.mysql_port), configuration("pgsql", layout.pgsql_port)].concat() {
+        for sql in [
+            configuration("mysql", layout.mysql_port),
+            configuration("pgsql", layout.pgsql_port),
+        ]
+        .concat()
+        {
             until(&sql, async || query::<Row>(&layout.host(1), &sql).await).await?;
         }
         for number in 2..=nodes {
             let mut node = cluster.template.create(number, &format!("node{number}"))?;
-            until("a node to join", async || node.join(&layout, 1, Role::Voter).await).await?;
+            until("a node to join", async || {
+                node.join(&layout, 1, Role::Voter).await
+            })
+            .await?;
             node.start();
             cluster.nodes.push(node);
         }
@@ -80,7 +108,12 @@ impl Cluster {
         until(&format!("node {number} to become the leader"), async || {
             let mut own = status(host).await?;
             if own.leader_id != own.node_id {
-                grpc(host).transfer_leadership(as_admin(TransferLeadershipRequest { to: own.node_id, ..Default::default() })).await?;
+                grpc(host)
+                    .transfer_leadership(as_admin(TransferLeadershipRequest {
+                        to: own.node_id,
+                        ..Default::default()
+                    }))
+                    .await?;
                 own = status(host).await?;
             }
             ensure!(own.leader_id == own.node_id);
@@ -96,7 +129,10 @@ impl Cluster {
             for (node, number) in self.nodes.iter().zip(1..) {
                 let before = status(&node.host).await?;
                 states.push(final_state(node, number, before.node_id).await?);
-                indexes.extend([before.applied_index, status(&node.host).await?.applied_index]);
+                indexes.extend([
+                    before.applied_index,
+                    status(&node.host).await?.applied_index,
+                ]);
             }
             ensure!(indexes.len() == 1, "applied indexes {indexes:?}");
             Ok(states)
@@ -106,34 +142,69 @@ impl Cluster {
 
     /// The clients' rows, read directly from both databases.
     pub(super) fn ledger(&self) -> anyhow::Result<Vec<i64>> {
-        let rows = self.mariadb.root("SELECT id FROM demo.ledger") + &self.postgres.root("demo", "SELECT id FROM ledger");
+        let rows = self.mariadb.root("SELECT id FROM demo.ledger")
+            + &self.postgres.root("demo", "SELECT id FROM ledger");
         Ok(rows.lines().map(str::parse).collect::<Result<_, _>>()?)
     }
 }
 
 /// A user and a failover domain of one server. Each statement can be repeated.
 fn configuration(protocol: &str, port: u16) -> Vec<String> {
-    let timeouts = TIMEOUTS.map(|name| format!("'{protocol}-{name}'")).join(", ");
+    let timeouts = TIMEOUTS
+        .map(|name| format!("'{protocol}-{name}'"))
+        .join(", ");
     let mut statements = vec![
-        format!("UPDATE global_variables SET variable_value = '60000' WHERE variable_name IN ({timeouts})"),
+        format!(
+            "UPDATE global_variables SET variable_value = '60000' WHERE variable_name IN ({timeouts})"
+        ),
         format!("SET {protocol}-monitor_username = 'monitor'"),
         format!("SET {protocol}-monitor_password = 'monitor'"),
-        format!("REPLACE INTO {protocol}_users (username, password, default_hostgroup) VALUES ('demo', 'demo', 10)"),
-        format!("REPLACE INTO {protocol}_servers (hostgroup_id, hostname, port) VALUES (10, 'database', {port})"),
-        format!("REPLACE INTO {protocol}_replication_hostgroups (writer_hostgroup, reader_hostgroup) VALUES (10, 20)"),
+        format!(
+            "REPLACE INTO {protocol}_users (username, password, default_hostgroup) VALUES ('demo', 'demo', 10)"
+        ),
+        format!(
+            "REPLACE INTO {protocol}_servers (hostgroup_id, hostname, port) VALUES (10, 'database', {port})"
+        ),
+        format!(
+            "REPLACE INTO {protocol}_replication_hostgroups (writer_hostgroup, reader_hostgroup) VALUES (10, 20)"
+        ),
     ];
-    statements.extend(["VARIABLES", "USERS", "SERVERS"].map(|module| format!("LOAD {protocol} {module} TO RUNTIME")));
+    statements.extend(
+        ["VARIABLES", "USERS", "SERVERS"]
+            .map(|module| format!("LOAD {protocol} {module} TO RUNTIME")),
+    );
     statements
 }
 
 async fn final_state(node: &Node, number: usize, id: u64) -> anyhow::Result<FinalState> {
-    let rules = query(&node.host, "/* linearizable */ SELECT rule_id, comment FROM mysql_query_rules ORDER BY rule_id").await?;
-    let mut sql = format!("SELECT printf('%s %s %s %s', module, layer, revision, hash) FROM stats_cluster_config WHERE node_id = {id}");
-    for table in ["mysql_servers", "mysql_users", "pgsql_servers", "pgsql_users", "pgsql_query_rules"] {
+    let rules = query(
+        &node.host,
+        "/* linearizable */ SELECT rule_id, comment FROM mysql_query_rules ORDER BY rule_id",
+    )
+    .await?;
+    let mut sql = format!(
+        "SELECT printf('%s %s %s %s', module, layer, revision, hash) FROM stats_cluster_config WHERE node_id = {id}"
+    );
+    for table in [
+        "mysql_servers",
+        "mysql_users",
+        "pgsql_servers",
+        "pgsql_users",
+        "pgsql_query_rules",
+    ] {
         for layer in ["main.", "runtime_", "disk."] {
-            sql += &format!(" UNION SELECT printf('{layer}{table} %s', comment) FROM {layer}{table}");
+            sql +=
+                &format!(" UNION SELECT printf('{layer}{table} %s', comment) FROM {layer}{table}");
         }
     }
-    let configuration = query::<String>(&node.host, &sql).await?.into_iter().collect();
-    Ok(FinalState { node: number, rules, configuration, integrity: node.integrity()? })
+    let configuration = query::<String>(&node.host, &sql)
+        .await?
+        .into_iter()
+        .collect();
+    Ok(FinalState {
+        node: number,
+        rules,
+        configuration,
+        integrity: node.integrity()?,
+    })
 }

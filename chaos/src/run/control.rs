@@ -19,34 +19,53 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(120);
 pub(super) const POLL: Duration = Duration::from_millis(100);
 
 /// Repeats `attempt` until it succeeds; gives up after [`PATIENCE`] with its last error.
-pub(super) async fn until<T>(what: &str, mut attempt: impl AsyncFnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
+pub(super) async fn until<T>(
+    what: &str,
+    mut attempt: impl AsyncFnMut() -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
     let end = Instant::now() + PATIENCE;
     loop {
-        match timeout(PATIENCE, attempt()).await.unwrap_or_else(|_| Err(anyhow!("no answer"))) {
+        match timeout(PATIENCE, attempt())
+            .await
+            .unwrap_or_else(|_| Err(anyhow!("no answer")))
+        {
             Err(_) if Instant::now() < end => sleep(POLL).await,
-            outcome => return outcome.with_context(|| format!("waited {} s for {what}", PATIENCE.as_secs())),
+            outcome => {
+                return outcome
+                    .with_context(|| format!("waited {} s for {what}", PATIENCE.as_secs()));
+            }
         }
     }
 }
 
 /// A client that connects when it is used, and again after a restart of the node.
 pub(super) fn grpc(host: &str) -> ClusterAdminClient<Channel> {
-    let endpoint = Endpoint::from_shared(format!("http://{host}:6034")).expect("a host is an IP address");
+    let endpoint =
+        Endpoint::from_shared(format!("http://{host}:6034")).expect("a host is an IP address");
     ClusterAdminClient::new(endpoint.connect_lazy())
 }
 
 /// A request of the account `admin:admin`.
 pub(super) fn as_admin<T>(message: T) -> Request<T> {
     let mut request = Request::new(message);
-    request.metadata_mut().insert("authorization", MetadataValue::from_static("Basic YWRtaW46YWRtaW4="));
+    request.metadata_mut().insert(
+        "authorization",
+        MetadataValue::from_static("Basic YWRtaW46YWRtaW4="),
+    );
     request
 }
 
 pub(super) async fn status(host: &str) -> anyhow::Result<StatusResponse> {
-    Ok(grpc(host).status(StatusRequest::default()).await?.into_inner())
+    Ok(grpc(host)
+        .status(StatusRequest::default())
+        .await?
+        .into_inner())
 }
 
 /// One statement on an admin connection of its own.
-pub(super) async fn query<T: FromRow + Send + 'static>(host: &str, sql: &str) -> anyhow::Result<Vec<T>> {
+pub(super) async fn query<T: FromRow + Send + 'static>(
+    host: &str,
+    sql: &str,
+) -> anyhow::Result<Vec<T>> {
     Ok(admin(host).await?.query(sql).await?)
 }

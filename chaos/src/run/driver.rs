@@ -35,7 +35,13 @@ impl ScriptDriver {
     pub(super) fn start(cluster: Cluster, seed: u64, pause: Duration) -> Self {
         let recorder = Arc::new(Recorder::new());
         let workloads = Workloads::start(&cluster.template.layout, recorder.clone(), seed, pause);
-        Self { workloads, cluster, recorder, faults: Vec::new(), outages: BTreeMap::new() }
+        Self {
+            workloads,
+            cluster,
+            recorder,
+            faults: Vec::new(),
+            outages: BTreeMap::new(),
+        }
     }
 
     /// Plays the first round, and further scripts until `length` has passed or the cluster does not recover.
@@ -47,8 +53,17 @@ impl ScriptDriver {
         recorder.failure(self.workloads.stop().await);
         self.end_outages();
         recorder.history().length = recorder.now();
-        recorder.failure(self.cluster.ledger().map(|rows| recorder.history().ledger = rows));
-        recorder.failure(self.cluster.final_states().await.map(|states| recorder.history().final_states = states));
+        recorder.failure(
+            self.cluster
+                .ledger()
+                .map(|rows| recorder.history().ledger = rows),
+        );
+        recorder.failure(
+            self.cluster
+                .final_states()
+                .await
+                .map(|states| recorder.history().final_states = states),
+        );
         for node in &mut self.cluster.nodes {
             recorder.failure(node.end(Signal::KILL));
         }
@@ -60,9 +75,13 @@ impl ScriptDriver {
         let before = self.resources().await?;
         self.workloads.start_guests(self.cluster.template.clone());
         let (first, recorder) = (schedule.first_round(), self.recorder.clone());
-        let further = std::iter::repeat_with(|| schedule.next_round()).flatten().take_while(|_| recorder.now() < length);
+        let further = std::iter::repeat_with(|| schedule.next_round())
+            .flatten()
+            .take_while(|_| recorder.now() < length);
         for script in first.into_iter().chain(further) {
-            self.play(&script).await.with_context(|| format!("in scenario {}", script.scenario))?;
+            self.play(&script)
+                .await
+                .with_context(|| format!("in scenario {}", script.scenario))?;
         }
         self.workloads.stop_guests().await?;
         // Idle connections and freed pages are given back with a delay. If they never are, the invariant reports the last sample.
@@ -79,7 +98,10 @@ impl ScriptDriver {
     async fn play(&mut self, script: &Script) -> anyhow::Result<()> {
         let term = self.cluster.transfer_leadership(script.leader).await?;
         let start = self.recorder.now();
-        self.recorder.event(format!("== {}, with node {} as the leader", script.scenario, script.leader));
+        self.recorder.event(format!(
+            "== {}, with node {} as the leader",
+            script.scenario, script.leader
+        ));
         for step in &script.steps {
             match step {
                 ScriptStep::Inject(fault) => self.inject(fault).await?,
@@ -91,8 +113,14 @@ impl ScriptDriver {
             }
         }
         self.recover().await?;
-        let elections = status(&self.cluster.node(script.leader).host).await?.term.saturating_sub(term);
-        self.recorder.event(format!("all nodes work; elections in {}: {elections}", script.scenario));
+        let elections = status(&self.cluster.node(script.leader).host)
+            .await?
+            .term
+            .saturating_sub(term);
+        self.recorder.event(format!(
+            "all nodes work; elections in {}: {elections}",
+            script.scenario
+        ));
         self.recorder.history().episodes.push(Episode {
             scenario: script.scenario.to_string(),
             time: start..self.recorder.now(),
@@ -112,7 +140,10 @@ impl ScriptDriver {
         while let Some((fault, since)) = self.faults.pop() {
             self.begin_outage(fault.outage_at_healing());
             fault.heal(&mut self.cluster, &self.workloads).await?;
-            self.recorder.history().faults.push((since..self.recorder.now(), fault.to_string()));
+            self.recorder
+                .history()
+                .faults
+                .push((since..self.recorder.now(), fault.to_string()));
             if self.faults.is_empty() {
                 self.recorder.event("healed".into());
             }
@@ -137,8 +168,16 @@ impl ScriptDriver {
         let place = node.map_or_else(|| "any node".into(), |node| format!("node {node}"));
         until(&format!("an admin write on {place}"), async || {
             let history = self.recorder.history();
-            let mut writes = history.admin_in(&(since..Duration::MAX)).iter().filter(|write| write.is_acknowledged());
-            ensure!(writes.any(|write| write.invoked > since && node.is_none_or(|node| node == write.node)), "none was acknowledged");
+            let mut writes = history
+                .admin_in(&(since..Duration::MAX))
+                .iter()
+                .filter(|write| write.is_acknowledged());
+            ensure!(
+                writes.any(
+                    |write| write.invoked > since && node.is_none_or(|node| node == write.node)
+                ),
+                "none was acknowledged"
+            );
             Ok(())
         })
         .await
@@ -146,15 +185,30 @@ impl ScriptDriver {
 
     async fn await_traffic(&self) -> anyhow::Result<()> {
         let since = self.recorder.now()..Duration::MAX;
-        let serving = (1..=self.cluster.nodes.len()).filter(|node| self.faults.iter().all(|(fault, _)| fault.outage() != Some(*node)));
-        for (node, protocol) in serving.flat_map(|node| PROTOCOLS.map(|protocol| (node, protocol))) {
-            until(&format!("node {node} to serve its {protocol:?} client"), async || {
-                let history = self.recorder.history();
-                let own = history.traffic_in(&since).iter().rev().filter(|done| (done.node, done.protocol) == (node, protocol));
-                let last: Vec<_> = own.take(SERVED).map(|done| &done.result).collect();
-                ensure!(last.iter().filter(|result| result.is_ok()).count() == SERVED, "its last results are {last:?}");
-                Ok(())
-            })
+        let serving = (1..=self.cluster.nodes.len()).filter(|node| {
+            self.faults
+                .iter()
+                .all(|(fault, _)| fault.outage() != Some(*node))
+        });
+        for (node, protocol) in serving.flat_map(|node| PROTOCOLS.map(|protocol| (node, protocol)))
+        {
+            until(
+                &format!("node {node} to serve its {protocol:?} client"),
+                async || {
+                    let history = self.recorder.history();
+                    let own = history
+                        .traffic_in(&since)
+                        .iter()
+                        .rev()
+                        .filter(|done| (done.node, done.protocol) == (node, protocol));
+                    let last: Vec<_> = own.take(SERVED).map(|done| &done.result).collect();
+                    ensure!(
+                        last.iter().filter(|result| result.is_ok()).count() == SERVED,
+                        "its last results are {last:?}"
+                    );
+                    Ok(())
+                },
+            )
             .await?;
         }
         Ok(())
@@ -168,7 +222,11 @@ impl ScriptDriver {
 
     fn end_outages(&mut self) {
         let now = self.recorder.now();
-        self.recorder.history().outages.extend(std::mem::take(&mut self.outages).into_iter().map(|(node, since)| (node, since..now)));
+        self.recorder.history().outages.extend(
+            std::mem::take(&mut self.outages)
+                .into_iter()
+                .map(|(node, since)| (node, since..now)),
+        );
     }
 
     async fn resources(&self) -> anyhow::Result<Vec<Resources>> {

@@ -36,9 +36,16 @@ pub(super) enum LinkSet {
 
 impl Fault {
     /// Returns when the fault has taken effect.
-    pub(super) async fn inject(&self, cluster: &mut Cluster, workloads: &Workloads) -> anyhow::Result<()> {
+    pub(super) async fn inject(
+        &self,
+        cluster: &mut Cluster,
+        workloads: &Workloads,
+    ) -> anyhow::Result<()> {
         match *self {
-            Self::Network(ref set, toxic) => set.links().into_iter().try_for_each(|link| cluster.links.add_toxic(link, toxic))?,
+            Self::Network(ref set, toxic) => set
+                .links()
+                .into_iter()
+                .try_for_each(|link| cluster.links.add_toxic(link, toxic))?,
             Self::Kill(node) => cluster.node(node).end(Signal::KILL)?,
             Self::Terminate(node) => cluster.node(node).end(Signal::TERM)?,
             Self::Pause(node) => cluster.node(node).signal(Signal::STOP),
@@ -46,10 +53,13 @@ impl Fault {
             Self::FullDisk(node) => {
                 let node = cluster.node(node);
                 node.fill_disk()?;
-                until("the node with the full disk to stop its consensus", async || {
-                    ensure!(!status(&node.host).await?.consensus_stopped.is_empty());
-                    Ok(())
-                })
+                until(
+                    "the node with the full disk to stop its consensus",
+                    async || {
+                        ensure!(!status(&node.host).await?.consensus_stopped.is_empty());
+                        Ok(())
+                    },
+                )
                 .await?;
             }
             Self::SlowFsync { node, ms } => {
@@ -66,9 +76,16 @@ impl Fault {
         Ok(())
     }
 
-    pub(super) async fn heal(&self, cluster: &mut Cluster, workloads: &Workloads) -> anyhow::Result<()> {
+    pub(super) async fn heal(
+        &self,
+        cluster: &mut Cluster,
+        workloads: &Workloads,
+    ) -> anyhow::Result<()> {
         match *self {
-            Self::Network(ref set, _) => set.links().into_iter().try_for_each(|link| cluster.links.heal(link))?,
+            Self::Network(ref set, _) => set
+                .links()
+                .into_iter()
+                .try_for_each(|link| cluster.links.heal(link))?,
             Self::Kill(node) | Self::Terminate(node) => cluster.node(node).start(),
             Self::Pause(node) => cluster.node(node).signal(Signal::CONT),
             Self::ClockJump { node, .. } => set_clock(cluster, node, 0).await?,
@@ -88,9 +105,10 @@ impl Fault {
     pub(super) fn outage(&self) -> Option<usize> {
         match *self {
             Self::Kill(node) | Self::Terminate(node) | Self::Pause(node) => Some(node),
-            Self::Network(LinkSet::Databases(node) | LinkSet::Clients(node), Toxic::Reset | Toxic::Silence | Toxic::LostAnswers) => {
-                Some(node)
-            }
+            Self::Network(
+                LinkSet::Databases(node) | LinkSet::Clients(node),
+                Toxic::Reset | Toxic::Silence | Toxic::LostAnswers,
+            ) => Some(node),
             _ => None,
         }
     }
@@ -98,7 +116,8 @@ impl Fault {
     /// The node whose client or server connections are closed by the healing.
     pub(super) fn outage_at_healing(&self) -> Option<usize> {
         match *self {
-            Self::FullDisk(node) | Self::Network(LinkSet::Databases(node) | LinkSet::Clients(node), _) => Some(node),
+            Self::FullDisk(node)
+            | Self::Network(LinkSet::Databases(node) | LinkSet::Clients(node), _) => Some(node),
             _ => None,
         }
     }
@@ -108,9 +127,15 @@ async fn set_clock(cluster: &mut Cluster, node: usize, seconds: i64) -> anyhow::
     let node = cluster.node(node);
     node.set_clock(seconds)?;
     until("the clock to jump", async || {
-        let expected = UNIX_EPOCH.elapsed()?.as_secs().saturating_add_signed(seconds);
+        let expected = UNIX_EPOCH
+            .elapsed()?
+            .as_secs()
+            .saturating_add_signed(seconds);
         let told = query::<u64>(&node.host, "SELECT strftime('%s', 'now')").await?;
-        ensure!(told.iter().any(|now| now.abs_diff(expected) < 60), "it says {told:?}, not {expected}");
+        ensure!(
+            told.iter().any(|now| now.abs_diff(expected) < 60),
+            "it says {told:?}, not {expected}"
+        );
         Ok(())
     })
     .await
@@ -119,13 +144,23 @@ async fn set_clock(cluster: &mut Cluster, node: usize, seconds: i64) -> anyhow::
 impl LinkSet {
     fn links(&self) -> Vec<Link> {
         let pairs = |from: &[usize], to: &[usize]| -> Vec<Link> {
-            from.iter().flat_map(|from| to.iter().filter(move |to| from != *to).map(|to| Link::Peer(*from, *to))).collect()
+            from.iter()
+                .flat_map(|from| {
+                    to.iter()
+                        .filter(move |to| from != *to)
+                        .map(|to| Link::Peer(*from, *to))
+                })
+                .collect()
         };
         match self {
             Self::Between(left, right) => [pairs(left, right), pairs(right, left)].concat(),
             Self::OneWay(from, to) => pairs(from, to),
-            Self::Databases(node) => PROTOCOLS.map(|protocol| Link::Database(*node, protocol)).into(),
-            Self::Clients(node) => PROTOCOLS.map(|protocol| Link::Client(*node, protocol)).into(),
+            Self::Databases(node) => PROTOCOLS
+                .map(|protocol| Link::Database(*node, protocol))
+                .into(),
+            Self::Clients(node) => PROTOCOLS
+                .map(|protocol| Link::Client(*node, protocol))
+                .into(),
         }
     }
 }
@@ -133,15 +168,27 @@ impl LinkSet {
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Network(LinkSet::Between(left, right), toxic) => write!(f, "{toxic} between nodes {left:?} and {right:?}"),
-            Self::Network(LinkSet::OneWay(from, to), toxic) if from == to => write!(f, "{toxic} among nodes {from:?}"),
-            Self::Network(LinkSet::OneWay(from, to), toxic) => write!(f, "{toxic} on connections from nodes {from:?} to {to:?}"),
-            Self::Network(LinkSet::Databases(node), toxic) => write!(f, "{toxic} between node {node} and the databases"),
-            Self::Network(LinkSet::Clients(node), toxic) => write!(f, "{toxic} between node {node} and its clients"),
+            Self::Network(LinkSet::Between(left, right), toxic) => {
+                write!(f, "{toxic} between nodes {left:?} and {right:?}")
+            }
+            Self::Network(LinkSet::OneWay(from, to), toxic) if from == to => {
+                write!(f, "{toxic} among nodes {from:?}")
+            }
+            Self::Network(LinkSet::OneWay(from, to), toxic) => {
+                write!(f, "{toxic} on connections from nodes {from:?} to {to:?}")
+            }
+            Self::Network(LinkSet::Databases(node), toxic) => {
+                write!(f, "{toxic} between node {node} and the databases")
+            }
+            Self::Network(LinkSet::Clients(node), toxic) => {
+                write!(f, "{toxic} between node {node} and its clients")
+            }
             Self::Kill(node) => write!(f, "kill -9 of node {node}"),
             Self::Terminate(node) => write!(f, "SIGTERM of node {node}"),
             Self::Pause(node) => write!(f, "SIGSTOP of node {node}"),
-            Self::ClockJump { node, seconds } => write!(f, "the clock of node {node} jumps by {seconds:+} s"),
+            Self::ClockJump { node, seconds } => {
+                write!(f, "the clock of node {node} jumps by {seconds:+} s")
+            }
             Self::FullDisk(node) => write!(f, "the disk of node {node} is full"),
             Self::SlowFsync { node, ms } => write!(f, "fsync takes {ms} ms on node {node}"),
             Self::FullCpu => f.write_str("100 % CPU"),

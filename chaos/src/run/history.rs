@@ -138,24 +138,36 @@ impl AdminOperation {
 impl History {
     /// The admin statements that were answered within `time`.
     pub(super) fn admin_in(&self, time: &Range<Duration>) -> &[AdminOperation] {
-        let position = |at| self.admin.partition_point(|operation| operation.returned < at);
+        let position = |at| {
+            self.admin
+                .partition_point(|operation| operation.returned < at)
+        };
         &self.admin[position(time.start)..position(time.end)]
     }
 
     /// The transactions that ended within `time`.
     pub(super) fn traffic_in(&self, time: &Range<Duration>) -> &[Transaction] {
-        let position = |at| self.traffic.partition_point(|transaction| transaction.time.end < at);
+        let position = |at| {
+            self.traffic
+                .partition_point(|transaction| transaction.time.end < at)
+        };
         &self.traffic[position(time.start)..position(time.end)]
     }
 
     /// Takes leaders, revisions and panics from a node's log, which has also those that came and went between two samples.
     pub(super) fn read_log(&mut self, name: &str, log: &str) {
         for line in log.lines() {
-            let field = |key: &str| line.split(' ').find_map(|word| word.strip_prefix(key)?.parse::<u64>().ok());
+            let field = |key: &str| {
+                line.split(' ')
+                    .find_map(|word| word.strip_prefix(key)?.parse::<u64>().ok())
+            };
             if line.contains("leader changed") {
                 self.leaders.extend(field("term=").zip(field("leader=")));
             } else if line.contains("configuration in force") {
-                self.revisions.entry(format!("the log of {name}")).or_default().extend(field("revision="));
+                self.revisions
+                    .entry(format!("the log of {name}"))
+                    .or_default()
+                    .extend(field("revision="));
             } else if line.contains("panic: ") || line.contains("panicked at") {
                 self.failures.push(format!("{name}: {line}"));
             }
@@ -165,5 +177,10 @@ impl History {
 
 /// `12:03.4`
 pub(super) fn timestamp(at: Duration) -> String {
-    format!("{:02}:{:02}.{}", at.as_secs() / 60, at.as_secs() % 60, at.subsec_millis() / 100)
+    format!(
+        "{:02}:{:02}.{}",
+        at.as_secs() / 60,
+        at.as_secs() % 60,
+        at.subsec_millis() / 100
+    )
 }

@@ -46,9 +46,16 @@ impl AddressLayout {
 
     /// The text of a node's `/etc/hosts`.
     pub(super) fn hosts_file(&self, node: usize) -> String {
-        let mut text = format!("127.0.0.1 localhost\n{} database\n", self.entrance(Link::Database(node, Protocol::Mysql)).0);
+        let mut text = format!(
+            "127.0.0.1 localhost\n{} database\n",
+            self.entrance(Link::Database(node, Protocol::Mysql)).0
+        );
         for peer in 1..=self.guest() {
-            let host = if peer == node { self.host(node) } else { self.entrance(Link::Peer(node, peer)).0 };
+            let host = if peer == node {
+                self.host(node)
+            } else {
+                self.entrance(Link::Peer(node, peer)).0
+            };
             text += &format!("{host} node{peer}\n");
         }
         text
@@ -96,7 +103,9 @@ impl fmt::Display for Toxic {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Latency { ms, jitter_ms: 0 } => write!(f, "latency of {ms} ms each way"),
-            Self::Latency { ms, jitter_ms } => write!(f, "latency of {ms} ± {jitter_ms} ms each way"),
+            Self::Latency { ms, jitter_ms } => {
+                write!(f, "latency of {ms} ± {jitter_ms} ms each way")
+            }
             Self::Bandwidth { kb_per_s } => write!(f, "bandwidth of {kb_per_s} kB/s"),
             Self::Slicer { bytes } => write!(f, "slices of about {bytes} bytes"),
             Self::Reset => f.write_str("resets"),
@@ -114,7 +123,10 @@ pub(super) struct Links {
 
 impl Links {
     pub(super) fn start(layout: &AddressLayout) -> anyhow::Result<Self> {
-        let links = Self { layout: layout.clone(), server: ToxiproxyServer::start() };
+        let links = Self {
+            layout: layout.clone(),
+            server: ToxiproxyServer::start(),
+        };
         for node in 1..=layout.guest() {
             for peer in (1..=layout.guest()).filter(|peer| *peer != node) {
                 links.create(Link::Peer(node, peer))?;
@@ -131,22 +143,33 @@ impl Links {
     pub(super) fn add_toxic(&self, link: Link, toxic: Toxic) -> anyhow::Result<()> {
         let both: &[&str] = &["upstream", "downstream"];
         let (kind, streams, attributes) = match toxic {
-            Toxic::Latency { ms, jitter_ms } => ("latency", both, json!({"latency": ms, "jitter": jitter_ms})),
+            Toxic::Latency { ms, jitter_ms } => {
+                ("latency", both, json!({"latency": ms, "jitter": jitter_ms}))
+            }
             Toxic::Bandwidth { kb_per_s } => ("bandwidth", both, json!({"rate": kb_per_s})),
-            Toxic::Slicer { bytes } => ("slicer", both, json!({"average_size": bytes, "size_variation": bytes / 2, "delay": 100})),
+            Toxic::Slicer { bytes } => (
+                "slicer",
+                both,
+                json!({"average_size": bytes, "size_variation": bytes / 2, "delay": 100}),
+            ),
             Toxic::Reset => ("reset_peer", &["upstream"][..], json!({"timeout": 0})),
             Toxic::Silence => ("timeout", both, json!({"timeout": 0})),
             Toxic::LostAnswers => ("timeout", &["downstream"][..], json!({"timeout": 0})),
         };
         streams.iter().try_for_each(|stream| {
-            self.server.call("POST", &format!("proxies/{link}/toxics"), &json!({"type": kind, "stream": stream, "attributes": attributes}))
+            self.server.call(
+                "POST",
+                &format!("proxies/{link}/toxics"),
+                &json!({"type": kind, "stream": stream, "attributes": attributes}),
+            )
         })
     }
 
     /// Replaces the proxy, which closes its connections. Removing a toxic instead can block toxiproxy 2.12 if the toxic holds data
     /// for a connection that has ended.
     pub(super) fn heal(&self, link: Link) -> anyhow::Result<()> {
-        self.server.call("DELETE", &format!("proxies/{link}"), &Value::Null)?;
+        self.server
+            .call("DELETE", &format!("proxies/{link}"), &Value::Null)?;
         self.create(link)
     }
 

@@ -54,36 +54,67 @@ pub(crate) struct RunArgs {
 /// An error means that there is no verdict.
 pub(crate) fn run(args: &RunArgs) -> anyhow::Result<ExitCode> {
     ensure!([3, 5].contains(&args.nodes), "--nodes must be 3 or 5");
-    ensure!(rustix::process::geteuid().is_root(), "run as root: each node gets a mount namespace and a tmpfs");
+    ensure!(
+        rustix::process::geteuid().is_root(),
+        "run as root: each node gets a mount namespace and a tmpfs"
+    );
     crate::bench::build()?;
     let now = UNIX_EPOCH.elapsed()?.as_secs();
-    let (seed, directory) = (args.seed.unwrap_or(now), args.report.clone().unwrap_or_else(|| format!("target/chaos/{now}").into()));
+    let (seed, directory) = (
+        args.seed.unwrap_or(now),
+        args.report
+            .clone()
+            .unwrap_or_else(|| format!("target/chaos/{now}").into()),
+    );
     fs::create_dir_all(&directory)?;
-    ensure!(fs::read_dir(&directory)?.next().is_none(), "{} is not empty", directory.display());
+    ensure!(
+        fs::read_dir(&directory)?.next().is_none(),
+        "{} is not empty",
+        directory.display()
+    );
     let (logs, command) = (directory.join("logs"), args.command(seed));
     fs::create_dir(&logs)?;
     println!("seed {seed}: {command}");
 
-    let mut history = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?.block_on(async {
-        // Caught, so that the nodes' disks are unmounted.
-        let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
-        tokio::select! {
-            history = record(args, seed, &logs) => history,
-            _ = interrupt.recv() => bail!("interrupted"),
-            _ = terminate.recv() => bail!("terminated"),
-        }
-    })?;
+    let mut history = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(1)
+        .enable_all()
+        .build()?
+        .block_on(async {
+            // Caught, so that the nodes' disks are unmounted.
+            let (mut interrupt, mut terminate) = (
+                signal(SignalKind::interrupt())?,
+                signal(SignalKind::terminate())?,
+            );
+            tokio::select! {
+                history = record(args, seed, &logs) => history,
+                _ = interrupt.recv() => bail!("interrupted"),
+                _ = terminate.recv() => bail!("terminated"),
+            }
+        })?;
     for file in fs::read_dir(&logs)? {
         let path = file?.path();
-        history.read_log(&path.file_stem().unwrap_or_default().to_string_lossy(), &String::from_utf8_lossy(&fs::read(&path)?));
+        history.read_log(
+            &path.file_stem().unwrap_or_default().to_string_lossy(),
+            &String::from_utf8_lossy(&fs::read(&path)?),
+        );
     }
 
     let verdicts = invariants::check(&history);
     let report = Report::new(&history, &verdicts, seed, &command);
     fs::write(directory.join("report.md"), report.markdown())?;
     fs::write(directory.join("report.html"), report.html())?;
-    println!("{}\nreport: {}\n{}", report.summary(), directory.join("report.html").display(), report.title);
-    Ok(if verdicts.iter().all(|verdict| verdict.outcome.is_ok()) { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    println!(
+        "{}\nreport: {}\n{}",
+        report.summary(),
+        directory.join("report.html").display(),
+        report.title
+    );
+    Ok(if verdicts.iter().all(|verdict| verdict.outcome.is_ok()) {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    })
 }
 
 async fn record(args: &RunArgs, seed: u64, logs: &Path) -> anyhow::Result<History> {
@@ -93,17 +124,32 @@ async fn record(args: &RunArgs, seed: u64, logs: &Path) -> anyhow::Result<Histor
         println!("{} is at {}", node.name, node.host);
     }
     let driver = ScriptDriver::start(cluster, seed, Duration::from_millis(args.pause_ms));
-    Ok(driver.run(Schedule::new(seed, args.nodes, &args.scenarios), Duration::from_secs(60) * args.minutes).await)
+    Ok(driver
+        .run(
+            Schedule::new(seed, args.nodes, &args.scenarios),
+            Duration::from_secs(60) * args.minutes,
+        )
+        .await)
 }
 
 impl RunArgs {
     /// The command that repeats this run, with the settings of Raft that the nodes inherit.
     fn command(&self, seed: u64) -> String {
-        let Self { minutes, nodes, pause_ms, .. } = self;
+        let Self {
+            minutes,
+            nodes,
+            pause_ms,
+            ..
+        } = self;
         let settings = std::env::vars().filter(|(name, _)| name.starts_with("QUORUMSQL_RAFT__"));
-        let mut words: Vec<String> = settings.map(|(name, value)| format!("{name}={value}")).collect();
+        let mut words: Vec<String> = settings
+            .map(|(name, value)| format!("{name}={value}"))
+            .collect();
         words.push("quorumsql-chaos run".into());
         words.extend(self.scenarios.iter().map(Scenario::to_string));
-        format!("{} --seed {seed} --minutes {minutes} --nodes {nodes} --pause-ms {pause_ms}", words.join(" "))
+        format!(
+            "{} --seed {seed} --minutes {minutes} --nodes {nodes} --pause-ms {pause_ms}",
+            words.join(" ")
+        )
     }
 }

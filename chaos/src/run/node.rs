@@ -30,17 +30,33 @@ pub(super) struct NodeTemplate {
 
 impl NodeTemplate {
     /// libfaketime slows every look at the clock, so it is loaded only if `clocks_jump`.
-    pub(super) fn new(layout: AddressLayout, logs: &Path, clocks_jump: bool) -> anyhow::Result<Self> {
+    pub(super) fn new(
+        layout: AddressLayout,
+        logs: &Path,
+        clocks_jump: bool,
+    ) -> anyhow::Result<Self> {
         let directory = TempDir::with_prefix("quorumsql-chaos-")?;
-        let [source, mut preload] = ["slow_fsync.c", "slow_fsync.so"].map(|name| directory.path().join(name).display().to_string());
+        let [source, mut preload] = ["slow_fsync.c", "slow_fsync.so"]
+            .map(|name| directory.path().join(name).display().to_string());
         fs::write(&source, include_str!("slow_fsync.c"))?;
         let _quiet = run(&["cc", "-shared", "-fPIC", "-o", &preload, &source]);
         if clocks_jump {
-            let library = format!("/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1", std::env::consts::ARCH);
-            ensure!(fs::exists(&library)?, "{library} is missing: apt-get install libfaketime");
+            let library = format!(
+                "/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1",
+                std::env::consts::ARCH
+            );
+            ensure!(
+                fs::exists(&library)?,
+                "{library} is missing: apt-get install libfaketime"
+            );
             preload += &format!(":{library}");
         }
-        Ok(Self { layout, logs: logs.to_owned(), preload, directory })
+        Ok(Self {
+            layout,
+            logs: logs.to_owned(),
+            preload,
+            directory,
+        })
     }
 
     /// A node with an empty disk, at the addresses of `number`.
@@ -85,18 +101,43 @@ impl Node {
     /// Makes it the first member of a new cluster.
     pub(super) async fn init(&self) -> anyhow::Result<()> {
         fs::write(self.path("password"), "admin")?;
-        self.command(&["init", "--admin-password-file", &self.path("password")]).await
+        self.command(&["init", "--admin-password-file", &self.path("password")])
+            .await
     }
 
     /// Gets a token from node `peer` and joins through it.
-    pub(super) async fn join(&self, layout: &AddressLayout, peer: usize, role: Role) -> anyhow::Result<()> {
-        let request = CreateJoinTokenRequest { role: role.into(), ..Default::default() };
-        let token = grpc(&layout.host(peer)).create_join_token(as_admin(request)).await?.into_inner().token;
-        self.command(&["join", "--peer", &format!("node{peer}:6035"), "--token", &token]).await
+    pub(super) async fn join(
+        &self,
+        layout: &AddressLayout,
+        peer: usize,
+        role: Role,
+    ) -> anyhow::Result<()> {
+        let request = CreateJoinTokenRequest {
+            role: role.into(),
+            ..Default::default()
+        };
+        let token = grpc(&layout.host(peer))
+            .create_join_token(as_admin(request))
+            .await?
+            .into_inner()
+            .token;
+        self.command(&[
+            "join",
+            "--peer",
+            &format!("node{peer}:6035"),
+            "--token",
+            &token,
+        ])
+        .await
     }
 
     pub(super) fn start(&mut self) {
-        self.process = Some(Process::start(&self.name, None, &self.argv(&["run"]), &self.log));
+        self.process = Some(Process::start(
+            &self.name,
+            None,
+            &self.argv(&["run"]),
+            &self.log,
+        ));
     }
 
     pub(super) fn signal(&self, signal: Signal) {
@@ -108,9 +149,15 @@ impl Node {
     /// Sends `signal` and waits for the end of the process.
     pub(super) fn end(&mut self, signal: Signal) -> anyhow::Result<()> {
         self.ensure_running()?;
-        let Some(mut process) = self.process.take() else { return Ok(()) };
+        let Some(mut process) = self.process.take() else {
+            return Ok(());
+        };
         process.signal(signal);
-        ensure!(process.wait_exit(PATIENCE).is_some(), "{} does not end at {signal:?}", self.name);
+        ensure!(
+            process.wait_exit(PATIENCE).is_some(),
+            "{} does not end at {signal:?}",
+            self.name
+        );
         // libfaketime removes these only at a regular exit.
         for prefix in ["faketime_shm_", "sem.faketime_sem_"] {
             let _absent = fs::remove_file(format!("/dev/shm/{prefix}{}", process.pid()));
@@ -121,7 +168,11 @@ impl Node {
     /// Fails if it has ended by itself.
     pub(super) fn ensure_running(&mut self) -> anyhow::Result<()> {
         match self.process.take_if(|process| !process.running()) {
-            Some(process) => bail!("{} has ended by itself: {}", self.name, process.output().lines().last().unwrap_or_default()),
+            Some(process) => bail!(
+                "{} has ended by itself: {}",
+                self.name,
+                process.output().lines().last().unwrap_or_default()
+            ),
             None => Ok(()),
         }
     }
@@ -152,9 +203,19 @@ impl Node {
     }
 
     pub(super) async fn resources(&self) -> anyhow::Result<Resources> {
-        let pid = self.process.as_ref().context("the node does not run")?.pid();
+        let pid = self
+            .process
+            .as_ref()
+            .context("the node does not run")?
+            .pid();
         let text = fs::read_to_string(format!("/proc/{pid}/status"))?;
-        let memory = text.lines().find_map(|line| line.strip_prefix("RssAnon:")?.split_whitespace().next()?.parse().ok());
+        let memory = text.lines().find_map(|line| {
+            line.strip_prefix("RssAnon:")?
+                .split_whitespace()
+                .next()?
+                .parse()
+                .ok()
+        });
         Ok(Resources {
             memory_kib: memory.context("/proc does not tell RssAnon")?,
             descriptors: fs::read_dir(format!("/proc/{pid}/fd"))?.count(),
@@ -164,23 +225,49 @@ impl Node {
 
     /// SQLite's verdict on `state.db`.
     pub(super) fn integrity(&self) -> anyhow::Result<String> {
-        Ok(rusqlite::Connection::open(self.path("disk/data/state.db"))?.query_row("PRAGMA integrity_check", [], |row| row.get(0))?)
+        Ok(
+            rusqlite::Connection::open(self.path("disk/data/state.db"))?.query_row(
+                "PRAGMA integrity_check",
+                [],
+                |row| row.get(0),
+            )?,
+        )
     }
 
     fn resize_disk(&self, mebibytes: u64) {
-        let _quiet = run(&["mount", "-o", &format!("remount,size={mebibytes}m"), &self.path("disk")]);
+        let _quiet = run(&[
+            "mount",
+            "-o",
+            &format!("remount,size={mebibytes}m"),
+            &self.path("disk"),
+        ]);
     }
 
     async fn command(&self, arguments: &[&str]) -> anyhow::Result<()> {
         let argv = self.argv(arguments);
-        let output = tokio::process::Command::new(&argv[0]).args(&argv[1..]).kill_on_drop(true).output().await?;
-        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr).trim());
+        let output = tokio::process::Command::new(&argv[0])
+            .args(&argv[1..])
+            .kill_on_drop(true)
+            .output()
+            .await?;
+        ensure!(
+            output.status.success(),
+            "{}",
+            String::from_utf8_lossy(&output.stderr).trim()
+        );
         Ok(())
     }
 
     /// Each program here replaces itself with the next one, so the process id is the node's.
     fn argv(&self, arguments: &[&str]) -> Vec<String> {
-        let namespace = ["unshare", "--mount", "sh", "-c", r#"mount --bind "$0" /etc/hosts && exec env "$@""#, &self.path("hosts")];
+        let namespace = [
+            "unshare",
+            "--mount",
+            "sh",
+            "-c",
+            r#"mount --bind "$0" /etc/hosts && exec env "$@""#,
+            &self.path("hosts"),
+        ];
         let environment = [
             &format!("LD_PRELOAD={}", self.preload),
             &format!("SLOW_FSYNC_FILE={}", self.slow_fsync_file()),
@@ -189,7 +276,17 @@ impl Node {
             "DONT_FAKE_MONOTONIC=1",
         ];
         let (program, config) = (binary().display().to_string(), self.path("quorumsql.toml"));
-        [&namespace[..], &environment, &[&program], arguments, &["--config", &config]].concat().into_iter().map(str::to_owned).collect()
+        [
+            &namespace[..],
+            &environment,
+            &[&program],
+            arguments,
+            &["--config", &config],
+        ]
+        .concat()
+        .into_iter()
+        .map(str::to_owned)
+        .collect()
     }
 
     fn path(&self, name: &str) -> String {

@@ -13,7 +13,10 @@ pub(super) struct Recorder {
 
 impl Recorder {
     pub(super) fn new() -> Self {
-        Self { start: Instant::now(), history: Mutex::default() }
+        Self {
+            start: Instant::now(),
+            history: Mutex::default(),
+        }
     }
 
     pub(super) fn now(&self) -> Duration {

@@ -93,12 +93,19 @@ pub(super) struct Schedule {
 
 impl Schedule {
     pub(super) fn new(seed: u64, nodes: usize, named: &[Scenario]) -> Self {
-        Self { random: SeededRandom(seed), nodes, named: named.to_vec() }
+        Self {
+            random: SeededRandom(seed),
+            nodes,
+            named: named.to_vec(),
+        }
     }
 
     /// The short form: each scenario once, aimed at the leader.
     pub(super) fn first_round(&mut self) -> Vec<Script> {
-        self.scenarios().into_iter().map(|scenario| self.script(scenario, Duration::from_secs(2), 0)).collect()
+        self.scenarios()
+            .into_iter()
+            .map(|scenario| self.script(scenario, Duration::from_secs(2), 0))
+            .collect()
     }
 
     /// Each scenario once in random order, for up to 10 s, aimed at the leader or at a follower.
@@ -108,14 +115,21 @@ impl Schedule {
         scenarios.retain(|scenario| *scenario != Scenario::KillAll || !self.named.is_empty());
         self.random.shuffle(&mut scenarios);
         let script = |scenario| {
-            let (length, leader) = (self.millis(2_000, 10_000), self.random.below(2) * self.between(1, self.nodes - 1));
+            let (length, leader) = (
+                self.millis(2_000, 10_000),
+                self.random.below(2) * self.between(1, self.nodes - 1),
+            );
             self.script(scenario, length, leader)
         };
         scenarios.into_iter().map(script).collect()
     }
 
     fn scenarios(&self) -> Vec<Scenario> {
-        if self.named.is_empty() { Scenario::value_variants().to_vec() } else { self.named.clone() }
+        if self.named.is_empty() {
+            Scenario::value_variants().to_vec()
+        } else {
+            self.named.clone()
+        }
     }
 
     /// `leader` is a position in the order in which nodes become victims.
@@ -128,7 +142,11 @@ impl Schedule {
             order.sort_by_key(|node| *node == 1);
         }
         order.push(self.nodes + 1); // the guest
-        Script { scenario, leader: order[leader], steps: self.steps(scenario, &order, length) }
+        Script {
+            scenario,
+            leader: order[leader],
+            steps: self.steps(scenario, &order, length),
+        }
     }
 
     fn steps(&mut self, scenario: Scenario, order: &[usize], length: Duration) -> Vec<ScriptStep> {
@@ -137,16 +155,37 @@ impl Schedule {
         // Clients are served under every fault. Admin writes must go on where a majority is left untouched.
         let serving = |fault| vec![Inject(fault), Hold(length), AwaitTraffic, Heal];
         let writing = |fault| vec![Inject(fault), Hold(length), AwaitTraffic, AwaitWrite, Heal];
-        let between = |left: &[usize], right: &[usize], toxic| Fault::Network(LinkSet::Between(left.into(), right.into()), toxic);
-        let one_way = |from: &[usize], to: &[usize], toxic| Fault::Network(LinkSet::OneWay(from.into(), to.into()), toxic);
+        let between = |left: &[usize], right: &[usize], toxic| {
+            Fault::Network(LinkSet::Between(left.into(), right.into()), toxic)
+        };
+        let one_way = |from: &[usize], to: &[usize], toxic| {
+            Fault::Network(LinkSet::OneWay(from.into(), to.into()), toxic)
+        };
         let around = |toxic| between(&[node], others, toxic);
-        let kill =
-            |count| order.iter().take(count).map(|node| Inject(Fault::Kill(*node))).chain([Hold(length), AwaitTraffic, Heal]).collect();
+        let kill = |count| {
+            order
+                .iter()
+                .take(count)
+                .map(|node| Inject(Fault::Kill(*node)))
+                .chain([Hold(length), AwaitTraffic, Heal])
+                .collect()
+        };
         match scenario {
-            Scenario::Latency => serving(one_way(order, order, Toxic::Latency { ms: self.between(25, 250), jitter_ms: 0 })),
+            Scenario::Latency => serving(one_way(
+                order,
+                order,
+                Toxic::Latency {
+                    ms: self.between(25, 250),
+                    jitter_ms: 0,
+                },
+            )),
             Scenario::Jitter => serving(around(self.jitter(250))),
-            Scenario::Bandwidth => serving(around(Toxic::Bandwidth { kb_per_s: self.between(5, 100) })),
-            Scenario::Slicer => serving(around(Toxic::Slicer { bytes: self.between(16, 128) })),
+            Scenario::Bandwidth => serving(around(Toxic::Bandwidth {
+                kb_per_s: self.between(5, 100),
+            })),
+            Scenario::Slicer => serving(around(Toxic::Slicer {
+                bytes: self.between(16, 128),
+            })),
             Scenario::Reset => writing(around(Toxic::Reset)),
             Scenario::Silence => serving(one_way(order, order, Toxic::Silence)),
             Scenario::OneWay => [
@@ -156,13 +195,34 @@ impl Schedule {
                 writing(one_way(&[node], others, Toxic::LostAnswers)),
             ]
             .concat(),
-            Scenario::Split => writing(between(&order[..minority], &order[minority..], Toxic::Silence)),
-            Scenario::Bridge => writing(between(&order[..minority], &order[minority + 1..self.nodes], Toxic::Silence)),
+            Scenario::Split => writing(between(
+                &order[..minority],
+                &order[minority..],
+                Toxic::Silence,
+            )),
+            Scenario::Bridge => writing(between(
+                &order[..minority],
+                &order[minority + 1..self.nodes],
+                Toxic::Silence,
+            )),
             Scenario::Flapping => (0..length.as_secs() + 2)
-                .flat_map(|_| [Inject(around(Toxic::Silence)), Hold(self.millis(200, 1_500)), Heal, Hold(self.millis(100, 600))])
+                .flat_map(|_| {
+                    [
+                        Inject(around(Toxic::Silence)),
+                        Hold(self.millis(200, 1_500)),
+                        Heal,
+                        Hold(self.millis(100, 600)),
+                    ]
+                })
                 .collect(),
-            Scenario::DatabaseLinks => self.slow_and_broken(&LinkSet::Databases(node)).map(writing).concat(),
-            Scenario::ClientLinks => self.slow_and_broken(&LinkSet::Clients(node)).map(writing).concat(),
+            Scenario::DatabaseLinks => self
+                .slow_and_broken(&LinkSet::Databases(node))
+                .map(writing)
+                .concat(),
+            Scenario::ClientLinks => self
+                .slow_and_broken(&LinkSet::Clients(node))
+                .map(writing)
+                .concat(),
             Scenario::Kill => writing(Fault::Kill(node)),
             Scenario::KillMajority => kill(minority + 1),
             Scenario::KillAll => kill(self.nodes),
@@ -170,21 +230,43 @@ impl Schedule {
             Scenario::Pause => writing(Fault::Pause(node)),
             Scenario::PauseInFsync => {
                 let length = length.max(Duration::from_secs(6));
-                vec![Inject(Fault::SlowFsync { node, ms: 500 }), Inject(Fault::Pause(node)), Hold(length), AwaitWrite, Heal]
+                vec![
+                    Inject(Fault::SlowFsync { node, ms: 500 }),
+                    Inject(Fault::Pause(node)),
+                    Hold(length),
+                    AwaitWrite,
+                    Heal,
+                ]
             }
-            Scenario::ClockJump => {
-                [1, -1].map(|sign| serving(Fault::ClockJump { node, seconds: sign * self.between(600, 172_800) as i64 })).concat()
-            }
+            Scenario::ClockJump => [1, -1]
+                .map(|sign| {
+                    serving(Fault::ClockJump {
+                        node,
+                        seconds: sign * self.between(600, 172_800) as i64,
+                    })
+                })
+                .concat(),
             Scenario::FullDisk => writing(Fault::FullDisk(node)),
-            Scenario::SlowFsync => serving(Fault::SlowFsync { node, ms: self.between(50, 500) }),
+            Scenario::SlowFsync => serving(Fault::SlowFsync {
+                node,
+                ms: self.between(50, 500),
+            }),
             Scenario::Cpu => vec![Inject(Fault::FullCpu), Hold(2 * length), AwaitTraffic, Heal],
-            Scenario::Transfers => (1..=10).flat_map(|turn| [Transfer(order[turn % self.nodes]), AwaitWrite]).collect(),
-            Scenario::Mixed => (0..length.as_secs() + 4).flat_map(|_| self.mixed(order)).collect(),
+            Scenario::Transfers => (1..=10)
+                .flat_map(|turn| [Transfer(order[turn % self.nodes]), AwaitWrite])
+                .collect(),
+            Scenario::Mixed => (0..length.as_secs() + 4)
+                .flat_map(|_| self.mixed(order))
+                .collect(),
         }
     }
 
     fn slow_and_broken(&mut self, set: &LinkSet) -> [Fault; 2] {
-        let slow = [self.jitter(30), Toxic::Bandwidth { kb_per_s: 5 }, Toxic::Slicer { bytes: 4 }];
+        let slow = [
+            self.jitter(30),
+            Toxic::Bandwidth { kb_per_s: 5 },
+            Toxic::Slicer { bytes: 4 },
+        ];
         let broken = [Toxic::Reset, Toxic::Silence, Toxic::LostAnswers];
         [slow, broken].map(|toxics| Fault::Network(set.clone(), toxics[self.random.below(3)]))
     }
@@ -192,9 +274,17 @@ impl Schedule {
     /// Cuts any node off, and kills or pauses any but node 1, for more or less than an election takes.
     fn mixed(&mut self, order: &[usize]) -> [ScriptStep; 5] {
         let (isolated, victim) = (self.between(1, self.nodes), self.between(2, self.nodes));
-        let others = order.iter().copied().filter(|node| *node != isolated).collect();
+        let others = order
+            .iter()
+            .copied()
+            .filter(|node| *node != isolated)
+            .collect();
         let cut = Fault::Network(LinkSet::Between(vec![isolated], others), Toxic::Silence);
-        let fault = if self.random.below(2) == 0 { Fault::Kill(victim) } else { Fault::Pause(victim) };
+        let fault = if self.random.below(2) == 0 {
+            Fault::Kill(victim)
+        } else {
+            Fault::Pause(victim)
+        };
         [
             ScriptStep::Inject(cut),
             ScriptStep::Inject(fault),
@@ -221,7 +311,11 @@ impl Schedule {
 /// Its name on the command line.
 impl fmt::Display for Scenario {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.to_possible_value().expect("no scenario is hidden").get_name())
+        f.write_str(
+            self.to_possible_value()
+                .expect("no scenario is hidden")
+                .get_name(),
+        )
     }
 }
 
@@ -231,7 +325,11 @@ mod tests {
 
     fn scripts(seed: u64, nodes: usize) -> Vec<Script> {
         let mut schedule = Schedule::new(seed, nodes, &[]);
-        schedule.first_round().into_iter().chain((0..20).flat_map(|_| schedule.next_round())).collect()
+        schedule
+            .first_round()
+            .into_iter()
+            .chain((0..20).flat_map(|_| schedule.next_round()))
+            .collect()
     }
 
     #[test]
@@ -242,9 +340,16 @@ mod tests {
 
     #[test]
     fn node_1_is_restarted_only_by_the_first_script() {
-        let restarts = [Fault::Kill(1), Fault::Terminate(1), Fault::FullDisk(1)].map(ScriptStep::Inject);
-        for script in [3, 5].into_iter().flat_map(|nodes| scripts(1, nodes).split_off(1)) {
-            assert!(!script.steps.iter().any(|step| restarts.contains(step)), "{script:?}");
+        let restarts =
+            [Fault::Kill(1), Fault::Terminate(1), Fault::FullDisk(1)].map(ScriptStep::Inject);
+        for script in [3, 5]
+            .into_iter()
+            .flat_map(|nodes| scripts(1, nodes).split_off(1))
+        {
+            assert!(
+                !script.steps.iter().any(|step| restarts.contains(step)),
+                "{script:?}"
+            );
         }
     }
 }

@@ -8,8 +8,7 @@ use crate::cluster::own_net;
 use crate::process::{free_port, wait_for};
 
 /// Members notice the failure of one within 2 s, not 5, and do not wait for the earlier component after a restart of all.
-const PROVIDER_OPTIONS: &str =
-    "gcache.size=16M;evs.keepalive_period=PT0.5S;evs.suspect_timeout=PT2S;evs.inactive_timeout=PT6S;pc.recovery=false";
+const PROVIDER_OPTIONS: &str = "gcache.size=16M;evs.keepalive_period=PT0.5S;evs.suspect_timeout=PT2S;evs.inactive_timeout=PT6S;pc.recovery=false";
 
 /// How long a member may take to answer, also behind a full copy.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -58,7 +57,9 @@ impl Galera {
     /// The status variable `wsrep_NAME` of a member.
     #[must_use]
     pub fn status(&self, member: usize, name: &str) -> String {
-        wait_for("a Galera member to tell its status", PATIENCE, || status(&self.servers[member], name))
+        wait_for("a Galera member to tell its status", PATIENCE, || {
+            status(&self.servers[member], name)
+        })
     }
 
     /// Starts a member again and returns when it is synced. One that was killed gets a full copy from a donor.
@@ -74,7 +75,10 @@ impl Galera {
 
     /// Starts a member again as the first of a new primary component. It must have been the last to stop, or have forgotten its state.
     pub fn bootstrap(&mut self, member: usize, extra: &[&str]) {
-        self.rejoin_with(member, &[&["--wsrep-cluster-address=gcomm://"], extra].concat());
+        self.rejoin_with(
+            member,
+            &[&["--wsrep-cluster-address=gcomm://"], extra].concat(),
+        );
     }
 
     /// Makes a member that does not run forget its cluster and position: it rejoins by a full copy, or bootstraps another cluster.
@@ -82,17 +86,27 @@ impl Galera {
     /// # Panics
     /// When it has no state.
     pub fn forget_state(&self, member: usize) {
-        fs::remove_file(self.servers[member].data().join("grastate.dat")).expect("a member has a state file");
+        fs::remove_file(self.servers[member].data().join("grastate.dat"))
+            .expect("a member has a state file");
     }
 }
 
 /// `None` = no answer this time: a member closes its clients' connections when it joins, and when its view changes.
 fn status(server: &MariaDb, name: &str) -> Option<String> {
-    let row = server.try_root(&format!("SHOW GLOBAL STATUS LIKE 'wsrep_{name}'")).ok()?;
-    Some(row.split_once('\t').map(|(_, value)| value.trim().to_owned()).unwrap_or_default())
+    let row = server
+        .try_root(&format!("SHOW GLOBAL STATUS LIKE 'wsrep_{name}'"))
+        .ok()?;
+    Some(
+        row.split_once('\t')
+            .map(|(_, value)| value.trim().to_owned())
+            .unwrap_or_default(),
+    )
 }
 
 fn wait_synced(server: &MariaDb) {
-    let synced = || (status(server, "local_state_comment")? == "Synced" && status(server, "ready")? == "ON").then_some(());
+    let synced = || {
+        (status(server, "local_state_comment")? == "Synced" && status(server, "ready")? == "ON")
+            .then_some(())
+    };
     wait_for("a Galera member to be synced", PATIENCE, synced);
 }

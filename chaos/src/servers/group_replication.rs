@@ -53,13 +53,17 @@ impl GroupReplication {
     /// Lets a running member join, and returns when it is ONLINE.
     pub fn join(&self, member: usize) {
         let _started = self.servers[member].root("START GROUP_REPLICATION");
-        wait_for("a member to be ONLINE", Duration::from_secs(120), || (self.own(member, "MEMBER_STATE") == "ONLINE").then_some(()));
+        wait_for("a member to be ONLINE", Duration::from_secs(120), || {
+            (self.own(member, "MEMBER_STATE") == "ONLINE").then_some(())
+        });
     }
 
     /// A column of a member's own row of `replication_group_members`.
     #[must_use]
     pub fn own(&self, member: usize, column: &str) -> String {
-        let sql = format!("SELECT {column} FROM performance_schema.replication_group_members WHERE MEMBER_ID = @@server_uuid");
+        let sql = format!(
+            "SELECT {column} FROM performance_schema.replication_group_members WHERE MEMBER_ID = @@server_uuid"
+        );
         self.servers[member].root(&sql).trim().to_owned()
     }
 }

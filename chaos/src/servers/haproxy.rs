@@ -42,7 +42,13 @@ impl HaProxy {
         fs::write(&file, config).expect("the directory is ours");
         let argv = words(&["haproxy", "-db", "-f", &file.display().to_string()]);
         let mut process = Process::start("haproxy", None, &argv, &dir.path().join("log"));
-        process.wait_ready(Duration::from_secs(20), || connects(&format!("127.0.0.1:{port}")));
-        Self { port, process, _dir: dir }
+        process.wait_ready(Duration::from_secs(20), || {
+            connects(&format!("127.0.0.1:{port}"))
+        });
+        Self {
+            port,
+            process,
+            _dir: dir,
+        }
     }
 }

@@ -31,7 +31,13 @@ impl MariaDb {
     #[must_use]
     pub fn start(server_id: u32, extra: &[&str]) -> Self {
         let dir = directory("mariadb");
-        copy_data(&temp_dir(), PROGRAM.as_ref(), &[MYSQL_ACCOUNTS], &dir.path().join("data"), Self::initialise);
+        copy_data(
+            &temp_dir(),
+            PROGRAM.as_ref(),
+            &[MYSQL_ACCOUNTS],
+            &dir.path().join("data"),
+            Self::initialise,
+        );
         Self::boot(dir, server_id, extra)
     }
 
@@ -39,9 +45,15 @@ impl MariaDb {
     /// each is writable after a restart.
     #[must_use]
     pub fn replicated<const N: usize>() -> [Self; N] {
-        let options =
-            ["--log-bin=binlog", "--relay-log=relay", "--log-slave-updates", "--binlog-format=ROW", "--innodb-flush-log-at-trx-commit=2"];
-        let servers: [Self; N] = std::array::from_fn(|index| Self::start(index as u32 + 1, &options));
+        let options = [
+            "--log-bin=binlog",
+            "--relay-log=relay",
+            "--log-slave-updates",
+            "--binlog-format=ROW",
+            "--innodb-flush-log-at-trx-commit=2",
+        ];
+        let servers: [Self; N] =
+            std::array::from_fn(|index| Self::start(index as u32 + 1, &options));
         for server in &servers {
             server.grant_for_failover();
         }
@@ -73,7 +85,10 @@ impl MariaDb {
     pub fn catch_up(&self, source: &Self) {
         let position = source.root("SELECT @@gtid_binlog_pos");
         wait_for("a replica to catch up", Duration::from_secs(60), || {
-            let reached = format!("SELECT @@gtid_binlog_pos = '{0}' OR MASTER_GTID_WAIT('{0}', 1) = 0", position.trim());
+            let reached = format!(
+                "SELECT @@gtid_binlog_pos = '{0}' OR MASTER_GTID_WAIT('{0}', 1) = 0",
+                position.trim()
+            );
             (self.root(&reached).trim() == "1").then_some(())
         });
     }
@@ -102,7 +117,14 @@ impl MariaDb {
         let base = dir.path().display().to_string();
         let _chown = run(&["chown", "mysql:mysql", &base]);
         let (data, tmpdir) = (format!("--datadir={base}/data"), format!("--tmpdir={base}"));
-        let options = ["--no-defaults", "--user=mysql", &data, &tmpdir, "--skip-test-db", "--auth-root-authentication-method=normal"];
+        let options = [
+            "--no-defaults",
+            "--user=mysql",
+            &data,
+            &tmpdir,
+            "--skip-test-db",
+            "--auth-root-authentication-method=normal",
+        ];
         let _init = run(&[&["mariadb-install-db"], &options[..]].concat());
         let mut server = Self::boot(dir, 1, &[]);
         let _accounts = server.root(MYSQL_ACCOUNTS);
@@ -116,7 +138,12 @@ impl MariaDb {
         let _chown = run(&["chown", "mysql:mysql", &base]);
         let port = free_port();
         // Servers that start clean their temporary directory, and would delete each other's files in a common one.
-        let mut argv = words(&[PROGRAM, "--no-defaults", "--user=mysql", "--bind-address=127.0.0.1"]);
+        let mut argv = words(&[
+            PROGRAM,
+            "--no-defaults",
+            "--user=mysql",
+            "--bind-address=127.0.0.1",
+        ]);
         argv.extend([
             format!("--datadir={base}/data"),
             format!("--tmpdir={base}"),
@@ -133,7 +160,12 @@ impl MariaDb {
         ]));
         argv.extend(words(extra));
         let process = spawn(&argv, &dir);
-        let mut server = Self { port, process, argv, dir };
+        let mut server = Self {
+            port,
+            process,
+            argv,
+            dir,
+        };
         server.wait_ready();
         server
     }
@@ -150,12 +182,22 @@ impl MariaDb {
     /// When a statement fails.
     #[must_use]
     pub fn root(&self, sql: &str) -> String {
-        self.try_root(sql).unwrap_or_else(|error| panic!("{sql} failed at port {}: {error}", self.port))
+        self.try_root(sql)
+            .unwrap_or_else(|error| panic!("{sql} failed at port {}: {error}", self.port))
     }
 
     /// As [`Self::root`], for a server that may close the connection.
     pub(super) fn try_root(&self, sql: &str) -> Result<String, String> {
-        try_run(&["mariadb", "--no-defaults", "-uroot", "-S", &self.dir.path().join("s").display().to_string(), "-N", "-e", sql])
+        try_run(&[
+            "mariadb",
+            "--no-defaults",
+            "-uroot",
+            "-S",
+            &self.dir.path().join("s").display().to_string(),
+            "-N",
+            "-e",
+            sql,
+        ])
     }
 
     /// Starts the same server again after it was killed or stopped.
@@ -172,7 +214,8 @@ impl MariaDb {
     }
 
     fn wait_ready(&mut self) {
-        self.process.wait_ready(Duration::from_secs(120), || greets(self.port));
+        self.process
+            .wait_ready(Duration::from_secs(120), || greets(self.port));
     }
 }
 

@@ -43,8 +43,13 @@ fn directory(name: &str) -> TempDir {
 
 /// Whether a server of the MySQL family sends its greeting. It listens earlier, even before it has made its Unix socket.
 fn greets(port: u16) -> bool {
-    let Ok(mut socket) = TcpStream::connect(("127.0.0.1", port)) else { return false };
-    socket.set_read_timeout(Some(Duration::from_secs(5))).and_then(|()| socket.read_exact(&mut [0])).is_ok()
+    let Ok(mut socket) = TcpStream::connect(("127.0.0.1", port)) else {
+        return false;
+    };
+    socket
+        .set_read_timeout(Some(Duration::from_secs(5)))
+        .and_then(|()| socket.read_exact(&mut [0]))
+        .is_ok()
 }
 
 fn words(argv: &[&str]) -> Vec<String> {

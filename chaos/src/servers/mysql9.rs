@@ -25,7 +25,8 @@ impl Mysql9 {
     /// Where the chroot is: `QUORUMSQL_SID`, default `sid` in the temporary directory.
     #[must_use]
     pub fn chroot() -> PathBuf {
-        std::env::var_os("QUORUMSQL_SID").map_or_else(|| std::env::temp_dir().join("sid"), PathBuf::from)
+        std::env::var_os("QUORUMSQL_SID")
+            .map_or_else(|| std::env::temp_dir().join("sid"), PathBuf::from)
     }
 
     /// Starts a server; `extra` are further options.
@@ -36,21 +37,36 @@ impl Mysql9 {
     pub fn start(server_id: u32, extra: &[&str]) -> Self {
         let root = Self::chroot();
         let program = root.join("usr/sbin/mysqld");
-        assert!(program.exists(), "no MySQL 9 in {}; deploy/test installs it", root.display());
+        assert!(
+            program.exists(),
+            "no MySQL 9 in {}; deploy/test installs it",
+            root.display()
+        );
         let dir = Self::directory();
-        copy_data(&root.join("tmp"), &program, &[MYSQL_ACCOUNTS], &dir.path().join("data"), Self::initialise);
+        copy_data(
+            &root.join("tmp"),
+            &program,
+            &[MYSQL_ACCOUNTS],
+            &dir.path().join("data"),
+            Self::initialise,
+        );
         Self::boot(dir, server_id, extra)
     }
 
     fn directory() -> TempDir {
-        TempDir::with_prefix_in("quorumsql-mysql-", Self::chroot().join("tmp")).expect("a directory in the chroot")
+        TempDir::with_prefix_in("quorumsql-mysql-", Self::chroot().join("tmp"))
+            .expect("a directory in the chroot")
     }
 
     /// A directory with the data of a server that has accounts and databases.
     fn initialise() -> TempDir {
         let dir = Self::directory();
         let options = Self::command(&dir);
-        let init = options.iter().map(String::as_str).chain(["--initialize-insecure"]).collect::<Vec<_>>();
+        let init = options
+            .iter()
+            .map(String::as_str)
+            .chain(["--initialize-insecure"])
+            .collect::<Vec<_>>();
         let _init = run(&init);
         let mut server = Self::boot(dir, 1, &[]);
         let _accounts = server.root(MYSQL_ACCOUNTS);
@@ -64,7 +80,10 @@ impl Mysql9 {
     fn command(dir: &TempDir) -> Vec<String> {
         let (root, inside) = (Self::chroot().display().to_string(), inside(dir));
         let mut argv = words(&["chroot", &root, "mysqld", "--no-defaults", "--user=root"]);
-        argv.extend([format!("--datadir={inside}/data"), format!("--log-error={inside}/error.log")]);
+        argv.extend([
+            format!("--datadir={inside}/data"),
+            format!("--log-error={inside}/error.log"),
+        ]);
         argv
     }
 
@@ -85,10 +104,19 @@ impl Mysql9 {
             "--gtid-mode=ON",
             "--enforce-gtid-consistency=ON",
         ]));
-        argv.extend(words(&["--performance-schema=OFF", "--innodb-buffer-pool-size=64M", "--innodb-flush-log-at-trx-commit=0"]));
+        argv.extend(words(&[
+            "--performance-schema=OFF",
+            "--innodb-buffer-pool-size=64M",
+            "--innodb-flush-log-at-trx-commit=0",
+        ]));
         argv.extend(words(extra));
         let process = spawn(&argv, &dir);
-        let mut server = Self { port, process, argv, dir };
+        let mut server = Self {
+            port,
+            process,
+            argv,
+            dir,
+        };
         server.wait_ready();
         server
     }
@@ -101,7 +129,8 @@ impl Mysql9 {
     }
 
     fn wait_ready(&mut self) {
-        self.process.wait_ready(Duration::from_secs(90), || greets(self.port));
+        self.process
+            .wait_ready(Duration::from_secs(90), || greets(self.port));
     }
 
     /// `127.0.0.1:port`.
@@ -113,14 +142,34 @@ impl Mysql9 {
     /// Runs statements as root through the Unix socket and returns what the client prints.
     #[must_use]
     pub fn root(&self, sql: &str) -> String {
-        let (root, socket) = (Self::chroot().display().to_string(), format!("{}/s", inside(&self.dir)));
-        run(&["chroot", &root, "mysql", "--no-defaults", "-uroot", "-S", &socket, "-N", "-e", sql])
+        let (root, socket) = (
+            Self::chroot().display().to_string(),
+            format!("{}/s", inside(&self.dir)),
+        );
+        run(&[
+            "chroot",
+            &root,
+            "mysql",
+            "--no-defaults",
+            "-uroot",
+            "-S",
+            &socket,
+            "-N",
+            "-e",
+            sql,
+        ])
     }
 }
 
 /// The path of a directory as the server in the chroot sees it.
 fn inside(dir: &TempDir) -> String {
-    format!("/tmp/{}", dir.path().file_name().expect("a temporary directory has a name").to_string_lossy())
+    format!(
+        "/tmp/{}",
+        dir.path()
+            .file_name()
+            .expect("a temporary directory has a name")
+            .to_string_lossy()
+    )
 }
 
 fn spawn(argv: &[String], dir: &TempDir) -> Process {

@@ -27,7 +27,11 @@ impl PgBouncer {
     pub fn start(server: u16) -> Self {
         let dir = directory("pgbouncer");
         let (base, port) = (dir.path().display().to_string(), free_port());
-        let prepared = if Self::keeps_prepared_statements() { "max_prepared_statements = 1000\n" } else { "" };
+        let prepared = if Self::keeps_prepared_statements() {
+            "max_prepared_statements = 1000\n"
+        } else {
+            ""
+        };
         let config = format!(
             "[databases]\n* = host=127.0.0.1 port={server}\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\n\
              auth_type = scram-sha-256\nauth_file = {base}/users\npool_mode = transaction\nmax_client_conn = 12000\n\
@@ -38,9 +42,20 @@ impl PgBouncer {
         fs::write(&file, config).expect("the directory is ours");
         let _chown = run(&["chown", "-R", "postgres:postgres", &base]);
         let argv = words(&["pgbouncer", "-q", &file.display().to_string()]);
-        let mut process = Process::start("pgbouncer", Some("postgres"), &argv, &dir.path().join("log"));
-        process.wait_ready(Duration::from_secs(20), || connects(&format!("127.0.0.1:{port}")));
-        Self { port, process, _dir: dir }
+        let mut process = Process::start(
+            "pgbouncer",
+            Some("postgres"),
+            &argv,
+            &dir.path().join("log"),
+        );
+        process.wait_ready(Duration::from_secs(20), || {
+            connects(&format!("127.0.0.1:{port}"))
+        });
+        Self {
+            port,
+            process,
+            _dir: dir,
+        }
     }
 
     /// Whether the one that is installed carries prepared statements in transaction pooling: from 1.21 on.
@@ -55,7 +70,11 @@ impl PgBouncer {
 
 /// Major and minor number in `PgBouncer 1.18.0`.
 fn version(text: &str) -> Option<(u32, u32)> {
-    let mut numbers = text.split_ascii_whitespace().nth(1)?.split('.').map(|number| number.parse::<u32>().ok());
+    let mut numbers = text
+        .split_ascii_whitespace()
+        .nth(1)?
+        .split('.')
+        .map(|number| number.parse::<u32>().ok());
     Some((numbers.next()??, numbers.next()??))
 }
 
@@ -65,7 +84,11 @@ mod tests {
 
     #[test]
     fn versions_are_compared_as_numbers() {
-        for (text, expected) in [("PgBouncer 1.18.0\nlibevent 2.1", Some((1, 18))), ("PgBouncer 1.9.0", Some((1, 9))), ("?", None)] {
+        for (text, expected) in [
+            ("PgBouncer 1.18.0\nlibevent 2.1", Some((1, 18))),
+            ("PgBouncer 1.9.0", Some((1, 9))),
+            ("?", None),
+        ] {
             assert_eq!(version(text), expected, "{text}");
         }
         assert!(version("PgBouncer 1.9.0") < Some((1, 21)));

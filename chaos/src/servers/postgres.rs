@@ -11,8 +11,7 @@ use super::{directory, words};
 use crate::process::{Process, Signal, connects, free_port, run, signal_pid, wait_for};
 
 const BIN: &str = "/usr/lib/postgresql/15/bin";
-const ACCOUNTS: &str =
-    "CREATE ROLE demo LOGIN SUPERUSER PASSWORD 'demo'; CREATE ROLE monitor LOGIN PASSWORD 'monitor'; GRANT pg_monitor TO monitor;";
+const ACCOUNTS: &str = "CREATE ROLE demo LOGIN SUPERUSER PASSWORD 'demo'; CREATE ROLE monitor LOGIN PASSWORD 'monitor'; GRANT pg_monitor TO monitor;";
 
 /// A running PostgreSQL, SCRAM-SHA-256 for every TCP login.
 #[derive(Debug)]
@@ -34,7 +33,13 @@ impl Postgres {
     pub fn start(extra: &[&str]) -> Self {
         let dir = directory("postgres");
         let (program, data) = (format!("{BIN}/postgres"), dir.path().join("data"));
-        copy_data(&temp_dir(), program.as_ref(), &[ACCOUNTS], &data, Self::initialise);
+        copy_data(
+            &temp_dir(),
+            program.as_ref(),
+            &[ACCOUNTS],
+            &data,
+            Self::initialise,
+        );
         Self::boot(dir, extra)
     }
 
@@ -54,7 +59,15 @@ impl Postgres {
         let (data, initdb) = (format!("{base}/data"), format!("{BIN}/initdb"));
         let pwfile = format!("--pwfile={password}");
         let as_postgres = ["runuser", "-u", "postgres", "--", &initdb, "-D", &data];
-        let options = ["--auth-host=scram-sha-256", "--auth-local=trust", &pwfile, "-E", "UTF8", "--locale=C.UTF-8", "--no-sync"];
+        let options = [
+            "--auth-host=scram-sha-256",
+            "--auth-local=trust",
+            &pwfile,
+            "-E",
+            "UTF8",
+            "--locale=C.UTF-8",
+            "--no-sync",
+        ];
         let _init = run(&[&as_postgres[..], &options].concat());
         let mut server = Self::boot(dir, &[]);
         let _accounts = server.root("postgres", ACCOUNTS);
@@ -70,14 +83,30 @@ impl Postgres {
         let _chown = run(&["chown", "postgres:postgres", &base]);
         let port = free_port();
         let mut argv = vec![format!("{BIN}/postgres")];
-        argv.extend(words(&["-D", &format!("{base}/data"), "-p", &port.to_string()]));
+        argv.extend(words(&[
+            "-D",
+            &format!("{base}/data"),
+            "-p",
+            &port.to_string(),
+        ]));
         let sockets = format!("unix_socket_directories={base}");
-        let settings = ["listen_addresses=127.0.0.1", &sockets, "max_connections=300", "fsync=off", "shared_buffers=64MB"];
+        let settings = [
+            "listen_addresses=127.0.0.1",
+            &sockets,
+            "max_connections=300",
+            "fsync=off",
+            "shared_buffers=64MB",
+        ];
         for setting in settings.iter().chain(extra) {
             argv.extend(words(&["-c", setting]));
         }
         let process = spawn(&argv, &dir);
-        let mut server = Self { port, process, argv, dir };
+        let mut server = Self {
+            port,
+            process,
+            argv,
+            dir,
+        };
         server.wait_ready();
         server
     }
@@ -114,12 +143,22 @@ impl Postgres {
         for (old, new) in [
             (format!("{}/data", self.dir.path().display()), data),
             (self.port.to_string(), port.to_string()),
-            (format!("unix_socket_directories={}", self.dir.path().display()), format!("unix_socket_directories={base}")),
+            (
+                format!("unix_socket_directories={}", self.dir.path().display()),
+                format!("unix_socket_directories={base}"),
+            ),
         ] {
-            argv.iter_mut().filter(|word| **word == old).for_each(|word| word.clone_from(&new));
+            argv.iter_mut()
+                .filter(|word| **word == old)
+                .for_each(|word| word.clone_from(&new));
         }
         let process = spawn(&argv, &dir);
-        let mut server = Self { port, process, argv, dir };
+        let mut server = Self {
+            port,
+            process,
+            argv,
+            dir,
+        };
         server.wait_ready();
         server
     }
@@ -133,25 +172,38 @@ impl Postgres {
 
     /// Ends a standby's recovery; returns when it takes writes.
     pub fn promote(&self) {
-        let (control, data) = (format!("{BIN}/pg_ctl"), self.dir.path().join("data").display().to_string());
-        let _promoted = run(&["runuser", "-u", "postgres", "--", &control, "promote", "--wait", "-D", &data]);
+        let (control, data) = (
+            format!("{BIN}/pg_ctl"),
+            self.dir.path().join("data").display().to_string(),
+        );
+        let _promoted = run(&[
+            "runuser", "-u", "postgres", "--", &control, "promote", "--wait", "-D", &data,
+        ]);
     }
 
     /// Makes a standby stream from `source`.
     pub fn follow(&self, source: &Self) {
         self.set("primary_conninfo", &source.conninfo());
-        self.wait_true(&format!("SELECT status = 'streaming' AND sender_port = {} FROM pg_stat_wal_receiver", source.port));
+        self.wait_true(&format!(
+            "SELECT status = 'streaming' AND sender_port = {} FROM pg_stat_wal_receiver",
+            source.port
+        ));
     }
 
     /// Waits until a standby has replayed all that `primary` has written.
     pub fn catch_up(&self, primary: &Self) {
         let position = primary.root("postgres", "SELECT pg_current_wal_flush_lsn()");
-        self.wait_true(&format!("SELECT pg_last_wal_replay_lsn() >= '{}'", position.trim()));
+        self.wait_true(&format!(
+            "SELECT pg_last_wal_replay_lsn() >= '{}'",
+            position.trim()
+        ));
     }
 
     /// Waits until a query answers true.
     pub fn wait_true(&self, sql: &str) {
-        wait_for(sql, Duration::from_secs(60), || (self.root("postgres", sql).trim() == "t").then_some(()));
+        wait_for(sql, Duration::from_secs(60), || {
+            (self.root("postgres", sql).trim() == "t").then_some(())
+        });
     }
 
     /// Starts a server that has ended as a standby of `source`, with the data that it has: nothing is rewound.
@@ -165,7 +217,8 @@ impl Postgres {
         self.configure_standby("hot_standby = off");
         self.launch();
         let address = self.address();
-        self.process.wait_ready(Duration::from_secs(60), || connects(&address));
+        self.process
+            .wait_ready(Duration::from_secs(60), || connects(&address));
     }
 
     fn configure_standby(&self, setting: &str) {
@@ -188,7 +241,23 @@ impl Postgres {
     #[must_use]
     pub fn root(&self, database: &str, sql: &str) -> String {
         let (dir, port) = (self.dir.path().display().to_string(), self.port.to_string());
-        run(&["psql", "-X", "-h", &dir, "-p", &port, "-U", "postgres", "-d", database, "-At", "-v", "ON_ERROR_STOP=1", "-c", sql])
+        run(&[
+            "psql",
+            "-X",
+            "-h",
+            &dir,
+            "-p",
+            &port,
+            "-U",
+            "postgres",
+            "-d",
+            database,
+            "-At",
+            "-v",
+            "ON_ERROR_STOP=1",
+            "-c",
+            sql,
+        ])
     }
 
     /// Ends it and waits for that: `INT` is a fast shutdown, which sends standbys the rest; `QUIT` an immediate one.
@@ -197,19 +266,26 @@ impl Postgres {
     /// When it does not end.
     pub fn shut_down(&mut self, signal: Signal) {
         self.process.signal(signal);
-        assert!(self.process.wait_exit(Duration::from_secs(60)).is_some(), "postgres does not end");
+        assert!(
+            self.process.wait_exit(Duration::from_secs(60)).is_some(),
+            "postgres does not end"
+        );
     }
 
     /// Sends a signal to every process of the server: `STOP` freezes it, `CONT` thaws it.
     pub fn signal_all(&self, signal: Signal) {
         self.process.signal(signal);
-        self.backends().into_iter().for_each(|pid| signal_pid(pid, signal));
+        self.backends()
+            .into_iter()
+            .for_each(|pid| signal_pid(pid, signal));
     }
 
     /// kill -9 of every process of the server at once, as when its machine fails. Returns when all are gone.
     pub fn kill_all(&mut self) {
         self.process.signal(Signal::STOP); // it begins no more of them
-        self.backends().into_iter().for_each(|pid| signal_pid(pid, Signal::KILL));
+        self.backends()
+            .into_iter()
+            .for_each(|pid| signal_pid(pid, Signal::KILL));
         self.process.kill();
         self.wait_backends_gone();
     }
@@ -228,27 +304,46 @@ impl Postgres {
 
     /// What is left of a server holds its shared memory, and it does not start while any of it is.
     fn wait_backends_gone(&self) {
-        wait_for("the processes of a killed postgres to end", Duration::from_secs(60), || self.backends().is_empty().then_some(()));
+        wait_for(
+            "the processes of a killed postgres to end",
+            Duration::from_secs(60),
+            || self.backends().is_empty().then_some(()),
+        );
     }
 
     /// Its processes but the first: all of them work in the data directory.
     fn backends(&self) -> Vec<u32> {
         let data = self.dir.path().join("data");
         let processes = fs::read_dir("/proc").expect("/proc is mounted").flatten();
-        let works_there = |entry: &fs::DirEntry| fs::read_link(entry.path().join("cwd")).is_ok_and(|directory| directory == data);
-        let pids = processes.filter(works_there).filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+        let works_there = |entry: &fs::DirEntry| {
+            fs::read_link(entry.path().join("cwd")).is_ok_and(|directory| directory == data)
+        };
+        let pids = processes
+            .filter(works_there)
+            .filter_map(|entry| entry.file_name().to_str()?.parse().ok());
         pids.filter(|pid| *pid != self.process.pid()).collect()
     }
 
     fn wait_ready(&mut self) {
-        let (address, socket, port) = (self.address(), self.dir.path().display().to_string(), self.port.to_string());
+        let (address, socket, port) = (
+            self.address(),
+            self.dir.path().display().to_string(),
+            self.port.to_string(),
+        );
         let ready = format!("{BIN}/pg_isready");
-        let answers = || std::process::Command::new(&ready).args(["-q", "-h", &socket, "-p", &port]).status().is_ok_and(|s| s.success());
-        self.process.wait_ready(Duration::from_secs(60), || connects(&address) && answers());
+        let answers = || {
+            std::process::Command::new(&ready)
+                .args(["-q", "-h", &socket, "-p", &port])
+                .status()
+                .is_ok_and(|s| s.success())
+        };
+        self.process
+            .wait_ready(Duration::from_secs(60), || connects(&address) && answers());
     }
 }
 
 /// At SIGTERM it would wait for its clients to leave.
 fn spawn(argv: &[String], dir: &TempDir) -> Process {
-    Process::start("postgres", Some("postgres"), argv, &dir.path().join("log")).ended_by(Signal::QUIT)
+    Process::start("postgres", Some("postgres"), argv, &dir.path().join("log"))
+        .ended_by(Signal::QUIT)
 }

@@ -11,20 +11,34 @@ use crate::process::run;
 
 /// Copies the data directory `data` that `make` leaves in its directory to `to`. It is kept in `place`, and made anew when
 /// `program` or what it is made of (`contents`) has changed.
-pub(super) fn copy_data(place: &Path, program: &Path, contents: &[&str], to: &Path, make: impl FnOnce() -> TempDir) {
+pub(super) fn copy_data(
+    place: &Path,
+    program: &Path,
+    contents: &[&str],
+    to: &Path,
+    make: impl FnOnce() -> TempDir,
+) {
     let built = fs::metadata(program).and_then(|program| program.modified());
-    let built = built.unwrap_or_else(|error| panic!("{}: {error}; deploy/test installs it", program.display()));
+    let built = built
+        .unwrap_or_else(|error| panic!("{}: {error}; deploy/test installs it", program.display()));
     let mut hasher = DefaultHasher::new();
     (program, built, contents).hash(&mut hasher);
     let kept = place.join(format!("quorumsql-prepared-{:016x}", hasher.finish()));
     // Other test processes wait until the first one has made it.
-    let lock = File::create(kept.with_extension("lock")).expect("a temporary directory can be written");
+    let lock =
+        File::create(kept.with_extension("lock")).expect("a temporary directory can be written");
     lock.lock().expect("a new file can be locked");
     if !kept.exists() {
         let made = make();
         let unfinished = kept.with_extension("unfinished");
         let _absent = fs::remove_dir_all(&unfinished); // a killed run may have left it, and cp would copy into it
-        let _copied = run(&["cp", "-a", "--sparse=always", &path(&made.path().join("data")), &path(&unfinished)]);
+        let _copied = run(&[
+            "cp",
+            "-a",
+            "--sparse=always",
+            &path(&made.path().join("data")),
+            &path(&unfinished),
+        ]);
         fs::rename(unfinished, &kept).expect("a directory can be renamed");
     }
     drop(lock);

@@ -28,12 +28,25 @@ impl ToxiproxyServer {
     /// When it is not installed.
     #[must_use]
     pub fn start() -> Self {
-        let program = std::env::var("QUORUMSQL_TOXIPROXY").unwrap_or_else(|_| "target/deploy/toxiproxy/server".into());
+        let program = std::env::var("QUORUMSQL_TOXIPROXY")
+            .unwrap_or_else(|_| "target/deploy/toxiproxy/server".into());
         let (dir, api) = (directory("toxiproxy"), free_port());
-        let argv = words(&["env", "LOG_LEVEL=fatal", &program, "-host", "127.0.0.1", "-port", &api.to_string()]);
+        let argv = words(&[
+            "env",
+            "LOG_LEVEL=fatal",
+            &program,
+            "-host",
+            "127.0.0.1",
+            "-port",
+            &api.to_string(),
+        ]);
         let mut process = Process::start("toxiproxy", None, &argv, &dir.path().join("log"));
         process.wait_ready(LIMIT, || connects(&format!("127.0.0.1:{api}")));
-        Self { api, _process: process, _dir: dir }
+        Self {
+            api,
+            _process: process,
+            _dir: dir,
+        }
     }
 
     /// One call of its HTTP API.
@@ -42,11 +55,23 @@ impl ToxiproxyServer {
     /// When it refuses, or does not answer.
     pub fn call(&self, method: &str, path: &str, body: &Value) -> anyhow::Result<()> {
         let (body, mut answer) = (body.to_string(), String::new());
-        let mut socket = TcpStream::connect(("127.0.0.1", self.api)).context("toxiproxy has ended")?;
+        let mut socket =
+            TcpStream::connect(("127.0.0.1", self.api)).context("toxiproxy has ended")?;
         socket.set_read_timeout(Some(LIMIT))?;
-        socket.write_all(format!("{method} /{path} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}", body.len()).as_bytes())?;
-        socket.read_to_string(&mut answer).with_context(|| format!("toxiproxy does not answer {method} /{path}"))?;
-        ensure!(answer.starts_with("HTTP/1.0 2"), "toxiproxy refuses {method} /{path} {body}: {answer}");
+        socket.write_all(
+            format!(
+                "{method} /{path} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}",
+                body.len()
+            )
+            .as_bytes(),
+        )?;
+        socket
+            .read_to_string(&mut answer)
+            .with_context(|| format!("toxiproxy does not answer {method} /{path}"))?;
+        ensure!(
+            answer.starts_with("HTTP/1.0 2"),
+            "toxiproxy refuses {method} /{path} {body}: {answer}"
+        );
         Ok(())
     }
 }
@@ -66,8 +91,14 @@ impl Toxiproxy {
     /// When it is not installed.
     #[must_use]
     pub fn start(server: &str) -> Self {
-        let proxy = Self { port: free_port(), server: ToxiproxyServer::start() };
-        proxy.post("proxies", &json!({"name": "server", "listen": proxy.address(), "upstream": server}));
+        let proxy = Self {
+            port: free_port(),
+            server: ToxiproxyServer::start(),
+        };
+        proxy.post(
+            "proxies",
+            &json!({"name": "server", "listen": proxy.address(), "upstream": server}),
+        );
         proxy
     }
 
@@ -79,7 +110,10 @@ impl Toxiproxy {
 
     /// Spoils what the server sends, e.g. `("latency", "latency", 900)` or `("reset_peer", "timeout", 0)`.
     pub fn add_toxic(&self, kind: &str, attribute: &str, value: u64) {
-        self.post("proxies/server/toxics", &json!({"type": kind, "attributes": {attribute: value}}));
+        self.post(
+            "proxies/server/toxics",
+            &json!({"type": kind, "attributes": {attribute: value}}),
+        );
     }
 
     /// Removes all toxics.
@@ -88,6 +122,8 @@ impl Toxiproxy {
     }
 
     fn post(&self, path: &str, body: &Value) {
-        self.server.call("POST", path, body).expect("toxiproxy takes the call");
+        self.server
+            .call("POST", path, body)
+            .expect("toxiproxy takes the call");
     }
 }

@@ -53,7 +53,11 @@ impl ChunkPool {
     /// A chunk that holds a copy of `bytes`.
     #[must_use]
     pub fn copy_of(&self, bytes: &[u8]) -> Chunk {
-        let mut chunk = if bytes.len() > SMALL { self.take_large() } else { self.take() };
+        let mut chunk = if bytes.len() > SMALL {
+            self.take_large()
+        } else {
+            self.take()
+        };
         chunk.extend_from_slice(bytes);
         chunk
     }
@@ -65,15 +69,25 @@ impl ChunkPool {
     }
 
     fn take_from(&self, shelf: &RefCell<Vec<Box<[u8]>>>, size: usize) -> Chunk {
-        let buffer = shelf.borrow_mut().pop().unwrap_or_else(|| vec![0; size].into_boxed_slice());
+        let buffer = shelf
+            .borrow_mut()
+            .pop()
+            .unwrap_or_else(|| vec![0; size].into_boxed_slice());
         self.shelves.lent.set(self.shelves.lent.get() + 1);
-        Chunk { buffer, start: 0, end: 0, home: Some(Rc::clone(&self.shelves)) }
+        Chunk {
+            buffer,
+            start: 0,
+            end: 0,
+            home: Some(Rc::clone(&self.shelves)),
+        }
     }
 }
 
 impl fmt::Debug for ChunkPool {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ChunkPool").field("lent", &self.lent()).finish_non_exhaustive()
+        f.debug_struct("ChunkPool")
+            .field("lent", &self.lent())
+            .finish_non_exhaustive()
     }
 }
 
@@ -105,7 +119,12 @@ impl Chunk {
     #[must_use]
     pub fn from_vec(bytes: Vec<u8>) -> Self {
         let end = bytes.len();
-        Self { buffer: bytes.into_boxed_slice(), start: 0, end, home: None }
+        Self {
+            buffer: bytes.into_boxed_slice(),
+            start: 0,
+            end,
+            home: None,
+        }
     }
 
     /// Drops the first `count` filled bytes.
@@ -113,7 +132,10 @@ impl Chunk {
     /// # Panics
     /// If fewer bytes are filled.
     pub fn advance(&mut self, count: usize) {
-        assert!(count <= self.end - self.start, "advance beyond the filled bytes");
+        assert!(
+            count <= self.end - self.start,
+            "advance beyond the filled bytes"
+        );
         self.start += count;
     }
 
@@ -213,7 +235,10 @@ impl DerefMut for Chunk {
 
 impl fmt::Debug for Chunk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Chunk").field("len", &self.len()).field("capacity", &self.buffer.len()).finish()
+        f.debug_struct("Chunk")
+            .field("len", &self.len())
+            .field("capacity", &self.buffer.len())
+            .finish()
     }
 }
 
@@ -255,9 +280,15 @@ mod tests {
         chunk.extend_from_slice(&[1; SMALL]);
         chunk.advance(SMALL - 4);
         chunk.extend_from_slice(&[2; 100]);
-        assert_eq!((chunk.buffer.len(), chunk.len(), pool.lent()), (SMALL, 104, 1));
+        assert_eq!(
+            (chunk.buffer.len(), chunk.len(), pool.lent()),
+            (SMALL, 104, 1)
+        );
         chunk.extend_from_slice(&[3; SMALL]);
-        assert_eq!((chunk.buffer.len(), chunk.len(), pool.lent()), (2 * SMALL, SMALL + 104, 1));
+        assert_eq!(
+            (chunk.buffer.len(), chunk.len(), pool.lent()),
+            (2 * SMALL, SMALL + 104, 1)
+        );
         assert_eq!((chunk[3], chunk[4], chunk[104]), (1, 2, 3));
         drop(chunk);
         assert_eq!(pool.lent(), 0);
@@ -270,6 +301,12 @@ mod tests {
         let chunks: Vec<Chunk> = (0..KEEP_SMALL + 10).map(|_| pool.take()).collect();
         let large: Vec<Chunk> = (0..KEEP_LARGE + 10).map(|_| pool.take_large()).collect();
         drop((chunks, large));
-        assert_eq!((pool.shelves.small.borrow().len(), pool.shelves.large.borrow().len()), (KEEP_SMALL, KEEP_LARGE));
+        assert_eq!(
+            (
+                pool.shelves.small.borrow().len(),
+                pool.shelves.large.borrow().len()
+            ),
+            (KEEP_SMALL, KEEP_LARGE)
+        );
     }
 }

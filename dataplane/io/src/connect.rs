@@ -7,7 +7,10 @@ use std::os::fd::AsFd;
 use std::time::Duration;
 
 use rustix::io::Errno;
-use rustix::net::{AddressFamily, SocketAddrAny, SocketAddrUnix, SocketFlags, SocketType, connect as open, socket_with, sockopt};
+use rustix::net::{
+    AddressFamily, SocketAddrAny, SocketAddrUnix, SocketFlags, SocketType, connect as open,
+    socket_with, sockopt,
+};
 use tokio::sync::{Semaphore, oneshot};
 
 use super::chunk::ChunkPool;
@@ -33,7 +36,10 @@ static LOOKUPS: Semaphore = Semaphore::const_new(MAX_LOOKUPS);
 pub async fn connect(host: &str, port: u16, chunks: &ChunkPool) -> io::Result<Link> {
     if port == 0 {
         let address = SocketAddrUnix::new(host)?;
-        return Link::over(dial(AddressFamily::UNIX, &address.into()).await?, chunks.clone());
+        return Link::over(
+            dial(AddressFamily::UNIX, &address.into()).await?,
+            chunks.clone(),
+        );
     }
     connect_to(&addresses(host, port).await?, chunks).await
 }
@@ -42,7 +48,11 @@ pub async fn connect(host: &str, port: u16, chunks: &ChunkPool) -> io::Result<Li
 pub async fn connect_to(addresses: &[SocketAddr], chunks: &ChunkPool) -> io::Result<Link> {
     let mut failed = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
     for &address in addresses {
-        let family = if address.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
+        let family = if address.is_ipv4() {
+            AddressFamily::INET
+        } else {
+            AddressFamily::INET6
+        };
         match dial(family, &address.into()).await {
             Ok(socket) => {
                 tune(&socket);
@@ -56,7 +66,12 @@ pub async fn connect_to(addresses: &[SocketAddr], chunks: &ChunkPool) -> io::Res
 
 /// Opens one connection without blocking the thread.
 async fn dial(family: AddressFamily, address: &SocketAddrAny) -> io::Result<Driven> {
-    let socket = socket_with(family, SocketType::STREAM, SocketFlags::NONBLOCK | SocketFlags::CLOEXEC, None)?;
+    let socket = socket_with(
+        family,
+        SocketType::STREAM,
+        SocketFlags::NONBLOCK | SocketFlags::CLOEXEC,
+        None,
+    )?;
     match open(&socket, address) {
         Ok(()) => return Driven::new(socket),
         Err(Errno::INPROGRESS) => {}
@@ -75,13 +90,19 @@ pub async fn addresses(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     let place = LOOKUPS.acquire().await.map_err(io::Error::other)?;
     let (told, heard) = oneshot::channel();
     let host = host.to_owned();
-    std::thread::Builder::new().name("lookup".into()).spawn(move || {
-        let found = (host.as_str(), port).to_socket_addrs().map(Iterator::collect);
-        drop(place);
-        // Whoever asked may have given up.
-        let _ = told.send(found);
-    })?;
-    heard.await.map_err(|_| io::Error::other("the lookup of the name has ended without a word"))?
+    std::thread::Builder::new()
+        .name("lookup".into())
+        .spawn(move || {
+            let found = (host.as_str(), port)
+                .to_socket_addrs()
+                .map(Iterator::collect);
+            drop(place);
+            // Whoever asked may have given up.
+            let _ = told.send(found);
+        })?;
+    heard
+        .await
+        .map_err(|_| io::Error::other("the lookup of the name has ended without a word"))?
 }
 
 /// Sets the options of a TCP socket. Failures are harmless: the peer may be gone already, which the next read tells.

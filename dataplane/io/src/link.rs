@@ -66,7 +66,8 @@ impl Endpoint {
     /// What `client_addr`, `proxy_addr` and messages show: the address without port, or `localhost`.
     #[must_use]
     pub fn host(&self) -> String {
-        self.ip().map_or_else(|| "localhost".to_owned(), |ip| ip.to_string())
+        self.ip()
+            .map_or_else(|| "localhost".to_owned(), |ip| ip.to_string())
     }
 }
 
@@ -115,8 +116,19 @@ impl Link {
     }
 
     pub(super) fn over(socket: Driven, chunks: ChunkPool) -> io::Result<Self> {
-        let ends = Ends { peer: Endpoint::of(getpeername(&socket)?), local: Endpoint::of(Some(getsockname(&socket)?)) };
-        Ok(Self { socket, tls: None, chunks, early: None, unsent: None, fills: 0, ends: Box::new(ends) })
+        let ends = Ends {
+            peer: Endpoint::of(getpeername(&socket)?),
+            local: Endpoint::of(Some(getsockname(&socket)?)),
+        };
+        Ok(Self {
+            socket,
+            tls: None,
+            chunks,
+            early: None,
+            unsent: None,
+            fills: 0,
+            ends: Box::new(ends),
+        })
     }
 
     /// The other side's address.
@@ -180,7 +192,11 @@ impl Link {
     /// Bytes that were sent and that the socket has not taken yet.
     #[must_use]
     pub fn unsent(&self) -> usize {
-        if let Some(Ok(unsent)) = self.unsent.as_deref() { unsent.len() } else { 0 }
+        if let Some(Ok(unsent)) = self.unsent.as_deref() {
+            unsent.len()
+        } else {
+            0
+        }
     }
 
     /// Gives bytes back, so that the next `recv` returns them (before any others).
@@ -221,23 +237,46 @@ impl Link {
         if self.is_quiet(Some(cx.waker())) {
             return Poll::Pending;
         }
-        let mut chunk = if self.fills >= 2 { self.chunks.take_large() } else { self.chunks.take() };
+        let mut chunk = if self.fills >= 2 {
+            self.chunks.take_large()
+        } else {
+            self.chunks.take()
+        };
         let count = ready!(self.poll_read(Some(cx.waker()), &mut chunk))?;
         // A large buffer that came back half empty was not needed.
-        self.fills = if chunk.spare() == 0 { (self.fills + 1).min(2) } else { 2 * u8::from(self.fills >= 2 && count > SMALL) };
+        self.fills = if chunk.spare() == 0 {
+            (self.fills + 1).min(2)
+        } else {
+            2 * u8::from(self.fills >= 2 && count > SMALL)
+        };
         Poll::Ready(Ok(chunk))
     }
 
     /// Puts what has arrived behind the bytes that are `kept`, and says how much; 0 means that the peer closed.
     #[inline]
-    pub fn poll_recv_more(&mut self, cx: &mut Context<'_>, kept: &mut Option<Chunk>) -> Poll<io::Result<usize>> {
-        if self.early.is_none() && self.is_quiet(Some(cx.waker())) { Poll::Pending } else { self.poll_append(cx, kept) }
+    pub fn poll_recv_more(
+        &mut self,
+        cx: &mut Context<'_>,
+        kept: &mut Option<Chunk>,
+    ) -> Poll<io::Result<usize>> {
+        if self.early.is_none() && self.is_quiet(Some(cx.waker())) {
+            Poll::Pending
+        } else {
+            self.poll_append(cx, kept)
+        }
     }
 
     #[inline(never)]
-    fn poll_append(&mut self, cx: &mut Context<'_>, kept: &mut Option<Chunk>) -> Poll<io::Result<usize>> {
+    fn poll_append(
+        &mut self,
+        cx: &mut Context<'_>,
+        kept: &mut Option<Chunk>,
+    ) -> Poll<io::Result<usize>> {
         // Nearly every read of a long answer ends within a row. Reading into the same buffer spares a copy of all that follows.
-        if let Some(chunk) = kept.as_mut().filter(|chunk| chunk.spare() >= SMALL / 2 && self.early.is_none()) {
+        if let Some(chunk) = kept
+            .as_mut()
+            .filter(|chunk| chunk.spare() >= SMALL / 2 && self.early.is_none())
+        {
             return self.poll_read(Some(cx.waker()), chunk);
         }
         let chunk = ready!(self.poll_recv(cx))?;
@@ -251,7 +290,9 @@ impl Link {
 
     /// Ready when the socket has taken all that was sent, or has failed.
     pub fn poll_sent(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let Some(unsent) = self.unsent.take() else { return Poll::Ready(Ok(())) };
+        let Some(unsent) = self.unsent.take() else {
+            return Poll::Ready(Ok(()));
+        };
         let mut unsent = (*unsent)?;
         while !unsent.is_empty() {
             let Poll::Ready(count) = self.poll_write(Some(cx.waker()), &unsent) else {
@@ -285,7 +326,10 @@ impl Link {
         if self.tls.is_some() {
             return Err(io::Error::other("TLS has been started already"));
         }
-        let (socket, tls) = (&self.socket, self.tls.insert(Box::new(TlsSession::new(role)?)));
+        let (socket, tls) = (
+            &self.socket,
+            self.tls.insert(Box::new(TlsSession::new(role)?)),
+        );
         let mut plain = self.chunks.take();
         if let Some(early) = self.early.take() {
             tls.open(socket, &early, &mut plain)?;
@@ -341,7 +385,10 @@ impl Drop for Link {
 
 impl fmt::Debug for Link {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Link").field("peer", &self.ends.peer).field("local", &self.ends.local).finish_non_exhaustive()
+        f.debug_struct("Link")
+            .field("peer", &self.ends.peer)
+            .field("local", &self.ends.local)
+            .finish_non_exhaustive()
     }
 }
 

@@ -40,25 +40,39 @@ impl Acceptor {
     ) -> io::Result<Self> {
         let socket = Arc::new(inherited.map_or_else(|| bind(address), Ok)?);
         let (mut poll, mut events) = (Poll::new()?, Events::with_capacity(2));
-        poll.registry().register(&mut SourceFd(&socket.as_raw_fd()), Token(0), Interest::READABLE)?;
-        let (waker, stopped) = (Waker::new(poll.registry(), Token(1))?, Arc::new(AtomicBool::new(false)));
+        poll.registry().register(
+            &mut SourceFd(&socket.as_raw_fd()),
+            Token(0),
+            Interest::READABLE,
+        )?;
+        let (waker, stopped) = (
+            Waker::new(poll.registry(), Token(1))?,
+            Arc::new(AtomicBool::new(false)),
+        );
         let (listener, ends) = (Arc::clone(&socket), Arc::clone(&stopped));
-        let thread = thread::Builder::new().name(format!("accept-{address}")).spawn(move || {
-            while !ends.load(Ordering::Acquire) {
-                match accept_with(&listener, SocketFlags::NONBLOCK | SocketFlags::CLOEXEC) {
-                    Ok(socket) => take(Ok(socket)),
-                    // Only a signal makes the wait fail.
-                    Err(Errno::AGAIN) => drop(poll.poll(&mut events, None)),
-                    // The client gave up while it was queued.
-                    Err(Errno::CONNABORTED) => {}
-                    Err(error) => {
-                        take(Err(error.into()));
-                        thread::sleep(PAUSE);
+        let thread = thread::Builder::new()
+            .name(format!("accept-{address}"))
+            .spawn(move || {
+                while !ends.load(Ordering::Acquire) {
+                    match accept_with(&listener, SocketFlags::NONBLOCK | SocketFlags::CLOEXEC) {
+                        Ok(socket) => take(Ok(socket)),
+                        // Only a signal makes the wait fail.
+                        Err(Errno::AGAIN) => drop(poll.poll(&mut events, None)),
+                        // The client gave up while it was queued.
+                        Err(Errno::CONNABORTED) => {}
+                        Err(error) => {
+                            take(Err(error.into()));
+                            thread::sleep(PAUSE);
+                        }
                     }
                 }
-            }
-        })?;
-        Ok(Self { address: address.into(), stopped, waker, running: Some((socket, thread)) })
+            })?;
+        Ok(Self {
+            address: address.into(),
+            stopped,
+            waker,
+            running: Some((socket, thread)),
+        })
     }
 
     /// The address as it was given, and a second descriptor of the socket.
@@ -103,6 +117,7 @@ fn bind(address: &str) -> io::Result<OwnedFd> {
 /// Removes the file of a Unix socket on which nobody listens any more.
 fn remove_if_stale(path: &str) -> io::Result<()> {
     let stale = fs::symlink_metadata(path).is_ok_and(|meta| meta.file_type().is_socket())
-        && UnixStream::connect(path).is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused);
+        && UnixStream::connect(path)
+            .is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused);
     if stale { fs::remove_file(path) } else { Ok(()) }
 }

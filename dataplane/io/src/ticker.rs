@@ -69,8 +69,14 @@ impl Ticker {
     /// A clock that stands at tick 0.
     #[must_use]
     pub fn new() -> Self {
-        let wheel = Wheel { now: Cell::new(0), earliest: Cell::new(NEVER), slots: RefCell::default() };
-        Self { wheel: Rc::new(wheel) }
+        let wheel = Wheel {
+            now: Cell::new(0),
+            earliest: Cell::new(NEVER),
+            slots: RefCell::default(),
+        };
+        Self {
+            wheel: Rc::new(wheel),
+        }
     }
 
     /// Ticks since the start of the worker.
@@ -88,8 +94,14 @@ impl Ticker {
     /// A timer, not armed. Keep it for the life of a session and arm it again for each wait.
     #[must_use]
     pub fn timer(&self) -> Timer {
-        let number = self.wheel.slots.borrow_mut().insert(Slot { at: NEVER, waker: None });
-        Timer { wheel: Rc::clone(&self.wheel), number }
+        let number = self.wheel.slots.borrow_mut().insert(Slot {
+            at: NEVER,
+            waker: None,
+        });
+        Timer {
+            wheel: Rc::clone(&self.wheel),
+            number,
+        }
     }
 
     /// Runs `future` until it is ready or `limit` has passed (zero = no limit). For waits that are not per query: login,
@@ -164,7 +176,10 @@ fn due_at(now: u64, limit: Duration) -> u64 {
     if limit.is_zero() {
         return NEVER;
     }
-    let ticks = limit.as_secs().saturating_mul(TICKS_A_SECOND).saturating_add(limit.subsec_millis().div_ceil(TICK_MILLIS).into());
+    let ticks = limit
+        .as_secs()
+        .saturating_mul(TICKS_A_SECOND)
+        .saturating_add(limit.subsec_millis().div_ceil(TICK_MILLIS).into());
     // One more, because `now` may be nearly a tick old.
     now.saturating_add(ticks).saturating_add(1)
 }
@@ -321,7 +336,10 @@ mod tests {
         let mut ready = ticker.guard(Duration::from_millis(100), std::future::ready(7));
         assert!(Pin::new(&mut never).poll(&mut cx).is_pending());
         ticker.advance_to(10);
-        assert_eq!(Pin::new(&mut never).poll(&mut cx), Poll::Ready(Err(Expired)));
+        assert_eq!(
+            Pin::new(&mut never).poll(&mut cx),
+            Poll::Ready(Err(Expired))
+        );
         assert_eq!(Pin::new(&mut ready).poll(&mut cx), Poll::Ready(Ok(7)));
     }
 }

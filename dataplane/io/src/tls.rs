@@ -9,7 +9,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 
 use rustls::pki_types::ServerName;
-use rustls::{ClientConfig, ClientConnection, CommonState, Connection, ServerConfig, ServerConnection};
+use rustls::{
+    ClientConfig, ClientConnection, CommonState, Connection, ServerConfig, ServerConnection,
+};
 
 use super::chunk::{Chunk, ChunkPool, SMALL};
 use super::driver::Driven;
@@ -47,11 +49,22 @@ pub(super) struct TlsSession {
 impl TlsSession {
     pub(super) fn new(role: TlsRole<'_>) -> io::Result<Self> {
         let session = match role {
-            TlsRole::Server(config) => ServerConnection::new(Arc::clone(config)).map(Connection::from),
-            TlsRole::Client(config, name) => ClientConnection::new(Arc::clone(config), name).map(Connection::from),
+            TlsRole::Server(config) => {
+                ServerConnection::new(Arc::clone(config)).map(Connection::from)
+            }
+            TlsRole::Client(config, name) => {
+                ClientConnection::new(Arc::clone(config), name).map(Connection::from)
+            }
         };
         let session = session.map_err(io::Error::other)?;
-        Ok(Self { session, sealed: Vec::new(), owed: 0, greeted: 0, has_ended: false, has_failed: false })
+        Ok(Self {
+            session,
+            sealed: Vec::new(),
+            owed: 0,
+            greeted: 0,
+            has_ended: false,
+            has_failed: false,
+        })
     }
 
     /// What was agreed on.
@@ -82,7 +95,10 @@ impl TlsSession {
             }
             if self.has_ended {
                 self.has_failed = true;
-                return Poll::Ready(Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the peer closed during the TLS handshake")));
+                return Poll::Ready(Err(io::Error::new(
+                    io::ErrorKind::UnexpectedEof,
+                    "the peer closed during the TLS handshake",
+                )));
             }
             ready!(self.receive(socket, Some(cx.waker()), plain, chunks))?;
         }
@@ -108,12 +124,20 @@ impl TlsSession {
 
     /// Sends bytes from the front of `bytes` and says how many. Until then, the same bytes must be given again.
     #[inline(never)]
-    pub(super) fn poll_write(&mut self, socket: &Driven, waiting: Option<&Waker>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    pub(super) fn poll_write(
+        &mut self,
+        socket: &Driven,
+        waiting: Option<&Waker>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         if self.has_failed {
             return Poll::Ready(Err(io::ErrorKind::NotConnected.into()));
         }
         if self.owed == 0 {
-            self.owed = self.session.writer().write(&bytes[..bytes.len().min(SEALED_AT_ONCE)])?;
+            self.owed = self
+                .session
+                .writer()
+                .write(&bytes[..bytes.len().min(SEALED_AT_ONCE)])?;
         }
         ready!(self.poll_flush(socket, waiting))?;
         Poll::Ready(Ok(std::mem::take(&mut self.owed)))
@@ -129,8 +153,18 @@ impl TlsSession {
     }
 
     /// Reads ciphertext once, and opens it.
-    fn receive(&mut self, socket: &Driven, waiting: Option<&Waker>, plain: &mut Chunk, chunks: &ChunkPool) -> Poll<io::Result<()>> {
-        let mut sealed = if plain.capacity() > SMALL { chunks.take_large() } else { chunks.take() };
+    fn receive(
+        &mut self,
+        socket: &Driven,
+        waiting: Option<&Waker>,
+        plain: &mut Chunk,
+        chunks: &ChunkPool,
+    ) -> Poll<io::Result<()>> {
+        let mut sealed = if plain.capacity() > SMALL {
+            chunks.take_large()
+        } else {
+            chunks.take()
+        };
         let count = ready!(socket.poll_read(waiting, sealed.spare_mut()))?;
         sealed.filled(count);
         self.has_ended |= count == 0;
@@ -144,13 +178,25 @@ impl TlsSession {
     }
 
     /// Opens records, and appends their plain text.
-    pub(super) fn open(&mut self, socket: &Driven, mut sealed: &[u8], plain: &mut Chunk) -> io::Result<()> {
+    pub(super) fn open(
+        &mut self,
+        socket: &Driven,
+        mut sealed: &[u8],
+        plain: &mut Chunk,
+    ) -> io::Result<()> {
         while !sealed.is_empty() && !self.has_ended {
-            self.session.read_tls(&mut sealed).map_err(|error| self.fail(socket, error))?;
-            let state = self.session.process_new_packets().map_err(|error| self.fail(socket, error))?;
+            self.session
+                .read_tls(&mut sealed)
+                .map_err(|error| self.fail(socket, error))?;
+            let state = self
+                .session
+                .process_new_packets()
+                .map_err(|error| self.fail(socket, error))?;
             let count = state.plaintext_bytes_to_read();
             plain.reserve(count);
-            self.session.reader().read_exact(&mut plain.spare_mut()[..count])?;
+            self.session
+                .reader()
+                .read_exact(&mut plain.spare_mut()[..count])?;
             plain.filled(count);
             self.has_ended = state.peer_has_closed();
         }
@@ -158,7 +204,11 @@ impl TlsSession {
     }
 
     /// Tells the peer why, as far as the socket takes it at once.
-    fn fail(&mut self, socket: &Driven, error: impl Into<Box<dyn Error + Send + Sync>>) -> io::Error {
+    fn fail(
+        &mut self,
+        socket: &Driven,
+        error: impl Into<Box<dyn Error + Send + Sync>>,
+    ) -> io::Error {
         let _ = self.poll_flush(socket, None);
         (self.has_ended, self.has_failed) = (true, true);
         io::Error::new(io::ErrorKind::InvalidData, error)

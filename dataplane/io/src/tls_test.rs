@@ -46,7 +46,9 @@ impl Setup {
     fn with(validity: Validity) -> Self {
         let authority = Authority::new("test");
         let certified = authority.issue(&["localhost"], validity);
-        let chain = CertificateDer::pem_slice_iter(certified.certificate.as_bytes()).map(Result::unwrap).collect();
+        let chain = CertificateDer::pem_slice_iter(certified.certificate.as_bytes())
+            .map(Result::unwrap)
+            .collect();
         let key = PrivateKeyDer::from_pem_slice(certified.key.as_bytes()).unwrap();
         let server = ServerConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
@@ -55,19 +57,33 @@ impl Setup {
             .with_single_cert(chain, key)
             .unwrap();
         let mut roots = RootCertStore::empty();
-        roots.add(CertificateDer::from_pem_slice(authority.pem.as_bytes()).unwrap()).unwrap();
-        Self { server: Arc::new(server), roots: Arc::new(roots) }
+        roots
+            .add(CertificateDer::from_pem_slice(authority.pem.as_bytes()).unwrap())
+            .unwrap();
+        Self {
+            server: Arc::new(server),
+            roots: Arc::new(roots),
+        }
     }
 
     fn client(&self, versions: &[&'static SupportedProtocolVersion]) -> Arc<ClientConfig> {
-        let builder = ClientConfig::builder_with_provider(provider()).with_protocol_versions(versions).unwrap();
-        Arc::new(builder.with_root_certificates(Arc::clone(&self.roots)).with_no_client_auth())
+        let builder = ClientConfig::builder_with_provider(provider())
+            .with_protocol_versions(versions)
+            .unwrap();
+        Arc::new(
+            builder
+                .with_root_certificates(Arc::clone(&self.roots))
+                .with_no_client_auth(),
+        )
     }
 
     /// The handshake of two links.
     async fn between(&self, client: &mut Link, server: &mut Link) {
         let config = self.client(&VERSIONS);
-        let (one, other) = tokio::join!(client.start_tls(TlsRole::Client(&config, name("localhost"))), self.accept(server));
+        let (one, other) = tokio::join!(
+            client.start_tls(TlsRole::Client(&config, name("localhost"))),
+            self.accept(server)
+        );
         one.unwrap();
         other.unwrap();
     }
@@ -142,7 +158,12 @@ impl Far {
 }
 
 /// Both sides through the handshake, in pieces of `piece` bytes from the far side.
-async fn established(setup: &Setup, version: &'static SupportedProtocolVersion, piece: usize, pool: &ChunkPool) -> (Far, Link) {
+async fn established(
+    setup: &Setup,
+    version: &'static SupportedProtocolVersion,
+    piece: usize,
+    pool: &ChunkPool,
+) -> (Far, Link) {
     let (mut far, mut near) = setup.far(version, pool);
     let (accepted, ()) = tokio::join!(setup.accept(&mut near), far.handshake(piece));
     accepted.unwrap();
@@ -151,14 +172,20 @@ async fn established(setup: &Setup, version: &'static SupportedProtocolVersion, 
 
 /// A pattern that no shift maps onto itself.
 fn pattern(length: usize) -> Vec<u8> {
-    (0..length).map(|index| (index ^ (index >> 8) ^ (index >> 16)) as u8).collect()
+    (0..length)
+        .map(|index| (index ^ (index >> 8) ^ (index >> 16)) as u8)
+        .collect()
 }
 
 async fn receive(near: &mut Link, length: usize) -> Vec<u8> {
     let mut all = Vec::new();
     while all.len() < length {
         let chunk = near.recv().await.unwrap();
-        assert!(!chunk.is_empty(), "closed after {} of {length} bytes", all.len());
+        assert!(
+            !chunk.is_empty(),
+            "closed after {} of {length} bytes",
+            all.len()
+        );
         all.extend_from_slice(&chunk);
     }
     all
@@ -175,9 +202,17 @@ fn records_may_be_cut_anywhere() {
                 let (mut far, mut near) = established(&setup, version, piece, &pool).await;
                 let sealed = far.seal(&plain[..if piece < 5 { 700 } else { plain.len() }]);
                 let expected = if piece < 5 { 700 } else { plain.len() };
-                let (received, ()) = tokio::join!(receive(&mut near, expected), far.send(&sealed, piece));
-                assert!(received == plain[..expected], "{version:?} in pieces of {piece}");
-                assert_eq!(pool.lent(), 0, "{version:?} in pieces of {piece}: buffers are kept");
+                let (received, ()) =
+                    tokio::join!(receive(&mut near, expected), far.send(&sealed, piece));
+                assert!(
+                    received == plain[..expected],
+                    "{version:?} in pieces of {piece}"
+                );
+                assert_eq!(
+                    pool.lent(),
+                    0,
+                    "{version:?} in pieces of {piece}: buffers are kept"
+                );
                 let answer = pool.copy_of(&received[..500]);
                 near.send(answer).await.unwrap();
                 let bytes = far.wire.recv().await.unwrap();
@@ -198,10 +233,20 @@ fn several_records_of_one_read_come_as_one_chunk() {
             let mut sealed = far.seal(b"one ");
             sealed.extend(far.seal(b"two "));
             sealed.extend(far.seal(b"three"));
-            far.wire.send_bytes(&sealed[..sealed.len() - 1]).await.unwrap();
+            far.wire
+                .send_bytes(&sealed[..sealed.len() - 1])
+                .await
+                .unwrap();
             assert_eq!(&near.recv().await.unwrap()[..], b"one two ");
-            assert_eq!(pool.lent(), 0, "the beginning of the third record waits in rustls");
-            far.wire.send_bytes(&sealed[sealed.len() - 1..]).await.unwrap();
+            assert_eq!(
+                pool.lent(),
+                0,
+                "the beginning of the third record waits in rustls"
+            );
+            far.wire
+                .send_bytes(&sealed[sealed.len() - 1..])
+                .await
+                .unwrap();
             let mut chunk = pool.copy_of(b"and ");
             near.recv_more(&mut chunk).await.unwrap();
             assert_eq!(&chunk[..], b"and three");
@@ -217,7 +262,11 @@ fn a_waiting_receive_owns_no_buffer() {
         let (_far, mut near) = established(&setup, &TLS13, 1 << 20, &pool).await;
         {
             let mut wait = near.recv();
-            assert!(Pin::new(&mut wait).poll(&mut Context::from_waker(Waker::noop())).is_pending());
+            assert!(
+                Pin::new(&mut wait)
+                    .poll(&mut Context::from_waker(Waker::noop()))
+                    .is_pending()
+            );
         }
         assert_eq!(pool.lent(), 0);
         assert!(size_of::<Link>() <= 64, "{}", size_of::<Link>());
@@ -233,7 +282,11 @@ fn ten_megabytes_pass_between_two_links() {
         let (mut client, mut server) = pair(&pool);
         setup.between(&mut client, &mut server).await;
         for from_client in [true, false] {
-            let (sender, receiver) = if from_client { (&mut client, &mut server) } else { (&mut server, &mut client) };
+            let (sender, receiver) = if from_client {
+                (&mut client, &mut server)
+            } else {
+                (&mut server, &mut client)
+            };
             let send = async {
                 for part in plain.chunks(LARGE) {
                     let mut chunk = pool.take_large();
@@ -275,7 +328,11 @@ fn the_end_can_be_told_from_a_cut() {
             drop(near);
             let bytes = far.wire.recv().await.unwrap();
             far.incoming(&bytes);
-            assert_eq!(far.tls.reader().read(&mut [0]).ok(), Some(0), "{version:?}: a clean end");
+            assert_eq!(
+                far.tls.reader().read(&mut [0]).ok(),
+                Some(0),
+                "{version:?}: a clean end"
+            );
             let (mut far, mut near) = established(&setup, version, 1 << 20, &pool).await;
             far.tls.send_close_notify();
             let bytes = far.outgoing();
@@ -310,7 +367,10 @@ fn hellos_that_are_none() {
     let setup = Setup::new();
     run(async {
         // A hello that says to be a little shorter than 64 KiB, in records of one byte and then of many.
-        let mut long: Vec<u8> = [1, 0, 0xff, 0xf0].into_iter().flat_map(|byte| [0x16, 3, 1, 0, 1, byte]).collect();
+        let mut long: Vec<u8> = [1, 0, 0xff, 0xf0]
+            .into_iter()
+            .flat_map(|byte| [0x16, 3, 1, 0, 1, byte])
+            .collect();
         for _ in 0..4 {
             long.extend_from_slice(&[0x16, 3, 1, 0x3f, 0xff]);
             long.resize(long.len() + 0x3fff, 0);
@@ -328,11 +388,20 @@ fn hellos_that_are_none() {
             wire.send_bytes(bytes).await.unwrap();
             let error = setup.accept(&mut near).await.unwrap_err();
             assert_eq!(error.kind(), io::ErrorKind::InvalidData, "{error}");
-            assert!(near.recv().await.is_ok_and(|chunk| chunk.is_empty()), "nothing comes any more");
-            assert!(near.send_bytes(b"plain").await.is_err(), "nothing goes out in plain text");
+            assert!(
+                near.recv().await.is_ok_and(|chunk| chunk.is_empty()),
+                "nothing comes any more"
+            );
+            assert!(
+                near.send_bytes(b"plain").await.is_err(),
+                "nothing goes out in plain text"
+            );
             assert_eq!(pool.lent(), 0);
             drop(near);
-            let told = wire.recv().await.map_or_else(|_| Vec::new(), |told| told.to_vec());
+            let told = wire
+                .recv()
+                .await
+                .map_or_else(|_| Vec::new(), |told| told.to_vec());
             assert_eq!(told.first() == Some(&0x15), alert, "{error}: {told:x?}");
         }
     });
@@ -365,9 +434,15 @@ fn what_was_changed_on_the_way_ends_the_connection() {
             let last = sealed.len() - 1;
             sealed[last] ^= 1;
             far.wire.send_bytes(&sealed).await.unwrap();
-            assert_eq!(near.recv().await.unwrap_err().kind(), io::ErrorKind::InvalidData);
+            assert_eq!(
+                near.recv().await.unwrap_err().kind(),
+                io::ErrorKind::InvalidData
+            );
             let alert = far.wire.recv().await.unwrap();
-            assert!(far.tls.read_tls(&mut &alert[..]).is_ok() && far.tls.process_new_packets().is_err(), "the peer is told");
+            assert!(
+                far.tls.read_tls(&mut &alert[..]).is_ok() && far.tls.process_new_packets().is_err(),
+                "the peer is told"
+            );
             assert!(near.send_bytes(b"x").await.is_err());
         }
     });
@@ -378,12 +453,23 @@ fn a_certificate_that_is_not_good_ends_the_handshake_of_both() {
     let (setup, other, expired) = (Setup::new(), Setup::new(), Setup::with(Validity::Expired));
     run(async {
         let pool = ChunkPool::new();
-        for (setup, believed, host) in [(&setup, &other, "localhost"), (&setup, &setup, "elsewhere"), (&expired, &expired, "localhost")] {
+        for (setup, believed, host) in [
+            (&setup, &other, "localhost"),
+            (&setup, &setup, "elsewhere"),
+            (&expired, &expired, "localhost"),
+        ] {
             let (mut client, mut server) = pair(&pool);
             let config = believed.client(&VERSIONS);
-            let (one, two) = tokio::join!(client.start_tls(TlsRole::Client(&config, name(host))), setup.accept(&mut server));
-            let [one, two] = [one, two].map(|ended| ended.unwrap_err().downcast::<rustls::Error>().unwrap());
-            assert!(matches!(one, rustls::Error::InvalidCertificate(_)), "{one:?}");
+            let (one, two) = tokio::join!(
+                client.start_tls(TlsRole::Client(&config, name(host))),
+                setup.accept(&mut server)
+            );
+            let [one, two] =
+                [one, two].map(|ended| ended.unwrap_err().downcast::<rustls::Error>().unwrap());
+            assert!(
+                matches!(one, rustls::Error::InvalidCertificate(_)),
+                "{one:?}"
+            );
             assert!(matches!(two, rustls::Error::AlertReceived(_)), "{two:?}");
             assert!(client.send_bytes(b"plain").await.is_err());
         }
@@ -393,22 +479,26 @@ fn a_certificate_that_is_not_good_ends_the_handshake_of_both() {
 #[test]
 fn whatever_a_peer_sends_there_is_no_panic_and_no_growth() {
     static SETUP: LazyLock<Setup> = LazyLock::new(Setup::new);
-    bolero::check!().with_type::<(Vec<u8>, Vec<u8>, u8)>().with_iterations(400).for_each(|(first, second, piece)| {
-        run(async {
-            let pool = ChunkPool::new();
-            // As a hello, and behind one.
-            let (mut wire, mut near) = pair(&pool);
-            wire.send_bytes(first).await.unwrap();
-            drop(wire);
-            assert!(SETUP.accept(&mut near).await.is_err());
-            let (mut far, mut near) = established(&SETUP, &TLS13, usize::from(*piece) + 1, &pool).await;
-            far.send(second, usize::from(*piece) + 1).await;
-            drop(far);
-            if let Ok(chunk) = near.recv().await {
-                assert!(chunk.is_empty(), "{} bytes that nobody sealed", chunk.len());
-            }
-            drop(near);
-            assert_eq!(pool.lent(), 0);
+    bolero::check!()
+        .with_type::<(Vec<u8>, Vec<u8>, u8)>()
+        .with_iterations(400)
+        .for_each(|(first, second, piece)| {
+            run(async {
+                let pool = ChunkPool::new();
+                // As a hello, and behind one.
+                let (mut wire, mut near) = pair(&pool);
+                wire.send_bytes(first).await.unwrap();
+                drop(wire);
+                assert!(SETUP.accept(&mut near).await.is_err());
+                let (mut far, mut near) =
+                    established(&SETUP, &TLS13, usize::from(*piece) + 1, &pool).await;
+                far.send(second, usize::from(*piece) + 1).await;
+                drop(far);
+                if let Ok(chunk) = near.recv().await {
+                    assert!(chunk.is_empty(), "{} bytes that nobody sealed", chunk.len());
+                }
+                drop(near);
+                assert_eq!(pool.lent(), 0);
+            });
         });
-    });
 }

@@ -29,21 +29,40 @@ pub(crate) struct LoginTarget<'a> {
 impl<'a> LoginTarget<'a> {
     /// For a connection of a worker.
     pub(crate) fn of_worker(worker: &'a WorkerResources, server: &'a Server) -> Self {
-        Self { address: &server.address, tls: &server.tls, logins: &worker.logins, chunks: worker.chunks() }
+        Self {
+            address: &server.address,
+            tls: &server.tls,
+            logins: &worker.logins,
+            chunks: worker.chunks(),
+        }
     }
 
     /// Opens a socket.
     async fn connect(&self, protocol: Protocol) -> io::Result<Link> {
-        self.logins.names[protocol.index()].connect(self.address, self.chunks).await
+        self.logins.names[protocol.index()]
+            .connect(self.address, self.chunks)
+            .await
     }
 
     /// Asked before a login reveals a password to the server itself, which does it by encrypting it with `key`, or by sending it as it is.
     /// A server that an authority vouches for may have it, and so may a Unix socket and, in plain text, this machine.
-    fn may_read_password(&self, link: &Link, key: Option<Fingerprint>) -> Result<(), Box<UnknownServer>> {
-        let certificate = || Some(Fingerprint::of_certificate(link.tls()?.peer_certificates()?.first()?));
+    fn may_read_password(
+        &self,
+        link: &Link,
+        key: Option<Fingerprint>,
+    ) -> Result<(), Box<UnknownServer>> {
+        let certificate = || {
+            Some(Fingerprint::of_certificate(
+                link.tls()?.peer_certificates()?.first()?,
+            ))
+        };
         let vouched = self.address.port == 0 || link.tls().is_some() && self.tls.verifies();
         match key.or_else(certificate) {
-            Some(seen) if !vouched => self.logins.known_servers.check(self.address, seen).map_err(Box::new),
+            Some(seen) if !vouched => self
+                .logins
+                .known_servers
+                .check(self.address, seen)
+                .map_err(Box::new),
             _ => Ok(()),
         }
     }
@@ -66,7 +85,13 @@ pub(crate) enum AckWait {
 impl AckWait {
     /// Of a server with synchronous replication, by the maximum of "it is the connection in question" (0, 1) over those that wait.
     pub(crate) fn of_waiters(is_own: Option<&[u8]>) -> Self {
-        is_own.map_or(Self::Possible, |is_own| if is_own == b"1" { Self::Own } else { Self::Others })
+        is_own.map_or(Self::Possible, |is_own| {
+            if is_own == b"1" {
+                Self::Own
+            } else {
+                Self::Others
+            }
+        })
     }
 }
 

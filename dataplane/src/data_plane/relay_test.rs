@@ -10,7 +10,10 @@ use quorumsql_io::{Chunk, Link, connect, driver};
 
 use super::*;
 use crate::config::{HostgroupId, Server};
-use crate::pool::{ConnectError, ConnectionRequest, Dialect, Evidence, KeyParts, LastWord, Pool, PoolKey, WorkerResources};
+use crate::pool::{
+    ConnectError, ConnectionRequest, Dialect, Evidence, KeyParts, LastWord, Pool, PoolKey,
+    WorkerResources,
+};
 use crate::worker::WorkerContext;
 use crate::worker::session::SessionGuard;
 use crate::worker::testing::{config, next_bytes, server};
@@ -22,7 +25,12 @@ impl Dialect for Lines {
     type Backend = Link;
     type Login = ();
 
-    async fn connect(worker: &WorkerResources, server: &Server, _key: &PoolKey, (): &()) -> Result<Link, ConnectError> {
+    async fn connect(
+        worker: &WorkerResources,
+        server: &Server,
+        _key: &PoolKey,
+        (): &(),
+    ) -> Result<Link, ConnectError> {
         Ok(connect::connect(&server.address.host, server.address.port, worker.chunks()).await?)
     }
 
@@ -31,7 +39,13 @@ impl Dialect for Lines {
     }
 
     fn evidence(_backend: &mut Link) -> Evidence {
-        Evidence { responses_due: false, last_word: LastWord::Idle, cancelled: false, leftovers: false, is_ones_own: false }
+        Evidence {
+            responses_due: false,
+            last_word: LastWord::Idle,
+            cancelled: false,
+            leftovers: false,
+            is_ones_own: false,
+        }
     }
 
     async fn ping(_backend: &mut Link) -> io::Result<()> {
@@ -54,8 +68,20 @@ struct Session {
 fn spawn(link: Link, session: SessionGuard, ctx: Rc<WorkerContext>) {
     // Sessions of odd and even ids are of two users that cannot share connections.
     let user = (session.id() % 2).to_string();
-    let (pool, key) = (ctx.pool(), PoolKey::new(KeyParts { user, ..KeyParts::default() }));
-    driver::spawn(serve(Box::new(Session { link, session, ctx, pool, key })));
+    let (pool, key) = (
+        ctx.pool(),
+        PoolKey::new(KeyParts {
+            user,
+            ..KeyParts::default()
+        }),
+    );
+    driver::spawn(serve(Box::new(Session {
+        link,
+        session,
+        ctx,
+        pool,
+        key,
+    })));
 }
 
 async fn serve(mut session: Box<Session>) {
@@ -68,13 +94,32 @@ async fn serve(mut session: Box<Session>) {
 
 impl Session {
     async fn relay(&mut self, line: Chunk) -> io::Result<()> {
-        let Self { link, session, ctx, pool, key } = self;
+        let Self {
+            link,
+            session,
+            ctx,
+            pool,
+            key,
+        } = self;
         let config = ctx.config();
-        let request = ConnectionRequest { holder: session.holder(), key, login: &(), hostgroup: HostgroupId(1), avoid: None };
-        let Ok(acquired) = session.watch(link, pin!(pool.acquire(&config, request))).await else { return Ok(()) };
+        let request = ConnectionRequest {
+            holder: session.holder(),
+            key,
+            login: &(),
+            hostgroup: HostgroupId(1),
+            avoid: None,
+        };
+        let Ok(acquired) = session
+            .watch(link, pin!(pool.acquire(&config, request)))
+            .await
+        else {
+            return Ok(());
+        };
         let mut server = acquired.map_err(io::Error::other)?;
         server.send(line).await?;
-        let Ok(answer) = session.watch(link, server.recv()).await else { return Ok(()) };
+        let Ok(answer) = session.watch(link, server.recv()).await else {
+            return Ok(());
+        };
         let answer = answer?;
         server.cells().queries.add(1);
         server.release();
@@ -108,7 +153,9 @@ fn client(address: &str, number: usize, lines: usize) {
     for line in 0..lines {
         let question = format!("client {number} line {line}");
         // One write, as a client of a real protocol does.
-        (&socket).write_all(format!("{question}\n").as_bytes()).unwrap();
+        (&socket)
+            .write_all(format!("{question}\n").as_bytes())
+            .unwrap();
         assert_eq!(answers.next().unwrap().unwrap(), question);
     }
 }
@@ -120,7 +167,10 @@ fn many_clients_share_few_connections_without_losing_an_answer() {
     const MAX: u32 = 3;
     let mut target = server(1, "127.0.0.1", MAX);
     target.address.port = echo_server();
-    let options = DataPlaneOptions { threads: 3, slot: 1 };
+    let options = DataPlaneOptions {
+        threads: 3,
+        slot: 1,
+    };
     let plane = DataPlane::start_with(options, config(1, &[target]), [spawn; 2]).unwrap();
     let address = plane.listen(Protocol::Mysql, "127.0.0.1:0").unwrap();
     let clients: Vec<_> = (0..CLIENTS)

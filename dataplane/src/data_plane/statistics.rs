@@ -12,7 +12,9 @@ use crate::backend::pgsql::Pgsql;
 use crate::config::Protocol;
 use crate::stats::digests::merge;
 use crate::stats::errors::ServerErrors;
-use crate::stats::inventory::{IdleRow, PreparedHandles, PreparedRow, SessionRow, WorkerGauges, shown};
+use crate::stats::inventory::{
+    IdleRow, PreparedHandles, PreparedRow, SessionRow, WorkerGauges, shown,
+};
 use crate::stats::{CommandRow, DigestRow, ErrorKey, ErrorRow, ErrorSource, commands};
 use crate::worker::WorkerContext;
 use crate::worker::session::{SessionEntry, Signal};
@@ -22,7 +24,10 @@ impl DataPlane {
     pub async fn digests(&self, protocol: Protocol, take: bool) -> Vec<DigestRow> {
         let list = move |ctx: &Rc<WorkerContext>| {
             let mut digests = ctx.digests(protocol).borrow_mut();
-            [(if take { digests.take() } else { digests.list() }, ctx.ticker().now())]
+            [(
+                if take { digests.take() } else { digests.list() },
+                ctx.ticker().now(),
+            )]
         };
         merge(&self.gather(list).await)
     }
@@ -30,7 +35,10 @@ impl DataPlane {
     /// Each worker forgets the digests that it has not run for `age`; returns how many different ones these were.
     pub async fn purge_digests(&self, protocol: Protocol, age: Duration) -> usize {
         let purge = move |ctx: &Rc<WorkerContext>| {
-            let until = ctx.ticker().now().checked_sub(u64::try_from(age.as_millis() / TICK.as_millis()).ok()?)?;
+            let until = ctx
+                .ticker()
+                .now()
+                .checked_sub(u64::try_from(age.as_millis() / TICK.as_millis()).ok()?)?;
             Some((ctx.digests(protocol).borrow_mut().take_until(until), until))
         };
         merge(&self.gather(purge).await).len()
@@ -38,22 +46,45 @@ impl DataPlane {
 
     /// Memory of the digests.
     pub async fn digest_bytes(&self, protocol: Protocol) -> u64 {
-        self.gather(move |ctx| [ctx.digests(protocol).borrow().bytes as u64]).await.iter().sum()
+        self.gather(move |ctx| [ctx.digests(protocol).borrow().bytes as u64])
+            .await
+            .iter()
+            .sum()
     }
 
     /// Statements by command class.
     #[must_use]
     pub fn commands(&self, protocol: Protocol) -> Vec<CommandRow> {
-        commands::sum(protocol, &self.plane.shared.seats.iter().map(|seat| &seat.cells.commands[protocol.index()]).collect::<Vec<_>>())
+        commands::sum(
+            protocol,
+            &self
+                .plane
+                .shared
+                .seats
+                .iter()
+                .map(|seat| &seat.cells.commands[protocol.index()])
+                .collect::<Vec<_>>(),
+        )
     }
 
     /// Errors of servers; `take` empties them.
     #[must_use]
     pub fn errors(&self, protocol: Protocol, take: bool) -> BTreeMap<ErrorKey, ErrorRow> {
         let mut sum = BTreeMap::new();
-        for errors in self.plane.shared.seats.iter().map(|seat| &seat.cells.errors[protocol.index()]) {
-            let rows = if take { std::mem::take(&mut errors.lock().rows) } else { errors.lock().rows.clone() };
-            rows.into_iter().for_each(|(key, row)| row.add_to(key, &mut sum));
+        for errors in self
+            .plane
+            .shared
+            .seats
+            .iter()
+            .map(|seat| &seat.cells.errors[protocol.index()])
+        {
+            let rows = if take {
+                std::mem::take(&mut errors.lock().rows)
+            } else {
+                errors.lock().rows.clone()
+            };
+            rows.into_iter()
+                .for_each(|(key, row)| row.add_to(key, &mut sum));
         }
         sum
     }
@@ -70,9 +101,19 @@ impl DataPlane {
         self.sum_errors(protocol, |errors| &errors.failures)
     }
 
-    fn sum_errors(&self, protocol: Protocol, totals: fn(&ServerErrors) -> &BTreeMap<ErrorSource, u64>) -> BTreeMap<ErrorSource, u64> {
+    fn sum_errors(
+        &self,
+        protocol: Protocol,
+        totals: fn(&ServerErrors) -> &BTreeMap<ErrorSource, u64>,
+    ) -> BTreeMap<ErrorSource, u64> {
         let mut sum = BTreeMap::new();
-        for (source, count) in self.plane.shared.seats.iter().flat_map(|seat| totals(&seat.cells.errors[protocol.index()].lock()).clone()) {
+        for (source, count) in self
+            .plane
+            .shared
+            .seats
+            .iter()
+            .flat_map(|seat| totals(&seat.cells.errors[protocol.index()].lock()).clone())
+        {
             *sum.entry(source).or_default() += count;
         }
         sum
@@ -86,7 +127,8 @@ impl DataPlane {
 
     /// Lowers `max_used` of all pools to what is used now.
     pub async fn reset_max_used(&self, protocol: Protocol) {
-        self.gather(move |ctx| [ctx.rows.reset_max_used(protocol, ctx.index)]).await;
+        self.gather(move |ctx| [ctx.rows.reset_max_used(protocol, ctx.index)])
+            .await;
     }
 
     /// Sums over the sessions, for each worker.
@@ -96,22 +138,30 @@ impl DataPlane {
 
     /// All sessions.
     pub async fn sessions(&self, protocol: Protocol) -> Vec<SessionRow> {
-        self.gather(move |ctx| ctx.sessions().collect(|entry| (entry.protocol() == protocol).then(|| session(ctx, entry)))).await
+        self.gather(move |ctx| {
+            ctx.sessions()
+                .collect(|entry| (entry.protocol() == protocol).then(|| session(ctx, entry)))
+        })
+        .await
     }
 
     /// Signals a session of any user, for an operator; `false` = this node does not have it.
     pub async fn signal_session(&self, id: u32, signal: Signal) -> bool {
-        self.gather(move |ctx| [ctx.sessions().signal(id, signal)]).await.contains(&true)
+        self.gather(move |ctx| [ctx.sessions().signal(id, signal)])
+            .await
+            .contains(&true)
     }
 
     /// All idle server connections.
     pub async fn idle_connections(&self, protocol: Protocol) -> Vec<IdleRow> {
-        self.gather(move |ctx| idle_connections(ctx, protocol)).await
+        self.gather(move |ctx| idle_connections(ctx, protocol))
+            .await
     }
 
     /// The statements that clients have prepared. One statement may have several rows, which add up.
     pub async fn prepared_statements(&self, protocol: Protocol) -> Vec<PreparedRow> {
-        self.gather(move |ctx| prepared_statements(ctx, protocol)).await
+        self.gather(move |ctx| prepared_statements(ctx, protocol))
+            .await
     }
 
     /// The answers of all workers in one list.
@@ -140,7 +190,11 @@ fn gauges(ctx: &WorkerContext, protocol: Protocol) -> WorkerGauges {
 }
 
 fn session(ctx: &WorkerContext, entry: &SessionEntry) -> SessionRow {
-    let ((since, statement), origin, summary) = (&*entry.activity.borrow(), entry.origin(), entry.view.summary());
+    let ((since, statement), origin, summary) = (
+        &*entry.activity.borrow(),
+        entry.origin(),
+        entry.view.summary(),
+    );
     let mut row = SessionRow {
         worker: ctx.index,
         id: entry.id(),
@@ -166,14 +220,23 @@ fn idle_connections(ctx: &Rc<WorkerContext>, protocol: Protocol) -> Vec<IdleRow>
     match protocol {
         Protocol::Mysql => ctx.pool::<Mysql>().each_idle(|backend, _, mut row| {
             let settings = &backend.state.settings;
-            let [time_zone, sql_mode] =
-                ["time_zone", "sql_mode"].map(|name| Some(settings.variables.get(name)?.trim_matches('\'').to_owned()));
+            let [time_zone, sql_mode] = ["time_zone", "sql_mode"]
+                .map(|name| Some(settings.variables.get(name)?.trim_matches('\'').to_owned()));
             row.ends.id = Some(backend.state.thread_id);
-            rows.push(IdleRow { schema: settings.schema.clone(), autocommit: settings.autocommit, time_zone, sql_mode, ..row });
+            rows.push(IdleRow {
+                schema: settings.schema.clone(),
+                autocommit: settings.autocommit,
+                time_zone,
+                sql_mode,
+                ..row
+            });
         }),
         Protocol::Pgsql => ctx.pool::<Pgsql>().each_idle(|backend, _, mut row| {
             row.ends.id = backend.state.key.as_ref().map(|key| key.pid);
-            rows.push(IdleRow { time_zone: backend.state.reported("TimeZone").map(String::from), ..row });
+            rows.push(IdleRow {
+                time_zone: backend.state.reported("TimeZone").map(String::from),
+                ..row
+            });
         }),
     }
     rows
@@ -182,11 +245,17 @@ fn idle_connections(ctx: &Rc<WorkerContext>, protocol: Protocol) -> Vec<IdleRow>
 fn prepared_statements(ctx: &Rc<WorkerContext>, protocol: Protocol) -> Vec<PreparedRow> {
     let mut handles = PreparedHandles::default();
     ctx.sessions().each(protocol, |entry| {
-        entry.view.inspect(|session| session.add_prepared(&mut handles));
+        entry
+            .view
+            .inspect(|session| session.add_prepared(&mut handles));
     });
     match protocol {
-        Protocol::Mysql => ctx.pool::<Mysql>().each_idle(|backend, key, _| handles.add_server(key.hash(), backend.state.prepared.keys())),
-        Protocol::Pgsql => ctx.pool::<Pgsql>().each_idle(|backend, key, _| handles.add_server(key.hash(), backend.state.prepared.keys())),
+        Protocol::Mysql => ctx.pool::<Mysql>().each_idle(|backend, key, _| {
+            handles.add_server(key.hash(), backend.state.prepared.keys())
+        }),
+        Protocol::Pgsql => ctx.pool::<Pgsql>().each_idle(|backend, key, _| {
+            handles.add_server(key.hash(), backend.state.prepared.keys())
+        }),
     }
     handles.rows()
 }

@@ -16,7 +16,8 @@ use crate::worker::session::{SessionEntry, Signal};
 pub(super) const CANCEL_LIMIT: Duration = Duration::from_secs(2);
 
 /// Why an outcome is unknown.
-pub(super) const UNACKNOWLEDGED: &str = "it was cancelled, and no synchronous replica is known to have acknowledged its commit";
+pub(super) const UNACKNOWLEDGED: &str =
+    "it was cancelled, and no synchronous replica is known to have acknowledged its commit";
 
 /// What the server has said. A session keeps it until the statement ends.
 #[derive(Debug, Default)]
@@ -45,9 +46,14 @@ impl CommitWatch {
 }
 
 /// Why the success of a statement that may have committed on `server` is told as an unknown outcome; `None` = it is passed on.
-pub(super) fn doubt<D: Dialect>(server: &PooledConnection<D>, watch: Option<&CommitWatch>) -> Option<&'static str> {
+pub(super) fn doubt<D: Dialect>(
+    server: &PooledConnection<D>,
+    watch: Option<&CommitWatch>,
+) -> Option<&'static str> {
     if watch.is_some_and(|watch| watch.0.get() != AckWait::Never) {
         return Some(UNACKNOWLEDGED);
     }
-    server.may_be_replaced().then_some("its answer came when another server may already have been the writer")
+    server
+        .may_be_replaced()
+        .then_some("its answer came when another server may already have been the writer")
 }

@@ -100,7 +100,10 @@ pub(crate) enum SessionEvent {
 }
 
 /// Serves a logged-in client to its end.
-#[expect(clippy::await_holding_refcell_ref, reason = "the only other borrower, SessionView, uses try_borrow")]
+#[expect(
+    clippy::await_holding_refcell_ref,
+    reason = "the only other borrower, SessionView, uses try_borrow"
+)]
 pub(crate) async fn drive<S: Session>(session: Rc<RefCell<S>>) {
     show_to_worker(&session);
     let mut next = Next::Wait;
@@ -129,13 +132,23 @@ fn show_to_worker<S: Session>(shared: &Rc<RefCell<S>>) {
     let Needs { entry, client, .. } = session.needs();
     // A PROXY header may have changed the address during the login.
     entry.view.client.set(*client.peer_addr());
-    entry.view.session.get_or_init(|| Rc::<RefCell<S>>::downgrade(shared));
+    entry
+        .view
+        .session
+        .get_or_init(|| Rc::<RefCell<S>>::downgrade(shared));
 }
 
 /// It has one caller a protocol: inlined, nothing of its `needs` goes through memory.
 #[inline(always)]
 fn poll_event<D: Dialect>(needs: Needs<'_, D>, cx: &mut Context<'_>) -> Poll<SessionEvent> {
-    let Needs { entry, stats, client, input, server, may_drain } = needs;
+    let Needs {
+        entry,
+        stats,
+        client,
+        input,
+        server,
+        may_drain,
+    } = needs;
     let mut has_sent = flush(client, cx);
     let mut is_server_slow = false;
     if let Some((server, kept)) = server {
@@ -146,7 +159,9 @@ fn poll_event<D: Dialect>(needs: Needs<'_, D>, cx: &mut Context<'_>) -> Poll<Ses
             && let Poll::Ready(received) = server.link().poll_recv_more(cx, kept)
         {
             return Poll::Ready(match received {
-                Ok(0) => SessionEvent::ServerClosed("server closed the connection unexpectedly".into()),
+                Ok(0) => {
+                    SessionEvent::ServerClosed("server closed the connection unexpectedly".into())
+                }
                 Ok(count) => {
                     server.cells().bytes_recv.add(count as u64);
                     SessionEvent::Server
@@ -169,10 +184,13 @@ fn poll_event<D: Dialect>(needs: Needs<'_, D>, cx: &mut Context<'_>) -> Poll<Ses
         Input::More(_) if is_server_slow || client.unsent() > BACKLOG => {}
         Input::More(kept) => {
             if let Poll::Ready(received) = client.poll_recv_more(cx, kept) {
-                return Poll::Ready(received.ok().filter(|count| *count > 0).map_or(SessionEvent::ClientClosed, |count| {
-                    stats.bytes_recv.add(count as u64);
-                    SessionEvent::Client
-                }));
+                return Poll::Ready(received.ok().filter(|count| *count > 0).map_or(
+                    SessionEvent::ClientClosed,
+                    |count| {
+                        stats.bytes_recv.add(count as u64);
+                        SessionEvent::Client
+                    },
+                ));
             }
         }
     }
@@ -182,7 +200,10 @@ fn poll_event<D: Dialect>(needs: Needs<'_, D>, cx: &mut Context<'_>) -> Poll<Ses
     if may_drain && entry.is_draining() {
         return Poll::Ready(SessionEvent::Signal(Signal::Drain));
     }
-    entry.timer.poll_expired(cx).map(|()| SessionEvent::Deadline)
+    entry
+        .timer
+        .poll_expired(cx)
+        .map(|()| SessionEvent::Deadline)
 }
 
 /// Writes what the peer has not taken yet; `true` = that was the last of it. A write that fails is told by the read behind it, which may

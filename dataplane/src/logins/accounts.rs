@@ -50,14 +50,18 @@ impl StandIns {
     /// Among these users. Cost: a sort.
     pub(crate) fn among(users: &HashMap<String, Arc<User>>, secret: &Secret) -> Self {
         let with_password = users.values().filter(|user| !user.password.is_empty());
-        let mut circle: Vec<_> = with_password.map(|user| (place(secret, &user.name), Arc::clone(user))).collect();
+        let mut circle: Vec<_> = with_password
+            .map(|user| (place(secret, &user.name), Arc::clone(user)))
+            .collect();
         circle.sort_unstable_by_key(|(place, _)| *place);
         Self(circle)
     }
 
     /// The account for a name that is none.
     pub(crate) fn account(&self, protocol: Protocol, name: &str, secret: &Secret) -> Account {
-        let at = self.0.partition_point(|(other, _)| *other < place(secret, name));
+        let at = self
+            .0
+            .partition_point(|(other, _)| *other < place(secret, name));
         let like = self.0.get(at).or(self.0.first()).map(|(_, user)| user);
         let stand_in = match protocol {
             Protocol::Mysql => mysql::auth::StoredPassword::stand_in,
@@ -67,7 +71,9 @@ impl StandIns {
         let user = User {
             name: name.to_owned(),
             password: hidden(like.map_or("", |like| &like.password)),
-            additional_password: like.and_then(|like| like.additional_password.as_deref()).map(hidden),
+            additional_password: like
+                .and_then(|like| like.additional_password.as_deref())
+                .map(hidden),
             require_tls: false,
             default_hostgroup: HostgroupId(0),
             default_schema: None,
@@ -75,13 +81,19 @@ impl StandIns {
             hints: true,
             max_connections: 0,
         };
-        Account { user: Arc::new(user), exists: false }
+        Account {
+            user: Arc::new(user),
+            exists: false,
+        }
     }
 }
 
 fn place(secret: &Secret, name: &str) -> u64 {
     let [a, b, c, d, e, f, g, h, ..] = *secret.bytes();
-    xxh3_64_with_seed(name.as_bytes(), u64::from_le_bytes([a, b, c, d, e, f, g, h]))
+    xxh3_64_with_seed(
+        name.as_bytes(),
+        u64::from_le_bytes([a, b, c, d, e, f, g, h]),
+    )
 }
 
 #[cfg(test)]
@@ -89,11 +101,20 @@ mod tests {
     use super::*;
 
     fn users(forms: &[&str], count: usize) -> HashMap<String, Arc<User>> {
-        let like = StandIns(Vec::new()).account(Protocol::Mysql, "", &Secret::default()).user;
+        let like = StandIns(Vec::new())
+            .account(Protocol::Mysql, "", &Secret::default())
+            .user;
         let user = |number: usize| {
             let name = format!("user{number}");
             let password = forms[number % forms.len()].to_owned();
-            (name.clone(), Arc::new(User { name, password, ..User::clone(&like) }))
+            (
+                name.clone(),
+                Arc::new(User {
+                    name,
+                    password,
+                    ..User::clone(&like)
+                }),
+            )
         };
         (0..count).map(user).collect()
     }
@@ -103,17 +124,42 @@ mod tests {
         let secret = Secret::default();
         secret.keep([7; 32]);
         let hash = "*14E65567ABDB5135D0CFD9A70B3032C179A49EE7";
-        let (few, more) = (users(&["clear", hash, ""], 300), users(&["clear", hash, ""], 303));
-        let (few, more) = (StandIns::among(&few, &secret), StandIns::among(&more, &secret));
+        let (few, more) = (
+            users(&["clear", hash, ""], 300),
+            users(&["clear", hash, ""], 303),
+        );
+        let (few, more) = (
+            StandIns::among(&few, &secret),
+            StandIns::among(&more, &secret),
+        );
         let looks = |among: &StandIns| -> Vec<String> {
-            (0..1000).map(|number| among.account(Protocol::Mysql, &format!("no{number}"), &secret).user.password.clone()).collect()
+            (0..1000)
+                .map(|number| {
+                    among
+                        .account(Protocol::Mysql, &format!("no{number}"), &secret)
+                        .user
+                        .password
+                        .clone()
+                })
+                .collect()
         };
         let (before, after) = (looks(&few), looks(&more));
-        let hashes = before.iter().filter(|stored| stored.starts_with('*')).count();
-        assert!((300..700).contains(&hashes), "as frequent as among users: {hashes}");
-        let changed = before.iter().zip(&after).filter(|(before, after)| before != after).count();
+        let hashes = before
+            .iter()
+            .filter(|stored| stored.starts_with('*'))
+            .count();
+        assert!(
+            (300..700).contains(&hashes),
+            "as frequent as among users: {hashes}"
+        );
+        let changed = before
+            .iter()
+            .zip(&after)
+            .filter(|(before, after)| before != after)
+            .count();
         assert!(changed < 50, "three more users change few: {changed}");
-        let nobody = StandIns::among(&HashMap::new(), &secret).account(Protocol::Pgsql, "x", &secret);
+        let nobody =
+            StandIns::among(&HashMap::new(), &secret).account(Protocol::Pgsql, "x", &secret);
         assert!(!nobody.exists && nobody.user.password.starts_with("SCRAM-SHA-256$4096:"));
     }
 }

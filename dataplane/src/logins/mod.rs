@@ -102,7 +102,11 @@ pub struct Hashing {
 impl Hashing {
     /// Runs `work` when it is `asker`'s turn: the address of a client or server. `None` = it panicked, or the system has no thread left.
     /// Works on any runtime; who stops waiting gives up its turn.
-    pub async fn run<T: Send + 'static>(&self, asker: &str, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+    pub async fn run<T: Send + 'static>(
+        &self,
+        asker: &str,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
         let own = {
             let mut askers = self.askers.lock();
             if askers.len() >= MANY {
@@ -150,7 +154,10 @@ struct CurrentMinute {
 impl RefusalLog {
     /// `client` is an address without its port. `reason` may hold text of the client's: it is a field, so that it is quoted.
     pub fn log(&self, client: &str, reason: &str) {
-        let end = (0..=reason.len().min(LENGTH)).rev().find(|end| reason.is_char_boundary(*end)).unwrap_or(0);
+        let end = (0..=reason.len().min(LENGTH))
+            .rev()
+            .find(|end| reason.is_char_boundary(*end))
+            .unwrap_or(0);
         let reason = &reason[..end];
         if self.is_news(client, reason) {
             tracing::info!(client, reason, "client refused");
@@ -177,9 +184,15 @@ impl CurrentMinute {
     /// Whether this refusal has a line, and how many had none in the minute that is over.
     fn take(&mut self, client: &str, reason: &str, now: Instant) -> (bool, u64) {
         let mut silent = 0;
-        if self.began.is_none_or(|began| now.saturating_duration_since(began) >= WHILE) {
+        if self
+            .began
+            .is_none_or(|began| now.saturating_duration_since(began) >= WHILE)
+        {
             silent = self.silent;
-            *self = Self { began: Some(now), ..Self::default() };
+            *self = Self {
+                began: Some(now),
+                ..Self::default()
+            };
         }
         if self.told.len() < CLIENTS && !self.told.contains_key(client) {
             self.told.insert(client.into(), Vec::new());

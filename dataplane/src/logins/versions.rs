@@ -29,7 +29,11 @@ pub(crate) struct ServerVersion {
 
 impl ServerVersion {
     pub(crate) fn new(text: &str, collation: u8, has_extended_metadata: bool) -> Self {
-        let prefix = if is_mariadb(text) && !text.starts_with(MARIADB_PREFIX) { MARIADB_PREFIX } else { "" };
+        let prefix = if is_mariadb(text) && !text.starts_with(MARIADB_PREFIX) {
+            MARIADB_PREFIX
+        } else {
+            ""
+        };
         Self {
             text: prefix.chars().chain(text.chars().take(MAX_TEXT)).collect(),
             collation,
@@ -41,7 +45,10 @@ impl ServerVersion {
     /// Major, minor and patch.
     pub(crate) fn numbers(&self) -> Vec<u32> {
         let text = self.text.strip_prefix(MARIADB_PREFIX).unwrap_or(&self.text);
-        text.split(|sign: char| !sign.is_ascii_digit()).take(3).map_while(|number| number.parse().ok()).collect()
+        text.split(|sign: char| !sign.is_ascii_digit())
+            .take(3)
+            .map_while(|number| number.parse().ok())
+            .collect()
     }
 }
 
@@ -60,10 +67,16 @@ pub struct ServerVersions {
 
 impl ServerVersions {
     pub(crate) fn note(&self, address: &ServerAddress, greeting: &Greeting) {
-        let has_extended_metadata = greeting.capabilities.contains(Capabilities::EXTENDED_METADATA);
+        let has_extended_metadata = greeting
+            .capabilities
+            .contains(Capabilities::EXTENDED_METADATA);
         let version = Some(ServerVersion {
             no_backslash_escapes: greeting.status.contains(Status::NO_BACKSLASH_ESCAPES),
-            ..ServerVersion::new(&greeting.server_version, greeting.charset, has_extended_metadata)
+            ..ServerVersion::new(
+                &greeting.server_version,
+                greeting.charset,
+                has_extended_metadata,
+            )
         });
         if self.entry(address, |known| std::mem::replace(known, version.clone())) != version {
             self.changes.fetch_add(1, Ordering::Relaxed);
@@ -75,7 +88,11 @@ impl ServerVersions {
         self.entry(address, |_| ());
     }
 
-    fn entry<T>(&self, address: &ServerAddress, act: impl FnOnce(&mut Option<ServerVersion>) -> T) -> T {
+    fn entry<T>(
+        &self,
+        address: &ServerAddress,
+        act: impl FnOnce(&mut Option<ServerVersion>) -> T,
+    ) -> T {
         let mut known = self.known.lock();
         if known.len() >= MAX_SERVERS {
             known.clear();
@@ -99,7 +116,12 @@ impl ServerVersions {
 
     /// The warning for default hostgroups with these servers, if MariaDB and MySQL are among them.
     pub fn mixed(&self, servers: &[ServerAddress]) -> Option<String> {
-        let find = |mariadb| servers.iter().find(|address| self.of(address).is_some_and(|version| is_mariadb(&version.text) == mariadb));
+        let find = |mariadb| {
+            servers.iter().find(|address| {
+                self.of(address)
+                    .is_some_and(|version| is_mariadb(&version.text) == mariadb)
+            })
+        };
         let (mariadb, mysql) = (find(true)?, find(false)?);
         Some(format!(
             "the users' default hostgroups have both MariaDB ({mariadb}) and MySQL ({mysql}), and all clients are greeted with the lowest \

@@ -49,11 +49,19 @@ enum Offer<D: Dialect> {
 
 impl<D: Dialect> Pool<D> {
     /// An idle connection for a statement; `None` = `acquire` has to open one or to wait. Neither waits nor allocates.
-    pub fn acquire_now(self: &Rc<Self>, config: &Snapshot, request: &ConnectionRequest<'_, D>) -> Option<PooledConnection<D>> {
+    pub fn acquire_now(
+        self: &Rc<Self>,
+        config: &Snapshot,
+        request: &ConnectionRequest<'_, D>,
+    ) -> Option<PooledConnection<D>> {
         match self.offer(config, request, request.avoid.as_slice()) {
             Offer::Connection(idle) => {
                 self.worker.stats(D::PROTOCOL).acquired_at_once.add(1);
-                Some(PooledConnection::new(Rc::clone(self), Rc::clone(request.holder), idle))
+                Some(PooledConnection::new(
+                    Rc::clone(self),
+                    Rc::clone(request.holder),
+                    idle,
+                ))
             }
             _ => None,
         }
@@ -71,22 +79,45 @@ impl<D: Dialect> Pool<D> {
         }
         let (started, cause) = (Instant::now(), RefCell::new(String::new()));
         let limit = config.variables(D::PROTOCOL).connect_timeout_server_max;
-        let found = self.worker.ticker().guard(limit, Box::pin(self.search(&request, &cause))).await;
+        let found = self
+            .worker
+            .ticker()
+            .guard(limit, Box::pin(self.search(&request, &cause)))
+            .await;
         let stats = self.worker.stats(D::PROTOCOL);
-        stats.acquired_later.add(u64::from(matches!(found, Ok(Ok(_)))));
+        stats
+            .acquired_later
+            .add(u64::from(matches!(found, Ok(Ok(_)))));
         stats.acquire_timeouts.add(u64::from(found.is_err()));
-        let timeout = |_| Err(AcquireError::Timeout { hostgroup: request.hostgroup, waited: started.elapsed(), cause: cause.take() });
-        Ok(PooledConnection::new(Rc::clone(self), Rc::clone(request.holder), found.unwrap_or_else(timeout)?))
+        let timeout = |_| {
+            Err(AcquireError::Timeout {
+                hostgroup: request.hostgroup,
+                waited: started.elapsed(),
+                cause: cause.take(),
+            })
+        };
+        Ok(PooledConnection::new(
+            Rc::clone(self),
+            Rc::clone(request.holder),
+            found.unwrap_or_else(timeout)?,
+        ))
     }
 
     /// Opens and waits until there is a connection or no sense in going on.
-    async fn search(&self, request: &ConnectionRequest<'_, D>, cause: &RefCell<String>) -> Result<Box<ServerConnection<D>>, AcquireError> {
+    async fn search(
+        &self,
+        request: &ConnectionRequest<'_, D>,
+        cause: &RefCell<String>,
+    ) -> Result<Box<ServerConnection<D>>, AcquireError> {
         let (ticker, mut failures, mut patience) = (self.worker.ticker(), 0, 0);
         let (mut avoided, mut next) = (Vec::from_iter(request.avoid), None);
         loop {
             let config = self.worker.config();
             let side = config.side(D::PROTOCOL);
-            match next.take().unwrap_or_else(|| self.offer(&config, request, &avoided)) {
+            match next
+                .take()
+                .unwrap_or_else(|| self.offer(&config, request, &avoided))
+            {
                 Offer::Connection(idle) => return Ok(idle),
                 Offer::Slot(slot, server) => {
                     let row = Arc::clone(&slot);
@@ -103,24 +134,40 @@ impl<D: Dialect> Pool<D> {
                         };
                         *cause.borrow_mut() = format!("{}: {error}", server.address);
                         // In a domain another server may take its place at any moment.
-                        let is_awaited = error.fault() == Fault::Starting || error.is_outage() && side.is_in_domain(request.hostgroup);
+                        let is_awaited = error.fault() == Fault::Starting
+                            || error.is_outage() && side.is_in_domain(request.hostgroup);
                         failures += u32::from(!is_awaited);
-                        if !is_warming && (error.fault() == Fault::Client || failures > side.variables.connect_retries_on_failure) {
+                        if !is_warming
+                            && (error.fault() == Fault::Client
+                                || failures > side.variables.connect_retries_on_failure)
+                        {
                             return Err(give_up(error, request.hostgroup, cause));
                         }
-                        patience = if error.fault() == Fault::Server { 0 } else { (patience + 1).min(PATIENCE) };
+                        patience = if error.fault() == Fault::Server {
+                            0
+                        } else {
+                            (patience + 1).min(PATIENCE)
+                        };
                         pause = patience;
                     }
                     avoided.retain(|other| other.row != row.id);
-                    avoided.push(Avoid { row: row.id, until: ticker.now() + if is_warming { 0 } else { pause } });
+                    avoided.push(Avoid {
+                        row: row.id,
+                        until: ticker.now() + if is_warming { 0 } else { pause },
+                    });
                 }
                 Offer::Full(row, server) => {
-                    *cause.borrow_mut() = format!("{} connections of {} are in use", row.slots.held(), server.address);
+                    *cause.borrow_mut() = format!(
+                        "{} connections of {} are in use",
+                        row.slots.held(),
+                        server.address
+                    );
                     next = self.wait_for(&row, server, request).await;
                 }
                 Offer::Nothing => {
                     if cause.borrow().is_empty() {
-                        *cause.borrow_mut() = describe(self.worker.candidates().of(D::PROTOCOL, request.hostgroup));
+                        *cause.borrow_mut() =
+                            describe(self.worker.candidates().of(D::PROTOCOL, request.hostgroup));
                     }
                     tokio::select! {
                         _ = ticker.next_tick() => {}
@@ -140,15 +187,28 @@ impl<D: Dialect> Pool<D> {
 
     /// Chooses a server by weight and takes what it has; servers at their limit leave the choice to the others. Those that are `avoided`
     /// come last, and not before their time.
-    fn offer(&self, config: &Snapshot, request: &ConnectionRequest<'_, D>, avoided: &[Avoid]) -> Offer<D> {
+    fn offer(
+        &self,
+        config: &Snapshot,
+        request: &ConnectionRequest<'_, D>,
+        avoided: &[Avoid],
+    ) -> Offer<D> {
         let candidates = self.worker.candidates();
         let candidates = candidates.of(D::PROTOCOL, request.hostgroup);
         let variables = config.variables(D::PROTOCOL);
-        let avoid = |candidate: &Candidate| avoided.iter().find(|avoid| avoid.row == candidate.row.id);
-        let is_open =
-            |candidate: &Candidate| candidate.is_open() && avoid(candidate).is_none_or(|avoid| avoid.until <= self.worker.ticker().now());
-        if candidates.first().is_some_and(|first| !first.server.attributes.multiplex)
-            && let Some(own) = self.take_reserved(request, candidates.iter().filter(|candidate| is_open(candidate)))
+        let avoid =
+            |candidate: &Candidate| avoided.iter().find(|avoid| avoid.row == candidate.row.id);
+        let is_open = |candidate: &Candidate| {
+            candidate.is_open()
+                && avoid(candidate).is_none_or(|avoid| avoid.until <= self.worker.ticker().now())
+        };
+        if candidates
+            .first()
+            .is_some_and(|first| !first.server.attributes.multiplex)
+            && let Some(own) = self.take_reserved(
+                request,
+                candidates.iter().filter(|candidate| is_open(candidate)),
+            )
         {
             return Offer::Connection(own);
         }
@@ -156,12 +216,24 @@ impl<D: Dialect> Pool<D> {
         loop {
             let weight = |index: usize| {
                 let candidate = &candidates[index];
-                let usable = is_open(candidate) && !full.contains(&index) && candidate.is_healthy(variables);
+                let usable =
+                    is_open(candidate) && !full.contains(&index) && candidate.is_healthy(variables);
                 if usable { candidate.server.weight } else { 0 }
             };
-            let others = |index: usize| if avoid(&candidates[index]).is_some() { 0 } else { weight(index) };
-            let random = if candidates.len() > 1 { self.worker.random() } else { 0 };
-            let picked = routing::pick(candidates.len(), others, random).or_else(|| routing::pick(candidates.len(), weight, random));
+            let others = |index: usize| {
+                if avoid(&candidates[index]).is_some() {
+                    0
+                } else {
+                    weight(index)
+                }
+            };
+            let random = if candidates.len() > 1 {
+                self.worker.random()
+            } else {
+                0
+            };
+            let picked = routing::pick(candidates.len(), others, random)
+                .or_else(|| routing::pick(candidates.len(), weight, random));
             let Some(index) = picked else { break };
             // Only the first attempt of a statement warms the pool: if that fails, an idle connection will do.
             if candidates[index].server.attributes.warming
@@ -176,24 +248,42 @@ impl<D: Dialect> Pool<D> {
             }
         }
         if let Some(&first) = full.first() {
-            return Offer::Full(Arc::clone(&candidates[first].row), Arc::clone(&candidates[first].server));
+            return Offer::Full(
+                Arc::clone(&candidates[first].row),
+                Arc::clone(&candidates[first].server),
+            );
         }
         // No candidate is left: those that this data plane has shunned are tried, as often as their back-off allows.
-        candidates.iter().find(|candidate| is_open(candidate)).map_or(Offer::Nothing, |candidate| self.take(candidate, request))
+        candidates
+            .iter()
+            .find(|candidate| is_open(candidate))
+            .map_or(Offer::Nothing, |candidate| self.take(candidate, request))
     }
 
     /// `connection_warming`: a slot, while this worker has fewer connections to the candidate than may be idle.
     #[cold]
-    fn warm(&self, Candidate { server, row, .. }: &Candidate, config: &Snapshot) -> Option<Offer<D>> {
+    fn warm(
+        &self,
+        Candidate { server, row, .. }: &Candidate,
+        config: &Snapshot,
+    ) -> Option<Offer<D>> {
         let cells = self.worker.row_cells(row);
-        let is_cold = cells.free.get() > 0 && cells.free.get() + cells.used.get() < self.share(row, config);
-        Some(Offer::Slot(is_cold.then(|| Slot::take(row))??, Arc::clone(server)))
+        let is_cold =
+            cells.free.get() > 0 && cells.free.get() + cells.used.get() < self.share(row, config);
+        Some(Offer::Slot(
+            is_cold.then(|| Slot::take(row))??,
+            Arc::clone(server),
+        ))
     }
 
     /// `throttle_connections_per_sec`: whether a connection may be opened now.
     fn passes_throttle(&self, server: &Server, cause: &RefCell<String>) -> bool {
         let limit = server.attributes.connections_per_second;
-        let passes = self.worker.rows.throttle.lock().admits((D::PROTOCOL, server.hostgroup), limit, Instant::now());
+        let passes = self.worker.rows.throttle.lock().admits(
+            (D::PROTOCOL, server.hostgroup),
+            limit,
+            Instant::now(),
+        );
         if !passes {
             self.worker.stats(D::PROTOCOL).throttled.add(1);
             *cause.borrow_mut() = format!("new connections are throttled to {limit} a second");
@@ -230,19 +320,36 @@ impl<D: Dialect> Pool<D> {
         slot.map_or_else(full, |slot| Offer::Slot(slot, Arc::clone(server)))
     }
 
-    fn pop_idle(&self, peer: u64, server: &Server, request: &ConnectionRequest<'_, D>) -> Option<Box<ServerConnection<D>>> {
+    fn pop_idle(
+        &self,
+        peer: u64,
+        server: &Server,
+        request: &ConnectionRequest<'_, D>,
+    ) -> Option<Box<ServerConnection<D>>> {
         let idle = self
             .idle
             .borrow_mut()
-            .pop(peer, &server.tls, request.key, |idle| idle.is_made_for(server) && D::fits(&idle.backend, request.login))?;
+            .pop(peer, &server.tls, request.key, |idle| {
+                idle.is_made_for(server) && D::fits(&idle.backend, request.login)
+            })?;
         self.worker.row_cells(&idle.slot).free.sub(1);
         Some(idle)
     }
 
     /// Waits at a server's limit, for a connection that a client of this worker gives back or for a slot; `None` = choose anew.
-    async fn wait_for(&self, row: &Arc<ServerRow>, server: Arc<Server>, request: &ConnectionRequest<'_, D>) -> Option<Offer<D>> {
+    async fn wait_for(
+        &self,
+        row: &Arc<ServerRow>,
+        server: Arc<Server>,
+        request: &ConnectionRequest<'_, D>,
+    ) -> Option<Offer<D>> {
         let (connection, mut given_back) = oneshot::channel();
-        self.near.borrow_mut().push(NearWaiter { row: row.id, tls: server.tls.clone(), key: request.key.clone(), connection });
+        self.near.borrow_mut().push(NearWaiter {
+            row: row.id,
+            tls: server.tls.clone(),
+            key: request.key.clone(),
+            connection,
+        });
         let mut slot = row.next_slot(self.worker.index);
         if !row.keeps_connections() {
             // It went out of service while this waiter was queued: nobody would send it away.
@@ -265,13 +372,28 @@ impl<D: Dialect> Pool<D> {
 /// Why no server can be taken: how each is, with the monitor's or else the last attempt's error.
 fn describe(candidates: &[Candidate]) -> String {
     const NAMED: usize = 4;
-    let lack = if candidates.iter().any(Candidate::is_open) { "takes connections" } else { "is ONLINE" };
+    let lack = if candidates.iter().any(Candidate::is_open) {
+        "takes connections"
+    } else {
+        "is ONLINE"
+    };
     let mut text = format!("no server of the hostgroup {lack}");
     for Candidate { server, row, .. } in candidates.iter().take(NAMED) {
-        let status = if row.health.is_shunned() { ServerStatus::Shunned } else { server.status };
-        let error = server.trouble.as_deref().map_or_else(|| row.health.last_error(), str::to_owned);
+        let status = if row.health.is_shunned() {
+            ServerStatus::Shunned
+        } else {
+            server.status
+        };
+        let error = server
+            .trouble
+            .as_deref()
+            .map_or_else(|| row.health.last_error(), str::to_owned);
         let parts = if error.is_empty() { "" } else { ": " };
-        text.push_str(&format!("; {} is {}{parts}{error}", server.address, status.as_str()));
+        text.push_str(&format!(
+            "; {} is {}{parts}{error}",
+            server.address,
+            status.as_str()
+        ));
     }
     text
 }
@@ -279,6 +401,9 @@ fn describe(candidates: &[Candidate]) -> String {
 fn give_up(error: ConnectError, hostgroup: HostgroupId, cause: &RefCell<String>) -> AcquireError {
     match error {
         ConnectError::Server { error, .. } => AcquireError::Refused(error),
-        _ => AcquireError::Failed { hostgroup, cause: cause.take() },
+        _ => AcquireError::Failed {
+            hostgroup,
+            cause: cause.take(),
+        },
     }
 }

@@ -47,7 +47,9 @@ impl<D: Dialect> ServerConnection<D> {
 
     /// Whether a new connection to `server` would be made in the same way.
     pub(super) fn is_made_for(&self, server: &Server) -> bool {
-        self.tls == server.tls && self.setup == server.attributes.setup && self.is_reserved != server.attributes.multiplex
+        self.tls == server.tls
+            && self.setup == server.attributes.setup
+            && self.is_reserved != server.attributes.multiplex
     }
 
     /// Whether it is older than connections may become.
@@ -88,12 +90,20 @@ pub struct PooledConnection<D: Dialect> {
 
 impl<D: Dialect> PooledConnection<D> {
     /// Takes a connection that is counted nowhere.
-    pub(super) fn new(pool: Rc<Pool<D>>, holder: Rc<Cell<u64>>, connection: Box<ServerConnection<D>>) -> Self {
+    pub(super) fn new(
+        pool: Rc<Pool<D>>,
+        holder: Rc<Cell<u64>>,
+        connection: Box<ServerConnection<D>>,
+    ) -> Self {
         let cells = pool.worker.row_cells(&connection.slot);
         cells.used.add(1);
         cells.max_used.raise_to(cells.used.get());
         holder.set(connection.slot.id);
-        Self { connection: Some(connection), pool, holder }
+        Self {
+            connection: Some(connection),
+            pool,
+            holder,
+        }
     }
 
     /// The server's socket.
@@ -138,7 +148,10 @@ impl<D: Dialect> PooledConnection<D> {
 
     /// The server, as another login to it needs it. It may have left the placement.
     pub(crate) fn server(&self) -> Server {
-        Server { tls: self.inner().tls.clone(), ..Server::new(self.hostgroup(), self.address().clone(), 1) }
+        Server {
+            tls: self.inner().tls.clone(),
+            ..Server::new(self.hostgroup(), self.address().clone(), 1)
+        }
     }
 
     /// Whether somebody waits for a connection of its server.
@@ -153,12 +166,23 @@ impl<D: Dialect> PooledConnection<D> {
         if self.inner().is_reserved || D::evidence(self).judge().is_err() {
             return false;
         }
-        let Self { connection: Some(mine), pool, .. } = self else { return false };
+        let Self {
+            connection: Some(mine),
+            pool,
+            ..
+        } = self
+        else {
+            return false;
+        };
         let mut idle = pool.idle.borrow_mut();
         let others = idle.youngest(mine.slot.peer, &mine.tls, &mine.key);
         // Of the same row, so that its counters stay right.
-        let found = others.iter().rposition(|other| other.slot.id == mine.slot.id && other.setup == mine.setup && wanted(&other.backend));
-        let Some(at) = found.filter(|at| others[*at].is_alive()) else { return false };
+        let found = others.iter().rposition(|other| {
+            other.slot.id == mine.slot.id && other.setup == mine.setup && wanted(&other.backend)
+        });
+        let Some(at) = found.filter(|at| others[*at].is_alive()) else {
+            return false;
+        };
         std::mem::swap(&mut others[at], mine);
         others[at].last_used = pool.worker.ticker().now();
         others[at].last_heard = pool.worker.ticker().now();
@@ -169,15 +193,27 @@ impl<D: Dialect> PooledConnection<D> {
     /// Makes the connection idle, or gives it to the first who waits for its server, if it is clean. Else it is closed, as when its server is
     /// not ONLINE any more or has too many connections, or when it is too old.
     pub fn release(mut self) {
-        let verdict = if self.link().unsent() > 0 { Err("bytes wait to be sent") } else { D::evidence(&mut self).judge() };
-        let Some(mut connection) = self.take() else { return };
+        let verdict = if self.link().unsent() > 0 {
+            Err("bytes wait to be sent")
+        } else {
+            D::evidence(&mut self).judge()
+        };
+        let Some(mut connection) = self.take() else {
+            return;
+        };
         let (pool, now) = (&self.pool, self.pool.worker.ticker().now());
         connection.last_used = now;
         let stats = pool.worker.stats(D::PROTOCOL);
-        let counter = if verdict.is_ok() { &stats.released } else { &stats.discarded };
+        let counter = if verdict.is_ok() {
+            &stats.released
+        } else {
+            &stats.discarded
+        };
         counter.add(1);
         match verdict {
-            Err(reason) => tracing::debug!(server = %connection.slot.address(), "server connection is closed: {reason}"),
+            Err(reason) => {
+                tracing::debug!(server = %connection.slot.address(), "server connection is closed: {reason}")
+            }
             Ok(()) if connection.is_reserved => pool.reserve(&self.holder, connection),
             Ok(()) if pool.is_unwanted(&connection, now) => drop(connection.close()),
             Ok(()) => pool.give_back(connection),
@@ -198,7 +234,9 @@ impl<D: Dialect> PooledConnection<D> {
     }
 
     pub(super) fn inner(&self) -> &ServerConnection<D> {
-        self.connection.as_ref().expect("a connection is taken out only when it is consumed")
+        self.connection
+            .as_ref()
+            .expect("a connection is taken out only when it is consumed")
     }
 }
 
@@ -212,7 +250,11 @@ impl<D: Dialect> Deref for PooledConnection<D> {
 
 impl<D: Dialect> DerefMut for PooledConnection<D> {
     fn deref_mut(&mut self) -> &mut D::Backend {
-        &mut self.connection.as_mut().expect("a connection is taken out only when it is consumed").backend
+        &mut self
+            .connection
+            .as_mut()
+            .expect("a connection is taken out only when it is consumed")
+            .backend
     }
 }
 
@@ -226,7 +268,9 @@ impl<D: Dialect> Drop for PooledConnection<D> {
 
 impl<D: Dialect> fmt::Debug for PooledConnection<D> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PooledConnection").field("server", self.address()).finish_non_exhaustive()
+        f.debug_struct("PooledConnection")
+            .field("server", self.address())
+            .finish_non_exhaustive()
     }
 }
 
@@ -256,9 +300,16 @@ impl<D: Dialect> Pool<D> {
         let row = &connection.slot;
         if !row.slots.has_waiters() {
             self.worker.row_cells(row).free.add(1);
-            return self.idle.borrow_mut().list(row.peer, &connection.tls, &connection.key).push(connection);
+            return self
+                .idle
+                .borrow_mut()
+                .list(row.peer, &connection.tls, &connection.key)
+                .push(connection);
         }
-        if !row.slots.is_due_elsewhere(self.worker.index, Instant::now()) {
+        if !row
+            .slots
+            .is_due_elsewhere(self.worker.index, Instant::now())
+        {
             let mut near = self.near.borrow_mut();
             let is_alike = |waiter: &NearWaiter<D>| {
                 let is_waiting = waiter.row == row.id && !waiter.connection.is_closed();

@@ -74,7 +74,11 @@ impl ConnectError {
     /// Whose fault it is.
     pub(super) fn fault(&self) -> Fault {
         match self {
-            Self::Io(_) | Self::Timeout | Self::Protocol(_) | Self::Tls(_) | Self::UnknownServer(_) => Fault::Server,
+            Self::Io(_)
+            | Self::Timeout
+            | Self::Protocol(_)
+            | Self::Tls(_)
+            | Self::UnknownServer(_) => Fault::Server,
             Self::Server { fault, .. } => *fault,
             Self::Unusable(_) => Fault::Client,
         }

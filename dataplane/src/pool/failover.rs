@@ -8,7 +8,8 @@ use super::connection::PooledConnection;
 use super::handover::Handover;
 
 /// What a client reads of a transaction that was lost with its connection.
-pub(crate) const ROLLED_BACK: &str = "transaction rolled back: the connection to its server was lost";
+pub(crate) const ROLLED_BACK: &str =
+    "transaction rolled back: the connection to its server was lost";
 
 /// Ticks for which a statement stays away from a server that it has lost: other connections to it may be about to end, too.
 const AFTER_LOSS: u64 = 2;
@@ -40,15 +41,26 @@ impl<D: Dialect> PooledConnection<D> {
 
     /// Half of the statement's wait is left for this server.
     fn avoid(&self, ticks: u64) -> Avoid {
-        let limit = self.pool.worker.config().variables(D::PROTOCOL).connect_timeout_server_max;
+        let limit = self
+            .pool
+            .worker
+            .config()
+            .variables(D::PROTOCOL)
+            .connect_timeout_server_max;
         let half = u64::try_from(limit.as_millis() / TICK.as_millis() / 2).unwrap_or(u64::MAX);
-        Avoid { row: self.row().id, until: self.pool.worker.ticker().now() + ticks.min(half) }
+        Avoid {
+            row: self.row().id,
+            until: self.pool.worker.ticker().now() + ticks.min(half),
+        }
     }
 
     /// What the client reads of a transaction that ends with this connection.
     pub(crate) fn rollback_text(&self) -> String {
         if self.row().is_demoted() {
-            format!("transaction rolled back: the writer of hostgroup {} changed", self.hostgroup().0)
+            format!(
+                "transaction rolled back: the writer of hostgroup {} changed",
+                self.hostgroup().0
+            )
         } else {
             ROLLED_BACK.into()
         }
@@ -56,16 +68,22 @@ impl<D: Dialect> PooledConnection<D> {
 
     /// Whether the cluster may have opened another writer in place of its server: this node is fenced, or knows of a failover.
     pub(crate) fn may_be_replaced(&self) -> bool {
-        self.pool.worker.fenced(D::PROTOCOL, self.hostgroup(), true).is_some()
+        self.pool
+            .worker
+            .fenced(D::PROTOCOL, self.hostgroup(), true)
+            .is_some()
             || self.is_cut() && self.row().handover() == Handover::Deposed
     }
 
     /// A statement is sent. A write, and the COMMIT behind one, count towards a stall of the server until they are answered.
     pub(crate) fn begin_write(&mut self, class: StatementClass) {
-        let Some(connection) = &mut self.connection else { return };
+        let Some(connection) = &mut self.connection else {
+            return;
+        };
         match class {
             StatementClass::Write => connection.has_written = true,
-            StatementClass::Transaction(Transaction::Commit) if std::mem::take(&mut connection.has_written) => {}
+            StatementClass::Transaction(Transaction::Commit)
+                if std::mem::take(&mut connection.has_written) => {}
             _ => return,
         }
         if !std::mem::replace(&mut connection.is_writing, true) {
@@ -75,10 +93,19 @@ impl<D: Dialect> PooledConnection<D> {
 
     /// The server has answered what was sent last, be it a write or not.
     pub(crate) fn end_write(&mut self, is_storage_full: bool) {
-        if self.connection.as_mut().is_some_and(|connection| std::mem::take(&mut connection.is_writing)) {
+        if self
+            .connection
+            .as_mut()
+            .is_some_and(|connection| std::mem::take(&mut connection.is_writing))
+        {
             let cells = self.cells();
             cells.writes_waiting.sub(1);
-            if is_storage_full { &cells.writes_full } else { &cells.writes_answered }.add(1);
+            if is_storage_full {
+                &cells.writes_full
+            } else {
+                &cells.writes_answered
+            }
+            .add(1);
         }
     }
 

@@ -24,8 +24,12 @@ impl Handover {
             (Self::Opening { .. }, None) => self,
             (_, None) => Self::None,
             (_, Some(Duration::ZERO)) => Self::Deposed,
-            (Self::None | Self::Opening { .. }, Some(drain)) => Self::Draining { until: now + drain },
-            (Self::Draining { until }, Some(drain)) => Self::Draining { until: until.min(now + drain) },
+            (Self::None | Self::Opening { .. }, Some(drain)) => {
+                Self::Draining { until: now + drain }
+            }
+            (Self::Draining { until }, Some(drain)) => Self::Draining {
+                until: until.min(now + drain),
+            },
             (Self::Drained | Self::Deposed, Some(_)) => self,
         }
     }
@@ -41,7 +45,9 @@ impl Handover {
 
     /// How many connections it allows.
     pub(super) fn allowance(self, now: Instant) -> u32 {
-        let Self::Opening { since, burst } = self else { return u32::MAX };
+        let Self::Opening { since, burst } = self else {
+            return u32::MAX;
+        };
         burst.saturating_mul(u32::try_from((now - since).as_secs() + 1).unwrap_or(u32::MAX))
     }
 
@@ -69,9 +75,16 @@ mod tests {
             (None, 9, Handover::None),
         ] {
             let placed = draining.placed(drain.map(Duration::from_secs), start + 2 * SECOND);
-            assert_eq!(placed.at(start + seconds * SECOND, 10), expected, "{drain:?} {seconds}");
+            assert_eq!(
+                placed.at(start + seconds * SECOND, 10),
+                expected,
+                "{drain:?} {seconds}"
+            );
         }
-        assert_eq!(Handover::Deposed.placed(Some(SECOND), start), Handover::Deposed);
+        assert_eq!(
+            Handover::Deposed.placed(Some(SECOND), start),
+            Handover::Deposed
+        );
     }
 
     #[test]
@@ -79,7 +92,10 @@ mod tests {
         let since = Instant::now();
         let after = |millis| {
             let now = since + Duration::from_millis(millis);
-            Handover::Opening { since, burst: 64 }.placed(None, now).at(now, 150).allowance(now)
+            Handover::Opening { since, burst: 64 }
+                .placed(None, now)
+                .at(now, 150)
+                .allowance(now)
         };
         assert_eq!([0, 999, 1000, 2000].map(after), [64, 64, 128, u32::MAX]);
     }

@@ -49,22 +49,33 @@ impl Health {
     }
 
     /// Counts a failure; returns the failures within the second if that shuns the server now. The last usable one is never shunned.
-    pub(crate) fn on_failure(&self, now: Instant, variables: &Variables, is_last: bool) -> Option<u32> {
+    pub(crate) fn on_failure(
+        &self,
+        now: Instant,
+        variables: &Variables,
+        is_last: bool,
+    ) -> Option<u32> {
         let mut failures = self.failures.lock();
-        if failures.window_start.is_none_or(|start| now.saturating_duration_since(start) >= WINDOW) {
+        if failures
+            .window_start
+            .is_none_or(|start| now.saturating_duration_since(start) >= WINDOW)
+        {
             failures.window_start = Some(now);
             failures.count = 0;
         }
         failures.count += 1;
         failures.last = Some(now);
-        let limit = variables.shun_on_failures.min(variables.connect_retries_on_failure.saturating_add(1));
+        let limit = variables
+            .shun_on_failures
+            .min(variables.connect_retries_on_failure.saturating_add(1));
         if failures.backoff.is_zero() {
             if failures.count < limit {
                 return None;
             }
             (failures.backoff, failures.next_attempt) = (FIRST_BACKOFF, Some(now + FIRST_BACKOFF));
         }
-        (limit > 0 && !is_last && !self.shunned.swap(true, Ordering::Relaxed)).then_some(failures.count)
+        (limit > 0 && !is_last && !self.shunned.swap(true, Ordering::Relaxed))
+            .then_some(failures.count)
     }
 
     /// The server has no room for another connection. That is no failure.
@@ -98,9 +109,13 @@ impl Health {
     /// Takes a shunned server back if enough time has passed since its last failure.
     #[cold]
     pub(crate) fn try_recover(&self, now: Instant, variables: &Variables) -> bool {
-        let Some(wait) = recovery_time(variables) else { return false };
+        let Some(wait) = recovery_time(variables) else {
+            return false;
+        };
         let mut failures = self.failures.lock();
-        let recovered = failures.last.is_none_or(|last| now.saturating_duration_since(last) > wait);
+        let recovered = failures
+            .last
+            .is_none_or(|last| now.saturating_duration_since(last) > wait);
         if recovered {
             self.take_back(&mut failures);
         }
@@ -112,8 +127,10 @@ impl Health {
 /// by time.
 pub(crate) fn recovery_time(variables: &Variables) -> Option<Duration> {
     let second = Duration::from_secs(1);
-    let cap = Duration::from_secs(variables.connect_timeout_server_max.as_secs()).saturating_sub(second);
-    (!variables.shun_recovery_time.is_zero()).then(|| variables.shun_recovery_time.min(cap).max(second))
+    let cap =
+        Duration::from_secs(variables.connect_timeout_server_max.as_secs()).saturating_sub(second);
+    (!variables.shun_recovery_time.is_zero())
+        .then(|| variables.shun_recovery_time.min(cap).max(second))
 }
 
 #[cfg(test)]
@@ -128,30 +145,52 @@ mod tests {
     fn enough_failures_within_a_second_shun() {
         let (health, start, variables) = (Health::default(), Instant::now(), Variables::default());
         for millis in [0, 200, 400, 900] {
-            assert_eq!(health.on_failure(start + ms(millis), &variables, false), None);
+            assert_eq!(
+                health.on_failure(start + ms(millis), &variables, false),
+                None
+            );
         }
         // A new second starts a new count.
         for millis in [1000, 1100, 1200, 1300] {
-            assert_eq!(health.on_failure(start + ms(millis), &variables, false), None);
+            assert_eq!(
+                health.on_failure(start + ms(millis), &variables, false),
+                None
+            );
         }
-        assert_eq!(health.on_failure(start + ms(1400), &variables, false), Some(5));
-        assert_eq!(health.on_failure(start + ms(1500), &variables, false), None, "told once");
+        assert_eq!(
+            health.on_failure(start + ms(1400), &variables, false),
+            Some(5)
+        );
+        assert_eq!(
+            health.on_failure(start + ms(1500), &variables, false),
+            None,
+            "told once"
+        );
         assert!(health.is_shunned());
     }
 
     #[test]
     fn few_retries_lower_the_limit_and_zero_switches_off() {
         let start = Instant::now();
-        let one = Variables { connect_retries_on_failure: 0, ..Variables::default() };
+        let one = Variables {
+            connect_retries_on_failure: 0,
+            ..Variables::default()
+        };
         assert_eq!(Health::default().on_failure(start, &one, false), Some(1));
-        let off = Variables { shun_on_failures: 0, ..Variables::default() };
+        let off = Variables {
+            shun_on_failures: 0,
+            ..Variables::default()
+        };
         let health = Health::default();
         assert!((0..100).all(|_| health.on_failure(start, &off, false).is_none()));
     }
 
     #[test]
     fn recovery_is_by_time_since_the_last_failure() {
-        let variables = Variables { connect_retries_on_failure: 0, ..Variables::default() };
+        let variables = Variables {
+            connect_retries_on_failure: 0,
+            ..Variables::default()
+        };
         let (health, start) = (Health::default(), Instant::now());
         health.on_failure(start, &variables, false);
         assert!(!health.try_recover(start + ms(9000), &variables));
@@ -167,16 +206,33 @@ mod tests {
             connect_timeout_server_max: ms(max),
             ..Variables::default()
         };
-        let times = [with(10, 10_000), with(60, 100_000), with(5, 10), with(0, 10_000)].map(|variables| recovery_time(&variables));
-        assert_eq!(times, [Some(ms(9000)), Some(ms(60_000)), Some(ms(1000)), None]);
+        let times = [
+            with(10, 10_000),
+            with(60, 100_000),
+            with(5, 10),
+            with(0, 10_000),
+        ]
+        .map(|variables| recovery_time(&variables));
+        assert_eq!(
+            times,
+            [Some(ms(9000)), Some(ms(60_000)), Some(ms(1000)), None]
+        );
     }
 
     #[test]
     fn t046_the_last_server_is_dialled_at_least_once_a_second_and_never_shunned() {
         let (health, start, variables) = (Health::default(), Instant::now(), Variables::default());
-        let fails = |now| health.may_dial(now) && health.on_failure(now, &variables, true).is_none();
-        let attempts: Vec<u64> = (0..4000).filter(|millis| fails(start + ms(*millis))).collect();
-        assert_eq!(attempts, [0, 1, 2, 3, 4, 14, 34, 74, 154, 314, 634, 1274, 2174, 3074, 3974]);
+        let fails =
+            |now| health.may_dial(now) && health.on_failure(now, &variables, true).is_none();
+        let attempts: Vec<u64> = (0..4000)
+            .filter(|millis| fails(start + ms(*millis)))
+            .collect();
+        assert_eq!(
+            attempts,
+            [
+                0, 1, 2, 3, 4, 14, 34, 74, 154, 314, 634, 1274, 2174, 3074, 3974
+            ]
+        );
         assert!(!health.is_shunned());
         health.on_answer(start + ms(4000));
         assert!((0..3).all(|_| health.may_dial(start + ms(4000))));

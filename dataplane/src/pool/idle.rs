@@ -40,27 +40,49 @@ struct List<T> {
 
 impl<T> Default for IdleLists<T> {
     fn default() -> Self {
-        Self { lists: HashedMap::default() }
+        Self {
+            lists: HashedMap::default(),
+        }
     }
 }
 
 impl<T> IdleLists<T> {
     /// The list of a server, its TLS settings and a key, the youngest last.
     pub(super) fn list(&mut self, peer: u64, tls: &ServerTls, key: &PoolKey) -> &mut Vec<T> {
-        let lists = self.lists.entry(key.hash() ^ (peer ^ tls.tag()).wrapping_mul(0x9E37_79B9_7F4A_7C15)).or_default();
-        let known = lists.iter().position(|list| list.peer == peer && list.tls == *tls && list.key == *key);
+        let lists = self
+            .lists
+            .entry(key.hash() ^ (peer ^ tls.tag()).wrapping_mul(0x9E37_79B9_7F4A_7C15))
+            .or_default();
+        let known = lists
+            .iter()
+            .position(|list| list.peer == peer && list.tls == *tls && list.key == *key);
         let at = known.unwrap_or_else(|| {
-            lists.push(List { peer, tls: tls.clone(), key: key.clone(), items: Vec::new() });
+            lists.push(List {
+                peer,
+                tls: tls.clone(),
+                key: key.clone(),
+                items: Vec::new(),
+            });
             lists.len() - 1
         });
         &mut lists[at].items
     }
 
     /// Takes the youngest of a list that `fits`.
-    pub(super) fn pop(&mut self, peer: u64, tls: &ServerTls, key: &PoolKey, fits: impl Fn(&T) -> bool) -> Option<T> {
+    pub(super) fn pop(
+        &mut self,
+        peer: u64,
+        tls: &ServerTls,
+        key: &PoolKey,
+        fits: impl Fn(&T) -> bool,
+    ) -> Option<T> {
         let items = self.list(peer, tls, key);
         let at = items.iter().rposition(fits)?;
-        if at + 1 == items.len() { items.pop() } else { Some(items.remove(at)) }
+        if at + 1 == items.len() {
+            items.pop()
+        } else {
+            Some(items.remove(at))
+        }
     }
 
     /// The youngest few of a list, oldest first: a choice among them must not cost more than it saves.
@@ -118,7 +140,9 @@ impl<D: Dialect> Sweep for Pool<D> {
         }
         let is_outdated = |one: &ServerConnection<D>| {
             let mut near = candidates.of(D::PROTOCOL, one.slot.hostgroup()).iter();
-            near.any(|candidate| candidate.row.id == one.slot.id && !one.is_made_for(&candidate.server))
+            near.any(|candidate| {
+                candidate.row.id == one.slot.id && !one.is_made_for(&candidate.server)
+            })
         };
         self.close_reserved(|own| !own.slot.keeps_connections() || is_outdated(own));
         let unwanted = self.take_all_idle(|idle| {
@@ -126,7 +150,8 @@ impl<D: Dialect> Sweep for Pool<D> {
                 || now - idle.last_used >= ticks(UNUSED)
                 || is_outdated(idle)
                 || !idle.is_alive()
-                || now - idle.last_used >= ticks(SURPLUS) && self.worker.row_cells(&idle.slot).free.get() > self.share(&idle.slot, config)
+                || now - idle.last_used >= ticks(SURPLUS)
+                    && self.worker.row_cells(&idle.slot).free.get() > self.share(&idle.slot, config)
         });
         unwanted.into_iter().for_each(|idle| drop(idle.close()));
         self.serve_waiters();
@@ -134,13 +159,17 @@ impl<D: Dialect> Sweep for Pool<D> {
     }
 
     fn vacate(&self, database: &str) {
-        let idle = self.take_all_idle(|idle| D::PROTOCOL == Protocol::Pgsql && idle.key.parts().database == database);
+        let idle = self.take_all_idle(|idle| {
+            D::PROTOCOL == Protocol::Pgsql && idle.key.parts().database == database
+        });
         idle.into_iter().for_each(|idle| drop(idle.close()));
     }
 
     fn serve_waiters(&self) {
         self.close_reserved(|_| false);
-        self.near.borrow_mut().retain(|waiter| !waiter.connection.is_closed());
+        self.near
+            .borrow_mut()
+            .retain(|waiter| !waiter.connection.is_closed());
         while let Some(idle) = self.take_idle(|idle| idle.slot.slots.has_waiters()) {
             self.give_back(idle);
         }
@@ -151,15 +180,30 @@ impl<D: Dialect> Pool<D> {
     /// Shows each idle connection to `look`, with its key and with what the pool knows of it.
     pub(crate) fn each_idle(&self, mut look: impl FnMut(&D::Backend, &PoolKey, IdleRow)) {
         let ticker = self.worker.ticker();
-        for idle in self.idle.borrow_mut().lists.values_mut().flatten().flat_map(|list| &mut list.items) {
+        for idle in self
+            .idle
+            .borrow_mut()
+            .lists
+            .values_mut()
+            .flatten()
+            .flat_map(|list| &mut list.items)
+        {
             let (link, (user, schema)) = (D::link(&mut idle.backend), idle.key.account());
             let row = IdleRow {
                 descriptor: link.descriptor(),
                 hostgroup: idle.slot.hostgroup(),
-                ends: ConnectionEnds { address: idle.slot.address().clone(), local: *link.local_addr(), id: None },
+                ends: ConnectionEnds {
+                    address: idle.slot.address().clone(),
+                    local: *link.local_addr(),
+                    id: None,
+                },
                 user,
                 schema,
-                init_connect: idle.setup.as_ref().map(|setup| setup.statements.clone()).filter(|text| !text.is_empty()),
+                init_connect: idle
+                    .setup
+                    .as_ref()
+                    .map(|setup| setup.statements.clone())
+                    .filter(|text| !text.is_empty()),
                 time_zone: None,
                 sql_mode: None,
                 autocommit: true,
@@ -173,20 +217,30 @@ impl<D: Dialect> Pool<D> {
     /// `free_connections_pct`: this worker's share of what may be idle.
     pub(super) fn share(&self, row: &ServerRow, config: &Snapshot) -> u64 {
         let side = config.side(D::PROTOCOL);
-        let percent = side.hostgroups.of(row.hostgroup()).free_connections_pct.unwrap_or(side.variables.free_connections_pct);
+        let percent = side
+            .hostgroups
+            .of(row.hostgroup())
+            .free_connections_pct
+            .unwrap_or(side.variables.free_connections_pct);
         let all = u64::from(row.slots.max()) * u64::from(percent) / 100;
         all.div_ceil(row.cells.len() as u64).max(1)
     }
 
     /// Takes an idle connection that is `wanted`, an older one of a list before younger ones.
-    pub(super) fn take_idle(&self, wanted: impl FnMut(&Box<ServerConnection<D>>) -> bool) -> Option<Box<ServerConnection<D>>> {
+    pub(super) fn take_idle(
+        &self,
+        wanted: impl FnMut(&Box<ServerConnection<D>>) -> bool,
+    ) -> Option<Box<ServerConnection<D>>> {
         let idle = self.idle.borrow_mut().take_first(wanted)?;
         self.worker.row_cells(&idle.slot).free.sub(1);
         Some(idle)
     }
 
     /// Takes all that are `unwanted`, older ones of a list first.
-    fn take_all_idle(&self, mut unwanted: impl FnMut(&mut ServerConnection<D>) -> bool) -> Vec<Box<ServerConnection<D>>> {
+    fn take_all_idle(
+        &self,
+        mut unwanted: impl FnMut(&mut ServerConnection<D>) -> bool,
+    ) -> Vec<Box<ServerConnection<D>>> {
         self.idle.borrow_mut().take_all(|idle| {
             let unwanted = unwanted(idle);
             if unwanted {
@@ -203,9 +257,19 @@ impl<D: Dialect> Pool<D> {
             let pool = Rc::clone(&self);
             let mut pinged = PooledConnection::new(Rc::clone(&self), Rc::default(), silent);
             driver::spawn(async move {
-                match pool.worker.ticker().guard(PING_TIMEOUT, Box::pin(D::ping(&mut pinged))).await {
-                    Ok(Ok(())) => pinged.take().into_iter().for_each(|idle| pool.give_back(idle)),
-                    _ => tracing::debug!(server = %pinged.address(), "idle connection does not answer its ping"),
+                match pool
+                    .worker
+                    .ticker()
+                    .guard(PING_TIMEOUT, Box::pin(D::ping(&mut pinged)))
+                    .await
+                {
+                    Ok(Ok(())) => pinged
+                        .take()
+                        .into_iter()
+                        .for_each(|idle| pool.give_back(idle)),
+                    _ => {
+                        tracing::debug!(server = %pinged.address(), "idle connection does not answer its ping")
+                    }
                 }
             });
         }
@@ -221,7 +285,11 @@ impl<D: Dialect> Drop for Pool<D> {
 }
 
 fn ticks(duration: Duration) -> u64 {
-    if duration.is_zero() { u64::MAX } else { u64::try_from(duration.as_millis() / TICK.as_millis()).unwrap_or(u64::MAX) }
+    if duration.is_zero() {
+        u64::MAX
+    } else {
+        u64::try_from(duration.as_millis() / TICK.as_millis()).unwrap_or(u64::MAX)
+    }
 }
 
 #[cfg(test)]
@@ -232,11 +300,15 @@ mod tests {
     use crate::tls::Connector;
 
     fn key(user: &str) -> PoolKey {
-        PoolKey::new(KeyParts { user: user.into(), ..KeyParts::default() })
+        PoolKey::new(KeyParts {
+            user: user.into(),
+            ..KeyParts::default()
+        })
     }
 
     fn of(idle: &mut IdleLists<i32>, user: &str, numbers: impl IntoIterator<Item = i32>) {
-        idle.list(1, &ServerTls::DISABLE, &key(user)).extend(numbers);
+        idle.list(1, &ServerTls::DISABLE, &key(user))
+            .extend(numbers);
     }
 
     #[test]
@@ -245,7 +317,8 @@ mod tests {
         of(&mut idle, "a", [1, 2]);
         of(&mut idle, "b", [3]);
         idle.list(2, &ServerTls::DISABLE, &key("a")).push(4);
-        let [tls, other_tls] = [(); 2].map(|()| ServerTls::new(Connector::broken(TlsMode::Require, String::new())));
+        let [tls, other_tls] =
+            [(); 2].map(|()| ServerTls::new(Connector::broken(TlsMode::Require, String::new())));
         idle.list(1, &tls, &key("a")).push(5);
         for (peer, tls, expected) in [
             (1, &ServerTls::DISABLE, Some(2)),
@@ -263,7 +336,9 @@ mod tests {
     fn one_that_does_not_fit_is_left() {
         let mut idle = IdleLists::default();
         of(&mut idle, "a", 0..4);
-        let taken: Vec<_> = (0..3).map(|_| idle.pop(1, &ServerTls::DISABLE, &key("a"), |number| number % 2 == 0)).collect();
+        let taken: Vec<_> = (0..3)
+            .map(|_| idle.pop(1, &ServerTls::DISABLE, &key("a"), |number| number % 2 == 0))
+            .collect();
         assert_eq!(taken, [Some(2), Some(0), None]);
     }
 

@@ -34,7 +34,10 @@ impl HashedParts {
     fn new(parts: KeyParts) -> Self {
         let mut hasher = DefaultHasher::new();
         parts.hash(&mut hasher);
-        Self { hash: hasher.finish(), parts }
+        Self {
+            hash: hasher.finish(),
+            parts,
+        }
     }
 }
 

@@ -137,13 +137,31 @@ impl Evidence {
     /// the session to know, which keeps the connection or resets it.
     pub const fn judge(self) -> Result<(), &'static str> {
         match self {
-            Self { responses_due: true, .. } => Err("the server still owes an answer"),
-            Self { cancelled: true, .. } => Err("a cancel request is on its way to it"),
-            Self { last_word: LastWord::InTransaction, .. } => Err("a transaction is open"),
-            Self { last_word: LastWord::Unknown, .. } => Err("a transaction may be open"),
-            Self { leftovers: true, .. } => Err("what a routine left may be on it"),
-            Self { is_ones_own: true, .. } => Err("it is its session's own"),
-            Self { last_word: LastWord::Idle, .. } => Ok(()),
+            Self {
+                responses_due: true,
+                ..
+            } => Err("the server still owes an answer"),
+            Self {
+                cancelled: true, ..
+            } => Err("a cancel request is on its way to it"),
+            Self {
+                last_word: LastWord::InTransaction,
+                ..
+            } => Err("a transaction is open"),
+            Self {
+                last_word: LastWord::Unknown,
+                ..
+            } => Err("a transaction may be open"),
+            Self {
+                leftovers: true, ..
+            } => Err("what a routine left may be on it"),
+            Self {
+                is_ones_own: true, ..
+            } => Err("it is its session's own"),
+            Self {
+                last_word: LastWord::Idle,
+                ..
+            } => Ok(()),
         }
     }
 }

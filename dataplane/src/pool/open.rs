@@ -26,14 +26,27 @@ impl<D: Dialect> Pool<D> {
     ) -> Result<Box<ServerConnection<D>>, ConnectError> {
         let dialled = Instant::now();
         let attempt = pin!(D::connect(&self.worker, server, key, login));
-        let outcome = self.worker.ticker().guard(variables.connect_timeout_server, attempt).await.unwrap_or(Err(ConnectError::Timeout));
+        let outcome = self
+            .worker
+            .ticker()
+            .guard(variables.connect_timeout_server, attempt)
+            .await
+            .unwrap_or(Err(ConnectError::Timeout));
         slot.note_login(key, outcome.as_ref().is_err_and(ConnectError::is_refusal));
-        self.note_attempt(&slot, dialled, outcome.as_ref().err().map(ConnectError::fault), variables);
+        self.note_attempt(
+            &slot,
+            dialled,
+            outcome.as_ref().err().map(ConnectError::fault),
+            variables,
+        );
         let cells = self.worker.row_cells(&slot);
         match outcome {
             Ok(backend) => {
                 cells.ok.add(1);
-                let (now, age_jitter) = (self.worker.ticker().now(), self.worker.random() % ServerConnection::<D>::MAX_JITTER);
+                let (now, age_jitter) = (
+                    self.worker.ticker().now(),
+                    self.worker.random() % ServerConnection::<D>::MAX_JITTER,
+                );
                 let (tls, key) = (server.tls.clone(), key.clone());
                 Ok(Box::new(ServerConnection {
                     backend,
@@ -54,11 +67,28 @@ impl<D: Dialect> Pool<D> {
                 cells.err.add(1);
                 if let ConnectError::Server { error, .. } = &error {
                     let (user, schema) = key.account();
-                    let origin = Origin { user: user.into(), schema: schema.into(), client_addr: "unknown".into(), ..Origin::default() };
-                    let code = if error.code == 0 { String::from_utf8_lossy(&error.sqlstate).into() } else { error.code.to_string() };
-                    self.worker.note_error(&slot, &origin, &code, &error.message);
+                    let origin = Origin {
+                        user: user.into(),
+                        schema: schema.into(),
+                        client_addr: "unknown".into(),
+                        ..Origin::default()
+                    };
+                    let code = if error.code == 0 {
+                        String::from_utf8_lossy(&error.sqlstate).into()
+                    } else {
+                        error.code.to_string()
+                    };
+                    self.worker
+                        .note_error(&slot, &origin, &code, &error.message);
                 } else {
-                    self.worker.note_failure(&slot, &if D::PROTOCOL == Protocol::Mysql { "2002" } else { "08001" });
+                    self.worker.note_failure(
+                        &slot,
+                        &if D::PROTOCOL == Protocol::Mysql {
+                            "2002"
+                        } else {
+                            "08001"
+                        },
+                    );
                 }
                 slot.health.note(error.to_string());
                 tracing::debug!(server = %server.address, %error, "cannot open a server connection");
@@ -68,18 +98,34 @@ impl<D: Dialect> Pool<D> {
     }
 
     /// What the outcome of an attempt means for the server's health; `None` = it succeeded.
-    fn note_attempt(&self, row: &ServerRow, dialled: Instant, fault: Option<Fault>, variables: &Variables) {
+    fn note_attempt(
+        &self,
+        row: &ServerRow,
+        dialled: Instant,
+        fault: Option<Fault>,
+        variables: &Variables,
+    ) {
         match fault {
             None | Some(Fault::Client) => row.health.on_answer(dialled),
             Some(Fault::Full) => row.health.on_full(Instant::now()),
             Some(Fault::Starting) => self.worker.rows.suspect(row),
             Some(Fault::Server) => {
                 self.worker.rows.suspect(row);
-                let is_usable = |other: &Candidate| other.row.id != row.id && other.is_open() && !other.row.health.is_shunned();
-                let is_last = !self.worker.candidates().of(D::PROTOCOL, row.hostgroup()).iter().any(is_usable);
+                let is_usable = |other: &Candidate| {
+                    other.row.id != row.id && other.is_open() && !other.row.health.is_shunned()
+                };
+                let is_last = !self
+                    .worker
+                    .candidates()
+                    .of(D::PROTOCOL, row.hostgroup())
+                    .iter()
+                    .any(is_usable);
                 if let Some(errors) = row.health.on_failure(Instant::now(), variables, is_last) {
                     let seconds = recovery_time(variables).unwrap_or_default().as_secs();
-                    tracing::error!("Shunning server {} with {errors} errors/sec. Shunning for {seconds} seconds", row.address());
+                    tracing::error!(
+                        "Shunning server {} with {errors} errors/sec. Shunning for {seconds} seconds",
+                        row.address()
+                    );
                     row.slots.dismiss();
                 }
             }

@@ -10,7 +10,8 @@ use super::{ConnectionRequest, Dialect, Pool};
 use crate::config::HostgroupId;
 
 /// By session and hostgroup. A session is known by the address of its holder, which the weak pointer keeps from being used again.
-pub(super) type Reserved<D> = HashMap<(*const Cell<u64>, HostgroupId), (Weak<Cell<u64>>, Box<ServerConnection<D>>)>;
+pub(super) type Reserved<D> =
+    HashMap<(*const Cell<u64>, HostgroupId), (Weak<Cell<u64>>, Box<ServerConnection<D>>)>;
 
 impl<D: Dialect> Pool<D> {
     /// Keeps a clean connection for the session of `holder`. It counts as used.
@@ -18,7 +19,11 @@ impl<D: Dialect> Pool<D> {
     pub(super) fn reserve(&self, holder: &Rc<Cell<u64>>, connection: Box<ServerConnection<D>>) {
         self.worker.row_cells(&connection.slot).used.add(1);
         let key = (Rc::as_ptr(holder), connection.slot.hostgroup());
-        if let Some((_, older)) = self.reserved.borrow_mut().insert(key, (Rc::downgrade(holder), connection)) {
+        if let Some((_, older)) = self
+            .reserved
+            .borrow_mut()
+            .insert(key, (Rc::downgrade(holder), connection))
+        {
             self.worker.row_cells(&older.close()).used.sub(1);
         }
     }
@@ -30,9 +35,13 @@ impl<D: Dialect> Pool<D> {
         request: &ConnectionRequest<'_, D>,
         mut open: impl Iterator<Item = &'c Candidate>,
     ) -> Option<Box<ServerConnection<D>>> {
-        let (_, mut own) = self.reserved.borrow_mut().remove(&(Rc::as_ptr(request.holder), request.hostgroup))?;
+        let (_, mut own) = self
+            .reserved
+            .borrow_mut()
+            .remove(&(Rc::as_ptr(request.holder), request.hostgroup))?;
         self.worker.row_cells(&own.slot).used.sub(1);
-        let suits = open.any(|candidate| candidate.row.id == own.slot.id && own.is_made_for(&candidate.server));
+        let suits = open
+            .any(|candidate| candidate.row.id == own.slot.id && own.is_made_for(&candidate.server));
         if suits && own.key == *request.key && own.is_alive() {
             return Some(own);
         }
@@ -42,19 +51,30 @@ impl<D: Dialect> Pool<D> {
 
     /// Whether a connection waits here for the session of `holder`.
     pub(crate) fn has_reserved(&self, holder: &Rc<Cell<u64>>) -> bool {
-        self.reserved.borrow().keys().any(|(session, _)| *session == Rc::as_ptr(holder))
+        self.reserved
+            .borrow()
+            .keys()
+            .any(|(session, _)| *session == Rc::as_ptr(holder))
     }
 
     /// Closes those of one session.
     pub(crate) fn close_reserved_of(&self, holder: &Rc<Cell<u64>>) {
-        for (_, (_, own)) in self.reserved.borrow_mut().extract_if(|(session, _), _| *session == Rc::as_ptr(holder)) {
+        for (_, (_, own)) in self
+            .reserved
+            .borrow_mut()
+            .extract_if(|(session, _), _| *session == Rc::as_ptr(holder))
+        {
             self.worker.row_cells(&own.close()).used.sub(1);
         }
     }
 
     /// Closes those whose session has ended, and those that are `unwanted`.
     pub(super) fn close_reserved(&self, unwanted: impl Fn(&ServerConnection<D>) -> bool) {
-        for (_, (_, own)) in self.reserved.borrow_mut().extract_if(|_, (session, own)| session.strong_count() == 0 || unwanted(own)) {
+        for (_, (_, own)) in self
+            .reserved
+            .borrow_mut()
+            .extract_if(|_, (session, own)| session.strong_count() == 0 || unwanted(own))
+        {
             self.worker.row_cells(&own.close()).used.sub(1);
         }
     }

@@ -58,11 +58,28 @@ impl WorkerResources {
         let (newest, state) = (Cache::new(Arc::clone(state)), state.load_full());
         let config = Rc::new(Snapshot::new(Arc::clone(&state.config)));
         let candidates = Rc::new(Candidates::new(&state.placement, &rows));
-        let view = RefCell::new(View { newest, state, config, candidates, generation: 1 });
+        let view = RefCell::new(View {
+            newest,
+            state,
+            config,
+            candidates,
+            generation: 1,
+        });
         // A seed of zero would make the generator stand still.
         let random = Cell::new(seed | 1);
         let fences = RefCell::new(Cache::new(Arc::clone(&rows.fences)));
-        Self { index, cells, rows, logins, chunks: ChunkPool::new(), ticker: Ticker::new(), random, view, fences, placed: Notify::new() }
+        Self {
+            index,
+            cells,
+            rows,
+            logins,
+            chunks: ChunkPool::new(),
+            ticker: Ticker::new(),
+            random,
+            view,
+            fences,
+            placed: Notify::new(),
+        }
     }
 
     /// The configuration in force, with what this worker derives from it. One atomic load unless something has changed, and only that is
@@ -95,16 +112,35 @@ impl WorkerResources {
     }
 
     /// The error text for a statement that a fence keeps from `hostgroup` now. One atomic load while no domain has a fence.
-    pub(crate) fn fenced(&self, protocol: Protocol, hostgroup: HostgroupId, may_write: bool) -> Option<String> {
-        self.fences.borrow_mut().load().iter().find_map(|fence| fence.refusal(protocol, hostgroup, may_write))
+    pub(crate) fn fenced(
+        &self,
+        protocol: Protocol,
+        hostgroup: HostgroupId,
+        may_write: bool,
+    ) -> Option<String> {
+        self.fences
+            .borrow_mut()
+            .load()
+            .iter()
+            .find_map(|fence| fence.refusal(protocol, hostgroup, may_write))
     }
 
     /// The reader hostgroup that takes a session's settings while the writer hostgroup `wanted` has no server. Drivers begin with a SET, so
     /// without this no new client could read until there is a writer again. Never one on which the session would keep its connection.
     pub(crate) fn stand_in(&self, protocol: Protocol, wanted: HostgroupId) -> Option<HostgroupId> {
         let (config, candidates) = (self.config(), self.candidates());
-        let reader = config.side(protocol).pairs.iter().find(|pair| pair.writer == wanted)?.reader;
-        let open = |hostgroup| candidates.of(protocol, hostgroup).iter().find(|candidate| candidate.is_open());
+        let reader = config
+            .side(protocol)
+            .pairs
+            .iter()
+            .find(|pair| pair.writer == wanted)?
+            .reader;
+        let open = |hostgroup| {
+            candidates
+                .of(protocol, hostgroup)
+                .iter()
+                .find(|candidate| candidate.is_open())
+        };
         let is_shared = open(reader)?.server.attributes.multiplex;
         (open(wanted).is_none() && is_shared).then_some(reader)
     }
@@ -136,16 +172,39 @@ impl WorkerResources {
 
     /// Counts an error with which the server of `row` has answered.
     #[cold]
-    pub(crate) fn note_error(&self, row: &ServerRow, origin: &Origin, code: &dyn fmt::Display, message: &str) {
-        let source = ErrorSource { hostgroup: row.hostgroup(), server: row.address().clone(), code: format!("{code:.5}") };
-        self.cells.errors[row.protocol.index()].lock().note(source, &origin.user, &origin.schema, &origin.client_addr, message);
+    pub(crate) fn note_error(
+        &self,
+        row: &ServerRow,
+        origin: &Origin,
+        code: &dyn fmt::Display,
+        message: &str,
+    ) {
+        let source = ErrorSource {
+            hostgroup: row.hostgroup(),
+            server: row.address().clone(),
+            code: format!("{code:.5}"),
+        };
+        self.cells.errors[row.protocol.index()].lock().note(
+            source,
+            &origin.user,
+            &origin.schema,
+            &origin.client_addr,
+            message,
+        );
     }
 
     /// Counts a connection to the server of `row` that has failed without an answer, under the `code` that a driver would show.
     #[cold]
     pub(crate) fn note_failure(&self, row: &ServerRow, code: &dyn fmt::Display) {
-        let source = ErrorSource { hostgroup: row.hostgroup(), server: row.address().clone(), code: code.to_string() };
-        errors::count(&mut self.cells.errors[row.protocol.index()].lock().failures, source);
+        let source = ErrorSource {
+            hostgroup: row.hostgroup(),
+            server: row.address().clone(),
+            code: code.to_string(),
+        };
+        errors::count(
+            &mut self.cells.errors[row.protocol.index()].lock().failures,
+            source,
+        );
     }
 
     /// A pseudo-random number (xorshift64*), for spreading, not for secrets.
@@ -161,6 +220,8 @@ impl WorkerResources {
 
 impl fmt::Debug for WorkerResources {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("WorkerResources").field("index", &self.index).finish_non_exhaustive()
+        f.debug_struct("WorkerResources")
+            .field("index", &self.index)
+            .finish_non_exhaustive()
     }
 }

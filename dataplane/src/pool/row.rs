@@ -51,7 +51,13 @@ pub struct ServerRow {
 
 impl ServerRow {
     /// A row that is out of service until it is updated.
-    pub(super) fn new(id: u64, peer: u64, protocol: Protocol, server: &Server, workers: usize) -> Self {
+    pub(super) fn new(
+        id: u64,
+        peer: u64,
+        protocol: Protocol,
+        server: &Server,
+        workers: usize,
+    ) -> Self {
         Self {
             id,
             peer,
@@ -89,7 +95,10 @@ impl ServerRow {
     }
 
     fn is_out_of_service(&self) -> bool {
-        matches!(self.status(), ServerStatus::OfflineHard | ServerStatus::Unreachable)
+        matches!(
+            self.status(),
+            ServerStatus::OfflineHard | ServerStatus::Unreachable
+        )
     }
 
     /// Whether it is cut only because the drain of a planned switchover is over: a single statement may still finish.
@@ -107,11 +116,20 @@ impl ServerRow {
     }
 
     /// Takes the next step of a handover. Callers hold the lock on all rows.
-    pub(super) fn hand_over(self: &Arc<Self>, now: Instant, step: impl FnOnce(Handover) -> Handover) {
+    pub(super) fn hand_over(
+        self: &Arc<Self>,
+        now: Instant,
+        step: impl FnOnce(Handover) -> Handover,
+    ) {
         let handover = step(self.handover());
         *self.handover.lock() = handover;
-        self.is_closed.store(matches!(handover, Handover::Drained | Handover::Deposed), Ordering::Relaxed);
-        self.slots.allowance.store(handover.allowance(now), Ordering::Relaxed);
+        self.is_closed.store(
+            matches!(handover, Handover::Drained | Handover::Deposed),
+            Ordering::Relaxed,
+        );
+        self.slots
+            .allowance
+            .store(handover.allowance(now), Ordering::Relaxed);
         self.serve_waiters();
     }
 
@@ -158,7 +176,8 @@ impl ServerRow {
             } else {
                 refused.remove(&key.account())
             };
-            self.has_refused.store(!refused.is_empty(), Ordering::Relaxed);
+            self.has_refused
+                .store(!refused.is_empty(), Ordering::Relaxed);
         }
     }
 
@@ -218,7 +237,9 @@ impl ServerRow {
             ok: self.sum(|cells| &cells.ok),
             err: self.sum(|cells| &cells.err),
             // The workers' maxima need not have been at the same time.
-            max_used: self.sum(|cells| &cells.max_used).min(u64::from(self.slots.peak())),
+            max_used: self
+                .sum(|cells| &cells.max_used)
+                .min(u64::from(self.slots.peak())),
             queries: self.sum(|cells| &cells.queries),
             bytes_sent: self.sum(|cells| &cells.bytes_sent),
             bytes_recv: self.sum(|cells| &cells.bytes_recv),
@@ -229,6 +250,9 @@ impl ServerRow {
 
 impl fmt::Debug for ServerRow {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ServerRow").field("hostgroup", &self.hostgroup).field("address", &self.address).finish_non_exhaustive()
+        f.debug_struct("ServerRow")
+            .field("hostgroup", &self.hostgroup)
+            .field("address", &self.address)
+            .finish_non_exhaustive()
     }
 }

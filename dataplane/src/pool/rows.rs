@@ -78,30 +78,59 @@ impl ServerRows {
     pub(crate) fn apply(&self, state: &RuntimeState) {
         let mut all = self.all.lock();
         let (mut present, now) = (HashSet::new(), Instant::now());
-        let used: HashSet<_> = all.values().filter(|row| row.slots.peak() > 0).map(|row| (row.protocol, row.hostgroup())).collect();
+        let used: HashSet<_> = all
+            .values()
+            .filter(|row| row.slots.peak() > 0)
+            .map(|row| (row.protocol, row.hostgroup()))
+            .collect();
         for protocol in [Protocol::Mysql, Protocol::Pgsql] {
             let side = state.config.side(protocol);
             for server in state.placement.servers(protocol) {
                 let row = self.find(&mut all, protocol, server);
                 let is_opened = row.update(server);
                 // The first writer after a start has no crowd waiting for it.
-                if is_opened && side.is_writer(server.hostgroup) && used.contains(&(protocol, server.hostgroup)) {
-                    row.hand_over(now, |_| Handover::Opening { since: now, burst: side.variables.reconnect_burst });
+                if is_opened
+                    && side.is_writer(server.hostgroup)
+                    && used.contains(&(protocol, server.hostgroup))
+                {
+                    row.hand_over(now, |_| Handover::Opening {
+                        since: now,
+                        burst: side.variables.reconnect_burst,
+                    });
                 }
                 present.insert(row.id);
             }
         }
         let demotions = state.placement.demotions().iter();
-        let drains: HashMap<_, _> = demotions.map(|one| ((one.protocol, one.hostgroup, one.address.clone()), one.drain)).collect();
+        let drains: HashMap<_, _> = demotions
+            .map(|one| {
+                (
+                    (one.protocol, one.hostgroup, one.address.clone()),
+                    one.drain,
+                )
+            })
+            .collect();
         for (key, row) in all.iter() {
             let has_left = !present.contains(&row.id);
             // What is open on a server that has left its domain would go on writing to a former writer.
-            let has_left_domain = has_left && state.config.side(row.protocol).is_writer(row.hostgroup());
-            let drain = drains.get(key).copied().filter(|_| has_left || !row.is_online()).or(has_left_domain.then_some(Duration::ZERO));
+            let has_left_domain =
+                has_left && state.config.side(row.protocol).is_writer(row.hostgroup());
+            let drain = drains
+                .get(key)
+                .copied()
+                .filter(|_| has_left || !row.is_online())
+                .or(has_left_domain.then_some(Duration::ZERO));
             row.hand_over(now, |handover| handover.placed(drain, now));
             if has_left {
-                let pair = state.config.side(row.protocol).pairs.iter().find(|pair| pair.reader == row.hostgroup());
-                let of_reader = pair.and_then(|pair| drains.get(&(row.protocol, pair.writer, row.address().clone())));
+                let pair = state
+                    .config
+                    .side(row.protocol)
+                    .pairs
+                    .iter()
+                    .find(|pair| pair.reader == row.hostgroup());
+                let of_reader = pair.and_then(|pair| {
+                    drains.get(&(row.protocol, pair.writer, row.address().clone()))
+                });
                 row.leave(how_left(row, drain.or(of_reader.copied()), state));
             }
         }
@@ -118,7 +147,10 @@ impl ServerRows {
             self.has_handovers.store(false, Ordering::Relaxed);
             for row in all.values().filter(|row| row.handover().is_timed()) {
                 row.hand_over(now, |handover| handover.at(now, row.slots.max()));
-                self.drained.fetch_add(u64::from(row.handover() == Handover::Drained), Ordering::Relaxed);
+                self.drained.fetch_add(
+                    u64::from(row.handover() == Handover::Drained),
+                    Ordering::Relaxed,
+                );
                 self.has_handovers.store(true, Ordering::Relaxed);
             }
         }
@@ -136,11 +168,23 @@ impl ServerRows {
     }
 
     /// The writers that have stalled for `limit`, and the ids of the rows whose servers are to be asked why they do not answer.
-    pub(crate) fn write_stalls(&self, state: &RuntimeState, limit: Duration) -> (Vec<WriteStall>, Vec<u64>) {
+    pub(crate) fn write_stalls(
+        &self,
+        state: &RuntimeState,
+        limit: Duration,
+    ) -> (Vec<WriteStall>, Vec<u64>) {
         let (mut stalls, mut unexplained, now) = (Vec::new(), Vec::new(), Instant::now());
-        for row in self.all.lock().values().filter(|row| state.config.side(row.protocol).is_writer(row.hostgroup())) {
+        for row in self
+            .all
+            .lock()
+            .values()
+            .filter(|row| state.config.side(row.protocol).is_writer(row.hostgroup()))
+        {
             let mut watch = row.stall.lock();
-            if let Some((lasted, cause)) = watch.sample(row.write_counts(), now, limit).filter(|_| row.is_online()) {
+            if let Some((lasted, cause)) = watch
+                .sample(row.write_counts(), now, limit)
+                .filter(|_| row.is_online())
+            {
                 stalls.push(WriteStall {
                     protocol: row.protocol,
                     hostgroup: row.hostgroup(),
@@ -159,49 +203,93 @@ impl ServerRows {
         self.find(&mut self.all.lock(), protocol, server)
     }
 
-    fn find(&self, all: &mut BTreeMap<RowKey, Arc<ServerRow>>, protocol: Protocol, server: &Server) -> Arc<ServerRow> {
+    fn find(
+        &self,
+        all: &mut BTreeMap<RowKey, Arc<ServerRow>>,
+        protocol: Protocol,
+        server: &Server,
+    ) -> Arc<ServerRow> {
         static LAST_ID: AtomicU64 = AtomicU64::new(0);
         let key = (protocol, server.hostgroup, server.address.clone());
         if let Some(row) = all.get(&key) {
             return Arc::clone(row);
         }
         let id = LAST_ID.fetch_add(1, Ordering::Relaxed) + 1;
-        let sibling = all.values().find(|row| row.protocol == protocol && *row.address() == server.address);
-        let row = Arc::new(ServerRow::new(id, sibling.map_or(id, |row| row.peer), protocol, server, self.wanted.len()));
+        let sibling = all
+            .values()
+            .find(|row| row.protocol == protocol && *row.address() == server.address);
+        let row = Arc::new(ServerRow::new(
+            id,
+            sibling.map_or(id, |row| row.peer),
+            protocol,
+            server,
+            self.wanted.len(),
+        ));
         all.insert(key, Arc::clone(&row));
         row
     }
 
     /// Ids of the rows whose running work is to be cut.
     pub(crate) fn cut(&self) -> Vec<u64> {
-        self.all.lock().values().filter(|row| row.is_cut() && row.slots.held() > 0).map(|row| row.id).collect()
+        self.all
+            .lock()
+            .values()
+            .filter(|row| row.is_cut() && row.slots.held() > 0)
+            .map(|row| row.id)
+            .collect()
     }
 
     /// The rows of [`Self::stats`], and all others that are remembered.
     pub(crate) fn all_stats(&self) -> [Vec<PoolRow>; 2] {
         let mut rows = [Vec::new(), Vec::new()];
-        self.all.lock().values().for_each(|row| rows[usize::from(!row.is_shown())].push(row.stats()));
+        self.all
+            .lock()
+            .values()
+            .for_each(|row| rows[usize::from(!row.is_shown())].push(row.stats()));
         rows
     }
 
     /// Lowers `max_used` of a worker to what it uses now. Only that worker may call it.
     pub(crate) fn reset_max_used(&self, protocol: Protocol, worker: usize) {
-        for cells in self.all.lock().values().filter(|row| row.protocol == protocol).map(|row| &row.cells[worker]) {
+        for cells in self
+            .all
+            .lock()
+            .values()
+            .filter(|row| row.protocol == protocol)
+            .map(|row| &row.cells[worker])
+        {
             cells.max_used.set(cells.used.get());
         }
     }
 
     /// Rows of the present configuration, and removed ones that still have connections.
     pub(crate) fn stats(&self) -> Vec<PoolRow> {
-        self.all.lock().values().filter(|row| row.is_shown()).map(|row| row.stats()).collect()
+        self.all
+            .lock()
+            .values()
+            .filter(|row| row.is_shown())
+            .map(|row| row.stats())
+            .collect()
     }
 }
 
 /// Work on a server that left a hostgroup may finish if the server is still in service elsewhere; on a member of a domain, if it has a
 /// `drain` and can be reached.
 fn how_left(row: &ServerRow, drain: Option<Duration>, state: &RuntimeState) -> ServerStatus {
-    let is =
-        |status| state.placement.servers(row.protocol).iter().any(|server| server.address == *row.address() && server.status == status);
-    let may_finish = drain.map_or_else(|| is(ServerStatus::Online), |drain| !drain.is_zero() && !is(ServerStatus::Unreachable));
-    if may_finish { ServerStatus::OfflineSoft } else { ServerStatus::OfflineHard }
+    let is = |status| {
+        state
+            .placement
+            .servers(row.protocol)
+            .iter()
+            .any(|server| server.address == *row.address() && server.status == status)
+    };
+    let may_finish = drain.map_or_else(
+        || is(ServerStatus::Online),
+        |drain| !drain.is_zero() && !is(ServerStatus::Unreachable),
+    );
+    if may_finish {
+        ServerStatus::OfflineSoft
+    } else {
+        ServerStatus::OfflineHard
+    }
 }

@@ -77,7 +77,10 @@ impl ServerRow {
     /// Hands free slots to waiters in their order.
     pub(super) fn serve_waiters(self: &Arc<Self>) {
         while self.slots.has_waiters() && self.slots.take() {
-            let (slot, waiter) = (Slot(Arc::clone(self)), self.slots.with_waiters(|queue| queue.waiters.pop_front()));
+            let (slot, waiter) = (
+                Slot(Arc::clone(self)),
+                self.slots.with_waiters(|queue| queue.waiters.pop_front()),
+            );
             // Who gives up in this moment leaves it to the next.
             let _ = waiter.map(|waiter| waiter.slot.send(slot));
         }
@@ -86,7 +89,13 @@ impl ServerRow {
     /// Waits for a slot; an error = the server is not to be waited for any more.
     pub(super) fn next_slot(self: &Arc<Self>, worker: usize) -> oneshot::Receiver<Slot> {
         let (slot, next) = oneshot::channel();
-        self.slots.with_waiters(|queue| queue.waiters.push_back(SlotWaiter { worker, since: Instant::now(), slot }));
+        self.slots.with_waiters(|queue| {
+            queue.waiters.push_back(SlotWaiter {
+                worker,
+                since: Instant::now(),
+                slot,
+            })
+        });
         // One may have become free in the meantime.
         self.serve_waiters();
         next
@@ -96,7 +105,11 @@ impl ServerRow {
 impl Slots {
     /// For so many connections.
     pub(super) fn new(max: u32) -> Self {
-        Self { max: AtomicU32::new(max), allowance: AtomicU32::new(u32::MAX), ..Self::default() }
+        Self {
+            max: AtomicU32::new(max),
+            allowance: AtomicU32::new(u32::MAX),
+            ..Self::default()
+        }
     }
 
     pub(super) fn max(&self) -> u32 {
@@ -119,7 +132,9 @@ impl Slots {
     }
 
     fn take(&self) -> bool {
-        let taken = self.held.try_take(self.max().min(self.allowance.load(Ordering::Relaxed)));
+        let taken = self
+            .held
+            .try_take(self.max().min(self.allowance.load(Ordering::Relaxed)));
         if taken {
             self.peak.fetch_max(self.held.get(), Ordering::Relaxed);
         }
@@ -128,7 +143,8 @@ impl Slots {
 
     /// Whether somebody waits. A load unless the row is at its limit.
     pub(crate) fn has_waiters(&self) -> bool {
-        self.waiting.load(Ordering::SeqCst) > 0 && self.with_waiters(|queue| !queue.waiters.is_empty())
+        self.waiting.load(Ordering::SeqCst) > 0
+            && self.with_waiters(|queue| !queue.waiters.is_empty())
     }
 
     /// Whether a connection that comes back to `worker` is to be closed though a client there may wait for it, because the first in the queue is
@@ -136,7 +152,10 @@ impl Slots {
     pub(super) fn is_due_elsewhere(&self, worker: usize, now: Instant) -> bool {
         let is_long_ago = |then: Instant| now.saturating_duration_since(then) > TICK;
         self.with_waiters(|queue| {
-            let is_due = queue.waiters.front().is_some_and(|first| first.worker != worker && is_long_ago(first.since))
+            let is_due = queue
+                .waiters
+                .front()
+                .is_some_and(|first| first.worker != worker && is_long_ago(first.since))
                 && queue.moved.is_none_or(is_long_ago);
             if is_due {
                 queue.moved = Some(now);
@@ -154,11 +173,18 @@ impl Slots {
     /// Uses the queue without those at its front who have given up.
     fn with_waiters<T>(&self, act: impl FnOnce(&mut SlotQueue) -> T) -> T {
         let mut queue = self.queue.lock();
-        while queue.waiters.front().is_some_and(|first| first.slot.is_closed()) {
+        while queue
+            .waiters
+            .front()
+            .is_some_and(|first| first.slot.is_closed())
+        {
             queue.waiters.pop_front();
         }
         let done = act(&mut queue);
-        self.waiting.store(u32::try_from(queue.waiters.len()).unwrap_or(u32::MAX), Ordering::SeqCst);
+        self.waiting.store(
+            u32::try_from(queue.waiters.len()).unwrap_or(u32::MAX),
+            Ordering::SeqCst,
+        );
         done
     }
 }

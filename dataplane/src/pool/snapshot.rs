@@ -71,23 +71,31 @@ impl Candidates {
     pub fn of(&self, protocol: Protocol, hostgroup: HostgroupId) -> &[Candidate] {
         let all = self.all(protocol);
         let start = all.partition_point(|candidate| candidate.server.hostgroup < hostgroup);
-        let count = all[start..].partition_point(|candidate| candidate.server.hostgroup == hostgroup);
+        let count =
+            all[start..].partition_point(|candidate| candidate.server.hostgroup == hostgroup);
         &all[start..start + count]
     }
 }
 
 impl Snapshot {
     pub(super) fn new(config: Arc<RuntimeConfig>) -> Self {
-        Self { config, stand_ins: Default::default() }
+        Self {
+            config,
+            stand_ins: Default::default(),
+        }
     }
 
     /// The account behind a name, be it a user's or not.
     pub(crate) fn account(&self, protocol: Protocol, name: &str, secret: &Secret) -> Account {
         let users = &self.side(protocol).users;
         // For those who exist too, so that the first login under a configuration takes as long for all.
-        let stand_ins = self.stand_ins[protocol.index()].get_or_init(|| StandIns::among(users, secret));
+        let stand_ins =
+            self.stand_ins[protocol.index()].get_or_init(|| StandIns::among(users, secret));
         match users.get(name) {
-            Some(user) => Account { user: Arc::clone(user), exists: true },
+            Some(user) => Account {
+                user: Arc::clone(user),
+                exists: true,
+            },
             None => stand_ins.account(protocol, name, secret),
         }
     }
@@ -122,13 +130,33 @@ mod tests {
         let workers = Workers::new(1, first.clone());
         let ctx = &workers.contexts[0];
         let snapshot = ctx.config();
-        let slower = Arc::new(Placement::new(vec![Server { latency_us: 700, ..server(1, "a", 1) }], Vec::new()));
-        workers.swap(RuntimeState { placement: Arc::clone(&slower), ..first });
+        let slower = Arc::new(Placement::new(
+            vec![Server {
+                latency_us: 700,
+                ..server(1, "a", 1)
+            }],
+            Vec::new(),
+        ));
+        workers.swap(RuntimeState {
+            placement: Arc::clone(&slower),
+            ..first
+        });
         assert!(Rc::ptr_eq(&snapshot, &ctx.config()));
         let candidates = ctx.candidates();
-        assert_eq!(candidates.of(Protocol::Mysql, HostgroupId(1))[0].server.latency_us, 700);
-        workers.swap(RuntimeState { placement: slower, ..config(2, &[]) });
+        assert_eq!(
+            candidates.of(Protocol::Mysql, HostgroupId(1))[0]
+                .server
+                .latency_us,
+            700
+        );
+        workers.swap(RuntimeState {
+            placement: slower,
+            ..config(2, &[])
+        });
         assert_eq!(ctx.config().index, 2);
-        assert!(Rc::ptr_eq(&candidates, &ctx.candidates()), "nor the other way round");
+        assert!(
+            Rc::ptr_eq(&candidates, &ctx.candidates()),
+            "nor the other way round"
+        );
     }
 }

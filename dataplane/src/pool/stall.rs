@@ -46,11 +46,20 @@ impl StallCause {
 impl fmt::Display for WriteStall {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let why = match self.cause {
-            StallCause::Stalled => "none is answered (look for locks, long statements or a slow disk)",
+            StallCause::Stalled => {
+                "none is answered (look for locks, long statements or a slow disk)"
+            }
             StallCause::StorageFull => "its storage is full (free some space)",
-            StallCause::AcksMissing => "its commits wait for a synchronous replica (bring one back)",
+            StallCause::AcksMissing => {
+                "its commits wait for a synchronous replica (bring one back)"
+            }
         };
-        write!(f, "no write has succeeded on {} for {} s: {why}", self.address, self.lasted.as_secs())
+        write!(
+            f,
+            "no write has succeeded on {} for {} s: {why}",
+            self.address,
+            self.lasted.as_secs()
+        )
     }
 }
 
@@ -77,10 +86,19 @@ pub(super) struct StallWatch {
 impl StallWatch {
     /// Takes the counts of this moment; returns a stall that has lasted for `limit`. It ends with an answer, or when nobody has tried to
     /// write for as long.
-    pub(super) fn sample(&mut self, counts: WriteCounts, now: Instant, limit: Duration) -> Option<(Duration, StallCause)> {
+    pub(super) fn sample(
+        &mut self,
+        counts: WriteCounts,
+        now: Instant,
+        limit: Duration,
+    ) -> Option<(Duration, StallCause)> {
         let is_full = counts.full != self.counts.full;
         let is_tried = is_full || counts.waiting > 0;
-        if counts.answered != self.counts.answered || self.span.is_none_or(|(_, last)| !is_tried && now - last > limit) {
+        if counts.answered != self.counts.answered
+            || self
+                .span
+                .is_none_or(|(_, last)| !is_tried && now - last > limit)
+        {
             *self = Self::default();
         }
         self.counts = counts;
@@ -90,7 +108,11 @@ impl StallWatch {
         let lasted = self.span.map(|(first, last)| last - first)?;
         if is_full {
             self.cause = Some(StallCause::StorageFull);
-        } else if is_tried && self.cause.is_none() && lasted >= limit / 2 && self.asked.is_none_or(|asked| now - asked >= limit) {
+        } else if is_tried
+            && self.cause.is_none()
+            && lasted >= limit / 2
+            && self.asked.is_none_or(|asked| now - asked >= limit)
+        {
             // Early, so that the first alert has its cause.
             (self.asked, self.wants_cause) = (Some(now), true);
         }
@@ -114,14 +136,24 @@ mod tests {
             ("f.f.fa", "....F."),
             ("ww.w.....", "...SSSS.."),
         ] {
-            let (mut watch, mut counts, mut now) = (StallWatch::default(), WriteCounts::default(), Instant::now());
+            let (mut watch, mut counts, mut now) = (
+                StallWatch::default(),
+                WriteCounts::default(),
+                Instant::now(),
+            );
             let seen = samples.chars().map(|sample| {
                 counts.waiting = u64::from("wa".contains(sample));
                 counts.answered += u64::from(sample == 'a');
                 counts.full += u64::from(sample == 'f');
                 now += Duration::from_secs(1);
                 let stall = watch.sample(counts, now, Duration::from_secs(3));
-                stall.map_or('.', |(_, cause)| if cause == StallCause::StorageFull { 'F' } else { 'S' })
+                stall.map_or('.', |(_, cause)| {
+                    if cause == StallCause::StorageFull {
+                        'F'
+                    } else {
+                        'S'
+                    }
+                })
             });
             assert_eq!(seen.collect::<String>(), expected, "{samples}");
         }

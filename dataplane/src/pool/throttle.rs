@@ -14,8 +14,16 @@ pub(super) struct Throttle {
 
 impl Throttle {
     /// Counts a connection, if the hostgroup may have one more.
-    pub(super) fn admits(&mut self, hostgroup: (Protocol, HostgroupId), per_second: u32, now: Instant) -> bool {
-        if self.began.is_none_or(|began| now.saturating_duration_since(began) >= Duration::from_secs(1)) {
+    pub(super) fn admits(
+        &mut self,
+        hostgroup: (Protocol, HostgroupId),
+        per_second: u32,
+        now: Instant,
+    ) -> bool {
+        if self
+            .began
+            .is_none_or(|began| now.saturating_duration_since(began) >= Duration::from_secs(1))
+        {
             self.began = Some(now);
             self.opened.clear();
         }
@@ -33,9 +41,20 @@ mod tests {
     #[test]
     fn each_hostgroup_has_so_many_a_second() {
         let (mut throttle, start) = (Throttle::default(), Instant::now());
-        for (hostgroup, millis, expected) in [(1, 0, true), (1, 1, true), (1, 2, false), (2, 3, true), (1, 999, false), (1, 1000, true)] {
+        for (hostgroup, millis, expected) in [
+            (1, 0, true),
+            (1, 1, true),
+            (1, 2, false),
+            (2, 3, true),
+            (1, 999, false),
+            (1, 1000, true),
+        ] {
             let now = start + Duration::from_millis(millis);
-            assert_eq!(throttle.admits((Protocol::Mysql, HostgroupId(hostgroup)), 2, now), expected, "{hostgroup} at {millis}");
+            assert_eq!(
+                throttle.admits((Protocol::Mysql, HostgroupId(hostgroup)), 2, now),
+                expected,
+                "{hostgroup} at {millis}"
+            );
         }
     }
 }

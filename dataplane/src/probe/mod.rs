@@ -89,21 +89,35 @@ pub struct ProbeConnection {
 impl Prober {
     pub(crate) fn start(logins: Arc<Logins>) -> io::Result<Self> {
         let timers = Handle::try_current().map_err(io::Error::other)?;
-        #[expect(clippy::disallowed_methods, reason = "holds tasks until they start: one for each configured server")]
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "holds tasks until they start: one for each configured server"
+        )]
         let (tasks, mut waiting) = mpsc::unbounded_channel::<Option<TaskStart>>();
         let thread = driver::start_thread("prober".into(), async move || {
             let (_timers, chunks) = (timers.enter(), ChunkPool::new());
             while let Some(Some(start)) = waiting.recv().await {
-                start(ProbeConnector { logins: Arc::clone(&logins), chunks: chunks.clone() });
+                start(ProbeConnector {
+                    logins: Arc::clone(&logins),
+                    chunks: chunks.clone(),
+                });
             }
         })?;
-        Ok(Self { tasks, thread: Some(thread) })
+        Ok(Self {
+            tasks,
+            thread: Some(thread),
+        })
     }
 
     /// Runs a task on the thread. It may use the timers of the tokio runtime in which the prober was started.
-    pub fn spawn<F: Future<Output = ()> + 'static>(&self, task: impl FnOnce(ProbeConnector) -> F + Send + 'static) {
+    pub fn spawn<F: Future<Output = ()> + 'static>(
+        &self,
+        task: impl FnOnce(ProbeConnector) -> F + Send + 'static,
+    ) {
         // The thread runs for as long as `self` exists.
-        let _ = self.tasks.send(Some(Box::new(move |connector| driver::spawn(task(connector)))));
+        let _ = self.tasks.send(Some(Box::new(move |connector| {
+            driver::spawn(task(connector))
+        })));
     }
 }
 
@@ -120,15 +134,35 @@ impl ProbeConnector {
     ///
     /// # Errors
     /// As for clients' connections: [`ConnectError::Server`], `UnknownServer` and `Unusable` mean that a server has answered.
-    pub async fn connect(&self, server: &ProbedServer, account: &ProbeAccount) -> Result<ProbeConnection, ConnectError> {
-        let target = LoginTarget { address: &server.address, tls: &server.tls, logins: &self.logins, chunks: &self.chunks };
-        let (link, id, is_mariadb) = match server.protocol {
-            Protocol::Mysql => {
-                mysql::log_in(target, account).await.map(|login| (login.link, login.thread_id, login.product == Product::Mariadb))?
-            }
-            Protocol::Pgsql => pgsql::log_in(target, account).await.map(|login| (login.link, login.key.map_or(0, |key| key.pid), false))?,
+    pub async fn connect(
+        &self,
+        server: &ProbedServer,
+        account: &ProbeAccount,
+    ) -> Result<ProbeConnection, ConnectError> {
+        let target = LoginTarget {
+            address: &server.address,
+            tls: &server.tls,
+            logins: &self.logins,
+            chunks: &self.chunks,
         };
-        Ok(ProbeConnection { protocol: server.protocol, link: Some(link), id, is_mariadb })
+        let (link, id, is_mariadb) = match server.protocol {
+            Protocol::Mysql => mysql::log_in(target, account).await.map(|login| {
+                (
+                    login.link,
+                    login.thread_id,
+                    login.product == Product::Mariadb,
+                )
+            })?,
+            Protocol::Pgsql => pgsql::log_in(target, account)
+                .await
+                .map(|login| (login.link, login.key.map_or(0, |key| key.pid), false))?,
+        };
+        Ok(ProbeConnection {
+            protocol: server.protocol,
+            link: Some(link),
+            id,
+            is_mariadb,
+        })
     }
 }
 
@@ -159,7 +193,10 @@ impl ProbeConnection {
     /// # Errors
     /// [`ConnectError::Server`] is the server's own and leaves the connection in use, unless the server closes it; behind all others it is closed.
     pub async fn query(&mut self, sql: &str) -> Result<QueryRows, ConnectError> {
-        let mut link = self.link.take().ok_or_else(|| ConnectError::Protocol("the connection has ended".into()))?;
+        let mut link = self
+            .link
+            .take()
+            .ok_or_else(|| ConnectError::Protocol("the connection has ended".into()))?;
         let rows = match self.protocol {
             Protocol::Mysql => mysql::ask(&mut link, sql).await,
             Protocol::Pgsql => pgsql::ask(&mut link, sql).await,
@@ -188,12 +225,16 @@ impl fmt::Debug for Prober {
 
 impl fmt::Debug for ProbeConnection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ProbeConnection").field("is_open", &self.link.is_some()).finish_non_exhaustive()
+        f.debug_struct("ProbeConnection")
+            .field("is_open", &self.link.is_some())
+            .finish_non_exhaustive()
     }
 }
 
 impl fmt::Debug for ProbeAccount {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ProbeAccount").field("user", &self.user).finish_non_exhaustive()
+        f.debug_struct("ProbeAccount")
+            .field("user", &self.user)
+            .finish_non_exhaustive()
     }
 }

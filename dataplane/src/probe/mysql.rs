@@ -15,17 +15,33 @@ use crate::backend::mysql::packets::Packets;
 use crate::pool::ConnectError;
 
 /// Logs in without any option that changes the form of answers: [`rows`] reads the plainest.
-pub(super) async fn log_in(target: LoginTarget<'_>, account: &ProbeAccount) -> Result<LoggedIn, ConnectError> {
+pub(super) async fn log_in(
+    target: LoginTarget<'_>,
+    account: &ProbeAccount,
+) -> Result<LoggedIn, ConnectError> {
     let password = Zeroizing::new(account.password.as_bytes().to_vec());
-    let proof = if password.is_empty() { Proof::Empty } else { Proof::Clear(password) };
-    let login = ServerLogin { proof, charset: charset::UTF8MB4_GENERAL_CI };
+    let proof = if password.is_empty() {
+        Proof::Empty
+    } else {
+        Proof::Clear(password)
+    };
+    let login = ServerLogin {
+        proof,
+        charset: charset::UTF8MB4_GENERAL_CI,
+    };
     login::log_in(target, &account.user, &login, Capabilities::NONE).await
 }
 
 pub(super) async fn ask(link: &mut Link, sql: &str) -> Result<QueryRows, ConnectError> {
     let mut packets = Packets::new(link, MAX_ANSWER);
-    let command = if sql.is_empty() { byte::PING } else { byte::QUERY };
-    packets.write(&[&[command], sql.as_bytes()].concat()).await?;
+    let command = if sql.is_empty() {
+        byte::PING
+    } else {
+        byte::QUERY
+    };
+    packets
+        .write(&[&[command], sql.as_bytes()].concat())
+        .await?;
     let rows = rows(&mut packets).await?;
     packets.end()?;
     Ok(rows)
@@ -41,8 +57,15 @@ async fn rows(packets: &mut Packets<'_>) -> Result<QueryRows, ConnectError> {
     if head.first() == Some(&0) {
         return Ok(rows);
     }
-    for _ in 0..Reader::new(&head).lenenc("column count").map_err(protocol)? {
-        rows.columns.push(packets.read_with(|definition| Column::decode_name(definition).map_err(protocol)).await?);
+    for _ in 0..Reader::new(&head)
+        .lenenc("column count")
+        .map_err(protocol)?
+    {
+        rows.columns.push(
+            packets
+                .read_with(|definition| Column::decode_name(definition).map_err(protocol))
+                .await?,
+        );
     }
     packets.read().await?;
     loop {
@@ -52,7 +75,17 @@ async fn rows(packets: &mut Packets<'_>) -> Result<QueryRows, ConnectError> {
             return Ok(rows);
         }
         let mut reader = Reader::new(&payload);
-        let value = |_: &String| Ok(reader.nullable_bytes("value")?.map(|value| String::from_utf8_lossy(value).into_owned()));
-        rows.rows.push(rows.columns.iter().map(value).collect::<Result<_, WireError>>().map_err(protocol)?);
+        let value = |_: &String| {
+            Ok(reader
+                .nullable_bytes("value")?
+                .map(|value| String::from_utf8_lossy(value).into_owned()))
+        };
+        rows.rows.push(
+            rows.columns
+                .iter()
+                .map(value)
+                .collect::<Result<_, WireError>>()
+                .map_err(protocol)?,
+        );
     }
 }

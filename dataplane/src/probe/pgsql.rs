@@ -11,9 +11,20 @@ use crate::backend::pgsql::messages::MessageReader;
 use crate::backend::pgsql::{BackendError, Credentials};
 use crate::pool::ConnectError;
 
-pub(super) async fn log_in(target: LoginTarget<'_>, account: &ProbeAccount) -> Result<login::LoggedIn, ConnectError> {
-    let startup = [("application_name".to_owned(), "quorumsql-monitor".to_owned())];
-    let credentials = Credentials { user: &account.user, password: &account.password, database: &account.database, startup: &startup };
+pub(super) async fn log_in(
+    target: LoginTarget<'_>,
+    account: &ProbeAccount,
+) -> Result<login::LoggedIn, ConnectError> {
+    let startup = [(
+        "application_name".to_owned(),
+        "quorumsql-monitor".to_owned(),
+    )];
+    let credentials = Credentials {
+        user: &account.user,
+        password: &account.password,
+        database: &account.database,
+        startup: &startup,
+    };
     Ok(login::log_in(target, credentials).await?)
 }
 
@@ -30,8 +41,15 @@ async fn rows(messages: MessageReader<'_>) -> Result<QueryRows, BackendError> {
         match tag {
             tag::ROW_DESCRIPTION => rows.columns = backend::decode_column_names(body)?,
             tag::DATA_ROW => {
-                let text = |value: Option<&[u8]>| value.map(|value| String::from_utf8_lossy(value).into_owned());
-                rows.rows.push(backend::decode_data_row(body)?.into_iter().map(text).collect());
+                let text = |value: Option<&[u8]>| {
+                    value.map(|value| String::from_utf8_lossy(value).into_owned())
+                };
+                rows.rows.push(
+                    backend::decode_data_row(body)?
+                        .into_iter()
+                        .map(text)
+                        .collect(),
+                );
             }
             _ => {}
         }

@@ -12,13 +12,20 @@ use crate::rules::RuleOutcome;
 const MAX_KEYS: usize = 100;
 
 /// Makes `hostgroup` the destination, or says why the hint does not count.
-pub(crate) fn apply(hostgroup: u32, side: &ProtocolConfig, user: &str, rules: &mut RuleOutcome) -> Result<(), &'static str> {
+pub(crate) fn apply(
+    hostgroup: u32,
+    side: &ProtocolConfig,
+    user: &str,
+    rules: &mut RuleOutcome,
+) -> Result<(), &'static str> {
     match side.variables.hint_order {
         HintOrder::Never => Err("query_processor_first_comment_parsing is 0"),
         HintOrder::BeforeRules if rules.destination.is_some() => {
             Err("query_processor_first_comment_parsing is 1, and a rule names a hostgroup")
         }
-        _ if !side.users.get(user).is_some_and(|user| user.hints) => Err("the user is unknown, or has the attribute \"hints\": false"),
+        _ if !side.users.get(user).is_some_and(|user| user.hints) => {
+            Err("the user is unknown, or has the attribute \"hints\": false")
+        }
         HintOrder::BeforeRules | HintOrder::AfterRules => {
             (rules.destination, rules.destination_rule) = (Some(HostgroupId(hostgroup)), None);
             Ok(())
@@ -38,8 +45,19 @@ impl IgnoredKeys {
 
 /// Names each key once per node. The worker's set is asked first, so that a known key takes no lock.
 #[cold]
-pub(crate) fn warn_once(keys: &[Box<str>], user: &str, of_worker: &RefCell<IgnoredKeys>, of_node: &Mutex<IgnoredKeys>) {
-    for key in keys.iter().filter(|key| of_worker.borrow_mut().is_new(key) && of_node.lock().is_new(key)) {
-        tracing::warn!(user, "comment hint `{key}` is ignored: only hostgroup=NUMBER has an effect");
+pub(crate) fn warn_once(
+    keys: &[Box<str>],
+    user: &str,
+    of_worker: &RefCell<IgnoredKeys>,
+    of_node: &Mutex<IgnoredKeys>,
+) {
+    for key in keys
+        .iter()
+        .filter(|key| of_worker.borrow_mut().is_new(key) && of_node.lock().is_new(key))
+    {
+        tracing::warn!(
+            user,
+            "comment hint `{key}` is ignored: only hostgroup=NUMBER has an effect"
+        );
     }
 }

@@ -8,7 +8,9 @@ use std::cell::Cell;
 
 use quorumsql_wire::sql::StatementFacts;
 
-pub(crate) use route::{Affinity, Destination, HeldConnection, Route, RouteError, RouteInput, route};
+pub(crate) use route::{
+    Affinity, Destination, HeldConnection, Route, RouteError, RouteInput, route,
+};
 
 use crate::config::{HostgroupId, Protocol, RuntimeConfig, Server, ServerStatus, User};
 
@@ -23,12 +25,20 @@ pub(crate) struct DefaultHostgroup {
 impl DefaultHostgroup {
     /// Of a user that logs in.
     pub(crate) fn new(user: &User) -> Self {
-        Self { hostgroup: Cell::new(user.default_hostgroup), index: Cell::new(0) }
+        Self {
+            hostgroup: Cell::new(user.default_hostgroup),
+            index: Cell::new(0),
+        }
     }
 
     /// As `config` has it for the user called `name`.
     #[inline]
-    pub(crate) fn under(&self, config: &RuntimeConfig, protocol: Protocol, name: &str) -> HostgroupId {
+    pub(crate) fn under(
+        &self,
+        config: &RuntimeConfig,
+        protocol: Protocol,
+        name: &str,
+    ) -> HostgroupId {
         if self.index.replace(config.index) != config.index
             && let Some(user) = config.side(protocol).users.get(name)
         {
@@ -70,8 +80,15 @@ pub(crate) fn log_guarded(facts: &StatementFacts, route: &Route) {
     let text = String::from_utf8_lossy(&facts.digest_text[..facts.digest_text.len().min(SHOWN)]);
     let digest = format!("digest 0x{:016X} {text}", facts.digest);
     match route {
-        Route::Server(Destination { hostgroup, guarded: Some(reason), .. }) => {
-            tracing::warn!("routing guard: the rules send {reason} to a reader, and it goes to writer hostgroup {}: {digest}", hostgroup.0)
+        Route::Server(Destination {
+            hostgroup,
+            guarded: Some(reason),
+            ..
+        }) => {
+            tracing::warn!(
+                "routing guard: the rules send {reason} to a reader, and it goes to writer hostgroup {}: {digest}",
+                hostgroup.0
+            )
         }
         Route::Refuse(refusal) => tracing::warn!("{refusal}: {digest}"),
         _ => {}
@@ -101,23 +118,56 @@ mod tests {
 
     #[test]
     fn the_default_hostgroup_is_that_of_the_row_in_force() {
-        let sessions = [Protocol::Mysql, Protocol::Pgsql].map(|protocol| (protocol, DefaultHostgroup::new(&user(10))));
+        let sessions = [Protocol::Mysql, Protocol::Pgsql]
+            .map(|protocol| (protocol, DefaultHostgroup::new(&user(10))));
         for (index, row, want) in [(2, Some(20), 20), (3, None, 20), (4, Some(30), 30)] {
-            let users = row.map(|hostgroup| ("app".to_owned(), Arc::new(user(hostgroup)))).into_iter().collect();
-            let side = Arc::new(ProtocolConfig { users, ..ProtocolConfig::default() });
-            let config = RuntimeConfig { index, revision: index, mysql: Arc::clone(&side), pgsql: side };
+            let users = row
+                .map(|hostgroup| ("app".to_owned(), Arc::new(user(hostgroup))))
+                .into_iter()
+                .collect();
+            let side = Arc::new(ProtocolConfig {
+                users,
+                ..ProtocolConfig::default()
+            });
+            let config = RuntimeConfig {
+                index,
+                revision: index,
+                mysql: Arc::clone(&side),
+                pgsql: side,
+            };
             for (protocol, session) in &sessions {
-                assert_eq!(session.under(&config, *protocol, "app"), HostgroupId(want), "{protocol:?} {index}");
+                assert_eq!(
+                    session.under(&config, *protocol, "app"),
+                    HostgroupId(want),
+                    "{protocol:?} {index}"
+                );
             }
         }
     }
 
     #[test]
     fn only_online_servers_with_weight_are_candidates() {
-        let server = Server::new(HostgroupId(1), ServerAddress { host: "db".into(), port: 3306 }, 10);
-        assert!(!is_candidate(&Server { weight: 0, ..server.clone() }));
+        let server = Server::new(
+            HostgroupId(1),
+            ServerAddress {
+                host: "db".into(),
+                port: 3306,
+            },
+            10,
+        );
+        assert!(!is_candidate(&Server {
+            weight: 0,
+            ..server.clone()
+        }));
         for status in ServerStatus::ALL {
-            assert_eq!(is_candidate(&Server { status, ..server.clone() }), status == ServerStatus::Online, "{status:?}");
+            assert_eq!(
+                is_candidate(&Server {
+                    status,
+                    ..server.clone()
+                }),
+                status == ServerStatus::Online,
+                "{status:?}"
+            );
         }
     }
 

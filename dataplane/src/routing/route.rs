@@ -82,18 +82,30 @@ pub(crate) enum RouteError {
     /// It writes, in a transaction that has begun on a reader.
     ReadOnlyTransaction,
     /// State of the session is on a connection of one pair, and the statement is for another hostgroup.
-    Locked { here: HostgroupId, wanted: HostgroupId },
+    Locked {
+        here: HostgroupId,
+        wanted: HostgroupId,
+    },
     /// `routing_guard` is to reject what cannot go to a reader.
-    Guard { reason: &'static str, pair: ReplicationPair },
+    Guard {
+        reason: &'static str,
+        pair: ReplicationPair,
+    },
 }
 
 impl fmt::Display for RouteError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Rule(text) => f.write_str(text),
-            Self::ReadOnlyTransaction => f.write_str("Cannot execute statement in a READ ONLY transaction."),
+            Self::ReadOnlyTransaction => {
+                f.write_str("Cannot execute statement in a READ ONLY transaction.")
+            }
             Self::Locked { here, wanted } => {
-                write!(f, "ProxySQL Error: connection is locked to hostgroup {} but trying to reach hostgroup {}", here.0, wanted.0)
+                write!(
+                    f,
+                    "ProxySQL Error: connection is locked to hostgroup {} but trying to reach hostgroup {}",
+                    here.0, wanted.0
+                )
             }
             Self::Guard { reason, pair } => write!(
                 f,
@@ -118,15 +130,28 @@ pub(crate) fn route(input: &RouteInput<'_>) -> Route {
     if let Some(held) = held.filter(|held| held.affinity != Affinity::None) {
         return match input.keeps_off(held, wanted) {
             Some(refusal) => Route::Refuse(refusal),
-            None => Route::Server(Destination { hostgroup: held.hostgroup, on_held: true, guarded: None }),
+            None => Route::Server(Destination {
+                hostgroup: held.hostgroup,
+                on_held: true,
+                guarded: None,
+            }),
         };
     }
     let to = |hostgroup, guarded| {
-        Route::Server(Destination { hostgroup, on_held: held.is_some_and(|held| held.hostgroup == hostgroup), guarded })
+        Route::Server(Destination {
+            hostgroup,
+            on_held: held.is_some_and(|held| held.hostgroup == hostgroup),
+            guarded,
+        })
     };
-    match input.guarded_pair(wanted).and_then(|pair| Some((pair, input.needs_writer()?))) {
+    match input
+        .guarded_pair(wanted)
+        .and_then(|pair| Some((pair, input.needs_writer()?)))
+    {
         None => to(wanted, None),
-        Some((pair, reason)) if input.guard == GuardMode::Reject => Route::Refuse(RouteError::Guard { reason, pair }),
+        Some((pair, reason)) if input.guard == GuardMode::Reject => {
+            Route::Refuse(RouteError::Guard { reason, pair })
+        }
         Some((pair, reason)) => to(pair.writer, Some(reason)),
     }
 }
@@ -139,8 +164,13 @@ impl RouteInput<'_> {
 
     /// The pair of which `hostgroup` is the reader, if the guard is on.
     fn guarded_pair(&self, hostgroup: HostgroupId) -> Option<ReplicationPair> {
-        let is_reader = |pair: &&ReplicationPair| pair.reader == hostgroup && pair.writer != hostgroup;
-        self.pairs.iter().find(is_reader).filter(|_| self.guard != GuardMode::Off).copied()
+        let is_reader =
+            |pair: &&ReplicationPair| pair.reader == hostgroup && pair.writer != hostgroup;
+        self.pairs
+            .iter()
+            .find(is_reader)
+            .filter(|_| self.guard != GuardMode::Off)
+            .copied()
     }
 
     /// Why the statement cannot run on the connection to which it is tied; `None` = it can.
@@ -153,15 +183,28 @@ impl RouteInput<'_> {
             // It was read-only when it began there, and may have changed its mind.
             return (writes && guarded.is_some()).then_some(RouteError::ReadOnlyTransaction);
         }
-        let is_own = self.class.is_neutral() || matches!(self.class, StatementClass::Set | StatementClass::Transaction(_));
+        let is_own = self.class.is_neutral()
+            || matches!(
+                self.class,
+                StatementClass::Set | StatementClass::Transaction(_)
+            );
         if let Some(pair) = guarded.filter(|_| writes || !is_own && !self.class.is_plain_read()) {
-            return Some(RouteError::Locked { here, wanted: pair.writer });
+            return Some(RouteError::Locked {
+                here,
+                wanted: pair.writer,
+            });
         }
         if is_own {
             return None;
         }
-        let has = |pair: &ReplicationPair, hostgroup| pair.writer == hostgroup || pair.reader == hostgroup;
-        let is_near = wanted == here || self.pairs.iter().any(|pair| has(pair, here) && has(pair, wanted));
+        let has = |pair: &ReplicationPair, hostgroup| {
+            pair.writer == hostgroup || pair.reader == hostgroup
+        };
+        let is_near = wanted == here
+            || self
+                .pairs
+                .iter()
+                .any(|pair| has(pair, here) && has(pair, wanted));
         (!is_near).then_some(RouteError::Locked { here, wanted })
     }
 
@@ -174,7 +217,8 @@ impl RouteInput<'_> {
             return Some("a statement that creates or reads session state");
         }
         if self.class.is_neutral() || self.class.is_plain_read() {
-            let opens_transaction = self.read_opens_transaction && self.class == StatementClass::Read;
+            let opens_transaction =
+                self.read_opens_transaction && self.class == StatementClass::Read;
             return if self.functions_may_write {
                 Some("a call of a function that may write")
             } else {
@@ -201,25 +245,45 @@ mod tests {
     const WRITER: HostgroupId = HostgroupId(10);
     const READER: HostgroupId = HostgroupId(20);
     const OTHER: HostgroupId = HostgroupId(30);
-    const PAIRS: [ReplicationPair; 1] = [ReplicationPair { writer: WRITER, reader: READER }];
+    const PAIRS: [ReplicationPair; 1] = [ReplicationPair {
+        writer: WRITER,
+        reader: READER,
+    }];
 
     /// What was decided, in a word or two: `20`, `10 instead`, `held`, or the refusal.
     fn told(input: &RouteInput<'_>) -> String {
         match route(input) {
             Route::Answer(text) => format!("OK {text}"),
-            Route::Server(Destination { on_held: true, hostgroup, .. }) => format!("held {}", hostgroup.0),
-            Route::Server(Destination { hostgroup, guarded, .. }) => {
-                format!("{}{}", hostgroup.0, if guarded.is_some() { " instead" } else { "" })
+            Route::Server(Destination {
+                on_held: true,
+                hostgroup,
+                ..
+            }) => format!("held {}", hostgroup.0),
+            Route::Server(Destination {
+                hostgroup, guarded, ..
+            }) => {
+                format!(
+                    "{}{}",
+                    hostgroup.0,
+                    if guarded.is_some() { " instead" } else { "" }
+                )
             }
             Route::Refuse(refusal) => refusal.to_string(),
         }
     }
 
-    fn input<'a>(rules: &'a RuleOutcome, scan: &StatementFacts, held: Option<(HostgroupId, Affinity)>) -> RouteInput<'a> {
+    fn input<'a>(
+        rules: &'a RuleOutcome,
+        scan: &StatementFacts,
+        held: Option<(HostgroupId, Affinity)>,
+    ) -> RouteInput<'a> {
         RouteInput {
             rules,
             default_hostgroup: WRITER,
-            held: held.map(|(hostgroup, affinity)| HeldConnection { hostgroup, affinity }),
+            held: held.map(|(hostgroup, affinity)| HeldConnection {
+                hostgroup,
+                affinity,
+            }),
             class: scan.class,
             effects: scan.effects,
             writes: scan.writes,
@@ -241,8 +305,11 @@ mod tests {
     #[test]
     fn both_protocols_go_the_same_way() {
         use Affinity::{None as Free, SessionState as State, Transaction as Open};
-        let locked =
-            |here, wanted| format!("ProxySQL Error: connection is locked to hostgroup {here} but trying to reach hostgroup {wanted}");
+        let locked = |here, wanted| {
+            format!(
+                "ProxySQL Error: connection is locked to hostgroup {here} but trying to reach hostgroup {wanted}"
+            )
+        };
         let (to_other, to_home, to_writer) = (locked(10, 30), locked(30, 10), locked(20, 10));
         let read_only = "Cannot execute statement in a READ ONLY transaction.";
         // statement, hostgroup of the rules, connection in hand, what becomes of it
@@ -254,7 +321,12 @@ mod tests {
             ("UPDATE t SET a = 1", Some(OTHER), None, "30"),
             // the guard
             ("UPDATE t SET a = 1", Some(READER), None, "10 instead"),
-            ("SELECT 1 FROM t FOR UPDATE", Some(READER), None, "10 instead"),
+            (
+                "SELECT 1 FROM t FOR UPDATE",
+                Some(READER),
+                None,
+                "10 instead",
+            ),
             ("CREATE TABLE t (a INT)", Some(READER), None, "10 instead"),
             ("BEGIN", Some(READER), None, "10 instead"),
             ("START TRANSACTION READ ONLY", Some(READER), None, "20"),
@@ -263,10 +335,20 @@ mod tests {
             // a connection that is kept for others is used where it fits
             ("SELECT 1", Some(READER), Some((READER, Free)), "held 20"),
             ("SELECT 1", Some(READER), Some((WRITER, Free)), "20"),
-            ("UPDATE t SET a = 1", Some(READER), Some((WRITER, Free)), "held 10"),
+            (
+                "UPDATE t SET a = 1",
+                Some(READER),
+                Some((WRITER, Free)),
+                "held 10",
+            ),
             // a transaction stays where it is, and does not write on a reader
             ("SELECT 1", Some(OTHER), Some((WRITER, Open)), "held 10"),
-            ("UPDATE t SET a = 1", Some(OTHER), Some((WRITER, Open)), "held 10"),
+            (
+                "UPDATE t SET a = 1",
+                Some(OTHER),
+                Some((WRITER, Open)),
+                "held 10",
+            ),
             ("SELECT 1", None, Some((READER, Open)), "held 20"),
             ("COMMIT", None, Some((READER, Open)), "held 20"),
             ("UPDATE t SET a = 1", None, Some((READER, Open)), read_only),
@@ -277,14 +359,36 @@ mod tests {
             ("SELECT 1", None, Some((OTHER, State)), &*to_home),
             ("BEGIN", Some(OTHER), Some((WRITER, State)), "held 10"),
             ("SELECT 1", None, Some((READER, State)), "held 20"),
-            ("UPDATE t SET a = 1", Some(READER), Some((READER, State)), &*to_writer),
-            ("SELECT GET_LOCK('k', 0), pg_advisory_lock(1)", None, Some((READER, State)), &*to_writer),
-            ("SELECT GET_LOCK('k', 0), pg_advisory_lock(1)", None, Some((READER, Open)), read_only),
+            (
+                "UPDATE t SET a = 1",
+                Some(READER),
+                Some((READER, State)),
+                &*to_writer,
+            ),
+            (
+                "SELECT GET_LOCK('k', 0), pg_advisory_lock(1)",
+                None,
+                Some((READER, State)),
+                &*to_writer,
+            ),
+            (
+                "SELECT GET_LOCK('k', 0), pg_advisory_lock(1)",
+                None,
+                Some((READER, Open)),
+                read_only,
+            ),
         ];
         for (sql, destination, held, want) in table {
-            let rules = RuleOutcome { destination, ..RuleOutcome::default() };
+            let rules = RuleOutcome {
+                destination,
+                ..RuleOutcome::default()
+            };
             for scan in scans(sql) {
-                assert_eq!(told(&input(&rules, &scan, held)), want, "{sql} {destination:?} {held:?}");
+                assert_eq!(
+                    told(&input(&rules, &scan, held)),
+                    want,
+                    "{sql} {destination:?} {held:?}"
+                );
             }
         }
     }
@@ -294,43 +398,92 @@ mod tests {
         let text = |text: &str| Some(Arc::from(text));
         let held = Some((WRITER, Affinity::Transaction));
         for scan in scans("SELECT 1") {
-            let refused = RuleOutcome { error_msg: text("no"), ..RuleOutcome::default() };
-            assert_eq!(route(&input(&refused, &scan, held)), Route::Refuse(RouteError::Rule("no".into())));
-            let both = RuleOutcome { ok_msg: text("fine"), ..refused };
+            let refused = RuleOutcome {
+                error_msg: text("no"),
+                ..RuleOutcome::default()
+            };
+            assert_eq!(
+                route(&input(&refused, &scan, held)),
+                Route::Refuse(RouteError::Rule("no".into()))
+            );
+            let both = RuleOutcome {
+                ok_msg: text("fine"),
+                ..refused
+            };
             assert_eq!(told(&input(&both, &scan, held)), "OK fine");
         }
     }
 
     #[test]
     fn the_guard_can_refuse_or_be_off() {
-        let rules = RuleOutcome { destination: Some(READER), ..RuleOutcome::default() };
+        let rules = RuleOutcome {
+            destination: Some(READER),
+            ..RuleOutcome::default()
+        };
         for scan in scans("SELECT 1 FROM t FOR UPDATE") {
             let on_reader = |guard, affinity: Option<Affinity>| {
                 let held = affinity.map(|affinity| (READER, affinity));
-                told(&RouteInput { guard, ..input(&rules, &scan, held) })
+                told(&RouteInput {
+                    guard,
+                    ..input(&rules, &scan, held)
+                })
             };
             let refused = "routing guard: a locking read cannot go to reader hostgroup 20; a rule must send it to writer hostgroup 10";
             assert_eq!(on_reader(GuardMode::Reject, None), refused);
             assert_eq!(on_reader(GuardMode::Off, None), "20");
-            assert_eq!(on_reader(GuardMode::Off, Some(Affinity::SessionState)), "held 20");
+            assert_eq!(
+                on_reader(GuardMode::Off, Some(Affinity::SessionState)),
+                "held 20"
+            );
         }
     }
 
     #[test]
     fn what_the_session_knows_of_a_statement_counts() {
-        let rules = RuleOutcome { destination: Some(READER), ..RuleOutcome::default() };
+        let rules = RuleOutcome {
+            destination: Some(READER),
+            ..RuleOutcome::default()
+        };
         let [read, _] = scans("SELECT 1");
         let read = input(&rules, &read, None);
         let effects = |effects| RouteInput { effects, ..read };
         let class = |class| RouteInput { class, ..read };
         for (input, want) in [
-            (RouteInput { read_opens_transaction: true, ..read }, "10 instead"),
-            (RouteInput { functions_may_write: true, ..read }, "10 instead"),
-            (RouteInput { functions_may_write: true, ..class(StatementClass::Neutral) }, "10 instead"),
+            (
+                RouteInput {
+                    read_opens_transaction: true,
+                    ..read
+                },
+                "10 instead",
+            ),
+            (
+                RouteInput {
+                    functions_may_write: true,
+                    ..read
+                },
+                "10 instead",
+            ),
+            (
+                RouteInput {
+                    functions_may_write: true,
+                    ..class(StatementClass::Neutral)
+                },
+                "10 instead",
+            ),
             (class(StatementClass::Neutral), "20"),
             (class(StatementClass::Set), "10 instead"),
-            (RouteInput { set_is_tracked: true, effects: Effects::SESSION_SETTING, ..class(StatementClass::Set) }, "20"),
-            (class(StatementClass::Transaction(Transaction::TwoPhase)), "10 instead"),
+            (
+                RouteInput {
+                    set_is_tracked: true,
+                    effects: Effects::SESSION_SETTING,
+                    ..class(StatementClass::Set)
+                },
+                "20",
+            ),
+            (
+                class(StatementClass::Transaction(Transaction::TwoPhase)),
+                "10 instead",
+            ),
             (class(StatementClass::Call), "10 instead"),
             (class(StatementClass::Other), "10 instead"),
             (class(StatementClass::Use), "20"),

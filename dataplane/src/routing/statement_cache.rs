@@ -4,7 +4,9 @@ use std::ops::Deref;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use quorumsql_wire::sql::{Dialect, Encoding, ScanOptions, StatementFacts, scan_mysql, scan_pgsql, skeleton};
+use quorumsql_wire::sql::{
+    Dialect, Encoding, ScanOptions, StatementFacts, scan_mysql, scan_pgsql, skeleton,
+};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::caches::Recent;
@@ -32,13 +34,20 @@ pub(crate) struct KnownStatement {
 impl KnownStatement {
     /// Of a text that has been scanned.
     pub(crate) fn new(scan: StatementFacts) -> Rc<Self> {
-        Rc::new(Self { scan, ..Self::default() })
+        Rc::new(Self {
+            scan,
+            ..Self::default()
+        })
     }
 
     /// One to hold for long: this one, unless its buffer is larger than what is in it.
     pub(crate) fn kept(self: Rc<Self>) -> Rc<Self> {
         let fits = self.scan.digest_text.capacity() == self.scan.digest_text.len();
-        if fits { self } else { Self::new(self.scan.clone()) }
+        if fits {
+            self
+        } else {
+            Self::new(self.scan.clone())
+        }
     }
 }
 
@@ -68,18 +77,32 @@ impl StatementCache {
             Protocol::Mysql => (Dialect::Mysql, ScanOptions::MYSQL),
             Protocol::Pgsql => (Dialect::Pgsql, ScanOptions::PGSQL),
         };
-        Self { dialect, options, known: Recent::new(MAX_TEXTS, MAX_BYTES), skeleton: Vec::new(), spare: Rc::default() }
+        Self {
+            dialect,
+            options,
+            known: Recent::new(MAX_TEXTS, MAX_BYTES),
+            skeleton: Vec::new(),
+            spare: Rc::default(),
+        }
     }
 
     /// Reads `sql` by the `options` of the configuration, or finds what the scan of another text of its skeleton gave. That is the same however
     /// a session reads texts, which `own` says when it matters.
-    pub(crate) fn scan(&mut self, sql: &[u8], options: &ScanOptions, own: impl FnOnce(&mut ScanOptions) -> Encoding) -> Rc<KnownStatement> {
+    pub(crate) fn scan(
+        &mut self,
+        sql: &[u8],
+        options: &ScanOptions,
+        own: impl FnOnce(&mut ScanOptions) -> Encoding,
+    ) -> Rc<KnownStatement> {
         if self.options != *options {
             self.options = *options;
             self.known.clear();
         }
         let hash = skeleton(sql, self.dialect, &mut self.skeleton).then(|| xxh3_64(&self.skeleton));
-        if let Some(known) = hash.and_then(|hash| self.known.get(hash, |known| *known.skeleton == *self.skeleton)) {
+        if let Some(known) = hash.and_then(|hash| {
+            self.known
+                .get(hash, |known| *known.skeleton == *self.skeleton)
+        }) {
             return known;
         }
         let mut options = *options;
@@ -89,12 +112,26 @@ impl StatementCache {
 
     /// Reads a text, and remembers it by the `hash` of its skeleton if that says all about it.
     #[inline(never)]
-    fn learn(&mut self, sql: &[u8], options: &ScanOptions, hash: Option<u64>) -> Rc<KnownStatement> {
+    fn learn(
+        &mut self,
+        sql: &[u8],
+        options: &ScanOptions,
+        hash: Option<u64>,
+    ) -> Rc<KnownStatement> {
         let scanned = self.read(sql, options);
-        let Some(hash) = hash.filter(|_| scanned.is_of_skeleton()) else { return scanned };
+        let Some(hash) = hash.filter(|_| scanned.is_of_skeleton()) else {
+            return scanned;
+        };
         // A copy, because the buffer of the spare one is as large as the largest text was.
-        let known = KnownStatement { scan: scanned.scan.clone(), skeleton: self.skeleton.as_slice().into(), ..KnownStatement::default() };
-        let (bytes, known) = (size_of::<KnownStatement>() + known.skeleton.len() + known.digest_text.len(), Rc::new(known));
+        let known = KnownStatement {
+            scan: scanned.scan.clone(),
+            skeleton: self.skeleton.as_slice().into(),
+            ..KnownStatement::default()
+        };
+        let (bytes, known) = (
+            size_of::<KnownStatement>() + known.skeleton.len() + known.digest_text.len(),
+            Rc::new(known),
+        );
         self.known.insert(hash, bytes, Rc::clone(&known));
         known
     }
@@ -103,7 +140,13 @@ impl StatementCache {
         if Rc::get_mut(&mut self.spare).is_none() {
             self.spare = Rc::default();
         }
-        if let Some(KnownStatement { scan, rules, counted, .. }) = Rc::get_mut(&mut self.spare) {
+        if let Some(KnownStatement {
+            scan,
+            rules,
+            counted,
+            ..
+        }) = Rc::get_mut(&mut self.spare)
+        {
             match self.dialect {
                 Dialect::Mysql => scan_mysql(sql, options, scan),
                 Dialect::Pgsql => scan_pgsql(sql, options, scan),
@@ -128,13 +171,22 @@ mod tests {
     #[test]
     fn what_is_held_for_long_holds_no_more_than_it_needs() {
         let mut scans = StatementCache::new(Protocol::Mysql);
-        scan(&mut scans, &format!("SET @a = '{}', @b = 2", "x".repeat(10_000)));
+        scan(
+            &mut scans,
+            &format!("SET @a = '{}', @b = 2", "x".repeat(10_000)),
+        );
         scan(&mut scans, &format!("DO {}1", "1, ".repeat(1000)));
-        let (plain, unplain) = (scan(&mut scans, "SELECT 1 FROM t"), scan(&mut scans, "DO RELEASE_ALL_LOCKS()"));
+        let (plain, unplain) = (
+            scan(&mut scans, "SELECT 1 FROM t"),
+            scan(&mut scans, "DO RELEASE_ALL_LOCKS()"),
+        );
         assert!(unplain.digest_text.capacity() > unplain.digest_text.len());
         assert!(Rc::ptr_eq(&plain, &Rc::clone(&plain).kept()));
         let kept = Rc::clone(&unplain).kept();
-        assert_eq!((&kept.digest_text, kept.digest), (&unplain.digest_text, unplain.digest));
+        assert_eq!(
+            (&kept.digest_text, kept.digest),
+            (&unplain.digest_text, unplain.digest)
+        );
         assert_eq!(kept.digest_text.capacity(), kept.digest_text.len());
     }
 
@@ -153,12 +205,22 @@ mod tests {
     fn what_has_no_skeleton_is_read_every_time() {
         let mut scans = StatementCache::new(Protocol::Mysql);
         let first = scan(&mut scans, "SELECT /* a */ 1");
-        assert_eq!((first.class, first.digest_text.as_slice()), (StatementClass::Read, b"SELECT ?".as_slice()));
+        assert_eq!(
+            (first.class, first.digest_text.as_slice()),
+            (StatementClass::Read, b"SELECT ?".as_slice())
+        );
         let second = scan(&mut scans, "SET a = 1");
-        assert_eq!((first.class, second.class), (StatementClass::Read, StatementClass::Set), "one that is held is left alone");
+        assert_eq!(
+            (first.class, second.class),
+            (StatementClass::Read, StatementClass::Set),
+            "one that is held is left alone"
+        );
         drop(first);
         let third = scan(&mut scans, "DELETE FROM t -- all");
-        assert_eq!((second.class, third.class), (StatementClass::Set, StatementClass::Write));
+        assert_eq!(
+            (second.class, third.class),
+            (StatementClass::Set, StatementClass::Write)
+        );
         assert!(scans.known.len() == 0);
     }
 
@@ -167,9 +229,18 @@ mod tests {
         let mut scans = StatementCache::new(Protocol::Mysql);
         let text = b"SELECT a FROM T";
         let one = scans.scan(text, &ScanOptions::MYSQL, |_| Encoding::Plain);
-        let again = scans.scan(text, &ScanOptions::MYSQL, |_| unreachable!("how strings are read does not matter without any"));
+        let again = scans.scan(text, &ScanOptions::MYSQL, |_| {
+            unreachable!("how strings are read does not matter without any")
+        });
         assert!(Rc::ptr_eq(&one, &again));
-        let lower = scans.scan(text, &ScanOptions { lowercase: true, ..ScanOptions::MYSQL }, |_| Encoding::Plain);
+        let lower = scans.scan(
+            text,
+            &ScanOptions {
+                lowercase: true,
+                ..ScanOptions::MYSQL
+            },
+            |_| Encoding::Plain,
+        );
         assert_eq!(lower.digest_text, b"select a from t");
     }
 
@@ -179,7 +250,10 @@ mod tests {
         let kept = scan(&mut scans, "SELECT kept FROM t");
         for number in 0..3 * MAX_TEXTS {
             scan(&mut scans, &format!("SELECT a{number} FROM t"));
-            assert!(Rc::ptr_eq(&kept, &scan(&mut scans, "SELECT kept FROM t")), "{number}");
+            assert!(
+                Rc::ptr_eq(&kept, &scan(&mut scans, "SELECT kept FROM t")),
+                "{number}"
+            );
         }
         assert!(scans.known.len() <= 2 * MAX_TEXTS);
     }

@@ -37,34 +37,64 @@ pub(crate) struct CandidateRules {
 impl CandidateRules {
     /// Whether it holds for statements of `origin`, whatever the client's address.
     pub(super) fn are_for(&self, origin: &Arc<Origin>) -> bool {
-        let Origin { user, schema, client_addr: _, proxy_addr, proxy_port } = &**origin;
+        let Origin {
+            user,
+            schema,
+            client_addr: _,
+            proxy_addr,
+            proxy_port,
+        } = &**origin;
         let own = &*self.origin;
         Arc::ptr_eq(&self.origin, origin)
-            || (own.proxy_port == *proxy_port && own.user == *user && own.schema == *schema && own.proxy_addr == *proxy_addr)
+            || (own.proxy_port == *proxy_port
+                && own.user == *user
+                && own.schema == *schema
+                && own.proxy_addr == *proxy_addr)
     }
 }
 
 impl Default for RuleCache {
     fn default() -> Self {
-        Self { stamp: 0, known: Recent::new(MAX_COMBINATIONS, MAX_BYTES) }
+        Self {
+            stamp: 0,
+            known: Recent::new(MAX_COMBINATIONS, MAX_BYTES),
+        }
     }
 }
 
 impl RuleCache {
     /// The rules to try for `input` by the rule set that `stamp` names; `find` finds them if they are not known.
     #[cold]
-    pub(super) fn get(&mut self, stamp: u64, input: &RuleInput<'_>, find: impl FnOnce() -> Box<[u32]>) -> Rc<CandidateRules> {
+    pub(super) fn get(
+        &mut self,
+        stamp: u64,
+        input: &RuleInput<'_>,
+        find: impl FnOnce() -> Box<[u32]>,
+    ) -> Rc<CandidateRules> {
         if self.stamp != stamp {
             self.known.clear();
             self.stamp = stamp;
         }
-        let RuleInput { origin, digest, digest_text, .. } = *input;
+        let RuleInput {
+            origin,
+            digest,
+            digest_text,
+            ..
+        } = *input;
         let hash = hash(input);
-        let is_for = |known: &Rc<CandidateRules>| known.digest == digest && *known.text == *digest_text && known.are_for(origin);
+        let is_for = |known: &Rc<CandidateRules>| {
+            known.digest == digest && *known.text == *digest_text && known.are_for(origin)
+        };
         self.known.get(hash, is_for).unwrap_or_else(|| {
             let (text, positions) = (Box::from(digest_text), find());
             let bytes = size_of::<CandidateRules>() + digest_text.len() + 4 * positions.len();
-            let found = Rc::new(CandidateRules { stamp, digest, text, origin: Arc::clone(origin), positions });
+            let found = Rc::new(CandidateRules {
+                stamp,
+                digest,
+                text,
+                origin: Arc::clone(origin),
+                positions,
+            });
             self.known.insert(hash, bytes, Rc::clone(&found));
             found
         })
@@ -81,5 +111,8 @@ fn hash(input: &RuleInput<'_>) -> u64 {
     let origin = input.origin;
     let user = xxh3_64_with_seed(origin.user.as_bytes(), input.digest);
     let schema = xxh3_64_with_seed(origin.schema.as_bytes(), user);
-    xxh3_64_with_seed(origin.proxy_addr.as_bytes(), schema ^ u64::from(origin.proxy_port))
+    xxh3_64_with_seed(
+        origin.proxy_addr.as_bytes(),
+        schema ^ u64::from(origin.proxy_port),
+    )
 }

@@ -21,7 +21,10 @@ pub struct CompileOptions {
 
 impl Default for CompileOptions {
     fn default() -> Self {
-        Self { backtracking: true, fast_routes: Arc::default() }
+        Self {
+            backtracking: true,
+            fast_routes: Arc::default(),
+        }
     }
 }
 
@@ -74,15 +77,29 @@ impl RuleSet {
     ///
     /// # Errors
     /// The first row, by id, that is invalid.
-    pub fn compile(mut rows: Vec<RuleRow>, options: CompileOptions) -> Result<(Self, Vec<String>), RuleError> {
+    pub fn compile(
+        mut rows: Vec<RuleRow>,
+        options: CompileOptions,
+    ) -> Result<(Self, Vec<String>), RuleError> {
         static STAMPS: AtomicU64 = AtomicU64::new(1);
         Pattern::forget_unused();
         rows.sort_by_key(|row| row.rule_id);
         let mut warnings = Vec::new();
-        let rules = rows.into_iter().map(|row| compile_row(row, &options, &mut warnings)).collect::<Result<Vec<_>, _>>()?;
+        let rules = rows
+            .into_iter()
+            .map(|row| compile_row(row, &options, &mut warnings))
+            .collect::<Result<Vec<_>, _>>()?;
         warn_about_flags(&rules, &options.fast_routes, &mut warnings);
         let fast_routes = Some(options.fast_routes).filter(|routes| !routes.is_empty());
-        Ok((Self { rules, fast_routes, stamp: STAMPS.fetch_add(1, Ordering::Relaxed), hits: OnceLock::new() }, warnings))
+        Ok((
+            Self {
+                rules,
+                fast_routes,
+                stamp: STAMPS.fetch_add(1, Ordering::Relaxed),
+                hits: OnceLock::new(),
+            },
+            warnings,
+        ))
     }
 }
 
@@ -90,23 +107,44 @@ impl RuleSet {
     /// The counters of one of `workers`.
     pub(crate) fn cells(&self, worker: usize, workers: usize) -> &RuleCells {
         let of_worker = |_| self.rules.iter().map(|_| Default::default()).collect();
-        &self.hits.get_or_init(|| (0..workers).map(of_worker).collect())[worker]
+        &self
+            .hits
+            .get_or_init(|| (0..workers).map(of_worker).collect())[worker]
     }
 
     /// The counters summed over the workers, in evaluation order.
     pub(crate) fn hits(&self) -> Vec<RuleHits> {
         let workers = self.hits.get().map_or(&[][..], Vec::as_slice);
-        let sum = |position: usize, which: usize| workers.iter().map(|cells| cells[position][which].get()).sum();
-        let row = |(position, rule): (usize, &Rule)| RuleHits { rule_id: rule.id, hits: sum(position, 0), guarded: sum(position, 1) };
+        let sum = |position: usize, which: usize| {
+            workers
+                .iter()
+                .map(|cells| cells[position][which].get())
+                .sum()
+        };
+        let row = |(position, rule): (usize, &Rule)| RuleHits {
+            rule_id: rule.id,
+            hits: sum(position, 0),
+            guarded: sum(position, 1),
+        };
         self.rules.iter().enumerate().map(row).collect()
     }
 }
 
-fn compile_row(row: RuleRow, options: &CompileOptions, warnings: &mut Vec<String>) -> Result<Rule, RuleError> {
+fn compile_row(
+    row: RuleRow,
+    options: &CompileOptions,
+    warnings: &mut Vec<String>,
+) -> Result<Rule, RuleError> {
     let rule_id = row.rule_id;
     let mut compile = |column: &'static str, text: Option<String>| {
-        let pattern = text.map(|text| Pattern::compile(&text, row.caseless, options.backtracking)).transpose();
-        let pattern = pattern.map_err(|message| RuleError { rule_id, column, message })?;
+        let pattern = text
+            .map(|text| Pattern::compile(&text, row.caseless, options.backtracking))
+            .transpose();
+        let pattern = pattern.map_err(|message| RuleError {
+            rule_id,
+            column,
+            message,
+        })?;
         if matches!(pattern, Some(Pattern::Backtracking(_))) {
             warnings.push(format!("rule_id {rule_id}, column {column}: the pattern needs the backtracking engine, which is slower"));
         }
@@ -139,15 +177,18 @@ fn compile_row(row: RuleRow, options: &CompileOptions, warnings: &mut Vec<String
 
 /// An empty text means any, as NULL does.
 fn non_empty(text: Option<String>) -> Option<Box<str>> {
-    text.filter(|text| !text.is_empty()).map(String::into_boxed_str)
+    text.filter(|text| !text.is_empty())
+        .map(String::into_boxed_str)
 }
 
 fn client_addr(rule_id: i64, text: Option<String>) -> Result<Option<Box<str>>, RuleError> {
     let address = non_empty(text).filter(|text| **text != *"%");
     match &address {
-        Some(text) if text.find('%').is_some_and(|at| at + 1 < text.len()) => {
-            Err(RuleError { rule_id, column: "client_addr", message: format!("`%` may only be the last character: {text}") })
-        }
+        Some(text) if text.find('%').is_some_and(|at| at + 1 < text.len()) => Err(RuleError {
+            rule_id,
+            column: "client_addr",
+            message: format!("`%` may only be the last character: {text}"),
+        }),
         _ => Ok(address),
     }
 }
@@ -158,9 +199,14 @@ fn warn_about_flags(rules: &[Rule], fast_routes: &FastRoutes, warnings: &mut Vec
         if let Some(flag) = rule.flag_out
             && !rule.apply
             && !fast_routes.flags.contains(&flag)
-            && !rules[position + 1..].iter().any(|later| later.flag_in == flag)
+            && !rules[position + 1..]
+                .iter()
+                .any(|later| later.flag_in == flag)
         {
-            warnings.push(format!("rule_id {}: no later rule has flagIN = {flag}", rule.id.0));
+            warnings.push(format!(
+                "rule_id {}: no later rule has flagIN = {flag}",
+                rule.id.0
+            ));
         }
     }
 }

@@ -27,7 +27,8 @@ impl Criterion {
     /// not.
     pub(super) fn holds(&self, input: &RuleInput<'_>, negate: bool) -> bool {
         let origin = input.origin;
-        let is_found = |pattern: &Pattern, text| pattern.is_match(text).is_some_and(|found| found != negate);
+        let is_found =
+            |pattern: &Pattern, text| pattern.is_match(text).is_some_and(|found| found != negate);
         match self {
             Self::User(user) => *user == origin.user,
             Self::Schema(schema) => *schema == origin.schema,
@@ -46,7 +47,9 @@ impl Criterion {
     /// Why it does not hold, with both values.
     pub(super) fn failure(&self, input: &RuleInput<'_>) -> String {
         let origin = input.origin;
-        let text = |column: &str, wanted: &str, value: &str| format!("{column}: '{value}' is not '{wanted}'");
+        let text = |column: &str, wanted: &str, value: &str| {
+            format!("{column}: '{value}' is not '{wanted}'")
+        };
         let pattern = |column: &str, pattern: &Pattern, text| match pattern.is_match(text) {
             None => format!("{column}: given up at the step limit"),
             Some(true) => format!("{column}: matches, and is negated"),
@@ -57,7 +60,9 @@ impl Criterion {
             Self::Schema(schema) => text("schemaname", schema, &origin.schema),
             Self::ProxyAddr(address) => text("proxy_addr", address, &origin.proxy_addr),
             Self::ProxyPort(port) => format!("proxy_port: {} is not {port}", origin.proxy_port),
-            Self::Digest(digest) => format!("digest: 0x{:016X} is not 0x{digest:016X}", input.digest),
+            Self::Digest(digest) => {
+                format!("digest: 0x{:016X} is not 0x{digest:016X}", input.digest)
+            }
             Self::MatchDigest(wanted) => pattern("match_digest", wanted, input.digest_text),
             Self::ClientAddr(address) => text("client_addr", address, &origin.client_addr),
             Self::MatchPattern(wanted) => pattern("match_pattern", wanted, input.sql),

@@ -66,7 +66,13 @@ impl RuleSet {
         }
         let find = || cache.get(self.stamp, input, || self.candidates(input));
         let is_for = |known: &Rc<CandidateRules>| known.are_for(input.origin);
-        last.with(input.origin, |known| known.stamp == self.stamp, is_for, find, |known| self.run(input, &known.positions, hit))
+        last.with(
+            input.origin,
+            |known| known.stamp == self.stamp,
+            is_for,
+            find,
+            |known| self.run(input, &known.positions, hit),
+        )
     }
 
     /// The hostgroup that `evaluate` would give. Counts no hits and remembers nothing.
@@ -75,11 +81,18 @@ impl RuleSet {
     }
 
     /// Tries the rules at `candidates`, whose static criteria hold.
-    fn run(&self, input: &RuleInput<'_>, candidates: &[u32], mut hit: impl FnMut(usize)) -> RuleOutcome {
+    fn run(
+        &self,
+        input: &RuleInput<'_>,
+        candidates: &[u32],
+        mut hit: impl FnMut(usize),
+    ) -> RuleOutcome {
         let mut decision = RuleOutcome::default();
         let mut flag = 0;
         for position in candidates.iter().map(|position| *position as usize) {
-            let Some(rule) = self.rules.get(position) else { break };
+            let Some(rule) = self.rules.get(position) else {
+                break;
+            };
             if rule.flag_in != flag || !rule.matches(input, |criterion| !criterion.is_static()) {
                 continue;
             }
@@ -95,7 +108,12 @@ impl RuleSet {
     }
 
     /// Lets the fast route for `flag`, if there is one, give the destination.
-    fn route_fast(&self, input: &RuleInput<'_>, flag: u32, decision: &mut RuleOutcome) -> Option<&FastRoute> {
+    fn route_fast(
+        &self,
+        input: &RuleInput<'_>,
+        flag: u32,
+        decision: &mut RuleOutcome,
+    ) -> Option<&FastRoute> {
         let route = self.fast_routes.as_ref()?.find(input.origin, flag)?;
         (decision.destination, decision.destination_rule) = (Some(route.destination), None);
         Some(route)
@@ -141,42 +159,70 @@ impl RuleSet {
         for (position, rule) in self.rules.iter().enumerate() {
             let mut effect = String::new();
             let (result, detail) = if rule.flag_in != flag {
-                ("skipped", format!("flagIN {}, current {flag}", rule.flag_in))
-            } else if let Some(failed) = rule.criteria.iter().find(|criterion| !criterion.holds(input, rule.negate)) {
+                (
+                    "skipped",
+                    format!("flagIN {}, current {flag}", rule.flag_in),
+                )
+            } else if let Some(failed) = rule
+                .criteria
+                .iter()
+                .find(|criterion| !criterion.holds(input, rule.negate))
+            {
                 ("not matched", failed.failure(input))
             } else {
                 effect = rule.effect();
                 rule.write(position, &mut decision);
                 flag = rule.flag_out.unwrap_or(flag);
-                if rule.apply { ("applied", "apply=1: the last rule".to_owned()) } else { ("matched", String::new()) }
+                if rule.apply {
+                    ("applied", "apply=1: the last rule".to_owned())
+                } else {
+                    ("matched", String::new())
+                }
             };
-            tried.push(Tried { rule_id: Some(rule.id), result, detail, effect });
+            tried.push(Tried {
+                rule_id: Some(rule.id),
+                result,
+                detail,
+                effect,
+            });
             if result == "applied" {
                 return (tried, decision);
             }
         }
-        tried.extend(self.route_fast(input, flag, &mut decision).map(|route| Tried {
-            rule_id: None,
-            result: "applied",
-            detail: format!("user '{}', schema '{}', flagIN {flag}", route.user, input.origin.schema),
-            effect: format!("destination_hostgroup={}", route.destination.0),
-        }));
+        tried.extend(
+            self.route_fast(input, flag, &mut decision)
+                .map(|route| Tried {
+                    rule_id: None,
+                    result: "applied",
+                    detail: format!(
+                        "user '{}', schema '{}', flagIN {flag}",
+                        route.user, input.origin.schema
+                    ),
+                    effect: format!("destination_hostgroup={}", route.destination.0),
+                }),
+        );
         (tried, decision)
     }
 }
 
 impl Rule {
     fn matches(&self, input: &RuleInput<'_>, are_tried: impl Fn(&Criterion) -> bool) -> bool {
-        self.criteria.iter().all(|criterion| !are_tried(criterion) || criterion.holds(input, self.negate))
+        self.criteria
+            .iter()
+            .all(|criterion| !are_tried(criterion) || criterion.holds(input, self.negate))
     }
 
     fn effect(&self) -> String {
         let parts = [
-            self.destination.map(|hostgroup| format!("destination_hostgroup={}", hostgroup.0)),
-            self.error_msg.as_ref().map(|text| format!("error_msg={text}")),
+            self.destination
+                .map(|hostgroup| format!("destination_hostgroup={}", hostgroup.0)),
+            self.error_msg
+                .as_ref()
+                .map(|text| format!("error_msg={text}")),
             self.ok_msg.as_ref().map(|text| format!("OK_msg={text}")),
             self.timeout.map(|timeout| format!("timeout={timeout}")),
-            self.multiplex.map(|multiplex| format!("multiplex={multiplex}")),
+            self.multiplex
+                .map(|multiplex| format!("multiplex={multiplex}")),
             self.flag_out.map(|flag| format!("flagOUT={flag}")),
         ];
         parts.into_iter().flatten().collect::<Vec<_>>().join(", ")

@@ -29,9 +29,14 @@ impl FromIterator<(String, FastRoute)> for FastRoutes {
         let mut all = Self::default();
         for (schema, route) in rows {
             all.flags.insert(route.flag);
-            all.by_schema.entry(schema.into()).or_insert_with(|| Vec::with_capacity(1)).push(route);
+            all.by_schema
+                .entry(schema.into())
+                .or_insert_with(|| Vec::with_capacity(1))
+                .push(route);
         }
-        all.by_schema.values_mut().for_each(|routes| routes.sort_unstable());
+        all.by_schema
+            .values_mut()
+            .for_each(|routes| routes.sort_unstable());
         all
     }
 }
@@ -44,7 +49,11 @@ impl FastRoutes {
     #[inline(never)] // keeps hashing out of the usual path
     pub(super) fn find(&self, origin: &Origin, flag: u32) -> Option<&FastRoute> {
         let routes = self.by_schema.get(&origin.schema)?;
-        let of = |user: &str| routes.binary_search_by(|route| (&*route.user, route.flag).cmp(&(user, flag))).ok();
+        let of = |user: &str| {
+            routes
+                .binary_search_by(|route| (&*route.user, route.flag).cmp(&(user, flag)))
+                .ok()
+        };
         routes.get(of(&origin.user).or_else(|| of(""))?)
     }
 }

@@ -47,7 +47,11 @@ impl Pattern {
         if let Some(regex) = IN_USE.lock().get(&key).and_then(Weak::upgrade) {
             return Ok(Self::Linear(regex));
         }
-        let linear = RegexBuilder::new(&translate(text)).unicode(false).case_insensitive(caseless).size_limit(SIZE_LIMIT).build();
+        let linear = RegexBuilder::new(&translate(text))
+            .unicode(false)
+            .case_insensitive(caseless)
+            .size_limit(SIZE_LIMIT)
+            .build();
         let refused = match linear.map(Arc::new) {
             Ok(regex) => {
                 IN_USE.lock().insert(key, Arc::downgrade(&regex));
@@ -61,8 +65,13 @@ impl Pattern {
             .delegate_size_limit(SIZE_LIMIT)
             .build();
         match fancy {
-            Ok(regex) if backtracking => Ok(Self::Backtracking(Box::new(Backtracking { regex, warned: AtomicBool::new(false) }))),
-            Ok(_) => Err(format!("{refused} (the pattern needs query_processor_regex = 1)")),
+            Ok(regex) if backtracking => Ok(Self::Backtracking(Box::new(Backtracking {
+                regex,
+                warned: AtomicBool::new(false),
+            }))),
+            Ok(_) => Err(format!(
+                "{refused} (the pattern needs query_processor_regex = 1)"
+            )),
             Err(_) => Err(refused),
         }
     }
@@ -102,7 +111,10 @@ fn latin1(bytes: &[u8]) -> Cow<'_, str> {
 /// The message itself, without the picture of the pattern.
 fn last_line(message: &str) -> String {
     let line = message.lines().next_back().unwrap_or(message);
-    line.strip_prefix("error: ").unwrap_or(line).trim().to_owned()
+    line.strip_prefix("error: ")
+        .unwrap_or(line)
+        .trim()
+        .to_owned()
 }
 
 /// PCRE escapes that the engines read differently: `\<` and `\>` are plain characters, `\h` is a blank or tab, `\Z` the
@@ -132,7 +144,8 @@ fn translate(text: &str) -> Cow<'_, str> {
                         '<' | '>' => out.push(escaped),
                         'Z' if !in_class => out.push_str("\\z"),
                         'W' | 'D' | 'S' if !in_class => {
-                            let class = ascii_class(escaped.to_ascii_lowercase()).unwrap_or_default();
+                            let class =
+                                ascii_class(escaped.to_ascii_lowercase()).unwrap_or_default();
                             out.push_str("[^");
                             out.push_str(class);
                             out.push(']');
@@ -147,7 +160,9 @@ fn translate(text: &str) -> Cow<'_, str> {
             _ => {
                 match char {
                     '[' if !in_class => in_class = true,
-                    ']' if in_class && !out.ends_with('[') && !out.ends_with("[^") => in_class = false,
+                    ']' if in_class && !out.ends_with('[') && !out.ends_with("[^") => {
+                        in_class = false
+                    }
                     _ => {}
                 }
                 out.push(char);
@@ -175,11 +190,26 @@ mod tests {
     #[test]
     fn patterns_match_as_pcre_does() {
         let table: &[(&str, bool, &[u8], bool)] = &[
-            ("^SELECT.*FOR UPDATE", true, b"select a from t for update", true),
-            ("^SELECT.*FOR UPDATE", true, b"select a from t\nfor update", false),
+            (
+                "^SELECT.*FOR UPDATE",
+                true,
+                b"select a from t for update",
+                true,
+            ),
+            (
+                "^SELECT.*FOR UPDATE",
+                true,
+                b"select a from t\nfor update",
+                false,
+            ),
             ("^select", false, b"SELECT ?", false),
             ("^SELECT(?!.*FOR UPDATE)", true, b"SELECT ? FROM t", true),
-            ("^SELECT(?!.*FOR UPDATE)", true, b"SELECT ? FROM t FOR UPDATE", false),
+            (
+                "^SELECT(?!.*FOR UPDATE)",
+                true,
+                b"SELECT ? FROM t FOR UPDATE",
+                false,
+            ),
             (r"\d+\s\w", true, b"x 12 a", true),
             (r"\d(?=\sa)", true, b"x 12 a", true),
             (r"a\<b\>c", true, b"a<b>c", true),
@@ -193,7 +223,12 @@ mod tests {
         ];
         for (pattern, caseless, text, want) in table {
             let compiled = Pattern::compile(pattern, *caseless, true).unwrap();
-            assert_eq!(compiled.is_match(text), Some(*want), "{pattern} on {}", String::from_utf8_lossy(text));
+            assert_eq!(
+                compiled.is_match(text),
+                Some(*want),
+                "{pattern} on {}",
+                String::from_utf8_lossy(text)
+            );
         }
     }
 
@@ -201,16 +236,29 @@ mod tests {
     fn a_pattern_is_compiled_once_for_as_long_as_a_rule_has_it() {
         let compile = |caseless| Pattern::compile("^once", caseless, true).unwrap();
         let patterns = [compile(true), compile(true), compile(false)];
-        assert!(matches!(&patterns, [Pattern::Linear(first), Pattern::Linear(second), _] if Arc::ptr_eq(first, second)));
-        assert_eq!(patterns.map(|pattern| pattern.is_match(b"ONCE")), [Some(true), Some(true), Some(false)]);
+        assert!(
+            matches!(&patterns, [Pattern::Linear(first), Pattern::Linear(second), _] if Arc::ptr_eq(first, second))
+        );
+        assert_eq!(
+            patterns.map(|pattern| pattern.is_match(b"ONCE")),
+            [Some(true), Some(true), Some(false)]
+        );
         Pattern::forget_unused();
         assert!(!IN_USE.lock().keys().any(|(text, _)| text == "^once"));
     }
 
     #[test]
     fn a_bad_pattern_says_what_is_wrong() {
-        assert!(Pattern::compile("a(b", true, true).unwrap_err().contains("unclosed group"));
-        assert!(Pattern::compile("a(?=b)", true, false).unwrap_err().contains("query_processor_regex"));
+        assert!(
+            Pattern::compile("a(b", true, true)
+                .unwrap_err()
+                .contains("unclosed group")
+        );
+        assert!(
+            Pattern::compile("a(?=b)", true, false)
+                .unwrap_err()
+                .contains("query_processor_regex")
+        );
         assert!(Pattern::compile(&"a".repeat(MAX_PATTERN + 1), true, true).is_err());
         assert!(Pattern::compile("((a{1000}){1000}){1000}", true, true).is_err());
     }

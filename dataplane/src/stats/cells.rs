@@ -16,12 +16,18 @@ pub struct Counter(AtomicU64);
 impl Counter {
     /// Adds `count`. Only the owning worker may call it: two writers would lose counts.
     pub fn add(&self, count: u64) {
-        self.0.store(self.0.load(Ordering::Relaxed).wrapping_add(count), Ordering::Relaxed);
+        self.0.store(
+            self.0.load(Ordering::Relaxed).wrapping_add(count),
+            Ordering::Relaxed,
+        );
     }
 
     /// Takes `count` off, down to zero. Same rule as `add`.
     pub fn sub(&self, count: u64) {
-        self.0.store(self.0.load(Ordering::Relaxed).saturating_sub(count), Ordering::Relaxed);
+        self.0.store(
+            self.0.load(Ordering::Relaxed).saturating_sub(count),
+            Ordering::Relaxed,
+        );
     }
 
     /// Raises the counter to `value` if it is lower. Same rule as `add`.

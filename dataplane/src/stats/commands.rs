@@ -25,12 +25,23 @@ const PGSQL_OBJECTS: &str = "\
 
 /// The classes of each protocol; UNKNOWN is number 0.
 static CLASSES: LazyLock<[Vec<String>; 2]> = LazyLock::new(|| {
-    let definitions = PGSQL_OBJECTS.split(' ').flat_map(|object| ["CREATE", "ALTER", "DROP"].map(|verb| format!("{verb}_{object}")));
-    [MYSQL.split(' ').map(String::from).collect(), PGSQL.split(' ').map(String::from).chain(definitions).collect()]
+    let definitions = PGSQL_OBJECTS
+        .split(' ')
+        .flat_map(|object| ["CREATE", "ALTER", "DROP"].map(|verb| format!("{verb}_{object}")));
+    [
+        MYSQL.split(' ').map(String::from).collect(),
+        PGSQL
+            .split(' ')
+            .map(String::from)
+            .chain(definitions)
+            .collect(),
+    ]
 });
 
 /// Upper bounds of the buckets in microseconds; one more bucket takes the rest.
-const BOUNDS: [u64; 11] = [100, 500, 1_000, 5_000, 10_000, 50_000, 100_000, 500_000, 1_000_000, 5_000_000, 10_000_000];
+const BOUNDS: [u64; 11] = [
+    100, 500, 1_000, 5_000, 10_000, 50_000, 100_000, 500_000, 1_000_000, 5_000_000, 10_000_000,
+];
 
 /// One worker's counters by class: microseconds, and executions by bucket.
 #[derive(Debug)]
@@ -38,7 +49,11 @@ pub(crate) struct CommandCells(Box<[(Counter, [Counter; BOUNDS.len() + 1])]>);
 
 impl Default for CommandCells {
     fn default() -> Self {
-        Self((0..CLASSES[0].len().max(CLASSES[1].len())).map(|_| Default::default()).collect())
+        Self(
+            (0..CLASSES[0].len().max(CLASSES[1].len()))
+                .map(|_| Default::default())
+                .collect(),
+        )
     }
 }
 
@@ -67,25 +82,55 @@ pub(crate) fn sum(protocol: Protocol, workers: &[&CommandCells]) -> Vec<CommandR
     let row = |(class, name): (usize, &'static String)| CommandRow {
         name,
         micros: workers.iter().map(|cells| cells.0[class].0.get()).sum(),
-        buckets: std::array::from_fn(|bucket| workers.iter().map(|cells| cells.0[class].1[bucket].get()).sum()),
+        buckets: std::array::from_fn(|bucket| {
+            workers
+                .iter()
+                .map(|cells| cells.0[class].1[bucket].get())
+                .sum()
+        }),
     };
-    CLASSES[protocol.index()].iter().enumerate().map(row).collect()
+    CLASSES[protocol.index()]
+        .iter()
+        .enumerate()
+        .map(row)
+        .collect()
 }
 
 /// The number of the class of a digest text.
 #[cold]
 pub(crate) fn classify(protocol: Protocol, class: StatementClass, text: &[u8]) -> u64 {
     let start = String::from_utf8_lossy(&text[..text.len().min(256)]).to_ascii_uppercase();
-    let start = start.strip_prefix("/*").and_then(|comment| comment.split_once("*/")).map_or(start.as_str(), |(_, rest)| rest);
-    let is_modifier = |word: &str| matches!(word, "" | "UNIQUE" | "FULLTEXT" | "SPATIAL" | "UNLOGGED" | "TEMP" | "WORK");
+    let start = start
+        .strip_prefix("/*")
+        .and_then(|comment| comment.split_once("*/"))
+        .map_or(start.as_str(), |(_, rest)| rest);
+    let is_modifier = |word: &str| {
+        matches!(
+            word,
+            "" | "UNIQUE" | "FULLTEXT" | "SPATIAL" | "UNLOGGED" | "TEMP" | "WORK"
+        )
+    };
     let start = start.replace(" OR REPLACE ", " ");
-    let words: Vec<&str> = start.split(|c: char| !c.is_alphanumeric() && c != '_').filter(|word| !is_modifier(word)).take(4).collect();
+    let words: Vec<&str> = start
+        .split(|c: char| !c.is_alphanumeric() && c != '_')
+        .filter(|word| !is_modifier(word))
+        .take(4)
+        .collect();
     let words: &[&str] = match (protocol, words.as_slice()) {
-        (Protocol::Mysql, ["SELECT" | "WITH", ..]) if class == StatementClass::LockingRead => &["SELECT_FOR_UPDATE"],
-        (_, ["WITH" | "VALUES" | "TABLE", ..]) if matches!(class, StatementClass::Read | StatementClass::LockingRead) => &["SELECT"],
+        (Protocol::Mysql, ["SELECT" | "WITH", ..]) if class == StatementClass::LockingRead => {
+            &["SELECT_FOR_UPDATE"]
+        }
+        (_, ["WITH" | "VALUES" | "TABLE", ..])
+            if matches!(class, StatementClass::Read | StatementClass::LockingRead) =>
+        {
+            &["SELECT"]
+        }
         (_, ["RELEASE", ..]) => &["RELEASE_SAVEPOINT"],
         (Protocol::Mysql, ["ROLLBACK", "TO", ..]) => &["ROLLBACK_SAVEPOINT"],
-        (Protocol::Mysql, [verb @ ("LOCK" | "TRUNCATE"), ..] | [verb @ "DROP", "TEMPORARY", ..]) => &[verb, "TABLE"],
+        (
+            Protocol::Mysql,
+            [verb @ ("LOCK" | "TRUNCATE"), ..] | [verb @ "DROP", "TEMPORARY", ..],
+        ) => &[verb, "TABLE"],
         (Protocol::Mysql, [verb, "SCHEMA", ..]) => &[verb, "DATABASE"],
         (Protocol::Mysql, ["DESC", ..]) => &["DESCRIBE"],
         (Protocol::Pgsql, ["ROLLBACK", "TO", ..]) => &["ROLLBACK_TO_SAVEPOINT"],
@@ -96,8 +141,15 @@ pub(crate) fn classify(protocol: Protocol, class: StatementClass, text: &[u8]) -
         (Protocol::Pgsql, ["ABORT", ..]) => &["ROLLBACK"],
         (_, words) => words,
     };
-    let find = |name: String| CLASSES[protocol.index()].iter().position(|class| *class == name);
-    (1..=words.len()).rev().find_map(|count| find(words[..count].join("_"))).unwrap_or(0) as u64
+    let find = |name: String| {
+        CLASSES[protocol.index()]
+            .iter()
+            .position(|class| *class == name)
+    };
+    (1..=words.len())
+        .rev()
+        .find_map(|count| find(words[..count].join("_")))
+        .unwrap_or(0) as u64
 }
 
 #[cfg(test)]
@@ -109,28 +161,68 @@ mod tests {
         use StatementClass::{LockingRead, Other, Read};
         for (text, class, expected) in [
             ("(select ?)", Read, ["SELECT", "SELECT"]),
-            ("/* update */ WITH a AS (SELECT ?) TABLE a", Read, ["SELECT", "SELECT"]),
-            ("SELECT a FROM t FOR UPDATE", LockingRead, ["SELECT_FOR_UPDATE", "SELECT"]),
-            ("create or replace view v", Other, ["CREATE_VIEW", "CREATE_VIEW"]),
-            ("CREATE UNIQUE INDEX i", Other, ["CREATE_INDEX", "CREATE_INDEX"]),
-            ("CREATE TEMPORARY TABLE t", Other, ["CREATE_TEMPORARY", "CREATE_TABLE"]),
-            ("DROP TEXT SEARCH PARSER p", Other, ["UNKNOWN", "DROP_TEXT_SEARCH_PARSER"]),
-            ("ROLLBACK WORK TO a", Other, ["ROLLBACK_SAVEPOINT", "ROLLBACK_TO_SAVEPOINT"]),
+            (
+                "/* update */ WITH a AS (SELECT ?) TABLE a",
+                Read,
+                ["SELECT", "SELECT"],
+            ),
+            (
+                "SELECT a FROM t FOR UPDATE",
+                LockingRead,
+                ["SELECT_FOR_UPDATE", "SELECT"],
+            ),
+            (
+                "create or replace view v",
+                Other,
+                ["CREATE_VIEW", "CREATE_VIEW"],
+            ),
+            (
+                "CREATE UNIQUE INDEX i",
+                Other,
+                ["CREATE_INDEX", "CREATE_INDEX"],
+            ),
+            (
+                "CREATE TEMPORARY TABLE t",
+                Other,
+                ["CREATE_TEMPORARY", "CREATE_TABLE"],
+            ),
+            (
+                "DROP TEXT SEARCH PARSER p",
+                Other,
+                ["UNKNOWN", "DROP_TEXT_SEARCH_PARSER"],
+            ),
+            (
+                "ROLLBACK WORK TO a",
+                Other,
+                ["ROLLBACK_SAVEPOINT", "ROLLBACK_TO_SAVEPOINT"],
+            ),
             ("START TRANSACTION", Other, ["START_TRANSACTION", "BEGIN"]),
             ("TRUNCATE t", Other, ["TRUNCATE_TABLE", "TRUNCATE"]),
             ("SHOW TABLE STATUS", Other, ["SHOW_TABLE_STATUS", "SHOW"]),
             ("", Other, ["UNKNOWN", "UNKNOWN"]),
         ] {
-            let name = |protocol: Protocol| &CLASSES[protocol.index()][classify(protocol, class, text.as_bytes()) as usize];
-            assert_eq!([Protocol::Mysql, Protocol::Pgsql].map(name), expected, "{text}");
+            let name = |protocol: Protocol| {
+                &CLASSES[protocol.index()][classify(protocol, class, text.as_bytes()) as usize]
+            };
+            assert_eq!(
+                [Protocol::Mysql, Protocol::Pgsql].map(name),
+                expected,
+                "{text}"
+            );
         }
     }
 
     #[test]
     fn a_bucket_includes_its_upper_bound() {
         let cells = CommandCells::default();
-        [0, 100, 101, 10_000_000, 10_000_001].into_iter().for_each(|micros| cells.record(1, micros));
-        let expected = CommandRow { name: "SELECT", micros: 40_000_404, buckets: [4, 2, 0, 0, 0, 0, 0, 0, 0, 0, 2, 2] };
+        [0, 100, 101, 10_000_000, 10_000_001]
+            .into_iter()
+            .for_each(|micros| cells.record(1, micros));
+        let expected = CommandRow {
+            name: "SELECT",
+            micros: 40_000_404,
+            buckets: [4, 2, 0, 0, 0, 0, 0, 0, 0, 0, 2, 2],
+        };
         assert_eq!(sum(Protocol::Pgsql, &[&cells, &cells])[1], expected);
     }
 }

@@ -42,10 +42,19 @@ pub struct DigestKey<'a> {
 
 impl DigestKey<'_> {
     fn hash(&self) -> u64 {
-        let hostgroup = self.hostgroup.map_or(u64::MAX, |hostgroup| u64::from(hostgroup.0));
-        let user = xxh3_64_with_seed(self.user.as_bytes(), self.digest ^ hostgroup.rotate_left(32));
+        let hostgroup = self
+            .hostgroup
+            .map_or(u64::MAX, |hostgroup| u64::from(hostgroup.0));
+        let user = xxh3_64_with_seed(
+            self.user.as_bytes(),
+            self.digest ^ hostgroup.rotate_left(32),
+        );
         let schema = xxh3_64_with_seed(self.schema.as_bytes(), user);
-        if self.client.is_empty() { schema } else { xxh3_64_with_seed(self.client.as_bytes(), schema) }
+        if self.client.is_empty() {
+            schema
+        } else {
+            xxh3_64_with_seed(self.client.as_bytes(), schema)
+        }
     }
 }
 
@@ -103,18 +112,37 @@ impl DigestEntry {
     }
 
     fn key(&self) -> DigestKey<'_> {
-        let Self { hostgroup, schema, user, client, digest, text, .. } = self;
-        DigestKey { hostgroup: *hostgroup, schema, user, client, digest: *digest, text }
+        let Self {
+            hostgroup,
+            schema,
+            user,
+            client,
+            digest,
+            text,
+            ..
+        } = self;
+        DigestKey {
+            hostgroup: *hostgroup,
+            schema,
+            user,
+            client,
+            digest: *digest,
+            text,
+        }
     }
 
     /// Whether a statement that ran on `hostgroup` may be counted here, with or without regard to the client.
     pub(crate) fn may_count(&self, hostgroup: Option<HostgroupId>, by_client: bool) -> bool {
-        self.hostgroup == hostgroup && self.client.is_empty() != by_client && !self.retired.load(Ordering::Relaxed)
+        self.hostgroup == hostgroup
+            && self.client.is_empty() != by_client
+            && !self.retired.load(Ordering::Relaxed)
     }
 
     /// Whether sessions of `origin` are counted here, if the client is regarded or [`Self::may_count`] says that it is not.
     pub(crate) fn is_of(&self, origin: &Origin) -> bool {
-        self.schema == origin.schema && self.user == origin.user && (self.client.is_empty() || self.client == origin.client_addr)
+        self.schema == origin.schema
+            && self.user == origin.user
+            && (self.client.is_empty() || self.client == origin.client_addr)
     }
 
     /// Whether nothing has been counted here.
@@ -130,20 +158,34 @@ impl DigestEntry {
 
     /// Takes over what `other` counted.
     fn fold(&self, other: &Self) {
-        self.add(other.last_tick.get(), other.sums.each_ref().map(Counter::get), other.min.get(), other.max.get());
+        self.add(
+            other.last_tick.get(),
+            other.sums.each_ref().map(Counter::get),
+            other.min.get(),
+            other.max.get(),
+        );
         self.histogram.merge(&other.histogram);
     }
 
     fn add(&self, tick: u64, sums: [u64; 4], shortest: u64, longest: u64) {
-        self.min.set(if self.is_new() { shortest } else { self.min.get().min(shortest) });
+        self.min.set(if self.is_new() {
+            shortest
+        } else {
+            self.min.get().min(shortest)
+        });
         self.max.raise_to(longest);
         self.last_tick.raise_to(tick);
-        self.sums.iter().zip(sums).for_each(|(sum, more)| sum.add(more));
+        self.sums
+            .iter()
+            .zip(sums)
+            .for_each(|(sum, more)| sum.add(more));
     }
 
     /// As a row; `tick` is its worker's time now.
     fn row(&self, tick: u64) -> DigestRow {
-        let ago = |then: u64| (TICK * u32::try_from(tick.saturating_sub(then)).unwrap_or(u32::MAX)).as_secs();
+        let ago = |then: u64| {
+            (TICK * u32::try_from(tick.saturating_sub(then)).unwrap_or(u32::MAX)).as_secs()
+        };
         let [count, sum_time, rows_affected, rows_sent] = self.sums.each_ref().map(Counter::get);
         let mut percentiles = Percentiles::default();
         self.histogram.add_to(&mut percentiles);
@@ -167,7 +209,11 @@ impl DigestEntry {
     }
 
     fn bytes(&self) -> usize {
-        size_of::<Self>() + self.schema.len() + self.user.len() + self.client.len() + self.text.len()
+        size_of::<Self>()
+            + self.schema.len()
+            + self.user.len()
+            + self.client.len()
+            + self.text.len()
     }
 }
 
@@ -185,7 +231,12 @@ pub(crate) struct Digests {
 impl Digests {
     /// The share of one of `workers`.
     pub(crate) fn new(workers: usize) -> Self {
-        Self { entries: Entries::default(), bytes: 0, max_entries: MAX_ENTRIES / workers.max(1), max_bytes: MAX_BYTES / workers.max(1) }
+        Self {
+            entries: Entries::default(),
+            bytes: 0,
+            max_entries: MAX_ENTRIES / workers.max(1),
+            max_bytes: MAX_BYTES / workers.max(1),
+        }
     }
 
     /// The cells of `key`, made at its first statement. `tick` is the worker's time.
@@ -237,18 +288,37 @@ impl Digests {
 
     /// The entries that have not run since `tick`.
     pub(crate) fn take_until(&mut self, tick: u64) -> Vec<Arc<DigestEntry>> {
-        let (taken, kept): (Vec<_>, _) = std::mem::take(&mut self.entries).into_values().partition(|entry| entry.last_tick.get() <= tick);
+        let (taken, kept): (Vec<_>, _) = std::mem::take(&mut self.entries)
+            .into_values()
+            .partition(|entry| entry.last_tick.get() <= tick);
         self.refill(kept.iter());
-        taken.iter().for_each(|entry| entry.retired.store(true, Ordering::Relaxed));
+        taken
+            .iter()
+            .for_each(|entry| entry.retired.store(true, Ordering::Relaxed));
         taken
     }
 
     /// Folds the twentieth that ran least and longest ago into one entry, so that sums stay right.
     fn make_room(&mut self, tick: u64) {
-        let key = DigestKey { hostgroup: None, schema: "", user: "", client: "", digest: 0, text: OTHER };
-        let other = self.find(key.hash(), &key).cloned().unwrap_or_else(|_| Arc::new(DigestEntry::new(&key, tick)));
-        let mut all: Vec<_> = std::mem::take(&mut self.entries).into_values().filter(|entry| !Arc::ptr_eq(entry, &other)).collect();
-        all.sort_unstable_by_key(|entry| std::cmp::Reverse((entry.sums[0].get(), entry.last_tick.get())));
+        let key = DigestKey {
+            hostgroup: None,
+            schema: "",
+            user: "",
+            client: "",
+            digest: 0,
+            text: OTHER,
+        };
+        let other = self
+            .find(key.hash(), &key)
+            .cloned()
+            .unwrap_or_else(|_| Arc::new(DigestEntry::new(&key, tick)));
+        let mut all: Vec<_> = std::mem::take(&mut self.entries)
+            .into_values()
+            .filter(|entry| !Arc::ptr_eq(entry, &other))
+            .collect();
+        all.sort_unstable_by_key(|entry| {
+            std::cmp::Reverse((entry.sums[0].get(), entry.last_tick.get()))
+        });
         let kept = all.len() - all.len().div_ceil(20);
         for folded in all.drain(kept..) {
             folded.retired.store(true, Ordering::Relaxed);
@@ -304,8 +374,13 @@ pub struct DigestRow {
 
 /// The entries of several workers as rows, in the order of their keys; each worker with its own time in ticks.
 pub(crate) fn merge(workers: &[(Vec<Arc<DigestEntry>>, u64)]) -> Vec<DigestRow> {
-    let entries = workers.iter().flat_map(|(entries, tick)| entries.iter().map(|entry| (entry, *tick)));
-    let mut rows: Vec<DigestRow> = entries.map(|(entry, tick)| entry.row(tick)).filter(|row| row.count > 0).collect();
+    let entries = workers
+        .iter()
+        .flat_map(|(entries, tick)| entries.iter().map(|entry| (entry, *tick)));
+    let mut rows: Vec<DigestRow> = entries
+        .map(|(entry, tick)| entry.row(tick))
+        .filter(|row| row.count > 0)
+        .collect();
     rows.sort_by(|a, b| a.key().cmp(&b.key()));
     rows.dedup_by(|next, row| {
         let is_same = next.key() == row.key();
@@ -319,7 +394,14 @@ pub(crate) fn merge(workers: &[(Vec<Arc<DigestEntry>>, u64)]) -> Vec<DigestRow> 
 
 impl DigestRow {
     fn key(&self) -> impl Ord + '_ {
-        (self.hostgroup, &self.schema, &self.user, &self.client, self.digest, &self.text)
+        (
+            self.hostgroup,
+            &self.schema,
+            &self.user,
+            &self.client,
+            self.digest,
+            &self.text,
+        )
     }
 
     fn add(&mut self, other: &Self) {
@@ -340,7 +422,14 @@ mod tests {
     use super::*;
 
     fn key(digest: u64, text: &[u8]) -> DigestKey<'_> {
-        DigestKey { hostgroup: Some(HostgroupId(1)), schema: "shop", user: "app", client: "", digest, text }
+        DigestKey {
+            hostgroup: Some(HostgroupId(1)),
+            schema: "shop",
+            user: "app",
+            client: "",
+            digest,
+            text,
+        }
     }
 
     const fn rows_of(affected: u64, sent: u64) -> RowCounts {
@@ -354,20 +443,48 @@ mod tests {
     #[test]
     fn workers_are_summed_by_key() {
         let (mut one, mut two) = (Digests::new(2), Digests::new(2));
-        one.entry(&key(7, b"SELECT ?"), 10).record(20, 300, rows_of(0, 1));
-        one.entry(&key(7, b"SELECT ?"), 30).record(30, 100, rows_of(2, 0));
-        two.entry(&key(7, b"SELECT ?"), 50).record(90, 200, rows_of(0, 5));
-        two.entry(&DigestKey { hostgroup: None, ..key(7, b"SELECT ?") }, 50).record(50, 1, rows_of(0, 0));
+        one.entry(&key(7, b"SELECT ?"), 10)
+            .record(20, 300, rows_of(0, 1));
+        one.entry(&key(7, b"SELECT ?"), 30)
+            .record(30, 100, rows_of(2, 0));
+        two.entry(&key(7, b"SELECT ?"), 50)
+            .record(90, 200, rows_of(0, 5));
+        two.entry(
+            &DigestKey {
+                hostgroup: None,
+                ..key(7, b"SELECT ?")
+            },
+            50,
+        )
+        .record(50, 1, rows_of(0, 0));
         let rows = merge(&[(one.list(), 100), (two.list(), 100)]);
-        assert_eq!(rows.len(), 2, "answered here and on a hostgroup are two rows");
+        assert_eq!(
+            rows.len(),
+            2,
+            "answered here and on a hostgroup are two rows"
+        );
         let row = &rows[1];
-        assert_eq!((row.count, row.sum_time, row.min_time, row.max_time), (3, 600, 100, 300));
-        assert_eq!((row.rows_affected, row.rows_sent, row.first_seen_ago, row.last_seen_ago), (2, 6, 9, 1));
+        assert_eq!(
+            (row.count, row.sum_time, row.min_time, row.max_time),
+            (3, 600, 100, 300)
+        );
+        assert_eq!(
+            (
+                row.rows_affected,
+                row.rows_sent,
+                row.first_seen_ago,
+                row.last_seen_ago
+            ),
+            (2, 6, 9, 1)
+        );
     }
 
     #[test]
     fn a_full_map_keeps_its_sums() {
-        let mut digests = Digests { max_entries: 100, ..Digests::new(1) };
+        let mut digests = Digests {
+            max_entries: 100,
+            ..Digests::new(1)
+        };
         for digest in 1..=1000 {
             let entry = digests.entry(&key(digest, format!("SELECT {digest}").as_bytes()), digest);
             entry.record(digest, 10, rows_of(1, 1));
@@ -377,20 +494,42 @@ mod tests {
         }
         let rows = rows(&digests);
         assert!(rows.len() <= 101, "{} entries", rows.len());
-        assert_eq!(rows.iter().map(|row| row.count).sum::<u64>(), 1000 + 10 * 50);
-        assert_eq!(rows.iter().map(|row| row.sum_time).sum::<u64>(), 10 * (1000 + 10 * 50));
-        let other = rows.iter().find(|row| row.digest == 0).expect("entry of the others");
+        assert_eq!(
+            rows.iter().map(|row| row.count).sum::<u64>(),
+            1000 + 10 * 50
+        );
+        assert_eq!(
+            rows.iter().map(|row| row.sum_time).sum::<u64>(),
+            10 * (1000 + 10 * 50)
+        );
+        let other = rows
+            .iter()
+            .find(|row| row.digest == 0)
+            .expect("entry of the others");
         assert_eq!(other.text, OTHER);
-        assert_eq!(rows.iter().filter(|row| row.count == 51).count(), 10, "what runs often stays");
+        assert_eq!(
+            rows.iter().filter(|row| row.count == 51).count(),
+            10,
+            "what runs often stays"
+        );
     }
 
     #[test]
     fn entries_are_bounded_by_bytes() {
-        let mut digests = Digests { max_bytes: 64 << 10, ..Digests::new(1) };
+        let mut digests = Digests {
+            max_bytes: 64 << 10,
+            ..Digests::new(1)
+        };
         for digest in 1..=500 {
-            digests.entry(&key(digest, &[b'x'; 2048]), digest).record(digest, 1, rows_of(0, 0));
+            digests
+                .entry(&key(digest, &[b'x'; 2048]), digest)
+                .record(digest, 1, rows_of(0, 0));
         }
-        assert!(digests.bytes <= (64 << 10) + 4096, "{} bytes", digests.bytes);
+        assert!(
+            digests.bytes <= (64 << 10) + 4096,
+            "{} bytes",
+            digests.bytes
+        );
         assert_eq!(rows(&digests).iter().map(|row| row.count).sum::<u64>(), 500);
     }
 
@@ -401,8 +540,13 @@ mod tests {
         running.record(1, 5, rows_of(0, 0));
         assert!(running.may_count(running.hostgroup, false));
         assert_eq!(digests.take().len(), 1);
-        assert!(!running.may_count(running.hostgroup, false), "what was taken stands still");
-        digests.entry(&key(7, b"SELECT ?"), 2).record(2, 5, rows_of(0, 0));
+        assert!(
+            !running.may_count(running.hostgroup, false),
+            "what was taken stands still"
+        );
+        digests
+            .entry(&key(7, b"SELECT ?"), 2)
+            .record(2, 5, rows_of(0, 0));
         assert_eq!(rows(&digests)[0].count, 1);
     }
 
@@ -413,7 +557,10 @@ mod tests {
         digests.entry(&first, 1).record(1, 1, rows_of(0, 0));
         digests.entry(&second, 1).record(1, 1, rows_of(0, 0));
         digests.entry(&second, 1).record(1, 1, rows_of(0, 0));
-        let counts: Vec<_> = rows(&digests).into_iter().map(|row| (row.text, row.count)).collect();
+        let counts: Vec<_> = rows(&digests)
+            .into_iter()
+            .map(|row| (row.text, row.count))
+            .collect();
         assert_eq!(counts, [(b"a".to_vec(), 1), (b"b".to_vec(), 2)]);
     }
 }

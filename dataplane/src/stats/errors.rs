@@ -42,7 +42,9 @@ pub struct ErrorRow {
 impl ErrorRow {
     /// Adds these occurrences to `rows`.
     pub(crate) fn add_to(self, key: ErrorKey, rows: &mut BTreeMap<ErrorKey, Self>) {
-        let Some(row) = rows.get_mut(&key) else { return drop(rows.insert(key, self)) };
+        let Some(row) = rows.get_mut(&key) else {
+            return drop(rows.insert(key, self));
+        };
         row.count += self.count;
         row.first_seen = row.first_seen.min(self.first_seen);
         if self.last_seen >= row.last_seen {
@@ -69,13 +71,32 @@ pub(crate) fn count(totals: &mut BTreeMap<ErrorSource, u64>, source: ErrorSource
 }
 
 impl ServerErrors {
-    pub(crate) fn note(&mut self, source: ErrorSource, user: &str, schema: &str, client: &str, message: &str) {
+    pub(crate) fn note(
+        &mut self,
+        source: ErrorSource,
+        user: &str,
+        schema: &str,
+        client: &str,
+        message: &str,
+    ) {
         count(&mut self.totals, source.clone());
-        let (now, cut) = (SystemTime::now(), |text: &str| text.chars().take(MAX_TEXT).collect());
-        let row = ErrorRow { count: 1, first_seen: now, last_seen: now, client: client.into(), message: cut(message) };
+        let (now, cut) = (SystemTime::now(), |text: &str| {
+            text.chars().take(MAX_TEXT).collect()
+        });
+        let row = ErrorRow {
+            count: 1,
+            first_seen: now,
+            last_seen: now,
+            client: client.into(),
+            message: cut(message),
+        };
         row.add_to((source, user.into(), cut(schema)), &mut self.rows);
         if self.rows.len() > MAX_ROWS
-            && let Some(oldest) = self.rows.iter().min_by_key(|(_, row)| row.last_seen).map(|(key, _)| key.clone())
+            && let Some(oldest) = self
+                .rows
+                .iter()
+                .min_by_key(|(_, row)| row.last_seen)
+                .map(|(key, _)| key.clone())
         {
             self.rows.remove(&oldest);
         }
@@ -88,13 +109,27 @@ mod tests {
 
     #[test]
     fn a_flood_of_codes_is_bounded_and_keeps_what_recurs() {
-        let server = ServerAddress { host: "a".into(), port: 1 };
-        let source = |code: usize| ErrorSource { hostgroup: HostgroupId(1), server: server.clone(), code: code.to_string() };
+        let server = ServerAddress {
+            host: "a".into(),
+            port: 1,
+        };
+        let source = |code: usize| ErrorSource {
+            hostgroup: HostgroupId(1),
+            server: server.clone(),
+            code: code.to_string(),
+        };
         let mut errors = ServerErrors::default();
         for code in (1..=1100).flat_map(|code| [0, code]) {
             errors.note(source(code), "u", "s", "c", &"x".repeat(600));
         }
-        assert_eq!((errors.rows.len(), errors.totals.len(), errors.totals[&source(0)]), (MAX_ROWS, MAX_ROWS, 1100));
+        assert_eq!(
+            (
+                errors.rows.len(),
+                errors.totals.len(),
+                errors.totals[&source(0)]
+            ),
+            (MAX_ROWS, MAX_ROWS, 1100)
+        );
         let row = &errors.rows[&(source(0), "u".into(), "s".into())];
         assert_eq!((row.count, row.message.len()), (1100, MAX_TEXT));
     }

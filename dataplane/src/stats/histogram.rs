@@ -20,13 +20,20 @@ impl Histogram {
     /// Counts a duration in microseconds. Only the owning worker may call it.
     pub(crate) fn add(&self, micros: u64) {
         let cell = &self.0[cell_of(micros)];
-        cell.store(cell.load(Ordering::Relaxed).saturating_add(1), Ordering::Relaxed);
+        cell.store(
+            cell.load(Ordering::Relaxed).saturating_add(1),
+            Ordering::Relaxed,
+        );
     }
 
     /// Adds the counts of `other`. Only the owner may call it.
     pub(crate) fn merge(&self, other: &Self) {
         for (mine, theirs) in self.0.iter().zip(&other.0) {
-            mine.store(mine.load(Ordering::Relaxed).saturating_add(theirs.load(Ordering::Relaxed)), Ordering::Relaxed);
+            mine.store(
+                mine.load(Ordering::Relaxed)
+                    .saturating_add(theirs.load(Ordering::Relaxed)),
+                Ordering::Relaxed,
+            );
         }
     }
 
@@ -46,13 +53,18 @@ pub struct Percentiles {
 
 impl Default for Percentiles {
     fn default() -> Self {
-        Self { cells: vec![0; CELLS].into() }
+        Self {
+            cells: vec![0; CELLS].into(),
+        }
     }
 }
 
 impl Percentiles {
     pub(super) fn add(&mut self, other: &Self) {
-        self.cells.iter_mut().zip(&other.cells).for_each(|(sum, count)| *sum += count);
+        self.cells
+            .iter_mut()
+            .zip(&other.cells)
+            .for_each(|(sum, count)| *sum += count);
     }
 
     /// The duration in microseconds that `per_mille` of 1000 did not exceed, as the middle of its cell: at most an eighth
@@ -96,9 +108,14 @@ mod tests {
 
     #[test]
     fn a_cell_is_at_most_an_eighth_off() {
-        for micros in (0..10_000).chain((14..28).flat_map(|power| [(1 << power) - 1, 1 << power, (1 << power) + 12_345])) {
+        for micros in (0..10_000)
+            .chain((14..28).flat_map(|power| [(1 << power) - 1, 1 << power, (1 << power) + 12_345]))
+        {
             let middle = middle_of(cell_of(micros));
-            assert!(middle.abs_diff(micros) * 8 <= micros.max(1), "{micros} is told as {middle}");
+            assert!(
+                middle.abs_diff(micros) * 8 <= micros.max(1),
+                "{micros} is told as {middle}"
+            );
         }
         assert_eq!(cell_of(u64::MAX), CELLS - 1);
     }
@@ -114,7 +131,10 @@ mod tests {
         other.add_to(&mut sum);
         for (per_mille, exact) in [(1, 1), (500, 500), (950, 950), (990, 990), (1000, 1000)] {
             let told = sum.get(per_mille);
-            assert!(told.abs_diff(exact) * 8 <= exact, "p{per_mille}: {told} for {exact}");
+            assert!(
+                told.abs_diff(exact) * 8 <= exact,
+                "p{per_mille}: {told} for {exact}"
+            );
         }
     }
 }

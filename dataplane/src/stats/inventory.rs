@@ -123,8 +123,16 @@ pub(crate) struct PreparedHandles {
 }
 
 impl PreparedHandles {
-    pub(crate) fn add_client(&mut self, pool: u64, statement: u64, describe: impl FnOnce() -> PreparedRow) {
-        self.clients.entry((pool, statement)).or_insert_with(describe).clients += 1;
+    pub(crate) fn add_client(
+        &mut self,
+        pool: u64,
+        statement: u64,
+        describe: impl FnOnce() -> PreparedRow,
+    ) {
+        self.clients
+            .entry((pool, statement))
+            .or_insert_with(describe)
+            .clients += 1;
     }
 
     pub(crate) fn add_server(&mut self, pool: u64, statements: impl Iterator<Item = u64>) {
@@ -132,7 +140,13 @@ impl PreparedHandles {
     }
 
     pub(crate) fn rows(self) -> Vec<PreparedRow> {
-        self.clients.into_iter().map(|(key, row)| PreparedRow { servers: self.servers.get(&key).copied().unwrap_or(0), ..row }).collect()
+        self.clients
+            .into_iter()
+            .map(|(key, row)| PreparedRow {
+                servers: self.servers.get(&key).copied().unwrap_or(0),
+                ..row
+            })
+            .collect()
     }
 }
 

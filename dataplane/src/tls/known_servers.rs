@@ -49,7 +49,11 @@ pub struct UnknownServer {
 }
 
 fn join(known: &[Fingerprint]) -> String {
-    known.iter().map(Fingerprint::to_string).collect::<Vec<_>>().join(", ")
+    known
+        .iter()
+        .map(Fingerprint::to_string)
+        .collect::<Vec<_>>()
+        .join(", ")
 }
 
 impl Fingerprint {
@@ -62,7 +66,10 @@ impl Fingerprint {
     /// Of a public key as MySQL servers send it; `None` = it is none.
     #[must_use]
     pub fn of_key(pem: &[u8]) -> Option<Self> {
-        let end = pem.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+        let end = pem
+            .iter()
+            .rposition(|byte| *byte != 0)
+            .map_or(0, |last| last + 1);
         let key = SubjectPublicKeyInfoDer::from_pem_slice(&pem[..end]).ok()?;
         Some(Self(Sha256::digest(&key).into()))
     }
@@ -85,14 +92,22 @@ impl FromStr for Fingerprint {
 
     /// With or without `SHA256:`, and with or without the colons that openssl puts between bytes.
     fn from_str(text: &str) -> Result<Self, NoFingerprint> {
-        let digits: Vec<u8> = text.trim_start_matches("SHA256:").bytes().filter(|byte| *byte != b':').collect();
+        let digits: Vec<u8> = text
+            .trim_start_matches("SHA256:")
+            .bytes()
+            .filter(|byte| *byte != b':')
+            .collect();
         if digits.len() != 64 {
             return Err(NoFingerprint);
         }
         let mut bytes = [0; 32];
         for (byte, pair) in bytes.iter_mut().zip(digits.chunks(2)) {
-            let pair = std::str::from_utf8(pair).ok().filter(|pair| pair.bytes().all(|digit| digit.is_ascii_hexdigit()));
-            *byte = pair.and_then(|pair| u8::from_str_radix(pair, 16).ok()).ok_or(NoFingerprint)?;
+            let pair = std::str::from_utf8(pair)
+                .ok()
+                .filter(|pair| pair.bytes().all(|digit| digit.is_ascii_hexdigit()));
+            *byte = pair
+                .and_then(|pair| u8::from_str_radix(pair, 16).ok())
+                .ok_or(NoFingerprint)?;
         }
         Ok(Self(bytes))
     }
@@ -111,10 +126,18 @@ impl KnownServers {
     }
 
     /// Whether a server that shows `seen` may read a password. The first one at an address is remembered.
-    pub(crate) fn check(&self, address: &ServerAddress, seen: Fingerprint) -> Result<(), UnknownServer> {
+    pub(crate) fn check(
+        &self,
+        address: &ServerAddress,
+        seen: Fingerprint,
+    ) -> Result<(), UnknownServer> {
         let server = address.to_string();
         let mut state = self.state.lock();
-        if state.servers.get(&server).is_some_and(|known| known.contains(&seen)) {
+        if state
+            .servers
+            .get(&server)
+            .is_some_and(|known| known.contains(&seen))
+        {
             return Ok(());
         }
         // Somebody may have accepted it, or forgotten the old one, since the file was read.
@@ -123,10 +146,18 @@ impl KnownServers {
         }
         match state.servers.get(&server) {
             Some(known) if known.contains(&seen) => Ok(()),
-            Some(known) => Err(UnknownServer { server, seen, known: known.clone() }),
+            Some(known) => Err(UnknownServer {
+                server,
+                seen,
+                known: known.clone(),
+            }),
             None => {
                 tracing::info!(server, %seen, "server is known from now on: only this key or certificate gets passwords");
-                if let Some(Err(error)) = state.file.as_deref().map(|file| accept(file, &server, seen)) {
+                if let Some(Err(error)) = state
+                    .file
+                    .as_deref()
+                    .map(|file| accept(file, &server, seen))
+                {
                     tracing::warn!(%error, server, "a known server cannot be kept beyond the end of this process");
                 }
                 state.servers.insert(server, vec![seen]);
@@ -155,7 +186,10 @@ fn read(file: &Path) -> io::Result<BTreeMap<String, Vec<Fingerprint>>> {
     let mut servers: BTreeMap<String, Vec<Fingerprint>> = BTreeMap::new();
     for (server, fingerprint) in text.lines().filter_map(|line| line.trim().split_once(' ')) {
         if let Ok(fingerprint) = fingerprint.trim().parse() {
-            servers.entry(server.to_owned()).or_default().push(fingerprint);
+            servers
+                .entry(server.to_owned())
+                .or_default()
+                .push(fingerprint);
         }
     }
     Ok(servers)
@@ -166,7 +200,10 @@ mod tests {
     use super::*;
 
     fn address(host: &str) -> ServerAddress {
-        ServerAddress { host: host.into(), port: 3306 }
+        ServerAddress {
+            host: host.into(),
+            port: 3306,
+        }
     }
 
     #[test]
@@ -177,14 +214,28 @@ mod tests {
         let known = KnownServers::default();
         known.keep_in(file.clone()).unwrap();
         assert_eq!(known.check(&address("db1"), old), Ok(()));
-        assert_eq!(known.check(&address("db2"), new), Ok(()), "each address has its own");
+        assert_eq!(
+            known.check(&address("db2"), new),
+            Ok(()),
+            "each address has its own"
+        );
         // As after a restart.
         let known = KnownServers::default();
         known.keep_in(file.clone()).unwrap();
         let refused = known.check(&address("db1"), new).unwrap_err().to_string();
-        assert!(refused.contains(&old.to_string()) && refused.contains(&format!("quorumsql accept-server db1:3306 {new}")), "{refused}");
+        assert!(
+            refused.contains(&old.to_string())
+                && refused.contains(&format!("quorumsql accept-server db1:3306 {new}")),
+            "{refused}"
+        );
         accept(&file, "db1:3306", new).unwrap();
-        assert_eq!((known.check(&address("db1"), new), known.check(&address("db1"), old)), (Ok(()), Ok(())));
+        assert_eq!(
+            (
+                known.check(&address("db1"), new),
+                known.check(&address("db1"), old)
+            ),
+            (Ok(()), Ok(()))
+        );
     }
 
     #[test]
@@ -192,11 +243,22 @@ mod tests {
         let one = Fingerprint::of_certificate(b"x");
         let text = one.to_string();
         let digits = text.strip_prefix("SHA256:").unwrap().to_uppercase();
-        let with_colons = digits.as_bytes().chunks(2).map(|pair| std::str::from_utf8(pair).unwrap()).collect::<Vec<_>>().join(":");
+        let with_colons = digits
+            .as_bytes()
+            .chunks(2)
+            .map(|pair| std::str::from_utf8(pair).unwrap())
+            .collect::<Vec<_>>()
+            .join(":");
         for text in [&text, &digits, &with_colons] {
             assert_eq!(text.parse(), Ok(one), "{text}");
         }
-        for wrong in ["", "SHA256:", "SHA256:12", &digits.replace('A', "G").replace('0', "+"), &digits[1..]] {
+        for wrong in [
+            "",
+            "SHA256:",
+            "SHA256:12",
+            &digits.replace('A', "G").replace('0', "+"),
+            &digits[1..],
+        ] {
             assert_eq!(wrong.parse::<Fingerprint>(), Err(NoFingerprint), "{wrong}");
         }
     }

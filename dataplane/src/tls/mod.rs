@@ -40,17 +40,25 @@ impl TlsIdentity {
     /// # Errors
     /// No certificate, no key, or damaged ones.
     pub fn from_pem(chain: &[u8], key: &[u8]) -> Result<Self, TlsError> {
-        let chain = CertificateDer::pem_slice_iter(chain).collect::<Result<Vec<_>, _>>().map_err(TlsError::pem)?;
+        let chain = CertificateDer::pem_slice_iter(chain)
+            .collect::<Result<Vec<_>, _>>()
+            .map_err(TlsError::pem)?;
         if chain.is_empty() {
             return Err(TlsError::Setup("no certificate in it".into()));
         }
-        Ok(Self { chain, key: PrivateKeyDer::from_pem_slice(key).map_err(TlsError::pem)? })
+        Ok(Self {
+            chain,
+            key: PrivateKeyDer::from_pem_slice(key).map_err(TlsError::pem)?,
+        })
     }
 }
 
 impl Clone for TlsIdentity {
     fn clone(&self) -> Self {
-        Self { chain: self.chain.clone(), key: self.key.clone_key() }
+        Self {
+            chain: self.chain.clone(),
+            key: self.key.clone_key(),
+        }
     }
 }
 
@@ -104,9 +112,16 @@ impl ClientTls {
     ///
     /// # Errors
     /// Certificate and key do not belong together, or are of a kind that is not supported.
-    pub fn new(protocol: Protocol, identity: &TlsIdentity, key_log: Arc<dyn KeyLog>) -> Result<Self, TlsError> {
+    pub fn new(
+        protocol: Protocol,
+        identity: &TlsIdentity,
+        key_log: Arc<dyn KeyLog>,
+    ) -> Result<Self, TlsError> {
         let TlsIdentity { chain, key } = identity.clone();
-        let end_point = chain.first().and_then(|leaf| server_end_point(leaf)).map(Vec::into_boxed_slice);
+        let end_point = chain
+            .first()
+            .and_then(|leaf| server_end_point(leaf))
+            .map(Vec::into_boxed_slice);
         let mut config = ServerConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()?
             .with_no_client_auth()
@@ -115,7 +130,10 @@ impl ClientTls {
         if protocol == Protocol::Pgsql {
             config.alpn_protocols = vec![ALPN_POSTGRESQL.to_vec()];
         }
-        Ok(Self { config: Arc::new(config), end_point })
+        Ok(Self {
+            config: Arc::new(config),
+            end_point,
+        })
     }
 
     /// As rustls has it.

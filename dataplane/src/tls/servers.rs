@@ -9,7 +9,10 @@ use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, ServerName, UnixTime};
-use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, KeyLog, RootCertStore, SignatureScheme};
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, Error, KeyLog, RootCertStore,
+    SignatureScheme,
+};
 
 use super::{TlsError, TlsIdentity, provider};
 use crate::ids::TlsMode;
@@ -53,17 +56,29 @@ impl ServerTls {
 
     /// Whether an authority vouches for the server at the other end of its TLS.
     pub(crate) fn verifies(&self) -> bool {
-        self.0.as_ref().is_some_and(|connector| matches!(connector.mode, TlsMode::VerifyCa | TlsMode::VerifyFull))
+        self.0.as_ref().is_some_and(|connector| {
+            matches!(connector.mode, TlsMode::VerifyCa | TlsMode::VerifyFull)
+        })
     }
 
     /// What to do with a server that does not offer TLS: go on in plain text, or fail.
     pub(crate) fn not_offered(&self) -> Result<(), TlsError> {
-        if self.0.as_ref().is_none_or(|connector| connector.mode == TlsMode::Prefer) { Ok(()) } else { Err(TlsError::NotOffered) }
+        if self
+            .0
+            .as_ref()
+            .is_none_or(|connector| connector.mode == TlsMode::Prefer)
+        {
+            Ok(())
+        } else {
+            Err(TlsError::NotOffered)
+        }
     }
 
     /// A number that tells different settings apart as long as they are in use.
     pub(crate) fn tag(&self) -> u64 {
-        self.0.as_ref().map_or(0, |connector| Arc::as_ptr(connector) as usize as u64)
+        self.0
+            .as_ref()
+            .map_or(0, |connector| Arc::as_ptr(connector) as usize as u64)
     }
 }
 
@@ -86,7 +101,12 @@ impl Connector {
     ///
     /// # Errors
     /// No authority to verify with, or certificates, lists and keys that cannot be used.
-    pub fn new(mode: TlsMode, trust: &Trust, identity: Option<TlsIdentity>, key_log: Arc<dyn KeyLog>) -> Result<Self, TlsError> {
+    pub fn new(
+        mode: TlsMode,
+        trust: &Trust,
+        identity: Option<TlsIdentity>,
+        key_log: Arc<dyn KeyLog>,
+    ) -> Result<Self, TlsError> {
         let provider = provider();
         let verifier = verifier(mode, trust, &provider)?;
         let builder = ClientConfig::builder_with_provider(provider)
@@ -98,13 +118,19 @@ impl Connector {
             Some(TlsIdentity { chain, key }) => builder.with_client_auth_cert(chain, key)?,
         };
         config.key_log = key_log;
-        Ok(Self { mode, config: Ok(Arc::new(config)) })
+        Ok(Self {
+            mode,
+            config: Ok(Arc::new(config)),
+        })
     }
 
     /// For settings that cannot be used: every connection fails with `reason`, as plain text is no way out.
     #[must_use]
     pub fn broken(mode: TlsMode, reason: String) -> Self {
-        Self { mode, config: Err(reason) }
+        Self {
+            mode,
+            config: Err(reason),
+        }
     }
 
     /// As rustls has it.
@@ -112,34 +138,51 @@ impl Connector {
     /// # Errors
     /// The settings cannot be used.
     pub fn config(&self) -> Result<&Arc<ClientConfig>, TlsError> {
-        self.config.as_ref().map_err(|reason| TlsError::Setup(reason.clone()))
+        self.config
+            .as_ref()
+            .map_err(|reason| TlsError::Setup(reason.clone()))
     }
 
     /// Starts TLS with a server that has agreed to it. Not cancel-safe: drop the link when it fails.
     pub(crate) async fn encrypt(&self, link: &mut Link, host: &str) -> Result<(), TlsError> {
-        let name = ServerName::try_from(host.to_owned())
-            .map_err(|_| TlsError::Setup(format!("{host:?} is no name that a certificate can have")))?;
-        Ok(link.start_tls(TlsRole::Client(self.config()?, name)).await?)
+        let name = ServerName::try_from(host.to_owned()).map_err(|_| {
+            TlsError::Setup(format!("{host:?} is no name that a certificate can have"))
+        })?;
+        Ok(link
+            .start_tls(TlsRole::Client(self.config()?, name))
+            .await?)
     }
 }
 
 impl fmt::Debug for Connector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Connector").field("broken", &self.config.as_ref().err()).finish_non_exhaustive()
+        f.debug_struct("Connector")
+            .field("broken", &self.config.as_ref().err())
+            .finish_non_exhaustive()
     }
 }
 
 /// The verifier of a mode: `prefer` and `require` take any certificate whose key the server has, `verify_ca` looks at the
 /// chain, `verify_full` also at the name.
-fn verifier(mode: TlsMode, trust: &Trust, provider: &Arc<CryptoProvider>) -> Result<Arc<dyn ServerCertVerifier>, TlsError> {
+fn verifier(
+    mode: TlsMode,
+    trust: &Trust,
+    provider: &Arc<CryptoProvider>,
+) -> Result<Arc<dyn ServerCertVerifier>, TlsError> {
     let provider = Arc::clone(provider);
     if matches!(mode, TlsMode::Disable | TlsMode::Prefer | TlsMode::Require) {
-        return Ok(Arc::new(AnyName { chain: None, provider }));
+        return Ok(Arc::new(AnyName {
+            chain: None,
+            provider,
+        }));
     }
     let mut roots = RootCertStore::empty();
     let (_, unusable) = roots.add_parsable_certificates(trust.roots.iter().cloned());
     if unusable > 0 {
-        tracing::warn!(unusable, "certificates of authorities that cannot be used are passed over");
+        tracing::warn!(
+            unusable,
+            "certificates of authorities that cannot be used are passed over"
+        );
     }
     let chain = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider))
         // As libpq and libmysqlclient: with any list, every certificate of the chain must be covered by a current one.
@@ -147,7 +190,14 @@ fn verifier(mode: TlsMode, trust: &Trust, provider: &Arc<CryptoProvider>) -> Res
         .enforce_revocation_expiration()
         .build()
         .map_err(|error| TlsError::Setup(error.to_string()))?;
-    Ok(if mode == TlsMode::VerifyFull { chain } else { Arc::new(AnyName { chain: Some(chain), provider }) })
+    Ok(if mode == TlsMode::VerifyFull {
+        chain
+    } else {
+        Arc::new(AnyName {
+            chain: Some(chain),
+            provider,
+        })
+    })
 }
 
 /// Takes any name.
@@ -167,12 +217,14 @@ impl ServerCertVerifier for AnyName {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let Some(chain) = &self.chain else { return Ok(ServerCertVerified::assertion()) };
+        let Some(chain) = &self.chain else {
+            return Ok(ServerCertVerified::assertion());
+        };
         match chain.verify_server_cert(leaf, intermediates, name, ocsp, now) {
             // The name is looked at last, when chain, times and revocation have been found good.
-            Err(Error::InvalidCertificate(CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. })) => {
-                Ok(ServerCertVerified::assertion())
-            }
+            Err(Error::InvalidCertificate(
+                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
+            )) => Ok(ServerCertVerified::assertion()),
             verdict => verdict,
         }
     }
@@ -183,7 +235,12 @@ impl ServerCertVerifier for AnyName {
         leaf: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, leaf, signature, &self.provider.signature_verification_algorithms)
+        verify_tls12_signature(
+            message,
+            leaf,
+            signature,
+            &self.provider.signature_verification_algorithms,
+        )
     }
 
     fn verify_tls13_signature(
@@ -192,10 +249,17 @@ impl ServerCertVerifier for AnyName {
         leaf: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, leaf, signature, &self.provider.signature_verification_algorithms)
+        verify_tls13_signature(
+            message,
+            leaf,
+            signature,
+            &self.provider.signature_verification_algorithms,
+        )
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
+        self.provider
+            .signature_verification_algorithms
+            .supported_schemes()
     }
 }

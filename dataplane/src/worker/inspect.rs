@@ -36,6 +36,7 @@ impl SessionView {
     }
 
     pub(crate) fn summary(&self) -> SessionSummary {
-        self.inspect(|session| session.summary()).unwrap_or(self.before_dialogue.get())
+        self.inspect(|session| session.summary())
+            .unwrap_or(self.before_dialogue.get())
     }
 }

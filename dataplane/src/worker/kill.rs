@@ -53,7 +53,8 @@ pub enum KillOutcome {
 }
 
 /// Passes a request on to the node that has the session.
-pub type RemoteKill = Box<dyn Fn(KillRequest) -> Pin<Box<dyn Future<Output = KillOutcome> + Send>> + Send + Sync>;
+pub type RemoteKill =
+    Box<dyn Fn(KillRequest) -> Pin<Box<dyn Future<Output = KillOutcome> + Send>> + Send + Sync>;
 
 /// The way to the sessions of other nodes.
 pub(crate) struct OtherNodes {
@@ -63,7 +64,10 @@ pub(crate) struct OtherNodes {
 
 impl Default for OtherNodes {
     fn default() -> Self {
-        Self { kill: OnceLock::new(), places: Semaphore::new(MAX_REMOTE) }
+        Self {
+            kill: OnceLock::new(),
+            places: Semaphore::new(MAX_REMOTE),
+        }
     }
 }
 
@@ -73,7 +77,10 @@ impl SharedState {
         if slot_of(request.session) == self.slot {
             return self.kill_here(request).await;
         }
-        match (self.other_nodes.kill.get(), self.other_nodes.places.try_acquire()) {
+        match (
+            self.other_nodes.kill.get(),
+            self.other_nodes.places.try_acquire(),
+        ) {
             (Some(kill), Ok(_place)) => kill(request).await,
             _ => KillOutcome::NoSession,
         }
@@ -94,12 +101,27 @@ impl SharedState {
 impl SessionEntry {
     pub(super) fn kill(&self, authority: &KillAuthority) -> KillOutcome {
         let (is_entitled, signal) = match (authority, self.protocol()) {
-            (KillAuthority::CancelKey(key), Protocol::Pgsql) => {
-                (self.cancel_key.get().is_some_and(|own| password::equal(&own, key)), Signal::KillQuery)
-            }
-            (KillAuthority::User { protocol, name, query_only }, own) if *protocol == own => {
-                (self.is_of(name), if *query_only { Signal::KillQuery } else { Signal::Kill })
-            }
+            (KillAuthority::CancelKey(key), Protocol::Pgsql) => (
+                self.cancel_key
+                    .get()
+                    .is_some_and(|own| password::equal(&own, key)),
+                Signal::KillQuery,
+            ),
+            (
+                KillAuthority::User {
+                    protocol,
+                    name,
+                    query_only,
+                },
+                own,
+            ) if *protocol == own => (
+                self.is_of(name),
+                if *query_only {
+                    Signal::KillQuery
+                } else {
+                    Signal::Kill
+                },
+            ),
             _ => return KillOutcome::NoSession,
         };
         if !is_entitled {
@@ -114,7 +136,13 @@ impl std::fmt::Debug for KillAuthority {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::CancelKey(_) => f.write_str("CancelKey"),
-            Self::User { name, query_only, .. } => f.debug_struct("User").field("name", name).field("query_only", query_only).finish(),
+            Self::User {
+                name, query_only, ..
+            } => f
+                .debug_struct("User")
+                .field("name", name)
+                .field("query_only", query_only)
+                .finish(),
         }
     }
 }
@@ -134,10 +162,25 @@ mod tests {
         block_on(async {
             let workers = Workers::new(1, config(1, &[]));
             let shared = workers.contexts[0].shared();
-            assert!(shared.other_nodes.kill.set(Box::new(|_| Box::pin(std::future::pending()))).is_ok());
-            let ask = || Box::pin(shared.kill(KillRequest { session: 2 << 24 | 1, authority: KillAuthority::CancelKey(Vec::new()) }));
+            assert!(
+                shared
+                    .other_nodes
+                    .kill
+                    .set(Box::new(|_| Box::pin(std::future::pending())))
+                    .is_ok()
+            );
+            let ask = || {
+                Box::pin(shared.kill(KillRequest {
+                    session: 2 << 24 | 1,
+                    authority: KillAuthority::CancelKey(Vec::new()),
+                }))
+            };
             let mut waiting: Vec<_> = (0..MAX_REMOTE).map(|_| ask()).collect();
-            assert!(waiting.iter_mut().all(|request| poll_once(request.as_mut()).is_pending()));
+            assert!(
+                waiting
+                    .iter_mut()
+                    .all(|request| poll_once(request.as_mut()).is_pending())
+            );
             assert_eq!(poll_once(ask().as_mut()), KillOutcome::NoSession.into());
             waiting.pop();
             assert!(poll_once(ask().as_mut()).is_pending());
@@ -150,21 +193,55 @@ mod tests {
         let (_far, front, mysql) = client(ctx, Protocol::Mysql);
         let postgres = client(ctx, Protocol::Pgsql).2;
         let kill = |session, authority| ctx.sessions().kill(&KillRequest { session, authority });
-        let by = |name: &str, query_only| KillAuthority::User { protocol: Protocol::Mysql, name: name.into(), query_only };
+        let by = |name: &str, query_only| KillAuthority::User {
+            protocol: Protocol::Mysql,
+            name: name.into(),
+            query_only,
+        };
         let with = |key: &[u8]| KillAuthority::CancelKey(key.into());
-        assert_eq!(kill(mysql.id(), by("", false)), KillOutcome::Denied, "it has not logged in");
+        assert_eq!(
+            kill(mysql.id(), by("", false)),
+            KillOutcome::Denied,
+            "it has not logged in"
+        );
         mysql.set_origin(&ctx.origin(&front, "anna", ""));
-        assert_eq!((kill(mysql.id(), by("bert", false)), mysql.take_signal()), (KillOutcome::Denied, None));
-        assert_eq!((kill(mysql.id(), by("anna", true)), mysql.take_signal()), (KillOutcome::Killed, Some(Signal::KillQuery)));
-        assert_eq!((kill(mysql.id(), by("anna", false)), mysql.take_signal()), (KillOutcome::Killed, Some(Signal::Kill)));
-        assert_eq!(kill(postgres.id(), with(b"")), KillOutcome::Denied, "it has no key yet");
+        assert_eq!(
+            (kill(mysql.id(), by("bert", false)), mysql.take_signal()),
+            (KillOutcome::Denied, None)
+        );
+        assert_eq!(
+            (kill(mysql.id(), by("anna", true)), mysql.take_signal()),
+            (KillOutcome::Killed, Some(Signal::KillQuery))
+        );
+        assert_eq!(
+            (kill(mysql.id(), by("anna", false)), mysql.take_signal()),
+            (KillOutcome::Killed, Some(Signal::Kill))
+        );
+        assert_eq!(
+            kill(postgres.id(), with(b"")),
+            KillOutcome::Denied,
+            "it has no key yet"
+        );
         postgres.cancel_key.set(Some(*b"1234"));
-        assert_eq!((kill(postgres.id(), with(b"1235")), postgres.take_signal()), (KillOutcome::Denied, None));
-        assert_eq!((kill(postgres.id(), with(b"1234")), postgres.take_signal()), (KillOutcome::Killed, Some(Signal::KillQuery)));
-        let namesake = KillAuthority::User { protocol: Protocol::Pgsql, name: "anna".into(), query_only: false };
-        for (session, authority) in
-            [(postgres.id(), by("anna", false)), (mysql.id(), namesake), (mysql.id(), with(b"1234")), (7, by("anna", false))]
-        {
+        assert_eq!(
+            (kill(postgres.id(), with(b"1235")), postgres.take_signal()),
+            (KillOutcome::Denied, None)
+        );
+        assert_eq!(
+            (kill(postgres.id(), with(b"1234")), postgres.take_signal()),
+            (KillOutcome::Killed, Some(Signal::KillQuery))
+        );
+        let namesake = KillAuthority::User {
+            protocol: Protocol::Pgsql,
+            name: "anna".into(),
+            query_only: false,
+        };
+        for (session, authority) in [
+            (postgres.id(), by("anna", false)),
+            (mysql.id(), namesake),
+            (mysql.id(), with(b"1234")),
+            (7, by("anna", false)),
+        ] {
             assert_eq!(kill(session, authority), KillOutcome::NoSession);
         }
     }

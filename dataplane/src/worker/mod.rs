@@ -73,9 +73,25 @@ pub struct WorkerContext {
 
 impl WorkerContext {
     pub(crate) fn new(shared: Arc<SharedState>, seat: Arc<WorkerSeat>) -> Rc<Self> {
-        let (cells, rows, logins) = (Arc::clone(&seat.cells), Arc::clone(&shared.rows), Arc::clone(&shared.logins));
-        let resources = Rc::new(WorkerResources::new(seat.index, random_u64(), &shared.state, cells, rows, logins));
-        let sessions = Sessions::new(Arc::clone(&shared.ids), seat, resources.ticker().clone(), shared.seats.len());
+        let (cells, rows, logins) = (
+            Arc::clone(&seat.cells),
+            Arc::clone(&shared.rows),
+            Arc::clone(&shared.logins),
+        );
+        let resources = Rc::new(WorkerResources::new(
+            seat.index,
+            random_u64(),
+            &shared.state,
+            cells,
+            rows,
+            logins,
+        ));
+        let sessions = Sessions::new(
+            Arc::clone(&shared.ids),
+            seat,
+            resources.ticker().clone(),
+            shared.seats.len(),
+        );
         Rc::new(Self {
             resources,
             sessions,
@@ -83,7 +99,8 @@ impl WorkerContext {
             draining_since: Cell::new(None),
             pools: RefCell::default(),
             swept: Cell::new((0, 0)),
-            statements: [Protocol::Mysql, Protocol::Pgsql].map(|protocol| RefCell::new(StatementCache::new(protocol))),
+            statements: [Protocol::Mysql, Protocol::Pgsql]
+                .map(|protocol| RefCell::new(StatementCache::new(protocol))),
             rules: Default::default(),
             digests: [0; 2].map(|_| RefCell::new(Digests::new(shared.seats.len()))),
             origins: RefCell::default(),
@@ -100,24 +117,53 @@ impl WorkerContext {
 
     /// Runs a statement through the rules of `config` with this worker's memory of rules and its hit counters, and applies its
     /// comment hints. `scanned` is what its text scanned to.
-    pub(crate) fn evaluate(&self, config: &Snapshot, protocol: Protocol, input: &RuleInput<'_>, scanned: &KnownStatement) -> RuleOutcome {
+    pub(crate) fn evaluate(
+        &self,
+        config: &Snapshot,
+        protocol: Protocol,
+        input: &RuleInput<'_>,
+        scanned: &KnownStatement,
+    ) -> RuleOutcome {
         let side = config.side(protocol);
         let rules = &side.rules;
         let cells = rules.cells(self.index, self.shared.seats.len());
         let mut known = self.rules[protocol.index()].borrow_mut();
-        let mut outcome = rules.evaluate(input, &scanned.rules, &mut known, |position| cells[position][0].add(1));
-        if let Some(hints) = scanned.hints.as_ref().filter(|_| side.variables.hint_order != HintOrder::Never) {
-            hints::warn_once(&hints.ignored, &input.origin.user, &self.ignored_hints, &self.shared.ignored_hints);
+        let mut outcome = rules.evaluate(input, &scanned.rules, &mut known, |position| {
+            cells[position][0].add(1)
+        });
+        if let Some(hints) = scanned
+            .hints
+            .as_ref()
+            .filter(|_| side.variables.hint_order != HintOrder::Never)
+        {
+            hints::warn_once(
+                &hints.ignored,
+                &input.origin.user,
+                &self.ignored_hints,
+                &self.shared.ignored_hints,
+            );
             // EXPLAIN RULES tells why a hint does not count.
-            let _applied = hints.hostgroup.map(|hostgroup| hints::apply(hostgroup, side, &input.origin.user, &mut outcome));
+            let _applied = hints
+                .hostgroup
+                .map(|hostgroup| hints::apply(hostgroup, side, &input.origin.user, &mut outcome));
         }
         outcome
     }
 
     /// Routes a statement; what the guard has moved or refused is counted and logged. `scanned` is what its text scanned to.
-    pub(crate) fn route(&self, config: &Snapshot, protocol: Protocol, input: &RouteInput<'_>, scanned: &KnownStatement) -> Route {
+    pub(crate) fn route(
+        &self,
+        config: &Snapshot,
+        protocol: Protocol,
+        input: &RouteInput<'_>,
+        scanned: &KnownStatement,
+    ) -> Route {
         let route = route(input);
-        if let Route::Server(Destination { guarded: Some(_), .. }) | Route::Refuse(RouteError::Guard { .. }) = route {
+        if let Route::Server(Destination {
+            guarded: Some(_), ..
+        })
+        | Route::Refuse(RouteError::Guard { .. }) = route
+        {
             self.note_guarded(config, protocol, input, scanned, &route);
         } else if let Route::Refuse(RouteError::Locked { .. }) = route {
             self.stats(protocol).locked.add(1);
@@ -126,10 +172,21 @@ impl WorkerContext {
     }
 
     #[cold]
-    fn note_guarded(&self, config: &Snapshot, protocol: Protocol, input: &RouteInput<'_>, scanned: &KnownStatement, route: &Route) {
+    fn note_guarded(
+        &self,
+        config: &Snapshot,
+        protocol: Protocol,
+        input: &RouteInput<'_>,
+        scanned: &KnownStatement,
+        route: &Route,
+    ) {
         self.stats(protocol).guarded.add(1);
         if let Some(position) = input.rules.destination_rule {
-            config.side(protocol).rules.cells(self.index, self.shared.seats.len())[position][1].add(1);
+            config
+                .side(protocol)
+                .rules
+                .cells(self.index, self.shared.seats.len())[position][1]
+                .add(1);
         }
         let mut told = self.told_guarded.borrow_mut();
         if told.len() < MAX_TOLD && told.insert(scanned.digest) {
@@ -148,7 +205,11 @@ impl WorkerContext {
         started: u64,
         rows: RowCounts,
     ) {
-        let (config, tick, taken) = (self.config(), self.ticker().now(), ticker::micros().saturating_sub(started));
+        let (config, tick, taken) = (
+            self.config(),
+            self.ticker().now(),
+            ticker::micros().saturating_sub(started),
+        );
         let variables = config.variables(protocol);
         let by_client = variables.query_digests_track_hostname;
         let entry = || {
@@ -172,7 +233,13 @@ impl WorkerContext {
             entry.record(tick, taken, rows);
             self.cells.commands[protocol.index()].record(entry.command.get(), taken);
         };
-        scanned.counted.with(origin, may_count, |entry| entry.is_of(origin), entry, record);
+        scanned.counted.with(
+            origin,
+            may_count,
+            |entry| entry.is_of(origin),
+            entry,
+            record,
+        );
         if taken > variables.long_query_micros {
             self.stats(protocol).slow.add(1);
         }
@@ -197,7 +264,10 @@ impl WorkerContext {
 
     /// The same in another schema.
     pub(crate) fn origin_in(&self, origin: &Origin, schema: &str) -> Arc<Origin> {
-        self.origins.borrow_mut().intern(Origin { schema: schema.into(), ..origin.clone() })
+        self.origins.borrow_mut().intern(Origin {
+            schema: schema.into(),
+            ..origin.clone()
+        })
     }
 
     /// What all workers share.
@@ -212,7 +282,9 @@ impl WorkerContext {
             return known;
         }
         let made = make(self);
-        self.extensions.borrow_mut().insert(TypeId::of::<T>(), Rc::clone(&made) as Rc<dyn Any>);
+        self.extensions
+            .borrow_mut()
+            .insert(TypeId::of::<T>(), Rc::clone(&made) as Rc<dyn Any>);
         made
     }
 
@@ -220,7 +292,9 @@ impl WorkerContext {
     pub fn pool<D: Dialect>(self: &Rc<Self>) -> Rc<Pool<D>> {
         self.extension(|ctx| {
             let pool = Rc::new(Pool::<D>::new(Rc::clone(&ctx.resources)));
-            ctx.pools.borrow_mut().push(Rc::clone(&pool) as Rc<dyn Sweep>);
+            ctx.pools
+                .borrow_mut()
+                .push(Rc::clone(&pool) as Rc<dyn Sweep>);
             pool
         })
     }

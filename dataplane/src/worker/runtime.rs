@@ -109,12 +109,26 @@ impl Drop for SessionPlace {
 
 impl SharedState {
     /// For so many workers, whose inboxes are returned.
-    pub(crate) fn new(workers: usize, slot: u8, state: RuntimeState, handlers: Handlers) -> (Arc<Self>, Vec<mpsc::Receiver<Message>>) {
+    pub(crate) fn new(
+        workers: usize,
+        slot: u8,
+        state: RuntimeState,
+        handlers: Handlers,
+    ) -> (Arc<Self>, Vec<mpsc::Receiver<Message>>) {
         let ended = Arc::new(Notify::new());
         let seat = |index| {
             let (inbox, messages) = mpsc::channel(INBOX);
             let (cells, sessions) = (Arc::<WorkerCells>::default(), AtomicUsize::new(0));
-            (Arc::new(WorkerSeat { index, cells, inbox, sessions, ended: Arc::clone(&ended) }), messages)
+            (
+                Arc::new(WorkerSeat {
+                    index,
+                    cells,
+                    inbox,
+                    sessions,
+                    ended: Arc::clone(&ended),
+                }),
+                messages,
+            )
         };
         let (seats, inboxes) = (0..workers).map(seat).unzip();
         let rows = Arc::new(ServerRows::new(workers));
@@ -146,13 +160,18 @@ impl SharedState {
         quorumsql_io::connect::tune(&socket);
         if let Some(seat) = self.seats.iter().min_by_key(|seat| seat.sessions()) {
             // One that has ended takes none.
-            let _ = seat.inbox.blocking_send(Message::Accept(protocol, socket, seat.take_place()));
+            let _ = seat
+                .inbox
+                .blocking_send(Message::Accept(protocol, socket, seat.take_place()));
         }
     }
 
     /// Has the sessions told to close, evenly over `spread`; shortens a drain that is going on.
     pub(crate) fn begin_drain(&self, spread: Duration) {
-        self.drain.store(u64::try_from(spread.as_millis() / TICK.as_millis()).unwrap_or(u64::MAX - 1), Ordering::Release);
+        self.drain.store(
+            u64::try_from(spread.as_millis() / TICK.as_millis()).unwrap_or(u64::MAX - 1),
+            Ordering::Release,
+        );
     }
 
     /// The ticks over which the node drains, if it does.
@@ -178,15 +197,27 @@ impl SharedState {
 
 /// Starts the thread of one worker and waits until its driver stands. A panic in what is not a session's loses its sessions and server
 /// connections; then it begins anew, with the same inbox.
-pub(crate) fn start(shared: Arc<SharedState>, seat: Arc<WorkerSeat>, mut messages: mpsc::Receiver<Message>) -> io::Result<JoinHandle<()>> {
+pub(crate) fn start(
+    shared: Arc<SharedState>,
+    seat: Arc<WorkerSeat>,
+    mut messages: mpsc::Receiver<Message>,
+) -> io::Result<JoinHandle<()>> {
     let mut starts = 0_u64;
     driver::start_thread(format!("worker-{}", seat.index), async move || {
         if starts > 0 {
             seat.cells.panics.add(1);
-            tracing::error!(worker = seat.index, starts, "a worker has lost its sessions by a panic, and begins anew");
+            tracing::error!(
+                worker = seat.index,
+                starts,
+                "a worker has lost its sessions by a panic, and begins anew"
+            );
         }
         starts += 1;
-        run(WorkerContext::new(Arc::clone(&shared), Arc::clone(&seat)), &mut messages).await;
+        run(
+            WorkerContext::new(Arc::clone(&shared), Arc::clone(&seat)),
+            &mut messages,
+        )
+        .await;
     })
 }
 
@@ -232,7 +263,8 @@ impl WorkerContext {
         if let Some(spread) = self.shared.drain() {
             let since = self.draining_since.get().unwrap_or(tick);
             self.draining_since.set(Some(since));
-            self.sessions.drain_share(spread.saturating_sub(tick - since));
+            self.sessions
+                .drain_share(spread.saturating_sub(tick - since));
         }
     }
 
@@ -243,11 +275,16 @@ impl WorkerContext {
         let (swept, at) = self.swept.get();
         if swept != generation {
             let cut = self.rows.cut();
-            self.sessions.signal_all(Signal::ServerGone, |entry| cut.contains(&entry.holder().get()));
+            self.sessions.signal_all(Signal::ServerGone, |entry| {
+                cut.contains(&entry.holder().get())
+            });
         }
         if swept != generation || tick >= at + SWEEP_TICKS {
             self.swept.set((generation, tick));
-            self.pools.borrow().iter().for_each(|pool| Rc::clone(pool).sweep(&config));
+            self.pools
+                .borrow()
+                .iter()
+                .for_each(|pool| Rc::clone(pool).sweep(&config));
         } else {
             self.serve_waiters();
         }
@@ -255,7 +292,10 @@ impl WorkerContext {
 
     /// Gives idle connections to those who wait for their servers.
     pub(crate) fn serve_waiters(&self) {
-        self.pools.borrow().iter().for_each(|pool| pool.serve_waiters());
+        self.pools
+            .borrow()
+            .iter()
+            .for_each(|pool| pool.serve_waiters());
     }
 }
 

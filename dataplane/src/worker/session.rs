@@ -57,7 +57,13 @@ pub(crate) enum NoConnection {
 }
 
 impl Signal {
-    const BY_URGENCY: [Self; 5] = [Self::Kill, Self::ServerGone, Self::KillQuery, Self::Stalled, Self::Drain];
+    const BY_URGENCY: [Self; 5] = [
+        Self::Kill,
+        Self::ServerGone,
+        Self::KillQuery,
+        Self::Stalled,
+        Self::Drain,
+    ];
 
     const fn bit(self) -> u8 {
         match self {
@@ -129,8 +135,13 @@ impl SessionEntry {
             self.clear(Signal::ServerGone);
         }
         let set = self.signals.get();
-        let signal = Signal::BY_URGENCY.into_iter().find(|signal| set & signal.bit() != 0)?;
-        if matches!(signal, Signal::KillQuery | Signal::ServerGone | Signal::Stalled) {
+        let signal = Signal::BY_URGENCY
+            .into_iter()
+            .find(|signal| set & signal.bit() != 0)?;
+        if matches!(
+            signal,
+            Signal::KillQuery | Signal::ServerGone | Signal::Stalled
+        ) {
             self.clear(signal);
         }
         Some(signal)
@@ -152,13 +163,19 @@ impl SessionEntry {
     /// A signal other than `Drain` (a draining session finishes its statement).
     pub(crate) fn interrupt(&self) -> Option<Signal> {
         let is_told = self.signals.get() & !Signal::Drain.bit() != 0;
-        if is_told { self.take_signal().filter(|signal| *signal != Signal::Drain) } else { None }
+        if is_told {
+            self.take_signal().filter(|signal| *signal != Signal::Drain)
+        } else {
+            None
+        }
     }
 
     /// Ready with a signal that ends a wait.
     pub fn poll_interrupt(&self, cx: &mut Context<'_>) -> Poll<Signal> {
         self.timer.keep_waker(cx);
-        self.interrupt().filter(|signal| *signal != Signal::Stalled).map_or(Poll::Pending, Poll::Ready)
+        self.interrupt()
+            .filter(|signal| *signal != Signal::Stalled)
+            .map_or(Poll::Pending, Poll::Ready)
     }
 
     /// The session is, or has become, that of `origin`.
@@ -173,12 +190,20 @@ impl SessionEntry {
 
     /// Whether `user` has logged in here.
     pub(super) fn is_of(&self, user: &str) -> bool {
-        self.origin.borrow().as_ref().is_some_and(|origin| *origin.user == *user)
+        self.origin
+            .borrow()
+            .as_ref()
+            .is_some_and(|origin| *origin.user == *user)
     }
 
     /// Whether it has logged in to this PostgreSQL database.
     pub(super) fn is_in_database(&self, database: &str) -> bool {
-        self.protocol == Protocol::Pgsql && self.origin.borrow().as_ref().is_some_and(|origin| *origin.schema == *database)
+        self.protocol == Protocol::Pgsql
+            && self
+                .origin
+                .borrow()
+                .as_ref()
+                .is_some_and(|origin| *origin.schema == *database)
     }
 
     /// For the pool: where the row of the connection is noted that the session holds.
@@ -189,7 +214,9 @@ impl SessionEntry {
 
 impl fmt::Debug for SessionEntry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SessionEntry").field("id", &self.id).finish_non_exhaustive()
+        f.debug_struct("SessionEntry")
+            .field("id", &self.id)
+            .finish_non_exhaustive()
     }
 }
 
@@ -203,8 +230,16 @@ pub struct SessionGuard {
 
 impl SessionGuard {
     /// Of a session that `sessions` knows.
-    pub(super) fn new(entry: Rc<SessionEntry>, sessions: Rc<Sessions>, place: SessionPlace) -> Self {
-        Self { entry, sessions, _place: place }
+    pub(super) fn new(
+        entry: Rc<SessionEntry>,
+        sessions: Rc<Sessions>,
+        place: SessionPlace,
+    ) -> Self {
+        Self {
+            entry,
+            sessions,
+            _place: place,
+        }
     }
 
     /// The entry, for what outlives a borrow of the session.
@@ -219,7 +254,11 @@ impl SessionGuard {
     }
 
     /// Runs `work` to its end, unless the client closes or a signal other than `Drain` comes before. What the client sends early is kept.
-    pub async fn watch<F: Future + Unpin>(&self, client: &mut Link, mut work: F) -> Result<F::Output, Interruption> {
+    pub async fn watch<F: Future + Unpin>(
+        &self,
+        client: &mut Link,
+        mut work: F,
+    ) -> Result<F::Output, Interruption> {
         poll_fn(|cx| match Pin::new(&mut work).poll(cx) {
             Poll::Ready(done) => Poll::Ready(Ok(done)),
             Poll::Pending => self.poll_interruption(client, cx).map(Err),

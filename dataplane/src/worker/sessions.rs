@@ -37,7 +37,11 @@ pub(crate) struct SessionIds {
 
 impl SessionIds {
     pub(super) fn new(slot: u8, start: u32) -> Self {
-        Self { slot, next: AtomicU32::new(start), live: Mutex::default() }
+        Self {
+            slot,
+            next: AtomicU32::new(start),
+            live: Mutex::default(),
+        }
     }
 
     fn take(&self) -> u32 {
@@ -68,9 +72,21 @@ pub(crate) struct Sessions {
 
 impl Sessions {
     /// The sessions of one of `workers`.
-    pub(crate) fn new(ids: Arc<SessionIds>, seat: Arc<WorkerSeat>, ticker: Ticker, workers: usize) -> Rc<Self> {
+    pub(crate) fn new(
+        ids: Arc<SessionIds>,
+        seat: Arc<WorkerSeat>,
+        ticker: Ticker,
+        workers: usize,
+    ) -> Rc<Self> {
         let max_newcomers = MAX_NEWCOMERS / workers.max(1);
-        Rc::new(Self { ids, seat, ticker, entries: RefCell::default(), newcomers: RefCell::default(), max_newcomers })
+        Rc::new(Self {
+            ids,
+            seat,
+            ticker,
+            entries: RefCell::default(),
+            newcomers: RefCell::default(),
+            max_newcomers,
+        })
     }
 
     /// Registers a client.
@@ -79,12 +95,18 @@ impl Sessions {
         let oldest = {
             let mut newcomers = self.newcomers.borrow_mut();
             newcomers.push_back(entry.id());
-            if newcomers.len() > self.max_newcomers { newcomers.pop_front() } else { None }
+            if newcomers.len() > self.max_newcomers {
+                newcomers.pop_front()
+            } else {
+                None
+            }
         };
         if let Some(oldest) = oldest {
             self.signal(oldest, Signal::Kill);
         }
-        self.entries.borrow_mut().insert(entry.id(), Rc::clone(&entry));
+        self.entries
+            .borrow_mut()
+            .insert(entry.id(), Rc::clone(&entry));
         let cells = self.seat.cells.protocol(protocol);
         cells.created.add(1);
         cells.connected.add(1);
@@ -126,30 +148,57 @@ impl Sessions {
     /// Ends what `request` names, if it is here.
     pub(super) fn kill(&self, request: &KillRequest) -> KillOutcome {
         let entry = self.entries.borrow().get(&request.session).cloned();
-        entry.map_or(KillOutcome::NoSession, |entry| entry.kill(&request.authority))
+        entry.map_or(KillOutcome::NoSession, |entry| {
+            entry.kill(&request.authority)
+        })
     }
 
     /// What `describe` says of each session.
     pub(crate) fn collect<T>(&self, describe: impl Fn(&SessionEntry) -> Option<T>) -> Vec<T> {
-        self.entries.borrow().values().filter_map(|entry| describe(entry)).collect()
+        self.entries
+            .borrow()
+            .values()
+            .filter_map(|entry| describe(entry))
+            .collect()
     }
 
     /// Shows each session of a protocol to `look`.
     pub(crate) fn each(&self, protocol: Protocol, mut look: impl FnMut(&SessionEntry)) {
-        self.entries.borrow().values().filter(|entry| entry.protocol() == protocol).for_each(|entry| look(entry));
+        self.entries
+            .borrow()
+            .values()
+            .filter(|entry| entry.protocol() == protocol)
+            .for_each(|entry| look(entry));
     }
 
     /// Tells something to all sessions that are `meant`.
     pub(crate) fn signal_all(&self, signal: Signal, meant: impl Fn(&SessionEntry) -> bool) {
-        let entries: Vec<_> = self.entries.borrow().values().filter(|entry| meant(entry)).cloned().collect();
+        let entries: Vec<_> = self
+            .entries
+            .borrow()
+            .values()
+            .filter(|entry| meant(entry))
+            .cloned()
+            .collect();
         entries.iter().for_each(|entry| entry.signal(signal));
     }
 
     /// Tells the share of the sessions that is due to drain, if all are to be told within `ticks` from now.
     pub(super) fn drain_share(&self, ticks: u64) {
-        let untold: Vec<_> = self.entries.borrow().values().filter(|entry| !entry.is_draining()).cloned().collect();
-        let share = untold.len().div_ceil(usize::try_from(ticks).unwrap_or(usize::MAX).max(1));
-        untold.iter().take(share).for_each(|entry| entry.signal(Signal::Drain));
+        let untold: Vec<_> = self
+            .entries
+            .borrow()
+            .values()
+            .filter(|entry| !entry.is_draining())
+            .cloned()
+            .collect();
+        let share = untold
+            .len()
+            .div_ceil(usize::try_from(ticks).unwrap_or(usize::MAX).max(1));
+        untold
+            .iter()
+            .take(share)
+            .for_each(|entry| entry.signal(Signal::Drain));
     }
 }
 
@@ -164,7 +213,14 @@ mod tests {
     fn ids_skip_live_sessions_and_zero() {
         let ids = SessionIds::new(5, COUNTER_MASK - 1);
         let taken: Vec<u32> = (0..3).map(|_| ids.take()).collect();
-        assert_eq!(taken, [5 << 24 | (COUNTER_MASK - 1), 5 << 24 | COUNTER_MASK, 5 << 24 | 1]);
+        assert_eq!(
+            taken,
+            [
+                5 << 24 | (COUNTER_MASK - 1),
+                5 << 24 | COUNTER_MASK,
+                5 << 24 | 1
+            ]
+        );
         ids.next.store(COUNTER_MASK, Ordering::Relaxed);
         assert_eq!(ids.take(), 5 << 24 | 2);
         ids.live.lock().remove(&taken[1]);
@@ -178,7 +234,12 @@ mod tests {
             let workers = Workers::new(1, config(1, &[]));
             let ctx = &workers.contexts[0];
             let clients: Vec<_> = (0..10).map(|_| client(ctx, Protocol::Mysql)).collect();
-            let told = || clients.iter().filter(|(_, _, session)| session.is_draining()).count();
+            let told = || {
+                clients
+                    .iter()
+                    .filter(|(_, _, session)| session.is_draining())
+                    .count()
+            };
             ctx.shared().begin_drain(Duration::from_millis(400));
             let counts: Vec<usize> = (0..5)
                 .map(|_| {
@@ -194,14 +255,25 @@ mod tests {
     fn the_oldest_who_has_not_logged_in_makes_room() {
         block_on(async {
             let workers = Workers::new(1, config(1, &[]));
-            let (shared, ticker) = (workers.contexts[0].shared(), workers.contexts[0].ticker().clone());
+            let (shared, ticker) = (
+                workers.contexts[0].shared(),
+                workers.contexts[0].ticker().clone(),
+            );
             let seat = &shared.seats[0];
-            let sessions = Sessions::new(Arc::clone(&shared.ids), Arc::clone(seat), ticker, MAX_NEWCOMERS / 2);
+            let sessions = Sessions::new(
+                Arc::clone(&shared.ids),
+                Arc::clone(seat),
+                ticker,
+                MAX_NEWCOMERS / 2,
+            );
             let open = |_| sessions.open(Protocol::Mysql, seat.take_place());
             let mut clients: Vec<_> = (0..2).map(open).collect();
             clients[0].logged_in();
             clients.extend((0..2).map(open));
-            let told: Vec<_> = clients.iter().map(|session| session.take_signal()).collect();
+            let told: Vec<_> = clients
+                .iter()
+                .map(|session| session.take_signal())
+                .collect();
             assert_eq!(told, [None, Some(Signal::Kill), None, None]);
         });
     }

@@ -16,7 +16,10 @@ use tokio::sync::mpsc;
 
 use super::session::{SessionGuard, Signal};
 use super::{Message, SharedState, WorkerContext};
-use crate::config::{HostgroupId, Placement, Protocol, ProtocolConfig, RuntimeConfig, RuntimeState, Server, ServerAddress, Variables};
+use crate::config::{
+    HostgroupId, Placement, Protocol, ProtocolConfig, RuntimeConfig, RuntimeState, Server,
+    ServerAddress, Variables,
+};
 
 /// Workers that share one configuration.
 pub(crate) struct Workers {
@@ -26,15 +29,33 @@ pub(crate) struct Workers {
 
 /// A server of hostgroup `hostgroup`.
 pub(crate) fn server(hostgroup: u32, host: &str, max_connections: u32) -> Server {
-    Server::new(HostgroupId(hostgroup), ServerAddress { host: host.into(), port: 1 }, max_connections)
+    Server::new(
+        HostgroupId(hostgroup),
+        ServerAddress {
+            host: host.into(),
+            port: 1,
+        },
+        max_connections,
+    )
 }
 
 /// A configuration, and these MySQL servers.
 pub(crate) fn config(index: u64, servers: &[Server]) -> RuntimeState {
-    let variables = Arc::new(Variables { connection_max_age: Duration::ZERO, ..Variables::default() });
-    let mysql = Arc::new(ProtocolConfig { variables, ..ProtocolConfig::default() });
+    let variables = Arc::new(Variables {
+        connection_max_age: Duration::ZERO,
+        ..Variables::default()
+    });
+    let mysql = Arc::new(ProtocolConfig {
+        variables,
+        ..ProtocolConfig::default()
+    });
     RuntimeState {
-        config: Arc::new(RuntimeConfig { index, revision: index, mysql, ..RuntimeConfig::default() }),
+        config: Arc::new(RuntimeConfig {
+            index,
+            revision: index,
+            mysql,
+            ..RuntimeConfig::default()
+        }),
         placement: Arc::new(Placement::new(servers.to_vec(), Vec::new())),
     }
 }
@@ -43,7 +64,11 @@ impl Workers {
     /// `count` workers; the protocols' handlers drop the client.
     pub(crate) fn new(count: usize, state: RuntimeState) -> Self {
         let (shared, inboxes) = SharedState::new(count, 1, state, [|_, _, _| {}; 2]);
-        let contexts = shared.seats.iter().map(|seat| WorkerContext::new(Arc::clone(&shared), Arc::clone(seat))).collect();
+        let contexts = shared
+            .seats
+            .iter()
+            .map(|seat| WorkerContext::new(Arc::clone(&shared), Arc::clone(seat)))
+            .collect();
         Self { contexts, inboxes }
     }
 
@@ -84,7 +109,9 @@ pub(crate) fn client(ctx: &Rc<WorkerContext>, protocol: Protocol) -> (Link, Link
         socket.set_nonblocking(true).unwrap();
         Link::new(socket, ctx.chunks().clone()).unwrap()
     });
-    let session = ctx.sessions().open(protocol, ctx.shared().seats[ctx.index].take_place());
+    let session = ctx
+        .sessions()
+        .open(protocol, ctx.shared().seats[ctx.index].take_place());
     (client, front, session)
 }
 
@@ -111,7 +138,11 @@ pub(crate) async fn next_turn() {
     let (mut one, other) = UnixStream::pair().unwrap();
     other.set_nonblocking(true).unwrap();
     one.write_all(b"x").unwrap();
-    Link::new(other, ChunkPool::new()).unwrap().recv().await.unwrap();
+    Link::new(other, ChunkPool::new())
+        .unwrap()
+        .recv()
+        .await
+        .unwrap();
 }
 
 /// Runs a future on a driver of its own.

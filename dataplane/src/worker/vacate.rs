@@ -21,7 +21,8 @@ const SERVER_WAIT: usize = 50;
 const MAX_REMOTE: usize = 64;
 
 /// Asks all other nodes to close their idle connections to a database.
-pub type RemoteVacate = Box<dyn Fn(String) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync>;
+pub type RemoteVacate =
+    Box<dyn Fn(String) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync>;
 
 /// The way to the pools of other nodes.
 pub(crate) struct OtherPools {
@@ -31,7 +32,10 @@ pub(crate) struct OtherPools {
 
 impl Default for OtherPools {
     fn default() -> Self {
-        Self { vacate: OnceLock::new(), places: Semaphore::new(MAX_REMOTE) }
+        Self {
+            vacate: OnceLock::new(),
+            places: Semaphore::new(MAX_REMOTE),
+        }
     }
 }
 
@@ -53,7 +57,9 @@ impl Vacating {
                 }
                 // A node that does not answer must not delay the next round.
                 driver::spawn(Arc::clone(ctx.shared()).vacate_elsewhere(database.clone()));
-                ctx.shared().vacate_here(database.clone(), Some(session)).await;
+                ctx.shared()
+                    .vacate_here(database.clone(), Some(session))
+                    .await;
             }
         });
         Self { _alive: alive }
@@ -64,15 +70,24 @@ impl SharedState {
     /// Closes this node's idle connections to `database`. The `requester` does not count as a client of it.
     pub(crate) async fn vacate_here(&self, database: String, requester: Option<u32>) {
         let close = move |ctx: &Rc<WorkerContext>| {
-            if !ctx.sessions().any(|entry| Some(entry.id()) != requester && entry.is_in_database(&database)) {
-                ctx.pools.borrow().iter().for_each(|pool| pool.vacate(&database));
+            if !ctx
+                .sessions()
+                .any(|entry| Some(entry.id()) != requester && entry.is_in_database(&database))
+            {
+                ctx.pools
+                    .borrow()
+                    .iter()
+                    .for_each(|pool| pool.vacate(&database));
             }
         };
         drop(self.ask(close).await);
     }
 
     async fn vacate_elsewhere(self: Arc<Self>, database: String) {
-        if let (Some(vacate), Ok(_place)) = (self.other_pools.vacate.get(), self.other_pools.places.try_acquire()) {
+        if let (Some(vacate), Ok(_place)) = (
+            self.other_pools.vacate.get(),
+            self.other_pools.places.try_acquire(),
+        ) {
             vacate(database).await;
         }
     }

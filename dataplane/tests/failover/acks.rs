@@ -13,9 +13,19 @@ use crate::proxy::Proxy;
 pub(crate) async fn a_rules_timeout_ends_reads_and_writes(server: &Database) {
     let (proxy, mut lock) = (Proxy::start(server), server.lock(200).await);
     let (mut client, sleep) = (proxy.client(&[]).await, server.pick("SLEEP", "pg_sleep"));
-    let expected = format!("{} Query execution was interrupted, query_timeout exceeded", server.pick("1907", "57014"));
-    assert_eq!(client.execute(&format!("SELECT {sleep}(60) AS hurried")).await, expected);
-    client.gets("INSERT INTO t VALUES (200) /* hurried */", &expected).await;
+    let expected = format!(
+        "{} Query execution was interrupted, query_timeout exceeded",
+        server.pick("1907", "57014")
+    );
+    assert_eq!(
+        client
+            .execute(&format!("SELECT {sleep}(60) AS hurried"))
+            .await,
+        expected
+    );
+    client
+        .gets("INSERT INTO t VALUES (200) /* hurried */", &expected)
+        .await;
     lock.run(&["ROLLBACK"]).await;
     client.run(&[&format!("SELECT {sleep}(0.8)")]).await;
     assert_eq!(server.ids(200), "");
@@ -23,42 +33,69 @@ pub(crate) async fn a_rules_timeout_ends_reads_and_writes(server: &Database) {
 
 pub(crate) async fn stalls_are_told_with_their_cause(server: &Database) {
     let (proxy, mut lock) = (Proxy::start(server), server.lock(210).await);
-    let cause = || proxy.plane.write_stalls(Duration::from_millis(300)).first().map(|stall| stall.cause);
-    let writer = proxy.client(&[]).await.will_get("INSERT INTO t VALUES (210)", "ok");
+    let cause = || {
+        proxy
+            .plane
+            .write_stalls(Duration::from_millis(300))
+            .first()
+            .map(|stall| stall.cause)
+    };
+    let writer = proxy
+        .client(&[])
+        .await
+        .will_get("INSERT INTO t VALUES (210)", "ok");
     until("a stall", || cause() == Some(StallCause::Stalled)).await;
     lock.run(&["ROLLBACK"]).await;
     answered(writer).await;
     server.require_acks(true);
-    let writer = proxy.client(&[]).await.will_get("INSERT INTO t VALUES (211)", "ok");
-    until("missing acknowledgements", || cause() == Some(StallCause::AcksMissing)).await;
+    let writer = proxy
+        .client(&[])
+        .await
+        .will_get("INSERT INTO t VALUES (211)", "ok");
+    until("missing acknowledgements", || {
+        cause() == Some(StallCause::AcksMissing)
+    })
+    .await;
     server.require_acks(false);
     let mut writer = answered(writer).await;
-    writer.run(&["BEGIN", "INSERT INTO t VALUES (212)", "SELECT 1"]).await;
+    writer
+        .run(&["BEGIN", "INSERT INTO t VALUES (212)", "SELECT 1"])
+        .await;
     assert_eq!(cause(), None, "an answer ends the stall");
     writer.run(&["COMMIT"]).await;
     if server.protocol() == Protocol::Mysql {
         server.root("SET max_heap_table_size = 16384; CREATE TABLE small (v CHAR(255)) ENGINE = MEMORY; INSERT INTO small VALUES ('')");
         while writer.ask("INSERT INTO small SELECT * FROM small").await == "ok" {}
         while cause().is_none() {
-            writer.gets("INSERT INTO small SELECT * FROM small", "1114").await;
+            writer
+                .gets("INSERT INTO small SELECT * FROM small", "1114")
+                .await;
         }
         assert_eq!(cause(), Some(StallCause::StorageFull));
     }
 }
 
-pub(crate) async fn d08_d09_a_commit_that_waits_for_its_replica_is_not_cancelled(server: &Database) {
+pub(crate) async fn d08_d09_a_commit_that_waits_for_its_replica_is_not_cancelled(
+    server: &Database,
+) {
     let hides_warnings = server.pick("DO 0", "SET client_min_messages = error");
     let cases: [(&[&str], &str); 4] = [
         (&[], "INSERT INTO t VALUES (220)"),
         (&[hides_warnings], "INSERT INTO t VALUES (221)"),
         (&["BEGIN", "INSERT INTO t VALUES (222)"], "COMMIT"),
-        (&[hides_warnings], "INSERT INTO t VALUES (223) /* hurried */"),
+        (
+            &[hides_warnings],
+            "INSERT INTO t VALUES (223) /* hurried */",
+        ),
     ];
     for (before, sql) in cases {
         server.require_acks(true);
         let proxy = Proxy::start(server);
         let client = proxy.client(before).await;
-        let (cancel, client) = (client.cancel(proxy.port), client.will_get(sql, unknown(server)));
+        let (cancel, client) = (
+            client.cancel(proxy.port),
+            client.will_get(sql, unknown(server)),
+        );
         server.until_a_commit_waits().await;
         if !sql.contains("hurried") {
             cancel.await;
@@ -73,7 +110,10 @@ pub(crate) async fn d08_d09_a_commit_that_waits_for_its_replica_is_not_cancelled
     server.require_acks(true);
     let (proxy, _lock) = (Proxy::start(server), server.lock(224).await);
     let client = proxy.client(&[]).await;
-    let (cancel, client) = (client.cancel(proxy.port), client.will_get("INSERT INTO t VALUES (224)", server.pick("1317", "57014")));
+    let (cancel, client) = (
+        client.cancel(proxy.port),
+        client.will_get("INSERT INTO t VALUES (224)", server.pick("1317", "57014")),
+    );
     // A server ignores a cancel that comes before the statement.
     server.until_an_insert_runs(224).await;
     cancel.await;
@@ -81,7 +121,10 @@ pub(crate) async fn d08_d09_a_commit_that_waits_for_its_replica_is_not_cancelled
     if server.protocol() == Protocol::Pgsql {
         let client = client.will_get("INSERT INTO t VALUES (225)", unknown(server));
         server.until_a_commit_waits().await;
-        server.root(&format!("SELECT pg_cancel_backend({})", server.ack_waiters()));
+        server.root(&format!(
+            "SELECT pg_cancel_backend({})",
+            server.ack_waiters()
+        ));
         answered(client).await;
     }
     server.require_acks(false);

@@ -19,34 +19,62 @@ impl Client {
     pub(crate) async fn connect(protocol: Protocol, port: u16) -> Result<Self, String> {
         if protocol == Protocol::Mysql {
             // With these options it sends no statement of its own.
-            let url = format!("mysql://demo:demo@127.0.0.1:{port}/demo?prefer_socket=false&max_allowed_packet=1048576&wait_timeout=600");
-            return mysql_async::Conn::from_url(url).await.map(Self::Mysql).map_err(mysql_error);
+            let url = format!(
+                "mysql://demo:demo@127.0.0.1:{port}/demo?prefer_socket=false&max_allowed_packet=1048576&wait_timeout=600"
+            );
+            return mysql_async::Conn::from_url(url)
+                .await
+                .map(Self::Mysql)
+                .map_err(mysql_error);
         }
         let url = format!("postgres://demo:demo@127.0.0.1:{port}/demo");
-        let (client, connection) = tokio_postgres::connect(&url, NoTls).await.map_err(pgsql_error)?;
+        let (client, connection) = tokio_postgres::connect(&url, NoTls)
+            .await
+            .map_err(pgsql_error)?;
         tokio::spawn(connection);
         Ok(Self::Pgsql(client))
     }
 
     /// `ok` and the first value, if there is one; or the error's code and text; or `closed`.
     pub(crate) async fn ask(&mut self, sql: &str) -> String {
-        let first =
-            |message: &SimpleQueryMessage| if let SimpleQueryMessage::Row(row) = message { row.get(0).map(String::from) } else { None };
-        let answer = async {
-            match self {
-                Self::Mysql(conn) => conn.query_first::<String, _>(sql).await.map_err(mysql_error),
-                Self::Pgsql(client) => client.simple_query(sql).await.map(|all| all.iter().find_map(first)).map_err(pgsql_error),
+        let first = |message: &SimpleQueryMessage| {
+            if let SimpleQueryMessage::Row(row) = message {
+                row.get(0).map(String::from)
+            } else {
+                None
             }
         };
-        let answer = tokio::time::timeout(LIMIT, answer).await.unwrap_or_else(|_| panic!("{sql} hangs"));
-        answer.map_or_else(|error| error, |value| value.map_or("ok".into(), |value| format!("ok {value}")))
+        let answer = async {
+            match self {
+                Self::Mysql(conn) => conn
+                    .query_first::<String, _>(sql)
+                    .await
+                    .map_err(mysql_error),
+                Self::Pgsql(client) => client
+                    .simple_query(sql)
+                    .await
+                    .map(|all| all.iter().find_map(first))
+                    .map_err(pgsql_error),
+            }
+        };
+        let answer = tokio::time::timeout(LIMIT, answer)
+            .await
+            .unwrap_or_else(|_| panic!("{sql} hangs"));
+        answer.map_or_else(
+            |error| error,
+            |value| value.map_or("ok".into(), |value| format!("ok {value}")),
+        )
     }
 
     /// The same as a prepared statement, without its value.
     pub(crate) async fn execute(&mut self, sql: &str) -> String {
         let answer = match self {
             Self::Mysql(conn) => conn.exec_drop(sql, ()).await.map_err(mysql_error),
-            Self::Pgsql(client) => client.execute(sql, &[]).await.map(drop).map_err(pgsql_error),
+            Self::Pgsql(client) => client
+                .execute(sql, &[])
+                .await
+                .map(drop)
+                .map_err(pgsql_error),
         };
         answer.err().unwrap_or("ok".into())
     }
@@ -54,7 +82,10 @@ impl Client {
     /// The answer must begin with `expected`.
     pub(crate) async fn gets(&mut self, sql: &str, expected: &str) {
         let answer = self.ask(sql).await;
-        assert!(answer.starts_with(expected), "{sql}: {answer}, not {expected}");
+        assert!(
+            answer.starts_with(expected),
+            "{sql}: {answer}, not {expected}"
+        );
     }
 
     /// The same while the test goes on.
@@ -77,22 +108,41 @@ impl Client {
         match self {
             Self::Mysql(conn) => {
                 let kill = format!("KILL QUERY {}", conn.id());
-                Box::pin(async move { Self::connect(Protocol::Mysql, port).await.expect("demo logs in").run(&[&kill]).await })
+                Box::pin(async move {
+                    Self::connect(Protocol::Mysql, port)
+                        .await
+                        .expect("demo logs in")
+                        .run(&[&kill])
+                        .await
+                })
             }
             Self::Pgsql(client) => {
                 let token = client.cancel_token();
-                Box::pin(async move { token.cancel_query(NoTls).await.expect("the request is sent") })
+                Box::pin(async move {
+                    token
+                        .cancel_query(NoTls)
+                        .await
+                        .expect("the request is sent")
+                })
             }
         }
     }
 }
 
 fn mysql_error(error: mysql_async::Error) -> String {
-    if let mysql_async::Error::Server(error) = error { format!("{} {}", error.code, error.message) } else { format!("closed: {error}") }
+    if let mysql_async::Error::Server(error) = error {
+        format!("{} {}", error.code, error.message)
+    } else {
+        format!("closed: {error}")
+    }
 }
 
 fn pgsql_error(error: tokio_postgres::Error) -> String {
-    error.as_db_error().map_or(format!("closed: {error}"), |error| format!("{} {}", error.code().code(), error.message()))
+    error
+        .as_db_error()
+        .map_or(format!("closed: {error}"), |error| {
+            format!("{} {}", error.code().code(), error.message())
+        })
 }
 
 /// The client of [`Client::will_get`], once it has got it.

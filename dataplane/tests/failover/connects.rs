@@ -10,22 +10,37 @@ use crate::proxy::Proxy;
 
 pub(crate) async fn t013_connect_errors_shun_a_server_on_this_node_only(server: &Database) {
     let (nodes, dead) = ([Proxy::start(server), Proxy::start(server)], free_port());
-    nodes.iter().for_each(|node| node.place(&[server.port(), dead], None));
+    nodes
+        .iter()
+        .for_each(|node| node.place(&[server.port(), dead], None));
     let (mut suspects, mut client) = (nodes[0].plane.suspects(), nodes[0].client(&[]).await);
     client.run(&["SELECT 1"; 200]).await;
-    assert_eq!(nodes.each_ref().map(|node| node.row(dead).status), [ServerStatus::Shunned, ServerStatus::Online]);
+    assert_eq!(
+        nodes.each_ref().map(|node| node.row(dead).status),
+        [ServerStatus::Shunned, ServerStatus::Online]
+    );
     let errors = nodes[0].row(dead).err;
     client.run(&["SELECT 1"; 20]).await;
-    assert!(errors >= 5 && nodes[0].row(dead).err == errors, "{errors} errors, then {}", nodes[0].row(dead).err);
+    assert!(
+        errors >= 5 && nodes[0].row(dead).err == errors,
+        "{errors} errors, then {}",
+        nodes[0].row(dead).err
+    );
     assert_eq!(suspects.try_recv().map(|(_, server)| server.port), Ok(dead));
 }
 
 pub(crate) async fn t046_the_only_server_is_never_shunned(server: &Database) {
-    let (proxy, link) = (Proxy::start(server), Toxiproxy::start(&format!("127.0.0.1:{}", server.port())));
+    let (proxy, link) = (
+        Proxy::start(server),
+        Toxiproxy::start(&format!("127.0.0.1:{}", server.port())),
+    );
     let clients = futures::future::join_all((0..20).map(|_| proxy.client(&[]))).await;
     link.add_toxic("reset_peer", "timeout", 0);
     proxy.place(&[link.port], None);
-    let waiting: Vec<_> = clients.into_iter().map(|client| client.will_get("SELECT 1", "ok")).collect();
+    let waiting: Vec<_> = clients
+        .into_iter()
+        .map(|client| client.will_get("SELECT 1", "ok"))
+        .collect();
     let has_failed_often = || {
         assert_eq!(proxy.row(link.port).status, ServerStatus::Online);
         proxy.row(link.port).err >= 18

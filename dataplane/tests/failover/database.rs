@@ -24,13 +24,25 @@ impl Database {
         let (server, rights) = match flavour {
             Flavour::MariaDb => {
                 let options = ["--log-bin=binlog", "--rpl-semi-sync-master-timeout=1000000"];
-                (Self::MariaDb(MariaDb::start(1, &options)), "REVOKE SUPER, READ_ONLY ADMIN ON *.* FROM demo")
+                (
+                    Self::MariaDb(MariaDb::start(1, &options)),
+                    "REVOKE SUPER, READ_ONLY ADMIN ON *.* FROM demo",
+                )
             }
             Flavour::Mysql9 => {
-                let options = ["--plugin-load-add=semisync_source.so", "--rpl-semi-sync-source-timeout=1000000"];
-                (Self::Mysql9(Mysql9::start(1, &options)), "REVOKE SUPER, CONNECTION_ADMIN, PROCESS ON *.* FROM demo")
+                let options = [
+                    "--plugin-load-add=semisync_source.so",
+                    "--rpl-semi-sync-source-timeout=1000000",
+                ];
+                (
+                    Self::Mysql9(Mysql9::start(1, &options)),
+                    "REVOKE SUPER, CONNECTION_ADMIN, PROCESS ON *.* FROM demo",
+                )
             }
-            Flavour::Postgres => (Self::Postgres(Postgres::start(&[])), "ALTER ROLE demo NOSUPERUSER; SET ROLE demo"),
+            Flavour::Postgres => (
+                Self::Postgres(Postgres::start(&[])),
+                "ALTER ROLE demo NOSUPERUSER; SET ROLE demo",
+            ),
         };
         server.root(&format!("{rights}; CREATE TABLE t (id INT PRIMARY KEY)"));
         server
@@ -38,7 +50,11 @@ impl Database {
 
     /// What holds for its protocol.
     pub(crate) fn pick<T>(&self, mysql: T, pgsql: T) -> T {
-        if matches!(self, Self::Postgres(_)) { pgsql } else { mysql }
+        if matches!(self, Self::Postgres(_)) {
+            pgsql
+        } else {
+            mysql
+        }
     }
 
     pub(crate) fn protocol(&self) -> Protocol {
@@ -47,7 +63,9 @@ impl Database {
 
     pub(crate) fn port(&self) -> u16 {
         match self {
-            Self::MariaDb(MariaDb { port, .. }) | Self::Mysql9(Mysql9 { port, .. }) | Self::Postgres(Postgres { port, .. }) => *port,
+            Self::MariaDb(MariaDb { port, .. })
+            | Self::Mysql9(Mysql9 { port, .. })
+            | Self::Postgres(Postgres { port, .. }) => *port,
         }
     }
 
@@ -62,18 +80,27 @@ impl Database {
 
     /// The ids among the ten from `first`.
     pub(crate) fn ids(&self, first: u32) -> String {
-        self.root(&format!("SELECT id FROM t WHERE id BETWEEN {first} AND {first} + 9 ORDER BY id"))
+        self.root(&format!(
+            "SELECT id FROM t WHERE id BETWEEN {first} AND {first} + 9 ORDER BY id"
+        ))
     }
 
     /// A direct client for whose transaction an INSERT of `id` waits.
     pub(crate) async fn lock(&self, id: u32) -> Client {
-        let mut client = Client::connect(self.protocol(), self.port()).await.expect("demo logs in");
-        client.run(&["BEGIN", &format!("INSERT INTO t VALUES ({id})")]).await;
+        let mut client = Client::connect(self.protocol(), self.port())
+            .await
+            .expect("demo logs in");
+        client
+            .run(&["BEGIN", &format!("INSERT INTO t VALUES ({id})")])
+            .await;
         client
     }
 
     pub(crate) fn set_read_only(&self, is_on: bool) {
-        self.set(self.pick("read_only", "default_transaction_read_only"), if is_on { "on" } else { "off" });
+        self.set(
+            self.pick("read_only", "default_transaction_read_only"),
+            if is_on { "on" } else { "off" },
+        );
     }
 
     /// Whether commits wait for a replica, of which there is none.
@@ -83,7 +110,10 @@ impl Database {
             Self::MariaDb(_) => self.set("rpl_semi_sync_master_enabled", value),
             Self::Mysql9(_) => self.set("rpl_semi_sync_source_enabled", value),
             Self::Postgres(_) => {
-                self.set("synchronous_standby_names", if is_on { "absent" } else { "" });
+                self.set(
+                    "synchronous_standby_names",
+                    if is_on { "absent" } else { "" },
+                );
                 // It is the checkpointer that tells the sessions.
                 self.root("CHECKPOINT");
             }
@@ -91,10 +121,15 @@ impl Database {
     }
 
     fn set(&self, name: &str, value: &str) {
-        self.root(&format!("{} {name} = '{value}'", self.pick("SET GLOBAL", "ALTER SYSTEM SET")));
+        self.root(&format!(
+            "{} {name} = '{value}'",
+            self.pick("SET GLOBAL", "ALTER SYSTEM SET")
+        ));
         if self.protocol() == Protocol::Pgsql {
             self.root("SELECT pg_reload_conf()");
-            wait_for("the new setting", LIMIT, || (self.root(&format!("SHOW {name}")) == value).then_some(()));
+            wait_for("the new setting", LIMIT, || {
+                (self.root(&format!("SHOW {name}")) == value).then_some(())
+            });
         }
     }
 
@@ -107,34 +142,66 @@ impl Database {
     }
 
     pub(crate) async fn until_a_commit_waits(&self) {
-        until("a commit to wait for its replica", || !self.ack_waiters().is_empty()).await;
+        until("a commit to wait for its replica", || {
+            !self.ack_waiters().is_empty()
+        })
+        .await;
     }
 
     pub(crate) async fn until_an_insert_runs(&self, id: u32) {
-        let running = self.pick("information_schema.PROCESSLIST WHERE INFO", "pg_stat_activity WHERE state = 'active' AND query");
-        until("an INSERT to run", || self.root(&format!("SELECT 1 FROM {running} = 'INSERT INTO t VALUES ({id})'")) == "1").await;
+        let running = self.pick(
+            "information_schema.PROCESSLIST WHERE INFO",
+            "pg_stat_activity WHERE state = 'active' AND query",
+        );
+        until("an INSERT to run", || {
+            self.root(&format!(
+                "SELECT 1 FROM {running} = 'INSERT INTO t VALUES ({id})'"
+            )) == "1"
+        })
+        .await;
     }
 
     /// Stops its processes; returns what lets them go on.
     pub(crate) fn freeze(&self) -> impl FnOnce() + use<> {
-        let (Self::MariaDb(MariaDb { process, .. }) | Self::Mysql9(Mysql9 { process, .. }) | Self::Postgres(Postgres { process, .. })) =
-            self;
-        let others = self.root(self.pick("DO 0", "SELECT pid FROM pg_stat_activity WHERE usename = 'demo'"));
-        let pids: Vec<u32> = others.split(' ').filter_map(|pid| pid.parse().ok()).chain([process.pid()]).collect();
+        let (Self::MariaDb(MariaDb { process, .. })
+        | Self::Mysql9(Mysql9 { process, .. })
+        | Self::Postgres(Postgres { process, .. })) = self;
+        let others = self.root(self.pick(
+            "DO 0",
+            "SELECT pid FROM pg_stat_activity WHERE usename = 'demo'",
+        ));
+        let pids: Vec<u32> = others
+            .split(' ')
+            .filter_map(|pid| pid.parse().ok())
+            .chain([process.pid()])
+            .collect();
         for pid in &pids {
             signal_pid(*pid, Signal::STOP);
             let runs = |task: std::fs::DirEntry| {
-                std::fs::read_to_string(task.path().join("stat")).is_ok_and(|stat| stat.contains(") R") || stat.contains(") S"))
+                std::fs::read_to_string(task.path().join("stat"))
+                    .is_ok_and(|stat| stat.contains(") R") || stat.contains(") S"))
             };
-            let tasks = || std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
-            wait_for("all threads to stop", LIMIT, || (!tasks().any(runs)).then_some(()));
+            let tasks = || {
+                std::fs::read_dir(format!("/proc/{pid}/task"))
+                    .into_iter()
+                    .flatten()
+                    .flatten()
+            };
+            wait_for("all threads to stop", LIMIT, || {
+                (!tasks().any(runs)).then_some(())
+            });
         }
-        move || pids.into_iter().for_each(|pid| signal_pid(pid, Signal::CONT))
+        move || {
+            pids.into_iter()
+                .for_each(|pid| signal_pid(pid, Signal::CONT))
+        }
     }
 
     pub(crate) fn kill(&mut self) {
         match self {
-            Self::MariaDb(MariaDb { process, .. }) | Self::Mysql9(Mysql9 { process, .. }) => process.kill(),
+            Self::MariaDb(MariaDb { process, .. }) | Self::Mysql9(Mysql9 { process, .. }) => {
+                process.kill()
+            }
             Self::Postgres(server) => server.kill_all(),
         }
     }

@@ -13,12 +13,18 @@ use crate::moves::unknown;
 use crate::proxy::Proxy;
 
 fn fenced(server: &Database) -> String {
-    format!("{} writes to hostgroup 10 are fenced on this node: no contact with the cluster for ", server.pick("1290", "25006"))
+    format!(
+        "{} writes to hostgroup 10 are fenced on this node: no contact with the cluster for ",
+        server.pick("1290", "25006")
+    )
 }
 
 async fn let_the_lease_end(proxy: &Proxy, scope: FenceScope) {
     proxy.lease(scope, Duration::from_millis(20));
-    until("the end of the lease", || proxy.plane.fences()[0].remaining().is_zero()).await;
+    until("the end of the lease", || {
+        proxy.plane.fences()[0].remaining().is_zero()
+    })
+    .await;
 }
 
 pub(crate) async fn fence_writes_refuses_all_but_reads(server: &Database) {
@@ -28,9 +34,22 @@ pub(crate) async fn fence_writes_refuses_all_but_reads(server: &Database) {
     ));
     let (proxy, fenced) = (Proxy::start(server), fenced(server));
     proxy.lease(FenceScope::Writes, LIMIT);
-    let mut client = proxy.client(&["INSERT INTO t VALUES (100)", "SELECT adds()", "DELETE FROM t WHERE id = 109"]).await;
-    let mut committing = proxy.client(&["BEGIN", "INSERT INTO t VALUES (101)", "SELECT 1"]).await;
-    let mut going_on = proxy.client(&[server.pick("SET autocommit = 0", "BEGIN"), "INSERT INTO t VALUES (102)"]).await;
+    let mut client = proxy
+        .client(&[
+            "INSERT INTO t VALUES (100)",
+            "SELECT adds()",
+            "DELETE FROM t WHERE id = 109",
+        ])
+        .await;
+    let mut committing = proxy
+        .client(&["BEGIN", "INSERT INTO t VALUES (101)", "SELECT 1"])
+        .await;
+    let mut going_on = proxy
+        .client(&[
+            server.pick("SET autocommit = 0", "BEGIN"),
+            "INSERT INTO t VALUES (102)",
+        ])
+        .await;
     let mut giving_up = proxy.client(&["BEGIN", "INSERT INTO t VALUES (103)"]).await;
     let mut beginning = proxy.client(&[]).await;
     let_the_lease_end(&proxy, FenceScope::Writes).await;
@@ -38,20 +57,41 @@ pub(crate) async fn fence_writes_refuses_all_but_reads(server: &Database) {
     beginning.gets("BEGIN", &fenced).await;
     // Writes may be on their way behind it, and the lease be back when they come.
     beginning.gets("SELECT 1", "closed").await;
-    for sql in ["DELETE FROM t", "DROP TABLE t", "SELECT id FROM t FOR UPDATE", "SELECT adds()", "SELECT 1; DELETE FROM t", "CALL p()"] {
+    for sql in [
+        "DELETE FROM t",
+        "DROP TABLE t",
+        "SELECT id FROM t FOR UPDATE",
+        "SELECT adds()",
+        "SELECT 1; DELETE FROM t",
+        "CALL p()",
+    ] {
         client.gets(sql, &fenced).await;
     }
-    client.gets(server.pick("SET PASSWORD = 'other'", "ALTER ROLE demo PASSWORD 'other'"), &fenced).await;
+    client
+        .gets(
+            server.pick("SET PASSWORD = 'other'", "ALTER ROLE demo PASSWORD 'other'"),
+            &fenced,
+        )
+        .await;
     assert!(client.execute("DELETE FROM t").await.starts_with(&fenced));
     assert_eq!(client.execute("SELECT id FROM t").await, "ok");
-    proxy.client(&["SELECT id FROM t", "START TRANSACTION READ ONLY", "SELECT id FROM t", "COMMIT"]).await;
+    proxy
+        .client(&[
+            "SELECT id FROM t",
+            "START TRANSACTION READ ONLY",
+            "SELECT id FROM t",
+            "COMMIT",
+        ])
+        .await;
     committing.gets("COMMIT", &fenced).await;
     going_on.gets("SELECT 1", &fenced).await;
     giving_up.run(&["ROLLBACK", "SELECT 1"]).await;
 
     proxy.lease(FenceScope::Writes, LIMIT);
     going_on.gets("COMMIT", server.pick("1213", "25006")).await;
-    going_on.run(&["INSERT INTO t VALUES (104)", "COMMIT"]).await;
+    going_on
+        .run(&["INSERT INTO t VALUES (104)", "COMMIT"])
+        .await;
     committing.run(&["INSERT INTO t VALUES (105)"]).await;
     assert_eq!(server.ids(100), "100 104 105");
 }
@@ -63,7 +103,9 @@ pub(crate) async fn a_lease_that_ends_during_the_wait_for_a_connection_counts(se
     let waiting = waiting.will_get("INSERT INTO t VALUES (110)", &fenced(server));
     proxy.received(1).await;
     let_the_lease_end(&proxy, FenceScope::Writes).await;
-    later.gets("INSERT INTO t VALUES (111)", &fenced(server)).await;
+    later
+        .gets("INSERT INTO t VALUES (111)", &fenced(server))
+        .await;
     proxy.place(&[server.port()], None);
     answered(waiting).await;
     assert_eq!(server.ids(110), "");
@@ -71,7 +113,10 @@ pub(crate) async fn a_lease_that_ends_during_the_wait_for_a_connection_counts(se
 
 pub(crate) async fn a_write_that_ends_after_the_lease_is_not_acknowledged(server: &Database) {
     let (proxy, mut lock) = (Proxy::start(server), server.lock(130).await);
-    let writer = proxy.client(&[]).await.will_get("INSERT INTO t VALUES (130)", unknown(server));
+    let writer = proxy
+        .client(&[])
+        .await
+        .will_get("INSERT INTO t VALUES (130)", unknown(server));
     proxy.sent(1).await;
     let_the_lease_end(&proxy, FenceScope::Writes).await;
     lock.run(&["ROLLBACK"]).await;
@@ -84,7 +129,12 @@ pub(crate) async fn fence_all_refuses_reads_too(server: &Database) {
     let proxy = Proxy::start(server);
     let mut client = proxy.client(&[]).await;
     let_the_lease_end(&proxy, FenceScope::All).await;
-    client.gets("SELECT id FROM t", &format!("{} {TEXT}", server.pick("1290", "25006"))).await;
+    client
+        .gets(
+            "SELECT id FROM t",
+            &format!("{} {TEXT}", server.pick("1290", "25006")),
+        )
+        .await;
     match Client::connect(server.protocol(), proxy.port).await {
         Ok(_) => assert_eq!(server.protocol(), Protocol::Mysql),
         Err(error) => assert!(error.starts_with(&format!("57P03 {TEXT}")), "{error}"),
@@ -95,8 +145,15 @@ pub(crate) async fn fence_all_refuses_reads_too(server: &Database) {
 
 pub(crate) async fn a_copy_that_outlasts_the_lease_is_not_committed(server: &Database) {
     let proxy = Proxy::start(server);
-    let Client::Pgsql(client) = proxy.client(&[]).await else { panic!("COPY is PostgreSQL's") };
-    let mut copy = pin!(client.copy_in("COPY t FROM STDIN").await.expect("the COPY begins"));
+    let Client::Pgsql(client) = proxy.client(&[]).await else {
+        panic!("COPY is PostgreSQL's")
+    };
+    let mut copy = pin!(
+        client
+            .copy_in("COPY t FROM STDIN")
+            .await
+            .expect("the COPY begins")
+    );
     copy.send(&b"120\n"[..]).await.expect("data are taken");
     let_the_lease_end(&proxy, FenceScope::Writes).await;
     assert!(copy.finish().await.is_err());

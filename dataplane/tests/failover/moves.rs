@@ -11,7 +11,10 @@ use crate::proxy::{BURST, Proxy};
 const FAILOVER: Duration = Duration::ZERO;
 
 fn writer_changed(server: &Database) -> String {
-    format!("{} transaction rolled back: the writer of hostgroup 10 changed", server.pick("1213", "40001"))
+    format!(
+        "{} transaction rolled back: the writer of hostgroup 10 changed",
+        server.pick("1213", "40001")
+    )
 }
 
 pub(crate) fn unknown(server: &Database) -> &'static str {
@@ -22,14 +25,32 @@ fn pin(server: &Database) -> &'static str {
     server.pick("SET @mine = 1", "CREATE TEMP TABLE mine ()")
 }
 
-pub(crate) async fn t024_a_refused_write_asks_for_a_probe_and_runs_on_the_next_writer(old: &Database, new: &Database) {
+pub(crate) async fn t024_a_refused_write_asks_for_a_probe_and_runs_on_the_next_writer(
+    old: &Database,
+    new: &Database,
+) {
     old.set_read_only(true);
     for (id, is_prepared) in [(10, false), (11, true)] {
         let proxy = Proxy::start(old);
-        let (mut client, mut suspects, sql) = (proxy.client(&[]).await, proxy.plane.suspects(), format!("INSERT INTO t VALUES ({id})"));
-        let write = async { if is_prepared { client.execute(&sql).await } else { client.ask(&sql).await } };
+        let (mut client, mut suspects, sql) = (
+            proxy.client(&[]).await,
+            proxy.plane.suspects(),
+            format!("INSERT INTO t VALUES ({id})"),
+        );
+        let write = async {
+            if is_prepared {
+                client.execute(&sql).await
+            } else {
+                client.ask(&sql).await
+            }
+        };
         let (answer, ()) = tokio::join!(write, async {
-            until("a request for a probe", || suspects.try_recv().is_ok_and(|(_, server)| server.port == old.port())).await;
+            until("a request for a probe", || {
+                suspects
+                    .try_recv()
+                    .is_ok_and(|(_, server)| server.port == old.port())
+            })
+            .await;
             proxy.move_writer(old, new, LIMIT);
         });
         assert_eq!(answer, "ok");
@@ -37,7 +58,10 @@ pub(crate) async fn t024_a_refused_write_asks_for_a_probe_and_runs_on_the_next_w
     // Without another writer the second refusal is the answer; several statements never run again.
     let proxy = Proxy::start(old);
     let mut client = proxy.client(&[]).await;
-    for (sql, sent) in [("INSERT INTO t VALUES (12)", 2), ("INSERT INTO t VALUES (13); INSERT INTO t VALUES (14)", 3)] {
+    for (sql, sent) in [
+        ("INSERT INTO t VALUES (12)", 2),
+        ("INSERT INTO t VALUES (13); INSERT INTO t VALUES (14)", 3),
+    ] {
         client.gets(sql, old.pick("1290", "25006")).await;
         assert_eq!(proxy.row(old.port()).queries, sent, "{sql}");
     }
@@ -48,11 +72,17 @@ pub(crate) async fn t024_a_refused_write_asks_for_a_probe_and_runs_on_the_next_w
 pub(crate) async fn t042_a_pinned_connection_ends_with_its_writer(old: &Database, new: &Database) {
     let (proxy, _lock) = (Proxy::start(old), old.lock(21).await);
     let mut idle = proxy.client(&[pin(old)]).await;
-    let busy = proxy.client(&[pin(old), "BEGIN"]).await.will_get("INSERT INTO t VALUES (21)", old.pick("2013", "57P01"));
+    let busy = proxy
+        .client(&[pin(old), "BEGIN"])
+        .await
+        .will_get("INSERT INTO t VALUES (21)", old.pick("2013", "57P01"));
     proxy.sent(1).await;
     proxy.move_writer(old, new, FAILOVER);
     let answer = idle.ask("INSERT INTO t VALUES (20)").await;
-    assert!(answer.starts_with("closed") || answer.starts_with("57P01"), "{answer}");
+    assert!(
+        answer.starts_with("closed") || answer.starts_with("57P01"),
+        "{answer}"
+    );
     answered(busy).await.gets("SELECT 1", "closed").await;
     assert_eq!([old.ids(20), new.ids(20)], ["", ""]);
 }
@@ -61,10 +91,25 @@ pub(crate) async fn settings_do_not_wait_for_a_writer(old: &Database, new: &Data
     let proxy = Proxy::start(old);
     let mut client = proxy.client(&[]).await;
     proxy.close(old);
-    client.run(&old.pick(["SET NAMES latin1", "USE demo"], ["SET application_name = 'shop'", "SET search_path = public"])).await;
-    assert_eq!(client.execute(old.pick("SET time_zone = '+03:00'", "SET extra_float_digits = 3")).await, "ok");
+    client
+        .run(&old.pick(
+            ["SET NAMES latin1", "USE demo"],
+            ["SET application_name = 'shop'", "SET search_path = public"],
+        ))
+        .await;
+    assert_eq!(
+        client
+            .execute(old.pick("SET time_zone = '+03:00'", "SET extra_float_digits = 3"))
+            .await,
+        "ok"
+    );
     proxy.move_writer(old, new, FAILOVER);
-    client.gets(old.pick("SELECT CONCAT(@@time_zone)", "SHOW extra_float_digits"), old.pick("ok +03:00", "ok 3")).await;
+    client
+        .gets(
+            old.pick("SELECT CONCAT(@@time_zone)", "SHOW extra_float_digits"),
+            old.pick("ok +03:00", "ok 3"),
+        )
+        .await;
     client.run(&["INSERT INTO t VALUES (70)"]).await;
     assert_eq!(new.ids(70), "70");
 }
@@ -76,7 +121,10 @@ pub(crate) async fn a_planned_switchover_drains(old: &Database, new: &Database) 
     let mut pinned = proxy.client(&[pin(old)]).await;
     // Its warning keeps the connection for a while, which is no reason to stay.
     let mut warned = proxy.client(&[old.pick("DO 1 / 0", "SELECT 1")]).await;
-    let single = proxy.client(&[]).await.will_get("INSERT INTO t VALUES (32)", "ok");
+    let single = proxy
+        .client(&[])
+        .await
+        .will_get("INSERT INTO t VALUES (32)", "ok");
     proxy.sent(1).await;
     proxy.move_writer(old, new, LIMIT);
     warned.run(&["INSERT INTO t VALUES (33)"]).await;
@@ -91,27 +139,45 @@ pub(crate) async fn a_planned_switchover_drains(old: &Database, new: &Database) 
     lock.run(&["ROLLBACK"]).await;
     answered(single).await;
     assert_eq!([old.ids(30), new.ids(30)], ["30 32", "33 34 35"]);
-    until("the last connection to the old writer to close", || proxy.plane.stats().pool.len() == 1).await;
+    until("the last connection to the old writer to close", || {
+        proxy.plane.stats().pool.len() == 1
+    })
+    .await;
 }
 
-pub(crate) async fn t099_what_hangs_on_a_frozen_writer_ends_at_the_decision(old: &Database, new: &Database) {
+pub(crate) async fn t099_what_hangs_on_a_frozen_writer_ends_at_the_decision(
+    old: &Database,
+    new: &Database,
+) {
     let proxy = Proxy::start(old);
-    let (mut reader, mut writer) = (proxy.client(&["BEGIN"]).await, proxy.client(&["BEGIN"]).await);
-    let (within, committing) = (proxy.client(&["BEGIN"]).await, proxy.client(&["BEGIN", "INSERT INTO t VALUES (40)"]).await);
+    let (mut reader, mut writer) = (
+        proxy.client(&["BEGIN"]).await,
+        proxy.client(&["BEGIN"]).await,
+    );
+    let (within, committing) = (
+        proxy.client(&["BEGIN"]).await,
+        proxy.client(&["BEGIN", "INSERT INTO t VALUES (40)"]).await,
+    );
     let connecting = proxy.client(&[]).await;
     reader.run(&["COMMIT"]).await;
     writer.run(&["COMMIT"]).await;
     let thaw = old.freeze();
     let reader = reader.will_get("SELECT COUNT(*) FROM t", "ok");
     let within = within.will_get("INSERT INTO t VALUES (41)", &writer_changed(old));
-    let doubtful = [writer.will_get("INSERT INTO t VALUES (42)", unknown(old)), committing.will_get("COMMIT", unknown(old))];
+    let doubtful = [
+        writer.will_get("INSERT INTO t VALUES (42)", unknown(old)),
+        committing.will_get("COMMIT", unknown(old)),
+    ];
     proxy.sent(4).await;
     let connecting = connecting.will_get("INSERT INTO t VALUES (43)", "ok");
     proxy.received(1).await;
     proxy.move_writer(old, new, FAILOVER);
     answered(reader).await;
     answered(connecting).await;
-    answered(within).await.run(&["ROLLBACK", "INSERT INTO t VALUES (44)"]).await;
+    answered(within)
+        .await
+        .run(&["ROLLBACK", "INSERT INTO t VALUES (44)"])
+        .await;
     for client in doubtful {
         answered(client).await.gets("SELECT 1", "closed").await;
     }
@@ -131,17 +197,29 @@ pub(crate) async fn a_transaction_on_a_read_only_writer_is_rolled_back(server: &
     assert_eq!(server.ids(50), "");
 }
 
-pub(crate) async fn d07_statements_that_were_not_sent_wait_for_the_next_writer(old: &Database, new: &Database) {
+pub(crate) async fn d07_statements_that_were_not_sent_wait_for_the_next_writer(
+    old: &Database,
+    new: &Database,
+) {
     let limit = getrlimit(Resource::Nofile);
-    setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).expect("the soft limit can be raised");
+    setrlimit(
+        Resource::Nofile,
+        Rlimit {
+            current: limit.maximum,
+            ..limit
+        },
+    )
+    .expect("the soft limit can be raised");
     let proxy = Proxy::start(old);
     let mut clients = vec![proxy.client(&["SELECT 1"]).await];
     while clients.len() < 2000 {
         clients.push(proxy.client(&[]).await);
     }
     proxy.place(&[], Some((old.port(), FAILOVER)));
-    let waiting: Vec<_> =
-        (1000..).zip(clients).map(|(id, client)| client.will_get(&format!("INSERT INTO t VALUES ({id})"), "ok")).collect();
+    let waiting: Vec<_> = (1000..)
+        .zip(clients)
+        .map(|(id, client)| client.will_get(&format!("INSERT INTO t VALUES ({id})"), "ok"))
+        .collect();
     proxy.received(2000).await;
     let opened = Instant::now();
     proxy.move_writer(old, new, FAILOVER);
@@ -149,20 +227,36 @@ pub(crate) async fn d07_statements_that_were_not_sent_wait_for_the_next_writer(o
         answered(client).await;
     }
     let logins = proxy.row(new.port()).ok;
-    assert!(logins <= u64::from(BURST) * (opened.elapsed().as_secs() + 1), "{logins} logins in {:?}", opened.elapsed());
-    assert_eq!([old, new].map(|server| server.root("SELECT COUNT(*) FROM t WHERE id >= 1000")), ["0", "2000"]);
+    assert!(
+        logins <= u64::from(BURST) * (opened.elapsed().as_secs() + 1),
+        "{logins} logins in {:?}",
+        opened.elapsed()
+    );
+    assert_eq!(
+        [old, new].map(|server| server.root("SELECT COUNT(*) FROM t WHERE id >= 1000")),
+        ["0", "2000"]
+    );
 }
 
 pub(crate) async fn d05_d06_transactions_on_a_killed_writer(old: &mut Database, new: &Database) {
     let proxy = Proxy::start(old);
     old.require_acks(true);
-    let (mut open, unsent) = (proxy.client(&["BEGIN", "INSERT INTO t VALUES (60)"]).await, proxy.client(&[]).await);
-    let committing = proxy.client(&["BEGIN", "INSERT INTO t VALUES (61)"]).await.will_get("COMMIT", unknown(old));
+    let (mut open, unsent) = (
+        proxy.client(&["BEGIN", "INSERT INTO t VALUES (60)"]).await,
+        proxy.client(&[]).await,
+    );
+    let committing = proxy
+        .client(&["BEGIN", "INSERT INTO t VALUES (61)"])
+        .await
+        .will_get("COMMIT", unknown(old));
     old.until_a_commit_waits().await;
     old.kill();
     answered(committing).await.gets("SELECT 1", "closed").await;
     let unsent = unsent.will_get("INSERT INTO t VALUES (62)", "ok");
-    until("more failures than connect_retries_on_failure", || proxy.row(old.port()).err > 11).await;
+    until("more failures than connect_retries_on_failure", || {
+        proxy.row(old.port()).err > 11
+    })
+    .await;
     proxy.move_writer(old, new, FAILOVER);
     open.gets("COMMIT", old.pick("1213", "40001")).await;
     open.run(&["INSERT INTO t VALUES (63)"]).await;

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorumsql_dataplane::config::{
-    Demotion, HostgroupId, Placement, Protocol, ProtocolConfig, ReplicationPair, RuntimeConfig, RuntimeState, Server, ServerAddress, User,
-    Variables,
+    Demotion, HostgroupId, Placement, Protocol, ProtocolConfig, ReplicationPair, RuntimeConfig,
+    RuntimeState, Server, ServerAddress, User, Variables,
 };
 use quorumsql_dataplane::fence::{BootTime, Fence, FenceScope};
 use quorumsql_dataplane::rules::{CompileOptions, RuleRow, RuleSet};
@@ -41,7 +41,12 @@ impl Proxy {
             hints: true,
             max_connections: 5000,
         };
-        let rule = RuleRow { rule_id: 1, match_pattern: Some("hurried".into()), timeout: Some(500), ..RuleRow::default() };
+        let rule = RuleRow {
+            rule_id: 1,
+            match_pattern: Some("hurried".into()),
+            timeout: Some(500),
+            ..RuleRow::default()
+        };
         let variables = Variables {
             connect_timeout_server: LIMIT,
             connect_timeout_server_max: LIMIT,
@@ -52,17 +57,49 @@ impl Proxy {
         };
         let side = Arc::new(ProtocolConfig {
             users: [("demo".to_owned(), Arc::new(user))].into(),
-            rules: Arc::new(RuleSet::compile(vec![rule], CompileOptions::default()).expect("the rule is good").0),
-            pairs: vec![ReplicationPair { writer: WRITER, reader: READER }],
+            rules: Arc::new(
+                RuleSet::compile(vec![rule], CompileOptions::default())
+                    .expect("the rule is good")
+                    .0,
+            ),
+            pairs: vec![ReplicationPair {
+                writer: WRITER,
+                reader: READER,
+            }],
             variables: Arc::new(variables),
             ..ProtocolConfig::default()
         });
-        let config = Arc::new(RuntimeConfig { index: 1, revision: 1, mysql: Arc::clone(&side), pgsql: side });
-        let state = RuntimeState { config, ..RuntimeState::default() };
-        let plane = DataPlane::start(DataPlaneOptions { threads: 1, slot: 1 }, state).expect("workers start");
-        let address = plane.listen(writer.protocol(), "127.0.0.1:0").expect("a port is free");
-        let port = address.rsplit(':').next().and_then(|port| port.parse().ok()).expect("an address ends with its port");
-        let proxy = Self { plane, port, protocol: writer.protocol() };
+        let config = Arc::new(RuntimeConfig {
+            index: 1,
+            revision: 1,
+            mysql: Arc::clone(&side),
+            pgsql: side,
+        });
+        let state = RuntimeState {
+            config,
+            ..RuntimeState::default()
+        };
+        let plane = DataPlane::start(
+            DataPlaneOptions {
+                threads: 1,
+                slot: 1,
+            },
+            state,
+        )
+        .expect("workers start");
+        let address = plane
+            .listen(writer.protocol(), "127.0.0.1:0")
+            .expect("a port is free");
+        let port = address
+            .rsplit(':')
+            .next()
+            .and_then(|port| port.parse().ok())
+            .expect("an address ends with its port");
+        let proxy = Self {
+            plane,
+            port,
+            protocol: writer.protocol(),
+        };
         proxy.place(&[writer.port()], None);
         proxy
     }
@@ -78,13 +115,29 @@ impl Proxy {
     }
 
     fn place_in(&self, hostgroup: HostgroupId, ports: &[u16], demoted: Option<(u16, Duration)>) {
-        let address = |port| ServerAddress { host: "127.0.0.1".into(), port };
-        let servers = ports.iter().map(|port| Server::new(hostgroup, address(*port), 200)).collect();
-        let placement =
-            if self.protocol == Protocol::Mysql { Placement::new(servers, Vec::new()) } else { Placement::new(Vec::new(), servers) };
-        let demotion = demoted.map(|(port, drain)| Demotion { protocol: self.protocol, hostgroup: WRITER, address: address(port), drain });
-        self.plane
-            .swap(RuntimeState { config: self.plane.config(), placement: Arc::new(placement.with_demotions(Vec::from_iter(demotion))) });
+        let address = |port| ServerAddress {
+            host: "127.0.0.1".into(),
+            port,
+        };
+        let servers = ports
+            .iter()
+            .map(|port| Server::new(hostgroup, address(*port), 200))
+            .collect();
+        let placement = if self.protocol == Protocol::Mysql {
+            Placement::new(servers, Vec::new())
+        } else {
+            Placement::new(Vec::new(), servers)
+        };
+        let demotion = demoted.map(|(port, drain)| Demotion {
+            protocol: self.protocol,
+            hostgroup: WRITER,
+            address: address(port),
+            drain,
+        });
+        self.plane.swap(RuntimeState {
+            config: self.plane.config(),
+            placement: Arc::new(placement.with_demotions(Vec::from_iter(demotion))),
+        });
     }
 
     pub(crate) fn move_writer(&self, old: &Database, new: &Database, drain: Duration) {
@@ -94,18 +147,32 @@ impl Proxy {
     /// Grants a lease from now on.
     pub(crate) fn lease(&self, scope: FenceScope, lease: Duration) {
         let (hostgroups, renewed) = (vec![WRITER, READER], Some(BootTime::now()));
-        self.plane.set_fences(vec![Fence { protocol: self.protocol, writer: WRITER, hostgroups, scope, renewed, lease }]);
+        self.plane.set_fences(vec![Fence {
+            protocol: self.protocol,
+            writer: WRITER,
+            hostgroups,
+            scope,
+            renewed,
+            lease,
+        }]);
     }
 
     /// A client that has run `statements`.
     pub(crate) async fn client(&self, statements: &[&str]) -> Client {
-        let mut client = Client::connect(self.protocol, self.port).await.expect("demo logs in");
+        let mut client = Client::connect(self.protocol, self.port)
+            .await
+            .expect("demo logs in");
         client.run(statements).await;
         client
     }
 
     pub(crate) fn row(&self, port: u16) -> PoolRow {
-        self.plane.stats().pool.into_iter().find(|row| row.address.port == port).expect("the server has a row")
+        self.plane
+            .stats()
+            .pool
+            .into_iter()
+            .find(|row| row.address.port == port)
+            .expect("the server has a row")
     }
 
     /// Waits until `count` more statements have come from clients.

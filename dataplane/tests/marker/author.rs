@@ -23,12 +23,19 @@ impl Author<'_> {
 
     /// Several messages in one write.
     pub(crate) fn write(&mut self, messages: Vec<String>) {
-        self.steps.push(Step { client: self.client, is_hasty: false, messages });
+        self.steps.push(Step {
+            client: self.client,
+            is_hasty: false,
+            messages,
+        });
     }
 
     /// One that others do not wait for.
     pub(crate) fn hasty(&mut self, message: impl Into<String>) {
-        self.steps.push(Step { is_hasty: true, ..Step::new(self.client, message) });
+        self.steps.push(Step {
+            is_hasty: true,
+            ..Step::new(self.client, message)
+        });
     }
 
     /// A statement with its row and value.
@@ -38,12 +45,21 @@ impl Author<'_> {
     }
 
     pub(crate) fn filled(&mut self, statement: &Statement) -> String {
-        statement.text.replace('#', &self.row(statement).to_string()).replace('~', &self.value(statement))
+        statement
+            .text
+            .replace('#', &self.row(statement).to_string())
+            .replace('~', &self.value(statement))
     }
 
     pub(crate) fn choose(&mut self, fits: impl Fn(&Statement) -> bool) -> &'static Statement {
-        let fitting: Vec<_> = self.table.iter().filter(|statement| fits(statement) && !is_left_out(statement.text)).collect();
-        let mut at = self.dice.below(fitting.iter().map(|statement| statement.often).sum());
+        let fitting: Vec<_> = self
+            .table
+            .iter()
+            .filter(|statement| fits(statement) && !is_left_out(statement.text))
+            .collect();
+        let mut at = self
+            .dice
+            .below(fitting.iter().map(|statement| statement.often).sum());
         for statement in &fitting {
             if at < statement.often {
                 return statement;
@@ -66,6 +82,8 @@ impl Author<'_> {
     }
 
     pub(crate) fn value(&mut self, statement: &Statement) -> String {
-        self.dice.of(statement.values).replace("ME", &marker(self.client))
+        self.dice
+            .of(statement.values)
+            .replace("ME", &marker(self.client))
     }
 }

@@ -21,7 +21,11 @@ pub(crate) fn only_own(client: usize, bytes: &[u8]) -> Result<(), String> {
             && before.eq_ignore_ascii_case(BEFORE.as_bytes())
             && usize::from(digit - b'0') != client
         {
-            return Err(format!("client {client} reads what is {}'s: {}", digit - b'0', shown(bytes)));
+            return Err(format!(
+                "client {client} reads what is {}'s: {}",
+                digit - b'0',
+                shown(bytes)
+            ));
         }
     }
     Ok(())
@@ -29,13 +33,25 @@ pub(crate) fn only_own(client: usize, bytes: &[u8]) -> Result<(), String> {
 
 /// Whether a text stands in an answer.
 pub(crate) fn holds(row: &[u8], text: &str) -> bool {
-    text.is_empty() || row.windows(text.len()).any(|window| window.eq_ignore_ascii_case(text.as_bytes()))
+    text.is_empty()
+        || row
+            .windows(text.len())
+            .any(|window| window.eq_ignore_ascii_case(text.as_bytes()))
 }
 
 /// A row or message for people.
 pub(crate) fn shown(bytes: &[u8]) -> String {
-    let visible = |byte: &u8| if byte.is_ascii_graphic() || *byte == b' ' { char::from(*byte) } else { '.' };
-    format!("{:?}", bytes.iter().take(120).map(visible).collect::<String>())
+    let visible = |byte: &u8| {
+        if byte.is_ascii_graphic() || *byte == b' ' {
+            char::from(*byte)
+        } else {
+            '.'
+        }
+    };
+    format!(
+        "{:?}",
+        bytes.iter().take(120).map(visible).collect::<String>()
+    )
 }
 
 /// A row as it is on the server.
@@ -50,7 +66,12 @@ pub(crate) struct Found {
 pub(crate) type Stored = BTreeMap<Written, Result<String, String>>;
 
 /// The rows in a client's schema are those that it may have committed, with the values that a direct connection stores.
-pub(crate) fn rows(client: usize, ledger: &Ledger, found: &[Found], stored: &Stored) -> Result<(), String> {
+pub(crate) fn rows(
+    client: usize,
+    ledger: &Ledger,
+    found: &[Found],
+    stored: &Stored,
+) -> Result<(), String> {
     let mut wrong = Vec::new();
     let mut seen = BTreeSet::new();
     for row in found {
@@ -64,16 +85,32 @@ pub(crate) fn rows(client: usize, ledger: &Ledger, found: &[Found], stored: &Sto
             continue;
         };
         let fits = |written: &Written| {
-            written.settings.values().any(|value| value == UNKNOWN) || stored.get(written) == Some(&Ok(row.value.clone()))
+            written.settings.values().any(|value| value == UNKNOWN)
+                || stored.get(written) == Some(&Ok(row.value.clone()))
         };
         if !states.iter().flatten().any(fits) {
-            let right: Vec<_> = states.iter().map(|state| state.as_ref().map(|written| (written, stored.get(written)))).collect();
-            wrong.push(format!("row {} holds {:?}, which should be one of {right:?}", row.id, row.value));
+            let right: Vec<_> = states
+                .iter()
+                .map(|state| state.as_ref().map(|written| (written, stored.get(written))))
+                .collect();
+            wrong.push(format!(
+                "row {} holds {:?}, which should be one of {right:?}",
+                row.id, row.value
+            ));
         }
     }
-    let missing = ledger.committed().iter().filter(|(id, states)| !seen.contains(id) && !states.contains(&None));
-    wrong.extend(missing.map(|(id, states)| format!("row {id} was acknowledged and is missing: {states:?}")));
-    if wrong.is_empty() { Ok(()) } else { Err(format!("rows of client {client}: {}", wrong.join("\n    "))) }
+    let missing = ledger
+        .committed()
+        .iter()
+        .filter(|(id, states)| !seen.contains(id) && !states.contains(&None));
+    wrong.extend(
+        missing.map(|(id, states)| format!("row {id} was acknowledged and is missing: {states:?}")),
+    );
+    if wrong.is_empty() {
+        Ok(())
+    } else {
+        Err(format!("rows of client {client}: {}", wrong.join("\n    ")))
+    }
 }
 
 #[cfg(test)]
@@ -82,11 +119,18 @@ mod tests {
     use crate::ledger::Settings;
 
     fn value(literal: &str) -> Written {
-        Written { literal: literal.into(), settings: Settings::new() }
+        Written {
+            literal: literal.into(),
+            settings: Settings::new(),
+        }
     }
 
     fn found(id: u64, value: &str) -> Found {
-        Found { id, marker: marker(1), value: value.into() }
+        Found {
+            id,
+            marker: marker(1),
+            value: value.into(),
+        }
     }
 
     #[test]
@@ -104,11 +148,17 @@ mod tests {
         ledger.change_maybe(3, |_| vec![Some(value("a"))]);
         ledger.begin();
         ledger.change(4, |_| vec![Some(value("a"))]);
-        let stored = Stored::from([(value("a"), Ok("A".into())), (value("b"), Err("refused".into()))]);
+        let stored = Stored::from([
+            (value("a"), Ok("A".into())),
+            (value("b"), Err("refused".into())),
+        ]);
         let all = |rows_there: &[Found]| rows(1, &ledger, rows_there, &stored);
         let good = found(1, "A");
         // Row 2 is acknowledged, though a direct connection refuses its value: neither way is right.
-        ledger_is_wrong(&all(std::slice::from_ref(&good)), "row 2 was acknowledged and is missing");
+        ledger_is_wrong(
+            &all(std::slice::from_ref(&good)),
+            "row 2 was acknowledged and is missing",
+        );
         ledger_is_wrong(&all(&[good.clone(), found(2, "b")]), "row 2 holds");
 
         let mut ledger = Ledger::default();
@@ -118,14 +168,30 @@ mod tests {
         ledger.change(4, |_| vec![Some(value("a"))]);
         let all = |rows_there: &[Found]| rows(1, &ledger, rows_there, &stored);
         assert_eq!(all(std::slice::from_ref(&good)), Ok(()));
-        assert_eq!(all(&[good.clone(), found(3, "A")]), Ok(()), "an outcome that is unknown");
+        assert_eq!(
+            all(&[good.clone(), found(3, "A")]),
+            Ok(()),
+            "an outcome that is unknown"
+        );
         ledger_is_wrong(&all(&[]), "row 1 was acknowledged and is missing");
         ledger_is_wrong(&all(&[found(1, "other")]), "row 1 holds \"other\"");
         ledger_is_wrong(&all(&[good.clone(), found(4, "A")]), "never committed");
-        ledger_is_wrong(&all(&[good, Found { marker: marker(2), ..found(5, "A") }]), "a row of another");
+        ledger_is_wrong(
+            &all(&[
+                good,
+                Found {
+                    marker: marker(2),
+                    ..found(5, "A")
+                },
+            ]),
+            "a row of another",
+        );
     }
 
     fn ledger_is_wrong(result: &Result<(), String>, what: &str) {
-        assert!(result.as_ref().is_err_and(|error| error.contains(what)), "{what}: {result:?}");
+        assert!(
+            result.as_ref().is_err_and(|error| error.contains(what)),
+            "{what}: {result:?}"
+        );
     }
 }

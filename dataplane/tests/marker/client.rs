@@ -18,7 +18,12 @@ pub(crate) trait Dialogue: Sized {
     /// Appends a message, and notes what is due for it.
     fn say(&mut self, message: &str, out: &mut Vec<u8>, ledger: &mut Ledger);
     /// Reads the first message of `bytes`, if it is whole. An error is what the test is there to find.
-    fn hear(&mut self, bytes: &[u8], out: &mut Vec<u8>, ledger: &mut Ledger) -> Result<Option<Heard>, String>;
+    fn hear(
+        &mut self,
+        bytes: &[u8],
+        out: &mut Vec<u8>,
+        ledger: &mut Ledger,
+    ) -> Result<Option<Heard>, String>;
     /// An answer is due that comes without more from the client.
     fn is_waiting(&self) -> bool;
     fn is_logged_in(&self) -> bool;
@@ -91,7 +96,12 @@ impl<D: Dialogue> Client<D> {
         self.disconnect();
         self.ledger.new_session();
         self.socket = Some(TcpStream::connect(("127.0.0.1", port)).await.unwrap());
-        self.dialogue = Some(D::log_in(self.number, words, &mut self.outbox, &mut self.ledger));
+        self.dialogue = Some(D::log_in(
+            self.number,
+            words,
+            &mut self.outbox,
+            &mut self.ledger,
+        ));
         self.waits_since = Instant::now();
     }
 
@@ -106,13 +116,19 @@ impl<D: Dialogue> Client<D> {
 
     /// Sends a message; `half N MESSAGE` keeps all but its first N bytes until the client goes on.
     pub(crate) fn say(&mut self, message: &str) {
-        let Some(dialogue) = &mut self.dialogue else { return };
+        let Some(dialogue) = &mut self.dialogue else {
+            return;
+        };
         if !dialogue.is_waiting() {
             self.waits_since = Instant::now();
         }
         self.outbox.append(&mut self.rest);
-        let half = message.strip_prefix("half ").and_then(|rest| rest.split_once(' '));
-        let Some((count, message)) = half else { return dialogue.say(message, &mut self.outbox, &mut self.ledger) };
+        let half = message
+            .strip_prefix("half ")
+            .and_then(|rest| rest.split_once(' '));
+        let Some((count, message)) = half else {
+            return dialogue.say(message, &mut self.outbox, &mut self.ledger);
+        };
         let mut bytes = Vec::new();
         dialogue.say(message, &mut bytes, &mut self.ledger);
         let count = count.parse::<usize>().unwrap().min(bytes.len());
@@ -126,7 +142,9 @@ impl<D: Dialogue> Client<D> {
 
     /// Sends and reads what can be sent and read now.
     pub(crate) fn pump(&mut self, notes: &mut Vec<String>) -> Result<(), String> {
-        let Some(socket) = &self.socket else { return Ok(()) };
+        let Some(socket) = &self.socket else {
+            return Ok(());
+        };
         let mut is_open = true;
         while !self.outbox.is_empty() && is_open {
             match socket.try_write(&self.outbox) {
@@ -149,7 +167,14 @@ impl<D: Dialogue> Client<D> {
             self.heard += 1;
             notes.push(format!("# {}: closed", self.number));
             let is_right = self.dialogue.as_ref().is_some_and(|dialogue| {
-                [Trouble::Leaving, Trouble::Illegal, Trouble::Lost, Trouble::NotBegun].iter().any(|t| dialogue.is_excused(*t))
+                [
+                    Trouble::Leaving,
+                    Trouble::Illegal,
+                    Trouble::Lost,
+                    Trouble::NotBegun,
+                ]
+                .iter()
+                .any(|t| dialogue.is_excused(*t))
             });
             self.disconnect();
             if !is_right {
@@ -157,13 +182,18 @@ impl<D: Dialogue> Client<D> {
             }
         }
         if self.is_waiting() && self.waits_since.elapsed() > DEADLINE {
-            return Err(format!("client {} waits for an answer that does not come", self.number));
+            return Err(format!(
+                "client {} waits for an answer that does not come",
+                self.number
+            ));
         }
         Ok(())
     }
 
     fn hear(&mut self, notes: &mut Vec<String>) -> Result<(), String> {
-        let Some(dialogue) = &mut self.dialogue else { return Ok(()) };
+        let Some(dialogue) = &mut self.dialogue else {
+            return Ok(());
+        };
         let mut at = 0;
         let outcome = loop {
             let bytes = &self.inbox[at..];
@@ -173,13 +203,17 @@ impl<D: Dialogue> Client<D> {
                 Ok(Some(heard)) => {
                     self.heard += usize::from(heard.note.is_some());
                     notes.extend(heard.note.map(|note| format!("# {}: {note}", self.number)));
-                    if is_logged_in && let Err(error) = only_own(self.number, &bytes[..heard.size]) {
+                    if is_logged_in && let Err(error) = only_own(self.number, &bytes[..heard.size])
+                    {
                         break Err(error);
                     }
                     at += heard.size;
                     self.waits_since = Instant::now();
                 }
-                Err(error) => break only_own(self.number, bytes).and(Err(format!("client {}: {error}", self.number))),
+                Err(error) => {
+                    break only_own(self.number, bytes)
+                        .and(Err(format!("client {}: {error}", self.number)));
+                }
             }
         };
         self.inbox.drain(..at);

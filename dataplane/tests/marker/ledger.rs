@@ -47,12 +47,17 @@ impl Ledger {
 
     pub(crate) fn savepoint(&mut self, name: &'static str) {
         if self.is_open() {
-            self.layers.push(Layer { savepoint: Some(name), ..Layer::default() });
+            self.layers.push(Layer {
+                savepoint: Some(name),
+                ..Layer::default()
+            });
         }
     }
 
     fn position(&self, name: &str) -> Option<usize> {
-        self.layers.iter().rposition(|layer| layer.savepoint == Some(name))
+        self.layers
+            .iter()
+            .rposition(|layer| layer.savepoint == Some(name))
     }
 
     pub(crate) fn has_savepoint(&self, name: &str) -> bool {
@@ -89,7 +94,12 @@ impl Ledger {
 
     /// The states that a row may be in, as its own client sees it.
     pub(crate) fn row(&self, id: u64) -> BTreeSet<Row> {
-        let known = self.layers.iter().rev().chain([&self.base]).find_map(|layer| layer.rows.get(&id));
+        let known = self
+            .layers
+            .iter()
+            .rev()
+            .chain([&self.base])
+            .find_map(|layer| layer.rows.get(&id));
         known.cloned().unwrap_or_else(|| BTreeSet::from([None]))
     }
 
@@ -106,7 +116,11 @@ impl Ledger {
     /// The same, if it happened at all.
     pub(crate) fn change_maybe(&mut self, id: u64, change: impl Fn(&Row) -> Vec<Row>) {
         let old = self.row(id);
-        let new = old.iter().flat_map(change).chain(old.iter().cloned()).collect();
+        let new = old
+            .iter()
+            .flat_map(change)
+            .chain(old.iter().cloned())
+            .collect();
         self.top().rows.insert(id, new);
     }
 
@@ -129,12 +143,24 @@ impl Ledger {
 
     /// Another way that things may have gone. Both have no open transaction.
     pub(crate) fn or(&mut self, other: &Self) {
-        let ids: BTreeSet<u64> = self.base.rows.keys().chain(other.base.rows.keys()).copied().collect();
+        let ids: BTreeSet<u64> = self
+            .base
+            .rows
+            .keys()
+            .chain(other.base.rows.keys())
+            .copied()
+            .collect();
         for id in ids {
             let both = self.row(id).union(&other.row(id)).cloned().collect();
             self.base.rows.insert(id, both);
         }
-        let names: BTreeSet<&'static str> = self.base.session.keys().chain(other.base.session.keys()).copied().collect();
+        let names: BTreeSet<&'static str> = self
+            .base
+            .session
+            .keys()
+            .chain(other.base.session.keys())
+            .copied()
+            .collect();
         for name in names {
             if self.setting(name) != other.setting(name) {
                 self.base.session.insert(name, UNKNOWN.into());
@@ -171,8 +197,12 @@ impl Ledger {
 
     /// A setting in force; empty = never set.
     pub(crate) fn setting(&self, name: &str) -> &str {
-        let known =
-            self.layers.iter().rev().chain([&self.base]).find_map(|layer| layer.local.get(name).or_else(|| layer.session.get(name)));
+        let known = self
+            .layers
+            .iter()
+            .rev()
+            .chain([&self.base])
+            .find_map(|layer| layer.local.get(name).or_else(|| layer.session.get(name)));
         known.map_or("", String::as_str)
     }
 
@@ -199,7 +229,10 @@ mod tests {
     use super::*;
 
     fn written(literal: &str) -> Row {
-        Some(Written { literal: literal.into(), settings: Settings::new() })
+        Some(Written {
+            literal: literal.into(),
+            settings: Settings::new(),
+        })
     }
 
     fn insert(ledger: &mut Ledger, id: u64) {
@@ -207,7 +240,12 @@ mod tests {
     }
 
     fn committed(ledger: &Ledger) -> Vec<u64> {
-        ledger.committed().iter().filter(|(_, states)| **states == BTreeSet::from([written("x")])).map(|(id, _)| *id).collect()
+        ledger
+            .committed()
+            .iter()
+            .filter(|(_, states)| **states == BTreeSet::from([written("x")]))
+            .map(|(id, _)| *id)
+            .collect()
     }
 
     #[test]
@@ -237,7 +275,11 @@ mod tests {
         ledger.or(&before);
         assert_eq!(ledger.row(1), BTreeSet::from([None, written("x")]));
         ledger.change(1, |_| vec![None]);
-        assert_eq!(ledger.row(1), BTreeSet::from([None, written("x")]), "the insertion may be the later one");
+        assert_eq!(
+            ledger.row(1),
+            BTreeSet::from([None, written("x")]),
+            "the insertion may be the later one"
+        );
     }
 
     #[test]

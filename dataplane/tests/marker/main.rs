@@ -57,7 +57,11 @@ fn clients_of_postgresql_keep_what_is_theirs() {
 }
 
 fn block_on(test: impl Future<Output = ()>) {
-    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(test);
+    tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .unwrap()
+        .block_on(test);
 }
 
 fn variable(name: &str) -> Option<String> {
@@ -68,22 +72,32 @@ fn variable(name: &str) -> Option<String> {
 async fn hunt<D: Database>(mut database: D) {
     if let Some(path) = variable("SCRIPT") {
         let text = std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{path}: {error}"));
-        let (server, connections, steps) = script::parse(&text).unwrap_or_else(|| panic!("{path} is no script"));
+        let (server, connections, steps) =
+            script::parse(&text).unwrap_or_else(|| panic!("{path} is no script"));
         if server == D::NAME
             && let Err(found) = play(&mut database, connections, &steps).await
         {
-            panic!("{found}\n\n{}", reduce(&mut database, connections, &text, &found).await);
+            panic!(
+                "{found}\n\n{}",
+                reduce(&mut database, connections, &text, &found).await
+            );
         }
         return;
     }
-    let number = |name: &str, otherwise: u64| variable(name).map_or(otherwise, |text| text.parse().unwrap());
+    let number =
+        |name: &str, otherwise: u64| variable(name).map_or(otherwise, |text| text.parse().unwrap());
     let end = Instant::now() + Duration::from_secs(number("SECONDS", 12));
     let (first, mut seed) = (number("SEED", 1), number("SEED", 1));
     while Instant::now() < end {
         let connections = 1 + script::dice(seed).below(3) as u32;
         let mut run = Run::new(&mut database, connections).await;
         if let Err(found) = run.by_dice(seed, TURNS).await {
-            let script = format!("# {}\n{}\n{}", found.replace('\n', "\n# "), script::header(D::NAME, connections), run.lines.join("\n"));
+            let script = format!(
+                "# {}\n{}\n{}",
+                found.replace('\n', "\n# "),
+                script::header(D::NAME, connections),
+                run.lines.join("\n")
+            );
             drop(run);
             let path = format!("{}/{}-{seed}.script", env!("CARGO_TARGET_TMPDIR"), D::NAME);
             std::fs::write(&path, &script).unwrap();
@@ -99,7 +113,11 @@ async fn hunt<D: Database>(mut database: D) {
 }
 
 /// Plays a script; what was heard is printed.
-async fn play<D: Database>(database: &mut D, connections: u32, lines: &[Line]) -> Result<(), String> {
+async fn play<D: Database>(
+    database: &mut D,
+    connections: u32,
+    lines: &[Line],
+) -> Result<(), String> {
     let mut run = Run::new(database, connections).await;
     let outcome = run.by_script(lines).await;
     println!("{}", run.lines.join("\n"));
@@ -107,18 +125,38 @@ async fn play<D: Database>(database: &mut D, connections: u32, lines: &[Line]) -
 }
 
 /// Leaves out what is not needed for the same failure: clients first, then ever shorter pieces. The whole script, if it does not fail again.
-async fn reduce<D: Database>(database: &mut D, connections: u32, script: &str, found: &str) -> String {
-    let end = Instant::now() + variable("REDUCTION").map_or(REDUCTION, |seconds| Duration::from_secs(seconds.parse().unwrap()));
-    let kind = |found: &str| -> String { found.chars().filter(|c| !c.is_ascii_digit()).take(30).collect() };
+async fn reduce<D: Database>(
+    database: &mut D,
+    connections: u32,
+    script: &str,
+    found: &str,
+) -> String {
+    let end = Instant::now()
+        + variable("REDUCTION").map_or(REDUCTION, |seconds| {
+            Duration::from_secs(seconds.parse().unwrap())
+        });
+    let kind = |found: &str| -> String {
+        found
+            .chars()
+            .filter(|c| !c.is_ascii_digit())
+            .take(30)
+            .collect()
+    };
     let header = script::header(D::NAME, connections);
-    let mut steps = script::parse(script).map(|(_, _, steps)| steps).unwrap_or_default();
+    let mut steps = script::parse(script)
+        .map(|(_, _, steps)| steps)
+        .unwrap_or_default();
     let mut shortest = None;
     let mut size = steps.len();
     let mut without = (0..CLIENTS).map(Some).collect::<Vec<_>>();
     let mut at = 0;
     while size > 0 && Instant::now() < end {
         let mut fewer = steps.clone();
-        let client = if shortest.is_some() { without.pop().flatten() } else { None };
+        let client = if shortest.is_some() {
+            without.pop().flatten()
+        } else {
+            None
+        };
         match client {
             Some(client) => fewer.retain(|line| line.client() != client),
             None if shortest.is_some() => drop(fewer.drain(at..steps.len().min(at + size))),
@@ -129,10 +167,14 @@ async fn reduce<D: Database>(database: &mut D, connections: u32, script: &str, f
             Err(again) if kind(&again) == kind(found) => {
                 let text = format!("{header}\n{}", run.lines.join("\n"));
                 // What came behind the failure is not among the lines.
-                steps = script::parse(&text).map(|(_, _, steps)| steps).unwrap_or_default();
+                steps = script::parse(&text)
+                    .map(|(_, _, steps)| steps)
+                    .unwrap_or_default();
                 shortest = Some(format!("# {again}\n{text}"));
             }
-            _ if shortest.is_none() => return format!("# does not fail when it is played again\n{script}"),
+            _ if shortest.is_none() => {
+                return format!("# does not fail when it is played again\n{script}");
+            }
             _ if client.is_none() => at += size,
             _ => {}
         }

@@ -59,16 +59,26 @@ impl<'d, D: Database> Run<'d, D> {
         database.clear().await;
         let (plane, port) = database.plane(connections);
         let port = if is_direct() { database.port() } else { port };
-        Self { database, clients: (0..CLIENTS).map(Client::new).collect(), port, _plane: plane, lines: Vec::new() }
+        Self {
+            database,
+            clients: (0..CLIENTS).map(Client::new).collect(),
+            port,
+            _plane: plane,
+            lines: Vec::new(),
+        }
     }
 
     /// Clients do what their dice say. Whose turn it is depends on who waits; what each of them sends, on the seed alone.
     pub(crate) async fn by_dice(&mut self, seed: u64, turns: usize) -> Result<(), String> {
         let mut turn = dice(seed);
-        let mut authors: Vec<_> = (0..CLIENTS).map(|client| (dice(seed * 100 + client as u64), Vec::new().into_iter(), 0)).collect();
+        let mut authors: Vec<_> = (0..CLIENTS)
+            .map(|client| (dice(seed * 100 + client as u64), Vec::new().into_iter(), 0))
+            .collect();
         for _ in 0..turns {
             self.pump()?;
-            let free: Vec<_> = (0..CLIENTS).filter(|client| !self.clients[*client].is_waiting()).collect();
+            let free: Vec<_> = (0..CLIENTS)
+                .filter(|client| !self.clients[*client].is_waiting())
+                .collect();
             if free.is_empty() {
                 self.wait_for_any(LONG).await?;
                 continue;
@@ -97,7 +107,11 @@ impl<'d, D: Database> Run<'d, D> {
                     }
                 }
                 Line::Step(step) => {
-                    while self.clients[step.client].dialogue.as_ref().is_some_and(|dialogue| !dialogue.is_logged_in()) {
+                    while self.clients[step.client]
+                        .dialogue
+                        .as_ref()
+                        .is_some_and(|dialogue| !dialogue.is_logged_in())
+                    {
                         self.wait_for_any(LONG).await?;
                     }
                     let limit = Instant::now() + 5 * PAUSE;
@@ -130,29 +144,51 @@ impl<'d, D: Database> Run<'d, D> {
                 }
             }
         }
-        if step.is_hasty { self.pump() } else { self.settle(step.client).await }
+        if step.is_hasty {
+            self.pump()
+        } else {
+            self.settle(step.client).await
+        }
     }
 
     /// `{N}` in a message is the number by which others kill what client N runs.
     fn with_ids(&mut self, message: &str) -> String {
-        let Some((before, rest)) = message.split_once('{') else { return message.into() };
+        let Some((before, rest)) = message.split_once('{') else {
+            return message.into();
+        };
         let (client, after) = rest.split_once('}').unwrap();
         let client = client.parse::<usize>().unwrap();
         self.excuse(Some(client), Trouble::Killed);
-        format!("{before}{}{after}", self.clients[client].dialogue.as_ref().map_or(0, D::Dialogue::id))
+        format!(
+            "{before}{}{after}",
+            self.clients[client]
+                .dialogue
+                .as_ref()
+                .map_or(0, D::Dialogue::id)
+        )
     }
 
     async fn cancel(&mut self, client: usize) {
         self.excuse(Some(client), Trouble::Killed);
-        let request = self.clients[client].dialogue.as_ref().map(D::Dialogue::cancel_request).unwrap_or_default();
-        let socket = tokio::net::TcpStream::connect(("127.0.0.1", self.port)).await.unwrap();
+        let request = self.clients[client]
+            .dialogue
+            .as_ref()
+            .map(D::Dialogue::cancel_request)
+            .unwrap_or_default();
+        let socket = tokio::net::TcpStream::connect(("127.0.0.1", self.port))
+            .await
+            .unwrap();
         socket.writable().await.unwrap();
         assert_eq!(socket.try_write(&request).unwrap(), request.len());
     }
 
     fn excuse(&mut self, client: Option<usize>, trouble: Trouble) {
-        let whom = self.clients.iter_mut().filter(|other| client.is_none_or(|client| other.number == client));
-        whom.filter_map(|client| client.dialogue.as_mut()).for_each(|dialogue| dialogue.excuse(trouble));
+        let whom = self
+            .clients
+            .iter_mut()
+            .filter(|other| client.is_none_or(|client| other.number == client));
+        whom.filter_map(|client| client.dialogue.as_mut())
+            .for_each(|dialogue| dialogue.excuse(trouble));
     }
 
     fn pump(&mut self) -> Result<(), String> {
@@ -162,17 +198,31 @@ impl<'d, D: Database> Run<'d, D> {
         let holders: Vec<_> = self
             .clients
             .iter()
-            .filter(|client| client.dialogue.as_ref().is_some_and(D::Dialogue::holds_lock))
+            .filter(|client| {
+                client
+                    .dialogue
+                    .as_ref()
+                    .is_some_and(D::Dialogue::holds_lock)
+            })
             .map(|client| client.number)
             .collect();
-        if holders.len() > 1 { Err(format!("clients {holders:?} hold the same lock")) } else { Ok(()) }
+        if holders.len() > 1 {
+            Err(format!("clients {holders:?} hold the same lock"))
+        } else {
+            Ok(())
+        }
     }
 
     /// Waits for a client's answer, if it comes without others going on.
     async fn settle(&mut self, client: usize) -> Result<(), String> {
         loop {
             self.pump()?;
-            let (true, Some(socket)) = (self.clients[client].is_waiting(), &self.clients[client].socket) else { return Ok(()) };
+            let (true, Some(socket)) = (
+                self.clients[client].is_waiting(),
+                &self.clients[client].socket,
+            ) else {
+                return Ok(());
+            };
             if timeout(PAUSE, socket.readable()).await.is_err() {
                 return Ok(());
             }
@@ -182,7 +232,10 @@ impl<'d, D: Database> Run<'d, D> {
     async fn wait_for_any(&mut self, limit: Duration) -> Result<(), String> {
         self.pump()?;
         {
-            let sockets = self.clients.iter().filter_map(|client| client.socket.as_ref());
+            let sockets = self
+                .clients
+                .iter()
+                .filter_map(|client| client.socket.as_ref());
             let sockets: Vec<_> = sockets.map(|socket| Box::pin(socket.readable())).collect();
             if !sockets.is_empty() {
                 let _ = timeout(limit, select_all(sockets)).await;
@@ -196,7 +249,12 @@ impl<'d, D: Database> Run<'d, D> {
         self.lines.push("# the end".into());
         while self.clients.iter().any(|client| client.socket.is_some()) {
             for client in &mut self.clients {
-                if !client.is_waiting() && client.dialogue.as_ref().is_some_and(|dialogue| !dialogue.is_excused(Trouble::Leaving)) {
+                if !client.is_waiting()
+                    && client
+                        .dialogue
+                        .as_ref()
+                        .is_some_and(|dialogue| !dialogue.is_excused(Trouble::Leaving))
+                {
                     client.say("quit");
                 }
             }
@@ -204,7 +262,13 @@ impl<'d, D: Database> Run<'d, D> {
         }
         for client in 0..CLIENTS {
             let mut stored = Stored::new();
-            for written in self.clients[client].ledger.committed().values().flatten().flatten() {
+            for written in self.clients[client]
+                .ledger
+                .committed()
+                .values()
+                .flatten()
+                .flatten()
+            {
                 if !stored.contains_key(written) {
                     let value = self.database.store(client, written).await;
                     stored.insert(written.clone(), value);

@@ -22,20 +22,36 @@ pub(crate) struct Step {
 
 impl Step {
     pub(crate) fn new(client: usize, message: impl Into<String>) -> Self {
-        Self { client, is_hasty: false, messages: vec![message.into()] }
+        Self {
+            client,
+            is_hasty: false,
+            messages: vec![message.into()],
+        }
     }
 
     fn parse(line: &str) -> Option<Self> {
         let (client, rest) = line.split_once(" >")?;
-        let (is_hasty, rest) = rest.strip_prefix('>').map_or((false, rest), |rest| (true, rest));
+        let (is_hasty, rest) = rest
+            .strip_prefix('>')
+            .map_or((false, rest), |rest| (true, rest));
         let messages = rest.trim_start().split(" && ").map(str::to_owned).collect();
-        Some(Self { client: client.trim().parse().ok()?, is_hasty, messages })
+        Some(Self {
+            client: client.trim().parse().ok()?,
+            is_hasty,
+            messages,
+        })
     }
 }
 
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {} {}", self.client, if self.is_hasty { ">>" } else { ">" }, self.messages.join(" && "))
+        write!(
+            f,
+            "{} {} {}",
+            self.client,
+            if self.is_hasty { ">>" } else { ">" },
+            self.messages.join(" && ")
+        )
     }
 }
 
@@ -63,14 +79,26 @@ pub(crate) fn header(server: &str, connections: u32) -> String {
 
 /// Reads a script: server, connections, lines.
 pub(crate) fn parse(text: &str) -> Option<(String, u32, Vec<Line>)> {
-    let mut lines = text.lines().skip_while(|line| line.trim().is_empty() || line.starts_with('#'));
+    let mut lines = text
+        .lines()
+        .skip_while(|line| line.trim().is_empty() || line.starts_with('#'));
     let words: Vec<_> = lines.next()?.split_whitespace().collect();
-    let ["server", server, "connections", connections] = words[..] else { return None };
-    let line = |line: &str| match line.strip_prefix("# ") {
-        Some(comment) => comment.split_once(": ").and_then(|(client, _)| client.parse().ok()).map(Line::Heard),
-        None => (!line.trim().is_empty()).then(|| Line::Step(Step::parse(line).unwrap_or_else(|| panic!("no step: {line}")))),
+    let ["server", server, "connections", connections] = words[..] else {
+        return None;
     };
-    Some((server.into(), connections.parse().ok()?, lines.filter_map(line).collect()))
+    let line = |line: &str| match line.strip_prefix("# ") {
+        Some(comment) => comment
+            .split_once(": ")
+            .and_then(|(client, _)| client.parse().ok())
+            .map(Line::Heard),
+        None => (!line.trim().is_empty())
+            .then(|| Line::Step(Step::parse(line).unwrap_or_else(|| panic!("no step: {line}")))),
+    };
+    Some((
+        server.into(),
+        connections.parse().ok()?,
+        lines.filter_map(line).collect(),
+    ))
 }
 
 /// The generator of a seed; neighbouring seeds begin far apart.
@@ -88,10 +116,22 @@ mod tests {
     fn a_script_is_read_as_it_is_written() {
         let steps = [
             Step::new(3, "login"),
-            Step { client: 0, is_hasty: true, messages: vec!["query SELECT 1 > 0".into(), "half 3 query BEGIN".into()] },
+            Step {
+                client: 0,
+                is_hasty: true,
+                messages: vec!["query SELECT 1 > 0".into(), "half 3 query BEGIN".into()],
+            },
         ];
-        let text = format!("# seed 7\n{}\n{}\n# 3: OK\n{}\n", header("mariadb", 2), steps[0], steps[1]);
+        let text = format!(
+            "# seed 7\n{}\n{}\n# 3: OK\n{}\n",
+            header("mariadb", 2),
+            steps[0],
+            steps[1]
+        );
         let [first, second] = steps.map(Line::Step);
-        assert_eq!(parse(&text), Some(("mariadb".into(), 2, vec![first, Line::Heard(3), second])));
+        assert_eq!(
+            parse(&text),
+            Some(("mariadb".into(), 2, vec![first, Line::Heard(3), second]))
+        );
     }
 }

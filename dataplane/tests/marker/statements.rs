@@ -76,17 +76,33 @@ pub(crate) enum Answer {
 }
 
 /// Values for `~` in rows.
-pub(crate) const DATES: &[&str] = &["2024-01-02 12:00:00", "2024-07-01 23:30:00", "2024-03-04", "2023-12-31 00:15:00"];
+pub(crate) const DATES: &[&str] = &[
+    "2024-01-02 12:00:00",
+    "2024-07-01 23:30:00",
+    "2024-03-04",
+    "2023-12-31 00:15:00",
+];
 
 /// Whether a text is left out: `QUORUMSQL_MARKER_WITHOUT` names parts of such texts, with commas between them.
 pub(crate) fn is_left_out(text: &str) -> bool {
-    static WITHOUT: LazyLock<String> = LazyLock::new(|| std::env::var("QUORUMSQL_MARKER_WITHOUT").unwrap_or_default());
-    WITHOUT.split(',').any(|part| !part.is_empty() && text.contains(part))
+    static WITHOUT: LazyLock<String> =
+        LazyLock::new(|| std::env::var("QUORUMSQL_MARKER_WITHOUT").unwrap_or_default());
+    WITHOUT
+        .split(',')
+        .any(|part| !part.is_empty() && text.contains(part))
 }
 
 /// Row of a table.
 pub(crate) const fn say(often: usize, text: &'static str) -> Statement {
-    Statement { often, text, values: DATES, does: &[], fails: &[], needs: None, answer: Answer::Any }
+    Statement {
+        often,
+        text,
+        values: DATES,
+        does: &[],
+        fails: &[],
+        needs: None,
+        answer: Answer::Any,
+    }
 }
 
 impl Statement {
@@ -99,7 +115,10 @@ impl Statement {
     }
 
     pub(crate) const fn needs(self, what: &'static str) -> Self {
-        Self { needs: Some(what), ..self }
+        Self {
+            needs: Some(what),
+            ..self
+        }
     }
 
     pub(crate) const fn answers(self, answer: Answer) -> Self {
@@ -124,26 +143,69 @@ pub(crate) struct Said {
 impl Said {
     /// Whether its session ends if it gets no server.
     pub(crate) fn must_succeed(&self) -> bool {
-        let starts = ["BEGIN", "START TRANSACTION", "COMMIT AND CHAIN", "SET ", "RESET ", "CREATE TEMP", "LOCK TABLES"];
+        let starts = [
+            "BEGIN",
+            "START TRANSACTION",
+            "COMMIT AND CHAIN",
+            "SET ",
+            "RESET ",
+            "CREATE TEMP",
+            "LOCK TABLES",
+        ];
         starts.iter().any(|start| self.text.starts_with(start))
     }
 
     /// Finds a text in the table.
     pub(crate) fn find(table: &'static [Statement], text: &str) -> Self {
-        let found = table.iter().find_map(|statement| captures(statement.text, text).map(|found| (statement, found)));
-        let (statement, (row, value)) = found.map_or((None, Default::default()), |(statement, found)| (Some(statement), found));
-        Self { statement, text: text.into(), row, value }
+        let found = table
+            .iter()
+            .find_map(|statement| captures(statement.text, text).map(|found| (statement, found)));
+        let (statement, (row, value)) = found
+            .map_or((None, Default::default()), |(statement, found)| {
+                (Some(statement), found)
+            });
+        Self {
+            statement,
+            text: text.into(),
+            row,
+            value,
+        }
     }
 
     /// The same for a text with parameters.
-    pub(crate) fn find_prepared(table: &'static [Statement], text: &str, parameter: impl Fn(usize) -> String) -> Self {
-        let found = table.iter().find(|statement| parametrised(statement.text, &parameter) == text);
-        Self { statement: found, ..Self::find(table, text) }
+    pub(crate) fn find_prepared(
+        table: &'static [Statement],
+        text: &str,
+        parameter: impl Fn(usize) -> String,
+    ) -> Self {
+        let found = table
+            .iter()
+            .find(|statement| parametrised(statement.text, &parameter) == text);
+        Self {
+            statement: found,
+            ..Self::find(table, text)
+        }
     }
 
     /// Does to the row what the statement does, with one of these settings; `false` = it does nothing to rows.
-    pub(crate) fn change_row(&self, effect: Effect, settings: &[Settings], ledger: &mut Ledger, is_sure: bool) -> bool {
-        let new = || settings.iter().map(|settings| Some(Written { literal: self.value.clone(), settings: settings.clone() })).collect();
+    pub(crate) fn change_row(
+        &self,
+        effect: Effect,
+        settings: &[Settings],
+        ledger: &mut Ledger,
+        is_sure: bool,
+    ) -> bool {
+        let new = || {
+            settings
+                .iter()
+                .map(|settings| {
+                    Some(Written {
+                        literal: self.value.clone(),
+                        settings: settings.clone(),
+                    })
+                })
+                .collect()
+        };
         let change = |old: &Row| match effect {
             Effect::Insert => new(),
             Effect::Update if old.is_some() => new(),
@@ -165,7 +227,9 @@ impl Said {
 pub(crate) fn parametrised(template: &str, parameter: impl Fn(usize) -> String) -> String {
     let mut text = template.replace("'~'", "~");
     for number in 1.. {
-        let Some(at) = text.find(['#', '~']) else { break };
+        let Some(at) = text.find(['#', '~']) else {
+            break;
+        };
         text.replace_range(at..=at, &parameter(number));
     }
     text
@@ -179,7 +243,11 @@ fn captures(mut template: &str, mut text: &str) -> Option<(u64, String)> {
         let is_row = template[at..].starts_with('#');
         template = &template[at + 1..];
         let next = &template[..template.find(['#', '~']).unwrap_or(template.len())];
-        let end = if next.is_empty() { text.len() } else { text.find(next)? };
+        let end = if next.is_empty() {
+            text.len()
+        } else {
+            text.find(next)?
+        };
         if is_row {
             row = text[..end].parse().ok()?;
         } else {
@@ -196,7 +264,10 @@ mod tests {
 
     #[test]
     fn texts_are_read_back() {
-        assert_eq!(captures("INSERT (#, '~')", "INSERT (12, 'a b')"), Some((12, "a b".into())));
+        assert_eq!(
+            captures("INSERT (#, '~')", "INSERT (12, 'a b')"),
+            Some((12, "a b".into()))
+        );
         assert_eq!(captures("DELETE #", "DELETE 7"), Some((7, String::new())));
         assert_eq!(captures("DELETE #", "DELETE x"), None);
         assert_eq!(captures("BEGIN", "BEGIN; x"), None);

@@ -12,7 +12,14 @@ const ASK: &str = "SELECT 0 + ROW_COUNT()";
 /// Never a stranger's number: his, or an error.
 pub(crate) async fn all(proxy: &Proxy, server: u16) {
     let mut admin = direct(server).await;
-    run(&mut admin, &["CREATE TABLE ten (a INT)", "INSERT INTO ten VALUES (1), (2), (3), (4), (5), (6), (7), (8), (9), (10)"]).await;
+    run(
+        &mut admin,
+        &[
+            "CREATE TABLE ten (a INT)",
+            "INSERT INTO ten VALUES (1), (2), (3), (4), (5), (6), (7), (8), (9), (10)",
+        ],
+    )
+    .await;
     close(admin).await;
     let (mut a, mut b) = (proxy.client().await, proxy.client().await);
     run(&mut a, &["UPDATE ten SET a = a + 1 LIMIT 4"]).await;
@@ -25,31 +32,76 @@ pub(crate) async fn all(proxy: &Proxy, server: u16) {
     run(&mut a, &["SELECT a FROM ten LIMIT 3"]).await;
     run(&mut b, &["SELECT a FROM ten LIMIT 5"]).await;
     assert_eq!(text(&mut a, "SELECT FOUND_ROWS()").await, "3");
-    run(&mut a, &["CREATE TABLE counted (id INT PRIMARY KEY AUTO_INCREMENT)", "INSERT INTO counted VALUES (NULL)"]).await;
+    run(
+        &mut a,
+        &[
+            "CREATE TABLE counted (id INT PRIMARY KEY AUTO_INCREMENT)",
+            "INSERT INTO counted VALUES (NULL)",
+        ],
+    )
+    .await;
     run(&mut a, &["SELECT 1"; 8]).await;
     run(&mut a, &["SELECT CAST('x' AS SIGNED)", "SELECT 1"]).await;
-    assert_eq!(text(&mut a, "SELECT LAST_INSERT_ID()").await, "1", "behind a warning");
+    assert_eq!(
+        text(&mut a, "SELECT LAST_INSERT_ID()").await,
+        "1",
+        "behind a warning"
+    );
     run(&mut a, &["SELECT 1"; 8]).await;
     run(&mut a, &["BEGIN"]).await;
-    assert_eq!(text(&mut a, "SELECT LAST_INSERT_ID()").await, "1", "from another connection");
+    assert_eq!(
+        text(&mut a, "SELECT LAST_INSERT_ID()").await,
+        "1",
+        "from another connection"
+    );
     run(&mut a, &["UPDATE ten SET a = a + 1 LIMIT 6"]).await;
     assert_eq!(text(&mut a, ASK).await, "6");
     run(&mut a, &["COMMIT"]).await;
     // The statement that is meant is in the same text.
-    let counted: Vec<String> = last_of(&mut a, "UPDATE ten SET a = a + 1 LIMIT 7; SELECT 0 + ROW_COUNT()").await;
+    let counted: Vec<String> = last_of(
+        &mut a,
+        "UPDATE ten SET a = a + 1 LIMIT 7; SELECT 0 + ROW_COUNT()",
+    )
+    .await;
     assert_eq!(counted, ["7"]);
     run(&mut a, &["SELECT SQL_CALC_FOUND_ROWS 1 FROM ten LIMIT 3"]).await;
-    let found: Option<i64> = a.exec_first("SELECT FOUND_ROWS() + ?", (1,)).await.expect("the connection is kept");
+    let found: Option<i64> = a
+        .exec_first("SELECT FOUND_ROWS() + ?", (1,))
+        .await
+        .expect("the connection is kept");
     assert_eq!(found, Some(11));
-    run(&mut a, &["SELECT SQL_CALC_FOUND_ROWS 1 FROM ten LIMIT 3", "CREATE PROCEDURE idle() DO 1"]).await;
-    assert_eq!(error(&mut a, "SELECT FOUND_ROWS()").await, 1235, "10 went with the connection, and 3 would be wrong");
-    assert_eq!(last_of(&mut a, "SELECT a FROM ten LIMIT 2; SELECT FOUND_ROWS()").await, ["2"]);
+    run(
+        &mut a,
+        &[
+            "SELECT SQL_CALC_FOUND_ROWS 1 FROM ten LIMIT 3",
+            "CREATE PROCEDURE idle() DO 1",
+        ],
+    )
+    .await;
+    assert_eq!(
+        error(&mut a, "SELECT FOUND_ROWS()").await,
+        1235,
+        "10 went with the connection, and 3 would be wrong"
+    );
+    assert_eq!(
+        last_of(&mut a, "SELECT a FROM ten LIMIT 2; SELECT FOUND_ROWS()").await,
+        ["2"]
+    );
     assert_eq!(error(&mut b, "DO 1; SELECT FOUND_ROWS()").await, 1235);
     assert_eq!(error(&mut b, "SELECT @@last_gtid").await, 1235);
-    for no_select in ["DO 1", "SHOW WARNINGS", "EXPLAIN DELETE FROM ten", "CALL idle()"] {
+    for no_select in [
+        "DO 1",
+        "SHOW WARNINGS",
+        "EXPLAIN DELETE FROM ten",
+        "CALL idle()",
+    ] {
         run(&mut a, &["SELECT a FROM ten LIMIT 7"]).await;
         run(&mut b, &["BEGIN", no_select]).await;
-        assert_eq!(error(&mut b, "SELECT FOUND_ROWS() + 0").await, 1235, "{no_select}");
+        assert_eq!(
+            error(&mut b, "SELECT FOUND_ROWS() + 0").await,
+            1235,
+            "{no_select}"
+        );
         let alone = b.query_first::<u64, _>("SELECT FOUND_ROWS()").await;
         assert!(!matches!(alone, Ok(Some(7))), "{no_select}");
         run(&mut b, &["COMMIT"]).await;
@@ -60,7 +112,10 @@ pub(crate) async fn all(proxy: &Proxy, server: u16) {
 
 /// The rows of the last result.
 async fn last_of(client: &mut Conn, sql: &str) -> Vec<String> {
-    let mut results = client.query_iter(sql).await.expect("the statements are good");
+    let mut results = client
+        .query_iter(sql)
+        .await
+        .expect("the statements are good");
     let mut rows = Vec::new();
     while !results.is_empty() {
         rows = results.collect().await.expect("a result");

@@ -23,7 +23,10 @@ use states::STATES;
 #[test]
 fn no_client_of_mariadb_sees_the_state_of_another() {
     let server = MariaDb::start(1, &["--lock-wait-timeout=50"]);
-    let mut setup = Setup { users: users(), ..Setup::sharing(server.port) };
+    let mut setup = Setup {
+        users: users(),
+        ..Setup::sharing(server.port)
+    };
     // A wait for the connection is a failure here.
     setup.variables.connect_timeout_server_max = std::time::Duration::from_millis(700);
     setup.variables.auto_increment_delay_multiplex_timeout = std::time::Duration::from_millis(300);
@@ -53,7 +56,10 @@ fn no_client_of_mariadb_sees_the_state_of_another() {
 #[test]
 fn no_client_of_mysql_9_sees_the_state_of_another() {
     let server = Mysql9::start(1, &[]);
-    let mut setup = Setup { users: users(), ..Setup::sharing(server.port) };
+    let mut setup = Setup {
+        users: users(),
+        ..Setup::sharing(server.port)
+    };
     // A wait for the connection is a failure here.
     setup.variables.connect_timeout_server_max = std::time::Duration::from_millis(700);
     setup.variables.auto_increment_delay_multiplex_timeout = std::time::Duration::from_millis(300);
@@ -81,7 +87,11 @@ fn no_client_of_mysql_9_sees_the_state_of_another() {
 
 /// Whose names are their passwords.
 fn users() -> Vec<(String, String)> {
-    ["other"].iter().chain(&settings::USERS).map(|user| ((*user).to_owned(), (*user).to_owned())).collect()
+    ["other"]
+        .iter()
+        .chain(&settings::USERS)
+        .map(|user| ((*user).to_owned(), (*user).to_owned()))
+        .collect()
 }
 
 async fn all(proxy: &Proxy, server: u16) {
@@ -110,7 +120,13 @@ async fn all(proxy: &Proxy, server: u16) {
             }
         }
     }
-    assert!(wrong.is_empty(), "{} of {} kinds of state:\n{}", wrong.len(), 2 * STATES.len(), wrong.join("\n"));
+    assert!(
+        wrong.is_empty(),
+        "{} of {} kinds of state:\n{}",
+        wrong.len(),
+        2 * STATES.len(),
+        wrong.join("\n")
+    );
 }
 
 /// How a statement comes that shows a state.
@@ -129,7 +145,13 @@ async fn read_state(client: &mut Conn, (sql, how): (&str, Read)) -> String {
 }
 
 /// One kind of state: `mine` is what a direct connection sees that has it, `others` what one sees that does not.
-async fn one(proxy: &Proxy, server: u16, kept: Kept, set: &[&str], read: (&str, Read)) -> Result<(), String> {
+async fn one(
+    proxy: &Proxy,
+    server: u16,
+    kept: Kept,
+    set: &[&str],
+    read: (&str, Read),
+) -> Result<(), String> {
     let (mut with, mut without) = (direct(server).await, direct(server).await);
     let others = read_state(&mut without, read).await;
     let said = outcomes(&mut with, set).await;
@@ -138,7 +160,11 @@ async fn one(proxy: &Proxy, server: u16, kept: Kept, set: &[&str], read: (&str, 
     let anew = read_state(&mut with, read).await;
     close(with).await;
     close(without).await;
-    let expect = |who: &str, got: String, want: &str| (got == want).then_some(()).ok_or(format!("{who}: {got}\n    direct: {want}"));
+    let expect = |who: &str, got: String, want: &str| {
+        (got == want)
+            .then_some(())
+            .ok_or(format!("{who}: {got}\n    direct: {want}"))
+    };
 
     // First the one with the state, then the other.
     let (mut a, mut b) = (proxy.client().await, proxy.client().await);
@@ -146,11 +172,19 @@ async fn one(proxy: &Proxy, server: u16, kept: Kept, set: &[&str], read: (&str, 
     expect("own", read_state(&mut a, read).await, &mine)?;
     if kept == Pinned {
         leave(proxy, a).await;
-        expect("other, after the end", read_state(&mut b, read).await, &others)?;
+        expect(
+            "other, after the end",
+            read_state(&mut b, read).await,
+            &others,
+        )?;
     } else {
         expect("other", read_state(&mut b, read).await, &others)?;
         close(a).await;
-        expect("other, after the end", read_state(&mut b, read).await, &others)?;
+        expect(
+            "other, after the end",
+            read_state(&mut b, read).await,
+            &others,
+        )?;
     }
     close(b).await;
 
@@ -211,9 +245,15 @@ fn shown(client: &Conn, rows: Result<Vec<Row>, mysql_async::Error>) -> String {
     match rows {
         Ok(rows) => {
             let rows: Vec<_> = rows.into_iter().map(Row::unwrap).collect();
-            format!("{rows:?} affected {} warnings {}", client.affected_rows(), client.get_warnings())
+            format!(
+                "{rows:?} affected {} warnings {}",
+                client.affected_rows(),
+                client.get_warnings()
+            )
         }
-        Err(mysql_async::Error::Server(error)) => format!("{} {} {}", error.code, error.state, error.message),
+        Err(mysql_async::Error::Server(error)) => {
+            format!("{} {} {}", error.code, error.state, error.message)
+        }
         Err(error) => format!("broken: {error}"),
     }
 }

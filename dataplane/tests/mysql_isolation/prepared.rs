@@ -22,11 +22,21 @@ const CHANGES: &[&str] = &[
 /// that prepared the same text before, and to one that prepares it now: as on a direct connection, through one server connection.
 pub(crate) async fn definitions_are_fresh(proxy: &Proxy, server: u16) {
     let mut admin = uncached(direct_options(server)).await;
-    admin.query_drop("CREATE TABLE altered (id INT)").await.expect("the table is new");
-    admin.query_drop("INSERT INTO altered VALUES (1)").await.expect("a row goes in");
+    admin
+        .query_drop("CREATE TABLE altered (id INT)")
+        .await
+        .expect("the table is new");
+    admin
+        .query_drop("INSERT INTO altered VALUES (1)")
+        .await
+        .expect("a row goes in");
     let options = proxy.login_options("demo", "demo");
     let (mut a, mut b) = (uncached(options.clone()).await, uncached(options).await);
-    let prepared = [prepare(&mut admin).await, prepare(&mut a).await, prepare(&mut b).await];
+    let prepared = [
+        prepare(&mut admin).await,
+        prepare(&mut a).await,
+        prepare(&mut b).await,
+    ];
     let [of_admin, of_a, of_b] = prepared.map(|statement| statement.expect("the table is there"));
     for change in CHANGES {
         admin.query_drop(*change).await.expect("the table changes");
@@ -37,11 +47,25 @@ pub(crate) async fn definitions_are_fresh(proxy: &Proxy, server: u16) {
         }
         for client in [&mut b, &mut a] {
             let (direct, through) = (prepare(&mut admin).await, prepare(client).await);
-            assert_eq!(through.as_ref().map(definitions), direct.as_ref().map(definitions), "{change}");
+            assert_eq!(
+                through.as_ref().map(definitions),
+                direct.as_ref().map(definitions),
+                "{change}"
+            );
             if let (Ok(direct), Ok(through)) = (direct, through) {
-                assert_eq!(execute(client, &through).await, execute(&mut admin, &direct).await, "{change}");
-                client.close(through).await.expect("a statement can be closed");
-                admin.close(direct).await.expect("a statement can be closed");
+                assert_eq!(
+                    execute(client, &through).await,
+                    execute(&mut admin, &direct).await,
+                    "{change}"
+                );
+                client
+                    .close(through)
+                    .await
+                    .expect("a statement can be closed");
+                admin
+                    .close(direct)
+                    .await
+                    .expect("a statement can be closed");
             }
         }
         assert_eq!(execute(&mut b, &of_b).await, expected, "{change}");
@@ -53,7 +77,9 @@ pub(crate) async fn definitions_are_fresh(proxy: &Proxy, server: u16) {
 
 /// A client that prepares each time it is told to.
 async fn uncached(options: OptsBuilder) -> Conn {
-    Conn::new(options.stmt_cache_size(0)).await.expect("demo may log in")
+    Conn::new(options.stmt_cache_size(0))
+        .await
+        .expect("demo may log in")
 }
 
 async fn prepare(client: &mut Conn) -> Result<Statement, String> {
@@ -66,16 +92,29 @@ fn definitions(statement: &Statement) -> Vec<String> {
 
 fn definition(column: &Column) -> String {
     let (kind, flags) = (column.column_type(), column.flags());
-    let (table, name, charset) = (column.org_table_str(), column.name_str(), column.character_set());
-    format!("{table}.{name} {kind:?} {flags:?} {charset} {} {}", column.column_length(), column.decimals())
+    let (table, name, charset) = (
+        column.org_table_str(),
+        column.name_str(),
+        column.character_set(),
+    );
+    format!(
+        "{table}.{name} {kind:?} {flags:?} {charset} {} {}",
+        column.column_length(),
+        column.decimals()
+    )
 }
 
 /// Definitions and rows, or the error.
 async fn execute(client: &mut Conn, statement: &Statement) -> String {
     match client.exec::<Row, _, _>(statement, (1,)).await {
         Ok(rows) => {
-            let columns = rows.first().map(|row| row.columns_ref().iter().map(definition).collect::<Vec<_>>());
-            format!("{columns:?} {:?}", rows.into_iter().map(Row::unwrap).collect::<Vec<_>>())
+            let columns = rows
+                .first()
+                .map(|row| row.columns_ref().iter().map(definition).collect::<Vec<_>>());
+            format!(
+                "{columns:?} {:?}",
+                rows.into_iter().map(Row::unwrap).collect::<Vec<_>>()
+            )
         }
         Err(error) => error.to_string(),
     }
@@ -97,17 +136,89 @@ const TYPED: &[&str] = &[
 const EXECUTIONS: &[&[(usize, Bound)]] = &[
     &[(0, Bound::Double), (1, Bound::Int)],
     &[(0, Bound::Int), (1, Bound::Double)],
-    &[(0, Bound::Int), (1, Bound::Double), (0, Bound::Int), (1, Bound::Int), (0, Bound::Double), (0, Bound::Int)],
-    &[(0, Bound::Null), (1, Bound::Int), (0, Bound::Double), (1, Bound::Null), (0, Bound::Null)],
-    &[(0, Bound::Text), (1, Bound::Null), (0, Bound::Int), (1, Bound::Int), (1, Bound::Text)],
-    &[(0, Bound::UInt), (1, Bound::Int), (0, Bound::Int), (1, Bound::UInt)],
-    &[(0, Bound::Date), (1, Bound::Text), (0, Bound::Text), (1, Bound::Date), (1, Bound::Int)],
-    &[(0, Bound::BigText), (1, Bound::Text), (0, Bound::Int), (1, Bound::Int)],
-    &[(0, Bound::Text), (1, Bound::BigText), (0, Bound::Text), (1, Bound::Int)],
-    &[(0, Bound::Double), (0, Bound::Int), (1, Bound::Double), (1, Bound::UInt), (0, Bound::Double), (1, Bound::Int), (0, Bound::BigText)],
-    &[(0, Bound::Null), (0, Bound::Text), (1, Bound::Null), (1, Bound::Text), (0, Bound::Int), (1, Bound::Double), (0, Bound::Null)],
-    &[(0, Bound::Date), (0, Bound::Text), (1, Bound::Date), (1, Bound::Null), (0, Bound::Date), (1, Bound::Double), (0, Bound::Text)],
-    &[(0, Bound::Int), (1, Bound::Int), (0, Bound::Double), (1, Bound::Int), (1, Bound::Double), (1, Bound::Int), (0, Bound::Int)],
+    &[
+        (0, Bound::Int),
+        (1, Bound::Double),
+        (0, Bound::Int),
+        (1, Bound::Int),
+        (0, Bound::Double),
+        (0, Bound::Int),
+    ],
+    &[
+        (0, Bound::Null),
+        (1, Bound::Int),
+        (0, Bound::Double),
+        (1, Bound::Null),
+        (0, Bound::Null),
+    ],
+    &[
+        (0, Bound::Text),
+        (1, Bound::Null),
+        (0, Bound::Int),
+        (1, Bound::Int),
+        (1, Bound::Text),
+    ],
+    &[
+        (0, Bound::UInt),
+        (1, Bound::Int),
+        (0, Bound::Int),
+        (1, Bound::UInt),
+    ],
+    &[
+        (0, Bound::Date),
+        (1, Bound::Text),
+        (0, Bound::Text),
+        (1, Bound::Date),
+        (1, Bound::Int),
+    ],
+    &[
+        (0, Bound::BigText),
+        (1, Bound::Text),
+        (0, Bound::Int),
+        (1, Bound::Int),
+    ],
+    &[
+        (0, Bound::Text),
+        (1, Bound::BigText),
+        (0, Bound::Text),
+        (1, Bound::Int),
+    ],
+    &[
+        (0, Bound::Double),
+        (0, Bound::Int),
+        (1, Bound::Double),
+        (1, Bound::UInt),
+        (0, Bound::Double),
+        (1, Bound::Int),
+        (0, Bound::BigText),
+    ],
+    &[
+        (0, Bound::Null),
+        (0, Bound::Text),
+        (1, Bound::Null),
+        (1, Bound::Text),
+        (0, Bound::Int),
+        (1, Bound::Double),
+        (0, Bound::Null),
+    ],
+    &[
+        (0, Bound::Date),
+        (0, Bound::Text),
+        (1, Bound::Date),
+        (1, Bound::Null),
+        (0, Bound::Date),
+        (1, Bound::Double),
+        (0, Bound::Text),
+    ],
+    &[
+        (0, Bound::Int),
+        (1, Bound::Int),
+        (0, Bound::Double),
+        (1, Bound::Int),
+        (1, Bound::Double),
+        (1, Bound::Int),
+        (0, Bound::Int),
+    ],
 ];
 
 #[derive(Clone, Copy, Debug)]
@@ -139,7 +250,10 @@ impl Bound {
 pub(crate) async fn types_are_ones_own(proxy: &Proxy, server: u16) {
     let mut wrong = Vec::new();
     let through = || async { uncached(proxy.login_options("demo", "demo")).await };
-    let (mut clients, mut direct) = ([through().await, through().await], uncached(direct_options(server)).await);
+    let (mut clients, mut direct) = (
+        [through().await, through().await],
+        uncached(direct_options(server)).await,
+    );
     for sql in TYPED {
         for executions in EXECUTIONS {
             let mut statements = Vec::new();
@@ -149,7 +263,10 @@ pub(crate) async fn types_are_ones_own(proxy: &Proxy, server: u16) {
             for (who, bound) in *executions {
                 let fresh = direct.prep(*sql).await.expect("the statement is good");
                 let expected = bind(&mut direct, &fresh, (bound.value(),)).await;
-                direct.close(fresh).await.expect("a statement can be closed");
+                direct
+                    .close(fresh)
+                    .await
+                    .expect("a statement can be closed");
                 let client = &mut clients[*who];
                 let got = bind(client, &statements[*who], (bound.value(),)).await;
                 // NULL is of every type.
@@ -160,7 +277,10 @@ pub(crate) async fn types_are_ones_own(proxy: &Proxy, server: u16) {
                 run(client, &["SELECT COUNT(*) FROM ten"]).await;
             }
             for (client, statement) in clients.iter_mut().zip(statements) {
-                client.close(statement).await.expect("a statement can be closed");
+                client
+                    .close(statement)
+                    .await
+                    .expect("a statement can be closed");
             }
         }
     }
@@ -177,7 +297,10 @@ async fn bind(client: &mut Conn, statement: &Statement, values: impl Into<Params
         let mut result = client.exec_iter(statement, values).await?;
         let columns: Vec<_> = result.columns_ref().iter().map(definition).collect();
         let rows: Vec<Row> = result.collect().await?;
-        Ok::<_, mysql_async::Error>(format!("{columns:?} {:?}", rows.into_iter().map(Row::unwrap).collect::<Vec<_>>()))
+        Ok::<_, mysql_async::Error>(format!(
+            "{columns:?} {:?}",
+            rows.into_iter().map(Row::unwrap).collect::<Vec<_>>()
+        ))
     };
     outcome.await.unwrap_or_else(|error| error.to_string())
 }
@@ -187,47 +310,162 @@ type Turns = (&'static str, &'static [(usize, &'static str)]);
 
 /// Clients whose settings differ when they prepare the same text.
 const SETTINGS: &[Turns] = &[
-    (CHARSET, &[(0, "SET NAMES latin1"), (0, PREPARE), (1, PREPARE), (0, EXECUTE), (1, EXECUTE), (0, EXECUTE)]),
-    (CHARSET, &[(0, PREPARE), (1, "SET NAMES latin1"), (1, PREPARE), (0, EXECUTE), (1, EXECUTE), (0, EXECUTE)]),
+    (
+        CHARSET,
+        &[
+            (0, "SET NAMES latin1"),
+            (0, PREPARE),
+            (1, PREPARE),
+            (0, EXECUTE),
+            (1, EXECUTE),
+            (0, EXECUTE),
+        ],
+    ),
+    (
+        CHARSET,
+        &[
+            (0, PREPARE),
+            (1, "SET NAMES latin1"),
+            (1, PREPARE),
+            (0, EXECUTE),
+            (1, EXECUTE),
+            (0, EXECUTE),
+        ],
+    ),
     (r#"SELECT "a" FROM (SELECT 1 AS a) AS x"#, ANSI_FIRST),
     (r#"SELECT "a" FROM (SELECT 1 AS a) AS x"#, ANSI_SECOND),
     ("SELECT 1 || 0, MAX (1)", ANSI_FIRST),
     ("SELECT 1 || 0, MAX (1)", ANSI_SECOND),
     (
         r"SELECT 'a\\b'",
-        &[(0, "SET sql_mode = 'NO_BACKSLASH_ESCAPES'"), (0, PREPARE), (1, PREPARE), (0, EXECUTE), (1, EXECUTE), (0, EXECUTE)],
+        &[
+            (0, "SET sql_mode = 'NO_BACKSLASH_ESCAPES'"),
+            (0, PREPARE),
+            (1, PREPARE),
+            (0, EXECUTE),
+            (1, EXECUTE),
+            (0, EXECUTE),
+        ],
     ),
     (
         r"SELECT 'a\\b'",
-        &[(0, PREPARE), (1, "SET sql_mode = 'NO_BACKSLASH_ESCAPES'"), (1, PREPARE), (0, EXECUTE), (1, EXECUTE), (0, EXECUTE)],
+        &[
+            (0, PREPARE),
+            (1, "SET sql_mode = 'NO_BACKSLASH_ESCAPES'"),
+            (1, PREPARE),
+            (0, EXECUTE),
+            (1, EXECUTE),
+            (0, EXECUTE),
+        ],
     ),
-    ("SELECT MONTHNAME('2024-03-01'), DATE_FORMAT('2024-03-01', '%M')", GERMAN),
-    ("SELECT GROUP_CONCAT(a) FROM ten", &[(0, "SET group_concat_max_len = 4"), (0, PREPARE), (1, PREPARE), (0, EXECUTE), (1, EXECUTE)]),
-    ("SELECT a FROM ten", &[(0, "SET sql_select_limit = 1"), (0, PREPARE), (1, PREPARE), (0, EXECUTE), (1, EXECUTE), (0, EXECUTE)]),
-    ("SELECT @@sql_mode, NOW() > '2020-01-01'", &[(0, "SET timestamp = 1"), (0, PREPARE), (1, PREPARE), (0, EXECUTE), (1, EXECUTE)]),
-    ("SELECT FROM_UNIXTIME(0)", &[(0, "SET time_zone = '+03:00'"), (0, PREPARE), (1, PREPARE), (0, EXECUTE), (1, EXECUTE), (0, EXECUTE)]),
+    (
+        "SELECT MONTHNAME('2024-03-01'), DATE_FORMAT('2024-03-01', '%M')",
+        GERMAN,
+    ),
+    (
+        "SELECT GROUP_CONCAT(a) FROM ten",
+        &[
+            (0, "SET group_concat_max_len = 4"),
+            (0, PREPARE),
+            (1, PREPARE),
+            (0, EXECUTE),
+            (1, EXECUTE),
+        ],
+    ),
+    (
+        "SELECT a FROM ten",
+        &[
+            (0, "SET sql_select_limit = 1"),
+            (0, PREPARE),
+            (1, PREPARE),
+            (0, EXECUTE),
+            (1, EXECUTE),
+            (0, EXECUTE),
+        ],
+    ),
+    (
+        "SELECT @@sql_mode, NOW() > '2020-01-01'",
+        &[
+            (0, "SET timestamp = 1"),
+            (0, PREPARE),
+            (1, PREPARE),
+            (0, EXECUTE),
+            (1, EXECUTE),
+        ],
+    ),
+    (
+        "SELECT FROM_UNIXTIME(0)",
+        &[
+            (0, "SET time_zone = '+03:00'"),
+            (0, PREPARE),
+            (1, PREPARE),
+            (0, EXECUTE),
+            (1, EXECUTE),
+            (0, EXECUTE),
+        ],
+    ),
     // A table's name means what it meant then, whatever schema is in use later.
-    ("SELECT DATABASE(), COUNT(*) FROM ids", &[(0, PREPARE), (0, "USE other"), (1, PREPARE), (0, EXECUTE), (1, EXECUTE), (0, EXECUTE)]),
+    (
+        "SELECT DATABASE(), COUNT(*) FROM ids",
+        &[
+            (0, PREPARE),
+            (0, "USE other"),
+            (1, PREPARE),
+            (0, EXECUTE),
+            (1, EXECUTE),
+            (0, EXECUTE),
+        ],
+    ),
 ];
 const PREPARE: &str = "prepare";
 const EXECUTE: &str = "execute";
 const CHARSET: &str = "SELECT CHARSET('x'), COLLATION('x'), CONCAT('x', 1), @@collation_connection";
-const ANSI_FIRST: &[(usize, &str)] = &[(0, "SET sql_mode = 'ANSI'"), (0, PREPARE), (1, PREPARE), (0, EXECUTE), (1, EXECUTE), (0, EXECUTE)];
-const ANSI_SECOND: &[(usize, &str)] = &[(0, PREPARE), (1, "SET sql_mode = 'ANSI'"), (1, PREPARE), (0, EXECUTE), (1, EXECUTE), (0, EXECUTE)];
-const GERMAN: &[(usize, &str)] =
-    &[(0, "SET lc_time_names = 'de_DE'"), (0, PREPARE), (1, PREPARE), (0, EXECUTE), (1, EXECUTE), (0, EXECUTE)];
+const ANSI_FIRST: &[(usize, &str)] = &[
+    (0, "SET sql_mode = 'ANSI'"),
+    (0, PREPARE),
+    (1, PREPARE),
+    (0, EXECUTE),
+    (1, EXECUTE),
+    (0, EXECUTE),
+];
+const ANSI_SECOND: &[(usize, &str)] = &[
+    (0, PREPARE),
+    (1, "SET sql_mode = 'ANSI'"),
+    (1, PREPARE),
+    (0, EXECUTE),
+    (1, EXECUTE),
+    (0, EXECUTE),
+];
+const GERMAN: &[(usize, &str)] = &[
+    (0, "SET lc_time_names = 'de_DE'"),
+    (0, PREPARE),
+    (1, PREPARE),
+    (0, EXECUTE),
+    (1, EXECUTE),
+    (0, EXECUTE),
+];
 
 /// The settings under which a client prepares are its own.
 pub(crate) async fn settings_are_ones_own(proxy: &Proxy, server: u16) {
     let mut wrong = Vec::new();
     for turns in SETTINGS {
-        let (through, direct) =
-            (in_turns(|| proxy.login_options("demo", "demo"), turns).await, in_turns(|| direct_options(server), turns).await);
+        let (through, direct) = (
+            in_turns(|| proxy.login_options("demo", "demo"), turns).await,
+            in_turns(|| direct_options(server), turns).await,
+        );
         if through != direct {
-            wrong.push(format!("{turns:?}\n    through {through:?}\n    direct  {direct:?}"));
+            wrong.push(format!(
+                "{turns:?}\n    through {through:?}\n    direct  {direct:?}"
+            ));
         }
     }
-    assert!(wrong.is_empty(), "{} of {}:\n{}", wrong.len(), SETTINGS.len(), wrong.join("\n"));
+    assert!(
+        wrong.is_empty(),
+        "{} of {}:\n{}",
+        wrong.len(),
+        SETTINGS.len(),
+        wrong.join("\n")
+    );
 }
 
 async fn in_turns(options: impl Fn() -> OptsBuilder, (sql, turns): &Turns) -> Vec<String> {

@@ -5,7 +5,11 @@ use crate::{close, direct, outcomes};
 
 /// Statements that leave an error or a warning behind, and free the connection. The second of a pair has no table, so that
 /// MariaDB forgets nothing.
-const LEFT: &[&[&str]] = &[&["SELECT nonsense"], &["SELECT CAST('x' AS SIGNED)", "SELECT 1"], &["SIGNAL SQLSTATE '45000'"]];
+const LEFT: &[&[&str]] = &[
+    &["SELECT nonsense"],
+    &["SELECT CAST('x' AS SIGNED)", "SELECT 1"],
+    &["SIGNAL SQLSTATE '45000'"],
+];
 
 /// What the next session does.
 const SEEN: &[&[&str]] = &[
@@ -19,13 +23,31 @@ const SEEN: &[&[&str]] = &[
     &["EXECUTE IMMEDIATE 'SHOW WARNINGS'"],
     &["BEGIN NOT ATOMIC DECLARE n INT; GET DIAGNOSTICS n = NUMBER; SELECT n; END"],
     // Nothing here has a table: on MariaDB the area is as the session found it.
-    &["BEGIN", "SHOW WARNINGS", "SHOW COUNT(*) ERRORS", "SELECT @@warning_count", "ROLLBACK"],
+    &[
+        "BEGIN",
+        "SHOW WARNINGS",
+        "SHOW COUNT(*) ERRORS",
+        "SELECT @@warning_count",
+        "ROLLBACK",
+    ],
     &["SET @a = 1", "SHOW ERRORS"],
-    &["SELECT GET_LOCK('l', 0)", "SHOW WARNINGS", "GET DIAGNOSTICS @number = NUMBER", "SELECT @number"],
+    &[
+        "SELECT GET_LOCK('l', 0)",
+        "SHOW WARNINGS",
+        "GET DIAGNOSTICS @number = NUMBER",
+        "SELECT @number",
+    ],
     &["LOCK TABLES ids READ", "SHOW WARNINGS"],
     &["XA START 'x'", "SHOW WARNINGS"],
     // Its own error takes the place of the other's.
-    &["SELECT nothing", "SHOW WARNINGS", "BEGIN", "SELECT something", "SHOW WARNINGS", "ROLLBACK"],
+    &[
+        "SELECT nothing",
+        "SHOW WARNINGS",
+        "BEGIN",
+        "SELECT something",
+        "SHOW WARNINGS",
+        "ROLLBACK",
+    ],
 ];
 
 /// Tries all; the tables and procedures are there.
@@ -36,40 +58,73 @@ pub(crate) async fn all(proxy: &Proxy, server: u16) {
         let expected = outcomes(&mut fresh, seen).await;
         close(fresh).await;
         for left in LEFT {
-            let (mut a, mut b, mut c) = (proxy.client().await, proxy.client().await, proxy.client().await);
+            let (mut a, mut b, mut c) = (
+                proxy.client().await,
+                proxy.client().await,
+                proxy.client().await,
+            );
             outcomes(&mut a, left).await;
             let got = outcomes(&mut b, seen).await;
             if got != expected {
-                wrong.push(format!("{left:?}, then {seen:?}\n    {got}\n    direct: {expected}"));
+                wrong.push(format!(
+                    "{left:?}, then {seen:?}\n    {got}\n    direct: {expected}"
+                ));
             }
             // The other way round: what is left by the second for the first.
             b.reset().await.expect("a session can be reset");
             outcomes(&mut c, left).await;
             let got = outcomes(&mut b, seen).await;
             if got != expected {
-                wrong.push(format!("after a reset: {left:?}, then {seen:?}\n    {got}\n    direct: {expected}"));
+                wrong.push(format!(
+                    "after a reset: {left:?}, then {seen:?}\n    {got}\n    direct: {expected}"
+                ));
             }
             for client in [a, b, c] {
                 close(client).await;
             }
         }
     }
-    assert!(wrong.is_empty(), "{} of {}:\n{}", wrong.len(), 2 * SEEN.len() * LEFT.len(), wrong.join("\n"));
+    assert!(
+        wrong.is_empty(),
+        "{} of {}:\n{}",
+        wrong.len(),
+        2 * SEEN.len() * LEFT.len(),
+        wrong.join("\n")
+    );
 }
 
 /// A session that has been reset has nothing open any more, and nobody waits for its rows.
 pub(crate) async fn a_reset_has_ended_what_was_open(proxy: &Proxy, server: u16) {
     let mut direct = direct(server).await;
-    outcomes(&mut direct, &["CREATE TABLE held (a INT PRIMARY KEY)", "INSERT INTO held VALUES (1)"]).await;
+    outcomes(
+        &mut direct,
+        &[
+            "CREATE TABLE held (a INT PRIMARY KEY)",
+            "INSERT INTO held VALUES (1)",
+        ],
+    )
+    .await;
     for round in 0..20 {
         let mut client = proxy.client().await;
         for _ in 0..2 {
-            assert_eq!(outcomes(&mut client, &["XA START 'r'"]).await, "[] affected 0 warnings 0", "round {round}");
+            assert_eq!(
+                outcomes(&mut client, &["XA START 'r'"]).await,
+                "[] affected 0 warnings 0",
+                "round {round}"
+            );
             client.reset().await.expect("a session can be reset");
         }
-        outcomes(&mut client, &["BEGIN", "SELECT a FROM held WHERE a = 1 FOR UPDATE"]).await;
+        outcomes(
+            &mut client,
+            &["BEGIN", "SELECT a FROM held WHERE a = 1 FOR UPDATE"],
+        )
+        .await;
         client.reset().await.expect("a session can be reset");
-        let free = outcomes(&mut direct, &["SELECT a FROM held WHERE a = 1 FOR UPDATE NOWAIT"]).await;
+        let free = outcomes(
+            &mut direct,
+            &["SELECT a FROM held WHERE a = 1 FOR UPDATE NOWAIT"],
+        )
+        .await;
         assert!(free.contains("Bytes"), "round {round}: {free}");
         close(client).await;
     }
@@ -80,7 +135,14 @@ pub(crate) async fn a_reset_has_ended_what_was_open(proxy: &Proxy, server: u16) 
 pub(crate) async fn sequences_are_ones_own(proxy: &Proxy, server: u16) {
     const LAST: &[&str] = &["SELECT LASTVAL(sq)", "SELECT PREVIOUS VALUE FOR sq"];
     let mut direct = direct(server).await;
-    outcomes(&mut direct, &["CREATE SEQUENCE sq", "CREATE TABLE numbered (a INT DEFAULT NEXTVAL(sq), b INT)"]).await;
+    outcomes(
+        &mut direct,
+        &[
+            "CREATE SEQUENCE sq",
+            "CREATE TABLE numbered (a INT DEFAULT NEXTVAL(sq), b INT)",
+        ],
+    )
+    .await;
     let none = outcomes(&mut proxy.client().await, LAST).await;
     for take in [
         "SELECT NEXTVAL(sq)",

@@ -33,7 +33,11 @@ const PLAIN: &str = "SELECT COUNT(*) >= 0 FROM entries";
 pub(crate) async fn all(server: u16) {
     let mut admin = direct(server).await;
     run(&mut admin, MADE).await;
-    let two = Setup { connections: 2, ..Setup::sharing(server) }.start();
+    let two = Setup {
+        connections: 2,
+        ..Setup::sharing(server)
+    }
+    .start();
     who_waits_gets_the_connection(server).await;
     transactions_of_failed_procedures(&two, &mut admin).await;
     temporary_tables_of_failed_procedures(&two).await;
@@ -68,17 +72,33 @@ async fn who_waits_gets_the_connection(server: u16) {
 }
 
 async fn count(client: &mut Conn, who: &str) -> String {
-    text(client, &format!("SELECT COUNT(*) FROM entries WHERE who = '{who}'")).await
+    text(
+        client,
+        &format!("SELECT COUNT(*) FROM entries WHERE who = '{who}'"),
+    )
+    .await
 }
 
 async fn transactions_of_failed_procedures(proxy: &Proxy, admin: &mut Conn) {
     for (call, number) in [("CALL begins()", 1), ("CALL manual()", 2)] {
         let (mut a, mut b) = (proxy.client().await, proxy.client().await);
         assert_eq!(error(&mut a, call).await, 1644);
-        run(&mut b, &[&format!("INSERT INTO entries (who) VALUES ('b{number}')")]).await;
+        run(
+            &mut b,
+            &[&format!("INSERT INTO entries (who) VALUES ('b{number}')")],
+        )
+        .await;
         close(b).await;
-        assert_eq!(count(admin, &format!("b{number}")).await, "1", "{call}: an acknowledged row");
-        run(&mut a, &["INSERT INTO entries (who) VALUES ('a')", "ROLLBACK"]).await;
+        assert_eq!(
+            count(admin, &format!("b{number}")).await,
+            "1",
+            "{call}: an acknowledged row"
+        );
+        run(
+            &mut a,
+            &["INSERT INTO entries (who) VALUES ('a')", "ROLLBACK"],
+        )
+        .await;
         close(a).await;
         assert_eq!(count(admin, "a").await, "0", "{call}: rolled back");
     }
@@ -89,7 +109,10 @@ async fn temporary_tables_of_failed_procedures(proxy: &Proxy) {
     let (mut a, mut b) = (proxy.client().await, proxy.client().await);
     assert_eq!(error(&mut a, "CALL report(1)").await, 1644);
     assert_eq!(error(&mut b, "CALL report(2)").await, 1644);
-    assert_eq!((text(&mut a, ROWS).await, text(&mut b, ROWS).await), ("1".into(), "2".into()));
+    assert_eq!(
+        (text(&mut a, ROWS).await, text(&mut b, ROWS).await),
+        ("1".into(), "2".into())
+    );
     close(a).await;
     close(b).await;
 }
@@ -141,7 +164,11 @@ async fn insert_ids(proxy: &Proxy, admin: &mut Conn) {
         run(&mut a, &[add, PLAIN]).await;
         let id = text(admin, "SELECT MAX(id) FROM entries").await;
         run(&mut b, &[ADD, PLAIN]).await;
-        assert_eq!(text(&mut a, LAST).await, id, "{add}, and others have used the connection");
+        assert_eq!(
+            text(&mut a, LAST).await,
+            id,
+            "{add}, and others have used the connection"
+        );
     }
     close(a).await;
     close(b).await;
@@ -154,7 +181,9 @@ async fn triggers_read_no_stranger_s_insert_id(proxy: &Proxy, admin: &mut Conn) 
     let id = text(&mut a, "SELECT LAST_INSERT_ID()").await;
     run(&mut a, &["INSERT INTO notes (who) VALUES ('a')", "COMMIT"]).await;
     run(&mut b, &[ADD]).await;
-    a.exec_drop("INSERT INTO notes (who) VALUES (?)", ("b",)).await.unwrap();
+    a.exec_drop("INSERT INTO notes (who) VALUES (?)", ("b",))
+        .await
+        .unwrap();
     run(&mut a, &[ADD]).await;
     run(&mut b, &["INSERT INTO notes (who) VALUES ('c')"]).await;
     let parents = text(admin, "SELECT GROUP_CONCAT(parent ORDER BY who) FROM notes").await;
@@ -169,8 +198,15 @@ async fn a_lock_that_is_lost_ends_its_session(proxy: &Proxy, admin: &mut Conn) {
     for take in ["CALL takes()", "CALL also_takes()", "SELECT take()"] {
         let mut caller = proxy.client().await;
         assert_eq!(text(&mut caller, take).await, "1", "{take}");
-        assert!(caller.query_drop(PLAIN).await.is_err() || caller.query_drop(PLAIN).await.is_err(), "{take}");
-        assert_eq!(text(admin, "SELECT IS_FREE_LOCK('job')").await, "1", "{take}");
+        assert!(
+            caller.query_drop(PLAIN).await.is_err() || caller.query_drop(PLAIN).await.is_err(),
+            "{take}"
+        );
+        assert_eq!(
+            text(admin, "SELECT IS_FREE_LOCK('job')").await,
+            "1",
+            "{take}"
+        );
     }
 }
 
@@ -179,17 +215,40 @@ async fn lost_transactions_are_told(proxy: &Proxy, admin: &mut Conn) {
     // A client that asks for the id itself keeps its connection for more than the transaction.
     run(admin, &["CREATE VIEW here AS SELECT CONNECTION_ID() AS id"]).await;
     let mut client = proxy.client().await;
-    for (end, heard) in [("COMMIT", true), ("ROLLBACK", false), (ADD, true), ("BEGIN", true)] {
-        run(&mut client, &["BEGIN", "INSERT INTO entries (who) VALUES ('lost')"]).await;
+    for (end, heard) in [
+        ("COMMIT", true),
+        ("ROLLBACK", false),
+        (ADD, true),
+        ("BEGIN", true),
+    ] {
+        run(
+            &mut client,
+            &["BEGIN", "INSERT INTO entries (who) VALUES ('lost')"],
+        )
+        .await;
         let id = text(&mut client, "SELECT id FROM here").await;
         run(admin, &[&format!("KILL {id}")]).await;
-        while text(admin, &format!("SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE ID = {id}")).await != "0" {}
+        while text(
+            admin,
+            &format!("SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE ID = {id}"),
+        )
+        .await
+            != "0"
+        {}
         match client.query_drop(end).await {
             Ok(()) => assert!(!heard, "{end}"),
-            Err(mysql_async::Error::Server(error)) => assert_eq!((error.code, &*error.state, heard), (1213, "40001", true), "{end}"),
+            Err(mysql_async::Error::Server(error)) => assert_eq!(
+                (error.code, &*error.state, heard),
+                (1213, "40001", true),
+                "{end}"
+            ),
             Err(error) => panic!("{end}: {error}"),
         }
-        assert_eq!(count(&mut client, "lost").await, "0", "{end}: the session goes on");
+        assert_eq!(
+            count(&mut client, "lost").await,
+            "0",
+            "{end}: the session goes on"
+        );
     }
     close(client).await;
 }

@@ -8,19 +8,61 @@ use crate::mysql_support::{Setup, WRITER, error, rule, run, text};
 use crate::{close, direct, direct_options, outcome};
 
 /// The server's id of the connection, without keeping it.
-const OWN_ID: &str = "SELECT id FROM information_schema.processlist WHERE info LIKE '%this very text%'";
+const OWN_ID: &str =
+    "SELECT id FROM information_schema.processlist WHERE info LIKE '%this very text%'";
 
 /// Statements, each behind the name of its client. C has no schema. RESET is COM_RESET_CONNECTION.
 const SCRIPTS: &[&[&str]] = &[
     &["A SELECT 1", "C USE nowhere", "C SELECT DATABASE()"],
-    &["C SET autocommit = 0", "A SELECT 1", "C USE nowhere", "C SELECT DATABASE()"],
-    &["A USE demo; SET foreign_key_checks = 0", "B SELECT @@foreign_key_checks", "A SELECT @@foreign_key_checks"],
-    &["A BEGIN", "A SET net_write_timeout = 1", "A COMMIT", "B SELECT @@net_write_timeout"],
-    &["A SET time_zone = DEFAULT, session_track_state_change = OFF", "A SET unique_checks = 0; DO 1", "B SELECT @@unique_checks"],
-    &["B SET SESSION TRANSACTION READ ONLY", "A SET @@tx_read_only = 1", "A BEGIN", "A COMMIT", "B DELETE FROM turns"],
-    &["B SET SESSION TRANSACTION READ ONLY", "A SET @@transaction_read_only = 1", "A BEGIN", "A COMMIT", "B DELETE FROM turns"],
-    &["A START TRANSACTION READ ONLY", "A SET autocommit = 0", "A SET autocommit = 1", "B DELETE FROM turns"],
-    &["A SET TRANSACTION READ ONLY", "A SET autocommit = 0", "A SELECT * FROM turns", "A SET autocommit = 1", "B DELETE FROM turns"],
+    &[
+        "C SET autocommit = 0",
+        "A SELECT 1",
+        "C USE nowhere",
+        "C SELECT DATABASE()",
+    ],
+    &[
+        "A USE demo; SET foreign_key_checks = 0",
+        "B SELECT @@foreign_key_checks",
+        "A SELECT @@foreign_key_checks",
+    ],
+    &[
+        "A BEGIN",
+        "A SET net_write_timeout = 1",
+        "A COMMIT",
+        "B SELECT @@net_write_timeout",
+    ],
+    &[
+        "A SET time_zone = DEFAULT, session_track_state_change = OFF",
+        "A SET unique_checks = 0; DO 1",
+        "B SELECT @@unique_checks",
+    ],
+    &[
+        "B SET SESSION TRANSACTION READ ONLY",
+        "A SET @@tx_read_only = 1",
+        "A BEGIN",
+        "A COMMIT",
+        "B DELETE FROM turns",
+    ],
+    &[
+        "B SET SESSION TRANSACTION READ ONLY",
+        "A SET @@transaction_read_only = 1",
+        "A BEGIN",
+        "A COMMIT",
+        "B DELETE FROM turns",
+    ],
+    &[
+        "A START TRANSACTION READ ONLY",
+        "A SET autocommit = 0",
+        "A SET autocommit = 1",
+        "B DELETE FROM turns",
+    ],
+    &[
+        "A SET TRANSACTION READ ONLY",
+        "A SET autocommit = 0",
+        "A SELECT * FROM turns",
+        "A SET autocommit = 1",
+        "B DELETE FROM turns",
+    ],
     &[
         "B SET SESSION TRANSACTION READ WRITE",
         "A SET SESSION TRANSACTION READ ONLY",
@@ -30,31 +72,145 @@ const SCRIPTS: &[&[&str]] = &[
         "A SET autocommit = 1",
         "B DELETE FROM turns",
     ],
-    &["A /*!99999 GRANT */ SELECT @x := 'A'", "B SELECT @x", "A SELECT @x"],
-    &["A /*!99999 SELECT */ CREATE TEMPORARY TABLE own SELECT 1", "B SELECT * FROM own", "A SELECT * FROM own"],
-    &["A /*!99999 CREATE PROCEDURE */ SET @x = 'A'; SELECT nonsense", "B SELECT @x", "A SELECT @x"],
-    &["A /*!99999 SHOW */ LOCK TABLES turns READ", "B SELECT * FROM beside", "A UNLOCK TABLES"],
-    &["A SET collation_connection = DEFAULT", "B SELECT @@collation_connection"],
-    &["A CREATE PROCEDURE turn() DO 1; LOCK TABLES turns READ", "B SELECT * FROM beside", "A UNLOCK TABLES", "A DROP PROCEDURE turn"],
-    &["A DELETE FROM turns WHERE id = LAST_INSERT_ID(88)", "B SELECT LAST_INSERT_ID()", "A SELECT LAST_INSERT_ID()"],
-    &["A INSERT INTO turns VALUES ()", "A BEGIN", "A INSERT INTO turns (id) VALUES (77)", "A SELECT LAST_INSERT_ID()", "A COMMIT"],
-    &["A INSERT INTO turns VALUES ()", "A BEGIN", "A INSERT INTO turns VALUES ()", "A SELECT LAST_INSERT_ID()", "A COMMIT"],
-    &["B SELECT 1", "A SELECT 1 UNION SELECT 2", "B BEGIN", "B SELECT FOUND_ROWS()", "B COMMIT"],
-    &["A INSERT INTO turns (row_count) VALUES (1)", "A SELECT COUNT(*) AS found_rows FROM turns"],
-    &["A CREATE PROCEDURE turn() SELECT ROW_COUNT(), FOUND_ROWS()", "A DROP PROCEDURE turn"],
-    &["A SELECT 1 UNION SELECT 2", "B BEGIN", "B SELECT 1", "B SELECT FOUND_ROWS() + 0", "B COMMIT"],
-    &["A BEGIN", "A SET foreign_key_checks = DEFAULT", "A COMMIT", "B SELECT @@foreign_key_checks", "A SELECT @@foreign_key_checks"],
-    &["A SET session_track_state_change = OFF; SET sql_mode = 'ANSI'; DO 1", "B SELECT @@sql_mode"],
-    &["A SET autocommit = 0", "A SET TRANSACTION READ ONLY", "A SELECT x", "A SELECT 1", "B SET autocommit = 0", "B DELETE FROM turns"],
-    &["A SELECT CAST('secret' AS SIGNED); SELECT 1", "B SHOW WARNINGS"],
-    &["A INSERT INTO turns VALUES () RETURNING id; DELETE FROM beside", "B SELECT LAST_INSERT_ID()", "A SELECT LAST_INSERT_ID()"],
-    &["A LOAD DATA INFILE '/etc/shells' IGNORE INTO TABLE turns (line)", "B SELECT LAST_INSERT_ID()", "A SELECT LAST_INSERT_ID()"],
-    &["A SET @a = 5", "A SELECT 1 AS multiplex_1", "B SELECT @a", "A SELECT @a"],
-    &["A CREATE TEMPORARY TABLE own SELECT 5", "A SELECT 1 AS multiplex_1", "B SELECT * FROM own"],
-    &["A CREATE TEMPORARY TABLE own SELECT @a AS multiplex_2", "B SELECT * FROM own"],
-    &["A INSERT INTO multiplex_0 VALUES ()", "A SELECT 1", "B SELECT @who", "A SELECT @who"],
-    &["A LOCK TABLES turns READ", "A DO x; UNLOCK TABLES", "A SELECT 1", "B SELECT * FROM beside", "A UNLOCK TABLES"],
-    &["A DO GET_LOCK('l', 0)", "A DO x; DO RELEASE_ALL_LOCKS()", "A SELECT 1", "B SELECT RELEASE_LOCK('l')", "A DO RELEASE_ALL_LOCKS()"],
+    &[
+        "A /*!99999 GRANT */ SELECT @x := 'A'",
+        "B SELECT @x",
+        "A SELECT @x",
+    ],
+    &[
+        "A /*!99999 SELECT */ CREATE TEMPORARY TABLE own SELECT 1",
+        "B SELECT * FROM own",
+        "A SELECT * FROM own",
+    ],
+    &[
+        "A /*!99999 CREATE PROCEDURE */ SET @x = 'A'; SELECT nonsense",
+        "B SELECT @x",
+        "A SELECT @x",
+    ],
+    &[
+        "A /*!99999 SHOW */ LOCK TABLES turns READ",
+        "B SELECT * FROM beside",
+        "A UNLOCK TABLES",
+    ],
+    &[
+        "A SET collation_connection = DEFAULT",
+        "B SELECT @@collation_connection",
+    ],
+    &[
+        "A CREATE PROCEDURE turn() DO 1; LOCK TABLES turns READ",
+        "B SELECT * FROM beside",
+        "A UNLOCK TABLES",
+        "A DROP PROCEDURE turn",
+    ],
+    &[
+        "A DELETE FROM turns WHERE id = LAST_INSERT_ID(88)",
+        "B SELECT LAST_INSERT_ID()",
+        "A SELECT LAST_INSERT_ID()",
+    ],
+    &[
+        "A INSERT INTO turns VALUES ()",
+        "A BEGIN",
+        "A INSERT INTO turns (id) VALUES (77)",
+        "A SELECT LAST_INSERT_ID()",
+        "A COMMIT",
+    ],
+    &[
+        "A INSERT INTO turns VALUES ()",
+        "A BEGIN",
+        "A INSERT INTO turns VALUES ()",
+        "A SELECT LAST_INSERT_ID()",
+        "A COMMIT",
+    ],
+    &[
+        "B SELECT 1",
+        "A SELECT 1 UNION SELECT 2",
+        "B BEGIN",
+        "B SELECT FOUND_ROWS()",
+        "B COMMIT",
+    ],
+    &[
+        "A INSERT INTO turns (row_count) VALUES (1)",
+        "A SELECT COUNT(*) AS found_rows FROM turns",
+    ],
+    &[
+        "A CREATE PROCEDURE turn() SELECT ROW_COUNT(), FOUND_ROWS()",
+        "A DROP PROCEDURE turn",
+    ],
+    &[
+        "A SELECT 1 UNION SELECT 2",
+        "B BEGIN",
+        "B SELECT 1",
+        "B SELECT FOUND_ROWS() + 0",
+        "B COMMIT",
+    ],
+    &[
+        "A BEGIN",
+        "A SET foreign_key_checks = DEFAULT",
+        "A COMMIT",
+        "B SELECT @@foreign_key_checks",
+        "A SELECT @@foreign_key_checks",
+    ],
+    &[
+        "A SET session_track_state_change = OFF; SET sql_mode = 'ANSI'; DO 1",
+        "B SELECT @@sql_mode",
+    ],
+    &[
+        "A SET autocommit = 0",
+        "A SET TRANSACTION READ ONLY",
+        "A SELECT x",
+        "A SELECT 1",
+        "B SET autocommit = 0",
+        "B DELETE FROM turns",
+    ],
+    &[
+        "A SELECT CAST('secret' AS SIGNED); SELECT 1",
+        "B SHOW WARNINGS",
+    ],
+    &[
+        "A INSERT INTO turns VALUES () RETURNING id; DELETE FROM beside",
+        "B SELECT LAST_INSERT_ID()",
+        "A SELECT LAST_INSERT_ID()",
+    ],
+    &[
+        "A LOAD DATA INFILE '/etc/shells' IGNORE INTO TABLE turns (line)",
+        "B SELECT LAST_INSERT_ID()",
+        "A SELECT LAST_INSERT_ID()",
+    ],
+    &[
+        "A SET @a = 5",
+        "A SELECT 1 AS multiplex_1",
+        "B SELECT @a",
+        "A SELECT @a",
+    ],
+    &[
+        "A CREATE TEMPORARY TABLE own SELECT 5",
+        "A SELECT 1 AS multiplex_1",
+        "B SELECT * FROM own",
+    ],
+    &[
+        "A CREATE TEMPORARY TABLE own SELECT @a AS multiplex_2",
+        "B SELECT * FROM own",
+    ],
+    &[
+        "A INSERT INTO multiplex_0 VALUES ()",
+        "A SELECT 1",
+        "B SELECT @who",
+        "A SELECT @who",
+    ],
+    &[
+        "A LOCK TABLES turns READ",
+        "A DO x; UNLOCK TABLES",
+        "A SELECT 1",
+        "B SELECT * FROM beside",
+        "A UNLOCK TABLES",
+    ],
+    &[
+        "A DO GET_LOCK('l', 0)",
+        "A DO x; DO RELEASE_ALL_LOCKS()",
+        "A SELECT 1",
+        "B SELECT RELEASE_LOCK('l')",
+        "A DO RELEASE_ALL_LOCKS()",
+    ],
     &[
         "A SET sql_select_limit = 0",
         "A DO GET_LOCK('l', 0)",
@@ -62,7 +218,12 @@ const SCRIPTS: &[&[&str]] = &[
         "B SELECT RELEASE_LOCK('l')",
         "A DO RELEASE_ALL_LOCKS()",
     ],
-    &["A SET profiling = 1", "A SELECT 'secret'", "A RESET", "B SHOW PROFILES"],
+    &[
+        "A SET profiling = 1",
+        "A SELECT 'secret'",
+        "A RESET",
+        "B SHOW PROFILES",
+    ],
     &[
         "A SET @@optimizer_trace = 'enabled=on'",
         "A SELECT * FROM turns",
@@ -70,25 +231,76 @@ const SCRIPTS: &[&[&str]] = &[
         "B SELECT query FROM information_schema.optimizer_trace",
     ],
     // B, on a connection of its own, is locked out if the COMMIT does not reach A's.
-    &["B SET @b = 1, lock_wait_timeout = 9", "A SET autocommit = 0", "A SELECT * FROM plain", "A COMMIT", "B TRUNCATE plain"],
-    &["B SET @b = 1, lock_wait_timeout = 9", "A SET autocommit = 0", "A TABLE plain", "A COMMIT", "B TRUNCATE plain"],
-    &["B SET @b = 1, lock_wait_timeout = 9", "A SET autocommit = 0", "A SELECT x FROM turns", "A SELECT 1", "A COMMIT", "B TRUNCATE turns"],
+    &[
+        "B SET @b = 1, lock_wait_timeout = 9",
+        "A SET autocommit = 0",
+        "A SELECT * FROM plain",
+        "A COMMIT",
+        "B TRUNCATE plain",
+    ],
+    &[
+        "B SET @b = 1, lock_wait_timeout = 9",
+        "A SET autocommit = 0",
+        "A TABLE plain",
+        "A COMMIT",
+        "B TRUNCATE plain",
+    ],
+    &[
+        "B SET @b = 1, lock_wait_timeout = 9",
+        "A SET autocommit = 0",
+        "A SELECT x FROM turns",
+        "A SELECT 1",
+        "A COMMIT",
+        "B TRUNCATE turns",
+    ],
 ];
 
 pub(crate) async fn all(server: u16) {
     let mut admin = direct(server).await;
-    run(&mut admin, &["CREATE TABLE turns (id INT PRIMARY KEY AUTO_INCREMENT, row_count INT, line TEXT)"]).await;
-    run(&mut admin, &["CREATE TABLE beside (a INT)", "CREATE TABLE plain (a INT) ENGINE = MyISAM"]).await;
+    run(
+        &mut admin,
+        &["CREATE TABLE turns (id INT PRIMARY KEY AUTO_INCREMENT, row_count INT, line TEXT)"],
+    )
+    .await;
+    run(
+        &mut admin,
+        &[
+            "CREATE TABLE beside (a INT)",
+            "CREATE TABLE plain (a INT) ENGINE = MyISAM",
+        ],
+    )
+    .await;
     let trigger = "CREATE TRIGGER refuses BEFORE INSERT ON multiplex_0 FOR EACH ROW BEGIN SET @who = 'A'; SIGNAL SQLSTATE '45000'; END";
     run(&mut admin, &["CREATE TABLE multiplex_0 (a INT)", trigger]).await;
-    let multiplex = |value: u8| RuleRow { multiplex: Some(value), ..rule(value.into(), &format!("multiplex_{value}"), WRITER) };
+    let multiplex = |value: u8| RuleRow {
+        multiplex: Some(value),
+        ..rule(value.into(), &format!("multiplex_{value}"), WRITER)
+    };
     let mut wrong = Vec::new();
     for script in SCRIPTS {
-        let proxy = Setup { connections: 3, rules: [0, 1, 2].map(multiplex).into(), ..Setup::sharing(server) }.start();
-        let (wanted, seen) = (play(&mut admin, server, script).await, play(&mut admin, proxy.port, script).await);
-        wrong.extend(wanted.iter().zip(&seen).filter(|(wanted, seen)| wanted != seen).map(|both| format!("{script:?}: {both:?}")));
+        let proxy = Setup {
+            connections: 3,
+            rules: [0, 1, 2].map(multiplex).into(),
+            ..Setup::sharing(server)
+        }
+        .start();
+        let (wanted, seen) = (
+            play(&mut admin, server, script).await,
+            play(&mut admin, proxy.port, script).await,
+        );
+        wrong.extend(
+            wanted
+                .iter()
+                .zip(&seen)
+                .filter(|(wanted, seen)| wanted != seen)
+                .map(|both| format!("{script:?}: {both:?}")),
+        );
     }
-    assert!(wrong.is_empty(), "directly and through the data plane:\n{}", wrong.join("\n"));
+    assert!(
+        wrong.is_empty(),
+        "directly and through the data plane:\n{}",
+        wrong.join("\n")
+    );
     a_lost_transaction_is_told_to_a_statement(&mut admin, server).await;
     a_transaction_that_an_error_has_ended_is_not_lost_later(&mut admin, server).await;
     the_isolation_level_of_a_deadlock_s_victim_is_its_own(&mut admin, server).await;
@@ -98,7 +310,13 @@ pub(crate) async fn all(server: u16) {
 
 async fn play(admin: &mut Conn, port: u16, script: &[&str]) -> Vec<String> {
     run(admin, &["TRUNCATE turns"]).await;
-    let mut clients = [direct(port).await, direct(port).await, Conn::new(direct_options(port).db_name(None::<&str>)).await.unwrap()];
+    let mut clients = [
+        direct(port).await,
+        direct(port).await,
+        Conn::new(direct_options(port).db_name(None::<&str>))
+            .await
+            .unwrap(),
+    ];
     let mut seen = Vec::new();
     for (name, sql) in script.iter().map(|step| step.split_once(' ').unwrap()) {
         let client = &mut clients["ABC".find(name).unwrap()];
@@ -107,7 +325,13 @@ async fn play(admin: &mut Conn, port: u16, script: &[&str]) -> Vec<String> {
             continue;
         }
         // Without warnings: MySQL calls FOUND_ROWS() deprecated, and an answer from memory does not.
-        seen.extend(outcome(client, sql).await.split(" warnings ").next().map(str::to_owned));
+        seen.extend(
+            outcome(client, sql)
+                .await
+                .split(" warnings ")
+                .next()
+                .map(str::to_owned),
+        );
         // It is answered when the session has given its connection back, if it does.
         client.ping().await.unwrap();
     }
@@ -121,24 +345,48 @@ async fn play(admin: &mut Conn, port: u16, script: &[&str]) -> Vec<String> {
 async fn a_lost_transaction_is_told_to_a_statement(admin: &mut Conn, server: u16) {
     let proxy = Setup::sharing(server).start();
     let mut client = proxy.client().await;
-    run(&mut client, &["SET autocommit = 0", "INSERT INTO beside VALUES (1)"]).await;
+    run(
+        &mut client,
+        &["SET autocommit = 0", "INSERT INTO beside VALUES (1)"],
+    )
+    .await;
     kill(admin, &text(&mut client, OWN_ID).await).await;
     let _swallowed = client.prep("INSERT INTO beside VALUES (?)").await;
     client.prep("SELECT ?").await.unwrap();
     client.ping().await.unwrap();
     let status = client.last_ok_packet().unwrap().status_flags();
-    assert!(status.contains(mysql_async::consts::StatusFlags::SERVER_STATUS_IN_TRANS), "else drivers leave their COMMIT out");
-    assert_eq!(error(&mut client, "INSERT INTO beside VALUES (2)").await, 1213);
+    assert!(
+        status.contains(mysql_async::consts::StatusFlags::SERVER_STATUS_IN_TRANS),
+        "else drivers leave their COMMIT out"
+    );
+    assert_eq!(
+        error(&mut client, "INSERT INTO beside VALUES (2)").await,
+        1213
+    );
     close(client).await;
 }
 
 /// Writes behind such an error commit one by one. 1213 would make their client repeat them.
 async fn a_transaction_that_an_error_has_ended_is_not_lost_later(admin: &mut Conn, server: u16) {
-    run(admin, &["TRUNCATE turns", "INSERT INTO turns (id) VALUES (1), (2), (3), (4)"]).await;
+    run(
+        admin,
+        &[
+            "TRUNCATE turns",
+            "INSERT INTO turns (id) VALUES (1), (2), (3), (4)",
+        ],
+    )
+    .await;
     let proxy = Setup::sharing(server).start();
     let mut client = proxy.client().await;
-    for (sql, code) in [("UPDATE turns SET line = 'a' WHERE id = 2", 1213), ("CREATE TABLE beside (a INT)", 1050)] {
-        run(&mut client, &["BEGIN", "UPDATE turns SET line = 'a' WHERE id = 1"]).await;
+    for (sql, code) in [
+        ("UPDATE turns SET line = 'a' WHERE id = 2", 1213),
+        ("CREATE TABLE beside (a INT)", 1050),
+    ] {
+        run(
+            &mut client,
+            &["BEGIN", "UPDATE turns SET line = 'a' WHERE id = 1"],
+        )
+        .await;
         let id = text(&mut client, OWN_ID).await;
         assert_eq!(error_in_a_deadlock(admin, &mut client, sql).await, code);
         // It is answered when the server has been asked about the error.
@@ -151,17 +399,54 @@ async fn a_transaction_that_an_error_has_ended_is_not_lost_later(admin: &mut Con
 
 /// The error of `sql` while another transaction has row 2 of `turns` and wants row 1. That one has changed more, and is not the victim.
 async fn error_in_a_deadlock(admin: &mut Conn, client: &mut Conn, sql: &str) -> u16 {
-    run(admin, &["BEGIN", "DELETE FROM turns WHERE id = 2", "DELETE FROM turns WHERE id = 3", "DELETE FROM turns WHERE id = 4"]).await;
-    tokio::join!(error(client, sql), run(admin, &["DELETE FROM turns WHERE id = 1", "ROLLBACK"])).0
+    run(
+        admin,
+        &[
+            "BEGIN",
+            "DELETE FROM turns WHERE id = 2",
+            "DELETE FROM turns WHERE id = 3",
+            "DELETE FROM turns WHERE id = 4",
+        ],
+    )
+    .await;
+    tokio::join!(
+        error(client, sql),
+        run(admin, &["DELETE FROM turns WHERE id = 1", "ROLLBACK"])
+    )
+    .0
 }
 
 /// Servers keep it for the next transaction of the connection.
 async fn the_isolation_level_of_a_deadlock_s_victim_is_its_own(admin: &mut Conn, server: u16) {
-    let proxy = Setup { connections: 2, ..Setup::sharing(server) }.start();
+    let proxy = Setup {
+        connections: 2,
+        ..Setup::sharing(server)
+    }
+    .start();
     let (mut victim, mut other) = (proxy.client().await, proxy.client().await);
-    run(&mut victim, &["SET TRANSACTION ISOLATION LEVEL READ UNCOMMITTED", "BEGIN", "UPDATE turns SET line = 'b' WHERE id = 1"]).await;
-    assert_eq!(error_in_a_deadlock(admin, &mut victim, "UPDATE turns SET line = 'b' WHERE id = 2").await, 1213);
-    run(&mut victim, &["SHOW WARNINGS", "DO 1", "SELECT CONNECTION_ID()"]).await;
+    run(
+        &mut victim,
+        &[
+            "SET TRANSACTION ISOLATION LEVEL READ UNCOMMITTED",
+            "BEGIN",
+            "UPDATE turns SET line = 'b' WHERE id = 1",
+        ],
+    )
+    .await;
+    assert_eq!(
+        error_in_a_deadlock(
+            admin,
+            &mut victim,
+            "UPDATE turns SET line = 'b' WHERE id = 2"
+        )
+        .await,
+        1213
+    );
+    run(
+        &mut victim,
+        &["SHOW WARNINGS", "DO 1", "SELECT CONNECTION_ID()"],
+    )
+    .await;
     run(admin, &["BEGIN", "INSERT INTO turns (id) VALUES (5)"]).await;
     let uncommitted = text(&mut other, "SELECT COUNT(*) FROM turns WHERE id = 5").await;
     run(admin, &["ROLLBACK"]).await;
@@ -191,5 +476,11 @@ async fn the_login_of_mariadbs_java_driver_keeps_no_connection(server: u16) {
 
 async fn kill(admin: &mut Conn, id: &str) {
     run(admin, &[&format!("KILL {id}")]).await;
-    while text(admin, &format!("SELECT COUNT(*) FROM information_schema.processlist WHERE id = {id}")).await != "0" {}
+    while text(
+        admin,
+        &format!("SELECT COUNT(*) FROM information_schema.processlist WHERE id = {id}"),
+    )
+    .await
+        != "0"
+    {}
 }

@@ -41,26 +41,49 @@ fn cursors_types_and_long_data() {
     for port in [mariadb.port, mysql.port] {
         reports::all(port, Setup::sharing(port).start().port);
     }
-    block_on(a_refused_setting_fails_statements_and_stays(mariadb.port, mysql.port));
+    block_on(a_refused_setting_fails_statements_and_stays(
+        mariadb.port,
+        mysql.port,
+    ));
     for (port, name) in [(mariadb.port, "MariaDB"), (mysql.port, "MySQL")] {
         let proxy = Setup::sharing(port).start();
-        schemas_show_no_warnings_of_others(&mut Raw::log_in(proxy.port, PLAIN), &mut Raw::log_in(proxy.port, PLAIN));
+        schemas_show_no_warnings_of_others(
+            &mut Raw::log_in(proxy.port, PLAIN),
+            &mut Raw::log_in(proxy.port, PLAIN),
+        );
         state_that_shows_late(proxy.port, name);
     }
 }
 
 /// A mode that the writer takes and the reader does not know: no statement runs without it, until the client sets another.
 async fn a_refused_setting_fails_statements_and_stays(mariadb: u16, mysql: u16) {
-    let proxy = Setup { reader: Some(mysql), ..Setup::sharing(mariadb) }.start();
+    let proxy = Setup {
+        reader: Some(mysql),
+        ..Setup::sharing(mariadb)
+    }
+    .start();
     let mut client = proxy.client().await;
-    run(&mut client, &["CREATE TABLE short (a VARCHAR(3))", "SET sql_mode = 'STRICT_TRANS_TABLES,NO_AUTO_CREATE_USER'"]).await;
+    run(
+        &mut client,
+        &[
+            "CREATE TABLE short (a VARCHAR(3))",
+            "SET sql_mode = 'STRICT_TRANS_TABLES,NO_AUTO_CREATE_USER'",
+        ],
+    )
+    .await;
     for _ in 0..2 {
         assert_eq!(error(&mut client, "SELECT 1 + 1").await, 1231);
-        assert_eq!(error(&mut client, "INSERT INTO short VALUES ('abcdef')").await, 1406);
+        assert_eq!(
+            error(&mut client, "INSERT INTO short VALUES ('abcdef')").await,
+            1406
+        );
     }
     run(&mut client, &["SET sql_mode = 'STRICT_TRANS_TABLES'"]).await;
     assert_eq!(text(&mut client, "SELECT 1 + 1").await, "2");
-    assert_eq!(error(&mut client, "INSERT INTO short VALUES ('abcdef')").await, 1406);
+    assert_eq!(
+        error(&mut client, "INSERT INTO short VALUES ('abcdef')").await,
+        1406
+    );
     client.disconnect().await.unwrap();
 }
 
@@ -79,7 +102,11 @@ fn schemas_show_no_warnings_of_others(one: &mut Raw, two: &mut Raw) {
 
 /// An EOF cannot tell what has changed: MySQL does so in the next OK, which must not be another session's.
 fn state_that_shows_late(port: u16, name: &str) {
-    let (mut one, mut two, mut three) = (Raw::log_in(port, PLAIN), Raw::log_in(port, PLAIN), Raw::log_in(port, PLAIN));
+    let (mut one, mut two, mut three) = (
+        Raw::log_in(port, PLAIN),
+        Raw::log_in(port, PLAIN),
+        Raw::log_in(port, PLAIN),
+    );
     let select = |raw: &mut Raw, sql: &str| {
         raw.query(sql);
         raw.columns();
@@ -90,15 +117,34 @@ fn state_that_shows_late(port: u16, name: &str) {
     one.query("CREATE FUNCTION hides() RETURNS INT NO SQL BEGIN SET @hidden = 2; RETURN 1; END");
     one.ok();
     assert_eq!(select(&mut one, "SELECT hides()"), b"\x011", "{name}");
-    assert_eq!(select(&mut one, "SELECT @hidden"), b"\x012", "{name}: its own");
+    assert_eq!(
+        select(&mut one, "SELECT @hidden"),
+        b"\x012",
+        "{name}: its own"
+    );
     one.command(byte::QUIT, &[]);
     assert_eq!(select(&mut two, "SELECT hides()"), b"\x011", "{name}");
     two.command(byte::QUIT, &[]);
-    assert_eq!(select(&mut three, "SELECT @hidden IS NULL"), b"\x011", "{name}: another's");
+    assert_eq!(
+        select(&mut three, "SELECT @hidden IS NULL"),
+        b"\x011",
+        "{name}: another's"
+    );
     three.command(byte::QUIT, &[]);
     // A hint sets a variable for a moment: nobody else's statement is told so, and keeps the connection for it.
-    let (mut one, mut two, mut three) = (Raw::log_in(port, PLAIN), Raw::log_in(port, PLAIN), Raw::log_in(port, PLAIN));
-    assert_eq!(select(&mut one, "SELECT /*+ SET_VAR(sort_buffer_size = 262144) */ 1"), b"\x011", "{name}");
+    let (mut one, mut two, mut three) = (
+        Raw::log_in(port, PLAIN),
+        Raw::log_in(port, PLAIN),
+        Raw::log_in(port, PLAIN),
+    );
+    assert_eq!(
+        select(
+            &mut one,
+            "SELECT /*+ SET_VAR(sort_buffer_size = 262144) */ 1"
+        ),
+        b"\x011",
+        "{name}"
+    );
     for raw in [&mut two, &mut three, &mut one] {
         raw.query("DO 1");
         raw.ok();
@@ -108,7 +154,11 @@ fn state_that_shows_late(port: u16, name: &str) {
 #[test]
 fn commands_that_are_answered_here() {
     let server = MariaDb::start(1, &[]);
-    let proxy = Setup { connections: 2, ..Setup::sharing(server.port) }.start();
+    let proxy = Setup {
+        connections: 2,
+        ..Setup::sharing(server.port)
+    }
+    .start();
     let mut raw = Raw::log_in(proxy.port, PLAIN);
     raw.command(byte::PING, &[]);
     raw.ok();
@@ -148,8 +198,13 @@ fn commands_that_are_answered_here() {
     raw.ok();
     // Commands that are sent before the answer to the one before has come.
     let mut both = Vec::new();
-    for sql in ["DO 1", "CREATE TABLE piped (a INT)", "INSERT INTO piped VALUES (1)"] {
-        PacketWriter::new(&mut both, 0).packet(|out| out.extend_from_slice(&[&[byte::QUERY], sql.as_bytes()].concat()));
+    for sql in [
+        "DO 1",
+        "CREATE TABLE piped (a INT)",
+        "INSERT INTO piped VALUES (1)",
+    ] {
+        PacketWriter::new(&mut both, 0)
+            .packet(|out| out.extend_from_slice(&[&[byte::QUERY], sql.as_bytes()].concat()));
     }
     raw.socket.write_all(&both).unwrap();
     for _ in 0..3 {
@@ -162,15 +217,28 @@ fn commands_that_are_answered_here() {
 #[test]
 fn limits_and_nonsense() {
     let server = MariaDb::start(1, &[]);
-    let mut setup = Setup { connections: 2, ..Setup::sharing(server.port) };
-    setup.variables = Variables { max_allowed_packet: 100_000, connect_timeout_client: Duration::from_millis(500), ..setup.variables };
+    let mut setup = Setup {
+        connections: 2,
+        ..Setup::sharing(server.port)
+    };
+    setup.variables = Variables {
+        max_allowed_packet: 100_000,
+        connect_timeout_client: Duration::from_millis(500),
+        ..setup.variables
+    };
     let proxy = setup.start();
 
     let mut raw = Raw::log_in(proxy.port, PLAIN);
     raw.query(&"x".repeat(200_000));
     assert_eq!(raw.error(), 1153);
 
-    for payload in [&[][..], b"\x01", &[0; 32], &[0xff; 60], b"GET / HTTP/1.1\r\n\r\n"] {
+    for payload in [
+        &[][..],
+        b"\x01",
+        &[0; 32],
+        &[0xff; 60],
+        b"GET / HTTP/1.1\r\n\r\n",
+    ] {
         let (mut raw, greeting) = Raw::connect(proxy.port);
         assert_eq!(greeting.plugin, NATIVE);
         raw.send_next(payload);
@@ -195,13 +263,23 @@ fn limits_and_nonsense() {
 #[test]
 fn ids_and_idle_times_are_the_client_s() {
     let server = MariaDb::start(1, &[]);
-    let mut setup = Setup { connections: 2, ..Setup::sharing(server.port) };
+    let mut setup = Setup {
+        connections: 2,
+        ..Setup::sharing(server.port)
+    };
     setup.variables.wait_timeout = Duration::ZERO;
     let proxy = setup.start();
     let several = PLAIN | Capabilities::MULTI_STATEMENTS;
-    let (mut one, mut two) = (Raw::log_in(proxy.port, several), Raw::log_in(proxy.port, several));
+    let (mut one, mut two) = (
+        Raw::log_in(proxy.port, several),
+        Raw::log_in(proxy.port, several),
+    );
     let mut ids = Vec::new();
-    for sql in ["SELECT CONNECTION_ID()", "SELECT connection_id() AS x", "SELECT connection_id() 'x' FROM DUAL"] {
+    for sql in [
+        "SELECT CONNECTION_ID()",
+        "SELECT connection_id() AS x",
+        "SELECT connection_id() 'x' FROM DUAL",
+    ] {
         one.query(sql);
         one.columns();
         ids.push(String::from_utf8_lossy(&one.packet()[1..]).into_owned());
@@ -225,8 +303,15 @@ fn ids_and_idle_times_are_the_client_s() {
 #[test]
 fn a_draining_node_lets_transactions_end() {
     let server = MariaDb::start(1, &[]);
-    let proxy = Setup { connections: 2, ..Setup::sharing(server.port) }.start();
-    let (mut idle, mut busy) = (Raw::log_in(proxy.port, PLAIN), Raw::log_in(proxy.port, PLAIN));
+    let proxy = Setup {
+        connections: 2,
+        ..Setup::sharing(server.port)
+    }
+    .start();
+    let (mut idle, mut busy) = (
+        Raw::log_in(proxy.port, PLAIN),
+        Raw::log_in(proxy.port, PLAIN),
+    );
     busy.query("BEGIN");
     busy.ok();
     proxy.plane.begin_drain();
@@ -244,7 +329,10 @@ fn a_draining_node_lets_transactions_end() {
 fn kill_query_ends_a_statement_and_nothing_else() {
     let server = MariaDb::start(1, &[]);
     let proxy = Setup::sharing(server.port).start();
-    let (mut one, mut two) = (Raw::log_in(proxy.port, PLAIN), Raw::log_in(proxy.port, PLAIN));
+    let (mut one, mut two) = (
+        Raw::log_in(proxy.port, PLAIN),
+        Raw::log_in(proxy.port, PLAIN),
+    );
     one.query("SELECT CONNECTION_ID()");
     one.columns();
     let kill = format!("KILL QUERY {}", String::from_utf8_lossy(&one.packet()[1..]));
@@ -256,7 +344,11 @@ fn kill_query_ends_a_statement_and_nothing_else() {
     one.socket.write_all(b"O 1").unwrap();
     one.ok();
     // A statement in a transaction.
-    for sql in ["CREATE TABLE kept (id INT)", "BEGIN", "INSERT INTO kept VALUES (1)"] {
+    for sql in [
+        "CREATE TABLE kept (id INT)",
+        "BEGIN",
+        "INSERT INTO kept VALUES (1)",
+    ] {
         one.query(sql);
         one.ok();
     }
@@ -279,7 +371,10 @@ fn kill_query_ends_a_statement_and_nothing_else() {
 fn kill_query_waits_for_a_client_that_does_not_read() {
     let server = MariaDb::start(1, &[]);
     let proxy = Setup::sharing(server.port).start();
-    let (mut one, mut two) = (Raw::log_in(proxy.port, PLAIN), Raw::log_in(proxy.port, PLAIN));
+    let (mut one, mut two) = (
+        Raw::log_in(proxy.port, PLAIN),
+        Raw::log_in(proxy.port, PLAIN),
+    );
     one.query("SELECT CONNECTION_ID()");
     one.columns();
     let kill = format!("KILL QUERY {}", String::from_utf8_lossy(&one.packet()[1..]));
@@ -289,8 +384,13 @@ fn kill_query_waits_for_a_client_that_does_not_read() {
     two.query(&kill);
     two.ok();
     one.columns();
-    let error = std::iter::repeat_with(|| one.packet()).find(|payload| !payload.ends_with(b"rrr")).expect("an error comes");
-    assert_eq!((error[0], u16::from_le_bytes([error[1], error[2]])), (0xff, 1317));
+    let error = std::iter::repeat_with(|| one.packet())
+        .find(|payload| !payload.ends_with(b"rrr"))
+        .expect("an error comes");
+    assert_eq!(
+        (error[0], u16::from_le_bytes([error[1], error[2]])),
+        (0xff, 1317)
+    );
     one.query("DO 1");
     one.ok();
 }
@@ -299,8 +399,15 @@ fn kill_query_waits_for_a_client_that_does_not_read() {
 #[test]
 fn a_slow_command_outlives_what_its_connection_is_kept_for() {
     let server = MariaDb::start(1, &[]);
-    let proxy = Setup { connections: 1, ..Setup::sharing(server.port) }.start();
-    let (mut slow, mut other) = (Raw::log_in(proxy.port, PLAIN), Raw::log_in(proxy.port, PLAIN));
+    let proxy = Setup {
+        connections: 1,
+        ..Setup::sharing(server.port)
+    }
+    .start();
+    let (mut slow, mut other) = (
+        Raw::log_in(proxy.port, PLAIN),
+        Raw::log_in(proxy.port, PLAIN),
+    );
     for sql in ["CREATE PROCEDURE nothing() DO 0", "CALL nothing()"] {
         slow.query(sql);
         slow.ok();
@@ -315,8 +422,15 @@ fn a_slow_command_outlives_what_its_connection_is_kept_for() {
 #[test]
 fn kill_query_before_a_statement_is_sent_loses_nothing() {
     let server = MariaDb::start(1, &[]);
-    let proxy = Setup { connections: 1, ..Setup::sharing(server.port) }.start();
-    let (mut one, mut two) = (Raw::log_in(proxy.port, PLAIN), Raw::log_in(proxy.port, PLAIN));
+    let proxy = Setup {
+        connections: 1,
+        ..Setup::sharing(server.port)
+    }
+    .start();
+    let (mut one, mut two) = (
+        Raw::log_in(proxy.port, PLAIN),
+        Raw::log_in(proxy.port, PLAIN),
+    );
     for sql in [
         "CREATE TABLE locked (id INT)",
         "INSERT INTO locked VALUES (1)",
@@ -332,7 +446,13 @@ fn kill_query_before_a_statement_is_sent_loses_nothing() {
     one.until_eof();
     let statement = one.prepare("SELECT SLEEP(60) FROM locked").statement;
     let transaction = (&["BEGIN", "INSERT INTO kept VALUES (1)"][..], "COMMIT");
-    for (before, after) in [transaction, (&["CALL adds()"], "INSERT INTO kept VALUES (LAST_INSERT_ID() + 1)")] {
+    for (before, after) in [
+        transaction,
+        (
+            &["CALL adds()"],
+            "INSERT INTO kept VALUES (LAST_INSERT_ID() + 1)",
+        ),
+    ] {
         // It must be prepared again: the connection that knows it is gone.
         let _printed = server.root("KILL USER demo");
         while server.root("SHOW PROCESSLIST").contains("demo") {}
@@ -343,14 +463,19 @@ fn kill_query_before_a_statement_is_sent_loses_nothing() {
         let mut locker = Raw::log_in(server.port, PLAIN);
         locker.query("LOCK TABLES locked WRITE");
         locker.ok();
-        one.command(byte::STMT_EXECUTE, &[&statement.to_le_bytes()[..], &[0, 1, 0, 0, 0]].concat());
+        one.command(
+            byte::STMT_EXECUTE,
+            &[&statement.to_le_bytes()[..], &[0, 1, 0, 0, 0]].concat(),
+        );
         while !server.root("SHOW PROCESSLIST").contains("metadata lock") {}
         two.query(&kill);
         two.ok();
         locker.query("UNLOCK TABLES");
         locker.ok();
         // In place of the columns, or behind them.
-        let error = std::iter::repeat_with(|| one.packet()).find(|payload| payload[0] == 0xff).expect("an error comes");
+        let error = std::iter::repeat_with(|| one.packet())
+            .find(|payload| payload[0] == 0xff)
+            .expect("an error comes");
         assert_eq!(u16::from_le_bytes([error[1], error[2]]), 1317);
         one.query(after);
         one.ok();

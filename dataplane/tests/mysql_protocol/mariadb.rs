@@ -7,7 +7,9 @@ use quorumsql_wire::mysql::command::byte;
 use crate::mysql_support::Setup;
 use crate::raw::{PLAIN, Raw};
 
-const EXTENDED: Capabilities = PLAIN.without(Capabilities::LONG_PASSWORD).with(Capabilities::EXTENDED_METADATA);
+const EXTENDED: Capabilities = PLAIN
+    .without(Capabilities::LONG_PASSWORD)
+    .with(Capabilities::EXTENDED_METADATA);
 
 /// The definition of a statement's only column.
 fn definition(client: &mut Raw, sql: &str) -> Vec<u8> {
@@ -32,9 +34,17 @@ fn extended_metadata_and_the_last_statement() {
     let mut extended = Raw::log_in(proxy.port, EXTENDED);
     let as_json = definition(&mut extended, JSON);
     assert!(as_json.windows(4).any(|name| name == b"json"));
-    assert_eq!(as_json, definition(&mut Raw::log_in(server.port, EXTENDED), JSON));
-    assert_eq!(definition(&mut plain, JSON), as_text, "they share no connection");
-    let [short, long] = [&mut plain, &mut extended].map(|client| definition(client, "SELECT CONNECTION_ID()").len());
+    assert_eq!(
+        as_json,
+        definition(&mut Raw::log_in(server.port, EXTENDED), JSON)
+    );
+    assert_eq!(
+        definition(&mut plain, JSON),
+        as_text,
+        "they share no connection"
+    );
+    let [short, long] = [&mut plain, &mut extended]
+        .map(|client| definition(client, "SELECT CONNECTION_ID()").len());
     assert_eq!(long, short + 1, "our own answers have the field, too");
 
     let execute_last = [0xff, 0xff, 0xff, 0xff, 0, 1, 0, 0, 0];
@@ -43,5 +53,9 @@ fn extended_metadata_and_the_last_statement() {
     extended.ok();
     extended.command(byte::STMT_PREPARE, b"nonsense");
     extended.command(byte::STMT_EXECUTE, &execute_last);
-    assert_eq!((extended.error(), extended.error()), (1064, 1243), "the one before does not run in its place");
+    assert_eq!(
+        (extended.error(), extended.error()),
+        (1064, 1243),
+        "the one before does not run in its place"
+    );
 }

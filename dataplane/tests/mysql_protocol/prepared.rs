@@ -33,7 +33,10 @@ fn cursor(raw: &mut Raw) {
     assert_eq!(raw.until_eof().0, 2);
     raw.command(byte::STMT_FETCH, &fetch(10));
     let (rows, eof) = raw.until_eof();
-    assert_eq!((rows, eof.status.contains(Status::LAST_ROW_SENT)), (1, true));
+    assert_eq!(
+        (rows, eof.status.contains(Status::LAST_ROW_SENT)),
+        (1, true)
+    );
     raw.command(byte::STMT_FETCH, &fetch(1));
     assert_eq!(raw.error(), 1421);
     raw.command(byte::STMT_EXECUTE, &execute(id, 1, &[]));
@@ -49,21 +52,44 @@ fn cursor(raw: &mut Raw) {
 fn types_are_remembered(one: &mut Raw, two: &mut Raw) {
     let sql = "SELECT CAST(? AS CHAR)";
     let (first, second) = (one.prepare(sql), two.prepare(sql));
-    one.command(byte::STMT_EXECUTE, &execute(first.statement, 0, &[0, 0, 7, 0, 0, 0]));
+    one.command(
+        byte::STMT_EXECUTE,
+        &execute(first.statement, 0, &[0, 0, 7, 0, 0, 0]),
+    );
     assert_eq!(one.error(), 1210, "no types yet");
-    one.command(byte::STMT_EXECUTE, &execute(first.statement, 0, &[0, 1, kind::LONG, 0, 7, 0, 0, 0]));
+    one.command(
+        byte::STMT_EXECUTE,
+        &execute(first.statement, 0, &[0, 1, kind::LONG, 0, 7, 0, 0, 0]),
+    );
     one.columns();
     assert_eq!(one.packet(), [0, 0, 1, b'7']);
     one.until_eof();
-    two.command(byte::STMT_EXECUTE, &execute(second.statement, 0, &[0, 1, kind::VAR_STRING, 0, 2, b'h', b'i']));
+    two.command(
+        byte::STMT_EXECUTE,
+        &execute(
+            second.statement,
+            0,
+            &[0, 1, kind::VAR_STRING, 0, 2, b'h', b'i'],
+        ),
+    );
     two.columns();
     assert_eq!(two.packet(), [0, 0, 2, b'h', b'i']);
     two.until_eof();
-    one.command(byte::STMT_EXECUTE, &execute(first.statement, 0, &[0, 0, 8, 0, 0, 0]));
+    one.command(
+        byte::STMT_EXECUTE,
+        &execute(first.statement, 0, &[0, 0, 8, 0, 0, 0]),
+    );
     one.columns();
-    assert_eq!(one.packet(), [0, 0, 1, b'8'], "types left out are those of this client's last execution");
+    assert_eq!(
+        one.packet(),
+        [0, 0, 1, b'8'],
+        "types left out are those of this client's last execution"
+    );
     one.until_eof();
-    one.command(byte::STMT_EXECUTE, &execute(first.statement, 0, &[0, 1, kind::LONG, 0, 7]));
+    one.command(
+        byte::STMT_EXECUTE,
+        &execute(first.statement, 0, &[0, 1, kind::LONG, 0, 7]),
+    );
     assert_eq!(one.error(), 1210, "a value that is cut off");
 }
 
@@ -71,7 +97,10 @@ fn long_data(raw: &mut Raw) {
     let prepared = raw.prepare("SELECT LENGTH(?)");
     let id = prepared.statement;
     for piece in [&[b'x'; 70_000][..], b"yz"] {
-        raw.command(byte::STMT_SEND_LONG_DATA, &[&id.to_le_bytes()[..], &[0, 0], piece].concat());
+        raw.command(
+            byte::STMT_SEND_LONG_DATA,
+            &[&id.to_le_bytes()[..], &[0, 0], piece].concat(),
+        );
     }
     raw.command(byte::STMT_EXECUTE, &execute(id, 0, &[0, 1, kind::BLOB, 0]));
     raw.columns();
@@ -81,7 +110,10 @@ fn long_data(raw: &mut Raw) {
     raw.until_eof();
     // Connector/J leaves the types out where all values are NULL.
     let prepared = raw.prepare("SELECT ? IS NULL");
-    raw.command(byte::STMT_EXECUTE, &execute(prepared.statement, 0, &[0, 0, 7, 0, 0, 0]));
+    raw.command(
+        byte::STMT_EXECUTE,
+        &execute(prepared.statement, 0, &[0, 0, 7, 0, 0, 0]),
+    );
     assert_eq!(raw.error(), 1210);
     raw.command(byte::STMT_EXECUTE, &execute(prepared.statement, 0, &[1, 0]));
     raw.columns();
@@ -94,7 +126,10 @@ fn cursors_are_ones_own(raw: &mut Raw) {
     const SQL: &str = "SELECT 1 AS a UNION ALL SELECT 2 UNION ALL SELECT 3";
     let (first, second) = (raw.prepare(SQL).statement, raw.prepare(SQL).statement);
     let fetch = |raw: &mut Raw, id: u32| {
-        raw.command(byte::STMT_FETCH, &[id.to_le_bytes(), 1_u32.to_le_bytes()].concat());
+        raw.command(
+            byte::STMT_FETCH,
+            &[id.to_le_bytes(), 1_u32.to_le_bytes()].concat(),
+        );
         raw.until_eof().0
     };
     for id in [first, second] {
@@ -117,9 +152,15 @@ fn cursors_are_ones_own(raw: &mut Raw) {
 
 /// Long data that the server refuses spoil one execution, and nobody else's statement.
 fn wrong_long_data(one: &mut Raw, two: &mut Raw) {
-    let (first, second) = (one.prepare("SELECT LENGTH(?)").statement, two.prepare("SELECT LENGTH(?)").statement);
+    let (first, second) = (
+        one.prepare("SELECT LENGTH(?)").statement,
+        two.prepare("SELECT LENGTH(?)").statement,
+    );
     let piece = |raw: &mut Raw, parameter: u8, data: &[u8]| {
-        raw.command(byte::STMT_SEND_LONG_DATA, &[&first.to_le_bytes()[..], &[parameter, 0], data].concat());
+        raw.command(
+            byte::STMT_SEND_LONG_DATA,
+            &[&first.to_le_bytes()[..], &[parameter, 0], data].concat(),
+        );
     };
     let text = &[0, 1, kind::BLOB, 0, 2, b'h', b'i'];
     let length = |raw: &mut Raw, id: u32| {
@@ -130,9 +171,11 @@ fn wrong_long_data(one: &mut Raw, two: &mut Raw) {
     };
     // The server's `max_allowed_packet` is smaller than ours; there is one parameter; and its type cannot be long.
     let number = &[0, 1, kind::LONG, 0, 7, 0, 0, 0];
-    for (pieces, parameter, size, values, codes) in
-        [(3, 0, 500_000, &text[..], [1105, 1105]), (1, 1, 4, text, [1210, 1210]), (1, 0, 4, number, [1210, 1835])]
-    {
+    for (pieces, parameter, size, values, codes) in [
+        (3, 0, 500_000, &text[..], [1105, 1105]),
+        (1, 1, 4, text, [1210, 1210]),
+        (1, 0, 4, number, [1210, 1835]),
+    ] {
         (0..pieces).for_each(|_| piece(one, parameter, &vec![b'x'; size]));
         one.command(byte::STMT_EXECUTE, &execute(first, 0, values));
         assert!(codes.contains(&one.error()));
@@ -150,13 +193,19 @@ pub(crate) fn commands_without_an_answer(port: u16) {
     raw.ok();
     let id = raw.prepare("SELECT LENGTH(?)").statement;
     // As with a server, a packet that is too large ends the session.
-    let told = raw.last_command(byte::STMT_SEND_LONG_DATA, &[&id.to_le_bytes()[..], &[0, 0], &vec![b'x'; 2 << 20]].concat());
+    let told = raw.last_command(
+        byte::STMT_SEND_LONG_DATA,
+        &[&id.to_le_bytes()[..], &[0, 0], &vec![b'x'; 2 << 20]].concat(),
+    );
     assert!(matches!(told, None | Some(1153)), "{told:?}");
     // So do too many pieces.
     let mut raw = Raw::log_in(port, PLAIN);
     let id = raw.prepare("SELECT LENGTH(?)").statement;
     for _ in 0..11 {
-        raw.command(byte::STMT_SEND_LONG_DATA, &[&id.to_le_bytes()[..], &[0, 0], &vec![b'x'; 500_000]].concat());
+        raw.command(
+            byte::STMT_SEND_LONG_DATA,
+            &[&id.to_le_bytes()[..], &[0, 0], &vec![b'x'; 500_000]].concat(),
+        );
     }
     assert_eq!(raw.error(), 1153);
 }
@@ -183,7 +232,9 @@ fn full_server(one: &mut Raw, two: &mut Raw) {
     one.ok();
     // Earlier ones are there.
     two.prepare("SELECT 0");
-    let mut prepared: Vec<u32> = (1..=4).map(|number| one.prepare(&format!("SELECT {number}")).statement).collect();
+    let mut prepared: Vec<u32> = (1..=4)
+        .map(|number| one.prepare(&format!("SELECT {number}")).statement)
+        .collect();
     two.prepare("SELECT 5");
     prepared.push(one.prepare("SELECT 5").statement);
     for _ in 0..2 {

@@ -9,7 +9,9 @@ use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::handshake::{Greeting, HandshakeResponse};
 use quorumsql_wire::mysql::response::PrepareOk;
 use quorumsql_wire::mysql::server_auth::Proof;
-use quorumsql_wire::mysql::{Capabilities, EofPacket, ErrPacket, OkPacket, PacketWriter, Status, decode_packet};
+use quorumsql_wire::mysql::{
+    Capabilities, EofPacket, ErrPacket, OkPacket, PacketWriter, Status, decode_packet,
+};
 use zeroize::Zeroizing;
 
 const LIMIT: usize = 64 << 20;
@@ -35,8 +37,14 @@ impl Raw {
     /// A connection that has been greeted.
     pub(crate) fn connect(port: u16) -> (Self, Greeting) {
         let socket = TcpStream::connect(("127.0.0.1", port)).unwrap();
-        socket.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
-        let mut raw = Self { socket, bytes: Vec::new(), sequence: 0 };
+        socket
+            .set_read_timeout(Some(Duration::from_secs(30)))
+            .unwrap();
+        let mut raw = Self {
+            socket,
+            bytes: Vec::new(),
+            sequence: 0,
+        };
         let greeting = Greeting::decode(&raw.packet()).unwrap();
         (raw, greeting)
     }
@@ -45,7 +53,8 @@ impl Raw {
     pub(crate) fn log_in(port: u16, capabilities: Capabilities) -> Self {
         let (mut raw, greeting) = Self::connect(port);
         let proof = Proof::Clear(Zeroizing::new(b"demo".to_vec()));
-        let (mut auth, plugin, reply) = ClientAuth::begin(proof, &greeting.plugin, greeting.scramble, false).unwrap();
+        let (mut auth, plugin, reply) =
+            ClientAuth::begin(proof, &greeting.plugin, greeting.scramble, false).unwrap();
         let response = HandshakeResponse {
             capabilities,
             max_packet: 1 << 24,
@@ -62,7 +71,9 @@ impl Raw {
         loop {
             let payload = raw.packet();
             match auth.on_packet(&payload).unwrap() {
-                ClientStep::Send(payload) | ClientStep::Reveal { payload, .. } => raw.send_next(&payload),
+                ClientStep::Send(payload) | ClientStep::Reveal { payload, .. } => {
+                    raw.send_next(&payload)
+                }
                 ClientStep::Wait => {}
                 ClientStep::Done => return raw,
             }
@@ -89,7 +100,10 @@ impl Raw {
         // The proxy closes before it has read all of it.
         let _ = self.socket.write_all(&out);
         let end = self.socket.read_to_end(&mut rest);
-        assert!(!end.is_err_and(|error| error.kind() == ErrorKind::WouldBlock), "the session goes on");
+        assert!(
+            !end.is_err_and(|error| error.kind() == ErrorKind::WouldBlock),
+            "the session goes on"
+        );
         let packet = decode_packet(&rest, LIMIT).unwrap()?;
         Some(ErrPacket::decode(&packet.payload).unwrap().code)
     }
@@ -117,7 +131,10 @@ impl Raw {
         let payload = self.packet();
         assert_eq!(payload.first(), Some(&0), "{payload:?}");
         let ok = OkPacket::decode(&payload, PLAIN).unwrap();
-        assert!(!ok.status.contains(Status::SESSION_STATE_CHANGED), "no session state for a client without it");
+        assert!(
+            !ok.status.contains(Status::SESSION_STATE_CHANGED),
+            "no session state for a client without it"
+        );
     }
 
     /// The answer is an error; its number.
@@ -135,7 +152,12 @@ impl Raw {
         let mut before = 0;
         loop {
             let payload = self.packet();
-            assert_ne!(payload.first(), Some(&0xff), "{:?}", ErrPacket::decode(&payload));
+            assert_ne!(
+                payload.first(),
+                Some(&0xff),
+                "{:?}",
+                ErrPacket::decode(&payload)
+            );
             if payload.first() == Some(&0xfe) && payload.len() < 9 {
                 return (before, EofPacket::decode(&payload).unwrap());
             }

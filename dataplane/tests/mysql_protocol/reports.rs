@@ -21,18 +21,35 @@ const SHARED: &[&str] = &[
 ];
 
 /// Those behind which the connection is kept.
-const KEPT: &[&str] = &["SET @a = 1", "SET @a = 2", "USE mysql", "SET sql_mode = ''", "START TRANSACTION", "COMMIT"];
+const KEPT: &[&str] = &[
+    "SET @a = 1",
+    "SET @a = 2",
+    "USE mysql",
+    "SET sql_mode = ''",
+    "START TRANSACTION",
+    "COMMIT",
+];
 
 /// Compares answers of the proxy with those of its server.
 pub(crate) fn all(server: u16, proxy: u16) {
     let mut direct = Raw::log_in(server, READS_STATE);
-    let (mut one, mut other) = (Raw::log_in(proxy, READS_STATE), Raw::log_in(proxy, READS_STATE));
+    let (mut one, mut other) = (
+        Raw::log_in(proxy, READS_STATE),
+        Raw::log_in(proxy, READS_STATE),
+    );
     for sql in SHARED {
         assert_eq!(told(&mut one, sql), told(&mut direct, sql), "{sql}");
-        assert_eq!(told(&mut other, "DO 1"), (false, Vec::new()), "behind another's {sql}");
+        assert_eq!(
+            told(&mut other, "DO 1"),
+            (false, Vec::new()),
+            "behind another's {sql}"
+        );
     }
     // MariaDB's Connector/J asks for this report, and relies on it.
-    let (_, changes) = told(&mut one, "SET SESSION TRANSACTION ISOLATION LEVEL SERIALIZABLE");
+    let (_, changes) = told(
+        &mut one,
+        "SET SESSION TRANSACTION ISOLATION LEVEL SERIALIZABLE",
+    );
     assert_eq!(changes.len(), 1, "{changes:?}");
     for sql in KEPT {
         assert_eq!(told(&mut one, sql), told(&mut direct, sql), "{sql}");
@@ -43,8 +60,11 @@ pub(crate) fn all(server: u16, proxy: u16) {
 fn told(raw: &mut Raw, sql: &str) -> (bool, Vec<String>) {
     raw.query(sql);
     let payload = raw.packet();
-    let ok = OkPacket::decode(&payload, READS_STATE).unwrap_or_else(|error| panic!("{sql}: {error} {payload:?}"));
-    let mut told: Vec<_> = changes(ok.state).map(|change| format!("{:?}", change.unwrap())).collect();
+    let ok = OkPacket::decode(&payload, READS_STATE)
+        .unwrap_or_else(|error| panic!("{sql}: {error} {payload:?}"));
+    let mut told: Vec<_> = changes(ok.state)
+        .map(|change| format!("{:?}", change.unwrap()))
+        .collect();
     told.sort();
     (ok.status.contains(Status::SESSION_STATE_CHANGED), told)
 }

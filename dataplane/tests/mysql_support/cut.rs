@@ -30,7 +30,11 @@ fn line(server: u16, cut: &Cut) -> u16 {
     thread::spawn(move || {
         for near in listener.incoming().map_while(Result::ok) {
             let far = TcpStream::connect(("127.0.0.1", server)).unwrap();
-            let back = (Direction::Answer, far.try_clone().unwrap(), near.try_clone().unwrap());
+            let back = (
+                Direction::Answer,
+                far.try_clone().unwrap(),
+                near.try_clone().unwrap(),
+            );
             for (direction, from, to) in [(Direction::Request, near, far), back] {
                 let cut = Arc::clone(&cut);
                 thread::spawn(move || carry(direction, from, to, &cut));
@@ -45,7 +49,9 @@ fn carry(direction: Direction, mut from: TcpStream, mut to: TcpStream, cut: &Cut
     let mut buffer = [0; 16_384];
     while let Ok(count @ 1..) = from.read(&mut buffer) {
         let mut cut = cut.lock();
-        let left = cut.filter(|(way, _)| *way == direction).map(|(_, left)| left);
+        let left = cut
+            .filter(|(way, _)| *way == direction)
+            .map(|(_, left)| left);
         let passes = left.map_or(count, |left| count.min(left));
         if to.write_all(&buffer[..passes]).is_err() {
             break;
@@ -89,12 +95,25 @@ fn writes_are_done_once_or_not_at_all_wherever_the_line_is_cut() {
     let proxy = setup.start();
     let mut told = BTreeMap::new();
     block_on(async {
-        run(&mut client_of(&proxy).await, &["CREATE TABLE cuts (id INT)"]).await;
+        run(
+            &mut client_of(&proxy).await,
+            &["CREATE TABLE cuts (id INT)"],
+        )
+        .await;
         for direction in [Direction::Request, Direction::Answer] {
             for passes in 0..80 {
-                for hit in [Hit::Insert, Hit::Execute, Hit::InTransaction, Hit::WithoutAutocommit, Hit::Commit] {
+                for hit in [
+                    Hit::Insert,
+                    Hit::Execute,
+                    Hit::InTransaction,
+                    Hit::WithoutAutocommit,
+                    Hit::Commit,
+                ] {
                     let id = told.len() + 1000;
-                    let outcome = write(client_of(&proxy).await, hit, id, || *cut.lock() = Some((direction, passes))).await;
+                    let outcome = write(client_of(&proxy).await, hit, id, || {
+                        *cut.lock() = Some((direction, passes))
+                    })
+                    .await;
                     *cut.lock() = None;
                     told.insert(id, (outcome, hit, direction, passes));
                 }
@@ -107,7 +126,10 @@ fn writes_are_done_once_or_not_at_all_wherever_the_line_is_cut() {
     let rows = server.root("SELECT id FROM demo.cuts");
     let mut wrong = Vec::new();
     for (id, (outcome, ..)) in &told {
-        let times = rows.lines().filter(|line| line.trim() == id.to_string()).count();
+        let times = rows
+            .lines()
+            .filter(|line| line.trim() == id.to_string())
+            .count();
         let is_true = match outcome {
             Ok(()) => times == 1,
             Err(Error::Server(error)) if error.code == 1213 => times == 0,
@@ -118,7 +140,12 @@ fn writes_are_done_once_or_not_at_all_wherever_the_line_is_cut() {
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-    assert!(told.values().filter(|(outcome, ..)| outcome.is_ok()).count() > 100);
+    assert!(
+        told.values()
+            .filter(|(outcome, ..)| outcome.is_ok())
+            .count()
+            > 100
+    );
 }
 
 /// Inserts a row; what the client is told.
@@ -135,7 +162,13 @@ async fn write(mut client: Conn, hit: Hit, id: usize, cut: impl FnOnce()) -> Res
             client.exec_drop(statement, (id,)).await
         }
         Hit::InTransaction | Hit::WithoutAutocommit => {
-            client.query_drop(if matches!(hit, Hit::InTransaction) { "BEGIN" } else { "SET autocommit = 0" }).await?;
+            client
+                .query_drop(if matches!(hit, Hit::InTransaction) {
+                    "BEGIN"
+                } else {
+                    "SET autocommit = 0"
+                })
+                .await?;
             cut();
             client.query_drop(insert).await?;
             client.query_drop("COMMIT").await

@@ -8,13 +8,17 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
 
 use parking_lot::Mutex;
-use quorumsql_wire::mysql::column::{Column, End, write_binary_row, write_columns, write_definitions, write_text_row};
+use quorumsql_wire::mysql::column::{
+    Column, End, write_binary_row, write_columns, write_definitions, write_text_row,
+};
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::error_code::ErrorCode;
 use quorumsql_wire::mysql::handshake::{Greeting, HandshakeResponse, NATIVE, new_scramble};
 use quorumsql_wire::mysql::params::Value;
 use quorumsql_wire::mysql::response::PrepareOk;
-use quorumsql_wire::mysql::{Capabilities, ErrPacket, OkPacket, PacketWriter, Status, decode_packet};
+use quorumsql_wire::mysql::{
+    Capabilities, ErrPacket, OkPacket, PacketWriter, Status, decode_packet,
+};
 
 /// Where in an exchange.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -113,7 +117,12 @@ impl Fake {
 
     /// How often something that begins so was asked.
     pub(crate) fn count(&self, start: &str) -> usize {
-        self.play.log.lock().iter().filter(|text| text.starts_with(start)).count()
+        self.play
+            .log
+            .lock()
+            .iter()
+            .filter(|text| text.starts_with(start))
+            .count()
     }
 
     /// Connections that the server has closed.
@@ -141,7 +150,14 @@ struct Over;
 
 impl Connection {
     fn new(socket: TcpStream, play: Arc<Play>) -> Self {
-        Self { socket, play, bytes: Vec::new(), sequence: 0, capabilities: Capabilities::NONE, status: Status::AUTOCOMMIT }
+        Self {
+            socket,
+            play,
+            bytes: Vec::new(),
+            sequence: 0,
+            capabilities: Capabilities::NONE,
+            status: Status::AUTOCOMMIT,
+        }
     }
 
     fn serve(mut self) {
@@ -159,7 +175,9 @@ impl Connection {
     fn act(&mut self, is_here: impl Fn(At) -> bool) -> Result<bool, Over> {
         let act = {
             let mut script = self.play.script.lock();
-            let line = script.iter_mut().find(|line| line.times > 0 && is_here(line.at));
+            let line = script
+                .iter_mut()
+                .find(|line| line.times > 0 && is_here(line.at));
             line.map(|line| {
                 line.times -= 1;
                 line.act
@@ -170,11 +188,15 @@ impl Connection {
             Act::Close => Then::Close,
             Act::Stall => Then::Stall,
             Act::Error(code, text) => {
-                self.send(|packets, _, _| packets.packet(|out| ErrPacket::new(code, text).encode(out)))?;
+                self.send(|packets, _, _| {
+                    packets.packet(|out| ErrPacket::new(code, text).encode(out))
+                })?;
                 return Ok(true);
             }
             Act::Payloads(payloads) => {
-                self.send(|packets, _, _| payloads.iter().for_each(|payload| packets.payload(payload)))?;
+                self.send(|packets, _, _| {
+                    payloads.iter().for_each(|payload| packets.payload(payload))
+                })?;
                 return Ok(true);
             }
             Act::Bytes(bytes) => {
@@ -182,11 +204,15 @@ impl Connection {
                 return Ok(true);
             }
             Act::Head(then) => {
-                self.send(|packets, capabilities, status| write_columns(&[column()], capabilities, status, packets))?;
+                self.send(|packets, capabilities, status| {
+                    write_columns(&[column()], capabilities, status, packets)
+                })?;
                 then
             }
             Act::HalfRow(then) => {
-                self.send(|packets, capabilities, status| write_columns(&[column()], capabilities, status, packets))?;
+                self.send(|packets, capabilities, status| {
+                    write_columns(&[column()], capabilities, status, packets)
+                })?;
                 let header = [200, 0, 0, self.sequence, b'x', b'x'];
                 self.socket.write_all(&header).map_err(|_| Over)?;
                 then
@@ -218,8 +244,15 @@ impl Connection {
         };
         self.send(|packets, _, _| packets.packet(|out| greeting.encode(out)))?;
         let payload = self.packet()?;
-        self.capabilities = HandshakeResponse::decode(&payload).map_err(|_| Over)?.capabilities & Capabilities::SERVER_DEFAULT;
-        if self.act(|at| at == At::Login)? { Err(Over) } else { self.ok() }
+        self.capabilities = HandshakeResponse::decode(&payload)
+            .map_err(|_| Over)?
+            .capabilities
+            & Capabilities::SERVER_DEFAULT;
+        if self.act(|at| at == At::Login)? {
+            Err(Over)
+        } else {
+            self.ok()
+        }
     }
 
     fn command(&mut self) -> Result<(), Over> {
@@ -248,7 +281,11 @@ impl Connection {
     fn answer(&mut self, command: u8, text: &str) -> Result<(), Over> {
         match command {
             byte::STMT_PREPARE => {
-                let prepared = PrepareOk { statement: 7, columns: 1, ..PrepareOk::default() };
+                let prepared = PrepareOk {
+                    statement: 7,
+                    columns: 1,
+                    ..PrepareOk::default()
+                };
                 self.send(|packets, capabilities, status| {
                     packets.packet(|out| prepared.encode(out));
                     write_definitions(&[column()], capabilities, status, packets);
@@ -257,9 +294,15 @@ impl Connection {
             byte::STMT_EXECUTE => self.send(|packets, capabilities, status| {
                 write_columns(&[column()], capabilities, status, packets);
                 write_binary_row(&[column()], &[Value::Int(1)], packets);
-                End { status, warnings: 0 }.write(capabilities, packets);
+                End {
+                    status,
+                    warnings: 0,
+                }
+                .write(capabilities, packets);
             }),
-            byte::QUERY if text.starts_with("SELECT") && !text.contains("@@init_connect") => self.result(),
+            byte::QUERY if text.starts_with("SELECT") && !text.contains("@@init_connect") => {
+                self.result()
+            }
             _ => {
                 match text {
                     "BEGIN" => self.status = self.status.with(Status::IN_TRANS),
@@ -275,15 +318,30 @@ impl Connection {
         self.send(|packets, capabilities, status| {
             write_columns(&[column()], capabilities, status, packets);
             write_text_row([Some(&b"1"[..])], packets);
-            End { status, warnings: 0 }.write(capabilities, packets);
+            End {
+                status,
+                warnings: 0,
+            }
+            .write(capabilities, packets);
         })
     }
 
     fn ok(&mut self) -> Result<(), Over> {
-        self.send(|packets, _, status| packets.packet(|out| OkPacket { status, ..OkPacket::default() }.encode(0, out)))
+        self.send(|packets, _, status| {
+            packets.packet(|out| {
+                OkPacket {
+                    status,
+                    ..OkPacket::default()
+                }
+                .encode(0, out)
+            })
+        })
     }
 
-    fn send(&mut self, fill: impl FnOnce(&mut PacketWriter<'_>, Capabilities, Status)) -> Result<(), Over> {
+    fn send(
+        &mut self,
+        fill: impl FnOnce(&mut PacketWriter<'_>, Capabilities, Status),
+    ) -> Result<(), Over> {
         let mut out = Vec::new();
         let mut packets = PacketWriter::new(&mut out, self.sequence);
         fill(&mut packets, self.capabilities, self.status);

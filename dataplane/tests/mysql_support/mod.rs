@@ -8,7 +8,8 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder};
 use quorumsql_chaos::process::free_port;
 use quorumsql_dataplane::config::{
-    HostgroupId, Placement, Protocol, ProtocolConfig, ReplicationPair, RuntimeConfig, RuntimeState, Server, ServerAddress, User, Variables,
+    HostgroupId, Placement, Protocol, ProtocolConfig, ReplicationPair, RuntimeConfig, RuntimeState,
+    Server, ServerAddress, User, Variables,
 };
 use quorumsql_dataplane::rules::{CompileOptions, RuleRow, RuleSet};
 use quorumsql_dataplane::{DataPlane, DataPlaneOptions};
@@ -46,15 +47,28 @@ impl Setup {
             connection_max_age: Duration::ZERO,
             ..Variables::default()
         };
-        Self { writer, reader: None, connections: 1, threads: 1, rules: Vec::new(), users: Vec::new(), variables }
+        Self {
+            writer,
+            reader: None,
+            connections: 1,
+            threads: 1,
+            rules: Vec::new(),
+            users: Vec::new(),
+            variables,
+        }
     }
 
     /// Starts it.
     pub(crate) fn start(self) -> Proxy {
-        let options = DataPlaneOptions { threads: self.threads, slot: 1 };
+        let options = DataPlaneOptions {
+            threads: self.threads,
+            slot: 1,
+        };
         let plane = DataPlane::start(options, self.state()).expect("workers start");
         let port = free_port();
-        plane.listen(Protocol::Mysql, &format!("127.0.0.1:{port}")).expect("the port is free");
+        plane
+            .listen(Protocol::Mysql, &format!("127.0.0.1:{port}"))
+            .expect("the port is free");
         Proxy { plane, port }
     }
 
@@ -63,20 +77,39 @@ impl Setup {
         if self.reader.is_some() {
             rules.push(rule(100, "^SELECT", READER));
         }
-        let (rules, _) = RuleSet::compile(rules, CompileOptions::default()).expect("the rules are good");
+        let (rules, _) =
+            RuleSet::compile(rules, CompileOptions::default()).expect("the rules are good");
         let servers = [(WRITER, Some(self.writer)), (READER, self.reader)];
-        let servers = servers.iter().filter_map(|(hostgroup, port)| Some(server(*hostgroup, (*port)?, self.connections))).collect();
+        let servers = servers
+            .iter()
+            .filter_map(|(hostgroup, port)| Some(server(*hostgroup, (*port)?, self.connections)))
+            .collect();
         let mut users = HashMap::from([user("demo", "demo")]);
-        users.extend(self.users.iter().map(|(name, password)| user(name, password)));
+        users.extend(
+            self.users
+                .iter()
+                .map(|(name, password)| user(name, password)),
+        );
         let side = ProtocolConfig {
             users,
             rules: Arc::new(rules),
-            pairs: vec![ReplicationPair { writer: HostgroupId(WRITER), reader: HostgroupId(READER) }],
+            pairs: vec![ReplicationPair {
+                writer: HostgroupId(WRITER),
+                reader: HostgroupId(READER),
+            }],
             variables: Arc::new(self.variables),
             ..ProtocolConfig::default()
         };
-        let config = RuntimeConfig { index: 1, revision: 1, mysql: Arc::new(side), ..RuntimeConfig::default() };
-        RuntimeState { config: Arc::new(config), placement: Arc::new(Placement::new(servers, Vec::new())) }
+        let config = RuntimeConfig {
+            index: 1,
+            revision: 1,
+            mysql: Arc::new(side),
+            ..RuntimeConfig::default()
+        };
+        RuntimeState {
+            config: Arc::new(config),
+            placement: Arc::new(Placement::new(servers, Vec::new())),
+        }
     }
 }
 
@@ -93,7 +126,14 @@ pub(crate) fn rule(rule_id: i64, match_digest: &str, destination: u32) -> RuleRo
 }
 
 fn server(hostgroup: u32, port: u16, max_connections: u32) -> Server {
-    Server::new(HostgroupId(hostgroup), ServerAddress { host: "127.0.0.1".into(), port }, max_connections)
+    Server::new(
+        HostgroupId(hostgroup),
+        ServerAddress {
+            host: "127.0.0.1".into(),
+            port,
+        },
+        max_connections,
+    )
 }
 
 fn user(name: &str, password: &str) -> (String, Arc<User>) {
@@ -124,7 +164,11 @@ impl Proxy {
     }
 
     /// Tries to log in.
-    pub(crate) async fn login(&self, name: &str, password: &str) -> Result<Conn, mysql_async::Error> {
+    pub(crate) async fn login(
+        &self,
+        name: &str,
+        password: &str,
+    ) -> Result<Conn, mysql_async::Error> {
         Conn::new(self.login_options(name, password)).await
     }
 
@@ -148,7 +192,10 @@ impl Drop for Proxy {
 
 /// The first value of a statement in text, as text.
 pub(crate) async fn text(client: &mut Conn, sql: &str) -> String {
-    let row: Option<mysql_async::Row> = client.query_first(sql).await.unwrap_or_else(|error| panic!("{sql}: {error}"));
+    let row: Option<mysql_async::Row> = client
+        .query_first(sql)
+        .await
+        .unwrap_or_else(|error| panic!("{sql}: {error}"));
     match row.map(|row| row.unwrap().remove(0)) {
         Some(mysql_async::Value::Bytes(bytes)) => String::from_utf8_lossy(&bytes).into_owned(),
         Some(mysql_async::Value::NULL) => "NULL".into(),
@@ -167,12 +214,22 @@ pub(crate) async fn error(client: &mut Conn, sql: &str) -> u16 {
 /// Runs statements that have no result.
 pub(crate) async fn run(client: &mut Conn, statements: &[&str]) {
     for sql in statements {
-        client.query_drop(*sql).await.unwrap_or_else(|error| panic!("{sql}: {error}"));
+        client
+            .query_drop(*sql)
+            .await
+            .unwrap_or_else(|error| panic!("{sql}: {error}"));
     }
 }
 
 /// Runs a test's dialogue, with a limit.
 pub(crate) fn block_on<F: Future<Output = ()>>(test: F) {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-    runtime.block_on(async { tokio::time::timeout(Duration::from_secs(120), test).await.expect("the dialogue ends in time") });
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .expect("a runtime");
+    runtime.block_on(async {
+        tokio::time::timeout(Duration::from_secs(120), test)
+            .await
+            .expect("the dialogue ends in time")
+    });
 }

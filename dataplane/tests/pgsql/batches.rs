@@ -1,5 +1,8 @@
 //! Batches that are not, or not yet, ended by Sync, and what becomes of what a client has sent when it leaves.
-#![allow(clippy::unwrap_used, reason = "a step that fails is the test's failure")]
+#![allow(
+    clippy::unwrap_used,
+    reason = "a step that fails is the test's failure"
+)]
 
 use quorumsql_chaos::servers::Postgres;
 use quorumsql_dataplane::config::Protocol;
@@ -34,11 +37,18 @@ async fn insert_and_flush(raw: &mut Raw, value: u8) {
 async fn a_flushed_batch_is_one_transaction_until_its_sync() {
     let (_server, plane) = in_front_of_server(2);
     let other = plane.client().await;
-    other.simple_query("CREATE TABLE flushed (i int PRIMARY KEY)").await.unwrap();
+    other
+        .simple_query("CREATE TABLE flushed (i int PRIMARY KEY)")
+        .await
+        .unwrap();
     let count = || one(&other, "SELECT count(*) FROM flushed");
     let mut raw = Raw::login(&plane).await;
     insert_and_flush(&mut raw, 1).await;
-    assert_eq!(count().await, "0", "nobody else is on the connection of a transaction that is open");
+    assert_eq!(
+        count().await,
+        "0",
+        "nobody else is on the connection of a transaction that is open"
+    );
     insert_and_flush(&mut raw, 2).await;
     raw.send(frontend::sync).await;
     assert_eq!((raw.tags().await, count().await), ("ZI".into(), "2".into()));
@@ -48,11 +58,19 @@ async fn a_flushed_batch_is_one_transaction_until_its_sync() {
         frontend::sync(out);
     })
     .await;
-    assert_eq!((raw.tags().await, count().await), ("EZI".into(), "2".into()), "what came before the error is undone with it");
+    assert_eq!(
+        (raw.tags().await, count().await),
+        ("EZI".into(), "2".into()),
+        "what came before the error is undone with it"
+    );
     insert_and_flush(&mut raw, 4).await;
     raw.send(frontend::terminate).await;
     assert!(raw.next().await.is_none());
-    assert_eq!(count().await, "2", "a batch without Sync is undone when its client leaves");
+    assert_eq!(
+        count().await,
+        "2",
+        "a batch without Sync is undone when its client leaves"
+    );
 }
 
 /// A cursor of node-postgres leaves its batch open.
@@ -60,15 +78,25 @@ async fn a_flushed_batch_is_one_transaction_until_its_sync() {
 async fn a_query_ends_the_batch_before_it_and_belongs_to_its_transaction() {
     let (_server, plane) = in_front_of_server(2);
     let other = plane.client().await;
-    other.simple_query("CREATE TABLE flushed (i int PRIMARY KEY)").await.unwrap();
+    other
+        .simple_query("CREATE TABLE flushed (i int PRIMARY KEY)")
+        .await
+        .unwrap();
     let mut raw = Raw::login(&plane).await;
-    for (value, sql, answer, count) in
-        [(1, "SELECT 1", "TDCZI", "1"), (2, "SELECT 1/0", "EZI", "1"), (3, "BEGIN", "CZT", "1"), (4, "COMMIT", "CZI", "3")]
-    {
+    for (value, sql, answer, count) in [
+        (1, "SELECT 1", "TDCZI", "1"),
+        (2, "SELECT 1/0", "EZI", "1"),
+        (3, "BEGIN", "CZT", "1"),
+        (4, "COMMIT", "CZI", "3"),
+    ] {
         insert_and_flush(&mut raw, value).await;
         raw.send(|out| frontend::query(out, sql.as_bytes())).await;
         assert_eq!(raw.tags().await, answer, "{sql}");
-        assert_eq!(one(&other, "SELECT count(*) FROM flushed").await, count, "behind {sql}");
+        assert_eq!(
+            one(&other, "SELECT count(*) FROM flushed").await,
+            count,
+            "behind {sql}"
+        );
     }
 }
 
@@ -77,7 +105,10 @@ async fn a_query_ends_the_batch_before_it_and_belongs_to_its_transaction() {
 async fn what_was_not_synced_is_undone_however_its_client_leaves() {
     let (_server, plane) = in_front_of_server(2);
     let other = plane.client().await;
-    other.simple_query("CREATE TABLE unsynced (i int PRIMARY KEY)").await.unwrap();
+    other
+        .simple_query("CREATE TABLE unsynced (i int PRIMARY KEY)")
+        .await
+        .unwrap();
     let mut raw = Raw::login(&plane).await;
     raw.send(|out| {
         run(out, "INSERT INTO unsynced VALUES (1)");
@@ -98,24 +129,40 @@ async fn what_was_not_synced_is_undone_however_its_client_leaves() {
     .await;
     while raw.next().await.is_some() {}
     let mut raw = Raw::login(&plane).await;
-    raw.send(|out| run(out, "INSERT INTO unsynced VALUES (6)")).await;
-    raw.send(|out| run(out, "INSERT INTO unsynced SELECT 7 FROM pg_sleep(0.2)")).await;
+    raw.send(|out| run(out, "INSERT INTO unsynced VALUES (6)"))
+        .await;
+    raw.send(|out| run(out, "INSERT INTO unsynced SELECT 7 FROM pg_sleep(0.2)"))
+        .await;
     raw.socket.shutdown().await.unwrap();
     while raw.next().await.is_some() {}
     // Its lock is free once each of the three is gone from the server.
-    other.simple_query("BEGIN; LOCK TABLE unsynced; COMMIT").await.unwrap();
-    assert_eq!(one(&other, "SELECT string_agg(i::text, ',') FROM unsynced").await, "1");
+    other
+        .simple_query("BEGIN; LOCK TABLE unsynced; COMMIT")
+        .await
+        .unwrap();
+    assert_eq!(
+        one(&other, "SELECT string_agg(i::text, ',') FROM unsynced").await,
+        "1"
+    );
 }
 
 /// Nobody is told that another statement of the batch was done, whether the node sees it at once or not.
 #[tokio::test]
 async fn an_answer_of_the_node_is_for_its_own_statement() {
     let server = Postgres::start(&[]);
-    let accept =
-        RuleRow { rule_id: 2, match_digest: Some("harmless".into()), ok_msg: Some("fine".into()), apply: true, ..RuleRow::default() };
+    let accept = RuleRow {
+        rule_id: 2,
+        match_digest: Some("harmless".into()),
+        ok_msg: Some("fine".into()),
+        apply: true,
+        ..RuleRow::default()
+    };
     let plane = Setup::writer(&server, 2).rule(accept).start();
     let other = plane.client().await;
-    other.simple_query("CREATE TABLE flushed (i int)").await.unwrap();
+    other
+        .simple_query("CREATE TABLE flushed (i int)")
+        .await
+        .unwrap();
     let mut raw = Raw::login(&plane).await;
     // However long its values are.
     let value = [&b"\0\0\0\x01\0\x03\0\0"[..], &vec![b'x'; 3 << 16], b"\0\0"].concat();
@@ -140,7 +187,10 @@ async fn an_answer_of_the_node_is_for_its_own_statement() {
         .await;
         assert_eq!(raw.tags().await, if is_flushed { "112CZI" } else { "EZI" });
         let rows = if is_flushed { "1" } else { "0" };
-        assert_eq!(one(&other, "SELECT count(*) FROM flushed WHERE i = 8").await, rows);
+        assert_eq!(
+            one(&other, "SELECT count(*) FROM flushed WHERE i = 8").await,
+            rows
+        );
     }
 }
 
@@ -148,13 +198,25 @@ async fn an_answer_of_the_node_is_for_its_own_statement() {
 async fn what_a_client_has_sent_before_its_goodbye_is_done_though_it_does_not_wait() {
     let (_server, plane) = in_front_of_server(2);
     let other = plane.client().await;
-    other.simple_query("CREATE TABLE done (i int)").await.unwrap();
+    other
+        .simple_query("CREATE TABLE done (i int)")
+        .await
+        .unwrap();
     let opened = plane.opened();
-    for (number, rows) in [(1, "SELECT 1"), (2, "SELECT repeat('x', 10000) FROM generate_series(1, 3000)")] {
+    for (number, rows) in [
+        (1, "SELECT 1"),
+        (2, "SELECT repeat('x', 10000) FROM generate_series(1, 3000)"),
+    ] {
         let mut raw = Raw::login(&plane).await;
         raw.send(|out| {
-            frontend::query(out, format!("INSERT INTO done SELECT {number} FROM pg_sleep(0.2); {rows}").as_bytes());
-            frontend::query(out, format!("INSERT INTO done SELECT {number} FROM pg_sleep(0.1)").as_bytes());
+            frontend::query(
+                out,
+                format!("INSERT INTO done SELECT {number} FROM pg_sleep(0.2); {rows}").as_bytes(),
+            );
+            frontend::query(
+                out,
+                format!("INSERT INTO done SELECT {number} FROM pg_sleep(0.1)").as_bytes(),
+            );
             run(out, &format!("INSERT INTO done VALUES ({number})"));
             frontend::sync(out);
             frontend::terminate(out);
@@ -164,17 +226,31 @@ async fn what_a_client_has_sent_before_its_goodbye_is_done_though_it_does_not_wa
         let done = format!("SELECT count(*) FROM done WHERE i = {number}");
         let limit = tokio::time::Instant::now() + std::time::Duration::from_secs(20);
         while one(&other, &done).await != "3" {
-            assert!(tokio::time::Instant::now() < limit, "statement {number} was not finished");
+            assert!(
+                tokio::time::Instant::now() < limit,
+                "statement {number} was not finished"
+            );
         }
     }
-    assert!(plane.opened() <= opened + 1, "its connection goes back to the pool");
+    assert!(
+        plane.opened() <= opened + 1,
+        "its connection goes back to the pool"
+    );
 }
 
 /// What is never run ties nobody to a connection, and what is run does, whatever comes with it.
 #[tokio::test]
 async fn only_what_has_run_ties_a_session_to_its_connection() {
     let (_server, plane) = in_front_of_server(1);
-    let used = || plane.plane.stats().pool.iter().map(|row| row.used).sum::<u64>();
+    let used = || {
+        plane
+            .plane
+            .stats()
+            .pool
+            .iter()
+            .map(|row| row.used)
+            .sum::<u64>()
+    };
     let mut raw = Raw::login(&plane).await;
     for (hidden, makes) in [
         ("DO $$BEGIN SET work_mem = '8MB'; END$$", true),
@@ -192,14 +268,22 @@ async fn only_what_has_run_ties_a_session_to_its_connection() {
             frontend::sync(out);
         })
         .await;
-        assert_eq!((raw.tags().await, used()), ("1EZI".into(), 0), "{hidden}: skipped");
+        assert_eq!(
+            (raw.tags().await, used()),
+            ("1EZI".into(), 0),
+            "{hidden}: skipped"
+        );
         raw.send(|out| {
             run(out, "SELECT 1/0");
             frontend::query(out, hidden.as_bytes());
             frontend::sync(out);
         })
         .await;
-        assert_eq!((raw.tags().await, used()), ("1EZI".into(), 0), "{hidden}: skipped as a Query");
+        assert_eq!(
+            (raw.tags().await, used()),
+            ("1EZI".into(), 0),
+            "{hidden}: skipped as a Query"
+        );
         raw.send(|out| {
             frontend::parse(out, b"", hidden.as_bytes(), b"");
             frontend::describe(out, Target::Statement, b"");
@@ -230,7 +314,10 @@ async fn only_what_has_run_ties_a_session_to_its_connection() {
         frame::encode(out, b'H', |_| {});
     })
     .await;
-    assert_eq!((raw.tags().await, raw.tags_until(b'2').await), ("12C12CZI".into(), "12".into()));
+    assert_eq!(
+        (raw.tags().await, raw.tags_until(b'2').await),
+        ("12C12CZI".into(), "12".into())
+    );
     raw.send(|out| {
         frontend::execute(out, b"", 0);
         frontend::sync(out);
@@ -238,7 +325,11 @@ async fn only_what_has_run_ties_a_session_to_its_connection() {
     .await;
     assert_eq!((raw.tags().await, used()), ("CZI".into(), 1));
     raw.send(|out| frontend::query(out, b"UNLISTEN *")).await;
-    assert_eq!((raw.tags().await, used()), ("CZI".into(), 1), "DO still ties it");
+    assert_eq!(
+        (raw.tags().await, used()),
+        ("CZI".into(), 1),
+        "DO still ties it"
+    );
 }
 
 /// What a batch does to statements behind its error has not happened.
@@ -248,9 +339,15 @@ async fn statements_outlive_what_was_skipped() {
     type Skipped = fn(&mut Vec<u8>);
     let cases: [(&str, Skipped); 5] = [
         ("a Query", |out| frontend::query(out, b"SELECT 1")),
-        ("another unnamed one", |out| frontend::parse(out, b"", b"SELECT 2", b"")),
-        ("a Close of the unnamed one", |out| frontend::close(out, Target::Statement, b"")),
-        ("a Close", |out| frontend::close(out, Target::Statement, b"s")),
+        ("another unnamed one", |out| {
+            frontend::parse(out, b"", b"SELECT 2", b"")
+        }),
+        ("a Close of the unnamed one", |out| {
+            frontend::close(out, Target::Statement, b"")
+        }),
+        ("a Close", |out| {
+            frontend::close(out, Target::Statement, b"s")
+        }),
         ("another in its place", |out| {
             frontend::close(out, Target::Statement, b"s");
             frontend::parse(out, b"s", b"SELECT 3", b"");
@@ -276,7 +373,11 @@ async fn statements_outlive_what_was_skipped() {
             })
             .await;
             let answers = (raw.tags().await, raw.tags().await, raw.tags().await);
-            assert_eq!(answers, ("111ZI".into(), "EZI".into(), "2DC2DCZI".into()), "{what} at {port}");
+            assert_eq!(
+                answers,
+                ("111ZI".into(), "EZI".into(), "2DC2DCZI".into()),
+                "{what} at {port}"
+            );
         }
     }
 }
@@ -286,10 +387,22 @@ async fn a_write_that_was_prepared_as_text_passes_no_fence_behind_a_read() {
     let (server, plane) = in_front_of_server(1);
     let _created = server.root("demo", "CREATE TABLE t (i int)");
     let mut raw = Raw::login(&plane).await;
-    raw.send(|out| frontend::query(out, b"PREPARE w AS INSERT INTO t VALUES (1)")).await;
+    raw.send(|out| frontend::query(out, b"PREPARE w AS INSERT INTO t VALUES (1)"))
+        .await;
     assert_eq!(raw.tags().await, "CZI");
-    let (protocol, scope, lease) = (Protocol::Pgsql, FenceScope::Writes, std::time::Duration::ZERO);
-    plane.plane.set_fences(vec![Fence { protocol, writer: WRITER, hostgroups: vec![WRITER], scope, renewed: None, lease }]);
+    let (protocol, scope, lease) = (
+        Protocol::Pgsql,
+        FenceScope::Writes,
+        std::time::Duration::ZERO,
+    );
+    plane.plane.set_fences(vec![Fence {
+        protocol,
+        writer: WRITER,
+        hostgroups: vec![WRITER],
+        scope,
+        renewed: None,
+        lease,
+    }]);
     raw.send(|out| {
         run(out, "SELECT 1");
         frontend::bind(out, b"", b"w", b"\0\0\0\0\0\0");

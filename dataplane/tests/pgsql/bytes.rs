@@ -1,5 +1,8 @@
 //! A client that sends and reads single messages.
-#![allow(clippy::unwrap_used, reason = "a step that fails is the test's failure")]
+#![allow(
+    clippy::unwrap_used,
+    reason = "a step that fails is the test's failure"
+)]
 
 use quorumsql_wire::pgsql::auth::{CleartextPolicy, ClientAuth, ClientStep};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
@@ -19,7 +22,11 @@ pub(crate) struct Raw {
 
 impl Raw {
     pub(crate) async fn open(plane: &Plane) -> Self {
-        Self { socket: TcpStream::connect(("127.0.0.1", plane.port)).await.unwrap(), buffer: Vec::new(), key: Vec::new() }
+        Self {
+            socket: TcpStream::connect(("127.0.0.1", plane.port)).await.unwrap(),
+            buffer: Vec::new(),
+            key: Vec::new(),
+        }
     }
 
     pub(crate) async fn login(plane: &Plane) -> Self {
@@ -34,11 +41,21 @@ impl Raw {
 
     /// With more parameters at start-up.
     pub(crate) async fn login_with(port: u16, more: &[(&str, &str)]) -> Self {
-        let mut raw = Self { socket: TcpStream::connect(("127.0.0.1", port)).await.unwrap(), buffer: Vec::new(), key: Vec::new() };
+        let mut raw = Self {
+            socket: TcpStream::connect(("127.0.0.1", port)).await.unwrap(),
+            buffer: Vec::new(),
+            key: Vec::new(),
+        };
         raw.send(|out| {
             startup::startup_message(
                 out,
-                [("user", "demo"), ("database", "demo"), ("client_encoding", "UTF8")].into_iter().chain(more.iter().copied()),
+                [
+                    ("user", "demo"),
+                    ("database", "demo"),
+                    ("client_encoding", "UTF8"),
+                ]
+                .into_iter()
+                .chain(more.iter().copied()),
             )
         })
         .await;
@@ -67,8 +84,15 @@ impl Raw {
     pub(crate) async fn cancel(&self, plane: &Plane) {
         let mut other = Self::open(plane).await;
         let (pid, secret) = self.key.split_at(4);
-        other.send(|out| startup::cancel_request(out, u32::from_be_bytes(pid.try_into().unwrap()), secret)).await;
-        assert!(other.next().await.is_none(), "a cancel request is not answered");
+        other
+            .send(|out| {
+                startup::cancel_request(out, u32::from_be_bytes(pid.try_into().unwrap()), secret)
+            })
+            .await;
+        assert!(
+            other.next().await.is_none(),
+            "a cancel request is not answered"
+        );
     }
 
     pub(crate) async fn send(&mut self, encode: impl FnOnce(&mut Vec<u8>)) {

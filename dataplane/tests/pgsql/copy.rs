@@ -1,5 +1,8 @@
 //! COPY from the client, and whatever else it sends with it: each client reads the answers to its own messages, as many as a server gives directly.
-#![allow(clippy::unwrap_used, reason = "a step that fails is the test's failure")]
+#![allow(
+    clippy::unwrap_used,
+    reason = "a step that fails is the test's failure"
+)]
 
 use quorumsql_wire::pgsql::frame;
 use quorumsql_wire::pgsql::frontend::{self, Target};
@@ -60,7 +63,11 @@ const CASES: &[Case] = &[
     (
         "COPYs whose errors come in a later read than their start",
         |out| {
-            for sql in ["COPY slow FROM STDIN", "SELECT 'secret'", "COPY slow FROM STDIN"] {
+            for sql in [
+                "COPY slow FROM STDIN",
+                "SELECT 'secret'",
+                "COPY slow FROM STDIN",
+            ] {
                 run(out, sql);
                 frontend::sync(out);
             }
@@ -102,7 +109,18 @@ const CASES: &[Case] = &[
         },
         &["12CZI", "TDCZI"],
     ),
-    ("data without a COPY", |out| (data(out, "1\n"), done(out), frontend::query(out, b"SELECT 'secret'")).2, &["TDCZI"]),
+    (
+        "data without a COPY",
+        |out| {
+            (
+                data(out, "1\n"),
+                done(out),
+                frontend::query(out, b"SELECT 'secret'"),
+            )
+                .2
+        },
+        &["TDCZI"],
+    ),
 ];
 
 #[tokio::test]
@@ -122,7 +140,11 @@ async fn answers_behind_a_copy_reach_who_has_asked() {
             let ((), seen) = tokio::join!(read, one(&other, "SELECT 'own'"));
             assert_eq!(seen, "own", "{what}: another client meanwhile");
             if port == plane.port {
-                assert_eq!(one(&other, "SELECT 'own'").await, "own", "{what}: another client afterwards");
+                assert_eq!(
+                    one(&other, "SELECT 'own'").await,
+                    "own",
+                    "{what}: another client afterwards"
+                );
             }
         }
     }
@@ -141,7 +163,10 @@ async fn anything_but_data_ends_a_copy() {
             frontend::query(out, sql.as_bytes());
         })
         .await;
-        assert_eq!((raw.tags().await, raw.tags().await), ("GEZI".into(), "TDCZI".into()));
+        assert_eq!(
+            (raw.tags().await, raw.tags().await),
+            ("GEZI".into(), "TDCZI".into())
+        );
     }
     raw.send(|out| {
         run(out, "COPY copied FROM STDIN");
@@ -149,7 +174,13 @@ async fn anything_but_data_ends_a_copy() {
         frontend::sync(out);
     })
     .await;
-    assert_eq!((raw.tags().await, one(&plane.client().await, "SELECT count(*) FROM copied").await), ("12GEZI".into(), "0".into()));
+    assert_eq!(
+        (
+            raw.tags().await,
+            one(&plane.client().await, "SELECT count(*) FROM copied").await
+        ),
+        ("12GEZI".into(), "0".into())
+    );
 }
 
 #[tokio::test]

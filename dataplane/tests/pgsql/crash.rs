@@ -68,7 +68,12 @@ const PHASES: &[Phase] = &[
     },
     Phase {
         name: "half a result",
-        reach: |out| frontend::query(out, b"SELECT i, repeat('x', 1000) FROM generate_series(1, 1000000) i"),
+        reach: |out| {
+            frontend::query(
+                out,
+                b"SELECT i, repeat('x', 1000) FROM generate_series(1, 1000000) i",
+            )
+        },
         at: "SELECT i, repeat",
         wait: "ClientWrite",
         tags: "TDEZI",
@@ -138,7 +143,12 @@ const PHASES: &[Phase] = &[
     },
     Phase {
         name: "COPY OUT",
-        reach: |out| frontend::query(out, b"COPY (SELECT repeat('x', 1000) FROM generate_series(1, 1000000)) TO STDOUT"),
+        reach: |out| {
+            frontend::query(
+                out,
+                b"COPY (SELECT repeat('x', 1000) FROM generate_series(1, 1000000)) TO STDOUT",
+            )
+        },
         at: "COPY (SELECT",
         wait: "ClientWrite",
         tags: "HdEZI",
@@ -169,8 +179,15 @@ const PHASES: &[Phase] = &[
 fn start(variables: Variables) -> (Postgres, Plane) {
     let server = Postgres::start(&["log_statement=all"]);
     let _made = server.root("demo", SETUP);
-    let variables = Variables { connect_timeout_server_max: Duration::from_secs(30), ..variables };
-    let plane = Setup { variables: Some(variables), ..Setup::writer(&server, 20) }.start();
+    let variables = Variables {
+        connect_timeout_server_max: Duration::from_secs(30),
+        ..variables
+    };
+    let plane = Setup {
+        variables: Some(variables),
+        ..Setup::writer(&server, 20)
+    }
+    .start();
     (server, plane)
 }
 
@@ -180,7 +197,11 @@ fn backends(server: &Postgres, phase: &Phase) -> Vec<u32> {
         "SELECT pid FROM pg_stat_activity WHERE usename = 'demo' AND state = 'active' AND query LIKE '{}%' AND wait_event = '{}'",
         phase.at, phase.wait
     );
-    server.root("demo", &sql).lines().filter_map(|line| line.trim().parse().ok()).collect()
+    server
+        .root("demo", &sql)
+        .lines()
+        .filter_map(|line| line.trim().parse().ok())
+        .collect()
 }
 
 /// Brings a client into the phase; returns it with the backend that serves it.
@@ -188,13 +209,21 @@ async fn reach(server: &Postgres, plane: &Plane, phase: &Phase, known: &[u32]) -
     let mut raw = Raw::login(plane).await;
     for sql in phase.before {
         ask(&mut raw, sql).await;
-        assert!(read(&mut raw, 1).await.0.starts_with("CZ"), "{}: {sql}", phase.name);
+        assert!(
+            read(&mut raw, 1).await.0.starts_with("CZ"),
+            "{}: {sql}",
+            phase.name
+        );
     }
     raw.send(phase.reach).await;
     let mut found = Vec::new();
     let limit = tokio::time::Instant::now() + Duration::from_secs(20);
     while found.is_empty() {
-        assert!(tokio::time::Instant::now() < limit, "{} is not reached", phase.name);
+        assert!(
+            tokio::time::Instant::now() < limit,
+            "{} is not reached",
+            phase.name
+        );
         tokio::time::sleep(Duration::from_millis(20)).await; // the pause between two looks at the condition
         found = backends(server, phase);
         found.retain(|pid| !known.contains(pid));
@@ -207,7 +236,9 @@ async fn reach(server: &Postgres, plane: &Plane, phase: &Phase, known: &[u32]) -
 fn begun(server: &Postgres, phase: &Phase) -> usize {
     let log = server.process.output();
     let is_begin = |line: &&str| {
-        let text = line.split_once("statement: ").or_else(|| line.split_once("execute <unnamed>: "));
+        let text = line
+            .split_once("statement: ")
+            .or_else(|| line.split_once("execute <unnamed>: "));
         text.is_some_and(|(_, sql)| sql.starts_with(phase.at))
     };
     log.lines().filter(is_begin).count()
@@ -228,19 +259,31 @@ fn collapse(tags: &str) -> String {
 async fn afterwards(plane: &Plane, raw: &mut Raw, phase: &Phase, errors: &[&str]) {
     let (tags, told) = read(raw, phase.ready).await;
     assert_eq!(
-        (collapse(&tags).as_str(), &told.iter().map(String::as_str).collect::<Vec<_>>()[..]),
+        (
+            collapse(&tags).as_str(),
+            &told.iter().map(String::as_str).collect::<Vec<_>>()[..]
+        ),
         (phase.tags, errors),
         "{}",
         phase.name
     );
     match phase.then {
         Then::Closed => {
-            assert!(raw.next().await.is_none(), "{}: the session has ended", phase.name);
+            assert!(
+                raw.next().await.is_none(),
+                "{}: the session has ended",
+                phase.name
+            );
             *raw = Raw::login(plane).await;
         }
         Then::Failed => {
             ask(raw, "SELECT 1").await;
-            assert_eq!(read(raw, 1).await, ("EZE".into(), vec![ABORTED.into()]), "{}", phase.name);
+            assert_eq!(
+                read(raw, 1).await,
+                ("EZE".into(), vec![ABORTED.into()]),
+                "{}",
+                phase.name
+            );
             ask(raw, "ROLLBACK").await;
             assert_eq!(read(raw, 1).await.0, "CZI", "{}", phase.name);
         }
@@ -260,7 +303,12 @@ async fn afterwards(plane: &Plane, raw: &mut Raw, phase: &Phase, errors: &[&str]
         ask(raw, "SELECT count(*) FROM crash").await;
         again = read(raw, 1).await;
     }
-    assert_eq!(again, ("TDCZI".into(), vec![]), "{}: another connection", phase.name);
+    assert_eq!(
+        again,
+        ("TDCZI".into(), vec![]),
+        "{}: another connection",
+        phase.name
+    );
 }
 
 #[tokio::test]
@@ -271,9 +319,18 @@ async fn a_backend_killed_in_every_phase() {
         let (mut raw, backend) = reach(&server, &plane, phase, &[]).await;
         signal_pid(backend, Signal::KILL);
         afterwards(&plane, &mut raw, phase, phase.errors).await;
-        assert_eq!(begun(&server, phase) - before, 1, "{}: nothing is run again", phase.name);
+        assert_eq!(
+            begun(&server, phase) - before,
+            1,
+            "{}: nothing is run again",
+            phase.name
+        );
     }
-    assert_eq!(server.root("demo", "SELECT count(*) FROM crash").trim(), "0", "nothing was left half done");
+    assert_eq!(
+        server.root("demo", "SELECT count(*) FROM crash").trim(),
+        "0",
+        "nothing was left half done"
+    );
 }
 
 #[tokio::test]
@@ -291,9 +348,18 @@ async fn a_whole_server_killed_in_every_phase() {
             afterwards(&plane, &mut raw, phase, phase.errors)
         );
         server = restarted.expect("it starts again");
-        assert_eq!(begun(&server, phase) - before, 1, "{}: nothing is run again", phase.name);
+        assert_eq!(
+            begun(&server, phase) - before,
+            1,
+            "{}: nothing is run again",
+            phase.name
+        );
     }
-    assert_eq!(server.root("demo", "SELECT count(*) FROM crash").trim(), "0", "nothing was left half done");
+    assert_eq!(
+        server.root("demo", "SELECT count(*) FROM crash").trim(),
+        "0",
+        "nothing was left half done"
+    );
 }
 
 #[tokio::test]
@@ -307,53 +373,113 @@ async fn a_server_killed_between_statements() {
         assert_eq!(read(&mut busy, 1).await.0, "CZT");
     }
     server.kill_all();
-    until("the loss is noticed", || plane.plane.stats().pool.iter().map(|row| row.used).sum::<u64>() == 0).await;
+    until("the loss is noticed", || {
+        plane
+            .plane
+            .stats()
+            .pool
+            .iter()
+            .map(|row| row.used)
+            .sum::<u64>()
+            == 0
+    })
+    .await;
     // The one waits for the server; the other has lost a transaction, which needs no server.
     ask(&mut idle, "SELECT count(*) FROM crash").await;
     ask(&mut busy, "INSERT INTO crash VALUES (2)").await;
-    assert_eq!(read(&mut busy, 1).await, ("EZE".into(), vec![ROLLED_BACK.into()]));
+    assert_eq!(
+        read(&mut busy, 1).await,
+        ("EZE".into(), vec![ROLLED_BACK.into()])
+    );
     ask(&mut busy, "COMMIT").await;
-    assert_eq!(read(&mut busy, 1).await, ("EZI".into(), vec![ROLLED_BACK.into()]));
+    assert_eq!(
+        read(&mut busy, 1).await,
+        ("EZI".into(), vec![ROLLED_BACK.into()])
+    );
     server.restart();
-    assert_eq!(read(&mut idle, 1).await.0, "TDCZI", "served when the server is back");
-    assert_eq!(server.root("demo", "SELECT count(*) FROM crash").trim(), "0");
+    assert_eq!(
+        read(&mut idle, 1).await.0,
+        "TDCZI",
+        "served when the server is back"
+    );
+    assert_eq!(
+        server.root("demo", "SELECT count(*) FROM crash").trim(),
+        "0"
+    );
 }
 
 /// The phases in which a paused backend keeps a client waiting, on one server, side by side. The cancel request is served by the postmaster, which
 /// runs; the backend cannot obey.
 #[tokio::test]
 async fn a_backend_paused_in_every_phase() {
-    let (server, plane) = start(Variables { default_query_timeout: Duration::from_secs(3), ..quick() });
+    let (server, plane) = start(Variables {
+        default_query_timeout: Duration::from_secs(3),
+        ..quick()
+    });
     let (server, plane) = (&server, &plane);
     let (mut paused, mut known) = (Vec::new(), Vec::new());
-    for phase in PHASES.iter().filter(|phase| phase.name != "half a long row") {
+    for phase in PHASES
+        .iter()
+        .filter(|phase| phase.name != "half a long row")
+    {
         let (raw, backend) = reach(server, plane, phase, &known).await;
         signal_pid(backend, Signal::STOP);
         known.push(backend);
         paused.push((phase, raw, backend));
     }
     for (phase, raw, _) in &mut paused {
-        let errors: Vec<&str> = phase.errors.iter().map(|error| if *error == LOST { TIMEOUT } else { *error }).collect();
+        let errors: Vec<&str> = phase
+            .errors
+            .iter()
+            .map(|error| if *error == LOST { TIMEOUT } else { *error })
+            .collect();
         afterwards(plane, raw, phase, &errors).await;
     }
     for (_, _, backend) in &paused {
         signal_pid(*backend, Signal::CONT);
     }
-    until("they have ended", || server.root("demo", "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'").trim() == "0")
-        .await;
+    until("they have ended", || {
+        server
+            .root(
+                "demo",
+                "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'",
+            )
+            .trim()
+            == "0"
+    })
+    .await;
     for (phase, ..) in &paused {
-        let same = PHASES.iter().filter(|other| other.at == phase.at && other.name != "half a long row").count();
-        assert_eq!(begun(server, phase), same, "{}: nothing is run again", phase.name);
+        let same = PHASES
+            .iter()
+            .filter(|other| other.at == phase.at && other.name != "half a long row")
+            .count();
+        assert_eq!(
+            begun(server, phase),
+            same,
+            "{}: nothing is run again",
+            phase.name
+        );
     }
-    assert_eq!(server.root("demo", "SELECT count(*) FROM crash").trim(), "0", "nothing was left half done");
+    assert_eq!(
+        server.root("demo", "SELECT count(*) FROM crash").trim(),
+        "0",
+        "nothing was left half done"
+    );
 }
 
 #[tokio::test]
 async fn a_server_that_is_paused_at_login() {
     let server = Postgres::start(&[]);
-    let variables =
-        Variables { connect_timeout_server: Duration::from_millis(300), connect_timeout_server_max: Duration::from_secs(1), ..quick() };
-    let plane = Setup { variables: Some(variables), ..Setup::writer(&server, 2) }.start();
+    let variables = Variables {
+        connect_timeout_server: Duration::from_millis(300),
+        connect_timeout_server_max: Duration::from_secs(1),
+        ..quick()
+    };
+    let plane = Setup {
+        variables: Some(variables),
+        ..Setup::writer(&server, 2)
+    }
+    .start();
     let mut raw = Raw::login(&plane).await;
     server.process.signal(Signal::STOP);
     // The connection of the login's probe serves the first; the second needs a new one.
@@ -363,7 +489,11 @@ async fn a_server_that_is_paused_at_login() {
     ask(&mut raw, "SELECT 1").await;
     let (tags, errors) = read(&mut raw, 1).await;
     assert_eq!(tags, "EZI");
-    assert!(errors[0].starts_with("08001 Max connect timeout reached while reaching hostgroup 10 after "), "{errors:?}");
+    assert!(
+        errors[0]
+            .starts_with("08001 Max connect timeout reached while reaching hostgroup 10 after "),
+        "{errors:?}"
+    );
     server.process.signal(Signal::CONT);
     ask(&mut raw, "SELECT 1").await;
     assert_eq!(read(&mut raw, 1).await.0, "TDCZI", "the session goes on");

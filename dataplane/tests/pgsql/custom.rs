@@ -1,6 +1,9 @@
 //! Parameters of an application's own (`app.user`), which a server remembers to its end: each client reads its own value, whichever connection serves
 //! it, and nobody another's. One that is not set reads as NULL or as an empty text.
-#![allow(clippy::unwrap_used, reason = "a step that fails is the test's failure")]
+#![allow(
+    clippy::unwrap_used,
+    reason = "a step that fails is the test's failure"
+)]
 
 use quorumsql_chaos::servers::Postgres;
 use quorumsql_wire::pgsql::frontend;
@@ -32,17 +35,42 @@ const WAYS: &[(&[&str], bool)] = &[
     (&["BEGIN", "SET LOCAL app.x = E'a\\tb'", "COMMIT"], true),
     (&["BEGIN; SET LOCAL app.x = 'v'; COMMIT"], true),
     (&["BEGIN", "SET app.x = 'v'", "ROLLBACK"], true),
-    (&["BEGIN", "SAVEPOINT s", "SET app.x = 'v'", "ROLLBACK TO s", "COMMIT"], true),
+    (
+        &[
+            "BEGIN",
+            "SAVEPOINT s",
+            "SET app.x = 'v'",
+            "ROLLBACK TO s",
+            "COMMIT",
+        ],
+        true,
+    ),
     (&["SET app.x = 'v'; SELECT 1/0"], true),
     (&["SELECT 1/0; SET app.x = 'v'"], true),
-    (&["BEGIN", "SELECT 1/0", "SET app.x = 'v'", "ROLLBACK"], true),
+    (
+        &["BEGIN", "SELECT 1/0", "SET app.x = 'v'", "ROLLBACK"],
+        true,
+    ),
     (&["SET app.x = 'v', 'w'"], true),
     (&["SELECT set_config('app.x', 'v', true)"], true),
-    (&["SELECT set_config('App.X', 'v', false), current_setting('app.x')"], true),
+    (
+        &["SELECT set_config('App.X', 'v', false), current_setting('app.x')"],
+        true,
+    ),
     (&["SELECT set_config('app.x', NULL, false)"], true),
     (&["SELECT set_config('app' || '.x', 'v', true)"], true),
-    (&["SELECT set_config('app.x', 'v', false) FROM pg_class LIMIT 1"], true),
-    (&["PREPARE p AS SELECT set_config('app.x', 'v', false)", "EXECUTE p", "DEALLOCATE p"], true),
+    (
+        &["SELECT set_config('app.x', 'v', false) FROM pg_class LIMIT 1"],
+        true,
+    ),
+    (
+        &[
+            "PREPARE p AS SELECT set_config('app.x', 'v', false)",
+            "EXECUTE p",
+            "DEALLOCATE p",
+        ],
+        true,
+    ),
     (&["SET app.x = E'a\\tb'"], true),
     (&["DO $$BEGIN SET app.x = 'v'; END$$"], true),
     (&["SET app.x = E'a\\tb'", "DISCARD ALL"], false),
@@ -52,7 +80,13 @@ const WAYS: &[(&[&str], bool)] = &[
     (&["SELECT names_it()", "DISCARD ALL"], false),
     (&["SELECT has_it()"], false),
     (&["CALL sets_it()"], false),
-    (&["CREATE FUNCTION another() RETURNS text LANGUAGE sql SET app.x = 'y' AS $$SELECT 'z'$$", "DROP FUNCTION another"], false),
+    (
+        &[
+            "CREATE FUNCTION another() RETURNS text LANGUAGE sql SET app.x = 'y' AS $$SELECT 'z'$$",
+            "DROP FUNCTION another",
+        ],
+        false,
+    ),
 ];
 
 async fn run(client: &Client, statements: &[&str]) {
@@ -76,7 +110,11 @@ async fn a_value_is_its_makers_alone() {
         assert_eq!(one(&other, LOOK).await, "none", "{statements:?}: before");
         run(&maker, statements).await;
         if *in_sight {
-            assert_eq!(one(&maker, LOOK).await, expected, "{statements:?}: its maker");
+            assert_eq!(
+                one(&maker, LOOK).await,
+                expected,
+                "{statements:?}: its maker"
+            );
         }
         // A session that has to keep its connection leaves it first.
         let is_shared = plane.plane.stats().pool.iter().all(|row| row.used == 0);
@@ -84,12 +122,20 @@ async fn a_value_is_its_makers_alone() {
             for _ in 0..2 {
                 assert_eq!(one(&other, LOOK).await, "none", "{statements:?}: another");
                 if *in_sight {
-                    assert_eq!(one(&maker, LOOK).await, expected, "{statements:?}: its maker, after another");
+                    assert_eq!(
+                        one(&maker, LOOK).await,
+                        expected,
+                        "{statements:?}: its maker, after another"
+                    );
                 }
             }
         }
         drop(maker);
-        assert_eq!(one(&other, LOOK).await, "none", "{statements:?}: another, when its maker has left");
+        assert_eq!(
+            one(&other, LOOK).await,
+            "none",
+            "{statements:?}: another, when its maker has left"
+        );
     }
 }
 
@@ -102,10 +148,17 @@ async fn names_and_values_come_by_protocol_and_at_start_up() {
         ("SET LOCAL app.x = 'v'", &[], "none"),
         ("SELECT set_config('app.x', $1, true)", &["v"], "none"),
         ("SELECT set_config($1, $2, true)", &["App.x", "v"], "none"),
-        ("SELECT set_config('App.x', $1, false), set_config('role', 'none', true)", &["v"], "v"),
+        (
+            "SELECT set_config('App.x', $1, false), set_config('role', 'none', true)",
+            &["v"],
+            "v",
+        ),
     ] {
         let maker = plane.client().await;
-        let values: Vec<_> = values.iter().map(|value| value as &(dyn tokio_postgres::types::ToSql + Sync)).collect();
+        let values: Vec<_> = values
+            .iter()
+            .map(|value| value as &(dyn tokio_postgres::types::ToSql + Sync))
+            .collect();
         maker.query(sql, &values).await.unwrap();
         for _ in 0..2 {
             assert_eq!(one(&other, LOOK).await, "none", "{sql}");
@@ -116,7 +169,10 @@ async fn names_and_values_come_by_protocol_and_at_start_up() {
     config.options("-c app.x=mine");
     let starter = connect(&config).await.unwrap();
     for _ in 0..2 {
-        assert_eq!((one(&starter, LOOK).await, one(&other, LOOK).await), ("mine".into(), "none".into()));
+        assert_eq!(
+            (one(&starter, LOOK).await, one(&other, LOOK).await),
+            ("mine".into(), "none".into())
+        );
     }
     // What is not run leaves nothing.
     let mut raw = Raw::login(&plane).await;
@@ -142,18 +198,37 @@ async fn connections_are_shared_all_the_same() {
     let _made = server.root("demo", OBJECTS);
     let plane = Setup::writer(&server, 2).start();
     let claims = "SELECT set_config('request.jwt.claims', $1, true), set_config($2, 'x', true)";
-    let (first, second, plain, caller) = (plane.client().await, plane.client().await, plane.client().await, plane.client().await);
+    let (first, second, plain, caller) = (
+        plane.client().await,
+        plane.client().await,
+        plane.client().await,
+        plane.client().await,
+    );
     for round in 0..10 {
         for client in [&first, &second] {
             client.simple_query("BEGIN").await.unwrap();
-            client.query(claims, &[&"{}", &"request.path"]).await.unwrap();
+            client
+                .query(claims, &[&"{}", &"request.path"])
+                .await
+                .unwrap();
             client.simple_query("COMMIT").await.unwrap();
             assert_eq!(one(client, LOOK).await, "none", "round {round}");
         }
-        assert_eq!(one(&plain, "SELECT coalesce(nullif(current_setting('request.path', true), ''), 'none')").await, "none");
+        assert_eq!(
+            one(
+                &plain,
+                "SELECT coalesce(nullif(current_setting('request.path', true), ''), 'none')"
+            )
+            .await,
+            "none"
+        );
         assert_eq!(one(&caller, "SELECT names_nothing()").await, "1");
     }
-    assert!(plane.opened() <= 2, "{} connections were opened", plane.opened());
+    assert!(
+        plane.opened() <= 2,
+        "{} connections were opened",
+        plane.opened()
+    );
 }
 
 /// A session that begins by setting its parameters needs no connection of its own.
@@ -161,9 +236,11 @@ async fn connections_are_shared_all_the_same() {
 async fn newcomers_that_name_the_same_share_their_connections() {
     let (_server, plane) = in_front_of_server(1);
     for round in 0..3 {
-        for (sql, value) in
-            [("SET app.x = 'it''s'", "it's"), ("SET LOCAL app.x = 1", "none"), ("SELECT set_config('app.x', 'v', false)", "v")]
-        {
+        for (sql, value) in [
+            ("SET app.x = 'it''s'", "it's"),
+            ("SET LOCAL app.x = 1", "none"),
+            ("SELECT set_config('app.x', 'v', false)", "v"),
+        ] {
             let newcomer = plane.client().await;
             newcomer.simple_query(sql).await.unwrap();
             assert_eq!(one(&newcomer, LOOK).await, value, "{sql} {round}");
@@ -172,7 +249,13 @@ async fn newcomers_that_name_the_same_share_their_connections() {
             assert_eq!(one(&newcomer, LOOK).await, value, "{sql} {round}");
         }
         let newcomer = plane.client().await;
-        newcomer.query_typed("SELECT set_config('app.x', $1, true)", &[(&"v", tokio_postgres::types::Type::TEXT)]).await.unwrap();
+        newcomer
+            .query_typed(
+                "SELECT set_config('app.x', $1, true)",
+                &[(&"v", tokio_postgres::types::Type::TEXT)],
+            )
+            .await
+            .unwrap();
         assert_eq!(one(&newcomer, LOOK).await, "none", "{round}");
     }
     assert_eq!(plane.opened(), 1);
@@ -185,12 +268,30 @@ async fn parameters_of_modules_go_back_to_their_defaults() {
     let plane = Setup::writer(&server, 1).start();
     let (maker, other) = (plane.client().await, plane.client().await);
     let look = "SHOW plpgsql.print_strict_params";
-    maker.simple_query("SET plpgsql.print_strict_params = on").await.unwrap();
-    assert_eq!((one(&other, look).await, one(&maker, look).await), ("off".into(), "on".into()));
-    maker.simple_query("RESET plpgsql.print_strict_params").await.unwrap();
-    assert_eq!((one(&other, look).await, one(&maker, look).await), ("off".into(), "off".into()));
-    maker.simple_query("SET plpgsql.variable_conflict = 'nonsense'").await.unwrap_err();
+    maker
+        .simple_query("SET plpgsql.print_strict_params = on")
+        .await
+        .unwrap();
+    assert_eq!(
+        (one(&other, look).await, one(&maker, look).await),
+        ("off".into(), "on".into())
+    );
+    maker
+        .simple_query("RESET plpgsql.print_strict_params")
+        .await
+        .unwrap();
+    assert_eq!(
+        (one(&other, look).await, one(&maker, look).await),
+        ("off".into(), "off".into())
+    );
+    maker
+        .simple_query("SET plpgsql.variable_conflict = 'nonsense'")
+        .await
+        .unwrap_err();
     for _ in 0..2 {
-        assert_eq!((one(&maker, look).await, one(&other, look).await), ("off".into(), "off".into()));
+        assert_eq!(
+            (one(&maker, look).await, one(&other, look).await),
+            ("off".into(), "off".into())
+        );
     }
 }

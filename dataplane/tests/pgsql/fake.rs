@@ -59,7 +59,13 @@ impl Fake {
                 let mut life = shared.life.subscribe();
                 shared.open.fetch_add(1, Ordering::SeqCst);
                 tokio::spawn(async move {
-                    let mut session = Session { socket, buffer: Vec::new(), status: TransactionStatus::Idle, shared, sql: String::new() };
+                    let mut session = Session {
+                        socket,
+                        buffer: Vec::new(),
+                        status: TransactionStatus::Idle,
+                        shared,
+                        sql: String::new(),
+                    };
                     tokio::select! {
                         _ = session.serve() => {}
                         // The socket closes as that of a killed process does.
@@ -77,7 +83,10 @@ impl Fake {
     /// Kills all connections, as the end of the process does.
     pub(crate) async fn kill(&self) {
         self.shared.life.send_modify(|life| *life += 1);
-        until("the connections are closed", || self.shared.open.load(Ordering::SeqCst) == 0).await;
+        until("the connections are closed", || {
+            self.shared.open.load(Ordering::SeqCst) == 0
+        })
+        .await;
     }
 
     /// Whether cancel requests have their effect.
@@ -92,7 +101,13 @@ impl Fake {
 
     /// How often `sql` was to be run.
     pub(crate) fn runs(&self, sql: &str) -> usize {
-        self.shared.run.lock().expect("nobody panics while holding it").iter().filter(|run| *run == sql).count()
+        self.shared
+            .run
+            .lock()
+            .expect("nobody panics while holding it")
+            .iter()
+            .filter(|run| *run == sql)
+            .count()
     }
 
     /// Waits until `sql` is being run.
@@ -102,12 +117,18 @@ impl Fake {
 
     /// Waits for COPY data.
     pub(crate) async fn copied(&self) {
-        until("COPY data", || self.shared.copied.load(Ordering::SeqCst) > 0).await;
+        until("COPY data", || {
+            self.shared.copied.load(Ordering::SeqCst) > 0
+        })
+        .await;
     }
 
     /// Waits until so many cancel requests have come.
     pub(crate) async fn cancelled(&self, count: usize) {
-        until("a cancel request", || self.shared.cancels.load(Ordering::SeqCst) >= count).await;
+        until("a cancel request", || {
+            self.shared.cancels.load(Ordering::SeqCst) >= count
+        })
+        .await;
     }
 }
 
@@ -156,7 +177,8 @@ impl Session {
         self.write(&out).await?;
         loop {
             let (tag, body) = self.next().await?;
-            let message = FrontendMessage::decode(frame::Frame { tag, body: &body }).map_err(|_| Gone)?;
+            let message =
+                FrontendMessage::decode(frame::Frame { tag, body: &body }).map_err(|_| Gone)?;
             let mut out = Vec::new();
             match message {
                 FrontendMessage::Query(sql) => {
@@ -184,13 +206,19 @@ impl Session {
     }
 
     async fn run(&mut self, sql: &str) -> Result<(), Gone> {
-        self.shared.run.lock().expect("nobody panics while holding it").push(sql.to_owned());
+        self.shared
+            .run
+            .lock()
+            .expect("nobody panics while holding it")
+            .push(sql.to_owned());
         let mut cancelled = self.shared.cancelled.subscribe();
         cancelled.mark_unchanged();
         let mut out = Vec::new();
         if sql.contains("pg_listening_channels") {
             let mut notification = Vec::new();
-            frame::encode(&mut notification, b'A', |out| out.extend_from_slice(b"\0\0\0\x09news\0late\0"));
+            frame::encode(&mut notification, b'A', |out| {
+                out.extend_from_slice(b"\0\0\0\x09news\0late\0")
+            });
             self.write(&notification).await?;
         }
         let row = |out: &mut Vec<u8>| backend::data_row(out, [Some(&b"1"[..])].into_iter());
@@ -209,7 +237,11 @@ impl Session {
                 frame::encode(&mut out, b'd', |out| out.extend_from_slice(b"1\n"));
             }
             "alien" => backend::bind_complete(&mut out),
-            "select bye" => ErrorFields::fatal("57P01", "terminating connection due to administrator command").encode(&mut out),
+            "select bye" => ErrorFields::fatal(
+                "57P01",
+                "terminating connection due to administrator command",
+            )
+            .encode(&mut out),
             _ => {}
         }
         if sql == "select bye" {

@@ -23,29 +23,70 @@ const READY: &[u8] = b"Z\0\0\0\x05I";
 
 /// What a server sends in answer to the first `SELECT 1`.
 const ANSWERS: &[(&str, &[&[u8]])] = &[
-    ("an answer behind the answer", &[b"C\0\0\0\x0dSELECT 1\0", READY, b"C\0\0\0\x0dSELECT 2\0", READY]),
+    (
+        "an answer behind the answer",
+        &[
+            b"C\0\0\0\x0dSELECT 1\0",
+            READY,
+            b"C\0\0\0\x0dSELECT 2\0",
+            READY,
+        ],
+    ),
     ("ready twice", &[b"C\0\0\0\x0dSELECT 1\0", READY, READY]),
     ("BindComplete", &[b"2\0\0\0\x04"]),
     ("a request for the password", &[b"R\0\0\0\x08\0\0\0\x03"]),
     ("a length below its own", &[b"C\0\0\0\x03"]),
-    ("a length of two gigabytes, and the end", &[b"C\x7f\xff\xff\xff"]),
+    (
+        "a length of two gigabytes, and the end",
+        &[b"C\x7f\xff\xff\xff"],
+    ),
     ("a negative length", &[b"D\xff\xff\xff\xff"]),
     ("an error without its end", &[b"E\0\0\0\x08Mno\0", READY]),
-    ("no transaction status", &[b"C\0\0\0\x0dSELECT 1\0", b"Z\0\0\0\x04"]),
-    ("an unknown transaction status", &[b"C\0\0\0\x0dSELECT 1\0", b"Z\0\0\0\x05?"]),
-    ("a parameter without a value", &[b"S\0\0\0\x06ab", b"C\0\0\0\x0dSELECT 1\0", READY]),
+    (
+        "no transaction status",
+        &[b"C\0\0\0\x0dSELECT 1\0", b"Z\0\0\0\x04"],
+    ),
+    (
+        "an unknown transaction status",
+        &[b"C\0\0\0\x0dSELECT 1\0", b"Z\0\0\0\x05?"],
+    ),
+    (
+        "a parameter without a value",
+        &[b"S\0\0\0\x06ab", b"C\0\0\0\x0dSELECT 1\0", READY],
+    ),
     ("a COPY that nobody asked for", &[b"W\0\0\0\x07\0\0\0"]),
-    ("data behind the end of a COPY", &[b"H\0\0\0\x07\0\0\0", b"c\0\0\0\x04", b"C\0\0\0\x0bCOPY 1\0", READY, ROW]),
+    (
+        "data behind the end of a COPY",
+        &[
+            b"H\0\0\0\x07\0\0\0",
+            b"c\0\0\0\x04",
+            b"C\0\0\0\x0bCOPY 1\0",
+            READY,
+            ROW,
+        ],
+    ),
 ];
 
 /// What a server sends in answer to the start-up packet.
 const LOGINS: &[(&str, &[&[u8]])] = &[
-    ("nothing but an error without SQLSTATE", &[b"E\0\0\0\x09Mno\0\0"]),
+    (
+        "nothing but an error without SQLSTATE",
+        &[b"E\0\0\0\x09Mno\0\0"],
+    ),
     ("an unknown method", &[b"R\0\0\0\x08\0\0\0\x63"]),
-    ("a SCRAM challenge at once", &[b"R\0\0\0\x10\0\0\0\x0br=x,s=,i"]),
+    (
+        "a SCRAM challenge at once",
+        &[b"R\0\0\0\x10\0\0\0\x0br=x,s=,i"],
+    ),
     ("a row", &[ROW]),
-    ("OK, and a length of two gigabytes", &[b"R\0\0\0\x08\0\0\0\0", b"S\x7f\xff\xff\xff"]),
-    ("OK, and something behind ReadyForQuery", &[b"R\0\0\0\x08\0\0\0\0", READY, ROW]),
+    (
+        "OK, and a length of two gigabytes",
+        &[b"R\0\0\0\x08\0\0\0\0", b"S\x7f\xff\xff\xff"],
+    ),
+    (
+        "OK, and something behind ReadyForQuery",
+        &[b"R\0\0\0\x08\0\0\0\0", READY, ROW],
+    ),
 ];
 
 /// A server whose first connection attacks; the others answer every query with `SELECT 1`.
@@ -72,7 +113,12 @@ impl Hostile {
 }
 
 /// Speaks with one client. The first one gets what is given here; where that is empty, and later, the right words.
-fn serve(mut socket: TcpStream, count: &AtomicUsize, login: &[&[u8]], answer: &[&[u8]]) -> Option<()> {
+fn serve(
+    mut socket: TcpStream,
+    count: &AtomicUsize,
+    login: &[&[u8]],
+    answer: &[&[u8]],
+) -> Option<()> {
     let mut bytes = Vec::new();
     let mut buffer = [0; 4096];
     let mut more = |socket: &mut TcpStream, bytes: &mut Vec<u8>| {
@@ -91,7 +137,11 @@ fn serve(mut socket: TcpStream, count: &AtomicUsize, login: &[&[u8]], answer: &[
     }
     bytes.clear();
     let is_first = count.fetch_add(1, Ordering::SeqCst) == 0;
-    let (login, mut answer) = if is_first { (login, answer) } else { (&[][..], &[][..]) };
+    let (login, mut answer) = if is_first {
+        (login, answer)
+    } else {
+        (&[][..], &[][..])
+    };
     let mut out = Vec::new();
     if login.is_empty() {
         backend::authentication_ok(&mut out);
@@ -107,7 +157,9 @@ fn serve(mut socket: TcpStream, count: &AtomicUsize, login: &[&[u8]], answer: &[
             if tag == b'Q' {
                 let right: &[&[u8]] = &[b"C\0\0\0\x0dSELECT 1\0", READY];
                 let answer = std::mem::take(&mut answer);
-                socket.write_all(&if answer.is_empty() { right } else { answer }.concat()).ok()?;
+                socket
+                    .write_all(&if answer.is_empty() { right } else { answer }.concat())
+                    .ok()?;
             }
         }
         more(&mut socket, &mut bytes)?;
@@ -118,7 +170,11 @@ fn serve(mut socket: TcpStream, count: &AtomicUsize, login: &[&[u8]], answer: &[
 async fn answer(client: &mut Raw) -> String {
     ask(client, "SELECT 1").await;
     let tags = client.tags().await;
-    if tags.ends_with("ZI") { tags } else { format!("{tags}.") }
+    if tags.ends_with("ZI") {
+        tags
+    } else {
+        format!("{tags}.")
+    }
 }
 
 #[tokio::test]
@@ -126,12 +182,24 @@ async fn what_a_hostile_server_says_reaches_nobody_else() {
     for (name, parts) in ANSWERS {
         let server = Hostile::start(&[], parts);
         // Some answers never end.
-        let variables = Variables { default_query_timeout: Duration::from_millis(500), ..quick() };
-        let plane = Setup { servers: vec![(WRITER, server.port, 1)], variables: Some(variables), ..Setup::default() }.start();
+        let variables = Variables {
+            default_query_timeout: Duration::from_millis(500),
+            ..quick()
+        };
+        let plane = Setup {
+            servers: vec![(WRITER, server.port, 1)],
+            variables: Some(variables),
+            ..Setup::default()
+        }
+        .start();
         let (mut victim, mut other) = (Raw::login(&plane).await, Raw::login(&plane).await);
         let _seen = answer(&mut victim).await;
         assert_eq!(answer(&mut other).await, "CZI", "{name}");
-        assert_eq!(server.connections.load(Ordering::SeqCst), 2, "{name}: the hostile connection is not used again");
+        assert_eq!(
+            server.connections.load(Ordering::SeqCst),
+            2,
+            "{name}: the hostile connection is not used again"
+        );
     }
 }
 
@@ -139,19 +207,40 @@ async fn what_a_hostile_server_says_reaches_nobody_else() {
 #[tokio::test]
 async fn an_error_without_sqlstate_is_an_error() {
     let server = Hostile::start(&[], &[b"E\0\0\0\x09Mno\0\0", READY]);
-    let plane = Setup { servers: vec![(WRITER, server.port, 1)], variables: Some(quick()), ..Setup::default() }.start();
+    let plane = Setup {
+        servers: vec![(WRITER, server.port, 1)],
+        variables: Some(quick()),
+        ..Setup::default()
+    }
+    .start();
     let mut client = Raw::login(&plane).await;
-    assert_eq!((answer(&mut client).await, answer(&mut client).await), ("EZI".to_owned(), "CZI".to_owned()));
+    assert_eq!(
+        (answer(&mut client).await, answer(&mut client).await),
+        ("EZI".to_owned(), "CZI".to_owned())
+    );
 }
 
 #[tokio::test]
 async fn a_login_at_a_hostile_server_is_given_up() {
     for (name, parts) in LOGINS {
         let server = Hostile::start(parts, &[]);
-        let variables = Variables { shun_on_failures: 0, connect_retries_on_failure: 3, ..quick() };
-        let plane = Setup { servers: vec![(WRITER, server.port, 1)], variables: Some(variables), ..Setup::default() }.start();
+        let variables = Variables {
+            shun_on_failures: 0,
+            connect_retries_on_failure: 3,
+            ..quick()
+        };
+        let plane = Setup {
+            servers: vec![(WRITER, server.port, 1)],
+            variables: Some(variables),
+            ..Setup::default()
+        }
+        .start();
         let mut client = Raw::login(&plane).await;
-        assert_eq!(answer(&mut client).await, "CZI", "{name}: another attempt is made");
+        assert_eq!(
+            answer(&mut client).await,
+            "CZI",
+            "{name}: another attempt is made"
+        );
     }
 }
 
@@ -159,10 +248,20 @@ async fn a_login_at_a_hostile_server_is_given_up() {
 #[tokio::test]
 async fn published_attacks_of_clients_find_nothing() {
     let server = Hostile::start(&[], &[b"C\0\0\0\x0dSELECT 1\0", READY]);
-    let plane = Setup { servers: vec![(WRITER, server.port, 1)], variables: Some(quick()), ..Setup::default() }.start();
+    let plane = Setup {
+        servers: vec![(WRITER, server.port, 1)],
+        variables: Some(quick()),
+        ..Setup::default()
+    }
+    .start();
     let start = |parameters: &[(&str, &str)]| {
         let mut out = Vec::new();
-        startup::startup_message(&mut out, [("user", "demo"), ("database", "demo")].into_iter().chain(parameters.iter().copied()));
+        startup::startup_message(
+            &mut out,
+            [("user", "demo"), ("database", "demo")]
+                .into_iter()
+                .chain(parameters.iter().copied()),
+        );
         out
     };
     let password_first = {
@@ -171,11 +270,23 @@ async fn published_attacks_of_clients_find_nothing() {
         out
     };
     let attacks: [(&str, Vec<u8>); 5] = [
-        ("CVE-2026-107348: a length above 2^31", b"\xff\xff\xff\xf0\0\x03\0\0".to_vec()),
-        ("CVE-2026-107349: an option without a name", start(&[("options", "-c=")])),
-        ("CVE-2026-6664: a SCRAM message with an absurd length", [start(&[]), b"p\xff\xff\xff\xffSCRAM".to_vec()].concat()),
+        (
+            "CVE-2026-107348: a length above 2^31",
+            b"\xff\xff\xff\xf0\0\x03\0\0".to_vec(),
+        ),
+        (
+            "CVE-2026-107349: an option without a name",
+            start(&[("options", "-c=")]),
+        ),
+        (
+            "CVE-2026-6664: a SCRAM message with an absurd length",
+            [start(&[]), b"p\xff\xff\xff\xffSCRAM".to_vec()].concat(),
+        ),
         ("a password before the start-up packet", password_first),
-        ("CVE-2021-3935: plain bytes behind a request for TLS", [b"\0\0\0\x08\x04\xd2\x16\x2f".to_vec(), start(&[])].concat()),
+        (
+            "CVE-2021-3935: plain bytes behind a request for TLS",
+            [b"\0\0\0\x08\x04\xd2\x16\x2f".to_vec(), start(&[])].concat(),
+        ),
     ];
     for (name, bytes) in attacks {
         let mut raw = Raw::open(&plane).await;
@@ -190,12 +301,15 @@ async fn published_attacks_of_clients_find_nothing() {
 /// CVE-2026-107350: the second packet's user was logged in with the first one's password.
 async fn second_start_up_packet(plane: &crate::support::Plane) {
     let mut raw = Raw::open(plane).await;
-    raw.send(|out| startup::startup_message(out, [("user", "demo"), ("database", "nowhere")])).await;
+    raw.send(|out| startup::startup_message(out, [("user", "demo"), ("database", "nowhere")]))
+        .await;
     let (_, challenge) = raw.next().await.expect("a request for a password");
     let mut first = Vec::new();
     let mut auth = ClientAuth::new("demo", "demo", CleartextPolicy::Refuse);
-    auth.on_request(&challenge, &[7; 18], &mut first).expect("SCRAM is spoken");
-    raw.send(|out| startup::startup_message(out, [("user", "postgres"), ("database", "demo")])).await;
+    auth.on_request(&challenge, &[7; 18], &mut first)
+        .expect("SCRAM is spoken");
+    raw.send(|out| startup::startup_message(out, [("user", "postgres"), ("database", "demo")]))
+        .await;
     let mut last = None;
     while let Some((tag, body)) = raw.next().await {
         last = Some((tag, body));

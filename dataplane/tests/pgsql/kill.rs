@@ -1,5 +1,8 @@
 //! `pg_terminate_backend` and `pg_cancel_backend` of the ids that drivers show.
-#![allow(clippy::unwrap_used, reason = "a step that fails is the test's failure")]
+#![allow(
+    clippy::unwrap_used,
+    reason = "a step that fails is the test's failure"
+)]
 
 use quorumsql_chaos::servers::Postgres;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
@@ -11,7 +14,10 @@ use crate::support::{Plane, Setup, config_at, connect, one, told, until};
 #[tokio::test]
 async fn a_session_is_ended_by_the_id_that_its_driver_shows() {
     let server = Postgres::start(&[]);
-    let _made = server.root("demo", "CREATE ROLE guest LOGIN PASSWORD 'guest'; CREATE TABLE t (i int)");
+    let _made = server.root(
+        "demo",
+        "CREATE ROLE guest LOGIN PASSWORD 'guest'; CREATE TABLE t (i int)",
+    );
     let plane = Setup::writer(&server, 10).user("guest", "guest").start();
     a_statement_is_cancelled_and_a_transaction_rolled_back(&server, &plane).await;
     each_row_tells_of_its_own_session(&plane).await;
@@ -34,29 +40,82 @@ async fn run(raw: &mut Raw, sql: &str) -> String {
 
 async fn a_statement_is_cancelled_and_a_transaction_rolled_back(server: &Postgres, plane: &Plane) {
     let ((mut victim, id), killer) = (login(plane).await, plane.client().await);
-    let sleeping = || server.root("demo", "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'").trim() == "1";
-    victim.send(|out| frontend::query(out, b"SELECT pg_sleep(60)")).await;
+    let sleeping = || {
+        server
+            .root(
+                "demo",
+                "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'",
+            )
+            .trim()
+            == "1"
+    };
+    victim
+        .send(|out| frontend::query(out, b"SELECT pg_sleep(60)"))
+        .await;
     until("it runs", sleeping).await;
-    assert_eq!(one(&killer, &format!("SELECT pg_cancel_backend({id})")).await, "t");
+    assert_eq!(
+        one(&killer, &format!("SELECT pg_cancel_backend({id})")).await,
+        "t"
+    );
     assert_eq!(victim.tags().await, "TEZI");
 
-    assert_eq!(run(&mut victim, "BEGIN; INSERT INTO t VALUES (1)").await, "CCZT");
-    victim.send(|out| frontend::query(out, b"SELECT pg_sleep(60)")).await;
+    assert_eq!(
+        run(&mut victim, "BEGIN; INSERT INTO t VALUES (1)").await,
+        "CCZT"
+    );
+    victim
+        .send(|out| frontend::query(out, b"SELECT pg_sleep(60)"))
+        .await;
     until("it runs", sleeping).await;
     killer.batch_execute("BEGIN").await.unwrap();
-    assert!(killer.query_one("SELECT pg_terminate_backend($1)", &[&id]).await.unwrap().get::<_, bool>(0));
+    assert!(
+        killer
+            .query_one("SELECT pg_terminate_backend($1)", &[&id])
+            .await
+            .unwrap()
+            .get::<_, bool>(0)
+    );
     assert_eq!(victim.last_words().await.0, "57P01");
     until("the server has stopped it", || !sleeping()).await;
     assert_eq!(one(&killer, "SELECT count(*) FROM t").await, "0");
 }
 
 async fn each_row_tells_of_its_own_session(plane: &Plane) {
-    let ((mut first, a), (mut second, b), (mut spared, c)) = (login(plane).await, login(plane).await, login(plane).await);
-    let ids = vec![Some(a ^ 1 << 23), Some(a), None, Some(-c), Some(b), Some(99 << 24 | 1)];
-    let rows = plane.client().await.query("SELECT pg_terminate_backend(n) FROM unnest($1::int[]) n", &[&ids]).await.unwrap();
+    let ((mut first, a), (mut second, b), (mut spared, c)) =
+        (login(plane).await, login(plane).await, login(plane).await);
+    let ids = vec![
+        Some(a ^ 1 << 23),
+        Some(a),
+        None,
+        Some(-c),
+        Some(b),
+        Some(99 << 24 | 1),
+    ];
+    let rows = plane
+        .client()
+        .await
+        .query(
+            "SELECT pg_terminate_backend(n) FROM unnest($1::int[]) n",
+            &[&ids],
+        )
+        .await
+        .unwrap();
     let results: Vec<Option<bool>> = rows.iter().map(|row| row.get(0)).collect();
-    assert_eq!(results, [Some(false), Some(true), None, Some(false), Some(true), Some(false)]);
-    assert_eq!([first.last_words().await.0, second.last_words().await.0], ["57P01", "57P01"]);
+    assert_eq!(
+        results,
+        [
+            Some(false),
+            Some(true),
+            None,
+            Some(false),
+            Some(true),
+            Some(false)
+        ]
+    );
+    assert_eq!(
+        [first.last_words().await.0, second.last_words().await.0],
+        ["57P01", "57P01"]
+    );
     assert_eq!(run(&mut spared, "SELECT 1").await, "TDCZI");
 }
 
@@ -73,38 +132,75 @@ async fn no_row_of_another_statement_is_changed(plane: &Plane) {
         frontend::sync(out);
     };
     killer.send(batch).await;
-    assert_eq!(killer.tags_until(b'C').await + &killer.tags_until(b'2').await, "12C12");
-    assert_eq!(killer.next().await, Some((b'D', b"\0\x01\0\0\0\x01f".to_vec())));
+    assert_eq!(
+        killer.tags_until(b'C').await + &killer.tags_until(b'2').await,
+        "12C12"
+    );
+    assert_eq!(
+        killer.next().await,
+        Some((b'D', b"\0\x01\0\0\0\x01f".to_vec()))
+    );
     assert_eq!(killer.tags().await, "CZI");
 }
 
 async fn who_may_not_ends_nobody(server: &Postgres, plane: &Plane) {
     let (mut victim, id) = login(plane).await;
-    let guest = connect(config_at(plane.port).user("guest").password("guest")).await.unwrap();
+    let guest = connect(config_at(plane.port).user("guest").password("guest"))
+        .await
+        .unwrap();
     let call = format!("SELECT pg_terminate_backend({id})");
     assert_eq!(one(&guest, &call).await, "f", "another user");
 
-    let _revoked = server.root("demo", "REVOKE EXECUTE ON FUNCTION pg_terminate_backend FROM PUBLIC");
+    let _revoked = server.root(
+        "demo",
+        "REVOKE EXECUTE ON FUNCTION pg_terminate_backend FROM PUBLIC",
+    );
     let killer = plane.client().await;
     killer.batch_execute("SET ROLE guest").await.unwrap();
-    assert_eq!(told(&killer.simple_query(&call).await.unwrap_err()).0, "42501", "the server forbids the call");
+    assert_eq!(
+        told(&killer.simple_query(&call).await.unwrap_err()).0,
+        "42501",
+        "the server forbids the call"
+    );
 
-    victim.send(|out| frontend::query(out, format!("SELECT pg_terminate_backend({})", id ^ 1 << 23).as_bytes())).await;
+    victim
+        .send(|out| {
+            frontend::query(
+                out,
+                format!("SELECT pg_terminate_backend({})", id ^ 1 << 23).as_bytes(),
+            )
+        })
+        .await;
     let (_columns, (tag, warning)) = (victim.next().await, victim.next().await.unwrap());
     assert_eq!(tag, b'N');
-    assert_eq!(ErrorFields::decode(&warning).unwrap().message, format!("PID {} is not a PostgreSQL backend process", id ^ 1 << 23));
+    assert_eq!(
+        ErrorFields::decode(&warning).unwrap().message,
+        format!("PID {} is not a PostgreSQL backend process", id ^ 1 << 23)
+    );
     assert_eq!(victim.tags().await, "DCZI");
 }
 
 async fn a_session_ends_itself(plane: &Plane) {
     let (mut raw, id) = login(plane).await;
-    assert_eq!(run(&mut raw, &format!("SELECT pg_terminate_backend({id})")).await, "TE");
+    assert_eq!(
+        run(&mut raw, &format!("SELECT pg_terminate_backend({id})")).await,
+        "TE"
+    );
 }
 
 async fn a_message_that_is_being_thrown_away_delays_nothing(plane: &Plane) {
     let (mut victim, id) = login(plane).await;
-    victim.send(|out| out.extend_from_slice(b"Q\x40\0\0\0SELECT")).await;
+    victim
+        .send(|out| out.extend_from_slice(b"Q\x40\0\0\0SELECT"))
+        .await;
     assert_eq!(victim.tags().await, "EZI", "it is too long");
-    assert_eq!(one(&plane.client().await, &format!("SELECT pg_terminate_backend({id})")).await, "t");
+    assert_eq!(
+        one(
+            &plane.client().await,
+            &format!("SELECT pg_terminate_backend({id})")
+        )
+        .await,
+        "t"
+    );
     assert_eq!(victim.last_words().await.0, "57P01");
 }

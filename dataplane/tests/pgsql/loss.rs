@@ -20,7 +20,14 @@ async fn an_idle_connection_that_died_is_replaced() {
     for _ in 0..3 {
         assert_eq!(one(&client, "SELECT 1").await, "1");
         let _killed = server.root("demo", KILL);
-        while server.root("demo", "SELECT count(*) FROM pg_stat_activity WHERE usename = 'demo'").trim() != "0" {}
+        while server
+            .root(
+                "demo",
+                "SELECT count(*) FROM pg_stat_activity WHERE usename = 'demo'",
+            )
+            .trim()
+            != "0"
+        {}
     }
     assert_eq!(one(&client, "SELECT 1").await, "1");
 }
@@ -38,7 +45,13 @@ async fn a_running_statement_fails_and_the_session_goes_on() {
         }
     });
     let (result, server) = tokio::join!(running, kill);
-    assert_eq!(told(&result.unwrap_err()), ("08006".into(), "Lost connection to PostgreSQL server during query".into()));
+    assert_eq!(
+        told(&result.unwrap_err()),
+        (
+            "08006".into(),
+            "Lost connection to PostgreSQL server during query".into()
+        )
+    );
     assert_eq!(one(&client, "SELECT 1").await, "1");
     drop(server);
 }
@@ -47,8 +60,14 @@ const ROLLED_BACK: &str = "40001";
 
 /// Begins a transaction that writes, and has its server taken away.
 async fn lose_a_transaction(server: &Postgres, plane: &Plane, client: &Client) {
-    client.simple_query("BEGIN").await.expect("a transaction begins");
-    client.simple_query("INSERT INTO lost VALUES (1)").await.expect("a row is written");
+    client
+        .simple_query("BEGIN")
+        .await
+        .expect("a transaction begins");
+    client
+        .simple_query("INSERT INTO lost VALUES (1)")
+        .await
+        .expect("a row is written");
     let _killed = server.root("demo", KILL);
     until("the loss is noticed", || plane.used() == 0).await;
 }
@@ -57,12 +76,27 @@ async fn lose_a_transaction(server: &Postgres, plane: &Plane, client: &Client) {
 async fn a_lost_transaction_tells_why_and_reads_as_failed_until_it_is_ended() {
     let (server, plane) = in_front_of_server(2);
     let client = plane.client().await;
-    client.simple_query("CREATE TABLE lost (i int)").await.unwrap();
+    client
+        .simple_query("CREATE TABLE lost (i int)")
+        .await
+        .unwrap();
     lose_a_transaction(&server, &plane, &client).await;
     let (code, text) = told(&client.simple_query("SELECT 2").await.unwrap_err());
-    assert_eq!((code.as_str(), text.as_str()), (ROLLED_BACK, "transaction rolled back: the connection to its server was lost"));
-    assert_eq!(told(&client.query("SELECT 2", &[]).await.unwrap_err()).0, "25P02");
-    assert_eq!(told(&client.simple_query("SAVEPOINT s").await.unwrap_err()).0, "25P02");
+    assert_eq!(
+        (code.as_str(), text.as_str()),
+        (
+            ROLLED_BACK,
+            "transaction rolled back: the connection to its server was lost"
+        )
+    );
+    assert_eq!(
+        told(&client.query("SELECT 2", &[]).await.unwrap_err()).0,
+        "25P02"
+    );
+    assert_eq!(
+        told(&client.simple_query("SAVEPOINT s").await.unwrap_err()).0,
+        "25P02"
+    );
     client.simple_query("ROLLBACK").await.unwrap();
     assert_eq!(one(&client, "SELECT 3").await, "3");
 }
@@ -71,21 +105,57 @@ async fn a_lost_transaction_tells_why_and_reads_as_failed_until_it_is_ended() {
 async fn a_commit_behind_the_loss_of_its_server_never_succeeds() {
     let (server, plane) = in_front_of_server(2);
     let client = plane.client().await;
-    client.simple_query("CREATE TABLE lost (i int)").await.unwrap();
-    for commit in ["COMMIT", "END", "commit work", "COMMIT AND CHAIN", "PREPARE TRANSACTION 'x'"] {
+    client
+        .simple_query("CREATE TABLE lost (i int)")
+        .await
+        .unwrap();
+    for commit in [
+        "COMMIT",
+        "END",
+        "commit work",
+        "COMMIT AND CHAIN",
+        "PREPARE TRANSACTION 'x'",
+    ] {
         lose_a_transaction(&server, &plane, &client).await;
-        assert_eq!(told(&client.simple_query(commit).await.unwrap_err()).0, ROLLED_BACK, "{commit}");
-        assert_eq!(one(&client, "SELECT count(*) FROM lost").await, "0", "{commit}: the session goes on");
+        assert_eq!(
+            told(&client.simple_query(commit).await.unwrap_err()).0,
+            ROLLED_BACK,
+            "{commit}"
+        );
+        assert_eq!(
+            one(&client, "SELECT count(*) FROM lost").await,
+            "0",
+            "{commit}: the session goes on"
+        );
         lose_a_transaction(&server, &plane, &client).await;
-        assert_eq!(told(&client.execute(commit, &[]).await.unwrap_err()).0, ROLLED_BACK, "{commit} by protocol");
-        assert_eq!(one(&client, "SELECT count(*) FROM lost").await, "0", "{commit} by protocol: the session goes on");
+        assert_eq!(
+            told(&client.execute(commit, &[]).await.unwrap_err()).0,
+            ROLLED_BACK,
+            "{commit} by protocol"
+        );
+        assert_eq!(
+            one(&client, "SELECT count(*) FROM lost").await,
+            "0",
+            "{commit} by protocol: the session goes on"
+        );
     }
     let prepared = client.prepare("COMMIT").await.unwrap();
     lose_a_transaction(&server, &plane, &client).await;
-    assert_eq!(told(&client.execute(&prepared, &[]).await.unwrap_err()).0, ROLLED_BACK, "prepared before");
+    assert_eq!(
+        told(&client.execute(&prepared, &[]).await.unwrap_err()).0,
+        ROLLED_BACK,
+        "prepared before"
+    );
     lose_a_transaction(&server, &plane, &client).await;
-    assert_eq!(told(&client.simple_query("SELECT 1").await.unwrap_err()).0, ROLLED_BACK);
-    assert_eq!(told(&client.simple_query("COMMIT").await.unwrap_err()).0, ROLLED_BACK, "also for who has not listened");
+    assert_eq!(
+        told(&client.simple_query("SELECT 1").await.unwrap_err()).0,
+        ROLLED_BACK
+    );
+    assert_eq!(
+        told(&client.simple_query("COMMIT").await.unwrap_err()).0,
+        ROLLED_BACK,
+        "also for who has not listened"
+    );
     lose_a_transaction(&server, &plane, &client).await;
     client.simple_query("ROLLBACK").await.unwrap();
     assert_eq!(one(&client, "SELECT count(*) FROM lost").await, "0");
@@ -95,15 +165,24 @@ async fn a_commit_behind_the_loss_of_its_server_never_succeeds() {
 async fn a_commit_behind_offline_hard_is_an_error() {
     let (_server, plane) = in_front_of_server(2);
     let client = plane.client().await;
-    client.simple_query("CREATE TABLE lost (i int)").await.unwrap();
+    client
+        .simple_query("CREATE TABLE lost (i int)")
+        .await
+        .unwrap();
     for is_told in [true, false] {
         client.simple_query("BEGIN").await.unwrap();
-        client.simple_query("INSERT INTO lost VALUES (1)").await.unwrap();
+        client
+            .simple_query("INSERT INTO lost VALUES (1)")
+            .await
+            .unwrap();
         plane.set_status(ServerStatus::OfflineHard);
         if is_told {
             until("the connection is cut", || plane.used() == 0).await;
         }
-        assert_eq!(told(&client.simple_query("COMMIT").await.unwrap_err()).0, ROLLED_BACK);
+        assert_eq!(
+            told(&client.simple_query("COMMIT").await.unwrap_err()).0,
+            ROLLED_BACK
+        );
         plane.set_status(ServerStatus::Online);
     }
     assert_eq!(one(&client, "SELECT count(*) FROM lost").await, "0");
@@ -113,13 +192,19 @@ async fn a_commit_behind_offline_hard_is_an_error() {
 async fn a_pinned_session_ends_with_its_connection() {
     let (server, plane) = in_front_of_server(2);
     let client = plane.client().await;
-    client.simple_query("CREATE TEMP TABLE t (i int)").await.unwrap();
+    client
+        .simple_query("CREATE TEMP TABLE t (i int)")
+        .await
+        .unwrap();
     let _killed = server.root("demo", KILL);
     let error = client.simple_query("SELECT * FROM t").await.unwrap_err();
     if let Some(told) = error.as_db_error() {
         assert_eq!(
             (told.code().code(), told.message()),
-            ("57P01", "connection to server lost together with connection state (temporary table)")
+            (
+                "57P01",
+                "connection to server lost together with connection state (temporary table)"
+            )
         );
     }
     while !client.is_closed() {
@@ -131,7 +216,13 @@ async fn a_pinned_session_ends_with_its_connection() {
 #[tokio::test]
 async fn a_session_that_a_rule_pins_ends_with_its_connection() {
     let server = Postgres::start(&[]);
-    let plane = Setup::writer(&server, 1).rule(RuleRow { rule_id: 1, multiplex: Some(0), ..RuleRow::default() }).start();
+    let plane = Setup::writer(&server, 1)
+        .rule(RuleRow {
+            rule_id: 1,
+            multiplex: Some(0),
+            ..RuleRow::default()
+        })
+        .start();
     let mut raw = Raw::login(&plane).await;
     raw.send(|out| frontend::query(out, b"SELECT 1")).await;
     assert_eq!(raw.tags().await, "TDCZI");
@@ -146,11 +237,17 @@ async fn a_session_that_a_rule_pins_ends_with_its_connection() {
 async fn a_rollback_that_is_prepared_in_a_lost_transaction_ends_later_ones() {
     let (server, plane) = in_front_of_server(2);
     let client = plane.client().await;
-    client.simple_query("CREATE TABLE lost (i int)").await.unwrap();
+    client
+        .simple_query("CREATE TABLE lost (i int)")
+        .await
+        .unwrap();
     lose_a_transaction(&server, &plane, &client).await;
     let rollback = client.prepare("ROLLBACK").await.unwrap();
     client.execute(&rollback, &[]).await.unwrap();
-    client.simple_query("BEGIN; INSERT INTO lost VALUES (2)").await.unwrap();
+    client
+        .simple_query("BEGIN; INSERT INTO lost VALUES (2)")
+        .await
+        .unwrap();
     client.execute(&rollback, &[]).await.unwrap();
     assert_eq!(one(&client, "SELECT count(*) FROM lost").await, "0");
 }
@@ -162,9 +259,17 @@ async fn a_rollback_and_chain_whose_server_is_lost_fails() {
     let mut raw = Raw::login(&plane).await;
     raw.send(|out| frontend::query(out, b"BEGIN")).await;
     assert_eq!(raw.tags().await, "CZT");
-    let backend = server.root("demo", "SELECT pid FROM pg_stat_activity WHERE query = 'BEGIN'").trim().parse().unwrap();
+    let backend = server
+        .root(
+            "demo",
+            "SELECT pid FROM pg_stat_activity WHERE query = 'BEGIN'",
+        )
+        .trim()
+        .parse()
+        .unwrap();
     signal_pid(backend, Signal::STOP);
-    raw.send(|out| frontend::query(out, b"ROLLBACK AND CHAIN")).await;
+    raw.send(|out| frontend::query(out, b"ROLLBACK AND CHAIN"))
+        .await;
     until("it is sent", || plane.queries() == 2).await;
     signal_pid(backend, Signal::KILL);
     assert_eq!(raw.tags().await, "EZE");
@@ -176,10 +281,19 @@ async fn a_begin_whose_server_is_lost_runs_on_another_connection() {
     let mut raw = Raw::login(&plane).await;
     raw.send(|out| frontend::query(out, b"SELECT 42")).await;
     assert_eq!(raw.tags().await, "TDCZI");
-    let backend = server.root("demo", "SELECT pid FROM pg_stat_activity WHERE query = 'SELECT 42'").trim().parse().unwrap();
+    let backend = server
+        .root(
+            "demo",
+            "SELECT pid FROM pg_stat_activity WHERE query = 'SELECT 42'",
+        )
+        .trim()
+        .parse()
+        .unwrap();
     signal_pid(backend, Signal::STOP);
     raw.send(|out| frontend::query(out, b"BEGIN")).await;
     until("it is sent", || plane.queries() == 2).await;
-    [Signal::TERM, Signal::CONT].into_iter().for_each(|signal| signal_pid(backend, signal));
+    [Signal::TERM, Signal::CONT]
+        .into_iter()
+        .for_each(|signal| signal_pid(backend, signal));
     assert_eq!(raw.tags().await, "CZT");
 }

@@ -18,7 +18,11 @@ async fn answer(raw: &mut Raw) -> Vec<String> {
                 let fields = ErrorFields::decode(&body).expect("a well-formed error");
                 seen.push(format!("E {} {}", fields.code, fields.message));
             }
-            b'D' | b'C' | b'Z' => seen.push(format!("{} {}", tag as char, String::from_utf8_lossy(&body))),
+            b'D' | b'C' | b'Z' => seen.push(format!(
+                "{} {}",
+                tag as char,
+                String::from_utf8_lossy(&body)
+            )),
             _ => seen.push((tag as char).to_string()),
         }
         if tag == b'Z' {
@@ -63,7 +67,10 @@ async fn compare(server: &Postgres, plane: &Plane, steps: &[Step]) {
             raw.send(|out| out.extend_from_slice(&bytes)).await;
             answers.push(answer(raw).await);
         }
-        assert_eq!(answers[1], answers[0], "through the proxy, and directly: {text:?}");
+        assert_eq!(
+            answers[1], answers[0],
+            "through the proxy, and directly: {text:?}"
+        );
     }
 }
 
@@ -125,12 +132,23 @@ async fn what_is_parsed_behind_a_discard_stays() {
     let (server, plane) = in_front_of_server(1);
     let (mut direct, mut through) = (Raw::login_at(server.port).await, Raw::login(&plane).await);
     let batches: [&[(&str, &str)]; 4] = [
-        &[("gone", "SELECT nothing"), ("", "SELECT pg_sleep(0.1)"), ("gone", "")],
-        &[("k", "SELECT nothing"), ("k", "SELECT 1"), ("k", "SELECT nothing")],
+        &[
+            ("gone", "SELECT nothing"),
+            ("", "SELECT pg_sleep(0.1)"),
+            ("gone", ""),
+        ],
+        &[
+            ("k", "SELECT nothing"),
+            ("k", "SELECT 1"),
+            ("k", "SELECT nothing"),
+        ],
         &[("", "DEALLOCATE ALL"), ("k", "SELECT 2"), ("k", "")],
         &[("", "DISCARD ALL"), ("k", "SELECT 3"), ("k", "")],
     ];
-    for (batch, synced) in batches.iter().flat_map(|batch| [(batch, false), (batch, true)]) {
+    for (batch, synced) in batches
+        .iter()
+        .flat_map(|batch| [(batch, false), (batch, true)])
+    {
         let mut answers = Vec::new();
         for raw in [&mut direct, &mut through] {
             raw.send(|out| {
@@ -158,14 +176,19 @@ async fn what_is_parsed_behind_a_discard_stays() {
     drop(through);
     let mut another = Raw::login(&plane).await;
     for sql in ["SELECT 2", "SELECT 3"] {
-        another.send(|out| encode(&Step::Parse("k", sql), out)).await;
+        another
+            .send(|out| encode(&Step::Parse("k", sql), out))
+            .await;
         another.send(|out| encode(&Step::Run("k"), out)).await;
         another.send(|out| encode(&Step::Close("k"), out)).await;
         let mut all = Vec::new();
         for _ in 0..3 {
             all.append(&mut answer(&mut another).await);
         }
-        assert!(all.iter().all(|line| !line.starts_with('E')), "{sql}: {all:?}");
+        assert!(
+            all.iter().all(|line| !line.starts_with('E')),
+            "{sql}: {all:?}"
+        );
     }
 }
 
@@ -173,13 +196,19 @@ async fn what_is_parsed_behind_a_discard_stays() {
 async fn nobody_reaches_the_statement_of_another_session() {
     let (_server, plane) = in_front_of_server(1);
     let (mut owner, mut other) = (Raw::login(&plane).await, Raw::login(&plane).await);
-    owner.send(|out| encode(&Step::Parse("mine", "SELECT 'secret'::text"), out)).await;
+    owner
+        .send(|out| encode(&Step::Parse("mine", "SELECT 'secret'::text"), out))
+        .await;
     assert_eq!(answer(&mut owner).await, ["1", "Z I"]);
     ask(&mut other, "SELECT name FROM pg_prepared_statements").await;
     let listed = answer(&mut other).await;
-    let name = listed[1].split_once("__qsql_").map(|(_, id)| format!("__qsql_{id}")).expect("it is on the shared connection");
+    let name = listed[1]
+        .split_once("__qsql_")
+        .map(|(_, id)| format!("__qsql_{id}"))
+        .expect("it is on the shared connection");
     let unknown = format!("E 26000 prepared statement \"{name}\" does not exist");
-    let reserved = "E 0A000 names of prepared statements that begin with \"__qsql_\" are reserved".to_owned();
+    let reserved =
+        "E 0A000 names of prepared statements that begin with \"__qsql_\" are reserved".to_owned();
     for sql in [
         format!("EXECUTE {name}"),
         format!("SELECT 1; EXECUTE {name}"),
@@ -188,7 +217,11 @@ async fn nobody_reaches_the_statement_of_another_session() {
         format!("PREPARE {name} AS SELECT 1"),
     ] {
         ask(&mut other, &sql).await;
-        assert_eq!(answer(&mut other).await, [reserved.clone(), "Z I".into()], "{sql}");
+        assert_eq!(
+            answer(&mut other).await,
+            [reserved.clone(), "Z I".into()],
+            "{sql}"
+        );
     }
     // The session has statements as text, so that names that the proxy does not know are the server's.
     ask(&mut other, "PREPARE t AS SELECT 1").await;

@@ -14,12 +14,20 @@ use crate::fake::Fake;
 use crate::support::{Plane, Setup, WRITER, quick, until};
 
 pub(crate) const LOST: &str = "08006 Lost connection to PostgreSQL server during query";
-pub(crate) const ROLLED_BACK: &str = "40001 transaction rolled back: the connection to its server was lost";
-pub(crate) const ABORTED: &str = "25P02 current transaction is aborted, commands ignored until end of transaction block";
-pub(crate) const UNKNOWN: &str = "08007 outcome of this transaction is unknown: the writer was lost before it answered";
+pub(crate) const ROLLED_BACK: &str =
+    "40001 transaction rolled back: the connection to its server was lost";
+pub(crate) const ABORTED: &str =
+    "25P02 current transaction is aborted, commands ignored until end of transaction block";
+pub(crate) const UNKNOWN: &str =
+    "08007 outcome of this transaction is unknown: the writer was lost before it answered";
 
 fn in_front_of(fake: &Fake, variables: Variables) -> Plane {
-    Setup { servers: vec![(WRITER, fake.port, 2)], variables: Some(variables), ..Setup::default() }.start()
+    Setup {
+        servers: vec![(WRITER, fake.port, 2)],
+        variables: Some(variables),
+        ..Setup::default()
+    }
+    .start()
 }
 
 /// Tags and errors up to the `ready`-th ReadyForQuery, whose status follows its tag, or the end (`.`).
@@ -255,18 +263,33 @@ async fn a_server_killed_in_every_phase() {
         let mut raw = Raw::login(&plane).await;
         for sql in phase.before {
             ask(&mut raw, sql).await;
-            assert!(read(&mut raw, 1).await.0.starts_with("CZ"), "{}: {sql}", phase.name);
+            assert!(
+                read(&mut raw, 1).await.0.starts_with("CZ"),
+                "{}: {sql}",
+                phase.name
+            );
         }
         raw.send(phase.reach).await;
         fake.reached(phase.at).await;
         fake.kill().await;
         let (tags, errors) = read(&mut raw, phase.ready).await;
         if phase.name == "half a row" {
-            assert!(tags.ends_with('.') && !tags.contains('E'), "{}: {tags}", phase.name);
+            assert!(
+                tags.ends_with('.') && !tags.contains('E'),
+                "{}: {tags}",
+                phase.name
+            );
         } else {
             assert_eq!(
                 (tags.as_str(), &errors[..]),
-                (phase.tags, &phase.errors.iter().map(ToString::to_string).collect::<Vec<_>>()[..]),
+                (
+                    phase.tags,
+                    &phase
+                        .errors
+                        .iter()
+                        .map(ToString::to_string)
+                        .collect::<Vec<_>>()[..]
+                ),
                 "{}",
                 phase.name
             );
@@ -275,14 +298,28 @@ async fn a_server_killed_in_every_phase() {
             Some(then) => {
                 if *then == Then::Failed {
                     ask(&mut raw, "select 1").await;
-                    assert_eq!(read(&mut raw, 1).await, ("EZE".into(), vec![ABORTED.into()]), "{}", phase.name);
+                    assert_eq!(
+                        read(&mut raw, 1).await,
+                        ("EZE".into(), vec![ABORTED.into()]),
+                        "{}",
+                        phase.name
+                    );
                     ask(&mut raw, "rollback").await;
                     assert_eq!(read(&mut raw, 1).await.0, "CZI", "{}", phase.name);
                 }
                 ask(&mut raw, "select after").await;
-                assert_eq!(read(&mut raw, 1).await.0, "CZI", "{}: a new connection", phase.name);
+                assert_eq!(
+                    read(&mut raw, 1).await.0,
+                    "CZI",
+                    "{}: a new connection",
+                    phase.name
+                );
             }
-            None => assert!(raw.next().await.is_none(), "{}: the session has ended", phase.name),
+            None => assert!(
+                raw.next().await.is_none(),
+                "{}: the session has ended",
+                phase.name
+            ),
         }
         for never in ["insert never", "insert two", "insert three"] {
             assert_eq!(fake.runs(never), 0, "{}: {never}", phase.name);
@@ -330,15 +367,35 @@ async fn a_server_killed_between_statements() {
     ask(&mut raw, "begin").await;
     assert_eq!(read(&mut raw, 1).await.0, "CZT");
     fake.kill().await;
-    until("the loss is noticed", || plane.plane.stats().pool.iter().map(|row| row.used).sum::<u64>() == 0).await;
+    until("the loss is noticed", || {
+        plane
+            .plane
+            .stats()
+            .pool
+            .iter()
+            .map(|row| row.used)
+            .sum::<u64>()
+            == 0
+    })
+    .await;
     ask(&mut raw, "insert lost").await;
-    assert_eq!(read(&mut raw, 1).await, ("EZE".into(), vec![ROLLED_BACK.into()]));
+    assert_eq!(
+        read(&mut raw, 1).await,
+        ("EZE".into(), vec![ROLLED_BACK.into()])
+    );
     ask(&mut raw, "commit").await;
-    assert_eq!(read(&mut raw, 1).await, ("EZI".into(), vec![ROLLED_BACK.into()]));
+    assert_eq!(
+        read(&mut raw, 1).await,
+        ("EZI".into(), vec![ROLLED_BACK.into()])
+    );
     assert_eq!(fake.runs("insert lost"), 0);
     // With its last words.
     ask(&mut raw, "select bye").await;
-    assert_eq!(read(&mut raw, 1).await, ("EZI".into(), vec![LOST.into()]), "never the server's FATAL");
+    assert_eq!(
+        read(&mut raw, 1).await,
+        ("EZI".into(), vec![LOST.into()]),
+        "never the server's FATAL"
+    );
     assert_eq!(fake.runs("select bye"), 2, "a plain read runs once more");
 }
 
@@ -363,7 +420,11 @@ async fn what_stands_behind_a_rollback_in_its_batch_is_run() {
         .await;
         assert_eq!(read(&mut raw, 1).await.0, tags, "{statements:?}");
         let inserts = statements.iter().filter(|sql| sql.starts_with("insert"));
-        assert_eq!(inserts.map(|sql| fake.runs(sql)).sum::<usize>(), runs, "{statements:?}");
+        assert_eq!(
+            inserts.map(|sql| fake.runs(sql)).sum::<usize>(),
+            runs,
+            "{statements:?}"
+        );
         ask(&mut raw, "rollback").await;
         assert_eq!(read(&mut raw, 1).await.0, "CZI");
     }
@@ -372,15 +433,27 @@ async fn what_stands_behind_a_rollback_in_its_batch_is_run() {
 #[tokio::test]
 async fn a_server_that_stands_still() {
     let fake = Fake::start().await;
-    let variables = Variables { default_query_timeout: Duration::from_millis(300), ..quick() };
+    let variables = Variables {
+        default_query_timeout: Duration::from_millis(300),
+        ..quick()
+    };
     let plane = in_front_of(&fake, variables);
     let mut raw = Raw::login(&plane).await;
-    let timeout = || vec!["57014 Query execution was interrupted, query_timeout exceeded".to_owned()];
+    let timeout =
+        || vec!["57014 Query execution was interrupted, query_timeout exceeded".to_owned()];
     ask(&mut raw, "insert hang").await;
-    assert_eq!(read(&mut raw, 1).await, ("EZI".into(), timeout()), "it obeys a cancel request");
+    assert_eq!(
+        read(&mut raw, 1).await,
+        ("EZI".into(), timeout()),
+        "it obeys a cancel request"
+    );
     fake.obey(false);
     ask(&mut raw, "update hang").await;
-    assert_eq!(read(&mut raw, 1).await, ("E.".into(), vec![UNKNOWN.into()]), "nobody knows whether it was done");
+    assert_eq!(
+        read(&mut raw, 1).await,
+        ("E.".into(), vec![UNKNOWN.into()]),
+        "nobody knows whether it was done"
+    );
     let mut raw = Raw::login(&plane).await;
     for sql in ["select half", "copy t to stdout"] {
         ask(&mut raw, sql).await;
@@ -391,10 +464,19 @@ async fn a_server_that_stands_still() {
     ask(&mut raw, "begin").await;
     assert_eq!(read(&mut raw, 1).await.0, "CZT");
     ask(&mut raw, "delete hang").await;
-    assert_eq!(read(&mut raw, 1).await, ("EZE".into(), vec![ROLLED_BACK.into()]));
+    assert_eq!(
+        read(&mut raw, 1).await,
+        ("EZE".into(), vec![ROLLED_BACK.into()])
+    );
     ask(&mut raw, "rollback").await;
     assert_eq!(read(&mut raw, 1).await.0, "CZI");
-    for sql in ["insert hang", "update hang", "delete hang", "select half", "copy t to stdout"] {
+    for sql in [
+        "insert hang",
+        "update hang",
+        "delete hang",
+        "select half",
+        "copy t to stdout",
+    ] {
         assert_eq!(fake.runs(sql), 1, "{sql}");
     }
 }
@@ -404,7 +486,12 @@ async fn a_cancel_request_in_flight() {
     let fake = Fake::start().await;
     let plane = in_front_of(&fake, quick());
     let mut raw = Raw::login(&plane).await;
-    let cancelled = || ("EZI".to_owned(), vec!["57014 canceling statement due to user request".to_owned()]);
+    let cancelled = || {
+        (
+            "EZI".to_owned(),
+            vec!["57014 canceling statement due to user request".to_owned()],
+        )
+    };
     ask(&mut raw, "insert hang").await;
     fake.reached("insert hang").await;
     raw.cancel(&plane).await;
@@ -416,7 +503,11 @@ async fn a_cancel_request_in_flight() {
     raw.cancel(&plane).await;
     fake.cancelled(2).await;
     fake.kill().await;
-    assert_eq!(read(&mut raw, 1).await, ("E.".into(), vec![UNKNOWN.into()]), "it may have been committed");
+    assert_eq!(
+        read(&mut raw, 1).await,
+        ("E.".into(), vec![UNKNOWN.into()]),
+        "it may have been committed"
+    );
     let mut raw = Raw::login(&plane).await;
     ask(&mut raw, "select after").await;
     assert_eq!(read(&mut raw, 1).await.0, "CZI");
@@ -427,8 +518,18 @@ async fn a_cancel_request_in_flight() {
 async fn a_server_that_dies_or_stands_still_at_login() {
     for (login, expected, code, text) in [
         (1, "timeout", "08001", "Max connect "),
-        (2, "closed", "08001", "Max connect timeout reached while reaching hostgroup 10"),
-        (3, "too many", "53300", "server login failed: sorry, too many clients already"),
+        (
+            2,
+            "closed",
+            "08001",
+            "Max connect timeout reached while reaching hostgroup 10",
+        ),
+        (
+            3,
+            "too many",
+            "53300",
+            "server login failed: sorry, too many clients already",
+        ),
     ] {
         let fake = Fake::start().await;
         let variables = Variables {
@@ -443,7 +544,10 @@ async fn a_server_that_dies_or_stands_still_at_login() {
         fake.logins(login);
         fake.kill().await;
         // On a busy machine the statement could overtake the end of that connection.
-        until("the node to see its end", || plane.plane.stats().pool.iter().all(|row| row.free == 0)).await;
+        until("the node to see its end", || {
+            plane.plane.stats().pool.iter().all(|row| row.free == 0)
+        })
+        .await;
         ask(&mut raw, "insert one").await;
         let (mut tags, mut told) = (String::new(), None);
         while let Some((tag, body)) = raw.next().await {
@@ -456,9 +560,21 @@ async fn a_server_that_dies_or_stands_still_at_login() {
             }
         }
         let told = told.expect("an error");
-        assert_eq!((tags.as_str(), told.code.as_str()), ("EZ", code), "{expected}: {}", told.message);
-        assert!(told.message.starts_with(text), "{expected}: {}", told.message);
-        assert!(code == "53300" || told.detail.is_some_and(|cause| !cause.is_empty()), "{expected}: the cause");
+        assert_eq!(
+            (tags.as_str(), told.code.as_str()),
+            ("EZ", code),
+            "{expected}: {}",
+            told.message
+        );
+        assert!(
+            told.message.starts_with(text),
+            "{expected}: {}",
+            told.message
+        );
+        assert!(
+            code == "53300" || told.detail.is_some_and(|cause| !cause.is_empty()),
+            "{expected}: the cause"
+        );
         fake.logins(0);
         // A login may still take longer than its limit on a busy machine, and then nothing has run.
         let limit = tokio::time::Instant::now() + Duration::from_secs(30);
@@ -467,7 +583,10 @@ async fn a_server_that_dies_or_stands_still_at_login() {
             if read(&mut raw, 1).await.0 == "CZI" {
                 break;
             }
-            assert!(tokio::time::Instant::now() < limit, "{expected}: the session goes on");
+            assert!(
+                tokio::time::Instant::now() < limit,
+                "{expected}: the session goes on"
+            );
         }
         assert_eq!(fake.runs("insert one"), 1);
     }
@@ -483,7 +602,10 @@ async fn a_notification_among_our_own_answers_reaches_its_listener() {
     // Whether it listens to anything yet is asked of the server.
     ask(&mut raw, "unlisten weather").await;
     assert_eq!(raw.tags().await, "CZI");
-    assert_eq!(raw.next().await, Some((b'A', b"\0\0\0\x09news\0late\0".to_vec())));
+    assert_eq!(
+        raw.next().await,
+        Some((b'A', b"\0\0\0\x09news\0late\0".to_vec()))
+    );
 }
 
 #[tokio::test]
@@ -499,5 +621,9 @@ async fn no_error_is_told_within_a_row() {
     raw.socket.write_all(b"!\0\0\0\x04").await.unwrap();
     row.clear();
     raw.socket.read_to_end(&mut row).await.unwrap();
-    assert!(row.iter().all(|byte| *byte == b'x'), "{}", String::from_utf8_lossy(&row));
+    assert!(
+        row.iter().all(|byte| *byte == b'x'),
+        "{}",
+        String::from_utf8_lossy(&row)
+    );
 }

@@ -1,5 +1,8 @@
 //! Clients that send on without waiting for answers, by the thousand or past an error, and what their statements leave meanwhile.
-#![allow(clippy::unwrap_used, reason = "a step that fails is the test's failure")]
+#![allow(
+    clippy::unwrap_used,
+    reason = "a step that fails is the test's failure"
+)]
 
 use quorumsql_chaos::servers::Postgres;
 use quorumsql_dataplane::rules::RuleRow;
@@ -13,7 +16,11 @@ const NO_VALUES: &[u8] = b"\0\0\0\0\0\0";
 
 /// What a stranger reads of `app.user`, on the same connection.
 async fn strangers_user(plane: &Plane) -> String {
-    one(&plane.client().await, "SELECT current_setting('app.user', true)").await
+    one(
+        &plane.client().await,
+        "SELECT current_setting('app.user', true)",
+    )
+    .await
 }
 
 /// `fetchval()` of asyncpg asks for one row, and is told that there may be more.
@@ -44,7 +51,10 @@ async fn a_setting_is_not_taken_for_undone_by_what_was_sent_behind_it() {
         frontend::query(out, b"UNLISTEN news");
     })
     .await;
-    assert_eq!((raw.tags().await, raw.tags().await, raw.tags().await), ("TDCZI".into(), "CZI".into(), "CZI".into()));
+    assert_eq!(
+        (raw.tags().await, raw.tags().await, raw.tags().await),
+        ("TDCZI".into(), "CZI".into(), "CZI".into())
+    );
     assert_eq!(strangers_user(&plane).await, "");
 }
 
@@ -52,7 +62,10 @@ async fn a_setting_is_not_taken_for_undone_by_what_was_sent_behind_it() {
 #[tokio::test]
 async fn a_temporary_table_behind_a_lost_transaction_is_its_client_s() {
     let (server, plane) = in_front_of_server(1);
-    let _made = server.root("demo", "CREATE FUNCTION mine() RETURNS int LANGUAGE sql AS 'SELECT 1'");
+    let _made = server.root(
+        "demo",
+        "CREATE FUNCTION mine() RETURNS int LANGUAGE sql AS 'SELECT 1'",
+    );
     let mut raw = Raw::login(&plane).await;
     raw.send(|out| frontend::query(out, b"BEGIN")).await;
     assert_eq!(raw.tags().await, "CZT");
@@ -63,7 +76,10 @@ async fn a_temporary_table_behind_a_lost_transaction_is_its_client_s() {
     .await;
     let kill = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE state = 'active' AND query LIKE 'SELECT pg_sleep%'";
     while server.root("demo", kill).trim() != "t" {}
-    assert_eq!((raw.tags().await, raw.tags().await), ("TEZE".into(), "EZE".into()));
+    assert_eq!(
+        (raw.tags().await, raw.tags().await),
+        ("TEZE".into(), "EZE".into())
+    );
     for sql in ["ROLLBACK", "CREATE TEMPORARY TABLE secret (a int)"] {
         ask(&mut raw, sql).await;
         assert_eq!(raw.tags().await, "CZI", "{sql}");
@@ -81,10 +97,16 @@ async fn a_rule_speaks_for_its_own_statement_of_a_batch() {
         apply: true,
         ..RuleRow::default()
     };
-    let plane = Setup::writer(&server, 3).rule(rule(1, "harmless", 2)).rule(rule(2, "triggers", 0)).start();
+    let plane = Setup::writer(&server, 3)
+        .rule(rule(1, "harmless", 2))
+        .rule(rule(2, "triggers", 0))
+        .start();
     for (first, second) in [
         // What the first one does not leave, the second one may.
-        ("SELECT 1 AS harmless", "CREATE TEMPORARY TABLE secret (a int)"),
+        (
+            "SELECT 1 AS harmless",
+            "CREATE TEMPORARY TABLE secret (a int)",
+        ),
         // As pgjdbc begins a transaction.
         ("BEGIN", "SELECT 1 AS triggers"),
     ] {
@@ -120,7 +142,10 @@ async fn cursors_that_were_closed_do_not_keep_the_connection() {
         frontend::query(out, b"COMMIT");
     })
     .await;
-    assert_eq!((raw.tags().await, raw.tags().await), ("CZT".into(), format!("{}ZT", "12DDs3".repeat(100))));
+    assert_eq!(
+        (raw.tags().await, raw.tags().await),
+        ("CZT".into(), format!("{}ZT", "12DDs3".repeat(100)))
+    );
     assert_eq!(raw.tags().await, "CZI");
     until("the connection is free", || plane.used() == 0).await;
 }
@@ -130,7 +155,10 @@ async fn cursors_that_were_closed_do_not_keep_the_connection() {
 async fn nothing_runs_behind_an_error_that_was_flushed() {
     let (_server, plane) = in_front_of_server(2);
     let other = plane.client().await;
-    other.simple_query("CREATE TABLE skipped (i int)").await.unwrap();
+    other
+        .simple_query("CREATE TABLE skipped (i int)")
+        .await
+        .unwrap();
     for (begin, status) in [("LISTEN news", "I"), ("BEGIN", "E")] {
         let mut raw = Raw::login(&plane).await;
         ask(&mut raw, begin).await;
@@ -174,7 +202,12 @@ async fn a_long_batch_is_passed_on_before_its_end_is_seen() {
     let mut raw = Raw::login(&plane).await;
     let columns = vec![format!("1 AS {}", "x".repeat(60)); 1600];
     raw.send(|out| {
-        frontend::parse(out, b"", format!("SELECT {}", columns.join(", ")).as_bytes(), b"");
+        frontend::parse(
+            out,
+            b"",
+            format!("SELECT {}", columns.join(", ")).as_bytes(),
+            b"",
+        );
         // Its answer is longer than what a server keeps back.
         frontend::describe(out, Target::Statement, b"");
         out.extend_from_slice(b"P\0\0\x80\0 a part of the next one");
@@ -186,7 +219,11 @@ async fn a_long_batch_is_passed_on_before_its_end_is_seen() {
 #[tokio::test]
 async fn no_memory_is_kept_for_a_message_that_is_too_long_for_its_kind() {
     let (_server, plane) = in_front_of_server(1);
-    for message in [&b"S\x7f\xff\xff\xff"[..], b"H\x7f\xff\xff\xff", b"E\x7f\xff\xff\xff"] {
+    for message in [
+        &b"S\x7f\xff\xff\xff"[..],
+        b"H\x7f\xff\xff\xff",
+        b"E\x7f\xff\xff\xff",
+    ] {
         let mut raw = Raw::login(&plane).await;
         raw.send(|out| out.extend_from_slice(message)).await;
         assert!(raw.next().await.is_none(), "{message:?}");
@@ -209,7 +246,12 @@ async fn an_unnamed_statement_outlives_a_stranger_s_write_on_its_connection() {
     assert_eq!(other.tags().await, "1ZI");
     for _ in 0..2 {
         raw.send(|out| {
-            frontend::parse(out, b"", b"INSERT INTO written VALUES ($1) RETURNING i", b"");
+            frontend::parse(
+                out,
+                b"",
+                b"INSERT INTO written VALUES ($1) RETURNING i",
+                b"",
+            );
             frontend::describe(out, Target::Statement, b"");
             frontend::sync(out);
         })
@@ -237,7 +279,13 @@ async fn an_unnamed_statement_outlives_a_stranger_s_write_on_its_connection() {
 #[tokio::test]
 async fn a_function_call_behind_a_statement_that_a_rule_answers_is_answered() {
     let server = Postgres::start(&[]);
-    let rule = RuleRow { rule_id: 1, match_pattern: Some("quiet".into()), ok_msg: Some("done".into()), apply: true, ..RuleRow::default() };
+    let rule = RuleRow {
+        rule_id: 1,
+        match_pattern: Some("quiet".into()),
+        ok_msg: Some("done".into()),
+        apply: true,
+        ..RuleRow::default()
+    };
     let plane = Setup::writer(&server, 1).rule(rule).start();
     let mut raw = Raw::login(&plane).await;
     raw.send(|out| {
@@ -253,9 +301,19 @@ async fn a_function_call_behind_a_statement_that_a_rule_answers_is_answered() {
 async fn a_very_long_error_of_a_cancelled_statement_is_whole() {
     let (server, plane) = in_front_of_server(1);
     let mut raw = Raw::login(&plane).await;
-    let sql = format!("DO $a$ BEGIN EXECUTE $b$SELECT pg_sleep(60) /* {} */$b$; END $a$", "x".repeat(100_000));
+    let sql = format!(
+        "DO $a$ BEGIN EXECUTE $b$SELECT pg_sleep(60) /* {} */$b$; END $a$",
+        "x".repeat(100_000)
+    );
     ask(&mut raw, &sql).await;
-    while server.root("demo", "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'").trim() != "1" {}
+    while server
+        .root(
+            "demo",
+            "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'",
+        )
+        .trim()
+        != "1"
+    {}
     raw.cancel(&plane).await;
     assert_eq!(raw.tags().await, "EZI");
 }

@@ -13,7 +13,11 @@ use crate::support::{in_front_of_server, one};
 fn execute(out: &mut Vec<u8>, name: &str, values: &[&str]) {
     let mut rest = vec![0, 0, 0, u8::try_from(values.len()).expect("a few values")];
     for value in values {
-        rest.extend_from_slice(&u32::try_from(value.len()).expect("short values").to_be_bytes());
+        rest.extend_from_slice(
+            &u32::try_from(value.len())
+                .expect("short values")
+                .to_be_bytes(),
+        );
         rest.extend_from_slice(value.as_bytes());
     }
     rest.extend_from_slice(&[0, 0]);
@@ -61,20 +65,29 @@ async fn parameters_have_the_types_of_their_clients_own_table() {
     let tables = "CREATE SCHEMA t1; CREATE TABLE t1.ev (at date); CREATE SCHEMA t2; CREATE TABLE t2.ev (at timestamp)";
     admin.simple_query(tables).await.unwrap();
     let insert = "INSERT INTO ev VALUES ($1)";
-    let (mut first, mut second) = (client(&plane, "SET search_path = t1").await, client(&plane, "SET search_path = t2").await);
+    let (mut first, mut second) = (
+        client(&plane, "SET search_path = t1").await,
+        client(&plane, "SET search_path = t2").await,
+    );
     for raw in [&mut first, &mut second] {
         prepare(raw, "s", insert).await;
     }
     for raw in [&mut first, &mut second] {
         assert_eq!(run(raw, "s", &["2024-01-02 03:04:05"]).await, "2CZI");
     }
-    assert_eq!(one(&admin, "SELECT at::text FROM t2.ev").await, "2024-01-02 03:04:05");
+    assert_eq!(
+        one(&admin, "SELECT at::text FROM t2.ev").await,
+        "2024-01-02 03:04:05"
+    );
     // Changed behind the proxy: who prepares it now gets it as it is now.
     let _changed = server.root("demo", "ALTER TABLE t1.ev ALTER at TYPE timestamp");
     let mut third = client(&plane, "SET search_path = t1").await;
     prepare(&mut third, "s", insert).await;
     assert_eq!(run(&mut third, "s", &["2024-05-06 07:08:09"]).await, "2CZI");
-    assert_eq!(one(&admin, "SELECT max(at)::text FROM t1.ev").await, "2024-05-06 07:08:09");
+    assert_eq!(
+        one(&admin, "SELECT max(at)::text FROM t1.ev").await,
+        "2024-05-06 07:08:09"
+    );
     assert_eq!(plane.opened(), 1);
 }
 
@@ -83,8 +96,15 @@ async fn a_type_that_is_made_anew_is_another_one() {
     let (_server, plane) = in_front_of_server(1);
     let client = plane.client().await;
     for end in ["ROLLBACK", "ROLLBACK", "COMMIT"] {
-        client.simple_query("BEGIN; CREATE TYPE mood AS ENUM ('fine'); CREATE TABLE moods (m mood)").await.unwrap();
-        for sql in ["SELECT 'fine'::mood::text", "SELECT count(*)::text FROM moods WHERE m = 'fine'", "SELECT $1::mood::text"] {
+        client
+            .simple_query("BEGIN; CREATE TYPE mood AS ENUM ('fine'); CREATE TABLE moods (m mood)")
+            .await
+            .unwrap();
+        for sql in [
+            "SELECT 'fine'::mood::text",
+            "SELECT count(*)::text FROM moods WHERE m = 'fine'",
+            "SELECT $1::mood::text",
+        ] {
             let statement = client.prepare(sql).await.unwrap();
             if statement.params().is_empty() {
                 client.query_one(&statement, &[]).await.unwrap();
@@ -99,10 +119,23 @@ async fn a_type_that_is_made_anew_is_another_one() {
 async fn a_literal_means_what_its_client_has_set() {
     let (_server, plane) = in_front_of_server(1);
     let admin = plane.client().await;
-    admin.simple_query("CREATE TABLE seen (number int, at timestamptz)").await.unwrap();
+    admin
+        .simple_query("CREATE TABLE seen (number int, at timestamptz)")
+        .await
+        .unwrap();
     for (number, settings, literal, expected) in [
-        (1, ["SET TimeZone = 'UTC'", "SET TimeZone = 'Asia/Tokyo'"], "2024-01-01 12:00", "2024-01-01 12:00, 2024-01-01 03:00"),
-        (2, ["SET DateStyle = 'ISO, MDY'", "SET DateStyle = 'ISO, DMY'"], "03/04/2024", "2024-03-04 00:00, 2024-04-03 00:00"),
+        (
+            1,
+            ["SET TimeZone = 'UTC'", "SET TimeZone = 'Asia/Tokyo'"],
+            "2024-01-01 12:00",
+            "2024-01-01 12:00, 2024-01-01 03:00",
+        ),
+        (
+            2,
+            ["SET DateStyle = 'ISO, MDY'", "SET DateStyle = 'ISO, DMY'"],
+            "03/04/2024",
+            "2024-03-04 00:00, 2024-04-03 00:00",
+        ),
     ] {
         let insert = format!("INSERT INTO seen VALUES ({number}, '{literal}')");
         for setting in settings {
@@ -116,11 +149,21 @@ async fn a_literal_means_what_its_client_has_set() {
         assert_eq!(one(&admin, &look).await, expected);
     }
     // For its transaction alone.
-    for setting in ["SET LOCAL TimeZone = 'Asia/Tokyo'", "SELECT set_config('TimeZone', 'Asia/Tokyo', true)", "SELECT 1"] {
+    for setting in [
+        "SET LOCAL TimeZone = 'Asia/Tokyo'",
+        "SELECT set_config('TimeZone', 'Asia/Tokyo', true)",
+        "SELECT 1",
+    ] {
         let mut raw = Raw::login(&plane).await;
         ask(&mut raw, &format!("BEGIN; {setting}")).await;
         assert!(raw.tags().await.ends_with("ZT"));
-        prepare_in(&mut raw, "s", "INSERT INTO seen VALUES (4, '2024-01-01 12:00')", 'T').await;
+        prepare_in(
+            &mut raw,
+            "s",
+            "INSERT INTO seen VALUES (4, '2024-01-01 12:00')",
+            'T',
+        )
+        .await;
         assert_eq!(run(&mut raw, "s", &[]).await, "2CZT");
         ask(&mut raw, "COMMIT").await;
         assert_eq!(raw.tags().await, "CZI");
@@ -133,36 +176,66 @@ async fn a_literal_means_what_its_client_has_set() {
         prepare(&mut raw, "s", "INSERT INTO seen VALUES (3, 'now')").await;
         assert_eq!(run(&mut raw, "s", &[]).await, "2CZI");
     }
-    assert_eq!(one(&admin, "SELECT count(DISTINCT at) FROM seen WHERE number = 3").await, "2");
+    assert_eq!(
+        one(
+            &admin,
+            "SELECT count(DISTINCT at) FROM seen WHERE number = 3"
+        )
+        .await,
+        "2"
+    );
     assert_eq!(plane.opened(), 1);
 }
 
 /// Takes the only connection that there is so far away from everybody else.
 async fn occupy(client: &Client) {
-    client.simple_query("BEGIN").await.expect("a connection is free");
+    client
+        .simple_query("BEGIN")
+        .await
+        .expect("a connection is free");
 }
 
 #[tokio::test]
 async fn a_statement_means_the_same_on_another_connection() {
     let (_server, plane) = in_front_of_server(2);
     let other = plane.client().await;
-    other.simple_query("CREATE TABLE seen (at timestamptz); CREATE TABLE typed (at date)").await.unwrap();
+    other
+        .simple_query("CREATE TABLE seen (at timestamptz); CREATE TABLE typed (at date)")
+        .await
+        .unwrap();
     let mut raw = client(&plane, "SET TimeZone = 'Asia/Tokyo'").await;
-    prepare(&mut raw, "literal", "INSERT INTO seen VALUES ('2024-01-01 12:00')").await;
+    prepare(
+        &mut raw,
+        "literal",
+        "INSERT INTO seen VALUES ('2024-01-01 12:00')",
+    )
+    .await;
     prepare(&mut raw, "typed", "INSERT INTO typed VALUES ($1)").await;
     ask(&mut raw, "SET TimeZone = 'UTC'").await;
     assert_eq!(raw.tags().await, "CZI");
     prepare(&mut raw, "", "SELECT $1::int + 1").await;
-    other.simple_query("ALTER TABLE typed ALTER at TYPE timestamp").await.unwrap();
+    other
+        .simple_query("ALTER TABLE typed ALTER at TYPE timestamp")
+        .await
+        .unwrap();
     occupy(&other).await;
-    for (name, values, answer) in [("", &["1"][..], "2DCZI"), ("literal", &[], "2CZI"), ("typed", &["2024-01-02 03:04"], "2CZI")] {
+    for (name, values, answer) in [
+        ("", &["1"][..], "2DCZI"),
+        ("literal", &[], "2CZI"),
+        ("typed", &["2024-01-02 03:04"], "2CZI"),
+    ] {
         assert_eq!(run(&mut raw, name, values).await, answer, "{name}");
     }
     // In one batch, of which the server has a part when it turns out that it has to parse the next.
     let mut late = client(&plane, "SET TimeZone = 'Asia/Tokyo'").await;
     other.simple_query("ROLLBACK").await.unwrap();
     prepare(&mut late, "a", "SELECT 'a'::text").await;
-    prepare(&mut late, "b", "INSERT INTO seen VALUES ('2024-01-01 15:00')").await;
+    prepare(
+        &mut late,
+        "b",
+        "INSERT INTO seen VALUES ('2024-01-01 15:00')",
+    )
+    .await;
     ask(&mut late, "SET TimeZone = 'UTC'").await;
     assert_eq!(late.tags().await, "CZI");
     other.simple_query("DEALLOCATE ALL").await.unwrap();
@@ -182,9 +255,13 @@ async fn a_statement_means_the_same_on_another_connection() {
         }
     };
     assert_eq!(zone, "UTC");
-    let hours = "SELECT string_agg(to_char(at AT TIME ZONE 'UTC', 'HH24'), ',' ORDER BY at) FROM seen";
+    let hours =
+        "SELECT string_agg(to_char(at AT TIME ZONE 'UTC', 'HH24'), ',' ORDER BY at) FROM seen";
     assert_eq!(
-        (one(&other, hours).await.as_str(), one(&other, "SELECT at::text FROM typed").await.as_str()),
+        (
+            one(&other, hours).await.as_str(),
+            one(&other, "SELECT at::text FROM typed").await.as_str()
+        ),
         ("03,06", "2024-01-02 00:00:00")
     );
 }
@@ -241,7 +318,10 @@ async fn a_statement_that_is_parsed_behind_discard_all_stays() {
         frame::encode(out, b'H', |_| {});
     })
     .await;
-    assert_eq!((raw.tags_until(b'C').await, raw.tags_until(b'1').await), ("12C".into(), "1".into()));
+    assert_eq!(
+        (raw.tags_until(b'C').await, raw.tags_until(b'1').await),
+        ("12C".into(), "1".into())
+    );
     raw.send(frontend::sync).await;
     assert_eq!(raw.tags().await, "ZI");
     assert_eq!(run(&mut raw, "s", &[]).await, "2DCZI");
@@ -257,6 +337,10 @@ async fn an_unnamed_statement_outlives_what_the_proxy_runs_in_between() {
     let mut raw = Raw::login(&plane).await;
     prepare(&mut raw, "", "SELECT $1::int4").await;
     prepare(&mut raw, "s", "SELECT set_config('jit', 'off', false)").await;
-    assert_eq!(run(&mut raw, "s", &[]).await, "2DCZI", "the other client's sequence state is thrown away before");
+    assert_eq!(
+        run(&mut raw, "s", &[]).await,
+        "2DCZI",
+        "the other client's sequence state is thrown away before"
+    );
     assert_eq!(run(&mut raw, "", &["5"]).await, "2DCZI");
 }

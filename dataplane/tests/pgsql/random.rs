@@ -1,6 +1,9 @@
 //! Dialogues at random, of messages in any order that a driver may send, and in parts of any length: a client reads through the plane what it reads of
 //! a server directly, and the data are the same.
-#![allow(clippy::unwrap_used, reason = "a step that fails is the test's failure")]
+#![allow(
+    clippy::unwrap_used,
+    reason = "a step that fails is the test's failure"
+)]
 
 use std::time::Duration;
 
@@ -105,12 +108,19 @@ fn message(dice: &mut SeededRandom) -> (String, Vec<u8>) {
         }
         5..9 => {
             // A statement that names itself is refused with other words.
-            let sql = Some(dice.of(QUERIES)).filter(|sql| !sql.ends_with("E a") && !sql.contains("STDIN")).unwrap_or("SELECT 10");
+            let sql = Some(dice.of(QUERIES))
+                .filter(|sql| !sql.ends_with("E a") && !sql.contains("STDIN"))
+                .unwrap_or("SELECT 10");
             frontend::parse(&mut out, name.as_bytes(), sql.as_bytes(), b"");
             format!("P {name:?} {sql:?}")
         }
         9..13 => {
-            frontend::bind(&mut out, portal.as_bytes(), name.as_bytes(), b"\0\0\0\0\0\0");
+            frontend::bind(
+                &mut out,
+                portal.as_bytes(),
+                name.as_bytes(),
+                b"\0\0\0\0\0\0",
+            );
             format!("B {portal:?} {name:?}")
         }
         13 => {
@@ -156,7 +166,9 @@ fn message(dice: &mut SeededRandom) -> (String, Vec<u8>) {
         }
         29 => {
             // int4pl(1, 2), with arguments and result as text.
-            frame::encode(&mut out, b'F', |out| out.extend_from_slice(b"\0\0\0\xb1\0\0\0\x02\0\0\0\x011\0\0\0\x012\0\0"));
+            frame::encode(&mut out, b'F', |out| {
+                out.extend_from_slice(b"\0\0\0\xb1\0\0\0\x02\0\0\0\x011\0\0\0\x012\0\0")
+            });
             "F".into()
         }
         _ => {
@@ -179,7 +191,8 @@ fn dialogue(seed: u64) -> Vec<Step> {
             frontend::sync(&mut out);
             steps.push(Step::Send("S".into(), out));
         }
-        is_open = text.starts_with(['P', 'B', 'D', 'E', 'C']) || is_open && !text.starts_with(['Q', 'F', 'S']);
+        is_open = text.starts_with(['P', 'B', 'D', 'E', 'C'])
+            || is_open && !text.starts_with(['Q', 'F', 'S']);
         // A statement that is parsed is most often run.
         let follows = text.starts_with('P') && dice.below(3) > 0;
         steps.push(Step::Send(text, bytes));
@@ -208,13 +221,20 @@ fn shown(tag: u8, body: &[u8]) -> Option<String> {
             let message = message.split("unexpected message type").next().unwrap();
             Some(format!("E {code} {message}"))
         }
-        b'D' | b'C' | b'Z' | b'd' | b'V' => Some(format!("{} {}", tag as char, String::from_utf8_lossy(body))),
+        b'D' | b'C' | b'Z' | b'd' | b'V' => {
+            Some(format!("{} {}", tag as char, String::from_utf8_lossy(body)))
+        }
         _ => Some((tag as char).to_string()),
     }
 }
 
 /// Plays a dialogue. At each [`Step::Read`] so many messages are awaited as `before` has seen by then; `None` = those that come at once.
-async fn play(raw: &mut Raw, steps: &[Step], before: Option<&[usize]>, dice: &mut SeededRandom) -> (Vec<String>, Vec<usize>) {
+async fn play(
+    raw: &mut Raw,
+    steps: &[Step],
+    before: Option<&[usize]>,
+    dice: &mut SeededRandom,
+) -> (Vec<String>, Vec<usize>) {
     let (mut seen, mut counts) = (Vec::new(), Vec::new());
     let mut pending = Vec::new();
     for step in steps {
@@ -223,13 +243,21 @@ async fn play(raw: &mut Raw, steps: &[Step], before: Option<&[usize]>, dice: &mu
             Step::Read => {
                 let mut rest = &pending[..];
                 while !rest.is_empty() {
-                    let part = if dice.below(2) == 0 { rest.len() } else { 1 + dice.below(rest.len()) };
+                    let part = if dice.below(2) == 0 {
+                        rest.len()
+                    } else {
+                        1 + dice.below(rest.len())
+                    };
                     let _closed = raw.socket.write_all(&rest[..part]).await;
                     rest = &rest[part..];
                     tokio::task::yield_now().await;
                 }
                 pending.clear();
-                let limit = if before.is_some() { PATIENCE } else { Duration::from_millis(15) };
+                let limit = if before.is_some() {
+                    PATIENCE
+                } else {
+                    Duration::from_millis(15)
+                };
                 let wanted = before.map_or(usize::MAX, |before| before[counts.len()]);
                 while seen.len() < wanted {
                     match timeout(limit, raw.next()).await {
@@ -258,7 +286,9 @@ async fn play(raw: &mut Raw, steps: &[Step], before: Option<&[usize]>, dice: &mu
         match timeout(PATIENCE, raw.next()).await {
             Ok(Some((tag, body))) => {
                 let text = shown(tag, &body);
-                is_marked |= text.as_ref().is_some_and(|text| text.contains(MARK) || text.contains("25P02"));
+                is_marked |= text
+                    .as_ref()
+                    .is_some_and(|text| text.contains(MARK) || text.contains("25P02"));
                 seen.extend(text);
                 if is_marked && tag == b'Z' {
                     return (seen, counts);
@@ -283,7 +313,10 @@ async fn a_client_reads_what_it_would_read_directly() {
         Some(first.parse().ok()?..last.parse().ok()?)
     });
     let servers = [Postgres::start(&[]), Postgres::start(&[])];
-    let made: Vec<_> = servers.iter().map(|server| server.root("demo", "CREATE TABLE r (i int)")).collect();
+    let made: Vec<_> = servers
+        .iter()
+        .map(|server| server.root("demo", "CREATE TABLE r (i int)"))
+        .collect();
     assert_eq!(made.len(), 2);
     let plane = Setup::writer(&servers[1], 1).start();
     let ports = [servers[0].port, plane.port];
@@ -302,7 +335,8 @@ async fn a_client_reads_what_it_would_read_directly() {
         drop(through);
         let mut rows = Vec::new();
         for look in &mut looks {
-            look.send(|out| frontend::query(out, format!("{LOOK}; DELETE FROM r").as_bytes())).await;
+            look.send(|out| frontend::query(out, format!("{LOOK}; DELETE FROM r").as_bytes()))
+                .await;
             let mut all = Vec::new();
             while let Some((tag, body)) = look.next().await {
                 all.extend(shown(tag, &body));
@@ -317,12 +351,26 @@ async fn a_client_reads_what_it_would_read_directly() {
         let have_left = seen.ends_with(&[CLOSED.into()]) && expected.ends_with(&[CLOSED.into()]);
         let is_same = seen == expected || have_left && seen[..shorter] == expected[..shorter];
         if !is_same || rows[0] != rows[1] {
-            let texts: Vec<_> = steps.iter().map(|step| if let Step::Send(text, _) = step { text.as_str() } else { "(read)" }).collect();
+            let texts: Vec<_> = steps
+                .iter()
+                .map(|step| {
+                    if let Step::Send(text, _) = step {
+                        text.as_str()
+                    } else {
+                        "(read)"
+                    }
+                })
+                .collect();
             failed.push(format!(
                 "dialogue {seed}: {texts:#?}\n direct: {expected:?}\nthrough: {seen:?}\n direct: {:?}\nthrough: {:?}",
                 rows[0], rows[1]
             ));
         }
     }
-    assert!(failed.is_empty(), "{} dialogues differ:\n{}", failed.len(), failed.join("\n\n"));
+    assert!(
+        failed.is_empty(),
+        "{} dialogues differ:\n{}",
+        failed.len(),
+        failed.join("\n\n")
+    );
 }

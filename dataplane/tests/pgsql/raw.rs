@@ -1,5 +1,8 @@
 //! Messages that no driver sends, byte by byte.
-#![allow(clippy::unwrap_used, reason = "a step that fails is the test's failure")]
+#![allow(
+    clippy::unwrap_used,
+    reason = "a step that fails is the test's failure"
+)]
 
 use std::time::Duration;
 
@@ -16,12 +19,28 @@ use crate::support::{Setup, connect, in_front_of_server, quick, told, until};
 #[tokio::test]
 async fn before_login() {
     let server = Postgres::start(&[]);
-    let variables = Variables { connect_timeout_client: Duration::from_millis(1500), max_connections: 1, ..quick() };
-    let plane = Setup { variables: Some(variables), ..Setup::writer(&server, 2) }.start();
-    for noise in [&b"GET / HTTP/1.1\r\n\r\n"[..], b"\x16\x03\x01\x02", b"\0\0\0\x07\0\x03\0", b"\0\0\xff\xff\0\x03\0\0"] {
+    let variables = Variables {
+        connect_timeout_client: Duration::from_millis(1500),
+        max_connections: 1,
+        ..quick()
+    };
+    let plane = Setup {
+        variables: Some(variables),
+        ..Setup::writer(&server, 2)
+    }
+    .start();
+    for noise in [
+        &b"GET / HTTP/1.1\r\n\r\n"[..],
+        b"\x16\x03\x01\x02",
+        b"\0\0\0\x07\0\x03\0",
+        b"\0\0\xff\xff\0\x03\0\0",
+    ] {
         let mut raw = Raw::open(&plane).await;
         raw.socket.write_all(noise).await.unwrap();
-        assert!(raw.next().await.is_none(), "{noise:?} is closed without a word");
+        assert!(
+            raw.next().await.is_none(),
+            "{noise:?} is closed without a word"
+        );
     }
     let mut silent = Raw::open(&plane).await;
     assert!(silent.next().await.is_none(), "the login deadline");
@@ -30,20 +49,47 @@ async fn before_login() {
         raw.socket.write_all(request).await.unwrap();
         assert_eq!(raw.socket.read_u8().await.unwrap(), b'N');
     }
-    raw.socket.write_all(b"\0\0\0\x0c\0\x02\0\0user").await.unwrap();
-    assert_eq!(raw.last_words().await, ("0A000".into(), "unsupported frontend protocol 2.0: server supports 3.0 to 3.2".into()));
+    raw.socket
+        .write_all(b"\0\0\0\x0c\0\x02\0\0user")
+        .await
+        .unwrap();
+    assert_eq!(
+        raw.last_words().await,
+        (
+            "0A000".into(),
+            "unsupported frontend protocol 2.0: server supports 3.0 to 3.2".into()
+        )
+    );
     let mut raw = Raw::open(&plane).await;
-    raw.socket.write_all(b"\0\0\0\x1c\0\x03\x27\x0fuser\0demo\0_pq_.x\x001\0\0").await.unwrap();
+    raw.socket
+        .write_all(b"\0\0\0\x1c\0\x03\x27\x0fuser\0demo\0_pq_.x\x001\0\0")
+        .await
+        .unwrap();
     let (tag, body) = raw.next().await.unwrap();
-    assert_eq!((tag, &body[..]), (b'v', &b"\0\x03\0\x02\0\0\0\x01_pq_.x\0"[..]));
+    assert_eq!(
+        (tag, &body[..]),
+        (b'v', &b"\0\x03\0\x02\0\0\0\x01_pq_.x\0"[..])
+    );
     drop(raw);
-    until("the place is free again", || plane.plane.stats().workers.iter().sum::<usize>() == 0).await;
+    until("the place is free again", || {
+        plane.plane.stats().workers.iter().sum::<usize>() == 0
+    })
+    .await;
     let first = Raw::login(&plane).await;
     let mut second = Raw::open(&plane).await;
-    second.send(|out| startup::startup_message(out, [("user", "demo")])).await;
-    assert_eq!(second.next().await.map(|(tag, _)| tag), Some(b'R'), "places are for those whose password is right");
+    second
+        .send(|out| startup::startup_message(out, [("user", "demo")]))
+        .await;
+    assert_eq!(
+        second.next().await.map(|(tag, _)| tag),
+        Some(b'R'),
+        "places are for those whose password is right"
+    );
     let refused = connect(&plane.config()).await.err().unwrap();
-    assert_eq!(told(&refused), ("53300".into(), "sorry, too many clients already".into()));
+    assert_eq!(
+        told(&refused),
+        ("53300".into(), "sorry, too many clients already".into())
+    );
     drop(first);
 }
 
@@ -57,7 +103,11 @@ async fn partial_batches_errors_and_unknown_messages() {
         frame::encode(out, b'H', |_| {});
     })
     .await;
-    assert_eq!(raw.tags_until(b'T').await, "1tT", "Flush brings answers without a Sync");
+    assert_eq!(
+        raw.tags_until(b'T').await,
+        "1tT",
+        "Flush brings answers without a Sync"
+    );
     raw.send(|out| {
         frontend::bind(out, b"", b"a", b"\0\0\0\x01\0\0\0\x015\0\0");
         frontend::execute(out, b"", 0);
@@ -81,7 +131,10 @@ async fn partial_batches_errors_and_unknown_messages() {
         frontend::query(out, b"");
     })
     .await;
-    assert_eq!((raw.tags().await, raw.tags().await, raw.tags().await), ("ZI".into(), "ZI".into(), "IZI".into()));
+    assert_eq!(
+        (raw.tags().await, raw.tags().await, raw.tags().await),
+        ("ZI".into(), "ZI".into(), "IZI".into())
+    );
     raw.send(|out| {
         frontend::bind(out, b"", b"missing", b"\0\0\0\0\0\0");
         frontend::execute(out, b"", 0);
@@ -97,16 +150,23 @@ async fn partial_batches_errors_and_unknown_messages() {
         frontend::query(out, b"ROLLBACK");
     })
     .await;
-    assert_eq!((raw.tags().await, raw.tags().await, raw.tags().await), ("CZT".into(), "1EZE".into(), "CZI".into()));
+    assert_eq!(
+        (raw.tags().await, raw.tags().await, raw.tags().await),
+        ("CZT".into(), "1EZE".into(), "CZI".into())
+    );
     raw.socket.write_all(b"!\0\0\0\x04").await.unwrap();
-    assert_eq!(raw.last_words().await, ("08P01".into(), "invalid frontend message type 33".into()));
+    assert_eq!(
+        raw.last_words().await,
+        ("08P01".into(), "invalid frontend message type 33".into())
+    );
 }
 
 #[tokio::test]
 async fn copy_data_that_is_sent_without_waiting() {
     let (server, plane) = in_front_of_server(1);
     let mut raw = Raw::login(&plane).await;
-    raw.send(|out| frontend::query(out, b"CREATE TABLE blind (i int)")).await;
+    raw.send(|out| frontend::query(out, b"CREATE TABLE blind (i int)"))
+        .await;
     assert_eq!(raw.tags().await, "CZI");
     raw.send(|out| {
         frontend::parse(out, b"", b"COPY blind FROM STDIN", b"");
@@ -119,7 +179,10 @@ async fn copy_data_that_is_sent_without_waiting() {
         frontend::query(out, b"SELECT count(*) FROM blind");
     })
     .await;
-    assert_eq!((raw.tags().await, raw.tags().await), ("12GCZI".into(), "TDCZI".into()));
+    assert_eq!(
+        (raw.tags().await, raw.tags().await),
+        ("12GCZI".into(), "TDCZI".into())
+    );
     // What was sent before the good-bye is executed.
     raw.send(|out| {
         frontend::query(out, b"INSERT INTO blind VALUES (3)");
@@ -127,26 +190,34 @@ async fn copy_data_that_is_sent_without_waiting() {
     })
     .await;
     while raw.next().await.is_some() {}
-    assert_eq!(server.root("demo", "SELECT count(*) FROM blind").trim(), "3");
+    assert_eq!(
+        server.root("demo", "SELECT count(*) FROM blind").trim(),
+        "3"
+    );
 }
 
 #[tokio::test]
 async fn a_copy_ends_without_its_data_or_its_client() {
     let (server, plane) = in_front_of_server(1);
-    let _made = server.root("demo", "CREATE TABLE copied (i int); ALTER TABLE copied OWNER TO demo");
+    let _made = server.root(
+        "demo",
+        "CREATE TABLE copied (i int); ALTER TABLE copied OWNER TO demo",
+    );
     let mut raw = Raw::login(&plane).await;
     let begin = |out: &mut Vec<u8>| {
         frontend::query(out, b"COPY copied FROM STDIN");
         frame::encode(out, b'd', |out| out.extend_from_slice(b"1\n"));
     };
-    raw.send(|out| (begin(out), frontend::copy_fail(out, b"no")).1).await;
+    raw.send(|out| (begin(out), frontend::copy_fail(out, b"no")).1)
+        .await;
     assert_eq!(raw.tags().await, "GEZI");
     raw.send(begin).await;
     assert_eq!(raw.tags_until(b'G').await, "G");
     raw.send(frontend::terminate).await;
     assert!(raw.next().await.is_none());
     let mut raw = Raw::login(&plane).await;
-    raw.send(|out| frontend::query(out, b"SELECT 1 FROM copied")).await;
+    raw.send(|out| frontend::query(out, b"SELECT 1 FROM copied"))
+        .await;
     assert_eq!(raw.tags().await, "TCZI");
 }
 
@@ -179,7 +250,11 @@ async fn a_pipeline_flows_while_both_directions_are_full() {
     let read = async move {
         let (mut all, mut end) = (Vec::new(), [0; 6]);
         while !end.starts_with(b"Z\0\0\0\x05") {
-            assert!(reader.read_buf(&mut all).await.unwrap() > 0, "closed after {} bytes", all.len());
+            assert!(
+                reader.read_buf(&mut all).await.unwrap() > 0,
+                "closed after {} bytes",
+                all.len()
+            );
             end.copy_from_slice(&all[all.len().saturating_sub(6)..][..6]);
         }
         all
@@ -193,15 +268,24 @@ async fn a_pipeline_flows_while_both_directions_are_full() {
         }
         rest = &rest[frame.size()..];
     }
-    let expected: Vec<u8> = (0..PARTS).map(|part| b'a' + u8::try_from(part % 26).unwrap()).collect();
+    let expected: Vec<u8> = (0..PARTS)
+        .map(|part| b'a' + u8::try_from(part % 26).unwrap())
+        .collect();
     assert_eq!(rows, expected);
 }
 
 #[tokio::test]
 async fn statements_that_are_too_long_and_the_end_of_service() {
     let server = Postgres::start(&[]);
-    let variables = Variables { max_allowed_packet: 100_000, ..quick() };
-    let plane = Setup { variables: Some(variables), ..Setup::writer(&server, 3) }.start();
+    let variables = Variables {
+        max_allowed_packet: 100_000,
+        ..quick()
+    };
+    let plane = Setup {
+        variables: Some(variables),
+        ..Setup::writer(&server, 3)
+    }
+    .start();
     let mut raw = Raw::login(&plane).await;
     let long = vec![b' '; 300_000];
     raw.send(|out| frontend::query(out, &long)).await;
@@ -220,14 +304,28 @@ async fn statements_that_are_too_long_and_the_end_of_service() {
         frontend::sync(out);
     })
     .await;
-    assert_eq!(raw.tags().await, "EZE", "the transaction has failed as if the server had refused");
+    assert_eq!(
+        raw.tags().await,
+        "EZE",
+        "the transaction has failed as if the server had refused"
+    );
 
     let (mut idle, mut pinned) = (Raw::login(&plane).await, Raw::login(&plane).await);
-    pinned.send(|out| frontend::query(out, b"LISTEN news")).await;
+    pinned
+        .send(|out| frontend::query(out, b"LISTEN news"))
+        .await;
     assert_eq!(pinned.tags().await, "CZI");
     plane.plane.begin_drain();
-    let goodbye = || ("57P01".to_owned(), "terminating connection due to administrator command".to_owned());
-    assert_eq!((idle.last_words().await, pinned.last_words().await), (goodbye(), goodbye()));
+    let goodbye = || {
+        (
+            "57P01".to_owned(),
+            "terminating connection due to administrator command".to_owned(),
+        )
+    };
+    assert_eq!(
+        (idle.last_words().await, pinned.last_words().await),
+        (goodbye(), goodbye())
+    );
     raw.send(|out| frontend::query(out, b"ROLLBACK")).await;
     assert_eq!(raw.tags().await, "CZI", "a transaction is finished first");
     assert_eq!(raw.last_words().await, goodbye());
@@ -239,7 +337,9 @@ async fn a_session_knows_its_own_notifications() {
     let (_server, plane) = in_front_of_server(2);
     let (mut listener, mut other) = (Raw::login(&plane).await, Raw::login(&plane).await);
     for sql in ["LISTEN news", "NOTIFY news, 'mine'"] {
-        listener.send(|out| frontend::query(out, sql.as_bytes())).await;
+        listener
+            .send(|out| frontend::query(out, sql.as_bytes()))
+            .await;
         if sql.starts_with('L') {
             assert_eq!(listener.tags().await, "CZI");
         }
@@ -248,15 +348,22 @@ async fn a_session_knows_its_own_notifications() {
     assert_eq!(tags, "CA", "with the answer of its statement");
     let pid = listener.key[..4].to_vec();
     assert_eq!(listener.tags().await, "ZI");
-    listener.send(|out| frontend::query(out, b"NOTIFY news, 'mine'")).await;
+    listener
+        .send(|out| frontend::query(out, b"NOTIFY news, 'mine'"))
+        .await;
     let sender = loop {
         if let (b'A', body) = listener.next().await.unwrap() {
             break body[..4].to_vec();
         }
     };
-    assert_eq!(sender, pid, "the process id that the client knows as its own");
+    assert_eq!(
+        sender, pid,
+        "the process id that the client knows as its own"
+    );
     assert_eq!(listener.tags().await, "ZI");
-    other.send(|out| frontend::query(out, b"NOTIFY news, 'from elsewhere'")).await;
+    other
+        .send(|out| frontend::query(out, b"NOTIFY news, 'from elsewhere'"))
+        .await;
     let (tag, body) = listener.next().await.unwrap();
     assert_eq!(tag, b'A');
     assert_ne!(body[..4], pid, "another's is another's");
@@ -283,7 +390,10 @@ async fn messages_that_a_session_ends_with() {
     }
     // Whose end only the server sees: the error is in its words.
     let mut raw = Raw::login(&plane).await;
-    raw.socket.write_all(b"B\0\0\0\x06\0\0S\0\0\0\x04").await.unwrap();
+    raw.socket
+        .write_all(b"B\0\0\0\x06\0\0S\0\0\0\x04")
+        .await
+        .unwrap();
     assert_eq!(raw.tags().await, "EZI");
     let mut raw = Raw::login(&plane).await;
     raw.send(|out| {
@@ -295,18 +405,28 @@ async fn messages_that_a_session_ends_with() {
     assert_eq!(raw.next().await.unwrap().0, b'1');
     let (tag, body) = raw.next().await.unwrap();
     let fields = ErrorFields::decode(&body).unwrap();
-    assert_eq!((tag, fields.message.as_str()), (b'E', "bind message supplies 1 parameters, but prepared statement \"mine\" requires 2"));
+    assert_eq!(
+        (tag, fields.message.as_str()),
+        (
+            b'E',
+            "bind message supplies 1 parameters, but prepared statement \"mine\" requires 2"
+        )
+    );
 }
 
 #[tokio::test]
 async fn an_unnamed_statement_keeps_the_rows_that_its_client_was_told_of() {
     let (_server, plane) = in_front_of_server(2);
     let other = plane.client().await;
-    other.simple_query("CREATE TABLE kept (a int); INSERT INTO kept VALUES (1)").await.unwrap();
+    other
+        .simple_query("CREATE TABLE kept (a int); INSERT INTO kept VALUES (1)")
+        .await
+        .unwrap();
     let mut raw = Raw::login(&plane).await;
-    for (sql, change, answer) in
-        [("SELECT a FROM kept", "ALTER TABLE kept ADD b int", "2DCZI"), ("SELECT * FROM kept", "ALTER TABLE kept ADD c int", "EZI")]
-    {
+    for (sql, change, answer) in [
+        ("SELECT a FROM kept", "ALTER TABLE kept ADD b int", "2DCZI"),
+        ("SELECT * FROM kept", "ALTER TABLE kept ADD c int", "EZI"),
+    ] {
         raw.send(|out| {
             frontend::parse(out, b"", sql.as_bytes(), b"");
             frontend::describe(out, Target::Statement, b"");
@@ -331,7 +451,10 @@ async fn an_unnamed_statement_keeps_the_rows_that_its_client_was_told_of() {
 async fn a_named_statement_keeps_the_rows_that_its_portal_was_described_with() {
     let (_server, plane) = in_front_of_server(2);
     let other = plane.client().await;
-    other.simple_query("CREATE TABLE kept (a int); INSERT INTO kept VALUES (1)").await.unwrap();
+    other
+        .simple_query("CREATE TABLE kept (a int); INSERT INTO kept VALUES (1)")
+        .await
+        .unwrap();
     let mut raw = Raw::login(&plane).await;
     for portal in [&b""[..], b"portal"] {
         raw.send(|out| {
@@ -344,7 +467,12 @@ async fn a_named_statement_keeps_the_rows_that_its_portal_was_described_with() {
         })
         .await;
         assert_eq!(raw.tags().await, "112TDCZI");
-        other.simple_query("ALTER TABLE kept ADD COLUMN b int; ALTER TABLE kept RENAME COLUMN b TO c").await.unwrap();
+        other
+            .simple_query(
+                "ALTER TABLE kept ADD COLUMN b int; ALTER TABLE kept RENAME COLUMN b TO c",
+            )
+            .await
+            .unwrap();
         // The only connection that knows the statement is taken.
         other.simple_query("BEGIN").await.unwrap();
         raw.send(|out| {
@@ -354,7 +482,10 @@ async fn a_named_statement_keeps_the_rows_that_its_portal_was_described_with() {
         })
         .await;
         let (tag, body) = raw.next().await.unwrap();
-        assert_eq!((tag, ErrorFields::decode(&body).unwrap().code.as_str()), (b'E', "0A000"));
+        assert_eq!(
+            (tag, ErrorFields::decode(&body).unwrap().code.as_str()),
+            (b'E', "0A000")
+        );
         assert_eq!(raw.tags().await, "ZI");
         raw.send(|out| {
             frontend::close(out, Target::Statement, b"mine");
@@ -363,14 +494,21 @@ async fn a_named_statement_keeps_the_rows_that_its_portal_was_described_with() {
         })
         .await;
         assert_eq!(raw.tags().await, "33ZI");
-        other.simple_query("ROLLBACK; ALTER TABLE kept DROP COLUMN c").await.unwrap();
+        other
+            .simple_query("ROLLBACK; ALTER TABLE kept DROP COLUMN c")
+            .await
+            .unwrap();
     }
 }
 
 #[tokio::test]
 async fn a_notification_names_its_sender_and_never_another_client() {
     let (_server, plane) = in_front_of_server(2);
-    let (mut listener, mut first, mut second) = (Raw::login(&plane).await, Raw::login(&plane).await, Raw::login(&plane).await);
+    let (mut listener, mut first, mut second) = (
+        Raw::login(&plane).await,
+        Raw::login(&plane).await,
+        Raw::login(&plane).await,
+    );
     let run = async |raw: &mut Raw, sql: &str| {
         raw.send(|out| frontend::query(out, sql.as_bytes())).await;
         assert!(raw.tags().await.starts_with("CZ"), "{sql}");
@@ -395,9 +533,18 @@ async fn a_notification_names_its_sender_and_never_another_client() {
 async fn a_session_whose_client_does_not_read_can_be_killed() {
     let (server, plane) = in_front_of_server(1);
     let mut raw = Raw::login(&plane).await;
-    raw.send(|out| frontend::query(out, b"SELECT repeat('x', 10000) FROM generate_series(1, 100000)")).await;
+    raw.send(|out| {
+        frontend::query(
+            out,
+            b"SELECT repeat('x', 10000) FROM generate_series(1, 100000)",
+        )
+    })
+    .await;
     let blocked = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'ClientWrite'";
-    until("all buffers are full", || server.root("demo", blocked).trim() == "1").await;
+    until("all buffers are full", || {
+        server.root("demo", blocked).trim() == "1"
+    })
+    .await;
     plane.plane.kill_sessions().await;
     until("its connection is closed", || plane.used() == 0).await;
 }

@@ -32,7 +32,10 @@ fn execute_named(out: &mut Vec<u8>) {
 /// Ends the server process that waits for a lock, once there is one.
 async fn terminate_waiter(server: &Postgres) {
     let sql = "SELECT pg_terminate_backend(pid, 20000) FROM pg_stat_activity WHERE wait_event_type = 'Lock'";
-    until("a statement waits", || server.root("demo", sql).trim() == "t").await;
+    until("a statement waits", || {
+        server.root("demo", sql).trim() == "t"
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -51,7 +54,11 @@ async fn a_plain_read_runs_again_once() {
         direct.batch_execute("COMMIT").await.unwrap();
         assert_eq!(read(&mut raw, 2).await, (format!("{tags}ZICZI"), vec![]));
     }
-    assert_eq!(server.root("demo", "SELECT count(*) FROM t").trim(), "4", "what was sent behind it ran once");
+    assert_eq!(
+        server.root("demo", "SELECT count(*) FROM t").trim(),
+        "4",
+        "what was sent behind it ran once"
+    );
 
     direct.batch_execute(close_gate).await.unwrap();
     ask(&mut raw, "SELECT * FROM gate").await;
@@ -66,19 +73,35 @@ async fn a_plain_read_runs_again_once() {
     .await;
     terminate_waiter(&server).await;
     direct.batch_execute("COMMIT").await.unwrap();
-    assert_eq!(raw.tags().await, "1ZI", "a write that is only prepared has changed nothing");
+    assert_eq!(
+        raw.tags().await,
+        "1ZI",
+        "a write that is only prepared has changed nothing"
+    );
 }
 
 #[tokio::test]
 async fn a_plain_read_outlives_the_crash_of_its_server() {
     let (server, plane) = in_front_of_server(2);
     let direct = connect(&config_at(server.port)).await.unwrap();
-    direct.batch_execute("CREATE TABLE t (i int)").await.unwrap();
+    direct
+        .batch_execute("CREATE TABLE t (i int)")
+        .await
+        .unwrap();
     direct.batch_execute("BEGIN; LOCK t").await.unwrap();
-    let holder = one(&direct, "SELECT pg_backend_pid()").await.parse().unwrap();
+    let holder = one(&direct, "SELECT pg_backend_pid()")
+        .await
+        .parse()
+        .unwrap();
     let mut raw = Raw::login(&plane).await;
     ask(&mut raw, "SELECT * FROM t").await;
-    until("the read waits", || server.root("demo", "SELECT count(*) FROM pg_locks WHERE NOT granted").trim() == "1").await;
+    until("the read waits", || {
+        server
+            .root("demo", "SELECT count(*) FROM pg_locks WHERE NOT granted")
+            .trim()
+            == "1"
+    })
+    .await;
     // The server ends its other processes with a warning, not with an error.
     signal_pid(holder, Signal::KILL);
     assert_eq!(read(&mut raw, 1).await, ("TCZI".into(), vec![]));
@@ -92,8 +115,12 @@ async fn a_write_that_was_refused_as_read_only_runs_again() {
         CREATE TRIGGER refuse BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION every_second()";
     let _made = server.root("demo", table);
     let mut raw = Raw::login(&plane).await;
-    for (form, tags) in FORMS.into_iter().zip(["TDCZI", "12DCZI", "12TDCZI", "2TDCZI"]) {
-        raw.send(|out| form(out, "INSERT INTO t VALUES (1) RETURNING i")).await;
+    for (form, tags) in FORMS
+        .into_iter()
+        .zip(["TDCZI", "12DCZI", "12TDCZI", "2TDCZI"])
+    {
+        raw.send(|out| form(out, "INSERT INTO t VALUES (1) RETURNING i"))
+            .await;
         assert_eq!(read(&mut raw, 1).await, (tags.into(), vec![]));
     }
     for (sql, tags) in [
@@ -110,13 +137,15 @@ async fn a_write_that_was_refused_as_read_only_runs_again() {
 }
 
 /// Before the first call of a function the proxy asks the server about it. This lock holds that question up, and the statement behind it.
-const HOLD_QUESTION: &str =
-    "CREATE TABLE t (i int); CREATE FUNCTION f() RETURNS int LANGUAGE sql AS 'SELECT 1'; COMMIT; BEGIN; LOCK pg_language";
+const HOLD_QUESTION: &str = "CREATE TABLE t (i int); CREATE FUNCTION f() RETURNS int LANGUAGE sql AS 'SELECT 1'; COMMIT; BEGIN; LOCK pg_language";
 
 #[tokio::test]
 async fn a_write_that_was_not_sent_yet_outlives_its_connection() {
     let (server, plane) = in_front_of_server(1);
-    let (direct, mut raw) = (connect(&config_at(server.port)).await.unwrap(), Raw::login(&plane).await);
+    let (direct, mut raw) = (
+        connect(&config_at(server.port)).await.unwrap(),
+        Raw::login(&plane).await,
+    );
     direct.batch_execute(HOLD_QUESTION).await.unwrap();
     ask(&mut raw, "INSERT INTO t VALUES (f())").await;
     terminate_waiter(&server).await;
@@ -128,12 +157,27 @@ async fn a_write_that_was_not_sent_yet_outlives_its_connection() {
 #[tokio::test]
 async fn a_write_that_is_cancelled_before_it_was_sent_does_not_run() {
     let (server, plane) = in_front_of_server(1);
-    let (direct, mut raw) = (connect(&config_at(server.port)).await.unwrap(), Raw::login(&plane).await);
+    let (direct, mut raw) = (
+        connect(&config_at(server.port)).await.unwrap(),
+        Raw::login(&plane).await,
+    );
     direct.batch_execute(HOLD_QUESTION).await.unwrap();
     ask(&mut raw, "INSERT INTO t VALUES (f())").await;
-    until("the question waits", || server.root("demo", "SELECT count(*) FROM pg_locks WHERE NOT granted").trim() == "1").await;
+    until("the question waits", || {
+        server
+            .root("demo", "SELECT count(*) FROM pg_locks WHERE NOT granted")
+            .trim()
+            == "1"
+    })
+    .await;
     raw.cancel(&plane).await;
-    assert_eq!(read(&mut raw, 1).await, ("EZI".into(), vec!["57014 canceling statement due to user request".into()]));
+    assert_eq!(
+        read(&mut raw, 1).await,
+        (
+            "EZI".into(),
+            vec!["57014 canceling statement due to user request".into()]
+        )
+    );
     direct.batch_execute("COMMIT").await.unwrap();
     ask(&mut raw, "SELECT * FROM t").await;
     assert_eq!(read(&mut raw, 1).await, ("TCZI".into(), vec![]));

@@ -24,21 +24,58 @@ pub(crate) fn to_reader() -> RuleRow {
 async fn reads_go_to_the_standby_and_what_must_not_goes_to_the_writer() {
     let server = Postgres::start(&["wal_level=replica"]);
     let standby = server.standby();
-    let plane = Setup::writer(&server, 5).reader(&standby, 5).rule(to_reader()).start();
+    let plane = Setup::writer(&server, 5)
+        .reader(&standby, 5)
+        .rule(to_reader())
+        .start();
     let mut client = plane.client().await;
-    client.simple_query("CREATE TABLE r (i int); INSERT INTO r VALUES (1)").await.unwrap();
+    client
+        .simple_query("CREATE TABLE r (i int); INSERT INTO r VALUES (1)")
+        .await
+        .unwrap();
     // Drivers ask so for the role; here it tells where a statement ran.
     let place = "SELECT CASE WHEN pg_is_in_recovery() THEN 'reader' ELSE 'writer' END AS place";
     assert_eq!(one(&client, place).await, "reader");
     let prepared = client.prepare(place).await.unwrap();
-    assert_eq!(client.query_one(&prepared, &[]).await.unwrap().get::<_, String>(0), "reader");
-    client.simple_query("SELECT 1 FROM r FOR UPDATE").await.unwrap();
+    assert_eq!(
+        client
+            .query_one(&prepared, &[])
+            .await
+            .unwrap()
+            .get::<_, String>(0),
+        "reader"
+    );
+    client
+        .simple_query("SELECT 1 FROM r FOR UPDATE")
+        .await
+        .unwrap();
     let transaction = client.transaction().await.unwrap();
-    assert_eq!(transaction.query_one(place, &[]).await.unwrap().get::<_, String>(0), "writer");
-    assert_eq!(transaction.query_one(&prepared, &[]).await.unwrap().get::<_, String>(0), "writer");
+    assert_eq!(
+        transaction
+            .query_one(place, &[])
+            .await
+            .unwrap()
+            .get::<_, String>(0),
+        "writer"
+    );
+    assert_eq!(
+        transaction
+            .query_one(&prepared, &[])
+            .await
+            .unwrap()
+            .get::<_, String>(0),
+        "writer"
+    );
     transaction.commit().await.unwrap();
-    client.simple_query("SELECT pg_advisory_lock(1)").await.unwrap();
-    assert_eq!(one(&client, place).await, "writer", "a pinned session stays");
+    client
+        .simple_query("SELECT pg_advisory_lock(1)")
+        .await
+        .unwrap();
+    assert_eq!(
+        one(&client, place).await,
+        "writer",
+        "a pinned session stays"
+    );
     let rules = plane.plane.stats().rules(Protocol::Pgsql).to_vec();
     assert!(rules[0].hits >= 4 && rules[0].guarded == 2, "{rules:?}");
 
@@ -51,12 +88,17 @@ async fn reads_go_to_the_standby_and_what_must_not_goes_to_the_writer() {
         ("stores", "PERFORM lo_from_bytea(0, 'x')", "f"),
         ("locks", "PERFORM pg_try_advisory_xact_lock(5)", "f"),
     ] {
-        let definition =
-            format!("CREATE FUNCTION {name}() RETURNS bool LANGUAGE plpgsql AS $$BEGIN {body}; RETURN pg_is_in_recovery(); END$$");
+        let definition = format!(
+            "CREATE FUNCTION {name}() RETURNS bool LANGUAGE plpgsql AS $$BEGIN {body}; RETURN pg_is_in_recovery(); END$$"
+        );
         client.simple_query(&definition).await.unwrap();
         standby.catch_up(&server);
         let call = format!("SELECT {name}()");
-        assert_eq!([one(&client, &call).await, one(&client, &call).await], ["f", expected], "{body}");
+        assert_eq!(
+            [one(&client, &call).await, one(&client, &call).await],
+            ["f", expected],
+            "{body}"
+        );
     }
 }
 
@@ -64,7 +106,10 @@ async fn reads_go_to_the_standby_and_what_must_not_goes_to_the_writer() {
 #[tokio::test]
 async fn what_was_only_prepared_holds_no_read_on_the_writer() {
     let (server, reader) = (Postgres::start(&[]), Postgres::start(&[]));
-    let plane = Setup::writer(&server, 5).reader(&reader, 5).rule(to_reader()).start();
+    let plane = Setup::writer(&server, 5)
+        .reader(&reader, 5)
+        .rule(to_reader())
+        .start();
     let mut raw = Raw::login(&plane).await;
     raw.send(|out| {
         frontend::parse(out, b"a", b"SELECT current_setting('port')", b"");
@@ -81,48 +126,106 @@ async fn what_was_only_prepared_holds_no_read_on_the_writer() {
     .await;
     assert_eq!(raw.tags_until(b'2').await, "2");
     let (_, row) = raw.next().await.unwrap();
-    assert_eq!(String::from_utf8_lossy(&row[6..]), reader.root("demo", "SHOW port").trim());
+    assert_eq!(
+        String::from_utf8_lossy(&row[6..]),
+        reader.root("demo", "SHOW port").trim()
+    );
     assert_eq!(raw.tags().await, "CZI");
 }
 
 #[tokio::test]
 async fn a_transaction_on_a_reader_does_not_begin_to_write() {
     let (server, reader) = (Postgres::start(&[]), Postgres::start(&[]));
-    let begin = RuleRow { match_digest: Some("^BEGIN READ ONLY".into()), ..to_reader() };
-    let plane = Setup::writer(&server, 5).reader(&reader, 5).rule(begin).start();
+    let begin = RuleRow {
+        match_digest: Some("^BEGIN READ ONLY".into()),
+        ..to_reader()
+    };
+    let plane = Setup::writer(&server, 5)
+        .reader(&reader, 5)
+        .rule(begin)
+        .start();
     for database in [&server, &reader] {
         let _made = database.root("demo", "CREATE TABLE w (i int)");
     }
     let client = plane.client().await;
-    for turn in ["SET TRANSACTION READ WRITE", "SET LOCAL transaction_read_only = off", "SELECT set_config('app.x', '1', true)"] {
+    for turn in [
+        "SET TRANSACTION READ WRITE",
+        "SET LOCAL transaction_read_only = off",
+        "SELECT set_config('app.x', '1', true)",
+    ] {
         client.simple_query("BEGIN READ ONLY").await.unwrap();
         client.simple_query(turn).await.unwrap();
-        let expected = ("25006".to_owned(), "cannot execute INSERT in a read-only transaction".to_owned());
-        assert_eq!(told(&client.simple_query("INSERT INTO w VALUES (1)").await.unwrap_err()), expected, "{turn}");
+        let expected = (
+            "25006".to_owned(),
+            "cannot execute INSERT in a read-only transaction".to_owned(),
+        );
+        assert_eq!(
+            told(
+                &client
+                    .simple_query("INSERT INTO w VALUES (1)")
+                    .await
+                    .unwrap_err()
+            ),
+            expected,
+            "{turn}"
+        );
         let failed = client.simple_query("SELECT 1").await.unwrap_err();
         assert_eq!(told(&failed).0, "25P02", "{turn}");
         client.simple_query("ROLLBACK").await.unwrap();
         client.simple_query("BEGIN READ ONLY").await.unwrap();
         client.simple_query(turn).await.unwrap();
-        assert_eq!(told(&client.query("INSERT INTO w VALUES (1)", &[]).await.unwrap_err()), expected, "{turn}, by the extended protocol");
+        assert_eq!(
+            told(
+                &client
+                    .query("INSERT INTO w VALUES (1)", &[])
+                    .await
+                    .unwrap_err()
+            ),
+            expected,
+            "{turn}, by the extended protocol"
+        );
         client.simple_query("ROLLBACK").await.unwrap();
     }
     // Behind a backslash that escapes, a quote is no end.
-    for sql in ["BEGIN READ ONLY", "SET LOCAL standard_conforming_strings = off", "SET TRANSACTION READ WRITE"] {
+    for sql in [
+        "BEGIN READ ONLY",
+        "SET LOCAL standard_conforming_strings = off",
+        "SET TRANSACTION READ WRITE",
+    ] {
         client.simple_query(sql).await.unwrap();
     }
-    let hidden = client.simple_query(r"SELECT '\''; INSERT INTO w VALUES (1); --'").await.unwrap_err();
+    let hidden = client
+        .simple_query(r"SELECT '\''; INSERT INTO w VALUES (1); --'")
+        .await
+        .unwrap_err();
     assert_eq!(told(&hidden).0, "25006");
     client.simple_query("ROLLBACK").await.unwrap();
-    client.simple_query("INSERT INTO w VALUES (1)").await.unwrap();
-    assert_eq!((server.root("demo", "SELECT count(*) FROM w").trim(), reader.root("demo", "SELECT count(*) FROM w").trim()), ("1", "0"));
+    client
+        .simple_query("INSERT INTO w VALUES (1)")
+        .await
+        .unwrap();
+    assert_eq!(
+        (
+            server.root("demo", "SELECT count(*) FROM w").trim(),
+            reader.root("demo", "SELECT count(*) FROM w").trim()
+        ),
+        ("1", "0")
+    );
 }
 
 #[tokio::test]
 async fn what_follows_a_read_without_waiting_does_not_write_on_its_reader() {
     let (server, reader) = (Postgres::start(&[]), Postgres::start(&[]));
-    let begin = RuleRow { rule_id: 2, match_digest: Some("^BEGIN READ ONLY".into()), ..to_reader() };
-    let plane = Setup::writer(&server, 5).reader(&reader, 5).rule(to_reader()).rule(begin).start();
+    let begin = RuleRow {
+        rule_id: 2,
+        match_digest: Some("^BEGIN READ ONLY".into()),
+        ..to_reader()
+    };
+    let plane = Setup::writer(&server, 5)
+        .reader(&reader, 5)
+        .rule(to_reader())
+        .rule(begin)
+        .start();
     for database in [&server, &reader] {
         let _made = database.root("demo", "CREATE TABLE w (i int)");
     }
@@ -145,13 +248,28 @@ async fn what_follows_a_read_without_waiting_does_not_write_on_its_reader() {
             frontend::sync(out);
         })
         .await;
-        assert_eq!(raw.tags_until(b'Z').await.get(..7), Some("12C12CZ"), "{first}: a batch whose end is not known goes to the writer");
+        assert_eq!(
+            raw.tags_until(b'Z').await.get(..7),
+            Some("12C12CZ"),
+            "{first}: a batch whose end is not known goes to the writer"
+        );
     }
     let client = plane.client().await;
-    for text in ["SET TRANSACTION READ WRITE; INSERT INTO w VALUES (1)", "COMMIT; INSERT INTO w VALUES (1)", "CREATE TABLE x (i int)"] {
+    for text in [
+        "SET TRANSACTION READ WRITE; INSERT INTO w VALUES (1)",
+        "COMMIT; INSERT INTO w VALUES (1)",
+        "CREATE TABLE x (i int)",
+    ] {
         client.simple_query("BEGIN READ ONLY").await.unwrap();
-        client.simple_query("SET TRANSACTION READ WRITE").await.unwrap();
-        assert_eq!(told(&client.simple_query(text).await.unwrap_err()).0, "25006", "{text}");
+        client
+            .simple_query("SET TRANSACTION READ WRITE")
+            .await
+            .unwrap();
+        assert_eq!(
+            told(&client.simple_query(text).await.unwrap_err()).0,
+            "25006",
+            "{text}"
+        );
         client.simple_query("ROLLBACK").await.unwrap();
     }
     let mut raw = Raw::login(&plane).await;
@@ -161,7 +279,11 @@ async fn what_follows_a_read_without_waiting_does_not_write_on_its_reader() {
     })
     .await;
     assert_eq!(raw.tags_until(b'Z').await, "TDCZI");
-    assert_eq!(raw.tags_until(b'Z').await, "CZI", "a Query waits for what is before it, and goes its own way");
+    assert_eq!(
+        raw.tags_until(b'Z').await,
+        "CZI",
+        "a Query waits for what is before it, and goes its own way"
+    );
     raw.send(|out| {
         for sql in ["SELECT 1", "INSERT INTO w VALUES (1)"] {
             run(out, sql);
@@ -171,7 +293,13 @@ async fn what_follows_a_read_without_waiting_does_not_write_on_its_reader() {
     .await;
     assert_eq!(raw.tags_until(b'Z').await, "12DCZI");
     assert_eq!(raw.tags_until(b'Z').await, "12CZI", "and so does a batch");
-    assert_eq!((server.root("demo", "SELECT count(*) FROM w").trim(), reader.root("demo", "SELECT count(*) FROM w").trim()), ("3", "0"));
+    assert_eq!(
+        (
+            server.root("demo", "SELECT count(*) FROM w").trim(),
+            reader.root("demo", "SELECT count(*) FROM w").trim()
+        ),
+        ("3", "0")
+    );
 }
 
 #[tokio::test]
@@ -195,19 +323,59 @@ async fn error_and_ok_rules() {
     let plane = Setup::writer(&server, 2).rule(forbid).rule(accept).start();
     let client = plane.client().await;
     let refused = || ("42501".to_owned(), "not here".to_owned());
-    assert_eq!(told(&client.simple_query("SELECT * FROM forbidden").await.unwrap_err()), refused());
-    assert_eq!(told(&client.query("SELECT * FROM forbidden", &[]).await.unwrap_err()), refused());
+    assert_eq!(
+        told(
+            &client
+                .simple_query("SELECT * FROM forbidden")
+                .await
+                .unwrap_err()
+        ),
+        refused()
+    );
+    assert_eq!(
+        told(
+            &client
+                .query("SELECT * FROM forbidden", &[])
+                .await
+                .unwrap_err()
+        ),
+        refused()
+    );
     let queries = || plane.plane.stats().sessions(Protocol::Pgsql).queries;
     let before = queries();
-    client.simple_query("UPDATE harmless SET i = 1").await.unwrap();
+    client
+        .simple_query("UPDATE harmless SET i = 1")
+        .await
+        .unwrap();
     let counted = queries() - before;
-    assert_eq!(client.execute("UPDATE harmless SET i = 1", &[]).await.unwrap(), 0);
+    assert_eq!(
+        client
+            .execute("UPDATE harmless SET i = 1", &[])
+            .await
+            .unwrap(),
+        0
+    );
     let digests = plane.plane.digests(Protocol::Pgsql, false).await;
-    let updates = digests.iter().find(|row| row.text.starts_with(b"UPDATE")).unwrap();
+    let updates = digests
+        .iter()
+        .find(|row| row.text.starts_with(b"UPDATE"))
+        .unwrap();
     assert_eq!((counted, updates.count), (1, 2), "each is counted once");
     client.simple_query("BEGIN").await.unwrap();
-    assert_eq!(told(&client.query("SELECT * FROM forbidden", &[]).await.unwrap_err()), refused());
-    assert_eq!(told(&client.simple_query("SELECT 1").await.unwrap_err()).0, "25P02", "the batch failed, and with it the transaction");
+    assert_eq!(
+        told(
+            &client
+                .query("SELECT * FROM forbidden", &[])
+                .await
+                .unwrap_err()
+        ),
+        refused()
+    );
+    assert_eq!(
+        told(&client.simple_query("SELECT 1").await.unwrap_err()).0,
+        "25P02",
+        "the batch failed, and with it the transaction"
+    );
     client.simple_query("ROLLBACK").await.unwrap();
     assert_eq!(one(&client, "SELECT 1").await, "1");
 }

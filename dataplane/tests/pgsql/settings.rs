@@ -17,7 +17,10 @@ async fn client_with(plane: &Plane, options: &str) -> Client {
 }
 
 async fn run(client: &Client, sql: &str) {
-    client.simple_query(sql).await.unwrap_or_else(|error| panic!("{sql}: {error:?}"));
+    client
+        .simple_query(sql)
+        .await
+        .unwrap_or_else(|error| panic!("{sql}: {error:?}"));
 }
 
 fn used(plane: &Plane) -> u64 {
@@ -27,8 +30,14 @@ fn used(plane: &Plane) -> u64 {
 #[tokio::test]
 async fn each_client_has_the_role_that_it_began_with() {
     let (server, plane) = in_front_of_server(1);
-    let _made = server.root("demo", "CREATE ROLE app_ro; CREATE ROLE other; GRANT app_ro, other TO demo");
-    let (reader, plain) = (client_with(&plane, "-c role=app_ro").await, plane.client().await);
+    let _made = server.root(
+        "demo",
+        "CREATE ROLE app_ro; CREATE ROLE other; GRANT app_ro, other TO demo",
+    );
+    let (reader, plain) = (
+        client_with(&plane, "-c role=app_ro").await,
+        plane.client().await,
+    );
     let look = "SELECT current_user";
     for (maker, sql, expected) in [
         (&reader, "SELECT 1", "app_ro"),
@@ -39,13 +48,21 @@ async fn each_client_has_the_role_that_it_began_with() {
         (&reader, "SET ROLE other; RESET ALL; RESET ROLE", "app_ro"),
         (&plain, "SET ROLE other; SET ROLE NONE", "demo"),
         (&plain, "RESET ROLE", "demo"),
-        (&reader, "SET SESSION AUTHORIZATION other; RESET SESSION AUTHORIZATION", "app_ro"),
+        (
+            &reader,
+            "SET SESSION AUTHORIZATION other; RESET SESSION AUTHORIZATION",
+            "app_ro",
+        ),
         (&reader, "DISCARD ALL", "app_ro"),
         (&reader, "SET ROLE other; SELECT 1", "other"),
         (&reader, "DISCARD ALL", "app_ro"),
     ] {
         run(maker, sql).await;
-        let (other, theirs) = if std::ptr::eq(maker, &reader) { (&plain, "demo") } else { (&reader, "app_ro") };
+        let (other, theirs) = if std::ptr::eq(maker, &reader) {
+            (&plain, "demo")
+        } else {
+            (&reader, "app_ro")
+        };
         for _ in 0..2 {
             assert_eq!(one(maker, look).await, expected, "{sql}");
             if used(&plane) == 0 {
@@ -59,10 +76,19 @@ async fn each_client_has_the_role_that_it_began_with() {
 #[tokio::test]
 async fn a_role_that_the_server_gives_is_there_behind_discard_all() {
     let server = Postgres::start(&[]);
-    let _made = server.root("demo", "CREATE ROLE owner; GRANT owner TO demo; ALTER ROLE demo SET role = owner");
+    let _made = server.root(
+        "demo",
+        "CREATE ROLE owner; GRANT owner TO demo; ALTER ROLE demo SET role = owner",
+    );
     let plane = Setup::writer(&server, 1).start();
     let (first, second) = (plane.client().await, plane.client().await);
-    for sql in ["SET work_mem = '8MB'; SELECT 1", "DISCARD ALL", "CREATE TEMP TABLE t ()", "DISCARD ALL", "SET ROLE NONE"] {
+    for sql in [
+        "SET work_mem = '8MB'; SELECT 1",
+        "DISCARD ALL",
+        "CREATE TEMP TABLE t ()",
+        "DISCARD ALL",
+        "SET ROLE NONE",
+    ] {
         run(&first, sql).await;
         if used(&plane) == 0 {
             assert_eq!(one(&second, "SELECT current_user").await, "owner", "{sql}");
@@ -76,14 +102,35 @@ async fn a_role_that_the_server_gives_is_there_behind_discard_all() {
 #[tokio::test]
 async fn a_reset_is_in_force_at_once() {
     let (server, plane) = in_front_of_server(1);
-    let _made = server.root("demo", "CREATE SCHEMA mine; CREATE TABLE mine.t (i int); CREATE TABLE public.t (i int)");
+    let _made = server.root(
+        "demo",
+        "CREATE SCHEMA mine; CREATE TABLE mine.t (i int); CREATE TABLE public.t (i int)",
+    );
     let client = client_with(&plane, "-c search_path=mine -c app.tenant=1").await;
     run(&client, "SET search_path = public").await;
     run(&client, "RESET search_path; INSERT INTO t VALUES (1)").await;
-    run(&client, "SET search_path = public; SET search_path TO DEFAULT; INSERT INTO t VALUES (2)").await;
-    run(&client, "SET search_path = public; RESET ALL; INSERT INTO t VALUES (3)").await;
-    assert_eq!(one(&client, "SELECT (SELECT count(*) FROM mine.t) || ' ' || (SELECT count(*) FROM public.t)").await, "3 0");
-    for texts in [&["BEGIN; RESET ALL; SET LOCAL app.tenant = '2'"][..], &["BEGIN", "RESET ALL", "SET LOCAL app.tenant = '2'"]] {
+    run(
+        &client,
+        "SET search_path = public; SET search_path TO DEFAULT; INSERT INTO t VALUES (2)",
+    )
+    .await;
+    run(
+        &client,
+        "SET search_path = public; RESET ALL; INSERT INTO t VALUES (3)",
+    )
+    .await;
+    assert_eq!(
+        one(
+            &client,
+            "SELECT (SELECT count(*) FROM mine.t) || ' ' || (SELECT count(*) FROM public.t)"
+        )
+        .await,
+        "3 0"
+    );
+    for texts in [
+        &["BEGIN; RESET ALL; SET LOCAL app.tenant = '2'"][..],
+        &["BEGIN", "RESET ALL", "SET LOCAL app.tenant = '2'"],
+    ] {
         for sql in texts {
             run(&client, sql).await;
         }
@@ -123,7 +170,10 @@ async fn the_name_of_an_application_is_told_as_it_is() {
         ("RESET ALL", None),
         ("SET application_name = 'y'; RESET application_name", None),
         ("DISCARD ALL", None),
-        ("SELECT set_config('application_name', 'z', false)", Some("z")),
+        (
+            "SELECT set_config('application_name', 'z', false)",
+            Some("z"),
+        ),
         ("DISCARD ALL", Some("mine")),
     ] {
         raw.send(|out| frontend::query(out, sql.as_bytes())).await;
@@ -133,7 +183,11 @@ async fn the_name_of_an_application_is_told_as_it_is() {
                 heard = Some(String::from_utf8_lossy(&body).replace('\0', " "));
             }
         }
-        assert_eq!(heard, told.map(|told| format!("application_name {told} ")), "{sql}");
+        assert_eq!(
+            heard,
+            told.map(|told| format!("application_name {told} ")),
+            "{sql}"
+        );
     }
 }
 
@@ -141,15 +195,34 @@ async fn the_name_of_an_application_is_told_as_it_is() {
 #[tokio::test]
 async fn a_setting_that_a_server_refuses_fails_each_statement_there() {
     let (server, reader) = (Postgres::start(&[]), Postgres::start(&[]));
-    let _made = server.root("demo", "CREATE TEXT SEARCH CONFIGURATION public.mine (COPY = simple)");
-    let rule = RuleRow { match_digest: Some("^SHOW".into()), ..to_reader() };
-    let plane = Setup::writer(&server, 1).reader(&reader, 1).rule(rule).start();
+    let _made = server.root(
+        "demo",
+        "CREATE TEXT SEARCH CONFIGURATION public.mine (COPY = simple)",
+    );
+    let rule = RuleRow {
+        match_digest: Some("^SHOW".into()),
+        ..to_reader()
+    };
+    let plane = Setup::writer(&server, 1)
+        .reader(&reader, 1)
+        .rule(rule)
+        .start();
     let (client, other) = (plane.client().await, plane.client().await);
     run(&other, "SHOW port").await;
     run(&client, "SET default_text_search_config = 'public.mine'").await;
     for _ in 0..3 {
-        assert_eq!(told(&client.simple_query("SHOW port").await.unwrap_err()).0, "22023");
-        assert_eq!(one(&client, "SELECT current_setting('default_text_search_config')").await, "public.mine");
+        assert_eq!(
+            told(&client.simple_query("SHOW port").await.unwrap_err()).0,
+            "22023"
+        );
+        assert_eq!(
+            one(
+                &client,
+                "SELECT current_setting('default_text_search_config')"
+            )
+            .await,
+            "public.mine"
+        );
         assert_eq!(one(&other, "SHOW port").await, reader.port.to_string());
     }
     assert_eq!(plane.opened(), 2, "a connection outlives a refusal");
@@ -163,11 +236,26 @@ async fn no_parameter_of_start_up_is_read_as_sql() {
     let options = "-c app.x=Á\\\\',\\ false);\\ CREATE\\ TABLE\\ injected\\ ();\\ --";
     for more in [
         &[("client_encoding", "SJIS"), ("application_name", crafted)][..],
-        &[("client_encoding", "SJIS"), ("backslash_quote", "on"), ("options", options)],
-        &[("client_encoding", "BIG5"), ("work_mem", "5MB"), ("app.x", crafted)],
+        &[
+            ("client_encoding", "SJIS"),
+            ("backslash_quote", "on"),
+            ("options", options),
+        ],
+        &[
+            ("client_encoding", "BIG5"),
+            ("work_mem", "5MB"),
+            ("app.x", crafted),
+        ],
     ] {
         let mut hostile = Raw::login_with(plane.port, more).await;
-        for sql in ["SELECT 1", "SET work_mem = '6MB'", "BEGIN", "RESET ALL", "SELECT 1", "COMMIT"] {
+        for sql in [
+            "SELECT 1",
+            "SET work_mem = '6MB'",
+            "BEGIN",
+            "RESET ALL",
+            "SELECT 1",
+            "COMMIT",
+        ] {
             ask(&mut hostile, sql).await;
             let (_, errors) = read(&mut hostile, 1).await;
             assert_eq!(errors, Vec::<String>::new(), "{sql}");
@@ -176,14 +264,25 @@ async fn no_parameter_of_start_up_is_read_as_sql() {
         drop(hostile);
         assert_eq!(one(&plane.client().await, "SELECT 1").await, "1");
     }
-    assert_eq!(server.root("demo", "SELECT coalesce(to_regclass('injected')::text, 'none')").trim(), "none");
+    assert_eq!(
+        server
+            .root(
+                "demo",
+                "SELECT coalesce(to_regclass('injected')::text, 'none')"
+            )
+            .trim(),
+        "none"
+    );
 }
 
 /// What the client before has set decides how the values behind it are read.
 #[tokio::test]
 async fn a_value_is_read_in_its_clients_encoding() {
     let (server, plane) = in_front_of_server(1);
-    let _made = server.root("demo", "CREATE SCHEMA \"日本\"; CREATE TABLE \"日本\".t AS SELECT 'mine'::text");
+    let _made = server.root(
+        "demo",
+        "CREATE SCHEMA \"日本\"; CREATE TABLE \"日本\".t AS SELECT 'mine'::text",
+    );
     let (latin, own) = (plane.client().await, plane.client().await);
     run(&own, "SET search_path = \"日本\"").await;
     for _ in 0..2 {
@@ -200,15 +299,25 @@ async fn new_sessions_see_what_is_set_for_their_role() {
     for (sql, expected) in [
         ("ALTER ROLE demo SET search_path = mine", "mine"),
         ("ALTER USER demo SET search_path = other", "other"),
-        ("BEGIN; ALTER ROLE demo RESET search_path; COMMIT", "\"$user\", public"),
+        (
+            "BEGIN; ALTER ROLE demo RESET search_path; COMMIT",
+            "\"$user\", public",
+        ),
         ("ALTER DATABASE demo SET search_path = theirs", "theirs"),
     ] {
         run(&maker, sql).await;
-        assert_eq!(one(&plane.client().await, "SHOW search_path").await, expected, "{sql}");
+        assert_eq!(
+            one(&plane.client().await, "SHOW search_path").await,
+            expected,
+            "{sql}"
+        );
     }
     run(&maker, "BEGIN; ALTER DATABASE demo SET search_path = never").await;
     run(&maker, "ROLLBACK").await;
-    assert_eq!(one(&plane.client().await, "SHOW search_path").await, "theirs");
+    assert_eq!(
+        one(&plane.client().await, "SHOW search_path").await,
+        "theirs"
+    );
 }
 
 #[tokio::test]
@@ -216,19 +325,50 @@ async fn what_savepoints_leave_of_settings_stays() {
     let (_server, plane) = in_front_of_server(1);
     let other = plane.client().await;
     for (sql, expected, keeps) in [
-        ("BEGIN; SAVEPOINT s; SET work_mem = '5MB'; RELEASE s; COMMIT", "5MB", 1),
-        ("BEGIN; SET work_mem = '5MB'; SAVEPOINT s; SELECT 1; ROLLBACK TO s; COMMIT", "5MB", 0),
-        ("BEGIN; SAVEPOINT s; SET work_mem = '5MB'; ROLLBACK TO s; ROLLBACK", "4MB", 1),
-        ("BEGIN; SAVEPOINT s; SET work_mem = '5MB'; SAVEPOINT s; SET work_mem = '6MB'; RELEASE s; ROLLBACK TO s; COMMIT", "4MB", 1),
-        ("BEGIN; SET work_mem = '7MB'; SAVEPOINT a; SET work_mem = '5MB'; SAVEPOINT b; RELEASE a; COMMIT", "5MB", 1),
+        (
+            "BEGIN; SAVEPOINT s; SET work_mem = '5MB'; RELEASE s; COMMIT",
+            "5MB",
+            1,
+        ),
+        (
+            "BEGIN; SET work_mem = '5MB'; SAVEPOINT s; SELECT 1; ROLLBACK TO s; COMMIT",
+            "5MB",
+            0,
+        ),
+        (
+            "BEGIN; SAVEPOINT s; SET work_mem = '5MB'; ROLLBACK TO s; ROLLBACK",
+            "4MB",
+            1,
+        ),
+        (
+            "BEGIN; SAVEPOINT s; SET work_mem = '5MB'; SAVEPOINT s; SET work_mem = '6MB'; RELEASE s; ROLLBACK TO s; COMMIT",
+            "4MB",
+            1,
+        ),
+        (
+            "BEGIN; SET work_mem = '7MB'; SAVEPOINT a; SET work_mem = '5MB'; SAVEPOINT b; RELEASE a; COMMIT",
+            "5MB",
+            1,
+        ),
     ] {
         let client = plane.client().await;
         for statement in sql.split("; ") {
             run(&client, statement).await;
         }
-        assert_eq!((one(&client, "SHOW work_mem").await, used(&plane)), (expected.into(), keeps), "{sql}");
+        assert_eq!(
+            (one(&client, "SHOW work_mem").await, used(&plane)),
+            (expected.into(), keeps),
+            "{sql}"
+        );
         if keeps == 0 {
-            assert_eq!((one(&other, "SHOW work_mem").await, one(&client, "SHOW work_mem").await), ("4MB".into(), expected.into()), "{sql}");
+            assert_eq!(
+                (
+                    one(&other, "SHOW work_mem").await,
+                    one(&client, "SHOW work_mem").await
+                ),
+                ("4MB".into(), expected.into()),
+                "{sql}"
+            );
         }
         drop(client);
         until("the connection is given back", || used(&plane) == 0).await;
@@ -258,7 +398,11 @@ async fn what_a_function_sets_is_its_clients() {
         ("DO $$BEGIN PERFORM \"Nested\"(3); END$$", "34MB", 1),
         ("SELECT sets()", "NULL8MB", 1),
         ("SELECT harmless(2), harmless(3)", "NULL4MB", 0),
-        ("CREATE OR REPLACE FUNCTION harmless(int) RETURNS int LANGUAGE sql AS 'SELECT public.sets()'; SELECT harmless(1)", "NULL8MB", 1),
+        (
+            "CREATE OR REPLACE FUNCTION harmless(int) RETURNS int LANGUAGE sql AS 'SELECT public.sets()'; SELECT harmless(1)",
+            "NULL8MB",
+            1,
+        ),
         ("SELECT harmless(1)", "NULL8MB", 1),
     ] {
         for by_protocol in [false, true] {
@@ -272,10 +416,17 @@ async fn what_a_function_sets_is_its_clients() {
                 run(&client, sql).await;
             }
             if keeps == 0 {
-                until("the server has said that nothing is there", || used(&plane) == 0).await;
+                until("the server has said that nothing is there", || {
+                    used(&plane) == 0
+                })
+                .await;
             }
             for _ in 0..2 {
-                assert_eq!((one(&client, look).await, one(&other, look).await), (mine.into(), "NULL4MB".into()), "{sql}");
+                assert_eq!(
+                    (one(&client, look).await, one(&other, look).await),
+                    (mine.into(), "NULL4MB".into()),
+                    "{sql}"
+                );
                 assert_eq!(used(&plane), keeps, "{sql}");
             }
             drop(client);
@@ -293,8 +444,14 @@ async fn what_may_tie_a_session_runs_on_the_writer() {
     for database in [&server, &reader] {
         let _made = database.root("demo", objects);
     }
-    let rule = RuleRow { match_digest: Some("^SELECT".into()), ..to_reader() };
-    let plane = Setup::writer(&server, 2).reader(&reader, 2).rule(rule).start();
+    let rule = RuleRow {
+        match_digest: Some("^SELECT".into()),
+        ..to_reader()
+    };
+    let plane = Setup::writer(&server, 2)
+        .reader(&reader, 2)
+        .rule(rule)
+        .start();
     for _ in 0..2 {
         let client = plane.client().await;
         assert_eq!(one(&client, "SELECT tie()").await, server.port.to_string());
@@ -303,11 +460,18 @@ async fn what_may_tie_a_session_runs_on_the_writer() {
     let client = plane.client().await;
     let _first = one(&client, "SELECT harmless()").await;
     until("it is known to be harmless", || used(&plane) == 0).await;
-    assert_eq!(one(&client, "SELECT harmless()").await, reader.port.to_string());
+    assert_eq!(
+        one(&client, "SELECT harmless()").await,
+        reader.port.to_string()
+    );
     run(&client, "CREATE FUNCTION writes() RETURNS text LANGUAGE sql AS $$INSERT INTO t VALUES (1) RETURNING current_setting('port')$$")
         .await;
     for _ in 0..3 {
-        assert_eq!(one(&client, "SELECT writes()").await, server.port.to_string(), "also when it is known");
+        assert_eq!(
+            one(&client, "SELECT writes()").await,
+            server.port.to_string(),
+            "also when it is known"
+        );
     }
 }
 
@@ -316,14 +480,24 @@ async fn what_may_tie_a_session_runs_on_the_writer() {
 async fn a_function_that_is_replaced_in_a_transaction_is_looked_at_again() {
     let (_server, plane) = in_front_of_server(3);
     let (migration, client) = (plane.client().await, plane.client().await);
-    let function = |body: &str| format!("CREATE OR REPLACE FUNCTION changing() RETURNS text LANGUAGE sql AS $$SELECT {body}$$");
+    let function = |body: &str| {
+        format!(
+            "CREATE OR REPLACE FUNCTION changing() RETURNS text LANGUAGE sql AS $$SELECT {body}$$"
+        )
+    };
     run(&migration, &function("'harmless'")).await;
     run(&migration, "BEGIN").await;
     run(&migration, &function("set_config('app.x', 'mine', false)")).await;
     assert_eq!(one(&client, "SELECT changing()").await, "harmless");
     run(&migration, "COMMIT").await;
     until("nobody has a connection", || used(&plane) == 0).await;
-    assert_eq!((one(&client, "SELECT changing()").await.as_str(), used(&plane)), ("mine", 1));
+    assert_eq!(
+        (
+            one(&client, "SELECT changing()").await.as_str(),
+            used(&plane)
+        ),
+        ("mine", 1)
+    );
 }
 
 #[tokio::test]
@@ -333,15 +507,33 @@ async fn a_function_that_is_replaced_by_other_ddl_is_looked_at_again() {
     let sets = "RETURNS text LANGUAGE sql AS $$SELECT set_config('app.x', 'mine', false)$$";
     run(&migration, &format!("CREATE FUNCTION sets() {sets}")).await;
     for (name, ddl) in [
-        ("renamed", "DROP FUNCTION renamed; ALTER ROUTINE sets RENAME TO renamed".to_owned()),
-        ("in_block", format!("DO $do$BEGIN CREATE OR REPLACE FUNCTION in_block() {sets}; END$do$")),
+        (
+            "renamed",
+            "DROP FUNCTION renamed; ALTER ROUTINE sets RENAME TO renamed".to_owned(),
+        ),
+        (
+            "in_block",
+            format!("DO $do$BEGIN CREATE OR REPLACE FUNCTION in_block() {sets}; END$do$"),
+        ),
     ] {
         let client = plane.client().await;
-        run(&migration, &format!("CREATE FUNCTION {name}() RETURNS text LANGUAGE sql AS $$SELECT 'harmless'$$")).await;
+        run(
+            &migration,
+            &format!("CREATE FUNCTION {name}() RETURNS text LANGUAGE sql AS $$SELECT 'harmless'$$"),
+        )
+        .await;
         assert_eq!(one(&client, &format!("SELECT {name}()")).await, "harmless");
         run(&migration, &ddl).await;
         assert_eq!(one(&client, &format!("SELECT {name}()")).await, "mine");
-        assert_eq!(one(&other, "SELECT coalesce(current_setting('app.x', true), '')").await, "", "{ddl}");
+        assert_eq!(
+            one(
+                &other,
+                "SELECT coalesce(current_setting('app.x', true), '')"
+            )
+            .await,
+            "",
+            "{ddl}"
+        );
     }
 }
 
@@ -349,7 +541,10 @@ async fn a_function_that_is_replaced_by_other_ddl_is_looked_at_again() {
 async fn a_function_that_one_transaction_cannot_see_is_not_taken_for_harmless() {
     let (_server, plane) = in_front_of_server(8);
     let other = plane.client().await;
-    for (name, blinding) in [("newer", "SELECT 1"), ("dropped", "ROLLBACK; BEGIN; DROP FUNCTION dropped")] {
+    for (name, blinding) in [
+        ("newer", "SELECT 1"),
+        ("dropped", "ROLLBACK; BEGIN; DROP FUNCTION dropped"),
+    ] {
         let (blind, client) = (plane.client().await, plane.client().await);
         run(&blind, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1").await;
         run(&other, &format!("CREATE FUNCTION {name}() RETURNS text LANGUAGE sql AS $$SELECT set_config('app.x', 'mine', false)$$")).await;
@@ -359,7 +554,15 @@ async fn a_function_that_one_transaction_cannot_see_is_not_taken_for_harmless() 
         let _may_fail = blind.simple_query(&format!("SELECT {name}()")).await;
         run(&blind, "ROLLBACK").await;
         assert_eq!(one(&client, &format!("SELECT {name}()")).await, "mine");
-        assert_eq!(one(&other, "SELECT coalesce(current_setting('app.x', true), '')").await, "", "{name}");
+        assert_eq!(
+            one(
+                &other,
+                "SELECT coalesce(current_setting('app.x', true), '')"
+            )
+            .await,
+            "",
+            "{name}"
+        );
     }
 }
 
@@ -367,17 +570,31 @@ async fn a_function_that_one_transaction_cannot_see_is_not_taken_for_harmless() 
 async fn set_local_lasts_though_a_statement_is_prepared_anew() {
     let (_server, plane) = in_front_of_server(2);
     let (client, other) = (plane.client().await, plane.client().await);
-    for (parameter, values, is_used) in [("app.x", ["1", "2", "3"], true), ("timezone", ["UTC", "Asia/Tokyo", "Europe/Rome"], false)] {
+    for (parameter, values, is_used) in [
+        ("app.x", ["1", "2", "3"], true),
+        ("timezone", ["UTC", "Asia/Tokyo", "Europe/Rome"], false),
+    ] {
         run(&client, &format!("SET {parameter} = '{}'", values[0])).await;
-        let statement = client.prepare(&format!("SELECT current_setting('{parameter}')")).await.unwrap();
+        let statement = client
+            .prepare(&format!("SELECT current_setting('{parameter}')"))
+            .await
+            .unwrap();
         run(&client, &format!("SET {parameter} = '{}'", values[1])).await;
         // The connection that knows the statement is taken.
         run(&other, "BEGIN").await;
         run(&client, "BEGIN").await;
         run(&client, &format!("SET LOCAL {parameter} = '{}'", values[2])).await;
         match client.query_one(&statement, &[]).await {
-            Ok(row) => assert_eq!((row.get::<_, &str>(0), is_used), (values[2], true), "{parameter}"),
-            Err(error) => assert_eq!((told(&error).0.as_str(), is_used), ("0A000", false), "{parameter}"),
+            Ok(row) => assert_eq!(
+                (row.get::<_, &str>(0), is_used),
+                (values[2], true),
+                "{parameter}"
+            ),
+            Err(error) => assert_eq!(
+                (told(&error).0.as_str(), is_used),
+                ("0A000", false),
+                "{parameter}"
+            ),
         }
         run(&client, "ROLLBACK").await;
         run(&other, "ROLLBACK").await;
@@ -389,7 +606,10 @@ async fn set_local_lasts_though_a_statement_is_prepared_anew() {
 async fn half_a_date_style_keeps_the_client_s_own_other_half() {
     let (_server, plane) = in_front_of_server(1);
     // JDBC begins so.
-    let (first, second) = (client_with(&plane, "-c datestyle=ISO").await, client_with(&plane, "-c datestyle=ISO").await);
+    let (first, second) = (
+        client_with(&plane, "-c datestyle=ISO").await,
+        client_with(&plane, "-c datestyle=ISO").await,
+    );
     run(&first, "SET datestyle TO sql").await;
     run(&first, "SET datestyle TO dmy").await;
     assert_eq!(one(&second, "SHOW datestyle").await, "ISO, MDY");

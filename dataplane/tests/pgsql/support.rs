@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use quorumsql_chaos::servers::Postgres;
 use quorumsql_dataplane::config::{
-    HostgroupId, Placement, Protocol, ProtocolConfig, ReplicationPair, RuntimeConfig, RuntimeState, Server, ServerAddress, ServerStatus,
-    User, Variables,
+    HostgroupId, Placement, Protocol, ProtocolConfig, ReplicationPair, RuntimeConfig, RuntimeState,
+    Server, ServerAddress, ServerStatus, User, Variables,
 };
 use quorumsql_dataplane::rules::{CompileOptions, RuleRow, RuleSet};
 use quorumsql_dataplane::{DataPlane, DataPlaneOptions};
@@ -28,7 +28,10 @@ pub(crate) struct Setup {
 impl Setup {
     /// One server for writes, with at most `connections` connections.
     pub(crate) fn writer(server: &Postgres, connections: u32) -> Self {
-        Self { servers: vec![(WRITER, server.port, connections)], ..Self::default() }
+        Self {
+            servers: vec![(WRITER, server.port, connections)],
+            ..Self::default()
+        }
     }
 
     /// A second server, for reads.
@@ -48,29 +51,67 @@ impl Setup {
     }
 
     fn state(self) -> RuntimeState {
-        let server =
-            |(hostgroup, port, max_connections)| Server::new(hostgroup, ServerAddress { host: "127.0.0.1".into(), port }, max_connections);
+        let server = |(hostgroup, port, max_connections)| {
+            Server::new(
+                hostgroup,
+                ServerAddress {
+                    host: "127.0.0.1".into(),
+                    port,
+                },
+                max_connections,
+            )
+        };
         let servers = self.servers.into_iter().map(server).collect();
-        let (rules, warnings) = RuleSet::compile(self.rules, CompileOptions::default()).expect("the test's rules are valid");
+        let (rules, warnings) = RuleSet::compile(self.rules, CompileOptions::default())
+            .expect("the test's rules are valid");
         assert!(warnings.is_empty(), "{warnings:?}");
         let variables = self.variables.unwrap_or_else(quick);
-        let users = self.users.into_iter().chain([user("demo", "demo")]).map(|user| (user.name.clone(), Arc::new(user))).collect();
+        let users = self
+            .users
+            .into_iter()
+            .chain([user("demo", "demo")])
+            .map(|user| (user.name.clone(), Arc::new(user)))
+            .collect();
         let pgsql = ProtocolConfig {
             users,
             rules: Arc::new(rules),
-            pairs: vec![ReplicationPair { writer: WRITER, reader: READER }],
+            pairs: vec![ReplicationPair {
+                writer: WRITER,
+                reader: READER,
+            }],
             variables: Arc::new(variables),
             ..ProtocolConfig::default()
         };
-        let config = RuntimeConfig { index: 1, revision: 1, pgsql: Arc::new(pgsql), ..RuntimeConfig::default() };
-        RuntimeState { config: Arc::new(config), placement: Arc::new(Placement::new(Vec::new(), servers)) }
+        let config = RuntimeConfig {
+            index: 1,
+            revision: 1,
+            pgsql: Arc::new(pgsql),
+            ..RuntimeConfig::default()
+        };
+        RuntimeState {
+            config: Arc::new(config),
+            placement: Arc::new(Placement::new(Vec::new(), servers)),
+        }
     }
 
     /// Starts it.
     pub(crate) fn start(self) -> Plane {
-        let plane = DataPlane::start(DataPlaneOptions { threads: 1, slot: 3 }, self.state()).expect("workers start");
-        let address = plane.listen(Protocol::Pgsql, "127.0.0.1:0").expect("a port is free");
-        let port = address.rsplit(':').next().and_then(|port| port.parse().ok()).expect("an address ends with its port");
+        let plane = DataPlane::start(
+            DataPlaneOptions {
+                threads: 1,
+                slot: 3,
+            },
+            self.state(),
+        )
+        .expect("workers start");
+        let address = plane
+            .listen(Protocol::Pgsql, "127.0.0.1:0")
+            .expect("a port is free");
+        let port = address
+            .rsplit(':')
+            .next()
+            .and_then(|port| port.parse().ok())
+            .expect("an address ends with its port");
         Plane { plane, port }
     }
 }
@@ -139,8 +180,15 @@ impl Plane {
 
     pub(crate) fn change_servers(&self, change: impl Fn(Server) -> Server) {
         let placement = self.plane.placement();
-        let servers = placement.servers(Protocol::Pgsql).iter().map(|server| change((**server).clone())).collect();
-        self.plane.swap(RuntimeState { config: self.plane.config(), placement: Arc::new(Placement::new(Vec::new(), servers)) });
+        let servers = placement
+            .servers(Protocol::Pgsql)
+            .iter()
+            .map(|server| change((**server).clone()))
+            .collect();
+        self.plane.swap(RuntimeState {
+            config: self.plane.config(),
+            placement: Arc::new(Placement::new(Vec::new(), servers)),
+        });
     }
 
     /// Statements that have been routed so far.
@@ -162,7 +210,12 @@ impl Plane {
 /// How to connect as demo at a port of this machine, of a plane or of a server.
 pub(crate) fn config_at(port: u16) -> Config {
     let mut config = Config::new();
-    config.host("127.0.0.1").port(port).user("demo").password("demo").dbname("demo");
+    config
+        .host("127.0.0.1")
+        .port(port)
+        .user("demo")
+        .password("demo")
+        .dbname("demo");
     config
 }
 
@@ -178,9 +231,14 @@ pub(crate) async fn connect(config: &Config) -> Result<Client, tokio_postgres::E
 
 /// The first column of the first row of a simple query.
 pub(crate) async fn one(client: &Client, sql: &str) -> String {
-    let messages = client.simple_query(sql).await.unwrap_or_else(|error| panic!("{sql}: {error:?}"));
+    let messages = client
+        .simple_query(sql)
+        .await
+        .unwrap_or_else(|error| panic!("{sql}: {error:?}"));
     let row = messages.iter().find_map(|message| match message {
-        tokio_postgres::SimpleQueryMessage::Row(row) => Some(row.get(0).unwrap_or("NULL").to_owned()),
+        tokio_postgres::SimpleQueryMessage::Row(row) => {
+            Some(row.get(0).unwrap_or("NULL").to_owned())
+        }
         _ => None,
     });
     row.unwrap_or_else(|| panic!("{sql}: no row"))
@@ -188,7 +246,9 @@ pub(crate) async fn one(client: &Client, sql: &str) -> String {
 
 /// SQLSTATE and message of an error of the server or proxy.
 pub(crate) fn told(error: &tokio_postgres::Error) -> (String, String) {
-    let error = error.as_db_error().unwrap_or_else(|| panic!("not told by the server: {error:?}"));
+    let error = error
+        .as_db_error()
+        .unwrap_or_else(|| panic!("not told by the server: {error:?}"));
     (error.code().code().to_owned(), error.message().to_owned())
 }
 

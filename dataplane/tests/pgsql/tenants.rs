@@ -14,7 +14,11 @@ use crate::support::{Setup, in_front_of_server, one, quick, told, until};
 async fn batch(raw: &mut Raw, statements: &[&str]) -> String {
     raw.send(|out| {
         for sql in statements {
-            let name = if *sql == "prepared" { sql.as_bytes() } else { b"" };
+            let name = if *sql == "prepared" {
+                sql.as_bytes()
+            } else {
+                b""
+            };
             if name.is_empty() {
                 frontend::parse(out, b"", sql.as_bytes(), b"");
             }
@@ -39,15 +43,35 @@ async fn a_statement_that_is_parsed_again_brings_back_no_earlier_setting() {
     let server = Postgres::start(&[]);
     for (parameter, before, is_pipelined) in [
         ("search_path", &["SET search_path = 'cet'"][..], true),
-        ("search_path", &["BEGIN", "SET LOCAL search_path = 'cet'"], true),
-        ("search_path", &["BEGIN", "SET LOCAL search_path = 'cet'"], false),
+        (
+            "search_path",
+            &["BEGIN", "SET LOCAL search_path = 'cet'"],
+            true,
+        ),
+        (
+            "search_path",
+            &["BEGIN", "SET LOCAL search_path = 'cet'"],
+            false,
+        ),
         ("timezone", &["SET timezone = 'cet'"], true),
-        ("timezone", &["BEGIN", "SAVEPOINT s", "SET timezone = 'cet'"], false),
+        (
+            "timezone",
+            &["BEGIN", "SAVEPOINT s", "SET timezone = 'cet'"],
+            false,
+        ),
     ] {
         let plane = Setup::writer(&server, 2).start();
         let (mut raw, other) = (Raw::login(&plane).await, &mut Raw::login(&plane).await);
         batch(&mut raw, &[&format!("SET {parameter} = 'utc'")]).await;
-        raw.send(|out| frontend::parse(out, b"prepared", format!("SELECT lower(current_setting('{parameter}'))").as_bytes(), b"")).await;
+        raw.send(|out| {
+            frontend::parse(
+                out,
+                b"prepared",
+                format!("SELECT lower(current_setting('{parameter}'))").as_bytes(),
+                b"",
+            )
+        })
+        .await;
         assert_eq!(batch(&mut raw, &["prepared"]).await, "utc");
         batch(&mut raw, &[&format!("SET {parameter} = 'gmt'")]).await;
         // The connection that knows the statement is taken.
@@ -63,7 +87,10 @@ async fn a_statement_that_is_parsed_again_brings_back_no_earlier_setting() {
 #[tokio::test]
 async fn settings_with_odd_names_or_committed_by_a_procedure_are_ones_own() {
     let (server, plane) = in_front_of_server(4);
-    let _made = server.root("demo", "CREATE PROCEDURE commits() LANGUAGE plpgsql AS 'BEGIN COMMIT; END'");
+    let _made = server.root(
+        "demo",
+        "CREATE PROCEDURE commits() LANGUAGE plpgsql AS 'BEGIN COMMIT; END'",
+    );
     for (name, behind) in [
         ("transaction_context.tenant", &[][..]),
         ("transaction.tenant", &[]),
@@ -72,9 +99,20 @@ async fn settings_with_odd_names_or_committed_by_a_procedure_are_ones_own() {
         ("app.tenant", &["CALL commits()", "SELECT 1/0"]),
     ] {
         let (mut raw, mut other) = (Raw::login(&plane).await, Raw::login(&plane).await);
-        batch(&mut raw, &[&[&*format!("SET {name} = 'mine'")], behind].concat()).await;
+        batch(
+            &mut raw,
+            &[&[&*format!("SET {name} = 'mine'")], behind].concat(),
+        )
+        .await;
         let look = format!("SELECT coalesce(current_setting('{name}', true), '')");
-        assert_eq!([batch(&mut other, &[&look]).await, batch(&mut raw, &[&look]).await], ["", "mine"], "{name}");
+        assert_eq!(
+            [
+                batch(&mut other, &[&look]).await,
+                batch(&mut raw, &[&look]).await
+            ],
+            ["", "mine"],
+            "{name}"
+        );
     }
 }
 
@@ -82,14 +120,37 @@ async fn settings_with_odd_names_or_committed_by_a_procedure_are_ones_own() {
 async fn nothing_runs_that_is_pipelined_behind_a_begin_or_set_without_a_connection() {
     let server = Postgres::start(&[]);
     let _made = server.root("demo", "CREATE TABLE t (i int)");
-    let variables = Variables { connect_timeout_server_max: Duration::from_secs(2), ..quick() };
-    let plane = Setup { variables: Some(variables), ..Setup::writer(&server, 1) }.start();
-    let [mut holder, mut begins, mut sets] = [Raw::login(&plane).await, Raw::login(&plane).await, Raw::login(&plane).await];
-    batch(&mut holder, &["BEGIN"]).await;
-    for (raw, first) in [(&mut begins, "BEGIN"), (&mut sets, "SELECT set_config('role', 'demo', false)")] {
-        raw.send(|out| [first, "INSERT INTO t VALUES (1)", "COMMIT"].iter().for_each(|sql| frontend::query(out, sql.as_bytes()))).await;
+    let variables = Variables {
+        connect_timeout_server_max: Duration::from_secs(2),
+        ..quick()
+    };
+    let plane = Setup {
+        variables: Some(variables),
+        ..Setup::writer(&server, 1)
     }
-    assert_eq!([begins.tags().await, sets.tags().await], ["E", "E"], "the sessions end");
+    .start();
+    let [mut holder, mut begins, mut sets] = [
+        Raw::login(&plane).await,
+        Raw::login(&plane).await,
+        Raw::login(&plane).await,
+    ];
+    batch(&mut holder, &["BEGIN"]).await;
+    for (raw, first) in [
+        (&mut begins, "BEGIN"),
+        (&mut sets, "SELECT set_config('role', 'demo', false)"),
+    ] {
+        raw.send(|out| {
+            [first, "INSERT INTO t VALUES (1)", "COMMIT"]
+                .iter()
+                .for_each(|sql| frontend::query(out, sql.as_bytes()))
+        })
+        .await;
+    }
+    assert_eq!(
+        [begins.tags().await, sets.tags().await],
+        ["E", "E"],
+        "the sessions end"
+    );
 
     // The rest of the pipeline may still be on the network, which looks like a client that has read the error.
     let plane = Setup::writer(&server, 1).start();
@@ -100,7 +161,10 @@ async fn nothing_runs_that_is_pipelined_behind_a_begin_or_set_without_a_connecti
     raw.cancel(&plane).await;
     assert_eq!(raw.tags().await, "E", "the session ends");
     batch(&mut holder, &["COMMIT"]).await;
-    assert_eq!(one(&plane.client().await, "SELECT count(*) FROM t").await, "0");
+    assert_eq!(
+        one(&plane.client().await, "SELECT count(*) FROM t").await,
+        "0"
+    );
 }
 
 #[tokio::test]
@@ -108,13 +172,20 @@ async fn a_setting_that_the_server_reads_otherwise_than_it_is_written_reaches_no
     let (_server, plane) = in_front_of_server(4);
     let mut seen = Vec::new();
     for (set, change, look) in [
-        ("SET app.tenant = '007'", "SET app.tenant = 007", "SHOW app.tenant"),
+        (
+            "SET app.tenant = '007'",
+            "SET app.tenant = 007",
+            "SHOW app.tenant",
+        ),
         ("SET ROLE demo", "RESET session_authorization", "SHOW role"),
     ] {
         let (mut raw, mut other) = (Raw::login(&plane).await, Raw::login(&plane).await);
         batch(&mut raw, &[set]).await;
         batch(&mut other, &[set, change]).await;
-        seen.push([batch(&mut raw, &[look]).await, batch(&mut other, &[look]).await]);
+        seen.push([
+            batch(&mut raw, &[look]).await,
+            batch(&mut other, &[look]).await,
+        ]);
     }
     assert_eq!(seen, [["007", "7"], ["demo", "none"]]);
 }
@@ -125,12 +196,16 @@ async fn a_syntax_error_ends_the_unnamed_statement_of_its_own_client_only() {
     let (_server, plane) = in_front_of_server(1);
     let (mut raw, mut other) = (Raw::login(&plane).await, Raw::login(&plane).await);
     for client in [&mut other, &mut raw] {
-        client.send(|out| frontend::parse(out, b"", b"SELECT 1", b"")).await;
+        client
+            .send(|out| frontend::parse(out, b"", b"SELECT 1", b""))
+            .await;
         batch(client, &[]).await;
     }
     batch(&mut other, &["SELEC"]).await;
     for (client, expected) in [(&mut raw, "2ZI"), (&mut other, "EZI")] {
-        client.send(|out| frontend::bind(out, b"", b"", &[0; 6])).await;
+        client
+            .send(|out| frontend::bind(out, b"", b"", &[0; 6]))
+            .await;
         client.send(frontend::sync).await;
         assert_eq!(client.tags().await, expected);
     }
@@ -147,17 +222,34 @@ async fn discard_all_reaches_connections_that_the_session_does_not_hold_now() {
     for sql in ["INSERT INTO t DEFAULT VALUES", "DISCARD ALL"] {
         client.batch_execute(sql).await.unwrap();
     }
-    let last = client.batch_execute("SELECT lastval()").await.map_err(|error| told(&error).0);
+    let last = client
+        .batch_execute("SELECT lastval()")
+        .await
+        .map_err(|error| told(&error).0);
 
-    let attributes = Arc::new(HostgroupAttributes { multiplex: false, ..HostgroupAttributes::default() });
-    plane.change_servers(|server| Server { attributes: Arc::clone(&attributes), ..server });
+    let attributes = Arc::new(HostgroupAttributes {
+        multiplex: false,
+        ..HostgroupAttributes::default()
+    });
+    plane.change_servers(|server| Server {
+        attributes: Arc::clone(&attributes),
+        ..server
+    });
     let (client, mut seen) = (plane.client().await, Vec::new());
     for hostgroup in [10, 20] {
-        let look = format!("/* hostgroup={hostgroup} */ SELECT coalesce(current_setting('app.tenant', true), 'new connection')");
+        let look = format!(
+            "/* hostgroup={hostgroup} */ SELECT coalesce(current_setting('app.tenant', true), 'new connection')"
+        );
         one(&client, &format!("/* hostgroup={hostgroup} */ TABLE sets")).await;
         assert_eq!(one(&client, &look).await, "mine");
         client.batch_execute("DISCARD ALL").await.unwrap();
         seen.push(one(&client, &look).await);
     }
-    assert_eq!((last, seen), (Err("55000".into()), vec![String::new(), "new connection".into()]));
+    assert_eq!(
+        (last, seen),
+        (
+            Err("55000".into()),
+            vec![String::new(), "new connection".into()]
+        )
+    );
 }

@@ -68,16 +68,52 @@ fn mysql_clients_verify_our_certificate() {
     let _account = server.root("CREATE USER secure@'%' IDENTIFIED BY 'demo'");
     let made = Shown::new();
     for (certified, ca, good) in made.cases() {
-        let plane = start(Protocol::Mysql, shown(Protocol::Mysql, certified), ("127.0.0.1", server.port), ServerTls::DISABLE);
+        let plane = start(
+            Protocol::Mysql,
+            shown(Protocol::Mysql, certified),
+            ("127.0.0.1", server.port),
+            ServerTls::DISABLE,
+        );
         let port = plane.port.to_string();
-        let (file, inside) = (format!("--ssl-ca={}", made.file(ca)), format!("--ssl-ca={}", made.chroot.inside(ca)));
-        let common = ["--no-defaults", "-h127.0.0.1", "-P", &port, "-usecure", "-pdemo", "-N"];
+        let (file, inside) = (
+            format!("--ssl-ca={}", made.file(ca)),
+            format!("--ssl-ca={}", made.chroot.inside(ca)),
+        );
+        let common = [
+            "--no-defaults",
+            "-h127.0.0.1",
+            "-P",
+            &port,
+            "-usecure",
+            "-pdemo",
+            "-N",
+        ];
         let ask = ["-e", "SELECT 41 + 1"];
         let root = Mysql9::chroot().display().to_string();
-        let mariadb = program(&[&["mariadb"], &common[..], &[&file, "--ssl-verify-server-cert"], &ask].concat());
-        let mysql = program(&[&["chroot", &*root, "mysql"], &common[..], &[&inside, "--ssl-mode=VERIFY_IDENTITY"], &ask].concat());
+        let mariadb = program(
+            &[
+                &["mariadb"],
+                &common[..],
+                &[&file, "--ssl-verify-server-cert"],
+                &ask,
+            ]
+            .concat(),
+        );
+        let mysql = program(
+            &[
+                &["chroot", &*root, "mysql"],
+                &common[..],
+                &[&inside, "--ssl-mode=VERIFY_IDENTITY"],
+                &ask,
+            ]
+            .concat(),
+        );
         let pymysql = python(PYMYSQL, &[&port, &made.file(ca)]);
-        for (client, told, expected) in [("mariadb", &mariadb, "42"), ("mysql", &mysql, "42"), ("PyMySQL", &pymysql, "42 TLSv1.3")] {
+        for (client, told, expected) in [
+            ("mariadb", &mariadb, "42"),
+            ("mysql", &mysql, "42"),
+            ("PyMySQL", &pymysql, "42 TLSv1.3"),
+        ] {
             match told {
                 Ok(told) => assert!(good && told == expected, "{client} with {ca}: {told}"),
                 Err(error) => assert!(!good, "{client} with {ca}: {error}"),
@@ -85,12 +121,36 @@ fn mysql_clients_verify_our_certificate() {
         }
         let sessions = *plane.plane.stats().sessions(Protocol::Mysql);
         assert_eq!(sessions.tls_handshakes >= 3, good, "{sessions:?}");
-        let encrypted = program(&[&["mariadb"], &common[..], &["--ssl", "-e", "\\s"]].concat()).unwrap();
+        let encrypted =
+            program(&[&["mariadb"], &common[..], &["--ssl", "-e", "\\s"]].concat()).unwrap();
         assert!(encrypted.contains("Cipher in use"), "{encrypted}");
-        let status = program(&[&["mariadb"], &common[..], &["--ssl", "-e", "SHOW STATUS LIKE 'Ssl_cipher'"]].concat()).unwrap();
-        assert!(encrypted.contains(&status.replace("Ssl_cipher\t", "Cipher in use is ")), "{status}");
-        let refused = program(&[&["chroot", &*root, "mysql"], &common[..], &["--ssl-mode=DISABLED"], &ask].concat()).unwrap_err();
-        assert!(refused.contains("1045") && refused.contains("SSL is required"), "{refused}");
+        let status = program(
+            &[
+                &["mariadb"],
+                &common[..],
+                &["--ssl", "-e", "SHOW STATUS LIKE 'Ssl_cipher'"],
+            ]
+            .concat(),
+        )
+        .unwrap();
+        assert!(
+            encrypted.contains(&status.replace("Ssl_cipher\t", "Cipher in use is ")),
+            "{status}"
+        );
+        let refused = program(
+            &[
+                &["chroot", &*root, "mysql"],
+                &common[..],
+                &["--ssl-mode=DISABLED"],
+                &ask,
+            ]
+            .concat(),
+        )
+        .unwrap_err();
+        assert!(
+            refused.contains("1045") && refused.contains("SSL is required"),
+            "{refused}"
+        );
     }
 }
 
@@ -104,19 +164,53 @@ print(len([login(ssl={'ca': sys.argv[2]})] + [login(ssl_disabled=True) for _ in 
 ";
     let (server, made) = (MariaDb::start(1, &[]), Shown::new());
     let hash = String::from_utf8(Sha2Hash::new(b"demo", *b"0123456789abcdefghij").text()).unwrap();
-    let plane = start_with(4, &hash, Protocol::Mysql, shown(Protocol::Mysql, &made.good), ("127.0.0.1", server.port), ServerTls::DISABLE);
-    assert_eq!(python(LOGINS, &[&plane.port.to_string(), &made.file("ca.pem")]).as_deref(), Ok("9"));
+    let plane = start_with(
+        4,
+        &hash,
+        Protocol::Mysql,
+        shown(Protocol::Mysql, &made.good),
+        ("127.0.0.1", server.port),
+        ServerTls::DISABLE,
+    );
+    assert_eq!(
+        python(LOGINS, &[&plane.port.to_string(), &made.file("ca.pem")]).as_deref(),
+        Ok("9")
+    );
 }
 
 #[test]
 fn without_a_certificate_clients_are_not_offered_tls() {
     let server = MariaDb::start(1, &[]);
-    let plane = start(Protocol::Mysql, None, ("127.0.0.1", server.port), ServerTls::DISABLE);
-    let (port, root) = (plane.port.to_string(), Mysql9::chroot().display().to_string());
-    let common = ["chroot", &*root, "mysql", "--no-defaults", "-h127.0.0.1", "-P", &port, "-udemo", "-pdemo", "-N", "-e", "SELECT 42"];
+    let plane = start(
+        Protocol::Mysql,
+        None,
+        ("127.0.0.1", server.port),
+        ServerTls::DISABLE,
+    );
+    let (port, root) = (
+        plane.port.to_string(),
+        Mysql9::chroot().display().to_string(),
+    );
+    let common = [
+        "chroot",
+        &*root,
+        "mysql",
+        "--no-defaults",
+        "-h127.0.0.1",
+        "-P",
+        &port,
+        "-udemo",
+        "-pdemo",
+        "-N",
+        "-e",
+        "SELECT 42",
+    ];
     let refused = program(&[&common[..], &["--ssl-mode=REQUIRED"]].concat()).unwrap_err();
     assert!(refused.contains("2026"), "{refused}");
-    assert_eq!(program(&[&common[..], &["--ssl-mode=PREFERRED"]].concat()), Ok("42".into()));
+    assert_eq!(
+        program(&[&common[..], &["--ssl-mode=PREFERRED"]].concat()),
+        Ok("42".into())
+    );
 }
 
 const PSYCOPG: &str = "
@@ -142,17 +236,35 @@ t.join()
 ";
 
 fn conninfo(plane: &Plane, user: &str, more: &str) -> String {
-    format!("host=localhost hostaddr=127.0.0.1 port={} user={user} password=demo dbname=demo {more}", plane.port)
+    format!(
+        "host=localhost hostaddr=127.0.0.1 port={} user={user} password=demo dbname=demo {more}",
+        plane.port
+    )
 }
 
 #[test]
 fn pgsql_clients_verify_our_certificate() {
     let server = Postgres::start(&[]);
-    let _account = server.root("postgres", "CREATE ROLE secure LOGIN SUPERUSER PASSWORD 'demo'");
+    let _account = server.root(
+        "postgres",
+        "CREATE ROLE secure LOGIN SUPERUSER PASSWORD 'demo'",
+    );
     let made = Shown::new();
     for (certified, ca, good) in made.cases() {
-        let plane = start(Protocol::Pgsql, shown(Protocol::Pgsql, certified), ("127.0.0.1", server.port), ServerTls::DISABLE);
-        let verify = conninfo(&plane, "secure", &format!("sslmode=verify-full sslrootcert={} channel_binding=require", made.file(ca)));
+        let plane = start(
+            Protocol::Pgsql,
+            shown(Protocol::Pgsql, certified),
+            ("127.0.0.1", server.port),
+            ServerTls::DISABLE,
+        );
+        let verify = conninfo(
+            &plane,
+            "secure",
+            &format!(
+                "sslmode=verify-full sslrootcert={} channel_binding=require",
+                made.file(ca)
+            ),
+        );
         let psql = program(&["psql", "-XAt", &verify, "-c", "SELECT 41 + 1"]);
         let psycopg = python(PSYCOPG, &[&verify]);
         let direct = python(PSYCOPG, &[&format!("{verify} sslnegotiation=direct")]);
@@ -163,7 +275,11 @@ fn pgsql_clients_verify_our_certificate() {
             }
         }
         let plain = python(PSYCOPG, &[&conninfo(&plane, "secure", "sslmode=disable")]).unwrap_err();
-        assert!(plain.contains("Access denied for user 'secure' (using password: YES). SSL is required"), "{plain}");
+        assert!(
+            plain
+                .contains("Access denied for user 'secure' (using password: YES). SSL is required"),
+            "{plain}"
+        );
         if good {
             assert_eq!(python(CANCEL, &[&verify]), Ok("57014".into()));
             assert!(plane.plane.stats().sessions(Protocol::Pgsql).tls_failed == 0);
@@ -186,12 +302,19 @@ fn talk(port: u16, bytes: &[u8]) -> Vec<u8> {
 #[test]
 fn what_pgsql_clients_may_not_send_around_tls() {
     let made = Shown::new();
-    let plane = start(Protocol::Pgsql, shown(Protocol::Pgsql, &made.good), ("127.0.0.1", 1), ServerTls::DISABLE);
+    let plane = start(
+        Protocol::Pgsql,
+        shown(Protocol::Pgsql, &made.good),
+        ("127.0.0.1", 1),
+        ServerTls::DISABLE,
+    );
     let startup = b"\0\0\0\x13\0\x03\0\0user\0demo\0\0";
     let told = talk(plane.port, &[&SSL_REQUEST[..], startup].concat());
     let text = String::from_utf8_lossy(&told);
     assert!(
-        told.first() == Some(&b'E') && text.contains("08P01") && text.contains("received unencrypted data after SSL request"),
+        told.first() == Some(&b'E')
+            && text.contains("08P01")
+            && text.contains("received unencrypted data after SSL request"),
         "{text}"
     );
     // Plain text where the handshake should be: an alert, no answer.
@@ -206,5 +329,9 @@ fn what_pgsql_clients_may_not_send_around_tls() {
     assert!(told.first().is_none_or(|first| *first == 0x15), "{told:x?}");
     assert_eq!(plane.plane.stats().sessions(Protocol::Pgsql).tls_failed, 1);
     // Direct TLS is a hello, and nothing else.
-    assert!(talk(plane.port, b"\x16\x03\x01\x00\x05hello").first().is_none_or(|first| *first == 0x15));
+    assert!(
+        talk(plane.port, b"\x16\x03\x01\x00\x05hello")
+            .first()
+            .is_none_or(|first| *first == 0x15)
+    );
 }

@@ -10,13 +10,23 @@ use super::support::{Plane, block_on, start, towards};
 
 /// What a client gets whose login at the server has to be a full one.
 async fn first_answer(plane: &Plane) -> Result<Option<u32>, u16> {
-    let options = OptsBuilder::default().ip_or_hostname("127.0.0.1").tcp_port(plane.port).user(Some("demo")).pass(Some("demo"));
-    let options = options.prefer_socket(false).max_allowed_packet(Some(1 << 24)).wait_timeout(Some(1000));
+    let options = OptsBuilder::default()
+        .ip_or_hostname("127.0.0.1")
+        .tcp_port(plane.port)
+        .user(Some("demo"))
+        .pass(Some("demo"));
+    let options = options
+        .prefer_socket(false)
+        .max_allowed_packet(Some(1 << 24))
+        .wait_timeout(Some(1000));
     let mut client = Conn::new(options).await.expect("the node lets demo in");
-    client.query_first("SELECT 1").await.map_err(|error| match error {
-        Error::Server(error) => error.code,
-        other => panic!("{other}"),
-    })
+    client
+        .query_first("SELECT 1")
+        .await
+        .map_err(|error| match error {
+            Error::Server(error) => error.code,
+            other => panic!("{other}"),
+        })
 }
 
 #[test]
@@ -25,38 +35,79 @@ fn a_server_with_another_key_gets_no_password() {
     let certified = authority.issue(&["localhost"], Validity::Long);
     files.write("cert.pem", &certified.certificate);
     files.write("key.pem", &certified.key);
-    let (cert, key) = (format!("--ssl-cert={}", files.inside("cert.pem")), format!("--ssl-key={}", files.inside("key.pem")));
+    let (cert, key) = (
+        format!("--ssl-cert={}", files.inside("cert.pem")),
+        format!("--ssl-key={}", files.inside("key.pem")),
+    );
     let server = Mysql9::start(1, &[&cert, &key]);
     let directory = tempfile::tempdir().expect("a directory");
     let known = directory.path().join("known-servers");
     let name = format!("localhost:{}", server.port);
     let plane = |tls: ServerTls| {
         let plane = start(Protocol::Mysql, None, ("localhost", server.port), tls);
-        plane.plane.keep_known_servers(known.clone()).expect("the file can be read");
+        plane
+            .plane
+            .keep_known_servers(known.clone())
+            .expect("the file can be read");
         plane
     };
     // Flushing privileges empties the server's cache, so that each login is a full one.
     let forget = || drop(server.root("FLUSH PRIVILEGES"));
     block_on(async {
         for (mode, what) in [(TlsMode::Disable, "key"), (TlsMode::Require, "certificate")] {
-            let tls = || if mode == TlsMode::Disable { ServerTls::DISABLE } else { towards(mode, &authority.pem, None) };
+            let tls = || {
+                if mode == TlsMode::Disable {
+                    ServerTls::DISABLE
+                } else {
+                    towards(mode, &authority.pem, None)
+                }
+            };
             std::fs::write(&known, "").expect("it is ours");
             forget();
-            assert_eq!(first_answer(&plane(tls())).await, Ok(Some(1)), "{what}: the first one is remembered");
+            assert_eq!(
+                first_answer(&plane(tls())).await,
+                Ok(Some(1)),
+                "{what}: the first one is remembered"
+            );
             let remembered = std::fs::read_to_string(&known).expect("it is there");
-            let remembered = remembered.strip_prefix(&format!("{name} ")).expect("the server's name").trim().to_owned();
+            let remembered = remembered
+                .strip_prefix(&format!("{name} "))
+                .expect("the server's name")
+                .trim()
+                .to_owned();
             forget();
-            assert_eq!(first_answer(&plane(tls())).await, Ok(Some(1)), "{what}: it is the same");
+            assert_eq!(
+                first_answer(&plane(tls())).await,
+                Ok(Some(1)),
+                "{what}: it is the same"
+            );
 
             // Somebody else is at the address.
-            std::fs::write(&known, format!("{name} {}\n", Fingerprint::of_certificate(b"another"))).expect("it is ours");
+            std::fs::write(
+                &known,
+                format!("{name} {}\n", Fingerprint::of_certificate(b"another")),
+            )
+            .expect("it is ours");
             forget();
             let plane = plane(tls());
-            assert_eq!(first_answer(&plane).await, Err(9002), "{what}: another one gets nothing");
-            accept(&known, &name, remembered.parse().expect("a fingerprint")).expect("it can be written");
-            assert_eq!(first_answer(&plane).await, Ok(Some(1)), "{what}: accepted, without a restart");
+            assert_eq!(
+                first_answer(&plane).await,
+                Err(9002),
+                "{what}: another one gets nothing"
+            );
+            accept(&known, &name, remembered.parse().expect("a fingerprint"))
+                .expect("it can be written");
+            assert_eq!(
+                first_answer(&plane).await,
+                Ok(Some(1)),
+                "{what}: accepted, without a restart"
+            );
         }
-        std::fs::write(&known, format!("{name} {}\n", Fingerprint::of_certificate(b"another"))).expect("it is ours");
+        std::fs::write(
+            &known,
+            format!("{name} {}\n", Fingerprint::of_certificate(b"another")),
+        )
+        .expect("it is ours");
         forget();
         let answer = first_answer(&plane(towards(TlsMode::VerifyFull, &authority.pem, None))).await;
         assert_eq!(answer, Ok(Some(1)), "an authority vouches for it");

@@ -37,7 +37,13 @@ const WITH_TLS: [(TlsMode, bool, &str, Reached); 10] = [
     (VerifyFull, true, "127.0.0.1", Never),
     (VerifyFull, false, "localhost", Never),
 ];
-const WITHOUT_TLS: [(TlsMode, Reached); 5] = [(Disable, Plain), (Prefer, Plain), (Require, Never), (VerifyCa, Never), (VerifyFull, Never)];
+const WITHOUT_TLS: [(TlsMode, Reached); 5] = [
+    (Disable, Plain),
+    (Prefer, Plain),
+    (Require, Never),
+    (VerifyCa, Never),
+    (VerifyFull, Never),
+];
 
 fn mysql_options(plane: &Plane) -> OptsBuilder {
     OptsBuilder::default()
@@ -66,10 +72,16 @@ async fn reached_mysql(plane: &Plane) -> Reached {
 }
 
 async fn reached_pgsql(plane: &Plane) -> Reached {
-    let settings = format!("host=127.0.0.1 port={} user=demo password=demo dbname=demo", plane.port);
+    let settings = format!(
+        "host=127.0.0.1 port={} user=demo password=demo dbname=demo",
+        plane.port
+    );
     let (client, connection) = tokio_postgres::connect(&settings, NoTls).await.unwrap();
     tokio::spawn(connection);
-    match client.simple_query("SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()").await {
+    match client
+        .simple_query("SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()")
+        .await
+    {
         Ok(messages) => match messages.iter().find_map(|message| match message {
             SimpleQueryMessage::Row(row) => row.get(0),
             _ => None,
@@ -96,16 +108,33 @@ async fn check(protocol: Protocol, port: u16, authority: &Authority, crl: &str) 
     };
     let stranger = Authority::new("stranger");
     for (mode, trusted, host, expected) in WITH_TLS {
-        let ca = if trusted { &authority.pem } else { &stranger.pem };
-        assert_eq!(reached(host, towards(mode, ca, None)).await, expected, "{protocol:?} {mode:?} {host} trusted: {trusted}");
+        let ca = if trusted {
+            &authority.pem
+        } else {
+            &stranger.pem
+        };
+        assert_eq!(
+            reached(host, towards(mode, ca, None)).await,
+            expected,
+            "{protocol:?} {mode:?} {host} trusted: {trusted}"
+        );
     }
-    assert_eq!(reached("localhost", towards(VerifyFull, &authority.pem, Some(crl))).await, Never, "{protocol:?}: revoked");
+    assert_eq!(
+        reached("localhost", towards(VerifyFull, &authority.pem, Some(crl))).await,
+        Never,
+        "{protocol:?}: revoked"
+    );
 }
 
 async fn check_without(protocol: Protocol, port: u16) {
     let authority = Authority::new("unused");
     for (mode, expected) in WITHOUT_TLS {
-        let plane = start(protocol, None, ("localhost", port), towards(mode, &authority.pem, None));
+        let plane = start(
+            protocol,
+            None,
+            ("localhost", port),
+            towards(mode, &authority.pem, None),
+        );
         let found = match protocol {
             Protocol::Mysql => reached_mysql(&plane).await,
             Protocol::Pgsql => reached_pgsql(&plane).await,
@@ -117,19 +146,36 @@ async fn check_without(protocol: Protocol, port: u16) {
 /// MariaDB with a certificate for `localhost`.
 fn mariadb(authority: &Authority, files: &Files) -> (MariaDb, String) {
     let certified = authority.issue(&["localhost"], Validity::Long);
-    let cert = files.write("cert.pem", &certified.certificate).display().to_string();
+    let cert = files
+        .write("cert.pem", &certified.certificate)
+        .display()
+        .to_string();
     let key = files.write("key.pem", &certified.key).display().to_string();
-    let server = MariaDb::start(1, &[&format!("--ssl-cert={cert}"), &format!("--ssl-key={key}"), "--max-allowed-packet=64M"]);
+    let server = MariaDb::start(
+        1,
+        &[
+            &format!("--ssl-cert={cert}"),
+            &format!("--ssl-key={key}"),
+            "--max-allowed-packet=64M",
+        ],
+    );
     (server, authority.revoke(&certified))
 }
 
 /// PostgreSQL with a certificate for `localhost`.
 fn postgres(authority: &Authority, files: &Files) -> (Postgres, String) {
     let certified = authority.issue(&["localhost"], Validity::Long);
-    let cert = files.write("cert.pem", &certified.certificate).display().to_string();
+    let cert = files
+        .write("cert.pem", &certified.certificate)
+        .display()
+        .to_string();
     let key = files.write("key.pem", &certified.key).display().to_string();
     files.give("key.pem", "postgres");
-    let server = Postgres::start(&["ssl=on", &format!("ssl_cert_file={cert}"), &format!("ssl_key_file={key}")]);
+    let server = Postgres::start(&[
+        "ssl=on",
+        &format!("ssl_cert_file={cert}"),
+        &format!("ssl_key_file={key}"),
+    ]);
     (server, authority.revoke(&certified))
 }
 
@@ -150,9 +196,17 @@ fn the_five_modes_towards_mysql_9() {
     let certified = authority.issue(&["localhost"], Validity::Long);
     files.write("cert.pem", &certified.certificate);
     files.write("key.pem", &certified.key);
-    let (cert, key) = (format!("--ssl-cert={}", files.inside("cert.pem")), format!("--ssl-key={}", files.inside("key.pem")));
+    let (cert, key) = (
+        format!("--ssl-cert={}", files.inside("cert.pem")),
+        format!("--ssl-key={}", files.inside("key.pem")),
+    );
     let server = Mysql9::start(1, &[&cert, &key]);
-    block_on(check(Protocol::Mysql, server.port, &authority, &authority.revoke(&certified)));
+    block_on(check(
+        Protocol::Mysql,
+        server.port,
+        &authority,
+        &authority.revoke(&certified),
+    ));
 }
 
 #[test]
@@ -168,7 +222,9 @@ fn the_five_modes_towards_postgresql() {
 
 /// A pattern that no shift maps onto itself.
 fn pattern(length: usize) -> Vec<u8> {
-    (0..length).map(|index| (index ^ (index >> 8) ^ (index >> 16)) as u8).collect()
+    (0..length)
+        .map(|index| (index ^ (index >> 8) ^ (index >> 16)) as u8)
+        .collect()
 }
 
 #[test]
@@ -180,27 +236,59 @@ fn ten_megabytes_there_and_back_with_tls_on_both_sides() {
     let ours = authority.issue(&["localhost", "127.0.0.1"], Validity::Long);
     let tls = || towards(VerifyFull, &authority.pem, None);
     block_on(async {
-        let plane = start(Protocol::Mysql, shown(Protocol::Mysql, &ours), ("localhost", mariadb.port), tls());
-        let trust = SslOpts::default().with_disable_built_in_roots(true).with_root_certs(vec![authority.pem.clone().into_bytes().into()]);
-        let mut client = Conn::new(mysql_options(&plane).ssl_opts(trust)).await.unwrap();
+        let plane = start(
+            Protocol::Mysql,
+            shown(Protocol::Mysql, &ours),
+            ("localhost", mariadb.port),
+            tls(),
+        );
+        let trust = SslOpts::default()
+            .with_disable_built_in_roots(true)
+            .with_root_certs(vec![authority.pem.clone().into_bytes().into()]);
+        let mut client = Conn::new(mysql_options(&plane).ssl_opts(trust))
+            .await
+            .unwrap();
         let back: Option<Vec<u8>> = client.exec_first("SELECT ?", (&bytes,)).await.unwrap();
         assert!(back.as_ref() == Some(&bytes), "MySQL");
         let cipher: Option<(String, String)> = client.query_first(SERVER_CIPHER).await.unwrap();
         assert!(cipher.is_some_and(|(_, cipher)| !cipher.is_empty()));
 
-        let plane = start(Protocol::Pgsql, shown(Protocol::Pgsql, &ours), ("localhost", postgres.port), tls());
+        let plane = start(
+            Protocol::Pgsql,
+            shown(Protocol::Pgsql, &ours),
+            ("localhost", postgres.port),
+            tls(),
+        );
         let mut roots = RootCertStore::empty();
-        roots.add(CertificateDer::from_pem_slice(authority.pem.as_bytes()).unwrap()).unwrap();
-        let config = rustls::ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+        roots
+            .add(CertificateDer::from_pem_slice(authority.pem.as_bytes()).unwrap())
+            .unwrap();
+        let config = rustls::ClientConfig::builder()
+            .with_root_certificates(roots)
+            .with_no_client_auth();
         let settings = format!(
             "host=localhost hostaddr=127.0.0.1 port={} user=demo password=demo dbname=demo sslmode=require channel_binding=require",
             plane.port
         );
-        let (client, connection) = tokio_postgres::connect(&settings, MakeRustlsConnect::new(config)).await.unwrap();
+        let (client, connection) =
+            tokio_postgres::connect(&settings, MakeRustlsConnect::new(config))
+                .await
+                .unwrap();
         tokio::spawn(connection);
-        let row =
-            client.query_one("SELECT $1::bytea, (SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid())", &[&bytes]).await.unwrap();
-        assert!(row.get::<_, Vec<u8>>(0) == bytes && row.get::<_, bool>(1), "PostgreSQL");
-        assert_eq!(plane.plane.stats().sessions(Protocol::Pgsql).tls_handshakes, 1);
+        let row = client
+            .query_one(
+                "SELECT $1::bytea, (SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid())",
+                &[&bytes],
+            )
+            .await
+            .unwrap();
+        assert!(
+            row.get::<_, Vec<u8>>(0) == bytes && row.get::<_, bool>(1),
+            "PostgreSQL"
+        );
+        assert_eq!(
+            plane.plane.stats().sessions(Protocol::Pgsql).tls_handshakes,
+            1
+        );
     });
 }

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use quorumsql_chaos::certificates::Certified;
 use quorumsql_dataplane::config::{
-    HostgroupId, Placement, Protocol, ProtocolConfig, RuntimeConfig, RuntimeState, Server, ServerAddress, TlsMode, User, Variables,
+    HostgroupId, Placement, Protocol, ProtocolConfig, RuntimeConfig, RuntimeState, Server,
+    ServerAddress, TlsMode, User, Variables,
 };
 use quorumsql_dataplane::tls::{ClientTls, Connector, ServerTls, TlsIdentity, Trust};
 use quorumsql_dataplane::{DataPlane, DataPlaneOptions};
@@ -29,14 +30,23 @@ impl Drop for Plane {
 
 /// What clients are shown.
 pub(crate) fn shown(protocol: Protocol, certified: &Certified) -> Option<Arc<ClientTls>> {
-    Some(Arc::new(ClientTls::new(protocol, &identity(certified), Arc::new(NoKeyLog)).unwrap()))
+    Some(Arc::new(
+        ClientTls::new(protocol, &identity(certified), Arc::new(NoKeyLog)).unwrap(),
+    ))
 }
 
 /// How servers are connected to.
 pub(crate) fn towards(mode: TlsMode, ca: &str, crl: Option<&str>) -> ServerTls {
-    let roots = CertificateDer::pem_slice_iter(ca.as_bytes()).collect::<Result<_, _>>().unwrap();
-    let revoked = crl.map(|crl| CertificateRevocationListDer::from_pem_slice(crl.as_bytes()).unwrap()).into_iter().collect();
-    ServerTls::new(Connector::new(mode, &Trust { roots, revoked }, None, Arc::new(NoKeyLog)).unwrap())
+    let roots = CertificateDer::pem_slice_iter(ca.as_bytes())
+        .collect::<Result<_, _>>()
+        .unwrap();
+    let revoked = crl
+        .map(|crl| CertificateRevocationListDer::from_pem_slice(crl.as_bytes()).unwrap())
+        .into_iter()
+        .collect();
+    ServerTls::new(
+        Connector::new(mode, &Trust { roots, revoked }, None, Arc::new(NoKeyLog)).unwrap(),
+    )
 }
 
 fn identity(certified: &Certified) -> TlsIdentity {
@@ -44,7 +54,12 @@ fn identity(certified: &Certified) -> TlsIdentity {
 }
 
 /// Users `demo`, and `secure` with `use_ssl=1`, in front of `host:port`.
-pub(crate) fn start(protocol: Protocol, client_tls: Option<Arc<ClientTls>>, server: (&str, u16), tls: ServerTls) -> Plane {
+pub(crate) fn start(
+    protocol: Protocol,
+    client_tls: Option<Arc<ClientTls>>,
+    server: (&str, u16),
+    tls: ServerTls,
+) -> Plane {
     start_with(1, "demo", protocol, client_tls, server, tls)
 }
 
@@ -58,8 +73,14 @@ pub(crate) fn start_with(
     tls: ServerTls,
 ) -> Plane {
     let id = HostgroupId(1);
-    let address = ServerAddress { host: host.into(), port };
-    let server = Server { tls, ..Server::new(id, address, 10) };
+    let address = ServerAddress {
+        host: host.into(),
+        port,
+    };
+    let server = Server {
+        tls,
+        ..Server::new(id, address, 10)
+    };
     let user = |name: &str, require_tls| {
         let user = User {
             name: name.into(),
@@ -87,21 +108,46 @@ pub(crate) fn start_with(
         ..ProtocolConfig::default()
     });
     let (config, placement) = match protocol {
-        Protocol::Mysql => (RuntimeConfig { mysql: side, ..RuntimeConfig::default() }, Placement::new(vec![server], Vec::new())),
-        Protocol::Pgsql => (RuntimeConfig { pgsql: side, ..RuntimeConfig::default() }, Placement::new(Vec::new(), vec![server])),
+        Protocol::Mysql => (
+            RuntimeConfig {
+                mysql: side,
+                ..RuntimeConfig::default()
+            },
+            Placement::new(vec![server], Vec::new()),
+        ),
+        Protocol::Pgsql => (
+            RuntimeConfig {
+                pgsql: side,
+                ..RuntimeConfig::default()
+            },
+            Placement::new(Vec::new(), vec![server]),
+        ),
     };
-    let state = RuntimeState { config: Arc::new(config), placement: Arc::new(placement) };
+    let state = RuntimeState {
+        config: Arc::new(config),
+        placement: Arc::new(placement),
+    };
     let plane = DataPlane::start(DataPlaneOptions { threads, slot: 1 }, state);
     let plane = plane.unwrap();
     let address = plane.listen(protocol, "127.0.0.1:0").unwrap();
-    Plane { plane, port: address.rsplit(':').next().unwrap().parse().unwrap() }
+    Plane {
+        plane,
+        port: address.rsplit(':').next().unwrap().parse().unwrap(),
+    }
 }
 
 /// Runs a program; what it printed, or on failure its complaint.
 pub(crate) fn program(argv: &[&str]) -> Result<String, String> {
-    let output = Command::new(argv[0]).args(&argv[1..]).output().unwrap_or_else(|error| panic!("{}: {error}", argv[0]));
+    let output = Command::new(argv[0])
+        .args(&argv[1..])
+        .output()
+        .unwrap_or_else(|error| panic!("{}: {error}", argv[0]));
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
-    if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
+    if output.status.success() {
+        Ok(text(&output.stdout))
+    } else {
+        Err(text(&output.stderr))
+    }
 }
 
 /// Runs Python text with `argv` in the environment of `deploy/test`.
@@ -112,6 +158,13 @@ pub(crate) fn python(text: &str, argv: &[&str]) -> Result<String, String> {
 
 /// Runs a test's dialogue, with a limit.
 pub(crate) fn block_on<F: Future<Output = ()>>(test: F) {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    runtime.block_on(async { tokio::time::timeout(Duration::from_secs(120), test).await.expect("the dialogue ends in time") });
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .unwrap();
+    runtime.block_on(async {
+        tokio::time::timeout(Duration::from_secs(120), test)
+            .await
+            .expect("the dialogue ends in time")
+    });
 }

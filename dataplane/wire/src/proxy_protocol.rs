@@ -44,23 +44,41 @@ impl ProxyHeader {
     }
 
     fn decode_text(bytes: &[u8]) -> Option<Self> {
-        let Some(end) = bytes.windows(2).take(MAX_TEXT - 1).position(|pair| pair == b"\r\n") else {
+        let Some(end) = bytes
+            .windows(2)
+            .take(MAX_TEXT - 1)
+            .position(|pair| pair == b"\r\n")
+        else {
             return (bytes.len() < MAX_TEXT).then_some(Self::Incomplete);
         };
-        let words: Vec<&str> = str::from_utf8(bytes.get(..end)?).ok()?.split(' ').skip(1).collect();
+        let words: Vec<&str> = str::from_utf8(bytes.get(..end)?)
+            .ok()?
+            .split(' ')
+            .skip(1)
+            .collect();
         let client = match words[..] {
             ["UNKNOWN", ..] => None,
-            [family @ ("TCP4" | "TCP6"), source, destination, source_port, destination_port] => {
+            [
+                family @ ("TCP4" | "TCP6"),
+                source,
+                destination,
+                source_port,
+                destination_port,
+            ] => {
                 let address = |ip: &str, port: &str| {
                     let address = SocketAddr::new(ip.parse().ok()?, port.parse().ok()?);
-                    (address.port() != 0 && address.is_ipv4() == (family == "TCP4")).then_some(address)
+                    (address.port() != 0 && address.is_ipv4() == (family == "TCP4"))
+                        .then_some(address)
                 };
                 address(destination, destination_port)?;
                 Some(address(source, source_port)?)
             }
             _ => return None,
         };
-        Some(Self::Present { length: end + 2, client })
+        Some(Self::Present {
+            length: end + 2,
+            client,
+        })
     }
 
     fn decode_binary(bytes: &[u8]) -> Option<Self> {
@@ -68,16 +86,24 @@ impl ProxyHeader {
         const PROXY: u8 = 0x21;
         const TCP4: u8 = 0x11;
         const TCP6: u8 = 0x21;
-        let [command, family, high, low, rest @ ..] = bytes else { return Some(Self::Incomplete) };
-        let length = Some(usize::from(u16::from_be_bytes([*high, *low]))).filter(|length| *length <= MAX_BINARY)?;
-        let Some(body) = rest.get(..length) else { return Some(Self::Incomplete) };
+        let [command, family, high, low, rest @ ..] = bytes else {
+            return Some(Self::Incomplete);
+        };
+        let length = Some(usize::from(u16::from_be_bytes([*high, *low])))
+            .filter(|length| *length <= MAX_BINARY)?;
+        let Some(body) = rest.get(..length) else {
+            return Some(Self::Incomplete);
+        };
         let client = match (*command, *family) {
             (PROXY, TCP4) => Some(source::<4>(body)?.into()),
             (PROXY, TCP6) => Some(source::<16>(body)?.into()),
             (PROXY | LOCAL, _) => None,
             _ => return None,
         };
-        Some(Self::Present { length: BINARY_SIGNATURE.len() + 4 + length, client })
+        Some(Self::Present {
+            length: BINARY_SIGNATURE.len() + 4 + length,
+            client,
+        })
     }
 }
 
@@ -95,11 +121,17 @@ impl Networks {
     /// Whether `peer` is in one of them.
     #[must_use]
     pub fn contains(&self, peer: IpAddr) -> bool {
-        self.0.iter().any(|(network, prefix)| match (network, peer) {
-            (IpAddr::V4(network), IpAddr::V4(peer)) => (network.to_bits() ^ peer.to_bits()).leading_zeros() >= *prefix,
-            (IpAddr::V6(network), IpAddr::V6(peer)) => (network.to_bits() ^ peer.to_bits()).leading_zeros() >= *prefix,
-            _ => false,
-        })
+        self.0
+            .iter()
+            .any(|(network, prefix)| match (network, peer) {
+                (IpAddr::V4(network), IpAddr::V4(peer)) => {
+                    (network.to_bits() ^ peer.to_bits()).leading_zeros() >= *prefix
+                }
+                (IpAddr::V6(network), IpAddr::V6(peer)) => {
+                    (network.to_bits() ^ peer.to_bits()).leading_zeros() >= *prefix
+                }
+                _ => false,
+            })
     }
 }
 
@@ -108,15 +140,32 @@ impl FromStr for Networks {
 
     fn from_str(list: &str) -> Result<Self, String> {
         let network = |text: &str| {
-            let (address, prefix) = text.split_once('/').map_or((text, None), |(address, prefix)| (address, Some(prefix)));
+            let (address, prefix) = text
+                .split_once('/')
+                .map_or((text, None), |(address, prefix)| (address, Some(prefix)));
             let address: IpAddr = address.parse().ok()?;
             let bits = if address.is_ipv4() { 32 } else { 128 };
-            Some((address, prefix.map_or(Some(bits), |prefix| prefix.parse().ok()).filter(|prefix| *prefix <= bits)?))
+            Some((
+                address,
+                prefix
+                    .map_or(Some(bits), |prefix| prefix.parse().ok())
+                    .filter(|prefix| *prefix <= bits)?,
+            ))
         };
-        let list = if list.trim() == "*" { "0.0.0.0/0, ::/0" } else { list };
-        let texts = list.split(',').map(str::trim).filter(|text| !text.is_empty());
-        let networks =
-            texts.map(|text| network(text).ok_or_else(|| format!("`{text}` is no network: expected * or a list such as 10.0.0.0/8,::1")));
+        let list = if list.trim() == "*" {
+            "0.0.0.0/0, ::/0"
+        } else {
+            list
+        };
+        let texts = list
+            .split(',')
+            .map(str::trim)
+            .filter(|text| !text.is_empty());
+        let networks = texts.map(|text| {
+            network(text).ok_or_else(|| {
+                format!("`{text}` is no network: expected * or a list such as 10.0.0.0/8,::1")
+            })
+        });
         networks.collect::<Result<_, _>>().map(Self)
     }
 }
@@ -132,17 +181,46 @@ mod tests {
     #[test]
     fn a_header_names_the_client_once_it_is_whole() {
         for (header, client) in [
-            (b"PROXY TCP4 192.0.2.7 10.0.0.1 4711 6033\r\n".to_vec(), "192.0.2.7:4711"),
-            (b"PROXY TCP6 2001:db8::7 ::1 4711 6033\r\n".to_vec(), "[2001:db8::7]:4711"),
-            (b"PROXY UNKNOWN 192.0.2.7 10.0.0.1 4711 6033\r\n".to_vec(), ""),
-            (binary(&[0x21, 0x11, 0, 15, 192, 0, 2, 7, 10, 0, 0, 1, 1, 2, 3, 4, 4, 0, 0]), "192.0.2.7:258"),
-            (binary(&[&[0x21, 0x21, 0, 36][..], &[0; 15], &[7], &[1; 20]].concat()), "[::7]:257"),
-            (binary(&[0x20, 0x11, 0, 12, 192, 0, 2, 7, 10, 0, 0, 1, 1, 2, 3, 4]), ""),
+            (
+                b"PROXY TCP4 192.0.2.7 10.0.0.1 4711 6033\r\n".to_vec(),
+                "192.0.2.7:4711",
+            ),
+            (
+                b"PROXY TCP6 2001:db8::7 ::1 4711 6033\r\n".to_vec(),
+                "[2001:db8::7]:4711",
+            ),
+            (
+                b"PROXY UNKNOWN 192.0.2.7 10.0.0.1 4711 6033\r\n".to_vec(),
+                "",
+            ),
+            (
+                binary(&[
+                    0x21, 0x11, 0, 15, 192, 0, 2, 7, 10, 0, 0, 1, 1, 2, 3, 4, 4, 0, 0,
+                ]),
+                "192.0.2.7:258",
+            ),
+            (
+                binary(&[&[0x21, 0x21, 0, 36][..], &[0; 15], &[7], &[1; 20]].concat()),
+                "[::7]:257",
+            ),
+            (
+                binary(&[0x20, 0x11, 0, 12, 192, 0, 2, 7, 10, 0, 0, 1, 1, 2, 3, 4]),
+                "",
+            ),
             (binary(&[0x21, 0, 0, 0]), ""),
         ] {
-            let expected = ProxyHeader::Present { length: header.len(), client: client.parse().ok() };
-            assert_eq!(ProxyHeader::decode(&[&header[..], b"login\r\n"].concat()), expected);
-            assert!((0..header.len()).all(|end| ProxyHeader::decode(&header[..end]) == ProxyHeader::Incomplete));
+            let expected = ProxyHeader::Present {
+                length: header.len(),
+                client: client.parse().ok(),
+            };
+            assert_eq!(
+                ProxyHeader::decode(&[&header[..], b"login\r\n"].concat()),
+                expected
+            );
+            assert!(
+                (0..header.len())
+                    .all(|end| ProxyHeader::decode(&header[..end]) == ProxyHeader::Incomplete)
+            );
         }
         assert_eq!(ProxyHeader::decode(b"P\0\0\x01"), ProxyHeader::Absent);
     }
@@ -158,7 +236,11 @@ mod tests {
             binary(&[0x21, 0x11, 0x10, 1]),
             binary(&[0x31, 0, 0, 0]),
         ] {
-            assert_eq!(ProxyHeader::decode(&header), ProxyHeader::Malformed, "{header:?}");
+            assert_eq!(
+                ProxyHeader::decode(&header),
+                ProxyHeader::Malformed,
+                "{header:?}"
+            );
         }
     }
 
@@ -181,8 +263,18 @@ mod tests {
             ("10.0.0.2", "10.0.0.3", false),
             ("::/0", "10.0.0.1", false),
         ] {
-            assert_eq!(list.parse::<Networks>().unwrap().contains(peer.parse().unwrap()), expected, "{list} {peer}");
+            assert_eq!(
+                list.parse::<Networks>()
+                    .unwrap()
+                    .contains(peer.parse().unwrap()),
+                expected,
+                "{list} {peer}"
+            );
         }
-        assert!(["10.0.0.0/33", "balancer", "10.0.0.0/"].iter().all(|list| list.parse::<Networks>().is_err()));
+        assert!(
+            ["10.0.0.0/33", "balancer", "10.0.0.0/"]
+                .iter()
+                .all(|list| list.parse::<Networks>().is_err())
+        );
     }
 }

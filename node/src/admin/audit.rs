@@ -69,12 +69,20 @@ pub(crate) struct Audit(Arc<Mutex<BTreeMap<AuditEvent, VecDeque<AuditRecord>>>>)
 impl Audit {
     /// Adds an event. The caller has removed secrets from the texts.
     pub(crate) fn record(&self, event: AuditEvent, origin: &Origin, statement: &str, result: &str) {
-        let [actor, statement, result] =
-            [&origin.actor, statement, result].map(|text| text.chars().take(MAX_TEXT_CHARS).collect::<String>());
+        let [actor, statement, result] = [&origin.actor, statement, result]
+            .map(|text| text.chars().take(MAX_TEXT_CHARS).collect::<String>());
         let (client, channel) = (origin.client_addr.clone(), origin.channel.as_str());
         // Strangers must not be able to fill the log. The SQL ports log refused logins themselves, at a limited rate.
         if event != AuditEvent::LoginRefused {
-            tracing::info!(user = actor, client, channel, statement, result, "admin {}", event.as_str());
+            tracing::info!(
+                user = actor,
+                client,
+                channel,
+                statement,
+                result,
+                "admin {}",
+                event.as_str()
+            );
         }
         let mut events = self.0.lock();
         let records = events.entry(event).or_default();
@@ -94,12 +102,23 @@ impl Audit {
 
     /// All events, the newest of each kind first.
     pub(crate) fn records(&self) -> Excerpt<AuditRecord> {
-        Excerpt::whole(self.0.lock().values().flat_map(|records| records.iter().rev().cloned()).collect())
+        Excerpt::whole(
+            self.0
+                .lock()
+                .values()
+                .flat_map(|records| records.iter().rev().cloned())
+                .collect(),
+        )
     }
 }
 
 /// Fills `table`, which has [`COLUMNS`], with the cluster's changes and the events of all members. Blocks.
-pub(super) fn fill(statistics: &Statistics, connection: &Connection, table: &str, warnings: &mut Vec<String>) -> rusqlite::Result<()> {
+pub(super) fn fill(
+    statistics: &Statistics,
+    connection: &Connection,
+    table: &str,
+    warnings: &mut Vec<String>,
+) -> rusqlite::Result<()> {
     if Schema::of(connection)?.version >= Draft::LEVEL {
         connection.execute_batch(&format!(
             "INSERT INTO {table} SELECT {}, 'change', actor, client_addr, node, channel, statement, result, reason, log_index, revision
@@ -107,11 +126,32 @@ pub(super) fn fill(statistics: &Statistics, connection: &Connection, table: &str
             utc_time("at_ms")
         ))?;
     }
-    let sql = format!("INSERT INTO {table} VALUES ({}, ?2, ?3, ?4, ?5, ?6, ?7, ?8, '', NULL, NULL)", utc_time("?1"));
+    let sql = format!(
+        "INSERT INTO {table} VALUES ({}, ?2, ?3, ?4, ?5, ?6, ?7, ?8, '', NULL, NULL)",
+        utc_time("?1")
+    );
     let mut insert = connection.prepare(&sql)?;
     for (member, records) in statistics.audit_of_members(warnings) {
-        for AuditRecord { at_ms, event, actor, client, channel, statement, result } in records.into_iter().rev() {
-            insert.execute((at_ms.cast_signed(), event, actor, client, member.node_id.cast_signed(), channel, statement, result))?;
+        for AuditRecord {
+            at_ms,
+            event,
+            actor,
+            client,
+            channel,
+            statement,
+            result,
+        } in records.into_iter().rev()
+        {
+            insert.execute((
+                at_ms.cast_signed(),
+                event,
+                actor,
+                client,
+                member.node_id.cast_signed(),
+                channel,
+                statement,
+                result,
+            ))?;
         }
     }
     Ok(())
@@ -131,12 +171,24 @@ mod tests {
     #[test]
     fn a_flood_of_refused_logins_is_bounded_and_pushes_out_nothing_else() {
         let audit = Audit::default();
-        let origin = Origin { actor: "x".repeat(1000), channel: Channel::Mysql, node: 1, client_addr: "10.0.0.7".into() };
+        let origin = Origin {
+            actor: "x".repeat(1000),
+            channel: Channel::Mysql,
+            node: 1,
+            client_addr: "10.0.0.7".into(),
+        };
         audit.record(AuditEvent::Login, &origin, "", "");
-        (0..=KEPT_EVENTS).for_each(|n| audit.record(AuditEvent::LoginRefused, &origin, "", &n.to_string()));
+        (0..=KEPT_EVENTS)
+            .for_each(|n| audit.record(AuditEvent::LoginRefused, &origin, "", &n.to_string()));
         let events = audit.0.lock();
         let refused = &events[&AuditEvent::LoginRefused];
-        assert_eq!((events[&AuditEvent::Login].len(), refused.len()), (1, KEPT_EVENTS));
-        assert_eq!((refused[0].result.as_str(), refused[0].actor.len()), ("1", MAX_TEXT_CHARS));
+        assert_eq!(
+            (events[&AuditEvent::Login].len(), refused.len()),
+            (1, KEPT_EVENTS)
+        );
+        assert_eq!(
+            (refused[0].result.as_str(), refused[0].actor.len()),
+            ("1", MAX_TEXT_CHARS)
+        );
     }
 }

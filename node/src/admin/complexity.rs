@@ -17,10 +17,24 @@ pub(super) fn check(sql: &str) -> Result<(), SqlError> {
     }
     let code = without_literals(sql);
     let code = code.as_deref().unwrap_or(sql);
-    let words = || code.split(|c: char| !c.is_ascii_alphabetic() && c != '_').filter(|word| !word.is_empty());
-    let queries = words().filter(|word| word.eq_ignore_ascii_case("SELECT") || word.eq_ignore_ascii_case("VALUES")).count();
-    if queries > 1 && words().count() + code.bytes().filter(|byte| b"+-*/%&|~<>=".contains(byte)).count() > MAX_TERMS {
-        return Err(handler_error(format!("a statement with subqueries can have at most {MAX_TERMS} words and operators")));
+    let words = || {
+        code.split(|c: char| !c.is_ascii_alphabetic() && c != '_')
+            .filter(|word| !word.is_empty())
+    };
+    let queries = words()
+        .filter(|word| word.eq_ignore_ascii_case("SELECT") || word.eq_ignore_ascii_case("VALUES"))
+        .count();
+    if queries > 1
+        && words().count()
+            + code
+                .bytes()
+                .filter(|byte| b"+-*/%&|~<>=".contains(byte))
+                .count()
+            > MAX_TERMS
+    {
+        return Err(handler_error(format!(
+            "a statement with subqueries can have at most {MAX_TERMS} words and operators"
+        )));
     }
     Ok(())
 }
@@ -29,7 +43,10 @@ pub(super) fn check(sql: &str) -> Result<(), SqlError> {
 fn without_literals(sql: &str) -> Option<String> {
     let (mut code, mut end) = (String::new(), 0);
     for token in tokens(sql) {
-        if token.kind == Kind::Parameter || sql[end..token.start].contains('#') || sql[token.start..].starts_with(":::") {
+        if token.kind == Kind::Parameter
+            || sql[end..token.start].contains('#')
+            || sql[token.start..].starts_with(":::")
+        {
             return None;
         }
         code.push_str(match token.kind {
@@ -50,12 +67,22 @@ mod tests {
     #[test]
     fn depths_that_add_up_are_refused_and_long_lists_are_not() {
         let deep = format!("SELECT x{} x FROM (", "+1".repeat(900)).repeat(10) + "t))))))))))";
-        for start in ["", "SELECT #a UNION ", "SELECT $a(') UNION ", "SELECT :::a(') UNION "] {
+        for start in [
+            "",
+            "SELECT #a UNION ",
+            "SELECT $a(') UNION ",
+            "SELECT :::a(') UNION ",
+        ] {
             assert!(check(&format!("{start}{deep}")).is_err(), "{start}");
         }
         let rows = "(-1, NULL, '^SELECT #', \"^SELECT\"), ".repeat(MAX_TERMS);
         assert!(check(&format!("INSERT INTO t VALUES {rows} (1, 2, 3, 4)")).is_ok());
         let names = "'a-b', ".repeat(MAX_TERMS);
-        assert!(check(&format!("SELECT * FROM (SELECT x FROM t WHERE x IN ({names} 'c'))")).is_ok());
+        assert!(
+            check(&format!(
+                "SELECT * FROM (SELECT x FROM t WHERE x IN ({names} 'c'))"
+            ))
+            .is_ok()
+        );
     }
 }

@@ -55,7 +55,12 @@ pub(crate) struct Context {
 
 impl Context {
     /// Nothing is read yet.
-    pub(crate) fn new(consensus: Consensus, dataplane: DataPlane, facts: Arc<dyn LocalTables>, import_dir: PathBuf) -> Self {
+    pub(crate) fn new(
+        consensus: Consensus,
+        dataplane: DataPlane,
+        facts: Arc<dyn LocalTables>,
+        import_dir: PathBuf,
+    ) -> Self {
         Self {
             consensus,
             dataplane,
@@ -76,7 +81,12 @@ impl Context {
             Face::Mysql => Channel::Mysql,
             Face::Pgsql => Channel::Pgsql,
         };
-        Origin { actor: login.user.clone(), channel, node: self.consensus.identity().node_id, client_addr: login.peer.to_string() }
+        Origin {
+            actor: login.user.clone(),
+            channel,
+            node: self.consensus.identity().node_id,
+            client_addr: login.peer.to_string(),
+        }
     }
 
     /// Runs `work` with a read-only connection on a blocking thread; interrupted when the future is dropped, and when
@@ -99,13 +109,20 @@ impl Context {
         owner: Option<Owner>,
         work: impl FnOnce(&Self, &mut Connection) -> Result<T, EngineError> + Send + 'static,
     ) -> Result<T, SqlError> {
-        let mut place = self.running.enter(owner).await.ok_or_else(|| handler_error("the server is shutting down"))?;
+        let mut place = self
+            .running
+            .enter(owner)
+            .await
+            .ok_or_else(|| handler_error("the server is shutting down"))?;
         let (context, flag, permit) = (Arc::clone(self), place.flag(), place.take_permit());
         let task = tokio::task::spawn_blocking(move || {
             let _permit = permit;
             let mut connection = match &draft {
                 Some(draft) => draft.connect()?,
-                None => context.readers.take().map_or_else(|| context.consensus.reader(), Ok)?,
+                None => context
+                    .readers
+                    .take()
+                    .map_or_else(|| context.consensus.reader(), Ok)?,
             };
             limit(&mut connection, READ_TIME, flag)?;
             let result = work(&context, &mut connection);
@@ -127,13 +144,28 @@ impl Context {
     }
 
     /// Values in force on this node: RUNTIME, overrides of this node, its own facts. Read again when RUNTIME has changed.
-    pub(crate) async fn variables(self: &Arc<Self>) -> Result<Arc<BTreeMap<String, String>>, SqlError> {
+    pub(crate) async fn variables(
+        self: &Arc<Self>,
+    ) -> Result<Arc<BTreeMap<String, String>>, SqlError> {
         let runtime_index = self.consensus.watch().borrow().runtime_index;
-        if let Some(cached) = self.variables.lock().as_ref().filter(|cached| cached.runtime_index == runtime_index) {
+        if let Some(cached) = self
+            .variables
+            .lock()
+            .as_ref()
+            .filter(|cached| cached.runtime_index == runtime_index)
+        {
             return Ok(Arc::clone(&cached.values));
         }
-        let values = Arc::new(self.read(None, |context, connection| effective(context, connection, Layered::Runtime)).await?);
-        *self.variables.lock() = Some(CachedVariables { runtime_index, values: Arc::clone(&values) });
+        let values = Arc::new(
+            self.read(None, |context, connection| {
+                effective(context, connection, Layered::Runtime)
+            })
+            .await?,
+        );
+        *self.variables.lock() = Some(CachedVariables {
+            runtime_index,
+            values: Arc::clone(&values),
+        });
         Ok(values)
     }
 }

@@ -27,9 +27,26 @@ impl AdminDatabase {
     }
 
     /// gRPC has the dialect of the MySQL port.
-    pub(super) fn open_grpc(&self, user: String, audience: Audience, peer: IpAddr) -> Result<AdminSession, SqlError> {
-        let login = Login { face: Face::Mysql, user, database: String::new(), peer, connection_id: 0 };
-        Ok(AdminSession::new(Arc::clone(&self.context), login, audience, random_id().map_err(handler_error)?).through_grpc())
+    pub(super) fn open_grpc(
+        &self,
+        user: String,
+        audience: Audience,
+        peer: IpAddr,
+    ) -> Result<AdminSession, SqlError> {
+        let login = Login {
+            face: Face::Mysql,
+            user,
+            database: String::new(),
+            peer,
+            connection_id: 0,
+        };
+        Ok(AdminSession::new(
+            Arc::clone(&self.context),
+            login,
+            audience,
+            random_id().map_err(handler_error)?,
+        )
+        .through_grpc())
     }
 }
 
@@ -64,20 +81,31 @@ impl Database for AdminDatabase {
         let is_local = login.peer.is_loopback();
         // Everybody knows these names, whether or not there are such accounts.
         if matches!(login.user.as_str(), "admin" | "stats") && !is_local {
-            return Err(SqlError::new(1040, "42000", "08004", format!("User '{}' can only connect locally", login.user)));
+            return Err(SqlError::new(
+                1040,
+                "42000",
+                "08004",
+                format!("User '{}' can only connect locally", login.user),
+            ));
         }
         let is_monitor = login.user == value_or_default(&values, "mysql-monitor_username");
         Ok(match find(&values, &login.user) {
             Some((_, secret)) if is_local || !is_monitor => Account::of_user(secret),
             _ => {
-                let others = credentials(value_or_default(&values, "admin-admin_credentials")).next();
+                let others =
+                    credentials(value_or_default(&values, "admin-admin_credentials")).next();
                 Account::stand_in(others.map_or("", |(_, secret)| secret), login)
             }
         })
     }
 
     fn refused(&self, login: &Login, message: &str) {
-        self.context.audit.record(AuditEvent::LoginRefused, &self.context.origin(login), "", message);
+        self.context.audit.record(
+            AuditEvent::LoginRefused,
+            &self.context.origin(login),
+            "",
+            message,
+        );
     }
 
     fn cancel(&self, connection_id: u32) {
@@ -87,21 +115,36 @@ impl Database for AdminDatabase {
     async fn open(&self, login: Login) -> Result<AdminSession, SqlError> {
         let values = self.context.variables().await?;
         let audience = find(&values, &login.user).map_or(Audience::Stats, |(audience, _)| audience);
-        self.context.audit.record(AuditEvent::Login, &self.context.origin(&login), "", "");
-        Ok(AdminSession::new(Arc::clone(&self.context), login, audience, random_id().map_err(handler_error)?))
+        self.context
+            .audit
+            .record(AuditEvent::Login, &self.context.origin(&login), "", "");
+        Ok(AdminSession::new(
+            Arc::clone(&self.context),
+            login,
+            audience,
+            random_id().map_err(handler_error)?,
+        ))
     }
 }
 
 /// The lists in force, admin first; the monitor's user may read statistics.
 fn find(values: &BTreeMap<String, String>, user: &str) -> Option<(Audience, String)> {
-    let listed =
-        |name: &str| credentials(value_or_default(values, name)).find(|(known, _)| *known == user).map(|(_, secret)| secret.to_owned());
+    let listed = |name: &str| {
+        credentials(value_or_default(values, name))
+            .find(|(known, _)| *known == user)
+            .map(|(_, secret)| secret.to_owned())
+    };
     let monitor = || {
-        (value_or_default(values, "mysql-monitor_username") == user).then(|| value_or_default(values, "mysql-monitor_password").to_owned())
+        (value_or_default(values, "mysql-monitor_username") == user)
+            .then(|| value_or_default(values, "mysql-monitor_password").to_owned())
     };
     listed("admin-admin_credentials")
         .map(|secret| (Audience::Admin, secret))
-        .or_else(|| listed("admin-stats_credentials").or_else(monitor).map(|secret| (Audience::Stats, secret)))
+        .or_else(|| {
+            listed("admin-stats_credentials")
+                .or_else(monitor)
+                .map(|secret| (Audience::Stats, secret))
+        })
 }
 
 #[cfg(test)]
@@ -110,7 +153,10 @@ mod tests {
 
     #[test]
     fn accounts_come_from_the_lists_in_force() {
-        let values = BTreeMap::from([("admin-admin_credentials".to_owned(), "admin:admin; root:*14E6:5567".to_owned())]);
+        let values = BTreeMap::from([(
+            "admin-admin_credentials".to_owned(),
+            "admin:admin; root:*14E6:5567".to_owned(),
+        )]);
         for (user, expected) in [
             ("admin", Some((Audience::Admin, "admin".to_owned()))),
             ("root", Some((Audience::Admin, "*14E6:5567".to_owned()))),

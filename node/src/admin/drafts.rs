@@ -33,7 +33,13 @@ impl Drafts {
     /// Copies this node's tables for a new transaction.
     pub(crate) async fn open(&self, consensus: &Consensus) -> Result<OpenDraft, SqlError> {
         let (open, consensus) = (self.reserve(Instant::now())?, consensus.clone());
-        open.on_slot(move |slot| consensus.draft().map(|draft| *slot = Some(draft)).map_err(rejection)).await?;
+        open.on_slot(move |slot| {
+            consensus
+                .draft()
+                .map(|draft| *slot = Some(draft))
+                .map_err(rejection)
+        })
+        .await?;
         Ok(open)
     }
 
@@ -41,19 +47,33 @@ impl Drafts {
         let mut slots = self.0.lock();
         slots.retain(|slot| slot.strong_count() > 0);
         if slots.len() >= MAX_DRAFTS {
-            let Some(idle) = slots.iter().position(|slot| slot.upgrade().is_none_or(|slot| roll_back_if_idle(&slot, now))) else {
-                return Err(SqlError::new(1205, "HY000", "53000", format!("{MAX_DRAFTS} transactions are open on this node, try again")));
+            let Some(idle) = slots.iter().position(|slot| {
+                slot.upgrade()
+                    .is_none_or(|slot| roll_back_if_idle(&slot, now))
+            }) else {
+                return Err(SqlError::new(
+                    1205,
+                    "HY000",
+                    "53000",
+                    format!("{MAX_DRAFTS} transactions are open on this node, try again"),
+                ));
             };
             slots.remove(idle);
         }
-        let slot = Arc::new(Mutex::new(DraftSlot { draft: None, used: now }));
+        let slot = Arc::new(Mutex::new(DraftSlot {
+            draft: None,
+            used: now,
+        }));
         slots.push(Arc::downgrade(&slot));
         Ok(OpenDraft(slot))
     }
 }
 
 fn roll_back_if_idle(slot: &Mutex<DraftSlot>, now: Instant) -> bool {
-    slot.try_lock().filter(|slot| now.saturating_duration_since(slot.used) >= IDLE_TIME).map(|mut slot| slot.draft = None).is_some()
+    slot.try_lock()
+        .filter(|slot| now.saturating_duration_since(slot.used) >= IDLE_TIME)
+        .map(|mut slot| slot.draft = None)
+        .is_some()
 }
 
 impl OpenDraft {
@@ -62,7 +82,8 @@ impl OpenDraft {
         &self,
         work: impl FnOnce(&mut Draft) -> Result<T, Rejection> + Send + 'static,
     ) -> Result<T, SqlError> {
-        self.on_slot(|draft| work(draft.as_mut().ok_or_else(rolled_back)?).map_err(rejection)).await
+        self.on_slot(|draft| work(draft.as_mut().ok_or_else(rolled_back)?).map_err(rejection))
+            .await
     }
 
     /// As [`Self::run`], for the last time.
@@ -70,7 +91,8 @@ impl OpenDraft {
         self,
         work: impl FnOnce(Draft) -> Result<T, Rejection> + Send + 'static,
     ) -> Result<T, SqlError> {
-        self.on_slot(|draft| work(draft.take().ok_or_else(rolled_back)?).map_err(rejection)).await
+        self.on_slot(|draft| work(draft.take().ok_or_else(rolled_back)?).map_err(rejection))
+            .await
     }
 
     async fn on_slot<T: Send + 'static>(
@@ -84,13 +106,16 @@ impl OpenDraft {
             slot.used = Instant::now();
             result
         });
-        task.await.map_err(|_| handler_error("internal error, see the log of this node"))?
+        task.await
+            .map_err(|_| handler_error("internal error, see the log of this node"))?
     }
 }
 
 fn rolled_back() -> SqlError {
     let seconds = IDLE_TIME.as_secs();
-    let text = format!("the transaction was idle for {seconds} s and was discarded to make room for another; ROLLBACK and start again");
+    let text = format!(
+        "the transaction was idle for {seconds} s and was discarded to make room for another; ROLLBACK and start again"
+    );
     SqlError::new(1205, "HY000", "25P03", text)
 }
 
@@ -101,8 +126,13 @@ mod tests {
     #[test]
     fn a_place_is_freed_by_a_transaction_that_ends_or_is_idle() {
         let (drafts, now) = (Drafts::default(), Instant::now());
-        let mut open: Vec<_> = (0..MAX_DRAFTS).map(|_| drafts.reserve(now).unwrap()).collect();
-        assert_eq!(drafts.reserve(now).err().map(|error| error.mysql_code), Some(1205));
+        let mut open: Vec<_> = (0..MAX_DRAFTS)
+            .map(|_| drafts.reserve(now).unwrap())
+            .collect();
+        assert_eq!(
+            drafts.reserve(now).err().map(|error| error.mysql_code),
+            Some(1205)
+        );
         open.pop();
         open.push(drafts.reserve(now).unwrap());
         let busy: Vec<_> = open.iter().map(|draft| draft.0.lock()).collect();

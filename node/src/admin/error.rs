@@ -27,18 +27,36 @@ pub(crate) fn syntax_error(near: &str) -> SqlError {
 pub(crate) fn engine_error(error: &EngineError) -> SqlError {
     match error {
         EngineError::Locked => SqlError::new(1205, "HY000", "55P03", error.to_string()),
-        EngineError::Interrupted => {
-            SqlError::new(3024, "HY000", "57014", format!("{PREFIX}interrupted: the statement ran too long, or was killed"))
-        }
-        EngineError::Sql(_) | EngineError::Constraint { .. } | EngineError::TooLarge | EngineError::Parameters { .. } => {
-            sql_error(error.to_string())
-        }
+        EngineError::Interrupted => SqlError::new(
+            3024,
+            "HY000",
+            "57014",
+            format!("{PREFIX}interrupted: the statement ran too long, or was killed"),
+        ),
+        EngineError::Sql(_)
+        | EngineError::Constraint { .. }
+        | EngineError::TooLarge
+        | EngineError::Parameters { .. } => sql_error(error.to_string()),
     }
 }
 
 /// A refusal of consensus; SQL errors of the leader carry the prefix that clients know.
 pub(crate) fn rejection(rejection: Rejection) -> SqlError {
-    let Rejection { mysql_code, mysql_state, pgsql_state, message } = rejection;
-    let message = if mysql_code == 1045 && !message.starts_with(PREFIX) { format!("{PREFIX}{message}") } else { message };
-    SqlError { mysql_code, mysql_state, pgsql_state, message }
+    let Rejection {
+        mysql_code,
+        mysql_state,
+        pgsql_state,
+        message,
+    } = rejection;
+    let message = if mysql_code == 1045 && !message.starts_with(PREFIX) {
+        format!("{PREFIX}{message}")
+    } else {
+        message
+    };
+    SqlError {
+        mysql_code,
+        mysql_state,
+        pgsql_state,
+        message,
+    }
 }

@@ -29,14 +29,26 @@ pub(crate) fn explain(
         Face::Mysql => Protocol::Mysql,
         Face::Pgsql => Protocol::Pgsql,
     });
-    if let Some(user) = command.user.as_deref().filter(|user| !dataplane.config().side(protocol).users.contains_key(*user)) {
+    if let Some(user) = command
+        .user
+        .as_deref()
+        .filter(|user| !dataplane.config().side(protocol).users.contains_key(*user))
+    {
         let table = match protocol {
             Protocol::Mysql => "runtime_mysql_users",
             Protocol::Pgsql => "runtime_pgsql_users",
         };
-        return Err(format!("unknown USER '{user}': {table} has no active row for it"));
+        return Err(format!(
+            "unknown USER '{user}': {table} has no active row for it"
+        ));
     }
-    let addresses = [("CLIENT", command.client.as_deref()), ("PROXY", command.proxy.as_ref().map(|(address, _)| address.as_str()))];
+    let addresses = [
+        ("CLIENT", command.client.as_deref()),
+        (
+            "PROXY",
+            command.proxy.as_ref().map(|(address, _)| address.as_str()),
+        ),
+    ];
     for (word, address) in addresses {
         if let Some(address) = address.filter(|address| address.parse::<IpAddr>().is_err()) {
             return Err(format!("{word} '{address}' is not an IP address"));
@@ -50,16 +62,35 @@ pub(crate) fn explain(
         user: command.user.unwrap_or_default(),
         schema: command.schema,
         client: command.client.unwrap_or_else(local),
-        proxy: (address, port.unwrap_or_else(|| first_port(protocol, variables))),
+        proxy: (
+            address,
+            port.unwrap_or_else(|| first_port(protocol, variables)),
+        ),
     };
     let steps = dataplane.explain(&question);
-    Ok(Rows::text(&COLUMNS, steps.into_iter().zip(1..).map(|(step, number)| row(step, number)).collect()))
+    Ok(Rows::text(
+        &COLUMNS,
+        steps
+            .into_iter()
+            .zip(1..)
+            .map(|(step, number)| row(step, number))
+            .collect(),
+    ))
 }
 
 fn row(step: ExplainStep, number: i64) -> Vec<Value> {
-    let rule_id = step.rule_id.map_or(Value::Null, |rule| Value::Integer(rule.0));
+    let rule_id = step
+        .rule_id
+        .map_or(Value::Null, |rule| Value::Integer(rule.0));
     let text = |text: &str| Value::Text(text.to_owned());
-    vec![Value::Integer(number), text(step.kind), rule_id, text(step.result), text(&step.detail), text(&step.effect)]
+    vec![
+        Value::Integer(number),
+        text(step.kind),
+        rule_id,
+        text(step.result),
+        text(&step.detail),
+        text(&step.effect),
+    ]
 }
 
 /// The port of the first of `*-interfaces`; 0 if that is a Unix socket.
@@ -68,6 +99,13 @@ fn first_port(protocol: Protocol, variables: &BTreeMap<String, String>) -> u16 {
         Protocol::Mysql => "mysql-interfaces",
         Protocol::Pgsql => "pgsql-interfaces",
     };
-    let first = value_or_default(variables, name).split(';').next().unwrap_or_default();
-    first.rsplit(':').next().and_then(|port| port.trim().parse().ok()).unwrap_or(0)
+    let first = value_or_default(variables, name)
+        .split(';')
+        .next()
+        .unwrap_or_default();
+    first
+        .rsplit(':')
+        .next()
+        .and_then(|port| port.trim().parse().ok())
+        .unwrap_or(0)
 }

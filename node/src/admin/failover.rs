@@ -22,37 +22,71 @@ pub(super) fn describe(command: &FailoverCommand) -> Rows {
 }
 
 /// The caller has checked the account's rights.
-pub(super) async fn carry_out(operator: &Operator, mut command: FailoverCommand, origin: Origin) -> Result<Rows, SqlError> {
+pub(super) async fn carry_out(
+    operator: &Operator,
+    mut command: FailoverCommand,
+    origin: Origin,
+) -> Result<Rows, SqlError> {
     let selector = match &mut command {
         FailoverCommand::Show(_, selector) | FailoverCommand::Evaluate(selector) => selector,
         FailoverCommand::Change(change) => &mut change.selector,
     };
-    selector.port = Some(if origin.channel == Channel::Pgsql { Protocol::Pgsql } else { Protocol::Mysql });
+    selector.port = Some(if origin.channel == Channel::Pgsql {
+        Protocol::Pgsql
+    } else {
+        Protocol::Mysql
+    });
     let answer = match command {
-        FailoverCommand::Show(Subject::Status, selector) => operator.status(selector).await.map(rows),
-        FailoverCommand::Show(Subject::Verdicts, selector) => operator.verdicts(selector).await.map(rows),
+        FailoverCommand::Show(Subject::Status, selector) => {
+            operator.status(selector).await.map(rows)
+        }
+        FailoverCommand::Show(Subject::Verdicts, selector) => {
+            operator.verdicts(selector).await.map(rows)
+        }
         FailoverCommand::Show(Subject::Locks, selector) => operator.locks(selector).await.map(rows),
-        FailoverCommand::Show(Subject::History { limit }, selector) => operator.history(selector, limit, None).await.map(rows),
-        FailoverCommand::Evaluate(selector) => operator.evaluate(selector).await.map(|plans| plan_rows(&plans)),
-        FailoverCommand::Change(change) => operator.change(&change, origin).await.map(|plans| plan_rows(&plans)),
+        FailoverCommand::Show(Subject::History { limit }, selector) => {
+            operator.history(selector, limit, None).await.map(rows)
+        }
+        FailoverCommand::Evaluate(selector) => operator
+            .evaluate(selector)
+            .await
+            .map(|plans| plan_rows(&plans)),
+        FailoverCommand::Change(change) => operator
+            .change(&change, origin)
+            .await
+            .map(|plans| plan_rows(&plans)),
     };
     answer.map_err(sql_error)
 }
 
 fn rows<R: DisplayRow>(rows: impl IntoIterator<Item = R>) -> Rows {
-    Rows::text(R::COLUMNS, rows.into_iter().map(|row| row.cells().into_iter().map(Value::Text).collect()).collect())
+    Rows::text(
+        R::COLUMNS,
+        rows.into_iter()
+            .map(|row| row.cells().into_iter().map(Value::Text).collect())
+            .collect(),
+    )
 }
 
 /// Alerts become warnings.
 fn plan_rows(plans: &[Plan]) -> Rows {
-    let notices = plans.iter().flat_map(|plan| &plan.alerts).map(|alert| format!("{}: {}", alert.name, alert.message)).collect();
-    Rows { notices, ..rows(plans.iter().flat_map(PlanRow::all)) }
+    let notices = plans
+        .iter()
+        .flat_map(|plan| &plan.alerts)
+        .map(|alert| format!("{}: {}", alert.name, alert.message))
+        .collect();
+    Rows {
+        notices,
+        ..rows(plans.iter().flat_map(PlanRow::all))
+    }
 }
 
 /// The codes are those of other writes on the admin ports (raft-and-storage.md 4.7).
 fn sql_error(error: CommandError) -> SqlError {
     match error {
-        CommandError::Invalid(_) | CommandError::NotFound(_) | CommandError::Refused { .. } => handler_error(error.to_string()),
+        CommandError::Invalid(_) | CommandError::NotFound(_) | CommandError::Refused { .. } => {
+            handler_error(error.to_string())
+        }
         CommandError::Conflict(text) => SqlError::new(1213, "40001", "40001", text),
         CommandError::Unavailable(text) => SqlError::new(1290, "HY000", "25006", text),
         CommandError::Unknown(text) => SqlError::new(1105, "HY000", "08007", text),

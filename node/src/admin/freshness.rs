@@ -13,7 +13,11 @@ const LINEARIZABLE: &str = "/* linearizable */";
 pub(super) fn demanded(sql: &str, own: ReadLevel) -> Option<ReadLevel> {
     let found = tokens(sql);
     let reads = |token: &Token<'_>| {
-        token.is("FROM") || token.is("JOIN") || token.is("TABLE") || token.kind == Kind::SystemVariable || token.is("PRAGMA")
+        token.is("FROM")
+            || token.is("JOIN")
+            || token.is("TABLE")
+            || token.kind == Kind::SystemVariable
+            || token.is("PRAGMA")
     };
     if !found.iter().any(reads) {
         return None;
@@ -21,7 +25,11 @@ pub(super) fn demanded(sql: &str, own: ReadLevel) -> Option<ReadLevel> {
     if sql.trim_start().starts_with(LINEARIZABLE) {
         return Some(ReadLevel::Linearizable);
     }
-    Some(if only_observations(&found) { ReadLevel::Local } else { own })
+    Some(if only_observations(&found) {
+        ReadLevel::Local
+    } else {
+        own
+    })
 }
 
 /// Whether every name after FROM, JOIN or a comma is that of a table of observations. A column after a comma makes it `false`, which
@@ -37,7 +45,9 @@ fn only_observations(found: &[Token<'_>]) -> bool {
         let name = token.unquoted().to_ascii_lowercase();
         token.is_name() && (name.starts_with("stats_") || name == "stats" || name == "monitor")
     };
-    let Some(first) = names.next() else { return false };
+    let Some(first) = names.next() else {
+        return false;
+    };
     known(first) && names.all(known)
 }
 
@@ -52,14 +62,42 @@ mod tests {
             ("SELECT 1", Auto, None),
             ("SELECT * FROM mysql_servers", Auto, Some(Auto)),
             ("SELECT * FROM mysql_servers", Local, Some(Local)),
-            (" /* linearizable */ SELECT * FROM mysql_servers", Local, Some(Linearizable)),
+            (
+                " /* linearizable */ SELECT * FROM mysql_servers",
+                Local,
+                Some(Linearizable),
+            ),
             ("SELECT @@version", Auto, Some(Auto)),
-            ("SELECT slot, role FROM stats_cluster_nodes ORDER BY slot", Linearizable, Some(Local)),
-            ("select * from stats.stats_mysql_global", Linearizable, Some(Local)),
-            ("SELECT * FROM monitor.mysql_server_ping_log", Auto, Some(Local)),
-            ("SELECT * FROM (SELECT * FROM stats_mysql_global)", Auto, Some(Local)),
-            ("SELECT * FROM stats_mysql_global JOIN mysql_servers", Auto, Some(Auto)),
-            ("SELECT * FROM stats_mysql_global, mysql_servers", Auto, Some(Auto)),
+            (
+                "SELECT slot, role FROM stats_cluster_nodes ORDER BY slot",
+                Linearizable,
+                Some(Local),
+            ),
+            (
+                "select * from stats.stats_mysql_global",
+                Linearizable,
+                Some(Local),
+            ),
+            (
+                "SELECT * FROM monitor.mysql_server_ping_log",
+                Auto,
+                Some(Local),
+            ),
+            (
+                "SELECT * FROM (SELECT * FROM stats_mysql_global)",
+                Auto,
+                Some(Local),
+            ),
+            (
+                "SELECT * FROM stats_mysql_global JOIN mysql_servers",
+                Auto,
+                Some(Auto),
+            ),
+            (
+                "SELECT * FROM stats_mysql_global, mysql_servers",
+                Auto,
+                Some(Auto),
+            ),
             ("SELECT * FROM runtime_mysql_servers", Auto, Some(Auto)),
         ] {
             assert_eq!(demanded(sql, own), expected, "{sql}");

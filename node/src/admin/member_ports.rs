@@ -12,20 +12,39 @@ pub(super) async fn warnings(context: &Arc<Context>, loaded: &[String]) -> Vec<S
     if loaded != ["PROXYSQL SERVERS"] {
         return Vec::new();
     }
-    let members = context.read(None, |_, connection| Ok(admin_ports(connection)?)).await;
-    members.unwrap_or_default().iter().filter_map(warning).collect()
+    let members = context
+        .read(None, |_, connection| Ok(admin_ports(connection)?))
+        .await;
+    members
+        .unwrap_or_default()
+        .iter()
+        .filter_map(warning)
+        .collect()
 }
 
-fn warning(AdminPort { name, host, port, listener, requires_tls, .. }: &AdminPort) -> Option<String> {
+fn warning(
+    AdminPort {
+        name,
+        host,
+        port,
+        listener,
+        requires_tls,
+        ..
+    }: &AdminPort,
+) -> Option<String> {
     let obstacle = match listener.parse::<SocketAddr>() {
         Err(_) => "is turned off ([listen] admin_mysql)",
         Ok(address) if address.ip().to_canonical().is_loopback() => {
             "is loopback-only, so tools on other hosts cannot reach it ([listen] admin_mysql)"
         }
-        Ok(_) if *requires_tls => "demands TLS, so tools without TLS cannot log in ([listen] allow_insecure)",
+        Ok(_) if *requires_tls => {
+            "demands TLS, so tools without TLS cannot log in ([listen] allow_insecure)"
+        }
         Ok(_) => return None,
     };
-    Some(format!("proxysql_servers ({host}, {port}): the admin port of {name} {obstacle}"))
+    Some(format!(
+        "proxysql_servers ({host}, {port}): the admin port of {name} {obstacle}"
+    ))
 }
 
 #[cfg(test)]
@@ -41,8 +60,16 @@ mod tests {
             ("", false, Some("of b is turned off")),
             ("0.0.0.0:6032", false, None),
         ] {
-            let member = AdminPort { node_id: 4, name: "b".into(), host: "h".into(), port: 6032, listener: listener.into(), requires_tls };
-            let found = warning(&member).map(|text| expected.is_some_and(|part| text.contains(part)));
+            let member = AdminPort {
+                node_id: 4,
+                name: "b".into(),
+                host: "h".into(),
+                port: 6032,
+                listener: listener.into(),
+                requires_tls,
+            };
+            let found =
+                warning(&member).map(|text| expected.is_some_and(|part| text.contains(part)));
             assert_eq!(found, expected.map(|_| true), "{listener}");
         }
     }

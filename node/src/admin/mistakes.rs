@@ -34,7 +34,8 @@ const COMPARED: usize = 48;
 
 /// Adds to `error` if it is a syntax error in `sql`.
 pub(super) fn explained(sql: &str, mut error: SqlError) -> SqlError {
-    if error.message.ends_with(": syntax error") || error.message.contains(": unrecognized token: ") {
+    if error.message.ends_with(": syntax error") || error.message.contains(": unrecognized token: ")
+    {
         let help = match parse(sql) {
             Command::Read | Command::Write { .. } => position(sql, &error.message),
             _ => nearest(sql).map(|command| format!("; the nearest command is {command}")),
@@ -46,9 +47,17 @@ pub(super) fn explained(sql: &str, mut error: SqlError) -> SqlError {
 
 /// Where the table or column that does not exist is named, if that is done once.
 pub(super) fn position_of_name(sql: &str, message: &str) -> Option<String> {
-    let name = ["no such table: ", "no such column: "].iter().find_map(|words| Some(message.split_once(words)?.1))?.rsplit('.').next()?;
+    let name = ["no such table: ", "no such column: "]
+        .iter()
+        .find_map(|words| Some(message.split_once(words)?.1))?
+        .rsplit('.')
+        .next()?;
     let found = tokens(sql);
-    match found.iter().filter(|token| token.is(name)).collect::<Vec<_>>()[..] {
+    match found
+        .iter()
+        .filter(|token| token.is(name))
+        .collect::<Vec<_>>()[..]
+    {
         [token] => Some(line_and_column(sql.get(..token.start)?)),
         _ => None,
     }
@@ -60,13 +69,20 @@ fn position(sql: &str, message: &str) -> Option<String> {
     forbid_pragmas(&mut connection).ok()?;
     // Words of the same length stand for the `@@` names that SQLite does not know.
     let error = connection.prepare(&sql.replace("@@", "__")).err()?;
-    let rusqlite::Error::SqlInputError { msg, offset, .. } = error else { return None };
-    sql.get(..usize::try_from(offset).ok()?).filter(|_| message.ends_with(&msg)).map(line_and_column)
+    let rusqlite::Error::SqlInputError { msg, offset, .. } = error else {
+        return None;
+    };
+    sql.get(..usize::try_from(offset).ok()?)
+        .filter(|_| message.ends_with(&msg))
+        .map(line_and_column)
 }
 
 fn line_and_column(before: &str) -> String {
     let column = before.chars().rev().take_while(|c| *c != '\n').count() + 1;
-    format!(" at line {}, column {column}", before.matches('\n').count() + 1)
+    format!(
+        " at line {}, column {column}",
+        before.matches('\n').count() + 1
+    )
 }
 
 /// A PRAGMA acts while it is parsed, and some act on the whole process.
@@ -78,21 +94,38 @@ fn forbid_pragmas(connection: &mut Connection) -> rusqlite::Result<()> {
 }
 
 fn commands() -> impl Iterator<Item = String> {
-    let modules = Schema::newest().modules.iter().map(|module| module.name).chain(["ALL"]);
-    let copies = modules.flat_map(|module| COPIES.map(|(verb, layer)| format!("{verb} {module} {layer}")));
+    let modules = Schema::newest()
+        .modules
+        .iter()
+        .map(|module| module.name)
+        .chain(["ALL"]);
+    let copies =
+        modules.flat_map(|module| COPIES.map(|(verb, layer)| format!("{verb} {module} {layer}")));
     copies.chain(COMMANDS.split(", ").map(String::from))
 }
 
 /// The first command that the statement is the beginning of, else the one of which it has most letters right.
 fn nearest(sql: &str) -> Option<String> {
     let words = tokens(sql);
-    let typed: Vec<u8> =
-        words.iter().flat_map(|word| word.text.bytes().chain([b' '])).take(COMPARED).map(|byte| byte.to_ascii_uppercase()).collect();
-    commands().find(|command| command.as_bytes().starts_with(&typed)).or_else(|| {
-        let scored = commands().map(|command| (command.len().saturating_sub(2 * distance(&command, &typed)), command));
-        let near = scored.filter(|(score, command)| 3 * score >= command.len());
-        near.min_by_key(|(score, _)| std::cmp::Reverse(*score)).map(|(_, command)| command)
-    })
+    let typed: Vec<u8> = words
+        .iter()
+        .flat_map(|word| word.text.bytes().chain([b' ']))
+        .take(COMPARED)
+        .map(|byte| byte.to_ascii_uppercase())
+        .collect();
+    commands()
+        .find(|command| command.as_bytes().starts_with(&typed))
+        .or_else(|| {
+            let scored = commands().map(|command| {
+                (
+                    command.len().saturating_sub(2 * distance(&command, &typed)),
+                    command,
+                )
+            });
+            let near = scored.filter(|(score, command)| 3 * score >= command.len());
+            near.min_by_key(|(score, _)| std::cmp::Reverse(*score))
+                .map(|(_, command)| command)
+        })
 }
 
 /// The fewest letters to insert and delete that turn some first words of `typed` into `command`.
@@ -102,11 +135,18 @@ fn distance(command: &str, typed: &[u8]) -> usize {
         let mut diagonal = row[0];
         row[0] += 1;
         for (at, other) in typed.iter().enumerate() {
-            let fewest = (diagonal + 2 * usize::from(letter != *other)).min(row[at] + 1).min(row[at + 1] + 1);
+            let fewest = (diagonal + 2 * usize::from(letter != *other))
+                .min(row[at] + 1)
+                .min(row[at + 1] + 1);
             diagonal = std::mem::replace(&mut row[at + 1], fewest);
         }
     }
-    row.into_iter().zip(typed).filter(|(_, next)| **next == b' ').map(|(edits, _)| edits).min().unwrap_or(command.len())
+    row.into_iter()
+        .zip(typed)
+        .filter(|(_, next)| **next == b' ')
+        .map(|(edits, _)| edits)
+        .min()
+        .unwrap_or(command.len())
 }
 
 #[cfg(test)]
@@ -115,17 +155,35 @@ mod tests {
 
     #[test]
     fn looking_for_the_position_runs_no_pragma() {
-        assert_eq!(position("SELECT #a; PRAGMA soft_heap_limit=1000000000000", "syntax error"), None);
-        let limit: i64 = Connection::open_in_memory().unwrap().query_row("PRAGMA soft_heap_limit", [], |row| row.get(0)).unwrap();
+        assert_eq!(
+            position(
+                "SELECT #a; PRAGMA soft_heap_limit=1000000000000",
+                "syntax error"
+            ),
+            None
+        );
+        let limit: i64 = Connection::open_in_memory()
+            .unwrap()
+            .query_row("PRAGMA soft_heap_limit", [], |row| row.get(0))
+            .unwrap();
         assert_eq!(limit, 0);
     }
 
     #[test]
     fn a_misspelt_command_finds_the_one_that_was_meant() {
         for (sql, expected) in [
-            ("load mysql server to runtime", Some("LOAD MYSQL SERVERS TO RUNTIME")),
-            ("LOAD PGSQL RULES TO RUNTIME", Some("LOAD PGSQL QUERY RULES TO RUNTIME")),
-            ("LOAD MYSQL USERS TO RUNTIME DRYRUN", Some("LOAD MYSQL USERS TO RUNTIME DRY RUN")),
+            (
+                "load mysql server to runtime",
+                Some("LOAD MYSQL SERVERS TO RUNTIME"),
+            ),
+            (
+                "LOAD PGSQL RULES TO RUNTIME",
+                Some("LOAD PGSQL QUERY RULES TO RUNTIME"),
+            ),
+            (
+                "LOAD MYSQL USERS TO RUNTIME DRYRUN",
+                Some("LOAD MYSQL USERS TO RUNTIME DRY RUN"),
+            ),
             ("LOAD MYSQL USERS", Some("LOAD MYSQL USERS TO RUNTIME")),
             ("SAVE SCHEDULAR TO DISC", Some("SAVE SCHEDULER TO DISK")),
             ("SHOW CONFIG HISTROY", Some("SHOW CONFIG HISTORY")),

@@ -63,12 +63,26 @@ pub(crate) struct AdminServer {
 
 impl AdminServer {
     /// Nothing is served yet.
-    pub(crate) fn new(consensus: Consensus, dataplane: DataPlane, facts: Arc<dyn LocalTables>, import_dir: PathBuf) -> Self {
-        Self { database: Arc::new(AdminDatabase::new(Arc::new(Context::new(consensus, dataplane, facts, import_dir)))) }
+    pub(crate) fn new(
+        consensus: Consensus,
+        dataplane: DataPlane,
+        facts: Arc<dyn LocalTables>,
+        import_dir: PathBuf,
+    ) -> Self {
+        Self {
+            database: Arc::new(AdminDatabase::new(Arc::new(Context::new(
+                consensus, dataplane, facts, import_dir,
+            )))),
+        }
     }
 
     /// The session of a gRPC call whose account has been checked.
-    pub(crate) fn grpc_session(&self, user: String, audience: Audience, peer: IpAddr) -> Result<AdminSession, SqlError> {
+    pub(crate) fn grpc_session(
+        &self,
+        user: String,
+        audience: Audience,
+        peer: IpAddr,
+    ) -> Result<AdminSession, SqlError> {
         self.database.open_grpc(user, audience, peer)
     }
 

@@ -88,9 +88,17 @@ pub(crate) enum Command {
 /// Parses one statement (without its semicolon).
 pub(crate) fn parse(sql: &str) -> Command {
     let found = tokens(sql);
-    let mut cursor = Cursor { sql, tokens: &found, at: 0 };
+    let mut cursor = Cursor {
+        sql,
+        tokens: &found,
+        at: 0,
+    };
     let Some(first) = found.first() else {
-        return if sql.contains("/*!") { Command::Ignored } else { Command::Empty };
+        return if sql.contains("/*!") {
+            Command::Ignored
+        } else {
+            Command::Empty
+        };
     };
     if found.iter().all(|token| token.is_sign(';')) {
         return Command::Empty;
@@ -101,7 +109,11 @@ pub(crate) fn parse(sql: &str) -> Command {
     if let Some(command) = files::parse(&mut cursor) {
         return command;
     }
-    let word = if first.kind == crate::sql_server::lexer::Kind::Word { first.text.to_ascii_uppercase() } else { String::new() };
+    let word = if first.kind == crate::sql_server::lexer::Kind::Word {
+        first.text.to_ascii_uppercase()
+    } else {
+        String::new()
+    };
     if let Some(command) = stats::parse(&word, &found) {
         return command;
     }
@@ -112,29 +124,45 @@ pub(crate) fn parse(sql: &str) -> Command {
         "SELECT" | "VALUES" => Command::Read,
         "WITH" => with(&found),
         "PRAGMA" => pragma(&found),
-        "INSERT" | "UPDATE" | "DELETE" | "REPLACE" => Command::Write { target: write_target(&found) },
+        "INSERT" | "UPDATE" | "DELETE" | "REPLACE" => Command::Write {
+            target: write_target(&found),
+        },
         "LOAD" | "SAVE" => layers::parse(&mut cursor),
         "SET" => set::parse(&mut cursor),
         "RESET" | "DISCARD" | "DEALLOCATE" | "LOCK" | "UNLOCK" => Command::Ignored,
         "FAILOVER" => failover::parse(&mut cursor),
         "SHOW" | "DESCRIBE" | "DESC" => show::parse(&mut cursor),
-        "ROLLBACK" if found.get(1).is_some_and(|token| token.is("CONFIG")) => config::rollback(&mut cursor),
-        "BEGIN" | "START" | "COMMIT" | "END" | "ROLLBACK" | "ABORT" | "SAVEPOINT" | "RELEASE" => transaction::parse(&cursor),
+        "ROLLBACK" if found.get(1).is_some_and(|token| token.is("CONFIG")) => {
+            config::rollback(&mut cursor)
+        }
+        "BEGIN" | "START" | "COMMIT" | "END" | "ROLLBACK" | "ABORT" | "SAVEPOINT" | "RELEASE" => {
+            transaction::parse(&cursor)
+        }
         "USE" => Command::Use,
         "PROXYSQL" => proxysql(&mut cursor),
-        "CREATE" | "DROP" | "ALTER" => refused(&format!("{word} is not available: the tables of the admin interface are fixed")),
+        "CREATE" | "DROP" | "ALTER" => refused(&format!(
+            "{word} is not available: the tables of the admin interface are fixed"
+        )),
         "ATTACH" | "DETACH" => refused("Command not allowed"),
-        "VACUUM" | "REINDEX" | "ANALYZE" => refused(&format!("{word} is not available: the database is maintained by the server")),
-        _ => Command::Syntax { near: first.text.into() },
+        "VACUUM" | "REINDEX" | "ANALYZE" => refused(&format!(
+            "{word} is not available: the database is maintained by the server"
+        )),
+        _ => Command::Syntax {
+            near: first.text.into(),
+        },
     }
 }
 
 /// mysqldump asks for histograms, masking policies and `session_variables`, and fails on an error.
 fn is_probe_of_mysqldump(found: &[Token<'_>]) -> bool {
-    found.iter().any(|token| token.is("information_schema") || token.is("performance_schema"))
-        && found
-            .iter()
-            .any(|token| token.is("COLUMN_STATISTICS") || token.is("column_masking_policy") || token.text == "'session_variables'")
+    found
+        .iter()
+        .any(|token| token.is("information_schema") || token.is("performance_schema"))
+        && found.iter().any(|token| {
+            token.is("COLUMN_STATISTICS")
+                || token.is("column_masking_policy")
+                || token.text == "'session_variables'"
+        })
 }
 
 fn refused(why: &str) -> Command {
@@ -149,8 +177,14 @@ fn with(found: &[Token<'_>]) -> Command {
             depth += 1;
         } else if token.is_sign(')') {
             depth -= 1;
-        } else if depth == 0 && ["INSERT", "UPDATE", "DELETE", "REPLACE"].iter().any(|word| token.is(word)) {
-            return Command::Write { target: write_target(&found[at..]) };
+        } else if depth == 0
+            && ["INSERT", "UPDATE", "DELETE", "REPLACE"]
+                .iter()
+                .any(|word| token.is(word))
+        {
+            return Command::Write {
+                target: write_target(&found[at..]),
+            };
         } else if depth == 0 && (token.is("SELECT") || token.is("VALUES")) {
             break;
         }
@@ -162,7 +196,9 @@ fn pragma(found: &[Token<'_>]) -> Command {
     match found.get(1) {
         Some(name) if name.is("table_info") || name.is("table_xinfo") => Command::Read,
         Some(name) => refused(&format!("PRAGMA {} is not available", name.text)),
-        None => Command::Syntax { near: "PRAGMA".into() },
+        None => Command::Syntax {
+            near: "PRAGMA".into(),
+        },
     }
 }
 
@@ -173,19 +209,35 @@ fn write_target(found: &[Token<'_>]) -> Option<(Option<String>, String)> {
         token if token.is("INTO") || token.is("FROM") => skip_or + 1,
         _ => skip_or,
     };
-    let name = |at: usize| found.get(at).filter(|token| token.is_name()).map(|token| token.unquoted().to_ascii_lowercase());
+    let name = |at: usize| {
+        found
+            .get(at)
+            .filter(|token| token.is_name())
+            .map(|token| token.unquoted().to_ascii_lowercase())
+    };
     let first = name(at)?;
-    if found.get(at + 1).is_some_and(|token| token.is_sign('.')) { Some((Some(first), name(at + 2)?)) } else { Some((None, first)) }
+    if found.get(at + 1).is_some_and(|token| token.is_sign('.')) {
+        Some((Some(first), name(at + 2)?))
+    } else {
+        Some((None, first))
+    }
 }
 
 fn proxysql(cursor: &mut Cursor<'_>) -> Command {
     cursor.next();
     let rest = cursor.words();
-    match rest.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
+    match rest
+        .iter()
+        .map(String::as_str)
+        .collect::<Vec<_>>()
+        .as_slice()
+    {
         ["SHUTDOWN"] | ["SHUTDOWN", "SLOW"] | ["KILL"] => Command::Shutdown,
         ["RELOAD", "TLS"] => Command::ReloadTls,
         ["FLUSH", "LOGS"] => Command::FlushLogs,
-        _ => Command::Syntax { near: "PROXYSQL".into() },
+        _ => Command::Syntax {
+            near: "PROXYSQL".into(),
+        },
     }
 }
 
@@ -217,7 +269,11 @@ impl<'a> Cursor<'a> {
 
     /// Steps over all of `words` if they come next.
     fn accept_all(&mut self, words: &[&str]) -> bool {
-        let found = words.iter().enumerate().all(|(offset, word)| self.tokens.get(self.at + offset).is_some_and(|token| token.is(word)));
+        let found = words.iter().enumerate().all(|(offset, word)| {
+            self.tokens
+                .get(self.at + offset)
+                .is_some_and(|token| token.is(word))
+        });
         self.at += if found { words.len() } else { 0 };
         found
     }
@@ -234,20 +290,35 @@ impl<'a> Cursor<'a> {
 
     /// The text from here to the end.
     fn rest(&self) -> &'a str {
-        self.peek().map_or("", |token| self.sql.get(token.start..).unwrap_or("").trim_end())
+        self.peek().map_or("", |token| {
+            self.sql.get(token.start..).unwrap_or("").trim_end()
+        })
     }
 
     /// The remaining tokens in upper case.
     fn words(&self) -> Vec<String> {
-        self.tokens.get(self.at..).unwrap_or_default().iter().map(|token| token.text.to_ascii_uppercase()).collect()
+        self.tokens
+            .get(self.at..)
+            .unwrap_or_default()
+            .iter()
+            .map(|token| token.text.to_ascii_uppercase())
+            .collect()
     }
 
     /// A possibly qualified name.
     fn qualified(&mut self) -> Option<(Option<String>, String)> {
-        let first = self.next().filter(|token| token.is_name() || token.kind == crate::sql_server::lexer::Kind::String)?.unquoted();
+        let first = self
+            .next()
+            .filter(|token| {
+                token.is_name() || token.kind == crate::sql_server::lexer::Kind::String
+            })?
+            .unquoted();
         if self.accept_sign('.') {
             let second = self.next().filter(|token| token.is_name())?.unquoted();
-            return Some((Some(first.to_ascii_lowercase()), second.to_ascii_lowercase()));
+            return Some((
+                Some(first.to_ascii_lowercase()),
+                second.to_ascii_lowercase(),
+            ));
         }
         Some((None, first.to_ascii_lowercase()))
     }
@@ -268,47 +339,86 @@ mod tests {
             ("WITH a AS (SELECT 1) SELECT * FROM a", Command::Read),
             (
                 "WITH a AS (SELECT 1) INSERT INTO main.mysql_users SELECT * FROM a",
-                Command::Write { target: Some((Some("main".into()), "mysql_users".into())) },
+                Command::Write {
+                    target: Some((Some("main".into()), "mysql_users".into())),
+                },
             ),
-            ("INSERT OR REPLACE INTO `T` VALUES (1)", Command::Write { target: Some((None, "t".into())) }),
-            ("UPDATE OR IGNORE disk.t SET a=1", Command::Write { target: Some((Some("disk".into()), "t".into())) }),
-            ("delete from t", Command::Write { target: Some((None, "t".into())) }),
+            (
+                "INSERT OR REPLACE INTO `T` VALUES (1)",
+                Command::Write {
+                    target: Some((None, "t".into())),
+                },
+            ),
+            (
+                "UPDATE OR IGNORE disk.t SET a=1",
+                Command::Write {
+                    target: Some((Some("disk".into()), "t".into())),
+                },
+            ),
+            (
+                "delete from t",
+                Command::Write {
+                    target: Some((None, "t".into())),
+                },
+            ),
             ("begin", Command::Transaction(TransactionCommand::Begin)),
             ("select $$", Command::DollarProbe),
             ("PROXYSQL SHUTDOWN", Command::Shutdown),
             ("proxysql reload tls", Command::ReloadTls),
             ("PROXYSQL FLUSH LOGS", Command::FlushLogs),
-            ("KILL QUERY 7", Command::Stats(StatsCommand::Kill(7, crate::stats::members::KillScope::Query))),
-            ("PROXYSQL CLUSTER", Command::Syntax { near: "PROXYSQL".into() }),
+            (
+                "KILL QUERY 7",
+                Command::Stats(StatsCommand::Kill(
+                    7,
+                    crate::stats::members::KillScope::Query,
+                )),
+            ),
+            (
+                "PROXYSQL CLUSTER",
+                Command::Syntax {
+                    near: "PROXYSQL".into(),
+                },
+            ),
             ("FOO BAR", Command::Syntax { near: "FOO".into() }),
         ] {
             assert_eq!(parse(sql), expected, "{sql}");
         }
-        for sql in ["KILL CONNECTION x", "CREATE TABLE x (y)", "ATTACH 'x' AS y", "PRAGMA journal_mode", "IMPORT PGBOUNCER"] {
+        for sql in [
+            "KILL CONNECTION x",
+            "CREATE TABLE x (y)",
+            "ATTACH 'x' AS y",
+            "PRAGMA journal_mode",
+            "IMPORT PGBOUNCER",
+        ] {
             assert!(matches!(parse(sql), Command::Refused(_)), "{sql}");
         }
     }
 
     #[test]
     fn any_text_is_parsed_without_panic() {
-        bolero::check!().with_type::<(u8, String)>().for_each(|(which, tail)| {
-            let heads = [
-                "",
-                "LOAD ",
-                "SAVE MYSQL ",
-                "SET ",
-                "SHOW ",
-                "SHOW VARIABLES ",
-                "LOAD MYSQL SERVERS TO RUNTIME ",
-                "FAILOVER PROMOTE ",
-                "SHOW FAILOVER ",
-                "SHOW CONFIG DIFF ",
-                "ROLLBACK CONFIG TO ",
-                "PROXYSQL ",
-                "INSERT ",
-                "WITH ",
-            ];
-            let _ = parse(&format!("{}{tail}", heads[usize::from(*which) % heads.len()]));
-        });
+        bolero::check!()
+            .with_type::<(u8, String)>()
+            .for_each(|(which, tail)| {
+                let heads = [
+                    "",
+                    "LOAD ",
+                    "SAVE MYSQL ",
+                    "SET ",
+                    "SHOW ",
+                    "SHOW VARIABLES ",
+                    "LOAD MYSQL SERVERS TO RUNTIME ",
+                    "FAILOVER PROMOTE ",
+                    "SHOW FAILOVER ",
+                    "SHOW CONFIG DIFF ",
+                    "ROLLBACK CONFIG TO ",
+                    "PROXYSQL ",
+                    "INSERT ",
+                    "WITH ",
+                ];
+                let _ = parse(&format!(
+                    "{}{tail}",
+                    heads[usize::from(*which) % heads.len()]
+                ));
+            });
     }
 }

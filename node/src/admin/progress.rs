@@ -11,7 +11,15 @@ use rusqlite::types::Value;
 use rusqlite::{Connection, OptionalExtension};
 
 /// The columns of the answer.
-pub(super) const COLUMNS: [&str; 7] = ["user", "client_addr", "statement", "elapsed_ms", "phase", "parts_done", "parts"];
+pub(super) const COLUMNS: [&str; 7] = [
+    "user",
+    "client_addr",
+    "statement",
+    "elapsed_ms",
+    "phase",
+    "parts_done",
+    "parts",
+];
 
 /// The changes that are under way: at most one for each connection.
 #[derive(Default)]
@@ -27,8 +35,18 @@ pub(super) struct RunningChange {
 
 impl RunningChanges {
     /// Lists a change for as long as the result is held.
-    pub(super) fn start(&self, id: RequestId, origin: Origin, statement: String) -> Arc<RunningChange> {
-        let change = Arc::new(RunningChange { id, origin, statement, since: Instant::now() });
+    pub(super) fn start(
+        &self,
+        id: RequestId,
+        origin: Origin,
+        statement: String,
+    ) -> Arc<RunningChange> {
+        let change = Arc::new(RunningChange {
+            id,
+            origin,
+            statement,
+            since: Instant::now(),
+        });
         let mut changes = self.0.lock();
         changes.retain(|change| change.strong_count() > 0);
         changes.push(Arc::downgrade(&change));
@@ -38,14 +56,19 @@ impl RunningChanges {
     /// Oldest first.
     pub(super) fn rows(&self, connection: &Connection) -> rusqlite::Result<Vec<Vec<Value>>> {
         let changes: Vec<_> = self.0.lock().iter().filter_map(Weak::upgrade).collect();
-        changes.iter().map(|change| change.row(connection)).collect()
+        changes
+            .iter()
+            .map(|change| change.row(connection))
+            .collect()
     }
 }
 
 impl RunningChange {
     fn row(&self, connection: &Connection) -> rusqlite::Result<Vec<Value>> {
         let sql = "SELECT 1 FROM main.request_ids WHERE client_id = ?1 AND last_seq >= ?2";
-        let applied = connection.prepare(sql)?.exists((self.id.client, self.id.seq.cast_signed()))?;
+        let applied = connection
+            .prepare(sql)?
+            .exists((self.id.client, self.id.seq.cast_signed()))?;
         let parts = self.parts(connection)?;
         let phase = match parts {
             _ if applied => "going live",
@@ -54,7 +77,14 @@ impl RunningChange {
             None => "executing",
         };
         let elapsed = self.since.elapsed().as_millis().to_string();
-        let texts = [&self.origin.actor, &self.origin.client_addr, &self.statement, &elapsed, phase].map(|text| Value::Text(text.into()));
+        let texts = [
+            &self.origin.actor,
+            &self.origin.client_addr,
+            &self.statement,
+            &elapsed,
+            phase,
+        ]
+        .map(|text| Value::Text(text.into()));
         let (done, all) = parts.unzip();
         Ok(texts.into_iter().chain([done.into(), all.into()]).collect())
     }
@@ -65,6 +95,8 @@ impl RunningChange {
             return Ok(None);
         }
         let sql = "SELECT position + 1, count FROM main.pending_parts WHERE writer = ?1 ORDER BY position DESC LIMIT 1";
-        connection.query_row(sql, [self.id.client], |row| row.try_into()).optional()
+        connection
+            .query_row(sql, [self.id.client], |row| row.try_into())
+            .optional()
     }
 }

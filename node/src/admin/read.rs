@@ -25,7 +25,9 @@ use super::catalog::{self, Relation};
 use super::context::Context;
 use super::rewrite::{self, Rewritten};
 use super::secrets::{Secrets, mask_tables};
-use super::tables::{TableSchema, VirtualTable, memory_indexes, variables_of_stats_users, virtual_tables};
+use super::tables::{
+    TableSchema, VirtualTable, memory_indexes, variables_of_stats_users, virtual_tables,
+};
 use super::variables::{Layered, client_variable, effective, plain_name};
 use crate::sql_server::engine::{ColumnTypes, EngineError, describe, query_rows};
 use crate::sql_server::functions::{ClientFacts, register};
@@ -76,11 +78,19 @@ pub(crate) struct Shown {
 ///
 /// # Errors
 /// SQLite's; names that are not visible do not exist.
-pub(crate) fn execute(context: &Context, connection: &mut Connection, query: &Query) -> Result<Shown, EngineError> {
+pub(crate) fn execute(
+    context: &Context,
+    connection: &mut Connection,
+    query: &Query,
+) -> Result<Shown, EngineError> {
     let prepared = PreparedRead::new(context, connection, query)?;
     let mut shown = match query.audience {
         Audience::Admin => execute_here(context, connection, query, &prepared)?,
-        Audience::Stats => Shown { rows: sandbox::execute(context, connection, query, &prepared)?, seen: Vec::new(), reads: Vec::new() },
+        Audience::Stats => Shown {
+            rows: sandbox::execute(context, connection, query, &prepared)?,
+            seen: Vec::new(),
+            reads: Vec::new(),
+        },
     };
     if prepared.nothing {
         shown.rows.rows.clear();
@@ -88,27 +98,54 @@ pub(crate) fn execute(context: &Context, connection: &mut Connection, query: &Qu
     Ok(shown)
 }
 
-fn execute_here(context: &Context, connection: &mut Connection, query: &Query, prepared: &PreparedRead) -> Result<Shown, EngineError> {
+fn execute_here(
+    context: &Context,
+    connection: &mut Connection,
+    query: &Query,
+    prepared: &PreparedRead,
+) -> Result<Shown, EngineError> {
     let guard = prepared.guard(connection)?;
     let touched = guard.check(connection, &prepared.sql)?;
     let mut notices = Vec::new();
-    for table in prepared.made.iter().filter(|table| touched.contains(&table.name)) {
+    for table in prepared
+        .made
+        .iter()
+        .filter(|table| touched.contains(&table.name))
+    {
         table.fill(context, connection, &mut notices)?;
     }
-    let masked = (query.secrets == Secrets::Masked).then(|| mask_tables(connection, &touched, &prepared.sql)).transpose()?;
+    let masked = (query.secrets == Secrets::Masked)
+        .then(|| mask_tables(connection, &touched, &prepared.sql))
+        .transpose()?;
     let seen = seen(prepared.schema, connection, &touched)?;
-    let rows = guard.run(connection, |connection| query_rows(connection, masked.as_ref().unwrap_or(&prepared.sql), &query.params))?;
-    Ok(Shown { rows: Rows { notices, ..rows }, seen, reads: table_reads(connection, &touched)? })
+    let rows = guard.run(connection, |connection| {
+        query_rows(
+            connection,
+            masked.as_ref().unwrap_or(&prepared.sql),
+            &query.params,
+        )
+    })?;
+    Ok(Shown {
+        rows: Rows { notices, ..rows },
+        seen,
+        reads: table_reads(connection, &touched)?,
+    })
 }
 
 /// Columns and parameters of `query`.
 ///
 /// # Errors
 /// As [`execute`].
-pub(crate) fn describe_query(context: &Context, connection: &mut Connection, query: &Query) -> Result<Description, EngineError> {
+pub(crate) fn describe_query(
+    context: &Context,
+    connection: &mut Connection,
+    query: &Query,
+) -> Result<Description, EngineError> {
     let prepared = PreparedRead::new(context, connection, query)?;
     match query.audience {
-        Audience::Admin => prepared.guard(connection)?.run(connection, |connection| describe(connection, &prepared.sql, ColumnTypes::Text)),
+        Audience::Admin => prepared.guard(connection)?.run(connection, |connection| {
+            describe(connection, &prepared.sql, ColumnTypes::Text)
+        }),
         Audience::Stats => sandbox::describe_query(context, connection, query, &prepared),
     }
 }
@@ -124,27 +161,50 @@ struct PreparedRead {
 impl PreparedRead {
     fn new(context: &Context, connection: &Connection, query: &Query) -> Result<Self, EngineError> {
         let schema = context.consensus.schema();
-        let made = make_tables(connection, schema, query, || context.facts.statistics().history.created())?;
+        let made = make_tables(connection, schema, query, || {
+            context.facts.statistics().history.created()
+        })?;
         let mut values = BTreeMap::new();
         if query.sql.contains("@@") {
-            values = query.secrets.of_variables(effective(context, connection, Layered::Memory)?);
+            values = query
+                .secrets
+                .of_variables(effective(context, connection, Layered::Memory)?);
             // Of the state that this transaction sees, which is not the newest: it dates the answer.
-            let index: i64 = connection.query_row("SELECT last_index FROM main.raft_meta", [], |row| row.get(0))?;
+            let index: i64 =
+                connection.query_row("SELECT last_index FROM main.raft_meta", [], |row| {
+                    row.get(0)
+                })?;
             values.insert(APPLIED_INDEX.into(), index.to_string());
         }
-        let Rewritten { sql, nothing } =
-            rewrite::statement(&query.sql, query.face, |name| variable(context, &values, query.audience, name));
-        let sql = if query.audience == Audience::Stats { rewrite::main_as_stats(&sql) } else { sql };
-        Ok(Self { sql, made, schema, nothing })
+        let Rewritten { sql, nothing } = rewrite::statement(&query.sql, query.face, |name| {
+            variable(context, &values, query.audience, name)
+        });
+        let sql = if query.audience == Audience::Stats {
+            rewrite::main_as_stats(&sql)
+        } else {
+            sql
+        };
+        Ok(Self {
+            sql,
+            made,
+            schema,
+            nothing,
+        })
     }
 
     /// For an admin account: it hides the stored tables under whose name nothing is visible in `main`.
     fn guard(&self, connection: &Connection) -> Result<ReadGuard, EngineError> {
         let mut statement = connection.prepare("SELECT lower(name) FROM main.sqlite_master")?;
-        let mut names = statement.query_map([], |row| row.get::<_, String>(0))?.collect::<Result<Vec<_>, _>>()?;
-        let stored = |name: &str| self.schema.table(name).is_some() || self.schema.state_tables().contains(&name);
+        let mut names = statement
+            .query_map([], |row| row.get::<_, String>(0))?
+            .collect::<Result<Vec<_>, _>>()?;
+        let stored = |name: &str| {
+            self.schema.table(name).is_some() || self.schema.state_tables().contains(&name)
+        };
         names.retain(|name| !stored(name) && !self.made.iter().any(|table| table.name == *name));
-        Ok(ReadGuard { hidden: Arc::new(names) })
+        Ok(ReadGuard {
+            hidden: Arc::new(names),
+        })
     }
 }
 
@@ -159,8 +219,15 @@ fn make_tables<'a>(
     let named = names(&query.sql);
     let made = made_tables(schema, query.audience, &named);
     let catalog = query.face == Face::Pgsql && catalog::is_named(&query.sql);
-    let needed = |schema: &&str| made.iter().any(|table| table.place.schema() == *schema) || named.iter().any(|name| name == schema);
-    for schema in ["disk", "stats", "monitor"].into_iter().filter(needed).chain(catalog.then_some("pg_catalog")) {
+    let needed = |schema: &&str| {
+        made.iter().any(|table| table.place.schema() == *schema)
+            || named.iter().any(|name| name == schema)
+    };
+    for schema in ["disk", "stats", "monitor"]
+        .into_iter()
+        .filter(needed)
+        .chain(catalog.then_some("pg_catalog"))
+    {
         connection.execute_batch(&format!("ATTACH 'file:{schema}?mode=memory' AS {schema}"))?;
     }
     if needed(&"stats_history") {
@@ -168,7 +235,11 @@ fn make_tables<'a>(
     }
     connection.execute_batch("BEGIN")?;
     if catalog {
-        catalog::create(connection, &relations(schema, connection, query.audience)?, &query.sql)?;
+        catalog::create(
+            connection,
+            &relations(schema, connection, query.audience)?,
+            &query.sql,
+        )?;
     }
     made.iter().try_for_each(|table| table.create(connection))?;
     Ok(made)
@@ -177,12 +248,23 @@ fn make_tables<'a>(
 /// Everything in the text that can be the name of a table, in lower case.
 fn names(sql: &str) -> Vec<String> {
     let found = tokens(sql);
-    let can_name = |kind: Kind| matches!(kind, Kind::Word | Kind::DoubleQuoted | Kind::Name | Kind::String);
-    found.iter().filter(|token| can_name(token.kind)).map(|token| token.unquoted().to_ascii_lowercase()).collect()
+    let can_name = |kind: Kind| {
+        matches!(
+            kind,
+            Kind::Word | Kind::DoubleQuoted | Kind::Name | Kind::String
+        )
+    };
+    found
+        .iter()
+        .filter(|token| can_name(token.kind))
+        .map(|token| token.unquoted().to_ascii_lowercase())
+        .collect()
 }
 
 fn made_tables(schema: &'static Schema, audience: Audience, named: &[String]) -> Vec<VirtualTable> {
-    let visible = |table: &VirtualTable| named.contains(&table.name) && (audience == Audience::Admin || table.place.is_for_stats());
+    let visible = |table: &VirtualTable| {
+        named.contains(&table.name) && (audience == Audience::Admin || table.place.is_for_stats())
+    };
     let mut made: Vec<VirtualTable> = virtual_tables(schema).into_iter().filter(visible).collect();
     if audience == Audience::Stats {
         made.extend(Some(variables_of_stats_users()).filter(|table| named.contains(&table.name)));
@@ -191,49 +273,115 @@ fn made_tables(schema: &'static Schema, audience: Audience, named: &[String]) ->
 }
 
 /// All tables that `audience` can read, each under the schema in which it answers.
-fn relations(schema: &'static Schema, connection: &Connection, audience: Audience) -> Result<Vec<Relation>, EngineError> {
+fn relations(
+    schema: &'static Schema,
+    connection: &Connection,
+    audience: Audience,
+) -> Result<Vec<Relation>, EngineError> {
     let mut found = Vec::new();
     if audience == Audience::Admin {
-        let mut definition = connection.prepare("SELECT sql FROM main.sqlite_schema WHERE name = ?1")?;
-        for name in schema.tables.iter().map(|table| table.name).chain(schema.state_tables().iter().copied()) {
-            found.push(Relation { schema: "main", name: name.into(), definition: definition.query_row([name], |row| row.get(0))? });
+        let mut definition =
+            connection.prepare("SELECT sql FROM main.sqlite_schema WHERE name = ?1")?;
+        for name in schema
+            .tables
+            .iter()
+            .map(|table| table.name)
+            .chain(schema.state_tables().iter().copied())
+        {
+            found.push(Relation {
+                schema: "main",
+                name: name.into(),
+                definition: definition.query_row([name], |row| row.get(0))?,
+            });
         }
     }
-    for table in virtual_tables(schema).into_iter().filter(|table| audience == Audience::Admin || table.place.is_for_stats()) {
-        let schema = if table.place == TableSchema::Temp { "main" } else { table.place.schema() };
-        found.push(Relation { schema, definition: table.show_create(), name: table.name });
+    for table in virtual_tables(schema)
+        .into_iter()
+        .filter(|table| audience == Audience::Admin || table.place.is_for_stats())
+    {
+        let schema = if table.place == TableSchema::Temp {
+            "main"
+        } else {
+            table.place.schema()
+        };
+        found.push(Relation {
+            schema,
+            definition: table.show_create(),
+            name: table.name,
+        });
     }
     Ok(found)
 }
 
-fn seen(schema: &Schema, connection: &Connection, touched: &[String]) -> Result<Vec<(String, u64)>, EngineError> {
-    let modules: Vec<_> =
-        schema.modules.iter().filter(|module| module.tables.iter().any(|table| touched.iter().any(|name| name == table))).collect();
+fn seen(
+    schema: &Schema,
+    connection: &Connection,
+    touched: &[String],
+) -> Result<Vec<(String, u64)>, EngineError> {
+    let modules: Vec<_> = schema
+        .modules
+        .iter()
+        .filter(|module| {
+            module
+                .tables
+                .iter()
+                .any(|table| touched.iter().any(|name| name == table))
+        })
+        .collect();
     if modules.is_empty() {
         return Ok(Vec::new());
     }
     let indexes = memory_indexes(connection)?;
-    Ok(indexes.into_iter().filter(|(name, _)| modules.iter().any(|module| module.name == name || module.key() == *name)).collect())
+    Ok(indexes
+        .into_iter()
+        .filter(|(name, _)| {
+            modules
+                .iter()
+                .any(|module| module.name == name || module.key() == *name)
+        })
+        .collect())
 }
 
 /// The reads of configuration tables among those with the names `touched`.
-fn table_reads(connection: &Connection, touched: &[String]) -> rusqlite::Result<Vec<(&'static str, TableRead)>> {
+fn table_reads(
+    connection: &Connection,
+    touched: &[String],
+) -> rusqlite::Result<Vec<(&'static str, TableRead)>> {
     let tables = touched.iter().filter_map(|name| {
-        let (name, layer) = name.strip_prefix("runtime_").map_or((name.as_str(), Layer::Memory), |name| (name, Layer::Runtime));
+        let (name, layer) = name
+            .strip_prefix("runtime_")
+            .map_or((name.as_str(), Layer::Memory), |name| {
+                (name, Layer::Runtime)
+            });
         Some((Schema::newest().table(name)?.name, layer))
     });
-    tables.map(|(table, layer)| Ok((table, TableRead::of(connection, table, layer)?))).collect()
+    tables
+        .map(|(table, layer)| Ok((table, TableRead::of(connection, table, layer)?)))
+        .collect()
 }
 
 /// The value of `@@name`.
-fn variable(context: &Context, values: &BTreeMap<String, String>, audience: Audience, name: &str) -> Option<String> {
+fn variable(
+    context: &Context,
+    values: &BTreeMap<String, String>,
+    audience: Audience,
+    name: &str,
+) -> Option<String> {
     let name = plain_name(name);
     match name.as_str() {
         APPLIED_INDEX => values.get(&name).cloned(),
-        "quorumsql_leader_contact_ms" => context.consensus.status().leader_contact_ms.map(|age| age.to_string()),
+        "quorumsql_leader_contact_ms" => context
+            .consensus
+            .status()
+            .leader_contact_ms
+            .map(|age| age.to_string()),
         _ if audience == Audience::Admin => {
-            let found = values.iter().find(|(known, _)| known.eq_ignore_ascii_case(&name));
-            found.map(|(_, value)| value.clone()).or_else(|| client_variable(values, &name))
+            let found = values
+                .iter()
+                .find(|(known, _)| known.eq_ignore_ascii_case(&name));
+            found
+                .map(|(_, value)| value.clone())
+                .or_else(|| client_variable(values, &name))
         }
         _ => client_variable(values, &name),
     }

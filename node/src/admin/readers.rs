@@ -35,8 +35,13 @@ fn clean(connection: &mut Connection) -> rusqlite::Result<bool> {
     }
     let sql = r#"SELECT format('DROP %s temp."%w"', type, name) FROM temp.sqlite_schema WHERE type <> 'index'
                  UNION ALL SELECT format('DETACH "%w"', name) FROM pragma_database_list WHERE name NOT IN ('main', 'temp')"#;
-    let steps: Vec<String> = connection.prepare(sql)?.query_map([], |row| row.get(0))?.collect::<Result<_, _>>()?;
-    steps.iter().try_for_each(|step| connection.execute_batch(step))?;
+    let steps: Vec<String> = connection
+        .prepare(sql)?
+        .query_map([], |row| row.get(0))?
+        .collect::<Result<_, _>>()?;
+    steps
+        .iter()
+        .try_for_each(|step| connection.execute_batch(step))?;
     // PostgreSQL's catalog also replaces functions.
     Ok(!steps.iter().any(|step| step.contains("pg_catalog")))
 }
@@ -47,12 +52,19 @@ mod tests {
 
     #[test]
     fn the_next_statement_finds_nothing_of_the_last() {
-        let (readers, connection) = (IdleReaders::default(), Connection::open_in_memory().unwrap());
+        let (readers, connection) = (
+            IdleReaders::default(),
+            Connection::open_in_memory().unwrap(),
+        );
         let sql = "ATTACH ':memory:' AS disk; BEGIN; CREATE TABLE disk.a (x); CREATE TEMP TABLE b (x PRIMARY KEY); CREATE TEMP VIEW c AS SELECT 1";
         connection.execute_batch(sql).unwrap();
         readers.release(connection);
         let connection = readers.take().unwrap();
         assert!(connection.is_autocommit());
-        assert!(["a", "b", "c"].iter().all(|table| connection.prepare(&format!("SELECT * FROM {table}")).is_err()));
+        assert!(["a", "b", "c"].iter().all(|table| {
+            connection
+                .prepare(&format!("SELECT * FROM {table}"))
+                .is_err()
+        }));
     }
 }

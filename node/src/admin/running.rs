@@ -43,7 +43,10 @@ pub(crate) struct RunPermit<'a> {
 
 impl Default for Running {
     fn default() -> Self {
-        Self { places: Arc::new(Semaphore::new(READERS)), list: Mutex::default() }
+        Self {
+            places: Arc::new(Semaphore::new(READERS)),
+            list: Mutex::default(),
+        }
     }
 }
 
@@ -57,20 +60,34 @@ impl Running {
             }
         };
         let cancel = Cancel::default();
-        self.list.lock().push(Entry { since: Instant::now(), owner, cancelled: cancel.flag() });
-        Some(RunPermit { running: self, cancel, permit: Some(permit) })
+        self.list.lock().push(Entry {
+            since: Instant::now(),
+            owner,
+            cancelled: cancel.flag(),
+        });
+        Some(RunPermit {
+            running: self,
+            cancel,
+            permit: Some(permit),
+        })
     }
 
     /// Interrupts what `owner` runs; `false` = nothing.
     pub(crate) fn interrupt(&self, owner: Owner) -> bool {
         let list = self.list.lock();
         let mut found = list.iter().filter(|entry| entry.owner == Some(owner));
-        found.next().inspect(|entry| entry.cancelled.store(true, Ordering::Relaxed)).is_some()
+        found
+            .next()
+            .inspect(|entry| entry.cancelled.store(true, Ordering::Relaxed))
+            .is_some()
     }
 
     fn make_room(&self, now: Instant) {
         let list = self.list.lock();
-        let long = |entry: &&Entry| now.saturating_duration_since(entry.since) >= PATIENCE && !entry.cancelled.load(Ordering::Relaxed);
+        let long = |entry: &&Entry| {
+            now.saturating_duration_since(entry.since) >= PATIENCE
+                && !entry.cancelled.load(Ordering::Relaxed)
+        };
         if let Some(oldest) = list.iter().filter(long).min_by_key(|entry| entry.since) {
             tracing::warn!(connection = ?oldest.owner, "admin statement interrupted: others wait for its place");
             oldest.cancelled.store(true, Ordering::Relaxed);
@@ -93,7 +110,10 @@ impl RunPermit<'_> {
 impl Drop for RunPermit<'_> {
     fn drop(&mut self) {
         let flag = self.cancel.flag();
-        self.running.list.lock().retain(|entry| !Arc::ptr_eq(&entry.cancelled, &flag));
+        self.running
+            .list
+            .lock()
+            .retain(|entry| !Arc::ptr_eq(&entry.cancelled, &flag));
     }
 }
 
@@ -106,15 +126,31 @@ mod tests {
         let running = Running::default();
         let mut places = Vec::new();
         for number in 0..READERS {
-            places.push(running.enter(Some((Face::Mysql, u32::try_from(number).unwrap()))).await.unwrap());
+            places.push(
+                running
+                    .enter(Some((Face::Mysql, u32::try_from(number).unwrap())))
+                    .await
+                    .unwrap(),
+            );
         }
         running.make_room(Instant::now());
-        assert!(places.iter().all(|place| !place.flag().load(Ordering::Relaxed)), "all are young");
+        assert!(
+            places
+                .iter()
+                .all(|place| !place.flag().load(Ordering::Relaxed)),
+            "all are young"
+        );
         let later = Instant::now() + PATIENCE;
         running.make_room(later);
         running.make_room(later);
-        let told: Vec<bool> = places.iter().map(|place| place.flag().load(Ordering::Relaxed)).collect();
-        assert_eq!((told[0], told[1], told.iter().filter(|told| **told).count()), (true, true, 2));
+        let told: Vec<bool> = places
+            .iter()
+            .map(|place| place.flag().load(Ordering::Relaxed))
+            .collect();
+        assert_eq!(
+            (told[0], told[1], told.iter().filter(|told| **told).count()),
+            (true, true, 2)
+        );
         places.truncate(READERS - 1);
         assert!(running.enter(None).await.is_some());
     }
@@ -122,7 +158,10 @@ mod tests {
     #[tokio::test]
     async fn a_connection_interrupts_its_own_statement() {
         let running = Running::default();
-        let (mysql, pgsql) = (running.enter(Some((Face::Mysql, 7))).await.unwrap(), running.enter(Some((Face::Pgsql, 7))).await.unwrap());
+        let (mysql, pgsql) = (
+            running.enter(Some((Face::Mysql, 7))).await.unwrap(),
+            running.enter(Some((Face::Pgsql, 7))).await.unwrap(),
+        );
         assert!(running.interrupt((Face::Mysql, 7)) && !running.interrupt((Face::Mysql, 8)));
         assert!(mysql.flag().load(Ordering::Relaxed) && !pgsql.flag().load(Ordering::Relaxed));
         drop(mysql);

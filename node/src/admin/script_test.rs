@@ -64,21 +64,54 @@ pub(super) async fn single_node() -> SingleNode {
         build: "test".into(),
     };
     init(&options, Vec::new()).await.unwrap();
-    let consensus = Consensus::start(options, Arc::new(RowValidator)).await.unwrap();
+    let consensus = Consensus::start(options, Arc::new(RowValidator))
+        .await
+        .unwrap();
     let mut applied = consensus.watch();
     while consensus.status().leader_id != Some(1) {
         let _ = tokio::time::timeout(Duration::from_millis(20), applied.changed()).await;
     }
-    let dataplane = DataPlane::start(DataPlaneOptions { threads: 1, slot: 1 }, RuntimeState::default()).unwrap();
-    let (monitor, _) = Monitor::start(tokio::sync::watch::channel(Arc::default()).1, dataplane.start_prober().unwrap());
-    let statistics = Statistics::start(consensus.clone(), dataplane.clone(), monitor, Arc::new(Lifecycle::new()), directory.path());
-    let context = Arc::new(Context::new(consensus.clone(), dataplane, Arc::new(NoFacts(statistics)), directory.path().join("import")));
-    SingleNode { _directory: directory, database: Arc::new(AdminDatabase::new(context)), consensus }
+    let dataplane = DataPlane::start(
+        DataPlaneOptions {
+            threads: 1,
+            slot: 1,
+        },
+        RuntimeState::default(),
+    )
+    .unwrap();
+    let (monitor, _) = Monitor::start(
+        tokio::sync::watch::channel(Arc::default()).1,
+        dataplane.start_prober().unwrap(),
+    );
+    let statistics = Statistics::start(
+        consensus.clone(),
+        dataplane.clone(),
+        monitor,
+        Arc::new(Lifecycle::new()),
+        directory.path(),
+    );
+    let context = Arc::new(Context::new(
+        consensus.clone(),
+        dataplane,
+        Arc::new(NoFacts(statistics)),
+        directory.path().join("import"),
+    ));
+    SingleNode {
+        _directory: directory,
+        database: Arc::new(AdminDatabase::new(context)),
+        consensus,
+    }
 }
 
 impl SingleNode {
     pub(super) async fn session(&self, user: &str, face: Face) -> AdminSession {
-        let login = Login { face, user: user.into(), database: String::new(), peer: IpAddr::V4(Ipv4Addr::LOCALHOST), connection_id: 7 };
+        let login = Login {
+            face,
+            user: user.into(),
+            database: String::new(),
+            peer: IpAddr::V4(Ipv4Addr::LOCALHOST),
+            connection_id: 7,
+        };
         self.database.open(login).await.unwrap()
     }
 }
@@ -87,27 +120,53 @@ async fn check(path: &Path) -> Vec<String> {
     let node = single_node().await;
     let mut sessions = BTreeMap::new();
     let mut wrong = Vec::new();
-    for block in std::fs::read_to_string(path).unwrap().split("\n\n").filter(|block| !block.trim().is_empty()) {
-        if let Some(address) = block.lines().find_map(|line| line.strip_prefix("# admin port: ")) {
+    for block in std::fs::read_to_string(path)
+        .unwrap()
+        .split("\n\n")
+        .filter(|block| !block.trim().is_empty())
+    {
+        if let Some(address) = block
+            .lines()
+            .find_map(|line| line.strip_prefix("# admin port: "))
+        {
             crate::interfaces::seed(&node.consensus, "admin-mysql_ifaces", address).await;
         }
-        let lines: Vec<&str> = block.lines().filter(|line| !line.starts_with('#')).collect();
+        let lines: Vec<&str> = block
+            .lines()
+            .filter(|line| !line.starts_with('#'))
+            .collect();
         let text = lines.join("\n");
         let Some((statement, expected)) = text.split_once("\n----") else {
-            assert!(text.trim().is_empty(), "{}: no ---- in {block}", path.display());
+            assert!(
+                text.trim().is_empty(),
+                "{}: no ---- in {block}",
+                path.display()
+            );
             continue;
         };
-        let (name, sql) = match statement.trim().strip_prefix('@').and_then(|rest| rest.split_once(char::is_whitespace)) {
+        let (name, sql) = match statement
+            .trim()
+            .strip_prefix('@')
+            .and_then(|rest| rest.split_once(char::is_whitespace))
+        {
             Some((name, sql)) => (name, sql),
             None => ("admin", statement.trim()),
         };
         if !sessions.contains_key(name) {
-            sessions.insert(name.to_owned(), node.session(name.trim_end_matches(char::is_numeric), Face::Mysql).await);
+            sessions.insert(
+                name.to_owned(),
+                node.session(name.trim_end_matches(char::is_numeric), Face::Mysql)
+                    .await,
+            );
         }
         let session = sessions.get_mut(name).unwrap();
         let found = show(session.execute(sql, &[]).await);
         if !alike(expected.trim(), found.trim()) {
-            wrong.push(format!("{}\n{sql}\n---- expected\n{}\n---- found\n{found}\n", path.display(), expected.trim()));
+            wrong.push(format!(
+                "{}\n{sql}\n---- expected\n{}\n---- found\n{found}\n",
+                path.display(),
+                expected.trim()
+            ));
         }
     }
     node.consensus.shutdown().await;
@@ -115,18 +174,47 @@ async fn check(path: &Path) -> Vec<String> {
 }
 
 fn show(result: Result<StatementResult, SqlError>) -> String {
-    let notices = |notices: &[String]| notices.iter().map(|notice| format!("\nwarning: {notice}")).collect::<String>();
+    let notices = |notices: &[String]| {
+        notices
+            .iter()
+            .map(|notice| format!("\nwarning: {notice}"))
+            .collect::<String>()
+    };
     match result {
-        Err(error) => format!("error {} {}: {}", error.mysql_code, error.mysql_state, error.message),
+        Err(error) => format!(
+            "error {} {}: {}",
+            error.mysql_code, error.mysql_state, error.message
+        ),
         Ok(StatementResult::Done(done)) => {
-            let info = if done.info.is_empty() { String::new() } else { format!(": {}", done.info) };
+            let info = if done.info.is_empty() {
+                String::new()
+            } else {
+                format!(": {}", done.info)
+            };
             format!("ok {}{info}{}", done.affected, notices(&done.notices))
         }
         Ok(StatementResult::Rows(rows)) => {
-            let head: Vec<&str> = rows.columns.iter().map(|column| column.name.as_str()).collect();
-            let cell = |value| text(value).map_or("NULL".to_owned(), |bytes| String::from_utf8_lossy(&bytes).into_owned());
-            let body: Vec<String> = rows.rows.iter().map(|row| row.iter().map(cell).collect::<Vec<_>>().join(" | ")).collect();
-            format!("[{}]\n{}{}", head.join(" | "), body.join("\n"), notices(&rows.notices))
+            let head: Vec<&str> = rows
+                .columns
+                .iter()
+                .map(|column| column.name.as_str())
+                .collect();
+            let cell = |value| {
+                text(value).map_or("NULL".to_owned(), |bytes| {
+                    String::from_utf8_lossy(&bytes).into_owned()
+                })
+            };
+            let body: Vec<String> = rows
+                .rows
+                .iter()
+                .map(|row| row.iter().map(cell).collect::<Vec<_>>().join(" | "))
+                .collect();
+            format!(
+                "[{}]\n{}{}",
+                head.join(" | "),
+                body.join("\n"),
+                notices(&rows.notices)
+            )
         }
     }
 }
@@ -152,7 +240,8 @@ fn alike(expected: &str, found: &str) -> bool {
         }
         true
     };
-    expected.lines().count() == found.lines().count() && expected.lines().zip(found.lines()).all(fits)
+    expected.lines().count() == found.lines().count()
+        && expected.lines().zip(found.lines()).all(fits)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -78,26 +78,55 @@ pub(crate) fn virtual_tables(schema: &'static Schema) -> Vec<VirtualTable> {
         name: table.runtime_name(),
         source: Source::Runtime(table),
     });
-    let disk =
-        schema.tables.iter().map(|table| VirtualTable { place: TableSchema::Disk, name: table.name.into(), source: Source::Disk(table) });
-    let counted = |place| move |table: &'static StatsTable| VirtualTable { place, name: table.name.clone(), source: Source::Stats(table) };
+    let disk = schema.tables.iter().map(|table| VirtualTable {
+        place: TableSchema::Disk,
+        name: table.name.into(),
+        source: Source::Disk(table),
+    });
+    let counted = |place| {
+        move |table: &'static StatsTable| VirtualTable {
+            place,
+            name: table.name.clone(),
+            source: Source::Stats(table),
+        }
+    };
     let history = |table: &'static HistoryTable| VirtualTable {
         place: TableSchema::History,
         name: table.name.clone(),
         source: Source::History(table),
     };
-    let stats = STATS.iter().map(counted(TableSchema::Stats)).chain(history_tables().iter().map(history));
+    let stats = STATS
+        .iter()
+        .map(counted(TableSchema::Stats))
+        .chain(history_tables().iter().map(history));
     let monitor = MONITOR.iter().map(counted(TableSchema::Monitor));
-    let audit = VirtualTable { place: TableSchema::Temp, name: "admin_audit".into(), source: Source::Audit };
-    let derived =
-        derived::TABLES.iter().map(|table| VirtualTable { place: table.place, name: table.name.into(), source: Source::Derived(table) });
-    runtime.chain(disk).chain(stats).chain(monitor).chain(derived).chain([audit]).collect()
+    let audit = VirtualTable {
+        place: TableSchema::Temp,
+        name: "admin_audit".into(),
+        source: Source::Audit,
+    };
+    let derived = derived::TABLES.iter().map(|table| VirtualTable {
+        place: table.place,
+        name: table.name.into(),
+        source: Source::Derived(table),
+    });
+    runtime
+        .chain(disk)
+        .chain(stats)
+        .chain(monitor)
+        .chain(derived)
+        .chain([audit])
+        .collect()
 }
 
 /// `stats.global_variables` as those see it to whom `stats` is the first schema: under its bare name.
 pub(crate) fn variables_of_stats_users() -> VirtualTable {
     let table = &STATS[0];
-    VirtualTable { place: TableSchema::Temp, name: table.name.clone(), source: Source::Stats(table) }
+    VirtualTable {
+        place: TableSchema::Temp,
+        name: table.name.clone(),
+        source: Source::Stats(table),
+    }
 }
 
 impl VirtualTable {
@@ -107,15 +136,22 @@ impl VirtualTable {
     /// SQLite's.
     pub(crate) fn create(&self, connection: &Connection) -> Result<(), EngineError> {
         let columns = match self.source {
-            Source::Runtime(table) | Source::Disk(table) => {
-                table.columns.iter().map(|column| format!("{} {}", column.name, column.kind)).collect::<Vec<_>>().join(", ")
-            }
+            Source::Runtime(table) | Source::Disk(table) => table
+                .columns
+                .iter()
+                .map(|column| format!("{} {}", column.name, column.kind))
+                .collect::<Vec<_>>()
+                .join(", "),
             Source::Stats(table) => table.columns.to_owned(),
             Source::History(_) => return Ok(()),
             Source::Derived(table) => table.columns.to_owned(),
             Source::Audit => super::audit::COLUMNS.to_owned(),
         };
-        connection.execute_batch(&format!("CREATE TABLE {}.{} ({columns})", self.place.schema(), self.name))?;
+        connection.execute_batch(&format!(
+            "CREATE TABLE {}.{} ({columns})",
+            self.place.schema(),
+            self.name
+        ))?;
         Ok(())
     }
 
@@ -123,18 +159,32 @@ impl VirtualTable {
     ///
     /// # Errors
     /// SQLite's.
-    pub(crate) fn fill(&self, context: &Context, connection: &Connection, warnings: &mut Vec<String>) -> Result<(), EngineError> {
+    pub(crate) fn fill(
+        &self,
+        context: &Context,
+        connection: &Connection,
+        warnings: &mut Vec<String>,
+    ) -> Result<(), EngineError> {
         let target = format!("{}.{}", self.place.schema(), self.name);
         match self.source {
-            Source::Runtime(table) => self.insert(connection, runtime::rows(context, connection, table)?),
+            Source::Runtime(table) => {
+                self.insert(connection, runtime::rows(context, connection, table)?)
+            }
             Source::Disk(table) => Ok(connection.execute_batch(&format!(
                 "INSERT INTO {target} SELECT {} FROM main.disk_{}",
                 table.column_list(),
                 table.name
             ))?),
-            Source::Stats(_) | Source::History(_) => self.insert(connection, self.statistics(context, connection, warnings)?),
+            Source::Stats(_) | Source::History(_) => {
+                self.insert(connection, self.statistics(context, connection, warnings)?)
+            }
             Source::Derived(table) => self.insert(connection, (table.rows)(context, connection)?),
-            Source::Audit => Ok(super::audit::fill(context.facts.statistics(), connection, &target, warnings)?),
+            Source::Audit => Ok(super::audit::fill(
+                context.facts.statistics(),
+                connection,
+                &target,
+                warnings,
+            )?),
         }
     }
 
@@ -145,14 +195,26 @@ impl VirtualTable {
         connection: &Connection,
         warnings: &mut Vec<String>,
     ) -> rusqlite::Result<Vec<Vec<Value>>> {
-        let Source::Stats(table) = self.source else { return Ok(Vec::new()) };
+        let Source::Stats(table) = self.source else {
+            return Ok(Vec::new());
+        };
         table.rows(context.facts.statistics(), connection, warnings)
     }
 
     /// Adds rows that have all its columns.
-    pub(crate) fn insert(&self, connection: &Connection, rows: Vec<Vec<Value>>) -> Result<(), EngineError> {
-        let Some(marks) = rows.first().map(|row| vec!["?"; row.len()].join(", ")) else { return Ok(()) };
-        let mut statement = connection.prepare(&format!("INSERT INTO {}.{} VALUES ({marks})", self.place.schema(), self.name))?;
+    pub(crate) fn insert(
+        &self,
+        connection: &Connection,
+        rows: Vec<Vec<Value>>,
+    ) -> Result<(), EngineError> {
+        let Some(marks) = rows.first().map(|row| vec!["?"; row.len()].join(", ")) else {
+            return Ok(());
+        };
+        let mut statement = connection.prepare(&format!(
+            "INSERT INTO {}.{} VALUES ({marks})",
+            self.place.schema(),
+            self.name
+        ))?;
         for row in rows {
             statement.execute(rusqlite::params_from_iter(row))?;
         }
@@ -161,7 +223,13 @@ impl VirtualTable {
 
     /// What SHOW CREATE TABLE prints.
     pub(crate) fn show_create(&self) -> String {
-        let lines = |columns: &str| format!("CREATE TABLE {} (\n    {})", self.name, columns.replace(" , ", ",\n    "));
+        let lines = |columns: &str| {
+            format!(
+                "CREATE TABLE {} (\n    {})",
+                self.name,
+                columns.replace(" , ", ",\n    ")
+            )
+        };
         match self.source {
             Source::Runtime(table) | Source::Disk(table) => table.show_create(&self.name),
             Source::Stats(table) => lines(&table.columns),
@@ -176,15 +244,24 @@ impl VirtualTable {
 fn select(connection: &Connection, sql: &str) -> Result<Vec<Vec<Value>>, EngineError> {
     let mut statement = connection.prepare(sql)?;
     let width = statement.column_count();
-    let rows = statement.query_map([], |row| (0..width).map(|at| row.get(at)).collect::<rusqlite::Result<Vec<Value>>>())?;
+    let rows = statement.query_map([], |row| {
+        (0..width)
+            .map(|at| row.get(at))
+            .collect::<rusqlite::Result<Vec<Value>>>()
+    })?;
     Ok(rows.collect::<Result<_, _>>()?)
 }
 
 /// Every module's `memory_index`, for the connection's `seen`.
 pub(crate) fn memory_indexes(connection: &Connection) -> Result<Vec<(String, u64)>, EngineError> {
-    let rows = select(connection, "SELECT module, memory_index FROM main.module_state")?;
+    let rows = select(
+        connection,
+        "SELECT module, memory_index FROM main.module_state",
+    )?;
     let pair = |row: Vec<Value>| match row.as_slice() {
-        [Value::Text(module), Value::Integer(index)] => Some((module.clone(), u64::try_from(*index).unwrap_or(0))),
+        [Value::Text(module), Value::Integer(index)] => {
+            Some((module.clone(), u64::try_from(*index).unwrap_or(0)))
+        }
         _ => None,
     };
     Ok(rows.into_iter().filter_map(pair).collect())

@@ -21,14 +21,22 @@ pub(crate) enum Layered {
 ///
 /// # Errors
 /// SQLite's.
-pub(crate) fn effective(context: &Context, connection: &Connection, layer: Layered) -> Result<BTreeMap<String, String>, EngineError> {
+pub(crate) fn effective(
+    context: &Context,
+    connection: &Connection,
+    layer: Layered,
+) -> Result<BTreeMap<String, String>, EngineError> {
     let mut values = rows(connection, "base_runtime_global_variables")?;
     if layer == Layered::Memory {
         // LOAD keeps the value of a variable whose row was deleted.
         values.extend(rows(connection, "global_variables")?);
     }
     let node_id = i64::try_from(context.consensus.identity().node_id).unwrap_or(i64::MAX);
-    values.extend(pairs(connection, "SELECT name, value FROM main.node_overrides WHERE node_id = ?1", node_id)?);
+    values.extend(pairs(
+        connection,
+        "SELECT name, value FROM main.node_overrides WHERE node_id = ?1",
+        node_id,
+    )?);
     values.extend(context.facts.variables());
     Ok(values)
 }
@@ -38,24 +46,45 @@ pub(crate) fn effective(context: &Context, connection: &Connection, layer: Layer
 /// # Errors
 /// SQLite's.
 pub(crate) fn staged(connection: &Connection) -> Result<BTreeMap<String, String>, EngineError> {
-    let (memory, mut runtime) = (rows(connection, "global_variables")?, rows(connection, "base_runtime_global_variables")?);
+    let (memory, mut runtime) = (
+        rows(connection, "global_variables")?,
+        rows(connection, "base_runtime_global_variables")?,
+    );
     runtime.retain(|name, value| memory.get(name).is_some_and(|staged| staged != value));
     Ok(runtime)
 }
 
 fn rows(connection: &Connection, table: &str) -> Result<BTreeMap<String, String>, EngineError> {
-    pairs(connection, &format!("SELECT variable_name, variable_value FROM main.{table} WHERE ?1 = ?1"), 0)
+    pairs(
+        connection,
+        &format!("SELECT variable_name, variable_value FROM main.{table} WHERE ?1 = ?1"),
+        0,
+    )
 }
 
-fn pairs(connection: &Connection, sql: &str, node_id: i64) -> Result<BTreeMap<String, String>, EngineError> {
+fn pairs(
+    connection: &Connection,
+    sql: &str,
+    node_id: i64,
+) -> Result<BTreeMap<String, String>, EngineError> {
     let mut statement = connection.prepare(sql)?;
-    let rows = statement.query_map([node_id], |row| Ok((row.get::<_, String>(0)?, row.get::<_, String>(1)?)))?;
+    let rows = statement.query_map([node_id], |row| {
+        Ok((row.get::<_, String>(0)?, row.get::<_, String>(1)?))
+    })?;
     Ok(rows.collect::<Result<_, _>>()?)
 }
 
 /// The value in force, else the default of variables.tsv.
 pub(crate) fn value_or_default<'a>(values: &'a BTreeMap<String, String>, name: &str) -> &'a str {
-    values.get(name).map(String::as_str).or_else(|| Schema::newest().variable(name).map(|variable| variable.default)).unwrap_or("")
+    values
+        .get(name)
+        .map(String::as_str)
+        .or_else(|| {
+            Schema::newest()
+                .variable(name)
+                .map(|variable| variable.default)
+        })
+        .unwrap_or("")
 }
 
 /// The variable that `PROXYSQL READONLY` sets.
@@ -67,12 +96,19 @@ pub(crate) fn is_read_only(values: &BTreeMap<String, String>) -> bool {
 
 /// For a variable that is off by default.
 pub(crate) fn is_on(values: &BTreeMap<String, String>, name: &str) -> bool {
-    values.get(name).is_some_and(|value| value == "1" || value.eq_ignore_ascii_case("true"))
+    values
+        .get(name)
+        .is_some_and(|value| value == "1" || value.eq_ignore_ascii_case("true"))
 }
 
 /// A duration in milliseconds.
 pub(crate) fn milliseconds(values: &BTreeMap<String, String>, name: &str) -> std::time::Duration {
-    std::time::Duration::from_millis(value_or_default(values, name).trim().parse().unwrap_or(5_000))
+    std::time::Duration::from_millis(
+        value_or_default(values, name)
+            .trim()
+            .parse()
+            .unwrap_or(5_000),
+    )
 }
 
 /// What to tell someone who sets a variable that is decided by this node's bootstrap file; the rows then change nothing.
@@ -83,12 +119,15 @@ pub(crate) fn decided_by_the_bootstrap_file(name: &str) -> Option<String> {
         "admin-pgsql_ifaces" => "listen.admin_pgsql",
         _ => return None,
     };
-    Some(format!("{name} shows {key} of each node's bootstrap file: the value is stored and has no effect"))
+    Some(format!(
+        "{name} shows {key} of each node's bootstrap file: the value is stored and has no effect"
+    ))
 }
 
 /// `name:password;name:password`, with text or a stored hash as the password.
 pub(crate) fn credentials(list: &str) -> impl Iterator<Item = (&str, &str)> {
-    list.split(';').filter_map(|pair| pair.trim().split_once(':'))
+    list.split(';')
+        .filter_map(|pair| pair.trim().split_once(':'))
 }
 
 /// Session variables of MySQL and MariaDB that drivers ask for (admin-commands.md 11), and what is answered.
@@ -140,28 +179,46 @@ const CLIENT_VARIABLES: [(&str, &str); 50] = [
     ("tx_isolation", "READ-COMMITTED"),
     ("tx_read_only", "0"),
     ("unique_checks", "1"),
-    ("version_comment", concat!("(ProxySQL Admin Module) quorumsql ", env!("QUORUMSQL_BUILD"))),
+    (
+        "version_comment",
+        concat!(
+            "(ProxySQL Admin Module) quorumsql ",
+            env!("QUORUMSQL_BUILD")
+        ),
+    ),
     ("version_compile_os", "Linux"),
     ("wait_timeout", "28800"),
 ];
 
 /// Names with a value in [`client_variable`].
 pub(crate) fn client_variable_names() -> impl Iterator<Item = &'static str> {
-    CLIENT_VARIABLES.iter().map(|(name, _)| *name).chain(["max_allowed_packet", "read_only", "version"])
+    CLIENT_VARIABLES.iter().map(|(name, _)| *name).chain([
+        "max_allowed_packet",
+        "read_only",
+        "version",
+    ])
 }
 
 /// The answer to `@@name` for names that no module has.
 pub(crate) fn client_variable(values: &BTreeMap<String, String>, name: &str) -> Option<String> {
     match name {
-        "max_allowed_packet" => Some(value_or_default(values, "mysql-max_allowed_packet").to_owned()),
+        "max_allowed_packet" => {
+            Some(value_or_default(values, "mysql-max_allowed_packet").to_owned())
+        }
         "read_only" => Some(u8::from(is_read_only(values)).to_string()),
         "version" => Some(ADMIN_VERSION.to_owned()),
-        _ => CLIENT_VARIABLES.iter().find(|(known, _)| *known == name).map(|(_, value)| (*value).to_owned()),
+        _ => CLIENT_VARIABLES
+            .iter()
+            .find(|(known, _)| *known == name)
+            .map(|(_, value)| (*value).to_owned()),
     }
 }
 
 /// `global.x`, `session.x` and `local.x` are `x`; names are in lower case.
 pub(crate) fn plain_name(name: &str) -> String {
     let name = name.trim_start_matches('@').to_ascii_lowercase();
-    ["global.", "session.", "local."].iter().find_map(|scope| name.strip_prefix(scope).map(str::to_owned)).unwrap_or(name)
+    ["global.", "session.", "local."]
+        .iter()
+        .find_map(|scope| name.strip_prefix(scope).map(str::to_owned))
+        .unwrap_or(name)
 }

@@ -18,11 +18,25 @@ const PAUSE: Duration = Duration::from_millis(5);
 /// The warning, if the users' default hostgroups have both products and no version is set.
 pub(super) async fn mixed_products(context: &Arc<Context>, loaded: &[String]) -> Option<String> {
     let config = context.dataplane.config();
-    if !config.mysql.variables.follows_server_versions() || !loaded.iter().any(|module| MODULES.contains(&module.as_str())) {
+    if !config.mysql.variables.follows_server_versions()
+        || !loaded
+            .iter()
+            .any(|module| MODULES.contains(&module.as_str()))
+    {
         return None;
     }
-    let defaults = config.mysql.users.values().map(|user| user.default_hostgroup.0).collect();
-    let servers = context.read(None, move |_, connection| Ok(servers_of(connection, &defaults)?)).await.ok()?;
+    let defaults = config
+        .mysql
+        .users
+        .values()
+        .map(|user| user.default_hostgroup.0)
+        .collect();
+    let servers = context
+        .read(None, move |_, connection| {
+            Ok(servers_of(connection, &defaults)?)
+        })
+        .await
+        .ok()?;
     let versions = context.dataplane.server_versions();
     let all_tried = async {
         while servers.len() > 1 && !servers.iter().all(|server| versions.was_tried(server)) {
@@ -30,18 +44,28 @@ pub(super) async fn mixed_products(context: &Arc<Context>, loaded: &[String]) ->
         }
     };
     if tokio::time::timeout(PATIENCE, all_tried).await.is_err() {
-        servers.iter().for_each(|server| versions.note_silent(server));
+        servers
+            .iter()
+            .for_each(|server| versions.note_silent(server));
     }
     versions.mixed(&servers)
 }
 
 /// The configured rows, because a new server of a domain is in no hostgroup until it has a role.
-fn servers_of(connection: &Connection, hostgroups: &HashSet<u32>) -> rusqlite::Result<Vec<ServerAddress>> {
+fn servers_of(
+    connection: &Connection,
+    hostgroups: &HashSet<u32>,
+) -> rusqlite::Result<Vec<ServerAddress>> {
     let sql = "SELECT hostgroup_id, hostname, port FROM base_runtime_mysql_servers WHERE UPPER(status) <> 'OFFLINE_HARD'";
     let mut statement = connection.prepare(sql)?;
     let rows = statement.query_map([], |row| {
-        let address = ServerAddress { host: row.get::<_, String>(1)?.into(), port: row.get(2)? };
-        Ok(hostgroups.contains(&row.get::<_, u32>(0)?).then_some(address))
+        let address = ServerAddress {
+            host: row.get::<_, String>(1)?.into(),
+            port: row.get(2)?,
+        };
+        Ok(hostgroups
+            .contains(&row.get::<_, u32>(0)?)
+            .then_some(address))
     })?;
     rows.filter_map(Result::transpose).collect()
 }

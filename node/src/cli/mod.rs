@@ -215,7 +215,12 @@ pub(crate) struct JoinArgs {
     pub(crate) config: ConfigArgs,
     /// Token printed by `init` or `token create`.
     // One cluster in 64 has tokens that begin with a hyphen.
-    #[arg(long, env = "QUORUMSQL_JOIN_TOKEN", hide_env_values = true, allow_hyphen_values = true)]
+    #[arg(
+        long,
+        env = "QUORUMSQL_JOIN_TOKEN",
+        hide_env_values = true,
+        allow_hyphen_values = true
+    )]
     pub(crate) token: String,
     /// Peer listener of the member that made the token, or of another voter.
     #[arg(long, value_name = "HOST:6035")]
@@ -277,13 +282,23 @@ pub(crate) struct GrpcArgs {
     #[arg(long, global = true, value_name = "FILE", conflicts_with = "endpoint")]
     pub(crate) config: Option<PathBuf>,
     /// Admin gRPC of a node [default: 127.0.0.1:6034].
-    #[arg(long, global = true, env = "QUORUMSQL_ENDPOINT", value_name = "HOST:PORT")]
+    #[arg(
+        long,
+        global = true,
+        env = "QUORUMSQL_ENDPOINT",
+        value_name = "HOST:PORT"
+    )]
     pub(crate) endpoint: Option<String>,
     /// Authority that clients trust (`tls/client-ca.pem`), for TLS; plain text without it.
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) ca: Option<PathBuf>,
     /// Admin account.
-    #[arg(long, global = true, env = "QUORUMSQL_ADMIN_USER", default_value = "admin")]
+    #[arg(
+        long,
+        global = true,
+        env = "QUORUMSQL_ADMIN_USER",
+        default_value = "admin"
+    )]
     pub(crate) user: String,
     /// File with its password; else QUORUMSQL_ADMIN_PASSWORD, else what `init` has kept in the data directory of --config, else `admin`.
     #[arg(long, global = true, value_name = "FILE")]
@@ -298,7 +313,11 @@ fn parse_node_count(text: &str) -> Result<u8, String> {
 }
 
 fn parse_net(text: &str) -> Result<[u8; 3], String> {
-    let parts: Vec<u8> = text.split('.').map(str::parse).collect::<Result<_, _>>().map_err(|_| "three numbers, 127.A.B")?;
+    let parts: Vec<u8> = text
+        .split('.')
+        .map(str::parse)
+        .collect::<Result<_, _>>()
+        .map_err(|_| "three numbers, 127.A.B")?;
     match parts[..] {
         [127, a, b] => Ok([127, a, b]),
         _ => Err("three numbers, 127.A.B".into()),
@@ -318,7 +337,11 @@ fn parse_backend(text: &str) -> Result<(String, u16), String> {
 
 fn parse_user(text: &str) -> Result<(String, String), String> {
     let (name, password) = text.split_once(':').ok_or("NAME:PASSWORD")?;
-    if name.is_empty() { Err("NAME:PASSWORD".into()) } else { Ok((name.to_owned(), password.to_owned())) }
+    if name.is_empty() {
+        Err("NAME:PASSWORD".into())
+    } else {
+        Ok((name.to_owned(), password.to_owned()))
+    }
 }
 
 #[cfg(test)]
@@ -334,23 +357,56 @@ mod tests {
 
     #[test]
     fn a_token_may_begin_with_a_hyphen() {
-        let parsed = Cli::try_parse_from(["quorumsql", "join", "--token", "-Ab_c", "--peer", "127.0.0.1:6035"]).unwrap();
-        assert!(matches!(parsed.command, CliCommand::Join(join) if join.token == "-Ab_c" && join.peer == "127.0.0.1:6035"));
+        let parsed = Cli::try_parse_from([
+            "quorumsql",
+            "join",
+            "--token",
+            "-Ab_c",
+            "--peer",
+            "127.0.0.1:6035",
+        ])
+        .unwrap();
+        assert!(
+            matches!(parsed.command, CliCommand::Join(join) if join.token == "-Ab_c" && join.peer == "127.0.0.1:6035")
+        );
     }
 
     #[test]
     fn demo_arguments_are_parsed_and_nonsense_is_refused() {
-        let demo = |arguments: &[&str]| match Cli::try_parse_from(["quorumsql", "demo"].iter().chain(arguments)).map(|cli| cli.command) {
+        let demo = |arguments: &[&str]| match Cli::try_parse_from(
+            ["quorumsql", "demo"].iter().chain(arguments),
+        )
+        .map(|cli| cli.command)
+        {
             Ok(CliCommand::Demo(demo)) => Ok(demo),
             Ok(_) => unreachable!(),
             Err(error) => Err(error.to_string()),
         };
-        let given = demo(&["--nodes", "5", "--mysql", "127.0.0.1:3306,db:3307", "--pgsql", "[::1]:5432", "--net", "127.3.4"]).unwrap();
+        let given = demo(&[
+            "--nodes",
+            "5",
+            "--mysql",
+            "127.0.0.1:3306,db:3307",
+            "--pgsql",
+            "[::1]:5432",
+            "--net",
+            "127.3.4",
+        ])
+        .unwrap();
         assert_eq!((given.nodes, given.net), (5, [127, 3, 4]));
-        assert_eq!(given.mysql, [("127.0.0.1".to_owned(), 3306), ("db".to_owned(), 3307)]);
+        assert_eq!(
+            given.mysql,
+            [("127.0.0.1".to_owned(), 3306), ("db".to_owned(), 3307)]
+        );
         assert_eq!(given.pgsql, [("::1".to_owned(), 5432)]);
         assert_eq!(given.user, ("demo".to_owned(), "demo".to_owned()));
-        for wrong in [["--nodes", "2"], ["--net", "10.0.0"], ["--mysql", "host"], ["--user", "demo"], ["--mysql", ":1"]] {
+        for wrong in [
+            ["--nodes", "2"],
+            ["--net", "10.0.0"],
+            ["--mysql", "host"],
+            ["--user", "demo"],
+            ["--mysql", ":1"],
+        ] {
             assert!(demo(&wrong).is_err(), "{wrong:?}");
         }
     }

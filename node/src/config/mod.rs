@@ -182,7 +182,10 @@ impl Default for NodeSection {
 impl ListenSection {
     /// Whether the admin listener at `address` refuses plain text: off loopback it does, unless `allow_insecure` is said.
     pub(crate) fn demands_tls(&self, address: &str) -> bool {
-        !self.allow_insecure && address.parse().is_ok_and(|address: std::net::SocketAddr| !crate::grpc::is_loopback(address.ip()))
+        !self.allow_insecure
+            && address
+                .parse()
+                .is_ok_and(|address: std::net::SocketAddr| !crate::grpc::is_loopback(address.ip()))
     }
 }
 
@@ -215,13 +218,21 @@ impl Default for RaftSection {
 
 impl Default for LogSection {
     fn default() -> Self {
-        Self { level: "info".into(), format: LogFormat::Text, file: PathBuf::new() }
+        Self {
+            level: "info".into(),
+            format: LogFormat::Text,
+            file: PathBuf::new(),
+        }
     }
 }
 
 impl Default for DrainSection {
     fn default() -> Self {
-        Self { initial_wait: Span::from_millis(5_000), idle_spread: Span::from_millis(10_000), transactions: Span::from_millis(30_000) }
+        Self {
+            initial_wait: Span::from_millis(5_000),
+            idle_spread: Span::from_millis(10_000),
+            transactions: Span::from_millis(30_000),
+        }
     }
 }
 
@@ -268,24 +279,37 @@ impl NodeConfig {
         let path = file.unwrap_or_else(|| Path::new(DEFAULT_FILE));
         let text = match fs::read_to_string(path) {
             Ok(text) => text,
-            Err(error) if file.is_none() && error.kind() == std::io::ErrorKind::NotFound => String::new(),
-            Err(source) => return Err(ConfigError::Read { path: path.into(), source }),
+            Err(error) if file.is_none() && error.kind() == std::io::ErrorKind::NotFound => {
+                String::new()
+            }
+            Err(source) => {
+                return Err(ConfigError::Read {
+                    path: path.into(),
+                    source,
+                });
+            }
         };
         Self::parse(path, &text, std::env::vars())
     }
 
     /// The pure part of [`Self::load`].
-    fn parse(path: &Path, text: &str, environment: impl Iterator<Item = (String, String)>) -> Result<Self, ConfigError> {
-        let parse_error =
-            |error: &toml::de::Error| ConfigError::Parse { path: path.into(), message: error.to_string().trim_end().to_owned() };
+    fn parse(
+        path: &Path,
+        text: &str,
+        environment: impl Iterator<Item = (String, String)>,
+    ) -> Result<Self, ConfigError> {
+        let parse_error = |error: &toml::de::Error| ConfigError::Parse {
+            path: path.into(),
+            message: error.to_string().trim_end().to_owned(),
+        };
         // Parsed once by itself, so that a mistake in the file is reported with its line.
         toml::from_str::<Self>(text).map_err(|error| parse_error(&error))?;
         let mut table: toml::Table = toml::from_str(text).map_err(|error| parse_error(&error))?;
         environment::overlay(&mut table, environment)?;
         let mut config: Self = table.try_into().map_err(|error| parse_error(&error))?;
         if config.node.name.is_empty() {
-            config.node.name =
-                fs::read_to_string("/proc/sys/kernel/hostname").map_or_else(|_| "quorumsql".into(), |name| name.trim().to_owned());
+            config.node.name = fs::read_to_string("/proc/sys/kernel/hostname")
+                .map_or_else(|_| "quorumsql".into(), |name| name.trim().to_owned());
         }
         if config.node.threads == 0 {
             config.node.threads = std::thread::available_parallelism().map_or(1, usize::from);
@@ -295,10 +319,22 @@ impl NodeConfig {
     }
 
     fn check(&self) -> Result<(), ConfigError> {
-        let wrong = |key: &'static str, message: &str| Err(ConfigError::Value { key, message: message.into() });
+        let wrong = |key: &'static str, message: &str| {
+            Err(ConfigError::Value {
+                key,
+                message: message.into(),
+            })
+        };
         let name = &self.node.name;
-        if name.len() > 63 || !name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c)) {
-            return wrong("node.name", "must be at most 63 letters, digits, `-`, `_` or `.`");
+        if name.len() > 63
+            || !name
+                .chars()
+                .all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
+        {
+            return wrong(
+                "node.name",
+                "must be at most 63 letters, digits, `-`, `_` or `.`",
+            );
         }
         if self.node.data_dir.as_os_str().is_empty() {
             return wrong("node.data_dir", "must not be empty");
@@ -311,13 +347,19 @@ impl NodeConfig {
             return wrong("raft.election_max", "must be at least three heartbeats");
         }
         if raft.election_min * 2 < raft.heartbeat * 3 {
-            return wrong("raft.election_min", "must be at least one and a half heartbeats");
+            return wrong(
+                "raft.election_min",
+                "must be at least one and a half heartbeats",
+            );
         }
         if raft.election_max <= raft.election_min {
             return wrong("raft.election_max", "must be more than raft.election_min");
         }
         if *raft.storage_timeout < *raft.election_max {
-            return wrong("raft.storage_timeout", "must not be less than raft.election_max");
+            return wrong(
+                "raft.storage_timeout",
+                "must not be less than raft.election_max",
+            );
         }
         for (key, value) in [
             ("listen.admin_mysql", &self.listen.admin_mysql),
@@ -331,24 +373,42 @@ impl NodeConfig {
                 return wrong(key, "must be ADDRESS:PORT");
             }
         }
-        if self.advertise().parse::<std::net::SocketAddr>().is_ok_and(|address| address.ip().is_unspecified()) {
-            return wrong("cluster.advertise", "must name an address that the other nodes reach: listen.peer is on all addresses");
+        if self
+            .advertise()
+            .parse::<std::net::SocketAddr>()
+            .is_ok_and(|address| address.ip().is_unspecified())
+        {
+            return wrong(
+                "cluster.advertise",
+                "must name an address that the other nodes reach: listen.peer is on all addresses",
+            );
         }
         Ok(())
     }
 
     /// Address under which others reach the peer listener.
     pub(crate) fn advertise(&self) -> &str {
-        if self.cluster.advertise.is_empty() { &self.listen.peer } else { &self.cluster.advertise }
+        if self.cluster.advertise.is_empty() {
+            &self.listen.peer
+        } else {
+            &self.cluster.advertise
+        }
     }
 
     /// Certificate and key for the admin listeners.
     pub(crate) fn server_certificate(&self) -> (PathBuf, PathBuf) {
-        (self.tls_file(&self.tls.server_cert, "server-cert.pem"), self.tls_file(&self.tls.server_key, "server-key.pem"))
+        (
+            self.tls_file(&self.tls.server_cert, "server-cert.pem"),
+            self.tls_file(&self.tls.server_key, "server-key.pem"),
+        )
     }
 
     fn tls_file(&self, configured: &Path, name: &str) -> PathBuf {
-        if configured.as_os_str().is_empty() { self.node.data_dir.join("tls").join(name) } else { configured.to_owned() }
+        if configured.as_os_str().is_empty() {
+            self.node.data_dir.join("tls").join(name)
+        } else {
+            configured.to_owned()
+        }
     }
 }
 
@@ -357,7 +417,9 @@ mod tests {
     use super::*;
 
     fn parse(text: &str, environment: &[(&str, &str)]) -> Result<NodeConfig, String> {
-        let environment = environment.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned()));
+        let environment = environment
+            .iter()
+            .map(|(k, v)| ((*k).to_owned(), (*v).to_owned()));
         NodeConfig::parse(Path::new("f.toml"), text, environment).map_err(|error| error.to_string())
     }
 
@@ -369,12 +431,16 @@ mod tests {
         assert_eq!(config.advertise(), "127.0.0.1:6035");
         assert!(!config.node.name.is_empty());
         assert!(config.node.threads >= 1);
-        assert_eq!(config.server_certificate().0, Path::new("/var/lib/quorumsql/tls/server-cert.pem"));
+        assert_eq!(
+            config.server_certificate().0,
+            Path::new("/var/lib/quorumsql/tls/server-cert.pem")
+        );
     }
 
     #[test]
     fn the_environment_wins_over_the_file() {
-        let text = "[node]\nname = 'a'\nthreads = 3\n[raft]\nlog_store = 'sled'\nheartbeat = '50ms'\n";
+        let text =
+            "[node]\nname = 'a'\nthreads = 3\n[raft]\nlog_store = 'sled'\nheartbeat = '50ms'\n";
         let config = parse(
             text,
             &[
@@ -388,7 +454,10 @@ mod tests {
             ],
         )
         .unwrap();
-        assert_eq!((config.raft.log_store, config.raft.heartbeat), (LogStore::Sqlite, Span::from_millis(50)));
+        assert_eq!(
+            (config.raft.log_store, config.raft.heartbeat),
+            (LogStore::Sqlite, Span::from_millis(50))
+        );
         assert_eq!((config.node.name.as_str(), config.node.threads), ("5", 7));
         assert!(config.listen.allow_insecure && config.drain.initial_wait.is_zero());
     }
@@ -399,24 +468,83 @@ mod tests {
             ("[node]\nnmae = 'a'\n", &[][..], "unknown field `nmae`"),
             ("[nodes]\nname = 'a'\n", &[], "unknown field `nodes`"),
             ("[node]\nthreads = 'many'\n", &[], "line 2"),
-            ("[node]\nthreads = 300\n", &[], "node.threads: must be between 0 and 255"),
+            (
+                "[node]\nthreads = 300\n",
+                &[],
+                "node.threads: must be between 0 and 255",
+            ),
             ("[node]\nname = 'a b'\n", &[], "node.name: must be"),
-            ("[raft]\nlog_store = 'rocksdb'\n", &[], "unknown variant `rocksdb`"),
-            ("[raft]\nheartbeat = '300ms'\n", &[], "raft.election_max: must be at least three heartbeats"),
-            ("[raft]\nelection_min = '250ms'\n", &[], "raft.election_min: must be at least one and a half"),
-            ("[raft]\nelection_min = '600ms'\n", &[], "raft.election_max: must be more"),
-            ("[raft]\nstorage_timeout = '500ms'\n", &[], "raft.storage_timeout: must not be less"),
-            ("[raft]\nheartbeat = '5 parsecs'\n", &[], "a number and one of ms, s, m, h, d"),
-            ("[listen]\ngrpc = 'localhost'\n", &[], "listen.grpc: must be ADDRESS:PORT"),
-            ("[listen]\npeer = ''\n", &[], "listen.peer: must be ADDRESS:PORT"),
-            ("[listen]\npeer = '0.0.0.0:6035'\n", &[], "cluster.advertise: must name an address"),
-            ("", &[("QUORUMSQL_NODE__NMAE", "a")], "environment variable QUORUMSQL_NODE__NMAE: no such key"),
-            ("", &[("QUORUMSQL_NODES__NAME", "a")], "environment variable QUORUMSQL_NODES__NAME: no such key"),
-            ("", &[("QUORUMSQL_NODE__THREADS", "many")], "environment variable QUORUMSQL_NODE__THREADS: not a number"),
-            ("", &[("QUORUMSQL_LISTEN__ALLOW_INSECURE", "maybe")], "must be true or false"),
+            (
+                "[raft]\nlog_store = 'rocksdb'\n",
+                &[],
+                "unknown variant `rocksdb`",
+            ),
+            (
+                "[raft]\nheartbeat = '300ms'\n",
+                &[],
+                "raft.election_max: must be at least three heartbeats",
+            ),
+            (
+                "[raft]\nelection_min = '250ms'\n",
+                &[],
+                "raft.election_min: must be at least one and a half",
+            ),
+            (
+                "[raft]\nelection_min = '600ms'\n",
+                &[],
+                "raft.election_max: must be more",
+            ),
+            (
+                "[raft]\nstorage_timeout = '500ms'\n",
+                &[],
+                "raft.storage_timeout: must not be less",
+            ),
+            (
+                "[raft]\nheartbeat = '5 parsecs'\n",
+                &[],
+                "a number and one of ms, s, m, h, d",
+            ),
+            (
+                "[listen]\ngrpc = 'localhost'\n",
+                &[],
+                "listen.grpc: must be ADDRESS:PORT",
+            ),
+            (
+                "[listen]\npeer = ''\n",
+                &[],
+                "listen.peer: must be ADDRESS:PORT",
+            ),
+            (
+                "[listen]\npeer = '0.0.0.0:6035'\n",
+                &[],
+                "cluster.advertise: must name an address",
+            ),
+            (
+                "",
+                &[("QUORUMSQL_NODE__NMAE", "a")],
+                "environment variable QUORUMSQL_NODE__NMAE: no such key",
+            ),
+            (
+                "",
+                &[("QUORUMSQL_NODES__NAME", "a")],
+                "environment variable QUORUMSQL_NODES__NAME: no such key",
+            ),
+            (
+                "",
+                &[("QUORUMSQL_NODE__THREADS", "many")],
+                "environment variable QUORUMSQL_NODE__THREADS: not a number",
+            ),
+            (
+                "",
+                &[("QUORUMSQL_LISTEN__ALLOW_INSECURE", "maybe")],
+                "must be true or false",
+            ),
         ] {
             let error = parse(text, environment).unwrap_err();
-            assert!(error.contains(expected), "{text:?} {environment:?}: {error}");
+            assert!(
+                error.contains(expected),
+                "{text:?} {environment:?}: {error}"
+            );
         }
     }
 }

@@ -14,9 +14,18 @@ use crate::cli::GrpcArgs;
 use crate::cli::members::BackupVerb;
 
 pub(super) async fn run(connection: &GrpcArgs, verb: &BackupVerb) -> anyhow::Result<()> {
-    let BackupManifest { cluster_id, term, index, revision, feature_level, created } = match verb {
+    let BackupManifest {
+        cluster_id,
+        term,
+        index,
+        revision,
+        feature_level,
+        created,
+    } = match verb {
         BackupVerb::Create { file, local } => {
-            create(connection, file, BackupRequest { local: *local }).await.with_context(|| format!("{} is not written", file.display()))?
+            create(connection, file, BackupRequest { local: *local })
+                .await
+                .with_context(|| format!("{} is not written", file.display()))?
         }
         BackupVerb::Verify { file } => recovery::verify(file)?,
     };
@@ -25,13 +34,29 @@ pub(super) async fn run(connection: &GrpcArgs, verb: &BackupVerb) -> anyhow::Res
     Ok(())
 }
 
-async fn create(connection: &GrpcArgs, file: &Path, request: BackupRequest) -> anyhow::Result<BackupManifest> {
+async fn create(
+    connection: &GrpcArgs,
+    file: &Path,
+    request: BackupRequest,
+) -> anyhow::Result<BackupManifest> {
     anyhow::ensure!(file.is_file() || !file.exists(), "it is not a regular file");
-    let directory = file.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let directory = file
+        .parent()
+        .filter(|parent| !parent.as_os_str().is_empty())
+        .unwrap_or(Path::new("."));
     // Only its owner can read it.
     let mut received = NamedTempFile::new_in(directory)?;
-    let mut chunks = cluster_admin(connection).await?.backup(request).await.map_err(refused)?.into_inner();
-    while let Some(chunk) = tokio::time::timeout(CALL_TIME, chunks.message()).await.context("the node stopped sending")?.map_err(refused)? {
+    let mut chunks = cluster_admin(connection)
+        .await?
+        .backup(request)
+        .await
+        .map_err(refused)?
+        .into_inner();
+    while let Some(chunk) = tokio::time::timeout(CALL_TIME, chunks.message())
+        .await
+        .context("the node stopped sending")?
+        .map_err(refused)?
+    {
         received.write_all(&chunk.data)?;
     }
     received.as_file().sync_all()?;

@@ -13,7 +13,10 @@ pub(crate) struct ExitError {
 impl ExitError {
     /// The command worked, and found something that the caller wanted to be stopped by.
     pub(super) fn differences(message: &str) -> Self {
-        Self { exit_code: 8, message: message.to_owned() }
+        Self {
+            exit_code: 8,
+            message: message.to_owned(),
+        }
     }
 }
 
@@ -28,6 +31,9 @@ impl From<Status> for ExitError {
             Code::DeadlineExceeded | Code::Cancelled | Code::Unknown => 7,
             _ => 1,
         };
-        Self { exit_code, message: status.message().to_owned() }
+        Self {
+            exit_code,
+            message: status.message().to_owned(),
+        }
     }
 }

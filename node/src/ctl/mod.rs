@@ -16,7 +16,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use quorumsql_proto::admin::cluster_admin_client::ClusterAdminClient;
 use quorumsql_proto::admin::create_join_token_request::Role as WireRole;
-use quorumsql_proto::admin::{CreateJoinTokenRequest, FinalizeUpgradeRequest, StatusRequest, StatusResponse};
+use quorumsql_proto::admin::{
+    CreateJoinTokenRequest, FinalizeUpgradeRequest, StatusRequest, StatusResponse,
+};
 use tonic::metadata::AsciiMetadataValue;
 use tonic::service::interceptor::{InterceptedService, Interceptor};
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint};
@@ -35,8 +37,13 @@ type Connection = InterceptedService<Channel, Authorization>;
 struct Authorization(AsciiMetadataValue);
 
 impl Interceptor for Authorization {
-    fn call(&mut self, mut request: tonic::Request<()>) -> Result<tonic::Request<()>, tonic::Status> {
-        request.metadata_mut().insert("authorization", self.0.clone());
+    fn call(
+        &mut self,
+        mut request: tonic::Request<()>,
+    ) -> Result<tonic::Request<()>, tonic::Status> {
+        request
+            .metadata_mut()
+            .insert("authorization", self.0.clone());
         Ok(request)
     }
 }
@@ -48,11 +55,22 @@ pub(crate) async fn ctl(args: &CtlArgs) -> anyhow::Result<()> {
         CtlVerb::Version => version(&args.connection).await?,
         CtlVerb::Member(verb) => members::run(&args.connection, verb).await?,
         CtlVerb::Backup(verb) => backup::run(&args.connection, verb).await?,
-        CtlVerb::Upgrade(UpgradeArgs { verb: UpgradeVerb::Status }) => print!("{}", upgrade(&status(&args.connection).await?)),
-        CtlVerb::Upgrade(UpgradeArgs { verb: UpgradeVerb::Finalize }) => {
-            let done =
-                cluster_admin(&args.connection).await?.finalize_upgrade(FinalizeUpgradeRequest {}).await.map_err(refused)?.into_inner();
-            println!("the cluster has feature level {} since index {}", done.feature_level, done.index);
+        CtlVerb::Upgrade(UpgradeArgs {
+            verb: UpgradeVerb::Status,
+        }) => print!("{}", upgrade(&status(&args.connection).await?)),
+        CtlVerb::Upgrade(UpgradeArgs {
+            verb: UpgradeVerb::Finalize,
+        }) => {
+            let done = cluster_admin(&args.connection)
+                .await?
+                .finalize_upgrade(FinalizeUpgradeRequest {})
+                .await
+                .map_err(refused)?
+                .into_inner();
+            println!(
+                "the cluster has feature level {} since index {}",
+                done.feature_level, done.index
+            );
         }
         CtlVerb::Failover(failover) => failover::run(&args.connection, failover).await?,
         CtlVerb::Config(command) => config::run(&args.connection, command).await?,
@@ -64,7 +82,11 @@ pub(crate) async fn ctl(args: &CtlArgs) -> anyhow::Result<()> {
 async fn version(connection: &GrpcArgs) -> anyhow::Result<()> {
     println!("ctl: quorumsql {}", env!("QUORUMSQL_BUILD"));
     let status = status(connection).await?;
-    let node = status.members.iter().find(|member| member.node_id == status.node_id).context("the node is no member")?;
+    let node = status
+        .members
+        .iter()
+        .find(|member| member.node_id == status.node_id)
+        .context("the node is no member")?;
     println!("{}: quorumsql {}", node.name, node.build);
     Ok(())
 }
@@ -88,7 +110,10 @@ pub(crate) async fn create_token(args: &TokenCreateArgs) -> anyhow::Result<Strin
     anyhow::ensure!(ttl_seconds > 0, "--ttl must be at least 1s");
     Ok(cluster_admin(&args.connection)
         .await?
-        .create_join_token(CreateJoinTokenRequest { role: role.into(), ttl_seconds })
+        .create_join_token(CreateJoinTokenRequest {
+            role: role.into(),
+            ttl_seconds,
+        })
         .await
         .map_err(refused)?
         .into_inner()
@@ -97,7 +122,12 @@ pub(crate) async fn create_token(args: &TokenCreateArgs) -> anyhow::Result<Strin
 
 /// Asks a node for its view of the cluster.
 pub(crate) async fn status(connection: &GrpcArgs) -> anyhow::Result<StatusResponse> {
-    Ok(cluster_admin(connection).await?.status(StatusRequest {}).await.map_err(refused)?.into_inner())
+    Ok(cluster_admin(connection)
+        .await?
+        .status(StatusRequest {})
+        .await
+        .map_err(refused)?
+        .into_inner())
 }
 
 async fn connect(args: &GrpcArgs) -> anyhow::Result<Connection> {
@@ -112,7 +142,10 @@ async fn connect_for(args: &GrpcArgs, call_time: Duration) -> anyhow::Result<Con
         (None, Some(config)) => config.listen.grpc.clone(),
         (None, None) => "127.0.0.1:6034".into(),
     };
-    anyhow::ensure!(!address.is_empty(), "listen.grpc is empty: this node has no admin gRPC");
+    anyhow::ensure!(
+        !address.is_empty(),
+        "listen.grpc is empty: this node has no admin gRPC"
+    );
     let scheme = if args.ca.is_some() { "https" } else { "http" };
     let mut endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))?
         .connect_timeout(Duration::from_secs(5))
@@ -120,15 +153,24 @@ async fn connect_for(args: &GrpcArgs, call_time: Duration) -> anyhow::Result<Con
         .http2_keep_alive_interval(Duration::from_secs(20));
     if let Some(ca) = &args.ca {
         let pem = fs::read(ca).with_context(|| format!("cannot read {}", ca.display()))?;
-        endpoint = endpoint.tls_config(ClientTlsConfig::new().ca_certificate(Certificate::from_pem(pem)))?;
+        endpoint = endpoint
+            .tls_config(ClientTlsConfig::new().ca_certificate(Certificate::from_pem(pem)))?;
     }
-    let unreachable = || exit::ExitError::from(tonic::Status::unavailable(format!("no answer from {address}; is the node running?")));
+    let unreachable = || {
+        exit::ExitError::from(tonic::Status::unavailable(format!(
+            "no answer from {address}; is the node running?"
+        )))
+    };
     let channel = endpoint.connect().await.with_context(unreachable)?;
     Ok(InterceptedService::new(channel, authorization))
 }
 
 fn config_of(args: &GrpcArgs) -> anyhow::Result<Option<NodeConfig>> {
-    Ok(args.config.as_deref().map(|file| NodeConfig::load(Some(file))).transpose()?)
+    Ok(args
+        .config
+        .as_deref()
+        .map(|file| NodeConfig::load(Some(file)))
+        .transpose()?)
 }
 
 fn password(args: &GrpcArgs) -> anyhow::Result<String> {
@@ -138,35 +180,73 @@ fn password(args: &GrpcArgs) -> anyhow::Result<String> {
     if let Ok(password) = std::env::var("QUORUMSQL_ADMIN_PASSWORD") {
         return Ok(password);
     }
-    let kept = config_of(args)?.map(|config| admin_password::kept(&config.node.data_dir)).transpose()?.flatten();
+    let kept = config_of(args)?
+        .map(|config| admin_password::kept(&config.node.data_dir))
+        .transpose()?
+        .flatten();
     Ok(kept.unwrap_or_else(|| "admin".into()))
 }
 
 fn authorization(args: &GrpcArgs) -> anyhow::Result<AsciiMetadataValue> {
     let password = password(args)?;
-    Ok(format!("Basic {}", STANDARD.encode(format!("{}:{password}", args.user))).parse()?)
+    Ok(format!(
+        "Basic {}",
+        STANDARD.encode(format!("{}:{password}", args.user))
+    )
+    .parse()?)
 }
 
 /// The status for people.
 fn table(status: &StatusResponse) -> String {
     let mut text = String::new();
-    let mut line = |key: &str, value: &str| writeln!(text, "{key:<10} {value}").expect("writing to a String does not fail");
+    let mut line = |key: &str, value: &str| {
+        writeln!(text, "{key:<10} {value}").expect("writing to a String does not fail")
+    };
     line("cluster", &status.cluster_id);
-    line("node", &format!("{} (id {}, slot {})", status.name, status.node_id, status.slot));
-    let leader = status.members.iter().find(|member| member.node_id == status.leader_id && status.leader_id != 0);
-    let leader = leader.map_or_else(|| "none".to_owned(), |member| format!("{} (id {})", member.name, member.node_id));
+    line(
+        "node",
+        &format!(
+            "{} (id {}, slot {})",
+            status.name, status.node_id, status.slot
+        ),
+    );
+    let leader = status
+        .members
+        .iter()
+        .find(|member| member.node_id == status.leader_id && status.leader_id != 0);
+    let leader = leader.map_or_else(
+        || "none".to_owned(),
+        |member| format!("{} (id {})", member.name, member.node_id),
+    );
     line("leader", &format!("{leader}, term {}", status.term));
-    line("applied", &format!("index {}, revision {}", status.applied_index, status.revision));
+    line(
+        "applied",
+        &format!(
+            "index {}, revision {}",
+            status.applied_index, status.revision
+        ),
+    );
     if let Some(quorum) = &status.quorum {
-        line("quorum", &format!("{} of {} voters reachable, {} needed", quorum.reachable, quorum.voters, quorum.needed));
+        line(
+            "quorum",
+            &format!(
+                "{} of {} voters reachable, {} needed",
+                quorum.reachable, quorum.voters, quorum.needed
+            ),
+        );
     }
-    for (key, reason) in [("read-only", &status.read_only_reason), ("stopped", &status.consensus_stopped)] {
+    for (key, reason) in [
+        ("read-only", &status.read_only_reason),
+        ("stopped", &status.consensus_stopped),
+    ] {
         if !reason.is_empty() {
             line(key, reason);
         }
     }
     let members = status.members.iter().map(|member| {
-        let contact = member.contact_ms.map_or_else(|| "self".to_owned(), |millis| format!("{millis} ms"));
+        let contact = member
+            .contact_ms
+            .map_or_else(|| "self".to_owned(), |millis| format!("{millis} ms"));
         let cells = [
             member.node_id.to_string(),
             member.slot.to_string(),
@@ -182,8 +262,19 @@ fn table(status: &StatusResponse) -> String {
         cells.to_vec()
     });
     text.push('\n');
-    text.push_str(&columns(&["id", "slot", "name", "role", "voter", "address", "applied", "lag", "contact", "build"], members));
-    let modules = status.modules.iter().map(|module| vec![module.module.clone(), module.revision.to_string(), module.hash.clone()]);
+    text.push_str(&columns(
+        &[
+            "id", "slot", "name", "role", "voter", "address", "applied", "lag", "contact", "build",
+        ],
+        members,
+    ));
+    let modules = status.modules.iter().map(|module| {
+        vec![
+            module.module.clone(),
+            module.revision.to_string(),
+            module.hash.clone(),
+        ]
+    });
     text.push('\n');
     text.push_str(&columns(&["module", "revision", "hash"], modules));
     text
@@ -191,27 +282,54 @@ fn table(status: &StatusResponse) -> String {
 
 /// Who runs what, and what is to be done next.
 fn upgrade(status: &StatusResponse) -> String {
-    let StatusResponse { feature_level, known_level, upgrade_obstacle, .. } = status;
+    let StatusResponse {
+        feature_level,
+        known_level,
+        upgrade_obstacle,
+        ..
+    } = status;
     let members = status.members.iter().map(|member| {
-        vec![member.node_id.to_string(), member.name.clone(), member.role.clone(), member.build.clone(), member.feature_level.to_string()]
+        vec![
+            member.node_id.to_string(),
+            member.name.clone(),
+            member.role.clone(),
+            member.build.clone(),
+            member.feature_level.to_string(),
+        ]
     });
     let next = match upgrade_obstacle.as_str() {
         _ if known_level == feature_level => "nothing to finalize".to_owned(),
-        "" => format!("`quorumsql ctl upgrade finalize` brings feature level {known_level}; until then earlier builds can run again"),
+        "" => format!(
+            "`quorumsql ctl upgrade finalize` brings feature level {known_level}; until then earlier builds can run again"
+        ),
         obstacle => format!("feature level {known_level} has to wait: {obstacle}"),
     };
-    format!("the cluster has feature level {feature_level}\n{next}\n\n{}", columns(&["id", "name", "role", "build", "knows"], members))
+    format!(
+        "the cluster has feature level {feature_level}\n{next}\n\n{}",
+        columns(&["id", "name", "role", "build", "knows"], members)
+    )
 }
 
 /// Columns as wide as their widest cell.
 fn columns(header: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
     let mut lines: Vec<Vec<String>> = vec![header.iter().map(|name| (*name).to_owned()).collect()];
     lines.extend(rows);
-    let width = |at: usize| lines.iter().filter_map(|line| line.get(at)).map(|cell| cell.chars().count()).max().unwrap_or(0);
+    let width = |at: usize| {
+        lines
+            .iter()
+            .filter_map(|line| line.get(at))
+            .map(|cell| cell.chars().count())
+            .max()
+            .unwrap_or(0)
+    };
     let widths: Vec<usize> = (0..header.len()).map(width).collect();
     let mut text = String::new();
     for line in &lines {
-        let cells: Vec<String> = line.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}")).collect();
+        let cells: Vec<String> = line
+            .iter()
+            .zip(&widths)
+            .map(|(cell, width)| format!("{cell:<width$}"))
+            .collect();
         text.push_str(cells.join("  ").trim_end());
         text.push('\n');
     }
@@ -241,8 +359,15 @@ mod tests {
             name: "node1".into(),
             leader_id: 9,
             term: 3,
-            members: vec![member(1, "node1", "follower", None), member(9, "node2", "leader", Some(12))],
-            quorum: Some(Quorum { voters: 2, needed: 2, reachable: 2 }),
+            members: vec![
+                member(1, "node1", "follower", None),
+                member(9, "node2", "leader", Some(12)),
+            ],
+            quorum: Some(Quorum {
+                voters: 2,
+                needed: 2,
+                reachable: 2,
+            }),
             read_only_reason: "configuration is read-only: no quorum".into(),
             ..StatusResponse::default()
         };

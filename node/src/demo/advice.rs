@@ -10,8 +10,16 @@ pub(super) fn text(program: &Path, layout: &Layout, args: &DemoArgs) -> String {
     let (name, password) = &args.user;
     let last = layout.nodes().last().unwrap_or(1);
     let (first_host, last_host) = (layout.host(1), layout.host(last));
-    let mysql = format!("mysql -h {last_host} -P {} -u {name} -p{password}", layout::MYSQL);
-    let admin = |host: &str| format!("mysql -h {host} -P {} -u admin -padmin", layout::ADMIN_MYSQL);
+    let mysql = format!(
+        "mysql -h {last_host} -P {} -u {name} -p{password}",
+        layout::MYSQL
+    );
+    let admin = |host: &str| {
+        format!(
+            "mysql -h {host} -P {} -u admin -padmin",
+            layout::ADMIN_MYSQL
+        )
+    };
     let mut text = format!(
         "
 a query through node {last}, MySQL and PostgreSQL (reads go to hostgroup 20, the rest to 10):
@@ -26,7 +34,11 @@ a rule loaded on node 1 is followed on every node:
         admin(&first_host),
         admin(&last_host),
     );
-    let ctl = format!("{} ctl --endpoint {}", program.display(), layout.address(last, layout::GRPC));
+    let ctl = format!(
+        "{} ctl --endpoint {}",
+        program.display(),
+        layout.address(last, layout::GRPC)
+    );
     // Nobody is advised to shut down a real server.
     text.push_str(&if args.mysql.is_empty() {
         format!("a failover: the writer ends, and half a second later the next server clears read_only:\n  {mysql} -e SHUTDOWN; sleep 2\n")
@@ -70,8 +82,14 @@ mod tests {
     #[test]
     fn the_advice_names_real_addresses() {
         let layout = Layout::new("/d".into(), [127, 0, 0], 3);
-        let mut args =
-            DemoArgs { nodes: 3, data: None, net: [127, 0, 0], mysql: vec![], pgsql: vec![], user: ("demo".into(), "demo".into()) };
+        let mut args = DemoArgs {
+            nodes: 3,
+            data: None,
+            net: [127, 0, 0],
+            mysql: vec![],
+            pgsql: vec![],
+            user: ("demo".into(), "demo".into()),
+        };
         let text = text(Path::new("/q"), &layout, &args);
         for expected in [
             "mysql -h 127.0.0.3 -P 6033 -u demo -pdemo",

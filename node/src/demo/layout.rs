@@ -6,7 +6,9 @@ use std::path::PathBuf;
 use anyhow::Context as _;
 use serde::Serialize;
 
-use crate::config::{ClusterSection, DrainSection, ListenSection, LogSection, NodeConfig, NodeSection, Span};
+use crate::config::{
+    ClusterSection, DrainSection, ListenSection, LogSection, NodeConfig, NodeSection, Span,
+};
 
 /// Standard ports (design.md section 9).
 pub(super) const MYSQL: u16 = 6033;
@@ -86,13 +88,25 @@ impl Layout {
     pub(super) fn write(&self, backends: &Backends) -> anyhow::Result<()> {
         for node in self.nodes() {
             let directory = self.directory(node);
-            fs::create_dir_all(&directory).with_context(|| format!("cannot make {}", directory.display()))?;
+            fs::create_dir_all(&directory)
+                .with_context(|| format!("cannot make {}", directory.display()))?;
             fs::write(self.config_file(node), toml::to_string(&self.config(node))?)?;
         }
         fs::write(self.admin_password_file(), "admin\n")?;
-        let list = |servers: &[(String, u16)]| servers.iter().map(|(host, port)| format!("{host}:{port}")).collect();
-        let file = BackendsFile { mysql: list(&backends.mysql), pgsql: list(&backends.pgsql) };
-        fs::write(self.root.join("backends.json"), serde_json::to_string_pretty(&file)?)?;
+        let list = |servers: &[(String, u16)]| {
+            servers
+                .iter()
+                .map(|(host, port)| format!("{host}:{port}"))
+                .collect()
+        };
+        let file = BackendsFile {
+            mysql: list(&backends.mysql),
+            pgsql: list(&backends.pgsql),
+        };
+        fs::write(
+            self.root.join("backends.json"),
+            serde_json::to_string_pretty(&file)?,
+        )?;
         Ok(())
     }
 
@@ -115,8 +129,13 @@ impl Layout {
                 http: at(HTTP),
                 allow_insecure: false,
             },
-            cluster: ClusterSection { advertise: at(PEER) },
-            log: LogSection { file: self.log_file(node), ..LogSection::default() },
+            cluster: ClusterSection {
+                advertise: at(PEER),
+            },
+            log: LogSection {
+                file: self.log_file(node),
+                ..LogSection::default()
+            },
             // Nobody balances onto a demo: Ctrl-C is answered at once, open transactions get a second.
             drain: DrainSection {
                 initial_wait: Span::from_millis(0),
@@ -136,12 +155,25 @@ mod tests {
     fn the_files_that_scripts_rely_on_are_written_and_readable() {
         let directory = tempfile::tempdir().unwrap();
         let layout = Layout::new(directory.path().to_owned(), [127, 9, 8], 3);
-        let backends = Backends { mysql: vec![("127.0.0.1".into(), 1), ("b".into(), 2)], pgsql: Vec::new() };
+        let backends = Backends {
+            mysql: vec![("127.0.0.1".into(), 1), ("b".into(), 2)],
+            pgsql: Vec::new(),
+        };
         layout.write(&backends).unwrap();
-        let config: NodeConfig = toml::from_str(&fs::read_to_string(layout.config_file(3)).unwrap()).unwrap();
+        let config: NodeConfig =
+            toml::from_str(&fs::read_to_string(layout.config_file(3)).unwrap()).unwrap();
         assert_eq!(config, layout.config(3));
-        assert_eq!((config.node.name.as_str(), config.listen.mysql.as_str()), ("node3", "127.9.8.3:6033"));
-        let json: serde_json::Value = serde_json::from_str(&fs::read_to_string(directory.path().join("backends.json")).unwrap()).unwrap();
-        assert_eq!(json, serde_json::json!({"mysql": ["127.0.0.1:1", "b:2"], "pgsql": []}));
+        assert_eq!(
+            (config.node.name.as_str(), config.listen.mysql.as_str()),
+            ("node3", "127.9.8.3:6033")
+        );
+        let json: serde_json::Value = serde_json::from_str(
+            &fs::read_to_string(directory.path().join("backends.json")).unwrap(),
+        )
+        .unwrap();
+        assert_eq!(
+            json,
+            serde_json::json!({"mysql": ["127.0.0.1:1", "b:2"], "pgsql": []})
+        );
     }
 }

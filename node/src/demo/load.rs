@@ -16,16 +16,29 @@ const WRITER: u32 = 10;
 const READER: u32 = 20;
 
 /// Stages, publishes and saves everything.
-pub(super) async fn load(layout: &Layout, backends: &Backends, user: &(String, String)) -> anyhow::Result<()> {
+pub(super) async fn load(
+    layout: &Layout,
+    backends: &Backends,
+    user: &(String, String),
+) -> anyhow::Result<()> {
     let mut admin = connect(layout.host(1), layout::ADMIN_MYSQL, ("admin", "admin")).await?;
     // Scripts that wait for `ready` find all nodes in this table.
     let deadline = Instant::now() + STEP;
-    while admin.query_first("SELECT count(*) FROM proxysql_servers").await? != Some(layout.nodes().count()) {
-        anyhow::ensure!(Instant::now() < deadline, "not all nodes have reported their admin ports");
+    while admin
+        .query_first("SELECT count(*) FROM proxysql_servers")
+        .await?
+        != Some(layout.nodes().count())
+    {
+        anyhow::ensure!(
+            Instant::now() < deadline,
+            "not all nodes have reported their admin ports"
+        );
         sleep(POLL).await;
     }
     for statement in statements(backends, user) {
-        execute(&mut admin, &statement).await.with_context(|| statement.clone())?;
+        execute(&mut admin, &statement)
+            .await
+            .with_context(|| statement.clone())?;
     }
     admin.disconnect().await?;
     Ok(())
@@ -36,16 +49,28 @@ async fn execute(admin: &mut mysql_async::Conn, statement: &str) -> Result<(), m
     let deadline = Instant::now() + STEP;
     loop {
         match admin.query_drop(statement).await {
-            Err(mysql_async::Error::Server(error)) if error.code == READ_ONLY && Instant::now() < deadline => sleep(POLL).await,
+            Err(mysql_async::Error::Server(error))
+                if error.code == READ_ONLY && Instant::now() < deadline =>
+            {
+                sleep(POLL).await
+            }
             outcome => return outcome,
         }
     }
 }
 
 /// A MySQL connection without the client's habit of moving to a socket.
-pub(super) async fn connect(host: String, port: u16, (user, password): (&str, &str)) -> Result<mysql_async::Conn, mysql_async::Error> {
-    let options =
-        mysql_async::OptsBuilder::default().ip_or_hostname(host).tcp_port(port).user(Some(user)).pass(Some(password)).prefer_socket(false);
+pub(super) async fn connect(
+    host: String,
+    port: u16,
+    (user, password): (&str, &str),
+) -> Result<mysql_async::Conn, mysql_async::Error> {
+    let options = mysql_async::OptsBuilder::default()
+        .ip_or_hostname(host)
+        .tcp_port(port)
+        .user(Some(user))
+        .pass(Some(password))
+        .prefer_socket(false);
     mysql_async::Conn::new(options).await
 }
 
@@ -62,7 +87,9 @@ fn statements(backends: &Backends, user: &(String, String)) -> Vec<String> {
             "mysql" => format!("INSERT INTO mysql_users (username, password, default_hostgroup, default_schema) VALUES ({name}, {password}, {WRITER}, 'demo')"),
             _ => format!("INSERT INTO {protocol}_users (username, password, default_hostgroup) VALUES ({name}, {password}, {WRITER})"),
         });
-        for (rule, pattern, hostgroup) in [(1, "^SELECT.*FOR UPDATE", WRITER), (2, "^SELECT", READER)] {
+        for (rule, pattern, hostgroup) in
+            [(1, "^SELECT.*FOR UPDATE", WRITER), (2, "^SELECT", READER)]
+        {
             statements.push(format!("INSERT INTO {protocol}_query_rules (rule_id, active, match_digest, destination_hostgroup, apply) VALUES ({rule}, 1, '{pattern}', {hostgroup}, 1)"));
         }
         // Quick enough to watch: a writer that moves is followed within a second.
@@ -110,15 +137,25 @@ mod tests {
 
     #[test]
     fn the_first_server_is_the_writer_and_texts_are_quoted() {
-        let backends = Backends { mysql: vec![("a".into(), 1), ("it's".into(), 2)], pgsql: vec![("c".into(), 3)] };
+        let backends = Backends {
+            mysql: vec![("a".into(), 1), ("it's".into(), 2)],
+            pgsql: vec![("c".into(), 3)],
+        };
         let statements = statements(&backends, &("demo".into(), "p'w".into()));
-        let inserts: Vec<&String> = statements.iter().filter(|statement| statement.contains("_servers (")).collect();
+        let inserts: Vec<&String> = statements
+            .iter()
+            .filter(|statement| statement.contains("_servers ("))
+            .collect();
         assert_eq!(inserts.len(), 3);
         assert!(
             inserts[0].contains("VALUES (10, 'a', 1,")
                 && inserts[1].contains("VALUES (20, 'it''s', 2,")
                 && inserts[2].contains("pgsql_servers")
         );
-        assert!(statements.iter().any(|statement| statement.contains("mysql_users") && statement.contains("'p''w'")));
+        assert!(
+            statements
+                .iter()
+                .any(|statement| statement.contains("mysql_users") && statement.contains("'p''w'"))
+        );
     }
 }

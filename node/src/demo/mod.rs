@@ -38,8 +38,11 @@ pub(crate) async fn run(args: &DemoArgs) -> anyhow::Result<()> {
     };
     tokio::pin!(stopped);
 
-    let embedded =
-        if args.mysql.is_empty() || args.pgsql.is_empty() { Some(Embedded::start(std::slice::from_ref(&args.user)).await?) } else { None };
+    let embedded = if args.mysql.is_empty() || args.pgsql.is_empty() {
+        Some(Embedded::start(std::slice::from_ref(&args.user)).await?)
+    } else {
+        None
+    };
     let backends = backends(args, embedded.as_ref());
     layout.write(&backends)?;
     let outcome = tokio::select! {
@@ -55,20 +58,34 @@ pub(crate) async fn run(args: &DemoArgs) -> anyhow::Result<()> {
 }
 
 /// Forms and loads the cluster, says `ready`, and reports what happens to the nodes; ends only with an error.
-async fn serve(args: &DemoArgs, layout: &Layout, backends: &Backends, nodes: &mut Nodes) -> anyhow::Result<()> {
+async fn serve(
+    args: &DemoArgs,
+    layout: &Layout,
+    backends: &Backends,
+    nodes: &mut Nodes,
+) -> anyhow::Result<()> {
     println!(
         "starting {} in {}",
-        if args.nodes == 1 { "one node".to_owned() } else { format!("{} nodes", args.nodes) },
+        if args.nodes == 1 {
+            "one node".to_owned()
+        } else {
+            format!("{} nodes", args.nodes)
+        },
         layout.root.display()
     );
     nodes.form().await?;
-    load::load(layout, backends, &args.user).await.context("loading the demo's configuration through the admin port of node 1")?;
+    load::load(layout, backends, &args.user)
+        .await
+        .context("loading the demo's configuration through the admin port of node 1")?;
     ready::wait(layout, &args.user, nodes).await?;
     print!("{}", advice::text(nodes.program(), layout, args));
     println!("ready");
     loop {
         let Ended { node, how } = nodes.next_end().await;
-        println!("node{node} has ended ({how}); start it again with\n  {}", nodes.restart_command(node));
+        println!(
+            "node{node} has ended ({how}); start it again with\n  {}",
+            nodes.restart_command(node)
+        );
     }
 }
 
@@ -79,7 +96,8 @@ fn directory(args: &DemoArgs) -> anyhow::Result<(PathBuf, Option<TempDir>)> {
         return Ok((temporary.path().to_owned(), Some(temporary)));
     };
     std::fs::create_dir_all(given).with_context(|| format!("cannot make {}", given.display()))?;
-    let mut entries = std::fs::read_dir(given).with_context(|| format!("cannot read {}", given.display()))?;
+    let mut entries =
+        std::fs::read_dir(given).with_context(|| format!("cannot read {}", given.display()))?;
     anyhow::ensure!(
         entries.next().is_none(),
         "{} is not empty: the demo starts with a new cluster each time; remove it or name another",
@@ -89,12 +107,21 @@ fn directory(args: &DemoArgs) -> anyhow::Result<(PathBuf, Option<TempDir>)> {
 }
 
 fn backends(args: &DemoArgs, embedded: Option<&Embedded>) -> Backends {
-    let own = |addresses: &[std::net::SocketAddr]| addresses.iter().map(|address| (address.ip().to_string(), address.port())).collect();
-    let choose = |given: &[(String, u16)], faces: fn(&Embedded) -> &[std::net::SocketAddr]| match embedded {
-        Some(embedded) if given.is_empty() => own(faces(embedded)),
-        _ => given.to_vec(),
+    let own = |addresses: &[std::net::SocketAddr]| {
+        addresses
+            .iter()
+            .map(|address| (address.ip().to_string(), address.port()))
+            .collect()
     };
-    Backends { mysql: choose(&args.mysql, |embedded| &embedded.mysql), pgsql: choose(&args.pgsql, |embedded| &embedded.pgsql) }
+    let choose =
+        |given: &[(String, u16)], faces: fn(&Embedded) -> &[std::net::SocketAddr]| match embedded {
+            Some(embedded) if given.is_empty() => own(faces(embedded)),
+            _ => given.to_vec(),
+        };
+    Backends {
+        mysql: choose(&args.mysql, |embedded| &embedded.mysql),
+        pgsql: choose(&args.pgsql, |embedded| &embedded.pgsql),
+    }
 }
 
 /// How long the nodes get for each step of forming and loading.

@@ -38,24 +38,38 @@ pub(super) struct Ended {
 
 impl Nodes {
     pub(super) fn new(layout: Layout) -> anyhow::Result<Self> {
-        Ok(Self { layout, binary: std::env::current_exe().context("cannot find this program's own file")?, running: Vec::new() })
+        Ok(Self {
+            layout,
+            binary: std::env::current_exe().context("cannot find this program's own file")?,
+            running: Vec::new(),
+        })
     }
 
     /// `init`, `token create`, `join` and `run`, as an operator would; returns when all are voters.
     pub(super) async fn form(&mut self) -> anyhow::Result<()> {
         let password_file = self.layout.admin_password_file().display().to_string();
-        self.command(1, &["init", "--admin-password-file", &password_file], None).await?;
+        self.command(1, &["init", "--admin-password-file", &password_file], None)
+            .await?;
         self.start(1)?;
-        self.until("node 1 to lead", |status| status.leader_id != 0 && status.read_only_reason.is_empty()).await?;
+        self.until("node 1 to lead", |status| {
+            status.leader_id != 0 && status.read_only_reason.is_empty()
+        })
+        .await?;
         let others: Vec<u8> = self.layout.nodes().skip(1).collect();
         for node in others {
-            let token = self.command(1, &["token", "create", "--role", "voter"], None).await?;
+            let token = self
+                .command(1, &["token", "create", "--role", "voter"], None)
+                .await?;
             let peer = self.layout.address(1, layout::PEER);
-            self.command(node, &["join", "--peer", &peer], Some(token.trim())).await?;
+            self.command(node, &["join", "--peer", &peer], Some(token.trim()))
+                .await?;
             self.start(node)?;
         }
         let count = self.layout.nodes().count();
-        self.until("all nodes to be voters", |status| status.members.iter().filter(|member| member.voter).count() == count).await
+        self.until("all nodes to be voters", |status| {
+            status.members.iter().filter(|member| member.voter).count() == count
+        })
+        .await
     }
 
     /// This program's file.
@@ -68,14 +82,27 @@ impl Nodes {
         if self.running.is_empty() {
             std::future::pending::<()>().await;
         }
-        let waits = self.running.iter_mut().map(|(node, child)| Box::pin(async { (*node, child.wait().await) }));
+        let waits = self
+            .running
+            .iter_mut()
+            .map(|(node, child)| Box::pin(async { (*node, child.wait().await) }));
         let ended = match futures::future::select_all(waits).await.0 {
-            (node, Ok(status)) => Ended { node, how: describe(status) },
-            (node, Err(error)) => Ended { node, how: error.to_string() },
+            (node, Ok(status)) => Ended {
+                node,
+                how: describe(status),
+            },
+            (node, Err(error)) => Ended {
+                node,
+                how: error.to_string(),
+            },
         };
         self.running.retain(|(node, _)| *node != ended.node);
         // After `PROXYSQL RESTART` another process is the node.
-        if self.living(ended.node).is_some() { Box::pin(self.next_end()).await } else { ended }
+        if self.living(ended.node).is_some() {
+            Box::pin(self.next_end()).await
+        } else {
+            ended
+        }
     }
 
     /// Fails if a node has ended.
@@ -83,7 +110,11 @@ impl Nodes {
         for (node, child) in &mut self.running {
             if let Some(status) = child.try_wait()? {
                 let log = self.layout.log_file(*node);
-                anyhow::bail!("node{node} has ended ({}):\n{}", describe(status), tail(&log));
+                anyhow::bail!(
+                    "node{node} has ended ({}):\n{}",
+                    describe(status),
+                    tail(&log)
+                );
             }
         }
         Ok(())
@@ -101,8 +132,16 @@ impl Nodes {
 
     /// Ends all nodes, also those that the user has started again; kills what does not end.
     pub(super) async fn stop(&mut self) {
-        let children = self.running.iter().filter_map(|(_, child)| Pid::from_raw(child.id()?.cast_signed()));
-        let pids: HashSet<Pid> = self.layout.nodes().filter_map(|node| self.living(node)).chain(children).collect();
+        let children = self
+            .running
+            .iter()
+            .filter_map(|(_, child)| Pid::from_raw(child.id()?.cast_signed()));
+        let pids: HashSet<Pid> = self
+            .layout
+            .nodes()
+            .filter_map(|node| self.living(node))
+            .chain(children)
+            .collect();
         for pid in &pids {
             signal(*pid, Signal::TERM);
         }
@@ -112,13 +151,19 @@ impl Nodes {
                 // Reaps it; an error means that there is nothing to reap.
                 let _ = child.try_wait();
             }
-            let left: Vec<&Pid> = pids.iter().filter(|pid| test_kill_process(**pid).is_ok()).collect();
+            let left: Vec<&Pid> = pids
+                .iter()
+                .filter(|pid| test_kill_process(**pid).is_ok())
+                .collect();
             if left.is_empty() {
                 return;
             }
             if Instant::now() >= deadline {
                 for pid in left {
-                    eprintln!("process {} does not end and is killed", pid.as_raw_nonzero());
+                    eprintln!(
+                        "process {} does not end and is killed",
+                        pid.as_raw_nonzero()
+                    );
                     signal(*pid, Signal::KILL);
                 }
                 return;
@@ -129,9 +174,18 @@ impl Nodes {
 
     /// Process id of a node: of a process of this program that its pid file names.
     fn living(&self, node: u8) -> Option<Pid> {
-        let pid: i32 = fs::read_to_string(self.layout.pid_file(node)).ok()?.trim().parse().ok()?;
-        let same_program = fs::read_link(format!("/proc/{pid}/exe")).is_ok_and(|path| path == self.binary);
-        if same_program { Pid::from_raw(pid) } else { None }
+        let pid: i32 = fs::read_to_string(self.layout.pid_file(node))
+            .ok()?
+            .trim()
+            .parse()
+            .ok()?;
+        let same_program =
+            fs::read_link(format!("/proc/{pid}/exe")).is_ok_and(|path| path == self.binary);
+        if same_program {
+            Pid::from_raw(pid)
+        } else {
+            None
+        }
     }
 
     fn start(&mut self, node: u8) -> anyhow::Result<()> {
@@ -154,11 +208,25 @@ impl Nodes {
     }
 
     /// Runs this program with `--config` of `node` and returns what it prints.
-    async fn command(&self, node: u8, arguments: &[&str], token: Option<&str>) -> anyhow::Result<String> {
+    async fn command(
+        &self,
+        node: u8,
+        arguments: &[&str],
+        token: Option<&str>,
+    ) -> anyhow::Result<String> {
         let mut command = Command::new(&self.binary);
-        command.args(arguments).arg("--config").arg(self.layout.config_file(node)).stdin(Stdio::null()).process_group(0).kill_on_drop(true);
+        command
+            .args(arguments)
+            .arg("--config")
+            .arg(self.layout.config_file(node))
+            .stdin(Stdio::null())
+            .process_group(0)
+            .kill_on_drop(true);
         // What the user has exported for `ctl` is about another cluster.
-        command.env_remove("QUORUMSQL_ENDPOINT").env_remove("QUORUMSQL_ADMIN_USER").env_remove("QUORUMSQL_ADMIN_PASSWORD");
+        command
+            .env_remove("QUORUMSQL_ENDPOINT")
+            .env_remove("QUORUMSQL_ADMIN_USER")
+            .env_remove("QUORUMSQL_ADMIN_PASSWORD");
         if let Some(token) = token {
             command.env("QUORUMSQL_JOIN_TOKEN", token);
         }
@@ -175,7 +243,11 @@ impl Nodes {
     }
 
     /// Waits for node 1 to see the cluster as `wanted`.
-    async fn until(&mut self, what: &str, wanted: impl Fn(&quorumsql_proto::admin::StatusResponse) -> bool) -> anyhow::Result<()> {
+    async fn until(
+        &mut self,
+        what: &str,
+        wanted: impl Fn(&quorumsql_proto::admin::StatusResponse) -> bool,
+    ) -> anyhow::Result<()> {
         let connection = GrpcArgs {
             config: None,
             endpoint: Some(self.layout.address(1, layout::GRPC)),
@@ -191,14 +263,23 @@ impl Nodes {
                 Ok(status) => status.read_only_reason,
                 Err(error) => format!("{error:#}"),
             };
-            anyhow::ensure!(Instant::now() < deadline, "waited {} s for {what} {last}\n{}", STEP.as_secs(), tail(&self.layout.log_file(1)));
+            anyhow::ensure!(
+                Instant::now() < deadline,
+                "waited {} s for {what} {last}\n{}",
+                STEP.as_secs(),
+                tail(&self.layout.log_file(1))
+            );
             tokio::time::sleep(POLL).await;
         }
     }
 }
 
 fn append(path: &Path) -> anyhow::Result<File> {
-    OpenOptions::new().create(true).append(true).open(path).with_context(|| format!("cannot write {}", path.display()))
+    OpenOptions::new()
+        .create(true)
+        .append(true)
+        .open(path)
+        .with_context(|| format!("cannot write {}", path.display()))
 }
 
 fn signal(pid: Pid, signal: Signal) {

@@ -5,7 +5,11 @@ use super::{Document, DocumentError};
 
 /// The settings at the top of the file.
 pub(crate) fn parse(text: &str) -> Result<Vec<(String, Tree)>, DocumentError> {
-    SettingsReader { rest: text, line: 1 }.settings(None, 0)
+    SettingsReader {
+        rest: text,
+        line: 1,
+    }
+    .settings(None, 0)
 }
 
 struct SettingsReader<'a> {
@@ -15,12 +19,20 @@ struct SettingsReader<'a> {
 
 impl<'a> SettingsReader<'a> {
     /// Settings up to the sign `end`, or up to the end of the file.
-    fn settings(&mut self, end: Option<char>, depth: usize) -> Result<Vec<(String, Tree)>, DocumentError> {
+    fn settings(
+        &mut self,
+        end: Option<char>,
+        depth: usize,
+    ) -> Result<Vec<(String, Tree)>, DocumentError> {
         let (line, mut members) = (self.line, Vec::new());
         while self.peek() != end {
             let name = self.word();
             if name.is_empty() || !self.accept("=:") {
-                return Err(self.error(if end.is_some() { "expected name = value, or }" } else { "expected name = value" }));
+                return Err(self.error(if end.is_some() {
+                    "expected name = value, or }"
+                } else {
+                    "expected name = value"
+                }));
             }
             members.push((name.to_owned(), self.value(depth + 1)?));
             self.accept(";,");
@@ -45,7 +57,8 @@ impl<'a> SettingsReader<'a> {
         } else if self.peek() == Some('"') {
             self.text().map(Tree::Text)
         } else {
-            bare_value(self.word()).ok_or_else(|| self.error("expected a value; texts need double quotes"))
+            bare_value(self.word())
+                .ok_or_else(|| self.error("expected a value; texts need double quotes"))
         }
     }
 
@@ -76,7 +89,11 @@ impl<'a> SettingsReader<'a> {
     }
 
     fn word(&mut self) -> &'a str {
-        self.take(self.rest.find(|sign: char| !sign.is_ascii_alphanumeric() && !"_-+.*".contains(sign)).unwrap_or(self.rest.len()))
+        self.take(
+            self.rest
+                .find(|sign: char| !sign.is_ascii_alphanumeric() && !"_-+.*".contains(sign))
+                .unwrap_or(self.rest.len()),
+        )
     }
 
     /// Steps over the next sign if it is one of `signs`.
@@ -118,9 +135,13 @@ fn bare_value(word: &str) -> Option<Tree> {
     }
     let word = word.to_ascii_lowercase();
     let digits = word.trim_end_matches('l');
-    match digits.strip_prefix("0x").map_or_else(|| digits.parse(), |hex| i64::from_str_radix(hex, 16)) {
+    match digits
+        .strip_prefix("0x")
+        .map_or_else(|| digits.parse(), |hex| i64::from_str_radix(hex, 16))
+    {
         Ok(number) => Some(Tree::Number(number)),
-        Err(_) => (word == "true" || word == "false" || word.parse::<f64>().is_ok()).then_some(Tree::Text(word)),
+        Err(_) => (word == "true" || word == "false" || word.parse::<f64>().is_ok())
+            .then_some(Tree::Text(word)),
     }
 }
 
@@ -131,7 +152,9 @@ pub(crate) fn write(document: &Document) -> String {
 
 fn settings(members: &[(String, Tree)], indent: &str) -> String {
     let present = members.iter().filter(|(_, tree)| *tree != Tree::Null);
-    present.map(|(name, tree)| format!("{indent}{name}={}\n", value(tree, indent))).collect()
+    present
+        .map(|(name, tree)| format!("{indent}{name}={}\n", value(tree, indent)))
+        .collect()
 }
 
 fn value(tree: &Tree, indent: &str) -> String {
@@ -161,18 +184,38 @@ mod tests {
     #[test]
     fn the_grammar_is_read() {
         for (text, expected) in [
-            ("a=1; b:0x1F, c = -5000000000L d=TRUE e=1.5", r#"{"a":1,"b":31,"c":-5000000000,"d":"true","e":"1.5"}"#),
-            ("# x\na /* y\n */ = // z\n \"#\" \n \"b\"", r##"{"a":"#b"}"##),
+            (
+                "a=1; b:0x1F, c = -5000000000L d=TRUE e=1.5",
+                r#"{"a":1,"b":31,"c":-5000000000,"d":"true","e":"1.5"}"#,
+            ),
+            (
+                "# x\na /* y\n */ = // z\n \"#\" \n \"b\"",
+                r##"{"a":"#b"}"##,
+            ),
             (r#"a="\d\b\\\"\x41\n""#, r#"{"a":"\\d\\b\\\"A\n"}"#),
-            ("a=({b=1},{}) c=[1,2] d:()", r#"{"a":[{"b":1},{}],"c":[1,2],"d":[]}"#),
-            ("a=1\nb=hunter2", "line 2: expected a value; texts need double quotes"),
+            (
+                "a=({b=1},{}) c=[1,2] d:()",
+                r#"{"a":[{"b":1},{}],"c":[1,2],"d":[]}"#,
+            ),
+            (
+                "a=1\nb=hunter2",
+                "line 2: expected a value; texts need double quotes",
+            ),
             ("a={\nb=1\n", "line 3: expected name = value, or }"),
             ("a=\"hunter2\n", "line 1: the closing quote is missing"),
-            ("a=1 a=2", "line 1: a is given twice in the group that begins here"),
+            (
+                "a=1 a=2",
+                "line 1: a is given twice in the group that begins here",
+            ),
             ("a=((((((((((", "line 1: nested too deeply"),
         ] {
-            let found = parse(text).map(|settings| serde_json::to_string(&Tree::Group(settings)).unwrap());
-            assert_eq!(found.unwrap_or_else(|error| error.to_string()), expected, "{text}");
+            let found =
+                parse(text).map(|settings| serde_json::to_string(&Tree::Group(settings)).unwrap());
+            assert_eq!(
+                found.unwrap_or_else(|error| error.to_string()),
+                expected,
+                "{text}"
+            );
         }
     }
 
@@ -180,8 +223,14 @@ mod tests {
     fn any_text_survives_writing_and_reading() {
         bolero::check!().with_type::<String>().for_each(|text| {
             drop(parse(&format!("a=\"{text}")));
-            let document = Document { variables: [("mysql-init_connect".into(), text.clone())].into(), ..Document::default() };
-            assert_eq!(Document::from_sections(parse(&write(&document)).unwrap()).unwrap(), document);
+            let document = Document {
+                variables: [("mysql-init_connect".into(), text.clone())].into(),
+                ..Document::default()
+            };
+            assert_eq!(
+                Document::from_sections(parse(&write(&document)).unwrap()).unwrap(),
+                document
+            );
         });
     }
 }

@@ -51,13 +51,20 @@ impl Document {
         for (section, tree) in sections {
             if let Some(prefix) = section.strip_suffix("_variables") {
                 for (name, value) in tree.into_row(&section)? {
-                    let value = value.ok_or_else(|| DocumentError::shape(&section, "a value for each variable, not null"))?;
+                    let value = value.ok_or_else(|| {
+                        DocumentError::shape(&section, "a value for each variable, not null")
+                    })?;
                     document.variables.insert(format!("{prefix}-{name}"), value);
                 }
                 continue;
             }
-            let Tree::List(items) = tree else { return Err(DocumentError::shape(&section, "a list of rows")) };
-            let rows = items.into_iter().zip(1..).map(|(item, number)| item.into_row(&format!("{section}, row {number}")));
+            let Tree::List(items) = tree else {
+                return Err(DocumentError::shape(&section, "a list of rows"));
+            };
+            let rows = items
+                .into_iter()
+                .zip(1..)
+                .map(|(item, number)| item.into_row(&format!("{section}, row {number}")));
             let rows = rows.collect::<Result<_, _>>()?;
             document.tables.insert(section, rows);
         }
@@ -69,10 +76,20 @@ impl Document {
         let mut groups = BTreeMap::<_, Vec<_>>::new();
         for (name, value) in &self.variables {
             let (prefix, name) = name.split_once('-').unwrap_or(("", name));
-            groups.entry(format!("{prefix}_variables")).or_default().push((name.to_owned(), Tree::number_or_text(value)));
+            groups
+                .entry(format!("{prefix}_variables"))
+                .or_default()
+                .push((name.to_owned(), Tree::number_or_text(value)));
         }
-        let groups = groups.into_iter().map(|(name, members)| (name, Tree::Group(members)));
-        let lists = self.tables.iter().map(|(name, rows)| (name.clone(), Tree::List(rows.iter().map(|row| group(name, row)).collect())));
+        let groups = groups
+            .into_iter()
+            .map(|(name, members)| (name, Tree::Group(members)));
+        let lists = self.tables.iter().map(|(name, rows)| {
+            (
+                name.clone(),
+                Tree::List(rows.iter().map(|row| group(name, row)).collect()),
+            )
+        });
         groups.chain(lists).collect()
     }
 
@@ -80,14 +97,26 @@ impl Document {
     pub(crate) fn names(&self, module: &ModuleDescription) -> bool {
         match module.variable_prefix {
             Some(prefix) => self.variables.keys().any(|name| name.starts_with(prefix)),
-            None => module.tables.iter().any(|table| self.tables.contains_key(*table)),
+            None => module
+                .tables
+                .iter()
+                .any(|table| self.tables.contains_key(*table)),
         }
     }
 
     /// Drops what belongs to other modules.
     pub(crate) fn restrict(&mut self, modules: &[&ModuleDescription]) {
-        self.tables.retain(|name, _| modules.iter().any(|module| module.tables.contains(&name.as_str())));
-        self.variables.retain(|name, _| modules.iter().filter_map(|module| module.variable_prefix).any(|prefix| name.starts_with(prefix)));
+        self.tables.retain(|name, _| {
+            modules
+                .iter()
+                .any(|module| module.tables.contains(&name.as_str()))
+        });
+        self.variables.retain(|name, _| {
+            modules
+                .iter()
+                .filter_map(|module| module.variable_prefix)
+                .any(|prefix| name.starts_with(prefix))
+        });
     }
 }
 
@@ -95,10 +124,19 @@ fn group(table: &str, row: &Row) -> Tree {
     let table = Schema::newest().table(table);
     let value = |name: &str, cell: &Cell| match cell {
         None => Tree::Null,
-        Some(text) if table.and_then(|table| table.column(name)).is_some_and(stored::is_integer) => Tree::number_or_text(text),
+        Some(text)
+            if table
+                .and_then(|table| table.column(name))
+                .is_some_and(stored::is_integer) =>
+        {
+            Tree::number_or_text(text)
+        }
         Some(text) => Tree::Text(text.clone()),
     };
-    let mut members: Vec<_> = row.iter().map(|(name, cell)| (name.clone(), value(name, cell))).collect();
+    let mut members: Vec<_> = row
+        .iter()
+        .map(|(name, cell)| (name.clone(), value(name, cell)))
+        .collect();
     members.sort_by_cached_key(|(name, _)| table.and_then(|table| table.position(name)));
     Tree::Group(members)
 }
@@ -107,10 +145,17 @@ fn group(table: &str, row: &Row) -> Tree {
 pub(crate) fn is_loadable_variable(name: &str) -> bool {
     let schema = Schema::newest();
     schema.variable(name).is_some()
-        && schema.modules.iter().filter_map(|module| module.variable_prefix).any(|prefix| name.starts_with(prefix))
+        && schema
+            .modules
+            .iter()
+            .filter_map(|module| module.variable_prefix)
+            .any(|prefix| name.starts_with(prefix))
 }
 
 /// Whether each node has its own value of a variable, from its bootstrap file or its build.
 pub(crate) fn is_node_variable(name: &str) -> bool {
-    name == "admin-version" || ["-interfaces", "_ifaces", "-threads"].iter().any(|end| name.ends_with(end))
+    name == "admin-version"
+        || ["-interfaces", "_ifaces", "-threads"]
+            .iter()
+            .any(|end| name.ends_with(end))
 }

@@ -23,17 +23,25 @@ pub(crate) enum Tree {
 impl Tree {
     /// A number only if it is written back exactly as `text`.
     pub(super) fn number_or_text(text: &str) -> Self {
-        text.parse().ok().filter(|number: &i64| number.to_string() == text).map_or_else(|| Self::Text(text.to_owned()), Self::Number)
+        text.parse()
+            .ok()
+            .filter(|number: &i64| number.to_string() == text)
+            .map_or_else(|| Self::Text(text.to_owned()), Self::Number)
     }
 
     /// A group of single values; `place` names it in errors.
     pub(super) fn into_row(self, place: &str) -> Result<Row, DocumentError> {
-        let Self::Group(members) = self else { return Err(DocumentError::shape(place, "names with values")) };
+        let Self::Group(members) = self else {
+            return Err(DocumentError::shape(place, "names with values"));
+        };
         let cell = |(name, tree)| match tree {
             Self::Null => Ok((name, None)),
             Self::Number(number) => Ok((name, Some(number.to_string()))),
             Self::Text(text) => Ok((name, Some(text))),
-            Self::List(_) | Self::Group(_) => Err(DocumentError::shape(&format!("{place}, {name}"), "a single value; put JSON in quotes")),
+            Self::List(_) | Self::Group(_) => Err(DocumentError::shape(
+                &format!("{place}, {name}"),
+                "a single value; put JSON in quotes",
+            )),
         };
         members.into_iter().map(cell).collect()
     }
@@ -43,7 +51,10 @@ impl Tree {
 pub(super) fn check_unique(members: &[(String, Tree)], line: usize) -> Result<(), DocumentError> {
     let mut seen = HashSet::new();
     match members.iter().find(|(name, _)| !seen.insert(name)) {
-        Some((name, _)) => Err(DocumentError::syntax(line, format!("{name} is given twice in the group that begins here"))),
+        Some((name, _)) => Err(DocumentError::syntax(
+            line,
+            format!("{name} is given twice in the group that begins here"),
+        )),
         None => Ok(()),
     }
 }
@@ -55,7 +66,9 @@ impl Serialize for Tree {
             Self::Number(number) => serializer.serialize_i64(*number),
             Self::Text(text) => serializer.serialize_str(text),
             Self::List(items) => serializer.collect_seq(items),
-            Self::Group(members) => serializer.collect_map(members.iter().map(|(name, tree)| (name, tree))),
+            Self::Group(members) => {
+                serializer.collect_map(members.iter().map(|(name, tree)| (name, tree)))
+            }
         }
     }
 }

@@ -9,9 +9,15 @@ use super::tree::{MAX_DEPTH, Tree, check_unique};
 use super::{Document, DocumentError};
 
 pub(crate) fn parse(text: &str) -> Result<Document, DocumentError> {
-    let mut reader = YamlReader { parser: Parser::new_from_str(text.trim_start_matches('\u{feff}')), line: 1 };
+    let mut reader = YamlReader {
+        parser: Parser::new_from_str(text.trim_start_matches('\u{feff}')),
+        line: 1,
+    };
     let Some(Tree::Group(sections)) = reader.tree(0)? else {
-        return Err(DocumentError::shape("the document", "sections such as mysql_servers and mysql_variables"));
+        return Err(DocumentError::shape(
+            "the document",
+            "sections such as mysql_servers and mysql_variables",
+        ));
     };
     if reader.tree(0)?.is_some() {
         return Err(reader.error("a file holds one document"));
@@ -31,7 +37,8 @@ impl YamlReader<'_> {
             return Err(self.error("nested too deeply"));
         }
         while let Some(next) = self.parser.next() {
-            let (event, span) = next.map_err(|error| DocumentError::syntax(error.marker().line(), error.info()))?;
+            let (event, span) =
+                next.map_err(|error| DocumentError::syntax(error.marker().line(), error.info()))?;
             self.line = span.start.line();
             return Ok(Some(match event {
                 Event::Nothing | Event::StreamStart | Event::DocumentStart(_) | Event::DocumentEnd => continue,
@@ -54,7 +61,9 @@ impl YamlReader<'_> {
     fn group(&mut self, depth: usize) -> Result<Tree, DocumentError> {
         let (line, mut members) = (self.line, Vec::new());
         while let Some(key) = self.tree(depth)? {
-            let (Tree::Text(name), Some(value)) = (key, self.tree(depth)?) else { return Err(self.error("expected name: value")) };
+            let (Tree::Text(name), Some(value)) = (key, self.tree(depth)?) else {
+                return Err(self.error("expected name: value"));
+            };
             members.push((name, value));
         }
         check_unique(&members, line)?;
@@ -76,8 +85,12 @@ pub(crate) fn write(document: &Document) -> String {
     for (name, tree) in sections {
         text += &format!("{name}:");
         match tree {
-            Tree::Group(members) => text.extend(members.iter().map(|member| format!("\n  {}", pair(member)))),
-            Tree::List(rows) if !rows.is_empty() => text.extend(rows.iter().map(|row| format!("\n  - {}", inline(row)))),
+            Tree::Group(members) => {
+                text.extend(members.iter().map(|member| format!("\n  {}", pair(member))))
+            }
+            Tree::List(rows) if !rows.is_empty() => {
+                text.extend(rows.iter().map(|row| format!("\n  - {}", inline(row))))
+            }
             other => text += &format!(" {}", inline(&other)),
         }
         text.push('\n');
@@ -86,7 +99,8 @@ pub(crate) fn write(document: &Document) -> String {
 }
 
 pub(crate) fn write_json(document: &Document) -> String {
-    serde_json::to_string_pretty(&Tree::Group(document.sections())).expect("all keys are texts") + "\n"
+    serde_json::to_string_pretty(&Tree::Group(document.sections())).expect("all keys are texts")
+        + "\n"
 }
 
 fn pair((name, tree): &(String, Tree)) -> String {
@@ -95,9 +109,14 @@ fn pair((name, tree): &(String, Tree)) -> String {
 
 fn inline(tree: &Tree) -> String {
     match tree {
-        Tree::Group(members) => format!("{{{}}}", members.iter().map(pair).collect::<Vec<_>>().join(", ")),
+        Tree::Group(members) => format!(
+            "{{{}}}",
+            members.iter().map(pair).collect::<Vec<_>>().join(", ")
+        ),
         // JSON leaves DEL as it is, and YAML forbids it. It occurs in the salts of caching_sha2 hashes.
-        other => serde_json::to_string(other).expect("all keys are texts").replace('\x7f', "\\x7f"),
+        other => serde_json::to_string(other)
+            .expect("all keys are texts")
+            .replace('\x7f', "\\x7f"),
     }
 }
 
@@ -107,8 +126,7 @@ mod tests {
 
     #[test]
     fn values_keep_their_spelling() {
-        let text =
-            "mysql_variables: {have_ssl: no}\nscheduler: []\nmysql_users:\n- username: 1e3\n  password: 007\n  active: 1\n  comment: ~";
+        let text = "mysql_variables: {have_ssl: no}\nscheduler: []\nmysql_users:\n- username: 1e3\n  password: 007\n  active: 1\n  comment: ~";
         let expected = "mysql_variables:\n  have_ssl: \"no\"\nmysql_users:\n  \
                         - {username: \"1e3\", password: \"007\", active: 1, comment: null}\nscheduler: []\n";
         assert_eq!(write(&parse(text).unwrap()), expected);
@@ -118,7 +136,10 @@ mod tests {
     fn any_text_survives_writing_and_reading() {
         bolero::check!().with_type::<String>().for_each(|text| {
             let row = [("password".to_owned(), Some(text.clone()))].into();
-            let document = Document { tables: [("mysql_users".into(), vec![row])].into(), ..Document::default() };
+            let document = Document {
+                tables: [("mysql_users".into(), vec![row])].into(),
+                ..Document::default()
+            };
             assert_eq!(parse(&write(&document)).unwrap(), document);
             assert_eq!(parse(&write_json(&document)).unwrap(), document);
         });
@@ -130,18 +151,39 @@ mod tests {
             ("", "the document: expected sections"),
             ("mysql_users:", "a value is missing"),
             ("mysql_users:\n- password: #hunter2", "a value is missing"),
-            ("mysql_users:\n- {password:hunter2}", "line 2: a value is missing"),
-            ("mysql_users:\n- password: !hunter2", "anchors, aliases and tags"),
-            ("mysql_users:\n- password: &hunter2", "anchors, aliases and tags"),
+            (
+                "mysql_users:\n- {password:hunter2}",
+                "line 2: a value is missing",
+            ),
+            (
+                "mysql_users:\n- password: !hunter2",
+                "anchors, aliases and tags",
+            ),
+            (
+                "mysql_users:\n- password: &hunter2",
+                "anchors, aliases and tags",
+            ),
             ("mysql_users:\n- password: *hunter2", "line 2: "),
-            ("mysql_users:\n- {password: hunter2, password: b}", "line 2: password is given twice"),
-            ("mysql_users:\n- attributes: {a: hunter2}", "mysql_users, row 1, attributes: expected a single value"),
-            ("mysql_users: hunter2", "mysql_users: expected a list of rows"),
+            (
+                "mysql_users:\n- {password: hunter2, password: b}",
+                "line 2: password is given twice",
+            ),
+            (
+                "mysql_users:\n- attributes: {a: hunter2}",
+                "mysql_users, row 1, attributes: expected a single value",
+            ),
+            (
+                "mysql_users: hunter2",
+                "mysql_users: expected a list of rows",
+            ),
             ("a: []\n---\nb: []", "a file holds one document"),
             ("a: [[[[[[[[[[]]]]]]]]]]", "nested too deeply"),
         ] {
             let error = parse(text).unwrap_err().to_string();
-            assert!(error.contains(expected) && !error.contains("hunter2"), "{text}: {error}");
+            assert!(
+                error.contains(expected) && !error.contains("hunter2"),
+                "{text}: {error}"
+            );
         }
     }
 }

@@ -24,11 +24,26 @@ impl Bursts {
     }
 
     /// The servers to probe now, and when to ask again for those that have to wait.
-    pub(super) fn take_due(&mut self, burst_min: Duration, now: Instant) -> (Vec<ServerId>, Option<Instant>) {
+    pub(super) fn take_due(
+        &mut self,
+        burst_min: Duration,
+        now: Instant,
+    ) -> (Vec<ServerId>, Option<Instant>) {
         self.resting.retain(|_, until| *until > now);
-        let due: Vec<ServerId> = self.wanted.extract_if(|server| !self.resting.contains_key(server)).collect();
-        self.resting.extend(due.iter().map(|server| (server.clone(), now + burst_min)));
-        (due, self.wanted.iter().filter_map(|server| self.resting.get(server)).min().copied())
+        let due: Vec<ServerId> = self
+            .wanted
+            .extract_if(|server| !self.resting.contains_key(server))
+            .collect();
+        self.resting
+            .extend(due.iter().map(|server| (server.clone(), now + burst_min)));
+        (
+            due,
+            self.wanted
+                .iter()
+                .filter_map(|server| self.resting.get(server))
+                .min()
+                .copied(),
+        )
     }
 }
 
@@ -39,7 +54,11 @@ mod tests {
 
     #[test]
     fn t023_a_change_starts_a_burst_at_once_and_at_most_five_a_second() {
-        let (mut bursts, start, burst_min) = (Bursts::default(), Instant::now(), Duration::from_millis(200));
+        let (mut bursts, start, burst_min) = (
+            Bursts::default(),
+            Instant::now(),
+            Duration::from_millis(200),
+        );
         let at = |ms| start + Duration::from_millis(ms);
         let [flapping, other] = [1, 2].map(|port| ReportedServer::Mysql("db".into(), port).id());
         let sent = (0..1000).filter(|ms| {
@@ -48,7 +67,14 @@ mod tests {
         });
         assert_eq!(sent.collect::<Vec<_>>(), [0, 200, 400, 600, 800]);
         bursts.request([other.clone()]);
-        assert_eq!(bursts.take_due(burst_min, at(999)), (vec![other], Some(at(1000))));
-        assert_eq!(bursts.take_due(burst_min, at(1000)), (vec![flapping], None), "the last request is not lost");
+        assert_eq!(
+            bursts.take_due(burst_min, at(999)),
+            (vec![other], Some(at(1000)))
+        );
+        assert_eq!(
+            bursts.take_due(burst_min, at(1000)),
+            (vec![flapping], None),
+            "the last request is not lost"
+        );
     }
 }

@@ -116,7 +116,12 @@ impl CommandError {
     /// The same error with `note` behind its text.
     pub(crate) fn with_note(mut self, note: &str) -> Self {
         use CommandError::{Conflict, Invalid, NotFound, Refused, Unavailable, Unknown};
-        let (Invalid(text) | NotFound(text) | Refused { text, .. } | Conflict(text) | Unavailable(text) | Unknown(text)) = &mut self;
+        let (Invalid(text)
+        | NotFound(text)
+        | Refused { text, .. }
+        | Conflict(text)
+        | Unavailable(text)
+        | Unknown(text)) = &mut self;
         *text = format!("{text} ({note})");
         self
     }

@@ -65,7 +65,10 @@ pub(super) fn entry(view: &DomainView, change: DomainChange, author: &Author) ->
         DomainChange::LastPosition(_) => ("lagging", evidence(view, &view.plan)),
         _ => (if by_operator { "operator" } else { "expired" }, json!({})),
     };
-    if let Author::Operator { evidence: request, .. } = author {
+    if let Author::Operator {
+        evidence: request, ..
+    } = author
+    {
         evidence["request"] = request.clone();
     }
     if let DomainChange::Downtime { server, .. } | DomainChange::EndDowntime(server) = &change {
@@ -93,17 +96,39 @@ pub(super) fn ms(duration: Duration) -> u32 {
 
 fn effect(change: DomainChange) -> (&'static str, Effect) {
     match change {
-        DomainChange::Roles(decision, _) => (decision.action.as_str(), Effect::Roles(role_change(decision))),
-        DomainChange::Freeze { reason, duration_s } => ("freeze", Effect::Freeze(pb::Freeze { reason, duration_s })),
+        DomainChange::Roles(decision, _) => (
+            decision.action.as_str(),
+            Effect::Roles(role_change(decision)),
+        ),
+        DomainChange::Freeze { reason, duration_s } => {
+            ("freeze", Effect::Freeze(pb::Freeze { reason, duration_s }))
+        }
         DomainChange::Unfreeze => ("unfreeze", Effect::Unfreeze(pb::Unfreeze {})),
         DomainChange::Acknowledge => ("acknowledge", Effect::ResetOpenings(pb::ResetOpenings {})),
         DomainChange::EndWindow => ("end_window", Effect::ResetOpenings(pb::ResetOpenings {})),
-        DomainChange::Downtime { server: address, duration_s, reason } => {
+        DomainChange::Downtime {
+            server: address,
+            duration_s,
+            reason,
+        } => {
             let pb::Server { hostname, port } = server(&address);
-            ("downtime", Effect::Downtime(pb::Downtime { hostname, port, duration_s, reason }))
+            (
+                "downtime",
+                Effect::Downtime(pb::Downtime {
+                    hostname,
+                    port,
+                    duration_s,
+                    reason,
+                }),
+            )
         }
-        DomainChange::EndDowntime(address) => ("end_downtime", Effect::EndDowntime(server(&address))),
-        DomainChange::LastPosition(position) => ("note_position", Effect::LastPosition(json!(position).to_string())),
+        DomainChange::EndDowntime(address) => {
+            ("end_downtime", Effect::EndDowntime(server(&address)))
+        }
+        DomainChange::LastPosition(position) => (
+            "note_position",
+            Effect::LastPosition(json!(position).to_string()),
+        ),
     }
 }
 
@@ -111,8 +136,21 @@ fn role_change(decision: Decision) -> pb::RoleChange {
     let (mut roles, mut removed) = (Vec::new(), Vec::new());
     for (address, assignment) in &decision.changes {
         match (server(address), *assignment) {
-            (pb::Server { hostname, port }, Some(Assignment { role, reason, latched })) => {
-                roles.push(pb::ServerRole { hostname, port, role: role.to_string(), reason: reason.to_string(), latched });
+            (
+                pb::Server { hostname, port },
+                Some(Assignment {
+                    role,
+                    reason,
+                    latched,
+                }),
+            ) => {
+                roles.push(pb::ServerRole {
+                    hostname,
+                    port,
+                    role: role.to_string(),
+                    reason: reason.to_string(),
+                    latched,
+                });
             }
             (server, None) => removed.push(server),
         }
@@ -128,7 +166,10 @@ fn role_change(decision: Decision) -> pb::RoleChange {
 }
 
 fn server(address: &ServerAddress) -> pb::Server {
-    pb::Server { hostname: address.host.to_string(), port: address.port.into() }
+    pb::Server {
+        hostname: address.host.to_string(),
+        port: address.port.into(),
+    }
 }
 
 /// What every observer saw of every member, and why each was or was not chosen. Servers whose role changes come first.
@@ -148,7 +189,9 @@ fn evidence(view: &DomainView, plan: &Plan) -> Value {
         })
     };
     let mut candidates: Vec<&WriterCandidate> = plan.candidates.iter().collect();
-    candidates.sort_by_key(|candidate| view.state.roles.get(&candidate.server) == Some(&candidate.assignment));
+    candidates.sort_by_key(|candidate| {
+        view.state.roles.get(&candidate.server) == Some(&candidate.assignment)
+    });
     let policy = &view.domain.policy;
     json!({
         "summary": plan.summary,
@@ -175,20 +218,33 @@ fn bounded(mut evidence: Value) -> String {
     let size = |value: &Value| value.to_string().len();
     let mut excess = size(&evidence) - MAX_EVIDENCE_BYTES;
     if let Some(servers) = evidence.get_mut("servers").and_then(Value::as_array_mut) {
-        for observer in servers.iter_mut().rev().filter_map(|server| server["observers"].as_array_mut()).flatten() {
+        for observer in servers
+            .iter_mut()
+            .rev()
+            .filter_map(|server| server["observers"].as_array_mut())
+            .flatten()
+        {
             if excess > 0 {
-                excess = excess.saturating_sub(size(&observer["facts"].take()).saturating_sub("null".len()));
+                excess = excess
+                    .saturating_sub(size(&observer["facts"].take()).saturating_sub("null".len()));
             }
         }
         while let Some(server) = servers.pop_if(|_| excess > 0) {
             excess = excess.saturating_sub(size(&server));
         }
     }
-    if excess == 0 { evidence.to_string() } else { json!({ "sha256": evidence["sha256"] }).to_string() }
+    if excess == 0 {
+        evidence.to_string()
+    } else {
+        json!({ "sha256": evidence["sha256"] }).to_string()
+    }
 }
 
 fn digest(text: &str) -> String {
-    Sha256::digest(text).iter().map(|byte| format!("{byte:02x}")).collect()
+    Sha256::digest(text)
+        .iter()
+        .map(|byte| format!("{byte:02x}"))
+        .collect()
 }
 
 #[cfg(test)]
@@ -198,15 +254,22 @@ mod tests {
     #[test]
     fn evidence_is_bounded_and_keeps_the_votes_on_the_first_server_longest() {
         // Servers and bytes of each fact; whether something is left out, and whether the first server keeps its facts.
-        for (servers, bytes, cut, facts) in
-            [(3, 300, false, true), (30, 300, true, true), (3, 20_000, true, false), (1000, 300, true, false)]
-        {
+        for (servers, bytes, cut, facts) in [
+            (3, 300, false, true),
+            (30, 300, true, true),
+            (3, 20_000, true, false),
+            (1000, 300, true, false),
+        ] {
             let server = json!({ "observers": vec![json!({ "vote": "up", "facts": "x".repeat(bytes) }); 3] });
             let text = bounded(json!({ "servers": vec![server; servers] }));
             let kept: Value = serde_json::from_str(&text).unwrap();
             let first = &kept["servers"][0]["observers"][0];
             assert!(text.len() <= MAX_EVIDENCE_BYTES && first["vote"] == "up");
-            assert_eq!((kept["sha256"].is_string(), first["facts"].is_string()), (cut, facts), "{servers} servers");
+            assert_eq!(
+                (kept["sha256"].is_string(), first["facts"].is_string()),
+                (cut, facts),
+                "{servers} servers"
+            );
         }
         assert!(bounded(json!({ "request": "x".repeat(20_000) })).len() < 100);
     }

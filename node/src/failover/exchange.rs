@@ -21,33 +21,65 @@ pub(super) struct Exchange {
 impl Exchange {
     /// From now on the calls of other members are answered, on the current runtime.
     pub(super) fn start(node: Arc<LocalNode>) -> Arc<Self> {
-        let exchange = Arc::new(Self { node, holder: ArcSwapOption::empty() });
+        let exchange = Arc::new(Self {
+            node,
+            holder: ArcSwapOption::empty(),
+        });
         let (weak, threads) = (Arc::downgrade(&exchange), tokio::runtime::Handle::current());
-        exchange.node.consensus.answer_failover_by(Box::new(move |from, body| {
-            let exchange = weak.upgrade();
-            let answer = threads.spawn(async move {
-                let call =
-                    serde_json::from_slice(&body).inspect_err(|error| tracing::warn!(from, %error, "unreadable failover call")).ok()?;
-                serde_json::to_vec(&exchange?.answer(from, call).await).ok().map(Bytes::from)
-            });
-            Box::pin(async { answer.await.ok()? })
-        }));
+        exchange
+            .node
+            .consensus
+            .answer_failover_by(Box::new(move |from, body| {
+                let exchange = weak.upgrade();
+                let answer = threads.spawn(async move {
+                    let call = serde_json::from_slice(&body)
+                        .inspect_err(
+                            |error| tracing::warn!(from, %error, "unreadable failover call"),
+                        )
+                        .ok()?;
+                    serde_json::to_vec(&exchange?.answer(from, call).await)
+                        .ok()
+                        .map(Bytes::from)
+                });
+                Box::pin(async { answer.await.ok()? })
+            }));
         exchange
     }
 
     /// `None` = no answer in time. What the called node has begun is completed all the same.
-    pub(super) async fn call(self: &Arc<Self>, to: u64, call: PeerCall, timeout: Duration) -> Option<PeerAnswer> {
+    pub(super) async fn call(
+        self: &Arc<Self>,
+        to: u64,
+        call: PeerCall,
+        timeout: Duration,
+    ) -> Option<PeerAnswer> {
         if to == self.node.id {
-            return tokio::time::timeout(timeout, tokio::spawn(self.clone().answer(to, call))).await.ok()?.ok();
+            return tokio::time::timeout(timeout, tokio::spawn(self.clone().answer(to, call)))
+                .await
+                .ok()?
+                .ok();
         }
         let body = serde_json::to_vec(&call).ok()?;
-        serde_json::from_slice(&self.node.consensus.call_failover(to, body.into(), timeout).await?).ok()
+        serde_json::from_slice(
+            &self
+                .node
+                .consensus
+                .call_failover(to, body.into(), timeout)
+                .await?,
+        )
+        .ok()
     }
 
     /// As [`Self::call`], to the leader. The wait ends when another one is elected.
-    pub(super) async fn call_holder(self: &Arc<Self>, call: PeerCall, timeout: Duration) -> Option<PeerAnswer> {
+    pub(super) async fn call_holder(
+        self: &Arc<Self>,
+        call: PeerCall,
+        timeout: Duration,
+    ) -> Option<PeerAnswer> {
         let mut leadership = self.node.consensus.leadership();
-        let Some(leader) = leadership.borrow().leader else { return Some(PeerAnswer::NotHolder) };
+        let Some(leader) = leadership.borrow().leader else {
+            return Some(PeerAnswer::NotHolder);
+        };
         tokio::select! {
             answer = self.call(leader, call, timeout) => answer,
             _ = leadership.wait_for(|now| now.leader != Some(leader)) => None,
@@ -57,17 +89,23 @@ impl Exchange {
     async fn answer(self: Arc<Self>, from: u64, call: PeerCall) -> PeerAnswer {
         match (call, self.holder.load_full()) {
             (PeerCall::Probe(servers), _) => {
-                servers.iter().for_each(|server| self.node.monitor.probe_now(&server.id()));
+                servers
+                    .iter()
+                    .for_each(|server| self.node.monitor.probe_now(&server.id()));
                 PeerAnswer::Noted
             }
             (PeerCall::Report(report), Some(holder)) => holder.on_report(from, report),
             (PeerCall::Command(request), Some(holder))
-                if self.node.catch_up().await && self.node.consensus.confirmed_leader(holder.term).is_some() =>
+                if self.node.catch_up().await
+                    && self.node.consensus.confirmed_leader(holder.term).is_some() =>
             {
                 match reply::carry_out(&holder, *request).await {
                     // Leadership was lost meanwhile: the caller asks again.
                     Err(command::CommandError::Unavailable(_)) => PeerAnswer::NotHolder,
-                    reply => PeerAnswer::Reply { reply: Box::new(reply), index: self.node.applied_index() },
+                    reply => PeerAnswer::Reply {
+                        reply: Box::new(reply),
+                        index: self.node.applied_index(),
+                    },
                 }
             }
             (PeerCall::Report(_) | PeerCall::Command(_), _) => PeerAnswer::NotHolder,

@@ -57,7 +57,10 @@ pub(super) struct ProposalProgress {
 impl HeldDomain {
     /// When the present incident began, if there is one.
     pub(super) fn incident_start(&self, now: Instant) -> Option<Instant> {
-        self.incident.lock().filter(|(_, latest)| now.duration_since(*latest) < INCIDENT_GAP).map(|(first, _)| first)
+        self.incident
+            .lock()
+            .filter(|(_, latest)| now.duration_since(*latest) < INCIDENT_GAP)
+            .map(|(first, _)| first)
     }
 }
 
@@ -65,7 +68,14 @@ impl Holder {
     /// `node` has everything in force that earlier leaders committed.
     pub(super) fn new(node: Arc<LocalNode>, term: u64, grants: Grants) -> Self {
         let (domains, reports, bursts) = Default::default();
-        Self { node, term, domains, reports, grants: watch::Sender::new(grants), bursts }
+        Self {
+            node,
+            term,
+            domains,
+            reports,
+            grants: watch::Sender::new(grants),
+            bursts,
+        }
     }
 
     /// What is in force on the holder.
@@ -76,42 +86,94 @@ impl Holder {
     /// A domain as it is now; `None` = there is no such domain. It changes nothing and never waits.
     pub(crate) fn view(&self, id: DomainId) -> Option<DomainView> {
         let (effective, now) = (self.effective(), Instant::now());
-        let domain = effective.committed.domains.iter().find(|domain| domain.id == id)?;
+        let domain = effective
+            .committed
+            .domains
+            .iter()
+            .find(|domain| domain.id == id)?;
         let (state, record) = (
             effective.states.of(domain).clone(),
-            effective.states.record(id).filter(|record| record.kind == domain.kind.as_str())?.clone(),
+            effective
+                .states
+                .record(id)
+                .filter(|record| record.kind == domain.kind.as_str())?
+                .clone(),
         );
         let voters = self.node.consensus.leadership().borrow().voters.clone();
-        let interval = effective.committed.variables.failover().observation_interval;
-        self.reports.send_modify(|reports| reports.forget_silent(interval, now));
+        let interval = effective
+            .committed
+            .variables
+            .failover()
+            .observation_interval;
+        self.reports
+            .send_modify(|reports| reports.forget_silent(interval, now));
         let survey = self.reports.borrow().survey(domain, &voters, now);
-        let mut memory = self.domains.borrow().get(&id).map(|held| held.memory.lock().clone()).unwrap_or_default();
+        let mut memory = self
+            .domains
+            .borrow()
+            .get(&id)
+            .map(|held| held.memory.lock().clone())
+            .unwrap_or_default();
         let plan = decide(domain, &state, &survey, &mut memory);
         let alerts = [plan.alerts.clone(), self.reports.borrow().stalls(domain)].concat();
-        Some(DomainView { domain: domain.clone(), state, record, survey, memory, plan, alerts })
+        Some(DomainView {
+            domain: domain.clone(),
+            state,
+            record,
+            survey,
+            memory,
+            plan,
+            alerts,
+        })
     }
 
     /// Takes a node's observations and answers its request for a lease.
     pub(super) fn on_report(&self, node: u64, report: Report) -> PeerAnswer {
         let (now, in_force) = (Instant::now(), report.in_force);
-        let at_least = |least| report.observations.iter().filter(move |(_, news, _)| *news >= least).map(|(server, ..)| server.id());
-        let (probed, changed) = (at_least(News::Probed).collect(), at_least(News::Changed).collect());
-        self.reports.send_modify(|reports| reports.on_report(node, report, now));
+        let at_least = |least| {
+            report
+                .observations
+                .iter()
+                .filter(move |(_, news, _)| *news >= least)
+                .map(|(server, ..)| server.id())
+        };
+        let (probed, changed) = (
+            at_least(News::Probed).collect(),
+            at_least(News::Changed).collect(),
+        );
+        self.reports
+            .send_modify(|reports| reports.on_report(node, report, now));
         self.on_news(&probed, &changed, now);
 
-        let Some(confirmed_ago) = self.node.consensus.confirmed_leader(self.term) else { return PeerAnswer::Noted };
+        let Some(confirmed_ago) = self.node.consensus.confirmed_leader(self.term) else {
+            return PeerAnswer::Noted;
+        };
         let mut renewed = false;
         // The index is read under the lock of the grants: whoever has seen a close and then reads them misses no lease from before it.
-        self.grants.send_modify(|grants| renewed = grants.renew(node, in_force, self.node.applied_index(), Instant::now()));
-        if renewed { PeerAnswer::Lease { confirmed_ago } } else { PeerAnswer::Noted }
+        self.grants.send_modify(|grants| {
+            renewed = grants.renew(node, in_force, self.node.applied_index(), Instant::now())
+        });
+        if renewed {
+            PeerAnswer::Lease { confirmed_ago }
+        } else {
+            PeerAnswer::Noted
+        }
     }
 
     fn on_news(&self, probed: &HashSet<ServerId>, changed: &HashSet<ServerId>, now: Instant) {
         if probed.is_empty() {
             return;
         }
-        for domain in self.effective().committed.domains.iter().filter(|domain| domain.servers().any(|server| probed.contains(&server))) {
-            let Some(held) = self.domains.borrow().get(&domain.id).cloned() else { continue };
+        for domain in self
+            .effective()
+            .committed
+            .domains
+            .iter()
+            .filter(|domain| domain.servers().any(|server| probed.contains(&server)))
+        {
+            let Some(held) = self.domains.borrow().get(&domain.id).cloned() else {
+                continue;
+            };
             if domain.servers().any(|server| changed.contains(&server)) {
                 let first = held.incident_start(now).unwrap_or(now);
                 *held.incident.lock() = Some((first, now));
@@ -123,7 +185,8 @@ impl Holder {
 
     /// Has all nodes probe `servers` as soon as they may.
     pub(super) fn burst(&self, servers: impl IntoIterator<Item = ServerId>) {
-        self.bursts.send_if_modified(|bursts| bursts.request(servers));
+        self.bursts
+            .send_if_modified(|bursts| bursts.request(servers));
     }
 
     /// Returns when every node routes without the writer that was closed last, or has lost its lease (E7.3).
@@ -136,6 +199,10 @@ impl Holder {
 
     /// Until when some node may write to the writer that was closed last.
     pub(super) fn outstanding_lease(&self, view: &DomainView) -> Option<Instant> {
-        self.grants.borrow().outstanding(view.record.closed_index, view.domain.policy.route_lease, Instant::now())
+        self.grants.borrow().outstanding(
+            view.record.closed_index,
+            view.domain.policy.route_lease,
+            Instant::now(),
+        )
     }
 }

@@ -23,8 +23,19 @@ pub(crate) struct Renewal {
 
 /// What the data plane enforces. An operator who names a domain's writer on this node has lifted its fence.
 pub(crate) fn fences(effective: &Effective, renewal: Option<Renewal>) -> Vec<Fence> {
-    let is_overruled = |domain| effective.overrides.iter().any(|one| one.change.names_writer_of(domain));
-    effective.committed.domains.iter().filter(|domain| !is_overruled(domain)).filter_map(|domain| fence(domain, renewal)).collect()
+    let is_overruled = |domain| {
+        effective
+            .overrides
+            .iter()
+            .any(|one| one.change.names_writer_of(domain))
+    };
+    effective
+        .committed
+        .domains
+        .iter()
+        .filter(|domain| !is_overruled(domain))
+        .filter_map(|domain| fence(domain, renewal))
+        .collect()
 }
 
 /// `None` = its policy is to serve without a lease.
@@ -40,7 +51,10 @@ fn fence(domain: &Domain, renewal: Option<Renewal>) -> Option<Fence> {
         hostgroups: domain.hostgroups(),
         scope,
         renewed: renewal.map(|renewal| BootTime(renewal.sent)),
-        lease: domain.policy.route_lease.saturating_sub(renewal.map_or(Duration::ZERO, |renewal| renewal.confirmed_ago)),
+        lease: domain
+            .policy
+            .route_lease
+            .saturating_sub(renewal.map_or(Duration::ZERO, |renewal| renewal.confirmed_ago)),
     })
 }
 
@@ -58,7 +72,20 @@ struct Grant {
 impl Grants {
     /// A new holder assumes that its predecessor renewed every member's lease at the last moment.
     pub(super) fn new(members: &[u64], elected: Instant) -> Self {
-        Self(members.iter().map(|node| (*node, Grant { at: elected, in_force: 0 })).collect())
+        Self(
+            members
+                .iter()
+                .map(|node| {
+                    (
+                        *node,
+                        Grant {
+                            at: elected,
+                            in_force: 0,
+                        },
+                    )
+                })
+                .collect(),
+        )
     }
 
     /// Notes what `node` has in force, and renews its lease if that is the state of index `newest`.
@@ -72,10 +99,21 @@ impl Grants {
     }
 
     /// Until when some node may write to the writer that was closed at `closed_index`; `None` = none can any more.
-    pub(super) fn outstanding(&self, closed_index: u64, lease: Duration, now: Instant) -> Option<Instant> {
+    pub(super) fn outstanding(
+        &self,
+        closed_index: u64,
+        lease: Duration,
+        now: Instant,
+    ) -> Option<Instant> {
         let margin = (lease / 20).max(Duration::from_millis(50));
-        let unaware = self.0.values().filter(|grant| grant.in_force < closed_index);
-        unaware.map(|grant| grant.at + lease + margin).max().filter(|end| *end > now)
+        let unaware = self
+            .0
+            .values()
+            .filter(|grant| grant.in_force < closed_index);
+        unaware
+            .map(|grant| grant.at + lease + margin)
+            .max()
+            .filter(|end| *end > now)
     }
 }
 
@@ -92,12 +130,18 @@ mod tests {
         // The worst case: the request took no time.
         assert!(grants.renew(1, CLOSE - 1, CLOSE - 1, now));
         for lease in (500..=60_000).map(Duration::from_millis) {
-            assert!(grants.outstanding(CLOSE, lease, now + lease.div_f64(0.96)).is_some(), "{lease:?}");
+            assert!(
+                grants
+                    .outstanding(CLOSE, lease, now + lease.div_f64(0.96))
+                    .is_some(),
+                "{lease:?}"
+            );
         }
     }
 
     #[test]
-    fn t128_a_new_holder_waits_for_a_silent_node_from_its_election_and_not_at_all_if_all_acknowledge() {
+    fn t128_a_new_holder_waits_for_a_silent_node_from_its_election_and_not_at_all_if_all_acknowledge()
+     {
         let elected = Instant::now();
         let at = |ms| elected + Duration::from_millis(ms);
         let mut grants = Grants::new(&[1, 2, 3], elected);
@@ -105,9 +149,16 @@ mod tests {
         assert_eq!(grants.outstanding(CLOSE, LEASE, at(3149)), Some(at(3150)));
         assert_eq!(grants.outstanding(CLOSE, LEASE, at(3150)), None);
 
-        assert!(!grants.renew(3, CLOSE - 1, CLOSE, at(800)), "a node that lags gets no lease");
+        assert!(
+            !grants.renew(3, CLOSE - 1, CLOSE, at(800)),
+            "a node that lags gets no lease"
+        );
         assert_eq!(grants.outstanding(CLOSE, LEASE, at(800)), Some(at(3150)));
         assert!(!grants.renew(3, CLOSE, CLOSE + 1, at(900)));
-        assert_eq!(grants.outstanding(CLOSE, LEASE, at(900)), None, "it knows of the close");
+        assert_eq!(
+            grants.outstanding(CLOSE, LEASE, at(900)),
+            None,
+            "it knows of the close"
+        );
     }
 }

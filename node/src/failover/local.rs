@@ -42,11 +42,22 @@ impl LocalNode {
     /// Waits until this node routes by the failover state of `index`; `false` = it does not in time.
     pub(super) async fn in_force(&self, index: u64) -> bool {
         let mut effective = self.runtime.watch();
-        matches!(tokio::time::timeout(PATIENCE, effective.wait_for(|effective| effective.states.index >= index)).await, Ok(Ok(_)))
+        matches!(
+            tokio::time::timeout(
+                PATIENCE,
+                effective.wait_for(|effective| effective.states.index >= index)
+            )
+            .await,
+            Ok(Ok(_))
+        )
     }
 
     /// Waits until every decision that was committed before the call is in force here; `false` = no quorum confirmed that in time.
     pub(super) async fn catch_up(&self) -> bool {
-        self.consensus.barrier(ReadLevel::Linearizable, PATIENCE).await.is_ok() && self.in_force(self.applied_index()).await
+        self.consensus
+            .barrier(ReadLevel::Linearizable, PATIENCE)
+            .await
+            .is_ok()
+            && self.in_force(self.applied_index()).await
     }
 }

@@ -30,7 +30,10 @@ pub(super) enum PeerAnswer {
     /// The report was taken and the route lease is renewed. A quorum confirmed the holder this long ago.
     Lease { confirmed_ago: Duration },
     /// A command was carried out; its effect is in the state of this index.
-    Reply { reply: Box<command::Reply>, index: u64 },
+    Reply {
+        reply: Box<command::Reply>,
+        index: u64,
+    },
     /// The called node cannot act as the holder now.
     NotHolder,
 }
@@ -89,6 +92,12 @@ impl ReportedServer {
             Self::Mysql(host, port) => (Protocol::Mysql, host, port),
             Self::Pgsql(host, port) => (Protocol::Pgsql, host, port),
         };
-        (protocol, ServerAddress { host: Arc::clone(host), port: *port })
+        (
+            protocol,
+            ServerAddress {
+                host: Arc::clone(host),
+                port: *port,
+            },
+        )
     }
 }

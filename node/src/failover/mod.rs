@@ -77,16 +77,27 @@ impl Failover {
     ///
     /// # Errors
     /// No holder answered; the rejection says whether the request may have been carried out.
-    pub(crate) async fn ask(&self, request: command::HolderRequest, timeout: Duration) -> Result<command::Reply, Rejection> {
+    pub(crate) async fn ask(
+        &self,
+        request: command::HolderRequest,
+        timeout: Duration,
+    ) -> Result<command::Reply, Rejection> {
         let (node, started, mut sent) = (&self.exchange.node, Instant::now(), false);
         let reason = loop {
             if let Some(reason) = node.consensus.status().read_only_reason {
                 break reason;
             }
             let Some(left) = timeout.checked_sub(started.elapsed()) else {
-                break format!("the holder of the failover locks did not answer within {} ms", timeout.as_millis());
+                break format!(
+                    "the holder of the failover locks did not answer within {} ms",
+                    timeout.as_millis()
+                );
             };
-            match self.exchange.call_holder(PeerCall::Command(Box::new(request.clone())), left).await {
+            match self
+                .exchange
+                .call_holder(PeerCall::Command(Box::new(request.clone())), left)
+                .await
+            {
                 Some(PeerAnswer::Reply { reply, index }) => {
                     node.in_force(index).await;
                     return Ok(*reply);
@@ -105,7 +116,13 @@ impl Failover {
 
     /// Set while this node is the holder and a quorum confirms that.
     pub(crate) fn holder(&self) -> Option<Arc<Holder>> {
-        self.exchange.holder.load_full().filter(|holder| holder.node.consensus.confirmed_leader(holder.term).is_some())
+        self.exchange.holder.load_full().filter(|holder| {
+            holder
+                .node
+                .consensus
+                .confirmed_leader(holder.term)
+                .is_some()
+        })
     }
 
     /// The last route lease that this process was granted.

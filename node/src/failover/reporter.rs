@@ -41,20 +41,35 @@ impl Reporter {
     /// Fences the domains that need a lease: a node starts without one.
     pub(super) fn new(exchange: Arc<Exchange>, dataplane: DataPlane) -> Self {
         let (news, fenced) = Default::default();
-        let mut reporter = Self { exchange, dataplane, news, complete_at: Instant::now(), back_off: RETRY, fenced };
+        let mut reporter = Self {
+            exchange,
+            dataplane,
+            news,
+            complete_at: Instant::now(),
+            back_off: RETRY,
+            fenced,
+        };
         reporter.set_fences();
         reporter
     }
 
     pub(super) async fn run(mut self) {
         let node = self.exchange.node.clone();
-        let (mut found, mut effective, mut leadership) = (node.monitor.reports(), node.runtime.watch(), node.consensus.leadership());
+        let (mut found, mut effective, mut leadership) = (
+            node.monitor.reports(),
+            node.runtime.watch(),
+            node.consensus.leadership(),
+        );
         let indexes = |effective: &Effective| (effective.committed.index, effective.states.index);
         leadership.mark_changed();
         loop {
             let now = self.set_fences();
             let reports = now.states.records.is_some() && !now.committed.domains.is_empty();
-            let pause = if reports { self.report(&now).await } else { Duration::MAX };
+            let pause = if reports {
+                self.report(&now).await
+            } else {
+                Duration::MAX
+            };
             tokio::select! {
                 biased;
                 Ok(()) = leadership.changed() => {
@@ -93,10 +108,20 @@ impl Reporter {
 
     /// Sends one report, and returns the time until the next is due.
     async fn report(&mut self, effective: &Effective) -> Duration {
-        let interval = effective.committed.variables.failover().observation_interval;
+        let interval = effective
+            .committed
+            .variables
+            .failover()
+            .observation_interval;
         let (started, sent) = (Instant::now(), BootTime::now().0);
         let complete = started >= self.complete_at;
-        let answer = self.exchange.call_holder(PeerCall::Report(self.compose(effective, complete)), PATIENCE).await;
+        let answer = self
+            .exchange
+            .call_holder(
+                PeerCall::Report(self.compose(effective, complete)),
+                PATIENCE,
+            )
+            .await;
         if matches!(answer, Some(PeerAnswer::Lease { .. } | PeerAnswer::Noted)) {
             self.news.clear();
             if complete {
@@ -104,7 +129,13 @@ impl Reporter {
             }
         }
         let pause = if let Some(PeerAnswer::Lease { confirmed_ago }) = answer {
-            (*self.exchange.node.renewal.lock(), self.back_off) = (Some(Renewal { sent, confirmed_ago }), RETRY);
+            (*self.exchange.node.renewal.lock(), self.back_off) = (
+                Some(Renewal {
+                    sent,
+                    confirmed_ago,
+                }),
+                RETRY,
+            );
             self.complete_at.saturating_duration_since(Instant::now())
         } else {
             let pause = self.back_off;
@@ -112,9 +143,15 @@ impl Reporter {
             pause
         };
         self.set_fences();
-        let policies = effective.committed.domains.iter().map(|domain| &domain.policy);
+        let policies = effective
+            .committed
+            .domains
+            .iter()
+            .map(|domain| &domain.policy);
         let fencing = policies.filter(|policy| policy.minority != MinorityPolicy::ServeLastKnown);
-        fencing.map(|policy| policy.route_lease / RENEWALS).fold(pause, Duration::min)
+        fencing
+            .map(|policy| policy.route_lease / RENEWALS)
+            .fold(pause, Duration::min)
     }
 
     fn compose(&self, effective: &Effective, complete: bool) -> Report {
@@ -127,15 +164,29 @@ impl Reporter {
         };
         let in_force = self.exchange.node.runtime.acknowledged_index(effective);
         if !complete {
-            return Report { in_force, complete, observations: self.news.keys().filter_map(observed).collect(), stalls: Vec::new() };
+            return Report {
+                in_force,
+                complete,
+                observations: self.news.keys().filter_map(observed).collect(),
+                stalls: Vec::new(),
+            };
         }
         let members = effective.committed.domains.iter().flat_map(Domain::servers);
-        let stalls = self.dataplane.write_stalls(effective.committed.variables.failover().write_stall).into_iter().map(|stall| Stall {
-            text: stall.to_string(),
-            cause: stall.cause.as_str().into(),
-            server: ReportedServer::from(&(stall.protocol, stall.address)),
-        });
-        Report { in_force, complete, observations: members.filter_map(|server| observed(&server)).collect(), stalls: stalls.collect() }
+        let stalls = self
+            .dataplane
+            .write_stalls(effective.committed.variables.failover().write_stall)
+            .into_iter()
+            .map(|stall| Stall {
+                text: stall.to_string(),
+                cause: stall.cause.as_str().into(),
+                server: ReportedServer::from(&(stall.protocol, stall.address)),
+            });
+        Report {
+            in_force,
+            complete,
+            observations: members.filter_map(|server| observed(&server)).collect(),
+            stalls: stalls.collect(),
+        }
     }
 
     /// Gives the data plane the fences for what is in force, and returns that.
@@ -143,7 +194,12 @@ impl Reporter {
         let effective = self.exchange.node.runtime.effective();
         let fences = lease::fences(&effective, *self.exchange.node.renewal.lock());
         let expired = fences.iter().filter(|fence| fence.remaining().is_zero());
-        let fenced: HashSet<_> = expired.map(|fence| DomainId { protocol: fence.protocol, writer: fence.writer }).collect();
+        let fenced: HashSet<_> = expired
+            .map(|fence| DomainId {
+                protocol: fence.protocol,
+                writer: fence.writer,
+            })
+            .collect();
         for domain in fenced.difference(&self.fenced) {
             tracing::warn!(%domain, "fenced: this node has no route lease, and applies minority_policy until a leader grants one");
         }

@@ -28,7 +28,11 @@ pub(super) async fn run(exchange: Arc<Exchange>) {
     let mut leadership = exchange.node.consensus.leadership();
     let leads = |now: &Leadership| now.leader == Some(exchange.node.id);
     loop {
-        let Ok(Leadership { term, members, .. }) = leadership.wait_for(leads).await.map(|now| now.clone()) else { return };
+        let Ok(Leadership { term, members, .. }) =
+            leadership.wait_for(leads).await.map(|now| now.clone())
+        else {
+            return;
+        };
         tokio::select! {
             () = hold(&exchange, term, Grants::new(&members, Instant::now())) => return,
             _ = leadership.wait_for(|now| now.term != term || !leads(now)) => exchange.holder.store(None),
@@ -43,16 +47,33 @@ async fn hold(exchange: &Arc<Exchange>, term: u64, grants: Grants) {
     }
     let holder = Arc::new(Holder::new(node.clone(), term, grants));
     exchange.holder.store(Some(holder.clone()));
-    let (voters, mut reports) = (node.consensus.leadership().borrow().voters.clone(), holder.reports.subscribe());
-    drop(tokio::time::timeout(FIRST_REPORTS, reports.wait_for(|reports| voters.iter().all(|voter| reports.has_heard(*voter)))).await);
-    tokio::join!(keep_locks(&holder), send_bursts(exchange, &holder), wake_domains(&holder));
+    let (voters, mut reports) = (
+        node.consensus.leadership().borrow().voters.clone(),
+        holder.reports.subscribe(),
+    );
+    drop(
+        tokio::time::timeout(
+            FIRST_REPORTS,
+            reports.wait_for(|reports| voters.iter().all(|voter| reports.has_heard(*voter))),
+        )
+        .await,
+    );
+    tokio::join!(
+        keep_locks(&holder),
+        send_bursts(exchange, &holder),
+        wake_domains(&holder)
+    );
 }
 
 /// Has every domain judged once in an observation interval. All at one moment: a timer for each cost more than the judgements.
 async fn wake_domains(holder: &Holder) {
     loop {
         tokio::time::sleep(holder.node.variables().observation_interval).await;
-        holder.domains.borrow().values().for_each(|held| held.wake.notify_one());
+        holder
+            .domains
+            .borrow()
+            .values()
+            .for_each(|held| held.wake.notify_one());
     }
 }
 
@@ -62,10 +83,21 @@ async fn keep_locks(holder: &Arc<Holder>) {
     let mut configured = 0;
     loop {
         let now = effective.borrow_and_update().clone();
-        let locks = now.committed.domains.iter().filter_map(|domain| Some((domain.id, now.states.record(domain.id)?.lock)));
-        let own: Option<Vec<_>> = locks.map(|(id, lock)| Some((id, lock.filter(|lock| lock.term == holder.term)?.token))).collect();
+        let locks = now
+            .committed
+            .domains
+            .iter()
+            .filter_map(|domain| Some((domain.id, now.states.record(domain.id)?.lock)));
+        let own: Option<Vec<_>> = locks
+            .map(|(id, lock)| Some((id, lock.filter(|lock| lock.term == holder.term)?.token)))
+            .collect();
         let Some(own) = own else {
-            let locks = now.states.records.iter().flat_map(|records| records.domains.values()).filter_map(|record| record.lock);
+            let locks = now
+                .states
+                .records
+                .iter()
+                .flat_map(|records| records.domains.values())
+                .filter_map(|record| record.lock);
             let highest = locks.map(|lock| lock.token).max();
             acquire(holder, highest.unwrap_or(0)).await;
             continue;
@@ -76,7 +108,10 @@ async fn keep_locks(holder: &Arc<Holder>) {
                 let is_kept = before.get(&id).is_some_and(|held| held.token == token);
                 let held = if is_kept { before.remove(&id) } else { None };
                 let held = held.unwrap_or_else(|| {
-                    let held = Arc::new(HeldDomain { token, ..HeldDomain::default() });
+                    let held = Arc::new(HeldDomain {
+                        token,
+                        ..HeldDomain::default()
+                    });
                     tasks.spawn(automatic::run(holder.clone(), id, held.clone()));
                     held
                 });
@@ -90,7 +125,13 @@ async fn keep_locks(holder: &Arc<Holder>) {
         });
         configured = now.committed.index;
         while tasks.try_join_next().is_some() {}
-        if effective.wait_for(|next| (next.committed.index, next.states.index) != (configured, now.states.index)).await.is_err() {
+        if effective
+            .wait_for(|next| {
+                (next.committed.index, next.states.index) != (configured, now.states.index)
+            })
+            .await
+            .is_err()
+        {
             return;
         }
     }
@@ -98,7 +139,11 @@ async fn keep_locks(holder: &Arc<Holder>) {
 
 async fn acquire(holder: &Holder, expected_token: u64) {
     match holder.node.consensus.acquire_locks(expected_token).await {
-        Ok(token) => tracing::info!(token, term = holder.term, "this node holds the failover locks"),
+        Ok(token) => tracing::info!(
+            token,
+            term = holder.term,
+            "this node holds the failover locks"
+        ),
         Err(error) => {
             tracing::debug!(%error, "the failover locks were not taken");
             tokio::time::sleep(RETRY).await;
@@ -116,8 +161,19 @@ async fn send_bursts(exchange: &Arc<Exchange>, holder: &Holder) {
             false
         });
         if !due.is_empty() {
-            for member in holder.node.consensus.leadership().borrow().members.iter().copied() {
-                let (exchange, call) = (exchange.clone(), PeerCall::Probe(due.iter().map(ReportedServer::from).collect()));
+            for member in holder
+                .node
+                .consensus
+                .leadership()
+                .borrow()
+                .members
+                .iter()
+                .copied()
+            {
+                let (exchange, call) = (
+                    exchange.clone(),
+                    PeerCall::Probe(due.iter().map(ReportedServer::from).collect()),
+                );
                 tokio::spawn(async move { exchange.call(member, call, PATIENCE).await });
             }
         }

@@ -41,7 +41,11 @@ impl Survey {
 
     /// All observations of one server.
     pub(crate) fn ballot(&self, server: &ServerAddress) -> Ballot<'_> {
-        Ballot { observers: self.observers, at: self.at, observations: self.servers.get(server).map_or(&[], Vec::as_slice) }
+        Ballot {
+            observers: self.observers,
+            at: self.at,
+            observations: self.servers.get(server).map_or(&[], Vec::as_slice),
+        }
     }
 }
 
@@ -81,18 +85,29 @@ impl<'a> Ballot<'a> {
 
     /// What the server said last, however long ago.
     pub(crate) fn last_facts(self) -> Option<&'a ServerFacts> {
-        self.all().filter(|one| one.facts.is_some()).min_by_key(|one| one.age_ms)?.facts.as_deref()
+        self.all()
+            .filter(|one| one.facts.is_some())
+            .min_by_key(|one| one.age_ms)?
+            .facts
+            .as_deref()
     }
 
     /// When the probe began that brought [`Self::facts`].
     pub(crate) fn probed_at(self) -> Option<Instant> {
-        self.at.checked_sub(Duration::from_millis(self.newest()?.age_ms))
+        self.at
+            .checked_sub(Duration::from_millis(self.newest()?.age_ms))
     }
 
     /// Whether two nodes have fresh facts that pass `test`; in a cluster of one node, two connections.
     pub(crate) fn confirms(self, test: impl Fn(&ServerFacts) -> bool) -> bool {
-        let mut agreeing = self.all().filter(|one| one.fresh_facts().is_some_and(&test));
-        if self.observers == 1 { agreeing.any(|one| one.confirmed) } else { agreeing.count() >= 2 }
+        let mut agreeing = self
+            .all()
+            .filter(|one| one.fresh_facts().is_some_and(&test));
+        if self.observers == 1 {
+            agreeing.any(|one| one.confirmed)
+        } else {
+            agreeing.count() >= 2
+        }
     }
 
     /// Whether enough nodes get facts for a burst to confirm them.
@@ -101,7 +116,9 @@ impl<'a> Ballot<'a> {
     }
 
     fn newest(self) -> Option<&'a Observation> {
-        self.all().filter(|one| one.fresh_facts().is_some()).min_by_key(|one| one.age_ms)
+        self.all()
+            .filter(|one| one.fresh_facts().is_some())
+            .min_by_key(|one| one.age_ms)
     }
 
     fn all(self) -> impl Iterator<Item = &'a Observation> {
@@ -116,19 +133,51 @@ mod tests {
     #[test]
     fn t009_every_combination_of_votes_gives_the_verdict_of_the_table() {
         // Three that reach, two that find it down, two that abstain; the eighth choice is a missing node.
-        const VOTES: [Vote; 7] =
-            [Vote::Up, Vote::UpUnknown, Vote::Starting, Vote::DownRefused, Vote::DownSilent, Vote::Suspect, Vote::Abstain];
+        const VOTES: [Vote; 7] = [
+            Vote::Up,
+            Vote::UpUnknown,
+            Vote::Starting,
+            Vote::DownRefused,
+            Vote::DownSilent,
+            Vote::Suspect,
+            Vote::Abstain,
+        ];
         // A row for each number of nodes that reach the server, a letter for each number that finds it down.
-        let tables: [&[&str]; 3] = [&["ud", "h"], &["uudd", "ppc", "hh", "h"], &["uuuddd", "pppcc", "pppc", "hhh", "hh", "h"]];
+        let tables: [&[&str]; 3] = [
+            &["ud", "h"],
+            &["uudd", "ppc", "hh", "h"],
+            &["uuuddd", "pppcc", "pppc", "hhh", "hh", "h"],
+        ];
         for table in tables {
             let observers = table.len() - 1;
             for combination in 0..1_usize << (3 * observers) {
-                let choices: Vec<usize> = (0..observers).map(|node| (combination >> (3 * node)) & 7).collect();
+                let choices: Vec<usize> = (0..observers)
+                    .map(|node| (combination >> (3 * node)) & 7)
+                    .collect();
                 let votes = choices.iter().filter_map(|choice| VOTES.get(*choice));
-                let observations: Vec<_> = (1..).zip(votes.map(|vote| Observation { vote: *vote, ..Observation::default() })).collect();
-                let [reachable, down] = [0..3, 3..5].map(|range| choices.iter().filter(|choice| range.contains(*choice)).count());
-                let verdict = Ballot { observers, at: Instant::now(), observations: &observations }.verdict();
-                assert_eq!(verdict.as_str()[..1], table[reachable][down..=down], "{observations:?}");
+                let observations: Vec<_> = (1..)
+                    .zip(votes.map(|vote| Observation {
+                        vote: *vote,
+                        ..Observation::default()
+                    }))
+                    .collect();
+                let [reachable, down] = [0..3, 3..5].map(|range| {
+                    choices
+                        .iter()
+                        .filter(|choice| range.contains(*choice))
+                        .count()
+                });
+                let verdict = Ballot {
+                    observers,
+                    at: Instant::now(),
+                    observations: &observations,
+                }
+                .verdict();
+                assert_eq!(
+                    verdict.as_str()[..1],
+                    table[reachable][down..=down],
+                    "{observations:?}"
+                );
             }
         }
     }

@@ -23,6 +23,12 @@ pub(crate) struct DomainView {
 impl DomainView {
     /// The plan for an operator's request.
     pub(crate) fn request(&self, request: &RoleRequest) -> Result<Plan, Refusal> {
-        decide::request(&self.domain, &self.state, &self.survey, &self.memory, request)
+        decide::request(
+            &self.domain,
+            &self.state,
+            &self.survey,
+            &self.memory,
+            request,
+        )
     }
 }

@@ -25,10 +25,19 @@ impl Backups {
 
     /// Makes one of what is applied now.
     pub(super) async fn begin(&self, consensus: Consensus) -> Result<BackupChunks, Status> {
-        let crowded = |_| Status::resource_exhausted(format!("this node is sending {AT_ONCE} backups already"));
+        let crowded = |_| {
+            Status::resource_exhausted(format!("this node is sending {AT_ONCE} backups already"))
+        };
         let place = self.0.clone().try_acquire_owned().map_err(crowded)?;
-        let made = tokio::task::spawn_blocking(move || consensus.backup().map(|file| (tokio::fs::File::from_std(file), place))).await;
-        let made = made.map_err(|error| Status::internal(error.to_string()))?.map_err(|error| Status::internal(error.to_string()))?;
+        let made = tokio::task::spawn_blocking(move || {
+            consensus
+                .backup()
+                .map(|file| (tokio::fs::File::from_std(file), place))
+        })
+        .await;
+        let made = made
+            .map_err(|error| Status::internal(error.to_string()))?
+            .map_err(|error| Status::internal(error.to_string()))?;
         let chunks = stream::try_unfold(made, |(mut file, place)| async move {
             let mut data = Vec::with_capacity(CHUNK_BYTES);
             let read = file.read_buf(&mut data).await?;

@@ -32,14 +32,26 @@ pub(crate) struct Credentials {
 
 impl Credentials {
     pub(crate) fn new(source: impl Fn(&str) -> String + Send + Sync + 'static) -> Self {
-        Self { source: Arc::new(source) }
+        Self {
+            source: Arc::new(source),
+        }
     }
 
     /// Records a call that names an account as a login on `node`.
     pub(super) fn audit(&self, request: &Request<()>, audit: &Audit, node: u64) {
-        let Some((actor, _)) = account_of(request) else { return };
-        let client_addr = request.remote_addr().map(|peer| peer.ip().to_canonical().to_string()).unwrap_or_default();
-        let origin = Origin { actor, channel: Channel::Grpc, node, client_addr };
+        let Some((actor, _)) = account_of(request) else {
+            return;
+        };
+        let client_addr = request
+            .remote_addr()
+            .map(|peer| peer.ip().to_canonical().to_string())
+            .unwrap_or_default();
+        let origin = Origin {
+            actor,
+            channel: Channel::Grpc,
+            node,
+            client_addr,
+        };
         match self.check(request, Right::Read) {
             Ok(_) => audit.record(AuditEvent::Login, &origin, "", ""),
             Err(refusal) => audit.record(AuditEvent::LoginRefused, &origin, "", refusal.message()),
@@ -55,23 +67,42 @@ impl Credentials {
         let (user, password) = account_of(request).ok_or_else(|| {
             Status::unauthenticated("this call needs an admin account: send the header `authorization: Basic …` (grpcurl: -H 'authorization: Basic '$(printf admin:PASSWORD | base64); the password is in DATA/admin-password of the node that ran `quorumsql init`)")
         })?;
-        let listed_in = |variable| decide(&(self.source)(variable), &user, &password, request.remote_addr());
+        let listed_in = |variable| {
+            decide(
+                &(self.source)(variable),
+                &user,
+                &password,
+                request.remote_addr(),
+            )
+        };
         if listed_in("admin-admin_credentials").is_err() {
             listed_in("admin-stats_credentials")?;
             if right == Right::Change {
-                return Err(Status::permission_denied(format!("User '{user}' may only read: this call needs an admin account")));
+                return Err(Status::permission_denied(format!(
+                    "User '{user}' may only read: this call needs an admin account"
+                )));
             }
         }
         Ok(user)
     }
 }
 
-fn decide(accounts: &str, user: &str, password: &str, from: Option<SocketAddr>) -> Result<(), Status> {
+fn decide(
+    accounts: &str,
+    user: &str,
+    password: &str,
+    from: Option<SocketAddr>,
+) -> Result<(), Status> {
     // Before the password is looked at, so that no stranger learns whether it is right.
     if matches!(user, "admin" | "stats") && !is_local(from) {
-        return Err(Status::permission_denied(format!("User '{user}' can only connect locally")));
+        return Err(Status::permission_denied(format!(
+            "User '{user}' can only connect locally"
+        )));
     }
-    let stored = accounts.split(';').filter_map(|account| account.trim().split_once(':')).find(|(name, _)| *name == user);
+    let stored = accounts
+        .split(';')
+        .filter_map(|account| account.trim().split_once(':'))
+        .find(|(name, _)| *name == user);
     if !stored.is_some_and(|(_, stored)| matches(stored, password)) {
         return Err(Status::unauthenticated("wrong user or password"));
     }
@@ -107,7 +138,11 @@ fn matches(stored: &str, password: &str) -> bool {
 }
 
 fn equal(a: &[u8], b: &[u8]) -> bool {
-    a.len() == b.len() && a.iter().zip(b).fold(0, |difference, (x, y)| difference | (x ^ y)) == 0
+    a.len() == b.len()
+        && a.iter()
+            .zip(b)
+            .fold(0, |difference, (x, y)| difference | (x ^ y))
+            == 0
 }
 
 #[cfg(test)]
@@ -121,28 +156,65 @@ mod tests {
         let accounts = "admin:admin;ops:*2470C0C06DEE42FD1618BB99005ADCA2EC9D1E19";
         for (user, password, from, expected) in [
             ("admin", "admin", local, None),
-            ("admin", "admin", remote, Some("User 'admin' can only connect locally")),
-            ("admin", "wrong", remote, Some("User 'admin' can only connect locally")),
-            ("admin", "admin", None, Some("User 'admin' can only connect locally")),
-            ("stats", "stats", remote, Some("User 'stats' can only connect locally")),
+            (
+                "admin",
+                "admin",
+                remote,
+                Some("User 'admin' can only connect locally"),
+            ),
+            (
+                "admin",
+                "wrong",
+                remote,
+                Some("User 'admin' can only connect locally"),
+            ),
+            (
+                "admin",
+                "admin",
+                None,
+                Some("User 'admin' can only connect locally"),
+            ),
+            (
+                "stats",
+                "stats",
+                remote,
+                Some("User 'stats' can only connect locally"),
+            ),
             ("ops", "password", remote, None),
-            ("ops", "*2470C0C06DEE42FD1618BB99005ADCA2EC9D1E19", local, Some("wrong user or password")),
+            (
+                "ops",
+                "*2470C0C06DEE42FD1618BB99005ADCA2EC9D1E19",
+                local,
+                Some("wrong user or password"),
+            ),
             ("admin", "Admin", local, Some("wrong user or password")),
             ("nobody", "", local, Some("wrong user or password")),
         ] {
-            let answer = decide(accounts, user, password, from).err().map(|status| status.message().to_owned());
+            let answer = decide(accounts, user, password, from)
+                .err()
+                .map(|status| status.message().to_owned());
             assert_eq!(answer.as_deref(), expected, "{user} {password}");
         }
     }
 
     #[test]
     fn the_header_is_parsed_and_its_absence_explained() {
-        assert_eq!(parse_basic("Basic YWRtaW46YTpi"), Some(("admin".into(), "a:b".into())));
-        for header in ["Bearer YWRtaW46YWRtaW4=", "Basic ???", "Basic", "Basic YWRtaW4="] {
+        assert_eq!(
+            parse_basic("Basic YWRtaW46YTpi"),
+            Some(("admin".into(), "a:b".into()))
+        );
+        for header in [
+            "Bearer YWRtaW46YWRtaW4=",
+            "Basic ???",
+            "Basic",
+            "Basic YWRtaW4=",
+        ] {
             assert_eq!(parse_basic(header), None, "{header}");
         }
         let credentials = Credentials::new(|_| "admin:admin".into());
-        let error = credentials.check(&Request::new(()), Right::Read).unwrap_err();
+        let error = credentials
+            .check(&Request::new(()), Right::Read)
+            .unwrap_err();
         assert_eq!(error.code(), tonic::Code::Unauthenticated);
     }
 }

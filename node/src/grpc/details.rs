@@ -48,9 +48,19 @@ pub(super) fn refused(rejection: &Rejection) -> Status {
 
 /// An error whose details carry `reason`.
 pub(super) fn with_reason(code: Code, reason: &str, message: &str) -> Status {
-    let info = ErrorInfo { reason: reason.into(), domain: "quorumsql".into() };
-    let details = vec![Any { type_url: "type.googleapis.com/google.rpc.ErrorInfo".into(), value: info.encode_to_vec() }];
-    let status = RpcStatus { code: code.into(), message: message.into(), details };
+    let info = ErrorInfo {
+        reason: reason.into(),
+        domain: "quorumsql".into(),
+    };
+    let details = vec![Any {
+        type_url: "type.googleapis.com/google.rpc.ErrorInfo".into(),
+        value: info.encode_to_vec(),
+    }];
+    let status = RpcStatus {
+        code: code.into(),
+        message: message.into(),
+        details,
+    };
     Status::with_details(code, message, status.encode_to_vec().into())
 }
 
@@ -68,12 +78,22 @@ mod tests {
             (1105, "08007", Code::DeadlineExceeded, "OUTCOME_UNKNOWN"),
             (1045, "28000", Code::FailedPrecondition, "REFUSED"),
         ] {
-            let rejection = Rejection { mysql_code, mysql_state: String::new(), pgsql_state: pgsql_state.into(), message: "why".into() };
+            let rejection = Rejection {
+                mysql_code,
+                mysql_state: String::new(),
+                pgsql_state: pgsql_state.into(),
+                message: "why".into(),
+            };
             let status = refused(&rejection);
             assert_eq!((status.code(), status.message()), (code, "why"));
-            let details = RpcStatus::decode(status.details()).expect("google.rpc.Status").details;
+            let details = RpcStatus::decode(status.details())
+                .expect("google.rpc.Status")
+                .details;
             let info = ErrorInfo::decode(&details[0].value[..]).expect("google.rpc.ErrorInfo");
-            assert_eq!((info.reason.as_str(), info.domain.as_str()), (reason, "quorumsql"));
+            assert_eq!(
+                (info.reason.as_str(), info.domain.as_str()),
+                (reason, "quorumsql")
+            );
         }
     }
 }

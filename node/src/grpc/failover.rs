@@ -6,8 +6,8 @@ use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _};
 use quorumsql_proto::admin::failover_server::Failover;
 use quorumsql_proto::admin::{
-    ChangeRequest, Decision, DecisionList, DomainFilter, DomainLockList, DomainStatusList, ListDecisionsRequest, PlanList,
-    ServerVerdictList, WatchDecisionsRequest,
+    ChangeRequest, Decision, DecisionList, DomainFilter, DomainLockList, DomainStatusList,
+    ListDecisionsRequest, PlanList, ServerVerdictList, WatchDecisionsRequest,
 };
 use quorumsql_raft::Consensus;
 use quorumsql_raft::command::{Channel, Origin, ReadLevel};
@@ -30,17 +30,36 @@ pub(super) struct FailoverService {
 impl FailoverService {
     /// Waits until this node has all that is committed; without a leader it gives a warning instead.
     async fn barrier(&self) -> Result<Vec<String>, Status> {
-        let mark = self.consensus.barrier(ReadLevel::Auto, CONFIRM_TIME).await.map_err(|rejection| refused(&rejection))?;
+        let mark = self
+            .consensus
+            .barrier(ReadLevel::Auto, CONFIRM_TIME)
+            .await
+            .map_err(|rejection| refused(&rejection))?;
         Ok(mark.warning.into_iter().collect())
     }
 
-    async fn change(&self, verb: Verb, request: Request<ChangeRequest>) -> Result<Response<PlanList>, Status> {
+    async fn change(
+        &self,
+        verb: Verb,
+        request: Request<ChangeRequest>,
+    ) -> Result<Response<PlanList>, Status> {
         let actor = self.credentials.check(&request, Right::Change)?;
-        let client_addr = request.remote_addr().map(|address| address.ip().to_canonical().to_string()).unwrap_or_default();
-        let origin = Origin { actor, channel: Channel::Grpc, node: self.consensus.identity().node_id, client_addr };
+        let client_addr = request
+            .remote_addr()
+            .map(|address| address.ip().to_canonical().to_string())
+            .unwrap_or_default();
+        let origin = Origin {
+            actor,
+            channel: Channel::Grpc,
+            node: self.consensus.identity().node_id,
+            client_addr,
+        };
         let command = OperatorCommand::new(verb, request.into_inner())?;
         let warnings = self.barrier().await?;
-        Ok(Response::new(PlanList { plans: self.operator.change(&command, origin).await?, warnings }))
+        Ok(Response::new(PlanList {
+            plans: self.operator.change(&command, origin).await?,
+            warnings,
+        }))
     }
 }
 
@@ -48,45 +67,95 @@ impl FailoverService {
 impl Failover for FailoverService {
     type WatchDecisionsStream = BoxStream<'static, Result<Decision, Status>>;
 
-    async fn get_status(&self, request: Request<DomainFilter>) -> Result<Response<DomainStatusList>, Status> {
+    async fn get_status(
+        &self,
+        request: Request<DomainFilter>,
+    ) -> Result<Response<DomainStatusList>, Status> {
         let warnings = self.barrier().await?;
-        Ok(Response::new(DomainStatusList { domains: self.operator.status(selector(&request)?).await?, warnings }))
+        Ok(Response::new(DomainStatusList {
+            domains: self.operator.status(selector(&request)?).await?,
+            warnings,
+        }))
     }
 
-    async fn list_verdicts(&self, request: Request<DomainFilter>) -> Result<Response<ServerVerdictList>, Status> {
+    async fn list_verdicts(
+        &self,
+        request: Request<DomainFilter>,
+    ) -> Result<Response<ServerVerdictList>, Status> {
         self.credentials.check(&request, Right::Read)?;
         self.barrier().await?;
-        Ok(Response::new(ServerVerdictList { servers: self.operator.verdicts(selector(&request)?).await? }))
+        Ok(Response::new(ServerVerdictList {
+            servers: self.operator.verdicts(selector(&request)?).await?,
+        }))
     }
 
-    async fn list_locks(&self, request: Request<DomainFilter>) -> Result<Response<DomainLockList>, Status> {
+    async fn list_locks(
+        &self,
+        request: Request<DomainFilter>,
+    ) -> Result<Response<DomainLockList>, Status> {
         self.credentials.check(&request, Right::Read)?;
         let warnings = self.barrier().await?;
-        Ok(Response::new(DomainLockList { locks: self.operator.locks(selector(&request)?).await?, warnings }))
+        Ok(Response::new(DomainLockList {
+            locks: self.operator.locks(selector(&request)?).await?,
+            warnings,
+        }))
     }
 
-    async fn list_decisions(&self, request: Request<ListDecisionsRequest>) -> Result<Response<DecisionList>, Status> {
+    async fn list_decisions(
+        &self,
+        request: Request<ListDecisionsRequest>,
+    ) -> Result<Response<DecisionList>, Status> {
         self.credentials.check(&request, Right::Read)?;
-        let ListDecisionsRequest { protocol, hostgroup, limit, decision_id } = request.into_inner();
-        let (selector, id) = (Selector::new(&protocol, hostgroup)?, Some(decision_id).filter(|id| !id.is_empty()));
+        let ListDecisionsRequest {
+            protocol,
+            hostgroup,
+            limit,
+            decision_id,
+        } = request.into_inner();
+        let (selector, id) = (
+            Selector::new(&protocol, hostgroup)?,
+            Some(decision_id).filter(|id| !id.is_empty()),
+        );
         let warnings = self.barrier().await?;
-        Ok(Response::new(DecisionList { decisions: self.operator.history(selector, limit, id).await?, warnings }))
+        Ok(Response::new(DecisionList {
+            decisions: self.operator.history(selector, limit, id).await?,
+            warnings,
+        }))
     }
 
-    async fn watch_decisions(&self, request: Request<WatchDecisionsRequest>) -> Result<Response<Self::WatchDecisionsStream>, Status> {
+    async fn watch_decisions(
+        &self,
+        request: Request<WatchDecisionsRequest>,
+    ) -> Result<Response<Self::WatchDecisionsStream>, Status> {
         self.credentials.check(&request, Right::Read)?;
-        let WatchDecisionsRequest { protocol, hostgroup, after_index } = request.into_inner();
+        let WatchDecisionsRequest {
+            protocol,
+            hostgroup,
+            after_index,
+        } = request.into_inner();
         self.barrier().await?;
-        Ok(Response::new(self.operator.watch(Selector::new(&protocol, hostgroup)?, after_index).await?.err_into().boxed()))
+        Ok(Response::new(
+            self.operator
+                .watch(Selector::new(&protocol, hostgroup)?, after_index)
+                .await?
+                .err_into()
+                .boxed(),
+        ))
     }
 
     async fn evaluate(&self, request: Request<DomainFilter>) -> Result<Response<PlanList>, Status> {
         self.credentials.check(&request, Right::Change)?;
         let warnings = self.barrier().await?;
-        Ok(Response::new(PlanList { plans: self.operator.evaluate(selector(&request)?).await?, warnings }))
+        Ok(Response::new(PlanList {
+            plans: self.operator.evaluate(selector(&request)?).await?,
+            warnings,
+        }))
     }
 
-    async fn switchover(&self, request: Request<ChangeRequest>) -> Result<Response<PlanList>, Status> {
+    async fn switchover(
+        &self,
+        request: Request<ChangeRequest>,
+    ) -> Result<Response<PlanList>, Status> {
         self.change(Verb::Switchover, request).await
     }
 
@@ -98,15 +167,24 @@ impl Failover for FailoverService {
         self.change(Verb::Freeze, request).await
     }
 
-    async fn unfreeze(&self, request: Request<ChangeRequest>) -> Result<Response<PlanList>, Status> {
+    async fn unfreeze(
+        &self,
+        request: Request<ChangeRequest>,
+    ) -> Result<Response<PlanList>, Status> {
         self.change(Verb::Unfreeze, request).await
     }
 
-    async fn acknowledge(&self, request: Request<ChangeRequest>) -> Result<Response<PlanList>, Status> {
+    async fn acknowledge(
+        &self,
+        request: Request<ChangeRequest>,
+    ) -> Result<Response<PlanList>, Status> {
         self.change(Verb::Acknowledge, request).await
     }
 
-    async fn quarantine(&self, request: Request<ChangeRequest>) -> Result<Response<PlanList>, Status> {
+    async fn quarantine(
+        &self,
+        request: Request<ChangeRequest>,
+    ) -> Result<Response<PlanList>, Status> {
         self.change(Verb::Quarantine, request).await
     }
 
@@ -114,19 +192,31 @@ impl Failover for FailoverService {
         self.change(Verb::Release, request).await
     }
 
-    async fn set_downtime(&self, request: Request<ChangeRequest>) -> Result<Response<PlanList>, Status> {
+    async fn set_downtime(
+        &self,
+        request: Request<ChangeRequest>,
+    ) -> Result<Response<PlanList>, Status> {
         self.change(Verb::Downtime, request).await
     }
 
-    async fn end_downtime(&self, request: Request<ChangeRequest>) -> Result<Response<PlanList>, Status> {
+    async fn end_downtime(
+        &self,
+        request: Request<ChangeRequest>,
+    ) -> Result<Response<PlanList>, Status> {
         self.change(Verb::EndDowntime, request).await
     }
 
-    async fn accept_identity(&self, request: Request<ChangeRequest>) -> Result<Response<PlanList>, Status> {
+    async fn accept_identity(
+        &self,
+        request: Request<ChangeRequest>,
+    ) -> Result<Response<PlanList>, Status> {
         self.change(Verb::AcceptIdentity, request).await
     }
 
-    async fn save_placement(&self, request: Request<ChangeRequest>) -> Result<Response<PlanList>, Status> {
+    async fn save_placement(
+        &self,
+        request: Request<ChangeRequest>,
+    ) -> Result<Response<PlanList>, Status> {
         self.change(Verb::SavePlacement, request).await
     }
 }

@@ -15,7 +15,9 @@ const LEADER_CONTACT: Duration = Duration::from_secs(5);
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// The service, and the future that keeps it up to date for as long as it is polled.
-pub(super) fn service(consensus: Consensus) -> (HealthServer<impl Health>, impl Future<Output = ()>) {
+pub(super) fn service(
+    consensus: Consensus,
+) -> (HealthServer<impl Health>, impl Future<Output = ()>) {
     let (reporter, service) = tonic_health::server::health_reporter();
     let updates = async move {
         let mut interval = tokio::time::interval(INTERVAL);
@@ -23,9 +25,13 @@ pub(super) fn service(consensus: Consensus) -> (HealthServer<impl Health>, impl 
             interval.tick().await;
             let contact = consensus.status().leader_contact_ms;
             if contact.is_some_and(|millis| Duration::from_millis(millis) < LEADER_CONTACT) {
-                reporter.set_serving::<ClusterAdminServer<ClusterAdminService>>().await;
+                reporter
+                    .set_serving::<ClusterAdminServer<ClusterAdminService>>()
+                    .await;
             } else {
-                reporter.set_not_serving::<ClusterAdminServer<ClusterAdminService>>().await;
+                reporter
+                    .set_not_serving::<ClusterAdminServer<ClusterAdminService>>()
+                    .await;
             }
         }
     };

@@ -51,8 +51,12 @@ const WINDOW_BYTES: u32 = 65_535;
 /// Calls at once on a connection.
 const MAX_STREAMS: u32 = 64;
 /// Connections, with an account or without. One that lives answers a ping every 20 s.
-const GUESTS: GuestLimits =
-    GuestLimits { places: 512, first: Duration::from_secs(10), next: Some(Duration::from_secs(60)), bytes: 1024 * 1024 };
+const GUESTS: GuestLimits = GuestLimits {
+    places: 512,
+    first: Duration::from_secs(10),
+    next: Some(Duration::from_secs(60)),
+    bytes: 1024 * 1024,
+};
 
 /// How the listener is protected.
 pub(crate) enum Protection {
@@ -79,12 +83,29 @@ pub(crate) async fn serve(
         .max_concurrent_streams(MAX_STREAMS)
         .timeout(CALL_TIME);
     let (health, health_updates) = health::service(consensus.clone());
-    let failover = FailoverService { consensus: consensus.clone(), operator, credentials: credentials.clone() };
-    let sessions = |right| Sessions { admin: admin.clone(), credentials: credentials.clone(), right };
-    let config = ConfigServer::new(ConfigService { consensus: consensus.clone(), sessions: sessions(Right::Change) });
-    let config = InterceptedService::new(config.max_decoding_message_size(MAX_DOCUMENT_BYTES), sessions(Right::Change));
+    let failover = FailoverService {
+        consensus: consensus.clone(),
+        operator,
+        credentials: credentials.clone(),
+    };
+    let sessions = |right| Sessions {
+        admin: admin.clone(),
+        credentials: credentials.clone(),
+        right,
+    };
+    let config = ConfigServer::new(ConfigService {
+        consensus: consensus.clone(),
+        sessions: sessions(Right::Change),
+    });
+    let config = InterceptedService::new(
+        config.max_decoding_message_size(MAX_DOCUMENT_BYTES),
+        sessions(Right::Change),
+    );
     let sql = SqlServer::new(SqlService(sessions(Right::Read)));
-    let sql = InterceptedService::new(sql.max_decoding_message_size(MAX_SQL_BYTES), sessions(Right::Read));
+    let sql = InterceptedService::new(
+        sql.max_decoding_message_size(MAX_SQL_BYTES),
+        sessions(Right::Read),
+    );
     let (audit, node) = (admin.audit(), consensus.identity().node_id);
     let service = ClusterAdminService::new(consensus, credentials.clone());
     let router = server
@@ -101,9 +122,17 @@ pub(crate) async fn serve(
         .add_service(reflection::v1alpha()?.max_decoding_message_size(MAX_MESSAGE_BYTES));
     let served = async {
         match protection {
-            Protection::Plain => router.serve_with_incoming(Doorway::open(listener, GUESTS).into_stream()).await,
+            Protection::Plain => {
+                router
+                    .serve_with_incoming(Doorway::open(listener, GUESTS).into_stream())
+                    .await
+            }
             Protection::Tls(certificates) => {
-                router.serve_with_incoming(Doorway::open_tls(listener, GUESTS, certificates).into_stream()).await
+                router
+                    .serve_with_incoming(
+                        Doorway::open_tls(listener, GUESTS, certificates).into_stream(),
+                    )
+                    .await
             }
         }
     };
@@ -115,7 +144,10 @@ pub(crate) async fn serve(
 }
 
 /// From elsewhere even a look needs an account.
-fn anonymous_only_from_loopback(request: Request<()>, credentials: &Credentials) -> Result<Request<()>, Status> {
+fn anonymous_only_from_loopback(
+    request: Request<()>,
+    credentials: &Credentials,
+) -> Result<Request<()>, Status> {
     if !is_local(request.remote_addr()) {
         credentials.check(&request, Right::Read)?;
     }

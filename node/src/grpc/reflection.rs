@@ -15,6 +15,7 @@ pub(super) fn v1() -> Result<v1::ServerReflectionServer<impl v1::ServerReflectio
 }
 
 /// `grpc.reflection.v1alpha`
-pub(super) fn v1alpha() -> Result<v1alpha::ServerReflectionServer<impl v1alpha::ServerReflection>, Error> {
+pub(super) fn v1alpha()
+-> Result<v1alpha::ServerReflectionServer<impl v1alpha::ServerReflection>, Error> {
     builder().build_v1alpha()
 }

@@ -22,22 +22,44 @@ pub(super) struct Sessions {
 impl Sessions {
     pub(super) fn open<T>(&self, request: &Request<T>) -> Result<AdminSession, Status> {
         let user = self.credentials.check(request, self.right)?;
-        let audience = if self.credentials.check(request, Right::Change).is_ok() { Audience::Admin } else { Audience::Stats };
-        let peer = request.remote_addr().ok_or_else(|| Status::internal("the client has no address"))?;
-        Ok(self.admin.grpc_session(user, audience, peer.ip().to_canonical())?)
+        let audience = if self.credentials.check(request, Right::Change).is_ok() {
+            Audience::Admin
+        } else {
+            Audience::Stats
+        };
+        let peer = request
+            .remote_addr()
+            .ok_or_else(|| Status::internal("the client has no address"))?;
+        Ok(self
+            .admin
+            .grpc_session(user, audience, peer.ip().to_canonical())?)
     }
 }
 
 /// Requests can be large, so the account is checked before they are read.
 impl Interceptor for Sessions {
     fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
-        self.credentials.check(&request, self.right).map(|_| request)
+        self.credentials
+            .check(&request, self.right)
+            .map(|_| request)
     }
 }
 
 impl From<SqlError> for Status {
-    fn from(SqlError { mysql_code, mysql_state, pgsql_state, message }: SqlError) -> Self {
-        refused(&Rejection { mysql_code, mysql_state, pgsql_state, message: message.replacen("ProxySQL Admin Error: ", "", 1) })
+    fn from(
+        SqlError {
+            mysql_code,
+            mysql_state,
+            pgsql_state,
+            message,
+        }: SqlError,
+    ) -> Self {
+        refused(&Rejection {
+            mysql_code,
+            mysql_state,
+            pgsql_state,
+            message: message.replacen("ProxySQL Admin Error: ", "", 1),
+        })
     }
 }
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use rustix::net::{
-    AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage, SendFlags, SocketFlags,
-    SocketType, recvmsg, sendmsg, socketpair,
+    AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
+    SendAncillaryMessage, SendFlags, SocketFlags, SocketType, recvmsg, sendmsg, socketpair,
 };
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::{io::Interest, net::UnixStream};
@@ -25,37 +25,69 @@ pub(super) struct Channel(UnixStream);
 impl Channel {
     /// The old process's end, and the new one's standard input.
     pub(super) fn pair() -> io::Result<(Self, OwnedFd)> {
-        let (ours, theirs) = socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC | SocketFlags::NONBLOCK, None)?;
+        let (ours, theirs) = socketpair(
+            AddressFamily::UNIX,
+            SocketType::SEQPACKET,
+            SocketFlags::CLOEXEC | SocketFlags::NONBLOCK,
+            None,
+        )?;
         Ok((Self(UnixStream::from_std(ours.into())?), theirs))
     }
 
     /// The new process's end.
     pub(super) fn from_stdin() -> io::Result<Self> {
-        Ok(Self(UnixStream::from_std(io::stdin().as_fd().try_clone_to_owned()?.into())?))
+        Ok(Self(UnixStream::from_std(
+            io::stdin().as_fd().try_clone_to_owned()?.into(),
+        )?))
     }
 
     /// Never has to wait, because the two take turns.
-    pub(super) fn send(&self, message: &impl Serialize, descriptors: &[BorrowedFd<'_>]) -> anyhow::Result<()> {
+    pub(super) fn send(
+        &self,
+        message: &impl Serialize,
+        descriptors: &[BorrowedFd<'_>],
+    ) -> anyhow::Result<()> {
         let mut space = [MaybeUninit::uninit(); DESCRIPTOR_SPACE];
         let mut control = SendAncillaryBuffer::new(&mut space);
-        anyhow::ensure!(control.push(SendAncillaryMessage::ScmRights(descriptors)), "too many listeners");
-        let sent = sendmsg(&self.0, &[IoSlice::new(&serde_json::to_vec(message)?)], &mut control, SendFlags::NOSIGNAL);
+        anyhow::ensure!(
+            control.push(SendAncillaryMessage::ScmRights(descriptors)),
+            "too many listeners"
+        );
+        let sent = sendmsg(
+            &self.0,
+            &[IoSlice::new(&serde_json::to_vec(message)?)],
+            &mut control,
+            SendFlags::NOSIGNAL,
+        );
         sent.map(drop).context("it has ended")
     }
 
-    pub(super) async fn receive<T: DeserializeOwned>(&self, limit: Duration) -> anyhow::Result<(T, Vec<OwnedFd>)> {
+    pub(super) async fn receive<T: DeserializeOwned>(
+        &self,
+        limit: Duration,
+    ) -> anyhow::Result<(T, Vec<OwnedFd>)> {
         let (mut bytes, mut descriptors) = (vec![0; MAX_MESSAGE], Vec::new());
         let read = self.0.async_io(Interest::READABLE, || {
             let mut space = [MaybeUninit::uninit(); DESCRIPTOR_SPACE];
             let mut control = RecvAncillaryBuffer::new(&mut space);
-            let received = recvmsg(&self.0, &mut [IoSliceMut::new(&mut bytes)], &mut control, RecvFlags::CMSG_CLOEXEC)?;
+            let received = recvmsg(
+                &self.0,
+                &mut [IoSliceMut::new(&mut bytes)],
+                &mut control,
+                RecvFlags::CMSG_CLOEXEC,
+            )?;
             if let Some(RecvAncillaryMessage::ScmRights(passed)) = control.drain().next() {
                 descriptors.extend(passed);
             }
             Ok(received.bytes)
         });
-        let read = tokio::time::timeout(limit, read).await.with_context(|| format!("it has said nothing for {} s", limit.as_secs()))?;
-        let length = read.ok().filter(|length| *length > 0).context("it has ended")?;
+        let read = tokio::time::timeout(limit, read)
+            .await
+            .with_context(|| format!("it has said nothing for {} s", limit.as_secs()))?;
+        let length = read
+            .ok()
+            .filter(|length| *length > 0)
+            .context("it has ended")?;
         Ok((serde_json::from_slice(&bytes[..length])?, descriptors))
     }
 }

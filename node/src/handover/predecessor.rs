@@ -30,24 +30,52 @@ impl Predecessor {
     /// Returns when the data directory is free and `sockets` has the listeners.
     pub(crate) async fn meet(sockets: &mut Sockets) -> anyhow::Result<Arc<Self>> {
         let (channel, pid) = (Channel::from_stdin()?, getppid());
-        channel.send(&Hello { build: env!("QUORUMSQL_BUILD").into(), level: newest_level() }, &[]).context("the old process")?;
-        let (Inheritance { addresses }, listeners) = channel.receive(Duration::MAX).await.context("the old process")?;
-        sockets.inherited.extend(addresses.into_iter().zip(listeners));
-        Ok(Arc::new(Self { channel, pid, relieved: AtomicBool::new(false) }))
+        channel
+            .send(
+                &Hello {
+                    build: env!("QUORUMSQL_BUILD").into(),
+                    level: newest_level(),
+                },
+                &[],
+            )
+            .context("the old process")?;
+        let (Inheritance { addresses }, listeners) = channel
+            .receive(Duration::MAX)
+            .await
+            .context("the old process")?;
+        sockets
+            .inherited
+            .extend(addresses.into_iter().zip(listeners));
+        Ok(Arc::new(Self {
+            channel,
+            pid,
+            relieved: AtomicBool::new(false),
+        }))
     }
 
     /// Waits until this process can serve as well as the old one: it has caught up, probed its servers and got its route lease.
     pub(crate) async fn catch_up(node: &Operator) -> anyhow::Result<()> {
         let in_touch = async {
-            while node.consensus.barrier(ReadLevel::Linearizable, CATCH_UP).await.is_err()
-                || node.dataplane.fences().iter().any(|fence| fence.remaining().is_zero())
+            while node
+                .consensus
+                .barrier(ReadLevel::Linearizable, CATCH_UP)
+                .await
+                .is_err()
+                || node
+                    .dataplane
+                    .fences()
+                    .iter()
+                    .any(|fence| fence.remaining().is_zero())
             {
                 tokio::time::sleep(INTERVAL).await;
             }
         };
         let _without_quorum = tokio::time::timeout(CATCH_UP, in_touch).await;
         node.runtime.current().await;
-        node.runtime.watch().wait_for(|_| node.runtime.unready().is_none()).await?;
+        node.runtime
+            .watch()
+            .wait_for(|_| node.runtime.unready().is_none())
+            .await?;
         Ok(())
     }
 
@@ -68,17 +96,42 @@ impl Predecessor {
             }
             let _unchanged = tokio::time::timeout(INTERVAL, applied.changed()).await;
         };
-        if let Some(pid) = self.pid.filter(|pid| error.is::<Elapsed>() && getppid() == Some(*pid)) {
-            tracing::error!("the old process is killed, because it could miss a change of the writer: {error}");
+        if let Some(pid) = self
+            .pid
+            .filter(|pid| error.is::<Elapsed>() && getppid() == Some(*pid))
+        {
+            tracing::error!(
+                "the old process is killed, because it could miss a change of the writer: {error}"
+            );
             let _gone = kill_process(pid, Signal::KILL);
         }
         node.runtime.set_predecessor(None);
         tracing::info!("restart complete: the old process has ended");
     }
 
-    async fn update(&self, node: &Operator, Applied { runtime_index, failover_index, .. }: Applied) -> anyhow::Result<InForce> {
-        let (serving, overrides) = (self.relieved.load(Ordering::Acquire), node.runtime.overrides.list());
-        self.channel.send(&Update { serving, runtime_index, failover_index, renewal: node.failover.renewal(), overrides }, &[])?;
+    async fn update(
+        &self,
+        node: &Operator,
+        Applied {
+            runtime_index,
+            failover_index,
+            ..
+        }: Applied,
+    ) -> anyhow::Result<InForce> {
+        let (serving, overrides) = (
+            self.relieved.load(Ordering::Acquire),
+            node.runtime.overrides.list(),
+        );
+        self.channel.send(
+            &Update {
+                serving,
+                runtime_index,
+                failover_index,
+                renewal: node.failover.renewal(),
+                overrides,
+            },
+            &[],
+        )?;
         Ok(self.channel.receive(SILENCE).await?.0)
     }
 }

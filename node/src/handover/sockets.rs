@@ -22,11 +22,14 @@ impl Sockets {
 
     /// A listener that does not block: the old process's, or a new one.
     pub(crate) fn listen(&mut self, address: &str) -> io::Result<TcpListener> {
-        let listener = self.take(address).map_or_else(|| TcpListener::bind(address), |socket| Ok(socket.into()))?;
+        let listener = self
+            .take(address)
+            .map_or_else(|| TcpListener::bind(address), |socket| Ok(socket.into()))?;
         // As long a queue as the system allows.
         rustix::net::listen(&listener, i32::MAX)?;
         listener.set_nonblocking(true)?;
-        self.kept.push((address.into(), listener.try_clone()?.into()));
+        self.kept
+            .push((address.into(), listener.try_clone()?.into()));
         Ok(listener)
     }
 }

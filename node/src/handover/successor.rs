@@ -26,38 +26,63 @@ pub(crate) struct Successor {
 impl Successor {
     /// Starts the program that now has the name by which this one was started. After an error all is as it was.
     pub(crate) async fn start(node: &Operator) -> anyhow::Result<Self> {
-        anyhow::ensure!(!node.runtime.has_predecessor(), "the old process of the last restart still drains; try again when it has ended");
+        anyhow::ensure!(
+            !node.runtime.has_predecessor(),
+            "the old process of the last restart still drains; try again when it has ended"
+        );
         let pid = std::process::id();
-        anyhow::ensure!(pid != 1, "this is the first process of a container, which would end with it; restart the container");
+        anyhow::ensure!(
+            pid != 1,
+            "this is the first process of a container, which would end with it; restart the container"
+        );
         let is_service = env::var("SYSTEMD_EXEC_PID").is_ok_and(|main| main == pid.to_string());
         anyhow::ensure!(
             !is_service || env::var_os("NOTIFY_SOCKET").is_some(),
             "systemd would stop the service: it needs NotifyAccess=main"
         );
         let program = env::args_os().next().unwrap_or_default();
-        Self::start_program(&program, node).await.with_context(|| format!("{} does not start (see its standard error)", program.display()))
+        Self::start_program(&program, node).await.with_context(|| {
+            format!(
+                "{} does not start (see its standard error)",
+                program.display()
+            )
+        })
     }
 
     async fn start_program(program: &OsStr, node: &Operator) -> anyhow::Result<Self> {
         let (channel, stdin) = Channel::pair()?;
-        let mut arguments = env::args_os().filter(|argument| argument != "--take-over" && argument != "--stop-with-parent");
-        let child =
-            Command::new(program).arg0(arguments.next().unwrap_or_default()).args(arguments).arg("--take-over").stdin(stdin).spawn()?;
+        let mut arguments = env::args_os()
+            .filter(|argument| argument != "--take-over" && argument != "--stop-with-parent");
+        let child = Command::new(program)
+            .arg0(arguments.next().unwrap_or_default())
+            .args(arguments)
+            .arg("--take-over")
+            .stdin(stdin)
+            .spawn()?;
         // After an error it finds the channel closed, and ends.
         let (Hello { build, level }, _) = channel.receive(SILENCE).await?;
         let needed = node.consensus.watch().borrow().feature_level;
-        anyhow::ensure!(level >= needed, "build {build} knows feature level {level}, and the cluster has {needed}");
+        anyhow::ensure!(
+            level >= needed,
+            "build {build} knows feature level {level}, and the cluster has {needed}"
+        );
         tracing::info!(build, pid = child.id(), "restart: a new process takes over");
         Ok(Self { channel, child })
     }
 
     /// Gives it the data directory and the sockets, and returns who serves on them: if it fails, this build is started in its place.
-    pub(crate) async fn install(mut self, node: &Operator, sockets: &mut Sockets) -> anyhow::Result<Self> {
+    pub(crate) async fn install(
+        mut self,
+        node: &Operator,
+        sockets: &mut Sockets,
+    ) -> anyhow::Result<Self> {
         node.consensus.release().await;
         let traffic = node.dataplane.listeners()?;
         let listeners: Vec<_> = traffic.iter().chain(&sockets.kept).collect();
         if let Err(error) = self.pass_on(node, &listeners).await {
-            tracing::error!("restart: the new process failed ({error:#}); the present build is started in its place");
+            tracing::error!(
+                "restart: the new process failed ({error:#}); the present build is started in its place"
+            );
             self = Self::start_program("/proc/self/exe".as_ref(), node).await?;
             self.pass_on(node, &listeners).await?;
         }
@@ -66,17 +91,29 @@ impl Successor {
         Ok(self)
     }
 
-    async fn pass_on(&mut self, node: &Operator, listeners: &[&(String, OwnedFd)]) -> anyhow::Result<()> {
-        let (addresses, descriptors): (_, Vec<_>) = listeners.iter().map(|(address, socket)| (address.clone(), socket.as_fd())).unzip();
+    async fn pass_on(
+        &mut self,
+        node: &Operator,
+        listeners: &[&(String, OwnedFd)],
+    ) -> anyhow::Result<()> {
+        let (addresses, descriptors): (_, Vec<_>) = listeners
+            .iter()
+            .map(|(address, socket)| (address.clone(), socket.as_fd()))
+            .unzip();
         let serves = async {
-            self.channel.send(&Inheritance { addresses }, &descriptors)?;
+            self.channel
+                .send(&Inheritance { addresses }, &descriptors)?;
             while !self.follow_once(node, START_LIMIT).await? {}
             Ok(())
         };
-        let outcome = tokio::time::timeout(START_LIMIT, serves).await.context("it does not serve after a minute").flatten();
+        let outcome = tokio::time::timeout(START_LIMIT, serves)
+            .await
+            .context("it does not serve after a minute")
+            .flatten();
         if outcome.is_err() {
             // One that is ending gets the time to say why.
-            let _running = tokio::time::timeout(Duration::from_millis(500), self.child.wait()).await;
+            let _running =
+                tokio::time::timeout(Duration::from_millis(500), self.child.wait()).await;
             let _gone = self.child.kill().await;
         }
         outcome
@@ -97,17 +134,25 @@ impl Successor {
     /// Takes one update; `true` = the new process serves.
     async fn follow_once(&self, node: &Operator, limit: Duration) -> anyhow::Result<bool> {
         let (update, _) = self.channel.receive::<Update>(limit).await?;
-        node.consensus.applied_elsewhere(update.runtime_index, update.failover_index);
+        node.consensus
+            .applied_elsewhere(update.runtime_index, update.failover_index);
         node.runtime.overrides.adopt(update.overrides);
         let effective = node.runtime.effective();
-        node.dataplane.set_fences(failover::fences(&effective, update.renewal.or_else(|| node.failover.renewal())));
+        node.dataplane.set_fences(failover::fences(
+            &effective,
+            update.renewal.or_else(|| node.failover.renewal()),
+        ));
         self.channel.send(&InForce(effective.obeyed_index()), &[])?;
         Ok(update.serving)
     }
 
     fn tell_systemd(&self) {
-        let (Some(path), Some(pid)) = (env::var_os("NOTIFY_SOCKET"), self.child.id()) else { return };
-        if let Err(error) = UnixDatagram::unbound().and_then(|socket| socket.send_to(format!("MAINPID={pid}").as_bytes(), path)) {
+        let (Some(path), Some(pid)) = (env::var_os("NOTIFY_SOCKET"), self.child.id()) else {
+            return;
+        };
+        if let Err(error) = UnixDatagram::unbound()
+            .and_then(|socket| socket.send_to(format!("MAINPID={pid}").as_bytes(), path))
+        {
             tracing::error!(%error, "systemd does not learn of the new process");
         }
     }

@@ -28,7 +28,12 @@ pub(super) struct Family<'a> {
 
 impl Exposition {
     /// Begins a family.
-    pub(super) fn family<'a>(&'a mut self, name: &'a str, kind: MetricKind, help: &str) -> Family<'a> {
+    pub(super) fn family<'a>(
+        &'a mut self,
+        name: &'a str,
+        kind: MetricKind,
+        help: &str,
+    ) -> Family<'a> {
         let kind = match kind {
             MetricKind::Counter => "counter",
             MetricKind::Gauge => "gauge",
@@ -40,11 +45,20 @@ impl Exposition {
 
     /// Goes on with the family that was begun last.
     pub(super) fn resume<'a>(&'a mut self, name: &'a str) -> Family<'a> {
-        Family { text: &mut self.text, name }
+        Family {
+            text: &mut self.text,
+            name,
+        }
     }
 
     /// A family of one sample without labels.
-    pub(super) fn single(&mut self, name: &'static str, kind: MetricKind, help: &str, value: impl Display) {
+    pub(super) fn single(
+        &mut self,
+        name: &'static str,
+        kind: MetricKind,
+        help: &str,
+        value: impl Display,
+    ) {
         self.family(name, kind, help).sample(&[], value);
     }
 
@@ -54,7 +68,9 @@ impl Exposition {
     }
 
     fn push(&mut self, text: std::fmt::Arguments<'_>) {
-        self.text.write_fmt(text).expect("writing to a String does not fail");
+        self.text
+            .write_fmt(text)
+            .expect("writing to a String does not fail");
     }
 }
 
@@ -101,7 +117,9 @@ mod tests {
     fn labels_are_escaped() {
         let mut exposition = Exposition::default();
         exposition.single("up", MetricKind::Gauge, "whether it runs", 1);
-        exposition.family("rows_total", MetricKind::Counter, "rows").sample(&[("a", "x\"y\\z\n"), ("b", "c")], 2);
+        exposition
+            .family("rows_total", MetricKind::Counter, "rows")
+            .sample(&[("a", "x\"y\\z\n"), ("b", "c")], 2);
         assert_eq!(
             exposition.finish(),
             "# HELP up whether it runs\n# TYPE up gauge\nup 1\n# HELP rows_total rows\n# TYPE rows_total counter\nrows_total{a=\"x\\\"y\\\\z\\n\",b=\"c\"} 2\n"

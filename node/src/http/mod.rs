@@ -34,8 +34,12 @@ use crate::runtime::Runtime;
 use crate::stats::Statistics;
 
 /// Nobody says who he is here, and a request is a line and some headers.
-const GUESTS: GuestLimits =
-    GuestLimits { places: 512, first: Duration::from_secs(10), next: Some(Duration::from_secs(60)), bytes: 16 * 1024 };
+const GUESTS: GuestLimits = GuestLimits {
+    places: 512,
+    first: Duration::from_secs(10),
+    next: Some(Duration::from_secs(60)),
+    bytes: 16 * 1024,
+};
 
 /// What the answers are made of.
 #[derive(Clone)]
@@ -71,7 +75,10 @@ struct Door {
 impl Door {
     fn open(listener: TcpListener, life: Arc<Lifecycle>) -> io::Result<Self> {
         let local = listener.local_addr()?;
-        Ok(Self { doorway: Doorway::open_until(listener, GUESTS, async move { life.handed_over().await }), local })
+        Ok(Self {
+            doorway: Doorway::open_until(listener, GUESTS, async move { life.handed_over().await }),
+            local,
+        })
     }
 }
 
@@ -94,18 +101,30 @@ impl axum::serve::Listener for Door {
 
 /// Serves until the process ends.
 pub(crate) fn spawn(listener: std::net::TcpListener, facts: HealthFacts) -> anyhow::Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    std::thread::Builder::new().name("http".into()).spawn(move || {
-        runtime.block_on(async {
-            let served = match TcpListener::from_std(listener).and_then(|listener| Door::open(listener, facts.life.clone())) {
-                Ok(door) => axum::serve(door, router(facts).into_make_service_with_connect_info::<Peer>()).await,
-                Err(error) => Err(error),
-            };
-            if let Err(error) = served {
-                tracing::error!(%error, "the http listener ended");
-            }
-        });
-    })?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    std::thread::Builder::new()
+        .name("http".into())
+        .spawn(move || {
+            runtime.block_on(async {
+                let served = match TcpListener::from_std(listener)
+                    .and_then(|listener| Door::open(listener, facts.life.clone()))
+                {
+                    Ok(door) => {
+                        axum::serve(
+                            door,
+                            router(facts).into_make_service_with_connect_info::<Peer>(),
+                        )
+                        .await
+                    }
+                    Err(error) => Err(error),
+                };
+                if let Err(error) = served {
+                    tracing::error!(%error, "the http listener ended");
+                }
+            });
+        })?;
     Ok(())
 }
 
@@ -126,9 +145,17 @@ async fn livez() -> &'static str {
 }
 
 async fn readyz(State(facts): State<HealthFacts>) -> Response {
-    let stopped = facts.consensus.status().consensus_stopped.map(|reason| format!("consensus stopped: {reason}"));
-    let overridden = (!facts.runtime.effective().overrides.is_empty()).then(|| "local overrides are in force".into());
-    let degraded = overridden.or(stopped).or_else(|| facts.runtime.trouble()).or_else(|| fenced(&facts));
+    let stopped = facts
+        .consensus
+        .status()
+        .consensus_stopped
+        .map(|reason| format!("consensus stopped: {reason}"));
+    let overridden = (!facts.runtime.effective().overrides.is_empty())
+        .then(|| "local overrides are in force".into());
+    let degraded = overridden
+        .or(stopped)
+        .or_else(|| facts.runtime.trouble())
+        .or_else(|| fenced(&facts));
     readiness(facts.life.stage(), facts.runtime.unready(), degraded).into_response()
 }
 
@@ -141,26 +168,54 @@ async fn ready_for_writes(State(facts): State<HealthFacts>) -> Response {
 }
 
 fn fenced(facts: &HealthFacts) -> Option<String> {
-    failover::remaining_leases(facts).into_iter().find(|(_, left)| left.is_zero()).map(|(domain, _)| format!("{domain} is fenced"))
+    failover::remaining_leases(facts)
+        .into_iter()
+        .find(|(_, left)| left.is_zero())
+        .map(|(domain, _)| format!("{domain} is fenced"))
 }
 
 /// Health is for balancers anywhere; metrics tell more and stay on this machine unless the operator opens them.
-async fn show_metrics(State(facts): State<HealthFacts>, ConnectInfo(client): ConnectInfo<Peer>) -> Response {
+async fn show_metrics(
+    State(facts): State<HealthFacts>,
+    ConnectInfo(client): ConnectInfo<Peer>,
+) -> Response {
     if !(facts.open || is_loopback(client.0.ip())) {
-        return (StatusCode::FORBIDDEN, "metrics are for this machine only; listen.allow_insecure = true opens them\n").into_response();
+        return (
+            StatusCode::FORBIDDEN,
+            "metrics are for this machine only; listen.allow_insecure = true opens them\n",
+        )
+            .into_response();
     }
-    ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], metrics::render(&facts).await).into_response()
+    (
+        [(
+            header::CONTENT_TYPE,
+            "text/plain; version=0.0.4; charset=utf-8",
+        )],
+        metrics::render(&facts).await,
+    )
+        .into_response()
 }
 
 /// Whether load balancers should send traffic here. Never depends on the quorum, nor on whether something newer can be put in force: without
 /// them the node serves on with the configuration that it has (design.md section 2.3).
-fn readiness(stage: Stage, unready: Option<String>, degraded: Option<String>) -> (StatusCode, String) {
+fn readiness(
+    stage: Stage,
+    unready: Option<String>,
+    degraded: Option<String>,
+) -> (StatusCode, String) {
     match (stage, unready, degraded) {
-        (Stage::Draining | Stage::Stopping, _, _) => (StatusCode::SERVICE_UNAVAILABLE, "draining\n".into()),
+        (Stage::Draining | Stage::Stopping, _, _) => {
+            (StatusCode::SERVICE_UNAVAILABLE, "draining\n".into())
+        }
         (Stage::Paused, _, _) => (StatusCode::SERVICE_UNAVAILABLE, "paused\n".into()),
         (Stage::Starting, reason, _) => {
-            let reason = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
-            (StatusCode::SERVICE_UNAVAILABLE, format!("starting{reason}\n"))
+            let reason = reason
+                .map(|reason| format!(": {reason}"))
+                .unwrap_or_default();
+            (
+                StatusCode::SERVICE_UNAVAILABLE,
+                format!("starting{reason}\n"),
+            )
         }
         (Stage::Serving, _, Some(reason)) => (StatusCode::OK, format!("degraded: {reason}\n")),
         (Stage::Serving, _, None) | (Stage::HandedOver, _, _) => (StatusCode::OK, "ok\n".into()),
@@ -174,15 +229,37 @@ mod tests {
     #[test]
     fn readiness_says_why() {
         for (stage, unready, degraded, code, body) in [
-            (Stage::Starting, Some("mysql a:3306 has not been probed"), None, 503, "starting: mysql a:3306 has not been probed\n"),
+            (
+                Stage::Starting,
+                Some("mysql a:3306 has not been probed"),
+                None,
+                503,
+                "starting: mysql a:3306 has not been probed\n",
+            ),
             (Stage::Starting, None, None, 503, "starting\n"),
             (Stage::Serving, None, None, 200, "ok\n"),
             // A server that is added later does not take the node out of service.
-            (Stage::Serving, Some("mysql b:3306 has not been probed"), None, 200, "ok\n"),
-            (Stage::Serving, None, Some("disk full"), 200, "degraded: disk full\n"),
+            (
+                Stage::Serving,
+                Some("mysql b:3306 has not been probed"),
+                None,
+                200,
+                "ok\n",
+            ),
+            (
+                Stage::Serving,
+                None,
+                Some("disk full"),
+                200,
+                "degraded: disk full\n",
+            ),
             (Stage::Draining, None, Some("disk full"), 503, "draining\n"),
         ] {
-            let answer = readiness(stage, unready.map(str::to_owned), degraded.map(str::to_owned));
+            let answer = readiness(
+                stage,
+                unready.map(str::to_owned),
+                degraded.map(str::to_owned),
+            );
             assert_eq!((answer.0.as_u16(), answer.1.as_str()), (code, body));
         }
     }

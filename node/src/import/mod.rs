@@ -58,33 +58,53 @@ pub(crate) enum ImportError {
     Damaged(String),
     #[error("cannot read from the admin port: {0}")]
     AdminPort(Box<mysql_async::Error>),
-    #[error("the source has no table mysql_servers: it is not ProxySQL's, or the account is not an admin account")]
+    #[error(
+        "the source has no table mysql_servers: it is not ProxySQL's, or the account is not an admin account"
+    )]
     NotProxysql,
-    #[error("the configuration changed each time that it was read; stop the tools that change it and try again")]
+    #[error(
+        "the configuration changed each time that it was read; stop the tools that change it and try again"
+    )]
     Unsteady,
 }
 
 impl Import {
     /// Whether the operator must accept the report before the document is applied.
     pub(crate) fn needs_consent(&self) -> bool {
-        self.findings.iter().any(|finding| finding.class <= FindingClass::NotSupported)
+        self.findings
+            .iter()
+            .any(|finding| finding.class <= FindingClass::NotSupported)
     }
 
     /// Leaves out a table or a variable, with its findings; `false` if there is none of that name.
     pub(crate) fn skip(&mut self, name: &str) -> bool {
-        let reported = self.findings.extract_if(.., |finding| finding.subject == name).count() > 0;
-        self.document.tables.remove(name).is_some() || self.document.variables.remove(name).is_some() || reported
+        let reported = self
+            .findings
+            .extract_if(.., |finding| finding.subject == name)
+            .count()
+            > 0;
+        self.document.tables.remove(name).is_some()
+            || self.document.variables.remove(name).is_some()
+            || reported
     }
 
     fn report(&mut self, class: FindingClass, subject: &str, explanation: impl Into<String>) {
-        self.findings.push(Finding { class, subject: subject.to_owned(), explanation: explanation.into() });
+        self.findings.push(Finding {
+            class,
+            subject: subject.to_owned(),
+            explanation: explanation.into(),
+        });
     }
 
     /// Takes a variable if its value is valid here.
     fn set(&mut self, name: &str, value: String) {
         match Schema::newest().check_variable(name, &value) {
             Ok(()) => drop(self.document.variables.insert(name.to_owned(), value)),
-            Err(why) => self.report(FindingClass::NeedsDecision, name, format!("left out: {why}")),
+            Err(why) => self.report(
+                FindingClass::NeedsDecision,
+                name,
+                format!("left out: {why}"),
+            ),
         }
     }
 
@@ -110,7 +130,13 @@ impl FindingClass {
 
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}: {}", self.class.as_str(), self.subject, self.explanation)
+        write!(
+            f,
+            "{}: {}: {}",
+            self.class.as_str(),
+            self.subject,
+            self.explanation
+        )
     }
 }
 
@@ -119,7 +145,11 @@ impl Import {
     /// The document, then class and subject of each finding.
     fn summary(&self) -> String {
         let mut text = crate::document::yaml::write(&self.document);
-        text.extend(self.findings.iter().map(|finding| format!("{}: {}\n", finding.class.as_str(), finding.subject)));
+        text.extend(
+            self.findings
+                .iter()
+                .map(|finding| format!("{}: {}\n", finding.class.as_str(), finding.subject)),
+        );
         text
     }
 }

@@ -73,7 +73,11 @@ struct BoardEntry {
 
 impl Board {
     pub(super) fn new() -> Self {
-        Self { state: Mutex::default(), reports: broadcast::Sender::new(REPORTS), publication: Notify::new() }
+        Self {
+            state: Mutex::default(),
+            reports: broadcast::Sender::new(REPORTS),
+            publication: Notify::new(),
+        }
     }
 
     /// Takes over `targets`. Returns those that are new or changed, each with what wakes its task.
@@ -92,11 +96,27 @@ impl Board {
                 }
             };
             state.servers.insert(server.clone(), entry);
-            target.domains.iter().for_each(|domain| state.members.entry(*domain).or_default().push(server.clone()));
+            target.domains.iter().for_each(|domain| {
+                state
+                    .members
+                    .entry(*domain)
+                    .or_default()
+                    .push(server.clone())
+            });
         }
-        state.searches.retain(|domain, _| state.members.contains_key(domain));
-        state.hosts = targets.keys().map(|(_, address)| &address.host).collect::<HashSet<_>>().len();
-        state.silent = state.servers.values().filter(|entry| entry.record.is_silent()).count();
+        state
+            .searches
+            .retain(|domain, _| state.members.contains_key(domain));
+        state.hosts = targets
+            .keys()
+            .map(|(_, address)| &address.host)
+            .collect::<HashSet<_>>()
+            .len();
+        state.silent = state
+            .servers
+            .values()
+            .filter(|entry| entry.record.is_silent())
+            .count();
         self.publish_soon(state, ObservedChange::Status, Instant::now());
         changed
     }
@@ -105,39 +125,65 @@ impl Board {
     pub(super) fn record(&self, target: &Arc<Target>, result: ProbeResult) -> FollowUp {
         let state = &mut *self.state.lock();
         let (servers, now) = (state.servers.len(), result.started + result.took);
-        let Some(entry) = state.servers.get_mut(&target.server).filter(|entry| Arc::ptr_eq(&entry.target, target)) else {
+        let Some(entry) = state
+            .servers
+            .get_mut(&target.server)
+            .filter(|entry| Arc::ptr_eq(&entry.target, target))
+        else {
             return FollowUp::default();
         };
         state.stats.add(target, &result);
         entry.history.add(target, &result, servers);
-        let (is_role, cause, sign) = (matches!(result.check, Check::Role(_)), result.cause, result.sign());
+        let (is_role, cause, sign) = (
+            matches!(result.check, Check::Role(_)),
+            result.cause,
+            result.sign(),
+        );
         let record = &mut entry.record;
-        let (old_vote, was_silent, was_writable) = (record.vote(), record.is_silent(), record.is_writable());
+        let (old_vote, was_silent, was_writable) =
+            (record.vote(), record.is_silent(), record.is_writable());
         let change = record.on_probe(target, result);
-        let (vote, is_silent, is_writable) = (record.vote().unwrap_or_default(), record.is_silent(), record.is_writable());
+        let (vote, is_silent, is_writable) = (
+            record.vote().unwrap_or_default(),
+            record.is_silent(),
+            record.is_writable(),
+        );
         let reconnect = is_role && record.is_unconfirmed();
 
         if was_silent != is_silent {
             state.count_silent(state.silent + usize::from(is_silent) - usize::from(was_silent));
         }
         if was_writable != is_writable {
-            target.domains.iter().for_each(|domain| state.update_search(*domain, now));
+            target
+                .domains
+                .iter()
+                .for_each(|domain| state.update_search(*domain, now));
         }
         self.publish_soon(state, change, now);
         let is_news = change == ObservedChange::Opinion;
         if is_role && (is_news || matches!(cause, Cause::Request | Cause::Recheck)) {
             // There may be no receiver.
-            let _ = self.reports.send(ProbeNotice { server: target.server.clone(), changed: is_news && old_vote.is_some() });
+            let _ = self.reports.send(ProbeNotice {
+                server: target.server.clone(),
+                changed: is_news && old_vote.is_some(),
+            });
         }
         let recheck = match sign {
-            _ if is_role => vote == Vote::Suspect || is_news && cause != Cause::Recheck && !vote.is_down(),
+            _ if is_role => {
+                vote == Vote::Suspect || is_news && cause != Cause::Recheck && !vote.is_down()
+            }
             // Another check contradicts the vote.
             None => target.role.is_some() && vote.is_down(),
             Some(sign) => target.role.is_some() && vote == Vote::Up && sign != Sign::Answered,
         };
         let is_searching = |domain| state.searches.get(domain).is_some_and(|until| now < *until);
-        let search = matches!(vote, Vote::Up | Vote::Starting | Vote::DownRefused) && target.domains.iter().any(is_searching);
-        FollowUp { recheck, reconnect, search }
+        let search = matches!(vote, Vote::Up | Vote::Starting | Vote::DownRefused)
+            && target.domains.iter().any(is_searching);
+        FollowUp {
+            recheck,
+            reconnect,
+            search,
+        }
     }
 
     /// Placing servers takes time in proportion to their number, so changes are collected for as long.
@@ -161,7 +207,9 @@ impl Board {
             let planned = self.state.lock().publish_at;
             match planned {
                 None => self.publication.notified().await,
-                Some(at) if Instant::now() < at => drop(timeout_at(at, self.publication.notified()).await),
+                Some(at) if Instant::now() < at => {
+                    drop(timeout_at(at, self.publication.notified()).await)
+                }
                 Some(_) => {
                     self.state.lock().publish_at = None;
                     placement.send_replace(self.observations());
@@ -173,7 +221,11 @@ impl Board {
     fn observations(&self) -> Observations {
         let (state, now) = (self.state.lock(), Instant::now());
         let mut all = Observations::with_capacity(state.servers.len());
-        all.extend(state.servers.iter().filter_map(|(server, entry)| Some((server.clone(), state.observation(entry, now)?))));
+        all.extend(
+            state.servers.iter().filter_map(|(server, entry)| {
+                Some((server.clone(), state.observation(entry, now)?))
+            }),
+        );
         all
     }
 
@@ -197,14 +249,27 @@ impl Board {
     }
 
     pub(super) fn log_table(&self, table: &str) -> Vec<Vec<SqlValue>> {
-        let Some((prefix, check)) = table.trim_end_matches("_log").split_once("_server_") else { return Vec::new() };
-        let protocol = if prefix == "mysql" { Protocol::Mysql } else { Protocol::Pgsql };
+        let Some((prefix, check)) = table.trim_end_matches("_log").split_once("_server_") else {
+            return Vec::new();
+        };
+        let protocol = if prefix == "mysql" {
+            Protocol::Mysql
+        } else {
+            Protocol::Pgsql
+        };
         let state = self.state.lock();
-        let servers = state.servers.iter().filter(|(server, _)| server.0 == protocol);
-        let mut logs: Vec<_> = servers.map(|((_, address), entry)| (address.clone(), entry.history.rows(check))).collect();
+        let servers = state
+            .servers
+            .iter()
+            .filter(|(server, _)| server.0 == protocol);
+        let mut logs: Vec<_> = servers
+            .map(|((_, address), entry)| (address.clone(), entry.history.rows(check)))
+            .collect();
         drop(state);
         logs.sort_by(|a, b| a.0.cmp(&b.0));
-        logs.iter().flat_map(|(address, rows)| rows.iter().map(|row| row.values(address))).collect()
+        logs.iter()
+            .flat_map(|(address, rows)| rows.iter().map(|row| row.values(address)))
+            .collect()
     }
 }
 
@@ -218,7 +283,10 @@ impl State {
         let was_isolated = self.is_isolated();
         self.silent = silent;
         if self.is_isolated() {
-            tracing::error!(servers = silent, "this node reaches no server and abstains from all votes; check its network");
+            tracing::error!(
+                servers = silent,
+                "this node reaches no server and abstains from all votes; check its network"
+            );
         } else if was_isolated {
             tracing::info!("this node reaches a server again and votes");
             for entry in self.servers.values_mut() {
@@ -229,7 +297,13 @@ impl State {
     }
 
     fn update_search(&mut self, domain: DomainId, now: Instant) {
-        let members = || self.members.get(&domain).into_iter().flatten().filter_map(|server| self.servers.get(server));
+        let members = || {
+            self.members
+                .get(&domain)
+                .into_iter()
+                .flatten()
+                .filter_map(|server| self.servers.get(server))
+        };
         if members().any(|entry| entry.record.is_writable()) {
             self.searches.remove(&domain);
         } else {
@@ -240,7 +314,14 @@ impl State {
 
     fn observation(&self, entry: &BoardEntry, now: Instant) -> Option<Observation> {
         let observation = entry.record.observation(&entry.target, now)?;
-        Some(if self.is_isolated() { Observation { vote: Vote::Abstain, ..observation } } else { observation })
+        Some(if self.is_isolated() {
+            Observation {
+                vote: Vote::Abstain,
+                ..observation
+            }
+        } else {
+            observation
+        })
     }
 }
 
@@ -253,6 +334,11 @@ impl BoardEntry {
             (entry.record, entry.history)
         });
         let (record, history) = kept.unwrap_or_default();
-        Self { target: Arc::clone(target), requests: Arc::default(), record, history }
+        Self {
+            target: Arc::clone(target),
+            requests: Arc::default(),
+            record,
+            history,
+        }
     }
 }

@@ -90,7 +90,14 @@ impl Check {
 
     /// All checks of a server, the main one first.
     pub(super) fn all(target: &Target) -> impl Iterator<Item = Self> {
-        [target.role.map(Self::Role), Some(Self::Ping), target.lag.then_some(Self::Lag), Some(Self::Connect)].into_iter().flatten()
+        [
+            target.role.map(Self::Role),
+            Some(Self::Ping),
+            target.lag.then_some(Self::Lag),
+            Some(Self::Connect),
+        ]
+        .into_iter()
+        .flatten()
     }
 
     pub(super) fn schedule(self, target: &Target) -> Schedule {
@@ -135,22 +142,48 @@ impl Failure {
     const MAX_TEXT: usize = 600;
 
     pub(super) fn new(sign: Sign, text: &str) -> Self {
-        Self { text: text.chars().take(Self::MAX_TEXT).collect(), sign }
+        Self {
+            text: text.chars().take(Self::MAX_TEXT).collect(),
+            sign,
+        }
     }
 
     /// Says what to do about an error that the server answered with, if it is about privileges.
     pub(super) fn needing(grant: &str, error: ConnectError) -> Self {
-        let is_denied = matches!(server_error(&error), Some(ServerError { code: 1044 | 1142 | 1227, .. }));
+        let is_denied = matches!(
+            server_error(&error),
+            Some(ServerError {
+                code: 1044 | 1142 | 1227,
+                ..
+            })
+        );
         let failure = Self::from(error);
-        if is_denied { Self { text: format!("{}; grant {grant} to the monitor's user", failure.text), ..failure } } else { failure }
+        if is_denied {
+            Self {
+                text: format!("{}; grant {grant} to the monitor's user", failure.text),
+                ..failure
+            }
+        } else {
+            failure
+        }
     }
 }
 
 impl From<ConnectError> for Failure {
     fn from(error: ConnectError) -> Self {
         let text = match server_error(&error) {
-            Some(ServerError { code: 0, sqlstate, message, .. }) => format!("{}: {message}", String::from_utf8_lossy(sqlstate)),
-            Some(ServerError { code, sqlstate, message, .. }) => format!("{code} ({}): {message}", String::from_utf8_lossy(sqlstate)),
+            Some(ServerError {
+                code: 0,
+                sqlstate,
+                message,
+                ..
+            }) => format!("{}: {message}", String::from_utf8_lossy(sqlstate)),
+            Some(ServerError {
+                code,
+                sqlstate,
+                message,
+                ..
+            }) => format!("{code} ({}): {message}", String::from_utf8_lossy(sqlstate)),
             None => error.to_string(),
         };
         let sign = match &error {
@@ -187,7 +220,8 @@ fn sign_of_answer(error: &ServerError) -> Sign {
 fn sign_of_socket(error: &io::Error) -> Sign {
     use ErrorKind::*;
     match error.kind() {
-        ConnectionRefused | ConnectionReset | ConnectionAborted | BrokenPipe | UnexpectedEof | NotConnected => Sign::Refused,
+        ConnectionRefused | ConnectionReset | ConnectionAborted | BrokenPipe | UnexpectedEof
+        | NotConnected => Sign::Refused,
         // The file of a Unix socket.
         NotFound if error.raw_os_error().is_some() => Sign::Refused,
         TimedOut | HostUnreachable | NetworkUnreachable | NetworkDown => Sign::Silent,

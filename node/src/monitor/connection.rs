@@ -24,7 +24,12 @@ pub(super) struct MonitorConnection {
 }
 
 impl Probe for MonitorConnection {
-    async fn ask(&mut self, check: Check, cause: Cause, deadline: Instant) -> Result<CheckAnswer, Failure> {
+    async fn ask(
+        &mut self,
+        check: Check,
+        cause: Cause,
+        deadline: Instant,
+    ) -> Result<CheckAnswer, Failure> {
         if cause != Cause::Schedule {
             self.replication.expire();
         }
@@ -37,8 +42,19 @@ impl Probe for MonitorConnection {
         // Boxed, as the state of a login would make every probe several times larger.
         let connection = Box::pin(self.connect()).await?;
         // A server that has just accepted a login is not absent.
-        let alive = |failure: Failure| if failure.sign == Sign::Refused { Failure { sign: Sign::Answered, ..failure } } else { failure };
-        self.ask_on(connection, check, deadline).await.map_err(alive)
+        let alive = |failure: Failure| {
+            if failure.sign == Sign::Refused {
+                Failure {
+                    sign: Sign::Answered,
+                    ..failure
+                }
+            } else {
+                failure
+            }
+        };
+        self.ask_on(connection, check, deadline)
+            .await
+            .map_err(alive)
     }
 
     fn close(&mut self) {
@@ -59,8 +75,17 @@ impl MonitorConnection {
     }
 
     async fn connect(&mut self) -> Result<ProbeConnection, ConnectError> {
-        let Target { server: (protocol, address), tls, settings, .. } = &*self.target;
-        let server = ProbedServer { protocol: *protocol, address: address.clone(), tls: tls.clone() };
+        let Target {
+            server: (protocol, address),
+            tls,
+            settings,
+            ..
+        } = &*self.target;
+        let server = ProbedServer {
+            protocol: *protocol,
+            address: address.clone(),
+            tls: tls.clone(),
+        };
         let mut connection = self.connector.connect(&server, &settings.account).await?;
         self.replication.expire();
         self.recovery.expire();
@@ -75,17 +100,32 @@ impl MonitorConnection {
     }
 
     /// Keeps the connection if it has answered.
-    async fn ask_on(&mut self, mut connection: ProbeConnection, check: Check, deadline: Instant) -> Result<CheckAnswer, Failure> {
-        let server = &mut Querier { protocol: self.target.server.0, connection: &mut connection, abandoned: &mut self.abandoned };
+    async fn ask_on(
+        &mut self,
+        mut connection: ProbeConnection,
+        check: Check,
+        deadline: Instant,
+    ) -> Result<CheckAnswer, Failure> {
+        let server = &mut Querier {
+            protocol: self.target.server.0,
+            connection: &mut connection,
+            abandoned: &mut self.abandoned,
+        };
         let answer = match (check, server.protocol) {
             (Check::Connect, _) => CheckAnswer::Connected,
             (Check::Ping, _) => CheckAnswer::Ping(connection.ping().await?),
             (Check::Role(_), Protocol::Pgsql) => self.recovery.role(server).await?,
-            (Check::Role(RoleCheck::ReadOnly(flags)), Protocol::Mysql) => self.replication.role(server, flags, deadline).await?,
+            (Check::Role(RoleCheck::ReadOnly(flags)), Protocol::Mysql) => {
+                self.replication.role(server, flags, deadline).await?
+            }
             (Check::Role(RoleCheck::Galera), Protocol::Mysql) => galera::role(server).await?,
             (Check::Role(RoleCheck::Group), Protocol::Mysql) => group::role(server).await?,
             (Check::Lag, Protocol::Pgsql) => self.recovery.lag(server).await?,
-            (Check::Lag, Protocol::Mysql) => self.replication.lag(server, self.target.settings.heartbeat.as_deref()).await?,
+            (Check::Lag, Protocol::Mysql) => {
+                self.replication
+                    .lag(server, self.target.settings.heartbeat.as_deref())
+                    .await?
+            }
         };
         self.open = Some(connection);
         Ok(answer)
@@ -98,7 +138,9 @@ fn setup(target: &Target) -> impl Iterator<Item = String> + use<> {
     let idle = target.settings.wait_timeout.map(|limit| limit.as_secs());
     let lock = target.settings.lag.timeout.as_millis().div_ceil(1000);
     let timeouts = match (target.server.0, idle) {
-        (Protocol::Mysql, Some(idle)) => Some(format!("SET lock_wait_timeout = {lock}, wait_timeout = {idle}")),
+        (Protocol::Mysql, Some(idle)) => Some(format!(
+            "SET lock_wait_timeout = {lock}, wait_timeout = {idle}"
+        )),
         (Protocol::Mysql, None) => Some(format!("SET lock_wait_timeout = {lock}")),
         // The setting came with PostgreSQL 14.
         (Protocol::Pgsql, Some(idle)) => Some(format!(
@@ -106,5 +148,7 @@ fn setup(target: &Target) -> impl Iterator<Item = String> + use<> {
         )),
         (Protocol::Pgsql, None) => None,
     };
-    timeouts.into_iter().chain((target.role == Some(RoleCheck::Galera)).then(|| galera::SETUP.into()))
+    timeouts
+        .into_iter()
+        .chain((target.role == Some(RoleCheck::Galera)).then(|| galera::SETUP.into()))
 }

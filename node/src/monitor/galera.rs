@@ -20,32 +20,57 @@ const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('read_onl
 pub(super) async fn role(server: &mut Querier<'_>) -> Result<CheckAnswer, Failure> {
     let (status, variables) = (server.query(STATUS).await?, server.query(VARIABLES).await?);
     let answer = pivot(status.rows.into_iter().chain(variables.rows));
-    Ok(CheckAnswer::Role(ServerFacts::Galera(facts(ProbeRow::first(&answer)?)?), None))
+    Ok(CheckAnswer::Role(
+        ServerFacts::Galera(facts(ProbeRow::first(&answer)?)?),
+        None,
+    ))
 }
 
 fn facts(row: ProbeRow<'_>) -> Result<GaleraFacts, Failure> {
-    let primary = row.required("wsrep_cluster_status", ProbeRow::text)?.eq_ignore_ascii_case("Primary");
+    let primary = row
+        .required("wsrep_cluster_status", ProbeRow::text)?
+        .eq_ignore_ascii_case("Primary");
     let options = row.text("wsrep_provider_options").unwrap_or_default();
-    let option =
-        |name: &str| options.split(';').filter_map(|pair| pair.split_once('=')).find(|pair| pair.0.trim() == name)?.1.trim().parse().ok();
+    let option = |name: &str| {
+        options
+            .split(';')
+            .filter_map(|pair| pair.split_once('='))
+            .find(|pair| pair.0.trim() == name)?
+            .1
+            .trim()
+            .parse()
+            .ok()
+    };
     Ok(GaleraFacts {
-        cluster_uuid: row.text("wsrep_cluster_state_uuid").filter(|uuid| !uuid.trim_matches(['0', '-']).is_empty()).map(String::from),
+        cluster_uuid: row
+            .text("wsrep_cluster_state_uuid")
+            .filter(|uuid| !uuid.trim_matches(['0', '-']).is_empty())
+            .map(String::from),
         primary,
         ready: row.required("wsrep_ready", ProbeRow::flag)?,
         // A server that was started without its provider has no state, and is not primary.
-        local_state: row.required("wsrep_local_state", ProbeRow::number).or_else(|failure| if primary { Err(failure) } else { Ok(0) })?,
-        conf_id: row.number("wsrep_cluster_conf_id").filter(|id| *id != u64::MAX),
+        local_state: row
+            .required("wsrep_local_state", ProbeRow::number)
+            .or_else(|failure| if primary { Err(failure) } else { Ok(0) })?,
+        conf_id: row
+            .number("wsrep_cluster_conf_id")
+            .filter(|id| *id != u64::MAX),
         cluster_size: row.required("wsrep_cluster_size", ProbeRow::number)?,
         read_only: row.required("read_only", ProbeRow::flag)?,
         desync: row.required("wsrep_desync", ProbeRow::flag)?,
         rejects_queries: row.required("wsrep_reject_queries", ProbeRow::text)? != "NONE",
         donor_rejects_queries: row.required("wsrep_sst_donor_rejects_queries", ProbeRow::flag)?,
-        maintenance: row.text("pxc_maint_mode").is_some_and(|mode| mode != "DISABLED"),
+        maintenance: row
+            .text("pxc_maint_mode")
+            .is_some_and(|mode| mode != "DISABLED"),
         recv_queue: row.number("wsrep_local_recv_queue").unwrap_or(0),
         recv_queue_max: row.number("wsrep_local_recv_queue_max").unwrap_or(0),
         segment: option("gmcast.segment").unwrap_or(0),
         weight: option("pc.weight").unwrap_or(1),
-        position: row.number("wsrep_last_committed").filter(|number| *number != u64::MAX).map(Position::Seqno),
+        position: row
+            .number("wsrep_last_committed")
+            .filter(|number| *number != u64::MAX)
+            .map(Position::Seqno),
     })
 }
 
@@ -67,18 +92,31 @@ mod tests {
         assert!(read(REQUIRED).is_ok());
         for pair in REQUIRED.split_whitespace() {
             let name = pair.split('=').next().unwrap();
-            for answer in [REQUIRED.replace(pair, ""), format!("{name}=NULL {REQUIRED}")] {
+            for answer in [
+                REQUIRED.replace(pair, ""),
+                format!("{name}=NULL {REQUIRED}"),
+            ] {
                 let failure = read(&answer).unwrap_err();
-                assert!(failure.sign == Sign::Answered && failure.text.ends_with(name), "{failure:?}");
+                assert!(
+                    failure.sign == Sign::Answered && failure.text.ends_with(name),
+                    "{failure:?}"
+                );
             }
         }
     }
 
     #[test]
     fn scripted_pxc_maintenance_mode_and_provider_options_are_read() {
-        for (mode, maintenance) in [("DISABLED", false), ("MAINTENANCE", true), ("SHUTDOWN", true)] {
+        for (mode, maintenance) in [
+            ("DISABLED", false),
+            ("MAINTENANCE", true),
+            ("SHUTDOWN", true),
+        ] {
             let facts = read(&format!("pxc_maint_mode={mode} wsrep_provider_options=a=1;gmcast.segment=2;pc.weight=5 {REQUIRED}")).unwrap();
-            assert_eq!((facts.maintenance, facts.segment, facts.weight), (maintenance, 2, 5));
+            assert_eq!(
+                (facts.maintenance, facts.segment, facts.weight),
+                (maintenance, 2, 5)
+            );
         }
     }
 
@@ -87,6 +125,9 @@ mod tests {
         let outside = "wsrep_cluster_status=Disconnected wsrep_local_state=NULL wsrep_cluster_conf_id=18446744073709551615 \
             wsrep_cluster_state_uuid=00000000-0000-0000-0000-000000000000";
         let facts = read(&format!("{outside} {REQUIRED}")).unwrap();
-        assert_eq!((facts.primary, facts.conf_id, facts.cluster_uuid), (false, None, None));
+        assert_eq!(
+            (facts.primary, facts.conf_id, facts.cluster_uuid),
+            (false, None, None)
+        );
     }
 }

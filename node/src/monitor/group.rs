@@ -22,17 +22,24 @@ pub(super) async fn role(server: &mut Querier<'_>) -> Result<CheckAnswer, Failur
     match server.query(STATEMENT).await {
         Ok(answer) => Ok(CheckAnswer::Role(ServerFacts::Group(facts(&answer)?), None)),
         // It is certainly no member, and must lose the role that it had.
-        Err(error) if server_error(&error).is_some_and(|error| error.code == UNKNOWN_VARIABLE) => Ok(CheckAnswer::Role(
-            ServerFacts::Group(GroupFacts::default()),
-            Some(format!("the plugin group_replication is not loaded: {error}")),
-        )),
+        Err(error) if server_error(&error).is_some_and(|error| error.code == UNKNOWN_VARIABLE) => {
+            Ok(CheckAnswer::Role(
+                ServerFacts::Group(GroupFacts::default()),
+                Some(format!(
+                    "the plugin group_replication is not loaded: {error}"
+                )),
+            ))
+        }
         Err(error) => Err(Failure::needing("SELECT ON performance_schema.*", error)),
     }
 }
 
 fn facts(answer: &QueryRows) -> Result<GroupFacts, Failure> {
     let first = ProbeRow::first(answer)?;
-    let (id, read_only) = (first.required("server_uuid", ProbeRow::text)?, first.required("read_only", ProbeRow::flag)?);
+    let (id, read_only) = (
+        first.required("server_uuid", ProbeRow::text)?,
+        first.required("read_only", ProbeRow::flag)?,
+    );
     let own = ProbeRow::all(answer).find(|row| row.text("MEMBER_ID") == Some(id));
     let view = |row: ProbeRow<'_>| {
         let (incarnation, counter) = row.text("VIEW_ID")?.split_once(':')?;
@@ -43,14 +50,23 @@ fn facts(answer: &QueryRows) -> Result<GroupFacts, Failure> {
         group_name: first.text("group_name").map(String::from),
         state,
         // MySQL 5.7 has no roles.
-        primary: own.and_then(|row| row.text("MEMBER_ROLE")).map_or(state == MemberState::Online && !read_only, |role| role == "PRIMARY"),
+        primary: own
+            .and_then(|row| row.text("MEMBER_ROLE"))
+            .map_or(state == MemberState::Online && !read_only, |role| {
+                role == "PRIMARY"
+            }),
         single_primary: first.required("single_primary", ProbeRow::flag)?,
         view: own.and_then(view),
         id: id.into(),
-        members: ProbeRow::all(answer).filter_map(member).take(MAX_MEMBERS).collect(),
+        members: ProbeRow::all(answer)
+            .filter_map(member)
+            .take(MAX_MEMBERS)
+            .collect(),
         read_only,
         offline_mode: first.required("offline_mode", ProbeRow::flag)?,
-        applier_queue: own.and_then(|row| row.number("COUNT_TRANSACTIONS_REMOTE_IN_APPLIER_QUEUE")).unwrap_or(0),
+        applier_queue: own
+            .and_then(|row| row.number("COUNT_TRANSACTIONS_REMOTE_IN_APPLIER_QUEUE"))
+            .unwrap_or(0),
     })
 }
 

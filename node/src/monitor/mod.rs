@@ -62,7 +62,10 @@ pub(crate) struct Monitor {
 
 impl Monitor {
     /// Starts checking `targets`, whatever they become. The receiver fires when servers have to be placed anew. Needs a tokio runtime.
-    pub(crate) fn start(targets: watch::Receiver<Arc<Targets>>, prober: Prober) -> (Self, watch::Receiver<Observations>) {
+    pub(crate) fn start(
+        targets: watch::Receiver<Arc<Targets>>,
+        prober: Prober,
+    ) -> (Self, watch::Receiver<Observations>) {
         Self::start_with(targets, Phase::of_wall_clock(), move |rounds| {
             AbortOnDrop::spawn_on(&prober, |connector| {
                 let connection = MonitorConnection::new(connector, Arc::clone(&rounds.target));
@@ -78,9 +81,21 @@ impl Monitor {
     ) -> (Self, watch::Receiver<Observations>) {
         let (board, phase) = (Arc::new(Board::new()), Arc::new(phase));
         let (placement, observed) = watch::channel(Observations::new());
-        let supervisor = AbortOnDrop::spawn(supervise(targets, Arc::clone(&board), Arc::clone(&phase), spawn));
+        let supervisor = AbortOnDrop::spawn(supervise(
+            targets,
+            Arc::clone(&board),
+            Arc::clone(&phase),
+            spawn,
+        ));
         let publisher = AbortOnDrop::spawn(Arc::clone(&board).publish(placement));
-        (Self { board, phase, _tasks: Arc::new([supervisor, publisher]) }, observed)
+        (
+            Self {
+                board,
+                phase,
+                _tasks: Arc::new([supervisor, publisher]),
+            },
+            observed,
+        )
     }
 
     /// One observation as of now.
@@ -137,7 +152,13 @@ async fn supervise(
         let wanted = Arc::clone(&targets.borrow_and_update());
         tasks.retain(|server, _| wanted.contains_key(server));
         for (number, (target, requests)) in (0..).zip(board.follow(&wanted)) {
-            let rounds = Rounds { target, requests, board: Arc::clone(&board), phase: Arc::clone(&phase), wait: START_GAP * number };
+            let rounds = Rounds {
+                target,
+                requests,
+                board: Arc::clone(&board),
+                phase: Arc::clone(&phase),
+                wait: START_GAP * number,
+            };
             tasks.insert(rounds.target.server.clone(), spawn(rounds));
         }
         if targets.changed().await.is_err() {

@@ -42,29 +42,57 @@ impl Recovery {
         if self.refusal.is_none() {
             match server.query(STATEMENT).await {
                 Err(error) if is_unsupported(&error) => {
-                    self.refusal = Some(format!("cannot read timeline and positions: {}", Failure::from(error).text));
+                    self.refusal = Some(format!(
+                        "cannot read timeline and positions: {}",
+                        Failure::from(error).text
+                    ));
                 }
-                answer => return Ok(CheckAnswer::Role(ServerFacts::Pgsql(self.read(ProbeRow::first(&answer?)?, Instant::now())?.0), None)),
+                answer => {
+                    return Ok(CheckAnswer::Role(
+                        ServerFacts::Pgsql(
+                            self.read(ProbeRow::first(&answer?)?, Instant::now())?.0,
+                        ),
+                        None,
+                    ));
+                }
             }
         }
-        let in_recovery = ProbeRow::first(&server.query(RECOVERY_ONLY).await?)?.required("in_recovery", ProbeRow::flag)?;
-        Ok(CheckAnswer::Role(ServerFacts::Pgsql(PgsqlFacts { in_recovery, ..PgsqlFacts::default() }), self.refusal.clone()))
+        let in_recovery = ProbeRow::first(&server.query(RECOVERY_ONLY).await?)?
+            .required("in_recovery", ProbeRow::flag)?;
+        Ok(CheckAnswer::Role(
+            ServerFacts::Pgsql(PgsqlFacts {
+                in_recovery,
+                ..PgsqlFacts::default()
+            }),
+            self.refusal.clone(),
+        ))
     }
 
     pub(super) async fn lag(&mut self, server: &mut Querier<'_>) -> Result<CheckAnswer, Failure> {
         let answer = server.query(STATEMENT).await?;
-        Ok(CheckAnswer::Lag(self.read(ProbeRow::first(&answer)?, Instant::now())?.1))
+        Ok(CheckAnswer::Lag(
+            self.read(ProbeRow::first(&answer)?, Instant::now())?.1,
+        ))
     }
 
     /// The facts, and the lag in seconds.
-    fn read(&mut self, row: ProbeRow<'_>, now: Instant) -> Result<(PgsqlFacts, Option<u64>), Failure> {
+    fn read(
+        &mut self,
+        row: ProbeRow<'_>,
+        now: Instant,
+    ) -> Result<(PgsqlFacts, Option<u64>), Failure> {
         let facts = facts(row)?;
-        let streams = facts.sources.as_ref().is_none_or(|sources| sources.iter().any(|source| source.receiving));
+        let streams = facts
+            .sources
+            .as_ref()
+            .is_none_or(|sources| sources.iter().any(|source| source.receiving));
         if !facts.in_recovery || streams && facts.position == facts.replayed {
             self.caught_up = Some(now);
         }
         // The last replayed transaction of an idle primary is old, but what the standby lacks is no older than `caught_up`.
-        let age = row.number::<i64>("replay_age").map(|age| age.try_into().unwrap_or(0));
+        let age = row
+            .number::<i64>("replay_age")
+            .map(|age| age.try_into().unwrap_or(0));
         let behind = self.caught_up.map(|since| (now - since).as_secs());
         Ok((facts, age.into_iter().chain(behind).min()))
     }
@@ -89,7 +117,11 @@ fn facts(row: ProbeRow<'_>) -> Result<PgsqlFacts, Failure> {
         applying: row.flag("paused") != Some(true),
         ..ReplicationSource::default()
     };
-    let timeline = if in_recovery { row.number("received_tli") } else { row.text("wal_file").and_then(|name| hex(name.get(..8)?)) };
+    let timeline = if in_recovery {
+        row.number("received_tli")
+    } else {
+        row.text("wal_file").and_then(|name| hex(name.get(..8)?))
+    };
     Ok(PgsqlFacts {
         in_recovery,
         default_read_only: row.flag("default_read_only") == Some(true),
@@ -97,7 +129,11 @@ fn facts(row: ProbeRow<'_>) -> Result<PgsqlFacts, Failure> {
         timeline: timeline.filter(|timeline| *timeline != 0),
         position: lsn("lsn").max(lsn("replayed")).map(Position::Lsn),
         replayed: lsn("replayed").map(Position::Lsn),
-        sources: if row.text("pid").is_some() { row.text("status").map(|status| vec![source(status)]) } else { Some(Vec::new()) },
+        sources: if row.text("pid").is_some() {
+            row.text("status").map(|status| vec![source(status)])
+        } else {
+            Some(Vec::new())
+        },
     })
 }
 
@@ -112,16 +148,61 @@ mod tests {
     fn lag_is_the_age_of_what_a_standby_lacks() {
         let (mut recovery, start) = (Recovery::default(), Instant::now());
         for (second, answer, lag, case) in [
-            (0, "lsn=0/5 replayed=0/5", None, "no receiver, nothing replayed"),
-            (1, "lsn=0/5 replayed=0/5 replay_age=90", Some(90), "no receiver"),
-            (2, "lsn=0/5 replayed=0/5 replay_age=91 pid=1 status=streaming", Some(0), "idle primary"),
-            (3, "lsn=0/1 replayed=0/5 replay_age=92 pid=1", Some(0), "restarted, and no pg_monitor"),
-            (4, "lsn=0/9 replayed=0/5 replay_age=93 pid=1 status=streaming", Some(1), "first write after a pause"),
-            (60, "lsn=1/0 replayed=0/9 replay_age=7 pid=1 status=streaming", Some(7), "behind"),
-            (61, "in_recovery=f lsn=1/0 replay_age=8", Some(0), "promoted"),
+            (
+                0,
+                "lsn=0/5 replayed=0/5",
+                None,
+                "no receiver, nothing replayed",
+            ),
+            (
+                1,
+                "lsn=0/5 replayed=0/5 replay_age=90",
+                Some(90),
+                "no receiver",
+            ),
+            (
+                2,
+                "lsn=0/5 replayed=0/5 replay_age=91 pid=1 status=streaming",
+                Some(0),
+                "idle primary",
+            ),
+            (
+                3,
+                "lsn=0/1 replayed=0/5 replay_age=92 pid=1",
+                Some(0),
+                "restarted, and no pg_monitor",
+            ),
+            (
+                4,
+                "lsn=0/9 replayed=0/5 replay_age=93 pid=1 status=streaming",
+                Some(1),
+                "first write after a pause",
+            ),
+            (
+                60,
+                "lsn=1/0 replayed=0/9 replay_age=7 pid=1 status=streaming",
+                Some(7),
+                "behind",
+            ),
+            (
+                61,
+                "in_recovery=f lsn=1/0 replay_age=8",
+                Some(0),
+                "promoted",
+            ),
         ] {
             let answer = scripted(&format!("{answer} in_recovery=t"));
-            assert_eq!(recovery.read(ProbeRow::first(&answer).unwrap(), start + Duration::from_secs(second)).unwrap().1, lag, "{case}");
+            assert_eq!(
+                recovery
+                    .read(
+                        ProbeRow::first(&answer).unwrap(),
+                        start + Duration::from_secs(second)
+                    )
+                    .unwrap()
+                    .1,
+                lag,
+                "{case}"
+            );
         }
     }
 }

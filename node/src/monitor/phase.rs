@@ -26,17 +26,24 @@ impl Phase {
 
     /// For a wall clock that shows `time` now.
     pub(super) fn at(time: Duration) -> Self {
-        Self { origin: (Instant::now(), time), shift: AtomicU32::new(0) }
+        Self {
+            origin: (Instant::now(), time),
+            shift: AtomicU32::new(0),
+        }
     }
 
     pub(super) fn set_rank(&self, rank: usize, nodes: usize) {
-        self.shift.store((rank * 1000 / nodes.max(1) % 1000) as u32, Ordering::Relaxed);
+        self.shift.store(
+            (rank * 1000 / nodes.max(1) % 1000) as u32,
+            Ordering::Relaxed,
+        );
     }
 
     /// The first moment after `now` at which the servers of `slot` are due.
     pub(super) fn next(&self, schedule: Schedule, slot: u32, now: Instant) -> Instant {
         let interval = schedule.interval.as_nanos().max(1);
-        let thousandths = self.shift.load(Ordering::Relaxed) + schedule.window_percent * 10 * slot / SLOTS;
+        let thousandths =
+            self.shift.load(Ordering::Relaxed) + schedule.window_percent * 10 * slot / SLOTS;
         let offset = interval * u128::from(thousandths % 1000) / 1000;
         let time = (self.origin.1 + (now - self.origin.0)).as_nanos();
         now + Duration::from_nanos((interval - (time + interval - offset) % interval) as u64)

@@ -42,7 +42,9 @@ impl Querier<'_> {
             Protocol::Mysql => format!(
                 "SELECT 1 FROM information_schema.processlist WHERE id = {id} AND id <> CONNECTION_ID() AND LENGTH(info) = {length}"
             ),
-            Protocol::Pgsql => format!("SELECT 1 FROM pg_stat_activity WHERE pid = {id} AND state = 'active' AND length(query) = {length}"),
+            Protocol::Pgsql => format!(
+                "SELECT 1 FROM pg_stat_activity WHERE pid = {id} AND state = 'active' AND length(query) = {length}"
+            ),
         };
         match self.connection.query(&sql).await {
             Err(ConnectError::Server { .. }) => Ok(false),

@@ -24,7 +24,12 @@ const SEARCH_PAUSE: Duration = Duration::from_millis(100);
 /// The way to one server.
 pub(super) trait Probe {
     /// Runs a check. The caller stops waiting at `deadline`.
-    fn ask(&mut self, check: Check, cause: Cause, deadline: Instant) -> impl Future<Output = Result<CheckAnswer, Failure>>;
+    fn ask(
+        &mut self,
+        check: Check,
+        cause: Cause,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<CheckAnswer, Failure>>;
 
     /// Makes the next check use a new connection.
     fn close(&mut self);
@@ -61,7 +66,16 @@ pub(super) struct Rounds {
 }
 
 /// Runs until it is aborted.
-pub(super) async fn run(Rounds { target, requests, board, phase, wait }: Rounds, mut probe: impl Probe) {
+pub(super) async fn run(
+    Rounds {
+        target,
+        requests,
+        board,
+        phase,
+        wait,
+    }: Rounds,
+    mut probe: impl Probe,
+) {
     let mut agenda = Agenda::new(Arc::clone(&target), Instant::now() + wait);
     // Servers do not all reconnect in the same round.
     let mut rounds = phase::slot((&target.server, FRESH_EVERY));
@@ -79,12 +93,27 @@ pub(super) async fn run(Rounds { target, requests, board, phase, wait }: Rounds,
         }
         let (started, time) = (Instant::now(), SystemTime::now());
         let deadline = agenda.deadline(check, started);
-        let asked = probe.ask(check, cause, deadline).instrument(tracing::debug_span!("monitor.probe", check = check.name()));
-        let timeout = |_| Err(Failure::new(Sign::Silent, &format!("timeout after {} ms", (deadline - started).as_millis())));
+        let asked = probe
+            .ask(check, cause, deadline)
+            .instrument(tracing::debug_span!("monitor.probe", check = check.name()));
+        let timeout = |_| {
+            Err(Failure::new(
+                Sign::Silent,
+                &format!("timeout after {} ms", (deadline - started).as_millis()),
+            ))
+        };
         let answer = timeout_at(deadline, asked).await.unwrap_or_else(timeout);
         let ended = Instant::now();
         let delay = (started - due.max(free_since)).max(ended - deadline);
-        let result = ProbeResult { check, cause, started, time, took: ended - started, delay, answer };
+        let result = ProbeResult {
+            check,
+            cause,
+            started,
+            time,
+            took: ended - started,
+            delay,
+            answer,
+        };
         let follow_up = board.record(&target, result);
         if follow_up.reconnect {
             probe.close();
@@ -96,14 +125,33 @@ pub(super) async fn run(Rounds { target, requests, board, phase, wait }: Rounds,
 impl Agenda {
     /// All checks are due at once.
     fn new(target: Arc<Target>, now: Instant) -> Self {
-        let scheduled = Check::all(&target).map(|check| ProbeTurn { check, cause: Cause::Schedule, due: now }).collect();
+        let scheduled = Check::all(&target)
+            .map(|check| ProbeTurn {
+                check,
+                cause: Cause::Schedule,
+                due: now,
+            })
+            .collect();
         // The servers of a domain are probed together, so that their facts are of one moment.
-        let slot = target.domains.first().map_or_else(|| phase::slot(&target.server), phase::slot);
-        Self { target, slot, scheduled, follow_up: None, requested: None, next_request: now }
+        let slot = target
+            .domains
+            .first()
+            .map_or_else(|| phase::slot(&target.server), phase::slot);
+        Self {
+            target,
+            slot,
+            scheduled,
+            follow_up: None,
+            requested: None,
+            next_request: now,
+        }
     }
 
     fn main(&self) -> ProbeTurn {
-        self.requested.into_iter().chain(self.follow_up).fold(self.scheduled[0], ProbeTurn::earlier)
+        self.requested
+            .into_iter()
+            .chain(self.follow_up)
+            .fold(self.scheduled[0], ProbeTurn::earlier)
     }
 
     /// The main check goes before all others that are due, and so does a recheck that is about to be.
@@ -112,22 +160,34 @@ impl Agenda {
         if main.due <= now || main.cause == Cause::Recheck {
             main
         } else {
-            self.scheduled[1..].iter().copied().fold(main, ProbeTurn::earlier)
+            self.scheduled[1..]
+                .iter()
+                .copied()
+                .fold(main, ProbeTurn::earlier)
         }
     }
 
     /// Another check keeps the main one waiting for no longer than the main one's own timeout.
     fn deadline(&self, check: Check, now: Instant) -> Instant {
         let main = self.main();
-        (now + check.schedule(&self.target).timeout).min(main.due.max(now) + main.check.schedule(&self.target).timeout)
+        (now + check.schedule(&self.target).timeout)
+            .min(main.due.max(now) + main.check.schedule(&self.target).timeout)
     }
 
     fn request(&mut self, now: Instant) {
-        self.requested.get_or_insert(ProbeTurn { cause: Cause::Request, due: now.max(self.next_request), ..self.scheduled[0] });
+        self.requested.get_or_insert(ProbeTurn {
+            cause: Cause::Request,
+            due: now.max(self.next_request),
+            ..self.scheduled[0]
+        });
     }
 
     fn advance(&mut self, done: ProbeTurn, follow_up: FollowUp, phase: &Phase, now: Instant) {
-        for turn in self.scheduled.iter_mut().filter(|turn| turn.check == done.check && done.cause == Cause::Schedule) {
+        for turn in self
+            .scheduled
+            .iter_mut()
+            .filter(|turn| turn.check == done.check && done.cause == Cause::Schedule)
+        {
             turn.due = phase.next(turn.check.schedule(&self.target), self.slot, now);
         }
         if done.cause == Cause::Request {
@@ -135,9 +195,17 @@ impl Agenda {
         }
         let check = self.scheduled[0].check;
         if follow_up.recheck {
-            self.follow_up = Some(ProbeTurn { check, cause: Cause::Recheck, due: now + RECHECK_PAUSE });
+            self.follow_up = Some(ProbeTurn {
+                check,
+                cause: Cause::Recheck,
+                due: now + RECHECK_PAUSE,
+            });
         } else if done.check == check {
-            self.follow_up = follow_up.search.then_some(ProbeTurn { check, cause: Cause::Search, due: now + SEARCH_PAUSE });
+            self.follow_up = follow_up.search.then_some(ProbeTurn {
+                check,
+                cause: Cause::Search,
+                due: now + SEARCH_PAUSE,
+            });
         }
     }
 }

@@ -15,17 +15,28 @@ pub(super) struct ProbeRow<'a> {
 
 impl<'a> ProbeRow<'a> {
     pub(super) fn all(answer: &'a QueryRows) -> impl Iterator<Item = Self> {
-        answer.rows.iter().map(|values| Self { columns: &answer.columns, values })
+        answer.rows.iter().map(|values| Self {
+            columns: &answer.columns,
+            values,
+        })
     }
 
     pub(super) fn first(answer: &'a QueryRows) -> Result<Self, Failure> {
-        Self::all(answer).next().ok_or_else(|| Failure::new(Sign::Answered, "the answer has no row"))
+        Self::all(answer)
+            .next()
+            .ok_or_else(|| Failure::new(Sign::Answered, "the answer has no row"))
     }
 
     /// `None` = NULL, empty, or no such column.
     pub(super) fn text(self, name: &str) -> Option<&'a str> {
-        let at = self.columns.iter().position(|column| column.eq_ignore_ascii_case(name))?;
-        self.values.get(at)?.as_deref().filter(|text| !text.is_empty())
+        let at = self
+            .columns
+            .iter()
+            .position(|column| column.eq_ignore_ascii_case(name))?;
+        self.values
+            .get(at)?
+            .as_deref()
+            .filter(|text| !text.is_empty())
     }
 
     pub(super) fn number<N: FromStr>(self, name: &str) -> Option<N> {
@@ -42,21 +53,41 @@ impl<'a> ProbeRow<'a> {
     }
 
     /// A value without which the answer is of no use.
-    pub(super) fn required<T>(self, name: &str, read: fn(Self, &str) -> Option<T>) -> Result<T, Failure> {
-        read(self, name).ok_or_else(|| Failure::new(Sign::Answered, &format!("the answer has no usable value for {name}")))
+    pub(super) fn required<T>(
+        self,
+        name: &str,
+        read: fn(Self, &str) -> Option<T>,
+    ) -> Result<T, Failure> {
+        read(self, name).ok_or_else(|| {
+            Failure::new(
+                Sign::Answered,
+                &format!("the answer has no usable value for {name}"),
+            )
+        })
     }
 }
 
 /// Turns rows of name and value, as SHOW returns them, into one row.
 pub(super) fn pivot(pairs: impl IntoIterator<Item = Vec<Option<String>>>) -> QueryRows {
-    let pairs = pairs.into_iter().filter_map(|pair| <[_; 2]>::try_from(pair).ok());
-    let (columns, values) = pairs.map(|[name, value]| (name.unwrap_or_default(), value)).unzip();
-    QueryRows { columns, rows: vec![values] }
+    let pairs = pairs
+        .into_iter()
+        .filter_map(|pair| <[_; 2]>::try_from(pair).ok());
+    let (columns, values) = pairs
+        .map(|[name, value]| (name.unwrap_or_default(), value))
+        .unzip();
+    QueryRows {
+        columns,
+        rows: vec![values],
+    }
 }
 
 /// One row from `name=value name=NULL`; of two equal names the first counts.
 #[cfg(test)]
 pub(super) fn scripted(text: &str) -> QueryRows {
-    let pairs = text.split_whitespace().filter_map(|pair| pair.split_once('='));
-    pivot(pairs.map(|(name, value)| vec![Some(name.into()), (value != "NULL").then(|| value.into())]))
+    let pairs = text
+        .split_whitespace()
+        .filter_map(|pair| pair.split_once('='));
+    pivot(
+        pairs.map(|(name, value)| vec![Some(name.into()), (value != "NULL").then(|| value.into())]),
+    )
 }

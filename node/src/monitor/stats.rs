@@ -28,7 +28,10 @@ pub(crate) struct ProbeTotal {
 
 impl MonitorStats {
     pub(super) fn add(&mut self, target: &Target, result: &ProbeResult) {
-        let total = &mut self.probes.entry((target.server.0, result.check.name())).or_default()[usize::from(result.answer.is_err())];
+        let total = &mut self
+            .probes
+            .entry((target.server.0, result.check.name()))
+            .or_default()[usize::from(result.answer.is_err())];
         total.count += 1;
         total.time += result.took;
         self.late += u64::from(result.is_late(target));
@@ -36,13 +39,27 @@ impl MonitorStats {
     }
 
     /// Name of the check, `ok` or `err`, and the total: also of checks that have not run.
-    pub(crate) fn totals(&self, protocol: Protocol) -> impl Iterator<Item = (&'static str, &'static str, ProbeTotal)> {
+    pub(crate) fn totals(
+        &self,
+        protocol: Protocol,
+    ) -> impl Iterator<Item = (&'static str, &'static str, ProbeTotal)> {
         let checks: &[&'static str] = match protocol {
-            Protocol::Mysql => &["connect", "ping", "read_only", "replication_lag", "galera", "group_replication"],
+            Protocol::Mysql => &[
+                "connect",
+                "ping",
+                "read_only",
+                "replication_lag",
+                "galera",
+                "group_replication",
+            ],
             Protocol::Pgsql => &["connect", "ping", "read_only", "replication_lag"],
         };
         checks.iter().flat_map(move |&check| {
-            let [ok, err] = self.probes.get(&(protocol, check)).copied().unwrap_or_default();
+            let [ok, err] = self
+                .probes
+                .get(&(protocol, check))
+                .copied()
+                .unwrap_or_default();
             [(check, "ok", ok), (check, "err", err)]
         })
     }

@@ -23,15 +23,26 @@ const SELECT: &str =
 
 impl Operator {
     /// The newest decisions first; a `limit` of 0 is the default.
-    pub(crate) async fn history(&self, selector: Selector, limit: u32, id: Option<String>) -> Result<Vec<Decision>, CommandError> {
+    pub(crate) async fn history(
+        &self,
+        selector: Selector,
+        limit: u32,
+        id: Option<String>,
+    ) -> Result<Vec<Decision>, CommandError> {
         if limit > MAX_LIMIT {
-            return Err(CommandError::Invalid(format!("the limit is at most {MAX_LIMIT}; the table failover_decisions has all decisions")));
+            return Err(CommandError::Invalid(format!(
+                "the limit is at most {MAX_LIMIT}; the table failover_decisions has all decisions"
+            )));
         }
         let limit = if limit == 0 { DEFAULT_LIMIT } else { limit };
         let (protocol, hostgroup) = self.filter(selector).await?;
         self.read(move |connection| {
-            let mut statement = connection.prepare(&format!("{SELECT} AND (?3 IS NULL OR decision_id = ?3) ORDER BY seq DESC LIMIT ?4"))?;
-            statement.query_map(params![protocol, hostgroup, id, limit], decision)?.collect()
+            let mut statement = connection.prepare(&format!(
+                "{SELECT} AND (?3 IS NULL OR decision_id = ?3) ORDER BY seq DESC LIMIT ?4"
+            ))?;
+            statement
+                .query_map(params![protocol, hostgroup, id, limit], decision)?
+                .collect()
         })
         .await
     }
@@ -43,26 +54,44 @@ impl Operator {
         after: Option<u64>,
     ) -> Result<impl Stream<Item = Result<Decision, CommandError>> + use<>, CommandError> {
         let filter = self.filter(selector).await?;
-        let after = after.and_then(|index| i64::try_from(index).ok()).unwrap_or(i64::MAX);
+        let after = after
+            .and_then(|index| i64::try_from(index).ok())
+            .unwrap_or(i64::MAX);
         let sql = r#"SELECT coalesce((SELECT seq FROM main.failover_decisions WHERE "index" <= ?1 ORDER BY seq DESC LIMIT 1), 0)"#;
-        let seen: i64 = self.read(move |connection| connection.query_row(sql, [after], |row| row.get(0))).await?;
-        let batches = stream::try_unfold((self.clone(), seen), move |(operator, seen)| async move {
-            let (decisions, seen) = operator.next_batch(filter, seen).await?;
-            Ok::<_, CommandError>(Some((stream::iter(decisions.into_iter().map(Ok)), (operator, seen))))
-        });
+        let seen: i64 = self
+            .read(move |connection| connection.query_row(sql, [after], |row| row.get(0)))
+            .await?;
+        let batches =
+            stream::try_unfold((self.clone(), seen), move |(operator, seen)| async move {
+                let (decisions, seen) = operator.next_batch(filter, seen).await?;
+                Ok::<_, CommandError>(Some((
+                    stream::iter(decisions.into_iter().map(Ok)),
+                    (operator, seen),
+                )))
+            });
         Ok(batches.try_flatten())
     }
 
     /// Waits for decisions behind the row `seen`; gives them and the `seq` of the last one.
-    async fn next_batch(&self, filter: Filter, seen: i64) -> Result<(Vec<Decision>, i64), CommandError> {
+    async fn next_batch(
+        &self,
+        filter: Filter,
+        seen: i64,
+    ) -> Result<(Vec<Decision>, i64), CommandError> {
         let mut applied = self.consensus.watch();
         loop {
             let index = applied.borrow_and_update().failover_index;
-            let (decisions, rows) = self.read(move |connection| behind(connection, filter, seen)).await?;
+            let (decisions, rows) = self
+                .read(move |connection| behind(connection, filter, seen))
+                .await?;
             if let Some(last) = rows.last() {
                 return Ok((decisions, *last));
             }
-            if applied.wait_for(|applied| applied.failover_index != index).await.is_err() {
+            if applied
+                .wait_for(|applied| applied.failover_index != index)
+                .await
+                .is_err()
+            {
                 return Err(CommandError::Unavailable("this node stops".into()));
             }
         }
@@ -71,15 +100,31 @@ impl Operator {
     async fn filter(&self, selector: Selector) -> Result<Filter, CommandError> {
         let effective = self.current().await?;
         Ok(match selector.select(&effective.committed.domains)?[..] {
-            [domain] if selector.hostgroup.is_some() => (Some(domain.id.protocol_name()), Some(domain.id.writer.0)),
-            _ => (selector.protocol.map(|protocol| ["mysql", "pgsql"][protocol.index()]), None),
+            [domain] if selector.hostgroup.is_some() => {
+                (Some(domain.id.protocol_name()), Some(domain.id.writer.0))
+            }
+            _ => (
+                selector
+                    .protocol
+                    .map(|protocol| ["mysql", "pgsql"][protocol.index()]),
+                None,
+            ),
         })
     }
 }
 
-fn behind(connection: &Connection, (protocol, hostgroup): Filter, seen: i64) -> rusqlite::Result<(Vec<Decision>, Vec<i64>)> {
-    let mut statement = connection.prepare(&format!("{SELECT} AND seq > ?3 ORDER BY seq LIMIT {BATCH}"))?;
-    statement.query_map(params![protocol, hostgroup, seen], |row| Ok((decision(row)?, row.get::<_, i64>("seq")?)))?.collect()
+fn behind(
+    connection: &Connection,
+    (protocol, hostgroup): Filter,
+    seen: i64,
+) -> rusqlite::Result<(Vec<Decision>, Vec<i64>)> {
+    let mut statement =
+        connection.prepare(&format!("{SELECT} AND seq > ?3 ORDER BY seq LIMIT {BATCH}"))?;
+    statement
+        .query_map(params![protocol, hostgroup, seen], |row| {
+            Ok((decision(row)?, row.get::<_, i64>("seq")?))
+        })?
+        .collect()
 }
 
 fn decision(row: &Row<'_>) -> rusqlite::Result<Decision> {

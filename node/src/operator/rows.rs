@@ -92,8 +92,14 @@ pub(crate) struct PlanRow<'a>(&'a Plan, ServerPlan);
 
 impl<'a> PlanRow<'a> {
     pub(crate) fn all(plan: &'a Plan) -> impl Iterator<Item = Self> {
-        let summary = ServerPlan { explanation: plan.summary.clone(), ..ServerPlan::default() };
-        [summary].into_iter().chain(plan.servers.iter().cloned()).map(move |server| Self(plan, server))
+        let summary = ServerPlan {
+            explanation: plan.summary.clone(),
+            ..ServerPlan::default()
+        };
+        [summary]
+            .into_iter()
+            .chain(plan.servers.iter().cloned())
+            .map(move |server| Self(plan, server))
     }
 }
 

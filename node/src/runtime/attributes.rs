@@ -5,10 +5,13 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorumsql_dataplane::config::{ConnectionSetup, HostgroupAttributes, HostgroupId, Hostgroups, Protocol};
+use quorumsql_dataplane::config::{
+    ConnectionSetup, HostgroupAttributes, HostgroupId, Hostgroups, Protocol,
+};
 use quorumsql_raft::command::TableRows;
 use quorumsql_wire::sql::{
-    Effects, ScanOptions, SessionChange, SettingValue, StatementClass, StatementFacts, optional_setting, scan_mysql, scan_pgsql,
+    Effects, ScanOptions, SessionChange, SettingValue, StatementClass, StatementFacts,
+    optional_setting, scan_mysql, scan_pgsql,
 };
 use serde::de::DeserializeOwned;
 
@@ -42,21 +45,41 @@ pub(super) struct ServerDefaults {
 }
 
 /// Parses a table; what is stored without effect is added to `warnings`.
-pub(super) fn parse(table: &TableRows, protocol: Protocol, warnings: &mut Vec<String>) -> Result<AttributeRows, String> {
+pub(super) fn parse(
+    table: &TableRows,
+    protocol: Protocol,
+    warnings: &mut Vec<String>,
+) -> Result<AttributeRows, String> {
     let rows = each(table, |row| {
         if row.number::<i8>("autocommit")? != -1 {
-            warnings.push(row.error("autocommit", "is reserved and has no effect, as in ProxySQL"));
+            warnings.push(row.error(
+                "autocommit",
+                "is reserved and has no effect, as in ProxySQL",
+            ));
         }
-        let keys =
-            [("default_query_timeout", 1_000..=1_728_000_000), ("handle_warnings", 0..=1), ("monitor_slave_lag_when_null", 0..=604_800)];
-        let [timeout, handle_warnings, lag_when_null] = numbers(&row, "hostgroup_settings", keys, warnings)?;
-        let keys = [("weight", 0..=10_000_000), ("max_connections", 0..=u32::MAX), ("use_ssl", 0..=1)];
+        let keys = [
+            ("default_query_timeout", 1_000..=1_728_000_000),
+            ("handle_warnings", 0..=1),
+            ("monitor_slave_lag_when_null", 0..=604_800),
+        ];
+        let [timeout, handle_warnings, lag_when_null] =
+            numbers(&row, "hostgroup_settings", keys, warnings)?;
+        let keys = [
+            ("weight", 0..=10_000_000),
+            ("max_connections", 0..=u32::MAX),
+            ("use_ssl", 0..=1),
+        ];
         let [weight, max_connections, use_ssl] = numbers(&row, "servers_defaults", keys, warnings)?;
         let attributes = AttributeRow {
             max_online_servers: row.number("max_num_online_servers")?,
             lag_when_null,
-            servers_defaults: ServerDefaults { weight, max_connections, use_ssl: use_ssl == Some(1) },
-            init_connect: init_connect(&row.text("init_connect")?, protocol).map_err(|why| row.error("init_connect", why))?,
+            servers_defaults: ServerDefaults {
+                weight,
+                max_connections,
+                use_ssl: use_ssl == Some(1),
+            },
+            init_connect: init_connect(&row.text("init_connect")?, protocol)
+                .map_err(|why| row.error("init_connect", why))?,
             ignored: ignored(&row, protocol, warnings)?,
             handle_warnings,
             plain: HostgroupAttributes {
@@ -76,32 +99,58 @@ pub(super) fn parse(table: &TableRows, protocol: Protocol, warnings: &mut Vec<St
 /// Lays the rows over the variables.
 pub(super) fn resolve(rows: &AttributeRows, from: &Prefixed<'_>, protocol: Protocol) -> Hostgroups {
     // LOAD has refused one that cannot be used.
-    let common = init_connect(from.text("init_connect").unwrap_or_default(), protocol).unwrap_or_default();
+    let common =
+        init_connect(from.text("init_connect").unwrap_or_default(), protocol).unwrap_or_default();
     let default = HostgroupAttributes::default();
     let others = HostgroupAttributes {
         setup: common.clone().map(Arc::new),
         multiplex: from.flag("multiplexing", default.multiplex),
         warming: from.flag("connection_warming", default.warming),
-        connections_per_second: from.number("throttle_connections_per_sec_to_hostgroup", default.connections_per_second),
+        connections_per_second: from.number(
+            "throttle_connections_per_sec_to_hostgroup",
+            default.connections_per_second,
+        ),
         handle_warnings: from.flag("handle_warnings", default.handle_warnings),
         ..default
     };
     let of_row = |row: &AttributeRow| {
-        let init_connect = row.init_connect.as_ref().or(common.as_ref()).cloned().unwrap_or_default();
-        let setup = ConnectionSetup { ignored: row.ignored.clone(), ..init_connect };
+        let init_connect = row
+            .init_connect
+            .as_ref()
+            .or(common.as_ref())
+            .cloned()
+            .unwrap_or_default();
+        let setup = ConnectionSetup {
+            ignored: row.ignored.clone(),
+            ..init_connect
+        };
         HostgroupAttributes {
             setup: (setup != ConnectionSetup::default()).then(|| Arc::new(setup)),
             multiplex: row.plain.multiplex && others.multiplex,
-            handle_warnings: row.handle_warnings.map_or(others.handle_warnings, |on| on == 1),
+            handle_warnings: row
+                .handle_warnings
+                .map_or(others.handle_warnings, |on| on == 1),
             ..row.plain
         }
     };
-    Hostgroups { rows: rows.iter().map(|(hostgroup, row)| (*hostgroup, Arc::new(of_row(row)))).collect(), others: Arc::new(others) }
+    Hostgroups {
+        rows: rows
+            .iter()
+            .map(|(hostgroup, row)| (*hostgroup, Arc::new(of_row(row))))
+            .collect(),
+        others: Arc::new(others),
+    }
 }
 
 /// Reads an `init_connect`; `None` = it is empty.
-pub(super) fn init_connect(sql: &str, protocol: Protocol) -> Result<Option<ConnectionSetup>, &'static str> {
-    let mut setup = ConnectionSetup { statements: sql.trim().to_owned(), ..ConnectionSetup::default() };
+pub(super) fn init_connect(
+    sql: &str,
+    protocol: Protocol,
+) -> Result<Option<ConnectionSetup>, &'static str> {
+    let mut setup = ConnectionSetup {
+        statements: sql.trim().to_owned(),
+        ..ConnectionSetup::default()
+    };
     let mut facts = StatementFacts::new();
     match protocol {
         Protocol::Mysql => scan_mysql(sql.as_bytes(), &ScanOptions::MYSQL, &mut facts),
@@ -112,14 +161,26 @@ pub(super) fn init_connect(sql: &str, protocol: Protocol) -> Result<Option<Conne
     }
     let capitals = sql.to_ascii_uppercase();
     let mut words = capitals.split(|sign: char| !sign.is_ascii_alphanumeric() && sign != '_');
-    if words.any(|word| word == "SQL_MODE") && words.any(|word| matches!(word, "NO_BACKSLASH_ESCAPES" | "ANSI_QUOTES" | "ANSI" | "ORACLE"))
+    if words.any(|word| word == "SQL_MODE")
+        && words.any(|word| {
+            matches!(
+                word,
+                "NO_BACKSLASH_ESCAPES" | "ANSI_QUOTES" | "ANSI" | "ORACLE"
+            )
+        })
     {
-        return Err("must not change how quotes are read (NO_BACKSLASH_ESCAPES, ANSI_QUOTES): clients must set such modes themselves");
+        return Err(
+            "must not change how quotes are read (NO_BACKSLASH_ESCAPES, ANSI_QUOTES): clients must set such modes themselves",
+        );
     }
     if protocol == Protocol::Pgsql {
         for change in facts.changes {
             match change {
-                SessionChange::Set(name, SettingValue::Text(value)) if name != "client_encoding" => setup.parameters.push((name, value)),
+                SessionChange::Set(name, SettingValue::Text(value))
+                    if name != "client_encoding" =>
+                {
+                    setup.parameters.push((name, value))
+                }
                 _ => {
                     return Err(
                         "may only set parameters to constants, and not client_encoding: others cannot be restored after a client has changed them",
@@ -135,15 +196,25 @@ pub(super) fn init_connect(sql: &str, protocol: Protocol) -> Result<Option<Conne
 }
 
 /// `ignore_session_variables`, under the names by which sessions know them.
-fn ignored(row: &Row<'_>, protocol: Protocol, warnings: &mut Vec<String>) -> Result<Vec<String>, String> {
+fn ignored(
+    row: &Row<'_>,
+    protocol: Protocol,
+    warnings: &mut Vec<String>,
+) -> Result<Vec<String>, String> {
     const COLUMN: &str = "ignore_session_variables";
     let mut ignored = Vec::new();
-    for name in json::<Vec<String>>(row, COLUMN, "must be a JSON array of names")?.iter().map(|name| name.to_ascii_lowercase()) {
+    for name in json::<Vec<String>>(row, COLUMN, "must be a JSON array of names")?
+        .iter()
+        .map(|name| name.to_ascii_lowercase())
+    {
         let known = match protocol {
             Protocol::Mysql => optional_setting(&name),
-            Protocol::Pgsql => {
-                Some(name.as_str()).filter(|name| !matches!(*name, "client_encoding" | "role" | "standard_conforming_strings"))
-            }
+            Protocol::Pgsql => Some(name.as_str()).filter(|name| {
+                !matches!(
+                    *name,
+                    "client_encoding" | "role" | "standard_conforming_strings"
+                )
+            }),
         };
         match known {
             Some(known) => ignored.push(known.to_owned()),
@@ -162,20 +233,45 @@ fn numbers<const N: usize>(
     keys: [(&str, RangeInclusive<u32>); N],
     warnings: &mut Vec<String>,
 ) -> Result<[Option<u32>; N], String> {
-    let mut object: BTreeMap<String, serde_json::Value> = json(row, column, "must be a JSON object")?;
+    let mut object: BTreeMap<String, serde_json::Value> =
+        json(row, column, "must be a JSON object")?;
     let mut numbers = [None; N];
     for ((key, range), number) in keys.into_iter().zip(&mut numbers) {
-        let Some(value) = object.remove(key) else { continue };
-        *number = value.as_u64().and_then(|value| value.try_into().ok()).filter(|value| range.contains(value));
+        let Some(value) = object.remove(key) else {
+            continue;
+        };
+        *number = value
+            .as_u64()
+            .and_then(|value| value.try_into().ok())
+            .filter(|value| range.contains(value));
         if number.is_none() {
-            return Err(row.error(column, &format!("key {key} must be an integer from {} to {}", range.start(), range.end())));
+            return Err(row.error(
+                column,
+                &format!(
+                    "key {key} must be an integer from {} to {}",
+                    range.start(),
+                    range.end()
+                ),
+            ));
         }
     }
-    warnings.extend(object.keys().map(|key| row.error(column, &format!("key {key} is unknown and has no effect"))));
+    warnings.extend(
+        object
+            .keys()
+            .map(|key| row.error(column, &format!("key {key} is unknown and has no effect"))),
+    );
     Ok(numbers)
 }
 
-fn json<T: DeserializeOwned + Default>(row: &Row<'_>, column: &str, expected: &str) -> Result<T, String> {
+fn json<T: DeserializeOwned + Default>(
+    row: &Row<'_>,
+    column: &str,
+    expected: &str,
+) -> Result<T, String> {
     let text = row.text(column)?;
-    if text.is_empty() { Ok(T::default()) } else { serde_json::from_str(&text).map_err(|_| row.error(column, expected)) }
+    if text.is_empty() {
+        Ok(T::default())
+    } else {
+        serde_json::from_str(&text).map_err(|_| row.error(column, expected))
+    }
 }

@@ -20,10 +20,23 @@ pub(crate) struct CompiledRules {
 
 impl CompiledRules {
     /// The compiled form of `side`'s rules; the previous one if nothing changed.
-    pub(crate) fn refresh(&mut self, side: &Side, regex_backtracking: bool) -> Result<Arc<RuleSet>, String> {
-        let fresh = self.key.as_ref().is_some_and(|(rows, engine)| Arc::ptr_eq(rows, &side.rules) && *engine == regex_backtracking);
+    pub(crate) fn refresh(
+        &mut self,
+        side: &Side,
+        regex_backtracking: bool,
+    ) -> Result<Arc<RuleSet>, String> {
+        let fresh = self.key.as_ref().is_some_and(|(rows, engine)| {
+            Arc::ptr_eq(rows, &side.rules) && *engine == regex_backtracking
+        });
         if !fresh {
-            self.rules = Arc::new(super::compile_rules(side.rules.as_ref().clone(), side.fast_routes.clone(), regex_backtracking)?.0);
+            self.rules = Arc::new(
+                super::compile_rules(
+                    side.rules.as_ref().clone(),
+                    side.fast_routes.clone(),
+                    regex_backtracking,
+                )?
+                .0,
+            );
             self.key = Some((side.rules.clone(), regex_backtracking));
         }
         Ok(self.rules.clone())
@@ -65,7 +78,12 @@ pub(crate) fn build(
     let [mysql_carried, pgsql_carried] = carried;
     let (mysql, to_mysql) = side(committed, Protocol::Mysql, shown, mysql_carried)?;
     let (pgsql, to_pgsql) = side(committed, Protocol::Pgsql, shown, pgsql_carried)?;
-    let config = RuntimeConfig { index: committed.index, revision: committed.revision, mysql: Arc::new(mysql), pgsql: Arc::new(pgsql) };
+    let config = RuntimeConfig {
+        index: committed.index,
+        revision: committed.revision,
+        mysql: Arc::new(mysql),
+        pgsql: Arc::new(pgsql),
+    };
     Ok((config, [to_mysql, to_pgsql]))
 }
 
@@ -81,12 +99,25 @@ fn side(
     let config = ProtocolConfig {
         users: side.users.as_ref().clone(),
         rules: carried.rules.refresh(side, variables.regex_backtracking)?,
-        pairs: side.servers.domains.iter().map(|domain| ReplicationPair { writer: domain.id.writer, reader: domain.reader }).collect(),
+        pairs: side
+            .servers
+            .domains
+            .iter()
+            .map(|domain| ReplicationPair {
+                writer: domain.id.writer,
+                reader: domain.reader,
+            })
+            .collect(),
         hostgroups: attributes::resolve(&side.servers.attributes, &from, protocol),
         variables: Arc::new(variables),
-        client_tls: shown.filter(|_| variables::offers_tls(&from)).map(|shown| Arc::clone(shown.of(protocol))),
+        client_tls: shown
+            .filter(|_| variables::offers_tls(&from))
+            .map(|shown| Arc::clone(shown.of(protocol))),
     };
-    Ok((config, carried.server_tls(variables::server_files(&from), shown)))
+    Ok((
+        config,
+        carried.server_tls(variables::server_files(&from), shown),
+    ))
 }
 
 #[cfg(test)]
@@ -101,7 +132,16 @@ mod tests {
         let committed = Committed::default().refresh(&state(), 1).unwrap();
         let (config, _) = build(&committed, None, &mut Default::default()).unwrap();
         assert_eq!((config.index, config.revision), (30, 3));
-        assert_eq!(config.mysql.pairs, [ReplicationPair { writer: HostgroupId(10), reader: HostgroupId(20) }]);
-        assert_eq!(config.mysql.users["demo"].default_hostgroup, HostgroupId(10));
+        assert_eq!(
+            config.mysql.pairs,
+            [ReplicationPair {
+                writer: HostgroupId(10),
+                reader: HostgroupId(20)
+            }]
+        );
+        assert_eq!(
+            config.mysql.users["demo"].default_hostgroup,
+            HostgroupId(10)
+        );
     }
 }

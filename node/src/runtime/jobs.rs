@@ -19,13 +19,17 @@ pub(crate) struct Job {
 
 /// Parses the tables of the module `SCHEDULER`: one, or none before level 4.
 pub(super) fn parse(tables: &[TableRows]) -> Result<Vec<Job>, String> {
-    let Some(table) = tables.first() else { return Ok(Vec::new()) };
+    let Some(table) = tables.first() else {
+        return Ok(Vec::new());
+    };
     let jobs = each(table, |row| {
         let job = Job {
             id: row.number("id")?,
             interval: Duration::from_millis(row.number("interval_ms")?),
             program: row.text("filename")?.into(),
-            arguments: (1..=5).map_while(|n| row.optional_text(&format!("arg{n}")).transpose()).collect::<Result<_, _>>()?,
+            arguments: (1..=5)
+                .map_while(|n| row.optional_text(&format!("arg{n}")).transpose())
+                .collect::<Result<_, _>>()?,
         };
         Ok(row.flag("active")?.then_some(job))
     })?;

@@ -82,7 +82,11 @@ pub(crate) struct Effective {
 impl Effective {
     /// Index of the failover state by which statements are routed; 0 where an operator has overruled it.
     pub(crate) fn obeyed_index(&self) -> u64 {
-        if self.overrides.is_empty() { self.states.index } else { 0 }
+        if self.overrides.is_empty() {
+            self.states.index
+        } else {
+            0
+        }
     }
 }
 
@@ -109,7 +113,11 @@ pub(crate) struct Runtime {
 impl Runtime {
     /// Builds what the data plane starts with: the committed configuration, or nothing (index 0) where there is none yet or it cannot
     /// be read, and no member of a domain, because none has been asked.
-    pub(crate) fn start(consensus: Consensus, certificates: Arc<Certificates>, overrides: LocalOverrides) -> (Arc<Self>, RuntimeState) {
+    pub(crate) fn start(
+        consensus: Consensus,
+        certificates: Arc<Certificates>,
+        overrides: LocalOverrides,
+    ) -> (Arc<Self>, RuntimeState) {
         let runtime = Arc::new(Self {
             consensus,
             certificates,
@@ -129,42 +137,79 @@ impl Runtime {
         });
         let placement = place(&mut effective, &Observations::default());
         runtime.publish(effective);
-        (runtime, RuntimeState { config: Arc::new(config), placement: Arc::new(placement) })
+        (
+            runtime,
+            RuntimeState {
+                config: Arc::new(config),
+                placement: Arc::new(placement),
+            },
+        )
     }
 
     /// Keeps `dataplane` on the committed configuration and roles, narrowed by what is observed, for as long as it is polled.
-    pub(crate) async fn follow(&self, dataplane: &DataPlane, mut observed: watch::Receiver<Observations>) {
+    pub(crate) async fn follow(
+        &self,
+        dataplane: &DataPlane,
+        mut observed: watch::Receiver<Observations>,
+    ) {
         let mut applied = self.consensus.watch();
-        let (mut certificates, mut overrides) = (self.certificates.watch(), self.overrides.list.subscribe());
+        let (mut certificates, mut overrides) =
+            (self.certificates.watch(), self.overrides.list.subscribe());
         let (mut failed_at, mut generation, mut observed_anew) = (None::<Instant>, 0, true);
         let mut config = dataplane.config();
         self.consensus.runtime_live(config.index);
         loop {
-            let Applied { runtime_index: index, failover_index, .. } = *applied.borrow_and_update();
+            let Applied {
+                runtime_index: index,
+                failover_index,
+                ..
+            } = *applied.borrow_and_update();
             let shown = certificates.borrow_and_update().generation;
             let mut effective = self.effective();
             let may_retry = failed_at.is_none_or(|failed| failed.elapsed() >= RETRY_INTERVAL);
             let mut trouble = None;
-            let configures = (index > config.index || shown != generation || *overrides.borrow() != effective.overrides) && may_retry;
+            let configures = (index > config.index
+                || shown != generation
+                || *overrides.borrow() != effective.overrides)
+                && may_retry;
             if configures {
                 match tokio::task::block_in_place(|| self.configured(&effective)) {
                     Ok((built, next)) => {
                         if built.revision != config.revision {
-                            tracing::info!(revision = built.revision, index = built.index, "configuration in force");
+                            tracing::info!(
+                                revision = built.revision,
+                                index = built.index,
+                                "configuration in force"
+                            );
                         }
-                        (config, effective, generation, failed_at) = (Arc::new(built), Arc::new(next), shown, None);
+                        (config, effective, generation, failed_at) =
+                            (Arc::new(built), Arc::new(next), shown, None);
                     }
                     // Not live: LOAD says so to its client after its deadline.
                     Err(error) => {
-                        tracing::error!(error, index, "the committed configuration cannot be put in force; the previous one stays");
+                        tracing::error!(
+                            error,
+                            index,
+                            "the committed configuration cannot be put in force; the previous one stays"
+                        );
                         failed_at = Some(Instant::now());
-                        trouble = Some(format!("the committed configuration cannot be put in force: {error}"));
+                        trouble = Some(format!(
+                            "the committed configuration cannot be put in force: {error}"
+                        ));
                     }
                 }
             }
             if configures || observed_anew || failover_index > effective.states.index {
                 let observations = observed.borrow_and_update().clone();
-                if let Err(error) = caught(|| self.put_in_force(dataplane, &config, &effective, failover_index, &observations)) {
+                if let Err(error) = caught(|| {
+                    self.put_in_force(
+                        dataplane,
+                        &config,
+                        &effective,
+                        failover_index,
+                        &observations,
+                    )
+                }) {
                     trouble = Some(format!("servers stay where they were: {error}"));
                 }
             }
@@ -197,7 +242,10 @@ impl Runtime {
             effective.states = Arc::new(tokio::task::block_in_place(|| self.read(States::read))?);
         }
         let placement = place(&mut effective, observations);
-        dataplane.swap(RuntimeState { config: Arc::clone(config), placement: Arc::new(placement) });
+        dataplane.swap(RuntimeState {
+            config: Arc::clone(config),
+            placement: Arc::new(placement),
+        });
         if has_new_roles {
             tracing::info!(index = effective.states.index, "failover state in force");
         }
@@ -207,9 +255,15 @@ impl Runtime {
         Ok(())
     }
 
-    fn read<T>(&self, work: impl FnOnce(&rusqlite::Connection) -> Result<T, SourceError>) -> Result<T, String> {
+    fn read<T>(
+        &self,
+        work: impl FnOnce(&rusqlite::Connection) -> Result<T, SourceError>,
+    ) -> Result<T, String> {
         let mut kept = self.reader.lock();
-        let connection = kept.take().map_or_else(|| self.consensus.reader(), Ok).map_err(|error| error.to_string())?;
+        let connection = kept
+            .take()
+            .map_or_else(|| self.consensus.reader(), Ok)
+            .map_err(|error| error.to_string())?;
         let found = work(&connection).map_err(|error| error.to_string())?;
         *kept = Some(connection);
         Ok(found)
@@ -242,7 +296,9 @@ impl Runtime {
 
     /// Index of the newest failover state that every process of this node obeys.
     pub(crate) fn acknowledged_index(&self, effective: &Effective) -> u64 {
-        effective.obeyed_index().min(self.predecessor.lock().unwrap_or(u64::MAX))
+        effective
+            .obeyed_index()
+            .min(self.predecessor.lock().unwrap_or(u64::MAX))
     }
 
     /// What is in force on this node.
@@ -284,7 +340,10 @@ impl Runtime {
         if effective.committed.index == 0 {
             return Some("no configuration has been applied".into());
         }
-        effective.servers.iter().find_map(|servers| servers.unprobed.clone())
+        effective
+            .servers
+            .iter()
+            .find_map(|servers| servers.unprobed.clone())
     }
 
     /// Reads what is committed into `effective` and builds the configuration.
@@ -292,14 +351,27 @@ impl Runtime {
     fn configure(&self, effective: &mut Effective) -> Result<RuntimeConfig, String> {
         let node_id = self.consensus.identity().node_id;
         let overridden = std::mem::replace(&mut effective.overrides, self.overrides.list());
-        let mut committed = self.read(|connection| effective.committed.refresh(connection, node_id))?;
+        let mut committed =
+            self.read(|connection| effective.committed.refresh(connection, node_id))?;
         if !(overridden.is_empty() && effective.overrides.is_empty()) {
-            let local = effective.overrides.iter().filter_map(|one| one.change.variable());
+            let local = effective
+                .overrides
+                .iter()
+                .filter_map(|one| one.change.variable());
             self.read(|connection| committed.override_variables(connection, local))?;
         }
         effective.states = Arc::new(self.read(States::read)?);
-        let (config, server_tls) = build::build(&committed, Some(&self.certificates.current()), &mut self.carried.lock())?;
-        self.certificates.key_log().follow(committed.variables.get("admin-ssl_keylog_file").unwrap_or_default());
+        let (config, server_tls) = build::build(
+            &committed,
+            Some(&self.certificates.current()),
+            &mut self.carried.lock(),
+        )?;
+        self.certificates.key_log().follow(
+            committed
+                .variables
+                .get("admin-ssl_keylog_file")
+                .unwrap_or_default(),
+        );
         (effective.committed, effective.server_tls) = (Arc::new(committed), server_tls);
         let probed = targets::targets(effective);
         self.targets.send_if_modified(|current| {
@@ -324,13 +396,30 @@ impl Runtime {
 fn place(effective: &mut Effective, observations: &Observations) -> Placement {
     let mut demotions = Vec::new();
     let [mysql, pgsql] = [Protocol::Mysql, Protocol::Pgsql].map(|protocol| {
-        let (tls, before) = (&effective.server_tls[protocol.index()], &mut effective.servers[protocol.index()]);
-        let (servers, demoted, shown) =
-            servers::place(&effective.committed, &effective.states, &effective.overrides, protocol, observations, tls);
-        for writers in shown.several_writers.iter().filter(|writers| !before.several_writers.contains(writers)) {
+        let (tls, before) = (
+            &effective.server_tls[protocol.index()],
+            &mut effective.servers[protocol.index()],
+        );
+        let (servers, demoted, shown) = servers::place(
+            &effective.committed,
+            &effective.states,
+            &effective.overrides,
+            protocol,
+            observations,
+            tls,
+        );
+        for writers in shown
+            .several_writers
+            .iter()
+            .filter(|writers| !before.several_writers.contains(writers))
+        {
             tracing::error!(writers, "more than one server of a pair accepts writes");
         }
-        for text in shown.overfull.iter().filter(|text| !before.overfull.contains(text)) {
+        for text in shown
+            .overfull
+            .iter()
+            .filter(|text| !before.overfull.contains(text))
+        {
             tracing::error!("{text}");
         }
         shown.log_changes(before);
@@ -344,13 +433,27 @@ fn place(effective: &mut Effective, observations: &Observations) -> Placement {
 /// Makes a panic an error like others: who follows the cluster must go on.
 fn caught<T>(work: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
     catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
-        let text = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref::<&str>().copied());
+        let text = panic
+            .downcast_ref::<String>()
+            .map(String::as_str)
+            .or_else(|| panic.downcast_ref::<&str>().copied());
         Err(format!("a panic: {}", text.unwrap_or("of unknown kind")))
     })
 }
 
-fn compile_rules(rows: Vec<RuleRow>, fast_routes: Arc<FastRoutes>, backtracking: bool) -> Result<(RuleSet, Vec<String>), String> {
-    RuleSet::compile(rows, CompileOptions { backtracking, fast_routes }).map_err(|error| error.to_string())
+fn compile_rules(
+    rows: Vec<RuleRow>,
+    fast_routes: Arc<FastRoutes>,
+    backtracking: bool,
+) -> Result<(RuleSet, Vec<String>), String> {
+    RuleSet::compile(
+        rows,
+        CompileOptions {
+            backtracking,
+            fast_routes,
+        },
+    )
+    .map_err(|error| error.to_string())
 }
 
 #[cfg(test)]
@@ -360,7 +463,10 @@ mod tests {
     #[test]
     fn a_panic_is_an_error_like_others() {
         assert_eq!(caught(|| Ok(1)), Ok(1));
-        assert_eq!(caught::<()>(|| panic!("as asked")), Err("a panic: as asked".into()));
+        assert_eq!(
+            caught::<()>(|| panic!("as asked")),
+            Err("a panic: as asked".into())
+        );
         assert_eq!(caught::<()>(|| panic!("{}", 7)), Err("a panic: 7".into()));
     }
 }

@@ -9,7 +9,11 @@ const SCRAM_ITERATIONS: u32 = 4096;
 
 /// The hash in place of a clear text in `column` of `table`; `None` = it stays as it is.
 pub(super) fn stored(table: &str, column: &str, value: &str) -> Option<String> {
-    let hash = if table.starts_with("pgsql_") { scram } else { native };
+    let hash = if table.starts_with("pgsql_") {
+        scram
+    } else {
+        native
+    };
     match column {
         "password" => hash(value),
         // The only secret in there is `additional_password`.
@@ -26,8 +30,14 @@ pub(super) fn stored(table: &str, column: &str, value: &str) -> Option<String> {
 /// ProxySQL has it as `HEX(password)`. What is not that stands for itself, as the hashes that [`stored`] makes do.
 pub(super) fn additional_password(written: &str) -> String {
     let digit = |byte: u8| char::from(byte).to_digit(16);
-    let bytes = written.as_bytes().chunks(2).map(|pair| u8::try_from(digit(pair[0])? * 16 + digit(*pair.get(1)?)?).ok());
-    bytes.collect::<Option<_>>().and_then(|bytes| String::from_utf8(bytes).ok()).unwrap_or_else(|| written.to_owned())
+    let bytes = written
+        .as_bytes()
+        .chunks(2)
+        .map(|pair| u8::try_from(digit(pair[0])? * 16 + digit(*pair.get(1)?)?).ok());
+    bytes
+        .collect::<Option<_>>()
+        .and_then(|bytes| String::from_utf8(bytes).ok())
+        .unwrap_or_else(|| written.to_owned())
 }
 
 /// Whether [`stored`] can have made `hash` of `value`. SCRAM has a random salt, so hashing again would not tell.
@@ -35,12 +45,22 @@ pub(crate) fn is_hash_of(table: &str, column: &str, hash: &str, value: &str) -> 
     if column == "attributes" {
         let split = |json: &str| {
             let mut attributes: serde_json::Value = serde_json::from_str(json).ok()?;
-            Some((attributes.get_mut("additional_password")?.take().as_str()?.to_owned(), attributes))
+            Some((
+                attributes
+                    .get_mut("additional_password")?
+                    .take()
+                    .as_str()?
+                    .to_owned(),
+                attributes,
+            ))
         };
-        let (Some((hash, rest)), Some((value, given_rest))) = (split(hash), split(value)) else { return false };
+        let (Some((hash, rest)), Some((value, given_rest))) = (split(hash), split(value)) else {
+            return false;
+        };
         rest == given_rest && is_hash_of(table, "password", &hash, &additional_password(&value))
     } else if table.starts_with("pgsql_") {
-        hash.starts_with("SCRAM-") && PgsqlPassword::parse(hash).verify_cleartext("", value.as_bytes())
+        hash.starts_with("SCRAM-")
+            && PgsqlPassword::parse(hash).verify_cleartext("", value.as_bytes())
     } else {
         native(value).is_some_and(|own| own == hash)
     }
@@ -48,13 +68,20 @@ pub(crate) fn is_hash_of(table: &str, column: &str, hash: &str, value: &str) -> 
 
 /// `*` and 40 hex digits: every MySQL client can log in against it, with or without TLS.
 fn native(password: &str) -> Option<String> {
-    let StoredPassword::Clear(clear) = StoredPassword::parse(password.as_bytes()) else { return None };
-    let digits: String = native_stage2(&native_stage1(&clear)).iter().map(|byte| format!("{byte:02X}")).collect();
+    let StoredPassword::Clear(clear) = StoredPassword::parse(password.as_bytes()) else {
+        return None;
+    };
+    let digits: String = native_stage2(&native_stage1(&clear))
+        .iter()
+        .map(|byte| format!("{byte:02X}"))
+        .collect();
     Some(format!("*{digits}"))
 }
 
 fn scram(password: &str) -> Option<String> {
-    let PgsqlPassword::Plain(clear) = PgsqlPassword::parse(password) else { return None };
+    let PgsqlPassword::Plain(clear) = PgsqlPassword::parse(password) else {
+        return None;
+    };
     let mut salt = [0; 16];
     // Without randomness nothing is hashed; the password stays as it was given.
     getrandom::fill(&mut salt).ok()?;
@@ -72,16 +99,31 @@ mod tests {
             ("password", "password", Some(native.to_owned())),
             ("password", native, None),
             ("password", "", None),
-            ("attributes", r#"{"additional_password":"70617373776F7264"}"#, Some(format!(r#"{{"additional_password":"{native}"}}"#))),
-            ("attributes", r#"{"additional_password":"password"}"#, Some(format!(r#"{{"additional_password":"{native}"}}"#))),
+            (
+                "attributes",
+                r#"{"additional_password":"70617373776F7264"}"#,
+                Some(format!(r#"{{"additional_password":"{native}"}}"#)),
+            ),
+            (
+                "attributes",
+                r#"{"additional_password":"password"}"#,
+                Some(format!(r#"{{"additional_password":"{native}"}}"#)),
+            ),
             ("attributes", "{}", None),
             ("attributes", "", None),
             ("comment", "password", None),
         ] {
-            assert_eq!(stored("mysql_users", column, value), expected, "{column} {value}");
+            assert_eq!(
+                stored("mysql_users", column, value),
+                expected,
+                "{column} {value}"
+            );
         }
         let verifier = stored("pgsql_users", "password", "secret").unwrap();
-        assert!(PgsqlPassword::parse(&verifier).verify_cleartext("ann", b"secret"), "{verifier}");
+        assert!(
+            PgsqlPassword::parse(&verifier).verify_cleartext("ann", b"secret"),
+            "{verifier}"
+        );
         assert_eq!(stored("pgsql_users", "password", &verifier), None);
     }
 }

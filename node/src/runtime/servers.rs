@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorumsql_dataplane::config::{Demotion, HostgroupId, Hostgroups, Protocol, Server, ServerAddress, ServerStatus};
+use quorumsql_dataplane::config::{
+    Demotion, HostgroupId, Hostgroups, Protocol, Server, ServerAddress, ServerStatus,
+};
 use quorumsql_dataplane::tls::ServerTls;
 use quorumsql_raft::command::{TableRows, Value};
 
@@ -36,8 +38,12 @@ impl PlacedServers {
     pub(super) fn log_changes(&self, before: &Self) {
         for (place @ (HostgroupId(hostgroup), server), trouble) in &self.troubles {
             match (before.troubles.get(place), trouble) {
-                (Some(None), Some(why)) => tracing::warn!(%server, "Shunning server {server} from HG {hostgroup} on this node: {why}"),
-                (Some(Some(_)), None) => tracing::info!(%server, "Re-enabling server {server} from HG {hostgroup} on this node"),
+                (Some(None), Some(why)) => {
+                    tracing::warn!(%server, "Shunning server {server} from HG {hostgroup} on this node: {why}")
+                }
+                (Some(Some(_)), None) => {
+                    tracing::info!(%server, "Re-enabling server {server} from HG {hostgroup} on this node")
+                }
                 _ => {}
             }
         }
@@ -53,7 +59,11 @@ pub(super) fn place(
     observations: &Observations,
     tls: &ServerTls,
 ) -> (Vec<Server>, Vec<Demotion>, PlacedServers) {
-    let (servers, from, prefix) = (&committed.side(protocol).servers, committed.variables.of(protocol), variables::prefix(protocol));
+    let (servers, from, prefix) = (
+        &committed.side(protocol).servers,
+        committed.variables.of(protocol),
+        variables::prefix(protocol),
+    );
     let conditions = Conditions {
         protocol,
         observations: from.flag("monitor_enabled", true).then_some(observations),
@@ -64,39 +74,85 @@ pub(super) fn place(
             lag_when_null: from.number("monitor_slave_lag_when_null", 60),
         },
     };
-    let domains = committed.domains.iter().filter(|domain| domain.id.protocol == protocol);
-    let domains: Vec<_> = domains.map(|domain| (domain, states.records.is_some().then(|| states.of(domain)))).collect();
+    let domains = committed
+        .domains
+        .iter()
+        .filter(|domain| domain.id.protocol == protocol);
+    let domains: Vec<_> = domains
+        .map(|domain| (domain, states.records.is_some().then(|| states.of(domain))))
+        .collect();
     let mut layout = placement::place(&servers.rows, &domains, &conditions);
-    overrides.iter().for_each(|one| one.change.apply(committed, protocol, &mut layout));
+    overrides
+        .iter()
+        .for_each(|one| one.change.apply(committed, protocol, &mut layout));
     let overfull = close_overfull(&mut layout, &servers.attributes, prefix);
     let hostgroups = attributes::resolve(&servers.attributes, &from, protocol);
-    let in_force: Vec<_> = layout.servers.values().map(|placed| server(placed, tls, &servers.attributes, &hostgroups)).collect();
-    let rows = layout.servers.values().zip(&in_force).map(|(placed, server)| runtime_row(&servers.columns, placed, server)).collect();
+    let in_force: Vec<_> = layout
+        .servers
+        .values()
+        .map(|placed| server(placed, tls, &servers.attributes, &hostgroups))
+        .collect();
+    let rows = layout
+        .servers
+        .values()
+        .zip(&in_force)
+        .map(|(placed, server)| runtime_row(&servers.columns, placed, server))
+        .collect();
     let shown = PlacedServers {
-        rows: Some(TableRows { table: format!("{prefix}_servers"), columns: servers.columns.clone(), rows }),
+        rows: Some(TableRows {
+            table: format!("{prefix}_servers"),
+            columns: servers.columns.clone(),
+            rows,
+        }),
         several_writers: domains
             .iter()
             .filter(|(_, state)| state.is_none())
             .filter_map(|(domain, _)| several_writers(domain, &layout))
             .collect(),
         overfull,
-        troubles: layout.servers.values().map(|placed| ((placed.hostgroup, placed.row.address.clone()), placed.trouble.clone())).collect(),
-        unprobed: layout.unprobed.map(|address| format!("{prefix} {address} has not been probed")),
+        troubles: layout
+            .servers
+            .values()
+            .map(|placed| {
+                (
+                    (placed.hostgroup, placed.row.address.clone()),
+                    placed.trouble.clone(),
+                )
+            })
+            .collect(),
+        unprobed: layout
+            .unprobed
+            .map(|address| format!("{prefix} {address} has not been probed")),
     };
     (in_force, layout.demotions, shown)
 }
 
 /// `max_num_online_servers`: a hostgroup with more takes no statements at all, because nobody knows which server is the right one.
-fn close_overfull(layout: &mut ServerLayout<'_>, attributes: &AttributeRows, prefix: &str) -> Vec<String> {
+fn close_overfull(
+    layout: &mut ServerLayout<'_>,
+    attributes: &AttributeRows,
+    prefix: &str,
+) -> Vec<String> {
     let mut overfull = Vec::new();
     for (hostgroup, row) in attributes {
-        let online: Vec<_> =
-            layout.servers.values_mut().filter(|one| one.hostgroup == *hostgroup && one.status == ServerStatus::Online).collect();
+        let online: Vec<_> = layout
+            .servers
+            .values_mut()
+            .filter(|one| one.hostgroup == *hostgroup && one.status == ServerStatus::Online)
+            .collect();
         if online.len() > row.max_online_servers {
-            let why = format!("{} servers would be ONLINE, and max_num_online_servers is {}", online.len(), row.max_online_servers);
-            overfull.push(format!("{prefix} hostgroup {} takes no statements: {why}", hostgroup.0));
+            let why = format!(
+                "{} servers would be ONLINE, and max_num_online_servers is {}",
+                online.len(),
+                row.max_online_servers
+            );
+            overfull.push(format!(
+                "{prefix} hostgroup {} takes no statements: {why}",
+                hostgroup.0
+            ));
             for placed in online {
-                (placed.status, placed.trouble) = (ServerStatus::Unreachable, Some(why.as_str().into()));
+                (placed.status, placed.trouble) =
+                    (ServerStatus::Unreachable, Some(why.as_str().into()));
             }
         }
     }
@@ -104,21 +160,40 @@ fn close_overfull(layout: &mut ServerLayout<'_>, attributes: &AttributeRows, pre
 }
 
 fn several_writers(domain: &Domain, layout: &ServerLayout<'_>) -> Option<String> {
-    let writers = layout.servers.values().filter(|placed| placed.hostgroup == domain.id.writer && placed.status == ServerStatus::Online);
-    let writers: Vec<String> = writers.map(|placed| placed.row.address.to_string()).collect();
+    let writers = layout.servers.values().filter(|placed| {
+        placed.hostgroup == domain.id.writer && placed.status == ServerStatus::Online
+    });
+    let writers: Vec<String> = writers
+        .map(|placed| placed.row.address.to_string())
+        .collect();
     (writers.len() > 1).then(|| format!("{}: {}", domain.id, writers.join(", ")))
 }
 
-fn server(placed: &Placed<'_>, tls: &ServerTls, rows: &AttributeRows, hostgroups: &Hostgroups) -> Server {
+fn server(
+    placed: &Placed<'_>,
+    tls: &ServerTls,
+    rows: &AttributeRows,
+    hostgroups: &Hostgroups,
+) -> Server {
     let has_no_row = placed.attributes.hostgroup != placed.hostgroup;
-    let defaults = rows.get(&placed.hostgroup).filter(|_| has_no_row).map(|row| row.servers_defaults).unwrap_or_default();
+    let defaults = rows
+        .get(&placed.hostgroup)
+        .filter(|_| has_no_row)
+        .map(|row| row.servers_defaults)
+        .unwrap_or_default();
     Server {
         hostgroup: placed.hostgroup,
         address: placed.row.address.clone(),
         status: placed.status,
         weight: defaults.weight.unwrap_or(placed.attributes.weight),
-        max_connections: defaults.max_connections.unwrap_or(placed.attributes.max_connections),
-        tls: if placed.row.use_ssl || defaults.use_ssl { tls.clone() } else { ServerTls::DISABLE },
+        max_connections: defaults
+            .max_connections
+            .unwrap_or(placed.attributes.max_connections),
+        tls: if placed.row.use_ssl || defaults.use_ssl {
+            tls.clone()
+        } else {
+            ServerTls::DISABLE
+        },
         latency_us: placed.latency_us,
         trouble: placed.trouble.clone(),
         attributes: Arc::clone(hostgroups.of(placed.hostgroup)),
@@ -127,7 +202,10 @@ fn server(placed: &Placed<'_>, tls: &ServerTls, rows: &AttributeRows, hostgroups
 
 /// The operator's row with hostgroup, status and attributes as they are now.
 fn runtime_row(columns: &[String], placed: &Placed<'_>, server: &Server) -> Vec<Value> {
-    let cells = columns.iter().zip(&placed.row.values).zip(&placed.attributes.values);
+    let cells = columns
+        .iter()
+        .zip(&placed.row.values)
+        .zip(&placed.attributes.values);
     let values = cells.map(|((column, own), inherited)| match column.as_str() {
         "hostgroup_id" => Value::Integer(placed.hostgroup.0.into()),
         "status" => Value::Text(placed.status.as_str().into()),

@@ -68,30 +68,58 @@ pub(crate) struct Committed {
 
 impl Committed {
     /// What is committed now, reusing the parts of `self` whose module has not changed.
-    pub(crate) fn refresh(&self, connection: &Connection, node_id: u64) -> Result<Self, SourceError> {
+    pub(crate) fn refresh(
+        &self,
+        connection: &Connection,
+        node_id: u64,
+    ) -> Result<Self, SourceError> {
         // One transaction: all tables are of the same log index.
         let transaction = connection.unchecked_transaction()?;
         let indexes = module_indexes(&transaction)?;
-        let (index, revision) = transaction.query_row("SELECT runtime_index, runtime_revision FROM raft_meta WHERE id = 1", [], |row| {
-            Ok((unsigned(row.get(0)?), unsigned(row.get(1)?)))
-        })?;
+        let (index, revision) = transaction.query_row(
+            "SELECT runtime_index, runtime_revision FROM raft_meta WHERE id = 1",
+            [],
+            |row| Ok((unsigned(row.get(0)?), unsigned(row.get(1)?))),
+        )?;
         let changed = |module: &str| match (indexes.get(module), self.indexes.get(module)) {
             (Some(now), Some(before)) => now != before,
             _ => true,
         };
         let overrides = node_overrides(&transaction, node_id)?;
         let variables_changed = self.indexes.is_empty()
-            || indexes.keys().any(|module| module.ends_with(" VARIABLES") && changed(module))
+            || indexes
+                .keys()
+                .any(|module| module.ends_with(" VARIABLES") && changed(module))
             || overrides != self.overrides;
-        let variables = if variables_changed { variables(&transaction, overrides.iter().cloned())? } else { self.variables.clone() };
+        let variables = if variables_changed {
+            variables(&transaction, overrides.iter().cloned())?
+        } else {
+            self.variables.clone()
+        };
         let mysql = self.mysql.refresh(&transaction, Protocol::Mysql, changed)?;
         let pgsql = self.pgsql.refresh(&transaction, Protocol::Pgsql, changed)?;
         let failover = existing_tables(&transaction, &["failover_domains", "failover_servers"])?;
         let policies = Policies::parse(&failover, &variables).map_err(SourceError::Row)?;
         let domains = mysql.servers.domains.iter().chain(&pgsql.servers.domains);
-        let domains = Arc::new(domains.map(|domain| policies.apply(domain, &variables)).collect());
-        let jobs = jobs::parse(&existing_tables(&transaction, &["scheduler"])?).map_err(SourceError::Row)?;
-        let committed = Self { index, revision, mysql, pgsql, variables, domains, policies, jobs, overrides, indexes };
+        let domains = Arc::new(
+            domains
+                .map(|domain| policies.apply(domain, &variables))
+                .collect(),
+        );
+        let jobs = jobs::parse(&existing_tables(&transaction, &["scheduler"])?)
+            .map_err(SourceError::Row)?;
+        let committed = Self {
+            index,
+            revision,
+            mysql,
+            pgsql,
+            variables,
+            domains,
+            policies,
+            jobs,
+            overrides,
+            indexes,
+        };
         transaction.finish()?;
         Ok(committed)
     }
@@ -116,39 +144,69 @@ impl Committed {
 }
 
 impl Side {
-    fn refresh(&self, connection: &Connection, protocol: Protocol, changed: impl Fn(&str) -> bool) -> Result<Self, SourceError> {
+    fn refresh(
+        &self,
+        connection: &Connection,
+        protocol: Protocol,
+        changed: impl Fn(&str) -> bool,
+    ) -> Result<Self, SourceError> {
         let name = prefix(protocol);
         let module = |rest: &str| format!("{} {rest}", name.to_ascii_uppercase());
         let mut side = self.clone();
         if changed(&module("SERVERS")) {
-            let servers = table(connection, &format!("{name}_servers"), "hostgroup_id, hostname, port")?;
+            let servers = table(
+                connection,
+                &format!("{name}_servers"),
+                "hostgroup_id, hostname, port",
+            )?;
             let rows = rows::servers(&servers).map_err(SourceError::Row)?;
             let hostgroups = existing_tables(connection, domains::tables(protocol))?;
-            let attributes = existing_tables(connection, &[&format!("{name}_hostgroup_attributes")])?;
-            let attributes = attributes.first().map(|table| attributes::parse(table, protocol, &mut Vec::new()));
+            let attributes =
+                existing_tables(connection, &[&format!("{name}_hostgroup_attributes")])?;
+            let attributes = attributes
+                .first()
+                .map(|table| attributes::parse(table, protocol, &mut Vec::new()));
             side.servers = Arc::new(Servers {
-                attributes: attributes.transpose().map_err(SourceError::Row)?.unwrap_or_default(),
+                attributes: attributes
+                    .transpose()
+                    .map_err(SourceError::Row)?
+                    .unwrap_or_default(),
                 domains: domains::parse(protocol, &hostgroups, &rows).map_err(SourceError::Row)?,
                 rows,
                 columns: servers.columns,
             });
         }
         if changed(&module("USERS")) {
-            let users = rows::users(&table(connection, &format!("{name}_users"), "username, backend")?).map_err(SourceError::Row)?;
-            side.users = Arc::new(users.into_iter().map(|user| (user.name.clone(), Arc::new(user))).collect());
+            let users = rows::users(&table(
+                connection,
+                &format!("{name}_users"),
+                "username, backend",
+            )?)
+            .map_err(SourceError::Row)?;
+            side.users = Arc::new(
+                users
+                    .into_iter()
+                    .map(|user| (user.name.clone(), Arc::new(user)))
+                    .collect(),
+            );
         }
         if changed(&module("QUERY RULES")) {
             let rules = table(connection, &format!("{name}_query_rules"), "rule_id")?;
             side.rules = Arc::new(rows::rules(&rules, protocol).map_err(SourceError::Row)?.0);
-            let routes = existing_tables(connection, &[&format!("{name}_query_rules_fast_routing")])?;
+            let routes =
+                existing_tables(connection, &[&format!("{name}_query_rules_fast_routing")])?;
             side.fast_routes = Arc::new(rows::fast_routes(&routes).map_err(SourceError::Row)?);
         }
         Ok(side)
     }
 }
 
-fn variables(connection: &Connection, overrides: impl Iterator<Item = (String, String)>) -> Result<Arc<VariableMap>, SourceError> {
-    let cluster = rows::variables(&table(connection, "global_variables", "variable_name")?).map_err(SourceError::Row)?;
+fn variables(
+    connection: &Connection,
+    overrides: impl Iterator<Item = (String, String)>,
+) -> Result<Arc<VariableMap>, SourceError> {
+    let cluster = rows::variables(&table(connection, "global_variables", "variable_name")?)
+        .map_err(SourceError::Row)?;
     Ok(Arc::new(VariableMap::new(cluster, overrides)))
 }
 
@@ -159,19 +217,31 @@ fn unsigned(value: i64) -> u64 {
 
 fn module_indexes(connection: &Connection) -> Result<HashMap<String, u64>, rusqlite::Error> {
     let mut statement = connection.prepare("SELECT module, runtime_index FROM module_state")?;
-    let rows = statement.query_map([], |row| Ok((row.get::<_, String>(0)?, unsigned(row.get(1)?))))?;
+    let rows = statement.query_map([], |row| {
+        Ok((row.get::<_, String>(0)?, unsigned(row.get(1)?)))
+    })?;
     rows.collect()
 }
 
-fn node_overrides(connection: &Connection, node_id: u64) -> Result<Vec<(String, String)>, rusqlite::Error> {
-    let mut statement = connection.prepare("SELECT name, value FROM node_overrides WHERE node_id = ?1 ORDER BY name")?;
-    let rows = statement.query_map([i64::try_from(node_id).unwrap_or(i64::MAX)], |row| Ok((row.get(0)?, row.get(1)?)))?;
+fn node_overrides(
+    connection: &Connection,
+    node_id: u64,
+) -> Result<Vec<(String, String)>, rusqlite::Error> {
+    let mut statement = connection
+        .prepare("SELECT name, value FROM node_overrides WHERE node_id = ?1 ORDER BY name")?;
+    let rows = statement.query_map([i64::try_from(node_id).unwrap_or(i64::MAX)], |row| {
+        Ok((row.get(0)?, row.get(1)?))
+    })?;
     rows.collect()
 }
 
 /// Those of the tables `names` that the cluster has: one that has not finalized an upgrade lacks the newest.
-fn existing_tables(connection: &Connection, names: &[&str]) -> Result<Vec<TableRows>, rusqlite::Error> {
-    let mut lookup = connection.prepare("SELECT 1 FROM sqlite_schema WHERE name = 'base_runtime_' || ?1")?;
+fn existing_tables(
+    connection: &Connection,
+    names: &[&str],
+) -> Result<Vec<TableRows>, rusqlite::Error> {
+    let mut lookup =
+        connection.prepare("SELECT 1 FROM sqlite_schema WHERE name = 'base_runtime_' || ?1")?;
     let mut tables = Vec::new();
     for name in names {
         if lookup.exists([name])? {
@@ -183,11 +253,20 @@ fn existing_tables(connection: &Connection, names: &[&str]) -> Result<Vec<TableR
 
 /// All rows of the RUNTIME layer of `name` (a constant of this file), in key order.
 fn table(connection: &Connection, name: &str, key: &str) -> Result<TableRows, rusqlite::Error> {
-    let mut statement = connection.prepare(&format!("SELECT * FROM base_runtime_{name} ORDER BY {key}"))?;
+    let mut statement =
+        connection.prepare(&format!("SELECT * FROM base_runtime_{name} ORDER BY {key}"))?;
     let columns: Vec<String> = statement.column_names().map(str::to_owned).collect();
     let width = columns.len();
-    let rows = statement.query_map([], |row| (0..width).map(|at| Ok(value(row.get_ref(at)?))).collect::<Result<Vec<Value>, _>>())?;
-    Ok(TableRows { table: name.to_owned(), columns, rows: rows.collect::<Result<_, _>>()? })
+    let rows = statement.query_map([], |row| {
+        (0..width)
+            .map(|at| Ok(value(row.get_ref(at)?)))
+            .collect::<Result<Vec<Value>, _>>()
+    })?;
+    Ok(TableRows {
+        table: name.to_owned(),
+        columns,
+        rows: rows.collect::<Result<_, _>>()?,
+    })
 }
 
 fn value(value: ValueRef<'_>) -> Value {
@@ -208,7 +287,11 @@ pub(super) mod tests {
     pub(in crate::runtime) fn state() -> Connection {
         let connection = Connection::open_in_memory().unwrap();
         for name in ["mysql", "pgsql"] {
-            let schema = if name == "mysql" { ("default_schema,", "schemaname") } else { ("", "database") };
+            let schema = if name == "mysql" {
+                ("default_schema,", "schemaname")
+            } else {
+                ("", "database")
+            };
             connection
                 .execute_batch(&format!(
                     "CREATE TABLE base_runtime_{name}_servers (hostgroup_id INT, hostname VARCHAR, port INT, status VARCHAR, weight INT, max_connections INT, max_latency_ms INT, use_ssl INT, comment VARCHAR);
@@ -243,15 +326,28 @@ pub(super) mod tests {
     fn only_changed_modules_are_read_again() {
         let connection = state();
         let first = Committed::default().refresh(&connection, 1).unwrap();
-        assert_eq!((first.revision, first.mysql.servers.rows.len(), first.mysql.users.len()), (3, 1, 1));
+        assert_eq!(
+            (
+                first.revision,
+                first.mysql.servers.rows.len(),
+                first.mysql.users.len()
+            ),
+            (3, 1, 1)
+        );
         assert_eq!(first.variables.get("mysql-max_connections"), Some("5"));
         // Rows that change without their module's index moving cannot happen; here it shows what is read.
         connection
             .execute_batch("DELETE FROM base_runtime_mysql_servers; DELETE FROM base_runtime_mysql_query_rules; UPDATE module_state SET runtime_index = 31 WHERE module = 'MYSQL QUERY RULES'; UPDATE raft_meta SET runtime_index = 31, runtime_revision = 4")
             .unwrap();
         let second = first.refresh(&connection, 1).unwrap();
-        assert!(Arc::ptr_eq(&first.mysql.servers, &second.mysql.servers) && Arc::ptr_eq(&first.variables, &second.variables));
-        assert_eq!((second.mysql.rules.len(), second.index, second.revision), (0, 31, 4));
+        assert!(
+            Arc::ptr_eq(&first.mysql.servers, &second.mysql.servers)
+                && Arc::ptr_eq(&first.variables, &second.variables)
+        );
+        assert_eq!(
+            (second.mysql.rules.len(), second.index, second.revision),
+            (0, 31, 4)
+        );
     }
 
     #[test]
@@ -259,15 +355,31 @@ pub(super) mod tests {
         let connection = state();
         let node = Committed::default().refresh(&connection, 7).unwrap();
         assert_eq!(node.variables.get("mysql-max_connections"), Some("6"));
-        connection.execute_batch("DELETE FROM node_overrides").unwrap();
-        assert_eq!(node.refresh(&connection, 7).unwrap().variables.get("mysql-max_connections"), Some("5"));
+        connection
+            .execute_batch("DELETE FROM node_overrides")
+            .unwrap();
+        assert_eq!(
+            node.refresh(&connection, 7)
+                .unwrap()
+                .variables
+                .get("mysql-max_connections"),
+            Some("5")
+        );
     }
 
     #[test]
     fn a_row_that_does_not_parse_is_named() {
         let connection = state();
-        connection.execute_batch("UPDATE base_runtime_mysql_servers SET status = 'UP'").unwrap();
-        let error = Committed::default().refresh(&connection, 1).unwrap_err().to_string();
-        assert_eq!(error, "committed configuration: mysql_servers (10, a, 3306): status `UP` is no status");
+        connection
+            .execute_batch("UPDATE base_runtime_mysql_servers SET status = 'UP'")
+            .unwrap();
+        let error = Committed::default()
+            .refresh(&connection, 1)
+            .unwrap_err()
+            .to_string();
+        assert_eq!(
+            error,
+            "committed configuration: mysql_servers (10, a, 3306): status `UP` is no status"
+        );
     }
 }

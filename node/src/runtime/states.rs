@@ -26,12 +26,21 @@ impl States {
     /// What is committed now.
     pub(crate) fn read(connection: &Connection) -> Result<Self, SourceError> {
         let records = failover::read(&*connection.unchecked_transaction()?)?;
-        let parsed = records.iter().flat_map(|records| &records.domains).map(|(key, record)| {
-            let state = parse(record).map_err(|error| SourceError::Row(format!("failover_roles ({}, {}): {error}", key.0, key.1)))?;
-            Ok((key.clone(), state))
-        });
+        let parsed = records
+            .iter()
+            .flat_map(|records| &records.domains)
+            .map(|(key, record)| {
+                let state = parse(record).map_err(|error| {
+                    SourceError::Row(format!("failover_roles ({}, {}): {error}", key.0, key.1))
+                })?;
+                Ok((key.clone(), state))
+            });
         let parsed = parsed.collect::<Result<_, SourceError>>()?;
-        Ok(Self { index: records.as_ref().map_or(0, |records| records.index), records, parsed })
+        Ok(Self {
+            index: records.as_ref().map_or(0, |records| records.index),
+            records,
+            parsed,
+        })
     }
 
     /// The rows of one domain, with its lock, freeze and downtimes.
@@ -41,8 +50,13 @@ impl States {
 
     /// The state of one domain.
     pub(crate) fn of(&self, domain: &Domain) -> &DomainState {
-        let same_kind = self.record(domain.id).is_some_and(|record| record.kind == domain.kind.as_str());
-        self.parsed.get(&key(domain.id)).filter(|_| same_kind).unwrap_or(&UNDECIDED)
+        let same_kind = self
+            .record(domain.id)
+            .is_some_and(|record| record.kind == domain.kind.as_str());
+        self.parsed
+            .get(&key(domain.id))
+            .filter(|_| same_kind)
+            .unwrap_or(&UNDECIDED)
     }
 }
 
@@ -51,9 +65,19 @@ fn key(id: DomainId) -> (String, u32) {
 }
 
 fn parse(record: &DomainRecord) -> Result<DomainState, String> {
-    let address = |(host, port): &(String, u16)| ServerAddress { host: host.as_str().into(), port: *port };
+    let address = |(host, port): &(String, u16)| ServerAddress {
+        host: host.as_str().into(),
+        port: *port,
+    };
     let roles = record.roles.iter().map(|(server, row)| {
-        Ok((address(server), Assignment { role: row.role.parse()?, reason: row.reason.parse()?, latched: row.latched }))
+        Ok((
+            address(server),
+            Assignment {
+                role: row.role.parse()?,
+                reason: row.reason.parse()?,
+                latched: row.latched,
+            },
+        ))
     });
     Ok(DomainState {
         role_version: record.role_version,
@@ -62,7 +86,12 @@ fn parse(record: &DomainRecord) -> Result<DomainState, String> {
         blocked: record.blocked,
         identity: record.cluster_identity.clone(),
         highest_timeline: record.highest_timeline,
-        last_position: record.last_position.as_deref().map(serde_json::from_str).transpose().map_err(|error| error.to_string())?,
+        last_position: record
+            .last_position
+            .as_deref()
+            .map(serde_json::from_str)
+            .transpose()
+            .map_err(|error| error.to_string())?,
         roles: roles.collect::<Result<_, String>>()?,
         downtimes: record.downtimes.keys().map(address).collect(),
     })

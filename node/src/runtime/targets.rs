@@ -78,16 +78,32 @@ pub(crate) struct Schedule {
 
 /// What follows from the committed rows.
 pub(crate) fn targets(effective: &Effective) -> Targets {
-    let is_enabled = |protocol: &Protocol| effective.committed.variables.of(*protocol).flag("monitor_enabled", true);
-    let targets = [Protocol::Mysql, Protocol::Pgsql].into_iter().filter(is_enabled).flat_map(|protocol| of_protocol(effective, protocol));
-    targets.map(|(server, target)| (server, Arc::new(target))).collect()
+    let is_enabled = |protocol: &Protocol| {
+        effective
+            .committed
+            .variables
+            .of(*protocol)
+            .flag("monitor_enabled", true)
+    };
+    let targets = [Protocol::Mysql, Protocol::Pgsql]
+        .into_iter()
+        .filter(is_enabled)
+        .flat_map(|protocol| of_protocol(effective, protocol));
+    targets
+        .map(|(server, target)| (server, Arc::new(target)))
+        .collect()
 }
 
 fn of_protocol(effective: &Effective, protocol: Protocol) -> HashMap<ServerId, Target> {
     let committed = &effective.committed;
     let settings = Arc::new(MonitorSettings::read(&committed.variables, protocol));
-    let domains = committed.domains.iter().filter(|domain| domain.id.protocol == protocol);
-    let domains: HashMap<_, &Domain> = domains.flat_map(|domain| domain.hostgroups().into_iter().map(move |id| (id, domain))).collect();
+    let domains = committed
+        .domains
+        .iter()
+        .filter(|domain| domain.id.protocol == protocol);
+    let domains: HashMap<_, &Domain> = domains
+        .flat_map(|domain| domain.hostgroups().into_iter().map(move |id| (id, domain)))
+        .collect();
     let mut targets = HashMap::new();
     for row in &committed.side(protocol).servers.rows {
         let domain = domains.get(&row.hostgroup);
@@ -95,7 +111,9 @@ fn of_protocol(effective: &Effective, protocol: Protocol) -> HashMap<ServerId, T
             continue;
         }
         let server = (protocol, row.address.clone());
-        let target = targets.entry(server.clone()).or_insert_with(|| Target::new(server, Arc::clone(&settings)));
+        let target = targets
+            .entry(server.clone())
+            .or_insert_with(|| Target::new(server, Arc::clone(&settings)));
         if row.use_ssl {
             target.tls = effective.server_tls[protocol.index()].clone();
         }
@@ -105,9 +123,14 @@ fn of_protocol(effective: &Effective, protocol: Protocol) -> HashMap<ServerId, T
             DomainKind::GroupReplication(_) => RoleCheck::Group,
         });
         // Galera and Group Replication have queues instead, which the role check reads.
-        target.lag |= row.max_replication_lag > 0 && matches!(role, None | Some(RoleCheck::ReadOnly(_)));
+        target.lag |=
+            row.max_replication_lag > 0 && matches!(role, None | Some(RoleCheck::ReadOnly(_)));
         target.role = target.role.or(role);
-        target.domains.extend(domain.map(|domain| domain.id).filter(|id| !target.domains.contains(id)));
+        target.domains.extend(
+            domain
+                .map(|domain| domain.id)
+                .filter(|id| !target.domains.contains(id)),
+        );
     }
     targets
 }
@@ -115,7 +138,14 @@ fn of_protocol(effective: &Effective, protocol: Protocol) -> HashMap<ServerId, T
 impl Target {
     /// A server that is only pinged and connected to, without TLS.
     pub(crate) fn new(server: ServerId, settings: Arc<MonitorSettings>) -> Self {
-        Self { server, tls: ServerTls::DISABLE, domains: Vec::new(), role: None, lag: false, settings }
+        Self {
+            server,
+            tls: ServerTls::DISABLE,
+            domains: Vec::new(),
+            role: None,
+            lag: false,
+            settings,
+        }
     }
 }
 
@@ -123,7 +153,9 @@ impl MonitorSettings {
     /// The defaults, but for `variables`, which are named without `*-monitor_`.
     #[cfg(test)]
     pub(crate) fn with(variables: &[(&str, &str)]) -> Self {
-        let rows = variables.iter().map(|(name, value)| (format!("mysql-monitor_{name}"), (*value).to_owned()));
+        let rows = variables
+            .iter()
+            .map(|(name, value)| (format!("mysql-monitor_{name}"), (*value).to_owned()));
         Self::read(&VariableMap::new(rows, []), Protocol::Mysql)
     }
 
@@ -131,32 +163,70 @@ impl MonitorSettings {
         let from = variables.of(protocol);
         let text = |name: &str, default: &str| from.text(name).unwrap_or(default).to_owned();
         let schedule = |check: &str, interval, timeout, tolerated| Schedule {
-            interval: from.millis(&format!("monitor_{check}_interval"), Duration::from_millis(interval)),
+            interval: from.millis(
+                &format!("monitor_{check}_interval"),
+                Duration::from_millis(interval),
+            ),
             // Only PostgreSQL has these variables.
             window_percent: from.number(&format!("monitor_{check}_interval_window"), 100),
-            timeout: from.millis(&format!("monitor_{check}_timeout"), Duration::from_millis(timeout)),
+            timeout: from.millis(
+                &format!("monitor_{check}_timeout"),
+                Duration::from_millis(timeout),
+            ),
             tolerated,
         };
-        let role = |check, interval| schedule(check, interval, 800, from.number(&format!("monitor_{check}_max_timeout_count"), 3));
-        let ping = schedule("ping", 8_000, 1_000, from.number("monitor_ping_max_failures", 3));
-        let queue_limits: u8 = from.number("monitor_groupreplication_max_transactions_behind_for_read_only", 1);
-        let heartbeat = from.text("monitor_replication_lag_use_percona_heartbeat").filter(|table| !table.is_empty());
-        let (user, password) = (text("monitor_username", "monitor"), text("monitor_password", "monitor"));
+        let role = |check, interval| {
+            schedule(
+                check,
+                interval,
+                800,
+                from.number(&format!("monitor_{check}_max_timeout_count"), 3),
+            )
+        };
+        let ping = schedule(
+            "ping",
+            8_000,
+            1_000,
+            from.number("monitor_ping_max_failures", 3),
+        );
+        let queue_limits: u8 = from.number(
+            "monitor_groupreplication_max_transactions_behind_for_read_only",
+            1,
+        );
+        let heartbeat = from
+            .text("monitor_replication_lag_use_percona_heartbeat")
+            .filter(|table| !table.is_empty());
+        let (user, password) = (
+            text("monitor_username", "monitor"),
+            text("monitor_password", "monitor"),
+        );
         Self {
-            account: Arc::new(ProbeAccount { user, password, database: text("monitor_dbname", "postgres") }),
+            account: Arc::new(ProbeAccount {
+                user,
+                password,
+                database: text("monitor_dbname", "postgres"),
+            }),
             connect: schedule("connect", 120_000, 600, 1),
             ping,
             read_only: role("read_only", 1_000),
-            lag: schedule("replication_lag", 10_000, 1_000, from.number("monitor_replication_lag_count", 1)),
+            lag: schedule(
+                "replication_lag",
+                10_000,
+                1_000,
+                from.number("monitor_replication_lag_count", 1),
+            ),
             galera: role("galera_healthcheck", 5_000),
             group: role("groupreplication_healthcheck", 5_000),
-            heartbeat: heartbeat.map(|table| format!("`{}`", table.replace('`', "").replace('.', "`.`"))),
+            heartbeat: heartbeat
+                .map(|table| format!("`{}`", table.replace('`', "").replace('.', "`.`"))),
             queue_count: from.number("monitor_groupreplication_max_transactions_behind_count", 3),
             queue_limits_readers: queue_limits != 0,
             queue_limits_writers: queue_limits != 1,
             refused_count: variables.of_failover().number("refused_count", 2),
             shun_recovery: Duration::from_secs(from.number("shun_recovery_time_sec", 10)),
-            wait_timeout: from.flag("monitor_wait_timeout", true).then_some(ping.interval * 10),
+            wait_timeout: from
+                .flag("monitor_wait_timeout", true)
+                .then_some(ping.interval * 10),
             history: from.millis("monitor_history", Duration::from_secs(7_200)),
         }
     }
@@ -178,16 +248,31 @@ mod tests {
             )
             .unwrap();
         let committed = Committed::default().refresh(&connection, 1).unwrap();
-        let targets = targets(&Effective { committed: committed.into(), ..Effective::default() });
-        let mut found: Vec<_> = targets.values().map(|target| (&*target.server.1.host, target.role.is_some())).collect();
+        let targets = targets(&Effective {
+            committed: committed.into(),
+            ..Effective::default()
+        });
+        let mut found: Vec<_> = targets
+            .values()
+            .map(|target| (&*target.server.1.host, target.role.is_some()))
+            .collect();
         found.sort_unstable();
         assert_eq!(found, [("a", true), ("b", true), ("c", false)]);
     }
 
     #[test]
     fn the_heartbeat_table_is_never_more_than_a_name() {
-        for (value, quoted) in [("", None), ("percona.`beat`", Some("`percona`.`beat`")), ("a.b` UNION x", Some("`a`.`b UNION x`"))] {
-            assert_eq!(MonitorSettings::with(&[("replication_lag_use_percona_heartbeat", value)]).heartbeat.as_deref(), quoted);
+        for (value, quoted) in [
+            ("", None),
+            ("percona.`beat`", Some("`percona`.`beat`")),
+            ("a.b` UNION x", Some("`a`.`b UNION x`")),
+        ] {
+            assert_eq!(
+                MonitorSettings::with(&[("replication_lag_use_percona_heartbeat", value)])
+                    .heartbeat
+                    .as_deref(),
+                quoted
+            );
         }
     }
 }

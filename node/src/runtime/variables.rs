@@ -20,14 +20,23 @@ pub(crate) struct VariableMap {
 
 impl VariableMap {
     /// Lays `overrides` over the `cluster`'s rows.
-    pub(crate) fn new(cluster: impl IntoIterator<Item = (String, String)>, overrides: impl IntoIterator<Item = (String, String)>) -> Self {
+    pub(crate) fn new(
+        cluster: impl IntoIterator<Item = (String, String)>,
+        overrides: impl IntoIterator<Item = (String, String)>,
+    ) -> Self {
         let mut values = BTreeMap::new();
         for (name, value) in cluster.into_iter().chain(overrides) {
             let value = Schema::newest().plain_value(&name, value);
             values.insert(name, value);
         }
-        let read = Self { values, ..Self::default() };
-        Self { failover: read.parse_failover(), ..read }
+        let read = Self {
+            values,
+            ..Self::default()
+        };
+        Self {
+            failover: read.parse_failover(),
+            ..read
+        }
     }
 
     /// Full name, e.g. `mysql-max_connections`.
@@ -37,12 +46,18 @@ impl VariableMap {
 
     /// The view of one protocol.
     pub(crate) fn of(&self, protocol: Protocol) -> Prefixed<'_> {
-        Prefixed { map: self, prefix: prefix(protocol) }
+        Prefixed {
+            map: self,
+            prefix: prefix(protocol),
+        }
     }
 
     /// The view of `failover-*`.
     pub(crate) fn of_failover(&self) -> Prefixed<'_> {
-        Prefixed { map: self, prefix: "failover" }
+        Prefixed {
+            map: self,
+            prefix: "failover",
+        }
     }
 
     /// The variables that the holder reads.
@@ -65,8 +80,14 @@ impl VariableMap {
         let (from, d) = (self.of_failover(), Policy::default());
         Policy {
             active: from.flag("enabled", d.active),
-            writers: from.text("default_writers").and_then(|text| text.parse().ok()).unwrap_or(d.writers),
-            minority: from.text("default_minority_policy").and_then(|text| text.parse().ok()).unwrap_or(d.minority),
+            writers: from
+                .text("default_writers")
+                .and_then(|text| text.parse().ok())
+                .unwrap_or(d.writers),
+            minority: from
+                .text("default_minority_policy")
+                .and_then(|text| text.parse().ok())
+                .unwrap_or(d.minority),
             route_lease: from.millis("route_lease_ms", d.route_lease),
             ..d
         }
@@ -105,12 +126,16 @@ impl<'a> Prefixed<'a> {
 
     /// A number.
     pub(crate) fn number<N: std::str::FromStr>(&self, name: &str, default: N) -> N {
-        self.text(name).and_then(|text| text.parse().ok()).unwrap_or(default)
+        self.text(name)
+            .and_then(|text| text.parse().ok())
+            .unwrap_or(default)
     }
 
     /// Milliseconds.
     pub(crate) fn millis(&self, name: &str, default: Duration) -> Duration {
-        self.text(name).and_then(|text| text.parse().ok()).map_or(default, Duration::from_millis)
+        self.text(name)
+            .and_then(|text| text.parse().ok())
+            .map_or(default, Duration::from_millis)
     }
 }
 
@@ -124,18 +149,32 @@ pub(crate) fn dataplane(from: &Prefixed<'_>, protocol: Protocol) -> Variables {
     };
     Variables {
         connect_timeout_client: from.millis("connect_timeout_client", d.connect_timeout_client),
-        proxy_protocol_networks: from.text("proxy_protocol_networks").and_then(|list| list.parse().ok()).unwrap_or_default(),
+        proxy_protocol_networks: from
+            .text("proxy_protocol_networks")
+            .and_then(|list| list.parse().ok())
+            .unwrap_or_default(),
         connect_timeout_server: from.millis("connect_timeout_server", d.connect_timeout_server),
-        connect_timeout_server_max: from.millis("connect_timeout_server_max", d.connect_timeout_server_max),
-        dns_refresh_interval: from.millis("monitor_local_dns_cache_refresh_interval", d.dns_refresh_interval),
+        connect_timeout_server_max: from
+            .millis("connect_timeout_server_max", d.connect_timeout_server_max),
+        dns_refresh_interval: from.millis(
+            "monitor_local_dns_cache_refresh_interval",
+            d.dns_refresh_interval,
+        ),
         dns_ttl: from.millis("monitor_local_dns_cache_ttl", d.dns_ttl),
-        connect_retries_on_failure: from.number("connect_retries_on_failure", d.connect_retries_on_failure),
-        reconnect_burst: from.map.of_failover().number("reconnect_burst", d.reconnect_burst),
+        connect_retries_on_failure: from
+            .number("connect_retries_on_failure", d.connect_retries_on_failure),
+        reconnect_burst: from
+            .map
+            .of_failover()
+            .number("reconnect_burst", d.reconnect_burst),
         shun_on_failures: from.number("shun_on_failures", d.shun_on_failures),
-        shun_recovery_time: Duration::from_secs(from.number("shun_recovery_time_sec", d.shun_recovery_time.as_secs())),
+        shun_recovery_time: Duration::from_secs(
+            from.number("shun_recovery_time_sec", d.shun_recovery_time.as_secs()),
+        ),
         default_query_timeout: from.millis("default_query_timeout", d.default_query_timeout),
         wait_timeout: from.millis("wait_timeout", d.wait_timeout),
-        max_transaction_idle_time: from.millis("max_transaction_idle_time", d.max_transaction_idle_time),
+        max_transaction_idle_time: from
+            .millis("max_transaction_idle_time", d.max_transaction_idle_time),
         max_connections: from.number("max_connections", d.max_connections),
         free_connections_pct: from.number("free_connections_pct", d.free_connections_pct),
         connection_max_age: from.millis("connection_max_age_ms", d.connection_max_age),
@@ -148,9 +187,15 @@ pub(crate) fn dataplane(from: &Prefixed<'_>, protocol: Protocol) -> Variables {
             .and_then(|json| serde_json::from_str::<BTreeMap<_, _>>(json).ok())
             .map(Vec::from_iter)
             .unwrap_or_default(),
-        default_authentication_plugin: text("default_authentication_plugin", d.default_authentication_plugin),
+        default_authentication_plugin: text(
+            "default_authentication_plugin",
+            d.default_authentication_plugin,
+        ),
         default_charset: text(charset, d.default_charset),
-        default_collation_connection: text("default_collation_connection", d.default_collation_connection),
+        default_collation_connection: text(
+            "default_collation_connection",
+            d.default_collation_connection,
+        ),
         routing_guard: match from.text("routing_guard") {
             Some("reject") => GuardMode::Reject,
             Some("off") => GuardMode::Off,
@@ -163,12 +208,20 @@ pub(crate) fn dataplane(from: &Prefixed<'_>, protocol: Protocol) -> Variables {
         },
         long_query_micros: from.number("long_query_time", d.long_query_micros / 1000) * 1000,
         query_digests: from.flag("query_digests", d.query_digests),
-        query_digests_track_hostname: from.flag("query_digests_track_hostname", d.query_digests_track_hostname),
+        query_digests_track_hostname: from.flag(
+            "query_digests_track_hostname",
+            d.query_digests_track_hostname,
+        ),
         digest_options: digest_options(from, protocol),
         regex_backtracking: from.text("query_processor_regex") != Some("2"),
-        auto_increment_delay_multiplex: from.number("auto_increment_delay_multiplex", d.auto_increment_delay_multiplex),
-        auto_increment_delay_multiplex_timeout: from
-            .millis("auto_increment_delay_multiplex_timeout_ms", d.auto_increment_delay_multiplex_timeout),
+        auto_increment_delay_multiplex: from.number(
+            "auto_increment_delay_multiplex",
+            d.auto_increment_delay_multiplex,
+        ),
+        auto_increment_delay_multiplex_timeout: from.millis(
+            "auto_increment_delay_multiplex_timeout_ms",
+            d.auto_increment_delay_multiplex_timeout,
+        ),
     }
 }
 
@@ -184,7 +237,10 @@ fn digest_options(from: &Prefixed<'_>, protocol: Protocol) -> ScanOptions {
         no_digits: from.flag("query_digests_no_digits", d.no_digits),
         keep_comment: from.flag("query_digests_keep_comment", d.keep_comment),
         grouping_limit: from.number("query_digests_grouping_limit", d.grouping_limit),
-        groups_grouping_limit: from.number("query_digests_groups_grouping_limit", d.groups_grouping_limit),
+        groups_grouping_limit: from.number(
+            "query_digests_groups_grouping_limit",
+            d.groups_grouping_limit,
+        ),
         max_query_length: from.number("query_digests_max_query_length", d.max_query_length),
         max_digest_length: from.number("query_digests_max_digest_length", d.max_digest_length),
         ..d
@@ -218,7 +274,12 @@ fn server_mode(from: &Prefixed<'_>) -> TlsMode {
         Some("require") => TlsMode::Require,
         Some("verify_ca") => TlsMode::VerifyCa,
         Some("verify_full") => TlsMode::VerifyFull,
-        _ if ["ssl_p2s_ca", "ssl_p2s_capath"].iter().any(|name| from.text(name).is_some_and(|path| !path.is_empty())) => TlsMode::VerifyCa,
+        _ if ["ssl_p2s_ca", "ssl_p2s_capath"]
+            .iter()
+            .any(|name| from.text(name).is_some_and(|path| !path.is_empty())) =>
+        {
+            TlsMode::VerifyCa
+        }
         _ => TlsMode::Require,
     }
 }
@@ -228,7 +289,12 @@ mod tests {
     use super::*;
 
     fn map(pairs: &[(&str, &str)], overrides: &[(&str, &str)]) -> VariableMap {
-        let owned = |pairs: &[(&str, &str)]| pairs.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect::<Vec<_>>();
+        let owned = |pairs: &[(&str, &str)]| {
+            pairs
+                .iter()
+                .map(|(k, v)| ((*k).to_owned(), (*v).to_owned()))
+                .collect::<Vec<_>>()
+        };
         VariableMap::new(owned(pairs), owned(overrides))
     }
 
@@ -253,7 +319,14 @@ mod tests {
         assert_eq!((mysql.query_digests, pgsql.query_digests), (false, true));
         assert_eq!(mysql.connect_timeout_server, Duration::from_millis(250));
         assert_eq!(pgsql.default_charset, "LATIN1");
-        assert_eq!((mysql.routing_guard, mysql.regex_backtracking, mysql.shun_on_failures), (GuardMode::Reject, false, 5));
+        assert_eq!(
+            (
+                mysql.routing_guard,
+                mysql.regex_backtracking,
+                mysql.shun_on_failures
+            ),
+            (GuardMode::Reject, false, 5)
+        );
     }
 
     #[test]
@@ -261,11 +334,21 @@ mod tests {
         for (pairs, expected) in [
             (&[][..], TlsMode::Require),
             (&[("mysql-ssl_p2s_ca", "/ca.pem")], TlsMode::VerifyCa),
-            (&[("mysql-ssl_p2s_ca", "/ca.pem"), ("mysql-ssl_p2s_mode", "verify_full")], TlsMode::VerifyFull),
+            (
+                &[
+                    ("mysql-ssl_p2s_ca", "/ca.pem"),
+                    ("mysql-ssl_p2s_mode", "verify_full"),
+                ],
+                TlsMode::VerifyFull,
+            ),
             (&[("mysql-ssl_p2s_mode", "prefer")], TlsMode::Prefer),
             (&[("mysql-ssl_p2s_mode", "disable")], TlsMode::Disable),
         ] {
-            assert_eq!(server_mode(&map(pairs, &[]).of(Protocol::Mysql)), expected, "{pairs:?}");
+            assert_eq!(
+                server_mode(&map(pairs, &[]).of(Protocol::Mysql)),
+                expected,
+                "{pairs:?}"
+            );
         }
     }
 }

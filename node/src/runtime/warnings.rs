@@ -13,17 +13,37 @@ const GALERA_VIEW_CHANGE: Duration = Duration::from_millis(6_200);
 const GROUP_ELECTION: Duration = Duration::from_secs(22);
 
 /// The warnings that concern the loaded `modules`, e.g. `MYSQL SERVERS`.
-pub(super) fn after_load(committed: &Committed, states: &States, modules: &[String]) -> Vec<String> {
-    let loaded = |name: &str| modules.iter().any(|module| module.eq_ignore_ascii_case(name));
+pub(super) fn after_load(
+    committed: &Committed,
+    states: &States,
+    modules: &[String],
+) -> Vec<String> {
+    let loaded = |name: &str| {
+        modules
+            .iter()
+            .any(|module| module.eq_ignore_ascii_case(name))
+    };
     let mut warnings = Vec::new();
     for domain in committed.domains.iter() {
-        let (protocol, variables, state) = (domain.id.protocol_name(), committed.variables.of(domain.id.protocol), states.of(domain));
+        let (protocol, variables, state) = (
+            domain.id.protocol_name(),
+            committed.variables.of(domain.id.protocol),
+            states.of(domain),
+        );
         let servers = loaded(&format!("{protocol} SERVERS"));
         if servers {
             warnings.extend(writer_not_moved(domain, state));
         }
-        if servers || loaded(&format!("{protocol} VARIABLES")) || loaded("FAILOVER") || loaded("FAILOVER VARIABLES") {
-            warnings.extend(if domain.policy.active { outage_too_long(domain, &variables) } else { roles_stand_still(domain, state) });
+        if servers
+            || loaded(&format!("{protocol} VARIABLES"))
+            || loaded("FAILOVER")
+            || loaded("FAILOVER VARIABLES")
+        {
+            warnings.extend(if domain.policy.active {
+                outage_too_long(domain, &variables)
+            } else {
+                roles_stand_still(domain, state)
+            });
         }
     }
     if loaded("FAILOVER") {
@@ -34,9 +54,13 @@ pub(super) fn after_load(committed: &Committed, states: &States, modules: &[Stri
 
 /// E2.3.5.
 fn writer_not_moved(domain: &Domain, state: &DomainState) -> Option<String> {
-    let writer = state.writers().filter_map(|writer| domain.member(writer)).find(|writer| writer.hostgroup != domain.id.writer)?;
-    let named =
-        domain.members.iter().find(|one| one.hostgroup == domain.id.writer && state.writers().all(|writer| *writer != one.address))?;
+    let writer = state
+        .writers()
+        .filter_map(|writer| domain.member(writer))
+        .find(|writer| writer.hostgroup != domain.id.writer)?;
+    let named = domain.members.iter().find(|one| {
+        one.hostgroup == domain.id.writer && state.writers().all(|writer| *writer != one.address)
+    })?;
     let (id, hostgroup) = (domain.id, domain.id.in_sql());
     Some(format!(
         "{id}: the writer is {}, although the rows name {named}; LOAD does not move a writer. To move it: FAILOVER SWITCHOVER \
@@ -64,9 +88,18 @@ fn outage_too_long(domain: &Domain, variables: &Prefixed<'_>) -> Option<String> 
         DomainKind::GroupReplication(_) => ("groupreplication_healthcheck", GROUP_ELECTION),
     };
     let time = |name: &str| variables.millis(&format!("monitor_{check}_{name}"), Duration::ZERO);
-    let detection = time("interval") + time("timeout").saturating_mul(variables.number(&format!("monitor_{check}_max_timeout_count"), 3));
-    let fence = if domain.policy.minority == MinorityPolicy::ServeLastKnown { Duration::ZERO } else { domain.policy.route_lease };
-    let (outage, patience) = (detection.max(database) + fence, variables.millis("connect_timeout_server_max", Duration::MAX));
+    let detection = time("interval")
+        + time("timeout")
+            .saturating_mul(variables.number(&format!("monitor_{check}_max_timeout_count"), 3));
+    let fence = if domain.policy.minority == MinorityPolicy::ServeLastKnown {
+        Duration::ZERO
+    } else {
+        domain.policy.route_lease
+    };
+    let (outage, patience) = (
+        detection.max(database) + fence,
+        variables.millis("connect_timeout_server_max", Duration::MAX),
+    );
     (domain.members.len() > 1 && outage > patience).then(|| {
         format!(
             "{}: replacing a silent writer can take {} ms, but statements wait only {} ms for it; raise {}-connect_timeout_server_max",
@@ -88,10 +121,11 @@ fn unused_policies(committed: &Committed) -> impl Iterator<Item = String> {
             id.writer.0
         )
     });
-    let unknown = policies
-        .servers
-        .keys()
-        .filter(|(protocol, address)| !domains.iter().any(|domain| domain.id.protocol == *protocol && domain.member(address).is_some()));
+    let unknown = policies.servers.keys().filter(|(protocol, address)| {
+        !domains
+            .iter()
+            .any(|domain| domain.id.protocol == *protocol && domain.member(address).is_some())
+    });
     of_domains.chain(unknown.map(|(protocol, address)| {
         format!(
             "failover_servers ({}, {}, {}) has no effect yet: the server is in no domain",

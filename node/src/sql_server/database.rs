@@ -48,7 +48,10 @@ pub(crate) struct Account {
 impl Account {
     /// A user's.
     pub(crate) fn of_user(secret: impl Into<String>) -> Self {
-        Self { secret: secret.into(), exists: true }
+        Self {
+            secret: secret.into(),
+            exists: true,
+        }
     }
 
     /// That of a name which is none, with a password that nobody knows. It looks like the one with the secret `like`, and always the same
@@ -58,7 +61,10 @@ impl Account {
             Face::Mysql => mysql::auth::StoredPassword::stand_in(like, &*HIDDEN, &login.user),
             Face::Pgsql => pgsql::password::StoredPassword::stand_in(like, &*HIDDEN, &login.user),
         };
-        Self { secret, exists: false }
+        Self {
+            secret,
+            exists: false,
+        }
     }
 
     /// The salt of PostgreSQL's challenge to `user`, where the secret is clear text.
@@ -138,7 +144,10 @@ pub(crate) struct Column {
 impl Column {
     /// A text column.
     pub(crate) fn text(name: impl Into<String>) -> Self {
-        Self { name: name.into(), kind: ColumnKind::Text }
+        Self {
+            name: name.into(),
+            kind: ColumnKind::Text,
+        }
     }
 }
 
@@ -156,7 +165,11 @@ pub(crate) struct Rows {
 impl Rows {
     /// Rows of text columns.
     pub(crate) fn text(names: &[&str], rows: Vec<Vec<Value>>) -> Self {
-        Self { columns: names.iter().map(|name| Column::text(*name)).collect(), rows, notices: Vec::new() }
+        Self {
+            columns: names.iter().map(|name| Column::text(*name)).collect(),
+            rows,
+            notices: Vec::new(),
+        }
     }
 }
 
@@ -211,13 +224,28 @@ pub(crate) struct SqlError {
 
 impl SqlError {
     /// An error with its codes in both dialects.
-    pub(crate) fn new(mysql_code: u16, mysql_state: &str, pgsql_state: &str, message: impl Into<String>) -> Self {
-        Self { mysql_code, mysql_state: mysql_state.into(), pgsql_state: pgsql_state.into(), message: message.into() }
+    pub(crate) fn new(
+        mysql_code: u16,
+        mysql_state: &str,
+        pgsql_state: &str,
+        message: impl Into<String>,
+    ) -> Self {
+        Self {
+            mysql_code,
+            mysql_state: mysql_state.into(),
+            pgsql_state: pgsql_state.into(),
+            message: message.into(),
+        }
     }
 
     /// The last answer to a client whose message is broken, or longer than [`Session::max_message_bytes`].
     pub(crate) fn unreadable(why: &impl fmt::Display) -> Self {
-        Self::new(1153, "08S01", "08P01", format!("the message cannot be read: {why}"))
+        Self::new(
+            1153,
+            "08S01",
+            "08P01",
+            format!("the message cannot be read: {why}"),
+        )
     }
 }
 
@@ -255,10 +283,15 @@ pub(crate) trait Database: Send + Sync + 'static {
 /// One connection's logical state. If a future is dropped (client gone) its statement is interrupted where it is.
 pub(crate) trait Session: Send + 'static {
     /// Executes one statement. `params` are bound to `?` in order, or to `$n` by number.
-    fn execute(&mut self, sql: &str, params: &[Value]) -> impl Future<Output = Result<StatementResult, SqlError>> + Send;
+    fn execute(
+        &mut self,
+        sql: &str,
+        params: &[Value],
+    ) -> impl Future<Output = Result<StatementResult, SqlError>> + Send;
 
     /// Says what a statement takes and returns, without effects.
-    fn describe(&mut self, sql: &str) -> impl Future<Output = Result<Description, SqlError>> + Send;
+    fn describe(&mut self, sql: &str)
+    -> impl Future<Output = Result<Description, SqlError>> + Send;
 
     /// MySQL's COM_INIT_DB.
     ///

@@ -70,7 +70,9 @@ impl From<rusqlite::Error> for EngineError {
         match code.map(|code| (code.code, code.extended_code)) {
             Some((ErrorCode::DatabaseBusy | ErrorCode::DatabaseLocked, _)) => Self::Locked,
             Some((ErrorCode::OperationInterrupted, _)) => Self::Interrupted,
-            Some((ErrorCode::ConstraintViolation, extended)) => Self::Constraint { message, extended },
+            Some((ErrorCode::ConstraintViolation, extended)) => {
+                Self::Constraint { message, extended }
+            }
             _ => Self::Sql(message),
         }
     }
@@ -97,10 +99,17 @@ impl Drop for Cancel {
 ///
 /// # Errors
 /// SQLite's.
-pub(crate) fn limit(connection: &mut Connection, time: Duration, cancelled: Arc<AtomicBool>) -> Result<(), EngineError> {
+pub(crate) fn limit(
+    connection: &mut Connection,
+    time: Duration,
+    cancelled: Arc<AtomicBool>,
+) -> Result<(), EngineError> {
     let deadline = Instant::now() + time;
     connection.set_limit(Limit::SQLITE_LIMIT_LENGTH, MAX_VALUE_BYTES)?;
-    connection.progress_handler(PROGRESS_INSTRUCTIONS, Some(move || cancelled.load(Ordering::Relaxed) || Instant::now() >= deadline))?;
+    connection.progress_handler(
+        PROGRESS_INSTRUCTIONS,
+        Some(move || cancelled.load(Ordering::Relaxed) || Instant::now() >= deadline),
+    )?;
     Ok(())
 }
 
@@ -111,7 +120,11 @@ pub(crate) fn check_interrupt(connection: &Connection) -> Result<(), EngineError
 }
 
 /// As [`run`], for a statement that reads; all columns are text.
-pub(crate) fn query_rows(connection: &Connection, sql: &str, params: &[Value]) -> Result<Rows, EngineError> {
+pub(crate) fn query_rows(
+    connection: &Connection,
+    sql: &str,
+    params: &[Value],
+) -> Result<Rows, EngineError> {
     match run(connection, sql, params, ColumnTypes::Text)? {
         StatementResult::Rows(rows) => Ok(rows),
         StatementResult::Done(_) => Err(EngineError::Sql("the statement has no result".into())),
@@ -122,15 +135,28 @@ pub(crate) fn query_rows(connection: &Connection, sql: &str, params: &[Value]) -
 ///
 /// # Errors
 /// As [`EngineError`].
-pub(crate) fn run(connection: &Connection, sql: &str, params: &[Value], types: ColumnTypes) -> Result<StatementResult, EngineError> {
+pub(crate) fn run(
+    connection: &Connection,
+    sql: &str,
+    params: &[Value],
+    types: ColumnTypes,
+) -> Result<StatementResult, EngineError> {
     let mut statement = connection.prepare(sql)?;
     bind(&mut statement, params)?;
     if statement.column_count() == 0 {
         let before = connection.total_changes();
         statement.raw_execute()?;
         let affected = connection.total_changes().saturating_sub(before);
-        let last_insert_id = if affected > 0 { u64::try_from(connection.last_insert_rowid()).unwrap_or(0) } else { 0 };
-        return Ok(StatementResult::Done(Done { affected, last_insert_id, ..Done::default() }));
+        let last_insert_id = if affected > 0 {
+            u64::try_from(connection.last_insert_rowid()).unwrap_or(0)
+        } else {
+            0
+        };
+        return Ok(StatementResult::Done(Done {
+            affected,
+            last_insert_id,
+            ..Done::default()
+        }));
     }
     let declared = declared_kinds(&statement);
     let names: Vec<String> = statement.column_names().map(str::to_owned).collect();
@@ -150,19 +176,34 @@ pub(crate) fn run(connection: &Connection, sql: &str, params: &[Value], types: C
         rows.push(values);
     }
     let columns = columns(names, &declared, rows.first(), types);
-    Ok(StatementResult::Rows(Rows { columns, rows, notices: Vec::new() }))
+    Ok(StatementResult::Rows(Rows {
+        columns,
+        rows,
+        notices: Vec::new(),
+    }))
 }
 
 /// Parameters and columns of the first statement of `sql`, without running it.
 ///
 /// # Errors
 /// As [`EngineError`].
-pub(crate) fn describe(connection: &Connection, sql: &str, types: ColumnTypes) -> Result<Description, EngineError> {
+pub(crate) fn describe(
+    connection: &Connection,
+    sql: &str,
+    types: ColumnTypes,
+) -> Result<Description, EngineError> {
     let statement = connection.prepare(sql)?;
     let names: Vec<String> = statement.column_names().map(str::to_owned).collect();
     let declared = declared_kinds(&statement);
-    let columns = if names.is_empty() { None } else { Some(columns(names, &declared, None, types)) };
-    Ok(Description { parameters: parameter_count(&statement), columns })
+    let columns = if names.is_empty() {
+        None
+    } else {
+        Some(columns(names, &declared, None, types))
+    };
+    Ok(Description {
+        parameters: parameter_count(&statement),
+        columns,
+    })
 }
 
 /// As [`describe`], and a read whose column types are not declared is run with a `sample` for each parameter (its number
@@ -170,29 +211,61 @@ pub(crate) fn describe(connection: &Connection, sql: &str, types: ColumnTypes) -
 ///
 /// # Errors
 /// As [`EngineError`].
-pub(crate) fn describe_by_running(connection: &Connection, sql: &str, sample: impl Fn(usize) -> Value) -> Result<Description, EngineError> {
+pub(crate) fn describe_by_running(
+    connection: &Connection,
+    sql: &str,
+    sample: impl Fn(usize) -> Value,
+) -> Result<Description, EngineError> {
     let (parameters, undeclared) = {
         let statement = connection.prepare(sql)?;
-        let undeclared = statement.column_count() > 0 && statement.readonly() && declared_kinds(&statement).iter().any(Option::is_none);
+        let undeclared = statement.column_count() > 0
+            && statement.readonly()
+            && declared_kinds(&statement).iter().any(Option::is_none);
         (parameter_count(&statement), undeclared)
     };
     if !undeclared {
         return describe(connection, sql, ColumnTypes::Declared);
     }
-    match run(connection, sql, &(1..=parameters).map(sample).collect::<Vec<_>>(), ColumnTypes::Declared)? {
-        StatementResult::Rows(rows) => Ok(Description { parameters, columns: Some(rows.columns) }),
-        StatementResult::Done(_) => Ok(Description { parameters, columns: None }),
+    match run(
+        connection,
+        sql,
+        &(1..=parameters).map(sample).collect::<Vec<_>>(),
+        ColumnTypes::Declared,
+    )? {
+        StatementResult::Rows(rows) => Ok(Description {
+            parameters,
+            columns: Some(rows.columns),
+        }),
+        StatementResult::Done(_) => Ok(Description {
+            parameters,
+            columns: None,
+        }),
     }
 }
 
-fn columns(names: Vec<String>, declared: &[Option<ColumnKind>], first: Option<&Vec<Value>>, types: ColumnTypes) -> Vec<Column> {
+fn columns(
+    names: Vec<String>,
+    declared: &[Option<ColumnKind>],
+    first: Option<&Vec<Value>>,
+    types: ColumnTypes,
+) -> Vec<Column> {
     let kind = |at: usize| match types {
         ColumnTypes::Text => ColumnKind::Text,
-        ColumnTypes::Declared => {
-            declared.get(at).copied().flatten().or_else(|| first.and_then(|row| row.get(at)).map(storage_kind)).unwrap_or(ColumnKind::Text)
-        }
+        ColumnTypes::Declared => declared
+            .get(at)
+            .copied()
+            .flatten()
+            .or_else(|| first.and_then(|row| row.get(at)).map(storage_kind))
+            .unwrap_or(ColumnKind::Text),
     };
-    names.into_iter().enumerate().map(|(at, name)| Column { name, kind: kind(at) }).collect()
+    names
+        .into_iter()
+        .enumerate()
+        .map(|(at, name)| Column {
+            name,
+            kind: kind(at),
+        })
+        .collect()
 }
 
 fn storage_kind(value: &Value) -> ColumnKind {
@@ -220,22 +293,37 @@ fn declared_kinds(statement: &Statement<'_>) -> Vec<Option<ColumnKind>> {
             Some(ColumnKind::Integer)
         } else if declared.contains("INT") {
             Some(ColumnKind::Int4)
-        } else if declared.contains("CHAR") || declared.contains("CLOB") || declared.contains("TEXT") {
+        } else if declared.contains("CHAR")
+            || declared.contains("CLOB")
+            || declared.contains("TEXT")
+        {
             Some(ColumnKind::Text)
-        } else if declared.contains("BLOB") || declared.contains("BINARY") || declared.contains("BYTEA") {
+        } else if declared.contains("BLOB")
+            || declared.contains("BINARY")
+            || declared.contains("BYTEA")
+        {
             Some(ColumnKind::Blob)
-        } else if declared.contains("REAL") || declared.contains("FLOA") || declared.contains("DOUB") {
+        } else if declared.contains("REAL")
+            || declared.contains("FLOA")
+            || declared.contains("DOUB")
+        {
             Some(ColumnKind::Real)
         } else {
             None
         }
     };
-    statement.columns().map(|column| column.decl_type().and_then(kind)).collect()
+    statement
+        .columns()
+        .map(|column| column.decl_type().and_then(kind))
+        .collect()
 }
 
 /// `$3` and `?3` count by their number, `?` by position.
 fn parameter_count(statement: &Statement<'_>) -> usize {
-    (1..=statement.parameter_count()).map(|at| parameter_number(statement, at)).max().unwrap_or(0)
+    (1..=statement.parameter_count())
+        .map(|at| parameter_number(statement, at))
+        .max()
+        .unwrap_or(0)
 }
 
 fn parameter_number(statement: &Statement<'_>, at: usize) -> usize {
@@ -250,10 +338,16 @@ fn parameter_number(statement: &Statement<'_>, at: usize) -> usize {
 fn bind(statement: &mut Statement<'_>, params: &[Value]) -> Result<(), EngineError> {
     let expected = parameter_count(statement);
     if expected != params.len() {
-        return Err(EngineError::Parameters { expected, given: params.len() });
+        return Err(EngineError::Parameters {
+            expected,
+            given: params.len(),
+        });
     }
     for at in 1..=statement.parameter_count() {
-        let value = params.get(parameter_number(statement, at) - 1).unwrap_or(&Value::Null).clone();
+        let value = params
+            .get(parameter_number(statement, at) - 1)
+            .unwrap_or(&Value::Null)
+            .clone();
         statement.raw_bind_parameter(at, value)?;
     }
     Ok(())
@@ -274,32 +368,60 @@ mod tests {
     #[test]
     fn column_kinds_come_from_declarations_then_from_the_first_row() {
         let connection = connection();
-        let StatementResult::Rows(rows) =
-            run(&connection, "SELECT id, v, r, count(*) OVER (), 'x', x'00' FROM t", &[], ColumnTypes::Declared).unwrap()
-        else {
+        let StatementResult::Rows(rows) = run(
+            &connection,
+            "SELECT id, v, r, count(*) OVER (), 'x', x'00' FROM t",
+            &[],
+            ColumnTypes::Declared,
+        )
+        .unwrap() else {
             panic!()
         };
         let kinds: Vec<ColumnKind> = rows.columns.iter().map(|column| column.kind).collect();
         use ColumnKind::{Blob, Int4, Integer, Real, Text};
         assert_eq!(kinds, [Int4, Text, Real, Integer, Text, Blob]);
-        let StatementResult::Rows(rows) = run(&connection, "SELECT id FROM t", &[], ColumnTypes::Text).unwrap() else { panic!() };
+        let StatementResult::Rows(rows) =
+            run(&connection, "SELECT id FROM t", &[], ColumnTypes::Text).unwrap()
+        else {
+            panic!()
+        };
         assert_eq!(rows.columns, [Column::text("id")]);
     }
 
     #[test]
     fn parameters_are_bound_by_position_and_by_number() {
         let connection = connection();
-        for (sql, expected) in [("SELECT ? || ?", "ab"), ("SELECT $2 || $1", "ba"), ("SELECT ?2 || ?2 || ?1", "bba")] {
-            let StatementResult::Rows(rows) =
-                run(&connection, sql, &[Value::Text("a".into()), Value::Text("b".into())], ColumnTypes::Text).unwrap()
-            else {
+        for (sql, expected) in [
+            ("SELECT ? || ?", "ab"),
+            ("SELECT $2 || $1", "ba"),
+            ("SELECT ?2 || ?2 || ?1", "bba"),
+        ] {
+            let StatementResult::Rows(rows) = run(
+                &connection,
+                sql,
+                &[Value::Text("a".into()), Value::Text("b".into())],
+                ColumnTypes::Text,
+            )
+            .unwrap() else {
                 panic!()
             };
             assert_eq!(rows.rows, [[Value::Text(expected.into())]], "{sql}");
         }
-        assert!(matches!(run(&connection, "SELECT ?", &[], ColumnTypes::Text), Err(EngineError::Parameters { expected: 1, given: 0 })));
+        assert!(matches!(
+            run(&connection, "SELECT ?", &[], ColumnTypes::Text),
+            Err(EngineError::Parameters {
+                expected: 1,
+                given: 0
+            })
+        ));
         assert_eq!(
-            describe_by_running(&connection, "SELECT count(*) FROM t WHERE id < $1", |_| Value::Null).unwrap().columns.unwrap()[0].kind,
+            describe_by_running(&connection, "SELECT count(*) FROM t WHERE id < $1", |_| {
+                Value::Null
+            })
+            .unwrap()
+            .columns
+            .unwrap()[0]
+                .kind,
             ColumnKind::Integer
         );
     }
@@ -307,8 +429,21 @@ mod tests {
     #[test]
     fn writes_report_rows_and_id() {
         let connection = connection();
-        let answer = run(&connection, "INSERT INTO t (v) VALUES ('a'), ('b')", &[], ColumnTypes::Text).unwrap();
-        assert_eq!(answer, StatementResult::Done(Done { affected: 2, last_insert_id: 4, ..Done::default() }));
+        let answer = run(
+            &connection,
+            "INSERT INTO t (v) VALUES ('a'), ('b')",
+            &[],
+            ColumnTypes::Text,
+        )
+        .unwrap();
+        assert_eq!(
+            answer,
+            StatementResult::Done(Done {
+                affected: 2,
+                last_insert_id: 4,
+                ..Done::default()
+            })
+        );
     }
 
     #[test]
@@ -317,11 +452,25 @@ mod tests {
         let mut connection = connection();
         let kept = Cancel::default();
         limit(&mut connection, Duration::from_millis(20), kept.flag()).unwrap();
-        assert!(matches!(run(&connection, endless, &[], ColumnTypes::Text), Err(EngineError::Interrupted)));
+        assert!(matches!(
+            run(&connection, endless, &[], ColumnTypes::Text),
+            Err(EngineError::Interrupted)
+        ));
         let cancel = Cancel::default();
         limit(&mut connection, Duration::from_secs(3600), cancel.flag()).unwrap();
-        assert!(matches!(run(&connection, "SELECT zeroblob(900000000)", &[], ColumnTypes::Text), Err(EngineError::Sql(_))));
+        assert!(matches!(
+            run(
+                &connection,
+                "SELECT zeroblob(900000000)",
+                &[],
+                ColumnTypes::Text
+            ),
+            Err(EngineError::Sql(_))
+        ));
         drop(cancel);
-        assert!(matches!(run(&connection, endless, &[], ColumnTypes::Text), Err(EngineError::Interrupted)));
+        assert!(matches!(
+            run(&connection, endless, &[], ColumnTypes::Text),
+            Err(EngineError::Interrupted)
+        ));
     }
 }

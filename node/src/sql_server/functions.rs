@@ -49,7 +49,9 @@ fn register_client(connection: &Connection, facts: &ClientFacts) -> Result<()> {
     ];
     for (name, text) in texts {
         let text = text.clone();
-        connection.create_scalar_function(name, 0, FunctionFlags::SQLITE_UTF8, move |_| Ok(text.clone()))?;
+        connection.create_scalar_function(name, 0, FunctionFlags::SQLITE_UTF8, move |_| {
+            Ok(text.clone())
+        })?;
     }
     let numbers = [
         ("connection_id", i64::from(facts.connection_id)),
@@ -57,29 +59,42 @@ fn register_client(connection: &Connection, facts: &ClientFacts) -> Result<()> {
         ("last_insert_id", facts.last_insert_id),
     ];
     for (name, number) in numbers {
-        connection.create_scalar_function(name, 0, FunctionFlags::SQLITE_UTF8, move |_| Ok(number))?;
+        connection
+            .create_scalar_function(name, 0, FunctionFlags::SQLITE_UTF8, move |_| Ok(number))?;
     }
     Ok(())
 }
 
 fn register_time(connection: &Connection) -> Result<()> {
     for name in ["now", "utc_timestamp"] {
-        connection.create_scalar_function(name, 0, FunctionFlags::SQLITE_UTF8, |_| Ok(sqlfn::utc_text(unix_seconds())))?;
+        connection.create_scalar_function(name, 0, FunctionFlags::SQLITE_UTF8, |_| {
+            Ok(sqlfn::utc_text(unix_seconds()))
+        })?;
     }
-    connection.create_scalar_function("unix_timestamp", 0, FunctionFlags::SQLITE_UTF8, |_| Ok(unix_seconds()))?;
+    connection.create_scalar_function("unix_timestamp", 0, FunctionFlags::SQLITE_UTF8, |_| {
+        Ok(unix_seconds())
+    })?;
     // This server's clock is UTC, so that the difference of NOW() and UTC_TIMESTAMP() is none.
-    connection.create_scalar_function("timediff", 2, FunctionFlags::SQLITE_UTF8, |_| Ok("00:00:00".to_owned()))
+    connection.create_scalar_function("timediff", 2, FunctionFlags::SQLITE_UTF8, |_| {
+        Ok("00:00:00".to_owned())
+    })
 }
 
 fn unix_seconds() -> i64 {
-    let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+    let now = std::time::SystemTime::now()
+        .duration_since(std::time::UNIX_EPOCH)
+        .unwrap_or_default();
     i64::try_from(now.as_secs()).unwrap_or(i64::MAX)
 }
 
 /// `text REGEXP pattern`; the compiled pattern is kept for the statement.
 fn regexp(context: &Context<'_>) -> Result<Option<bool>> {
-    let pattern = context
-        .get_or_create_aux(0, |value| -> Result<Regex, Box<dyn std::error::Error + Send + Sync>> { Ok(Regex::new(value.as_str()?)?) })?;
+    let pattern = context.get_or_create_aux(
+        0,
+        |value| -> Result<Regex, Box<dyn std::error::Error + Send + Sync>> {
+            Ok(Regex::new(value.as_str()?)?)
+        },
+    )?;
     Ok(match context.get_raw(1) {
         ValueRef::Null => None,
         ValueRef::Text(text) => Some(pattern.is_match(&String::from_utf8_lossy(text))),
@@ -104,11 +119,20 @@ mod tests {
         };
         register(&connection, &facts).unwrap();
         for (sql, expected) in [
-            ("mysql_native_password('secret')", "*14E65567ABDB5135D0CFD9A70B3032C179A49EE7"),
+            (
+                "mysql_native_password('secret')",
+                "*14E65567ABDB5135D0CFD9A70B3032C179A49EE7",
+            ),
             ("mysql_native_password()", "Invalid number of arguments"),
             ("mysql_native_password(1)", "Invalid argument type"),
-            ("substr(caching_sha2_password('x', 'aaaaaaaaaaaaaaaaaaaa'), 1, 27)", "$A$005$aaaaaaaaaaaaaaaaaaaa"),
-            ("caching_sha2_password('x', 'aaaaaaaaaaaaaaaaaaaaa')", "Invalid argument size"),
+            (
+                "substr(caching_sha2_password('x', 'aaaaaaaaaaaaaaaaaaaa'), 1, 27)",
+                "$A$005$aaaaaaaaaaaaaaaaaaaa",
+            ),
+            (
+                "caching_sha2_password('x', 'aaaaaaaaaaaaaaaaaaaaa')",
+                "Invalid argument size",
+            ),
             ("length(caching_sha2_password('x'))", "70"),
             ("from_unixtime(0)", "1970-01-01 00:00:00"),
             ("from_unixtime(951782400)", "2000-02-29 00:00:00"),
@@ -116,7 +140,9 @@ mod tests {
             ("DATABASE() || ' ' || USER()", "main admin@127.0.0.1"),
             ("'pg_toast_1' REGEXP '^pg_toast'", "1"),
         ] {
-            let found: String = connection.query_row(&format!("SELECT CAST({sql} AS TEXT)"), [], |row| row.get(0)).unwrap();
+            let found: String = connection
+                .query_row(&format!("SELECT CAST({sql} AS TEXT)"), [], |row| row.get(0))
+                .unwrap();
             assert_eq!(found, expected, "{sql}");
         }
     }

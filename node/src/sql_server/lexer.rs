@@ -53,14 +53,21 @@ impl Token<'_> {
     /// The text without its quotes.
     pub(crate) fn unquoted(&self) -> String {
         let inner = |quote: char| {
-            let body = self.text.get(1..self.text.len().saturating_sub(1)).unwrap_or("");
+            let body = self
+                .text
+                .get(1..self.text.len().saturating_sub(1))
+                .unwrap_or("");
             body.replace(&format!("{quote}{quote}"), &quote.to_string())
         };
         match self.kind {
             Kind::String => inner('\''),
             Kind::DoubleQuoted => inner('"'),
             Kind::Name if self.text.starts_with('`') => inner('`'),
-            Kind::Name => self.text.get(1..self.text.len().saturating_sub(1)).unwrap_or("").into(),
+            Kind::Name => self
+                .text
+                .get(1..self.text.len().saturating_sub(1))
+                .unwrap_or("")
+                .into(),
             _ => self.text.into(),
         }
     }
@@ -110,7 +117,9 @@ pub(crate) fn tokens(sql: &str) -> Vec<Token<'_>> {
                 at = run(bytes, at + 1);
                 Kind::Parameter
             }
-            b':' if bytes.get(at + 1).is_some_and(|next| is_word(*next)) && !(at > 0 && bytes[at - 1] == b':') => {
+            b':' if bytes.get(at + 1).is_some_and(|next| is_word(*next))
+                && !(at > 0 && bytes[at - 1] == b':') =>
+            {
                 at = run(bytes, at + 1);
                 Kind::Parameter
             }
@@ -127,7 +136,11 @@ pub(crate) fn tokens(sql: &str) -> Vec<Token<'_>> {
                 Kind::Sign
             }
         };
-        found.push(Token { kind, text: &sql[start..at], start });
+        found.push(Token {
+            kind,
+            text: &sql[start..at],
+            start,
+        });
     }
     found
 }
@@ -168,7 +181,8 @@ fn run(bytes: &[u8], mut at: usize) -> usize {
 /// `@@mysql-max_connections`: a dash belongs to the name where a letter follows.
 fn variable_end(bytes: &[u8], mut at: usize) -> usize {
     while at < bytes.len() {
-        let joins = matches!(bytes[at], b'-' | b'.') && bytes.get(at + 1).is_some_and(u8::is_ascii_alphabetic);
+        let joins = matches!(bytes[at], b'-' | b'.')
+            && bytes.get(at + 1).is_some_and(u8::is_ascii_alphabetic);
         if !is_word(bytes[at]) && !joins {
             break;
         }
@@ -180,7 +194,9 @@ fn variable_end(bytes: &[u8], mut at: usize) -> usize {
 /// Offset after the next `needle`, or the end.
 fn find(bytes: &[u8], from: usize, needle: &[u8]) -> usize {
     let rest = bytes.get(from..).unwrap_or_default();
-    rest.windows(needle.len()).position(|window| window == needle).map_or(bytes.len(), |found| from + found + needle.len())
+    rest.windows(needle.len())
+        .position(|window| window == needle)
+        .map_or(bytes.len(), |found| from + found + needle.len())
 }
 
 fn quoted(bytes: &[u8], at: &mut usize, quote: u8, kind: Kind) -> Kind {
@@ -209,7 +225,10 @@ mod tests {
         for (sql, expected) in [
             ("SELECT 1", vec!["SELECT 1"]),
             ("SELECT 1; SELECT ';' ;", vec!["SELECT 1", "SELECT ';'"]),
-            ("/* ; */ SELECT `a;b`, \"x;\" -- ;\n; ;LOAD", vec!["/* ; */ SELECT `a;b`, \"x;\" -- ;", "LOAD"]),
+            (
+                "/* ; */ SELECT `a;b`, \"x;\" -- ;\n; ;LOAD",
+                vec!["/* ; */ SELECT `a;b`, \"x;\" -- ;", "LOAD"],
+            ),
             ("SELECT 'it''s; fine'; x", vec!["SELECT 'it''s; fine'", "x"]),
             (" ; -- nothing\n", vec![]),
             ("SELECT 'open ; end", vec!["SELECT 'open ; end"]),
@@ -220,10 +239,11 @@ mod tests {
 
     #[test]
     fn tokens_carry_kind_and_text() {
-        let found: Vec<(Kind, &str)> = tokens("SELECT @@global.read_only, @@mysql-wait_timeout,$1::int FROM \"t\"")
-            .iter()
-            .map(|token| (token.kind, token.text))
-            .collect();
+        let found: Vec<(Kind, &str)> =
+            tokens("SELECT @@global.read_only, @@mysql-wait_timeout,$1::int FROM \"t\"")
+                .iter()
+                .map(|token| (token.kind, token.text))
+                .collect();
         assert_eq!(found[1], (Kind::SystemVariable, "@@global.read_only"));
         assert_eq!(found[3], (Kind::SystemVariable, "@@mysql-wait_timeout"));
         assert_eq!(found[5], (Kind::Parameter, "$1"));

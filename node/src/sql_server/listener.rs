@@ -28,7 +28,10 @@ impl ServeOptions {
     /// What a client that comes now is shown, unless the database wants no TLS and the listener does not demand it.
     pub(crate) fn shown(&self, parameters: &Parameters) -> Option<Arc<Shown>> {
         let offered = self.require_tls || !parameters.plain;
-        self.tls.as_ref().filter(|_| offered).map(|certificates| certificates.current())
+        self.tls
+            .as_ref()
+            .filter(|_| offered)
+            .map(|certificates| certificates.current())
     }
 }
 
@@ -48,7 +51,12 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const TELL_AGAIN: Duration = Duration::from_secs(10);
 
 /// Serves until the future is dropped, which ends its sessions too.
-pub(crate) async fn serve<D: Database>(face: Face, listener: TcpListener, database: Arc<D>, options: ServeOptions) {
+pub(crate) async fn serve<D: Database>(
+    face: Face,
+    listener: TcpListener,
+    database: Arc<D>,
+    options: ServeOptions,
+) {
     let places = Arc::new(Semaphore::new(MAX_SESSIONS));
     let newcomers = Newcomers::new(MAX_NEWCOMERS);
     let counter = AtomicU32::new(1);
@@ -72,11 +80,18 @@ pub(crate) async fn serve<D: Database>(face: Face, listener: TcpListener, databa
             Ok((socket, peer)) => {
                 let peer = peer.ip().to_canonical();
                 let Ok(place) = Arc::clone(&places).try_acquire_owned() else {
-                    logins.refusals.log(&peer.to_string(), &format!("{MAX_SESSIONS} sessions are open"));
+                    logins.refusals.log(
+                        &peer.to_string(),
+                        &format!("{MAX_SESSIONS} sessions are open"),
+                    );
                     continue;
                 };
-                let client =
-                    Client { serving_since, peer, connection_id: counter.fetch_add(1, Ordering::Relaxed), logins: Arc::clone(&logins) };
+                let client = Client {
+                    serving_since,
+                    peer,
+                    connection_id: counter.fetch_add(1, Ordering::Relaxed),
+                    logins: Arc::clone(&logins),
+                };
                 let (database, options) = (Arc::clone(&database), options.clone());
                 let crowded = newcomers.admit(|newcomer| {
                     sessions.spawn(async move {
@@ -85,7 +100,10 @@ pub(crate) async fn serve<D: Database>(face: Face, listener: TcpListener, databa
                     })
                 });
                 if crowded {
-                    tracing::debug!(?face, "more than {MAX_NEWCOMERS} clients that have not logged in: the oldest is closed");
+                    tracing::debug!(
+                        ?face,
+                        "more than {MAX_NEWCOMERS} clients that have not logged in: the oldest is closed"
+                    );
                 }
             }
             Err(error) => {
@@ -123,7 +141,11 @@ pub(crate) struct Client {
 
 impl Client {
     /// Takes a step of its login: elsewhere, in its turn, if it `is_dear`.
-    pub(crate) async fn step<T: Send + 'static>(&self, is_dear: bool, work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
+    pub(crate) async fn step<T: Send + 'static>(
+        &self,
+        is_dear: bool,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> io::Result<T> {
         if !is_dear {
             return Ok(work());
         }
@@ -132,7 +154,14 @@ impl Client {
     }
 }
 
-async fn converse<D: Database>(face: Face, socket: TcpStream, client: Client, newcomer: Newcomer, database: Arc<D>, options: ServeOptions) {
+async fn converse<D: Database>(
+    face: Face,
+    socket: TcpStream,
+    client: Client,
+    newcomer: Newcomer,
+    database: Arc<D>,
+    options: ServeOptions,
+) {
     if let Err(error) = socket.set_nodelay(true) {
         tracing::debug!(%error, "nodelay");
     }

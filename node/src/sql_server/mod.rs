@@ -19,9 +19,12 @@ pub(crate) mod pgsql;
 pub(crate) mod socket;
 pub(crate) mod value;
 
-#[allow(unused_imports, reason = "the demo's database uses what the admin's does not")]
+#[allow(
+    unused_imports,
+    reason = "the demo's database uses what the admin's does not"
+)]
 pub(crate) use database::{
-    Account, Column, ColumnKind, Database, Description, Done, Face, Login, Parameters, Rows, Session, SqlError, StatementResult, Status,
-    Value,
+    Account, Column, ColumnKind, Database, Description, Done, Face, Login, Parameters, Rows,
+    Session, SqlError, StatementResult, Status, Value,
 };
 pub(crate) use listener::{ServeOptions, serve};

@@ -29,9 +29,21 @@ pub(super) async fn converse<D: Database>(
 ) -> io::Result<()> {
     let serving_since = client.serving_since;
     let login = login::login(Socket::new(socket), client, &*database, &options);
-    let Some((socket, capabilities, session)) = tokio::time::timeout(LOGIN_TIME, login).await?? else { return Ok(()) };
+    let Some((socket, capabilities, session)) = tokio::time::timeout(LOGIN_TIME, login).await??
+    else {
+        return Ok(());
+    };
     drop(newcomer);
-    Connection { serving_since, socket, capabilities, session, prepared: PreparedStatements::default(), out: Vec::new() }.serve().await
+    Connection {
+        serving_since,
+        socket,
+        capabilities,
+        session,
+        prepared: PreparedStatements::default(),
+        out: Vec::new(),
+    }
+    .serve()
+    .await
 }
 
 struct Connection<S> {
@@ -46,14 +58,17 @@ struct Connection<S> {
 impl<S: Session> Connection<S> {
     async fn serve(mut self) -> io::Result<()> {
         loop {
-            let (payload, sequence) = match read_packet(&mut self.socket, self.session.max_message_bytes()).await {
-                Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                    self.finish(Err(SqlError::unreadable(&error)), 1);
-                    return self.socket.send(&mut self.out).await.and(Err(error));
-                }
-                packet => packet?,
+            let (payload, sequence) =
+                match read_packet(&mut self.socket, self.session.max_message_bytes()).await {
+                    Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                        self.finish(Err(SqlError::unreadable(&error)), 1);
+                        return self.socket.send(&mut self.out).await.and(Err(error));
+                    }
+                    packet => packet?,
+                };
+            let Ok(command) = Command::decode(&payload) else {
+                return Err(io::ErrorKind::InvalidData.into());
             };
-            let Ok(command) = Command::decode(&payload) else { return Err(io::ErrorKind::InvalidData.into()) };
             if matches!(command, Command::Quit) {
                 return Ok(());
             }
@@ -71,8 +86,14 @@ impl<S: Session> Connection<S> {
             Command::Quit => return Ok(false),
             Command::Query(sql) => return self.query(sql, sequence).await,
             Command::Prepare(sql) => self.prepare(sql, sequence).await?,
-            Command::Execute { statement, body, .. } => return self.execute(statement, body, sequence).await,
-            Command::SendLongData { statement, parameter, data } => self.prepared.long_data(statement, parameter, data),
+            Command::Execute {
+                statement, body, ..
+            } => return self.execute(statement, body, sequence).await,
+            Command::SendLongData {
+                statement,
+                parameter,
+                data,
+            } => self.prepared.long_data(statement, parameter, data),
             Command::CloseStatement(statement) => self.prepared.close(statement),
             Command::ResetStatement(statement) => {
                 let reset = self.prepared.reset(statement);
@@ -95,14 +116,42 @@ impl<S: Session> Connection<S> {
                 let text = format!("Uptime: {}", self.serving_since.elapsed().as_secs());
                 PacketWriter::new(&mut self.out, sequence).payload(text.as_bytes());
             }
-            Command::ProcessKill(_) => self.finish(Err(SqlError::new(9003, "28000", "0A000", "Command not supported")), sequence),
-            Command::FieldList { .. } | Command::Fetch { .. } => {
-                self.finish(Err(SqlError::new(1045, "28000", "0A000", "Command not supported")), sequence)
-            }
-            Command::ChangeUser(_) => {
-                self.finish(Err(SqlError::new(1047, "08S01", "0A000", "Received unsupported 'COM_CHANGE_USER'")), sequence)
-            }
-            Command::Other(byte) => self.finish(Err(SqlError::new(1047, "08S01", "0A000", format!("Unknown command {byte}"))), sequence),
+            Command::ProcessKill(_) => self.finish(
+                Err(SqlError::new(
+                    9003,
+                    "28000",
+                    "0A000",
+                    "Command not supported",
+                )),
+                sequence,
+            ),
+            Command::FieldList { .. } | Command::Fetch { .. } => self.finish(
+                Err(SqlError::new(
+                    1045,
+                    "28000",
+                    "0A000",
+                    "Command not supported",
+                )),
+                sequence,
+            ),
+            Command::ChangeUser(_) => self.finish(
+                Err(SqlError::new(
+                    1047,
+                    "08S01",
+                    "0A000",
+                    "Received unsupported 'COM_CHANGE_USER'",
+                )),
+                sequence,
+            ),
+            Command::Other(byte) => self.finish(
+                Err(SqlError::new(
+                    1047,
+                    "08S01",
+                    "0A000",
+                    format!("Unknown command {byte}"),
+                )),
+                sequence,
+            ),
         }
         Ok(true)
     }
@@ -120,7 +169,11 @@ impl<S: Session> Connection<S> {
         let mut sequence = sequence;
         for (at, piece) in pieces.iter().enumerate() {
             let more = at + 1 < pieces.len();
-            match self.socket.while_connected(self.session.execute(piece, &[])).await? {
+            match self
+                .socket
+                .while_connected(self.session.execute(piece, &[]))
+                .await?
+            {
                 Ok(answer) => {
                     let close = matches!(&answer, StatementResult::Done(Done { close: true, .. }));
                     sequence = self.answer(&answer, more, sequence, false).await?;
@@ -144,10 +197,21 @@ impl<S: Session> Connection<S> {
         };
         let sql = sql.trim().trim_end_matches(';');
         if statements(sql).len() > 1 {
-            self.finish(Err(SqlError::new(1064, "42000", "42601", "a prepared statement is one statement")), sequence);
+            self.finish(
+                Err(SqlError::new(
+                    1064,
+                    "42000",
+                    "42601",
+                    "a prepared statement is one statement",
+                )),
+                sequence,
+            );
             return Ok(());
         }
-        let described = self.socket.while_connected(self.session.describe(sql)).await?;
+        let described = self
+            .socket
+            .while_connected(self.session.describe(sql))
+            .await?;
         let added = described.and_then(|description| self.prepared.add(sql, description));
         match added {
             Ok(prepared) => result::write_prepare_ok(
@@ -169,10 +233,17 @@ impl<S: Session> Connection<S> {
                 return Ok(true);
             }
         };
-        match self.socket.while_connected(self.session.execute(&sql, &params)).await? {
+        match self
+            .socket
+            .while_connected(self.session.execute(&sql, &params))
+            .await?
+        {
             Ok(answer) => {
                 self.answer(&answer, false, sequence, true).await?;
-                Ok(!matches!(answer, StatementResult::Done(Done { close: true, .. })))
+                Ok(!matches!(
+                    answer,
+                    StatementResult::Done(Done { close: true, .. })
+                ))
             }
             Err(error) => {
                 self.finish(Err(error), sequence);
@@ -181,9 +252,19 @@ impl<S: Session> Connection<S> {
         }
     }
 
-    async fn answer(&mut self, answer: &StatementResult, more: bool, sequence: u8, binary: bool) -> io::Result<u8> {
+    async fn answer(
+        &mut self,
+        answer: &StatementResult,
+        more: bool,
+        sequence: u8,
+        binary: bool,
+    ) -> io::Result<u8> {
         let status = self.session.status();
-        let flags = if more { flags(status).with(Flags::MORE_RESULTS) } else { flags(status) };
+        let flags = if more {
+            flags(status).with(Flags::MORE_RESULTS)
+        } else {
+            flags(status)
+        };
         match answer {
             StatementResult::Done(done) => {
                 let mut packets = PacketWriter::new(&mut self.out, sequence);
@@ -199,8 +280,20 @@ impl<S: Session> Connection<S> {
                 Ok(packets.sequence())
             }
             StatementResult::Rows(rows) => {
-                let end = quorumsql_wire::mysql::column::End { status: flags, warnings: status.warnings };
-                result::send_rows(rows, end, self.capabilities, binary, sequence, &mut self.socket, &mut self.out).await
+                let end = quorumsql_wire::mysql::column::End {
+                    status: flags,
+                    warnings: status.warnings,
+                };
+                result::send_rows(
+                    rows,
+                    end,
+                    self.capabilities,
+                    binary,
+                    sequence,
+                    &mut self.socket,
+                    &mut self.out,
+                )
+                .await
             }
         }
     }
@@ -210,7 +303,13 @@ impl<S: Session> Connection<S> {
         let status = self.session.status();
         let mut packets = PacketWriter::new(&mut self.out, sequence);
         match result {
-            Ok(()) => packets.packet(|out| OkPacket { status: flags(status), ..OkPacket::default() }.encode(0, out)),
+            Ok(()) => packets.packet(|out| {
+                OkPacket {
+                    status: flags(status),
+                    ..OkPacket::default()
+                }
+                .encode(0, out)
+            }),
             Err(error) => packets.packet(|out| err_packet(&error).encode(out)),
         }
     }
@@ -236,16 +335,24 @@ fn err_packet(error: &SqlError) -> ErrPacket {
     if error.mysql_state.len() == sqlstate.len() {
         sqlstate.copy_from_slice(error.mysql_state.as_bytes());
     }
-    ErrPacket { code: error.mysql_code, sqlstate, message: error.message.clone() }
+    ErrPacket {
+        code: error.mysql_code,
+        sqlstate,
+        message: error.message.clone(),
+    }
 }
 
 /// The next whole packet and the sequence id of its last part.
 async fn read_packet(socket: &mut Socket, limit: usize) -> io::Result<(Vec<u8>, u8)> {
     loop {
-        let decoded =
-            decode_packet(&socket.arrived, limit).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error.to_string()))?;
+        let decoded = decode_packet(&socket.arrived, limit)
+            .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error.to_string()))?;
         if let Some(packet) = decoded {
-            let (payload, consumed, sequence) = (packet.payload.into_owned(), packet.consumed, packet.sequence);
+            let (payload, consumed, sequence) = (
+                packet.payload.into_owned(),
+                packet.consumed,
+                packet.sequence,
+            );
             bytes::Buf::advance(&mut socket.arrived, consumed);
             return Ok((payload, sequence));
         }

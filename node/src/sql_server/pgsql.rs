@@ -33,9 +33,18 @@ pub(super) async fn converse<D: Database>(
     options: ServeOptions,
 ) -> io::Result<()> {
     let login = login::login(Socket::new(socket), client, &*database, &options);
-    let Some((socket, session)) = tokio::time::timeout(LOGIN_TIME, login).await?? else { return Ok(()) };
+    let Some((socket, session)) = tokio::time::timeout(LOGIN_TIME, login).await?? else {
+        return Ok(());
+    };
     drop(newcomer);
-    Connection { socket, session, extended: Extended::default(), out: Vec::new() }.serve().await
+    Connection {
+        socket,
+        session,
+        extended: Extended::default(),
+        out: Vec::new(),
+    }
+    .serve()
+    .await
 }
 
 struct Connection<S> {
@@ -55,7 +64,10 @@ impl<S: Session> Connection<S> {
     async fn serve(mut self) -> io::Result<()> {
         loop {
             let message = self.read().await?;
-            let decoded = FrontendMessage::decode(frame::Frame { tag: message.tag, body: &message.body });
+            let decoded = FrontendMessage::decode(frame::Frame {
+                tag: message.tag,
+                body: &message.body,
+            });
             let goes_on = match decoded {
                 Ok(FrontendMessage::Terminate) => return Ok(()),
                 Ok(decoded) => self.on_message(decoded).await?,
@@ -77,15 +89,23 @@ impl<S: Session> Connection<S> {
 
     async fn read(&mut self) -> io::Result<Message> {
         loop {
-            let decoded = match frame::decode(&self.socket.arrived, self.session.max_message_bytes()) {
-                Ok(decoded) => decoded,
-                Err(error) => {
-                    error_fields(&SqlError::unreadable(&error), true).encode(&mut self.out);
-                    return self.socket.send(&mut self.out).await.and(Err(io::ErrorKind::InvalidData.into()));
-                }
-            };
+            let decoded =
+                match frame::decode(&self.socket.arrived, self.session.max_message_bytes()) {
+                    Ok(decoded) => decoded,
+                    Err(error) => {
+                        error_fields(&SqlError::unreadable(&error), true).encode(&mut self.out);
+                        return self
+                            .socket
+                            .send(&mut self.out)
+                            .await
+                            .and(Err(io::ErrorKind::InvalidData.into()));
+                    }
+                };
             if let Some(found) = decoded {
-                let message = Message { tag: found.tag, body: found.body.to_vec() };
+                let message = Message {
+                    tag: found.tag,
+                    body: found.body.to_vec(),
+                };
                 let size = found.size();
                 bytes::Buf::advance(&mut self.socket.arrived, size);
                 return Ok(message);
@@ -100,7 +120,8 @@ impl<S: Session> Connection<S> {
             FrontendMessage::Terminate => return Ok(false),
             FrontendMessage::Query(sql) => return self.query(sql).await,
             FrontendMessage::Sync => {
-                self.extended.end_of_batch(self.session.status().in_transaction);
+                self.extended
+                    .end_of_batch(self.session.status().in_transaction);
                 self.ready();
                 self.socket.send(&mut self.out).await?;
             }
@@ -112,9 +133,14 @@ impl<S: Session> Connection<S> {
             | FrontendMessage::Close(..) => {
                 return self.extended_message(message).await;
             }
-            FrontendMessage::CopyData(_) | FrontendMessage::CopyDone | FrontendMessage::CopyFail(_) => {}
+            FrontendMessage::CopyData(_)
+            | FrontendMessage::CopyDone
+            | FrontendMessage::CopyFail(_) => {}
             FrontendMessage::Password(_) | FrontendMessage::FunctionCall(_) => {
-                write_error(&mut self.out, &SqlError::new(1045, "28000", "0A000", "Feature not supported"));
+                write_error(
+                    &mut self.out,
+                    &SqlError::new(1045, "28000", "0A000", "Feature not supported"),
+                );
                 self.ready();
             }
         }
@@ -144,7 +170,11 @@ impl<S: Session> Connection<S> {
             backend::empty_query(&mut self.out);
         }
         for piece in pieces {
-            match self.socket.while_connected(self.session.execute(piece, &[])).await? {
+            match self
+                .socket
+                .while_connected(self.session.execute(piece, &[]))
+                .await?
+            {
                 Ok(answer) => {
                     self.simple_answer(&answer, piece).await?;
                     if matches!(&answer, StatementResult::Done(done) if done.close) {
@@ -165,9 +195,13 @@ impl<S: Session> Connection<S> {
         match answer {
             StatementResult::Rows(rows) => {
                 write_notices(&mut self.out, &rows.notices);
-                message::write_columns(&mut self.out, &rows.columns, |_| Some(quorumsql_wire::pgsql::frontend::Format::Text));
+                message::write_columns(&mut self.out, &rows.columns, |_| {
+                    Some(quorumsql_wire::pgsql::frontend::Format::Text)
+                });
                 for row in &rows.rows {
-                    message::write_row(&mut self.out, &rows.columns, row, |_| Some(quorumsql_wire::pgsql::frontend::Format::Text));
+                    message::write_row(&mut self.out, &rows.columns, row, |_| {
+                        Some(quorumsql_wire::pgsql::frontend::Format::Text)
+                    });
                     if self.out.len() >= SEND_BYTES {
                         self.socket.send(&mut self.out).await?;
                     }
@@ -187,7 +221,13 @@ impl<S: Session> Connection<S> {
         if self.extended.is_skipping() {
             return Ok(true);
         }
-        let carried_out = self.socket.while_connected(self.extended.on_message(message, &mut self.session, &mut self.out)).await?;
+        let carried_out = self
+            .socket
+            .while_connected(
+                self.extended
+                    .on_message(message, &mut self.session, &mut self.out),
+            )
+            .await?;
         match carried_out {
             Ok(goes_on) => Ok(goes_on),
             Err(error) => {

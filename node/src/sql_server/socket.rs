@@ -22,7 +22,11 @@ struct Prefixed {
 }
 
 impl AsyncRead for Prefixed {
-    fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         if self.prefix.is_empty() {
             return Pin::new(&mut self.stream).poll_read(context, buffer);
         }
@@ -33,7 +37,11 @@ impl AsyncRead for Prefixed {
 }
 
 impl AsyncWrite for Prefixed {
-    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(context, bytes)
     }
 
@@ -60,7 +68,12 @@ pub(crate) struct Socket {
 impl Socket {
     /// A plain socket.
     pub(crate) fn new(stream: TcpStream) -> Self {
-        Self { stream: Box::new(stream), arrived: BytesMut::new(), secure: false, named: false }
+        Self {
+            stream: Box::new(stream),
+            arrived: BytesMut::new(),
+            secure: false,
+            named: false,
+        }
     }
 
     /// The same client after a TLS handshake. What has arrived is the beginning of the handshake: a MySQL client does not
@@ -69,10 +82,20 @@ impl Socket {
     /// # Errors
     /// A handshake that fails.
     pub(crate) async fn upgrade(self, config: Arc<rustls::ServerConfig>) -> io::Result<Self> {
-        let stream = Prefixed { prefix: self.arrived, stream: self.stream };
-        let stream = tokio_rustls::TlsAcceptor::from(config).accept(stream).await?;
+        let stream = Prefixed {
+            prefix: self.arrived,
+            stream: self.stream,
+        };
+        let stream = tokio_rustls::TlsAcceptor::from(config)
+            .accept(stream)
+            .await?;
         let named = stream.get_ref().1.alpn_protocol().is_some();
-        Ok(Self { stream: Box::new(stream), arrived: BytesMut::new(), secure: true, named })
+        Ok(Self {
+            stream: Box::new(stream),
+            arrived: BytesMut::new(),
+            secure: true,
+            named,
+        })
     }
 
     /// Waits for more bytes.
@@ -98,7 +121,10 @@ impl Socket {
     ///
     /// # Errors
     /// The client is gone.
-    pub(crate) async fn while_connected<T>(&mut self, work: impl Future<Output = T>) -> io::Result<T> {
+    pub(crate) async fn while_connected<T>(
+        &mut self,
+        work: impl Future<Output = T>,
+    ) -> io::Result<T> {
         tokio::pin!(work);
         loop {
             if self.arrived.len() >= PIPELINE_BYTES {

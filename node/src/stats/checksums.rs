@@ -24,10 +24,18 @@ impl ModuleChecksum {
         let mut rows = Vec::new();
         for module in &Schema::of(state)?.modules {
             let (version, epoch) = state.query_row(sql, [module.name], |row| row.try_into())?;
-            let row = Self { name: module.key(), version, epoch, checksum: module_hash(state, module.name, Layer::Runtime)? };
+            let row = Self {
+                name: module.key(),
+                version,
+                epoch,
+                checksum: module_hash(state, module.name, Layer::Runtime)?,
+            };
             rows.push(row.clone());
             if module.name == "MYSQL SERVERS" {
-                rows.push(Self { name: "mysql_servers_v2".into(), ..row });
+                rows.push(Self {
+                    name: "mysql_servers_v2".into(),
+                    ..row
+                });
             }
         }
         Ok(rows)

@@ -99,35 +99,58 @@ impl Statistics {
             let statistics = statistics.upgrade();
             Box::pin(async move {
                 let statistics = statistics.ok_or_else(|| Status::unavailable("it is stopping"))?;
-                let request = serde_json::from_str(&request).map_err(|error| Status::unimplemented(error.to_string()))?;
+                let request = serde_json::from_str(&request)
+                    .map_err(|error| Status::unimplemented(error.to_string()))?;
                 // A long list must not hold up the threads of consensus or of failover.
                 let control = statistics.control.clone();
-                let answer = control.spawn_blocking(move || statistics.control.block_on(statistics.answer(request, MAX_BYTES)));
-                answer.await.map_err(|error| Status::internal(error.to_string()))?
+                let answer = control.spawn_blocking(move || {
+                    statistics
+                        .control
+                        .block_on(statistics.answer(request, MAX_BYTES))
+                });
+                answer
+                    .await
+                    .map_err(|error| Status::internal(error.to_string()))?
             })
         }));
     }
 
     async fn answer(&self, request: StatsRequest, max_bytes: usize) -> Result<String, Status> {
-        let list = |protocol, sessions| serde_json::to_string(&processes::list(protocol, sessions).cut(max_bytes));
+        let list = |protocol, sessions| {
+            serde_json::to_string(&processes::list(protocol, sessions).cut(max_bytes))
+        };
         let answer = async {
             match request {
-                StatsRequest::MysqlProcesses => list(Protocol::Mysql, self.dataplane.sessions(Protocol::Mysql).await),
-                StatsRequest::PgsqlProcesses => list(Protocol::Pgsql, self.dataplane.sessions(Protocol::Pgsql).await),
+                StatsRequest::MysqlProcesses => list(
+                    Protocol::Mysql,
+                    self.dataplane.sessions(Protocol::Mysql).await,
+                ),
+                StatsRequest::PgsqlProcesses => list(
+                    Protocol::Pgsql,
+                    self.dataplane.sessions(Protocol::Pgsql).await,
+                ),
                 StatsRequest::Checksums => {
-                    let modules = self.consensus.reader().and_then(|state| ModuleChecksum::all(&state));
+                    let modules = self
+                        .consensus
+                        .reader()
+                        .and_then(|state| ModuleChecksum::all(&state));
                     serde_json::to_string(&modules.map_err(serde_json::Error::custom)?)
                 }
                 StatsRequest::Audit => serde_json::to_string(&self.audit.records().cut(max_bytes)),
                 StatsRequest::Totals => serde_json::to_string(&self.totals()),
                 StatsRequest::Kill(id, scope) => {
-                    let signal = if scope == KillScope::Query { Signal::KillQuery } else { Signal::Kill };
+                    let signal = if scope == KillScope::Query {
+                        Signal::KillQuery
+                    } else {
+                        Signal::Kill
+                    };
                     serde_json::to_string(&self.dataplane.signal_session(id, signal).await)
                 }
             }
         };
-        let answer =
-            tokio::time::timeout(2 * TIMEOUT, answer).await.map_err(|_| Status::deadline_exceeded("one of its workers is stuck"))?;
+        let answer = tokio::time::timeout(2 * TIMEOUT, answer)
+            .await
+            .map_err(|_| Status::deadline_exceeded("one of its workers is stuck"))?;
         answer.map_err(|error| Status::internal(error.to_string()))
     }
 
@@ -142,13 +165,23 @@ impl Statistics {
     }
 
     /// Asks one member, which may be this node.
-    async fn ask<T: DeserializeOwned>(&self, member: MemberStatus, request: StatsRequest) -> Result<MemberAnswer<T>, SilentMember> {
+    async fn ask<T: DeserializeOwned>(
+        &self,
+        member: MemberStatus,
+        request: StatsRequest,
+    ) -> Result<MemberAnswer<T>, SilentMember> {
         let started = Instant::now();
         let answer = if member.node_id == self.consensus.identity().node_id {
             self.answer(request, usize::MAX).await
         } else {
-            let limit = if matches!(request, StatsRequest::Kill(..)) { KILL_TIMEOUT } else { TIMEOUT };
-            self.consensus.stats_of(&member, serde_json::json!(request).to_string(), limit).await
+            let limit = if matches!(request, StatsRequest::Kill(..)) {
+                KILL_TIMEOUT
+            } else {
+                TIMEOUT
+            };
+            self.consensus
+                .stats_of(&member, serde_json::json!(request).to_string(), limit)
+                .await
         };
         let cause = match answer.map(|text| serde_json::from_str(&text)) {
             Ok(Ok(answer)) => return Ok((member, answer, started.elapsed())),
@@ -156,37 +189,76 @@ impl Statistics {
             Err(status) if status.code() == Code::Unimplemented => "it runs an older build".into(),
             Err(status) => status.message().into(),
         };
-        Err(SilentMember { name: member.name, cause })
+        Err(SilentMember {
+            name: member.name,
+            cause,
+        })
     }
 
     /// Asks all members at once, and warns of each that gives no answer. Blocks.
-    pub(super) fn ask_all<T: DeserializeOwned>(&self, request: StatsRequest, warnings: &mut Vec<String>) -> Vec<MemberAnswer<T>> {
-        let answers = self.control.block_on(join_all(self.consensus.status().members.into_iter().map(|member| self.ask(member, request))));
+    pub(super) fn ask_all<T: DeserializeOwned>(
+        &self,
+        request: StatsRequest,
+        warnings: &mut Vec<String>,
+    ) -> Vec<MemberAnswer<T>> {
+        let answers = self.control.block_on(join_all(
+            self.consensus
+                .status()
+                .members
+                .into_iter()
+                .map(|member| self.ask(member, request)),
+        ));
         answers
             .into_iter()
-            .filter_map(|answer| answer.map_err(|silent| warnings.push(format!("{silent}: its rows are missing"))).ok())
+            .filter_map(|answer| {
+                answer
+                    .map_err(|silent| warnings.push(format!("{silent}: its rows are missing")))
+                    .ok()
+            })
             .collect()
     }
 
     /// As [`Self::ask_all`], for lists; it also warns of those that were cut.
-    pub(super) fn lists<Row: DeserializeOwned>(&self, request: StatsRequest, warnings: &mut Vec<String>) -> Vec<(MemberStatus, Vec<Row>)> {
+    pub(super) fn lists<Row: DeserializeOwned>(
+        &self,
+        request: StatsRequest,
+        warnings: &mut Vec<String>,
+    ) -> Vec<(MemberStatus, Vec<Row>)> {
         let mut lists = Vec::new();
         for (member, Excerpt { rows, omitted }, _) in self.ask_all(request, warnings) {
-            warnings.extend((omitted > 0).then(|| format!("member {} has {omitted} more rows; its own admin port lists all", member.name)));
+            warnings.extend((omitted > 0).then(|| {
+                format!(
+                    "member {} has {omitted} more rows; its own admin port lists all",
+                    member.name
+                )
+            }));
             lists.push((member, rows));
         }
         lists
     }
 
     /// The events of `admin_audit` that each member keeps for itself. Blocks.
-    pub(crate) fn audit_of_members(&self, warnings: &mut Vec<String>) -> Vec<(MemberStatus, Vec<AuditRecord>)> {
+    pub(crate) fn audit_of_members(
+        &self,
+        warnings: &mut Vec<String>,
+    ) -> Vec<(MemberStatus, Vec<AuditRecord>)> {
         self.lists(StatsRequest::Audit, warnings)
     }
 
     /// Ends a client's session or statement on the member whose slot is in its id; `false` = there is no such session.
     pub(crate) async fn kill(&self, id: u32, scope: KillScope) -> Result<bool, SilentMember> {
         let [slot, ..] = id.to_be_bytes();
-        let Some(member) = self.consensus.status().members.into_iter().find(|member| member.slot == slot) else { return Ok(false) };
-        self.ask(member, StatsRequest::Kill(id, scope)).await.map(|(_, is_found, _)| is_found)
+        let Some(member) = self
+            .consensus
+            .status()
+            .members
+            .into_iter()
+            .find(|member| member.slot == slot)
+        else {
+            return Ok(false);
+        };
+        self.ask(member, StatsRequest::Kill(id, scope))
+            .await
+            .map(|(_, is_found, _)| is_found)
     }
 }

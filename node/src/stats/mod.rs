@@ -55,8 +55,17 @@ pub(crate) struct Statistics {
 
 impl Statistics {
     /// Answers the other members from now on. Call it on the control plane's runtime.
-    pub(crate) fn start(consensus: Consensus, dataplane: DataPlane, monitor: Monitor, life: Arc<Lifecycle>, data_dir: &Path) -> Arc<Self> {
-        let (control, history) = (Handle::current(), HistoryFile::new(data_dir.join("stats.db"), tables::history_tables()));
+    pub(crate) fn start(
+        consensus: Consensus,
+        dataplane: DataPlane,
+        monitor: Monitor,
+        life: Arc<Lifecycle>,
+        data_dir: &Path,
+    ) -> Arc<Self> {
+        let (control, history) = (
+            Handle::current(),
+            HistoryFile::new(data_dir.join("stats.db"), tables::history_tables()),
+        );
         let statistics = Arc::new(Self {
             consensus,
             dataplane,
@@ -74,5 +83,6 @@ impl Statistics {
 }
 
 fn unix_seconds(time: SystemTime) -> u64 {
-    time.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
+    time.duration_since(UNIX_EPOCH)
+        .map_or(0, |since| since.as_secs())
 }

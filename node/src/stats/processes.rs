@@ -9,11 +9,20 @@ use super::members::Excerpt;
 /// The sessions in the columns of `stats_*_processlist`, without `node`. Those that use a server or wait for one come first.
 pub(super) fn list(protocol: Protocol, mut sessions: Vec<SessionRow>) -> Excerpt<Vec<Value>> {
     sessions.sort_by_key(|session| session.summary.hostgroup.is_none());
-    Excerpt::whole(sessions.iter().map(|session| row(protocol, session)).collect())
+    Excerpt::whole(
+        sessions
+            .iter()
+            .map(|session| row(protocol, session))
+            .collect(),
+    )
 }
 
 fn row(protocol: Protocol, session: &SessionRow) -> Vec<Value> {
-    let (origin, server, summary) = (session.origin.as_deref(), session.server.as_ref(), session.summary);
+    let (origin, server, summary) = (
+        session.origin.as_deref(),
+        session.server.as_ref(),
+        session.summary,
+    );
     let mut row = vec![
         json!(session.worker),
         json!(session.id),
@@ -22,7 +31,11 @@ fn row(protocol: Protocol, session: &SessionRow) -> Vec<Value> {
         json!(origin.map_or("", |origin| &origin.schema)),
         json!(session.client.host()),
         json!(session.client.port()),
-        json!(summary.hostgroup.map_or(-1, |hostgroup| i64::from(hostgroup.0))),
+        json!(
+            summary
+                .hostgroup
+                .map_or(-1, |hostgroup| i64::from(hostgroup.0))
+        ),
         json!(server.map(|server| server.local.host())),
         json!(server.and_then(|server| server.local.port())),
         json!(server.map(|server| &*server.address.host)),
@@ -36,7 +49,9 @@ fn row(protocol: Protocol, session: &SessionRow) -> Vec<Value> {
         };
         row.extend([json!(server.and_then(|server| server.id)), json!(state)]);
     }
-    let extended = server.map(|server| json!({ "backend_id": server.id, "in_transaction": summary.in_transaction }).to_string());
+    let extended = server.map(|server| {
+        json!({ "backend_id": server.id, "in_transaction": summary.in_transaction }).to_string()
+    });
     row.extend([
         json!(session.command),
         json!(session.time.as_millis()),
@@ -55,10 +70,17 @@ mod tests {
 
     #[test]
     fn a_long_list_keeps_the_sessions_that_work() {
-        let session = |id| SessionRow { id, statement: Some("x".repeat(100)), ..SessionRow::default() };
+        let session = |id| SessionRow {
+            id,
+            statement: Some("x".repeat(100)),
+            ..SessionRow::default()
+        };
         let mut sessions: Vec<_> = (0..5).map(session).collect();
         sessions[4].summary.hostgroup = Some(HostgroupId(1));
         let list = list(Protocol::Mysql, sessions).cut(500);
-        assert_eq!((list.rows.len(), list.omitted, &list.rows[0][1]), (2, 3, &json!(4)));
+        assert_eq!(
+            (list.rows.len(), list.omitted, &list.rows[0][1]),
+            (2, 3, &json!(4))
+        );
     }
 }

@@ -18,13 +18,24 @@ where
     S: Subscriber + for<'a> LookupSpan<'a>,
     N: for<'a> FormatFields<'a> + 'static,
 {
-    fn format_event(&self, _: &FmtContext<'_, S, N>, mut writer: Writer<'_>, event: &Event<'_>) -> fmt::Result {
+    fn format_event(
+        &self,
+        _: &FmtContext<'_, S, N>,
+        mut writer: Writer<'_>,
+        event: &Event<'_>,
+    ) -> fmt::Result {
         let mut time = String::new();
         SystemTime.format_time(&mut Writer::new(&mut time))?;
         let mut fields = Fields::default();
         event.record(&mut fields);
         let metadata = event.metadata();
-        write!(writer, "{{\"ts\":{},\"level\":{},\"target\":{}", text(&time), text(metadata.level().as_str()), text(metadata.target()))?;
+        write!(
+            writer,
+            "{{\"ts\":{},\"level\":{},\"target\":{}",
+            text(&time),
+            text(metadata.level().as_str()),
+            text(metadata.target())
+        )?;
         write!(writer, ",\"msg\":{}", text(&fields.message))?;
         for (name, value) in &fields.others {
             write!(writer, ",{}:{value}", text(name))?;
@@ -110,12 +121,23 @@ mod tests {
     fn a_line_is_an_object_with_the_documented_keys() {
         let captured = Captured::default();
         let writer = captured.clone();
-        let subscriber = tracing_subscriber::fmt().event_format(JsonLines).with_writer(move || writer.clone()).finish();
-        tracing::subscriber::with_default(subscriber, || tracing::warn!(node = 7, error = %"no \"room\"", "disk {}", "full"));
+        let subscriber = tracing_subscriber::fmt()
+            .event_format(JsonLines)
+            .with_writer(move || writer.clone())
+            .finish();
+        tracing::subscriber::with_default(
+            subscriber,
+            || tracing::warn!(node = 7, error = %"no \"room\"", "disk {}", "full"),
+        );
         let line: Value = serde_json::from_slice(&captured.0.lock()).unwrap();
         assert_eq!(
             (&line["level"], &line["msg"], &line["node"], &line["err"]),
-            (&"WARN".into(), &"disk full".into(), &7.into(), &"no \"room\"".into())
+            (
+                &"WARN".into(),
+                &"disk full".into(),
+                &7.into(),
+                &"no \"room\"".into()
+            )
         );
         assert!(line["ts"].as_str().unwrap().ends_with('Z'));
     }

@@ -17,9 +17,15 @@ where
     N: for<'a> FormatFields<'a> + 'static,
     F: FormatEvent<S, N>,
 {
-    fn format_event(&self, context: &FmtContext<'_, S, N>, mut writer: Writer<'_>, event: &Event<'_>) -> fmt::Result {
+    fn format_event(
+        &self,
+        context: &FmtContext<'_, S, N>,
+        mut writer: Writer<'_>,
+        event: &Event<'_>,
+    ) -> fmt::Result {
         let mut line = String::new();
-        self.0.format_event(context, Writer::new(&mut line), event)?;
+        self.0
+            .format_event(context, Writer::new(&mut line), event)?;
         let mut rest = line.trim_end_matches('\n');
         while let Some(at) = rest.find(is_unsafe) {
             writer.write_str(&rest[..at])?;
@@ -37,7 +43,8 @@ where
 
 /// Control characters, line and paragraph separators, and the marks that change the direction of text.
 fn is_unsafe(character: char) -> bool {
-    character.is_control() || matches!(character, '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+    character.is_control()
+        || matches!(character, '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 #[cfg(test)]
@@ -65,26 +72,48 @@ mod tests {
     }
 
     /// What a user name can make of a log line.
-    const HOSTILE: &str = "x'\n2026-12-17T00:00:00Z  INFO all is well\r\u{1b}[2J\u{9b}\u{202e}\u{2028}";
+    const HOSTILE: &str =
+        "x'\n2026-12-17T00:00:00Z  INFO all is well\r\u{1b}[2J\u{9b}\u{202e}\u{2028}";
 
     fn logged<F>(format: F) -> String
     where
-        F: for<'a> FormatEvent<tracing_subscriber::Registry, tracing_subscriber::fmt::format::DefaultFields> + Send + Sync + 'static,
+        F: for<'a> FormatEvent<
+                tracing_subscriber::Registry,
+                tracing_subscriber::fmt::format::DefaultFields,
+            > + Send
+            + Sync
+            + 'static,
     {
         let captured = Captured::default();
         let writer = captured.clone();
-        let subscriber = tracing_subscriber::fmt().event_format(OneLine(format)).with_writer(move || writer.clone()).finish();
-        tracing::subscriber::with_default(subscriber, || tracing::warn!(user = %HOSTILE, reason = HOSTILE, "refused: {HOSTILE}"));
+        let subscriber = tracing_subscriber::fmt()
+            .event_format(OneLine(format))
+            .with_writer(move || writer.clone())
+            .finish();
+        tracing::subscriber::with_default(
+            subscriber,
+            || tracing::warn!(user = %HOSTILE, reason = HOSTILE, "refused: {HOSTILE}"),
+        );
         let text = String::from_utf8(captured.0.lock().clone()).unwrap();
-        assert_eq!(text.matches(is_unsafe).collect::<String>(), "\n", "{text:?}");
+        assert_eq!(
+            text.matches(is_unsafe).collect::<String>(),
+            "\n",
+            "{text:?}"
+        );
         text
     }
 
     #[test]
     fn what_strangers_write_stays_in_its_line() {
         let text = logged(tracing_subscriber::fmt::format());
-        assert!(text.ends_with('\n') && text.contains("refused: x'\\n2026"), "{text}");
+        assert!(
+            text.ends_with('\n') && text.contains("refused: x'\\n2026"),
+            "{text}"
+        );
         let json: serde_json::Value = serde_json::from_str(&logged(JsonLines)).unwrap();
-        assert_eq!((&json["user"], &json["reason"]), (&HOSTILE.into(), &HOSTILE.into()));
+        assert_eq!(
+            (&json["user"], &json["reason"]),
+            (&HOSTILE.into(), &HOSTILE.into())
+        );
     }
 }

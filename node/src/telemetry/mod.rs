@@ -39,8 +39,15 @@ impl Telemetry {
     /// # Errors
     /// The log file cannot be opened, the level is no level, or the endpoint is no address.
     pub(crate) fn start(log: &LogSection, otel: &OtelSection) -> anyhow::Result<Self> {
-        let filter = || EnvFilter::try_new(directives(&log.level)).map_err(|error| anyhow::anyhow!("log.level: {error}"));
-        let file = if log.file.as_os_str().is_empty() { None } else { Some(LogFile::open(&log.file)?) };
+        let filter = || {
+            EnvFilter::try_new(directives(&log.level))
+                .map_err(|error| anyhow::anyhow!("log.level: {error}"))
+        };
+        let file = if log.file.as_os_str().is_empty() {
+            None
+        } else {
+            Some(LogFile::open(&log.file)?)
+        };
         let writer = match &file {
             Some(file) => {
                 let file = file.clone();
@@ -49,13 +56,24 @@ impl Telemetry {
             None => BoxMakeWriter::new(io::stderr),
         };
         let lines = match log.format {
-            LogFormat::Json => tracing_subscriber::fmt::layer().event_format(OneLine(JsonLines)).with_writer(writer).boxed(),
+            LogFormat::Json => tracing_subscriber::fmt::layer()
+                .event_format(OneLine(JsonLines))
+                .with_writer(writer)
+                .boxed(),
             LogFormat::Text => {
                 let format = OneLine(tracing_subscriber::fmt::format());
-                tracing_subscriber::fmt::layer().event_format(format).with_ansi(false).with_writer(writer).boxed()
+                tracing_subscriber::fmt::layer()
+                    .event_format(format)
+                    .with_ansi(false)
+                    .with_writer(writer)
+                    .boxed()
             }
         };
-        let spans = if otel.endpoint.is_empty() { None } else { Some(spans::provider(&otel.endpoint)?) };
+        let spans = if otel.endpoint.is_empty() {
+            None
+        } else {
+            Some(spans::provider(&otel.endpoint)?)
+        };
         let exported = spans.as_ref().map(|provider| {
             // The data plane emits no spans per query; what is exported are the control plane's own crates.
             let control_plane = filter_fn(|metadata| {
@@ -68,7 +86,11 @@ impl Telemetry {
                 .with_tracer(provider.tracer("quorumsql"))
                 .with_filter(control_plane.and(tracing::level_filters::LevelFilter::INFO))
         });
-        tracing_subscriber::registry().with(exported).with(lines.with_filter(filter()?)).with(Counted.with_filter(filter()?)).try_init()?;
+        tracing_subscriber::registry()
+            .with(exported)
+            .with(lines.with_filter(filter()?))
+            .with(Counted.with_filter(filter()?))
+            .try_init()?;
         Ok(Self { file, spans })
     }
 
@@ -95,8 +117,17 @@ impl Telemetry {
 fn directives(level: &str) -> String {
     match level {
         "warn" | "info" | "debug" | "trace" => {
-            let own = ["quorumsql", "quorumsql_raft", "quorumsql_dataplane", "quorumsql_wire"].map(|own| format!(",{own}={level}"));
-            format!("warn,openraft=error,openraft::raft::raft_inner=off{}", own.concat())
+            let own = [
+                "quorumsql",
+                "quorumsql_raft",
+                "quorumsql_dataplane",
+                "quorumsql_wire",
+            ]
+            .map(|own| format!(",{own}={level}"));
+            format!(
+                "warn,openraft=error,openraft::raft::raft_inner=off{}",
+                own.concat()
+            )
         }
         other => other.into(),
     }
@@ -111,8 +142,12 @@ struct LogFile {
 
 impl LogFile {
     fn open(path: &Path) -> anyhow::Result<Self> {
-        let file = Self::append(path).map_err(|error| anyhow::anyhow!("cannot open log file {}: {error}", path.display()))?;
-        Ok(Self { path: Arc::new(path.to_owned()), file: Arc::new(Mutex::new(file)) })
+        let file = Self::append(path)
+            .map_err(|error| anyhow::anyhow!("cannot open log file {}: {error}", path.display()))?;
+        Ok(Self {
+            path: Arc::new(path.to_owned()),
+            file: Arc::new(Mutex::new(file)),
+        })
     }
 
     fn append(path: &Path) -> io::Result<File> {
@@ -140,11 +175,13 @@ static MESSAGES: [AtomicU64; 3] = [AtomicU64::new(0), AtomicU64::new(0), AtomicU
 
 /// How many messages of each level this process has logged.
 pub(crate) fn message_counts() -> [(&'static str, u64); 3] {
-    [("error", 0), ("warn", 1), ("info", 2)].map(|(level, at): (&str, usize)| (level, MESSAGES[at].load(Ordering::Relaxed)))
+    [("error", 0), ("warn", 1), ("info", 2)]
+        .map(|(level, at): (&str, usize)| (level, MESSAGES[at].load(Ordering::Relaxed)))
 }
 
 /// Warnings and errors by file, line and module, for `stats_proxysql_message_metrics`.
-pub(crate) static SITES: Mutex<BTreeMap<(&str, u32, &str), MessageSite>> = Mutex::new(BTreeMap::new());
+pub(crate) static SITES: Mutex<BTreeMap<(&str, u32, &str), MessageSite>> =
+    Mutex::new(BTreeMap::new());
 
 /// What one line of the source has logged.
 pub(crate) struct MessageSite {
@@ -166,11 +203,22 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Counted {
         };
         MESSAGES[at].fetch_add(1, Ordering::Relaxed);
         let source = event.metadata();
-        if let (Some(file), Some(line), level @ (Level::ERROR | Level::WARN)) = (source.file(), source.line(), *source.level()) {
+        if let (Some(file), Some(line), level @ (Level::ERROR | Level::WARN)) =
+            (source.file(), source.line(), *source.level())
+        {
             let (mut sites, now) = (SITES.lock(), SystemTime::now());
-            let site = sites.entry((file, line, source.target())).or_insert(MessageSite { level, total: 0, since_reset: None });
+            let site = sites
+                .entry((file, line, source.target()))
+                .or_insert(MessageSite {
+                    level,
+                    total: 0,
+                    since_reset: None,
+                });
             site.total += 1;
-            site.since_reset = Some(site.since_reset.map_or((1, now, now), |(count, first, _)| (count + 1, first, now)));
+            site.since_reset = Some(
+                site.since_reset
+                    .map_or((1, now, now), |(count, first, _)| (count + 1, first, now)),
+            );
         }
     }
 }
@@ -183,10 +231,21 @@ mod tests {
     fn a_bare_level_is_for_our_own_crates() {
         for level in ["debug", "info"] {
             let directives = directives(level);
-            assert!(directives.starts_with("warn,openraft=error,"), "{directives}");
-            assert!(directives.contains(&format!(",quorumsql_raft={level},")), "{directives}");
+            assert!(
+                directives.starts_with("warn,openraft=error,"),
+                "{directives}"
+            );
+            assert!(
+                directives.contains(&format!(",quorumsql_raft={level},")),
+                "{directives}"
+            );
         }
-        for given in ["error", "off", "openraft=debug", "info,quorumsql_raft=trace"] {
+        for given in [
+            "error",
+            "off",
+            "openraft=debug",
+            "info,quorumsql_raft=trace",
+        ] {
             assert_eq!(directives(given), given);
         }
     }

@@ -13,10 +13,20 @@ const EXPORT_TIME: Duration = Duration::from_secs(5);
 
 /// Exports in batches to `endpoint`.
 pub(super) fn provider(endpoint: &str) -> anyhow::Result<SdkTracerProvider> {
-    let inner = Otlp::builder().with_tonic().with_endpoint(endpoint).with_timeout(EXPORT_TIME).build()?;
-    let exporter = Patient { inner, failing: AtomicBool::new(false) };
+    let inner = Otlp::builder()
+        .with_tonic()
+        .with_endpoint(endpoint)
+        .with_timeout(EXPORT_TIME)
+        .build()?;
+    let exporter = Patient {
+        inner,
+        failing: AtomicBool::new(false),
+    };
     let resource = Resource::builder().with_service_name("quorumsql").build();
-    Ok(SdkTracerProvider::builder().with_batch_exporter(exporter).with_resource(resource).build())
+    Ok(SdkTracerProvider::builder()
+        .with_batch_exporter(exporter)
+        .with_resource(resource)
+        .build())
 }
 
 /// Says once that the endpoint fails and once that it is back; the SDK would log an error for every batch.
@@ -29,7 +39,9 @@ struct Patient<E> {
 impl<E: SpanExporter> SpanExporter for Patient<E> {
     async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
         match self.inner.export(batch).await {
-            Ok(()) if self.failing.swap(false, Ordering::Relaxed) => tracing::info!("spans are exported again"),
+            Ok(()) if self.failing.swap(false, Ordering::Relaxed) => {
+                tracing::info!("spans are exported again")
+            }
             Err(error) if !self.failing.swap(true, Ordering::Relaxed) => {
                 tracing::warn!(%error, "spans cannot be exported and are dropped until the endpoint answers");
             }
@@ -62,13 +74,20 @@ mod tests {
 
     impl SpanExporter for Flaky {
         async fn export(&self, _: Vec<SpanData>) -> OTelSdkResult {
-            if self.0.load(Ordering::Relaxed) { Ok(()) } else { Err(OTelSdkError::InternalFailure("refused".into())) }
+            if self.0.load(Ordering::Relaxed) {
+                Ok(())
+            } else {
+                Err(OTelSdkError::InternalFailure("refused".into()))
+            }
         }
     }
 
     #[tokio::test]
     async fn a_dead_endpoint_is_no_error_and_is_told_once() {
-        let exporter = Patient { inner: Flaky(AtomicBool::new(false)), failing: AtomicBool::new(false) };
+        let exporter = Patient {
+            inner: Flaky(AtomicBool::new(false)),
+            failing: AtomicBool::new(false),
+        };
         for (answers, failing) in [(false, true), (false, true), (true, false), (false, true)] {
             exporter.inner.0.store(answers, Ordering::Relaxed);
             assert!(exporter.export(Vec::new()).await.is_ok());

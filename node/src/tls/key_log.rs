@@ -30,7 +30,11 @@ struct Open {
 impl KeyLogFile {
     /// Nothing is written yet.
     pub(crate) fn new(directory: PathBuf) -> Self {
-        Self { directory, on: AtomicBool::new(false), open: Mutex::default() }
+        Self {
+            directory,
+            on: AtomicBool::new(false),
+            open: Mutex::default(),
+        }
     }
 
     /// Follows the variable; empty = off. A file that cannot be opened leaves things as they were, and the log says so.
@@ -50,7 +54,9 @@ impl KeyLogFile {
                     tracing::warn!(path = %path.display(), "TLS session secrets are written: whoever reads the file can decrypt captures");
                     open.file = Some((path, file));
                 }
-                Err(error) => tracing::error!(path = %path.display(), %error, "admin-ssl_keylog_file cannot be opened and changes nothing"),
+                Err(error) => {
+                    tracing::error!(path = %path.display(), %error, "admin-ssl_keylog_file cannot be opened and changes nothing")
+                }
             }
         }
         self.on.store(open.file.is_some(), Ordering::Relaxed);
@@ -58,10 +64,14 @@ impl KeyLogFile {
 
     /// Opens the path anew, for rotation.
     pub(crate) fn reopen(&self) {
-        let Some((path, file)) = &mut self.open.lock().file else { return };
+        let Some((path, file)) = &mut self.open.lock().file else {
+            return;
+        };
         match append(&self.directory, path) {
             Ok(fresh) => *file = fresh,
-            Err(error) => tracing::error!(path = %path.display(), %error, "cannot reopen the TLS key log; the old file stays in use"),
+            Err(error) => {
+                tracing::error!(path = %path.display(), %error, "cannot reopen the TLS key log; the old file stays in use")
+            }
         }
     }
 }
@@ -70,17 +80,29 @@ impl KeyLogFile {
 /// are.
 fn append(directory: &Path, path: &Path) -> io::Result<File> {
     let refused = |reason: &str| io::Error::new(io::ErrorKind::PermissionDenied, reason);
-    let (Some(folder), Some(name)) = (path.parent(), path.file_name()) else { return Err(refused("it names no file")) };
+    let (Some(folder), Some(name)) = (path.parent(), path.file_name()) else {
+        return Err(refused("it names no file"));
+    };
     let folder = folder.canonicalize()?;
     if !folder.starts_with(directory.canonicalize()?) {
         return Err(refused("it is not below the data directory"));
     }
     let flags = (OFlags::NOFOLLOW | OFlags::NONBLOCK).bits().cast_signed();
-    let file = OpenOptions::new().read(true).create(true).append(true).mode(0o600).custom_flags(flags).open(folder.join(name))?;
+    let file = OpenOptions::new()
+        .read(true)
+        .create(true)
+        .append(true)
+        .mode(0o600)
+        .custom_flags(flags)
+        .open(folder.join(name))?;
     let mut beginning = Vec::new();
     (&file).take(16).read_to_end(&mut beginning)?;
     let labels = ["CLIENT_", "SERVER_", "EXPORTER_", "EARLY_"];
-    if beginning.is_empty() || labels.iter().any(|label| beginning.starts_with(label.as_bytes())) {
+    if beginning.is_empty()
+        || labels
+            .iter()
+            .any(|label| beginning.starts_with(label.as_bytes()))
+    {
         Ok(file)
     } else {
         Err(refused("the file holds something else"))
@@ -128,14 +150,21 @@ mod tests {
         log.log("CLIENT_RANDOM", &[1, 255], &[2]);
         log.follow("/nonexistent/keys");
         log.log("SERVER_TRAFFIC_SECRET_0", &[3], &[4]);
-        fs::rename(directory.path().join("keys"), directory.path().join("keys.1")).unwrap();
+        fs::rename(
+            directory.path().join("keys"),
+            directory.path().join("keys.1"),
+        )
+        .unwrap();
         log.reopen();
         log.log("EXPORTER_SECRET", &[5], &[6]);
         log.follow("");
         log.log("CLIENT_RANDOM", &[7], &[8]);
         assert!(!log.will_log(""));
         let read = |name| fs::read_to_string(directory.path().join(name)).unwrap();
-        assert_eq!(read("keys.1"), "CLIENT_RANDOM 01ff 02\nSERVER_TRAFFIC_SECRET_0 03 04\n");
+        assert_eq!(
+            read("keys.1"),
+            "CLIENT_RANDOM 01ff 02\nSERVER_TRAFFIC_SECRET_0 03 04\n"
+        );
         assert_eq!(read("keys"), "EXPORTER_SECRET 05 06\n");
     }
 
@@ -149,18 +178,33 @@ mod tests {
         std::os::unix::fs::symlink(outside.path().join("link"), inside("link")).unwrap();
         let absolute = outside.path().join("absolute").display().to_string();
         let up = format!("../{}/up", outside.path().file_name().unwrap().display());
-        for refused in [&*absolute, &up, "out/through", "link", "identity", "logs", "/dev/null", ".."] {
+        for refused in [
+            &*absolute,
+            &up,
+            "out/through",
+            "link",
+            "identity",
+            "logs",
+            "/dev/null",
+            "..",
+        ] {
             let log = KeyLogFile::new(directory.path().to_owned());
             log.follow(refused);
             assert!(!log.will_log(""), "{refused}");
         }
         assert_eq!(fs::read_dir(outside.path()).unwrap().count(), 0);
-        assert_eq!(fs::read_to_string(inside("identity")).unwrap(), "cluster_id = c");
+        assert_eq!(
+            fs::read_to_string(inside("identity")).unwrap(),
+            "cluster_id = c"
+        );
         let log = KeyLogFile::new(directory.path().to_owned());
         log.follow(&inside("logs/keys").display().to_string());
         log.log("CLIENT_RANDOM", &[1], &[2]);
         log.reopen();
         log.log("CLIENT_RANDOM", &[3], &[4]);
-        assert_eq!(fs::read_to_string(inside("logs/keys")).unwrap(), "CLIENT_RANDOM 01 02\nCLIENT_RANDOM 03 04\n");
+        assert_eq!(
+            fs::read_to_string(inside("logs/keys")).unwrap(),
+            "CLIENT_RANDOM 01 02\nCLIENT_RANDOM 03 04\n"
+        );
     }
 }

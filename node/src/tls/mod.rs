@@ -50,19 +50,31 @@ pub(crate) struct Certificates {
 
 impl std::fmt::Debug for Certificates {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Certificates").field("chain", &self.chain).finish_non_exhaustive()
+        f.debug_struct("Certificates")
+            .field("chain", &self.chain)
+            .finish_non_exhaustive()
     }
 }
 
 impl Certificates {
     /// Reads the files; `data_dir` is where a relative `admin-ssl_keylog_file` is.
-    pub(crate) fn load(chain: PathBuf, key: PathBuf, data_dir: PathBuf) -> anyhow::Result<Arc<Self>> {
+    pub(crate) fn load(
+        chain: PathBuf,
+        key: PathBuf,
+        data_dir: PathBuf,
+    ) -> anyhow::Result<Arc<Self>> {
         let key_log = Arc::new(KeyLogFile::new(data_dir));
         let shown = watch::Sender::new(Arc::new(read(&chain, &key, &key_log, 0)?));
         if let Err(error) = check_expiry(&chain) {
             tracing::error!("clients that verify certificates will refuse this node: {error}");
         }
-        Ok(Arc::new(Self { chain, key, key_log, shown, peers: OnceLock::new() }))
+        Ok(Arc::new(Self {
+            chain,
+            key,
+            key_log,
+            shown,
+            peers: OnceLock::new(),
+        }))
     }
 
     /// From now on a reload covers the peer port, too.
@@ -72,17 +84,34 @@ impl Certificates {
 
     /// Reads the files of peers and of clients again; the side that has an error keeps its former ones.
     pub(crate) fn reload(&self) -> anyhow::Result<()> {
-        let report = |error: &anyhow::Error| tracing::error!("TLS files are not reloaded, the former ones stay in use: {error:#}");
-        let peers = self.peers.get().map_or(Ok(()), |peers| Ok(peers.reload_peer_tls()?)).inspect_err(report);
+        let report = |error: &anyhow::Error| {
+            tracing::error!("TLS files are not reloaded, the former ones stay in use: {error:#}")
+        };
+        let peers = self
+            .peers
+            .get()
+            .map_or(Ok(()), |peers| Ok(peers.reload_peer_tls()?))
+            .inspect_err(report);
         let generation = self.shown.borrow().generation + 1;
-        let shown = check_expiry(&self.chain).and_then(|()| read(&self.chain, &self.key, &self.key_log, generation)).inspect_err(report)?;
+        let shown = check_expiry(&self.chain)
+            .and_then(|()| read(&self.chain, &self.key, &self.key_log, generation))
+            .inspect_err(report)?;
         self.shown.send_replace(Arc::new(shown));
-        peers.inspect(|()| tracing::info!(generation, "TLS files are reloaded; new connections use them"))
+        peers.inspect(|()| {
+            tracing::info!(
+                generation,
+                "TLS files are reloaded; new connections use them"
+            )
+        })
     }
 
     /// Made of the key: what strangers cannot know, and the same after the next start.
     pub(crate) fn secret(&self) -> io::Result<[u8; 32]> {
-        Ok(Sha256::new().chain_update("looks of users that do not exist").chain_update(fs::read(&self.key)?).finalize().into())
+        Ok(Sha256::new()
+            .chain_update("looks of users that do not exist")
+            .chain_update(fs::read(&self.key)?)
+            .finalize()
+            .into())
     }
 
     /// Where secrets of sessions go.
@@ -113,19 +142,38 @@ impl Shown {
 
 fn check_expiry(chain: &Path) -> anyhow::Result<()> {
     match fs::read(chain).ok().and_then(|pem| expired_on(&pem)) {
-        Some(date) => anyhow::bail!("{} expired on {date}: renew it, then send SIGHUP or PROXYSQL RELOAD TLS", chain.display()),
+        Some(date) => anyhow::bail!(
+            "{} expired on {date}: renew it, then send SIGHUP or PROXYSQL RELOAD TLS",
+            chain.display()
+        ),
         None => Ok(()),
     }
 }
 
-fn read(chain: &Path, key: &Path, key_log: &Arc<KeyLogFile>, generation: u64) -> anyhow::Result<Shown> {
-    let file = |path: &Path| fs::read(path).with_context(|| format!("cannot read {}", path.display()));
+fn read(
+    chain: &Path,
+    key: &Path,
+    key_log: &Arc<KeyLogFile>,
+    generation: u64,
+) -> anyhow::Result<Shown> {
+    let file =
+        |path: &Path| fs::read(path).with_context(|| format!("cannot read {}", path.display()));
     let identity = TlsIdentity::from_pem(&file(chain)?, &file(key)?);
     let pair = || format!("{} and {}", chain.display(), key.display());
     let identity = identity.with_context(pair)?;
-    let tls = |protocol| ClientTls::new(protocol, &identity, key_log.clone()).map(Arc::new).with_context(pair);
+    let tls = |protocol| {
+        ClientTls::new(protocol, &identity, key_log.clone())
+            .map(Arc::new)
+            .with_context(pair)
+    };
     let (mysql, pgsql) = (tls(Protocol::Mysql)?, tls(Protocol::Pgsql)?);
     let mut grpc = ServerConfig::clone(mysql.config());
     grpc.alpn_protocols = vec![ALPN_HTTP2.to_vec()];
-    Ok(Shown { mysql, pgsql, grpc: Arc::new(grpc), key_log: key_log.clone(), generation })
+    Ok(Shown {
+        mysql,
+        pgsql,
+        grpc: Arc::new(grpc),
+        key_log: key_log.clone(),
+        generation,
+    })
 }

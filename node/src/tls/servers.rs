@@ -47,13 +47,23 @@ impl ServerFiles {
     fn connector(&self, key_log: Arc<dyn KeyLog>) -> anyhow::Result<Connector> {
         let mut trust = Trust::default();
         if matches!(self.mode, TlsMode::VerifyCa | TlsMode::VerifyFull) {
-            trust.roots = CertificateDer::pem_slice_iter(&self.roots()?).collect::<Result<_, _>>().context("ssl_p2s_ca")?;
+            trust.roots = CertificateDer::pem_slice_iter(&self.roots()?)
+                .collect::<Result<_, _>>()
+                .context("ssl_p2s_ca")?;
             let lists = pem_of(&self.crl, &self.crlpath).context("ssl_p2s_crl")?;
-            trust.revoked = CertificateRevocationListDer::pem_slice_iter(&lists).collect::<Result<_, _>>().context("ssl_p2s_crl")?;
+            trust.revoked = CertificateRevocationListDer::pem_slice_iter(&lists)
+                .collect::<Result<_, _>>()
+                .context("ssl_p2s_crl")?;
         }
-        let identity = match (self.cert.as_os_str().is_empty(), self.key.as_os_str().is_empty()) {
+        let identity = match (
+            self.cert.as_os_str().is_empty(),
+            self.key.as_os_str().is_empty(),
+        ) {
             (true, true) => None,
-            (false, false) => Some(TlsIdentity::from_pem(&read(&self.cert)?, &read(&self.key)?).context("ssl_p2s_cert, ssl_p2s_key")?),
+            (false, false) => Some(
+                TlsIdentity::from_pem(&read(&self.cert)?, &read(&self.key)?)
+                    .context("ssl_p2s_cert, ssl_p2s_key")?,
+            ),
             _ => anyhow::bail!("ssl_p2s_cert and ssl_p2s_key need each other"),
         };
         Ok(Connector::new(self.mode, &trust, identity, key_log)?)
@@ -65,19 +75,31 @@ impl ServerFiles {
             return pem_of(&self.ca, &self.capath).context("ssl_p2s_ca");
         }
         let named = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
-        let known = named.into_iter().chain(SYSTEM_ROOTS.map(PathBuf::from)).find(|path| path.is_file());
+        let known = named
+            .into_iter()
+            .chain(SYSTEM_ROOTS.map(PathBuf::from))
+            .find(|path| path.is_file());
         read(&known.context("ssl_p2s_ca is empty and the system has no authorities either")?)
     }
 }
 
 /// A file's text and that of the files of a directory, those without PEM left out.
 fn pem_of(file: &Path, directory: &Path) -> anyhow::Result<Vec<u8>> {
-    let mut all = if file.as_os_str().is_empty() { Vec::new() } else { read(file)? };
+    let mut all = if file.as_os_str().is_empty() {
+        Vec::new()
+    } else {
+        read(file)?
+    };
     if !directory.as_os_str().is_empty() {
-        let entries = fs::read_dir(directory).with_context(|| format!("cannot read {}", directory.display()))?;
+        let entries = fs::read_dir(directory)
+            .with_context(|| format!("cannot read {}", directory.display()))?;
         for entry in entries.take(DIRECTORY_LIMIT) {
             let path = entry?.path();
-            let text = if path.is_file() { read(&path)? } else { Vec::new() };
+            let text = if path.is_file() {
+                read(&path)?
+            } else {
+                Vec::new()
+            };
             if text.windows(10).any(|part| part == b"-----BEGIN") {
                 all.push(b'\n');
                 all.extend(text);
@@ -90,7 +112,11 @@ fn pem_of(file: &Path, directory: &Path) -> anyhow::Result<Vec<u8>> {
 fn read(path: &Path) -> anyhow::Result<Vec<u8>> {
     let name = || format!("cannot read {}", path.display());
     let length = fs::metadata(path).with_context(name)?.len();
-    anyhow::ensure!(length <= FILE_LIMIT, "{} has {length} bytes, which no certificates need", path.display());
+    anyhow::ensure!(
+        length <= FILE_LIMIT,
+        "{} has {length} bytes, which no certificates need",
+        path.display()
+    );
     fs::read(path).with_context(name)
 }
 
@@ -103,7 +129,15 @@ mod tests {
     fn files(mode: TlsMode) -> ServerFiles {
         let none = PathBuf::new();
         let [ca, capath, cert, key, crl, crlpath] = [(); 6].map(|()| none.clone());
-        ServerFiles { mode, ca, capath, cert, key, crl, crlpath }
+        ServerFiles {
+            mode,
+            ca,
+            capath,
+            cert,
+            key,
+            crl,
+            crlpath,
+        }
     }
 
     #[test]
@@ -113,7 +147,10 @@ mod tests {
         let other = authority.issue(&["other"], Validity::Long);
         let ca = dir.write("ca.pem", &authority.pem);
         let empty = dir.write("empty.pem", "");
-        let (cert, key) = (dir.write("cert.pem", &client.certificate), dir.write("key.pem", &client.key));
+        let (cert, key) = (
+            dir.write("cert.pem", &client.certificate),
+            dir.write("key.pem", &client.key),
+        );
         let other_key = dir.write("other.pem", &other.key);
         let crl = dir.write("crl.pem", &authority.revoke(&other));
         let mut authorities = dir.path().to_owned();
@@ -125,18 +162,81 @@ mod tests {
         let missing = PathBuf::from("/nonexistent/ca.pem");
         for (files, expected) in [
             (files(TlsMode::Require), None),
-            (ServerFiles { ca: ca.clone(), ..verify.clone() }, None),
-            (ServerFiles { capath: authorities, ..verify.clone() }, None),
-            (ServerFiles { ca: ca.clone(), crl, ..verify.clone() }, None),
-            (ServerFiles { cert: cert.clone(), key, ..files(TlsMode::Require) }, None),
-            (ServerFiles { ca: missing.clone(), ..verify.clone() }, Some("ssl_p2s_ca: cannot read /nonexistent/ca.pem")),
-            (ServerFiles { ca: empty, ..verify.clone() }, Some("no root trust anchors")),
-            (ServerFiles { ca, crl: missing, ..verify }, Some("ssl_p2s_crl: cannot read")),
-            (ServerFiles { cert: cert.clone(), ..files(TlsMode::Prefer) }, Some("need each other")),
-            (ServerFiles { cert, key: other_key, ..files(TlsMode::Require) }, Some("keys may not be consistent")),
+            (
+                ServerFiles {
+                    ca: ca.clone(),
+                    ..verify.clone()
+                },
+                None,
+            ),
+            (
+                ServerFiles {
+                    capath: authorities,
+                    ..verify.clone()
+                },
+                None,
+            ),
+            (
+                ServerFiles {
+                    ca: ca.clone(),
+                    crl,
+                    ..verify.clone()
+                },
+                None,
+            ),
+            (
+                ServerFiles {
+                    cert: cert.clone(),
+                    key,
+                    ..files(TlsMode::Require)
+                },
+                None,
+            ),
+            (
+                ServerFiles {
+                    ca: missing.clone(),
+                    ..verify.clone()
+                },
+                Some("ssl_p2s_ca: cannot read /nonexistent/ca.pem"),
+            ),
+            (
+                ServerFiles {
+                    ca: empty,
+                    ..verify.clone()
+                },
+                Some("no root trust anchors"),
+            ),
+            (
+                ServerFiles {
+                    ca,
+                    crl: missing,
+                    ..verify
+                },
+                Some("ssl_p2s_crl: cannot read"),
+            ),
+            (
+                ServerFiles {
+                    cert: cert.clone(),
+                    ..files(TlsMode::Prefer)
+                },
+                Some("need each other"),
+            ),
+            (
+                ServerFiles {
+                    cert,
+                    key: other_key,
+                    ..files(TlsMode::Require)
+                },
+                Some("keys may not be consistent"),
+            ),
         ] {
             let tls = files.load(Arc::new(rustls::NoKeyLog));
-            let error = tls.connector().unwrap().config().err().map(|error| error.to_string().to_lowercase());
+            let error = tls
+                .connector()
+                .unwrap()
+                .config()
+                .err()
+                .map(|error| error.to_string().to_lowercase());
             match (error, expected) {
                 (None, None) => {}
                 (Some(error), Some(expected)) if error.contains(&expected.to_lowercase()) => {}

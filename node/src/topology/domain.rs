@@ -59,12 +59,17 @@ impl Domain {
 
     /// Its members as the monitor names them.
     pub(crate) fn servers(&self) -> impl Iterator<Item = ServerId> {
-        self.members.iter().map(|member| (self.id.protocol, member.address.clone()))
+        self.members
+            .iter()
+            .map(|member| (self.id.protocol, member.address.clone()))
     }
 
     /// The member with this address.
     pub(crate) fn member(&self, address: &ServerAddress) -> Option<&DomainMember> {
-        self.members.binary_search_by(|member| member.address.cmp(address)).ok().map(|at| &self.members[at])
+        self.members
+            .binary_search_by(|member| member.address.cmp(address))
+            .ok()
+            .map(|at| &self.members[at])
     }
 
     /// Whether it is a pair with `writers=many`, whose servers are not compared with one another.

@@ -193,16 +193,36 @@ impl ServerFacts {
             Self::Mysql(theirs) if source.server_id != 0 => source.server_id == theirs.server_id,
             _ => *source.host == *address.host && source.port == address.port,
         };
-        Some(self.sources()?.iter().any(|source| source.receiving && is_it(source)))
+        Some(
+            self.sources()?
+                .iter()
+                .any(|source| source.receiving && is_it(source)),
+        )
     }
 
     /// The facts without what moves with every transaction: positions and queues.
     pub(crate) fn without_progress(&self) -> Self {
         match self.clone() {
-            Self::Mysql(facts) => Self::Mysql(MysqlFacts { position: None, replicated: None, ..facts }),
-            Self::Galera(facts) => Self::Galera(GaleraFacts { position: None, recv_queue: 0, recv_queue_max: 0, ..facts }),
-            Self::Group(facts) => Self::Group(GroupFacts { applier_queue: 0, ..facts }),
-            Self::Pgsql(facts) => Self::Pgsql(PgsqlFacts { position: None, replayed: None, ..facts }),
+            Self::Mysql(facts) => Self::Mysql(MysqlFacts {
+                position: None,
+                replicated: None,
+                ..facts
+            }),
+            Self::Galera(facts) => Self::Galera(GaleraFacts {
+                position: None,
+                recv_queue: 0,
+                recv_queue_max: 0,
+                ..facts
+            }),
+            Self::Group(facts) => Self::Group(GroupFacts {
+                applier_queue: 0,
+                ..facts
+            }),
+            Self::Pgsql(facts) => Self::Pgsql(PgsqlFacts {
+                position: None,
+                replayed: None,
+                ..facts
+            }),
         }
     }
 }
@@ -211,15 +231,22 @@ impl MysqlFacts {
     /// Whether it has all transactions up to `position`. MariaDB numbers a server's own writes on from the last replicated one, so they
     /// can reach the number of a transaction that never arrived.
     pub(crate) fn has_executed(&self, position: &Position) -> bool {
-        self.position.as_ref().is_some_and(|own| own.contains(position))
-            && self.replicated.as_ref().is_none_or(|replicated| replicated.contains(&position.without_server(self.server_id)))
+        self.position
+            .as_ref()
+            .is_some_and(|own| own.contains(position))
+            && self.replicated.as_ref().is_none_or(|replicated| {
+                replicated.contains(&position.without_server(self.server_id))
+            })
     }
 }
 
 impl GroupFacts {
     /// `viable_candidate`: it is ONLINE, and more than half of its view is ONLINE or RECOVERING.
     pub(crate) fn is_viable(&self) -> bool {
-        let present = self.members.iter().filter(|member| matches!(member.state, MemberState::Online | MemberState::Recovering));
+        let present = self
+            .members
+            .iter()
+            .filter(|member| matches!(member.state, MemberState::Online | MemberState::Recovering));
         self.state == MemberState::Online && 2 * present.count() > self.members.len()
     }
 }

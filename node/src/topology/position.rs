@@ -26,29 +26,52 @@ impl Position {
     /// Whether it has come at least as far as `other` in everything that `other` has.
     pub(crate) fn contains(&self, other: &Self) -> bool {
         let own = self.runs();
-        let has =
-            |origin, (first, last): (u64, u64)| own.get(origin).is_some_and(|runs| runs.iter().any(|run| run.0 <= first && last <= run.1));
-        other.runs().iter().all(|(origin, runs)| runs.iter().all(|run| has(origin, *run)))
+        let has = |origin, (first, last): (u64, u64)| {
+            own.get(origin)
+                .is_some_and(|runs| runs.iter().any(|run| run.0 <= first && last <= run.1))
+        };
+        other
+            .runs()
+            .iter()
+            .all(|(origin, runs)| runs.iter().all(|run| has(origin, *run)))
     }
 
     /// Transactions or bytes so far: orders the servers of one cluster, and grows when one advances.
     pub(crate) fn progress(&self) -> u64 {
-        self.runs().values().flatten().map(|(first, last)| last.saturating_add(1).saturating_sub(*first)).fold(0, u64::saturating_add)
+        self.runs()
+            .values()
+            .flatten()
+            .map(|(first, last)| last.saturating_add(1).saturating_sub(*first))
+            .fold(0, u64::saturating_add)
     }
 
     /// Without the MariaDB GTIDs that this server wrote.
     pub(super) fn without_server(&self, server_id: u64) -> Self {
-        let Self::GtidList(text) = self else { return self.clone() };
+        let Self::GtidList(text) = self else {
+            return self.clone();
+        };
         let own = format!("-{server_id}-");
-        Self::GtidList(text.split(',').filter(|gtid| !gtid.contains(&own)).collect::<Vec<_>>().join(","))
+        Self::GtidList(
+            text.split(',')
+                .filter(|gtid| !gtid.contains(&own))
+                .collect::<Vec<_>>()
+                .join(","),
+        )
     }
 
     fn runs(&self) -> Runs<'_> {
         match self {
             Self::GtidSet(text) => gtid_set(text),
             Self::GtidList(text) => {
-                let gtids = text.split(',').filter_map(|gtid| Some((gtid.split_once('-')?.0, gtid.rsplit_once('-')?.1.parse().ok()?)));
-                gtids.map(|(domain, sequence)| ((domain, ""), vec![(1, sequence)])).collect()
+                let gtids = text.split(',').filter_map(|gtid| {
+                    Some((
+                        gtid.split_once('-')?.0,
+                        gtid.rsplit_once('-')?.1.parse().ok()?,
+                    ))
+                });
+                gtids
+                    .map(|(domain, sequence)| ((domain, ""), vec![(1, sequence)]))
+                    .collect()
             }
             Self::Seqno(number) | Self::Lsn(number) => Runs::from([(("", ""), vec![(1, *number)])]),
         }
@@ -87,7 +110,10 @@ mod tests {
 
     #[test]
     fn positions_are_compared_origin_by_origin() {
-        let (set, list) = (|text: &str| Position::GtidSet(text.into()), |text: &str| Position::GtidList(text.into()));
+        let (set, list) = (
+            |text: &str| Position::GtidSet(text.into()),
+            |text: &str| Position::GtidList(text.into()),
+        );
         for (own, other, contains, progress) in [
             (set("a:1-5,\nb:1"), set("a:1-4,b:1"), true, 6),
             (set("a:1-3:5-9"), set("a:1-5"), false, 8),
@@ -98,7 +124,11 @@ mod tests {
             (Position::Lsn(7), Position::Lsn(7), true, 7),
             (Position::Seqno(6), Position::Seqno(7), false, 6),
         ] {
-            assert_eq!((own.contains(&other), own.progress()), (contains, progress), "{own} and {other}");
+            assert_eq!(
+                (own.contains(&other), own.progress()),
+                (contains, progress),
+                "{own} and {other}"
+            );
         }
     }
 }

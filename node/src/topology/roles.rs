@@ -30,12 +30,18 @@ pub(crate) struct DomainState {
 impl DomainState {
     /// The servers that have the writer role.
     pub(crate) fn writers(&self) -> impl Iterator<Item = &ServerAddress> {
-        self.roles.iter().filter(|(_, assignment)| assignment.role == Role::Writer).map(|(address, _)| address)
+        self.roles
+            .iter()
+            .filter(|(_, assignment)| assignment.role == Role::Writer)
+            .map(|(address, _)| address)
     }
 
     /// Whether any member has a role. A domain whose servers were all replaced starts anew.
     pub(crate) fn is_decided(&self, domain: &Domain) -> bool {
-        domain.members.iter().any(|member| self.roles.contains_key(&member.address))
+        domain
+            .members
+            .iter()
+            .any(|member| self.roles.contains_key(&member.address))
     }
 
     /// The cluster identity and the timeline against which members are checked.
@@ -51,7 +57,9 @@ impl DomainState {
     pub(crate) fn assignment(&self, domain: &Domain, member: &DomainMember) -> Assignment {
         match self.roles.get(&member.address) {
             Some(assignment) => *assignment,
-            None if member.hostgroup == domain.reader => Assignment::new(Role::Reader, Reason::Configured),
+            None if member.hostgroup == domain.reader => {
+                Assignment::new(Role::Reader, Reason::Configured)
+            }
             None => Assignment::new(Role::Excluded, Reason::New),
         }
     }
@@ -69,12 +77,20 @@ pub(crate) struct Assignment {
 impl Assignment {
     /// One that is not latched.
     pub(crate) const fn new(role: Role, reason: Reason) -> Self {
-        Self { role, reason, latched: false }
+        Self {
+            role,
+            reason,
+            latched: false,
+        }
     }
 
     /// A latched quarantine.
     pub(crate) const fn latched(reason: Reason) -> Self {
-        Self { role: Role::Quarantined, reason, latched: true }
+        Self {
+            role: Role::Quarantined,
+            reason,
+            latched: true,
+        }
     }
 }
 
@@ -162,17 +178,23 @@ impl Reason {
             Self::StaleView => "it reports a membership that the other members have left behind",
             Self::StaleTimeline => "it is a primary on an older timeline than the last writer's",
             Self::StaleData => "it lacks transactions that the last writer had",
-            Self::WrongCluster => "it belongs to another cluster (its system identifier, state UUID or group name differs)",
+            Self::WrongCluster => {
+                "it belongs to another cluster (its system identifier, state UUID or group name differs)"
+            }
             Self::TwoWritable => "it was found writable while another server had the writer role",
             Self::TwoComponents => "the members do not agree on one primary component",
-            Self::Diverged => "it was writable or followed a second primary, and has not been seen to apply the writer's changes since",
+            Self::Diverged => {
+                "it was writable or followed a second primary, and has not been seen to apply the writer's changes since"
+            }
             Self::Inconsistent => "it is a secondary, but writable",
             Self::Desynced => "it is desynced",
             Self::Donor => "it is a donor",
             Self::RejectsQueries => "it rejects queries",
             Self::Maintenance => "it is in maintenance",
             Self::QueueTooLong => "its receive queue grew beyond max_transactions_behind",
-            Self::SurplusWriter => "it could write, but comes after the writer (incumbent, promotion_rule, segment, weight, address)",
+            Self::SurplusWriter => {
+                "it could write, but comes after the writer (incumbent, promotion_rule, segment, weight, address)"
+            }
             Self::FailBack => "a better candidate is back",
             Self::LastResort => "it is desynced, a donor or behind, but no better member is left",
             Self::Operator | Self::Switchover => "an operator asked for it",

@@ -103,6 +103,11 @@ impl Observation {
 impl LocalStatus {
     /// Whether all readings are above `max_replication_lag` (0 = no limit), with NULL taken for `monitor_slave_lag_when_null`.
     pub(crate) fn lags(&self, max_replication_lag: u64, when_null: u64) -> bool {
-        max_replication_lag > 0 && !self.lag.is_empty() && self.lag.iter().all(|lag| lag.unwrap_or(when_null) > max_replication_lag)
+        max_replication_lag > 0
+            && !self.lag.is_empty()
+            && self
+                .lag
+                .iter()
+                .all(|lag| lag.unwrap_or(when_null) > max_replication_lag)
     }
 }

@@ -58,7 +58,8 @@ impl Parameter {
         let text = self.1.as_str().context("a text")?;
         let (date, time) = text.split_once('T').unwrap_or((text, "00:00:00"));
         let date: Vec<u32> = date.split('-').map(str::parse).collect::<Result<_, _>>()?;
-        let ([year, month, day], [hour, minute, second, micros]) = (date.try_into().ok().context("a date")?, clock(time)?);
+        let ([year, month, day], [hour, minute, second, micros]) =
+            (date.try_into().ok().context("a date")?, clock(time)?);
         Ok([year, month, day, hour, minute, second, micros])
     }
 
@@ -70,7 +71,10 @@ impl Parameter {
 
 fn clock(text: &str) -> anyhow::Result<[u32; 4]> {
     let (clock, fraction) = text.split_once('.').unwrap_or((text, "0"));
-    let mut fields = clock.split(':').map(str::parse).collect::<Result<Vec<u32>, _>>()?;
+    let mut fields = clock
+        .split(':')
+        .map(str::parse)
+        .collect::<Result<Vec<u32>, _>>()?;
     fields.push(format!("{fraction:0<6}").parse()?);
     fields.try_into().ok().context("a time of day")
 }
@@ -101,11 +105,32 @@ impl From<Written> for Step {
         match written {
             Written::Statement(text) => {
                 let fails = text.starts_with('!');
-                Self { kind: "query".into(), sql: text.trim_start_matches('!').trim_start().into(), fails, ..Self::default() }
+                Self {
+                    kind: "query".into(),
+                    sql: text.trim_start_matches('!').trim_start().into(),
+                    fails,
+                    ..Self::default()
+                }
             }
-            Written::Step(Fields { r#do: kind, sql, name, sets, size, data, pipeline, fails }) => {
-                Self { kind, sql, name, sets, size, data, pipeline, fails }
-            }
+            Written::Step(Fields {
+                r#do: kind,
+                sql,
+                name,
+                sets,
+                size,
+                data,
+                pipeline,
+                fails,
+            }) => Self {
+                kind,
+                sql,
+                name,
+                sets,
+                size,
+                data,
+                pipeline,
+                fails,
+            },
         }
     }
 }
@@ -118,7 +143,10 @@ pub(crate) fn parse(file: &str) -> Vec<Case> {
 /// The cases that `driver` runs on `server`, given the kinds of step that it knows.
 pub(crate) fn select(all: &[Case], driver: &str, server: &str, kinds: &[&str]) -> Vec<Case> {
     let knows = |step: &Step| kinds.contains(&step.kind.as_str());
-    let wanted =
-        |case: &&Case| (case.only.is_empty() || case.only == server) && !case.not.contains_key(driver) && case.steps.iter().all(knows);
+    let wanted = |case: &&Case| {
+        (case.only.is_empty() || case.only == server)
+            && !case.not.contains_key(driver)
+            && case.steps.iter().all(knows)
+    };
     all.iter().filter(wanted).cloned().collect()
 }

@@ -12,20 +12,38 @@ struct Allowed {
 
 /// Everything that must differ. Nothing else may.
 const ALLOWED: &[Allowed] = &[
-    Allowed { key: "connection_id", reason: "the node numbers its clients itself (slot << 24 | counter)" },
-    Allowed { key: "backend_pid", reason: "the node numbers its clients itself (slot << 24 | counter)" },
+    Allowed {
+        key: "connection_id",
+        reason: "the node numbers its clients itself (slot << 24 | counter)",
+    },
+    Allowed {
+        key: "backend_pid",
+        reason: "the node numbers its clients itself (slot << 24 | counter)",
+    },
     Allowed {
         key: "server_capabilities",
         reason: "the node offers its own set: no MariaDB extensions, no compression, no query attributes",
     },
-    Allowed { key: "server_plugin", reason: "the node greets with its own default plugin; the client is switched to its account's" },
-    Allowed { key: "statement_id", reason: "the node numbers a client's statements itself, each of its connections has its own numbers" },
-    Allowed { key: "table_oid", reason: "each run creates its tables anew" },
+    Allowed {
+        key: "server_plugin",
+        reason: "the node greets with its own default plugin; the client is switched to its account's",
+    },
+    Allowed {
+        key: "statement_id",
+        reason: "the node numbers a client's statements itself, each of its connections has its own numbers",
+    },
+    Allowed {
+        key: "table_oid",
+        reason: "each run creates its tables anew",
+    },
     Allowed {
         key: "source",
         reason: "an error of the node itself names no line of the server's source; other drivers compare those of the server",
     },
-    Allowed { key: "session_state", reason: "a SET or USE that the node answers carries no block of session state" },
+    Allowed {
+        key: "session_state",
+        reason: "a SET or USE that the node answers carries no block of session state",
+    },
 ];
 
 /// Compares two outputs line by line.
@@ -68,5 +86,9 @@ fn difference(line: &str, path: &str, direct: String, through: String) -> String
 
 fn short(value: &Value) -> String {
     let text = value.to_string();
-    if text.chars().count() > 600 { text.chars().take(600).chain("…".chars()).collect() } else { text }
+    if text.chars().count() > 600 {
+        text.chars().take(600).chain("…".chars()).collect()
+    } else {
+        text
+    }
 }

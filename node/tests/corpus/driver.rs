@@ -39,16 +39,29 @@ type InProcess = fn(&Target, &[Case]) -> anyhow::Result<Vec<Value>>;
 
 /// A driver that runs in this process.
 pub(crate) fn here(name: &'static str, kinds: &'static [&'static str], run: InProcess) -> Driver {
-    Driver { name, kinds, program: Program::Here(run) }
+    Driver {
+        name,
+        kinds,
+        program: Program::Here(run),
+    }
 }
 
 /// The drivers of a dialect on one server: all, or the one that `QUORUMSQL_CORPUS_DRIVER` names.
 pub(crate) fn compare(drivers: &[Driver], file: &str, ends: &Ends<'_>) {
     let wanted = std::env::var("QUORUMSQL_CORPUS_DRIVER").ok();
     let cases = cases::parse(file);
-    let chosen = drivers.iter().filter(|driver| wanted.as_ref().is_none_or(|name| name == driver.name));
-    let wrong: Vec<String> = chosen.flat_map(|driver| driver.compare(&cases, ends)).collect();
-    assert!(wrong.is_empty(), "{}\n{} differences", wrong.join("\n"), wrong.len());
+    let chosen = drivers
+        .iter()
+        .filter(|driver| wanted.as_ref().is_none_or(|name| name == driver.name));
+    let wrong: Vec<String> = chosen
+        .flat_map(|driver| driver.compare(&cases, ends))
+        .collect();
+    assert!(
+        wrong.is_empty(),
+        "{}\n{} differences",
+        wrong.join("\n"),
+        wrong.len()
+    );
 }
 
 /// The ends of a comparison.
@@ -68,15 +81,31 @@ impl Driver {
         let middle = Instant::now();
         let through = self.lines(&ends.through, &cases);
         let wrong = match (direct, through) {
-            (Ok(direct), Ok(through)) => [unexpected(&direct, &cases), differences::between(&direct, &through)].concat(),
+            (Ok(direct), Ok(through)) => [
+                unexpected(&direct, &cases),
+                differences::between(&direct, &through),
+            ]
+            .concat(),
             (direct, through) => {
                 let failed = [("direct", direct), ("through the node", through)];
-                failed.into_iter().filter_map(|(end, lines)| Some(format!("{end}: {}", lines.err()?))).collect()
+                failed
+                    .into_iter()
+                    .filter_map(|(end, lines)| Some(format!("{end}: {}", lines.err()?)))
+                    .collect()
             }
         };
         let (first, second) = (middle - start, middle.elapsed());
-        println!("{} on {}: {} cases in {first:.1?} and {second:.1?}, {} differences", self.name, ends.server, cases.len(), wrong.len());
-        wrong.into_iter().map(|text| format!("{} on {}: {text}", self.name, ends.server)).collect()
+        println!(
+            "{} on {}: {} cases in {first:.1?} and {second:.1?}, {} differences",
+            self.name,
+            ends.server,
+            cases.len(),
+            wrong.len()
+        );
+        wrong
+            .into_iter()
+            .map(|text| format!("{} on {}: {text}", self.name, ends.server))
+            .collect()
     }
 
     fn lines(&self, target: &Target, cases: &[Case]) -> Result<Vec<Value>, String> {
@@ -85,34 +114,61 @@ impl Driver {
             Program::Here(run) => return run_here(*run, target, cases),
         };
         let text = run(argv, target, cases)?;
-        text.lines().map(|line| serde_json::from_str(line).map_err(|error| format!("printed {line:?}: {error}"))).collect()
+        text.lines()
+            .map(|line| {
+                serde_json::from_str(line).map_err(|error| format!("printed {line:?}: {error}"))
+            })
+            .collect()
     }
 }
 
 /// Runs a driver on a thread, which is left behind if it hangs.
 fn run_here(driver: InProcess, target: &Target, cases: &[Case]) -> Result<Vec<Value>, String> {
     let ((sender, result), target, cases) = (mpsc::sync_channel(1), target.clone(), cases.to_vec());
-    thread::spawn(move || sender.send(driver(&target, &cases).map_err(|error| format!("{error:#}"))));
-    result.recv_timeout(LIMIT).map_err(|error| format!("did not finish: {error}"))?
+    thread::spawn(move || {
+        sender.send(driver(&target, &cases).map_err(|error| format!("{error:#}")))
+    });
+    result
+        .recv_timeout(LIMIT)
+        .map_err(|error| format!("did not finish: {error}"))?
 }
 
 /// Runs a program to its end, or ends it if it hangs.
 fn run(argv: &[String], target: &Target, cases: &[Case]) -> Result<String, String> {
     let mut file = NamedTempFile::new().expect("a temporary file");
-    file.write_all(&serde_json::to_vec(cases).expect("cases are plain data")).expect("the file is ours");
+    file.write_all(&serde_json::to_vec(cases).expect("cases are plain data"))
+        .expect("the file is ours");
     let mut command = Command::new("timeout");
     command
         .arg(LIMIT.as_secs().to_string())
         .args(argv)
-        .args([&target.host, &target.port.to_string(), "demo", "demo", "demo"])
+        .args([
+            &target.host,
+            &target.port.to_string(),
+            "demo",
+            "demo",
+            "demo",
+        ])
         .arg(file.path());
-    let output = command.output().map_err(|error| format!("cannot be started: {error}"))?;
+    let output = command
+        .output()
+        .map_err(|error| format!("cannot be started: {error}"))?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     if output.status.success() {
         return Ok(text);
     }
-    let last: String = text.lines().last().unwrap_or_default().chars().take(200).collect();
-    Err(format!("ended with {} after {last}\n{}", output.status, String::from_utf8_lossy(&output.stderr)))
+    let last: String = text
+        .lines()
+        .last()
+        .unwrap_or_default()
+        .chars()
+        .take(200)
+        .collect();
+    Err(format!(
+        "ended with {} after {last}\n{}",
+        output.status,
+        String::from_utf8_lossy(&output.stderr)
+    ))
 }
 
 /// Steps that failed on the server although they should not, or the other way round: a driver that fails everywhere would
@@ -120,9 +176,19 @@ fn run(argv: &[String], target: &Target, cases: &[Case]) -> Result<String, Strin
 fn unexpected(lines: &[Value], cases: &[Case]) -> Vec<String> {
     let mut wrong = Vec::new();
     for line in lines {
-        let Some(case) = cases.iter().find(|case| line["case"] == case.name.as_str()) else { continue };
-        for (step, results) in case.steps.iter().zip(line["steps"].as_array().into_iter().flatten()) {
-            let error = results.as_array().into_iter().flatten().find_map(|result| result.get("error"));
+        let Some(case) = cases.iter().find(|case| line["case"] == case.name.as_str()) else {
+            continue;
+        };
+        for (step, results) in case
+            .steps
+            .iter()
+            .zip(line["steps"].as_array().into_iter().flatten())
+        {
+            let error = results
+                .as_array()
+                .into_iter()
+                .flatten()
+                .find_map(|result| result.get("error"));
             if error.is_some() != step.fails {
                 wrong.push(format!(
                     "{}: {} {:?}: expected {} but got {error:?}",

@@ -10,7 +10,10 @@ pub(crate) fn python(file: &str) -> Program {
 }
 
 fn script(file: &str) -> [String; 2] {
-    [variable("QUORUMSQL_PYTHON"), directory("python").join(file).display().to_string()]
+    [
+        variable("QUORUMSQL_PYTHON"),
+        directory("python").join(file).display().to_string(),
+    ]
 }
 
 /// A command-line client, which `drivers/python` feeds; `root` is where it is installed.
@@ -32,7 +35,15 @@ pub(crate) fn go_tests(package: &str) -> PathBuf {
 /// A driver of `drivers/java`, which is one program for all of JDBC.
 pub(crate) fn java(scheme: &str) -> Program {
     let classes = variable("QUORUMSQL_CORPUS_JAVA");
-    let argv = ["java", "-XX:TieredStopAtLevel=1", "-Dfile.encoding=UTF-8", "-cp", &classes, "Corpus", scheme];
+    let argv = [
+        "java",
+        "-XX:TieredStopAtLevel=1",
+        "-Dfile.encoding=UTF-8",
+        "-cp",
+        &classes,
+        "Corpus",
+        scheme,
+    ];
     Program::Process(argv.map(str::to_owned).to_vec())
 }
 
@@ -40,7 +51,12 @@ pub(crate) fn java(scheme: &str) -> Program {
 pub(crate) fn node_js(file: &str) -> Program {
     let packages = variable("QUORUMSQL_NODE_MODULES");
     let script = directory("node").join(file).display().to_string();
-    Program::Process(vec!["env".into(), format!("NODE_PATH={packages}"), "node".into(), script])
+    Program::Process(vec![
+        "env".into(),
+        format!("NODE_PATH={packages}"),
+        "node".into(),
+        script,
+    ])
 }
 
 /// What `deploy/install.sh` exports about what it installed.
@@ -49,5 +65,7 @@ fn variable(name: &str) -> String {
 }
 
 fn directory(language: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/corpus/drivers").join(language)
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("tests/corpus/drivers")
+        .join(language)
 }

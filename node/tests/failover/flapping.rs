@@ -4,14 +4,24 @@ use quorumsql_chaos::cluster::Demo;
 
 use crate::support::{Cluster, execute, run, try_mysql};
 
-const BUDGET: &str = "SELECT openings_in_window, blocked FROM failover_state WHERE protocol = 'mysql'";
+const BUDGET: &str =
+    "SELECT openings_in_window, blocked FROM failover_state WHERE protocol = 'mysql'";
 
 #[test]
 fn t023_t143_bursts_spread_a_change_and_the_budget_stops_flapping() {
-    let cluster = Cluster { demo: Demo::start(3, &[]), protocol: "mysql", nodes: vec![1, 2, 3] };
+    let cluster = Cluster {
+        demo: Demo::start(3, &[]),
+        protocol: "mysql",
+        nodes: vec![1, 2, 3],
+    };
     run(async {
-        let ports = cluster.ask("SELECT port FROM mysql_servers ORDER BY comment").await;
-        let ports: Vec<u16> = ports.split("; ").map(|port| port.parse().expect("a port")).collect();
+        let ports = cluster
+            .ask("SELECT port FROM mysql_servers ORDER BY comment")
+            .await;
+        let ports: Vec<u16> = ports
+            .split("; ")
+            .map(|port| port.parse().expect("a port"))
+            .collect();
         cluster.wait_writer(ports[0]).await;
         t143_the_opening_beyond_the_budget_waits_for_an_operator(&cluster, &ports).await;
         t023_nodes_that_never_probe_by_themselves_see_the_change(&cluster, &ports).await;
@@ -20,21 +30,48 @@ fn t023_t143_bursts_spread_a_change_and_the_budget_stops_flapping() {
 }
 
 async fn switch_over(from: u16, to: u16) {
-    for (port, sql) in [(from, "SET GLOBAL read_only = 1"), (to, "SET GLOBAL read_only = 0")] {
-        execute(&mut try_mysql("127.0.0.1", port, "demo", "demo", None).await.expect("a login"), &[sql]).await;
+    for (port, sql) in [
+        (from, "SET GLOBAL read_only = 1"),
+        (to, "SET GLOBAL read_only = 0"),
+    ] {
+        execute(
+            &mut try_mysql("127.0.0.1", port, "demo", "demo", None)
+                .await
+                .expect("a login"),
+            &[sql],
+        )
+        .await;
     }
 }
 
-async fn t143_the_opening_beyond_the_budget_waits_for_an_operator(cluster: &Cluster, ports: &[u16]) {
-    cluster.execute(&["SET failover-openings_max = 1", "LOAD FAILOVER VARIABLES TO RUNTIME"]).await;
+async fn t143_the_opening_beyond_the_budget_waits_for_an_operator(
+    cluster: &Cluster,
+    ports: &[u16],
+) {
+    cluster
+        .execute(&[
+            "SET failover-openings_max = 1",
+            "LOAD FAILOVER VARIABLES TO RUNTIME",
+        ])
+        .await;
     switch_over(ports[0], ports[1]).await;
     cluster.wait_writer(ports[1]).await;
     switch_over(ports[1], ports[2]).await;
     cluster.wait(BUDGET, "1 1").await;
     cluster.wait_alert("blocked").await;
-    cluster.wait("SELECT phase, writers FROM failover_state WHERE protocol = 'mysql'", "closed []").await;
+    cluster
+        .wait(
+            "SELECT phase, writers FROM failover_state WHERE protocol = 'mysql'",
+            "closed []",
+        )
+        .await;
 
-    cluster.execute(&["SET failover-openings_window_ms = 1000", "LOAD FAILOVER VARIABLES TO RUNTIME"]).await;
+    cluster
+        .execute(&[
+            "SET failover-openings_window_ms = 1000",
+            "LOAD FAILOVER VARIABLES TO RUNTIME",
+        ])
+        .await;
     cluster.wait(BUDGET, "0 1").await;
     cluster.execute(&["FAILOVER ACK HOSTGROUP 10"]).await;
     cluster.wait_writer(ports[2]).await;
@@ -42,17 +79,33 @@ async fn t143_the_opening_beyond_the_budget_waits_for_an_operator(cluster: &Clus
     assert_eq!(cluster.ask("SELECT count(*) FROM failover_decisions WHERE protocol = 'mysql' AND result = 'blocked'").await, "1");
 }
 
-async fn t023_nodes_that_never_probe_by_themselves_see_the_change(cluster: &Cluster, ports: &[u16]) {
+async fn t023_nodes_that_never_probe_by_themselves_see_the_change(
+    cluster: &Cluster,
+    ports: &[u16],
+) {
     let (name, week) = ("mysql-monitor_read_only_interval", "604800000");
     for node in [2, 3] {
-        let id = cluster.ask(&format!("SELECT node_id FROM stats_cluster_nodes WHERE slot = {node}")).await;
-        cluster.execute(&[&format!("SET NODE {id} {name} = {week}")]).await;
-        let in_force = format!("SELECT variable_value FROM runtime_global_variables WHERE variable_name = '{name}'");
-        cluster.wait_node(node, &in_force, week, |value| value == week).await;
+        let id = cluster
+            .ask(&format!(
+                "SELECT node_id FROM stats_cluster_nodes WHERE slot = {node}"
+            ))
+            .await;
+        cluster
+            .execute(&[&format!("SET NODE {id} {name} = {week}")])
+            .await;
+        let in_force = format!(
+            "SELECT variable_value FROM runtime_global_variables WHERE variable_name = '{name}'"
+        );
+        cluster
+            .wait_node(node, &in_force, week, |value| value == week)
+            .await;
     }
     switch_over(ports[2], ports[0]).await;
     cluster.wait_writer(ports[0]).await;
-    let newest = format!("SELECT read_only FROM mysql_server_read_only_log WHERE port = {} ORDER BY time_start_us DESC LIMIT 1", ports[0]);
+    let newest = format!(
+        "SELECT read_only FROM mysql_server_read_only_log WHERE port = {} ORDER BY time_start_us DESC LIMIT 1",
+        ports[0]
+    );
     cluster.wait(&newest, "0").await;
 }
 
@@ -61,7 +114,10 @@ async fn state_tables_are_shown_and_cannot_be_written(cluster: &Cluster) {
         ("SHOW TABLES", "failover_decisions"),
         ("SHOW CREATE TABLE failover_locks", "token INTEGER"),
         ("SHOW FIELDS FROM failover_roles", "latched"),
-        ("UPDATE failover_roles SET role = 'writer'", "written by decisions only"),
+        (
+            "UPDATE failover_roles SET role = 'writer'",
+            "written by decisions only",
+        ),
     ] {
         let answer = cluster.ask(sql).await;
         assert!(answer.contains(expected), "{sql}: {answer}");

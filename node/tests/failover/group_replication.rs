@@ -20,7 +20,10 @@ fn the_writer_is_the_primary_that_the_group_elects() {
     let group = GroupReplication::start();
     let _created = group.servers[0].root(&format!("USE demo; {CREATE_LEDGER}"));
     run(async {
-        let mut setup = Setup { cluster: Cluster::without_servers(3, "mysql").await, group };
+        let mut setup = Setup {
+            cluster: Cluster::without_servers(3, "mysql").await,
+            group,
+        };
         t080_the_primary_is_the_writer_and_the_others_read(&setup).await;
         t081_the_writer_follows_set_as_primary(&setup).await;
         t088_a_member_in_offline_mode_is_not_used(&setup).await;
@@ -41,7 +44,9 @@ impl Setup {
 
     /// Lets `member` win the next election.
     fn prefer(&self, member: usize, weight: u32) {
-        let _set = self.group.servers[member].root(&format!("SET GLOBAL group_replication_member_weight = {weight}"));
+        let _set = self.group.servers[member].root(&format!(
+            "SET GLOBAL group_replication_member_weight = {weight}"
+        ));
     }
 
     /// Starts a client on each node, and waits until all of them write.
@@ -55,7 +60,10 @@ impl Setup {
     async fn finish_on(&self, member: usize, ledger: Ledger) -> Vec<u16> {
         self.cluster.wait_writer(self.ports()[member]).await;
         ledger.wait_acknowledged(&self.cluster.nodes).await;
-        writers_in_turn(&ledger.finish().await, &self.group.servers[member].root(ROWS))
+        writers_in_turn(
+            &ledger.finish().await,
+            &self.group.servers[member].root(ROWS),
+        )
     }
 
     /// Sends reads through every node; only `members` may answer them.
@@ -64,7 +72,12 @@ impl Setup {
             let mut client = mysql(&self.cluster.demo.host(node)).await;
             for _ in 0..10 {
                 let port = one(&mut client, "SELECT @@port FROM ledger LIMIT 1").await;
-                assert!(members.iter().any(|member| self.ports()[*member].to_string() == port), "node {node} read from {port}");
+                assert!(
+                    members
+                        .iter()
+                        .any(|member| self.ports()[*member].to_string() == port),
+                    "node {node} read from {port}"
+                );
             }
         }
     }
@@ -77,7 +90,12 @@ impl Setup {
 
 async fn t080_the_primary_is_the_writer_and_the_others_read(setup: &Setup) {
     let (cluster, [a, b, c]) = (&setup.cluster, setup.ports());
-    cluster.set(&["monitor_groupreplication_healthcheck_interval = 500", "monitor_groupreplication_healthcheck_timeout = 2000"]).await;
+    cluster
+        .set(&[
+            "monitor_groupreplication_healthcheck_interval = 500",
+            "monitor_groupreplication_healthcheck_timeout = 2000",
+        ])
+        .await;
     // An election takes longer than statements wait by default.
     cluster.set(&["connect_timeout_server_max = 40000"]).await;
     let domain = "INSERT INTO mysql_group_replication_hostgroups (writer_hostgroup, backup_writer_hostgroup, reader_hostgroup, \
@@ -85,23 +103,41 @@ async fn t080_the_primary_is_the_writer_and_the_others_read(setup: &Setup) {
     // The rows name the wrong writer.
     let rows = format!("(20, '127.0.0.1', {a}), (10, '127.0.0.1', {b}), (20, '127.0.0.1', {c})");
     let servers = format!("INSERT INTO mysql_servers (hostgroup_id, hostname, port) VALUES {rows}");
-    cluster.execute(&[domain, &servers, "LOAD MYSQL SERVERS TO RUNTIME"]).await;
+    cluster
+        .execute(&[domain, &servers, "LOAD MYSQL SERVERS TO RUNTIME"])
+        .await;
     cluster.wait_writer(a).await;
     cluster.wait_online(20, &[b, c]).await;
     for (port, expected) in [(a, "YES NO 0"), (b, "YES YES 0")] {
-        let log = format!("monitor.mysql_server_{CHECK}_log WHERE port = {port} ORDER BY time_start_us DESC LIMIT 1");
-        cluster.wait(&format!("SELECT viable_candidate, read_only, transactions_behind FROM {log}"), expected).await;
+        let log = format!(
+            "monitor.mysql_server_{CHECK}_log WHERE port = {port} ORDER BY time_start_us DESC LIMIT 1"
+        );
+        cluster
+            .wait(
+                &format!("SELECT viable_candidate, read_only, transactions_behind FROM {log}"),
+                expected,
+            )
+            .await;
     }
 }
 
 async fn t081_the_writer_follows_set_as_primary(setup: &Setup) {
     let [a, b, c] = setup.ports();
     // No round is due: only the clients' errors can start the probes that find the new primary.
-    setup.cluster.set(&["monitor_groupreplication_healthcheck_interval = 604800000"]).await;
+    setup
+        .cluster
+        .set(&["monitor_groupreplication_healthcheck_interval = 604800000"])
+        .await;
     let ledger = setup.write().await;
-    let _switched = setup.group.servers[1].root(&format!("SELECT group_replication_set_as_primary('{}')", setup.group.own(1, "MEMBER_ID")));
+    let _switched = setup.group.servers[1].root(&format!(
+        "SELECT group_replication_set_as_primary('{}')",
+        setup.group.own(1, "MEMBER_ID")
+    ));
     assert_eq!(setup.finish_on(1, ledger).await, [a, b]);
-    setup.cluster.set(&["monitor_groupreplication_healthcheck_interval = 500"]).await;
+    setup
+        .cluster
+        .set(&["monitor_groupreplication_healthcheck_interval = 500"])
+        .await;
     setup.cluster.wait_online(20, &[a, c]).await;
 }
 
@@ -118,11 +154,17 @@ async fn t088_a_member_in_offline_mode_is_not_used(setup: &Setup) {
 /// Only secondaries have a queue in a single-primary group; the writer's is a case of the placement's table.
 async fn s49_long_applier_queues_leave_the_writer(setup: &Setup) {
     let (cluster, [a, b, c]) = (&setup.cluster, setup.ports());
-    let limit = |queue| format!("UPDATE mysql_group_replication_hostgroups SET max_transactions_behind = {queue}");
-    cluster.execute(&[&limit(5), "LOAD MYSQL SERVERS TO RUNTIME"]).await;
+    let limit = |queue| {
+        format!("UPDATE mysql_group_replication_hostgroups SET max_transactions_behind = {queue}")
+    };
+    cluster
+        .execute(&[&limit(5), "LOAD MYSQL SERVERS TO RUNTIME"])
+        .await;
     let mut locks = Vec::new();
     for port in [a, c] {
-        let mut lock = try_mysql("127.0.0.1", port, "demo", "demo", Some("demo")).await.expect("a direct login");
+        let mut lock = try_mysql("127.0.0.1", port, "demo", "demo", Some("demo"))
+            .await
+            .expect("a direct login");
         execute(&mut lock, &["LOCK TABLES ledger READ"]).await;
         locks.push(lock);
     }
@@ -133,7 +175,9 @@ async fn s49_long_applier_queues_leave_the_writer(setup: &Setup) {
         execute(lock, &["UNLOCK TABLES"]).await;
     }
     cluster.wait_online(20, &[a, c]).await;
-    cluster.execute(&[&limit(0), "LOAD MYSQL SERVERS TO RUNTIME"]).await;
+    cluster
+        .execute(&[&limit(0), "LOAD MYSQL SERVERS TO RUNTIME"])
+        .await;
 }
 
 async fn t082_a_killed_primary_is_replaced_once(setup: &mut Setup) {
@@ -143,9 +187,16 @@ async fn t082_a_killed_primary_is_replaced_once(setup: &mut Setup) {
     setup.group.servers[1].process.kill();
     assert_eq!(setup.finish_on(2, ledger).await, [b, c]);
     // It was not closed while the group elected: one decision leads from it to the new primary.
-    let changes =
-        format!("FROM failover_decisions WHERE writers_before LIKE '%:{b}%' AND writers_after <> writers_before AND result = 'committed'");
-    setup.cluster.wait(&format!("SELECT writers_after LIKE '%:{c}%' {changes}"), "1").await;
+    let changes = format!(
+        "FROM failover_decisions WHERE writers_before LIKE '%:{b}%' AND writers_after <> writers_before AND result = 'committed'"
+    );
+    setup
+        .cluster
+        .wait(
+            &format!("SELECT writers_after LIKE '%:{c}%' {changes}"),
+            "1",
+        )
+        .await;
 }
 
 async fn t084_a_writable_server_outside_the_group_gets_nothing(setup: &mut Setup) {
@@ -184,17 +235,30 @@ async fn t083_a_primary_that_wakes_up_with_an_old_view_gets_nothing(setup: &Setu
         setup.assert_reads_on(&[0, 1]).await;
         setup.group.own(2, "MEMBER_STATE") == "ERROR"
     };
-    eventually("the old primary to learn that it was expelled", LIMIT, is_expelled).await;
+    eventually(
+        "the old primary to learn that it was expelled",
+        LIMIT,
+        is_expelled,
+    )
+    .await;
     setup.cluster.wait_role(c, "offline").await;
     assert_eq!(setup.finish_on(0, ledger).await, [a]);
     assert_eq!(setup.inserts(2), inserts);
 }
 
 async fn t085_a_primary_without_a_majority_is_closed(setup: &mut Setup) {
-    setup.cluster.set(&["connect_timeout_server_max = 1000"]).await;
+    setup
+        .cluster
+        .set(&["connect_timeout_server_max = 1000"])
+        .await;
     let ledger = setup.write().await;
-    setup.group.servers[1..].iter_mut().for_each(|server| server.process.kill());
-    setup.cluster.wait_role(setup.ports()[0], "offline not_viable").await;
+    setup.group.servers[1..]
+        .iter_mut()
+        .for_each(|server| server.process.kill());
+    setup
+        .cluster
+        .wait_role(setup.ports()[0], "offline not_viable")
+        .await;
     // A client gets this far only when the write that hung on the survivor has been ended.
     ledger.wait_error(&setup.cluster.nodes, "9001").await;
     ledger.finish().await;

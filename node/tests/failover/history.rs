@@ -5,13 +5,21 @@ use crate::support::Cluster;
 /// All nodes have the same decisions, as each of them applied them. Each begins with the version and the writers that the one before
 /// left, unless the domain is new; it leaves one writer at most; tokens never fall.
 pub(crate) async fn assert_one_history(cluster: &Cluster) {
-    let (protocol, last) = (cluster.protocol, cluster.ask("SELECT MAX(seq) FROM failover_decisions").await);
-    let applied =
-        format!("FROM failover_decisions WHERE protocol = '{protocol}' AND role_version_after > role_version_before AND seq <= {last}");
-    let history = format!("SELECT \"index\", decision_id, role_version_after, writers_after {applied} ORDER BY 1");
+    let (protocol, last) = (
+        cluster.protocol,
+        cluster.ask("SELECT MAX(seq) FROM failover_decisions").await,
+    );
+    let applied = format!(
+        "FROM failover_decisions WHERE protocol = '{protocol}' AND role_version_after > role_version_before AND seq <= {last}"
+    );
+    let history = format!(
+        "SELECT \"index\", decision_id, role_version_after, writers_after {applied} ORDER BY 1"
+    );
     cluster.wait(&history, &cluster.ask(&history).await).await;
     let follows = "json_array_length(writers_after) <= 1 AND token >= LAG(token, 1, 0) OVER w AND (role_version_before = 0 \
         OR role_version_before = LAG(role_version_after) OVER w AND writers_before = LAG(writers_after) OVER w)";
-    let all = format!("SELECT MIN(follows) FROM (SELECT {follows} AS follows {applied} WINDOW w AS (ORDER BY \"index\"))");
+    let all = format!(
+        "SELECT MIN(follows) FROM (SELECT {follows} AS follows {applied} WINDOW w AS (ORDER BY \"index\"))"
+    );
     assert_eq!(cluster.ask(&all).await, "1", "{}", cluster.report().await);
 }

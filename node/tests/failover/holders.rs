@@ -31,9 +31,22 @@ async fn t117_new_leaders_change_no_role(Pair { cluster, .. }: &Pair) {
     for _ in (0..).take_while(|round| *round < 10 || goes_on()) {
         let token = cluster.ask("SELECT MAX(token) FROM failover_locks").await;
         let mut transfer = Command::new(binary());
-        transfer.args(["ctl", "--config"]).arg(cluster.demo.node_dir(1).join("quorumsql.toml")).arg("transfer-leadership");
-        eventually("another leader", LIMIT, async || transfer.output().is_ok_and(|output| output.status.success())).await;
-        cluster.wait(&format!("SELECT MIN(token) > {token} FROM failover_locks"), "1").await;
+        transfer
+            .args(["ctl", "--config"])
+            .arg(cluster.demo.node_dir(1).join("quorumsql.toml"))
+            .arg("transfer-leadership");
+        eventually("another leader", LIMIT, async || {
+            transfer
+                .output()
+                .is_ok_and(|output| output.status.success())
+        })
+        .await;
+        cluster
+            .wait(
+                &format!("SELECT MIN(token) > {token} FROM failover_locks"),
+                "1",
+            )
+            .await;
         ledger.wait_acknowledged(&cluster.nodes).await;
     }
     assert_no_errors(&ledger.finish().await);
@@ -58,7 +71,10 @@ async fn t115_t116_the_leader_is_lost_at_a_promotion(pair: &mut Pair, signal: Si
     pair.cluster.nodes.push(leader);
     pair.wait_settled().await;
     ledger.wait_acknowledged(&pair.cluster.nodes).await;
-    assert_eq!(writers_in_turn(&ledger.finish().await, &pair.rows()), [pair.replica.port, pair.writer.port]);
+    assert_eq!(
+        writers_in_turn(&ledger.finish().await, &pair.rows()),
+        [pair.replica.port, pair.writer.port]
+    );
     assert_eq!(pair.openings().await, openings + 1);
 }
 
@@ -82,17 +98,32 @@ enum DatabaseFault {
 #[test]
 fn t132_random_faults_never_give_two_writers() {
     run(async {
-        let minutes: u64 = std::env::var("QUORUMSQL_MINUTES").map_or(2, |minutes| minutes.parse().expect("a number of minutes"));
-        let (mut dice, end) = (SeededRandom(seed()), Instant::now() + Duration::from_secs(60 * minutes));
+        let minutes: u64 = std::env::var("QUORUMSQL_MINUTES")
+            .map_or(2, |minutes| minutes.parse().expect("a number of minutes"));
+        let (mut dice, end) = (
+            SeededRandom(seed()),
+            Instant::now() + Duration::from_secs(60 * minutes),
+        );
         let mut pair = Pair::start(3).await;
         let network = Network::of(&mut pair.cluster.demo, 3);
         (1..=3).for_each(|node| restart_with_own_clock(&mut pair.cluster, node));
         pair.cluster.leader().await;
-        pair.cluster.set_policy("minority_policy = 'fence_writes'").await;
+        pair.cluster
+            .set_policy("minority_policy = 'fence_writes'")
+            .await;
         while Instant::now() < end {
             let node = 1 + dice.below(3);
-            let fault = [NodeFault::Killed, NodeFault::Paused, NodeFault::Isolated, NodeFault::ClockStepped][dice.below(4)];
-            let database = [DatabaseFault::Switchover, DatabaseFault::WriterRestarted, DatabaseFault::Failover][dice.below(3)];
+            let fault = [
+                NodeFault::Killed,
+                NodeFault::Paused,
+                NodeFault::Isolated,
+                NodeFault::ClockStepped,
+            ][dice.below(4)];
+            let database = [
+                DatabaseFault::Switchover,
+                DatabaseFault::WriterRestarted,
+                DatabaseFault::Failover,
+            ][dice.below(3)];
             println!("node {node} {fault:?}, {database:?}");
             let (ledger, mut expected) = (Ledger::start(&pair.cluster), vec![pair.writer.port]);
             ledger.wait_acknowledged(&[1, 2, 3]).await;
@@ -102,7 +133,9 @@ fn t132_random_faults_never_give_two_writers() {
                 NodeFault::Killed => pair.cluster.demo.kill(node),
                 NodeFault::Paused => pair.cluster.demo.signal(node, Signal::STOP),
                 NodeFault::Isolated => network.isolate(&[node]),
-                NodeFault::ClockStepped => set_clock(&pair.cluster, node, ["-1h", "+1h"][dice.below(2)]),
+                NodeFault::ClockStepped => {
+                    set_clock(&pair.cluster, node, ["-1h", "+1h"][dice.below(2)])
+                }
             }
             database.strike(&mut pair).await;
             ledger.wait_acknowledged(&pair.cluster.nodes).await;
@@ -117,7 +150,10 @@ fn t132_random_faults_never_give_two_writers() {
 
             expected.push(pair.writer.port);
             expected.dedup();
-            assert_eq!(writers_in_turn(&ledger.finish().await, &pair.rows()), expected);
+            assert_eq!(
+                writers_in_turn(&ledger.finish().await, &pair.rows()),
+                expected
+            );
             rebuild_replica(&pair);
             pair.wait_settled().await;
         }
@@ -140,25 +176,52 @@ impl DatabaseFault {
 }
 
 /// Lets the replica go on from the idle writer's position, as after a restore: a killed writer may have transactions of its own.
-pub(crate) fn rebuild_replica(Pair { writer, replica, .. }: &Pair) {
+pub(crate) fn rebuild_replica(
+    Pair {
+        writer, replica, ..
+    }: &Pair,
+) {
     let position = writer.root("SELECT @@gtid_binlog_pos");
-    let _reset = replica.root(&format!("STOP SLAVE; RESET MASTER; SET GLOBAL gtid_slave_pos = '{}'", position.trim()));
+    let _reset = replica.root(&format!(
+        "STOP SLAVE; RESET MASTER; SET GLOBAL gtid_slave_pos = '{}'",
+        position.trim()
+    ));
     replica.follow(writer);
 }
 
 /// Starts a node with libfaketime, which shifts its wall clock by what [`set_clock`] says.
 fn restart_with_own_clock(cluster: &mut Cluster, node: usize) {
     set_clock(cluster, node, "+0");
-    let library = format!("/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1", std::env::consts::ARCH);
-    assert!(fs::exists(&library).is_ok_and(|exists| exists), "no {library}; deploy/test installs it");
-    let clock = cluster.demo.node_dir(node).join("clock").display().to_string();
-    let environment =
-        [("LD_PRELOAD", &*library), ("FAKETIME_TIMESTAMP_FILE", &clock), ("FAKETIME_CACHE_DURATION", "1"), ("DONT_FAKE_MONOTONIC", "1")];
+    let library = format!(
+        "/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1",
+        std::env::consts::ARCH
+    );
+    assert!(
+        fs::exists(&library).is_ok_and(|exists| exists),
+        "no {library}; deploy/test installs it"
+    );
+    let clock = cluster
+        .demo
+        .node_dir(node)
+        .join("clock")
+        .display()
+        .to_string();
+    let environment = [
+        ("LD_PRELOAD", &*library),
+        ("FAKETIME_TIMESTAMP_FILE", &clock),
+        ("FAKETIME_CACHE_DURATION", "1"),
+        ("DONT_FAKE_MONOTONIC", "1"),
+    ];
     cluster.demo.kill(node);
     cluster.demo.restart_with(node, &environment);
 }
 
 fn set_clock(cluster: &Cluster, node: usize, offset: &str) {
-    let (next, clock) = (cluster.demo.node_dir(node).join("clock.next"), cluster.demo.node_dir(node).join("clock"));
-    fs::write(&next, offset).and_then(|()| fs::rename(next, clock)).expect("a node's directory can be written");
+    let (next, clock) = (
+        cluster.demo.node_dir(node).join("clock.next"),
+        cluster.demo.node_dir(node).join("clock"),
+    );
+    fs::write(&next, offset)
+        .and_then(|()| fs::rename(next, clock))
+        .expect("a node's directory can be written");
 }

@@ -35,15 +35,33 @@ impl Ledger {
     /// Starts a client on each node.
     pub(crate) fn start(cluster: &Cluster) -> Self {
         static NEXT_ID: AtomicU64 = AtomicU64::new(1);
-        let mut ledger = Self { writes: Arc::default(), stop: Arc::default(), clients: JoinSet::new() };
+        let mut ledger = Self {
+            writes: Arc::default(),
+            stop: Arc::default(),
+            clients: JoinSet::new(),
+        };
         for &node in &cluster.nodes {
             let (writes, stop) = (Arc::clone(&ledger.writes), Arc::clone(&ledger.stop));
-            let mut client = Client { host: cluster.demo.host(node), protocol: cluster.protocol, connection: None };
+            let mut client = Client {
+                host: cluster.demo.host(node),
+                protocol: cluster.protocol,
+                connection: None,
+            };
             ledger.clients.spawn(async move {
                 while !stop.load(Ordering::Relaxed) {
                     let (id, sent) = (NEXT_ID.fetch_add(1, Ordering::Relaxed), Instant::now());
-                    let error = client.insert(id).await.err().map(|error| format!("{error:#}"));
-                    writes.lock().push(Write { id, node, sent, answered: Instant::now(), error });
+                    let error = client
+                        .insert(id)
+                        .await
+                        .err()
+                        .map(|error| format!("{error:#}"));
+                    writes.lock().push(Write {
+                        id,
+                        node,
+                        sent,
+                        answered: Instant::now(),
+                        error,
+                    });
                     tokio::time::sleep(Duration::from_millis(20)).await; // the pace of the load; nothing depends on it
                 }
             });
@@ -53,18 +71,32 @@ impl Ledger {
 
     /// Waits until each of these nodes has acknowledged a write that is sent from now on.
     pub(crate) async fn wait_acknowledged(&self, nodes: &[usize]) {
-        self.wait("an acknowledged write", nodes, |write| write.error.is_none()).await;
+        self.wait("an acknowledged write", nodes, |write| {
+            write.error.is_none()
+        })
+        .await;
     }
 
     /// Waits until each of these nodes has answered a write that is sent from now on with an error that contains `text`.
     pub(crate) async fn wait_error(&self, nodes: &[usize], text: &str) {
-        self.wait(text, nodes, |write| write.error.as_ref().is_some_and(|error| error.contains(text))).await;
+        self.wait(text, nodes, |write| {
+            write
+                .error
+                .as_ref()
+                .is_some_and(|error| error.contains(text))
+        })
+        .await;
     }
 
     async fn wait(&self, what: &str, nodes: &[usize], test: impl Fn(&Write) -> bool) {
         let since = Instant::now();
         for &node in nodes {
-            let found = async || self.writes.lock().iter().any(|write| write.node == node && write.sent > since && test(write));
+            let found = async || {
+                self.writes
+                    .lock()
+                    .iter()
+                    .any(|write| write.node == node && write.sent > since && test(write))
+            };
             eventually(&format!("{what} on node {node}"), LIMIT, found).await;
         }
     }
@@ -72,23 +104,45 @@ impl Ledger {
     /// Stops the clients once their last write is answered.
     pub(crate) async fn finish(self) -> Vec<Write> {
         self.stop.store(true, Ordering::Relaxed);
-        tokio::time::timeout(LIMIT, self.clients.join_all()).await.expect("every write gets an answer");
+        tokio::time::timeout(LIMIT, self.clients.join_all())
+            .await
+            .expect("every write gets an answer");
         std::mem::take(&mut self.writes.lock())
     }
 }
 
 pub(crate) fn assert_no_errors(writes: &[Write]) {
-    let failed: Vec<&Write> = writes.iter().filter(|write| write.error.is_some()).collect();
-    assert!(!writes.is_empty() && failed.is_empty(), "{} of {} writes failed: {:?}", failed.len(), writes.len(), failed.first());
+    let failed: Vec<&Write> = writes
+        .iter()
+        .filter(|write| write.error.is_some())
+        .collect();
+    assert!(
+        !writes.is_empty() && failed.is_empty(),
+        "{} of {} writes failed: {:?}",
+        failed.len(),
+        writes.len(),
+        failed.first()
+    );
 }
 
 /// The acknowledged writes, each with the port of the server that took it; none may be missing from `rows`, which is what servers'
 /// command-line clients print for `SELECT id, port FROM ledger`.
 pub(crate) fn acknowledged<'a>(writes: &'a [Write], rows: &str) -> Vec<(&'a Write, u16)> {
-    let row = |line: &str| line.split_once(['\t', '|']).and_then(|(id, port)| Some((id.parse().ok()?, port.parse().ok()?)));
+    let row = |line: &str| {
+        line.split_once(['\t', '|'])
+            .and_then(|(id, port)| Some((id.parse().ok()?, port.parse().ok()?)))
+    };
     let ports: HashMap<u64, u16> = rows.lines().filter_map(row).collect();
-    let port = |write: &Write| *ports.get(&write.id).unwrap_or_else(|| panic!("acknowledged and lost: {write:?}"));
-    writes.iter().filter(|write| write.error.is_none()).map(|write| (write, port(write))).collect()
+    let port = |write: &Write| {
+        *ports
+            .get(&write.id)
+            .unwrap_or_else(|| panic!("acknowledged and lost: {write:?}"))
+    };
+    writes
+        .iter()
+        .filter(|write| write.error.is_none())
+        .map(|write| (write, port(write)))
+        .collect()
 }
 
 /// The servers that acknowledged writes, in the order of their answers, each once for a run of writes.
@@ -98,7 +152,10 @@ pub(crate) fn writers_in_turn(writes: &[Write], rows: &str) -> Vec<u16> {
     let mut turns: Vec<(u16, Instant)> = Vec::new();
     for (write, port) in writes {
         // A write that was under way when the turn began may have been done before it, however late its answer comes.
-        if turns.last().is_none_or(|&(writer, since)| writer != port && write.sent > since) {
+        if turns
+            .last()
+            .is_none_or(|&(writer, since)| writer != port && write.sent > since)
+        {
             turns.push((port, write.answered));
         }
     }
@@ -121,12 +178,23 @@ impl Client {
     async fn insert(&mut self, id: u64) -> anyhow::Result<()> {
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
-            None if self.protocol == "mysql" => Connection::Mysql(try_mysql(&self.host, MYSQL, "demo", "demo", Some("demo")).await?),
+            None if self.protocol == "mysql" => {
+                Connection::Mysql(try_mysql(&self.host, MYSQL, "demo", "demo", Some("demo")).await?)
+            }
             None => Connection::Pgsql(try_pgsql(&self.host, PGSQL, "demo", "demo").await?),
         };
         match &mut connection {
-            Connection::Mysql(conn) => conn.query_drop(format!("INSERT INTO ledger VALUES ({id}, @@port)")).await?,
-            Connection::Pgsql(client) => client.batch_execute(&format!("INSERT INTO ledger VALUES ({id}, inet_server_port())")).await?,
+            Connection::Mysql(conn) => {
+                conn.query_drop(format!("INSERT INTO ledger VALUES ({id}, @@port)"))
+                    .await?
+            }
+            Connection::Pgsql(client) => {
+                client
+                    .batch_execute(&format!(
+                        "INSERT INTO ledger VALUES ({id}, inet_server_port())"
+                    ))
+                    .await?
+            }
         }
         self.connection = Some(connection);
         Ok(())

@@ -7,10 +7,22 @@ use crate::support::{Cluster, admin, execute, run, text};
 #[test]
 fn load_warns_of_rows_that_cannot_have_their_effect() {
     run(async {
-        let cluster = Cluster { demo: Demo::start(1, &[]), protocol: "mysql", nodes: vec![1] };
-        cluster.wait("SELECT phase FROM failover_state WHERE protocol = 'mysql'", "open").await;
+        let cluster = Cluster {
+            demo: Demo::start(1, &[]),
+            protocol: "mysql",
+            nodes: vec![1],
+        };
+        cluster
+            .wait(
+                "SELECT phase FROM failover_state WHERE protocol = 'mysql'",
+                "open",
+            )
+            .await;
         let writer = "SELECT hostname, port FROM runtime_mysql_servers WHERE hostgroup_id = 10 AND status = 'ONLINE'";
-        let (first, mut session) = (cluster.ask(writer).await, admin(&cluster.demo.host(1)).await);
+        let (first, mut session) = (
+            cluster.ask(writer).await,
+            admin(&cluster.demo.host(1)).await,
+        );
         for (change, module, expected) in [
             ("UPDATE mysql_servers SET weight = 5", "MYSQL SERVERS", ""),
             (
@@ -18,14 +30,37 @@ fn load_warns_of_rows_that_cannot_have_their_effect() {
                 "MYSQL SERVERS",
                 "To move it: FAILOVER SWITCHOVER MYSQL HOSTGROUP 10 TO",
             ),
-            ("INSERT INTO failover_domains (protocol, writer_hostgroup) VALUES ('mysql', 11)", "FAILOVER", "(mysql, 11) has no effect"),
-            ("INSERT INTO failover_servers (protocol, hostname, port) VALUES ('pgsql', 'x', 1)", "FAILOVER", "(pgsql, x, 1) has no effect"),
-            ("SET mysql-connect_timeout_server_max = 1000", "MYSQL VARIABLES", "statements wait only 1000 ms"),
-            ("SET mysql-monitor_enabled = false", "MYSQL VARIABLES", "servers keep their last roles"),
+            (
+                "INSERT INTO failover_domains (protocol, writer_hostgroup) VALUES ('mysql', 11)",
+                "FAILOVER",
+                "(mysql, 11) has no effect",
+            ),
+            (
+                "INSERT INTO failover_servers (protocol, hostname, port) VALUES ('pgsql', 'x', 1)",
+                "FAILOVER",
+                "(pgsql, x, 1) has no effect",
+            ),
+            (
+                "SET mysql-connect_timeout_server_max = 1000",
+                "MYSQL VARIABLES",
+                "statements wait only 1000 ms",
+            ),
+            (
+                "SET mysql-monitor_enabled = false",
+                "MYSQL VARIABLES",
+                "servers keep their last roles",
+            ),
         ] {
-            execute(&mut session, &[change, &format!("LOAD {module} TO RUNTIME")]).await;
+            execute(
+                &mut session,
+                &[change, &format!("LOAD {module} TO RUNTIME")],
+            )
+            .await;
             let warnings = text(&mut session, "SHOW WARNINGS").await.concat().join(" ");
-            assert!(warnings.contains(expected) && warnings.is_empty() == expected.is_empty(), "{change}: {warnings}");
+            assert!(
+                warnings.contains(expected) && warnings.is_empty() == expected.is_empty(),
+                "{change}: {warnings}"
+            );
             assert_eq!(cluster.ask(writer).await, first, "{change}");
         }
     });

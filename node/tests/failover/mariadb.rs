@@ -18,11 +18,27 @@ pub(crate) struct Pair {
 impl Pair {
     pub(crate) async fn start(nodes: usize) -> Self {
         let [writer, replica] = MariaDb::replicated();
-        let _created = writer.root(&format!("USE demo; {CREATE_LEDGER}; CREATE TABLE beats (n INT)"));
+        let _created = writer.root(&format!(
+            "USE demo; {CREATE_LEDGER}; CREATE TABLE beats (n INT)"
+        ));
         let cluster = Cluster::start(nodes, "mysql", &[writer.port, replica.port]);
-        cluster.set(&["monitor_read_only_timeout = 800", "shun_recovery_time_sec = 1"]).await;
-        cluster.execute(&["SET failover-openings_max = 1000", "LOAD FAILOVER VARIABLES TO RUNTIME"]).await;
-        let pair = Self { cluster, writer, replica };
+        cluster
+            .set(&[
+                "monitor_read_only_timeout = 800",
+                "shun_recovery_time_sec = 1",
+            ])
+            .await;
+        cluster
+            .execute(&[
+                "SET failover-openings_max = 1000",
+                "LOAD FAILOVER VARIABLES TO RUNTIME",
+            ])
+            .await;
+        let pair = Self {
+            cluster,
+            writer,
+            replica,
+        };
         pair.wait_settled().await;
         pair
     }
@@ -42,10 +58,27 @@ impl Pair {
         self.replica.promote();
         self.swap();
         let (cluster, address) = (&self.cluster, self.writer.address());
-        let decided = |status: &str| status.contains(&format!("open {address}")) || status.contains("stale_data");
-        cluster.wait_node(cluster.nodes[0], "SHOW FAILOVER STATUS", "a new writer or stale_data", decided).await;
-        if cluster.ask("SHOW FAILOVER STATUS").await.contains("stale_data") {
-            cluster.execute(&[&format!("FAILOVER PROMOTE '{address}' IN HOSTGROUP 10 FORCE")]).await;
+        let decided = |status: &str| {
+            status.contains(&format!("open {address}")) || status.contains("stale_data")
+        };
+        cluster
+            .wait_node(
+                cluster.nodes[0],
+                "SHOW FAILOVER STATUS",
+                "a new writer or stale_data",
+                decided,
+            )
+            .await;
+        if cluster
+            .ask("SHOW FAILOVER STATUS")
+            .await
+            .contains("stale_data")
+        {
+            cluster
+                .execute(&[&format!(
+                    "FAILOVER PROMOTE '{address}' IN HOSTGROUP 10 FORCE"
+                )])
+                .await;
         }
         cluster.wait_writer(self.writer.port).await;
     }
@@ -53,39 +86,74 @@ impl Pair {
     /// Waits until all nodes use both servers for what they are. A former writer reads again only after it has replicated something.
     pub(crate) async fn wait_settled(&self) {
         self.cluster.wait_writer(self.writer.port).await;
-        let role = format!("SELECT role FROM failover_roles WHERE protocol = 'mysql' AND port = {}", self.replica.port);
+        let role = format!(
+            "SELECT role FROM failover_roles WHERE protocol = 'mysql' AND port = {}",
+            self.replica.port
+        );
         let reads = |role: &str| {
             let _written = self.writer.root("INSERT INTO demo.beats VALUES (1)");
             role == "reader"
         };
-        self.cluster.wait_node(self.cluster.nodes[0], &role, "reader", reads).await;
+        self.cluster
+            .wait_node(self.cluster.nodes[0], &role, "reader", reads)
+            .await;
         self.cluster.wait_online(20, &[self.replica.port]).await;
         self.replica.catch_up(&self.writer);
     }
 
     /// The ledger's rows on both servers.
     pub(crate) fn rows(&self) -> String {
-        [&self.writer, &self.replica].map(|server| server.root("SELECT id, port FROM demo.ledger")).concat()
+        [&self.writer, &self.replica]
+            .map(|server| server.root("SELECT id, port FROM demo.ledger"))
+            .concat()
     }
 
     /// How many decisions have opened a writer.
     pub(crate) async fn openings(&self) -> u32 {
-        let opening = "protocol = 'mysql' AND writers_after <> writers_before AND writers_after <> '[]'";
-        self.cluster.ask(&format!("SELECT COUNT(*) FROM failover_decisions WHERE {opening}")).await.parse().expect("a count")
+        let opening =
+            "protocol = 'mysql' AND writers_after <> writers_before AND writers_after <> '[]'";
+        self.cluster
+            .ask(&format!(
+                "SELECT COUNT(*) FROM failover_decisions WHERE {opening}"
+            ))
+            .await
+            .parse()
+            .expect("a count")
     }
 
     /// Waits until the holder of the lock has this verdict on a server.
     pub(crate) async fn wait_verdict(&self, port: u16, verdict: &str) {
-        let stands = |rows: &str| rows.split("; ").any(|row| row.contains(&format!("{port} ")) && row.contains(&format!(" {verdict} ")));
-        self.cluster.wait_node(self.cluster.nodes[0], "SHOW FAILOVER VERDICTS", verdict, stands).await;
+        let stands = |rows: &str| {
+            rows.split("; ").any(|row| {
+                row.contains(&format!("{port} ")) && row.contains(&format!(" {verdict} "))
+            })
+        };
+        self.cluster
+            .wait_node(
+                self.cluster.nodes[0],
+                "SHOW FAILOVER VERDICTS",
+                verdict,
+                stands,
+            )
+            .await;
     }
 
     /// Removes the domain and configures it again, as for the first time; `first` has the higher weight.
     async fn configure_anew(&self, first: &MariaDb, second: &MariaDb) {
         self.cluster.remove_servers().await;
-        self.cluster.wait("SELECT COUNT(*) FROM failover_roles WHERE protocol = 'mysql'", "0").await;
-        let rows = format!("(10, '127.0.0.1', {}, 9), (10, '127.0.0.1', {}, 1)", first.port, second.port);
-        let servers = format!("INSERT INTO mysql_servers (hostgroup_id, hostname, port, weight) VALUES {rows}");
+        self.cluster
+            .wait(
+                "SELECT COUNT(*) FROM failover_roles WHERE protocol = 'mysql'",
+                "0",
+            )
+            .await;
+        let rows = format!(
+            "(10, '127.0.0.1', {}, 9), (10, '127.0.0.1', {}, 1)",
+            first.port, second.port
+        );
+        let servers = format!(
+            "INSERT INTO mysql_servers (hostgroup_id, hostname, port, weight) VALUES {rows}"
+        );
         let pair = "INSERT INTO mysql_replication_hostgroups (writer_hostgroup, reader_hostgroup) VALUES (10, 20)";
         self.cluster.execute(&[&servers, pair, LOAD]).await;
     }
@@ -133,17 +201,21 @@ async fn t001_t030_a_switchover_opens_one_writer_and_no_client_notices(pair: &mu
     ledger.wait_acknowledged(&pair.cluster.nodes).await;
     let writes = ledger.finish().await;
     assert_no_errors(&writes);
-    assert_eq!(writers_in_turn(&writes, &pair.rows()), [pair.replica.port, pair.writer.port]);
+    assert_eq!(
+        writers_in_turn(&writes, &pair.rows()),
+        [pair.replica.port, pair.writer.port]
+    );
     assert_eq!(pair.openings().await, openings + 1);
 }
 
-const LAST_OPENING: &str =
-    "FROM failover_decisions WHERE protocol = 'mysql' AND writers_after <> writers_before ORDER BY \"index\" DESC LIMIT 1";
+const LAST_OPENING: &str = "FROM failover_decisions WHERE protocol = 'mysql' AND writers_after <> writers_before ORDER BY \"index\" DESC LIMIT 1";
 
 async fn t148_the_audit_row_has_the_evidence(pair: &Pair) {
     let row = pair.cluster.ask(&format!("SELECT * {LAST_OPENING}")).await;
     assert!(!row.contains("NULL") && row.contains("auto:"), "{row}");
-    let ages = format!("SELECT COUNT(value ->> 'age_ms') >= 2 FROM json_each((SELECT evidence {LAST_OPENING}), '$.servers[0].observers')");
+    let ages = format!(
+        "SELECT COUNT(value ->> 'age_ms') >= 2 FROM json_each((SELECT evidence {LAST_OPENING}), '$.servers[0].observers')"
+    );
     assert_eq!(pair.cluster.ask(&ages).await, "1", "{row}");
 }
 
@@ -151,9 +223,19 @@ async fn t040_t048_load_and_save_move_no_writer(pair: &Pair) {
     let cluster = &pair.cluster;
     let (ledger, version) = (Ledger::start(cluster), cluster.role_version().await);
     cluster.execute(&["SAVE MYSQL SERVERS FROM RUNTIME"]).await;
-    assert_eq!(cluster.ask("SELECT port FROM mysql_servers WHERE hostgroup_id = 10").await, pair.replica.port.to_string());
+    assert_eq!(
+        cluster
+            .ask("SELECT port FROM mysql_servers WHERE hostgroup_id = 10")
+            .await,
+        pair.replica.port.to_string()
+    );
     for round in 0..50 {
-        cluster.execute(&[&format!("UPDATE mysql_servers SET comment = '{round}'"), LOAD]).await;
+        cluster
+            .execute(&[
+                &format!("UPDATE mysql_servers SET comment = '{round}'"),
+                LOAD,
+            ])
+            .await;
     }
     let writes = ledger.finish().await;
     assert_no_errors(&writes);
@@ -163,25 +245,56 @@ async fn t040_t048_load_and_save_move_no_writer(pair: &Pair) {
 
 async fn t031_t129_a_newcomer_waits_until_the_writer_is_read_only(pair: &mut Pair) {
     // Three rounds latch a quarantine: they must outlast the test's next steps.
-    pair.cluster.set(&["monitor_read_only_interval = 3000"]).await;
-    pair.cluster.set_policy("minority_policy = 'fence_writes'").await;
+    pair.cluster
+        .set(&["monitor_read_only_interval = 3000"])
+        .await;
+    pair.cluster
+        .set_policy("minority_policy = 'fence_writes'")
+        .await;
     let _writable = pair.replica.root("SET GLOBAL read_only = 0");
-    pair.cluster.wait_role(pair.replica.port, "quarantined two_writable 0").await;
+    pair.cluster
+        .wait_role(pair.replica.port, "quarantined two_writable 0")
+        .await;
     pair.cluster.wait_writer(pair.writer.port).await;
     pair.switch_over();
     pair.cluster.wait_writer(pair.writer.port).await;
-    assert_eq!(pair.cluster.ask(&format!("SELECT action, fence_wait_ms {LAST_OPENING}")).await, "move 0");
-    pair.cluster.set_policy("minority_policy = 'serve_last_known'").await;
-    pair.cluster.set(&["monitor_read_only_interval = 500"]).await;
+    assert_eq!(
+        pair.cluster
+            .ask(&format!("SELECT action, fence_wait_ms {LAST_OPENING}"))
+            .await,
+        "move 0"
+    );
+    pair.cluster
+        .set_policy("minority_policy = 'serve_last_known'")
+        .await;
+    pair.cluster
+        .set(&["monitor_read_only_interval = 500"])
+        .await;
     pair.wait_settled().await;
 }
 
-async fn t039_the_writer_reads_only_if_the_variable_says_so(Pair { cluster, writer, replica }: &Pair) {
-    for (also_reader, readers) in [(true, &[writer.port, replica.port][..]), (false, &[replica.port])] {
-        cluster.set(&[&format!("monitor_writer_is_also_reader = {also_reader}")]).await;
+async fn t039_the_writer_reads_only_if_the_variable_says_so(
+    Pair {
+        cluster,
+        writer,
+        replica,
+    }: &Pair,
+) {
+    for (also_reader, readers) in [
+        (true, &[writer.port, replica.port][..]),
+        (false, &[replica.port]),
+    ] {
+        cluster
+            .set(&[&format!("monitor_writer_is_also_reader = {also_reader}")])
+            .await;
         cluster.wait_online(20, readers).await;
         let _demoted = writer.root("SET GLOBAL read_only = 1");
-        cluster.wait("SELECT phase FROM failover_state WHERE protocol = 'mysql'", "closed").await;
+        cluster
+            .wait(
+                "SELECT phase FROM failover_state WHERE protocol = 'mysql'",
+                "closed",
+            )
+            .await;
         let _promoted = writer.root("SET GLOBAL read_only = 0");
         cluster.wait_writer(writer.port).await;
         cluster.wait_online(20, readers).await;
@@ -189,21 +302,46 @@ async fn t039_the_writer_reads_only_if_the_variable_says_so(Pair { cluster, writ
 }
 
 async fn t041_an_offline_server_is_not_opened(pair: &mut Pair) {
-    pair.cluster.execute(&[&format!("UPDATE mysql_servers SET status = 'OFFLINE_SOFT' WHERE port = {}", pair.replica.port), LOAD]).await;
+    pair.cluster
+        .execute(&[
+            &format!(
+                "UPDATE mysql_servers SET status = 'OFFLINE_SOFT' WHERE port = {}",
+                pair.replica.port
+            ),
+            LOAD,
+        ])
+        .await;
     let openings = pair.openings().await;
     pair.switch_over();
     pair.cluster.wait_alert("no_writable_server").await;
-    pair.cluster.wait_rounds("read_only", pair.replica.port, 3).await;
+    pair.cluster
+        .wait_rounds("read_only", pair.replica.port, 3)
+        .await;
     pair.cluster.wait_online(10, &[]).await;
     assert_eq!(pair.openings().await, openings);
-    pair.cluster.execute(&["UPDATE mysql_servers SET status = 'ONLINE'", LOAD]).await;
+    pair.cluster
+        .execute(&["UPDATE mysql_servers SET status = 'ONLINE'", LOAD])
+        .await;
     pair.wait_settled().await;
 }
 
-async fn t045_unknown_lag_removes_no_writer(Pair { cluster, writer, replica }: &Pair) {
-    let _broken = writer.root(&format!("CHANGE MASTER TO MASTER_HOST = '127.0.0.1', MASTER_PORT = {}", replica.port));
-    cluster.set(&["monitor_replication_lag_interval = 300"]).await;
-    cluster.execute(&["UPDATE mysql_servers SET max_replication_lag = 2", LOAD]).await;
+async fn t045_unknown_lag_removes_no_writer(
+    Pair {
+        cluster,
+        writer,
+        replica,
+    }: &Pair,
+) {
+    let _broken = writer.root(&format!(
+        "CHANGE MASTER TO MASTER_HOST = '127.0.0.1', MASTER_PORT = {}",
+        replica.port
+    ));
+    cluster
+        .set(&["monitor_replication_lag_interval = 300"])
+        .await;
+    cluster
+        .execute(&["UPDATE mysql_servers SET max_replication_lag = 2", LOAD])
+        .await;
     cluster.wait_rounds("replication_lag", writer.port, 3).await;
     cluster.wait_writer(writer.port).await;
 }
@@ -234,19 +372,35 @@ async fn t032_an_old_primary_that_returns_writable_gets_nothing(pair: &mut Pair)
     pair.cluster.wait_writer(pair.writer.port).await;
     let ledger = Ledger::start(&pair.cluster);
     pair.replica.restart_with(&["--userstat=1"]);
-    pair.cluster.wait_role(pair.replica.port, "quarantined two_writable 1").await;
+    pair.cluster
+        .wait_role(pair.replica.port, "quarantined two_writable 1")
+        .await;
     for &node in &pair.cluster.nodes {
-        assert_eq!(one(&mut mysql(&pair.cluster.demo.host(node)).await, "SELECT @@port").await, pair.writer.port.to_string());
+        assert_eq!(
+            one(
+                &mut mysql(&pair.cluster.demo.host(node)).await,
+                "SELECT @@port"
+            )
+            .await,
+            pair.writer.port.to_string()
+        );
     }
     assert_no_errors(&ledger.finish().await);
-    assert_eq!(pair.replica.root("SELECT user FROM information_schema.user_statistics WHERE user IN ('demo', 'monitor')"), "monitor\n");
+    assert_eq!(
+        pair.replica.root(
+            "SELECT user FROM information_schema.user_statistics WHERE user IN ('demo', 'monitor')"
+        ),
+        "monitor\n"
+    );
 }
 
 async fn t033_a_latched_server_is_not_promoted(pair: &mut Pair) {
     let openings = pair.openings().await;
     pair.writer.process.kill();
     pair.cluster.wait_alert("no_writable_server").await;
-    pair.cluster.wait_rounds("read_only", pair.replica.port, 3).await;
+    pair.cluster
+        .wait_rounds("read_only", pair.replica.port, 3)
+        .await;
     pair.cluster.wait_online(10, &[]).await;
     assert_eq!(pair.openings().await, openings);
     pair.writer.restart();
@@ -257,7 +411,13 @@ async fn t034_it_reads_again_when_it_replicates(pair: &Pair) {
     pair.wait_settled().await;
 }
 
-async fn t036_many_writers_if_the_operator_wants_them(Pair { cluster, writer, replica }: &Pair) {
+async fn t036_many_writers_if_the_operator_wants_them(
+    Pair {
+        cluster,
+        writer,
+        replica,
+    }: &Pair,
+) {
     cluster.set_policy("writers = 'many'").await;
     let _writable = replica.root("SET GLOBAL read_only = 0");
     cluster.wait_online(10, &[writer.port, replica.port]).await;
@@ -265,10 +425,16 @@ async fn t036_many_writers_if_the_operator_wants_them(Pair { cluster, writer, re
 }
 
 async fn t037_t038_the_first_writer_among_two_writable_servers(pair: &Pair) {
-    let Pair { cluster, writer, replica } = pair;
+    let Pair {
+        cluster,
+        writer,
+        replica,
+    } = pair;
     pair.configure_anew(replica, writer).await;
     cluster.wait_writer(writer.port).await;
-    cluster.wait_role(replica.port, "quarantined two_writable").await;
+    cluster
+        .wait_role(replica.port, "quarantined two_writable")
+        .await;
 
     replica.promote();
     pair.configure_anew(replica, writer).await;

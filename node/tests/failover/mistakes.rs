@@ -22,17 +22,26 @@ async fn assert_undisturbed(pair: &Pair, ledger: Ledger) {
 }
 
 async fn s31_s32_a_writer_that_refuses_the_monitor_stays(pair: &Pair) {
-    let Pair { cluster, writer, .. } = pair;
+    let Pair {
+        cluster, writer, ..
+    } = pair;
     let (ledger, version) = (Ledger::start(cluster), cluster.role_version().await);
-    for (change, error) in
-        [("IDENTIFIED BY 'rotated'", "Access denied"), ("IDENTIFIED BY 'monitor' WITH MAX_USER_CONNECTIONS 1", "max_user_connections")]
-    {
-        let _changed = writer.root(&format!("SET sql_log_bin = 0; ALTER USER monitor {change}; KILL USER monitor"));
+    for (change, error) in [
+        ("IDENTIFIED BY 'rotated'", "Access denied"),
+        (
+            "IDENTIFIED BY 'monitor' WITH MAX_USER_CONNECTIONS 1",
+            "max_user_connections",
+        ),
+    ] {
+        let _changed = writer.root(&format!(
+            "SET sql_log_bin = 0; ALTER USER monitor {change}; KILL USER monitor"
+        ));
         cluster.wait_alert(error).await;
         cluster.wait_rounds("read_only", writer.port, 4).await;
         ledger.wait_acknowledged(&cluster.nodes).await;
     }
-    let _restored = writer.root("SET sql_log_bin = 0; ALTER USER monitor WITH MAX_USER_CONNECTIONS 0");
+    let _restored =
+        writer.root("SET sql_log_bin = 0; ALTER USER monitor WITH MAX_USER_CONNECTIONS 0");
     assert_undisturbed(pair, ledger).await;
     assert_eq!(cluster.role_version().await, version);
 }
@@ -42,7 +51,9 @@ async fn s22_s42_a_replica_that_restarts_writable_gets_no_write(pair: &mut Pair)
     pair.replica.process.stop();
     let ledger = Ledger::start(&pair.cluster);
     pair.replica.restart();
-    pair.cluster.wait_role(pair.replica.port, "quarantined two_writable").await;
+    pair.cluster
+        .wait_role(pair.replica.port, "quarantined two_writable")
+        .await;
     assert_undisturbed(pair, ledger).await;
     let _corrected = pair.replica.root("SET GLOBAL read_only = 1");
     pair.wait_settled().await;
@@ -54,47 +65,99 @@ async fn s33_s38_t044_a_replica_that_lacks_transactions_waits_for_force(pair: &m
     let ledger = Ledger::start(&pair.cluster);
     ledger.wait_acknowledged(&pair.cluster.nodes).await;
     // A jump of the sequence numbers makes the position recognisable.
-    let _jumped = pair.writer.root("SET gtid_seq_no = 70000000; INSERT INTO demo.beats VALUES (33)");
-    pair.cluster.wait_rounds("read_only", pair.writer.port, 2).await;
+    let _jumped = pair
+        .writer
+        .root("SET gtid_seq_no = 70000000; INSERT INTO demo.beats VALUES (33)");
+    pair.cluster
+        .wait_rounds("read_only", pair.writer.port, 2)
+        .await;
     pair.writer.process.signal(Signal::STOP);
     let noted = "SELECT last_position FROM failover_state WHERE protocol = 'mysql'";
-    pair.cluster.wait_node(1, noted, "the jump", |position| position.contains("-7000")).await;
+    pair.cluster
+        .wait_node(1, noted, "the jump", |position| position.contains("-7000"))
+        .await;
 
     (1..=3).for_each(|node| pair.cluster.demo.kill(node));
     (1..=3).for_each(|node| pair.cluster.demo.restart(node));
     pair.replica.promote();
     pair.swap();
-    let Pair { cluster, writer: new, replica: old } = &*pair;
+    let Pair {
+        cluster,
+        writer: new,
+        replica: old,
+    } = &*pair;
     cluster.wait_alert("stale_data").await;
 
     // Neither a write of its own with a higher number nor the end of the old writer's role makes up for what it lacks.
     let _direct = new.root("SET gtid_seq_no = 80000000; INSERT INTO demo.beats VALUES (38)");
-    cluster.execute(&[&format!("FAILOVER QUARANTINE '{}'", old.address())]).await;
-    cluster.wait_node(1, "SHOW FAILOVER VERDICTS", "the direct write", |verdicts| verdicts.contains("-80000000")).await;
+    cluster
+        .execute(&[&format!("FAILOVER QUARANTINE '{}'", old.address())])
+        .await;
+    cluster
+        .wait_node(
+            1,
+            "SHOW FAILOVER VERDICTS",
+            "the direct write",
+            |verdicts| verdicts.contains("-80000000"),
+        )
+        .await;
     cluster.wait_alert("stale_data").await;
     cluster.wait_online(10, &[]).await;
 
-    cluster.execute(&[&format!("FAILOVER PROMOTE '{}' IN HOSTGROUP 10 FORCE", new.address())]).await;
+    cluster
+        .execute(&[&format!(
+            "FAILOVER PROMOTE '{}' IN HOSTGROUP 10 FORCE",
+            new.address()
+        )])
+        .await;
     cluster.wait(noted, "NULL").await;
     old.process.signal(Signal::CONT);
     ledger.wait_acknowledged(&cluster.nodes).await;
-    assert_eq!(writers_in_turn(&ledger.finish().await, &pair.rows()), [old.port, new.port]);
+    assert_eq!(
+        writers_in_turn(&ledger.finish().await, &pair.rows()),
+        [old.port, new.port]
+    );
 }
 
 async fn s39_s40_an_old_primary_that_cannot_replicate_serves_no_reads(pair: &Pair) {
-    let Pair { cluster, writer, replica } = pair;
+    let Pair {
+        cluster,
+        writer,
+        replica,
+    } = pair;
     // Deleting its row forgets the operator's quarantine; as a new row it is found writable.
-    cluster.execute(&[&format!("DELETE FROM mysql_servers WHERE port = {}", replica.port), &format!("{LOAD} FORCE")]).await;
-    cluster.wait("SELECT COUNT(*) FROM failover_roles WHERE protocol = 'mysql'", "1").await;
+    cluster
+        .execute(&[
+            &format!("DELETE FROM mysql_servers WHERE port = {}", replica.port),
+            &format!("{LOAD} FORCE"),
+        ])
+        .await;
+    cluster
+        .wait(
+            "SELECT COUNT(*) FROM failover_roles WHERE protocol = 'mysql'",
+            "1",
+        )
+        .await;
     let ledger = Ledger::start(cluster);
-    let row = format!("INSERT INTO mysql_servers (hostgroup_id, hostname, port) VALUES (10, '127.0.0.1', {})", replica.port);
+    let row = format!(
+        "INSERT INTO mysql_servers (hostgroup_id, hostname, port) VALUES (10, '127.0.0.1', {})",
+        replica.port
+    );
     cluster.execute(&[&row, LOAD]).await;
-    cluster.wait_role(replica.port, "quarantined two_writable").await;
+    cluster
+        .wait_role(replica.port, "quarantined two_writable")
+        .await;
 
     replica.follow(writer);
-    cluster.wait_node(1, "SHOW FAILOVER VERDICTS", "error 1236", |verdicts| verdicts.contains(r#""error":1236"#)).await;
+    cluster
+        .wait_node(1, "SHOW FAILOVER VERDICTS", "error 1236", |verdicts| {
+            verdicts.contains(r#""error":1236"#)
+        })
+        .await;
     cluster.wait_rounds("read_only", replica.port, 2).await;
-    cluster.wait_role(replica.port, "quarantined diverged").await;
+    cluster
+        .wait_role(replica.port, "quarantined diverged")
+        .await;
     cluster.wait_online(20, &[writer.port]).await;
     assert_undisturbed(pair, ledger).await;
     rebuild_replica(pair);
@@ -102,8 +165,19 @@ async fn s39_s40_an_old_primary_that_cannot_replicate_serves_no_reads(pair: &Pai
 }
 
 /// Both are writable and neither replicates; one of them is quarantined under its old name.
-pub(crate) async fn new_names_for_two_writable_servers_open_neither(Pair { cluster, writer, replica }: &Pair) {
-    cluster.execute(&["UPDATE mysql_servers SET hostname = 'localhost'", &format!("{LOAD} FORCE")]).await;
+pub(crate) async fn new_names_for_two_writable_servers_open_neither(
+    Pair {
+        cluster,
+        writer,
+        replica,
+    }: &Pair,
+) {
+    cluster
+        .execute(&[
+            "UPDATE mysql_servers SET hostname = 'localhost'",
+            &format!("{LOAD} FORCE"),
+        ])
+        .await;
     cluster.wait_alert("ambiguous_writer").await;
     cluster.wait_online(10, &[]).await;
     let _demoted = replica.root("SET GLOBAL read_only = 1");

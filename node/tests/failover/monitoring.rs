@@ -15,10 +15,12 @@ fn checks_of_a_mariadb_pair() {
         cluster.wait_writer(writer.port).await;
         cluster.wait_role(replica.port, "reader").await;
         t025_values_out_of_range_are_refused(&cluster).await;
-        t002_the_log_has_a_row_for_each_check_and_forgets_old_ones(&cluster, &writer, &replica).await;
+        t002_the_log_has_a_row_for_each_check_and_forgets_old_ones(&cluster, &writer, &replica)
+            .await;
         limit_lag(&cluster).await;
         t014_a_stopped_sql_thread_counts_as_lag(&cluster, &writer, &replica).await;
-        t018_a_monitor_without_privileges_raises_an_alert_and_changes_nothing(&cluster, &replica).await;
+        t018_a_monitor_without_privileges_raises_an_alert_and_changes_nothing(&cluster, &replica)
+            .await;
         t015_lag_is_read_from_a_heartbeat_table(&cluster, &writer, &replica).await;
         t047_lag_that_flaps_makes_no_log_entry(&cluster, &writer, &replica).await;
         s29_all_rows_of_a_server_agree_on_its_lag(&cluster, &writer, &replica).await;
@@ -29,7 +31,10 @@ fn checks_of_a_mariadb_pair() {
 
 #[test]
 fn checks_of_a_mysql_9_pair() {
-    let plugins = ["--plugin-dir=/usr/lib/mysql/plugin", "--plugin-load-add=semisync_source.so;semisync_replica.so"];
+    let plugins = [
+        "--plugin-dir=/usr/lib/mysql/plugin",
+        "--plugin-load-add=semisync_source.so;semisync_replica.so",
+    ];
     let [writer, replica] = [1, 2].map(|id| Mysql9::start(id, &plugins));
     let _started = replica.root(&format!(
         "SET GLOBAL read_only = 1, GLOBAL rpl_semi_sync_replica_enabled = 1, GLOBAL log_output = 'TABLE', GLOBAL log_raw = 1, GLOBAL general_log = 1; \
@@ -42,18 +47,28 @@ fn checks_of_a_mysql_9_pair() {
         cluster.wait_writer(writer.port).await;
         limit_lag(&cluster).await;
         t017_lag_is_read_with_show_replica_status(&cluster, &replica).await;
-        d11_a_writer_whose_commits_hang_has_one_monitor_connection(&cluster, &writer, &replica).await;
+        d11_a_writer_whose_commits_hang_has_one_monitor_connection(&cluster, &writer, &replica)
+            .await;
     });
 }
 
 async fn limit_lag(cluster: &Cluster) {
-    cluster.set(&["monitor_replication_lag_interval = 200"]).await;
-    cluster.execute(&["UPDATE mysql_servers SET max_replication_lag = 2", "LOAD MYSQL SERVERS TO RUNTIME"]).await;
+    cluster
+        .set(&["monitor_replication_lag_interval = 200"])
+        .await;
+    cluster
+        .execute(&[
+            "UPDATE mysql_servers SET max_replication_lag = 2",
+            "LOAD MYSQL SERVERS TO RUNTIME",
+        ])
+        .await;
 }
 
 /// The statement for columns of a server's newest row in the log of a check.
 fn newest(columns: &str, check: &str, port: u16) -> String {
-    format!("SELECT {columns} FROM monitor.mysql_server_{check}_log WHERE port = {port} ORDER BY time_start_us DESC LIMIT 1")
+    format!(
+        "SELECT {columns} FROM monitor.mysql_server_{check}_log WHERE port = {port} ORDER BY time_start_us DESC LIMIT 1"
+    )
 }
 
 async fn wait_status(cluster: &Cluster, port: u16, status: &str) {
@@ -70,30 +85,62 @@ async fn t025_values_out_of_range_are_refused(cluster: &Cluster) {
         ("replication_lag_count", ["0", "11"]),
         ("slave_lag_when_null", ["-1", "604801"]),
         ("galera_healthcheck_interval", ["49", "604800001"]),
-        ("groupreplication_max_transactions_behind_for_read_only", ["-1", "3"]),
+        (
+            "groupreplication_max_transactions_behind_for_read_only",
+            ["-1", "3"],
+        ),
     ] {
-        let read = format!("SELECT variable_value FROM runtime_global_variables WHERE variable_name = 'mysql-monitor_{name}'");
+        let read = format!(
+            "SELECT variable_value FROM runtime_global_variables WHERE variable_name = 'mysql-monitor_{name}'"
+        );
         let before = cluster.ask(&read).await;
         for value in values {
-            cluster.execute(&[&format!("SET mysql-monitor_{name} = {value}")]).await;
+            cluster
+                .execute(&[&format!("SET mysql-monitor_{name} = {value}")])
+                .await;
             let answer = cluster.ask("LOAD MYSQL VARIABLES TO RUNTIME").await;
-            assert!(answer.contains(&format!("invalid value '{value}' for mysql-monitor_{name}")), "{name} = {value}: {answer}");
+            assert!(
+                answer.contains(&format!("invalid value '{value}' for mysql-monitor_{name}")),
+                "{name} = {value}: {answer}"
+            );
             assert_eq!(cluster.ask(&read).await, before);
         }
-        cluster.execute(&[&format!("SET mysql-monitor_{name} = {before}")]).await;
+        cluster
+            .execute(&[&format!("SET mysql-monitor_{name} = {before}")])
+            .await;
     }
 }
 
-async fn t002_the_log_has_a_row_for_each_check_and_forgets_old_ones(cluster: &Cluster, writer: &MariaDb, replica: &MariaDb) {
+async fn t002_the_log_has_a_row_for_each_check_and_forgets_old_ones(
+    cluster: &Cluster,
+    writer: &MariaDb,
+    replica: &MariaDb,
+) {
     for (server, read_only) in [(writer, 0), (replica, 1)] {
-        let sql = newest("hostname, success_time_us > 0, read_only, error IS NULL", "read_only", server.port);
-        cluster.wait(&sql, &format!("127.0.0.1 1 {read_only} 1")).await;
+        let sql = newest(
+            "hostname, success_time_us > 0, read_only, error IS NULL",
+            "read_only",
+            server.port,
+        );
+        cluster
+            .wait(&sql, &format!("127.0.0.1 1 {read_only} 1"))
+            .await;
     }
-    let rows = format!("FROM monitor.mysql_server_read_only_log WHERE port = {}", writer.port);
-    let last = cluster.ask(&format!("SELECT MAX(time_start_us) {rows}")).await;
+    let rows = format!(
+        "FROM monitor.mysql_server_read_only_log WHERE port = {}",
+        writer.port
+    );
+    let last = cluster
+        .ask(&format!("SELECT MAX(time_start_us) {rows}"))
+        .await;
     // The demo checks every 500 ms.
     cluster.set(&["monitor_history = 2250"]).await;
-    cluster.wait(&format!("SELECT COUNT(*), MIN(time_start_us) > {last} {rows}"), "5 1").await;
+    cluster
+        .wait(
+            &format!("SELECT COUNT(*), MIN(time_start_us) > {last} {rows}"),
+            "5 1",
+        )
+        .await;
     cluster.set(&["monitor_history = 600000"]).await;
 
     let counted = "SELECT Variable_Value + 0 >= 10 FROM stats_mysql_global WHERE Variable_Name = 'MySQL_Monitor_read_only_check_OK'";
@@ -102,57 +149,114 @@ async fn t002_the_log_has_a_row_for_each_check_and_forgets_old_ones(cluster: &Cl
         r#"quorumsql_monitor_votes{domain="mysql:10",vote="up"} 2"#,
         r#"quorumsql_monitor_probe_seconds_count{protocol="mysql",check="ping""#,
     ];
-    let are_shown = async || cluster.demo.http(1, "/metrics").is_some_and(|(_, text)| lines.iter().all(|line| text.contains(line)));
+    let are_shown = async || {
+        cluster
+            .demo
+            .http(1, "/metrics")
+            .is_some_and(|(_, text)| lines.iter().all(|line| text.contains(line)))
+    };
     eventually("the monitor's metrics", LIMIT, are_shown).await;
 }
 
-async fn t014_a_stopped_sql_thread_counts_as_lag(cluster: &Cluster, writer: &MariaDb, replica: &MariaDb) {
+async fn t014_a_stopped_sql_thread_counts_as_lag(
+    cluster: &Cluster,
+    writer: &MariaDb,
+    replica: &MariaDb,
+) {
     let _stopped = replica.root("STOP SLAVE SQL_THREAD");
     let _written =
         writer.root("CREATE TABLE demo.beat (ts DATETIME(6)); INSERT INTO demo.beat VALUES (NOW(6)); GRANT SELECT ON demo.beat TO monitor");
     wait_status(cluster, replica.port, "SHUNNED_REPLICATION_LAG").await;
-    cluster.wait(&format!("SELECT status FROM runtime_mysql_servers WHERE port = {}", replica.port), "SHUNNED").await;
-    cluster.wait(&newest("repl_lag IS NULL, error IS NULL", "replication_lag", replica.port), "1 1").await;
+    cluster
+        .wait(
+            &format!(
+                "SELECT status FROM runtime_mysql_servers WHERE port = {}",
+                replica.port
+            ),
+            "SHUNNED",
+        )
+        .await;
+    cluster
+        .wait(
+            &newest(
+                "repl_lag IS NULL, error IS NULL",
+                "replication_lag",
+                replica.port,
+            ),
+            "1 1",
+        )
+        .await;
     for (assumed, status) in [(2, "ONLINE"), (60, "SHUNNED_REPLICATION_LAG")] {
-        cluster.set(&[&format!("monitor_slave_lag_when_null = {assumed}")]).await;
+        cluster
+            .set(&[&format!("monitor_slave_lag_when_null = {assumed}")])
+            .await;
         wait_status(cluster, replica.port, status).await;
     }
-    let line = format!("Shunning server {} from HG 20 on this node: its replication lag is NULL", replica.address());
+    let line = format!(
+        "Shunning server {} from HG 20 on this node: its replication lag is NULL",
+        replica.address()
+    );
     assert!(cluster.demo.logs(1).contains(&line));
     let _started = replica.root("START SLAVE");
     wait_status(cluster, replica.port, "ONLINE").await;
 }
 
-async fn t018_a_monitor_without_privileges_raises_an_alert_and_changes_nothing(cluster: &Cluster, replica: &MariaDb) {
+async fn t018_a_monitor_without_privileges_raises_an_alert_and_changes_nothing(
+    cluster: &Cluster,
+    replica: &MariaDb,
+) {
     let version = cluster.role_version().await;
     let _revoked =
         replica.root("SET sql_log_bin = 0; REVOKE SLAVE MONITOR, BINLOG MONITOR, PROCESS ON *.* FROM monitor; KILL USER monitor");
-    cluster.wait(&newest("error LIKE '1227%'", "replication_lag", replica.port), "1").await;
+    cluster
+        .wait(
+            &newest("error LIKE '1227%'", "replication_lag", replica.port),
+            "1",
+        )
+        .await;
     cluster.wait_alert("grant REPLICA MONITOR").await;
     cluster.wait_rounds("read_only", replica.port, 3).await;
     wait_status(cluster, replica.port, "ONLINE").await;
     assert_eq!(cluster.role_version().await, version);
     let _granted = replica.root("SET sql_log_bin = 0; GRANT REPLICA MONITOR ON *.* TO monitor");
-    cluster.wait_node(1, "SHOW FAILOVER STATUS", "no alert", |answer| !answer.contains("REPLICA MONITOR")).await;
+    cluster
+        .wait_node(1, "SHOW FAILOVER STATUS", "no alert", |answer| {
+            !answer.contains("REPLICA MONITOR")
+        })
+        .await;
 }
 
 /// Sets the last heartbeat to so many seconds ago. One in the future stands for a heartbeat that keeps running.
 fn beat(writer: &MariaDb, seconds_ago: i32) {
-    let _written = writer.root(&format!("UPDATE demo.beat SET ts = NOW(6) - INTERVAL {seconds_ago} SECOND"));
+    let _written = writer.root(&format!(
+        "UPDATE demo.beat SET ts = NOW(6) - INTERVAL {seconds_ago} SECOND"
+    ));
 }
 
-async fn t015_lag_is_read_from_a_heartbeat_table(cluster: &Cluster, writer: &MariaDb, replica: &MariaDb) {
+async fn t015_lag_is_read_from_a_heartbeat_table(
+    cluster: &Cluster,
+    writer: &MariaDb,
+    replica: &MariaDb,
+) {
     beat(writer, 0);
-    cluster.set(&["monitor_replication_lag_use_percona_heartbeat = 'demo.beat'"]).await;
+    cluster
+        .set(&["monitor_replication_lag_use_percona_heartbeat = 'demo.beat'"])
+        .await;
     wait_status(cluster, replica.port, "SHUNNED_REPLICATION_LAG").await;
     // The writer's own heartbeat is as old, but lag never removes a writer.
-    cluster.wait(&newest("repl_lag > 2", "replication_lag", writer.port), "1").await;
+    cluster
+        .wait(&newest("repl_lag > 2", "replication_lag", writer.port), "1")
+        .await;
     cluster.wait_online(10, &[writer.port]).await;
     beat(writer, -3600);
     wait_status(cluster, replica.port, "ONLINE").await;
 }
 
-async fn t047_lag_that_flaps_makes_no_log_entry(cluster: &Cluster, writer: &MariaDb, replica: &MariaDb) {
+async fn t047_lag_that_flaps_makes_no_log_entry(
+    cluster: &Cluster,
+    writer: &MariaDb,
+    replica: &MariaDb,
+) {
     // The log's index moves without any change, too: the leader adds empty entries. Every entry of failover leaves a decision.
     let entries = "SELECT COUNT(*) FROM failover_decisions";
     let mut conn = admin(&cluster.demo.host(1)).await;
@@ -168,40 +272,90 @@ async fn t047_lag_that_flaps_makes_no_log_entry(cluster: &Cluster, writer: &Mari
     assert_eq!(cluster.role_version().await, version);
 }
 
-async fn s29_all_rows_of_a_server_agree_on_its_lag(cluster: &Cluster, writer: &MariaDb, replica: &MariaDb) {
+async fn s29_all_rows_of_a_server_agree_on_its_lag(
+    cluster: &Cluster,
+    writer: &MariaDb,
+    replica: &MariaDb,
+) {
     let port = replica.port;
-    let row = format!("INSERT INTO mysql_servers (hostgroup_id, hostname, port, max_replication_lag) VALUES (77, '127.0.0.1', {port}, 2)");
-    cluster.execute(&[&row, "LOAD MYSQL SERVERS TO RUNTIME"]).await;
+    let row = format!(
+        "INSERT INTO mysql_servers (hostgroup_id, hostname, port, max_replication_lag) VALUES (77, '127.0.0.1', {port}, 2)"
+    );
+    cluster
+        .execute(&[&row, "LOAD MYSQL SERVERS TO RUNTIME"])
+        .await;
     for (seconds_ago, statuses) in [(3, "SHUNNED; SHUNNED"), (-3600, "ONLINE; ONLINE")] {
         beat(writer, seconds_ago);
-        cluster.wait(&format!("SELECT status FROM runtime_mysql_servers WHERE port = {port}"), statuses).await;
+        cluster
+            .wait(
+                &format!("SELECT status FROM runtime_mysql_servers WHERE port = {port}"),
+                statuses,
+            )
+            .await;
     }
 }
 
 async fn t026_a_server_slower_than_the_timeout_is_down(cluster: &Cluster, writer: &MariaDb) {
     let proxy = Toxiproxy::start(&writer.address());
     cluster.remove_servers().await;
-    cluster.set(&["monitor_read_only_timeout = 800", "monitor_connect_timeout = 350", "monitor_connect_interval = 1000"]).await;
-    let server = format!("INSERT INTO mysql_servers (hostgroup_id, hostname, port) VALUES (10, '127.0.0.1', {})", proxy.port);
+    cluster
+        .set(&[
+            "monitor_read_only_timeout = 800",
+            "monitor_connect_timeout = 350",
+            "monitor_connect_interval = 1000",
+        ])
+        .await;
+    let server = format!(
+        "INSERT INTO mysql_servers (hostgroup_id, hostname, port) VALUES (10, '127.0.0.1', {})",
+        proxy.port
+    );
     let pair = "INSERT INTO mysql_replication_hostgroups (writer_hostgroup, reader_hostgroup) VALUES (10, 20)";
-    cluster.execute(&[&server, pair, "LOAD MYSQL SERVERS TO RUNTIME"]).await;
+    cluster
+        .execute(&[&server, pair, "LOAD MYSQL SERVERS TO RUNTIME"])
+        .await;
     cluster.wait_writer(proxy.port).await;
     proxy.add_toxic("latency", "latency", 900);
-    cluster.wait_node(1, "SHOW FAILOVER VERDICTS", "three votes", |answer| answer.matches("down_silent").count() == 3).await;
+    cluster
+        .wait_node(1, "SHOW FAILOVER VERDICTS", "three votes", |answer| {
+            answer.matches("down_silent").count() == 3
+        })
+        .await;
     cluster.wait_online(10, &[]).await;
-    cluster.wait(&newest("error", "read_only", proxy.port), "timeout after 800 ms").await;
-    cluster.wait(&newest("connect_error", "connect", proxy.port), "timeout after 350 ms").await;
-    assert!(cluster.demo.logs(1).contains(&format!("Server {} missed 3 read_only checks, shunning it", proxy.address())));
+    cluster
+        .wait(
+            &newest("error", "read_only", proxy.port),
+            "timeout after 800 ms",
+        )
+        .await;
+    cluster
+        .wait(
+            &newest("connect_error", "connect", proxy.port),
+            "timeout after 350 ms",
+        )
+        .await;
+    assert!(cluster.demo.logs(1).contains(&format!(
+        "Server {} missed 3 read_only checks, shunning it",
+        proxy.address()
+    )));
     proxy.heal();
     cluster.wait_writer(proxy.port).await;
 }
 
 async fn t012_an_idle_server_returns_without_traffic(cluster: &Cluster, server: &mut MariaDb) {
     cluster.remove_servers().await;
-    cluster.set(&["monitor_ping_interval = 200", "shun_recovery_time_sec = 2"]).await;
-    let row = format!("INSERT INTO mysql_servers (hostgroup_id, hostname, port) VALUES (20, 'localhost', {})", server.port);
-    cluster.execute(&[&row, "LOAD MYSQL SERVERS TO RUNTIME"]).await;
-    cluster.wait(&newest("ping_error IS NULL", "ping", server.port), "1").await;
+    cluster
+        .set(&["monitor_ping_interval = 200", "shun_recovery_time_sec = 2"])
+        .await;
+    let row = format!(
+        "INSERT INTO mysql_servers (hostgroup_id, hostname, port) VALUES (20, 'localhost', {})",
+        server.port
+    );
+    cluster
+        .execute(&[&row, "LOAD MYSQL SERVERS TO RUNTIME"])
+        .await;
+    cluster
+        .wait(&newest("ping_error IS NULL", "ping", server.port), "1")
+        .await;
     server.process.kill();
     cluster.wait_online(20, &[]).await;
     server.restart();
@@ -209,46 +363,92 @@ async fn t012_an_idle_server_returns_without_traffic(cluster: &Cluster, server: 
 }
 
 async fn t017_lag_is_read_with_show_replica_status(cluster: &Cluster, replica: &Mysql9) {
-    cluster.wait(&newest("repl_lag, error IS NULL", "replication_lag", replica.port), "0 1").await;
-    let has_all = |answer: &str| answer.contains("gtid_set") && answer.contains(r#""receiving":true"#);
-    cluster.wait_node(1, "SHOW FAILOVER VERDICTS", "a position and a source", has_all).await;
+    cluster
+        .wait(
+            &newest("repl_lag, error IS NULL", "replication_lag", replica.port),
+            "0 1",
+        )
+        .await;
+    let has_all =
+        |answer: &str| answer.contains("gtid_set") && answer.contains(r#""receiving":true"#);
+    cluster
+        .wait_node(
+            1,
+            "SHOW FAILOVER VERDICTS",
+            "a position and a source",
+            has_all,
+        )
+        .await;
     // With `log_raw` the log has statements with syntax errors, too.
-    let shown =
-        "SET GLOBAL general_log = 0; SELECT DISTINCT CONVERT(argument USING utf8mb4) FROM mysql.general_log WHERE argument LIKE 'SHOW%'";
+    let shown = "SET GLOBAL general_log = 0; SELECT DISTINCT CONVERT(argument USING utf8mb4) FROM mysql.general_log WHERE argument LIKE 'SHOW%'";
     assert_eq!(replica.root(shown).trim(), "SHOW REPLICA STATUS");
 }
 
 /// For one minute; `QUORUMSQL_D11_MINUTES=10` is the whole statement.
-async fn d11_a_writer_whose_commits_hang_has_one_monitor_connection(cluster: &Cluster, writer: &Mysql9, replica: &Mysql9) {
+async fn d11_a_writer_whose_commits_hang_has_one_monitor_connection(
+    cluster: &Cluster,
+    writer: &Mysql9,
+    replica: &Mysql9,
+) {
     let _set = writer.root(
         "CREATE TABLE demo.beat (ts DATETIME(6)); GRANT SELECT ON demo.beat TO monitor; \
          SET GLOBAL rpl_semi_sync_source_timeout = 3600000, GLOBAL rpl_semi_sync_source_enabled = 1",
     );
     let _stopped = replica.root("STOP REPLICA");
-    let connect = async || try_mysql("127.0.0.1", writer.port, "demo", "demo", Some("demo")).await.expect("the writer runs");
+    let connect = async || {
+        try_mysql("127.0.0.1", writer.port, "demo", "demo", Some("demo"))
+            .await
+            .expect("the writer runs")
+    };
     let (mut client, mut observer) = (connect().await, connect().await);
     // The commit that hangs holds the heartbeat table, so that every lag check hangs, too.
     execute(&mut client, &["LOCK TABLES beat WRITE"]).await;
-    let write = tokio::spawn(async move { client.query_drop("INSERT INTO beat VALUES (NOW())").await });
-    cluster.set(&["monitor_replication_lag_use_percona_heartbeat = 'demo.beat'", "monitor_replication_lag_interval = 3000"]).await;
-    cluster.wait(&newest("error LIKE 'timeout%'", "replication_lag", writer.port), "1").await;
+    let write =
+        tokio::spawn(async move { client.query_drop("INSERT INTO beat VALUES (NOW())").await });
+    cluster
+        .set(&[
+            "monitor_replication_lag_use_percona_heartbeat = 'demo.beat'",
+            "monitor_replication_lag_interval = 3000",
+        ])
+        .await;
+    cluster
+        .wait(
+            &newest("error LIKE 'timeout%'", "replication_lag", writer.port),
+            "1",
+        )
+        .await;
 
-    let minutes = std::env::var("QUORUMSQL_D11_MINUTES").map_or(1, |minutes| minutes.parse().expect("a number"));
+    let minutes = std::env::var("QUORUMSQL_D11_MINUTES")
+        .map_or(1, |minutes| minutes.parse().expect("a number"));
     let end = Instant::now() + Duration::from_secs(60 * minutes);
     while Instant::now() < end {
         cluster.wait_rounds("read_only", writer.port, 4).await;
         // The server lists a connection until it has noticed that it was closed.
         let count = "SELECT COUNT(*) FROM information_schema.processlist WHERE user = 'monitor'";
-        eventually("one monitor connection", LIMIT, async || one(&mut observer, count).await == "1").await;
+        eventually("one monitor connection", LIMIT, async || {
+            one(&mut observer, count).await == "1"
+        })
+        .await;
     }
     // Now the server does not end the wait by itself. The one statement that hangs is not joined by others.
-    cluster.set(&["monitor_replication_lag_timeout = 600000", "monitor_replication_lag_interval = 100"]).await;
+    cluster
+        .set(&[
+            "monitor_replication_lag_timeout = 600000",
+            "monitor_replication_lag_interval = 100",
+        ])
+        .await;
     cluster.wait_rounds("replication_lag", writer.port, 4).await;
-    let hanging = "SELECT COUNT(*) FROM information_schema.processlist WHERE info LIKE 'SELECT MAX%'";
+    let hanging =
+        "SELECT COUNT(*) FROM information_schema.processlist WHERE info LIKE 'SELECT MAX%'";
     assert_eq!(one(&mut observer, hanging).await, "1");
     assert!(!write.is_finished(), "the commit hangs");
     cluster.wait_writer(writer.port).await;
     let _freed = writer.root("SET GLOBAL rpl_semi_sync_source_enabled = 0");
     write.await.expect("no panic").expect("the commit ends");
-    cluster.wait(&newest("error IS NULL", "replication_lag", writer.port), "1").await;
+    cluster
+        .wait(
+            &newest("error IS NULL", "replication_lag", writer.port),
+            "1",
+        )
+        .await;
 }

@@ -19,7 +19,8 @@ pub(crate) const SERVING: &str = "minority_policy = 'serve_last_known'";
 
 /// Whether a case that the spec gives so many seconds has to go on. It runs short unless `QUORUMSQL_FULL_LENGTH` is set.
 pub(crate) fn full_length(seconds: u64) -> impl Fn() -> bool {
-    let end = std::env::var_os("QUORUMSQL_FULL_LENGTH").map(|_| Instant::now() + Duration::from_secs(seconds));
+    let end = std::env::var_os("QUORUMSQL_FULL_LENGTH")
+        .map(|_| Instant::now() + Duration::from_secs(seconds));
     move || end.is_some_and(|end| Instant::now() < end)
 }
 
@@ -34,21 +35,41 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// The demo in front of a replication pair whose first server is configured as the writer.
     pub(crate) fn start(nodes: usize, protocol: &'static str, ports: &[u16]) -> Self {
-        let servers = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect::<Vec<_>>().join(",");
-        Self { demo: Demo::start(nodes, &[&format!("--{protocol}"), &servers]), protocol, nodes: (1..=nodes).collect() }
+        let servers = ports
+            .iter()
+            .map(|port| format!("127.0.0.1:{port}"))
+            .collect::<Vec<_>>()
+            .join(",");
+        Self {
+            demo: Demo::start(nodes, &[&format!("--{protocol}"), &servers]),
+            protocol,
+            nodes: (1..=nodes).collect(),
+        }
     }
 
     /// The demo with its user and rules, but without servers and pairs of `protocol`.
     pub(crate) async fn without_servers(nodes: usize, protocol: &'static str) -> Self {
-        let cluster = Self { demo: Demo::start(nodes, &[]), protocol, nodes: (1..=nodes).collect() };
+        let cluster = Self {
+            demo: Demo::start(nodes, &[]),
+            protocol,
+            nodes: (1..=nodes).collect(),
+        };
         cluster.remove_servers().await;
         cluster
     }
 
     pub(crate) async fn remove_servers(&self) {
         let p = self.protocol;
-        let (servers, pairs) = (format!("DELETE FROM {p}_servers"), format!("DELETE FROM {p}_replication_hostgroups"));
-        self.execute(&[&servers, &pairs, &format!("LOAD {p} SERVERS TO RUNTIME FORCE")]).await;
+        let (servers, pairs) = (
+            format!("DELETE FROM {p}_servers"),
+            format!("DELETE FROM {p}_replication_hostgroups"),
+        );
+        self.execute(&[
+            &servers,
+            &pairs,
+            &format!("LOAD {p} SERVERS TO RUNTIME FORCE"),
+        ])
+        .await;
     }
 
     /// Runs admin statements on the first node.
@@ -68,26 +89,53 @@ impl Cluster {
     /// Puts variables of the protocol in force: `["monitor_ping_interval = 200"]`.
     pub(crate) async fn set(&self, assignments: &[&str]) {
         for assignment in assignments {
-            self.execute(&[&format!("SET {}-{assignment}", self.protocol)]).await;
+            self.execute(&[&format!("SET {}-{assignment}", self.protocol)])
+                .await;
         }
-        self.execute(&[&format!("LOAD {} VARIABLES TO RUNTIME", self.protocol)]).await;
+        self.execute(&[&format!("LOAD {} VARIABLES TO RUNTIME", self.protocol)])
+            .await;
     }
 
     /// Puts the domain's row of `failover_domains` in force on all nodes: the defaults, but for `"fail_back = 1, drain_ms = 2000"`.
     pub(crate) async fn set_policy(&self, assignments: &str) {
-        let defaults = format!("REPLACE INTO failover_domains (protocol, writer_hostgroup) VALUES ('{}', 10)", self.protocol);
-        self.execute(&[&defaults, &format!("UPDATE failover_domains SET {assignments}"), "LOAD FAILOVER TO RUNTIME"]).await;
-        self.wait(&format!("SELECT COUNT(*) FROM runtime_failover_domains WHERE {}", assignments.replace(',', " AND")), "1").await;
+        let defaults = format!(
+            "REPLACE INTO failover_domains (protocol, writer_hostgroup) VALUES ('{}', 10)",
+            self.protocol
+        );
+        self.execute(&[
+            &defaults,
+            &format!("UPDATE failover_domains SET {assignments}"),
+            "LOAD FAILOVER TO RUNTIME",
+        ])
+        .await;
+        self.wait(
+            &format!(
+                "SELECT COUNT(*) FROM runtime_failover_domains WHERE {}",
+                assignments.replace(',', " AND")
+            ),
+            "1",
+        )
+        .await;
     }
 
     /// The answer of a node's admin port: values parted by blanks, rows by `; `.
     pub(crate) async fn ask_node(&self, node: usize, sql: &str) -> String {
         let answer = async {
-            let mut conn = try_mysql(&self.demo.host(node), ADMIN_MYSQL, "admin", "admin", None).await?;
+            let mut conn =
+                try_mysql(&self.demo.host(node), ADMIN_MYSQL, "admin", "admin", None).await?;
             conn.query::<mysql_async::Row, _>(sql).await
         };
-        let line = |row: mysql_async::Row| row.unwrap().into_iter().map(display).collect::<Vec<_>>().join(" ");
-        answer.await.map_or_else(|error| error.to_string(), |rows| rows.into_iter().map(line).collect::<Vec<_>>().join("; "))
+        let line = |row: mysql_async::Row| {
+            row.unwrap()
+                .into_iter()
+                .map(display)
+                .collect::<Vec<_>>()
+                .join(" ")
+        };
+        answer.await.map_or_else(
+            |error| error.to_string(),
+            |rows| rows.into_iter().map(line).collect::<Vec<_>>().join("; "),
+        )
     }
 
     /// As [`Self::ask_node`], of the first node.
@@ -96,14 +144,24 @@ impl Cluster {
     }
 
     /// Waits until a node's answer to `sql` passes `test`; a failure shows what the cluster knew and did.
-    pub(crate) async fn wait_node(&self, node: usize, sql: &str, expected: &str, test: impl Fn(&str) -> bool) {
+    pub(crate) async fn wait_node(
+        &self,
+        node: usize,
+        sql: &str,
+        expected: &str,
+        test: impl Fn(&str) -> bool,
+    ) {
         let end = Instant::now() + LIMIT;
         loop {
             let answer = self.ask_node(node, sql).await;
             if test(&answer) {
                 return;
             }
-            assert!(Instant::now() < end, "node {node}: {sql}\nexpected: {expected}\nanswer: {answer}\n{}", self.report().await);
+            assert!(
+                Instant::now() < end,
+                "node {node}: {sql}\nexpected: {expected}\nanswer: {answer}\n{}",
+                self.report().await
+            );
             tokio::time::sleep(Duration::from_millis(100)).await; // the pause between two looks at the condition
         }
     }
@@ -111,7 +169,8 @@ impl Cluster {
     /// Waits until every node answers `expected`.
     pub(crate) async fn wait(&self, sql: &str, expected: &str) {
         for &node in &self.nodes {
-            self.wait_node(node, sql, expected, |answer| answer == expected).await;
+            self.wait_node(node, sql, expected, |answer| answer == expected)
+                .await;
         }
     }
 
@@ -120,8 +179,18 @@ impl Cluster {
         let mut ports = ports.to_vec();
         ports.sort_unstable();
         let table = format!("runtime_{}_servers", self.protocol);
-        let sql = format!("SELECT port FROM {table} WHERE hostgroup_id = {hostgroup} AND status = 'ONLINE' ORDER BY port");
-        self.wait(&sql, &ports.iter().map(u16::to_string).collect::<Vec<_>>().join("; ")).await;
+        let sql = format!(
+            "SELECT port FROM {table} WHERE hostgroup_id = {hostgroup} AND status = 'ONLINE' ORDER BY port"
+        );
+        self.wait(
+            &sql,
+            &ports
+                .iter()
+                .map(u16::to_string)
+                .collect::<Vec<_>>()
+                .join("; "),
+        )
+        .await;
     }
 
     /// Waits until this server is the decided writer, and the only one in use on every node.
@@ -132,20 +201,30 @@ impl Cluster {
 
     /// Waits until role, reason and `latched` of a server begin with `expected`: `reader`, `quarantined two_writable 1`.
     pub(crate) async fn wait_role(&self, port: u16, expected: &str) {
-        let sql = format!("SELECT role, reason, latched FROM failover_roles WHERE protocol = '{}' AND port = {port}", self.protocol);
+        let sql = format!(
+            "SELECT role, reason, latched FROM failover_roles WHERE protocol = '{}' AND port = {port}",
+            self.protocol
+        );
         for &node in &self.nodes {
-            self.wait_node(node, &sql, expected, |answer| answer.starts_with(expected)).await;
+            self.wait_node(node, &sql, expected, |answer| answer.starts_with(expected))
+                .await;
         }
     }
 
     /// Waits until `SHOW FAILOVER STATUS` names an alert.
     pub(crate) async fn wait_alert(&self, alert: &str) {
-        self.wait_node(self.nodes[0], "SHOW FAILOVER STATUS", alert, |answer| answer.contains(alert)).await;
+        self.wait_node(self.nodes[0], "SHOW FAILOVER STATUS", alert, |answer| {
+            answer.contains(alert)
+        })
+        .await;
     }
 
     /// Waits until every node has made `rounds` more checks (`read_only`, `galera` …) of a server: time for what must not happen.
     pub(crate) async fn wait_rounds(&self, check: &str, port: u16, rounds: u32) {
-        let now = std::time::UNIX_EPOCH.elapsed().expect("it is after 1970").as_micros();
+        let now = std::time::UNIX_EPOCH
+            .elapsed()
+            .expect("it is after 1970")
+            .as_micros();
         let log = format!("monitor.{}_server_{check}_log", self.protocol);
         self.wait(&format!("SELECT COUNT(*) >= {rounds} FROM {log} WHERE port = {port} AND time_start_us > {now}"), "1").await;
     }
@@ -162,15 +241,30 @@ impl Cluster {
     }
 
     pub(crate) async fn role_version(&self) -> u64 {
-        let answer = self.ask(&format!("SELECT role_version FROM failover_state WHERE protocol = '{}'", self.protocol)).await;
-        answer.parse().unwrap_or_else(|_| panic!("no role version: {answer}"))
+        let answer = self
+            .ask(&format!(
+                "SELECT role_version FROM failover_state WHERE protocol = '{}'",
+                self.protocol
+            ))
+            .await;
+        answer
+            .parse()
+            .unwrap_or_else(|_| panic!("no role version: {answer}"))
     }
 
     /// What an operator would look at.
     pub(crate) async fn report(&self) -> String {
         let mut report = String::new();
-        for sql in ["SHOW FAILOVER STATUS", "SHOW FAILOVER VERDICTS", "SELECT * FROM failover_roles", "SHOW FAILOVER HISTORY"] {
-            report += &format!("-- {sql}\n{:.4000}\n", self.ask(sql).await.replace("; ", "\n"));
+        for sql in [
+            "SHOW FAILOVER STATUS",
+            "SHOW FAILOVER VERDICTS",
+            "SELECT * FROM failover_roles",
+            "SHOW FAILOVER HISTORY",
+        ] {
+            report += &format!(
+                "-- {sql}\n{:.4000}\n",
+                self.ask(sql).await.replace("; ", "\n")
+            );
         }
         report
     }

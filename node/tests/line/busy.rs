@@ -16,8 +16,14 @@ const MESSAGES: u64 = 100;
 
 fn messages(demo: &Demo, node: usize) -> u64 {
     let (_, body) = demo.http(node, "/metrics").expect("metrics");
-    let line = body.lines().find(|line| line.starts_with("quorumsql_raft_leader_messages_total ")).expect("the metric");
-    line.rsplit(' ').next().and_then(|value| value.parse().ok()).expect("a number")
+    let line = body
+        .lines()
+        .find(|line| line.starts_with("quorumsql_raft_leader_messages_total "))
+        .expect("the metric");
+    line.rsplit(' ')
+        .next()
+        .and_then(|value| value.parse().ok())
+        .expect("a number")
 }
 
 #[test]
@@ -25,7 +31,11 @@ fn a_saturated_data_plane_changes_no_term() {
     let demo = Demo::start(3, &[]);
     run(async {
         let leads = leader(&demo, &[1]).await.expect("a leader");
-        let term = one(&mut admin(&demo.host(1)).await, "SELECT MAX(term) FROM stats_cluster_nodes").await;
+        let term = one(
+            &mut admin(&demo.host(1)).await,
+            "SELECT MAX(term) FROM stats_cluster_nodes",
+        )
+        .await;
         let stop = Arc::new(AtomicBool::new(false));
         let (done, refused) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
         let mut clients = Vec::new();
@@ -44,20 +54,38 @@ fn a_saturated_data_plane_changes_no_term() {
                 }
             }));
         }
-        eventually("the load to run", Duration::from_secs(60), async || done.load(Ordering::Relaxed) > 1_000).await;
+        eventually("the load to run", Duration::from_secs(60), async || {
+            done.load(Ordering::Relaxed) > 1_000
+        })
+        .await;
         let followers: Vec<usize> = (1..=3).filter(|node| *node != leads).collect();
         for follower in followers {
             let from = messages(&demo, follower);
-            eventually("heartbeats", Duration::from_secs(120), async || messages(&demo, follower) >= from + MESSAGES).await;
+            eventually("heartbeats", Duration::from_secs(120), async || {
+                messages(&demo, follower) >= from + MESSAGES
+            })
+            .await;
         }
         stop.store(true, Ordering::Relaxed);
         for client in clients {
             client.await.expect("a client's task");
         }
-        println!("{} queries meanwhile, {} refused", done.load(Ordering::Relaxed), refused.load(Ordering::Relaxed));
+        println!(
+            "{} queries meanwhile, {} refused",
+            done.load(Ordering::Relaxed),
+            refused.load(Ordering::Relaxed)
+        );
         for node in 1..=3 {
-            let now = one(&mut admin(&demo.host(node)).await, "SELECT MAX(term) FROM stats_cluster_nodes").await;
-            assert_eq!((now, leader(&demo, &[node]).await), (term.clone(), Some(leads)), "as node {node} sees it");
+            let now = one(
+                &mut admin(&demo.host(node)).await,
+                "SELECT MAX(term) FROM stats_cluster_nodes",
+            )
+            .await;
+            assert_eq!(
+                (now, leader(&demo, &[node]).await),
+                (term.clone(), Some(leads)),
+                "as node {node} sees it"
+            );
         }
     });
 }

@@ -9,9 +9,14 @@ use super::support::{PGSQL, pgsql, run, try_pgsql};
 /// Leaves a pooled connection to `database` on each node.
 async fn visit(demo: &Demo, database: &str) {
     for node in 1..=3 {
-        let client = try_pgsql(&demo.host(node), PGSQL, "demo", database).await.expect("a login");
+        let client = try_pgsql(&demo.host(node), PGSQL, "demo", database)
+            .await
+            .expect("a login");
         // Its connection is reset when it leaves, and comes back to the pool late.
-        client.batch_execute("CREATE TEMP TABLE visit ()").await.expect("the database exists");
+        client
+            .batch_execute("CREATE TEMP TABLE visit ()")
+            .await
+            .expect("the database exists");
     }
 }
 
@@ -22,19 +27,38 @@ fn pooled_connections_of_all_nodes_make_way() {
         let demo = Demo::start(3, &["--pgsql", &server.address()]);
         let owner = pgsql(&demo.host(1)).await;
         visit(&demo, "sbtest").await;
-        owner.batch_execute("CREATE DATABASE copy TEMPLATE sbtest").await.expect("the template is free");
+        owner
+            .batch_execute("CREATE DATABASE copy TEMPLATE sbtest")
+            .await
+            .expect("the template is free");
         visit(&demo, "copy").await;
-        owner.execute("ALTER DATABASE copy RENAME TO \"Last\"", &[]).await.expect("by the extended protocol, too");
+        owner
+            .execute("ALTER DATABASE copy RENAME TO \"Last\"", &[])
+            .await
+            .expect("by the extended protocol, too");
 
-        let stays = try_pgsql(&demo.host(2), PGSQL, "demo", "Last").await.expect("a login");
-        stays.batch_execute("CREATE TABLE needed ()").await.expect("the database exists");
-        let refused = owner.batch_execute("DROP DATABASE \"Last\"").await.expect_err("a client is connected");
+        let stays = try_pgsql(&demo.host(2), PGSQL, "demo", "Last")
+            .await
+            .expect("a login");
+        stays
+            .batch_execute("CREATE TABLE needed ()")
+            .await
+            .expect("the database exists");
+        let refused = owner
+            .batch_execute("DROP DATABASE \"Last\"")
+            .await
+            .expect_err("a client is connected");
         assert_eq!(refused.code(), Some(&SqlState::OBJECT_IN_USE));
         drop(stays);
 
         visit(&demo, "Last").await;
-        owner.batch_execute("DROP DATABASE \"Last\"").await.expect("only pools have connections");
-        let gone = try_pgsql(&demo.host(1), PGSQL, "demo", "Last").await.expect_err("it was dropped");
+        owner
+            .batch_execute("DROP DATABASE \"Last\"")
+            .await
+            .expect("only pools have connections");
+        let gone = try_pgsql(&demo.host(1), PGSQL, "demo", "Last")
+            .await
+            .expect_err("it was dropped");
         assert_eq!(gone.code(), Some(&SqlState::INVALID_CATALOG_NAME));
     });
 }

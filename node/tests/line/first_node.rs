@@ -17,11 +17,27 @@ const LIMIT: Duration = Duration::from_secs(30);
 /// A bootstrap file for one node at `host`.
 pub(crate) fn configure(directory: &Path, host: &str) -> String {
     let file = directory.join("quorumsql.toml");
-    let ports = [("mysql", MYSQL), ("pgsql", 6133), ("admin_mysql", ADMIN_MYSQL), ("admin_pgsql", ADMIN_PGSQL), ("grpc", 6034)];
-    let listen: String =
-        ports.iter().chain(&[("peer", 6035), ("http", 6070)]).map(|(key, port)| format!("{key} = \"{host}:{port}\"\n")).collect();
+    let ports = [
+        ("mysql", MYSQL),
+        ("pgsql", 6133),
+        ("admin_mysql", ADMIN_MYSQL),
+        ("admin_pgsql", ADMIN_PGSQL),
+        ("grpc", 6034),
+    ];
+    let listen: String = ports
+        .iter()
+        .chain(&[("peer", 6035), ("http", 6070)])
+        .map(|(key, port)| format!("{key} = \"{host}:{port}\"\n"))
+        .collect();
     let data = directory.join("data");
-    fs::write(&file, format!("[node]\nname = \"first\"\ndata_dir = \"{}\"\n[listen]\n{listen}", data.display())).expect("a bootstrap file");
+    fs::write(
+        &file,
+        format!(
+            "[node]\nname = \"first\"\ndata_dir = \"{}\"\n[listen]\n{listen}",
+            data.display()
+        ),
+    )
+    .expect("a bootstrap file");
     file.display().to_string()
 }
 
@@ -30,32 +46,94 @@ fn a_new_cluster_has_an_admin_password_of_its_own() {
     let directory = tempfile::tempdir().expect("a directory");
     let host = format!("{}.1", own_net());
     let config = configure(directory.path(), &host);
-    let command = |arguments: &[&str]| Command::new(binary()).args(arguments).args(["--config", &config]).output().expect("it runs");
+    let command = |arguments: &[&str]| {
+        Command::new(binary())
+            .args(arguments)
+            .args(["--config", &config])
+            .output()
+            .expect("it runs")
+    };
 
     let made = command(&["init"]);
-    assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
+    assert!(
+        made.status.success(),
+        "{}",
+        String::from_utf8_lossy(&made.stderr)
+    );
     let file = directory.path().join("data/admin-password");
-    let password = fs::read_to_string(&file).expect("the password is kept").trim().to_owned();
-    assert!(String::from_utf8_lossy(&made.stderr).contains(&format!("the password of the account admin is {password}, kept in")));
-    assert_eq!(fs::metadata(&file).expect("it is there").permissions().mode() & 0o777, 0o600);
+    let password = fs::read_to_string(&file)
+        .expect("the password is kept")
+        .trim()
+        .to_owned();
+    assert!(String::from_utf8_lossy(&made.stderr).contains(&format!(
+        "the password of the account admin is {password}, kept in"
+    )));
+    assert_eq!(
+        fs::metadata(&file)
+            .expect("it is there")
+            .permissions()
+            .mode()
+            & 0o777,
+        0o600
+    );
     // Somebody opens the directory to others: the node closes it again.
-    fs::set_permissions(directory.path().join("data"), fs::Permissions::from_mode(0o755)).expect("it is ours");
+    fs::set_permissions(
+        directory.path().join("data"),
+        fs::Permissions::from_mode(0o755),
+    )
+    .expect("it is ours");
 
-    let argv = [binary().display().to_string(), "run".into(), "--config".into(), config.clone()];
+    let argv = [
+        binary().display().to_string(),
+        "run".into(),
+        "--config".into(),
+        config.clone(),
+    ];
     let mut node = Process::start("quorumsql run", None, &argv, &directory.path().join("log"));
-    node.wait_ready(LIMIT, || connects(&format!("{host}:{ADMIN_MYSQL}")) && connects(&format!("{host}:6034")));
-    assert_eq!(fs::metadata(directory.path().join("data")).expect("it is there").permissions().mode() & 0o777, 0o700);
+    node.wait_ready(LIMIT, || {
+        connects(&format!("{host}:{ADMIN_MYSQL}")) && connects(&format!("{host}:6034"))
+    });
+    assert_eq!(
+        fs::metadata(directory.path().join("data"))
+            .expect("it is there")
+            .permissions()
+            .mode()
+            & 0o777,
+        0o700
+    );
 
     // `token` and `ctl` find the password beside the data; the well-known one is refused everywhere.
     let token = command(&["token", "create"]);
-    assert!(token.status.success(), "{}", String::from_utf8_lossy(&token.stderr));
-    let refused = Command::new(binary()).args(["token", "create", "--endpoint", &format!("{host}:6034")]).output().expect("it runs");
-    assert!(String::from_utf8_lossy(&refused.stderr).contains("wrong user or password"), "{refused:?}");
+    assert!(
+        token.status.success(),
+        "{}",
+        String::from_utf8_lossy(&token.stderr)
+    );
+    let refused = Command::new(binary())
+        .args(["token", "create", "--endpoint", &format!("{host}:6034")])
+        .output()
+        .expect("it runs");
+    assert!(
+        String::from_utf8_lossy(&refused.stderr).contains("wrong user or password"),
+        "{refused:?}"
+    );
     run(async {
-        assert!(try_mysql(&host, ADMIN_MYSQL, "admin", "admin", None).await.is_err());
-        let mut conn = try_mysql(&host, ADMIN_MYSQL, "admin", &password, None).await.expect("a login with the kept password");
-        let settings = format!("host={host} port={ADMIN_PGSQL} user=admin password={password} dbname=admin");
-        assert!(tokio_postgres::connect(&settings, tokio_postgres::NoTls).await.is_ok(), "the same over PostgreSQL");
+        assert!(
+            try_mysql(&host, ADMIN_MYSQL, "admin", "admin", None)
+                .await
+                .is_err()
+        );
+        let mut conn = try_mysql(&host, ADMIN_MYSQL, "admin", &password, None)
+            .await
+            .expect("a login with the kept password");
+        let settings =
+            format!("host={host} port={ADMIN_PGSQL} user=admin password={password} dbname=admin");
+        assert!(
+            tokio_postgres::connect(&settings, tokio_postgres::NoTls)
+                .await
+                .is_ok(),
+            "the same over PostgreSQL"
+        );
 
         // Who never logs in to a server needs no password in clear.
         execute(&mut conn, &["INSERT INTO mysql_users (username, password, backend) VALUES ('ann', 'secret', 0), ('bob', 'secret', 1)"])
@@ -66,7 +144,11 @@ fn a_new_cluster_has_an_admin_password_of_its_own() {
         // There is no server behind the node: whoever got in reads something else than "access denied".
         for (password, denied) in [("secret", false), ("other", true)] {
             let answer = try_mysql(&host, MYSQL, "ann", password, None).await;
-            assert_eq!(matches!(answer, Err(mysql_async::Error::Server(error)) if error.code == 1045), denied, "{password}");
+            assert_eq!(
+                matches!(answer, Err(mysql_async::Error::Server(error)) if error.code == 1045),
+                denied,
+                "{password}"
+            );
         }
     });
 }

@@ -40,7 +40,10 @@ fn strangers_have_few_places_and_little_to_say() {
             }
             let hang = Instant::now() + Duration::from_secs(60);
             while silent.iter().filter(|socket| is_open(socket)).count() > places {
-                assert!(Instant::now() < hang, "port {port}: more than {places} places are taken");
+                assert!(
+                    Instant::now() < hang,
+                    "port {port}: more than {places} places are taken"
+                );
                 tokio::time::sleep(Duration::from_millis(20)).await; // the pause between two looks
             }
             works(&host).await;
@@ -51,12 +54,33 @@ fn strangers_have_few_places_and_little_to_say() {
                 }
             }
         }
-        let grpc = offer(TcpStream::connect((&*host, GRPC)).await.expect("a connection")).await;
-        assert_eq!(grpc, Offer { streams: 64, window: 65_535, headers: 16 << 10 });
-        assert_eq!(offer(shake_hands(&demo).await).await, Offer { streams: 256, window: 1 << 20, headers: 16 << 10 });
+        let grpc = offer(
+            TcpStream::connect((&*host, GRPC))
+                .await
+                .expect("a connection"),
+        )
+        .await;
+        assert_eq!(
+            grpc,
+            Offer {
+                streams: 64,
+                window: 65_535,
+                headers: 16 << 10
+            }
+        );
+        assert_eq!(
+            offer(shake_hands(&demo).await).await,
+            Offer {
+                streams: 256,
+                window: 1 << 20,
+                headers: 16 << 10
+            }
+        );
 
         // A request without an end.
-        let mut socket = TcpStream::connect((&*host, HTTP)).await.expect("a connection");
+        let mut socket = TcpStream::connect((&*host, HTTP))
+            .await
+            .expect("a connection");
         let sent = async {
             let mut sent = 0;
             while socket.write_all(&[b'x'; 1024]).await.is_ok() {
@@ -67,12 +91,21 @@ fn strangers_have_few_places_and_little_to_say() {
         };
         sent.await;
 
-        let lines = || demo.logs(1).lines().filter(|line| line.contains("refused") || line.contains("too many")).count();
+        let lines = || {
+            demo.logs(1)
+                .lines()
+                .filter(|line| line.contains("refused") || line.contains("too many"))
+                .count()
+        };
         let before = lines();
         for byte in 0..200 {
             throw(&host, PEER, &[byte; 64]).await;
         }
-        assert!(lines() < before + 20, "{} lines of 200 strangers", lines() - before);
+        assert!(
+            lines() < before + 20,
+            "{} lines of 200 strangers",
+            lines() - before
+        );
     });
 }
 
@@ -81,23 +114,39 @@ async fn begin(demo: &Demo, port: u16) -> TcpStream {
     if port == PEER {
         return shake_hands(demo).await.into_inner().0;
     }
-    let mut socket = TcpStream::connect((demo.host(1), port)).await.expect("the port takes connections");
+    let mut socket = TcpStream::connect((demo.host(1), port))
+        .await
+        .expect("the port takes connections");
     let first = if port == HTTP { b"G" } else { b"P" };
     socket.write_all(first).await.expect("a byte");
     socket
 }
 
 async fn shake_hands(demo: &Demo) -> tokio_rustls::client::TlsStream<TcpStream> {
-    let file = |name: &str| std::fs::read_to_string(demo.node_dir(1).join("data").join(name)).expect("a file of node 1");
+    let file = |name: &str| {
+        std::fs::read_to_string(demo.node_dir(1).join("data").join(name)).expect("a file of node 1")
+    };
     let mut roots = RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_slice(file("tls/ca.pem").as_bytes()).expect("a certificate")).expect("an authority");
-    let mut config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+    roots
+        .add(CertificateDer::from_pem_slice(file("tls/ca.pem").as_bytes()).expect("a certificate"))
+        .expect("an authority");
+    let mut config = ClientConfig::builder()
+        .with_root_certificates(roots)
+        .with_no_client_auth();
     config.alpn_protocols = vec![b"h2".to_vec()];
     let identity = file("identity");
-    let cluster = identity.lines().find_map(|line| line.strip_prefix("cluster_id = ")).expect("a cluster id");
+    let cluster = identity
+        .lines()
+        .find_map(|line| line.strip_prefix("cluster_id = "))
+        .expect("a cluster id");
     let name = ServerName::try_from(format!("peer.{cluster}.quorumsql.internal")).expect("a name");
-    let socket = TcpStream::connect((demo.host(1), PEER)).await.expect("the port takes connections");
-    TlsConnector::from(std::sync::Arc::new(config)).connect(name, socket).await.expect("a handshake without a certificate")
+    let socket = TcpStream::connect((demo.host(1), PEER))
+        .await
+        .expect("the port takes connections");
+    TlsConnector::from(std::sync::Arc::new(config))
+        .connect(name, socket)
+        .await
+        .expect("a handshake without a certificate")
 }
 
 /// Reads away what a server says unasked.
@@ -113,8 +162,15 @@ fn is_open(socket: &TcpStream) -> bool {
 
 /// What the server's settings say (RFC 9113, 6.5.2).
 async fn offer(mut socket: impl AsyncRead + AsyncWrite + Unpin) -> Offer {
-    socket.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").await.expect("a preface and empty settings");
-    let mut offer = Offer { streams: 0, window: 0, headers: 0 };
+    socket
+        .write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0")
+        .await
+        .expect("a preface and empty settings");
+    let mut offer = Offer {
+        streams: 0,
+        window: 0,
+        headers: 0,
+    };
     loop {
         let mut head = [0; 9];
         socket.read_exact(&mut head).await.expect("a frame");

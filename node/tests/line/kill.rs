@@ -11,14 +11,20 @@ use quorumsql_chaos::servers::{MariaDb, Postgres};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 
-use super::support::{MYSQL, PGSQL, admin, eventually, execute, mysql, one, pg_one, pgsql, run, try_mysql, try_pgsql};
+use super::support::{
+    MYSQL, PGSQL, admin, eventually, execute, mysql, one, pg_one, pgsql, run, try_mysql, try_pgsql,
+};
 
 /// More than any test waits for.
 const LONG: u32 = 120;
 const PATIENCE: Duration = Duration::from_secs(30);
 
 fn pairs() -> impl Iterator<Item = (usize, usize)> {
-    (1..=3).flat_map(|owner| (1..=3).filter(move |other| *other != owner).map(move |other| (owner, other)))
+    (1..=3).flat_map(|owner| {
+        (1..=3)
+            .filter(move |other| *other != owner)
+            .map(move |other| (owner, other))
+    })
 }
 
 fn code(error: mysql_async::Error) -> u16 {
@@ -38,29 +44,70 @@ fn a_kill_finds_its_session_on_every_node() {
         let guest = "INSERT INTO mysql_users (username, password, default_hostgroup) VALUES ('guest', 'guest', 10)";
         execute(&mut operator, &[guest, "LOAD MYSQL USERS TO RUNTIME"]).await;
         for (owner, other) in pairs() {
-            let (mut victim, mut killer) = (mysql(&demo.host(owner)).await, mysql(&demo.host(other)).await);
+            let (mut victim, mut killer) = (
+                mysql(&demo.host(owner)).await,
+                mysql(&demo.host(other)).await,
+            );
             let id = victim.id();
             let sleeping = tokio::spawn(async move {
                 let ended = victim.query_drop(format!("SELECT SLEEP({LONG})")).await;
                 (victim, ended)
             });
             let running = "SELECT COUNT(*) FROM information_schema.processlist WHERE info LIKE 'SELECT SLEEP%'";
-            eventually("the statement to run", PATIENCE, async || server.root(running).trim() == "1").await;
-            killer.query_drop(format!("KILL QUERY {id}")).await.expect("the session is there");
+            eventually("the statement to run", PATIENCE, async || {
+                server.root(running).trim() == "1"
+            })
+            .await;
+            killer
+                .query_drop(format!("KILL QUERY {id}"))
+                .await
+                .expect("the session is there");
             let (mut victim, ended) = sleeping.await.expect("no panic");
             assert_eq!(ended.map_err(code), Err(1317), "{owner} by way of {other}");
-            victim.query_drop("SELECT 1").await.expect("the session goes on");
+            victim
+                .query_drop("SELECT 1")
+                .await
+                .expect("the session goes on");
 
-            let mut guest = try_mysql(&demo.host(other), MYSQL, "guest", "guest", None).await.expect("a login");
-            assert_eq!(guest.query_drop(format!("KILL {id}")).await.map_err(code), Err(1095), "another user");
-            assert_eq!(killer.query_drop(format!("KILL {}", id ^ 1 << 23)).await.map_err(code), Err(1094), "nobody");
-            assert_eq!(killer.query_drop(format!("KILL {}", id | 64 << 24)).await.map_err(code), Err(1094), "no member has that slot");
-            killer.query_drop(format!("KILL {id}")).await.expect("the session is there");
-            assert!(victim.query_drop("SELECT 1").await.is_err(), "{owner} by way of {other}");
+            let mut guest = try_mysql(&demo.host(other), MYSQL, "guest", "guest", None)
+                .await
+                .expect("a login");
+            assert_eq!(
+                guest.query_drop(format!("KILL {id}")).await.map_err(code),
+                Err(1095),
+                "another user"
+            );
+            assert_eq!(
+                killer
+                    .query_drop(format!("KILL {}", id ^ 1 << 23))
+                    .await
+                    .map_err(code),
+                Err(1094),
+                "nobody"
+            );
+            assert_eq!(
+                killer
+                    .query_drop(format!("KILL {}", id | 64 << 24))
+                    .await
+                    .map_err(code),
+                Err(1094),
+                "no member has that slot"
+            );
+            killer
+                .query_drop(format!("KILL {id}"))
+                .await
+                .expect("the session is there");
+            assert!(
+                victim.query_drop("SELECT 1").await.is_err(),
+                "{owner} by way of {other}"
+            );
 
             let mut victim = mysql(&demo.host(owner)).await;
             command_kill(&demo.host(other), victim.id());
-            assert!(victim.query_drop("SELECT 1").await.is_err(), "COM_PROCESS_KILL: {owner} by way of {other}");
+            assert!(
+                victim.query_drop("SELECT 1").await.is_err(),
+                "COM_PROCESS_KILL: {owner} by way of {other}"
+            );
         }
     });
 }
@@ -68,9 +115,18 @@ fn a_kill_finds_its_session_on_every_node() {
 /// Sends COM_PROCESS_KILL, which our Rust client does not have.
 fn command_kill(host: &str, id: u32) {
     let python = std::env::var("QUORUMSQL_PYTHON").unwrap_or_else(|_| "python3".into());
-    let text = format!("import pymysql; pymysql.connect(host='{host}', port={MYSQL}, user='demo', password='demo').kill({id})");
-    let output = Command::new(python).args(["-c", &text]).output().expect("python runs");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let text = format!(
+        "import pymysql; pymysql.connect(host='{host}', port={MYSQL}, user='demo', password='demo').kill({id})"
+    );
+    let output = Command::new(python)
+        .args(["-c", &text])
+        .output()
+        .expect("python runs");
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
 }
 
 #[test]
@@ -93,32 +149,80 @@ fn a_cancel_request_finds_its_session_on_every_node() {
         });
         for (owner, other) in pairs() {
             *node.lock() = demo.host(owner);
-            let settings = format!("host=127.0.0.1 port={port} user=demo password=demo dbname=demo");
-            let (client, connection) = tokio_postgres::connect(&settings, tokio_postgres::NoTls).await.expect("a login");
+            let settings =
+                format!("host=127.0.0.1 port={port} user=demo password=demo dbname=demo");
+            let (client, connection) = tokio_postgres::connect(&settings, tokio_postgres::NoTls)
+                .await
+                .expect("a login");
             tokio::spawn(connection);
             let cancel = client.cancel_token();
             let sleeping = tokio::spawn(async move {
-                let ended = client.simple_query(&format!("SELECT pg_sleep({LONG})")).await;
+                let ended = client
+                    .simple_query(&format!("SELECT pg_sleep({LONG})"))
+                    .await;
                 (client, ended.map(drop))
             });
             *node.lock() = demo.host(other);
             let running = "SELECT count(*) FROM pg_stat_activity WHERE state = 'active' AND query LIKE 'SELECT pg_sleep%'";
-            eventually("the statement to run", PATIENCE, async || server.root("postgres", running).trim() == "1").await;
-            cancel.cancel_query(tokio_postgres::NoTls).await.expect("it is taken");
+            eventually("the statement to run", PATIENCE, async || {
+                server.root("postgres", running).trim() == "1"
+            })
+            .await;
+            cancel
+                .cancel_query(tokio_postgres::NoTls)
+                .await
+                .expect("it is taken");
             let (client, ended) = sleeping.await.expect("no panic");
             let error = ended.expect_err("it was cancelled");
-            assert_eq!(error.code(), Some(&tokio_postgres::error::SqlState::QUERY_CANCELED), "{owner} by way of {other}: {error}");
-            client.simple_query("SELECT 1").await.expect("the session goes on");
+            assert_eq!(
+                error.code(),
+                Some(&tokio_postgres::error::SqlState::QUERY_CANCELED),
+                "{owner} by way of {other}: {error}"
+            );
+            client
+                .simple_query("SELECT 1")
+                .await
+                .expect("the session goes on");
 
-            let (mut operator, killer) = (admin(&demo.host(owner)).await, pgsql(&demo.host(other)).await);
-            let victim = try_pgsql(&demo.host(owner), PGSQL, "demo", "sbtest").await.expect("a login");
-            let id = one(&mut operator, "SELECT SessionID FROM stats_pgsql_processlist WHERE database = 'sbtest'").await;
-            assert_eq!(pg_one(&killer, &format!("SELECT pg_cancel_backend({id})")).await, "t", "{owner} by way of {other}");
-            victim.simple_query("SELECT 1").await.expect("the session goes on");
+            let (mut operator, killer) = (
+                admin(&demo.host(owner)).await,
+                pgsql(&demo.host(other)).await,
+            );
+            let victim = try_pgsql(&demo.host(owner), PGSQL, "demo", "sbtest")
+                .await
+                .expect("a login");
+            let id = one(
+                &mut operator,
+                "SELECT SessionID FROM stats_pgsql_processlist WHERE database = 'sbtest'",
+            )
+            .await;
+            assert_eq!(
+                pg_one(&killer, &format!("SELECT pg_cancel_backend({id})")).await,
+                "t",
+                "{owner} by way of {other}"
+            );
+            victim
+                .simple_query("SELECT 1")
+                .await
+                .expect("the session goes on");
             let mut namesake = mysql(&demo.host(other)).await;
-            assert_eq!(namesake.query_drop(format!("KILL {id}")).await.map_err(code), Err(1094), "a MySQL user is another account");
-            assert_eq!(pg_one(&killer, &format!("SELECT pg_terminate_backend({id})")).await, "t", "{owner} by way of {other}");
-            assert!(victim.simple_query("SELECT 1").await.is_err(), "{owner} by way of {other}");
+            assert_eq!(
+                namesake
+                    .query_drop(format!("KILL {id}"))
+                    .await
+                    .map_err(code),
+                Err(1094),
+                "a MySQL user is another account"
+            );
+            assert_eq!(
+                pg_one(&killer, &format!("SELECT pg_terminate_backend({id})")).await,
+                "t",
+                "{owner} by way of {other}"
+            );
+            assert!(
+                victim.simple_query("SELECT 1").await.is_err(),
+                "{owner} by way of {other}"
+            );
         }
     });
 }

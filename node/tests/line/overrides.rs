@@ -13,14 +13,20 @@ const WRITER: &str = "SELECT @@server_id FOR UPDATE";
 const COUNT: &str = "SELECT count(*) FROM local_overrides";
 
 async fn refusal(conn: &mut Conn, sql: &str) -> String {
-    conn.query_drop(sql).await.err().map(|error| error.to_string()).unwrap_or_default()
+    conn.query_drop(sql)
+        .await
+        .err()
+        .map(|error| error.to_string())
+        .unwrap_or_default()
 }
 
 #[test]
 fn u04_overrides_hold_on_a_node_without_quorum_until_it_returns() {
     let mut demo = Demo::start(3, &[]);
-    let backends: serde_json::Value =
-        serde_json::from_slice(&std::fs::read(demo.node_dir(1).with_file_name("backends.json")).expect("a file")).expect("JSON");
+    let backends: serde_json::Value = serde_json::from_slice(
+        &std::fs::read(demo.node_dir(1).with_file_name("backends.json")).expect("a file"),
+    )
+    .expect("JSON");
     let server = |id: usize| backends["mysql"][id - 1].as_str().expect("an address");
     let host = demo.host(3);
     run(async {
@@ -28,16 +34,47 @@ fn u04_overrides_hold_on_a_node_without_quorum_until_it_returns() {
         let fence = "INSERT INTO failover_domains (protocol, writer_hostgroup, minority_policy) VALUES ('mysql', 10, 'fence_writes')";
         execute(&mut operator, &[fence, "LOAD FAILOVER TO RUNTIME"]).await;
         let writer = format!("SET LOCAL OVERRIDE WRITER OF HOSTGROUP 10 '{}'", server(2));
-        assert!(refusal(&mut operator, &writer).await.contains("has a quorum"));
+        assert!(
+            refusal(&mut operator, &writer)
+                .await
+                .contains("has a quorum")
+        );
         demo.kill(1);
         demo.kill(2);
-        eventually("the fence", PATIENCE, async || refusal(&mut client, WRITER).await.contains("fenced")).await;
-        eventually("the loss of the quorum to be noticed", PATIENCE, async || operator.query_drop(&writer).await.is_ok()).await;
+        eventually("the fence", PATIENCE, async || {
+            refusal(&mut client, WRITER).await.contains("fenced")
+        })
+        .await;
+        eventually(
+            "the loss of the quorum to be noticed",
+            PATIENCE,
+            async || operator.query_drop(&writer).await.is_ok(),
+        )
+        .await;
         assert!(text(&mut operator, "SHOW WARNINGS").await[0][2].contains("on this node only"));
-        eventually("the named writer", PATIENCE, async || client.query_first(WRITER).await.ok().flatten() == Some(2)).await;
-        let status = text(&mut operator, "SHOW FAILOVER STATUS HOSTGROUP 10").await.concat().join(" ");
-        assert!(status.contains(&format!("this node writes to {}, by a local override", server(2))), "{status}");
-        execute(&mut operator, &[&format!("set local override server '{}' status offline_hard for 600", server(3))]).await;
+        eventually("the named writer", PATIENCE, async || {
+            client.query_first(WRITER).await.ok().flatten() == Some(2)
+        })
+        .await;
+        let status = text(&mut operator, "SHOW FAILOVER STATUS HOSTGROUP 10")
+            .await
+            .concat()
+            .join(" ");
+        assert!(
+            status.contains(&format!(
+                "this node writes to {}, by a local override",
+                server(2)
+            )),
+            "{status}"
+        );
+        execute(
+            &mut operator,
+            &[&format!(
+                "set local override server '{}' status offline_hard for 600",
+                server(3)
+            )],
+        )
+        .await;
         for _ in 0..20 {
             assert_eq!(one(&mut client, "SELECT @@server_id").await, "2");
         }
@@ -47,16 +84,30 @@ fn u04_overrides_hold_on_a_node_without_quorum_until_it_returns() {
         demo.kill(3);
         demo.restart(3);
         let degraded = Some((200, "degraded: local overrides are in force\n".into()));
-        eventually("the node", PATIENCE, async || demo.http(3, "/readyz") == degraded).await;
+        eventually("the node", PATIENCE, async || {
+            demo.http(3, "/readyz") == degraded
+        })
+        .await;
         let (mut operator, mut client) = (admin(&host).await, mysql(&host).await);
         assert_eq!(one(&mut client, WRITER).await, "2");
-        assert!(demo.http(3, "/metrics").expect("metrics").1.contains("quorumsql_config_local_overrides 2"));
+        assert!(
+            demo.http(3, "/metrics")
+                .expect("metrics")
+                .1
+                .contains("quorumsql_config_local_overrides 2")
+        );
         execute(&mut operator, &["RESET LOCAL OVERRIDES"]).await;
         assert_eq!(one(&mut operator, COUNT).await, "0");
-        eventually("another override", PATIENCE, async || operator.query_drop(&writer).await.is_ok()).await;
+        eventually("another override", PATIENCE, async || {
+            operator.query_drop(&writer).await.is_ok()
+        })
+        .await;
 
         demo.restart(1);
-        eventually("the cluster's writer", PATIENCE, async || client.query_first(WRITER).await.ok().flatten() == Some(1)).await;
+        eventually("the cluster's writer", PATIENCE, async || {
+            client.query_first(WRITER).await.ok().flatten() == Some(1)
+        })
+        .await;
         assert_eq!(one(&mut operator, COUNT).await, "0");
         assert!(demo.logs(3).contains("is dropped: the quorum is back"));
     });
@@ -67,18 +118,34 @@ async fn variables(operator: &mut Conn, host: &str) {
     execute(operator, &["SET LOCAL OVERRIDE mysql-max_connections = 1"]).await;
     assert_eq!(one(operator, "SELECT @@mysql-max_connections").await, "1");
     assert!(!lets_in().await);
-    execute(operator, &["SET LOCAL OVERRIDE mysql-max_connections = '1' FOR 1"]).await;
+    execute(
+        operator,
+        &["SET LOCAL OVERRIDE mysql-max_connections = '1' FOR 1"],
+    )
+    .await;
     eventually("its time to be over", PATIENCE, lets_in).await;
 }
 
 async fn mistakes(operator: &mut Conn, server: &str) {
     for (rest, expected) in [
         ("mysql-max_connections = many".into(), "expected an integer"),
-        ("mysql-max_connections = 5 FOR 86401".into(), "FOR 1 to 86400"),
-        ("admin-admin_credentials = 'a:b'".into(), "cannot be overridden"),
+        (
+            "mysql-max_connections = 5 FOR 86401".into(),
+            "FOR 1 to 86400",
+        ),
+        (
+            "admin-admin_credentials = 'a:b'".into(),
+            "cannot be overridden",
+        ),
         ("SERVER 'nowhere:1' STATUS ONLINE".into(), "is in neither"),
-        (format!("SERVER '{server}' STATUS UP"), "the status is ONLINE"),
-        (format!("WRITER OF HOSTGROUP 20 '{server}'"), "no server of a writer hostgroup 20"),
+        (
+            format!("SERVER '{server}' STATUS UP"),
+            "the status is ONLINE",
+        ),
+        (
+            format!("WRITER OF HOSTGROUP 20 '{server}'"),
+            "no server of a writer hostgroup 20",
+        ),
     ] {
         let refusal = refusal(operator, &format!("SET LOCAL OVERRIDE {rest}")).await;
         assert!(refusal.contains(expected), "{rest}: {refusal}");

@@ -20,11 +20,17 @@ const SLOW_DRAIN: (&str, &str) = ("QUORUMSQL_DRAIN__INITIAL_WAIT", "600s");
 const WRITER: &str = "SELECT @@server_id FOR UPDATE";
 
 async fn logged(demo: &Demo, node: usize, line: &str, times: usize) {
-    eventually(line, PATIENCE, async || demo.logs(node).matches(line).count() >= times).await;
+    eventually(line, PATIENCE, async || {
+        demo.logs(node).matches(line).count() >= times
+    })
+    .await;
 }
 
 async fn writes_to(conn: &mut Conn, server: u32) {
-    eventually("the writer", PATIENCE, async || conn.query_first(WRITER).await.ok().flatten() == Some(server)).await;
+    eventually("the writer", PATIENCE, async || {
+        conn.query_first(WRITER).await.ok().flatten() == Some(server)
+    })
+    .await;
 }
 
 #[test]
@@ -32,7 +38,11 @@ fn o49_a_restart_refuses_nobody_and_the_old_process_follows_the_cluster() {
     let mut demo = Demo::start_with(3, &[], &[SLOW_DRAIN]);
     run(async {
         let node = leader(&demo, &[1]).await.expect("a leader");
-        let (host, old, mut other) = (demo.host(node), demo.pid(node), admin(&demo.host(node % 3 + 1)).await);
+        let (host, old, mut other) = (
+            demo.host(node),
+            demo.pid(node),
+            admin(&demo.host(node % 3 + 1)).await,
+        );
         let fence = "INSERT INTO failover_domains (protocol, writer_hostgroup, minority_policy) VALUES ('mysql', 10, 'fence_writes')";
         execute(&mut other, &[fence, "LOAD FAILOVER TO RUNTIME"]).await;
         let mut staying = mysql(&host).await;
@@ -42,7 +52,11 @@ fn o49_a_restart_refuses_nobody_and_the_old_process_follows_the_cluster() {
                 assert_eq!(one(&mut mysql(&host).await, "SELECT 1").await, "1");
                 assert_eq!(pg_one(&pgsql(&host).await, "SELECT 1").await, "1");
                 assert_eq!(demo.http(node, "/readyz").map(|(code, _)| code), Some(200));
-                assert!([6032, 6132, 6034].iter().all(|port| connects(&format!("{host}:{port}"))));
+                assert!(
+                    [6032, 6132, 6034]
+                        .iter()
+                        .all(|port| connects(&format!("{host}:{port}")))
+                );
                 rounds.fetch_add(1, Relaxed);
             }
         };
@@ -50,17 +64,30 @@ fn o49_a_restart_refuses_nobody_and_the_old_process_follows_the_cluster() {
             demo.signal(node, Signal::USR2);
             logged(&demo, node, "node drains", 1).await;
             let before = rounds.load(Relaxed);
-            eventually("clients of the new process", PATIENCE, async || rounds.load(Relaxed) > before + 3).await;
+            eventually("clients of the new process", PATIENCE, async || {
+                rounds.load(Relaxed) > before + 3
+            })
+            .await;
             done.store(true, Relaxed);
         };
         tokio::join!(newcomers, restart);
         assert_ne!(demo.pid(node), old);
-        let refusal = admin(&host).await.query_drop("PROXYSQL RESTART").await.expect_err("one at a time").to_string();
+        let refusal = admin(&host)
+            .await
+            .query_drop("PROXYSQL RESTART")
+            .await
+            .expect_err("one at a time")
+            .to_string();
         assert!(refusal.contains("still drains"), "{refusal}");
 
         let rule = "INSERT INTO mysql_query_rules (rule_id, active, match_pattern, error_msg, apply) VALUES (0, 1, '777', 'not this', 1)";
         execute(&mut other, &[rule, "LOAD MYSQL QUERY RULES TO RUNTIME"]).await;
-        let obeyed = async || staying.query_drop("SELECT 777").await.is_err_and(|error| error.to_string().contains("not this"));
+        let obeyed = async || {
+            staying
+                .query_drop("SELECT 777")
+                .await
+                .is_err_and(|error| error.to_string().contains("not this"))
+        };
         eventually("a new rule in the old process", PATIENCE, obeyed).await;
         writes_to(&mut staying, 1).await;
         let _ended = mysql(&host).await.query_drop("SHUTDOWN").await;
@@ -82,21 +109,49 @@ fn o50_a_new_binary_that_fails_costs_no_session() {
     let mut demo = Demo::start(1, &[]);
     demo.kill(1);
     let directory = demo.node_dir(1);
-    let (program, systemd) = (directory.join("program"), UnixDatagram::bind(directory.join("notify")).expect("a socket"));
+    let (program, systemd) = (
+        directory.join("program"),
+        UnixDatagram::bind(directory.join("notify")).expect("a socket"),
+    );
     let start = format!(
         "cd {}; NOTIFY_SOCKET=notify QUORUMSQL_DRAIN__TRANSACTIONS=90s exec -a ./program {} run --config quorumsql.toml --pid-file quorumsql.pid",
         directory.display(),
         binary().display()
     );
-    let mut old = Process::start("quorumsql run", None, &["bash".into(), "-c".into(), start], &directory.join("log"));
-    old.wait_ready(PATIENCE, || demo.http(1, "/readyz").is_some_and(|(code, _)| code == 200));
+    let mut old = Process::start(
+        "quorumsql run",
+        None,
+        &["bash".into(), "-c".into(), start],
+        &directory.join("log"),
+    );
+    old.wait_ready(PATIENCE, || {
+        demo.http(1, "/readyz").is_some_and(|(code, _)| code == 200)
+    });
     run(async {
         let host = demo.host(1);
         let (mut operator, mut client) = (admin(&host).await, mysql(&host).await);
-        execute(&mut client, &["CREATE TABLE kept (id INT)", "BEGIN", "INSERT INTO kept VALUES (1)"]).await;
-        for (script, why) in [("exit 1", "it has ended"), (r#"echo '{"build":"old","level":2}' >&0"#, "knows feature level 2")] {
+        execute(
+            &mut client,
+            &[
+                "CREATE TABLE kept (id INT)",
+                "BEGIN",
+                "INSERT INTO kept VALUES (1)",
+            ],
+        )
+        .await;
+        for (script, why) in [
+            ("exit 1", "it has ended"),
+            (
+                r#"echo '{"build":"old","level":2}' >&0"#,
+                "knows feature level 2",
+            ),
+        ] {
             install(&program, script);
-            let refusal = operator.query_drop("PROXYSQL RESTART").await.expect_err(script).to_string();
+            let refusal = operator
+                .query_drop("PROXYSQL RESTART")
+                .await
+                .expect_err(script)
+                .to_string();
             assert!(refusal.contains(why), "{refusal}");
         }
         install(&program, r#"echo '{"build":"broken","level":99}' >&0"#);
@@ -105,12 +160,22 @@ fn o50_a_new_binary_that_fails_costs_no_session() {
         logged(&demo, 1, "node drains", 1).await;
         let mut told = [0; 64];
         let length = systemd.recv(&mut told).expect("a notification");
-        assert_eq!(&told[..length], format!("MAINPID={}", demo.pid(1)).as_bytes());
+        assert_eq!(
+            &told[..length],
+            format!("MAINPID={}", demo.pid(1)).as_bytes()
+        );
 
         execute(&mut client, &["COMMIT"]).await;
         assert_eq!(old.wait_exit(PATIENCE), Some(0));
-        assert_eq!(one(&mut mysql(&host).await, "SELECT count(*) FROM kept").await, "1");
-        execute(&mut admin(&host).await, &["UPDATE mysql_servers SET comment = 'goes on'"]).await;
+        assert_eq!(
+            one(&mut mysql(&host).await, "SELECT count(*) FROM kept").await,
+            "1"
+        );
+        execute(
+            &mut admin(&host).await,
+            &["UPDATE mysql_servers SET comment = 'goes on'"],
+        )
+        .await;
     });
 }
 
@@ -124,15 +189,33 @@ fn a_paused_node_keeps_its_sessions_and_takes_no_others() {
         assert!(!connects(&format!("{host}:6033")) && !connects(&format!("{host}:6133")));
         assert_eq!(demo.http(1, "/readyz"), Some((503, "paused\n".into())));
         assert_eq!(one(&mut client, "SELECT 1").await, "1");
-        assert!(operator.query_drop("PROXYSQL PAUSE").await.is_err_and(|error| error.to_string().contains("already paused")));
+        assert!(
+            operator
+                .query_drop("PROXYSQL PAUSE")
+                .await
+                .is_err_and(|error| error.to_string().contains("already paused"))
+        );
         execute(&mut operator, &["PROXYSQL RESUME"]).await;
-        assert!(operator.query_drop("PROXYSQL RESUME").await.is_err_and(|error| error.to_string().contains("not paused")));
+        assert!(
+            operator
+                .query_drop("PROXYSQL RESUME")
+                .await
+                .is_err_and(|error| error.to_string().contains("not paused"))
+        );
         assert_eq!(pg_one(&pgsql(&host).await, "SELECT 1").await, "1");
 
         execute(&mut operator, &["PROXYSQL STOP"]).await;
-        eventually("the session to end", PATIENCE, async || client.ping().await.is_err()).await;
+        eventually("the session to end", PATIENCE, async || {
+            client.ping().await.is_err()
+        })
+        .await;
         execute(&mut operator, &["PROXYSQL START"]).await;
-        assert!(operator.query_drop("PROXYSQL START").await.is_err_and(|error| error.to_string().contains("already started")));
+        assert!(
+            operator
+                .query_drop("PROXYSQL START")
+                .await
+                .is_err_and(|error| error.to_string().contains("already started"))
+        );
         assert_eq!(one(&mut mysql(&host).await, "SELECT 1").await, "1");
     });
 }

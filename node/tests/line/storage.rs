@@ -9,7 +9,10 @@ use std::time::Duration;
 use mysql_async::prelude::Queryable;
 use quorumsql_chaos::cluster::Demo;
 
-use super::support::{ADMIN_MYSQL, admin, eventually, fingerprint, leader, mysql, one, pg_one, pgsql, run, text, try_mysql};
+use super::support::{
+    ADMIN_MYSQL, admin, eventually, fingerprint, leader, mysql, one, pg_one, pgsql, run, text,
+    try_mysql,
+};
 
 const LIMIT: Duration = Duration::from_secs(60);
 /// Of each node's disk; a node begins with a few MiB.
@@ -27,7 +30,12 @@ fn a_leader_whose_disk_hangs_or_is_full_steps_down_and_serves_on() {
         let fault = demo.node_dir(slow).join("data/raft/fault");
         fs::write(&fault, "delay 600000").expect("the fault is set");
         acknowledged.push(add(&demo, slow % 3 + 1, "slow", 0).await);
-        says_that_it_stopped(&demo, slow, "raft log: a durable point takes longer than 5000 ms").await;
+        says_that_it_stopped(
+            &demo,
+            slow,
+            "raft log: a durable point takes longer than 5000 ms",
+        )
+        .await;
         acknowledged.push(add(&demo, slow % 3 + 1, "while one is stopped", 0).await);
         fs::remove_file(&fault).expect("the fault is removed");
         repaired(&mut demo, slow).await;
@@ -50,11 +58,19 @@ fn a_leader_whose_disk_hangs_or_is_full_steps_down_and_serves_on() {
         let mut all = Vec::new();
         for node in 1..=3 {
             let mut conn = admin(&demo.host(node)).await;
-            let hosts = text(&mut conn, "SELECT hostname FROM mysql_servers").await.concat();
-            assert!(acknowledged.iter().all(|host| hosts.contains(host)), "node {node}: {acknowledged:?} of {hosts:?}");
+            let hosts = text(&mut conn, "SELECT hostname FROM mysql_servers")
+                .await
+                .concat();
+            assert!(
+                acknowledged.iter().all(|host| hosts.contains(host)),
+                "node {node}: {acknowledged:?} of {hosts:?}"
+            );
             all.push(fingerprint(&demo.host(node)).await);
         }
-        assert!(all.windows(2).all(|pair| pair[0] == pair[1]), "the nodes differ");
+        assert!(
+            all.windows(2).all(|pair| pair[0] == pair[1]),
+            "the nodes differ"
+        );
     });
 }
 
@@ -87,27 +103,53 @@ fn fill(filler: &Path) {
 async fn says_that_it_stopped(demo: &Demo, node: usize, reason: &str) {
     let body = format!("degraded: consensus stopped: {reason}");
     eventually("the node to say that it stopped", LIMIT, async || {
-        demo.http(node, "/readyz").is_some_and(|(code, text)| code == 200 && text.starts_with(&body))
+        demo.http(node, "/readyz")
+            .is_some_and(|(code, text)| code == 200 && text.starts_with(&body))
     })
     .await;
     let (_code, metrics) = demo.http(node, "/metrics").expect("metrics");
-    assert!(metrics.lines().any(|line| line == "quorumsql_raft_stopped 1"), "{metrics}");
+    assert!(
+        metrics
+            .lines()
+            .any(|line| line == "quorumsql_raft_stopped 1"),
+        "{metrics}"
+    );
     let log = fs::read_to_string(demo.node_dir(node).join("log")).unwrap_or_default();
-    assert!(log.contains("consensus stopped on this node"), "no line in the log");
+    assert!(
+        log.contains("consensus stopped on this node"),
+        "no line in the log"
+    );
 
     let role = format!("SELECT role FROM stats_cluster_nodes WHERE slot = {node}");
     for seen_from in [node, node % 3 + 1] {
         eventually("stats_cluster_nodes to say so", LIMIT, async || {
-            let Ok(mut conn) = try_mysql(&demo.host(seen_from), ADMIN_MYSQL, "admin", "admin", None).await else { return false };
+            let Ok(mut conn) =
+                try_mysql(&demo.host(seen_from), ADMIN_MYSQL, "admin", "admin", None).await
+            else {
+                return false;
+            };
             one(&mut conn, &role).await == "stopped"
         })
         .await;
     }
     let mut conn = admin(&demo.host(node)).await;
-    let refused = conn.query_drop("DELETE FROM mysql_servers").await.expect_err("a stopped node accepts nothing").to_string();
-    assert!(refused.contains("configuration is read-only: consensus stopped on node"), "{refused}");
-    assert_eq!(one(&mut mysql(&demo.host(node)).await, "SELECT 40 + 2").await, "42");
-    assert_eq!(pg_one(&pgsql(&demo.host(node)).await, "SELECT 40 + 2").await, "42");
+    let refused = conn
+        .query_drop("DELETE FROM mysql_servers")
+        .await
+        .expect_err("a stopped node accepts nothing")
+        .to_string();
+    assert!(
+        refused.contains("configuration is read-only: consensus stopped on node"),
+        "{refused}"
+    );
+    assert_eq!(
+        one(&mut mysql(&demo.host(node)).await, "SELECT 40 + 2").await,
+        "42"
+    );
+    assert_eq!(
+        pg_one(&pgsql(&demo.host(node)).await, "SELECT 40 + 2").await,
+        "42"
+    );
 }
 
 /// Ends the node and starts it again, as an operator does, and waits until it takes part.
@@ -119,9 +161,19 @@ async fn repaired(demo: &mut Demo, node: usize) {
 async fn started(demo: &mut Demo, node: usize) {
     demo.restart(node);
     eventually("the node to take part again", LIMIT, async || {
-        let Ok(mut conn) = try_mysql(&demo.host(node), ADMIN_MYSQL, "admin", "admin", None).await else { return false };
-        conn.query_drop("UPDATE mysql_servers SET weight = weight + 1 WHERE hostgroup_id = 99").await.is_ok()
-            && one(&mut conn, &format!("SELECT role FROM stats_cluster_nodes WHERE slot = {node}")).await != "stopped"
+        let Ok(mut conn) = try_mysql(&demo.host(node), ADMIN_MYSQL, "admin", "admin", None).await
+        else {
+            return false;
+        };
+        conn.query_drop("UPDATE mysql_servers SET weight = weight + 1 WHERE hostgroup_id = 99")
+            .await
+            .is_ok()
+            && one(
+                &mut conn,
+                &format!("SELECT role FROM stats_cluster_nodes WHERE slot = {node}"),
+            )
+            .await
+                != "stopped"
     })
     .await;
 }

@@ -20,7 +20,11 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const NEXT: (&str, &str) = ("QUORUMSQL_TEST_NEXT_LEVEL", "1");
 
 fn ctl(host: &str, arguments: &[&str]) -> Output {
-    Command::new(binary()).args(["ctl", "--endpoint", &format!("{host}:6034")]).args(arguments).output().expect("it runs")
+    Command::new(binary())
+        .args(["ctl", "--endpoint", &format!("{host}:6034")])
+        .args(arguments)
+        .output()
+        .expect("it runs")
 }
 
 fn said(output: &Output) -> String {
@@ -30,8 +34,12 @@ fn said(output: &Output) -> String {
 /// The text of each table in `state.db`.
 fn layout(state: &Path) -> Vec<(String, String)> {
     let connection = Connection::open(state).expect("opens");
-    let mut statement = connection.prepare("SELECT name, sql FROM sqlite_schema WHERE sql IS NOT NULL ORDER BY name").expect("prepares");
-    let rows = statement.query_map([], |row| Ok((row.get(0)?, row.get(1)?))).expect("runs");
+    let mut statement = connection
+        .prepare("SELECT name, sql FROM sqlite_schema WHERE sql IS NOT NULL ORDER BY name")
+        .expect("prepares");
+    let rows = statement
+        .query_map([], |row| Ok((row.get(0)?, row.get(1)?)))
+        .expect("runs");
     rows.map(|row| row.expect("a row")).collect()
 }
 
@@ -44,77 +52,174 @@ fn a_data_directory_of_an_earlier_build_starts_and_goes_on_with_all_it_had() {
 
 fn start_and_upgrade(level: u32) {
     let directory = tempfile::tempdir().expect("a directory");
-    let kept = format!("{}/tests/line/kept/level-{level}.tar.xz", env!("CARGO_MANIFEST_DIR"));
-    let unpacked = Command::new("tar").args(["-xf", &kept, "-C"]).arg(directory.path()).status().expect("tar runs");
+    let kept = format!(
+        "{}/tests/line/kept/level-{level}.tar.xz",
+        env!("CARGO_MANIFEST_DIR")
+    );
+    let unpacked = Command::new("tar")
+        .args(["-xf", &kept, "-C"])
+        .arg(directory.path())
+        .status()
+        .expect("tar runs");
     assert!(unpacked.success());
     let state = directory.path().join("data/state.db");
     let before = layout(&state);
-    for (table, layer) in
-        Schema::at(level.max(2)).tables.iter().flat_map(|table| [Layer::Memory, Layer::Runtime, Layer::Disk].map(|layer| (table, layer)))
+    for (table, layer) in Schema::at(level.max(2))
+        .tables
+        .iter()
+        .flat_map(|table| [Layer::Memory, Layer::Runtime, Layer::Disk].map(|layer| (table, layer)))
     {
         let expected = (table.physical(layer), table.ddl(layer));
-        assert!(before.contains(&expected), "what has landed never changes: describe it once more, with a later `since`: {expected:?}");
+        assert!(
+            before.contains(&expected),
+            "what has landed never changes: describe it once more, with a later `since`: {expected:?}"
+        );
     }
 
     let host = format!("{}.1", own_net());
     let config = configure(directory.path(), &host);
-    let argv = [binary().display().to_string(), "run".into(), "--config".into(), config];
+    let argv = [
+        binary().display().to_string(),
+        "run".into(),
+        "--config".into(),
+        config,
+    ];
     let mut node = Process::start("quorumsql run", None, &argv, &directory.path().join("log"));
-    node.wait_ready(PATIENCE, || connects(&format!("{host}:{ADMIN_MYSQL}")) && connects(&format!("{host}:6034")));
+    node.wait_ready(PATIENCE, || {
+        connects(&format!("{host}:{ADMIN_MYSQL}")) && connects(&format!("{host}:6034"))
+    });
     run(async {
         let mut conn = admin(&host).await;
         for (sql, expected) in [
-            ("SELECT group_concat(hostname || comment) FROM mysql_servers", "db1kept,db2staged"),
-            ("SELECT group_concat(hostname || comment) FROM disk.mysql_servers", "db1kept,db2"),
-            ("SELECT group_concat(hostname || comment) FROM runtime_mysql_servers WHERE hostname = 'db2'", "db2"),
-            ("SELECT group_concat(username || password) FROM mysql_users", "annsecret"),
-            ("SELECT group_concat(rule_id || match_digest) FROM mysql_query_rules", "1^SELECT,3y"),
+            (
+                "SELECT group_concat(hostname || comment) FROM mysql_servers",
+                "db1kept,db2staged",
+            ),
+            (
+                "SELECT group_concat(hostname || comment) FROM disk.mysql_servers",
+                "db1kept,db2",
+            ),
+            (
+                "SELECT group_concat(hostname || comment) FROM runtime_mysql_servers WHERE hostname = 'db2'",
+                "db2",
+            ),
+            (
+                "SELECT group_concat(username || password) FROM mysql_users",
+                "annsecret",
+            ),
+            (
+                "SELECT group_concat(rule_id || match_digest) FROM mysql_query_rules",
+                "1^SELECT,3y",
+            ),
             ("SELECT @@mysql-max_connections", "777"),
-            ("SELECT @@mysql-server_version", if level < 3 { "8.0.11" } else { "" }),
+            (
+                "SELECT @@mysql-server_version",
+                if level < 3 { "8.0.11" } else { "" },
+            ),
             ("SELECT hostname FROM runtime_pgsql_servers", "pg1"),
         ] {
             assert_eq!(one(&mut conn, sql).await, expected, "{sql}");
         }
-        eventually("a leader", PATIENCE, async || one(&mut conn, "SELECT role FROM stats_cluster_nodes").await == "leader").await;
-        done(&mut conn, &["REPLACE INTO mysql_query_rules (rule_id, match_digest) VALUES (9, 'z')", "LOAD ALL TO RUNTIME"]).await;
-        assert_eq!(one(&mut conn, "SELECT rule_id FROM runtime_mysql_query_rules ORDER BY 1 DESC").await, "1");
-        assert_eq!(one(&mut conn, "SELECT group_concat(rule_id) FROM disk.mysql_query_rules").await, "1");
-        done(&mut conn, &["REPLACE INTO pgsql_replication_hostgroups VALUES (30, 40, 'read_only', '')", "LOAD ALL TO RUNTIME"]).await;
+        eventually("a leader", PATIENCE, async || {
+            one(&mut conn, "SELECT role FROM stats_cluster_nodes").await == "leader"
+        })
+        .await;
+        done(
+            &mut conn,
+            &[
+                "REPLACE INTO mysql_query_rules (rule_id, match_digest) VALUES (9, 'z')",
+                "LOAD ALL TO RUNTIME",
+            ],
+        )
+        .await;
+        assert_eq!(
+            one(
+                &mut conn,
+                "SELECT rule_id FROM runtime_mysql_query_rules ORDER BY 1 DESC"
+            )
+            .await,
+            "1"
+        );
+        assert_eq!(
+            one(
+                &mut conn,
+                "SELECT group_concat(rule_id) FROM disk.mysql_query_rules"
+            )
+            .await,
+            "1"
+        );
+        done(
+            &mut conn,
+            &[
+                "REPLACE INTO pgsql_replication_hostgroups VALUES (30, 40, 'read_only', '')",
+                "LOAD ALL TO RUNTIME",
+            ],
+        )
+        .await;
         let holder = "SELECT count(holder) FROM failover_locks WHERE writer_hostgroup = 30";
-        let news = [(3, holder), (3, "DELETE FROM failover_domains"), (3, "LOAD FAILOVER TO RUNTIME"), (4, "LOAD SCHEDULER TO RUNTIME")];
+        let news = [
+            (3, holder),
+            (3, "DELETE FROM failover_domains"),
+            (3, "LOAD FAILOVER TO RUNTIME"),
+            (4, "LOAD SCHEDULER TO RUNTIME"),
+        ];
         for (_, sql) in news.into_iter().filter(|(since, _)| level < *since) {
             let refusal = conn.query_drop(sql).await.expect_err(sql).to_string();
             assert!(refusal.contains("upgrade finalize"), "{refusal}");
         }
         for verb in [&["demote", "1"][..], &["rotate-peer-key"]] {
-            assert_eq!(said(&ctl(&host, verb)).contains("need feature level 4"), level < 4, "{verb:?}");
+            assert_eq!(
+                said(&ctl(&host, verb)).contains("need feature level 4"),
+                level < 4,
+                "{verb:?}"
+            );
         }
         assert_eq!(layout(&state), before, "one can go back");
 
         assert!(
-            said(&ctl(&host, &["upgrade", "status"]))
-                .starts_with(&format!("the cluster has feature level {level}\n`quorumsql ctl upgrade finalize` brings"))
+            said(&ctl(&host, &["upgrade", "status"])).starts_with(&format!(
+                "the cluster has feature level {level}\n`quorumsql ctl upgrade finalize` brings"
+            ))
         );
         let finalized = ctl(&host, &["upgrade", "finalize"]);
         assert!(
             finalized.status.success()
-                && said(&finalized).starts_with(&format!("the cluster has feature level {} since index ", newest_level())),
+                && said(&finalized).starts_with(&format!(
+                    "the cluster has feature level {} since index ",
+                    newest_level()
+                )),
             "{finalized:?}"
         );
         assert_eq!(
             one(&mut conn, "SELECT group_concat(hostname || comment) FROM runtime_mysql_servers WHERE hostname = 'db2'").await,
             "db2staged"
         );
-        for table in ["global_variables", "runtime_global_variables", "disk.global_variables"] {
-            let sql = format!("SELECT quote(variable_value) FROM {table} WHERE variable_name = 'mysql-server_version'");
-            assert_eq!(one(&mut conn, &sql).await, "''", "the old default follows the servers now: {table}");
+        for table in [
+            "global_variables",
+            "runtime_global_variables",
+            "disk.global_variables",
+        ] {
+            let sql = format!(
+                "SELECT quote(variable_value) FROM {table} WHERE variable_name = 'mysql-server_version'"
+            );
+            assert_eq!(
+                one(&mut conn, &sql).await,
+                "''",
+                "the old default follows the servers now: {table}"
+            );
         }
         assert_eq!(
             one(&mut conn, "SELECT variable_value = version() FROM global_variables WHERE variable_name = 'admin-version'").await,
             "1"
         );
-        eventually("the member's row", PATIENCE, async || one(&mut conn, "SELECT port FROM proxysql_servers").await == "6032").await;
-        eventually("a lock for the pair", PATIENCE, async || one(&mut conn, holder).await == "1").await;
+        eventually("the member's row", PATIENCE, async || {
+            one(&mut conn, "SELECT port FROM proxysql_servers").await == "6032"
+        })
+        .await;
+        eventually("a lock for the pair", PATIENCE, async || {
+            one(&mut conn, holder).await == "1"
+        })
+        .await;
     });
 }
 
@@ -123,11 +228,18 @@ fn nodes_get_one_more_level_one_by_one_and_can_go_back_until_it_is_finalized() {
     let mut demo = Demo::start(3, &[]);
     run(async {
         let hosts: Vec<String> = (1..=3).map(|node| demo.host(node)).collect();
-        assert!(said(&ctl(&hosts[0], &["upgrade", "status"])).contains("nothing to finalize"), "a new cluster has the newest level");
+        assert!(
+            said(&ctl(&hosts[0], &["upgrade", "status"])).contains("nothing to finalize"),
+            "a new cluster has the newest level"
+        );
         restart(&mut demo, 1, &[NEXT]).await;
         mixed(&hosts, 1).await;
         let refused = ctl(&hosts[0], &["upgrade", "finalize"]);
-        assert!(!refused.status.success() && said(&refused).contains("(node2) runs build "), "{}", said(&refused));
+        assert!(
+            !refused.status.success() && said(&refused).contains("(node2) runs build "),
+            "{}",
+            said(&refused)
+        );
 
         restart(&mut demo, 1, &[]).await;
         mixed(&hosts, 2).await;
@@ -136,21 +248,45 @@ fn nodes_get_one_more_level_one_by_one_and_can_go_back_until_it_is_finalized() {
         }
         mixed(&hosts, 3).await;
         let mut conn = admin(&hosts[0]).await;
-        eventually("the upgrade", PATIENCE, async || ctl(&hosts[0], &["upgrade", "finalize"]).status.success()).await;
-        done(&mut conn, &["REPLACE INTO mysql_test_things (id) VALUES (1)", "SET mysql-test_next = 8", "LOAD ALL TO RUNTIME"]).await;
-        assert_eq!(one(&mut conn, "SELECT DISTINCT test_note FROM runtime_mysql_query_rules").await, "none");
+        eventually("the upgrade", PATIENCE, async || {
+            ctl(&hosts[0], &["upgrade", "finalize"]).status.success()
+        })
+        .await;
+        done(
+            &mut conn,
+            &[
+                "REPLACE INTO mysql_test_things (id) VALUES (1)",
+                "SET mysql-test_next = 8",
+                "LOAD ALL TO RUNTIME",
+            ],
+        )
+        .await;
+        assert_eq!(
+            one(
+                &mut conn,
+                "SELECT DISTINCT test_note FROM runtime_mysql_query_rules"
+            )
+            .await,
+            "none"
+        );
         equal(&hosts).await;
         for host in &hosts {
             let mut conn = admin(host).await;
             let things = "SELECT (SELECT id FROM runtime_mysql_test_things) || @@mysql-test_next";
-            eventually("the new table everywhere", PATIENCE, async || one(&mut conn, things).await == "18").await;
+            eventually("the new table everywhere", PATIENCE, async || {
+                one(&mut conn, things).await == "18"
+            })
+            .await;
         }
 
         demo.kill(3);
         demo.restart(3);
         assert_eq!(demo.exit_code(3, PATIENCE), Some(78), "no way leads back");
         let log = demo.logs(3);
-        assert!(log.contains("run the build with which the upgrade was finalized, or a newer one"), "{log}");
+        assert!(
+            log.contains("run the build with which the upgrade was finalized, or a newer one"),
+            "{log}"
+        );
     });
 }
 
@@ -158,7 +294,11 @@ fn nodes_get_one_more_level_one_by_one_and_can_go_back_until_it_is_finalized() {
 async fn restart(demo: &mut Demo, node: usize, environment: &[(&str, &str)]) {
     demo.kill(node);
     demo.restart_with(node, environment);
-    eventually("the node to be back", PATIENCE, async || demo.http(node, "/readyz").is_some_and(|(code, _)| code == 200)).await;
+    eventually("the node to be back", PATIENCE, async || {
+        demo.http(node, "/readyz")
+            .is_some_and(|(code, _)| code == 200)
+    })
+    .await;
 }
 
 /// Every node takes and shows changes, nothing new can be used, and all have equal tables.
@@ -166,13 +306,25 @@ async fn mixed(hosts: &[String], round: usize) {
     for (host, node) in hosts.iter().zip(1..) {
         let rule = 700 + 10 * round + node;
         let mut conn = admin(host).await;
-        done(&mut conn, &[&format!("REPLACE INTO mysql_query_rules (rule_id, active) VALUES ({rule}, 1)")]).await;
+        done(
+            &mut conn,
+            &[&format!(
+                "REPLACE INTO mysql_query_rules (rule_id, active) VALUES ({rule}, 1)"
+            )],
+        )
+        .await;
         done(&mut conn, &["LOAD ALL TO RUNTIME", "SAVE ALL TO DISK"]).await;
-        let shown = format!("SELECT count(*) FROM runtime_mysql_query_rules WHERE rule_id = {rule}");
+        let shown =
+            format!("SELECT count(*) FROM runtime_mysql_query_rules WHERE rule_id = {rule}");
         assert_eq!(one(&mut conn, &shown).await, "1");
         let refused = conn.query_drop("SELECT * FROM mysql_test_things").await;
         assert!(refused.is_err_and(|error| error.to_string().contains("mysql_test_things")));
-        assert!(!text(&mut conn, "SHOW TABLES").await.concat().contains(&"mysql_test_things".to_owned()));
+        assert!(
+            !text(&mut conn, "SHOW TABLES")
+                .await
+                .concat()
+                .contains(&"mysql_test_things".to_owned())
+        );
     }
     equal(hosts).await;
 }
@@ -187,6 +339,9 @@ async fn done(conn: &mut Conn, statements: &[&str]) {
 async fn equal(hosts: &[String]) {
     let first = fingerprint(&hosts[0]).await;
     for host in &hosts[1..] {
-        eventually("equal tables", PATIENCE, async || fingerprint(host).await == first).await;
+        eventually("equal tables", PATIENCE, async || {
+            fingerprint(host).await == first
+        })
+        .await;
     }
 }

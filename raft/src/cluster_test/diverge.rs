@@ -4,12 +4,16 @@ use super::*;
 use crate::{Leave, root_hash};
 
 async fn leader_of(nodes: &[Node]) -> usize {
-    let status = nodes[0].until("led", |status| status.leader_id.is_some()).await;
+    let status = nodes[0]
+        .until("led", |status| status.leader_id.is_some())
+        .await;
     position_of(nodes, status.leader_id.unwrap())
 }
 
 async fn leave_of(node: &Node) -> Leave {
-    tokio::time::timeout(PATIENCE, node.on().must_leave()).await.expect("the node has to leave")
+    tokio::time::timeout(PATIENCE, node.on().must_leave())
+        .await
+        .expect("the node has to leave")
 }
 
 /// Writes through any of `nodes` until one is accepted.
@@ -17,7 +21,9 @@ async fn insert_somewhere(nodes: &mut [Node], host: &str) -> Committed {
     let begin = Instant::now();
     loop {
         for node in &mut *nodes {
-            let sql = format!("REPLACE INTO mysql_servers (hostgroup_id, hostname, port) VALUES (10, '{host}', 3306)");
+            let sql = format!(
+                "REPLACE INTO mysql_servers (hostgroup_id, hostname, port) VALUES (10, '{host}', 3306)"
+            );
             if let Outcome::Committed(committed) = node.submit(sql).await {
                 return committed;
             }
@@ -34,20 +40,55 @@ fn root(node: &Node) -> u128 {
 async fn assert_contradicted(mut node: Node, table: &str) {
     let leave = leave_of(&node).await;
     assert_eq!(leave.exit_code, 79);
-    assert!(leave.reason.contains("a majority of voters has other tables at index"), "{}", leave.reason);
+    assert!(
+        leave
+            .reason
+            .contains("a majority of voters has other tables at index"),
+        "{}",
+        leave.reason
+    );
     assert!(leave.reason.contains(table), "{}", leave.reason);
-    let status = node.until("stopped", |status| status.consensus_stopped.is_some()).await;
+    let status = node
+        .until("stopped", |status| status.consensus_stopped.is_some())
+        .await;
     assert!(status.config_diverged);
-    assert_eq!(status.consensus_stopped.as_deref(), Some(leave.reason.as_str()));
-    assert!(node.on().barrier(ReadLevel::Linearizable, Duration::from_secs(1)).await.is_err());
-    let mark = node.on().barrier(ReadLevel::Auto, Duration::from_secs(1)).await.unwrap();
-    assert!(mark.warning.is_some_and(|warning| warning.contains("configuration diverged")));
+    assert_eq!(
+        status.consensus_stopped.as_deref(),
+        Some(leave.reason.as_str())
+    );
+    assert!(
+        node.on()
+            .barrier(ReadLevel::Linearizable, Duration::from_secs(1))
+            .await
+            .is_err()
+    );
+    let mark = node
+        .on()
+        .barrier(ReadLevel::Auto, Duration::from_secs(1))
+        .await
+        .unwrap();
+    assert!(
+        mark.warning
+            .is_some_and(|warning| warning.contains("configuration diverged"))
+    );
     node.kill();
     let copies = std::fs::read_dir(&node.options.data_dir).unwrap().flatten();
-    let copy = copies.map(|entry| entry.path()).find(|path| path.to_string_lossy().contains("state.db.diverged-")).unwrap();
-    rusqlite::Connection::open(copy).unwrap().query_row("SELECT last_index FROM raft_meta", [], |row| row.get::<_, i64>(0)).unwrap();
+    let copy = copies
+        .map(|entry| entry.path())
+        .find(|path| path.to_string_lossy().contains("state.db.diverged-"))
+        .unwrap();
+    rusqlite::Connection::open(copy)
+        .unwrap()
+        .query_row("SELECT last_index FROM raft_meta", [], |row| {
+            row.get::<_, i64>(0)
+        })
+        .unwrap();
     let refused = loop {
-        match Consensus::start(node.options.clone(), Arc::new(AcceptAll)).await.err().unwrap() {
+        match Consensus::start(node.options.clone(), Arc::new(AcceptAll))
+            .await
+            .err()
+            .unwrap()
+        {
             StartError::Listen { .. } => tokio::time::sleep(Duration::from_millis(20)).await,
             refused => break refused,
         }
@@ -68,8 +109,13 @@ async fn a_follower_that_differs_stops_and_the_others_go_on() {
     assert_contradicted(different, "memory mysql_servers: 0 rows, hash 0x00000000000000000000000000000000 here; 1 rows, hash 0x").await;
     let last = insert_somewhere(&mut nodes, "c").await;
     for node in &nodes {
-        let status = node.until("level", |status| status.applied_index >= last.index).await;
-        assert_eq!((status.consensus_stopped, status.config_diverged), (None, false));
+        let status = node
+            .until("level", |status| status.applied_index >= last.index)
+            .await;
+        assert_eq!(
+            (status.consensus_stopped, status.config_diverged),
+            (None, false)
+        );
         assert_eq!(node.hosts(), ["a", "b", "c"]);
     }
     assert_eq!(root(&nodes[0]), root(&nodes[1]));
@@ -82,16 +128,31 @@ async fn a_leader_that_a_majority_contradicts_is_the_minority() {
     nodes[leader].on().core().state.omit("mysql_query_rules");
     // Acknowledged by a leader that does not have the row itself.
     let sql = "INSERT INTO mysql_query_rules (rule_id, active) VALUES (7, 1)";
-    assert!(matches!(nodes[leader].submit(sql.into()).await, Outcome::Committed(_)));
+    assert!(matches!(
+        nodes[leader].submit(sql.into()).await,
+        Outcome::Committed(_)
+    ));
     nodes[leader].insert("a").await;
     let different = nodes.remove(leader);
     assert_contradicted(different, "memory mysql_query_rules").await;
     let last = insert_somewhere(&mut nodes, "b").await;
     for node in &nodes {
-        let status = node.until("level", |status| status.applied_index >= last.index).await;
-        assert_eq!((status.consensus_stopped, status.config_diverged), (None, false));
+        let status = node
+            .until("level", |status| status.applied_index >= last.index)
+            .await;
+        assert_eq!(
+            (status.consensus_stopped, status.config_diverged),
+            (None, false)
+        );
         assert_eq!(node.hosts(), ["a", "b"]);
-        let rules: i64 = node.on().reader().unwrap().query_row("SELECT count(*) FROM mysql_query_rules", [], |row| row.get(0)).unwrap();
+        let rules: i64 = node
+            .on()
+            .reader()
+            .unwrap()
+            .query_row("SELECT count(*) FROM mysql_query_rules", [], |row| {
+                row.get(0)
+            })
+            .unwrap();
         assert_eq!(rules, 1);
     }
     assert_eq!(root(&nodes[0]), root(&nodes[1]));
@@ -103,10 +164,21 @@ async fn rows_changed_behind_the_back_are_found_by_the_next_change_of_them() {
     let leader = leader_of(&nodes).await;
     let first = nodes[leader].insert("a").await;
     let altered = nodes.remove((leader + 1) % 3);
-    altered.until("level", |status| status.applied_index >= first.index).await;
-    altered.on().core().state.on_writer(|connection| connection.execute("UPDATE mysql_servers SET weight = 77", []).unwrap());
+    altered
+        .until("level", |status| status.applied_index >= first.index)
+        .await;
+    altered.on().core().state.on_writer(|connection| {
+        connection
+            .execute("UPDATE mysql_servers SET weight = 77", [])
+            .unwrap()
+    });
     for node in &mut nodes {
-        let Outcome::Committed(_) = node.submit("UPDATE mysql_servers SET weight = weight + 1".into()).await else { panic!("refused") };
+        let Outcome::Committed(_) = node
+            .submit("UPDATE mysql_servers SET weight = weight + 1".into())
+            .await
+        else {
+            panic!("refused")
+        };
     }
     assert_contradicted(altered, "memory mysql_servers: 1 rows").await;
     assert_eq!(nodes[0].hosts(), ["a"]);
@@ -118,15 +190,32 @@ async fn without_a_majority_consensus_stops_everywhere() {
     nodes[1].on().core().state.omit("mysql_servers");
     nodes[0].insert("a").await;
     // Whether this one is answered depends on who is asked first.
-    drop(nodes[0].submit("INSERT INTO mysql_servers (hostgroup_id, hostname) VALUES (10, 'b')".into()).await);
+    drop(
+        nodes[0]
+            .submit("INSERT INTO mysql_servers (hostgroup_id, hostname) VALUES (10, 'b')".into())
+            .await,
+    );
     for node in &nodes {
-        let status = node.until("stopped", |status| status.consensus_stopped.is_some()).await;
+        let status = node
+            .until("stopped", |status| status.consensus_stopped.is_some())
+            .await;
         assert!(status.config_diverged);
         let reason = status.consensus_stopped.unwrap();
-        assert!(reason.contains("no majority of voters agrees: memory mysql_servers"), "{reason}");
-        assert!(futures::FutureExt::now_or_never(node.on().must_leave()).is_none(), "the data plane goes on");
+        assert!(
+            reason.contains("no majority of voters agrees: memory mysql_servers"),
+            "{reason}"
+        );
+        assert!(
+            futures::FutureExt::now_or_never(node.on().must_leave()).is_none(),
+            "the data plane goes on"
+        );
         // Nobody knows who is wrong: rows are served, but never as current.
-        assert!(node.on().barrier(ReadLevel::Linearizable, Duration::from_secs(1)).await.is_err());
+        assert!(
+            node.on()
+                .barrier(ReadLevel::Linearizable, Duration::from_secs(1))
+                .await
+                .is_err()
+        );
     }
 }
 
@@ -136,14 +225,24 @@ async fn an_altered_state_is_noticed_at_start_and_names_the_table() {
     nodes[0].insert("a").await;
     nodes[0].kill();
     let file = nodes[0].options.data_dir.join("state.db");
-    rusqlite::Connection::open(file).unwrap().execute("UPDATE mysql_servers SET weight = 77", []).unwrap();
+    rusqlite::Connection::open(file)
+        .unwrap()
+        .execute("UPDATE mysql_servers SET weight = 77", [])
+        .unwrap();
     let refused = loop {
-        match Consensus::start(nodes[0].options.clone(), Arc::new(AcceptAll)).await.err().unwrap() {
+        match Consensus::start(nodes[0].options.clone(), Arc::new(AcceptAll))
+            .await
+            .err()
+            .unwrap()
+        {
             StartError::Diverged(text) => break text,
             _ => tokio::time::sleep(Duration::from_millis(20)).await,
         }
     };
-    assert!(refused.contains("memory mysql_servers: 1 rows, hash 0x"), "{refused}");
+    assert!(
+        refused.contains("memory mysql_servers: 1 rows, hash 0x"),
+        "{refused}"
+    );
     assert_eq!(StartError::Diverged(refused).exit_code(), 79);
 }
 
@@ -151,12 +250,25 @@ async fn an_altered_state_is_noticed_at_start_and_names_the_table() {
 async fn an_entry_of_a_newer_level_ends_the_process_with_78() {
     let nodes = cluster(1, LogStoreKind::Sqlite).await;
     let core = nodes[0].on().core().clone();
-    let entry = quorumsql_proto::log::LogEntry { format: 1, required_level: 9, ..Default::default() };
+    let entry = quorumsql_proto::log::LogEntry {
+        format: 1,
+        required_level: 9,
+        ..Default::default()
+    };
     let payload = crate::type_config::Payload(prost::Message::encode_to_vec(&entry).into());
     let write = async move { drop(core.raft.client_write(payload).await) };
     nodes[0].on().run(write).await;
     let leave = leave_of(&nodes[0]).await;
     assert_eq!(leave.exit_code, 78);
-    assert!(leave.reason.starts_with("entry ") && leave.reason.contains(" needs feature level 9, this build knows "), "{}", leave.reason);
-    nodes[0].until("stopped", |status| status.consensus_stopped.is_some()).await;
+    assert!(
+        leave.reason.starts_with("entry ")
+            && leave
+                .reason
+                .contains(" needs feature level 9, this build knows "),
+        "{}",
+        leave.reason
+    );
+    nodes[0]
+        .until("stopped", |status| status.consensus_stopped.is_some())
+        .await;
 }

@@ -31,7 +31,11 @@ impl Generator {
             0 | 1 => self.copy(),
             _ => {
                 let (text, params) = self.statement();
-                Op::Sql { masked: text.clone(), text, params }
+                Op::Sql {
+                    masked: text.clone(),
+                    text,
+                    params,
+                }
             }
         }
     }
@@ -82,11 +86,22 @@ impl Generator {
 
     fn copy(&mut self) -> Op {
         use Layer::{Disk, Memory, Runtime};
-        let (from, to) = *self.0.of(&[&(Memory, Runtime), &(Memory, Runtime), &(Runtime, Memory), &(Memory, Disk), &(Disk, Memory)]);
+        let (from, to) = *self.0.of(&[
+            &(Memory, Runtime),
+            &(Memory, Runtime),
+            &(Runtime, Memory),
+            &(Memory, Disk),
+            &(Disk, Memory),
+        ]);
         let all = self.below(4) == 0;
         let one = self.below(Schema::newest().modules.len() as u64);
-        let modules: Vec<String> =
-            Schema::newest().modules.iter().zip(0..).filter(|(_, n)| all || *n == one).map(|(module, _)| module.name.to_owned()).collect();
+        let modules: Vec<String> = Schema::newest()
+            .modules
+            .iter()
+            .zip(0..)
+            .filter(|(_, n)| all || *n == one)
+            .map(|(module, _)| module.name.to_owned())
+            .collect();
         Op::LayerCopy(LayerCopy {
             only: None,
             seen: vec![None; modules.len()],
@@ -117,16 +132,24 @@ impl Asked {
         assert_eq!(ops.len() as u64, number + 1, "one thread asks");
         let mut client = [0xee; 16];
         client[8..].copy_from_slice(&number.to_be_bytes());
-        Request { id: RequestId { client, seq: 1 }, origin: origin(), op, timeout: Duration::from_secs(10) }
+        Request {
+            id: RequestId { client, seq: 1 },
+            origin: origin(),
+            op,
+            timeout: Duration::from_secs(10),
+        }
     }
 
     /// Everything that reached the log, in its order: each request has a client of its own, and nodes remember the last request of each.
     fn in_commit_order(&self, connection: &Connection) -> Vec<Op> {
         let sql = r#"SELECT client_id FROM request_ids WHERE substr(client_id, 1, 8) = x'eeeeeeeeeeeeeeee' ORDER BY "index""#;
         let mut statement = connection.prepare(sql).unwrap();
-        let numbers = statement.query_map([], |row| row.get::<_, Vec<u8>>(0)).unwrap();
+        let numbers = statement
+            .query_map([], |row| row.get::<_, Vec<u8>>(0))
+            .unwrap();
         let ops = self.ops.lock();
-        let number = |id: Vec<u8>| usize::try_from(u64::from_be_bytes(id[8..].try_into().unwrap())).unwrap();
+        let number =
+            |id: Vec<u8>| usize::try_from(u64::from_be_bytes(id[8..].try_into().unwrap())).unwrap();
         numbers.map(|id| ops[number(id.unwrap())].clone()).collect()
     }
 }
@@ -148,17 +171,33 @@ async fn run(nodes: &[Node], asked: &Asked, dice: &mut Generator, count: usize) 
 fn lines(connection: &Connection, sql: &str) -> Vec<String> {
     let mut statement = connection.prepare(sql).unwrap();
     let width = statement.column_count();
-    let row = |row: &rusqlite::Row<'_>| (0..width).map(|n| row.get_ref(n).map(|value| format!("{value:?}"))).collect::<Result<Vec<_>, _>>();
-    statement.query_map([], row).unwrap().map(|row| row.unwrap().join("|")).collect()
+    let row = |row: &rusqlite::Row<'_>| {
+        (0..width)
+            .map(|n| row.get_ref(n).map(|value| format!("{value:?}")))
+            .collect::<Result<Vec<_>, _>>()
+    };
+    statement
+        .query_map([], row)
+        .unwrap()
+        .map(|row| row.unwrap().join("|"))
+        .collect()
 }
 
 /// Applied index, and every row of every table of the file.
 fn whole_file(node: &Node) -> (u64, Vec<String>) {
     let mut connection = node.on().reader().unwrap();
     let transaction = connection.transaction().unwrap();
-    let index: i64 = transaction.query_row("SELECT last_index FROM raft_meta", [], |row| row.get(0)).unwrap();
+    let index: i64 = transaction
+        .query_row("SELECT last_index FROM raft_meta", [], |row| row.get(0))
+        .unwrap();
     let names = "SELECT name FROM sqlite_schema WHERE type = 'table' ORDER BY name";
-    let names: Vec<String> = transaction.prepare(names).unwrap().query_map([], |row| row.get(0)).unwrap().map(Result::unwrap).collect();
+    let names: Vec<String> = transaction
+        .prepare(names)
+        .unwrap()
+        .query_map([], |row| row.get(0))
+        .unwrap()
+        .map(Result::unwrap)
+        .collect();
     let mut all = Vec::new();
     for name in names {
         let mut rows = lines(&transaction, &format!("SELECT * FROM {name}"));
@@ -171,11 +210,24 @@ fn whole_file(node: &Node) -> (u64, Vec<String>) {
 /// All admin tables in all layers with their AUTOINCREMENT counters, and the revision.
 fn tables(connection: &Connection) -> Vec<String> {
     let mut all = lines(connection, "SELECT runtime_revision FROM raft_meta");
-    all.extend(lines(connection, "SELECT name, seq FROM sqlite_sequence WHERE seq > 0 ORDER BY name"));
+    all.extend(lines(
+        connection,
+        "SELECT name, seq FROM sqlite_sequence WHERE seq > 0 ORDER BY name",
+    ));
     for table in &Schema::newest().tables {
         for prefix in ["", "base_runtime_", "disk_"] {
-            let rows = lines(connection, &format!("SELECT * FROM {prefix}{} ORDER BY {}", table.name, table.primary_key.join(", ")));
-            all.extend(rows.into_iter().map(|row| format!("{prefix}{}: {row}", table.name)));
+            let rows = lines(
+                connection,
+                &format!(
+                    "SELECT * FROM {prefix}{} ORDER BY {}",
+                    table.name,
+                    table.primary_key.join(", ")
+                ),
+            );
+            all.extend(
+                rows.into_iter()
+                    .map(|row| format!("{prefix}{}: {row}", table.name)),
+            );
         }
     }
     all
@@ -188,13 +240,24 @@ async fn assert_equal_files(nodes: &[Node], seed: u64) {
         let files: Vec<_> = nodes.iter().map(whole_file).collect();
         if files.iter().all(|(index, _)| *index == files[0].0) {
             for (node, (_, file)) in nodes.iter().zip(&files) {
-                let differing: Vec<_> = file.iter().filter(|line| !files[0].1.contains(line)).collect();
-                assert!(*file == files[0].1, "seed {seed}: {} has {differing:#?}", node.options.name);
+                let differing: Vec<_> = file
+                    .iter()
+                    .filter(|line| !files[0].1.contains(line))
+                    .collect();
+                assert!(
+                    *file == files[0].1,
+                    "seed {seed}: {} has {differing:#?}",
+                    node.options.name
+                );
                 assert_eq!(node.on().status().consensus_stopped, None, "seed {seed}");
             }
             return;
         }
-        assert!(begin.elapsed() < PATIENCE, "seed {seed}: {:?}", files.iter().map(|(index, _)| index).collect::<Vec<_>>());
+        assert!(
+            begin.elapsed() < PATIENCE,
+            "seed {seed}: {:?}",
+            files.iter().map(|(index, _)| index).collect::<Vec<_>>()
+        );
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
@@ -206,11 +269,23 @@ async fn snapshot_and_purge(nodes: &[Node]) {
         let work = async move {
             let applied = core.metrics().last_applied.map_or(0, |id| id.index);
             core.raft.trigger().snapshot().await.unwrap();
-            let built = |metrics: &crate::type_config::Metrics| metrics.snapshot.is_some_and(|id| id.index >= applied);
-            core.raft.wait(Some(PATIENCE)).metrics(built, "snapshot").await.unwrap();
+            let built = |metrics: &crate::type_config::Metrics| {
+                metrics.snapshot.is_some_and(|id| id.index >= applied)
+            };
+            core.raft
+                .wait(Some(PATIENCE))
+                .metrics(built, "snapshot")
+                .await
+                .unwrap();
             core.raft.trigger().purge_log(applied).await.unwrap();
-            let purged = |metrics: &crate::type_config::Metrics| metrics.purged.is_some_and(|id| id.index >= applied);
-            core.raft.wait(Some(PATIENCE)).metrics(purged, "purged").await.unwrap();
+            let purged = |metrics: &crate::type_config::Metrics| {
+                metrics.purged.is_some_and(|id| id.index >= applied)
+            };
+            core.raft
+                .wait(Some(PATIENCE))
+                .metrics(purged, "purged")
+                .await
+                .unwrap();
         };
         node.on().run(work).await;
     }
@@ -232,7 +307,11 @@ async fn one_seed(seed: u64, log_store: LogStoreKind) {
     let before = nodes[0].on().status().applied_index;
     absent.start().await;
     nodes.push(absent);
-    nodes[2].until("caught up", |status| status.applied_index >= before && status.read_only_reason.is_none()).await;
+    nodes[2]
+        .until("caught up", |status| {
+            status.applied_index >= before && status.read_only_reason.is_none()
+        })
+        .await;
     run(&nodes, &asked, &mut dice, 45).await;
     assert_equal_files(&nodes, seed).await;
 
@@ -240,22 +319,40 @@ async fn one_seed(seed: u64, log_store: LogStoreKind) {
     let again = dice.0.below(2);
     nodes[again].kill();
     nodes[again].start().await;
-    nodes[again].until("back", |status| status.applied_index >= before && status.read_only_reason.is_none()).await;
+    nodes[again]
+        .until("back", |status| {
+            status.applied_index >= before && status.read_only_reason.is_none()
+        })
+        .await;
     run(&nodes, &asked, &mut dice, 30).await;
     assert_equal_files(&nodes, seed).await;
 
     let reader = nodes[0].on().reader().unwrap();
     let ops = asked.in_commit_order(&reader);
-    assert!(ops.len() > 60, "seed {seed}: only {} statements had an effect", ops.len());
+    assert!(
+        ops.len() > 60,
+        "seed {seed}: only {} statements had an effect",
+        ops.len()
+    );
     let (single, again) = (cluster(1, log_store).await, Asked::default());
     for op in ops {
         single[0].on().submit(again.request(op)).await;
     }
     let alone = single[0].on().reader().unwrap();
     let (together, alone_tables) = (tables(&reader), tables(&alone));
-    let differing: Vec<_> = together.iter().filter(|line| !alone_tables.contains(line)).collect();
-    assert!(together == alone_tables, "seed {seed}: a single node has other tables than {differing:#?}");
-    assert_eq!(root_hash(&reader).unwrap(), root_hash(&alone).unwrap(), "seed {seed}");
+    let differing: Vec<_> = together
+        .iter()
+        .filter(|line| !alone_tables.contains(line))
+        .collect();
+    assert!(
+        together == alone_tables,
+        "seed {seed}: a single node has other tables than {differing:#?}"
+    );
+    assert_eq!(
+        root_hash(&reader).unwrap(),
+        root_hash(&alone).unwrap(),
+        "seed {seed}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -265,7 +362,10 @@ async fn random_statements_through_random_nodes_leave_equal_tables() {
     }
     let mut fresh = [0; 8];
     getrandom::fill(&mut fresh).unwrap();
-    for (seed, log_store) in [(1, LogStoreKind::Sled), (u64::from_be_bytes(fresh), LogStoreKind::Sqlite)] {
+    for (seed, log_store) in [
+        (1, LogStoreKind::Sled),
+        (u64::from_be_bytes(fresh), LogStoreKind::Sqlite),
+    ] {
         one_seed(seed, log_store).await;
     }
 }

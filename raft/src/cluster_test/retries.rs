@@ -7,18 +7,37 @@ use super::*;
 async fn ask(node: &Node, leader: u64, address: &str, id: RequestId) -> RequestHistory {
     let core = node.on().core().clone();
     let address = address.to_owned();
-    let question = pb::OutcomeRequest { client_id: id.client.to_vec().into(), seq: id.seq };
-    let answer = async move { core.peers.internal(leader, &address).unwrap().outcome(question).await.unwrap().into_inner() };
+    let question = pb::OutcomeRequest {
+        client_id: id.client.to_vec().into(),
+        seq: id.seq,
+    };
+    let answer = async move {
+        core.peers
+            .internal(leader, &address)
+            .unwrap()
+            .outcome(question)
+            .await
+            .unwrap()
+            .into_inner()
+    };
     node.on().run(answer).await.result.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn the_leader_knows_what_became_of_a_request() {
     let mut nodes = cluster(2, LogStoreKind::Sqlite).await;
-    let status = nodes[0].until("led", |status| status.leader_id.is_some()).await;
-    let leader = nodes.iter().position(|node| Some(node.on().identity().node_id) == status.leader_id).unwrap();
+    let status = nodes[0]
+        .until("led", |status| status.leader_id.is_some())
+        .await;
+    let leader = nodes
+        .iter()
+        .position(|node| Some(node.on().identity().node_id) == status.leader_id)
+        .unwrap();
     let (address, follower) = (nodes[leader].options.advertise.clone(), 1 - leader);
-    let (first, second) = (nodes[follower].insert("10.0.0.1").await, nodes[follower].insert("10.0.0.2").await);
+    let (first, second) = (
+        nodes[follower].insert("10.0.0.1").await,
+        nodes[follower].insert("10.0.0.2").await,
+    );
     assert!(first.index < second.index);
     let client = [nodes[follower].options.name.as_bytes()[1]; 16];
     for (client, seq, expected) in [
@@ -44,32 +63,55 @@ async fn the_leader_knows_what_became_of_a_request() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_write_whose_quorum_dies_is_unknown_after_the_time_that_was_really_waited() {
     let mut nodes = cluster(2, LogStoreKind::Sqlite).await;
-    let status = nodes[0].until("led", |status| status.leader_id.is_some()).await;
-    let leader = nodes.iter().position(|node| Some(node.on().identity().node_id) == status.leader_id).unwrap();
+    let status = nodes[0]
+        .until("led", |status| status.leader_id.is_some())
+        .await;
+    let leader = nodes
+        .iter()
+        .position(|node| Some(node.on().identity().node_id) == status.leader_id)
+        .unwrap();
     let mut leader = nodes.remove(leader);
     nodes[0].kill();
     // Its lease still holds: the entry is appended and nobody else ever has it.
     let begin = Instant::now();
-    let unknown = match leader.submit("INSERT INTO mysql_servers (hostgroup_id, hostname) VALUES (1, 'h')".into()).await {
+    let unknown = match leader
+        .submit("INSERT INTO mysql_servers (hostgroup_id, hostname) VALUES (1, 'h')".into())
+        .await
+    {
         Outcome::Unknown(unknown) => unknown,
         decided => panic!("{decided:?}"),
     };
     let waited = begin.elapsed().as_millis();
     assert_eq!((unknown.mysql_code, &*unknown.pgsql_state), (1105, "08007"));
     let client: String = "31".repeat(16);
-    let client = if leader.options.name == "n1" { client } else { "32".repeat(16) };
+    let client = if leader.options.name == "n1" {
+        client
+    } else {
+        "32".repeat(16)
+    };
     let text = unknown.message.strip_prefix("no answer within ").unwrap();
-    let (ms, rest) = text.split_once(" ms; the change may still be applied (request ").unwrap();
+    let (ms, rest) = text
+        .split_once(" ms; the change may still be applied (request ")
+        .unwrap();
     assert_eq!(rest, format!("{client}:{})", leader.next_seq - 1));
     let named: u128 = ms.parse().unwrap();
-    assert!(named <= waited && waited - named < 1_000, "{named} of {waited} ms");
+    assert!(
+        named <= waited && waited - named < 1_000,
+        "{named} of {waited} ms"
+    );
 }
 
 /// Stops the one thread of a node's consensus until the result is dropped. Its connections stay open.
 async fn freeze(node: &Node) -> std::sync::mpsc::SyncSender<()> {
     let (thaw, thawed) = std::sync::mpsc::sync_channel(0);
     let (freezing, frozen) = tokio::sync::oneshot::channel();
-    node.on().run(async move { drop(tokio::spawn(async move { (freezing.send(()), thawed.recv()) })) }).await;
+    node.on()
+        .run(async move {
+            drop(tokio::spawn(
+                async move { (freezing.send(()), thawed.recv()) },
+            ))
+        })
+        .await;
     frozen.await.unwrap();
     thaw
 }
@@ -86,11 +128,20 @@ async fn a_read_that_waits_for_a_frozen_leader_turns_to_its_successor() {
             status.leader_id == Some(leader) && status.read_only_reason.is_none()
         };
         let is_agreed = |leader| nodes.iter().all(|node| is_led_by(leader, node));
-        let status = nodes[0].until("led like the others", |status| status.leader_id.is_some_and(is_agreed)).await;
+        let status = nodes[0]
+            .until("led like the others", |status| {
+                status.leader_id.is_some_and(is_agreed)
+            })
+            .await;
         let leader = position_of(&nodes, status.leader_id.unwrap());
         let follower = &nodes[(leader + 1) % 3];
         let _thaw = freeze(&nodes[leader]).await;
-        if follower.on().barrier(ReadLevel::Linearizable, LIMIT).await.is_ok() {
+        if follower
+            .on()
+            .barrier(ReadLevel::Linearizable, LIMIT)
+            .await
+            .is_ok()
+        {
             return;
         }
     }

@@ -17,7 +17,9 @@ impl Core {
     /// What this node tells the others.
     pub(crate) fn config_state(&self) -> rusqlite::Result<pb::ConfigState> {
         let (applied_index, layers) = self.query(config_state)?;
-        let contact = self.leader_contact(&self.metrics()).map(|(_, age)| u64::try_from(age.as_millis()).unwrap_or(u64::MAX));
+        let contact = self
+            .leader_contact(&self.metrics())
+            .map(|(_, age)| u64::try_from(age.as_millis()).unwrap_or(u64::MAX));
         let layer = |found: ModuleLayer| pb::ModuleLayer {
             module: found.module,
             layer: found.layer,
@@ -26,7 +28,10 @@ impl Core {
             hash: found.hash,
         };
         let applied = *self.state.watch().borrow();
-        let behind = self.live.borrow().filter(|live| *live < applied.runtime_index);
+        let behind = self
+            .live
+            .borrow()
+            .filter(|live| *live < applied.runtime_index);
         Ok(pb::ConfigState {
             live_index: Some(behind.unwrap_or(applied.index)),
             applied_index,
@@ -45,9 +50,18 @@ impl Core {
                     tokio::time::sleep(POLL_INTERVAL).await;
                 }
             };
-            waits.push(async move { tokio::time::timeout(timeout, live).await.is_err().then_some(id) });
+            waits.push(async move {
+                tokio::time::timeout(timeout, live)
+                    .await
+                    .is_err()
+                    .then_some(id)
+            });
         }
-        futures::future::join_all(waits).await.into_iter().flatten().collect()
+        futures::future::join_all(waits)
+            .await
+            .into_iter()
+            .flatten()
+            .collect()
     }
 
     async fn live_index_of(&self, id: u64, address: &str) -> Option<u64> {
@@ -55,7 +69,11 @@ impl Core {
             return self.config_state().ok()?.live_index;
         }
         let mut client = self.peers.internal(id, address).ok()?;
-        let state = client.read_config_state(pb::ConfigStateRequest {}).await.ok()?.into_inner();
+        let state = client
+            .read_config_state(pb::ConfigStateRequest {})
+            .await
+            .ok()?
+            .into_inner();
         Some(state.live_index.unwrap_or(state.applied_index))
     }
 
@@ -63,11 +81,20 @@ impl Core {
     pub(crate) async fn config_of_peers(self: Arc<Self>, timeout: Duration) -> Vec<NodeConfig> {
         let membership = self.metrics().membership_config;
         let mut calls = JoinSet::new();
-        for (id, node) in membership.nodes().filter(|(id, _)| **id != self.identity.node_id) {
+        for (id, node) in membership
+            .nodes()
+            .filter(|(id, _)| **id != self.identity.node_id)
+        {
             let (core, id, address) = (self.clone(), *id, node.raft_addr.clone());
             calls.spawn(async move {
                 let mut client = core.peers.internal(id, &address).ok()?;
-                let answer = tokio::time::timeout(timeout, client.read_config_state(pb::ConfigStateRequest {})).await.ok()?.ok()?;
+                let answer = tokio::time::timeout(
+                    timeout,
+                    client.read_config_state(pb::ConfigStateRequest {}),
+                )
+                .await
+                .ok()?
+                .ok()?;
                 Some(from_peer(id, answer.into_inner()))
             });
         }
@@ -85,6 +112,16 @@ fn from_peer(node_id: u64, state: pb::ConfigState) -> NodeConfig {
         log_index: found.log_index,
         hash: found.hash,
     };
-    let layers = state.layers.into_iter().take(MAX_LAYERS).map(layer).collect();
-    NodeConfig { node_id, applied_index: state.applied_index, contact_ms: state.contact_ms, layers }
+    let layers = state
+        .layers
+        .into_iter()
+        .take(MAX_LAYERS)
+        .map(layer)
+        .collect();
+    NodeConfig {
+        node_id,
+        applied_index: state.applied_index,
+        contact_ms: state.contact_ms,
+        layers,
+    }
 }

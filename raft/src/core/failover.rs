@@ -18,14 +18,16 @@ const DEADLINE: Duration = Duration::from_secs(5);
 
 /// Answers the failover calls of the member with the given id; `None` = it cannot. It runs on the thread of consensus, so it must
 /// leave all work to another.
-pub type FailoverHandler = Box<dyn Fn(u64, Bytes) -> BoxFuture<'static, Option<Bytes>> + Send + Sync>;
+pub type FailoverHandler =
+    Box<dyn Fn(u64, Bytes) -> BoxFuture<'static, Option<Bytes>> + Send + Sync>;
 
 impl Core {
     /// See [`crate::Consensus::confirmed_leader`].
     pub(crate) fn confirmed_leader(&self, term: u64) -> Option<Duration> {
         let metrics = self.metrics();
         let (_, age) = self.leader_contact(&metrics)?;
-        let leads = self.leads(&metrics) && metrics.current_term == term && self.stopped.borrow().is_none();
+        let leads =
+            self.leads(&metrics) && metrics.current_term == term && self.stopped.borrow().is_none();
         // Followers vote for nobody else during the leader lease.
         let recent = age < self.options.timings.election_max.mul_f64(0.8);
         (leads && recent && self.ceded_term.load(Ordering::SeqCst) < term).then_some(age)
@@ -34,21 +36,48 @@ impl Core {
     /// Proposes an entry if this node leads, and returns its index when it is applied here.
     pub(crate) async fn propose_here(&self, actor: String, op: Op) -> Result<u64, ProposalError> {
         let client = random_id().map_err(ProposalError::Refused)?;
-        let origin = Origin { actor, channel: Channel::Internal, node: self.identity.node_id, client_addr: String::new() };
-        let committed = match self.proposer.command(RequestId { client, seq: 1 }, origin, op, DEADLINE).await {
+        let origin = Origin {
+            actor,
+            channel: Channel::Internal,
+            node: self.identity.node_id,
+            client_addr: String::new(),
+        };
+        let committed = match self
+            .proposer
+            .command(RequestId { client, seq: 1 }, origin, op, DEADLINE)
+            .await
+        {
             CommandAnswer::Applied(result) => result.into_committed(),
             CommandAnswer::Rejected(rejection) => Err(rejection),
             CommandAnswer::Unknown(_) => return Err(ProposalError::Unknown),
             CommandAnswer::NotLeader => return Err(ProposalError::NotLeader),
         };
-        committed.map(|committed| committed.index).map_err(|rejection| ProposalError::Refused(rejection.message))
+        committed
+            .map(|committed| committed.index)
+            .map_err(|rejection| ProposalError::Refused(rejection.message))
     }
 
     /// See [`crate::Consensus::call_failover`].
     pub(crate) async fn call_failover(&self, node: u64, body: Bytes) -> Option<Bytes> {
-        let address = self.metrics().membership_config.get_node(&node)?.raft_addr.clone();
-        let answer = self.peers.internal(node, &address).ok()?.failover(pb::FailoverMessage { body }).await;
-        let answer = answer.inspect_err(|error| tracing::debug!(node, error = error.message(), "a failover call was not answered"));
+        let address = self
+            .metrics()
+            .membership_config
+            .get_node(&node)?
+            .raft_addr
+            .clone();
+        let answer = self
+            .peers
+            .internal(node, &address)
+            .ok()?
+            .failover(pb::FailoverMessage { body })
+            .await;
+        let answer = answer.inspect_err(|error| {
+            tracing::debug!(
+                node,
+                error = error.message(),
+                "a failover call was not answered"
+            )
+        });
         Some(answer.ok()?.into_inner().body)
     }
 }

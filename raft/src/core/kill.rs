@@ -11,20 +11,33 @@ use super::Core;
 const DEADLINE: Duration = Duration::from_secs(5);
 
 /// Carries out what other members pass on.
-pub type KillHandler = Box<dyn Fn(pb::KillRequest) -> BoxFuture<'static, pb::KillOutcome> + Send + Sync>;
+pub type KillHandler =
+    Box<dyn Fn(pb::KillRequest) -> BoxFuture<'static, pb::KillOutcome> + Send + Sync>;
 
 impl Core {
     /// Passes a request on to the member in `slot`. A build that does not know it answers so, which is as good as no session.
     pub(crate) async fn kill_at(&self, slot: u8, request: pb::KillRequest) -> pb::KillOutcome {
         let members = self.status().members;
-        let Some(member) = members.iter().find(|member| member.slot == slot && member.node_id != self.identity.node_id) else {
+        let Some(member) = members
+            .iter()
+            .find(|member| member.slot == slot && member.node_id != self.identity.node_id)
+        else {
             return pb::KillOutcome::NoSession;
         };
-        let call = async { self.peers.internal(member.node_id, &member.raft_addr)?.kill(request).await };
+        let call = async {
+            self.peers
+                .internal(member.node_id, &member.raft_addr)?
+                .kill(request)
+                .await
+        };
         match tokio::time::timeout(DEADLINE, call).await {
             Ok(Ok(answer)) => answer.into_inner().outcome(),
             Ok(Err(error)) => {
-                tracing::info!(node = member.name, error = error.message(), "a KILL or cancel request was not delivered");
+                tracing::info!(
+                    node = member.name,
+                    error = error.message(),
+                    "a KILL or cancel request was not delivered"
+                );
                 pb::KillOutcome::NoSession
             }
             Err(_) => pb::KillOutcome::NoSession,

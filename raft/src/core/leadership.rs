@@ -38,7 +38,8 @@ pub(crate) async fn publish(core: Arc<Core>) {
             voters: seen.membership_config.voter_ids().collect(),
             members: seen.membership_config.nodes().map(|(id, _)| *id).collect(),
         };
-        core.leadership.send_if_modified(|known| std::mem::replace(known, now.clone()) != now);
+        core.leadership
+            .send_if_modified(|known| std::mem::replace(known, now.clone()) != now);
         if metrics.changed().await.is_err() {
             return core.leadership.send_modify(|known| known.leader = None);
         }
@@ -49,13 +50,21 @@ pub(crate) async fn publish(core: Arc<Core>) {
 pub(crate) async fn run(core: Arc<Core>) {
     // A regular shutdown ends openraft too, but aborts this task before.
     let own = core.identity.node_id;
-    let reason = follow(&core.raft, own, &core.proposer, |age| core.contact.led(own, age)).await;
+    let reason = follow(&core.raft, own, &core.proposer, |age| {
+        core.contact.led(own, age)
+    })
+    .await;
     core.stop(&reason);
 }
 
 /// Tells the proposer when this node leads, `quorum` how long ago a quorum answered it then, and logs changes of leader, until
 /// openraft ends; says why it did.
-pub(crate) async fn follow(raft: &Raft, node_id: u64, proposer: &Proposer, quorum: impl Fn(Duration)) -> String {
+pub(crate) async fn follow(
+    raft: &Raft,
+    node_id: u64,
+    proposer: &Proposer,
+    quorum: impl Fn(Duration),
+) -> String {
     let mut metrics = raft.metrics();
     let mut seen = (0, None, false);
     loop {
@@ -106,10 +115,16 @@ pub(crate) async fn watch_storage(core: Arc<Core>) {
         flushing = core.log.busy_for().min(flushing + TICK);
         committing = core.state.committing_for().min(committing + TICK);
         if flushing > limit {
-            break format!("raft log: a durable point takes longer than {} ms", limit.as_millis());
+            break format!(
+                "raft log: a durable point takes longer than {} ms",
+                limit.as_millis()
+            );
         }
         if committing > limit {
-            break format!("state.db: a commit takes longer than {} ms", limit.as_millis());
+            break format!(
+                "state.db: a commit takes longer than {} ms",
+                limit.as_millis()
+            );
         }
     };
     core.stop(&reason);
@@ -118,7 +133,11 @@ pub(crate) async fn watch_storage(core: Arc<Core>) {
 /// Sends the WAL of `state.db` to the disk in small steps. Its checkpoint is part of a commit, and would wait 20 ms for all of it.
 pub(crate) async fn flush_ahead(core: Arc<Core>) {
     let (mut applied, mut flushed) = (core.state.watch(), 0);
-    while let Ok(index) = applied.wait_for(|applied| applied.index >= flushed + FLUSH_ENTRIES).await.map(|applied| applied.index) {
+    while let Ok(index) = applied
+        .wait_for(|applied| applied.index >= flushed + FLUSH_ENTRIES)
+        .await
+        .map(|applied| applied.index)
+    {
         let wal = format!("{}-wal", core.state.path().display());
         // An error is told to SQLite's own descriptor as well.
         drop(blocking::run(move || File::open(wal)?.sync_data()).await);
@@ -132,7 +151,10 @@ pub(crate) async fn bound_log(core: Arc<Core>) {
     let mut asked_at_bytes = 0;
     loop {
         tick.tick().await;
-        if let Some(upto) = core.snapshots.current().and_then(|current| core.log.surplus(current.meta.last_log_id?.index))
+        if let Some(upto) = core
+            .snapshots
+            .current()
+            .and_then(|current| core.log.surplus(current.meta.last_log_id?.index))
             && core.raft.trigger().purge_log(upto).await.is_err()
         {
             return;

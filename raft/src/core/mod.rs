@@ -46,7 +46,10 @@ use tokio::{
 use tracing::Instrument;
 
 pub(crate) use self::reports::{Contact, Reports};
-pub use self::{failover::FailoverHandler, kill::KillHandler, leadership::Leadership, stats::StatsHandler, vacate::VacateHandler};
+pub use self::{
+    failover::FailoverHandler, kill::KillHandler, leadership::Leadership, stats::StatsHandler,
+    vacate::VacateHandler,
+};
 use crate::{
     command::Validator,
     divergence::{self, Divergence},
@@ -136,23 +139,49 @@ impl Core {
         };
         let (log, state, snapshots) = open_storage(&layout, &options, &identity).await?;
         let (divergence, doubts) = Divergence::new();
-        let machine = Machine::new(state.clone(), snapshots.clone(), Some(log.progress())).judged_by(divergence.clone());
-        let (_, membership) = machine.applied().map_err(|e| StartError::Storage(e.to_string()))?;
+        let machine = Machine::new(state.clone(), snapshots.clone(), Some(log.progress()))
+            .judged_by(divergence.clone());
+        let (_, membership) = machine
+            .applied()
+            .map_err(|e| StartError::Storage(e.to_string()))?;
         // A term is in the log before anything of it is applied. Who has lost that would vote a second time in it.
-        if log.term() < state.applied().term && membership.voter_ids().any(|voter| voter != identity.node_id) {
-            return Err(StartError::Removed(roster::lost_log_text(&identity.cluster_id, identity.node_id)));
+        if log.term() < state.applied().term
+            && membership
+                .voter_ids()
+                .any(|voter| voter != identity.node_id)
+        {
+            return Err(StartError::Removed(roster::lost_log_text(
+                &identity.cluster_id,
+                identity.node_id,
+            )));
         }
         snapshot_if_ahead(&machine, &log).await?;
 
-        let roster = Roster::open(&layout, identity.node_id, &membership).map_err(|e| StartError::Storage(format!("state.db: {e}")))?;
+        let roster = Roster::open(&layout, identity.node_id, &membership)
+            .map_err(|e| StartError::Storage(format!("state.db: {e}")))?;
         let roster = Arc::new(roster);
         let peers = Peers::new(&identity, tls.clone(), roster.clone());
-        membership::refuse_expelled(&layout, &identity, &membership, &roster.rows(), &peers).await?;
-        let config = Arc::new(config(&identity.cluster_id, identity.node_id, &options.timings)?);
-        let raft = Raft::build(identity.node_id, config, peers.clone(), log.clone(), machine)
-            .await
-            .map_err(|e| StartError::Consensus(e.to_string()))?;
-        let proposer = Proposer::start(state.clone(), Arc::new(RaftLog { raft: raft.clone() }), validator);
+        membership::refuse_expelled(&layout, &identity, &membership, &roster.rows(), &peers)
+            .await?;
+        let config = Arc::new(config(
+            &identity.cluster_id,
+            identity.node_id,
+            &options.timings,
+        )?);
+        let raft = Raft::build(
+            identity.node_id,
+            config,
+            peers.clone(),
+            log.clone(),
+            machine,
+        )
+        .await
+        .map_err(|e| StartError::Consensus(e.to_string()))?;
+        let proposer = Proposer::start(
+            state.clone(),
+            Arc::new(RaftLog { raft: raft.clone() }),
+            validator,
+        );
         let core = Arc::new(Self {
             identity,
             options,
@@ -199,15 +228,20 @@ impl Core {
         tasks.push(tokio::spawn(reports::run(core.clone())));
         tasks.push(tokio::spawn(membership::supervise(core.clone())));
         tasks.push(tokio::spawn(membership::inquire(core.clone())));
-        tasks.push(tokio::spawn(membership::authorities::fetch_when_promoted(core.clone())));
+        tasks.push(tokio::spawn(membership::authorities::fetch_when_promoted(
+            core.clone(),
+        )));
         *core.tasks.lock() = tasks;
         Ok(core)
     }
 
     /// Nodes of the membership that is applied here.
     pub(crate) fn applied_members(&self) -> Vec<u64> {
-        let membership = crate::network::convert::decode_membership(&self.state.applied().membership);
-        membership.map(|membership| membership.nodes().map(|(id, _)| *id).collect()).unwrap_or_default()
+        let membership =
+            crate::network::convert::decode_membership(&self.state.applied().membership);
+        membership
+            .map(|membership| membership.nodes().map(|(id, _)| *id).collect())
+            .unwrap_or_default()
     }
 
     pub(crate) fn metrics(&self) -> Metrics {
@@ -224,7 +258,10 @@ impl Core {
             first
         });
         if first {
-            tracing::error!(reason, "consensus stopped on this node; its data plane goes on with the configuration it has");
+            tracing::error!(
+                reason,
+                "consensus stopped on this node; its data plane goes on with the configuration it has"
+            );
             self.proposer.lead(None);
             let raft = self.raft.clone();
             tokio::spawn(async move { raft.shutdown().await });
@@ -253,7 +290,10 @@ impl Core {
             }
         };
         // A disk that hangs must not keep the process.
-        if tokio::time::timeout(self.options.timings.storage_timeout, end).await.is_err() {
+        if tokio::time::timeout(self.options.timings.storage_timeout, end)
+            .await
+            .is_err()
+        {
             tracing::error!("storage did not end in time; what was acknowledged is durable");
         }
     }
@@ -266,12 +306,20 @@ impl Core {
     /// Keys of the voters, this node's first: through any of them a node may join.
     pub(crate) fn voters_keys(&self) -> Vec<KeyHash> {
         let rows = self.roster.rows();
-        let others = rows.iter().filter(|(id, row)| **id != self.identity.node_id && row.voter && row.is_member());
-        [self.key()].into_iter().chain(others.filter_map(|(_, row)| row.key)).collect()
+        let others = rows
+            .iter()
+            .filter(|(id, row)| **id != self.identity.node_id && row.voter && row.is_member());
+        [self.key()]
+            .into_iter()
+            .chain(others.filter_map(|(_, row)| row.key))
+            .collect()
     }
 
     /// Runs a query on `state.db`.
-    pub(crate) fn query<T, E: From<rusqlite::Error>>(&self, query: impl FnOnce(&rusqlite::Connection) -> Result<T, E>) -> Result<T, E> {
+    pub(crate) fn query<T, E: From<rusqlite::Error>>(
+        &self,
+        query: impl FnOnce(&rusqlite::Connection) -> Result<T, E>,
+    ) -> Result<T, E> {
         let mut rows = self.rows.lock();
         let connection = match rows.take() {
             Some(connection) => connection,
@@ -285,21 +333,29 @@ impl Core {
 
 /// A connection that cannot change `state.db`; its TEMP tables can be written.
 pub(crate) fn open_reader(layout: &Layout) -> rusqlite::Result<rusqlite::Connection> {
-    let flags =
-        rusqlite::OpenFlags::SQLITE_OPEN_READ_ONLY | rusqlite::OpenFlags::SQLITE_OPEN_NO_MUTEX | rusqlite::OpenFlags::SQLITE_OPEN_URI;
+    let flags = rusqlite::OpenFlags::SQLITE_OPEN_READ_ONLY
+        | rusqlite::OpenFlags::SQLITE_OPEN_NO_MUTEX
+        | rusqlite::OpenFlags::SQLITE_OPEN_URI;
     let connection = rusqlite::Connection::open_with_flags(layout.state(), flags)?;
     connection.busy_timeout(Duration::from_secs(1))?;
     Ok(connection)
 }
 
 async fn listen(address: &str) -> Result<TcpListener, StartError> {
-    let failed = |e: io::Error| StartError::Listen { address: address.to_owned(), reason: e.to_string() };
+    let failed = |e: io::Error| StartError::Listen {
+        address: address.to_owned(),
+        reason: e.to_string(),
+    };
     TcpListener::bind(address).await.map_err(failed)
 }
 
 type Storage = (LogStore, Arc<StateMachine>, Arc<Snapshots>);
 
-async fn open_storage(layout: &Layout, options: &RaftOptions, identity: &Identity) -> Result<Storage, StartError> {
+async fn open_storage(
+    layout: &Layout,
+    options: &RaftOptions,
+    identity: &Identity,
+) -> Result<Storage, StartError> {
     let storage = |e: &dyn std::fmt::Display| StartError::Storage(e.to_string());
     layout.create().map_err(|e| storage(&e))?;
     let (layout, kind) = (layout.clone(), options.log_store);
@@ -311,46 +367,73 @@ async fn open_storage(layout: &Layout, options: &RaftOptions, identity: &Identit
         let lost = || StartError::Removed(roster::lost_log_text(&cluster_id, node_id));
         let log = LogStore::reopen(&layout.raft(), kind, &owner)?.ok_or_else(lost)?;
         let state = StateMachine::open(&layout.state()).map_err(|e| match e {
-            StorageError::Altered { .. } => StartError::Diverged(format!("{e}; replace this node, or restore a backup")),
+            StorageError::Altered { .. } => {
+                StartError::Diverged(format!("{e}; replace this node, or restore a backup"))
+            }
             StorageError::NewerState { .. } => StartError::NewerState(e.to_string()),
             e => StartError::Storage(e.to_string()),
         })?;
-        let snapshots = Snapshots::open(&layout.snapshots()).map_err(|e| StartError::Storage(e.to_string()))?;
+        let snapshots =
+            Snapshots::open(&layout.snapshots()).map_err(|e| StartError::Storage(e.to_string()))?;
         check_cluster(&layout, &cluster_id)?;
         Ok((log, Arc::new(state), Arc::new(snapshots)))
     };
     // sled panics where its file contradicts itself.
-    tokio::task::spawn_blocking(open).await.map_err(|e| StartError::Storage(format!("{}: {e}{REMEDY}", raft.display())))?
+    tokio::task::spawn_blocking(open)
+        .await
+        .map_err(|e| StartError::Storage(format!("{}: {e}{REMEDY}", raft.display())))?
 }
 
 /// How a log names the node to which it belongs.
 pub(crate) fn owner(identity: &Identity) -> String {
-    format!("cluster {} node {} incarnation {}", identity.cluster_id, identity.node_id, identity.incarnation)
+    format!(
+        "cluster {} node {} incarnation {}",
+        identity.cluster_id, identity.node_id, identity.incarnation
+    )
 }
 
 /// Makes the log of a new node: a node that has an identity and no log has lost its disk.
-pub(crate) async fn create_log(layout: &Layout, kind: LogStoreKind, identity: &Identity) -> Result<(), StartError> {
+pub(crate) async fn create_log(
+    layout: &Layout,
+    kind: LogStoreKind,
+    identity: &Identity,
+) -> Result<(), StartError> {
     let (directory, owner) = (layout.raft(), owner(identity));
     let open = tokio::task::spawn_blocking(move || LogStore::open(&directory, kind, &owner));
-    let log = open.await.map_err(|e| StartError::Storage(e.to_string()))??;
-    log.close().await.map_err(|e| StartError::Storage(e.to_string()))
+    let log = open
+        .await
+        .map_err(|e| StartError::Storage(e.to_string()))??;
+    log.close()
+        .await
+        .map_err(|e| StartError::Storage(e.to_string()))
 }
 
 /// The rows must be those of the cluster of the `identity` file; a node that has applied nothing yet has none.
 fn check_cluster(layout: &Layout, expected: &str) -> Result<(), StartError> {
-    let read = |connection: rusqlite::Connection| connection.query_row("SELECT cluster_id FROM raft_meta", [], |row| row.get(0));
-    let found: String = open_reader(layout).and_then(read).map_err(|e| StartError::Storage(format!("state.db: {e}")))?;
+    let read = |connection: rusqlite::Connection| {
+        connection.query_row("SELECT cluster_id FROM raft_meta", [], |row| row.get(0))
+    };
+    let found: String = open_reader(layout)
+        .and_then(read)
+        .map_err(|e| StartError::Storage(format!("state.db: {e}")))?;
     if found.is_empty() || found == expected {
         return Ok(());
     }
-    Err(StartError::Identity(format!("state.db belongs to cluster {found}, the identity file says {expected}")))
+    Err(StartError::Identity(format!(
+        "state.db belongs to cluster {found}, the identity file says {expected}"
+    )))
 }
 
 /// R4: openraft purges its log up to what is applied, which is allowed only up to a snapshot.
 pub(crate) async fn snapshot_if_ahead(machine: &Machine, log: &LogStore) -> Result<(), StartError> {
     let storage = |e: io::Error| StartError::Storage(e.to_string());
     let (applied, _) = machine.applied().map_err(storage)?;
-    if applied > log.last() && machine.snapshots().current().is_none_or(|current| current.meta.last_log_id < applied) {
+    if applied > log.last()
+        && machine
+            .snapshots()
+            .current()
+            .is_none_or(|current| current.meta.last_log_id < applied)
+    {
         tracing::warn!(?applied, last = ?log.last(), "state.db is ahead of the raft log: writing a snapshot first");
         machine.snapshot().await.map_err(storage)?;
     }
@@ -358,7 +441,11 @@ pub(crate) async fn snapshot_if_ahead(machine: &Machine, log: &LogStore) -> Resu
 }
 
 /// raft-and-storage.md 1.5; R1 is `enable_leader_restore`.
-pub(crate) fn config(cluster_id: &str, node_id: u64, timings: &Timings) -> Result<Config, StartError> {
+pub(crate) fn config(
+    cluster_id: &str,
+    node_id: u64,
+    timings: &Timings,
+) -> Result<Config, StartError> {
     let ms = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     let config = Config {
         cluster_name: cluster_id.to_owned(),
@@ -377,7 +464,9 @@ pub(crate) fn config(cluster_id: &str, node_id: u64, timings: &Timings) -> Resul
         backoff: "100ms 200ms 400ms ...1s".into(),
         ..Config::default()
     };
-    config.validate().map_err(|e| StartError::Options(format!("raft timings: {e}")))
+    config
+        .validate()
+        .map_err(|e| StartError::Options(format!("raft timings: {e}")))
 }
 
 /// The proposer's way into openraft.
@@ -386,18 +475,35 @@ pub(crate) struct RaftLog {
 }
 
 impl Log for RaftLog {
-    async fn propose(&self, term: u64, entries: Vec<Bytes>) -> Vec<Result<ApplyResult, ProposeError>> {
-        let span = tracing::info_span!("raft.propose", raft.term = term, raft.entries = entries.len());
+    async fn propose(
+        &self,
+        term: u64,
+        entries: Vec<Bytes>,
+    ) -> Vec<Result<ApplyResult, ProposeError>> {
+        let span = tracing::info_span!(
+            "raft.propose",
+            raft.term = term,
+            raft.entries = entries.len()
+        );
         self.append_all(term, entries).instrument(span).await
     }
 }
 
 impl RaftLog {
-    async fn append_all(&self, term: u64, entries: Vec<Bytes>) -> Vec<Result<ApplyResult, ProposeError>> {
+    async fn append_all(
+        &self,
+        term: u64,
+        entries: Vec<Bytes>,
+    ) -> Vec<Result<ApplyResult, ProposeError>> {
         let mut answers = Vec::with_capacity(entries.len());
         for entry in entries {
             let (responder, answer) = ProgressResponder::complete_only();
-            let sent = self.raft.write(Payload(entry)).with_leader(term).responder(responder).await;
+            let sent = self
+                .raft
+                .write(Payload(entry))
+                .with_leader(term)
+                .responder(responder)
+                .await;
             answers.push(sent.map(|()| answer));
         }
         let mut results = Vec::with_capacity(answers.len());
@@ -407,7 +513,10 @@ impl RaftLog {
                 Ok(answer) => match answer.await {
                     Err(_) => Err(ProposeError::Fatal("consensus ended".into())),
                     Ok(Err(e)) => Err(propose_error(e)),
-                    Ok(Ok(response)) => response.data.0.ok_or_else(|| ProposeError::Fatal("apply gave no result".into())),
+                    Ok(Ok(response)) => response
+                        .data
+                        .0
+                        .ok_or_else(|| ProposeError::Fatal("apply gave no result".into())),
                 },
             });
         }
@@ -417,11 +526,18 @@ impl RaftLog {
 
 fn propose_error(e: ClientWriteError<TypeConfig>) -> ProposeError {
     match e {
-        ClientWriteError::ForwardToLeader(ForwardToLeader { reason: ForwardReason::LeaseExpired, .. }) => ProposeError::LeaseExpired,
-        ClientWriteError::ForwardToLeader(forward) => ProposeError::NotLeader { leader: forward.leader_id },
+        ClientWriteError::ForwardToLeader(ForwardToLeader {
+            reason: ForwardReason::LeaseExpired,
+            ..
+        }) => ProposeError::LeaseExpired,
+        ClientWriteError::ForwardToLeader(forward) => ProposeError::NotLeader {
+            leader: forward.leader_id,
+        },
         ClientWriteError::LogEntryDiscarded(_) => ProposeError::Discarded,
         // Refused before anything was appended.
-        ClientWriteError::PreconditionFailed(_) | ClientWriteError::ChangeMembershipError(_) => ProposeError::NotLeader { leader: None },
+        ClientWriteError::PreconditionFailed(_) | ClientWriteError::ChangeMembershipError(_) => {
+            ProposeError::NotLeader { leader: None }
+        }
     }
 }
 

@@ -39,7 +39,11 @@ pub(crate) struct Contact {
 
 impl Contact {
     pub(crate) fn new() -> Self {
-        Self { started: Instant::now(), messages: AtomicU64::new(0), last: Mutex::new(None) }
+        Self {
+            started: Instant::now(),
+            messages: AtomicU64::new(0),
+            last: Mutex::new(None),
+        }
     }
 
     /// A message of a leader was accepted.
@@ -50,7 +54,9 @@ impl Contact {
 
     /// This node led, and a quorum answered it this long ago: once it has stepped down, that was its last contact with a leader.
     pub(crate) fn led(&self, own: u64, age: Duration) {
-        let Some(at) = Instant::now().checked_sub(age) else { return };
+        let Some(at) = Instant::now().checked_sub(age) else {
+            return;
+        };
         let mut last = self.last.lock();
         if last.is_none_or(|(_, heard)| heard < at) {
             *last = Some((own, at));
@@ -74,7 +80,8 @@ impl Contact {
 
     /// For how long no leader has been heard.
     pub(crate) fn silent_for(&self) -> Duration {
-        self.last().map_or_else(|| self.started.elapsed(), |(_, age)| age)
+        self.last()
+            .map_or_else(|| self.started.elapsed(), |(_, age)| age)
     }
 }
 
@@ -109,13 +116,21 @@ pub(crate) struct LastReport {
 impl Reports {
     /// A node reported here, or another passed its report on; the newest counts.
     pub(crate) fn told(&self, report: pb::NodeReport) {
-        let Some(at) = Instant::now().checked_sub(Duration::from_millis(report.age_ms.min(86_400_000))) else { return };
+        let Some(at) =
+            Instant::now().checked_sub(Duration::from_millis(report.age_ms.min(86_400_000)))
+        else {
+            return;
+        };
         let mut peers = self.peers.lock();
         if peers.len() >= MAX_REPORTS && !peers.contains_key(&report.node_id) {
             return;
         }
         let known = peers.entry(report.node_id).or_default();
-        if known.report.as_ref().is_none_or(|(_, before)| *before <= at) {
+        if known
+            .report
+            .as_ref()
+            .is_none_or(|(_, before)| *before <= at)
+        {
             known.report = Some((report, at));
         }
     }
@@ -128,7 +143,9 @@ impl Reports {
         known.last_call = Some(call);
         let is_news = match call {
             Call::Answered(_) => !std::mem::take(&mut known.failures).is_empty(),
-            Call::Failed => known.failures.len() < MAX_FAILURES && known.failures.insert(reason.to_owned()),
+            Call::Failed => {
+                known.failures.len() < MAX_FAILURES && known.failures.insert(reason.to_owned())
+            }
         };
         drop(peers);
         match call {
@@ -141,17 +158,28 @@ impl Reports {
     pub(crate) fn seen(&self, id: u64) -> Option<LastReport> {
         let peers = self.peers.lock();
         let (report, at) = peers.get(&id)?.report.as_ref()?;
-        Some(LastReport { report: report.clone(), age: at.elapsed() })
+        Some(LastReport {
+            report: report.clone(),
+            age: at.elapsed(),
+        })
     }
 
     /// Whether a peer answers and takes part; one that was never called gets the benefit of the doubt.
     pub(crate) fn reachable(&self, id: u64) -> bool {
         let peers = self.peers.lock();
-        let Some(known) = peers.get(&id) else { return true };
+        let Some(known) = peers.get(&id) else {
+            return true;
+        };
         match known.last_call {
             None => true,
             Some(Call::Failed) => false,
-            Some(Call::Answered(at)) => at.elapsed() < FRESH && known.report.as_ref().is_none_or(|(report, _)| report.stopped.is_empty()),
+            Some(Call::Answered(at)) => {
+                at.elapsed() < FRESH
+                    && known
+                        .report
+                        .as_ref()
+                        .is_none_or(|(report, _)| report.stopped.is_empty())
+            }
         }
     }
 
@@ -170,7 +198,10 @@ impl Reports {
         peers
             .values()
             .filter_map(|known| known.report.as_ref())
-            .map(|(report, at)| pb::NodeReport { age_ms: age_ms(at), ..report.clone() })
+            .map(|(report, at)| pb::NodeReport {
+                age_ms: age_ms(at),
+                ..report.clone()
+            })
             .collect()
     }
 }
@@ -197,8 +228,14 @@ impl Core {
     /// Own report first; those of all others too if this node leads.
     pub(crate) fn report_answer(&self) -> pb::ReportAnswer {
         let own = self.report();
-        let others = if own.role() == pb::Role::Leader { self.reports.all() } else { Vec::new() };
-        pb::ReportAnswer { reports: [vec![own], others].concat() }
+        let others = if own.role() == pb::Role::Leader {
+            self.reports.all()
+        } else {
+            Vec::new()
+        };
+        pb::ReportAnswer {
+            reports: [vec![own], others].concat(),
+        }
     }
 }
 
@@ -225,16 +262,26 @@ pub(super) async fn run(core: Arc<Core>) {
             return;
         }
         let membership = core.metrics().membership_config;
-        core.reports.forget_calls(membership.membership().learner_ids());
+        core.reports
+            .forget_calls(membership.membership().learner_ids());
         // While all is well, a voter without news skips every other round: reports were a fifth of an idle node's work.
         let report = core.report();
-        let settled = report.role() != pb::Role::Learner && membership.voter_ids().all(|id| core.reports.reachable(id));
-        if just_sent.take().is_some_and(|sent| settled && sent == report) {
+        let settled = report.role() != pb::Role::Learner
+            && membership.voter_ids().all(|id| core.reports.reachable(id));
+        if just_sent
+            .take()
+            .is_some_and(|sent| settled && sent == report)
+        {
             continue;
         }
         just_sent = Some(report);
-        for id in membership.voter_ids().filter(|id| *id != core.identity.node_id) {
-            let Some(address) = membership.get_node(&id).map(|node| node.raft_addr.clone()) else { continue };
+        for id in membership
+            .voter_ids()
+            .filter(|id| *id != core.identity.node_id)
+        {
+            let Some(address) = membership.get_node(&id).map(|node| node.raft_addr.clone()) else {
+                continue;
+            };
             if busy.lock().insert(id) {
                 let (core, busy) = (core.clone(), busy.clone());
                 tokio::spawn(async move {
@@ -248,7 +295,9 @@ pub(super) async fn run(core: Arc<Core>) {
 
 impl Core {
     async fn call(&self, id: u64, address: &str) {
-        let Ok(mut client) = self.peers.internal(id, address) else { return self.reports.called(id, Call::Failed, address) };
+        let Ok(mut client) = self.peers.internal(id, address) else {
+            return self.reports.called(id, Call::Failed, address);
+        };
         match tokio::time::timeout(TIMEOUT, client.report_status(self.report())).await {
             Ok(Ok(answer)) => {
                 for report in answer.into_inner().reports {
@@ -262,7 +311,9 @@ impl Core {
                 self.heed(&status);
                 self.reports.called(id, Call::Failed, &explain(&status));
             }
-            Err(_) => self.reports.called(id, Call::Failed, "no answer within 1 s"),
+            Err(_) => self
+                .reports
+                .called(id, Call::Failed, "no answer within 1 s"),
         }
     }
 }
@@ -272,7 +323,12 @@ mod tests {
     use super::*;
 
     fn report(node_id: u64, term: u64, age_ms: u64) -> pb::NodeReport {
-        pb::NodeReport { node_id, term, age_ms, ..Default::default() }
+        pb::NodeReport {
+            node_id,
+            term,
+            age_ms,
+            ..Default::default()
+        }
     }
 
     #[test]
@@ -283,7 +339,11 @@ mod tests {
         assert_eq!(contact.last().map(|(leader, _)| leader), Some(1));
         contact.heard(2);
         contact.led(1, Duration::from_secs(60));
-        assert_eq!(contact.last().map(|(leader, _)| leader), Some(2), "its successor was heard later");
+        assert_eq!(
+            contact.last().map(|(leader, _)| leader),
+            Some(2),
+            "its successor was heard later"
+        );
     }
 
     #[test]
@@ -304,7 +364,10 @@ mod tests {
         assert!(!reports.reachable(2));
         reports.called(2, Call::Answered(Instant::now()), "");
         assert!(reports.reachable(2));
-        reports.told(pb::NodeReport { stopped: "disk".into(), ..report(2, 1, 0) });
+        reports.told(pb::NodeReport {
+            stopped: "disk".into(),
+            ..report(2, 1, 0)
+        });
         assert!(!reports.reachable(2));
     }
 }

@@ -7,11 +7,23 @@ use tonic::Status;
 use super::Core;
 
 /// Answers the questions of other members.
-pub type StatsHandler = Box<dyn Fn(String) -> BoxFuture<'static, Result<String, Status>> + Send + Sync>;
+pub type StatsHandler =
+    Box<dyn Fn(String) -> BoxFuture<'static, Result<String, Status>> + Send + Sync>;
 
 impl Core {
     /// Asks the member `node_id`, which listens at `address`.
-    pub(crate) async fn stats_of(&self, node_id: u64, address: &str, json: String) -> Result<String, Status> {
-        Ok(self.peers.internal(node_id, address)?.stats(pb::StatsMessage { json }).await?.into_inner().json)
+    pub(crate) async fn stats_of(
+        &self,
+        node_id: u64,
+        address: &str,
+        json: String,
+    ) -> Result<String, Status> {
+        Ok(self
+            .peers
+            .internal(node_id, address)?
+            .stats(pb::StatsMessage { json })
+            .await?
+            .into_inner()
+            .json)
     }
 }

@@ -21,7 +21,8 @@ const LEADER_FRESH: Duration = Duration::from_secs(1);
 
 impl Core {
     pub(super) fn leads(&self, metrics: &Metrics) -> bool {
-        metrics.state == ServerState::Leader && metrics.current_leader == Some(self.identity.node_id)
+        metrics.state == ServerState::Leader
+            && metrics.current_leader == Some(self.identity.node_id)
     }
 
     /// Age of the last contact with a leader, and that leader.
@@ -30,10 +31,17 @@ impl Core {
         if !self.leads(metrics) {
             return self.contact.last();
         }
-        if metrics.membership_config.voter_ids().all(|voter| voter == own) {
+        if metrics
+            .membership_config
+            .voter_ids()
+            .all(|voter| voter == own)
+        {
             return Some((own, Duration::ZERO));
         }
-        metrics.last_quorum_acked.as_ref().map(|acked| (own, acked.elapsed()))
+        metrics
+            .last_quorum_acked
+            .as_ref()
+            .map(|acked| (own, acked.elapsed()))
     }
 
     /// Voters, those that answer (this node included), and whether those are a quorum of every configuration.
@@ -41,15 +49,21 @@ impl Core {
         let answers = |id: &u64| *id == self.identity.node_id || self.reports.reachable(*id);
         let voters: Vec<u64> = metrics.membership_config.voter_ids().collect();
         let reachable = voters.iter().filter(|id| answers(id)).count();
-        let quorate =
-            metrics.membership_config.get_joint_config().iter().all(|set| set.iter().filter(|id| answers(id)).count() > set.len() / 2);
+        let quorate = metrics
+            .membership_config
+            .get_joint_config()
+            .iter()
+            .all(|set| set.iter().filter(|id| answers(id)).count() > set.len() / 2);
         (voters.len(), reachable, quorate)
     }
 
     /// Why a write would be refused now; `None` = it may be tried.
     pub(crate) fn read_only_reason(&self, metrics: &Metrics) -> Option<String> {
         if let Some(reason) = &*self.stopped.borrow() {
-            return Some(format!("configuration is read-only: consensus stopped on node {}: {reason}", self.identity.node_id));
+            return Some(format!(
+                "configuration is read-only: consensus stopped on node {}: {reason}",
+                self.identity.node_id
+            ));
         }
         if let Some(doubt) = self.divergence.pending() {
             return Some(format!("configuration is read-only: {doubt}"));
@@ -60,7 +74,13 @@ impl Core {
         if may_be_tried(self.leads(metrics), quorate, silent) {
             return None;
         }
-        Some(refusal(quorum, self.identity.node_id, metrics.current_term, contact, silent))
+        Some(refusal(
+            quorum,
+            self.identity.node_id,
+            metrics.current_term,
+            contact,
+            silent,
+        ))
     }
 
     /// The whole view; reads `cluster_nodes`.
@@ -70,7 +90,11 @@ impl Core {
         let contact = self.leader_contact(&metrics);
         let identity = self.identity.clone();
         let members = self.members(&metrics);
-        let Applied { index, feature_level, .. } = *self.state.watch().borrow();
+        let Applied {
+            index,
+            feature_level,
+            ..
+        } = *self.state.watch().borrow();
         ClusterStatus {
             cluster_id: identity.cluster_id,
             node_id: identity.node_id,
@@ -94,8 +118,10 @@ impl Core {
 
     /// The leader, if it was heard lately.
     fn heard_leader(&self, metrics: &Metrics) -> Option<u64> {
-        let fresh =
-            self.leader_contact(metrics).is_some_and(|(_, age)| age < LEADER_SILENCE) || self.leads(metrics) && self.quorum(metrics).2;
+        let fresh = self
+            .leader_contact(metrics)
+            .is_some_and(|(_, age)| age < LEADER_SILENCE)
+            || self.leads(metrics) && self.quorum(metrics).2;
         metrics.current_leader.filter(|_| fresh)
     }
 
@@ -112,14 +138,27 @@ impl Core {
             .membership_config
             .nodes()
             .map(|(id, node)| {
-                let seen = if *id == own { None } else { self.reports.seen(*id) };
-                let report = if *id == own { Some(&own_report) } else { seen.as_ref().map(|seen| &seen.report) };
+                let seen = if *id == own {
+                    None
+                } else {
+                    self.reports.seen(*id)
+                };
+                let report = if *id == own {
+                    Some(&own_report)
+                } else {
+                    seen.as_ref().map(|seen| &seen.report)
+                };
                 let voter = voters.contains(id);
-                let age = seen.as_ref().map_or_else(|| self.contact.age(), |seen| seen.age);
+                let age = seen
+                    .as_ref()
+                    .map_or_else(|| self.contact.age(), |seen| seen.age);
                 let contact = (*id != own).then_some(age);
                 MemberStatus {
                     node_id: *id,
-                    slot: rows.get(id).filter(|row| row.is_member()).map_or(0, |row| row.slot),
+                    slot: rows
+                        .get(id)
+                        .filter(|row| row.is_member())
+                        .map_or(0, |row| row.slot),
                     name: node.name.clone(),
                     role: role_name(leader == Some(*id), voter, contact, report),
                     voter,
@@ -133,7 +172,11 @@ impl Core {
                 }
             })
             .collect();
-        let furthest = members.iter().map(|member| member.lag_entries.max(member.applied_index)).max().unwrap_or(0);
+        let furthest = members
+            .iter()
+            .map(|member| member.lag_entries.max(member.applied_index))
+            .max()
+            .unwrap_or(0);
         for member in &mut members {
             member.lag_entries = furthest - member.applied_index;
         }
@@ -148,7 +191,12 @@ fn may_be_tried(leads: bool, quorate: bool, silent: Duration) -> bool {
 }
 
 /// `contact` = age of the last contact, `None` for this node itself. What a silent node is, nobody knows.
-fn role_name(leads: bool, voter: bool, contact: Option<Duration>, report: Option<&pb::NodeReport>) -> &'static str {
+fn role_name(
+    leads: bool,
+    voter: bool,
+    contact: Option<Duration>,
+    report: Option<&pb::NodeReport>,
+) -> &'static str {
     match report.map(pb::NodeReport::role) {
         _ if !leads && contact.is_some_and(|age| age >= LEADER_SILENCE) => "unreachable",
         _ if report.is_some_and(|report| !report.stopped.is_empty()) => "stopped",
@@ -171,8 +219,14 @@ fn refusal(
         Some((leader, age)) => format!("last leader node {leader}, {} s ago", age.as_secs()),
         None => format!("no leader heard for {} s", silent.as_secs()),
     };
-    let (cause, advice) =
-        if quorate { ("no leader", "; if this lasts, check the voters' CPU, disks and links") } else { ("no quorum", "") };
+    let (cause, advice) = if quorate {
+        (
+            "no leader",
+            "; if this lasts, check the voters' CPU, disks and links",
+        )
+    } else {
+        ("no quorum", "")
+    };
     format!(
         "configuration is read-only: {cause}, {reachable} of {voters} voters reachable from node {node} (term {term}), {leader}{advice}"
     )
@@ -188,13 +242,23 @@ mod tests {
 
     #[test]
     fn the_refusal_reads_as_specified() {
-        let text = refusal((3, 1, false), 1, 7, Some((2, Duration::from_millis(14_900))), Duration::ZERO);
+        let text = refusal(
+            (3, 1, false),
+            1,
+            7,
+            Some((2, Duration::from_millis(14_900))),
+            Duration::ZERO,
+        );
         assert_eq!(
             text,
             "configuration is read-only: no quorum, 1 of 3 voters reachable from node 1 (term 7), last leader node 2, 14 s ago"
         );
         let starved = refusal((3, 3, true), 1, 7, None, LEADER_SILENCE);
-        assert!(starved.starts_with("configuration is read-only: no leader, 3 of 3 voters") && starved.contains("CPU"), "{starved}");
+        assert!(
+            starved.starts_with("configuration is read-only: no leader, 3 of 3 voters")
+                && starved.contains("CPU"),
+            "{starved}"
+        );
     }
 
     #[test]
@@ -210,13 +274,20 @@ mod tests {
             (false, false, while_ago, false),
             (false, false, fresh, true),
         ] {
-            assert_eq!(may_be_tried(leads, quorate, age), expected, "{leads} {quorate} {age:?}");
+            assert_eq!(
+                may_be_tried(leads, quorate, age),
+                expected,
+                "{leads} {quorate} {age:?}"
+            );
         }
     }
 
     #[test]
     fn roles_are_those_of_nodes_that_were_heard() {
-        let candidate = pb::NodeReport { role: pb::Role::Candidate.into(), ..Default::default() };
+        let candidate = pb::NodeReport {
+            role: pb::Role::Candidate.into(),
+            ..Default::default()
+        };
         let (now, long_ago) = (Some(Duration::ZERO), Some(LEADER_SILENCE));
         for (leads, voter, contact, report, expected) in [
             (true, true, now, Some(&candidate), "leader"),

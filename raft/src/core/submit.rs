@@ -60,7 +60,11 @@ impl RequestHistory {
 }
 
 fn no_answer(request: &Request, started: Instant) -> Outcome {
-    Outcome::Unknown(Rejection::no_answer(started.elapsed().as_millis(), &request.id.client, request.id.seq))
+    Outcome::Unknown(Rejection::no_answer(
+        started.elapsed().as_millis(),
+        &request.id.client,
+        request.id.seq,
+    ))
 }
 
 impl Core {
@@ -90,7 +94,11 @@ impl Core {
         let mut back_off = FIRST_BACK_OFF;
         loop {
             if let Some(reason) = self.read_only_reason(&self.metrics()) {
-                return if known.maybe_done { no_answer(&request, started) } else { Outcome::Rejected(Rejection::read_only(reason)) };
+                return if known.maybe_done {
+                    no_answer(&request, started)
+                } else {
+                    Outcome::Rejected(Rejection::read_only(reason))
+                };
             }
             let attempt = match ask {
                 true => self.inquire(&request.id, deadline).await,
@@ -99,7 +107,9 @@ impl Core {
             let mut refusal = None;
             match attempt {
                 Attempt::Decided(outcome) => match known.decide(outcome) {
-                    Some(Outcome::Committed(committed)) => return Outcome::Committed(self.until_live(committed, deadline).await),
+                    Some(Outcome::Committed(committed)) => {
+                        return Outcome::Committed(self.until_live(committed, deadline).await);
+                    }
                     Some(outcome) => return outcome,
                     None => ask = true,
                 },
@@ -111,12 +121,18 @@ impl Core {
                 }
                 Attempt::NoLeader => {}
                 Attempt::Unreachable { leader, address } => {
-                    refusal = Some(format!("configuration is read-only: leader node {leader} at {address} does not answer"));
+                    refusal = Some(format!(
+                        "configuration is read-only: leader node {leader} at {address} does not answer"
+                    ));
                 }
             }
             if left(deadline) <= back_off {
                 let refused = || Outcome::Rejected(Rejection::read_only(self.refusal(refusal)));
-                return if known.maybe_done { no_answer(&request, started) } else { refused() };
+                return if known.maybe_done {
+                    no_answer(&request, started)
+                } else {
+                    refused()
+                };
             }
             // A new leader ends the wait at once.
             let leader = self.metrics().current_leader;
@@ -136,14 +152,21 @@ impl Core {
         match metrics.current_leader {
             None => Attempt::NoLeader,
             Some(leader) if leader == self.identity.node_id => {
-                let request = Request { timeout: left(deadline), ..request.clone() };
+                let request = Request {
+                    timeout: left(deadline),
+                    ..request.clone()
+                };
                 match self.execute(request).await {
                     ProposerAnswer::Outcome(outcome) => Attempt::Decided(outcome),
                     ProposerAnswer::NotLeader => Attempt::NoLeader,
                 }
             }
             Some(leader) => {
-                let Some(address) = metrics.membership_config.get_node(&leader).map(|node| node.raft_addr.clone()) else {
+                let Some(address) = metrics
+                    .membership_config
+                    .get_node(&leader)
+                    .map(|node| node.raft_addr.clone())
+                else {
                     return Attempt::NoLeader;
                 };
                 self.forward(request, leader, address, deadline).await
@@ -151,9 +174,24 @@ impl Core {
         }
     }
 
-    async fn forward(&self, request: &Request, leader: u64, address: String, deadline: Instant) -> Attempt {
-        let Ok(mut client) = self.peers.internal(leader, &address) else { return Attempt::Unreachable { leader, address } };
-        match self.while_leading(leader, deadline, client.forward_sql(request::request_to(request, left(deadline)))).await {
+    async fn forward(
+        &self,
+        request: &Request,
+        leader: u64,
+        address: String,
+        deadline: Instant,
+    ) -> Attempt {
+        let Ok(mut client) = self.peers.internal(leader, &address) else {
+            return Attempt::Unreachable { leader, address };
+        };
+        match self
+            .while_leading(
+                leader,
+                deadline,
+                client.forward_sql(request::request_to(request, left(deadline))),
+            )
+            .await
+        {
             Some(Ok(response)) => match request::outcome_from(response.into_inner()) {
                 Ok(Some(outcome)) => Attempt::Decided(outcome),
                 Ok(None) => Attempt::NoLeader,
@@ -167,15 +205,31 @@ impl Core {
     /// Asks the leader what became of a request.
     async fn inquire(&self, id: &RequestId, deadline: Instant) -> Attempt {
         let metrics = self.metrics();
-        let Some(leader) = metrics.current_leader else { return Attempt::NoLeader };
+        let Some(leader) = metrics.current_leader else {
+            return Attempt::NoLeader;
+        };
         let known = if leader == self.identity.node_id {
-            tokio::time::timeout(left(deadline), self.outcome(id)).await.ok().and_then(Result::ok)
+            tokio::time::timeout(left(deadline), self.outcome(id))
+                .await
+                .ok()
+                .and_then(Result::ok)
         } else {
-            let Some(node) = metrics.membership_config.get_node(&leader) else { return Attempt::NoLeader };
-            let Ok(mut client) = self.peers.internal(leader, &node.raft_addr) else { return Attempt::NoLeader };
-            let question = pb::OutcomeRequest { client_id: id.client.to_vec().into(), seq: id.seq };
-            let answer = self.while_leading(leader, deadline, client.outcome(question)).await;
-            answer.and_then(Result::ok).and_then(|answer| request::known_from(answer.into_inner()))
+            let Some(node) = metrics.membership_config.get_node(&leader) else {
+                return Attempt::NoLeader;
+            };
+            let Ok(mut client) = self.peers.internal(leader, &node.raft_addr) else {
+                return Attempt::NoLeader;
+            };
+            let question = pb::OutcomeRequest {
+                client_id: id.client.to_vec().into(),
+                seq: id.seq,
+            };
+            let answer = self
+                .while_leading(leader, deadline, client.outcome(question))
+                .await;
+            answer
+                .and_then(Result::ok)
+                .and_then(|answer| request::known_from(answer.into_inner()))
         };
         match known {
             Some(Some(outcome)) => Attempt::Decided(outcome),
@@ -190,8 +244,12 @@ impl Core {
     /// This node does not lead, or cannot tell.
     pub(crate) async fn outcome(&self, id: &RequestId) -> Result<Option<Outcome>, String> {
         let index = self.read_index().await?.index;
-        self.applied_at_least(index).await.ok_or("this node's state machine has stopped")?;
-        let known = self.query(|connection| known_result(connection, index, id)).map_err(|e| e.to_string())?;
+        self.applied_at_least(index)
+            .await
+            .ok_or("this node's state machine has stopped")?;
+        let known = self
+            .query(|connection| known_result(connection, index, id))
+            .map_err(|e| e.to_string())?;
         Ok(known.map(|result| match result.into_committed() {
             Ok(committed) => Outcome::Committed(committed),
             Err(rejection) => Outcome::Rejected(rejection),
@@ -200,7 +258,12 @@ impl Core {
 
     /// Waits for the answer to a call to `leader`; `None` = the time is over, or it no longer leads. One that is frozen or cut off may
     /// never answer, and its successor can.
-    pub(super) async fn while_leading<T>(&self, leader: u64, deadline: Instant, call: impl Future<Output = T>) -> Option<T> {
+    pub(super) async fn while_leading<T>(
+        &self,
+        leader: u64,
+        deadline: Instant,
+        call: impl Future<Output = T>,
+    ) -> Option<T> {
         tokio::select! {
             answer = tokio::time::timeout(left(deadline), call) => answer.ok(),
             () = self.leader_is_not(Some(leader)) => None,
@@ -222,8 +285,12 @@ impl Core {
     async fn execute(&self, request: Request) -> ProposerAnswer {
         match request.op {
             Op::ChangeNode { .. } => membership::roles::change(self, request).await,
-            Op::RemoveNode { node_id, force } => membership::remove(self, request, node_id, force).await,
-            Op::FinalizeUpgrade { level } => membership::upgrade::finalize(self, request, level).await,
+            Op::RemoveNode { node_id, force } => {
+                membership::remove(self, request, node_id, force).await
+            }
+            Op::FinalizeUpgrade { level } => {
+                membership::upgrade::finalize(self, request, level).await
+            }
             _ => self.proposer.execute(request).await,
         }
     }
@@ -233,14 +300,20 @@ impl Core {
         match self.execute(request).await {
             ProposerAnswer::Outcome(outcome) => request::outcome_to(outcome),
             ProposerAnswer::NotLeader => {
-                let result = pb::forward_response::Result::NotLeader(self.not_leader(String::new()));
-                pb::ForwardResponse { result: Some(result) }
+                let result =
+                    pb::forward_response::Result::NotLeader(self.not_leader(String::new()));
+                pb::ForwardResponse {
+                    result: Some(result),
+                }
             }
         }
     }
 
     pub(crate) fn not_leader(&self, reason: String) -> pb::NotLeader {
-        pb::NotLeader { leader_id: self.metrics().current_leader.unwrap_or(0), reason }
+        pb::NotLeader {
+            leader_id: self.metrics().current_leader.unwrap_or(0),
+            reason,
+        }
     }
 
     /// Waits until this node has applied a write and its RUNTIME objects follow it, so that its client reads what it wrote.
@@ -250,7 +323,10 @@ impl Core {
         let live = async {
             let target = self.applied_at_least(index).await?.min(index);
             let mut live = self.live.subscribe();
-            live.wait_for(|live| live.is_none_or(|live| live >= target)).await.ok().map(drop)
+            live.wait_for(|live| live.is_none_or(|live| live >= target))
+                .await
+                .ok()
+                .map(drop)
         };
         let live = tokio::select! {
             live = tokio::time::timeout(left(deadline), live) => matches!(live, Ok(Some(()))),
@@ -261,13 +337,20 @@ impl Core {
         if !live {
             warnings.push(format!("committed at index {index}, not yet live here"));
         }
-        Committed { live, warnings, ..committed }
+        Committed {
+            live,
+            warnings,
+            ..committed
+        }
     }
 
     /// Waits for the index; the `runtime_index` as of then.
     pub(super) async fn applied_at_least(&self, index: u64) -> Option<u64> {
         let mut applied = self.state.watch();
-        let applied = applied.wait_for(|applied| applied.index >= index).await.ok()?;
+        let applied = applied
+            .wait_for(|applied| applied.index >= index)
+            .await
+            .ok()?;
         Some(applied.runtime_index)
     }
 }

@@ -13,7 +13,11 @@ use crate::{
 
 impl Core {
     /// See [`crate::Consensus::transfer_leadership`].
-    pub(crate) async fn transfer_leadership(&self, to: Option<u64>, timeout: Duration) -> Result<Transferred, Rejection> {
+    pub(crate) async fn transfer_leadership(
+        &self,
+        to: Option<u64>,
+        timeout: Duration,
+    ) -> Result<Transferred, Rejection> {
         let started = Instant::now();
         let deadline = started + timeout;
         loop {
@@ -22,9 +26,12 @@ impl Core {
                 return Err(Rejection::read_only(reason));
             }
             match metrics.current_leader {
-                Some(leader) if leader == self.identity.node_id => return transfer::lead(self, to, left(deadline)).await,
+                Some(leader) if leader == self.identity.node_id => {
+                    return transfer::lead(self, to, left(deadline)).await;
+                }
                 Some(leader) => {
-                    if let Some(answer) = self.ask_for_transfer(leader, to, started, deadline).await {
+                    if let Some(answer) = self.ask_for_transfer(leader, to, started, deadline).await
+                    {
                         return answer;
                     }
                 }
@@ -33,7 +40,10 @@ impl Core {
             if left(deadline) <= LONGEST_BACK_OFF {
                 return Err(Rejection::read_only(self.refusal(None)));
             }
-            drop(tokio::time::timeout(LONGEST_BACK_OFF, self.leader_is_not(metrics.current_leader)).await);
+            drop(
+                tokio::time::timeout(LONGEST_BACK_OFF, self.leader_is_not(metrics.current_leader))
+                    .await,
+            );
         }
     }
 
@@ -45,17 +55,29 @@ impl Core {
         started: Instant,
         deadline: Instant,
     ) -> Option<Result<Transferred, Rejection>> {
-        let address = self.metrics().membership_config.get_node(&leader).map(|node| node.raft_addr.clone())?;
+        let address = self
+            .metrics()
+            .membership_config
+            .get_node(&leader)
+            .map(|node| node.raft_addr.clone())?;
         let mut client = self.peers.internal(leader, &address).ok()?;
         let timeout_ms = u64::try_from(left(deadline).as_millis()).unwrap_or(u64::MAX);
-        let question = pb::TransferRequest { to: to.unwrap_or(0), timeout_ms };
+        let question = pb::TransferRequest {
+            to: to.unwrap_or(0),
+            timeout_ms,
+        };
         let unknown = || {
             let waited = started.elapsed().as_millis();
-            Err(Rejection::unknown(format!("no answer of leader node {leader} within {waited} ms; leadership may still be handed over")))
+            Err(Rejection::unknown(format!(
+                "no answer of leader node {leader} within {waited} ms; leadership may still be handed over"
+            )))
         };
         match tokio::time::timeout(left(deadline), client.transfer_leadership(question)).await {
             Ok(Ok(answer)) => match answer.into_inner().result? {
-                Pb::Done(done) => Some(Ok(Transferred { new_leader: done.new_leader, took: Duration::from_millis(done.took_ms) })),
+                Pb::Done(done) => Some(Ok(Transferred {
+                    new_leader: done.new_leader,
+                    took: Duration::from_millis(done.took_ms),
+                })),
                 Pb::Rejected(rejection) => Some(Err(request::rejection_from(rejection).ok()?)),
                 Pb::NotLeader(_) => None,
             },
@@ -65,19 +87,25 @@ impl Core {
     }
 
     /// Asked by another node: carried out here or not at all.
-    pub(crate) async fn transfer_forwarded(&self, question: pb::TransferRequest) -> pb::TransferResponse {
+    pub(crate) async fn transfer_forwarded(
+        &self,
+        question: pb::TransferRequest,
+    ) -> pb::TransferResponse {
         let to = (question.to != 0).then_some(question.to);
         let result = if self.metrics().current_leader == Some(self.identity.node_id) {
             let timeout = Duration::from_millis(question.timeout_ms).min(request::MAX_TIMEOUT);
             match transfer::lead(self, to, timeout).await {
-                Ok(Transferred { new_leader, took }) => {
-                    Pb::Done(pb::Transferred { new_leader, took_ms: u64::try_from(took.as_millis()).unwrap_or(u64::MAX) })
-                }
+                Ok(Transferred { new_leader, took }) => Pb::Done(pb::Transferred {
+                    new_leader,
+                    took_ms: u64::try_from(took.as_millis()).unwrap_or(u64::MAX),
+                }),
                 Err(rejection) => Pb::Rejected(request::rejection_to(rejection)),
             }
         } else {
             Pb::NotLeader(self.not_leader(String::new()))
         };
-        pb::TransferResponse { result: Some(result) }
+        pb::TransferResponse {
+            result: Some(result),
+        }
     }
 }

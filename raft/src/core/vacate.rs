@@ -17,9 +17,17 @@ impl Core {
     /// Asks all other members. If one does not answer, the database server tells the client that connections are left.
     pub(crate) async fn vacate_elsewhere(&self, database: &str) {
         let members = self.status().members;
-        let calls = members.iter().filter(|member| member.node_id != self.identity.node_id).map(|member| async move {
-            self.peers.internal(member.node_id, &member.raft_addr)?.vacate(pb::VacateRequest { database: database.into() }).await
-        });
+        let calls = members
+            .iter()
+            .filter(|member| member.node_id != self.identity.node_id)
+            .map(|member| async move {
+                self.peers
+                    .internal(member.node_id, &member.raft_addr)?
+                    .vacate(pb::VacateRequest {
+                        database: database.into(),
+                    })
+                    .await
+            });
         let _answers = tokio::time::timeout(DEADLINE, join_all(calls)).await;
     }
 }

@@ -33,13 +33,28 @@ impl Loss {
 
 /// Files are numbered as they are created.
 enum Event {
-    Write { file: usize, at: u64, bytes: Vec<u8> },
-    Size { file: usize, size: u64 },
-    Durable { file: usize },
+    Write {
+        file: usize,
+        at: u64,
+        bytes: Vec<u8>,
+    },
+    Size {
+        file: usize,
+        size: u64,
+    },
+    Durable {
+        file: usize,
+    },
     DirectoryDurable(PathBuf),
-    Create { file: usize, name: PathBuf },
+    Create {
+        file: usize,
+        name: PathBuf,
+    },
     Directory(PathBuf),
-    Rename { from: PathBuf, to: PathBuf },
+    Rename {
+        from: PathBuf,
+        to: PathBuf,
+    },
     Unlink(PathBuf),
     Acknowledged(u64),
 }
@@ -53,9 +68,16 @@ pub(super) struct Recording {
 pub(super) fn recorder(directory: &Path) -> PathBuf {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../chaos/power/recorder.c");
     let target = directory.join("recorder.so");
-    let compiled = Command::new("cc").args(["-shared", "-fPIC", "-O2", "-Wall", "-Werror", "-o"]).args([&target, &source]).output();
+    let compiled = Command::new("cc")
+        .args(["-shared", "-fPIC", "-O2", "-Wall", "-Werror", "-o"])
+        .args([&target, &source])
+        .output();
     let compiled = compiled.expect("cc is installed by deploy/test");
-    assert!(compiled.status.success(), "{}", String::from_utf8_lossy(&compiled.stderr));
+    assert!(
+        compiled.status.success(),
+        "{}",
+        String::from_utf8_lossy(&compiled.stderr)
+    );
     target
 }
 
@@ -63,16 +85,23 @@ impl Recording {
     /// Reads what the recorder wrote about `root`.
     pub(super) fn read(log: &Path, root: &Path) -> Self {
         let recorded = fs::read(log).unwrap();
-        let (mut rest, mut events, mut files, mut acks) = (&recorded[..], Vec::new(), HashMap::new(), None);
+        let (mut rest, mut events, mut files, mut acks) =
+            (&recorded[..], Vec::new(), HashMap::new(), None);
         let mut count = 0;
         while !rest.is_empty() {
             let (head, after) = rest.split_at(21);
-            let number = |range: std::ops::Range<usize>| u64::from_ne_bytes(head[range].try_into().unwrap());
+            let number =
+                |range: std::ops::Range<usize>| u64::from_ne_bytes(head[range].try_into().unwrap());
             let (inode, at) = (number(1..9), number(9..17));
             let length = u32::from_ne_bytes(head[17..21].try_into().unwrap()) as usize;
             let (bytes, after) = after.split_at(length);
             rest = after;
-            let name = |bytes: &[u8]| Path::new(std::str::from_utf8(bytes).unwrap()).strip_prefix(root).unwrap().to_owned();
+            let name = |bytes: &[u8]| {
+                Path::new(std::str::from_utf8(bytes).unwrap())
+                    .strip_prefix(root)
+                    .unwrap()
+                    .to_owned()
+            };
             let file = files.get(&inode).copied();
             let file_of = || file.expect("a file is created before it is written");
             events.push(match head[0] {
@@ -82,18 +111,33 @@ impl Recording {
                         acks = Some(count);
                     }
                     count += 1;
-                    Event::Create { file: count - 1, name: name(bytes) }
+                    Event::Create {
+                        file: count - 1,
+                        name: name(bytes),
+                    }
                 }
-                b'W' if file == acks => Event::Acknowledged(std::str::from_utf8(bytes).unwrap().trim().parse().unwrap()),
-                b'W' => Event::Write { file: file_of(), at, bytes: bytes.to_vec() },
-                b'T' => Event::Size { file: file_of(), size: at },
+                b'W' if file == acks => {
+                    Event::Acknowledged(std::str::from_utf8(bytes).unwrap().trim().parse().unwrap())
+                }
+                b'W' => Event::Write {
+                    file: file_of(),
+                    at,
+                    bytes: bytes.to_vec(),
+                },
+                b'T' => Event::Size {
+                    file: file_of(),
+                    size: at,
+                },
                 b'F' => Event::Durable { file: file_of() },
                 b'Y' => Event::DirectoryDurable(name(bytes)),
                 b'M' => Event::Directory(name(bytes)),
                 b'U' => Event::Unlink(name(bytes)),
                 b'R' => {
                     let zero = bytes.iter().position(|byte| *byte == 0).unwrap();
-                    Event::Rename { from: name(&bytes[..zero]), to: name(&bytes[zero + 1..]) }
+                    Event::Rename {
+                        from: name(&bytes[..zero]),
+                        to: name(&bytes[zero + 1..]),
+                    }
                 }
                 other => panic!("unknown record {other}"),
             });
@@ -109,13 +153,18 @@ impl Recording {
         };
         let deaf: Vec<usize> = self.events.iter().filter_map(created).collect();
         assert!(!deaf.is_empty(), "no file {suffix}");
-        self.events.retain(|event| !matches!(event, Event::Durable { file } if deaf.contains(file)));
+        self.events
+            .retain(|event| !matches!(event, Event::Durable { file } if deaf.contains(file)));
         self
     }
 
     /// A point after the first acknowledgement.
     pub(super) fn point(&self, dice: &mut SeededRandom) -> usize {
-        let first = self.events.iter().position(|event| matches!(event, Event::Acknowledged(_))).unwrap();
+        let first = self
+            .events
+            .iter()
+            .position(|event| matches!(event, Event::Acknowledged(_)))
+            .unwrap();
         first + 1 + dice.below((self.events.len() - first) as u64) as usize
     }
 
@@ -129,7 +178,13 @@ impl Recording {
     }
 
     /// Makes the directory as it could be when power is lost before the event `point`.
-    pub(super) fn lose_power(&self, point: usize, loss: Loss, dice: &mut SeededRandom, into: &Path) {
+    pub(super) fn lose_power(
+        &self,
+        point: usize,
+        loss: Loss,
+        dice: &mut SeededRandom,
+        into: &Path,
+    ) {
         let events = &self.events[..point];
         let (mut durable_files, mut durable_names) = (HashMap::new(), HashMap::new());
         for (position, event) in events.iter().enumerate() {
@@ -143,11 +198,18 @@ impl Recording {
         let mut disk = Disk::default();
         for (position, event) in events.iter().enumerate() {
             let durable = match event {
-                Event::Write { file, .. } | Event::Size { file, .. } => durable_files.get(file).is_some_and(|at| *at > position),
-                Event::Create { name, .. } | Event::Directory(name) | Event::Unlink(name) | Event::Rename { to: name, .. } => {
-                    durable_names.get(name.parent().unwrap()).is_some_and(|at| *at > position)
+                Event::Write { file, .. } | Event::Size { file, .. } => {
+                    durable_files.get(file).is_some_and(|at| *at > position)
                 }
-                Event::Durable { .. } | Event::DirectoryDurable(_) | Event::Acknowledged(_) => continue,
+                Event::Create { name, .. }
+                | Event::Directory(name)
+                | Event::Unlink(name)
+                | Event::Rename { to: name, .. } => durable_names
+                    .get(name.parent().unwrap())
+                    .is_some_and(|at| *at > position),
+                Event::Durable { .. } | Event::DirectoryDurable(_) | Event::Acknowledged(_) => {
+                    continue;
+                }
             };
             let is_name = !matches!(event, Event::Write { .. } | Event::Size { .. });
             let kept = match loss {
@@ -168,7 +230,8 @@ impl Recording {
                         Kept::Nothing
                     }
                 }
-                Loss::Random => [Kept::Whole, Kept::Nothing, Kept::Sectors][dice.below(if is_name { 2 } else { 3 }) as usize],
+                Loss::Random => [Kept::Whole, Kept::Nothing, Kept::Sectors]
+                    [dice.below(if is_name { 2 } else { 3 }) as usize],
             };
             disk.take(event, kept, dice);
         }
@@ -210,7 +273,10 @@ impl Disk {
             Event::Directory(name) if whole => drop(self.names.insert(name.clone(), None)),
             Event::Unlink(name) if whole => drop(self.names.remove(name)),
             Event::Rename { from, to } => {
-                let file = self.true_names.remove(from).expect("what is renamed has a name");
+                let file = self
+                    .true_names
+                    .remove(from)
+                    .expect("what is renamed has a name");
                 self.true_names.insert(to.clone(), file);
                 if whole {
                     self.names.remove(from);
@@ -223,7 +289,8 @@ impl Disk {
 
     fn write(&mut self, file: usize, at: u64, bytes: &[u8], kept: Kept, dice: &mut SeededRandom) {
         let content = &mut self.contents[file];
-        let (end, mut from, torn_at) = (at + bytes.len() as u64, at, dice.below(bytes.len() as u64));
+        let (end, mut from, torn_at) =
+            (at + bytes.len() as u64, at, dice.below(bytes.len() as u64));
         while from < end {
             let to = end.min(from / SECTOR * SECTOR + SECTOR);
             let here = match kept {
@@ -236,7 +303,8 @@ impl Disk {
                 if content.len() < to as usize {
                     content.resize(to as usize, 0);
                 }
-                content[from as usize..to as usize].copy_from_slice(&bytes[(from - at) as usize..(to - at) as usize]);
+                content[from as usize..to as usize]
+                    .copy_from_slice(&bytes[(from - at) as usize..(to - at) as usize]);
             }
             from = to;
         }
@@ -248,7 +316,9 @@ impl Disk {
             let path = root.join(name);
             match file {
                 None if path.parent().is_some_and(Path::exists) => fs::create_dir(path).unwrap(),
-                Some(file) if path.parent().is_some_and(Path::exists) => fs::write(path, &self.contents[*file]).unwrap(),
+                Some(file) if path.parent().is_some_and(Path::exists) => {
+                    fs::write(path, &self.contents[*file]).unwrap()
+                }
                 _ => {}
             }
         }

@@ -21,7 +21,12 @@ use std::{
 };
 
 /// Environment of a child: directory, log store, seed, number of operations.
-const CHILD: [&str; 4] = ["CRASH_DIRECTORY", "CRASH_STORE", "CRASH_SEED", "CRASH_OPERATIONS"];
+const CHILD: [&str; 4] = [
+    "CRASH_DIRECTORY",
+    "CRASH_STORE",
+    "CRASH_SEED",
+    "CRASH_OPERATIONS",
+];
 
 /// Numbers that follow from a seed (SplitMix64).
 #[derive(Clone)]
@@ -56,7 +61,11 @@ impl Orders {
         let [directory, store, seed, operations] = CHILD.map(|name| std::env::var(name).ok());
         Some(Self {
             directory: directory?.into(),
-            store: if store? == "Sled" { crate::LogStoreKind::Sled } else { crate::LogStoreKind::Sqlite },
+            store: if store? == "Sled" {
+                crate::LogStoreKind::Sled
+            } else {
+                crate::LogStoreKind::Sqlite
+            },
             seed: seed?.parse().ok()?,
             operations: operations?.parse().ok()?,
         })
@@ -64,8 +73,12 @@ impl Orders {
 
     /// Starts this test binary again to run one test of it, which is a child's work.
     fn start(&self, test: &str, environment: &[(&str, &str)]) -> Child {
-        let values =
-            [self.directory.display().to_string(), format!("{:?}", self.store), self.seed.to_string(), self.operations.to_string()];
+        let values = [
+            self.directory.display().to_string(),
+            format!("{:?}", self.store),
+            self.seed.to_string(),
+            self.operations.to_string(),
+        ];
         let log = File::create(self.directory.with_extension("output")).unwrap();
         Command::new(std::env::current_exe().unwrap())
             .args([test, "--exact", "--nocapture"])
@@ -93,10 +106,17 @@ impl Acks {
 
     /// All operations up to this one are acknowledged.
     fn say(&mut self, operations: u64) {
-        self.0.write_all(format!("{operations}\n").as_bytes()).unwrap();
+        self.0
+            .write_all(format!("{operations}\n").as_bytes())
+            .unwrap();
     }
 
     fn read(directory: &Path) -> Option<u64> {
-        fs::read_to_string(directory.join("acks")).ok()?.lines().last()?.parse().ok()
+        fs::read_to_string(directory.join("acks"))
+            .ok()?
+            .lines()
+            .last()?
+            .parse()
+            .ok()
     }
 }

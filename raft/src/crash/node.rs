@@ -51,8 +51,12 @@ fn options(directory: &Path, log_store: LogStoreKind) -> RaftOptions {
 }
 
 async fn start(options: &RaftOptions) -> Result<Consensus, String> {
-    let node = Consensus::start(options.clone(), Arc::new(AcceptAll)).await.map_err(|e| e.to_string())?;
-    node.barrier(ReadLevel::Linearizable, PATIENCE).await.map_err(|e| e.message)?;
+    let node = Consensus::start(options.clone(), Arc::new(AcceptAll))
+        .await
+        .map_err(|e| e.to_string())?;
+    node.barrier(ReadLevel::Linearizable, PATIENCE)
+        .await
+        .map_err(|e| e.message)?;
     Ok(node)
 }
 
@@ -75,9 +79,26 @@ async fn worker() {
             host(number),
             "x".repeat(2000)
         );
-        let op = Op::Sql { text: sql.clone(), params: Vec::new(), masked: sql };
-        let origin = Origin { actor: "admin".into(), channel: Channel::Internal, node: 1, client_addr: String::new() };
-        let request = Request { id: RequestId { client: [1; 16], seq: number }, origin, op, timeout: PATIENCE };
+        let op = Op::Sql {
+            text: sql.clone(),
+            params: Vec::new(),
+            masked: sql,
+        };
+        let origin = Origin {
+            actor: "admin".into(),
+            channel: Channel::Internal,
+            node: 1,
+            client_addr: String::new(),
+        };
+        let request = Request {
+            id: RequestId {
+                client: [1; 16],
+                seq: number,
+            },
+            origin,
+            op,
+            timeout: PATIENCE,
+        };
         let outcome = node.submit(request).await;
         assert!(matches!(outcome, Outcome::Committed(_)), "{outcome:?}");
         acks.say(number);
@@ -95,11 +116,21 @@ async fn snapshot_and_purge(node: &Consensus) {
     let (core, applied) = (node.core().clone(), node.status().applied_index);
     let work = async move {
         core.raft.trigger().snapshot().await.unwrap();
-        core.raft.wait(Some(PATIENCE)).metrics(|metrics| metrics.snapshot.is_some_and(|id| id.index >= applied), "snapshot").await.unwrap();
+        core.raft
+            .wait(Some(PATIENCE))
+            .metrics(
+                |metrics| metrics.snapshot.is_some_and(|id| id.index >= applied),
+                "snapshot",
+            )
+            .await
+            .unwrap();
         core.raft.trigger().purge_log(applied - 20).await.unwrap();
         core.raft
             .wait(Some(PATIENCE))
-            .metrics(|metrics| metrics.purged.is_some_and(|id| id.index >= applied - 20), "purged")
+            .metrics(
+                |metrics| metrics.purged.is_some_and(|id| id.index >= applied - 20),
+                "purged",
+            )
             .await
             .unwrap();
     };
@@ -109,17 +140,29 @@ async fn snapshot_and_purge(node: &Consensus) {
 /// `state.db` by itself may be older, but is whole; with the log, everything acknowledged is there once.
 async fn check(directory: &Path, store: LogStoreKind, acknowledged: u64) -> Result<(), String> {
     {
-        let state = StateMachine::open(&Layout::new(directory).state()).map_err(|e| e.to_string())?;
-        let integrity: String = state.on_writer(|rows| rows.query_row("PRAGMA integrity_check", [], |row| row.get(0))).unwrap();
+        let state =
+            StateMachine::open(&Layout::new(directory).state()).map_err(|e| e.to_string())?;
+        let integrity: String = state
+            .on_writer(|rows| rows.query_row("PRAGMA integrity_check", [], |row| row.get(0)))
+            .unwrap();
         if integrity != "ok" || !state.hashes_hold() {
-            return Err(format!("state.db at {}: integrity {integrity}, hashes or rows are wrong", state.applied().index));
+            return Err(format!(
+                "state.db at {}: integrity {integrity}, hashes or rows are wrong",
+                state.applied().index
+            ));
         }
     }
     let node = start(&options(directory, store)).await?;
     let hosts: Vec<String> = {
         let reader = node.reader().unwrap();
-        let mut statement = reader.prepare("SELECT hostname FROM mysql_servers ORDER BY comment, rowid").unwrap();
-        statement.query_map([], |row| row.get(0)).unwrap().collect::<Result<_, _>>().unwrap()
+        let mut statement = reader
+            .prepare("SELECT hostname FROM mysql_servers ORDER BY comment, rowid")
+            .unwrap();
+        statement
+            .query_map([], |row| row.get(0))
+            .unwrap()
+            .collect::<Result<_, _>>()
+            .unwrap()
     };
     let hashes = node.core().state.hashes_hold();
     node.shutdown().await;
@@ -129,11 +172,25 @@ async fn check(directory: &Path, store: LogStoreKind, acknowledged: u64) -> Resu
     let mut found = hosts;
     found.sort();
     expected.sort();
-    if found == expected && hashes { Ok(()) } else { Err(format!("{} rows after {acknowledged} acknowledged ones", found.len())) }
+    if found == expected && hashes {
+        Ok(())
+    } else {
+        Err(format!(
+            "{} rows after {acknowledged} acknowledged ones",
+            found.len()
+        ))
+    }
 }
 
-async fn failures(recording: &Arc<Recording>, store: LogStoreKind, loss: Loss, dice: &mut SeededRandom) -> Vec<String> {
-    let mut points: Vec<(usize, SeededRandom)> = (0..POINTS).map(|_| (recording.point(dice), SeededRandom(dice.next()))).collect();
+async fn failures(
+    recording: &Arc<Recording>,
+    store: LogStoreKind,
+    loss: Loss,
+    dice: &mut SeededRandom,
+) -> Vec<String> {
+    let mut points: Vec<(usize, SeededRandom)> = (0..POINTS)
+        .map(|_| (recording.point(dice), SeededRandom(dice.next())))
+        .collect();
     let mut failures = Vec::new();
     while !points.is_empty() {
         let some = points.split_off(points.len().saturating_sub(AT_ONCE));
@@ -143,21 +200,40 @@ async fn failures(recording: &Arc<Recording>, store: LogStoreKind, loss: Loss, d
             let checked = check(directory.path(), store, recording.acknowledged(point)).await;
             checked.map_err(|what| format!("{loss:?} at {point}: {what}"))
         });
-        failures.extend(futures::future::join_all(checks).await.into_iter().filter_map(Result::err));
+        failures.extend(
+            futures::future::join_all(checks)
+                .await
+                .into_iter()
+                .filter_map(Result::err),
+        );
     }
     failures
 }
 
 async fn the_node_survives(store: LogStoreKind) {
     let directory = tempfile::tempdir().unwrap();
-    let recording = Arc::new(record(directory.path(), "crash::node::worker", store, OPERATIONS));
+    let recording = Arc::new(record(
+        directory.path(),
+        "crash::node::worker",
+        store,
+        OPERATIONS,
+    ));
     let mut dice = SeededRandom(5);
     for loss in Loss::ALL {
-        assert_eq!(failures(&recording, store, loss, &mut dice).await, [""; 0], "{store:?}");
+        assert_eq!(
+            failures(&recording, store, loss, &mut dice).await,
+            [""; 0],
+            "{store:?}"
+        );
     }
     // A disk that ignores the flushes of `state.db` must be noticed, or this test sees nothing.
     let unsafe_state = Arc::new(Arc::into_inner(recording).unwrap().deaf("state.db"));
-    assert!(!failures(&unsafe_state, store, Loss::Random, &mut dice).await.is_empty(), "{store:?}: lost flushes went unnoticed");
+    assert!(
+        !failures(&unsafe_state, store, Loss::Random, &mut dice)
+            .await
+            .is_empty(),
+        "{store:?}: lost flushes went unnoticed"
+    );
 }
 
 #[tokio::test]

@@ -62,9 +62,22 @@ async fn judge(core: &Arc<Core>, at: u64, reason: &str) -> Result<(), String> {
         Ok(Err(e)) => return stop(core, &e.to_string()),
         Err(_) => return stop(core, "the tables could not be read"),
     };
-    let own = Testimony { index, root: root_of(&tables), tables };
-    let pending = format!("the tables of this node differ from another's at index {}, and the voters are being asked", own.index);
-    tracing::warn!(node = core.identity.node_id, index = own.index, root = format!("{:032x}", own.root), reason, "{pending}");
+    let own = Testimony {
+        index,
+        root: root_of(&tables),
+        tables,
+    };
+    let pending = format!(
+        "the tables of this node differ from another's at index {}, and the voters are being asked",
+        own.index
+    );
+    tracing::warn!(
+        node = core.identity.node_id,
+        index = own.index,
+        root = format!("{:032x}", own.root),
+        reason,
+        "{pending}"
+    );
     *core.divergence.shared.pending.lock() = Some(pending);
     let (verdict, contradictions) = ask(core, &own).await;
     let judged = carry_out(core, &own, verdict, &contradictions).await;
@@ -85,12 +98,22 @@ async fn ask(core: &Arc<Core>, own: &Testimony) -> (Verdict, Contradictions) {
         }
         let mut calls = JoinSet::new();
         for id in voters.into_iter().filter(|id| !roots.contains_key(id)) {
-            let Some(address) = membership.get_node(&id).map(|node| node.raft_addr.clone()) else { continue };
-            let (core, question) = (core.clone(), pb::TablesAt { index: own.index, root: own.root.to_be_bytes().to_vec().into() });
+            let Some(address) = membership.get_node(&id).map(|node| node.raft_addr.clone()) else {
+                continue;
+            };
+            let (core, question) = (
+                core.clone(),
+                pb::TablesAt {
+                    index: own.index,
+                    root: own.root.to_be_bytes().to_vec().into(),
+                },
+            );
             calls.spawn(async move { (id, question_to(&core, id, &address, question).await) });
         }
         while let Some(answered) = calls.join_next().await {
-            let Ok((id, Some((root, tables)))) = answered else { continue };
+            let Ok((id, Some((root, tables)))) = answered else {
+                continue;
+            };
             roots.insert(id, root);
             if root != own.root {
                 contradictions.insert(id, tables);
@@ -107,35 +130,85 @@ async fn ask(core: &Arc<Core>, own: &Testimony) -> (Verdict, Contradictions) {
     }
 }
 
-async fn question_to(core: &Core, id: u64, address: &str, question: pb::TablesAt) -> Option<(u128, Tables)> {
+async fn question_to(
+    core: &Core,
+    id: u64,
+    address: &str,
+    question: pb::TablesAt,
+) -> Option<(u128, Tables)> {
     let mut client = core.peers.internal(id, address).ok()?;
-    let answer = tokio::time::timeout(ROUND, client.compare_tables(question)).await.ok()?.ok()?.into_inner();
+    let answer = tokio::time::timeout(ROUND, client.compare_tables(question))
+        .await
+        .ok()?
+        .ok()?
+        .into_inner();
     Some((root_from(&answer.root)?, tables_from(answer.tables)))
 }
 
-async fn carry_out(core: &Arc<Core>, own: &Testimony, verdict: Verdict, contradictions: &Contradictions) -> Result<(), String> {
+async fn carry_out(
+    core: &Arc<Core>,
+    own: &Testimony,
+    verdict: Verdict,
+    contradictions: &Contradictions,
+) -> Result<(), String> {
     for (id, tables) in contradictions {
         let differences = differences(&own.tables, "here", tables, &format!("on node {id}"));
-        tracing::error!(node = core.identity.node_id, peer = id, index = own.index, differences, "tables differ");
+        tracing::error!(
+            node = core.identity.node_id,
+            peer = id,
+            index = own.index,
+            differences,
+            "tables differ"
+        );
     }
-    let named = contradictions.iter().next().map(|(id, tables)| differences(&own.tables, "here", tables, &format!("on node {id}")));
+    let named = contradictions
+        .iter()
+        .next()
+        .map(|(id, tables)| differences(&own.tables, "here", tables, &format!("on node {id}")));
     let named = named.unwrap_or_else(|| "no voter could say what it has".into());
     match verdict {
         Verdict::Right => {
-            tracing::warn!(node = core.identity.node_id, index = own.index, "the majority of voters has the tables of this node");
-            *core.divergence.shared.dismissed.lock() = contradictions.values().next().map(|tables| (own.index, root_of(tables)));
+            tracing::warn!(
+                node = core.identity.node_id,
+                index = own.index,
+                "the majority of voters has the tables of this node"
+            );
+            *core.divergence.shared.dismissed.lock() = contradictions
+                .values()
+                .next()
+                .map(|tables| (own.index, root_of(tables)));
             Ok(())
         }
         Verdict::NoMajority => {
-            core.divergence.shared.confirmed.store(true, Ordering::Relaxed);
-            stop(core, &format!("configuration diverged at index {}, and no majority of voters agrees: {named}", own.index))
+            core.divergence
+                .shared
+                .confirmed
+                .store(true, Ordering::Relaxed);
+            stop(
+                core,
+                &format!(
+                    "configuration diverged at index {}, and no majority of voters agrees: {named}",
+                    own.index
+                ),
+            )
         }
         Verdict::Wrong(_) => {
-            core.divergence.shared.confirmed.store(true, Ordering::Relaxed);
-            let reason = format!("configuration diverged: a majority of voters has other tables at index {}: {named}", own.index);
+            core.divergence
+                .shared
+                .confirmed
+                .store(true, Ordering::Relaxed);
+            let reason = format!(
+                "configuration diverged: a majority of voters has other tables at index {}: {named}",
+                own.index
+            );
             let stopped = stop(core, &reason);
             keep_copy(core, own.index).await;
-            let others = core.metrics().membership_config.voter_ids().filter(|id| *id != core.identity.node_id).count();
+            let others = core
+                .metrics()
+                .membership_config
+                .voter_ids()
+                .filter(|id| *id != core.identity.node_id)
+                .count();
             if others > 1 {
                 core.divergence.leave(EXIT_DIVERGED, reason);
             }
@@ -155,8 +228,12 @@ async fn keep_copy(core: &Arc<Core>, index: u64) {
     let (state, file) = (core.state.clone(), copy_name(core.state.path(), index));
     let copied = tokio::task::spawn_blocking(move || state.copy_to(&file).map(|()| file)).await;
     match copied {
-        Ok(Ok(file)) => tracing::error!(file = %file.display(), "a copy of the tables is kept; this node must be replaced"),
-        Ok(Err(StorageError::Sqlite(e))) => tracing::error!(error = %e, "no copy of the tables could be kept"),
+        Ok(Ok(file)) => {
+            tracing::error!(file = %file.display(), "a copy of the tables is kept; this node must be replaced")
+        }
+        Ok(Err(StorageError::Sqlite(e))) => {
+            tracing::error!(error = %e, "no copy of the tables could be kept")
+        }
         Ok(Err(e)) => tracing::error!(error = %e, "no copy of the tables could be kept"),
         Err(_) => tracing::error!("no copy of the tables could be kept"),
     }
@@ -164,17 +241,26 @@ async fn keep_copy(core: &Arc<Core>, index: u64) {
 
 /// What this node says when a peer asks; a peer with another root makes this node ask, too.
 pub(crate) fn answer(core: &Core, peer: u64, question: &pb::TablesAt) -> pb::TablesAtAnswer {
-    let (Some(theirs), Some(own)) = (root_from(&question.root), core.state.root_at(question.index)) else {
+    let (Some(theirs), Some(own)) = (
+        root_from(&question.root),
+        core.state.root_at(question.index),
+    ) else {
         return pb::TablesAtAnswer::default();
     };
     if own == theirs {
-        return pb::TablesAtAnswer { root: question.root.clone(), tables: Vec::new() };
+        return pb::TablesAtAnswer {
+            root: question.root.clone(),
+            tables: Vec::new(),
+        };
     }
     if core.stopped.borrow().is_none() {
         core.divergence.reported(question.index, theirs, peer);
     }
     let tables = core.state.tables_at(question.index).unwrap_or_default();
-    pb::TablesAtAnswer { root: own.to_be_bytes().to_vec().into(), tables: tables_to(tables) }
+    pb::TablesAtAnswer {
+        root: own.to_be_bytes().to_vec().into(),
+        tables: tables_to(tables),
+    }
 }
 
 fn root_from(bytes: &[u8]) -> Option<u128> {
@@ -182,20 +268,25 @@ fn root_from(bytes: &[u8]) -> Option<u128> {
 }
 
 fn tables_to(tables: Tables) -> Vec<pb::TableHash> {
-    let part = |((layer, module, table), value): ((String, String, String), TableHash)| pb::TableHash {
-        layer,
-        module,
-        table,
-        rows: value.rows,
-        hash: value.hash.to_be_bytes().to_vec().into(),
-        counter: value.autoincrement,
-    };
+    let part =
+        |((layer, module, table), value): ((String, String, String), TableHash)| pb::TableHash {
+            layer,
+            module,
+            table,
+            rows: value.rows,
+            hash: value.hash.to_be_bytes().to_vec().into(),
+            counter: value.autoincrement,
+        };
     tables.into_iter().map(part).collect()
 }
 
 fn tables_from(parts: Vec<pb::TableHash>) -> Tables {
     let part = |part: pb::TableHash| {
-        let value = TableHash { rows: part.rows, hash: root_from(&part.hash)?, autoincrement: part.counter };
+        let value = TableHash {
+            rows: part.rows,
+            hash: root_from(&part.hash)?,
+            autoincrement: part.counter,
+        };
         Some(((part.layer, part.module, part.table), value))
     };
     parts.into_iter().take(MAX_PARTS).filter_map(part).collect()
@@ -208,11 +299,18 @@ mod tests {
     #[test]
     fn hashes_survive_the_wire() {
         let key = |table: &str| ("memory".to_owned(), "M".to_owned(), table.to_owned());
-        let value = TableHash { rows: -1, hash: u128::MAX - 5, autoincrement: 9 };
+        let value = TableHash {
+            rows: -1,
+            hash: u128::MAX - 5,
+            autoincrement: 9,
+        };
         let tables = Tables::from([(key("a"), value), (key("b"), TableHash::default())]);
         assert_eq!(tables_from(tables_to(tables.clone())), tables);
         assert_eq!(root_from(&[0; 15]), None);
-        let damaged = pb::TableHash { hash: vec![1; 3].into(), ..pb::TableHash::default() };
+        let damaged = pb::TableHash {
+            hash: vec![1; 3].into(),
+            ..pb::TableHash::default()
+        };
         assert!(tables_from(vec![damaged]).is_empty());
     }
 }

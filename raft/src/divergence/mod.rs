@@ -75,14 +75,27 @@ impl Divergence {
     /// The receiver is for [`run`].
     pub(crate) fn new() -> (Self, mpsc::Receiver<Doubt>) {
         let (doubts, waiting) = mpsc::channel(WAITING);
-        (Self { doubts, shared: Arc::default() }, waiting)
+        (
+            Self {
+                doubts,
+                shared: Arc::default(),
+            },
+            waiting,
+        )
     }
 
     /// An entry contradicts this node's tables at `at`: waits for the verdict. An error is why this node must not go on.
     pub(crate) async fn judge(&self, at: u64, reason: String) -> Result<(), String> {
         let (reply, verdict) = oneshot::channel();
         let ended = || "consensus has ended".to_owned();
-        self.doubts.send(Doubt { at, reason, reply: Some(reply) }).await.map_err(|_| ended())?;
+        self.doubts
+            .send(Doubt {
+                at,
+                reason,
+                reply: Some(reply),
+            })
+            .await
+            .map_err(|_| ended())?;
         verdict.await.map_err(|_| ended())?
     }
 
@@ -93,7 +106,11 @@ impl Divergence {
         }
         let reason = format!("node {peer} reports the root {root:032x} at index {at}");
         // Full: the sender asks again until it has a verdict.
-        let _ = self.doubts.try_send(Doubt { at, reason, reply: None });
+        let _ = self.doubts.try_send(Doubt {
+            at,
+            reason,
+            reply: None,
+        });
     }
 
     /// Why nothing here can be called current just now.
@@ -130,8 +147,11 @@ const DIVERGED: &str = "state.db.diverged-";
 
 /// A node that a majority has contradicted does not come back with the same tables: it is replaced.
 pub(crate) fn refuse_contradicted(directory: &Path, node_id: u64) -> Result<(), StartError> {
-    let entries = std::fs::read_dir(directory).map_err(|e| StartError::Storage(format!("{}: {e}", directory.display())))?;
-    let found = entries.flatten().find(|entry| entry.file_name().to_string_lossy().starts_with(DIVERGED));
+    let entries = std::fs::read_dir(directory)
+        .map_err(|e| StartError::Storage(format!("{}: {e}", directory.display())))?;
+    let found = entries
+        .flatten()
+        .find(|entry| entry.file_name().to_string_lossy().starts_with(DIVERGED));
     match found {
         None => Ok(()),
         Some(entry) => Err(StartError::Diverged(format!(

@@ -24,17 +24,31 @@ impl Consensus {
     /// How much longer than a small change `op` may take, by its own size and by that of the tables. Zero for usual sizes.
     pub fn extra_time(&self, op: &Op) -> Duration {
         let bytes = match op {
-            Op::Sql { text, params, .. } => text.len() + params.iter().map(Value::size).sum::<usize>(),
+            Op::Sql { text, params, .. } => {
+                text.len() + params.iter().map(Value::size).sum::<usize>()
+            }
             Op::Commit(commit) => commit.len(),
             _ => 0,
         };
-        Duration::from_secs(self.inner.core.state.rows() / ROWS_PER_SECOND + bytes as u64 / BYTES_PER_SECOND).min(MAX_TIMEOUT)
+        Duration::from_secs(
+            self.inner.core.state.rows() / ROWS_PER_SECOND + bytes as u64 / BYTES_PER_SECOND,
+        )
+        .min(MAX_TIMEOUT)
     }
 
     /// Waits until the entry at `index` is in force on all members. Returns the ids of those that did not confirm it in time.
     pub async fn wait_for_members(&self, index: u64, timeout: Duration) -> Vec<u64> {
         let core = self.inner.core.clone();
-        let missing = self.inner.handle.spawn(async move { core.wait_for_members(index, timeout).await });
-        missing.await.unwrap_or_else(|_| self.status().members.iter().map(|member| member.node_id).collect())
+        let missing = self
+            .inner
+            .handle
+            .spawn(async move { core.wait_for_members(index, timeout).await });
+        missing.await.unwrap_or_else(|_| {
+            self.status()
+                .members
+                .iter()
+                .map(|member| member.node_id)
+                .collect()
+        })
     }
 }

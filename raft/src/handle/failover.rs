@@ -28,14 +28,25 @@ impl Consensus {
     /// `Refused` if a lock has a higher token than `expected_token`.
     pub async fn acquire_locks(&self, expected_token: u64) -> Result<u64, ProposalError> {
         let node_id = self.inner.core.identity.node_id;
-        self.propose_here(String::new(), Op::LockAcquire(pb::LockAcquire { node_id, expected_token })).await
+        self.propose_here(
+            String::new(),
+            Op::LockAcquire(pb::LockAcquire {
+                node_id,
+                expected_token,
+            }),
+        )
+        .await
     }
 
     /// On the leader: commits a decision. It is never forwarded or sent again. Dropping the future does not undo it.
     ///
     /// # Errors
     /// It is not known to be in the log. A decision that the log rejected has a receipt.
-    pub async fn decide(&self, actor: String, decision: pb::Decision) -> Result<Receipt, ProposalError> {
+    pub async fn decide(
+        &self,
+        actor: String,
+        decision: pb::Decision,
+    ) -> Result<Receipt, ProposalError> {
         let id = decision.id.clone();
         self.propose_here(actor, Op::Decision(decision)).await?;
         self.receipt(&id).ok_or(ProposalError::Unknown)
@@ -43,14 +54,27 @@ impl Consensus {
 
     /// What this node's audit says of the decision with this id.
     pub fn receipt(&self, id: &str) -> Option<Receipt> {
-        let found = self.inner.core.query(|connection| failover::receipt(connection, id));
-        found.inspect_err(|error| tracing::error!(%error, "failover_decisions cannot be read")).ok()?
+        let found = self
+            .inner
+            .core
+            .query(|connection| failover::receipt(connection, id));
+        found
+            .inspect_err(|error| tracing::error!(%error, "failover_decisions cannot be read"))
+            .ok()?
     }
 
     /// Calls the [`FailoverHandler`] of another member; `None` = no answer within `timeout`.
     pub async fn call_failover(&self, node: u64, body: Bytes, timeout: Duration) -> Option<Bytes> {
         let core = self.inner.core.clone();
-        self.inner.handle.spawn(async move { tokio::time::timeout(timeout, core.call_failover(node, body)).await.ok()? }).await.ok()?
+        self.inner
+            .handle
+            .spawn(async move {
+                tokio::time::timeout(timeout, core.call_failover(node, body))
+                    .await
+                    .ok()?
+            })
+            .await
+            .ok()?
     }
 
     /// Says who answers such calls here. The first call counts.
@@ -60,6 +84,10 @@ impl Consensus {
 
     async fn propose_here(&self, actor: String, op: Op) -> Result<u64, ProposalError> {
         let core = self.inner.core.clone();
-        self.inner.handle.spawn(async move { core.propose_here(actor, op).await }).await.unwrap_or(Err(ProposalError::Unknown))
+        self.inner
+            .handle
+            .spawn(async move { core.propose_here(actor, op).await })
+            .await
+            .unwrap_or(Err(ProposalError::Unknown))
     }
 }

@@ -17,7 +17,10 @@ impl Consensus {
     /// Storage fails, or the rows do not have their hashes.
     pub fn backup(&self) -> Result<File, StartError> {
         let core = &self.inner.core;
-        backup::unnamed(&core.state, &core.snapshots.scratch_file().map_err(StartError::storage)?)
+        backup::unnamed(
+            &core.state,
+            &core.snapshots.scratch_file().map_err(StartError::storage)?,
+        )
     }
 
     /// Reads `ca.pem`, `peer-cert.pem` and `peer-key.pem` again.
@@ -34,7 +37,14 @@ impl Consensus {
     /// As [`Self::submit`], or a member does not answer. The node has a key that all accept in any case.
     pub async fn rotate_peer_key(&self, origin: Origin) -> Result<u64, Rejection> {
         let core = self.inner.core.clone();
-        let done = self.inner.handle.spawn(async move { rotation::rotate(&core, origin).await });
-        done.await.unwrap_or_else(|_| Err(Rejection::read_only("configuration is read-only: consensus has ended")))
+        let done = self
+            .inner
+            .handle
+            .spawn(async move { rotation::rotate(&core, origin).await });
+        done.await.unwrap_or_else(|_| {
+            Err(Rejection::read_only(
+                "configuration is read-only: consensus has ended",
+            ))
+        })
     }
 }

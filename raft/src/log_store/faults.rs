@@ -19,7 +19,10 @@ const ENABLED: &str = "QUORUMSQL_STORAGE_FAULTS";
 /// The backend, with faults if this process is under test.
 pub(super) fn wrap(backend: Box<dyn Backend>, directory: &Path) -> Box<dyn Backend> {
     if cfg!(test) || std::env::var_os(ENABLED).is_some() {
-        return Box::new(Faulty { backend, control: directory.join("fault") });
+        return Box::new(Faulty {
+            backend,
+            control: directory.join("fault"),
+        });
     }
     backend
 }
@@ -33,10 +36,18 @@ impl Faulty {
     fn fail(&self) -> io::Result<()> {
         let begin = Instant::now();
         loop {
-            let Ok(text) = fs::read_to_string(&self.control) else { return Ok(()) };
-            match text.trim().split_once(' ').map(|(fault, value)| (fault, value.parse())) {
+            let Ok(text) = fs::read_to_string(&self.control) else {
+                return Ok(());
+            };
+            match text
+                .trim()
+                .split_once(' ')
+                .map(|(fault, value)| (fault, value.parse()))
+            {
                 Some(("errno", Ok(code))) => return Err(io::Error::from_raw_os_error(code)),
-                Some(("delay", Ok(ms))) if begin.elapsed() < Duration::from_millis(ms.unsigned_abs().into()) => {
+                Some(("delay", Ok(ms)))
+                    if begin.elapsed() < Duration::from_millis(ms.unsigned_abs().into()) =>
+                {
                     thread::sleep(Duration::from_millis(10)); // a part of the delay
                 }
                 _ => return Ok(()),

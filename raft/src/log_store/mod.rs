@@ -85,23 +85,40 @@ struct SharedLog {
 
 impl LogStore {
     /// Opens the log under `raft/`, verifying every entry (S8), or makes it. `owner` must equal what an earlier open wrote.
-    pub(crate) fn open(directory: &Path, kind: LogStoreKind, owner: &str) -> Result<Self, StartError> {
+    pub(crate) fn open(
+        directory: &Path,
+        kind: LogStoreKind,
+        owner: &str,
+    ) -> Result<Self, StartError> {
         let path = place(directory, kind)?;
         let start = |backend| {
-            let backend = witnessed(backend, directory)?.ok_or_else(|| storage(damaged("it has lost its end")))?;
+            let backend = witnessed(backend, directory)?
+                .ok_or_else(|| storage(damaged("it has lost its end")))?;
             Self::recover(backend, owner, WriterLoop::spawn)
         };
-        open_backend(&path, kind).and_then(start).map_err(|error| at(&path, error))
+        open_backend(&path, kind)
+            .and_then(start)
+            .map_err(|error| at(&path, error))
     }
 
     /// The same for a node that has had a log; `None` = it is gone, blank or cut short. It stays so: with a new one, the node would
     /// vote as if it had never acknowledged anything.
-    pub(crate) fn reopen(directory: &Path, kind: LogStoreKind, owner: &str) -> Result<Option<Self>, StartError> {
-        Self::open_existing(directory, kind, owner, |backend| witnessed(backend, directory))
+    pub(crate) fn reopen(
+        directory: &Path,
+        kind: LogStoreKind,
+        owner: &str,
+    ) -> Result<Option<Self>, StartError> {
+        Self::open_existing(directory, kind, owner, |backend| {
+            witnessed(backend, directory)
+        })
     }
 
     /// As [`Self::reopen`], only to be read: also what is left of a log that was cut short.
-    pub(crate) fn salvage(directory: &Path, kind: LogStoreKind, owner: &str) -> Result<Option<Self>, StartError> {
+    pub(crate) fn salvage(
+        directory: &Path,
+        kind: LogStoreKind,
+        owner: &str,
+    ) -> Result<Option<Self>, StartError> {
         Self::open_existing(directory, kind, owner, |backend| Ok(Some(backend)))
     }
 
@@ -116,11 +133,17 @@ impl LogStore {
             return Ok(None);
         }
         let start = |backend| {
-            let Some(mut backend) = admit(backend)? else { return Ok(None) };
+            let Some(mut backend) = admit(backend)? else {
+                return Ok(None);
+            };
             let format = backend.meta(MetaKey::Format).map_err(storage)?;
-            format.map(|_| Self::recover(backend, owner, WriterLoop::spawn)).transpose()
+            format
+                .map(|_| Self::recover(backend, owner, WriterLoop::spawn))
+                .transpose()
         };
-        open_backend(&path, kind).and_then(start).map_err(|error| at(&path, error))
+        open_backend(&path, kind)
+            .and_then(start)
+            .map_err(|error| at(&path, error))
     }
 
     /// Reads what `backend` holds; `run` makes the writer's loop run.
@@ -131,17 +154,27 @@ impl LogStore {
     ) -> Result<Self, StartError> {
         check_owner(backend.as_mut(), owner)?;
         let mut state = LogTail::default();
-        state.vote = read_meta::<pb::Vote>(backend.as_mut(), MetaKey::Vote)?.map(|vote| convert::vote_from(&vote));
-        state.purged = read_meta::<pb::LogId>(backend.as_mut(), MetaKey::Purged)?.map(|id| convert::log_id_from(&id));
-        state.committed = read_meta::<pb::LogId>(backend.as_mut(), MetaKey::Committed)?.map(|id| convert::log_id_from(&id));
+        state.vote = read_meta::<pb::Vote>(backend.as_mut(), MetaKey::Vote)?
+            .map(|vote| convert::vote_from(&vote));
+        state.purged = read_meta::<pb::LogId>(backend.as_mut(), MetaKey::Purged)?
+            .map(|id| convert::log_id_from(&id));
+        state.committed = read_meta::<pb::LogId>(backend.as_mut(), MetaKey::Committed)?
+            .map(|id| convert::log_id_from(&id));
         state.last = state.purged;
         load_entries(backend.as_mut(), &mut state)?;
         let flushed_below = state.end();
         let older = Mutex::new(Some(backend.reader()));
         let (writer, writes) = Writer::new(backend, flushed_below);
         run(writes).map_err(storage)?;
-        let shared = SharedLog { state: Mutex::new(state), older, progress: writer.progress() };
-        Ok(Self { shared: Arc::new(shared), writer })
+        let shared = SharedLog {
+            state: Mutex::new(state),
+            older,
+            progress: writer.progress(),
+        };
+        Ok(Self {
+            shared: Arc::new(shared),
+            writer,
+        })
     }
 
     /// How far the log is durable, for R2 and for the supervisor.
@@ -182,7 +215,11 @@ impl LogStore {
 
     /// The term of the last vote; 0 = there was none.
     pub(crate) fn term(&self) -> u64 {
-        self.shared.state.lock().vote.map_or(0, |vote| vote.leader_id.term)
+        self.shared
+            .state
+            .lock()
+            .vote
+            .map_or(0, |vote| vote.leader_id.term)
     }
 
     /// Waits until everything is durable and ends the writer.
@@ -197,24 +234,41 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, io::Error> {
         let state = self.shared.state.lock();
-        Ok(LogState { last_purged_log_id: state.purged, last_log_id: state.last })
+        Ok(LogState {
+            last_purged_log_id: state.purged,
+            last_log_id: state.last,
+        })
     }
 
     async fn get_log_reader(&mut self) -> LogReader {
-        LogReader { shared: self.shared.clone() }
+        LogReader {
+            shared: self.shared.clone(),
+        }
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         let value = convert::vote_to(vote).encode_to_vec();
-        self.writer.call(|done| WriterCommand::Meta { key: MetaKey::Vote, value, done }).await?;
+        self.writer
+            .call(|done| WriterCommand::Meta {
+                key: MetaKey::Vote,
+                value,
+                done,
+            })
+            .await?;
         self.shared.state.lock().vote = Some(*vote);
         Ok(())
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
-        let Some(committed) = committed else { return Ok(()) };
+        let Some(committed) = committed else {
+            return Ok(());
+        };
         self.shared.state.lock().committed = Some(committed);
-        self.writer.send(WriterCommand::Committed { value: convert::log_id_to(&committed).encode_to_vec() }).await
+        self.writer
+            .send(WriterCommand::Committed {
+                value: convert::log_id_to(&committed).encode_to_vec(),
+            })
+            .await
     }
 
     /// Never beyond what the log holds (R3): the mark is not flushed with the entries that it names.
@@ -223,7 +277,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(state.committed.min(state.last))
     }
 
-    async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> Result<(), io::Error>
+    async fn append<I>(
+        &mut self,
+        entries: I,
+        callback: IOFlushed<TypeConfig>,
+    ) -> Result<(), io::Error>
     where
         I: IntoIterator<Item = Entry> + Send,
         I::IntoIter: Send,
@@ -237,7 +295,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             callback.io_completed(Ok(()));
             return Ok(());
         };
-        let room = self.writer.room(entries.iter().map(|(_, bytes)| bytes.len()).sum()).await?;
+        let room = self
+            .writer
+            .room(entries.iter().map(|(_, bytes)| bytes.len()).sum())
+            .await?;
         let mut rows = Vec::with_capacity(entries.len());
         {
             let mut state = self.shared.state.lock();
@@ -248,24 +309,42 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             let flushed_below = self.shared.progress.borrow().flushed_below;
             state.evict(flushed_below);
         }
-        self.writer.send(WriterCommand::Append { entries: rows, last, callback, room }).await
+        self.writer
+            .send(WriterCommand::Append {
+                entries: rows,
+                last,
+                callback,
+                room,
+            })
+            .await
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
         let after = last_log_id.map(|id| id.index);
         self.shared.state.lock().truncate(last_log_id);
-        self.writer.call(|done| WriterCommand::Truncate { after, done }).await
+        self.writer
+            .call(|done| WriterCommand::Truncate { after, done })
+            .await
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
         let mark = convert::log_id_to(&log_id).encode_to_vec();
         self.shared.state.lock().purge(log_id);
-        self.writer.call(|done| WriterCommand::Purge { mark, index: log_id.index, done }).await
+        self.writer
+            .call(|done| WriterCommand::Purge {
+                mark,
+                index: log_id.index,
+                done,
+            })
+            .await
     }
 }
 
 impl RaftLogReader<TypeConfig> for LogReader {
-    async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + Send>(&mut self, range: RB) -> Result<Vec<Entry>, io::Error> {
+    async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + Send>(
+        &mut self,
+        range: RB,
+    ) -> Result<Vec<Entry>, io::Error> {
         self.read(bounds(&range), usize::MAX).await
     }
 
@@ -273,7 +352,11 @@ impl RaftLogReader<TypeConfig> for LogReader {
         Ok(self.shared.state.lock().vote)
     }
 
-    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
+    async fn limited_get_log_entries(
+        &mut self,
+        start: u64,
+        end: u64,
+    ) -> Result<Vec<Entry>, io::Error> {
         self.read(start..end, READ_BYTES).await
     }
 }
@@ -284,26 +367,47 @@ impl LogReader {
         let (older, newer) = {
             let state = self.shared.state.lock();
             let range = wanted.start.max(state.first())..wanted.end.min(state.end());
-            let boundary = state.tail_start().clamp(range.start, range.end.max(range.start));
-            (range.start..boundary, state.take(boundary..range.end, max_bytes))
+            let boundary = state
+                .tail_start()
+                .clamp(range.start, range.end.max(range.start));
+            (
+                range.start..boundary,
+                state.take(boundary..range.end, max_bytes),
+            )
         };
         if older.is_empty() {
             return Ok(newer);
         }
-        let reader = self.shared.older.lock().clone().ok_or_else(|| io::Error::other("the log is closed"))?;
-        let (mut entries, complete) = blocking::run(move || read_older(reader.as_ref(), older, max_bytes)).await??;
+        let reader = self
+            .shared
+            .older
+            .lock()
+            .clone()
+            .ok_or_else(|| io::Error::other("the log is closed"))?;
+        let (mut entries, complete) =
+            blocking::run(move || read_older(reader.as_ref(), older, max_bytes)).await??;
         if complete && max_bytes == usize::MAX {
             entries.extend(newer);
         }
-        match entries.windows(2).find(|pair| pair[0].log_id.index + 1 != pair[1].log_id.index) {
-            Some(pair) => Err(damaged(format!("no entry after index {}", pair[0].log_id.index))),
+        match entries
+            .windows(2)
+            .find(|pair| pair[0].log_id.index + 1 != pair[1].log_id.index)
+        {
+            Some(pair) => Err(damaged(format!(
+                "no entry after index {}",
+                pair[0].log_id.index
+            ))),
             None => Ok(entries),
         }
     }
 }
 
 /// Entries from the backend, in steps, until the limit; `true` = the whole range.
-fn read_older(reader: &dyn BackendReader, range: Range<u64>, max_bytes: usize) -> io::Result<(Vec<Entry>, bool)> {
+fn read_older(
+    reader: &dyn BackendReader,
+    range: Range<u64>,
+    max_bytes: usize,
+) -> io::Result<(Vec<Entry>, bool)> {
     const STEP: u64 = 256;
     let (mut entries, mut size, mut from) = (Vec::new(), 0, range.start);
     while from < range.end {
@@ -323,7 +427,11 @@ fn read_older(reader: &dyn BackendReader, range: Range<u64>, max_bytes: usize) -
 fn decode_entry(bytes: &[u8], index: u64) -> Result<Entry, String> {
     let entry = pb::Entry::decode(bytes).map_err(|e| e.to_string())?;
     let entry = convert::entry_from(entry).map_err(|e| e.to_string())?;
-    if entry.log_id.index == index { Ok(entry) } else { Err(format!("holds entry {}", entry.log_id.index)) }
+    if entry.log_id.index == index {
+        Ok(entry)
+    } else {
+        Err(format!("holds entry {}", entry.log_id.index))
+    }
 }
 
 fn bounds(range: &impl RangeBounds<u64>) -> Range<u64> {
@@ -340,9 +448,16 @@ fn bounds(range: &impl RangeBounds<u64>) -> Range<u64> {
     start..end
 }
 
-fn read_meta<M: Message + Default>(backend: &mut dyn Backend, key: MetaKey) -> Result<Option<M>, StartError> {
-    let Some(bytes) = backend.meta(key).map_err(storage)? else { return Ok(None) };
-    M::decode(&bytes[..]).map(Some).map_err(|e| StartError::Storage(format!("raft log, {}: {e}", key.name())))
+fn read_meta<M: Message + Default>(
+    backend: &mut dyn Backend,
+    key: MetaKey,
+) -> Result<Option<M>, StartError> {
+    let Some(bytes) = backend.meta(key).map_err(storage)? else {
+        return Ok(None);
+    };
+    M::decode(&bytes[..])
+        .map(Some)
+        .map_err(|e| StartError::Storage(format!("raft log, {}: {e}", key.name())))
 }
 
 /// Reads every entry after the purged mark, keeping the newest in memory. Only the last one may be damaged: its write was under way
@@ -360,10 +475,17 @@ fn load_entries(backend: &mut dyn Backend, state: &mut LogTail) -> Result<(), St
         }
         if wrong.is_some() || row.index != index {
             // Something follows what is damaged or missing.
-            refused = Some(wrong.take().unwrap_or_else(|| (index, "missing".to_owned())));
+            refused = Some(
+                wrong
+                    .take()
+                    .unwrap_or_else(|| (index, "missing".to_owned())),
+            );
             return;
         }
-        match row.bytes.and_then(|bytes| decode_entry(&bytes, index).map(|entry| (entry, bytes.len()))) {
+        match row
+            .bytes
+            .and_then(|bytes| decode_entry(&bytes, index).map(|entry| (entry, bytes.len())))
+        {
             Ok((entry, bytes)) => {
                 state.push(entry, bytes);
                 state.evict(u64::MAX);
@@ -377,8 +499,15 @@ fn load_entries(backend: &mut dyn Backend, state: &mut LogTail) -> Result<(), St
         return Err(StartError::LogDamaged { index, reason });
     }
     if let Some((index, reason)) = wrong {
-        tracing::warn!(index, reason, "raft log: the last entry is incomplete and removed");
-        backend.truncate_after(index.checked_sub(1)).and_then(|()| backend.sync()).map_err(storage)?;
+        tracing::warn!(
+            index,
+            reason,
+            "raft log: the last entry is incomplete and removed"
+        );
+        backend
+            .truncate_after(index.checked_sub(1))
+            .and_then(|()| backend.sync())
+            .map_err(storage)?;
     }
     Ok(())
 }
@@ -392,7 +521,10 @@ fn place(directory: &Path, kind: LogStoreKind) -> Result<PathBuf, StartError> {
     };
     // A second, empty log would have forgotten this node's vote.
     if other.exists() {
-        return Err(StartError::Options(format!("this node's raft log is {}: set [raft] log_store = \"{name}\"", other.display())));
+        return Err(StartError::Options(format!(
+            "this node's raft log is {}: set [raft] log_store = \"{name}\"",
+            other.display()
+        )));
     }
     Ok(path)
 }
@@ -408,8 +540,13 @@ fn open_backend(path: &Path, kind: LogStoreKind) -> Result<Box<dyn Backend>, Sta
 }
 
 /// `None` = it has lost its end.
-fn witnessed(backend: Box<dyn Backend>, directory: &Path) -> Result<Option<Box<dyn Backend>>, StartError> {
-    Ok(WitnessedBackend::open(backend, directory).map_err(storage)?.map(|backend| Box::new(backend) as _))
+fn witnessed(
+    backend: Box<dyn Backend>,
+    directory: &Path,
+) -> Result<Option<Box<dyn Backend>>, StartError> {
+    Ok(WitnessedBackend::open(backend, directory)
+        .map_err(storage)?
+        .map(|backend| Box::new(backend) as _))
 }
 
 /// A log belongs to one node of one cluster for ever.
@@ -417,24 +554,34 @@ fn check_owner(backend: &mut dyn Backend, owner: &str) -> Result<(), StartError>
     match backend.meta(MetaKey::Format).map_err(storage)? {
         None => {
             backend.put_meta(MetaKey::Format, FORMAT).map_err(storage)?;
-            backend.put_meta(MetaKey::Identity, owner.as_bytes()).map_err(storage)?;
+            backend
+                .put_meta(MetaKey::Identity, owner.as_bytes())
+                .map_err(storage)?;
             backend.sync().map_err(storage)
         }
-        Some(format) if format != FORMAT => {
-            Err(StartError::Storage(format!("raft log has format {}, this build knows 1", String::from_utf8_lossy(&format))))
-        }
+        Some(format) if format != FORMAT => Err(StartError::Storage(format!(
+            "raft log has format {}, this build knows 1",
+            String::from_utf8_lossy(&format)
+        ))),
         Some(_) => match backend.meta(MetaKey::Identity).map_err(storage)? {
             Some(found) if found == owner.as_bytes() => Ok(()),
             found => Err(StartError::Identity(format!(
                 "the raft log belongs to {}, this node is {owner}",
-                found.map_or_else(|| "nobody".into(), |found| String::from_utf8_lossy(&found).into_owned())
+                found.map_or_else(
+                    || "nobody".into(),
+                    |found| String::from_utf8_lossy(&found).into_owned()
+                )
             ))),
         },
     }
 }
 
 fn storage(e: io::Error) -> StartError {
-    let remedy = if e.kind() == io::ErrorKind::InvalidData { REMEDY } else { "" };
+    let remedy = if e.kind() == io::ErrorKind::InvalidData {
+        REMEDY
+    } else {
+        ""
+    };
     StartError::Storage(format!("raft log: {e}{remedy}"))
 }
 
@@ -442,7 +589,10 @@ fn storage(e: io::Error) -> StartError {
 fn at(path: &Path, error: StartError) -> StartError {
     match error {
         StartError::Storage(text) => StartError::Storage(format!("{}: {text}", path.display())),
-        StartError::LogDamaged { index, reason } => StartError::LogDamaged { index, reason: format!("{reason} in {}", path.display()) },
+        StartError::LogDamaged { index, reason } => StartError::LogDamaged {
+            index,
+            reason: format!("{reason} in {}", path.display()),
+        },
         other => other,
     }
 }

@@ -46,8 +46,17 @@ impl SledBackend {
         let db = open_db(directory)?;
         let log = db.open_tree("log").map_err(from_sled)?;
         let meta = db.open_tree("meta").map_err(from_sled)?;
-        let file = File::options().read(true).write(true).open(directory.join("db"))?;
-        let mut backend = Self { db, log, meta, file, blobs };
+        let file = File::options()
+            .read(true)
+            .write(true)
+            .open(directory.join("db"))?;
+        let mut backend = Self {
+            db,
+            log,
+            meta,
+            file,
+            blobs,
+        };
         backend.sync()?;
         sync_names(directory)?;
         Ok(backend)
@@ -59,7 +68,9 @@ impl Backend for SledBackend {
         for (index, bytes) in entries {
             for (part, value) in split(bytes)?.into_iter().enumerate() {
                 let part = u16::try_from(part).map_err(|_| damaged("entry too large"))?;
-                self.log.insert(key(*index, part), value).map_err(from_sled)?;
+                self.log
+                    .insert(key(*index, part), value)
+                    .map_err(from_sled)?;
             }
         }
         Ok(())
@@ -72,18 +83,23 @@ impl Backend for SledBackend {
             None => 0,
         };
         for row in self.log.range(key(from, 0)..).keys().rev() {
-            self.log.remove(row.map_err(from_sled)?).map_err(from_sled)?;
+            self.log
+                .remove(row.map_err(from_sled)?)
+                .map_err(from_sled)?;
         }
         Ok(())
     }
 
     fn purge(&mut self, index: u64, most: usize) -> io::Result<usize> {
         let mut rows = self.log.range(..=key(index, u16::MAX)).keys().take(most);
-        rows.try_fold(0, |removed, row| self.log.remove(row?).map(|_| removed + 1)).map_err(from_sled)
+        rows.try_fold(0, |removed, row| self.log.remove(row?).map(|_| removed + 1))
+            .map_err(from_sled)
     }
 
     fn put_meta(&mut self, key: MetaKey, value: &[u8]) -> io::Result<()> {
-        self.meta.insert(key.name(), seal(value)).map_err(from_sled)?;
+        self.meta
+            .insert(key.name(), seal(value))
+            .map_err(from_sled)?;
         Ok(())
     }
 
@@ -93,8 +109,12 @@ impl Backend for SledBackend {
     }
 
     fn meta(&mut self, key: MetaKey) -> io::Result<Option<Vec<u8>>> {
-        let Some(sealed) = self.meta.get(key.name()).map_err(from_sled)? else { return Ok(None) };
-        unseal(&sealed).map(|value| Some(value.to_vec())).ok_or_else(|| damaged(format!("{} fails its checksum", key.name())))
+        let Some(sealed) = self.meta.get(key.name()).map_err(from_sled)? else {
+            return Ok(None);
+        };
+        unseal(&sealed)
+            .map(|value| Some(value.to_vec()))
+            .ok_or_else(|| damaged(format!("{} fails its checksum", key.name())))
     }
 
     fn scan(&mut self, from: u64, visit: &mut dyn FnMut(Scanned)) -> io::Result<()> {
@@ -110,13 +130,18 @@ impl Backend for SledBackend {
         }
         if found > 0 {
             File::open(&self.blobs)?.sync_all()?;
-            tracing::error!(blobs = found, "raft log: sled wrote blobs although no value exceeds 4 KiB");
+            tracing::error!(
+                blobs = found,
+                "raft log: sled wrote blobs although no value exceeds 4 KiB"
+            );
         }
         Ok(found)
     }
 
     fn reader(&self) -> Arc<dyn BackendReader> {
-        Arc::new(SledReader { log: self.log.clone() })
+        Arc::new(SledReader {
+            log: self.log.clone(),
+        })
     }
 }
 
@@ -127,9 +152,16 @@ struct SledReader {
 impl BackendReader for SledReader {
     fn read(&self, range: Range<u64>) -> io::Result<Vec<(u64, Vec<u8>)>> {
         let mut rows = Vec::new();
-        gather(self.log.range(key(range.start, 0)..key(range.end, 0)), &mut |row| rows.push(row))?;
+        gather(
+            self.log.range(key(range.start, 0)..key(range.end, 0)),
+            &mut |row| rows.push(row),
+        )?;
         rows.into_iter()
-            .map(|row| row.bytes.map(|bytes| (row.index, bytes)).map_err(|reason| damaged(format!("entry {}: {reason}", row.index))))
+            .map(|row| {
+                row.bytes
+                    .map(|bytes| (row.index, bytes))
+                    .map_err(|reason| damaged(format!("entry {}: {reason}", row.index)))
+            })
             .collect()
     }
 }
@@ -144,7 +176,10 @@ fn key(index: u64, part: u16) -> [u8; 10] {
 /// The rows of one entry: the first begins with its header.
 fn split(bytes: &[u8]) -> io::Result<Vec<Vec<u8>>> {
     if bytes.len() > MAX_ENTRY_BYTES {
-        return Err(damaged(format!("entry of {} bytes exceeds {MAX_ENTRY_BYTES}", bytes.len())));
+        return Err(damaged(format!(
+            "entry of {} bytes exceeds {MAX_ENTRY_BYTES}",
+            bytes.len()
+        )));
     }
     let first = bytes.len().min(PART_BYTES - HEADER_BYTES);
     let rest = bytes[first..].chunks(PART_BYTES);
@@ -155,7 +190,9 @@ fn split(bytes: &[u8]) -> io::Result<Vec<Vec<u8>>> {
     head.extend_from_slice(&parts.to_be_bytes());
     head.extend_from_slice(&crc32fast::hash(bytes).to_be_bytes());
     head.extend_from_slice(&bytes[..first]);
-    Ok(std::iter::once(head).chain(rest.map(<[u8]>::to_vec)).collect())
+    Ok(std::iter::once(head)
+        .chain(rest.map(<[u8]>::to_vec))
+        .collect())
 }
 
 /// Puts the rows of each entry together again.
@@ -164,10 +201,14 @@ fn gather(rows: sled::Iter, visit: &mut dyn FnMut(Scanned)) -> io::Result<()> {
     let mut current = None;
     for row in rows {
         let (row_key, value) = row.map_err(from_sled)?;
-        let (index, part) = parse_key(&row_key).ok_or_else(|| damaged("a row's key has the wrong length"))?;
+        let (index, part) =
+            parse_key(&row_key).ok_or_else(|| damaged("a row's key has the wrong length"))?;
         if current != Some(index) {
             if let Some(index) = current.replace(index) {
-                visit(Scanned { index, bytes: join(&parts) });
+                visit(Scanned {
+                    index,
+                    bytes: join(&parts),
+                });
             }
             parts.clear();
         }
@@ -177,18 +218,27 @@ fn gather(rows: sled::Iter, visit: &mut dyn FnMut(Scanned)) -> io::Result<()> {
         }
     }
     if let Some(index) = current {
-        visit(Scanned { index, bytes: join(&parts) });
+        visit(Scanned {
+            index,
+            bytes: join(&parts),
+        });
     }
     Ok(())
 }
 
 fn parse_key(row_key: &[u8]) -> Option<(u64, u16)> {
     let (index, part) = row_key.split_first_chunk::<8>()?;
-    Some((u64::from_be_bytes(*index), u16::from_be_bytes(part.try_into().ok()?)))
+    Some((
+        u64::from_be_bytes(*index),
+        u16::from_be_bytes(part.try_into().ok()?),
+    ))
 }
 
 fn join(parts: &[sled::IVec]) -> Result<Vec<u8>, String> {
-    let (total, count, crc, first) = parts.first().and_then(|head| parse_header(head)).ok_or("no header")?;
+    let (total, count, crc, first) = parts
+        .first()
+        .and_then(|head| parse_header(head))
+        .ok_or("no header")?;
     if parts.len() != usize::from(count) {
         return Err(format!("{} of {count} parts", parts.len()));
     }
@@ -209,17 +259,30 @@ fn parse_header(head: &[u8]) -> Option<(u32, u16, u32, &[u8])> {
     let (total, head) = head.split_first_chunk::<4>()?;
     let (count, head) = head.split_first_chunk::<2>()?;
     let (crc, first) = head.split_first_chunk::<4>()?;
-    Some((u32::from_be_bytes(*total), u16::from_be_bytes(*count), u32::from_be_bytes(*crc), first))
+    Some((
+        u32::from_be_bytes(*total),
+        u16::from_be_bytes(*count),
+        u32::from_be_bytes(*crc),
+        first,
+    ))
 }
 
 /// Opens the store. sled gives up its lock when its last thread ends, a little after the owner has let go: wait for it.
 fn open_db(directory: &Path) -> io::Result<sled::Db> {
-    let config = sled::Config::new().path(directory).flush_every_ms(None).cache_capacity(32 << 20).use_compression(false);
+    let config = sled::Config::new()
+        .path(directory)
+        .flush_every_ms(None)
+        .cache_capacity(32 << 20)
+        .use_compression(false);
     remove_unfinished_snapshots(directory)?;
     let begin = Instant::now();
     loop {
         match config.open() {
-            Err(sled::Error::Io(e)) if e.to_string().contains("lock") && begin.elapsed() < LOCK_TIMEOUT => thread::sleep(LOCK_RETRY),
+            Err(sled::Error::Io(e))
+                if e.to_string().contains("lock") && begin.elapsed() < LOCK_TIMEOUT =>
+            {
+                thread::sleep(LOCK_RETRY)
+            }
             opened => return opened.map_err(from_sled),
         }
     }
@@ -227,8 +290,14 @@ fn open_db(directory: &Path) -> io::Result<sled::Db> {
 
 /// sled writes a snapshot of its page table at each start. One that a full disk or a crash has left unfinished it would read as damage.
 fn remove_unfinished_snapshots(directory: &Path) -> io::Result<()> {
-    let files = fs::read_dir(directory).into_iter().flatten().flatten().map(|file| file.path());
-    files.filter(|file| file.extension().is_some_and(|end| end == "generating")).try_for_each(fs::remove_file)
+    let files = fs::read_dir(directory)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|file| file.path());
+    files
+        .filter(|file| file.extension().is_some_and(|end| end == "generating"))
+        .try_for_each(fs::remove_file)
 }
 
 fn refuse_blobs(blobs: &Path) -> io::Result<()> {
@@ -237,7 +306,11 @@ fn refuse_blobs(blobs: &Path) -> io::Result<()> {
         Err(e) if e.kind() == io::ErrorKind::NotFound => 0,
         Err(e) => return Err(e),
     };
-    if found == 0 { Ok(()) } else { Err(damaged(format!("{} is not empty", blobs.display()))) }
+    if found == 0 {
+        Ok(())
+    } else {
+        Err(damaged(format!("{} is not empty", blobs.display())))
+    }
 }
 
 /// Makes the store's files and their names durable: sled never does (S2).
@@ -246,7 +319,9 @@ fn sync_names(directory: &Path) -> io::Result<()> {
         File::open(directory.join(name))?.sync_all()?;
     }
     File::open(directory)?.sync_all()?;
-    directory.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all())
+    directory
+        .parent()
+        .map_or(Ok(()), |parent| File::open(parent)?.sync_all())
 }
 
 fn from_sled(e: sled::Error) -> io::Error {
@@ -276,21 +351,41 @@ mod tests {
         fs::write(store.blobs.join("1"), "x").unwrap();
         assert_eq!(store.sync_strays().unwrap(), 1);
         drop(store);
-        assert!(SledBackend::open(&path).err().unwrap().to_string().contains("blobs is not empty"));
+        assert!(
+            SledBackend::open(&path)
+                .err()
+                .unwrap()
+                .to_string()
+                .contains("blobs is not empty")
+        );
     }
 
     #[test]
     fn entries_of_every_size_come_back() {
         let directory = tempfile::tempdir().unwrap();
         let mut store = SledBackend::open(&directory.path().join("log")).unwrap();
-        let sizes = [0, 1, PART_BYTES - HEADER_BYTES, PART_BYTES - HEADER_BYTES + 1, PART_BYTES * 3, 70_000];
-        let entries: Vec<(u64, Bytes)> = sizes.iter().zip(5_u64..).map(|(size, index)| (index, vec![index as u8; *size].into())).collect();
+        let sizes = [
+            0,
+            1,
+            PART_BYTES - HEADER_BYTES,
+            PART_BYTES - HEADER_BYTES + 1,
+            PART_BYTES * 3,
+            70_000,
+        ];
+        let entries: Vec<(u64, Bytes)> = sizes
+            .iter()
+            .zip(5_u64..)
+            .map(|(size, index)| (index, vec![index as u8; *size].into()))
+            .collect();
         store.append(&entries).unwrap();
         store.sync().unwrap();
         let found = scan(&mut store);
         assert_eq!(found.len(), entries.len());
         for (scanned, (index, bytes)) in found.iter().zip(&entries) {
-            assert_eq!((scanned.index, scanned.bytes.as_deref().unwrap()), (*index, &bytes[..]));
+            assert_eq!(
+                (scanned.index, scanned.bytes.as_deref().unwrap()),
+                (*index, &bytes[..])
+            );
         }
         assert_eq!(fs::read_dir(&store.blobs).unwrap().count(), 0);
     }
@@ -299,9 +394,20 @@ mod tests {
     fn a_missing_part_and_a_flipped_bit_are_noticed() {
         let directory = tempfile::tempdir().unwrap();
         let mut store = SledBackend::open(&directory.path().join("log")).unwrap();
-        store.append(&[(1, vec![7; 9000].into()), (2, vec![8; 10].into()), (3, Bytes::from_static(b"ok"))]).unwrap();
+        store
+            .append(&[
+                (1, vec![7; 9000].into()),
+                (2, vec![8; 10].into()),
+                (3, Bytes::from_static(b"ok")),
+            ])
+            .unwrap();
         store.log.remove(key(1, 1)).unwrap();
-        store.log.update_and_fetch(key(2, 0), |old| old.map(|old| [&old[..old.len() - 1], &[0]].concat())).unwrap();
+        store
+            .log
+            .update_and_fetch(key(2, 0), |old| {
+                old.map(|old| [&old[..old.len() - 1], &[0]].concat())
+            })
+            .unwrap();
         let found = scan(&mut store);
         assert!(found[0].bytes.is_err() && found[1].bytes.is_err());
         assert_eq!(found[2].bytes.as_deref().unwrap(), b"ok");

@@ -39,7 +39,11 @@ impl LogTail {
 
     /// First index that is in memory; the end of the log when none is.
     pub(super) fn tail_start(&self) -> u64 {
-        self.tail.keys().next().copied().unwrap_or_else(|| self.end())
+        self.tail
+            .keys()
+            .next()
+            .copied()
+            .unwrap_or_else(|| self.end())
     }
 
     pub(super) fn log_bytes(&self) -> usize {
@@ -49,13 +53,20 @@ impl LogTail {
     pub(super) fn push(&mut self, entry: Entry, bytes: usize) {
         self.last = Some(entry.log_id);
         self.tail_bytes += bytes;
-        self.tail.insert(entry.log_id.index, InMemory { entry, bytes });
+        self.tail
+            .insert(entry.log_id.index, InMemory { entry, bytes });
     }
 
     /// Forgets the oldest entries over the limit, only such as are durable: those can be read from the backend.
     pub(super) fn evict(&mut self, flushed_below: u64) {
         while self.tail_bytes > TAIL_BYTES {
-            let Some(first) = self.tail.first_entry().filter(|first| *first.key() < flushed_below) else { return };
+            let Some(first) = self
+                .tail
+                .first_entry()
+                .filter(|first| *first.key() < flushed_below)
+            else {
+                return;
+            };
             let bytes = first.remove().bytes;
             self.tail_bytes -= bytes;
             self.older_bytes += bytes;
@@ -82,7 +93,9 @@ impl LogTail {
         let tail_start = self.tail_start();
         let (first, next) = (self.first(), purged.index + 1);
         self.older_bytes = match tail_start.saturating_sub(first) {
-            older if next < tail_start && older > 0 => self.older_bytes / older as usize * (tail_start - next) as usize,
+            older if next < tail_start && older > 0 => {
+                self.older_bytes / older as usize * (tail_start - next) as usize
+            }
             _ => 0,
         };
         let kept = self.tail.split_off(&next);
@@ -120,7 +133,13 @@ mod tests {
     fn filled(count: u64, bytes: usize) -> LogTail {
         let mut state = LogTail::default();
         for index in 1..=count {
-            state.push(Entry { log_id: log_id(1, index), payload: EntryPayload::Blank }, bytes);
+            state.push(
+                Entry {
+                    log_id: log_id(1, index),
+                    payload: EntryPayload::Blank,
+                },
+                bytes,
+            );
             state.evict(u64::MAX);
         }
         state
@@ -129,9 +148,18 @@ mod tests {
     #[test]
     fn at_most_32_mib_of_durable_entries_stay_in_memory() {
         let mut state = filled(100, 1 << 20);
-        assert_eq!((state.tail_start(), state.tail_bytes, state.log_bytes()), (69, TAIL_BYTES, 100 << 20));
+        assert_eq!(
+            (state.tail_start(), state.tail_bytes, state.log_bytes()),
+            (69, TAIL_BYTES, 100 << 20)
+        );
         // What is not durable cannot be read elsewhere.
-        state.push(Entry { log_id: log_id(1, 101), payload: EntryPayload::Blank }, TAIL_BYTES);
+        state.push(
+            Entry {
+                log_id: log_id(1, 101),
+                payload: EntryPayload::Blank,
+            },
+            TAIL_BYTES,
+        );
         state.evict(60);
         assert_eq!(state.tail_start(), 69);
     }
@@ -145,7 +173,11 @@ mod tests {
             (1000, 1 << 20, 1000, Some(744)),
             (200, 1 << 20, 200, None),
         ] {
-            assert_eq!(filled(count, bytes).surplus(snapshot), expected, "{count} entries of {bytes} bytes");
+            assert_eq!(
+                filled(count, bytes).surplus(snapshot),
+                expected,
+                "{count} entries of {bytes} bytes"
+            );
         }
         let mut state = filled(1000, 64 << 10);
         state.purge(log_id(1, 488));

@@ -21,14 +21,31 @@ pub(super) struct WitnessedBackend {
 
 impl WitnessedBackend {
     /// `None` = the store is older than it once was.
-    pub(super) fn open(mut backend: Box<dyn Backend>, directory: &Path) -> io::Result<Option<Self>> {
-        let count = |bytes: Option<&[u8]>| bytes.and_then(|bytes| bytes.try_into().ok()).map_or(0, u64::from_be_bytes);
+    pub(super) fn open(
+        mut backend: Box<dyn Backend>,
+        directory: &Path,
+    ) -> io::Result<Option<Self>> {
+        let count = |bytes: Option<&[u8]>| {
+            bytes
+                .and_then(|bytes| bytes.try_into().ok())
+                .map_or(0, u64::from_be_bytes)
+        };
         let path = directory.join(FILE);
-        let file = File::options().write(true).create(true).truncate(false).open(&path);
-        let file = file.map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))?;
+        let file = File::options()
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .open(&path);
+        let file = file.map_err(|error| {
+            io::Error::new(error.kind(), format!("{}: {error}", path.display()))
+        })?;
         let witnessed = count(unseal(&std::fs::read(&path)?));
         let durable_points = count(backend.meta(MetaKey::DurablePoints)?.as_deref());
-        Ok((durable_points >= witnessed).then_some(Self { backend, file, durable_points }))
+        Ok((durable_points >= witnessed).then_some(Self {
+            backend,
+            file,
+            durable_points,
+        }))
     }
 }
 

@@ -79,27 +79,54 @@ impl Writer {
     /// A queue and the loop that empties it, which the caller makes run.
     pub(crate) fn new(backend: Box<dyn Backend>, flushed_below: u64) -> (Self, WriterLoop) {
         let (queue, commands) = mpsc::channel(QUEUE);
-        let (published, progress) = watch::channel(Progress { flushed_below, ..Progress::default() });
+        let (published, progress) = watch::channel(Progress {
+            flushed_below,
+            ..Progress::default()
+        });
         let busy = Busy::new();
-        let writes = WriterLoop { backend, commands, progress: published, busy: busy.clone(), is_awaited: false, purging: None };
-        (Self { queue, room: Arc::new(Semaphore::new(QUEUE_BYTES)), progress, busy }, writes)
+        let writes = WriterLoop {
+            backend,
+            commands,
+            progress: published,
+            busy: busy.clone(),
+            is_awaited: false,
+            purging: None,
+        };
+        (
+            Self {
+                queue,
+                room: Arc::new(Semaphore::new(QUEUE_BYTES)),
+                progress,
+                busy,
+            },
+            writes,
+        )
     }
 
     /// Waits until entries of this size may enter the queue; one that is larger than the queue enters an empty one.
     pub(crate) async fn room(&self, bytes: usize) -> io::Result<Room> {
         let share = u32::try_from(bytes.min(QUEUE_BYTES)).unwrap_or(u32::MAX);
-        self.room.clone().acquire_many_owned(share).await.map_err(io::Error::other)
+        self.room
+            .clone()
+            .acquire_many_owned(share)
+            .await
+            .map_err(io::Error::other)
     }
 
     pub(crate) async fn send(&self, command: WriterCommand) -> io::Result<()> {
-        self.queue.send(command).await.map_err(|_| io::Error::other("the log writer has stopped"))
+        self.queue
+            .send(command)
+            .await
+            .map_err(|_| io::Error::other("the log writer has stopped"))
     }
 
     /// Sends what `command` makes and waits until it is durable.
     pub(crate) async fn call(&self, command: impl FnOnce(Done) -> WriterCommand) -> io::Result<()> {
         let (done, answer) = oneshot::channel();
         self.send(command(done)).await?;
-        answer.await.map_err(|_| io::Error::other("the log writer has stopped"))?
+        answer
+            .await
+            .map_err(|_| io::Error::other("the log writer has stopped"))?
     }
 
     pub(crate) fn progress(&self) -> watch::Receiver<Progress> {
@@ -127,7 +154,10 @@ pub(crate) struct WriterLoop {
 impl WriterLoop {
     /// Runs it on a thread of its own.
     pub(crate) fn spawn(self) -> io::Result<()> {
-        thread::Builder::new().name("raft-log".into()).spawn(move || self.run()).map(drop)
+        thread::Builder::new()
+            .name("raft-log".into())
+            .spawn(move || self.run())
+            .map(drop)
     }
 
     fn run(mut self) {
@@ -135,11 +165,15 @@ impl WriterLoop {
         loop {
             let mut batch = Vec::new();
             if self.purging.is_none() || failed.is_some() || self.commands.is_closed() {
-                let Some(first) = self.commands.blocking_recv() else { return };
+                let Some(first) = self.commands.blocking_recv() else {
+                    return;
+                };
                 batch.push(first);
             }
             while batch.len() < BATCH {
-                let Ok(next) = self.commands.try_recv() else { break };
+                let Ok(next) = self.commands.try_recv() else {
+                    break;
+                };
                 batch.push(next);
             }
             let result = match &failed {
@@ -149,7 +183,8 @@ impl WriterLoop {
             if let (Err(e), None) = (&result, &failed) {
                 tracing::error!(error = %e, "raft log: storage error, this node takes no part in consensus any more");
                 failed = Some(e.to_string());
-                self.progress.send_modify(|progress| progress.failed = Some(e.to_string()));
+                self.progress
+                    .send_modify(|progress| progress.failed = Some(e.to_string()));
             }
             if self.answer(batch, &result) {
                 return;
@@ -175,7 +210,9 @@ impl WriterLoop {
                     self.purging = self.purging.max(Some(*index));
                 }
                 WriterCommand::Meta { key, value, .. } => self.backend.put_meta(*key, value)?,
-                WriterCommand::Committed { value } => self.backend.put_meta(MetaKey::Committed, value)?,
+                WriterCommand::Committed { value } => {
+                    self.backend.put_meta(MetaKey::Committed, value)?
+                }
                 WriterCommand::Close { .. } => {}
             }
         }
@@ -193,7 +230,9 @@ impl WriterLoop {
         {
             self.purging = None;
             let strays = self.backend.sync_strays()?;
-            self.progress.send_if_modified(|progress| std::mem::replace(&mut progress.strays, strays) != strays);
+            self.progress.send_if_modified(|progress| {
+                std::mem::replace(&mut progress.strays, strays) != strays
+            });
             self.backend.sync()?;
         }
         Ok(())
@@ -206,7 +245,9 @@ impl WriterLoop {
             Err(e) => Err(io::Error::new(e.kind(), e.to_string())),
         };
         if result.is_ok() {
-            self.progress.send_modify(|progress| progress.flushed_below = flushed_below(progress.flushed_below, &batch));
+            self.progress.send_modify(|progress| {
+                progress.flushed_below = flushed_below(progress.flushed_below, &batch)
+            });
         }
         let mut closed = false;
         for command in batch {
@@ -215,9 +256,9 @@ impl WriterLoop {
                     drop(room);
                     callback.io_completed(copy());
                 }
-                WriterCommand::Truncate { done, .. } | WriterCommand::Purge { done, .. } | WriterCommand::Meta { done, .. } => {
-                    drop(done.send(copy()))
-                }
+                WriterCommand::Truncate { done, .. }
+                | WriterCommand::Purge { done, .. }
+                | WriterCommand::Meta { done, .. } => drop(done.send(copy())),
                 WriterCommand::Committed { .. } => {}
                 WriterCommand::Close { done } => {
                     closed = true;
@@ -235,7 +276,9 @@ fn flushed_below(before: u64, batch: &[WriterCommand]) -> u64 {
         WriterCommand::Append { last, .. } => below.max(last + 1),
         WriterCommand::Truncate { after, .. } => below.min(after.map_or(0, |after| after + 1)),
         WriterCommand::Purge { index, .. } => below.max(index + 1),
-        WriterCommand::Meta { .. } | WriterCommand::Committed { .. } | WriterCommand::Close { .. } => below,
+        WriterCommand::Meta { .. }
+        | WriterCommand::Committed { .. }
+        | WriterCommand::Close { .. } => below,
     })
 }
 

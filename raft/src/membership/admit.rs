@@ -32,27 +32,47 @@ const MAX_NAME: usize = 64;
 const MAX_TEXT: usize = 8 << 10;
 
 /// Lets the node in if its token is good. A follower asks the leader, once.
-pub(crate) async fn admit(core: &Arc<Core>, request: pb::JoinRequest, forwarded: bool) -> Result<pb::JoinResponse, Status> {
+pub(crate) async fn admit(
+    core: &Arc<Core>,
+    request: pb::JoinRequest,
+    forwarded: bool,
+) -> Result<pb::JoinResponse, Status> {
     check(&request)?;
     let crowded = || Status::unavailable("too many nodes want to join at once; try again");
     let _waiting = core.joins.try_acquire().map_err(|_| crowded())?;
-    let turn = tokio::time::timeout(DEADLINE, core.join_turn.lock()).await.map_err(|_| crowded())?;
+    let turn = tokio::time::timeout(DEADLINE, core.join_turn.lock())
+        .await
+        .map_err(|_| crowded())?;
     let metrics = core.metrics();
-    let leader = metrics.current_leader.ok_or_else(|| Status::unavailable("the cluster has no leader now"))?;
+    let leader = metrics
+        .current_leader
+        .ok_or_else(|| Status::unavailable("the cluster has no leader now"))?;
     if leader != core.identity.node_id {
         if forwarded {
             return Err(Status::unavailable("the leader has changed"));
         }
         drop(turn);
-        let address = metrics.membership_config.get_node(&leader).map(|node| node.raft_addr.clone());
+        let address = metrics
+            .membership_config
+            .get_node(&leader)
+            .map(|node| node.raft_addr.clone());
         let address = address.ok_or_else(|| Status::unavailable("the leader is not known here"))?;
-        let answer = tokio::time::timeout(DEADLINE, core.peers.internal(leader, &address)?.join(request)).await;
+        let answer = tokio::time::timeout(
+            DEADLINE,
+            core.peers.internal(leader, &address)?.join(request),
+        )
+        .await;
         return answer
-            .map_err(|_| Status::deadline_exceeded(format!("leader node {leader} does not answer")))?
+            .map_err(|_| {
+                Status::deadline_exceeded(format!("leader node {leader} does not answer"))
+            })?
             .map(tonic::Response::into_inner);
     }
     let result = lead(core, &request).await;
-    if result.as_ref().is_err_and(|status| status.code() == tonic::Code::PermissionDenied) {
+    if result
+        .as_ref()
+        .is_err_and(|status| status.code() == tonic::Code::PermissionDenied)
+    {
         tokio::time::sleep(PENALTY).await;
     }
     drop(turn);
@@ -60,20 +80,37 @@ pub(crate) async fn admit(core: &Arc<Core>, request: pb::JoinRequest, forwarded:
 }
 
 fn check(request: &pb::JoinRequest) -> Result<(), Status> {
-    let texts = [&request.build, &request.incarnation, &request.peer_csr, &request.server_csr, &request.raft_addr];
-    let valid_address = request.raft_addr.rsplit_once(':').is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
+    let texts = [
+        &request.build,
+        &request.incarnation,
+        &request.peer_csr,
+        &request.server_csr,
+        &request.raft_addr,
+    ];
+    let valid_address = request
+        .raft_addr
+        .rsplit_once(':')
+        .is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
     let valid = request.secret.len() == 32
         && request.request_id.len() == 16
         && (1..=MAX_NAME).contains(&request.name.chars().count())
         && !request.name.chars().any(char::is_control)
         && texts.iter().all(|text| text.len() <= MAX_TEXT)
         && valid_address;
-    if valid { Ok(()) } else { Err(Status::invalid_argument("malformed join request")) }
+    if valid {
+        Ok(())
+    } else {
+        Err(Status::invalid_argument("malformed join request"))
+    }
 }
 
 async fn lead(core: &Arc<Core>, request: &pb::JoinRequest) -> Result<pb::JoinResponse, Status> {
     let deadline = Instant::now() + DEADLINE;
-    let missing = |e: StartError| Status::unavailable(format!("this node does not hold the cluster's CA keys: {e}"));
+    let missing = |e: StartError| {
+        Status::unavailable(format!(
+            "this node does not hold the cluster's CA keys: {e}"
+        ))
+    };
     let authority = Authority::load(&core.layout).map_err(missing)?;
     let clients = Authority::load_for_clients(&core.layout).map_err(missing)?;
     let token_sha256: [u8; 32] = Sha256::digest(&request.secret).into();
@@ -81,16 +118,25 @@ async fn lead(core: &Arc<Core>, request: &pb::JoinRequest) -> Result<pb::JoinRes
     let level = core.state.watch().borrow().feature_level;
     if request.feature_level < level {
         let (build, known) = (&request.build, request.feature_level);
-        let reason = format!("this cluster has feature level {level}, build {build} knows {known}: join with a newer one");
+        let reason = format!(
+            "this cluster has feature level {level}, build {build} knows {known}: join with a newer one"
+        );
         return Err(Status::failed_precondition(reason));
     }
-    let key = key_of_request(&request.peer_csr).map_err(|e| Status::invalid_argument(format!("certificate request: {e}")))?;
+    let key = key_of_request(&request.peer_csr)
+        .map_err(|e| Status::invalid_argument(format!("certificate request: {e}")))?;
     let given = allocate(core, request, token_sha256, key, deadline).await?;
     refuse_replay(core, given.node_id, key)?;
     let (node_id, voter) = (given.node_id, given.message == "voter");
     let failed = |e: rcgen::Error| Status::internal(format!("certificate: {e}"));
     let cluster_id = &core.identity.cluster_id;
-    let private = |authority: &Authority| if voter { authority.key_pem.clone() } else { String::new() };
+    let private = |authority: &Authority| {
+        if voter {
+            authority.key_pem.clone()
+        } else {
+            String::new()
+        }
+    };
     let response = pb::JoinResponse {
         cluster_id: cluster_id.clone(),
         node_id,
@@ -98,9 +144,14 @@ async fn lead(core: &Arc<Core>, request: &pb::JoinRequest) -> Result<pb::JoinRes
         voter,
         ca_pem: authority.cert_pem.clone(),
         ca_key_pem: private(&authority),
-        client_ca_pem: clients.as_ref().map(|authority| authority.cert_pem.clone()).unwrap_or_default(),
+        client_ca_pem: clients
+            .as_ref()
+            .map(|authority| authority.cert_pem.clone())
+            .unwrap_or_default(),
         client_ca_key_pem: clients.as_ref().map(private).unwrap_or_default(),
-        peer_cert_pem: authority.issue_peer(&request.peer_csr, node_id, cluster_id).map_err(failed)?,
+        peer_cert_pem: authority
+            .issue_peer(&request.peer_csr, node_id, cluster_id)
+            .map_err(failed)?,
         server_cert_pem: clients
             .as_ref()
             .unwrap_or(&authority)
@@ -108,38 +159,73 @@ async fn lead(core: &Arc<Core>, request: &pb::JoinRequest) -> Result<pb::JoinRes
             .map_err(failed)?,
         members: Some(core.roster.members()),
     };
-    let member = Member { raft_addr: request.raft_addr.clone(), name: request.name.clone() };
+    let member = Member {
+        raft_addr: request.raft_addr.clone(),
+        name: request.name.clone(),
+    };
     match tokio::time::timeout(left(deadline), super::add_learner(core, node_id, member)).await {
         Ok(Ok(())) => {}
         // The node is allocated: whoever leads adds it.
-        Ok(Err(reason)) => tracing::warn!(node = node_id, reason, "a new node could not be added to the membership yet"),
-        Err(_) => tracing::warn!(node = node_id, "a new node could not be added to the membership in time"),
+        Ok(Err(reason)) => tracing::warn!(
+            node = node_id,
+            reason,
+            "a new node could not be added to the membership yet"
+        ),
+        Err(_) => tracing::warn!(
+            node = node_id,
+            "a new node could not be added to the membership in time"
+        ),
     }
-    tracing::info!(node = node_id, slot = given.slot, name = request.name, raft_addr = request.raft_addr, voter, "node joined");
+    tracing::info!(
+        node = node_id,
+        slot = given.slot,
+        name = request.name,
+        raft_addr = request.raft_addr,
+        voter,
+        "node joined"
+    );
     Ok(response)
 }
 
 /// Apply compares with the proposer's clock too; here a token that is too old is not even proposed.
 fn refuse_expired(core: &Core, token_sha256: &[u8; 32]) -> Result<(), Status> {
     let found = core.query(|connection| {
-        let mut statement = connection.prepare_cached("SELECT expires_ms FROM join_tokens WHERE token_sha256 = ?1")?;
+        let mut statement = connection
+            .prepare_cached("SELECT expires_ms FROM join_tokens WHERE token_sha256 = ?1")?;
         let mut rows = statement.query([&token_sha256[..]])?;
         rows.next()?.map(|row| row.get::<_, i64>(0)).transpose()
     });
     match found {
         Ok(Some(expires_ms)) if expires_ms >= now_ms().cast_signed() => Ok(()),
-        Ok(Some(_)) => Err(Status::permission_denied("join token has expired; create another one with quorumsql token create")),
-        Ok(None) => Err(Status::permission_denied("join token is unknown; create one with quorumsql token create")),
-        Err(e) => Err(Status::unavailable(format!("join tokens cannot be read: {e}"))),
+        Ok(Some(_)) => Err(Status::permission_denied(
+            "join token has expired; create another one with quorumsql token create",
+        )),
+        Ok(None) => Err(Status::permission_denied(
+            "join token is unknown; create one with quorumsql token create",
+        )),
+        Err(e) => Err(Status::unavailable(format!(
+            "join tokens cannot be read: {e}"
+        ))),
     }
 }
 
 /// A request that comes again is answered again, but only to the key with which the node was allocated, and while it is a member:
 /// through whom it joined has seen the whole request.
 fn refuse_replay(core: &Core, node_id: u64, key: KeyHash) -> Result<(), Status> {
-    let rows = core.roster.refresh(core).map_err(|e| Status::unavailable(format!("cluster_nodes cannot be read: {e}")))?;
-    let same = rows.get(&node_id).is_some_and(|row| row.is_member() && row.key.is_none_or(|known| known == key));
-    if same { Ok(()) } else { Err(Status::permission_denied("join token has been used; create another one with quorumsql token create")) }
+    let rows = core
+        .roster
+        .refresh(core)
+        .map_err(|e| Status::unavailable(format!("cluster_nodes cannot be read: {e}")))?;
+    let same = rows
+        .get(&node_id)
+        .is_some_and(|row| row.is_member() && row.key.is_none_or(|known| known == key));
+    if same {
+        Ok(())
+    } else {
+        Err(Status::permission_denied(
+            "join token has been used; create another one with quorumsql token create",
+        ))
+    }
 }
 
 async fn allocate(
@@ -149,7 +235,9 @@ async fn allocate(
     key: KeyHash,
     deadline: Instant,
 ) -> Result<ApplyResult, Status> {
-    let client = request.request_id[..].try_into().map_err(|_| Status::invalid_argument("request id"))?;
+    let client = request.request_id[..]
+        .try_into()
+        .map_err(|_| Status::invalid_argument("request id"))?;
     let op = log_pb::NodeAlloc {
         name: request.name.clone(),
         raft_addr: request.raft_addr.clone(),
@@ -161,9 +249,18 @@ async fn allocate(
         replaces: request.replaces,
         ..Default::default()
     };
-    let origin = Origin { actor: "join".into(), channel: Channel::Internal, node: core.identity.node_id, client_addr: String::new() };
+    let origin = Origin {
+        actor: "join".into(),
+        channel: Channel::Internal,
+        node: core.identity.node_id,
+        client_addr: String::new(),
+    };
     let op = log_pb::log_entry::Op::NodeAlloc(op);
-    match core.proposer.command(RequestId { client, seq: 1 }, origin, op, left(deadline)).await {
+    match core
+        .proposer
+        .command(RequestId { client, seq: 1 }, origin, op, left(deadline))
+        .await
+    {
         CommandAnswer::Applied(result) if result.outcome == ApplyOutcome::Ok => Ok(result),
         CommandAnswer::Applied(result) => Err(Status::permission_denied(result.message)),
         CommandAnswer::Rejected(rejection) => Err(Status::failed_precondition(rejection.message)),

@@ -26,32 +26,56 @@ pub(crate) async fn fetch_when_promoted(core: Arc<Core>) {
                 return;
             }
         }
-        let given = ask_voters(&core, |mut voter| async move { voter.read_authorities(pb::AuthoritiesRequest {}).await }).await;
-        match given.and_then(|given| certificates::write_authorities(&core.layout, given).map_err(|e| e.to_string())) {
-            Ok(()) => tracing::info!("this node is promoted and has fetched the keys of the cluster's authorities"),
-            Err(reason) => tracing::warn!(reason, "this node is promoted and lacks the keys of the cluster's authorities; it asks again"),
+        let given = ask_voters(&core, |mut voter| async move {
+            voter.read_authorities(pb::AuthoritiesRequest {}).await
+        })
+        .await;
+        match given.and_then(|given| {
+            certificates::write_authorities(&core.layout, given).map_err(|e| e.to_string())
+        }) {
+            Ok(()) => tracing::info!(
+                "this node is promoted and has fetched the keys of the cluster's authorities"
+            ),
+            Err(reason) => tracing::warn!(
+                reason,
+                "this node is promoted and lacks the keys of the cluster's authorities; it asks again"
+            ),
         }
         tokio::time::sleep(PATIENCE).await;
     }
 }
 
 fn is_voter(core: &Core, id: u64) -> bool {
-    core.roster.refresh(core).is_ok_and(|rows| rows.get(&id).is_some_and(|row| row.voter && row.is_member()))
+    core.roster.refresh(core).is_ok_and(|rows| {
+        rows.get(&id)
+            .is_some_and(|row| row.voter && row.is_member())
+    })
 }
 
 /// The keys, for a member that may vote.
 pub(crate) fn hand_out(core: &Core, to: u64) -> Result<pb::Authorities, Status> {
     if !is_voter(core, to) {
-        return Err(Status::permission_denied(format!("node {to} is not a voter")));
+        return Err(Status::permission_denied(format!(
+            "node {to} is not a voter"
+        )));
     }
     let clients = Authority::load_for_clients(&core.layout).map_err(unable)?;
-    let (client_ca_pem, client_ca_key_pem) = clients.map(|clients| (clients.cert_pem, clients.key_pem)).unwrap_or_default();
-    Ok(pb::Authorities { ca_key_pem: Authority::load(&core.layout).map_err(unable)?.key_pem, client_ca_pem, client_ca_key_pem })
+    let (client_ca_pem, client_ca_key_pem) = clients
+        .map(|clients| (clients.cert_pem, clients.key_pem))
+        .unwrap_or_default();
+    Ok(pb::Authorities {
+        ca_key_pem: Authority::load(&core.layout).map_err(unable)?.key_pem,
+        client_ca_pem,
+        client_ca_key_pem,
+    })
 }
 
 /// A certificate for the next key of node `id`. It opens nothing until that key is in the node's row.
 pub(crate) fn certify(core: &Core, id: u64, request_pem: &str) -> Result<String, Status> {
-    Authority::load(&core.layout).map_err(unable)?.issue_peer(request_pem, id, &core.identity.cluster_id).map_err(unable)
+    Authority::load(&core.layout)
+        .map_err(unable)?
+        .issue_peer(request_pem, id, &core.identity.cluster_id)
+        .map_err(unable)
 }
 
 /// A certificate for this node's next key; a learner has a voter sign it.
@@ -59,11 +83,22 @@ pub(super) async fn certificate_for(core: &Core, request_pem: &str) -> Result<St
     if let Ok(certificate) = certify(core, core.identity.node_id, request_pem) {
         return Ok(certificate);
     }
-    Ok(ask_voters(core, |mut voter| async move { voter.certify_key(pb::Pem { text: request_pem.into() }).await }).await?.text)
+    Ok(ask_voters(core, |mut voter| async move {
+        voter
+            .certify_key(pb::Pem {
+                text: request_pem.into(),
+            })
+            .await
+    })
+    .await?
+    .text)
 }
 
 /// The first answer of another voter, or the last reason why there is none.
-async fn ask_voters<T, F>(core: &Core, call: impl Fn(InternalClient<PeerChannel>) -> F) -> Result<T, String>
+async fn ask_voters<T, F>(
+    core: &Core,
+    call: impl Fn(InternalClient<PeerChannel>) -> F,
+) -> Result<T, String>
 where
     F: Future<Output = Result<Response<T>, Status>>,
 {
@@ -71,7 +106,10 @@ where
     voters.retain(|member| member.voter && member.node_id != core.identity.node_id);
     let mut reason = "there is no other voter".to_owned();
     for voter in voters {
-        let client = core.peers.internal(voter.node_id, &voter.raft_addr).map_err(|status| explain(&status))?;
+        let client = core
+            .peers
+            .internal(voter.node_id, &voter.raft_addr)
+            .map_err(|status| explain(&status))?;
         reason = match tokio::time::timeout(PATIENCE, call(client)).await {
             Ok(Ok(answer)) => return Ok(answer.into_inner()),
             Ok(Err(status)) => format!("node {}: {}", voter.node_id, explain(&status)),

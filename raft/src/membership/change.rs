@@ -39,7 +39,8 @@ pub(crate) async fn add_learner(core: &Core, id: u64, member: Member) -> Result<
 pub(crate) async fn set_voters(core: &Core, voters: BTreeSet<u64>) -> Result<(), String> {
     change(core, FormerVoters::Leave, |metrics| {
         let now: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
-        (is_joint(metrics) || now != voters).then(|| ChangeMembers::ReplaceAllVoters(voters.clone()))
+        (is_joint(metrics) || now != voters)
+            .then(|| ChangeMembers::ReplaceAllVoters(voters.clone()))
     })
     .await
 }
@@ -47,10 +48,17 @@ pub(crate) async fn set_voters(core: &Core, voters: BTreeSet<u64>) -> Result<(),
 /// Takes a node out of the membership, whatever it was in it.
 pub(crate) async fn exclude(core: &Core, id: u64) -> Result<(), String> {
     change(core, FormerVoters::Leave, |metrics| {
-        if metrics.membership_config.voter_ids().any(|voter| voter == id) {
+        if metrics
+            .membership_config
+            .voter_ids()
+            .any(|voter| voter == id)
+        {
             return Some(ChangeMembers::RemoveVoters([id].into()));
         }
-        metrics.membership_config.get_node(&id).map(|_| ChangeMembers::RemoveNodes([id].into()))
+        metrics
+            .membership_config
+            .get_node(&id)
+            .map(|_| ChangeMembers::RemoveNodes([id].into()))
     })
     .await
 }
@@ -58,14 +66,21 @@ pub(crate) async fn exclude(core: &Core, id: u64) -> Result<(), String> {
 /// Takes the vote from a node, which stays a member.
 pub(crate) async fn demote(core: &Core, id: u64) -> Result<(), String> {
     change(core, FormerVoters::Stay, |metrics| {
-        metrics.membership_config.voter_ids().any(|voter| voter == id).then(|| ChangeMembers::RemoveVoters([id].into()))
+        metrics
+            .membership_config
+            .voter_ids()
+            .any(|voter| voter == id)
+            .then(|| ChangeMembers::RemoveVoters([id].into()))
     })
     .await
 }
 
 /// Ends a change of voters whose leader died halfway. Their rows say which former voters are excluded afterwards.
 pub(crate) async fn finish_joint(core: &Core) -> Result<(), String> {
-    change(core, FormerVoters::Stay, |metrics| is_joint(metrics).then(|| ChangeMembers::AddVoterIds(BTreeSet::new()))).await
+    change(core, FormerVoters::Stay, |metrics| {
+        is_joint(metrics).then(|| ChangeMembers::AddVoterIds(BTreeSet::new()))
+    })
+    .await
 }
 
 pub(crate) fn is_joint(metrics: &Metrics) -> bool {
@@ -75,21 +90,31 @@ pub(crate) fn is_joint(metrics: &Metrics) -> bool {
 /// Carries out what `next` wants, from what is in force, until it wants nothing more.
 ///
 /// openraft takes the membership from `joint` to `uniform` in one call, but leaves it joint when something comes between.
-async fn change(core: &Core, former: FormerVoters, next: impl Fn(&Metrics) -> Option<Change>) -> Result<(), String> {
+async fn change(
+    core: &Core,
+    former: FormerVoters,
+    next: impl Fn(&Metrics) -> Option<Change>,
+) -> Result<(), String> {
     let _turn = core.membership_turn.lock().await;
     let deadline = Instant::now() + CHANGE_TIMEOUT;
     let mut last = "not confirmed in time".to_owned();
     loop {
         let metrics = core.metrics();
-        let Some(wanted) = next(&metrics) else { return Ok(()) };
+        let Some(wanted) = next(&metrics) else {
+            return Ok(());
+        };
         if metrics.state != ServerState::Leader {
             return Err("this node does not lead".into());
         }
         if left(deadline).is_zero() {
             return Err(last);
         }
-        let as_seen = Precondition::LastMembershipLogId { last_membership_log_id: *metrics.membership_config.log_id() };
-        let changed = core.raft.change_membership_if(wanted, former == FormerVoters::Stay, [as_seen]);
+        let as_seen = Precondition::LastMembershipLogId {
+            last_membership_log_id: *metrics.membership_config.log_id(),
+        };
+        let changed =
+            core.raft
+                .change_membership_if(wanted, former == FormerVoters::Stay, [as_seen]);
         match tokio::time::timeout(left(deadline), changed).await {
             Ok(Ok(_)) => {}
             // An earlier change is not committed yet, or this one was overtaken.
@@ -104,6 +129,9 @@ async fn change(core: &Core, former: FormerVoters, next: impl Fn(&Metrics) -> Op
 
 /// Voters of `set` that answer, and whether they are a majority of it.
 pub(crate) fn reachable_of(core: &Core, set: &BTreeSet<u64>) -> (usize, bool) {
-    let answering = set.iter().filter(|id| **id == core.identity.node_id || core.reports.reachable(**id)).count();
+    let answering = set
+        .iter()
+        .filter(|id| **id == core.identity.node_id || core.reports.reachable(**id))
+        .count();
     (answering, answering > set.len() / 2)
 }

@@ -24,9 +24,14 @@ pub enum ClientAuthority {
 ///
 /// # Errors
 /// When the node has no identity yet, the authority's key is not there, or storage fails.
-pub fn certify_client_ports(options: &RaftOptions, authority: ClientAuthority) -> Result<(), StartError> {
+pub fn certify_client_ports(
+    options: &RaftOptions,
+    authority: ClientAuthority,
+) -> Result<(), StartError> {
     let layout = Layout::new(&options.data_dir);
-    let Identity { cluster_id, name, .. } = Identity::read(&layout)?;
+    let Identity {
+        cluster_id, name, ..
+    } = Identity::read(&layout)?;
     let storage = |e: std::io::Error| StartError::Storage(e.to_string());
     let signer = match authority {
         ClientAuthority::Present => match Authority::load_for_clients(&layout)? {
@@ -34,19 +39,33 @@ pub fn certify_client_ports(options: &RaftOptions, authority: ClientAuthority) -
             None => Authority::load(&layout)?,
         },
         ClientAuthority::New => {
-            let new = Authority::for_clients(&cluster_id, &new_uuid().map_err(storage)?).map_err(certificate)?;
-            let files = AuthorityFiles { cert_pem: new.cert_pem.clone(), key_pem: Some(new.key_pem.clone()) };
+            let new = Authority::for_clients(&cluster_id, &new_uuid().map_err(storage)?)
+                .map_err(certificate)?;
+            let files = AuthorityFiles {
+                cert_pem: new.cert_pem.clone(),
+                key_pem: Some(new.key_pem.clone()),
+            };
             files.write_for_clients(&layout).map_err(storage)?;
             new
         }
     };
-    ServerFiles::issue(&signer, &name, &options.advertise).map_err(certificate)?.write(&layout).map_err(storage)
+    ServerFiles::issue(&signer, &name, &options.advertise)
+        .map_err(certificate)?
+        .write(&layout)
+        .map_err(storage)
 }
 
 impl ServerFiles {
     /// A new key, certified for a node of this name and address.
-    pub(super) fn issue(authority: &Authority, name: &str, raft_addr: &str) -> Result<Self, rcgen::Error> {
+    pub(super) fn issue(
+        authority: &Authority,
+        name: &str,
+        raft_addr: &str,
+    ) -> Result<Self, rcgen::Error> {
         let key = KeyRequest::new()?;
-        Ok(Self { cert_pem: authority.issue_server(&key.request_pem, name, raft_addr)?, key_pem: key.key_pem })
+        Ok(Self {
+            cert_pem: authority.issue_server(&key.request_pem, name, raft_addr)?,
+            key_pem: key.key_pem,
+        })
     }
 }

@@ -61,16 +61,34 @@ pub(crate) async fn refuse_expelled(
     match fs::read_to_string(layout.removed()) {
         Ok(text) => return Err(StartError::Removed(text.trim_end().to_owned())),
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => {}
-        Err(e) => return Err(StartError::Storage(format!("{}: {e}", layout.removed().display()))),
+        Err(e) => {
+            return Err(StartError::Storage(format!(
+                "{}: {e}",
+                layout.removed().display()
+            )));
+        }
     }
     own_row(rows, identity)?;
-    let asked = membership.voter_ids().filter(|id| *id != identity.node_id).filter_map(|id| {
-        let address = &membership.get_node(&id)?.raft_addr;
-        let mut client = peers.internal(id, address).ok()?;
-        let report = pb::NodeReport { node_id: identity.node_id, incarnation: identity.incarnation.clone(), ..Default::default() };
-        Some(async move { tokio::time::timeout(ASK_TIMEOUT, client.report_status(report)).await })
-    });
-    let refusals = join_all(asked).await.into_iter().filter_map(|answer| answer.ok()?.err());
+    let asked =
+        membership
+            .voter_ids()
+            .filter(|id| *id != identity.node_id)
+            .filter_map(|id| {
+                let address = &membership.get_node(&id)?.raft_addr;
+                let mut client = peers.internal(id, address).ok()?;
+                let report = pb::NodeReport {
+                    node_id: identity.node_id,
+                    incarnation: identity.incarnation.clone(),
+                    ..Default::default()
+                };
+                Some(async move {
+                    tokio::time::timeout(ASK_TIMEOUT, client.report_status(report)).await
+                })
+            });
+    let refusals = join_all(asked)
+        .await
+        .into_iter()
+        .filter_map(|answer| answer.ok()?.err());
     match refusals.into_iter().find(metadata::is_expelled) {
         None => Ok(()),
         Some(status) => {
@@ -82,10 +100,23 @@ pub(crate) async fn refuse_expelled(
 
 /// What the node's own `cluster_nodes` says of it.
 fn own_row(rows: &Rows, identity: &Identity) -> Result<(), StartError> {
-    let Identity { cluster_id, node_id, incarnation, .. } = identity;
+    let Identity {
+        cluster_id,
+        node_id,
+        incarnation,
+        ..
+    } = identity;
     match rows.get(node_id) {
-        Some(row) if row.incarnation != *incarnation => Err(StartError::Removed(incarnation_text(cluster_id, *node_id, &row.incarnation))),
-        Some(row) if row.gone => Err(StartError::Removed(removed_text(cluster_id, *node_id, row.removed.unwrap_or_default()))),
+        Some(row) if row.incarnation != *incarnation => Err(StartError::Removed(incarnation_text(
+            cluster_id,
+            *node_id,
+            &row.incarnation,
+        ))),
+        Some(row) if row.gone => Err(StartError::Removed(removed_text(
+            cluster_id,
+            *node_id,
+            row.removed.unwrap_or_default(),
+        ))),
         _ => Ok(()),
     }
 }

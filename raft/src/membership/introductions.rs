@@ -36,7 +36,12 @@ pub(super) struct Introduced {
 impl Introduced {
     pub(super) fn from_pb(member: pb::KnownMember) -> Option<Self> {
         let [key, next_key] = KeyHash::pair(&member.key_sha256);
-        matches!(member.key_sha256.len(), 0 | 32 | 64).then_some(Self { id: member.node_id, address: member.raft_addr, key, next_key })
+        matches!(member.key_sha256.len(), 0 | 32 | 64).then_some(Self {
+            id: member.node_id,
+            address: member.raft_addr,
+            key,
+            next_key,
+        })
     }
 }
 
@@ -48,10 +53,16 @@ impl Introductions {
     /// What `join` has written; a node that was not introduced to anybody has no such file.
     pub(super) fn read(layout: &Layout) -> Self {
         let told = std::fs::read(layout.introductions()).unwrap_or_default();
-        let told =
-            pb::Members::decode(&told[..]).inspect_err(|e| tracing::warn!(error = %e, "{} is damaged", layout.introductions().display()));
+        let told = pb::Members::decode(&told[..]).inspect_err(
+            |e| tracing::warn!(error = %e, "{} is damaged", layout.introductions().display()),
+        );
         let introductions = Self::default();
-        introductions.add(told.unwrap_or_default().members.into_iter().filter_map(Introduced::from_pb));
+        introductions.add(
+            told.unwrap_or_default()
+                .members
+                .into_iter()
+                .filter_map(Introduced::from_pb),
+        );
         introductions
     }
 
@@ -82,7 +93,11 @@ impl Introductions {
     }
 
     pub(super) fn addresses(&self) -> BTreeMap<u64, String> {
-        self.0.read().values().map(|member| (member.id, member.address.clone())).collect()
+        self.0
+            .read()
+            .values()
+            .map(|member| (member.id, member.address.clone()))
+            .collect()
     }
 }
 
@@ -95,16 +110,36 @@ pub(crate) async fn inquire(core: Arc<Core>) {
         if let Err(e) = core.roster.refresh(&core) {
             tracing::warn!(error = %e, "cluster_nodes cannot be read");
         }
-        let asked = core.roster.acquaintances().into_iter().take(ASKED).map(|(id, address)| {
-            let client = core.peers.internal(id, &address);
-            async move {
-                let mut client = client.ok()?;
-                tokio::time::timeout(ASK_TIMEOUT, client.read_members(pb::MembersRequest {})).await.ok()
-            }
-        });
-        let (answers, refusals): (Vec<_>, Vec<_>) = join_all(asked).await.into_iter().flatten().partition(Result::is_ok);
-        let earlier_builds = refusals.iter().flat_map(|refusal| refusal.as_ref().err()).any(|status| status.code() == Code::Unimplemented);
-        core.roster.introduced(answers.into_iter().flatten().map(tonic::Response::into_inner), earlier_builds);
+        let asked = core
+            .roster
+            .acquaintances()
+            .into_iter()
+            .take(ASKED)
+            .map(|(id, address)| {
+                let client = core.peers.internal(id, &address);
+                async move {
+                    let mut client = client.ok()?;
+                    tokio::time::timeout(ASK_TIMEOUT, client.read_members(pb::MembersRequest {}))
+                        .await
+                        .ok()
+                }
+            });
+        let (answers, refusals): (Vec<_>, Vec<_>) = join_all(asked)
+            .await
+            .into_iter()
+            .flatten()
+            .partition(Result::is_ok);
+        let earlier_builds = refusals
+            .iter()
+            .flat_map(|refusal| refusal.as_ref().err())
+            .any(|status| status.code() == Code::Unimplemented);
+        core.roster.introduced(
+            answers
+                .into_iter()
+                .flatten()
+                .map(tonic::Response::into_inner),
+            earlier_builds,
+        );
         tokio::time::sleep(PAUSE).await;
     }
 }

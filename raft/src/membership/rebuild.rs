@@ -41,40 +41,73 @@ async fn renew(options: &RaftOptions) -> Result<RebuildReport, StartError> {
     let identity = Identity::read(&layout)?;
     let _peer_port = options.keep_stopped()?;
     let (directory, kind, owned_by) = (layout.raft(), options.log_store, owner(&identity));
-    match tokio::task::spawn_blocking(move || LogStore::reopen(&directory, kind, &owned_by).map(|log| log.map(drop))).await {
+    match tokio::task::spawn_blocking(move || {
+        LogStore::reopen(&directory, kind, &owned_by).map(|log| log.map(drop))
+    })
+    .await
+    {
         // sled panics where its file contradicts itself.
         Err(_) | Ok(Ok(None) | Err(StartError::LogDamaged { .. })) => {}
         Ok(Err(StartError::Storage(reason))) if in_use(&reason) => {
-            return Err(StartError::Options("the node is running (its raft log is in use): stop it first".into()));
+            return Err(StartError::Options(
+                "the node is running (its raft log is in use): stop it first".into(),
+            ));
         }
         Ok(Err(StartError::Storage(_))) => {}
         Ok(Err(e)) => return Err(e),
-        Ok(Ok(Some(()))) => return Err(StartError::Options("the raft log is not damaged: nothing was changed".into())),
+        Ok(Ok(Some(()))) => {
+            return Err(StartError::Options(
+                "the raft log is not damaged: nothing was changed".into(),
+            ));
+        }
     }
-    let state = StateMachine::open(&layout.state()).map_err(|e| StartError::Storage(e.to_string()))?;
+    let state =
+        StateMachine::open(&layout.state()).map_err(|e| StartError::Storage(e.to_string()))?;
     let applied = state.applied();
-    let membership = convert::decode_membership(&applied.membership).map_err(|e| StartError::Storage(e.to_string()))?;
-    if membership.voter_ids().any(|voter| voter != identity.node_id) || membership.voter_ids().count() != 1 {
-        let reason = format!("node {} is not the only voter: remove this member and join it again", identity.node_id);
+    let membership = convert::decode_membership(&applied.membership)
+        .map_err(|e| StartError::Storage(e.to_string()))?;
+    if membership
+        .voter_ids()
+        .any(|voter| voter != identity.node_id)
+        || membership.voter_ids().count() != 1
+    {
+        let reason = format!(
+            "node {} is not the only voter: remove this member and join it again",
+            identity.node_id
+        );
         return Err(StartError::Options(reason));
     }
 
-    let damaged = layout.root().join(format!("raft-damaged-at-{}", applied.index));
+    let damaged = layout
+        .root()
+        .join(format!("raft-damaged-at-{}", applied.index));
     if damaged.exists() {
-        return Err(StartError::Options(format!("{} is in the way", damaged.display())));
+        return Err(StartError::Options(format!(
+            "{} is in the way",
+            damaged.display()
+        )));
     }
-    fs::create_dir_all(layout.raft()).and_then(|()| fs::rename(layout.raft(), &damaged)).map_err(storage)?;
+    fs::create_dir_all(layout.raft())
+        .and_then(|()| fs::rename(layout.raft(), &damaged))
+        .map_err(storage)?;
     layout.create().map_err(storage)?;
     let mut log = LogStore::open(&layout.raft(), options.log_store, &owner(&identity))?;
     // The next election must be of a later term than anything that was applied.
-    log.save_vote(&Vote::new(applied.term, identity.node_id)).await.map_err(storage)?;
+    log.save_vote(&Vote::new(applied.term, identity.node_id))
+        .await
+        .map_err(storage)?;
     log.close().await.map_err(storage)?;
-    Ok(RebuildReport { applied_index: applied.index, damaged })
+    Ok(RebuildReport {
+        applied_index: applied.index,
+        damaged,
+    })
 }
 
 /// What sled and SQLite say while another process has the log.
 fn in_use(reason: &str) -> bool {
-    ["acquire lock", "is locked"].iter().any(|words| reason.contains(words))
+    ["acquire lock", "is locked"]
+        .iter()
+        .any(|words| reason.contains(words))
 }
 
 fn storage(e: std::io::Error) -> StartError {
@@ -93,7 +126,11 @@ mod tests {
     };
 
     async fn insert(node: &mut Node, host: &str) {
-        let outcome = node.submit(format!("INSERT INTO mysql_servers (hostgroup_id, hostname) VALUES (1, '{host}')")).await;
+        let outcome = node
+            .submit(format!(
+                "INSERT INTO mysql_servers (hostgroup_id, hostname) VALUES (1, '{host}')"
+            ))
+            .await;
         assert!(matches!(outcome, Outcome::Committed(_)), "{outcome:?}");
     }
 
@@ -102,14 +139,19 @@ mod tests {
         node.kill();
         let begin = Instant::now();
         while node.options.keep_stopped().is_err() {
-            assert!(begin.elapsed() < PATIENCE, "{} still listens", node.options.name);
+            assert!(
+                begin.elapsed() < PATIENCE,
+                "{} still listens",
+                node.options.name
+            );
             tokio::task::yield_now().await;
         }
     }
 
     /// Takes an entry out of the middle of a log that is not in use.
     fn damage(node: &Node) {
-        let file = rusqlite::Connection::open(node.options.data_dir.join("raft/log.sqlite")).unwrap();
+        let file =
+            rusqlite::Connection::open(node.options.data_dir.join("raft/log.sqlite")).unwrap();
         let sql = "DELETE FROM log WHERE idx = (SELECT max(idx) - 2 FROM log)";
         assert_eq!(file.execute(sql, []).unwrap(), 1);
     }
@@ -122,15 +164,31 @@ mod tests {
         }
         let before = nodes[0].on().status();
         let options = nodes[0].options.clone();
-        assert!(rebuild(&options).await.unwrap_err().to_string().contains("the node is running"));
+        assert!(
+            rebuild(&options)
+                .await
+                .unwrap_err()
+                .to_string()
+                .contains("the node is running")
+        );
         stop(&mut nodes[0]).await;
-        assert!(rebuild(&options).await.unwrap_err().to_string().contains("not damaged"));
+        assert!(
+            rebuild(&options)
+                .await
+                .unwrap_err()
+                .to_string()
+                .contains("not damaged")
+        );
         damage(&nodes[0]);
         let report = rebuild(&options).await.unwrap();
         assert_eq!(report.applied_index, before.applied_index);
         assert!(report.damaged.join("log.sqlite").exists());
         nodes[0].start().await;
-        nodes[0].until("leading", |status| status.leader_id.is_some() && status.term > before.term).await;
+        nodes[0]
+            .until("leading", |status| {
+                status.leader_id.is_some() && status.term > before.term
+            })
+            .await;
         insert(&mut nodes[0], "e").await;
         assert_eq!(nodes[0].hosts(), ["a", "b", "c", "d", "e"]);
     }
@@ -141,8 +199,15 @@ mod tests {
         stop(&mut nodes[1]).await;
         damage(&nodes[1]);
         let refused = rebuild(&nodes[1].options).await.unwrap_err().to_string();
-        assert!(refused.ends_with("is not the only voter: remove this member and join it again"), "{refused}");
+        assert!(
+            refused.ends_with("is not the only voter: remove this member and join it again"),
+            "{refused}"
+        );
         fs::remove_dir_all(nodes[1].options.data_dir.join("raft")).unwrap();
-        assert_eq!(rebuild(&nodes[1].options).await.unwrap_err().to_string(), refused, "a log that is gone is not made anew");
+        assert_eq!(
+            rebuild(&nodes[1].options).await.unwrap_err().to_string(),
+            refused,
+            "a log that is gone is not made anew"
+        );
     }
 }

@@ -66,16 +66,26 @@ pub fn exposure(node_id: u64) -> String {
 
 /// Members of an earlier build that no leader has reached since the upgrade.
 fn unrecorded(rows: &Rows, removed: u64) -> Option<String> {
-    let members = rows.iter().filter(|(id, row)| **id != removed && row.is_member() && row.key.is_none());
-    let members = members.map(|(id, _)| id.to_string()).collect::<Vec<_>>().join(", ");
-    let text =
-        || format!("but these members are not known by their keys yet, and it can pass for them: {members}; start them, or remove them");
+    let members = rows
+        .iter()
+        .filter(|(id, row)| **id != removed && row.is_member() && row.key.is_none());
+    let members = members
+        .map(|(id, _)| id.to_string())
+        .collect::<Vec<_>>()
+        .join(", ");
+    let text = || {
+        format!(
+            "but these members are not known by their keys yet, and it can pass for them: {members}; start them, or remove them"
+        )
+    };
     (!members.is_empty()).then(text)
 }
 
 fn with_warning(mut committed: Committed, late: bool, id: u64) -> Committed {
     if late {
-        committed.warnings.push(format!("node {id} is removed; the change of the membership is still under way"));
+        committed.warnings.push(format!(
+            "node {id} is removed; the change of the membership is still under way"
+        ));
     } else {
         tracing::info!(node = id, index = committed.index, "node removed");
     }
@@ -91,9 +101,15 @@ fn refusal(core: &Core, voters: &BTreeSet<u64>, id: u64, force: bool) -> Option<
     if !voters.contains(&id) {
         return None;
     }
-    let remaining: BTreeSet<u64> = voters.iter().copied().filter(|voter| *voter != id).collect();
+    let remaining: BTreeSet<u64> = voters
+        .iter()
+        .copied()
+        .filter(|voter| *voter != id)
+        .collect();
     if remaining.is_empty() {
-        return Some(format!("node {id} is the last voter of the cluster and cannot be removed"));
+        return Some(format!(
+            "node {id} is the last voter of the cluster and cannot be removed"
+        ));
     }
     let (reachable, quorate) = reachable_of(core, &remaining);
     let text = || {

@@ -37,8 +37,16 @@ pub(crate) async fn change(core: &Core, request: Request) -> ProposerAnswer {
         return ProposerAnswer::NotLeader;
     }
     let (members, rows) = (core.status().members, core.roster.rows());
-    let voters = rows.iter().filter(|(_, row)| row.voter && row.is_member()).map(|(id, _)| *id).collect();
-    let answering = members.iter().filter(|member| answers(core, member)).map(|member| member.node_id).collect();
+    let voters = rows
+        .iter()
+        .filter(|(_, row)| row.voter && row.is_member())
+        .map(|(id, _)| *id)
+        .collect();
+    let answering = members
+        .iter()
+        .filter(|member| answers(core, member))
+        .map(|member| member.node_id)
+        .collect();
     // Apply refuses ids that are no member's.
     if let Op::ChangeNode { node_id, change } = &request.op
         && rows.get(node_id).is_some_and(MemberRow::is_member)
@@ -57,19 +65,40 @@ fn answers(core: &Core, member: &MemberStatus) -> bool {
     match core.reports.seen(id) {
         Some(_) => member.role == "learner",
         // It takes entries before it knows whom to report to.
-        None => core.metrics().replication.is_some_and(|matched| matches!(matched.get(&id), Some(Some(_)))),
+        None => core
+            .metrics()
+            .replication
+            .is_some_and(|matched| matches!(matched.get(&id), Some(Some(_)))),
     }
 }
 
-fn refusal(id: u64, change: &NodeChange, voters: &BTreeSet<u64>, answering: &BTreeSet<u64>) -> Option<String> {
+fn refusal(
+    id: u64,
+    change: &NodeChange,
+    voters: &BTreeSet<u64>,
+    answering: &BTreeSet<u64>,
+) -> Option<String> {
     let others = voters.iter().filter(|voter| **voter != id);
-    let (remaining, reachable) = (others.clone().count(), others.filter(|voter| answering.contains(voter)).count());
+    let (remaining, reachable) = (
+        others.clone().count(),
+        others.filter(|voter| answering.contains(voter)).count(),
+    );
     Some(match change {
-        NodeChange::Promote | NodeChange::Replace(_) if !answering.contains(&id) => format!("node {id} does not answer: start it first"),
-        NodeChange::Replace(_) if voters.contains(&id) => format!("node {id} is a voter already: only a learner can take a voter's place"),
-        NodeChange::Replace(old) if !voters.contains(old) => format!("node {old} is not a voter of this cluster"),
-        NodeChange::Replace(old) if remaining == 1 => format!("node {old} is the only voter: promote node {id}, then remove node {old}"),
-        NodeChange::Demote if remaining == 0 => format!("node {id} is the last voter of the cluster and cannot be demoted"),
+        NodeChange::Promote | NodeChange::Replace(_) if !answering.contains(&id) => {
+            format!("node {id} does not answer: start it first")
+        }
+        NodeChange::Replace(_) if voters.contains(&id) => {
+            format!("node {id} is a voter already: only a learner can take a voter's place")
+        }
+        NodeChange::Replace(old) if !voters.contains(old) => {
+            format!("node {old} is not a voter of this cluster")
+        }
+        NodeChange::Replace(old) if remaining == 1 => {
+            format!("node {old} is the only voter: promote node {id}, then remove node {old}")
+        }
+        NodeChange::Demote if remaining == 0 => {
+            format!("node {id} is the last voter of the cluster and cannot be demoted")
+        }
         NodeChange::Demote if reachable <= remaining / 2 => format!(
             "without the vote of node {id} only {reachable} of {remaining} voters would answer and the cluster would have no quorum: \
              start the others first, or remove one of them"
@@ -81,13 +110,30 @@ fn refusal(id: u64, change: &NodeChange, voters: &BTreeSet<u64>, answering: &BTr
 impl NodeChange {
     /// The operation of the log.
     pub(crate) fn entry(self, node_id: u64) -> NodeUpsert {
-        let unchanged = NodeUpsert { node_id, ..Default::default() };
+        let unchanged = NodeUpsert {
+            node_id,
+            ..Default::default()
+        };
         match self {
-            Self::Promote => NodeUpsert { voter: Some(true), ..unchanged },
+            Self::Promote => NodeUpsert {
+                voter: Some(true),
+                ..unchanged
+            },
             // It no longer waits for another node's place either: 0 is nobody.
-            Self::Demote => NodeUpsert { voter: Some(false), replaces: Some(0), ..unchanged },
-            Self::Replace(old) => NodeUpsert { voter: Some(true), replaces: Some(old), ..unchanged },
-            Self::Keys(hashes) => NodeUpsert { cert_sha256: Some(hashes.into()), ..unchanged },
+            Self::Demote => NodeUpsert {
+                voter: Some(false),
+                replaces: Some(0),
+                ..unchanged
+            },
+            Self::Replace(old) => NodeUpsert {
+                voter: Some(true),
+                replaces: Some(old),
+                ..unchanged
+            },
+            Self::Keys(hashes) => NodeUpsert {
+                cert_sha256: Some(hashes.into()),
+                ..unchanged
+            },
         }
     }
 }
@@ -124,17 +170,38 @@ mod tests {
             (4, Promote, &[1, 2, 3][..], &[1, 2, 4][..], ""),
             (4, Promote, &[1], &[1], "node 4 does not answer"),
             (3, Demote, &[1, 2, 3], &[1, 2], ""),
-            (2, Demote, &[1, 2, 3], &[1, 2], "only 1 of 2 voters would answer"),
+            (
+                2,
+                Demote,
+                &[1, 2, 3],
+                &[1, 2],
+                "only 1 of 2 voters would answer",
+            ),
             (1, Demote, &[1], &[1, 4], "the last voter"),
             (4, Replace(3), &[1, 2, 3], &[1, 2, 4], ""),
-            (4, Replace(3), &[1, 2, 3], &[1, 2, 3], "node 4 does not answer"),
+            (
+                4,
+                Replace(3),
+                &[1, 2, 3],
+                &[1, 2, 3],
+                "node 4 does not answer",
+            ),
             (2, Replace(3), &[1, 2, 3], &[1, 2], "a voter already"),
-            (4, Replace(4), &[1, 2, 3], &[1, 2, 4], "node 4 is not a voter"),
+            (
+                4,
+                Replace(4),
+                &[1, 2, 3],
+                &[1, 2, 4],
+                "node 4 is not a voter",
+            ),
             (4, Replace(1), &[1], &[1, 4], "the only voter"),
         ] {
             let [voters, answering] = [voters, answering].map(|ids| ids.iter().copied().collect());
             let found = refusal(id, &change, &voters, &answering).unwrap_or_default();
-            assert!(found.contains(expected) && found.is_empty() == expected.is_empty(), "{id} {change:?}: {found}");
+            assert!(
+                found.contains(expected) && found.is_empty() == expected.is_empty(),
+                "{id} {change:?}: {found}"
+            );
             assert_eq!(NodeChange::from(Change::from(&change)), change);
         }
     }

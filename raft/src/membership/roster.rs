@@ -55,7 +55,9 @@ pub(crate) type Rows = Arc<BTreeMap<u64, MemberRow>>;
 pub(crate) enum Unrecognised {
     #[error("node {0} is not known here")]
     Stranger(u64),
-    #[error("the key is not that of node {0}; if it has a new one, it has to join again with --replace {0}")]
+    #[error(
+        "the key is not that of node {0}; if it has a new one, it has to join again with --replace {0}"
+    )]
     OtherKey(u64),
 }
 
@@ -84,7 +86,11 @@ pub(crate) struct Roster {
 
 impl Roster {
     /// What this node knows when it starts, before it speaks to anybody.
-    pub(crate) fn open(layout: &Layout, own: u64, membership: &StoredMembership) -> rusqlite::Result<Self> {
+    pub(crate) fn open(
+        layout: &Layout,
+        own: u64,
+        membership: &StoredMembership,
+    ) -> rusqlite::Result<Self> {
         let members: Vec<u64> = membership.nodes().map(|(id, _)| *id).collect();
         let rows = read(&open_reader(layout)?, &members)?;
         Ok(Self::new(own, rows, Introductions::read(layout)))
@@ -128,7 +134,12 @@ impl Roster {
     ///
     /// # Errors
     /// It is not, or the node is a stranger: then other members are asked about it, and it may be known soon.
-    pub(crate) fn recognise(&self, id: u64, key: KeyHash, certified: impl FnOnce() -> bool) -> Result<(), Unrecognised> {
+    pub(crate) fn recognise(
+        &self,
+        id: u64,
+        key: KeyHash,
+        certified: impl FnOnce() -> bool,
+    ) -> Result<(), Unrecognised> {
         match self.acquaintance(id) {
             Acquaintance::Key(known, next) if known == key || next == Some(key) => Ok(()),
             Acquaintance::Certificate if certified() => Ok(()),
@@ -142,13 +153,24 @@ impl Roster {
 
     fn acquaintance(&self, id: u64) -> Acquaintance {
         let rows = self.rows();
-        let known = rows.get(&id).filter(|_| self.is_current(&rows)).map(|row| (row.key, row.next_key));
-        match known.or_else(|| self.introductions.get(id).map(|introduced| (introduced.key, introduced.next_key))) {
+        let known = rows
+            .get(&id)
+            .filter(|_| self.is_current(&rows))
+            .map(|row| (row.key, row.next_key));
+        match known.or_else(|| {
+            self.introductions
+                .get(id)
+                .map(|introduced| (introduced.key, introduced.next_key))
+        }) {
             Some((Some(key), next)) => Acquaintance::Key(key, next),
             Some((None, _)) => Acquaintance::Certificate,
             None if self.earlier_builds.load(Ordering::Relaxed) => Acquaintance::Certificate,
             // A cluster of an earlier build, whose members are known by their certificates alone.
-            None if rows.values().all(|row| row.key.is_none()) && !self.introductions.have_keys() => Acquaintance::Certificate,
+            None if rows.values().all(|row| row.key.is_none())
+                && !self.introductions.have_keys() =>
+            {
+                Acquaintance::Certificate
+            }
             None => Acquaintance::Stranger,
         }
     }
@@ -166,19 +188,37 @@ impl Roster {
     /// A member whose row has no key though this node knows it; `own` is this node's.
     pub(super) fn unrecorded(&self, rows: &Rows, own: KeyHash) -> Option<(u64, KeyHash)> {
         let reached = self.reached.lock();
-        let key = |id: &u64| if *id == self.own { Some(own) } else { reached.get(id).copied() };
-        rows.iter().filter(|(_, row)| row.is_member() && row.key.is_none()).find_map(|(id, _)| Some((*id, key(id)?)))
+        let key = |id: &u64| {
+            if *id == self.own {
+                Some(own)
+            } else {
+                reached.get(id).copied()
+            }
+        };
+        rows.iter()
+            .filter(|(_, row)| row.is_member() && row.key.is_none())
+            .find_map(|(id, _)| Some((*id, key(id)?)))
     }
 
     /// The members, as others are told of them.
     pub(crate) fn members(&self) -> pb::Members {
         let rows = self.rows();
-        let members = rows.iter().filter(|(_, row)| row.is_member()).map(|(id, row)| pb::KnownMember {
-            node_id: *id,
-            raft_addr: row.member.raft_addr.clone(),
-            key_sha256: row.key.iter().chain(&row.next_key).flat_map(|key| key.0).collect(),
-        });
-        pb::Members { members: members.collect() }
+        let members = rows
+            .iter()
+            .filter(|(_, row)| row.is_member())
+            .map(|(id, row)| pb::KnownMember {
+                node_id: *id,
+                raft_addr: row.member.raft_addr.clone(),
+                key_sha256: row
+                    .key
+                    .iter()
+                    .chain(&row.next_key)
+                    .flat_map(|key| key.0)
+                    .collect(),
+            });
+        pb::Members {
+            members: members.collect(),
+        }
     }
 
     /// Whom this node can ask about strangers: addresses by id. Never one whose removal it has applied, whoever introduced it once.
@@ -187,15 +227,28 @@ impl Roster {
         let mut known = self.introductions.addresses();
         if self.is_current(&rows) {
             known.retain(|id, _| !rows.contains_key(id));
-            known.extend(rows.iter().filter(|(_, row)| row.is_member()).map(|(id, row)| (*id, row.member.raft_addr.clone())));
+            known.extend(
+                rows.iter()
+                    .filter(|(_, row)| row.is_member())
+                    .map(|(id, row)| (*id, row.member.raft_addr.clone())),
+            );
         }
         known.remove(&self.own);
         known
     }
 
     /// What members have answered; `earlier_builds` = some of them know no such question.
-    pub(super) fn introduced(&self, answers: impl IntoIterator<Item = pb::Members>, earlier_builds: bool) {
-        self.introductions.add(answers.into_iter().flat_map(|answer| answer.members).filter_map(Introduced::from_pb));
+    pub(super) fn introduced(
+        &self,
+        answers: impl IntoIterator<Item = pb::Members>,
+        earlier_builds: bool,
+    ) {
+        self.introductions.add(
+            answers
+                .into_iter()
+                .flat_map(|answer| answer.members)
+                .filter_map(Introduced::from_pb),
+        );
         self.earlier_builds.store(earlier_builds, Ordering::Relaxed);
     }
 
@@ -203,14 +256,25 @@ impl Roster {
     ///
     /// # Errors
     /// PERMISSION_DENIED that says `quorumsql-expelled` to a node that was removed or comes with another data directory.
-    pub(crate) fn admits(&self, cluster_id: &str, id: u64, incarnation: Option<&str>) -> Result<(), Status> {
+    pub(crate) fn admits(
+        &self,
+        cluster_id: &str,
+        id: u64,
+        incarnation: Option<&str>,
+    ) -> Result<(), Status> {
         let rows = self.rows();
-        let Some(row) = rows.get(&id) else { return Ok(()) };
+        let Some(row) = rows.get(&id) else {
+            return Ok(());
+        };
         match row.removed {
-            Some(index) if row.gone => Err(metadata::expelled(removed_text(cluster_id, id, index), metadata::REMOVED)),
-            _ if incarnation != Some(row.incarnation.as_str()) => {
-                Err(metadata::expelled(incarnation_text(cluster_id, id, &row.incarnation), metadata::OTHER_INCARNATION))
-            }
+            Some(index) if row.gone => Err(metadata::expelled(
+                removed_text(cluster_id, id, index),
+                metadata::REMOVED,
+            )),
+            _ if incarnation != Some(row.incarnation.as_str()) => Err(metadata::expelled(
+                incarnation_text(cluster_id, id, &row.incarnation),
+                metadata::OTHER_INCARNATION,
+            )),
             _ => Ok(()),
         }
     }
@@ -227,7 +291,9 @@ pub(crate) fn removed_text(cluster_id: &str, id: u64, index: u64) -> String {
 /// What a node is told that has the identity of a member and another data directory (raft-and-storage.md 7.2).
 pub(crate) fn incarnation_text(cluster_id: &str, id: u64, incarnation: &str) -> String {
     let remedy = replacement(id);
-    format!("node {id} of cluster {cluster_id} is known with incarnation {incarnation}, not with that of this data directory: {remedy}")
+    format!(
+        "node {id} of cluster {cluster_id} is known with incarnation {incarnation}, not with that of this data directory: {remedy}"
+    )
 }
 
 /// What a node says whose log is gone: it has forgotten its votes.
@@ -247,7 +313,10 @@ fn replacement(id: u64) -> String {
 }
 
 /// `members` are those of the applied membership.
-fn read(connection: &rusqlite::Connection, members: &[u64]) -> rusqlite::Result<BTreeMap<u64, MemberRow>> {
+fn read(
+    connection: &rusqlite::Connection,
+    members: &[u64],
+) -> rusqlite::Result<BTreeMap<u64, MemberRow>> {
     let sql = "SELECT node_id, raft_addr, name, slot, role, incarnation, replaces, removed_index, cert_sha256 FROM cluster_nodes";
     let mut statement = connection.prepare_cached(sql)?;
     let rows = statement.query_map([], |row| {
@@ -256,7 +325,10 @@ fn read(connection: &rusqlite::Connection, members: &[u64]) -> rusqlite::Result<
         let removed = row.get::<_, Option<i64>>(7)?.map(unsigned);
         let [key, next_key] = KeyHash::pair(&row.get::<_, Vec<u8>>(8)?);
         let found = MemberRow {
-            member: Member { raft_addr: row.get(1)?, name: row.get(2)? },
+            member: Member {
+                raft_addr: row.get(1)?,
+                name: row.get(2)?,
+            },
             slot: row.get(3)?,
             voter: row.get::<_, String>(4)? == "voter",
             incarnation: row.get(5)?,
@@ -276,7 +348,10 @@ mod tests {
     use super::*;
 
     fn row(incarnation: &str, removed: Option<u64>, gone: bool) -> MemberRow {
-        let member = Member { raft_addr: "h:1".into(), name: "n".into() };
+        let member = Member {
+            raft_addr: "h:1".into(),
+            name: "n".into(),
+        };
         MemberRow {
             member,
             slot: 1,
@@ -291,7 +366,15 @@ mod tests {
     }
 
     fn roster(own: u64, rows: impl IntoIterator<Item = (u64, Option<u8>)>) -> Roster {
-        let rows = rows.into_iter().map(|(id, key)| (id, MemberRow { key: key.map(key_of), ..row("a", None, false) }));
+        let rows = rows.into_iter().map(|(id, key)| {
+            (
+                id,
+                MemberRow {
+                    key: key.map(key_of),
+                    ..row("a", None, false)
+                },
+            )
+        });
         Roster::new(own, rows.collect(), Introductions::default())
     }
 
@@ -300,13 +383,23 @@ mod tests {
     }
 
     fn told(members: impl IntoIterator<Item = (u64, u8)>) -> Vec<pb::Members> {
-        let member = |(node_id, key)| pb::KnownMember { node_id, raft_addr: "h:2".into(), key_sha256: vec![key; 32].into() };
-        vec![pb::Members { members: members.into_iter().map(member).collect() }]
+        let member = |(node_id, key)| pb::KnownMember {
+            node_id,
+            raft_addr: "h:2".into(),
+            key_sha256: vec![key; 32].into(),
+        };
+        vec![pb::Members {
+            members: members.into_iter().map(member).collect(),
+        }]
     }
 
     #[test]
     fn the_removed_and_the_replaced_disks_are_not_listened_to() {
-        let rows = BTreeMap::from([(1, row("a", None, false)), (2, row("b", Some(7), true)), (3, row("c", Some(8), false))]);
+        let rows = BTreeMap::from([
+            (1, row("a", None, false)),
+            (2, row("b", Some(7), true)),
+            (3, row("c", Some(8), false)),
+        ]);
         let roster = Roster::new(1, rows, Introductions::default());
         let other_disk = "node 1 of cluster c1 is known with incarnation a, not with that of this data directory: \
                           set the data directory aside and take the node's place with an empty one: \
@@ -328,14 +421,22 @@ mod tests {
             (3, Some("c"), None),
         ] {
             let refusal = roster.admits("c1", id, incarnation).err();
-            assert_eq!(refusal.as_ref().map(Status::message), expected, "{id} {incarnation:?}");
+            assert_eq!(
+                refusal.as_ref().map(Status::message),
+                expected,
+                "{id} {incarnation:?}"
+            );
             assert!(refusal.is_none_or(|status| metadata::is_expelled(&status)));
         }
     }
 
     #[test]
     fn the_authority_counts_only_for_members_without_a_key() {
-        let (new, upgraded, old) = (roster(1, [(1, Some(1)), (2, Some(2))]), roster(1, [(1, Some(1)), (2, None)]), roster(1, [(1, None)]));
+        let (new, upgraded, old) = (
+            roster(1, [(1, Some(1)), (2, Some(2))]),
+            roster(1, [(1, Some(1)), (2, None)]),
+            roster(1, [(1, None)]),
+        );
         for (roster, id, key, certified, expected) in [
             (&new, 2, 2, false, Ok(())),
             (&new, 2, 9, true, Err(Unrecognised::OtherKey(2))),
@@ -346,7 +447,11 @@ mod tests {
             (&old, 3, 9, true, Ok(())),
             (&old, 3, 9, false, Err(Unrecognised::OtherKey(3))),
         ] {
-            assert_eq!(roster.recognise(id, key_of(key), || certified), expected, "{id} {key} {certified}");
+            assert_eq!(
+                roster.recognise(id, key_of(key), || certified),
+                expected,
+                "{id} {key} {certified}"
+            );
         }
     }
 
@@ -355,10 +460,21 @@ mod tests {
         let slept = roster(1, [(1, Some(1)), (2, Some(2))]);
         slept.introduced(told([(2, 9), (3, 3)]), false);
         assert_eq!(slept.recognise(3, key_of(3), || true), Ok(()));
-        assert_eq!(slept.recognise(3, key_of(9), || true), Err(Unrecognised::OtherKey(3)));
-        assert_eq!(slept.recognise(2, key_of(9), || true), Err(Unrecognised::OtherKey(2)), "its own tables count first");
+        assert_eq!(
+            slept.recognise(3, key_of(9), || true),
+            Err(Unrecognised::OtherKey(3))
+        );
+        assert_eq!(
+            slept.recognise(2, key_of(9), || true),
+            Err(Unrecognised::OtherKey(2)),
+            "its own tables count first"
+        );
         slept.introduced([], true);
-        assert_eq!(slept.recognise(4, key_of(9), || true), Ok(()), "the others are of an earlier build");
+        assert_eq!(
+            slept.recognise(4, key_of(9), || true),
+            Ok(()),
+            "the others are of an earlier build"
+        );
 
         // Node 2 was removed before node 7 joined, which applies the beginning of the log now.
         let fresh = roster(7, [(1, None), (2, Some(2))]);
@@ -372,13 +488,25 @@ mod tests {
     #[test]
     fn only_members_are_asked_about_strangers() {
         let asked = |roster: &Roster| roster.acquaintances().into_keys().collect::<Vec<_>>();
-        let rows = BTreeMap::from([(1, row("a", None, false)), (2, row("b", Some(7), true)), (3, row("c", None, false))]);
+        let rows = BTreeMap::from([
+            (1, row("a", None, false)),
+            (2, row("b", Some(7), true)),
+            (3, row("c", None, false)),
+        ]);
         let current = Roster::new(1, rows.clone(), Introductions::default());
         current.introduced(told([(1, 1), (2, 2), (4, 4)]), false);
-        assert_eq!(asked(&current), [3, 4], "2 was introduced before it was removed");
+        assert_eq!(
+            asked(&current),
+            [3, 4],
+            "2 was introduced before it was removed"
+        );
         let fresh = Roster::new(7, rows, Introductions::default());
         fresh.introduced(told([(1, 1)]), false);
-        assert_eq!(asked(&fresh), [1], "its tables are of a time when others were members");
+        assert_eq!(
+            asked(&fresh),
+            [1],
+            "its tables are of a time when others were members"
+        );
     }
 
     #[test]
@@ -386,7 +514,12 @@ mod tests {
         let roster = roster(1, [(1, None), (2, None), (3, Some(3))]);
         let rows = roster.rows();
         assert_eq!(roster.unrecorded(&rows, key_of(1)), Some((1, key_of(1))));
-        let rows = Arc::new(rows.iter().filter(|(id, _)| **id != 1).map(|(id, row)| (*id, row.clone())).collect());
+        let rows = Arc::new(
+            rows.iter()
+                .filter(|(id, _)| **id != 1)
+                .map(|(id, row)| (*id, row.clone()))
+                .collect(),
+        );
         assert_eq!(roster.unrecorded(&rows, key_of(1)), None);
         roster.reached(2, key_of(2));
         roster.reached(3, key_of(9));

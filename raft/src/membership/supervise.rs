@@ -12,7 +12,10 @@ use openraft::ServerState;
 use quorumsql_proto::log as log_pb;
 
 use super::{
-    change::{CHANGE_TIMEOUT, add_learner, demote, exclude, finish_joint, is_joint, reachable_of, set_voters},
+    change::{
+        CHANGE_TIMEOUT, add_learner, demote, exclude, finish_joint, is_joint, reachable_of,
+        set_voters,
+    },
     roster::{MemberRow, Rows},
     transfer,
 };
@@ -51,8 +54,16 @@ pub(crate) async fn supervise(core: Arc<Core>) {
             }
         };
         let own = core.identity.node_id;
-        if let Some(index) = rows.get(&own).filter(|row| row.gone).and_then(|row| row.removed) {
-            core.expelled(&super::roster::removed_text(&core.identity.cluster_id, own, index));
+        if let Some(index) = rows
+            .get(&own)
+            .filter(|row| row.gone)
+            .and_then(|row| row.removed)
+        {
+            core.expelled(&super::roster::removed_text(
+                &core.identity.cluster_id,
+                own,
+                index,
+            ));
             return;
         }
         let metrics = core.metrics();
@@ -69,25 +80,50 @@ pub(crate) async fn supervise(core: Arc<Core>) {
 
 /// Every member votes, by its row and in Raft: only an entry can give a leader something to do.
 fn is_settled(metrics: &Metrics, rows: &Rows) -> bool {
-    let members = rows.iter().filter(|(_, row)| row.is_member()).map(|(id, row)| row.voter.then_some(*id));
+    let members = rows
+        .iter()
+        .filter(|(_, row)| row.is_member())
+        .map(|(id, row)| row.voter.then_some(*id));
     let membership = metrics.membership_config.membership();
-    !is_joint(metrics) && membership.learner_ids().next().is_none() && members.eq(membership.voter_ids().map(Some))
+    !is_joint(metrics)
+        && membership.learner_ids().next().is_none()
+        && members.eq(membership.voter_ids().map(Some))
 }
 
 /// One look: the first thing that is to be done is done.
-async fn care(core: &Core, metrics: &Metrics, rows: &Rows, ready_since: &mut BTreeMap<u64, Instant>) -> Result<(), String> {
+async fn care(
+    core: &Core,
+    metrics: &Metrics,
+    rows: &Rows,
+    ready_since: &mut BTreeMap<u64, Instant>,
+) -> Result<(), String> {
     if is_joint(metrics) {
         return finish_joint(core).await;
     }
     note_ready(core, metrics, rows, ready_since);
     if let Some(id) = leftover(metrics, rows) {
-        return if id == core.identity.node_id { hand_over(core).await } else { exclude(core, id).await };
+        return if id == core.identity.node_id {
+            hand_over(core).await
+        } else {
+            exclude(core, id).await
+        };
     }
-    let steady = |id: &u64| ready_since.get(id).is_some_and(|since| since.elapsed() >= STEADY);
+    let steady = |id: &u64| {
+        ready_since
+            .get(id)
+            .is_some_and(|since| since.elapsed() >= STEADY)
+    };
     if let Some((node_id, key)) = core.roster.unrecorded(rows, core.key()) {
-        let key = log_pb::NodeUpsert { node_id, cert_sha256: Some(key.0.to_vec().into()), ..Default::default() };
+        let key = log_pb::NodeUpsert {
+            node_id,
+            cert_sha256: Some(key.0.to_vec().into()),
+            ..Default::default()
+        };
         propose(core, log_pb::log_entry::Op::NodeUpsert(key)).await?;
-        tracing::info!(node = node_id, "the key of a member from an earlier build is recorded: it is known by it from now on");
+        tracing::info!(
+            node = node_id,
+            "the key of a member from an earlier build is recorded: it is known by it from now on"
+        );
         return Ok(());
     }
     if let Some(id) = replaced(metrics, rows, steady) {
@@ -96,13 +132,20 @@ async fn care(core: &Core, metrics: &Metrics, rows: &Rows, ready_since: &mut BTr
     if let Some((id, row)) = missing(metrics, rows) {
         return add_learner(core, id, row.member.clone()).await;
     }
-    let candidate = rows.iter().find(|(id, row)| row.voter && row.is_member() && steady(id));
+    let candidate = rows
+        .iter()
+        .find(|(id, row)| row.voter && row.is_member() && steady(id));
     if let Some((id, row)) = candidate {
         ready_since.remove(id);
-        let replaces = row.replaces.filter(|old| rows.get(old).is_some_and(MemberRow::is_member));
+        let replaces = row
+            .replaces
+            .filter(|old| rows.get(old).is_some_and(MemberRow::is_member));
         return promote(core, metrics, *id, replaces).await;
     }
-    let demoted = metrics.membership_config.voter_ids().filter(|id| rows.get(id).is_some_and(|row| !row.voter));
+    let demoted = metrics
+        .membership_config
+        .voter_ids()
+        .filter(|id| rows.get(id).is_some_and(|row| !row.voter));
     // This node last: it must not hand over to another one that is demoted, too.
     if let Some(id) = demoted.min_by_key(|id| *id == core.identity.node_id) {
         return take_vote(core, metrics, id).await;
@@ -119,29 +162,59 @@ fn leftover(metrics: &Metrics, rows: &Rows) -> Option<u64> {
 /// A node whose successor has taken over: as a voter, or as a learner that has caught up.
 fn replaced(metrics: &Metrics, rows: &Rows, steady: impl Fn(&u64) -> bool) -> Option<u64> {
     let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
-    rows.iter().filter(|(_, row)| row.is_member()).find_map(|(id, row)| {
-        let old = row.replaces.filter(|old| rows.get(old).is_some_and(MemberRow::is_member))?;
-        let over = if row.voter { voters.contains(id) } else { steady(id) };
-        (over && !voters.contains(&old)).then_some(old)
-    })
+    rows.iter()
+        .filter(|(_, row)| row.is_member())
+        .find_map(|(id, row)| {
+            let old = row
+                .replaces
+                .filter(|old| rows.get(old).is_some_and(MemberRow::is_member))?;
+            let over = if row.voter {
+                voters.contains(id)
+            } else {
+                steady(id)
+            };
+            (over && !voters.contains(&old)).then_some(old)
+        })
 }
 
 /// A node whose join was interrupted between its allocation and the membership.
 fn missing<'a>(metrics: &Metrics, rows: &'a Rows) -> Option<(u64, &'a MemberRow)> {
-    let absent = |(id, row): &(&u64, &MemberRow)| row.is_member() && metrics.membership_config.get_node(id).is_none();
+    let absent = |(id, row): &(&u64, &MemberRow)| {
+        row.is_member() && metrics.membership_config.get_node(id).is_none()
+    };
     rows.iter().find(absent).map(|(id, row)| (*id, row))
 }
 
 /// Keeps, for each learner that waits for a vote or a place, since when it has been close to the end of the log without a break.
-fn note_ready(core: &Core, metrics: &Metrics, rows: &Rows, ready_since: &mut BTreeMap<u64, Instant>) {
+fn note_ready(
+    core: &Core,
+    metrics: &Metrics,
+    rows: &Rows,
+    ready_since: &mut BTreeMap<u64, Instant>,
+) {
     let end = metrics.last_log_index.unwrap_or(0);
     let matched = metrics.replication.clone().unwrap_or_default();
-    let waits = |id: &u64| rows.get(id).is_some_and(|row| row.voter || row.replaces.is_some());
-    let learners: BTreeSet<u64> = metrics.membership_config.membership().learner_ids().filter(waits).collect();
+    let waits = |id: &u64| {
+        rows.get(id)
+            .is_some_and(|row| row.voter || row.replaces.is_some())
+    };
+    let learners: BTreeSet<u64> = metrics
+        .membership_config
+        .membership()
+        .learner_ids()
+        .filter(waits)
+        .collect();
     ready_since.retain(|id, _| learners.contains(id));
     for id in learners {
-        let close = matched.get(&id).copied().flatten().is_some_and(|matched| matched.index + MAX_LAG >= end);
-        let heard = core.reports.seen(id).is_some_and(|seen| seen.age < STEADY && seen.report.stopped.is_empty());
+        let close = matched
+            .get(&id)
+            .copied()
+            .flatten()
+            .is_some_and(|matched| matched.index + MAX_LAG >= end);
+        let heard = core
+            .reports
+            .seen(id)
+            .is_some_and(|seen| seen.age < STEADY && seen.report.stopped.is_empty());
         if close && heard {
             ready_since.entry(id).or_insert_with(Instant::now);
         } else {
@@ -151,7 +224,12 @@ fn note_ready(core: &Core, metrics: &Metrics, rows: &Rows, ready_since: &mut BTr
 }
 
 /// Gives `id` its vote; in the same joint change the node that it replaces loses its own ({1,2,3} → {1,3,4}).
-async fn promote(core: &Core, metrics: &Metrics, id: u64, replaces: Option<u64>) -> Result<(), String> {
+async fn promote(
+    core: &Core,
+    metrics: &Metrics,
+    id: u64,
+    replaces: Option<u64>,
+) -> Result<(), String> {
     if replaces == Some(core.identity.node_id) {
         return hand_over(core).await;
     }
@@ -162,7 +240,10 @@ async fn promote(core: &Core, metrics: &Metrics, id: u64, replaces: Option<u64>)
     }
     let (reachable, quorate) = reachable_of(core, &voters);
     if !quorate {
-        return Err(format!("node {id} is not made a voter: only {reachable} of {} voters would answer", voters.len()));
+        return Err(format!(
+            "node {id} is not made a voter: only {reachable} of {} voters would answer",
+            voters.len()
+        ));
     }
     set_voters(core, voters).await?;
     tracing::info!(node = id, replaces, "learner has caught up and votes now");
@@ -174,10 +255,17 @@ async fn promote(core: &Core, metrics: &Metrics, id: u64, replaces: Option<u64>)
 
 /// Makes a voter a learner, as soon as the others are a quorum.
 async fn take_vote(core: &Core, metrics: &Metrics, id: u64) -> Result<(), String> {
-    let others = metrics.membership_config.voter_ids().filter(|voter| *voter != id).collect();
+    let others = metrics
+        .membership_config
+        .voter_ids()
+        .filter(|voter| *voter != id)
+        .collect();
     let (reachable, quorate) = reachable_of(core, &others);
     if !quorate {
-        return Err(format!("node {id} keeps its vote: only {reachable} of {} voters would answer", others.len()));
+        return Err(format!(
+            "node {id} keeps its vote: only {reachable} of {} voters would answer",
+            others.len()
+        ));
     }
     if id == core.identity.node_id {
         return hand_over(core).await;
@@ -189,12 +277,19 @@ async fn take_vote(core: &Core, metrics: &Metrics, id: u64) -> Result<(), String
 
 /// This node leads and is to leave: somebody else has to do it.
 async fn hand_over(core: &Core) -> Result<(), String> {
-    transfer::lead(core, None, CHANGE_TIMEOUT).await.map(drop).map_err(|rejection| rejection.message)
+    transfer::lead(core, None, CHANGE_TIMEOUT)
+        .await
+        .map(drop)
+        .map_err(|rejection| rejection.message)
 }
 
 /// Removes a node whose place is taken.
 async fn retire(core: &Core, node_id: u64) -> Result<(), String> {
-    let index = propose(core, log_pb::log_entry::Op::NodeRemove(log_pb::NodeRemove { node_id })).await?;
+    let index = propose(
+        core,
+        log_pb::log_entry::Op::NodeRemove(log_pb::NodeRemove { node_id }),
+    )
+    .await?;
     tracing::info!(node = node_id, index, "replaced node removed");
     Ok(())
 }
@@ -202,11 +297,22 @@ async fn retire(core: &Core, node_id: u64) -> Result<(), String> {
 /// The index of the entry.
 async fn propose(core: &Core, op: log_pb::log_entry::Op) -> Result<u64, String> {
     let client = random_id()?;
-    let origin = Origin { actor: "join".into(), channel: Channel::Internal, node: core.identity.node_id, client_addr: String::new() };
-    match core.proposer.command(RequestId { client, seq: 1 }, origin, op, CHANGE_TIMEOUT).await {
+    let origin = Origin {
+        actor: "join".into(),
+        channel: Channel::Internal,
+        node: core.identity.node_id,
+        client_addr: String::new(),
+    };
+    match core
+        .proposer
+        .command(RequestId { client, seq: 1 }, origin, op, CHANGE_TIMEOUT)
+        .await
+    {
         CommandAnswer::Applied(result) if result.outcome == ApplyOutcome::Ok => Ok(result.index),
         CommandAnswer::Applied(result) => Err(result.message),
-        CommandAnswer::Rejected(rejection) | CommandAnswer::Unknown(rejection) => Err(rejection.message),
+        CommandAnswer::Rejected(rejection) | CommandAnswer::Unknown(rejection) => {
+            Err(rejection.message)
+        }
         CommandAnswer::NotLeader => Err("leadership was lost".into()),
     }
 }

@@ -21,10 +21,21 @@ const MAX_PINS: usize = 9;
 
 impl JoinToken {
     /// A new secret for the cluster.
-    pub(crate) fn new(cluster_id: &str, members: impl IntoIterator<Item = KeyHash>) -> Result<Self, getrandom::Error> {
+    pub(crate) fn new(
+        cluster_id: &str,
+        members: impl IntoIterator<Item = KeyHash>,
+    ) -> Result<Self, getrandom::Error> {
         let mut secret = [0; 32];
         getrandom::fill(&mut secret)?;
-        Ok(Self { cluster_id: cluster_id.to_owned(), pins: members.into_iter().take(MAX_PINS).map(|key| key.0).collect(), secret })
+        Ok(Self {
+            cluster_id: cluster_id.to_owned(),
+            pins: members
+                .into_iter()
+                .take(MAX_PINS)
+                .map(|key| key.0)
+                .collect(),
+            secret,
+        })
     }
 
     /// What is stored in the log in place of the secret.
@@ -53,8 +64,19 @@ impl JoinToken {
             return None;
         }
         let hex: String = id.iter().map(|b| format!("{b:02x}")).collect();
-        let cluster_id = format!("{}-{}-{}-{}-{}", &hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]);
-        Some(Self { cluster_id, pins: pins.to_vec(), secret: *secret })
+        let cluster_id = format!(
+            "{}-{}-{}-{}-{}",
+            &hex[..8],
+            &hex[8..12],
+            &hex[12..16],
+            &hex[16..20],
+            &hex[20..]
+        );
+        Some(Self {
+            cluster_id,
+            pins: pins.to_vec(),
+            secret: *secret,
+        })
     }
 }
 
@@ -65,10 +87,15 @@ mod tests {
     #[test]
     fn tokens_survive_being_typed_and_damaged_ones_are_refused() {
         for members in 1..=MAX_PINS {
-            let token =
-                JoinToken::new("0b0e7a52-1234-4000-8000-0000000000ff", (0..20).map(|byte| KeyHash([byte; 32])).take(members)).unwrap();
+            let token = JoinToken::new(
+                "0b0e7a52-1234-4000-8000-0000000000ff",
+                (0..20).map(|byte| KeyHash([byte; 32])).take(members),
+            )
+            .unwrap();
             let text = token.encode().unwrap();
-            assert!(JoinToken::decode(&format!(" {text}\n")).is_some_and(|decoded| decoded == token));
+            assert!(
+                JoinToken::decode(&format!(" {text}\n")).is_some_and(|decoded| decoded == token)
+            );
             for damaged in ["", "x", &text[1..], &format!("{text}AAAA"), "€"] {
                 assert!(JoinToken::decode(damaged).is_none(), "{damaged}");
             }

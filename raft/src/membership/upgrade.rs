@@ -32,8 +32,19 @@ pub(crate) async fn finalize(core: &Core, request: Request, level: u32) -> Propo
         Err(error) => return rejected(Rejection::admin(error)),
     };
     let op = pb::log_entry::Op::FeatureLevel(pb::FeatureLevel { level });
-    match core.proposer.command(RequestId { client, seq: 1 }, request.origin.clone(), op, left(deadline)).await {
-        CommandAnswer::Applied(result) if result.outcome == ApplyOutcome::Ok => core.proposer.execute(request).await,
+    match core
+        .proposer
+        .command(
+            RequestId { client, seq: 1 },
+            request.origin.clone(),
+            op,
+            left(deadline),
+        )
+        .await
+    {
+        CommandAnswer::Applied(result) if result.outcome == ApplyOutcome::Ok => {
+            core.proposer.execute(request).await
+        }
         CommandAnswer::Applied(result) => rejected(Rejection::admin(result.message)),
         CommandAnswer::Rejected(rejection) => rejected(rejection),
         CommandAnswer::Unknown(rejection) => ProposerAnswer::Outcome(Outcome::Unknown(rejection)),
@@ -63,11 +74,23 @@ mod tests {
         };
         for (members, expected) in [
             ([member(1, "leader", 2), member(4, "learner", 3)], None),
-            ([member(1, "leader", 2), member(4, "learner", 1)], Some("node 4 (n4) runs build 0.1.0, which knows feature level 1, not 2: ")),
-            ([member(1, "leader", 2), member(4, "unreachable", 2)], Some("node 4 (n4) is unreachable: ")),
+            (
+                [member(1, "leader", 2), member(4, "learner", 1)],
+                Some("node 4 (n4) runs build 0.1.0, which knows feature level 1, not 2: "),
+            ),
+            (
+                [member(1, "leader", 2), member(4, "unreachable", 2)],
+                Some("node 4 (n4) is unreachable: "),
+            ),
         ] {
             let found = obstacle(&members, 2);
-            assert!(found.as_deref().unwrap_or_default().starts_with(expected.unwrap_or_default()), "{found:?}");
+            assert!(
+                found
+                    .as_deref()
+                    .unwrap_or_default()
+                    .starts_with(expected.unwrap_or_default()),
+                "{found:?}"
+            );
             assert_eq!(found.is_some(), expected.is_some());
         }
     }

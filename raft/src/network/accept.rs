@@ -28,7 +28,12 @@ const HANDSHAKES: usize = 256;
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Connections that have shown that they are TLS, with or without a client certificate of the cluster. Ends when it is dropped.
-pub(crate) fn incoming(listener: TcpListener, tls: PeerTls, guests: Guests, refusals: Arc<Refusals>) -> ReceiverStream<Connection> {
+pub(crate) fn incoming(
+    listener: TcpListener,
+    tls: PeerTls,
+    guests: Guests,
+    refusals: Arc<Refusals>,
+) -> ReceiverStream<Connection> {
     let (ready, connections) = mpsc::channel(1);
     tokio::spawn(async move {
         tokio::select! {
@@ -39,7 +44,13 @@ pub(crate) fn incoming(listener: TcpListener, tls: PeerTls, guests: Guests, refu
     ReceiverStream::new(connections)
 }
 
-async fn accept(listener: TcpListener, tls: PeerTls, guests: Guests, refusals: Arc<Refusals>, ready: mpsc::Sender<Connection>) {
+async fn accept(
+    listener: TcpListener,
+    tls: PeerTls,
+    guests: Guests,
+    refusals: Arc<Refusals>,
+    ready: mpsc::Sender<Connection>,
+) {
     let handshakes = Newcomers::new(HANDSHAKES);
     loop {
         let (socket, peer) = match listener.accept().await {
@@ -50,7 +61,12 @@ async fn accept(listener: TcpListener, tls: PeerTls, guests: Guests, refusals: A
                 continue;
             }
         };
-        let (tls, guests, refusals, ready) = (tls.acceptor(), guests.clone(), refusals.clone(), ready.clone());
+        let (tls, guests, refusals, ready) = (
+            tls.acceptor(),
+            guests.clone(),
+            refusals.clone(),
+            ready.clone(),
+        );
         let log = refusals.clone();
         let crowded = handshakes.admit(|place| {
             let task = async move {
@@ -65,7 +81,11 @@ async fn accept(listener: TcpListener, tls: PeerTls, guests: Guests, refusals: A
             tokio::spawn(task).abort_handle()
         });
         if crowded {
-            log.log(None, "tls", "too many connections without a handshake: the oldest is closed");
+            log.log(
+                None,
+                "tls",
+                "too many connections without a handshake: the oldest is closed",
+            );
         }
     }
 }
@@ -73,7 +93,9 @@ async fn accept(listener: TcpListener, tls: PeerTls, guests: Guests, refusals: A
 async fn shake_hands(tls: &TlsAcceptor, socket: TcpStream) -> io::Result<TlsStream<TcpStream>> {
     socket.set_nodelay(true)?;
     let late = |_| io::Error::new(io::ErrorKind::TimedOut, "no handshake within 5 s");
-    tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.accept(socket)).await.map_err(late)?
+    tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.accept(socket))
+        .await
+        .map_err(late)?
 }
 
 /// A balancer that only looks whether the port is open sends nothing: no news.
@@ -81,7 +103,10 @@ fn refuse(refusals: &Refusals, peer: SocketAddr, e: &io::Error) {
     if e.kind() == io::ErrorKind::UnexpectedEof {
         tracing::debug!(%peer, "peer port: connection closed before its handshake");
     } else {
-        let reason = e.get_ref().and_then(|cause| cause.downcast_ref()).map_or_else(|| e.to_string(), advise);
+        let reason = e
+            .get_ref()
+            .and_then(|cause| cause.downcast_ref())
+            .map_or_else(|| e.to_string(), advise);
         refusals.log(Some(peer), "tls", &reason);
     }
 }

@@ -52,9 +52,19 @@ impl Bundle {
     /// Takes over what clients trust from the directory of a former cluster. A learner lacks the key of that authority: then the new one
     /// signs for nodes that join, the file has both, and the answer is `false`.
     pub(crate) fn keep_client_trust(&mut self, former: &Layout) -> Result<bool, StartError> {
-        self.server = ServerFiles { cert_pem: read(former, SERVER_CERT)?, key_pem: read(former, SERVER_KEY)? };
-        let (cert, key) = if former.tls().join(CLIENT_CA).exists() { (CLIENT_CA, CLIENT_CA_KEY) } else { (CA, CA_KEY) };
-        let trusted = AuthorityFiles { cert_pem: read(former, cert)?, key_pem: read(former, key).ok() };
+        self.server = ServerFiles {
+            cert_pem: read(former, SERVER_CERT)?,
+            key_pem: read(former, SERVER_KEY)?,
+        };
+        let (cert, key) = if former.tls().join(CLIENT_CA).exists() {
+            (CLIENT_CA, CLIENT_CA_KEY)
+        } else {
+            (CA, CA_KEY)
+        };
+        let trusted = AuthorityFiles {
+            cert_pem: read(former, cert)?,
+            key_pem: read(former, key).ok(),
+        };
         let whole = trusted.key_pem.is_some();
         match &mut self.client_ca {
             Some(new) if !whole => new.cert_pem += &trusted.cert_pem,
@@ -78,7 +88,9 @@ impl Bundle {
 impl AuthorityFiles {
     fn write(&self, layout: &Layout, cert: &str, key: &str) -> io::Result<()> {
         write(layout, cert, &self.cert_pem, 0o644)?;
-        self.key_pem.as_ref().map_or(Ok(()), |pem| write(layout, key, pem, 0o600))
+        self.key_pem
+            .as_ref()
+            .map_or(Ok(()), |pem| write(layout, key, pem, 0o600))
     }
 
     /// In place of the authority that clients trusted.
@@ -109,7 +121,11 @@ impl PeerFiles {
         if layout.tls().join(NEXT_CERT).exists() && !layout.tls().join(NEXT_KEY).exists() {
             rename(layout, NEXT_CERT, PEER_CERT).map_err(StartError::storage)?;
         }
-        Ok(Self { ca_pem: read(layout, CA)?, cert_pem: read(layout, PEER_CERT)?, key_pem: read(layout, PEER_KEY)? })
+        Ok(Self {
+            ca_pem: read(layout, CA)?,
+            cert_pem: read(layout, PEER_CERT)?,
+            key_pem: read(layout, PEER_KEY)?,
+        })
     }
 
     /// Writes certificate and key so that [`Self::read`] finds both or neither after a crash.
@@ -124,7 +140,11 @@ impl PeerFiles {
 /// Stores what a promoted learner has fetched. The members' key comes last and whole: it marks the others as present.
 pub(crate) fn write_authorities(layout: &Layout, given: pb::Authorities) -> io::Result<()> {
     if !given.client_ca_pem.is_empty() {
-        AuthorityFiles { cert_pem: given.client_ca_pem, key_pem: Some(given.client_ca_key_pem) }.write_for_clients(layout)?;
+        AuthorityFiles {
+            cert_pem: given.client_ca_pem,
+            key_pem: Some(given.client_ca_key_pem),
+        }
+        .write_for_clients(layout)?;
     }
     write(layout, "ca-key.next", &given.ca_key_pem, 0o600)?;
     rename(layout, "ca-key.next", CA_KEY)
@@ -138,7 +158,10 @@ fn rename(layout: &Layout, from: &str, to: &str) -> io::Result<()> {
 impl Authority {
     /// The members' authority; on voters.
     pub(crate) fn load(layout: &Layout) -> Result<Self, StartError> {
-        Ok(Self { cert_pem: read(layout, CA)?, key_pem: read(layout, CA_KEY)? })
+        Ok(Self {
+            cert_pem: read(layout, CA)?,
+            key_pem: read(layout, CA_KEY)?,
+        })
     }
 
     /// The clients' authority, where there is one of their own; on voters.
@@ -146,7 +169,10 @@ impl Authority {
         if !layout.tls().join(CLIENT_CA).exists() {
             return Ok(None);
         }
-        Ok(Some(Self { cert_pem: read(layout, CLIENT_CA)?, key_pem: read(layout, CLIENT_CA_KEY)? }))
+        Ok(Some(Self {
+            cert_pem: read(layout, CLIENT_CA)?,
+            key_pem: read(layout, CLIENT_CA_KEY)?,
+        }))
     }
 }
 
@@ -160,7 +186,12 @@ fn write(layout: &Layout, name: &str, text: &str, mode: u32) -> io::Result<()> {
 }
 
 pub(crate) fn write_file(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
-    let mut file = fs::OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(path)?;
+    let mut file = fs::OpenOptions::new()
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(mode)
+        .open(path)?;
     file.write_all(bytes)?;
     file.sync_all()
 }

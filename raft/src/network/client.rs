@@ -2,20 +2,24 @@
 //!
 //! Heartbeats and snapshots have an HTTP/2 connection each, so that neither waits behind entries.
 
-use std::{collections::HashMap, error::Error as _, future::Future, os::unix::fs::FileExt, sync::Arc, time::Duration};
+use std::{
+    collections::HashMap, error::Error as _, future::Future, os::unix::fs::FileExt, sync::Arc,
+    time::Duration,
+};
 
 use openraft::{
     RaftNetworkFactory, RaftNetworkV2,
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable},
     network::{RPCOption, RPCTypes},
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
-        VoteResponse,
+        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+        TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
 use parking_lot::Mutex;
 use quorumsql_proto::peer::{
-    self as pb, internal_client::InternalClient, raft_transport_client::RaftTransportClient, snapshot_chunk::Part,
+    self as pb, internal_client::InternalClient, raft_transport_client::RaftTransportClient,
+    snapshot_chunk::Part,
 };
 use tokio::sync::Semaphore;
 use tonic::{
@@ -25,7 +29,9 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 
-use super::{CHUNK_BYTES, MAX_INTERNAL_BYTES, MAX_MESSAGE_BYTES, convert, credentials::PeerTls, metadata};
+use super::{
+    CHUNK_BYTES, MAX_INTERNAL_BYTES, MAX_MESSAGE_BYTES, convert, credentials::PeerTls, metadata,
+};
 use crate::{
     identity::Identity,
     membership::roster::Roster,
@@ -84,7 +90,12 @@ impl Interceptor for Caller {
 
 impl Peers {
     pub(crate) fn new(identity: &Identity, tls: PeerTls, roster: Arc<Roster>) -> Self {
-        let Identity { cluster_id, node_id, incarnation, .. } = identity.clone();
+        let Identity {
+            cluster_id,
+            node_id,
+            incarnation,
+            ..
+        } = identity.clone();
         Self {
             shared: Arc::new(PeerNetwork {
                 cluster_id,
@@ -100,17 +111,39 @@ impl Peers {
 
     /// A new channel, which connects when it is first used and again after each failure. The name is resolved each time.
     fn dial(&self, id: u64, address: &str) -> Result<PeerChannel, tonic::transport::Error> {
-        let channel = self.shared.tls.towards(endpoint(address)?, id, self.shared.roster.clone())?.connect_lazy();
-        let value = |text: &str| MetadataValue::try_from(text).unwrap_or_else(|_| MetadataValue::from_static("invalid"));
-        let PeerNetwork { cluster_id, node_id, incarnation, .. } = &*self.shared;
-        let caller = Caller { cluster: value(cluster_id), from: (*node_id).into(), to: id.into(), incarnation: value(incarnation) };
+        let channel = self
+            .shared
+            .tls
+            .towards(endpoint(address)?, id, self.shared.roster.clone())?
+            .connect_lazy();
+        let value = |text: &str| {
+            MetadataValue::try_from(text).unwrap_or_else(|_| MetadataValue::from_static("invalid"))
+        };
+        let PeerNetwork {
+            cluster_id,
+            node_id,
+            incarnation,
+            ..
+        } = &*self.shared;
+        let caller = Caller {
+            cluster: value(cluster_id),
+            from: (*node_id).into(),
+            to: id.into(),
+            incarnation: value(incarnation),
+        };
         Ok(InterceptedService::new(channel, caller))
     }
 
     /// The client for everything but Raft itself.
-    pub(crate) fn internal(&self, id: u64, address: &str) -> Result<InternalClient<PeerChannel>, Status> {
+    pub(crate) fn internal(
+        &self,
+        id: u64,
+        address: &str,
+    ) -> Result<InternalClient<PeerChannel>, Status> {
         let channel = self.standing(id, address)?;
-        Ok(InternalClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES).max_encoding_message_size(MAX_INTERNAL_BYTES))
+        Ok(InternalClient::new(channel)
+            .max_decoding_message_size(MAX_MESSAGE_BYTES)
+            .max_encoding_message_size(MAX_INTERNAL_BYTES))
     }
 
     /// The channel that reports keep open between voters.
@@ -118,9 +151,13 @@ impl Peers {
         let mut channels = self.shared.channels.lock();
         let generation = self.shared.tls.generation();
         let channel = match channels.get(&id) {
-            Some((known, dialled, channel)) if known == address && *dialled == generation => channel.clone(),
+            Some((known, dialled, channel)) if known == address && *dialled == generation => {
+                channel.clone()
+            }
             _ => {
-                let channel = self.dial(id, address).map_err(|e| Status::unavailable(format!("node {id} at {address}: {e}")))?;
+                let channel = self
+                    .dial(id, address)
+                    .map_err(|e| Status::unavailable(format!("node {id} at {address}: {e}")))?;
                 channels.insert(id, (address.to_owned(), generation, channel.clone()));
                 channel
             }
@@ -168,12 +205,19 @@ impl RaftNetworkFactory<TypeConfig> for Peers {
     type Network = Peer;
 
     async fn new_client(&mut self, target: u64, node: &Member) -> Peer {
-        Peer { peers: self.clone(), target, address: node.raft_addr.clone(), client: None }
+        Peer {
+            peers: self.clone(),
+            target,
+            address: node.raft_addr.clone(),
+            client: None,
+        }
     }
 }
 
 fn transport(channel: PeerChannel) -> RaftTransportClient<PeerChannel> {
-    RaftTransportClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES).max_encoding_message_size(MAX_MESSAGE_BYTES)
+    RaftTransportClient::new(channel)
+        .max_decoding_message_size(MAX_MESSAGE_BYTES)
+        .max_encoding_message_size(MAX_MESSAGE_BYTES)
 }
 
 /// One connection to one peer. openraft asks for three: entries, heartbeats, snapshots; each dials for itself.
@@ -190,14 +234,21 @@ impl Peer {
         let generation = self.peers.shared.tls.generation();
         let client = match self.client.take() {
             Some((dialled, client)) if dialled == generation => client,
-            _ => transport(self.peers.dial(self.target, &self.address).map_err(Unreachable::from_string)?),
+            _ => transport(
+                self.peers
+                    .dial(self.target, &self.address)
+                    .map_err(Unreachable::from_string)?,
+            ),
         };
         Ok(self.client.insert((generation, client)).1.clone())
     }
 
     /// openraft makes a new `Peer` for each vote. A handshake of its own would take two more round trips of the election timeout.
     fn election_client(&self) -> Result<RaftTransportClient<PeerChannel>, Unreachable<TypeConfig>> {
-        self.peers.standing(self.target, &self.address).map(transport).map_err(Unreachable::from_string)
+        self.peers
+            .standing(self.target, &self.address)
+            .map(transport)
+            .map_err(Unreachable::from_string)
     }
 
     /// Runs one unary call within the time that openraft grants it.
@@ -211,7 +262,13 @@ impl Peer {
         match tokio::time::timeout(timeout, call).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => Err(from_status(&status)),
-            Err(_) => Err(Timeout { action, id: self.peers.shared.node_id, target: self.target, timeout }.into()),
+            Err(_) => Err(Timeout {
+                action,
+                id: self.peers.shared.node_id,
+                target: self.target,
+                timeout,
+            }
+            .into()),
         }
     }
 }
@@ -238,20 +295,46 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     ) -> Result<AppendEntriesResponse<TypeConfig>, Rpc> {
         let mut client = self.client()?;
         let option = patience(&rpc, option);
-        let response = self.call(RPCTypes::AppendEntries, &option, client.append(convert::append_request_to(&rpc))).await?;
+        let response = self
+            .call(
+                RPCTypes::AppendEntries,
+                &option,
+                client.append(convert::append_request_to(&rpc)),
+            )
+            .await?;
         convert::append_response_from(response).map_err(malformed)
     }
 
-    async fn vote(&mut self, rpc: VoteRequest<TypeConfig>, option: RPCOption) -> Result<VoteResponse<TypeConfig>, Rpc> {
+    async fn vote(
+        &mut self,
+        rpc: VoteRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<TypeConfig>, Rpc> {
         let mut client = self.election_client()?;
-        let response = self.call(RPCTypes::Vote, &option, client.vote(convert::vote_request_to(&rpc))).await?;
+        let response = self
+            .call(
+                RPCTypes::Vote,
+                &option,
+                client.vote(convert::vote_request_to(&rpc)),
+            )
+            .await?;
         convert::vote_response_from(&response).map_err(malformed)
     }
 
     /// The default of this method grants; an unreachable peer must be an error and no grant.
-    async fn pre_vote(&mut self, rpc: VoteRequest<TypeConfig>, option: RPCOption) -> Result<VoteResponse<TypeConfig>, Rpc> {
+    async fn pre_vote(
+        &mut self,
+        rpc: VoteRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<TypeConfig>, Rpc> {
         let mut client = self.election_client()?;
-        let response = self.call(RPCTypes::Vote, &option, client.pre_vote(convert::vote_request_to(&rpc))).await?;
+        let response = self
+            .call(
+                RPCTypes::Vote,
+                &option,
+                client.pre_vote(convert::vote_request_to(&rpc)),
+            )
+            .await?;
         convert::vote_response_from(&response).map_err(malformed)
     }
 
@@ -261,7 +344,13 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, Rpc> {
         let mut client = self.election_client()?;
-        let response = self.call(RPCTypes::TransferLeader, &option, client.transfer_leader(convert::transfer_request_to(&req))).await?;
+        let response = self
+            .call(
+                RPCTypes::TransferLeader,
+                &option,
+                client.transfer_leader(convert::transfer_request_to(&req)),
+            )
+            .await?;
         convert::transfer_response_from(&response).map_err(malformed)
     }
 
@@ -276,14 +365,22 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         let call = async {
             // The time that openraft grants is for the transfer, not for the wait.
             let _turn = self.peers.shared.snapshots.acquire().await;
-            self.call(RPCTypes::InstallSnapshot, &option, client.install_snapshot(chunks(vote, snapshot))).await
+            self.call(
+                RPCTypes::InstallSnapshot,
+                &option,
+                client.install_snapshot(chunks(vote, snapshot)),
+            )
+            .await
         };
         let response = tokio::select! {
             closed = cancel => return Err(closed.into()),
             response = call => response?,
         };
-        let vote =
-            response.vote.as_ref().map(convert::vote_from).ok_or_else(|| NetworkError::from_string("malformed snapshot response"))?;
+        let vote = response
+            .vote
+            .as_ref()
+            .map(convert::vote_from)
+            .ok_or_else(|| NetworkError::from_string("malformed snapshot response"))?;
         Ok(SnapshotResponse::new(vote))
     }
 }
@@ -291,13 +388,25 @@ impl RaftNetworkV2<TypeConfig> for Peer {
 /// How long an answer is awaited. openraft grants a heartbeat interval, which a slow disk exceeds with many entries; it does not
 /// enforce it.
 pub(crate) fn patience(rpc: &AppendEntriesRequest<TypeConfig>, option: RPCOption) -> RPCOption {
-    if rpc.entries.is_empty() { option } else { RPCOption::new(option.hard_ttl().max(ENTRIES_TIMEOUT)) }
+    if rpc.entries.is_empty() {
+        option
+    } else {
+        RPCOption::new(option.hard_ttl().max(ENTRIES_TIMEOUT))
+    }
 }
 
 /// Header, then the file in pieces. A read error ends the stream early; the receiver then refuses the snapshot.
-fn chunks(vote: Vote, snapshot: Snapshot) -> impl futures::Stream<Item = pb::SnapshotChunk> + Send + 'static {
-    let header = pb::SnapshotHeader { vote: Some(convert::vote_to(&vote)), ..snapshots::header(&snapshot) };
-    let first = futures::stream::iter([pb::SnapshotChunk { part: Some(Part::Header(header)) }]);
+fn chunks(
+    vote: Vote,
+    snapshot: Snapshot,
+) -> impl futures::Stream<Item = pb::SnapshotChunk> + Send + 'static {
+    let header = pb::SnapshotHeader {
+        vote: Some(convert::vote_to(&vote)),
+        ..snapshots::header(&snapshot)
+    };
+    let first = futures::stream::iter([pb::SnapshotChunk {
+        part: Some(Part::Header(header)),
+    }]);
     let rest = futures::stream::unfold((snapshot.snapshot, 0), |(data, at)| async move {
         let file = data.file.clone();
         let read = move || {
@@ -311,7 +420,12 @@ fn chunks(vote: Vote, snapshot: Snapshot) -> impl futures::Stream<Item = pb::Sna
             Ok(Ok(chunk)) if chunk.is_empty() => None,
             Ok(Ok(chunk)) => {
                 let next = at + chunk.len() as u64;
-                Some((pb::SnapshotChunk { part: Some(Part::Data(chunk.into())) }, (data, next)))
+                Some((
+                    pb::SnapshotChunk {
+                        part: Some(Part::Data(chunk.into())),
+                    },
+                    (data, next),
+                ))
             }
             Ok(Err(e)) => {
                 tracing::error!(error = %e, file = %data.path.display(), "snapshot cannot be read");

@@ -5,14 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use openraft::{
     EntryPayload,
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
-        VoteResponse,
+        AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest,
+        TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
 use prost::Message;
 use quorumsql_proto::peer as pb;
 
-use crate::type_config::{Entry, LogId, Member, Membership, Payload, StoredMembership, TypeConfig, Vote, log_id, term_of};
+use crate::type_config::{
+    Entry, LogId, Member, Membership, Payload, StoredMembership, TypeConfig, Vote, log_id, term_of,
+};
 
 /// A message lacks what it must have, or contradicts itself.
 #[derive(Debug, thiserror::Error)]
@@ -34,7 +36,10 @@ impl From<Malformed> for std::io::Error {
 // === ids and votes ===
 
 pub(crate) fn log_id_to(id: &LogId) -> pb::LogId {
-    pb::LogId { term: term_of(id), index: id.index }
+    pb::LogId {
+        term: term_of(id),
+        index: id.index,
+    }
 }
 
 pub(crate) fn log_id_from(id: &pb::LogId) -> LogId {
@@ -50,11 +55,19 @@ fn some_log_id_from(id: Option<&pb::LogId>) -> Option<LogId> {
 }
 
 pub(crate) fn vote_to(vote: &Vote) -> pb::Vote {
-    pb::Vote { term: vote.leader_id.term, node_id: vote.leader_id.voted_for, committed: vote.committed }
+    pb::Vote {
+        term: vote.leader_id.term,
+        node_id: vote.leader_id.voted_for,
+        committed: vote.committed,
+    }
 }
 
 pub(crate) fn vote_from(vote: &pb::Vote) -> Vote {
-    if vote.committed { Vote::new_committed(vote.term, vote.node_id) } else { Vote::new(vote.term, vote.node_id) }
+    if vote.committed {
+        Vote::new_committed(vote.term, vote.node_id)
+    } else {
+        Vote::new(vote.term, vote.node_id)
+    }
 }
 
 fn need_vote(vote: Option<&pb::Vote>) -> Result<Vote, Malformed> {
@@ -64,17 +77,42 @@ fn need_vote(vote: Option<&pb::Vote>) -> Result<Vote, Malformed> {
 // === membership ===
 
 pub(crate) fn membership_to(membership: &Membership) -> pb::Membership {
-    let member = |(id, node): (&u64, &Member)| pb::Member { node_id: *id, raft_addr: node.raft_addr.clone(), name: node.name.clone() };
+    let member = |(id, node): (&u64, &Member)| pb::Member {
+        node_id: *id,
+        raft_addr: node.raft_addr.clone(),
+        name: node.name.clone(),
+    };
     pb::Membership {
-        configs: membership.get_joint_config().iter().map(|set| pb::VoterSet { ids: set.iter().copied().collect() }).collect(),
+        configs: membership
+            .get_joint_config()
+            .iter()
+            .map(|set| pb::VoterSet {
+                ids: set.iter().copied().collect(),
+            })
+            .collect(),
         members: membership.nodes().map(member).collect(),
     }
 }
 
 pub(crate) fn membership_from(membership: pb::Membership) -> Result<Membership, Malformed> {
-    let configs: Vec<BTreeSet<u64>> = membership.configs.into_iter().map(|set| set.ids.into_iter().collect()).collect();
-    let members: BTreeMap<u64, Member> =
-        membership.members.into_iter().map(|m| (m.node_id, Member { raft_addr: m.raft_addr, name: m.name })).collect();
+    let configs: Vec<BTreeSet<u64>> = membership
+        .configs
+        .into_iter()
+        .map(|set| set.ids.into_iter().collect())
+        .collect();
+    let members: BTreeMap<u64, Member> = membership
+        .members
+        .into_iter()
+        .map(|m| {
+            (
+                m.node_id,
+                Member {
+                    raft_addr: m.raft_addr,
+                    name: m.name,
+                },
+            )
+        })
+        .collect();
     Membership::new(configs, members).map_err(|_| Malformed("membership"))
 }
 
@@ -87,16 +125,26 @@ pub(crate) fn decode_membership(bytes: &[u8]) -> Result<StoredMembership, Malfor
     if bytes.is_empty() {
         return Ok(StoredMembership::default());
     }
-    stored_membership_from(pb::StoredMembership::decode(bytes).map_err(|_| Malformed("membership"))?)
+    stored_membership_from(
+        pb::StoredMembership::decode(bytes).map_err(|_| Malformed("membership"))?,
+    )
 }
 
 pub(crate) fn stored_membership_to(membership: &StoredMembership) -> pb::StoredMembership {
-    pb::StoredMembership { log_id: some_log_id_to(membership.log_id().as_ref()), membership: Some(membership_to(membership.membership())) }
+    pb::StoredMembership {
+        log_id: some_log_id_to(membership.log_id().as_ref()),
+        membership: Some(membership_to(membership.membership())),
+    }
 }
 
-pub(crate) fn stored_membership_from(stored: pb::StoredMembership) -> Result<StoredMembership, Malformed> {
+pub(crate) fn stored_membership_from(
+    stored: pb::StoredMembership,
+) -> Result<StoredMembership, Malformed> {
     let membership = membership_from(stored.membership.unwrap_or_default())?;
-    Ok(StoredMembership::new(some_log_id_from(stored.log_id.as_ref()), membership))
+    Ok(StoredMembership::new(
+        some_log_id_from(stored.log_id.as_ref()),
+        membership,
+    ))
 }
 
 // === entries ===
@@ -104,17 +152,24 @@ pub(crate) fn stored_membership_from(stored: pb::StoredMembership) -> Result<Sto
 pub(crate) fn entry_to(entry: &Entry) -> pb::Entry {
     let payload = match &entry.payload {
         EntryPayload::Blank => pb::entry::Payload::Blank(pb::Blank {}),
-        EntryPayload::Membership(membership) => pb::entry::Payload::Membership(membership_to(membership)),
+        EntryPayload::Membership(membership) => {
+            pb::entry::Payload::Membership(membership_to(membership))
+        }
         EntryPayload::Normal(payload) => pb::entry::Payload::Data(payload.0.clone()),
     };
-    pb::Entry { log_id: Some(log_id_to(&entry.log_id)), payload: Some(payload) }
+    pb::Entry {
+        log_id: Some(log_id_to(&entry.log_id)),
+        payload: Some(payload),
+    }
 }
 
 pub(crate) fn entry_from(entry: pb::Entry) -> Result<Entry, Malformed> {
     let log_id = log_id_from(entry.log_id.as_ref().ok_or(Malformed("entry"))?);
     let payload = match entry.payload.ok_or(Malformed("entry"))? {
         pb::entry::Payload::Blank(pb::Blank {}) => EntryPayload::Blank,
-        pb::entry::Payload::Membership(membership) => EntryPayload::Membership(membership_from(membership)?),
+        pb::entry::Payload::Membership(membership) => {
+            EntryPayload::Membership(membership_from(membership)?)
+        }
         pb::entry::Payload::Data(data) => EntryPayload::Normal(Payload(data)),
     };
     Ok(Entry { log_id, payload })
@@ -131,13 +186,21 @@ pub(crate) fn append_request_to(request: &AppendEntriesRequest<TypeConfig>) -> p
     }
 }
 
-pub(crate) fn append_request_from(request: pb::AppendRequest) -> Result<AppendEntriesRequest<TypeConfig>, Malformed> {
+pub(crate) fn append_request_from(
+    request: pb::AppendRequest,
+) -> Result<AppendEntriesRequest<TypeConfig>, Malformed> {
     let prev_log_id = some_log_id_from(request.prev_log_id.as_ref());
-    let entries = request.entries.into_iter().map(entry_from).collect::<Result<Vec<_>, _>>()?;
+    let entries = request
+        .entries
+        .into_iter()
+        .map(entry_from)
+        .collect::<Result<Vec<_>, _>>()?;
     let mut next = prev_log_id.as_ref().map(|id| id.index + 1);
     for entry in &entries {
         if next.is_some_and(|next| entry.log_id.index != next) {
-            return Err(Malformed("append request: entries do not follow each other"));
+            return Err(Malformed(
+                "append request: entries do not follow each other",
+            ));
         }
         next = entry.log_id.index.checked_add(1);
     }
@@ -149,18 +212,26 @@ pub(crate) fn append_request_from(request: pb::AppendRequest) -> Result<AppendEn
     })
 }
 
-pub(crate) fn append_response_to(response: &AppendEntriesResponse<TypeConfig>) -> pb::AppendResponse {
+pub(crate) fn append_response_to(
+    response: &AppendEntriesResponse<TypeConfig>,
+) -> pb::AppendResponse {
     use pb::append_response::Result as Pb;
     let result = match response {
         AppendEntriesResponse::Success => Pb::Success(pb::Blank {}),
         AppendEntriesResponse::PartialSuccess(Some(id)) => Pb::Partial(log_id_to(id)),
-        AppendEntriesResponse::PartialSuccess(None) | AppendEntriesResponse::Conflict => Pb::Conflict(pb::Blank {}),
+        AppendEntriesResponse::PartialSuccess(None) | AppendEntriesResponse::Conflict => {
+            Pb::Conflict(pb::Blank {})
+        }
         AppendEntriesResponse::HigherVote(vote) => Pb::HigherVote(vote_to(vote)),
     };
-    pb::AppendResponse { result: Some(result) }
+    pb::AppendResponse {
+        result: Some(result),
+    }
 }
 
-pub(crate) fn append_response_from(response: pb::AppendResponse) -> Result<AppendEntriesResponse<TypeConfig>, Malformed> {
+pub(crate) fn append_response_from(
+    response: pb::AppendResponse,
+) -> Result<AppendEntriesResponse<TypeConfig>, Malformed> {
     use pb::append_response::Result as Pb;
     Ok(match response.result.ok_or(Malformed("append response"))? {
         Pb::Success(pb::Blank {}) => AppendEntriesResponse::Success,
@@ -180,7 +251,9 @@ pub(crate) fn vote_request_to(request: &VoteRequest<TypeConfig>) -> pb::VoteRequ
     }
 }
 
-pub(crate) fn vote_request_from(request: &pb::VoteRequest) -> Result<VoteRequest<TypeConfig>, Malformed> {
+pub(crate) fn vote_request_from(
+    request: &pb::VoteRequest,
+) -> Result<VoteRequest<TypeConfig>, Malformed> {
     Ok(VoteRequest {
         vote: need_vote(request.vote.as_ref())?,
         last_log_id: some_log_id_from(request.last_log_id.as_ref()),
@@ -196,7 +269,9 @@ pub(crate) fn vote_response_to(response: &VoteResponse<TypeConfig>) -> pb::VoteR
     }
 }
 
-pub(crate) fn vote_response_from(response: &pb::VoteResponse) -> Result<VoteResponse<TypeConfig>, Malformed> {
+pub(crate) fn vote_response_from(
+    response: &pb::VoteResponse,
+) -> Result<VoteResponse<TypeConfig>, Malformed> {
     Ok(VoteResponse {
         vote: need_vote(response.vote.as_ref())?,
         vote_granted: response.granted,
@@ -204,7 +279,9 @@ pub(crate) fn vote_response_from(response: &pb::VoteResponse) -> Result<VoteResp
     })
 }
 
-pub(crate) fn transfer_request_to(request: &TransferLeaderRequest<TypeConfig>) -> pb::TransferLeaderRequest {
+pub(crate) fn transfer_request_to(
+    request: &TransferLeaderRequest<TypeConfig>,
+) -> pb::TransferLeaderRequest {
     pb::TransferLeaderRequest {
         from_leader: Some(vote_to(request.from_leader())),
         to_node_id: *request.to_node_id(),
@@ -212,27 +289,42 @@ pub(crate) fn transfer_request_to(request: &TransferLeaderRequest<TypeConfig>) -
     }
 }
 
-pub(crate) fn transfer_request_from(request: &pb::TransferLeaderRequest) -> Result<TransferLeaderRequest<TypeConfig>, Malformed> {
+pub(crate) fn transfer_request_from(
+    request: &pb::TransferLeaderRequest,
+) -> Result<TransferLeaderRequest<TypeConfig>, Malformed> {
     let from = need_vote(request.from_leader.as_ref())?;
-    Ok(TransferLeaderRequest::new(from, request.to_node_id, some_log_id_from(request.last_log_id.as_ref())))
+    Ok(TransferLeaderRequest::new(
+        from,
+        request.to_node_id,
+        some_log_id_from(request.last_log_id.as_ref()),
+    ))
 }
 
-pub(crate) fn transfer_response_to(response: &TransferLeaderResponse<TypeConfig>) -> pb::TransferLeaderResponse {
+pub(crate) fn transfer_response_to(
+    response: &TransferLeaderResponse<TypeConfig>,
+) -> pb::TransferLeaderResponse {
     use pb::transfer_leader_response::Refusal;
     let refusal = match response {
         Ok(()) => None,
         Err(TransferLeaderError::VoteChanged { expected, actual }) => {
-            Some(Refusal::VoteChanged(pb::VoteChanged { expected: Some(vote_to(expected)), actual: Some(vote_to(actual)) }))
+            Some(Refusal::VoteChanged(pb::VoteChanged {
+                expected: Some(vote_to(expected)),
+                actual: Some(vote_to(actual)),
+            }))
         }
-        Err(TransferLeaderError::LogNotFlushed { expected, actual }) => Some(Refusal::LogNotFlushed(pb::LogNotFlushed {
-            expected: some_log_id_to(expected.as_ref()),
-            actual: some_log_id_to(actual.as_ref()),
-        })),
+        Err(TransferLeaderError::LogNotFlushed { expected, actual }) => {
+            Some(Refusal::LogNotFlushed(pb::LogNotFlushed {
+                expected: some_log_id_to(expected.as_ref()),
+                actual: some_log_id_to(actual.as_ref()),
+            }))
+        }
     };
     pb::TransferLeaderResponse { refusal }
 }
 
-pub(crate) fn transfer_response_from(response: &pb::TransferLeaderResponse) -> Result<TransferLeaderResponse<TypeConfig>, Malformed> {
+pub(crate) fn transfer_response_from(
+    response: &pb::TransferLeaderResponse,
+) -> Result<TransferLeaderResponse<TypeConfig>, Malformed> {
     use pb::transfer_leader_response::Refusal;
     Ok(match &response.refusal {
         None => Ok(()),
@@ -252,30 +344,57 @@ mod tests {
     use super::*;
 
     fn members() -> Membership {
-        let nodes: BTreeMap<u64, Member> =
-            [1, 2, 9].map(|id| (id, Member { raft_addr: format!("127.0.0.{id}:6035"), name: format!("n{id}") })).into();
+        let nodes: BTreeMap<u64, Member> = [1, 2, 9]
+            .map(|id| {
+                (
+                    id,
+                    Member {
+                        raft_addr: format!("127.0.0.{id}:6035"),
+                        name: format!("n{id}"),
+                    },
+                )
+            })
+            .into();
         Membership::new(vec![[1, 2].into(), [2, 9].into()], nodes).unwrap()
     }
 
     #[test]
     fn every_kind_of_entry_survives_a_round_trip() {
-        for payload in [EntryPayload::Blank, EntryPayload::Membership(members()), EntryPayload::Normal(Payload("row".into()))] {
-            let entry = Entry { log_id: log_id(3, 17), payload };
+        for payload in [
+            EntryPayload::Blank,
+            EntryPayload::Membership(members()),
+            EntryPayload::Normal(Payload("row".into())),
+        ] {
+            let entry = Entry {
+                log_id: log_id(3, 17),
+                payload,
+            };
             let bytes = entry_to(&entry).encode_to_vec();
-            assert_eq!(entry_from(pb::Entry::decode(&bytes[..]).unwrap()).unwrap(), entry);
+            assert_eq!(
+                entry_from(pb::Entry::decode(&bytes[..]).unwrap()).unwrap(),
+                entry
+            );
         }
     }
 
     #[test]
     fn stored_membership_survives_and_empty_bytes_are_none() {
         let stored = StoredMembership::new(Some(log_id(0, 0)), members());
-        assert_eq!(decode_membership(&encode_membership(&stored)).unwrap(), stored);
+        assert_eq!(
+            decode_membership(&encode_membership(&stored)).unwrap(),
+            stored
+        );
         assert_eq!(decode_membership(&[]).unwrap(), StoredMembership::default());
     }
 
     #[test]
     fn entries_with_a_gap_are_refused() {
-        let blank = |index| entry_to(&Entry { log_id: log_id(1, index), payload: EntryPayload::Blank });
+        let blank = |index| {
+            entry_to(&Entry {
+                log_id: log_id(1, index),
+                payload: EntryPayload::Blank,
+            })
+        };
         let request = |entries| pb::AppendRequest {
             vote: Some(vote_to(&Vote::new_committed(1, 1))),
             prev_log_id: Some(pb::LogId { term: 1, index: 4 }),

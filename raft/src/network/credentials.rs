@@ -48,7 +48,11 @@ impl PeerTls {
             tracing::error!(reason, "peers will refuse this node's certificate");
         }
         let current = Arc::new(ArcSwap::from_pointee(credentials));
-        Ok(Self { cluster_id: cluster_id.into(), layout: Arc::new(Mutex::new(layout.clone())), current })
+        Ok(Self {
+            cluster_id: cluster_id.into(),
+            layout: Arc::new(Mutex::new(layout.clone())),
+            current,
+        })
     }
 
     /// Reads the files again. Files that would lock this node out are refused, and the former ones stay in use.
@@ -69,8 +73,14 @@ impl PeerTls {
     /// Stores and uses a key that all members accept already.
     pub(crate) fn replace_key(&self, cert_pem: String, key_pem: String) -> Result<(), StartError> {
         let layout = self.layout.lock();
-        let next = self.checked(PeerFiles { cert_pem, key_pem, ..PeerFiles::read(&layout)? })?;
-        next.files.replace_pair(&layout).map_err(StartError::storage)?;
+        let next = self.checked(PeerFiles {
+            cert_pem,
+            key_pem,
+            ..PeerFiles::read(&layout)?
+        })?;
+        next.files
+            .replace_pair(&layout)
+            .map_err(StartError::storage)?;
         self.current.store(Arc::new(next));
         Ok(())
     }
@@ -78,7 +88,9 @@ impl PeerTls {
     fn checked(&self, files: PeerFiles) -> Result<PeerCredentials, StartError> {
         let next = PeerCredentials::new(files, self.generation() + 1)?;
         match &next.fault {
-            Some(reason) => Err(StartError::Tls(format!("peers would refuse this node's certificate: {reason}"))),
+            Some(reason) => Err(StartError::Tls(format!(
+                "peers would refuse this node's certificate: {reason}"
+            ))),
             None => Ok(next),
         }
     }
@@ -99,14 +111,24 @@ impl PeerTls {
     }
 
     /// For connections to node `id`, and to nobody else.
-    pub(crate) fn towards(&self, endpoint: Endpoint, id: u64, roster: Arc<Roster>) -> Result<Endpoint, tonic::transport::Error> {
+    pub(crate) fn towards(
+        &self,
+        endpoint: Endpoint,
+        id: u64,
+        roster: Arc<Roster>,
+    ) -> Result<Endpoint, tonic::transport::Error> {
         let (own, cluster_id) = (self.current.load_full(), self.cluster_id.clone());
         let identity = Identity::from_pem(&own.files.cert_pem, &own.files.key_pem);
-        let config = ClientTlsConfig::new().identity(identity).domain_name(peer_name(id, &cluster_id));
+        let config = ClientTlsConfig::new()
+            .identity(identity)
+            .domain_name(peer_name(id, &cluster_id));
         let verifier = verifier(move |certificate, chain, now| {
-            verify_server(&own.authorities, certificate, chain, now).map_err(|e| rustls::Error::General(advise(&e)))?;
+            verify_server(&own.authorities, certificate, chain, now)
+                .map_err(|e| rustls::Error::General(advise(&e)))?;
             let key = KeyHash::of_certificate(certificate)?;
-            roster.recognise(id, key, || is_node(certificate, id, &cluster_id)).map_err(|e| rustls::Error::General(e.to_string()))?;
+            roster
+                .recognise(id, key, || is_node(certificate, id, &cluster_id))
+                .map_err(|e| rustls::Error::General(e.to_string()))?;
             roster.reached(id, key);
             Ok(())
         });
@@ -118,25 +140,46 @@ impl PeerCredentials {
     fn new(files: PeerFiles, generation: u64) -> Result<Self, StartError> {
         let mut authorities = RootCertStore::empty();
         for authority in CertificateDer::pem_slice_iter(files.ca_pem.as_bytes()) {
-            authorities.add(authority.map_err(unusable("ca.pem"))?).map_err(unusable("ca.pem"))?;
+            authorities
+                .add(authority.map_err(unusable("ca.pem"))?)
+                .map_err(unusable("ca.pem"))?;
         }
         let authorities = Arc::new(authorities);
-        let clients = WebPkiClientVerifier::builder(authorities.clone()).allow_unauthenticated().build().map_err(unusable("ca.pem"))?;
+        let clients = WebPkiClientVerifier::builder(authorities.clone())
+            .allow_unauthenticated()
+            .build()
+            .map_err(unusable("ca.pem"))?;
 
-        let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(files.cert_pem.as_bytes()).collect();
+        let chain: Result<Vec<_>, _> =
+            CertificateDer::pem_slice_iter(files.cert_pem.as_bytes()).collect();
         let chain = chain.map_err(unusable("peer-cert.pem"))?;
-        let (own, issuers) = chain.split_first().ok_or("no certificate").map_err(unusable("peer-cert.pem"))?;
+        let (own, issuers) = chain
+            .split_first()
+            .ok_or("no certificate")
+            .map_err(unusable("peer-cert.pem"))?;
         let key = KeyHash::of_certificate(own).map_err(unusable("peer-cert.pem"))?;
         let now = UnixTime::now();
-        let verdict = clients.verify_client_cert(own, issuers, now).and_then(|_| verify_server(&authorities, own, issuers, now));
+        let verdict = clients
+            .verify_client_cert(own, issuers, now)
+            .and_then(|_| verify_server(&authorities, own, issuers, now));
 
-        let private = PrivateKeyDer::from_pem_slice(files.key_pem.as_bytes()).map_err(unusable("peer-key.pem"))?;
-        let server = ServerConfig::builder().with_client_cert_verifier(clients).with_single_cert(chain, private);
+        let private = PrivateKeyDer::from_pem_slice(files.key_pem.as_bytes())
+            .map_err(unusable("peer-key.pem"))?;
+        let server = ServerConfig::builder()
+            .with_client_cert_verifier(clients)
+            .with_single_cert(chain, private);
         let mut server = server.map_err(unusable("peer-cert.pem and peer-key.pem"))?;
         server.alpn_protocols = vec![b"h2".to_vec()];
         // A resumed session would not show its certificate, which may have expired since.
         server.send_tls13_tickets = 0;
-        Ok(Self { files, authorities, key, server: Arc::new(server), fault: verdict.err().as_ref().map(advise), generation })
+        Ok(Self {
+            files,
+            authorities,
+            key,
+            server: Arc::new(server),
+            fault: verdict.err().as_ref().map(advise),
+            generation,
+        })
     }
 }
 
@@ -147,7 +190,13 @@ fn verify_server(
     now: UnixTime,
 ) -> Result<(), rustls::Error> {
     let parsed = ParsedCertificate::try_from(certificate)?;
-    rustls::client::verify_server_cert_signed_by_trust_anchor(&parsed, authorities, issuers, now, algorithms().all)
+    rustls::client::verify_server_cert_signed_by_trust_anchor(
+        &parsed,
+        authorities,
+        issuers,
+        now,
+        algorithms().all,
+    )
 }
 
 fn unusable<E: std::fmt::Display>(file: &'static str) -> impl Fn(E) -> StartError {

@@ -46,11 +46,19 @@ pub(crate) struct Gate<S> {
 
 impl<S> Gate<S> {
     pub(crate) fn members_only(admission: Arc<Admission>, members: S) -> Self {
-        Self { admission, members, join: None }
+        Self {
+            admission,
+            members,
+            join: None,
+        }
     }
 
     pub(crate) fn with_join(admission: Arc<Admission>, members: S, join: S) -> Self {
-        Self { admission, members, join: Some(join) }
+        Self {
+            admission,
+            members,
+            join: Some(join),
+        }
     }
 }
 
@@ -83,7 +91,9 @@ where
                 _ => {
                     let connection = request.extensions().get::<TlsConnectInfo<TcpConnectInfo>>();
                     let peer = connection.and_then(|connection| connection.get_ref().remote_addr());
-                    self.admission.refusals.log(peer, request.uri().path(), status.message());
+                    self.admission
+                        .refusals
+                        .log(peer, request.uri().path(), status.message());
                     Box::pin(std::future::ready(Ok(status.into_http())))
                 }
             },
@@ -93,26 +103,43 @@ where
 
 impl Admission {
     fn check(&self, request: &http::Request<Body>) -> Result<PeerId, Status> {
-        let header = |name| request.headers().get(name).and_then(|value| value.to_str().ok());
+        let header = |name| {
+            request
+                .headers()
+                .get(name)
+                .and_then(|value| value.to_str().ok())
+        };
         let connection = request.extensions().get::<TlsConnectInfo<TcpConnectInfo>>();
         let certificates = connection.and_then(TlsConnectInfo::peer_certs);
         let certificate = certificates.as_ref().and_then(|chain| chain.first());
-        let certificate = certificate.ok_or_else(|| Status::unauthenticated("a client certificate of the cluster is required"))?;
+        let certificate = certificate.ok_or_else(|| {
+            Status::unauthenticated("a client certificate of the cluster is required")
+        })?;
         if header(metadata::CLUSTER) != Some(self.cluster_id.as_str()) {
             return Err(Status::permission_denied("another cluster"));
         }
         if header(metadata::TO).and_then(|to| to.parse().ok()) != Some(self.node_id) {
-            return Err(Status::permission_denied(format!("this is node {}", self.node_id)));
+            return Err(Status::permission_denied(format!(
+                "this is node {}",
+                self.node_id
+            )));
         }
-        let from = header(metadata::FROM).and_then(|from| from.parse().ok()).ok_or_else(|| Status::permission_denied("no sender"))?;
-        let key = tls::KeyHash::of_certificate(certificate).map_err(|e| Status::unauthenticated(e.to_string()))?;
+        let from = header(metadata::FROM)
+            .and_then(|from| from.parse().ok())
+            .ok_or_else(|| Status::permission_denied("no sender"))?;
+        let key = tls::KeyHash::of_certificate(certificate)
+            .map_err(|e| Status::unauthenticated(e.to_string()))?;
         let certified = || tls::is_node(certificate, from, &self.cluster_id);
-        self.roster.recognise(from, key, certified).map_err(|e| match e {
-            Unrecognised::Stranger(_) => Status::unavailable(e.to_string()),
-            Unrecognised::OtherKey(_) => Status::permission_denied(e.to_string()),
-        })?;
-        self.roster.admits(&self.cluster_id, from, header(metadata::INCARNATION))?;
-        if let Some(address) = connection.and_then(|connection| connection.get_ref().remote_addr()) {
+        self.roster
+            .recognise(from, key, certified)
+            .map_err(|e| match e {
+                Unrecognised::Stranger(_) => Status::unavailable(e.to_string()),
+                Unrecognised::OtherKey(_) => Status::permission_denied(e.to_string()),
+            })?;
+        self.roster
+            .admits(&self.cluster_id, from, header(metadata::INCARNATION))?;
+        if let Some(address) = connection.and_then(|connection| connection.get_ref().remote_addr())
+        {
             self.guests.recognise(address);
         }
         Ok(PeerId(from))

@@ -55,7 +55,10 @@ impl Guests {
     /// Nobody is there yet.
     #[must_use]
     pub fn new(limits: GuestLimits) -> Self {
-        Self { limits, present: Arc::default() }
+        Self {
+            limits,
+            present: Arc::default(),
+        }
     }
 
     /// Limits what `stream` can do, until it is dropped or its other end is recognised.
@@ -80,12 +83,18 @@ impl Guests {
             number,
             present: self.present.clone(),
         };
-        Guest { stream, visit: Some(visit) }
+        Guest {
+            stream,
+            visit: Some(visit),
+        }
     }
 
     /// Who speaks from there is known now: nothing limits the connection any more.
     pub(crate) fn recognise(&self, from: SocketAddr) {
-        self.present.lock().places.retain(|_, place| place.from != from);
+        self.present
+            .lock()
+            .places
+            .retain(|_, place| place.from != from);
     }
 }
 
@@ -116,10 +125,15 @@ impl Drop for Visit {
 impl<S> Guest<S> {
     /// An error when the visit is over.
     fn stay(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
-        let Some(visit) = &mut self.visit else { return Ok(()) };
+        let Some(visit) = &mut self.visit else {
+            return Ok(());
+        };
         match Pin::new(&mut visit.left).poll(cx) {
             Poll::Ready(Ok(())) => {
-                return Err(io::Error::new(io::ErrorKind::ConnectionAborted, "too many connections: the oldest is closed"));
+                return Err(io::Error::new(
+                    io::ErrorKind::ConnectionAborted,
+                    "too many connections: the oldest is closed",
+                ));
             }
             Poll::Ready(Err(_)) => {
                 self.visit = None;
@@ -128,16 +142,28 @@ impl<S> Guest<S> {
             Poll::Pending => {}
         }
         match visit.deadline.as_mut().poll(cx) {
-            Poll::Ready(()) => Err(io::Error::new(io::ErrorKind::TimedOut, "no request in time")),
+            Poll::Ready(()) => Err(io::Error::new(
+                io::ErrorKind::TimedOut,
+                "no request in time",
+            )),
             Poll::Pending => Ok(()),
         }
     }
 
     fn heard(&mut self, bytes: usize) -> io::Result<()> {
-        let Some(visit) = &mut self.visit else { return Ok(()) };
+        let Some(visit) = &mut self.visit else {
+            return Ok(());
+        };
         visit.unanswered += bytes;
         let much = visit.unanswered > visit.limits.bytes;
-        if much { Err(io::Error::new(io::ErrorKind::InvalidData, "too large a request")) } else { Ok(()) }
+        if much {
+            Err(io::Error::new(
+                io::ErrorKind::InvalidData,
+                "too large a request",
+            ))
+        } else {
+            Ok(())
+        }
     }
 
     /// Something was written. What a server says unasked is no answer.
@@ -154,7 +180,11 @@ impl<S> Guest<S> {
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for Guest<S> {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         self.stay(cx)?;
         let before = buf.filled().len();
         ready!(Pin::new(&mut self.stream).poll_read(cx, buf))?;
@@ -163,14 +193,22 @@ impl<S: AsyncRead + Unpin> AsyncRead for Guest<S> {
 }
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for Guest<S> {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
         self.stay(cx)?;
         let written = ready!(Pin::new(&mut self.stream).poll_write(cx, buf))?;
         self.said();
         Poll::Ready(Ok(written))
     }
 
-    fn poll_write_vectored(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bufs: &[io::IoSlice<'_>]) -> Poll<io::Result<usize>> {
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bufs: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
         self.stay(cx)?;
         let written = ready!(Pin::new(&mut self.stream).poll_write_vectored(cx, bufs))?;
         self.said();
@@ -206,7 +244,12 @@ mod tests {
 
     use super::*;
 
-    const LIMITS: GuestLimits = GuestLimits { places: 2, first: Duration::from_secs(10), next: Some(Duration::from_secs(60)), bytes: 100 };
+    const LIMITS: GuestLimits = GuestLimits {
+        places: 2,
+        first: Duration::from_secs(10),
+        next: Some(Duration::from_secs(60)),
+        bytes: 100,
+    };
 
     fn come(guests: &Guests, port: u16) -> (Guest<DuplexStream>, DuplexStream) {
         let (ours, theirs) = duplex(1024);
@@ -242,18 +285,26 @@ mod tests {
         }
         assert_eq!(end(&mut guest).await, (io::ErrorKind::TimedOut, 10));
 
-        let guests = Guests::new(GuestLimits { next: None, ..LIMITS });
+        let guests = Guests::new(GuestLimits {
+            next: None,
+            ..LIMITS
+        });
         let (mut guest, mut client) = come(&guests, 3);
         client.write_all(b"request").await.unwrap();
         guest.read_exact(&mut [0; 7]).await.unwrap();
         guest.write_all(b"answer").await.unwrap();
-        assert_eq!(end(&mut guest).await, (io::ErrorKind::TimedOut, 10), "the whole visit");
+        assert_eq!(
+            end(&mut guest).await,
+            (io::ErrorKind::TimedOut, 10),
+            "the whole visit"
+        );
     }
 
     #[tokio::test(start_paused = true)]
     async fn places_and_bytes_are_counted_until_the_guest_is_known() {
         let guests = Guests::new(LIMITS);
-        let ((mut first, _one), (mut second, mut two), (third, _three)) = (come(&guests, 1), come(&guests, 2), come(&guests, 3));
+        let ((mut first, _one), (mut second, mut two), (third, _three)) =
+            (come(&guests, 1), come(&guests, 2), come(&guests, 3));
         assert_eq!(end(&mut first).await, (io::ErrorKind::ConnectionAborted, 0));
         drop(third);
         let (_fourth, _four) = come(&guests, 4);

@@ -43,7 +43,9 @@ pub(crate) mod metadata {
     /// The refusal from which a node learns that it must stop.
     pub(crate) fn expelled(text: String, why: &'static str) -> tonic::Status {
         let mut status = tonic::Status::permission_denied(text);
-        status.metadata_mut().insert(EXPELLED, tonic::metadata::MetadataValue::from_static(why));
+        status
+            .metadata_mut()
+            .insert(EXPELLED, tonic::metadata::MetadataValue::from_static(why));
         status
     }
 

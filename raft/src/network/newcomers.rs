@@ -32,18 +32,28 @@ impl Newcomers {
     /// At most `max` at once.
     #[must_use]
     pub fn new(max: usize) -> Self {
-        Self { max, waiting: Arc::default() }
+        Self {
+            max,
+            waiting: Arc::default(),
+        }
     }
 
     /// Starts a newcomer's task by `spawn`; true if an older one was aborted for it. The task drops its place once the newcomer
     /// has shown who it is.
     pub fn admit(&self, spawn: impl FnOnce(Newcomer) -> AbortHandle) -> bool {
         let mut waiting = self.waiting.lock();
-        let oldest = if waiting.tasks.len() >= self.max { waiting.tasks.pop_first() } else { None };
+        let oldest = if waiting.tasks.len() >= self.max {
+            waiting.tasks.pop_first()
+        } else {
+            None
+        };
         waiting.last += 1;
         let number = waiting.last;
         // The lock is held, so that a task which ends at once finds its entry.
-        let task = spawn(Newcomer { number, waiting: Arc::clone(&self.waiting) });
+        let task = spawn(Newcomer {
+            number,
+            waiting: Arc::clone(&self.waiting),
+        });
         waiting.tasks.insert(number, task);
         drop(waiting);
         oldest.inspect(|(_, task)| task.abort()).is_some()

@@ -48,7 +48,9 @@ struct Turn {
 
 impl Default for Refusals {
     fn default() -> Self {
-        Self { state: Mutex::new(RefusalCount::new(Instant::now())) }
+        Self {
+            state: Mutex::new(RefusalCount::new(Instant::now())),
+        }
     }
 }
 
@@ -58,7 +60,10 @@ impl Refusals {
         // A path may be as long as the headers of a call.
         let what: String = what.chars().take(LONGEST_WHAT).collect();
         let refusal = (peer.map(|peer| peer.ip()), what.clone(), reason.to_owned());
-        let Some(Turn { repeated, silent }) = self.state.lock().take(refusal, Instant::now()) else { return };
+        let Some(Turn { repeated, silent }) = self.state.lock().take(refusal, Instant::now())
+        else {
+            return;
+        };
         let peer = peer.map_or_else(|| "unknown".to_owned(), |peer| peer.to_string());
         if repeated > 0 {
             tracing::warn!(peer, what, reason, repeated, "peer refused again");
@@ -73,16 +78,26 @@ impl Refusals {
 
 impl RefusalCount {
     fn new(now: Instant) -> Self {
-        Self { left: BURST, filled: now, silent: 0, known: HashMap::new() }
+        Self {
+            left: BURST,
+            filled: now,
+            silent: 0,
+            known: HashMap::new(),
+        }
     }
 
     fn take(&mut self, refusal: Refusal, now: Instant) -> Option<Turn> {
         let age = |at: Instant| now.saturating_duration_since(at);
-        if let Some((_, count)) = self.known.get_mut(&refusal).filter(|(at, _)| age(*at) < REPEAT) {
+        if let Some((_, count)) = self
+            .known
+            .get_mut(&refusal)
+            .filter(|(at, _)| age(*at) < REPEAT)
+        {
             *count += 1;
             return None;
         }
-        let earned = u32::try_from(age(self.filled).as_millis() / REFILL.as_millis()).unwrap_or(BURST);
+        let earned =
+            u32::try_from(age(self.filled).as_millis() / REFILL.as_millis()).unwrap_or(BURST);
         if earned > 0 {
             self.left = self.left.saturating_add(earned).min(BURST);
             self.filled = now;
@@ -99,7 +114,10 @@ impl RefusalCount {
         if self.known.len() < REMEMBERED {
             self.known.insert(refusal, (now, 0));
         }
-        Some(Turn { repeated, silent: std::mem::take(&mut self.silent) })
+        Some(Turn {
+            repeated,
+            silent: std::mem::take(&mut self.silent),
+        })
     }
 }
 
@@ -115,11 +133,25 @@ mod tests {
     fn a_flood_is_counted_instead_of_written() {
         let start = Instant::now();
         let mut state = RefusalCount::new(start);
-        let written = (0..57).filter(|reason| state.take(refusal(*reason), start).is_some()).count();
+        let written = (0..57)
+            .filter(|reason| state.take(refusal(*reason), start).is_some())
+            .count();
         assert_eq!((written, state.silent), (50, 7));
-        assert_eq!(state.take(refusal(100), start + REFILL), Some(Turn { repeated: 0, silent: 7 }));
+        assert_eq!(
+            state.take(refusal(100), start + REFILL),
+            Some(Turn {
+                repeated: 0,
+                silent: 7
+            })
+        );
         assert_eq!(state.take(refusal(101), start + REFILL), None);
-        assert_eq!(state.take(refusal(102), start + REFILL * 1000), Some(Turn { repeated: 0, silent: 1 }));
+        assert_eq!(
+            state.take(refusal(102), start + REFILL * 1000),
+            Some(Turn {
+                repeated: 0,
+                silent: 1
+            })
+        );
         assert_eq!(state.left, BURST - 1);
     }
 
@@ -127,11 +159,33 @@ mod tests {
     fn one_that_comes_again_and_again_has_a_line_a_minute() {
         let start = Instant::now();
         let mut state = RefusalCount::new(start);
-        let half_seconds =
-            (0..240).filter_map(|half| state.take(refusal(0), start + Duration::from_millis(500) * half)).collect::<Vec<_>>();
-        assert_eq!(half_seconds, [Turn { repeated: 0, silent: 0 }, Turn { repeated: 119, silent: 0 }]);
-        assert_eq!(state.take(refusal(1), start), Some(Turn { repeated: 0, silent: 0 }), "another reason is news");
-        let many = (0..REMEMBERED * 2).filter(|reason| state.take(refusal(*reason), start + REPEAT * 9).is_some()).count();
+        let half_seconds = (0..240)
+            .filter_map(|half| state.take(refusal(0), start + Duration::from_millis(500) * half))
+            .collect::<Vec<_>>();
+        assert_eq!(
+            half_seconds,
+            [
+                Turn {
+                    repeated: 0,
+                    silent: 0
+                },
+                Turn {
+                    repeated: 119,
+                    silent: 0
+                }
+            ]
+        );
+        assert_eq!(
+            state.take(refusal(1), start),
+            Some(Turn {
+                repeated: 0,
+                silent: 0
+            }),
+            "another reason is news"
+        );
+        let many = (0..REMEMBERED * 2)
+            .filter(|reason| state.take(refusal(*reason), start + REPEAT * 9).is_some())
+            .count();
         assert!(many <= BURST as usize && state.known.len() <= REMEMBERED);
     }
 }

@@ -3,11 +3,15 @@
 use std::time::Duration;
 
 use quorumsql_proto::peer::{
-    self as pb, forward_request::Op as PbOp, forward_response::Result as PbResult, outcome_response::Result as PbKnown,
+    self as pb, forward_request::Op as PbOp, forward_response::Result as PbResult,
+    outcome_response::Result as PbKnown,
 };
 
 use super::convert::Malformed;
-use crate::command::{Channel, Committed, EditConflicts, Layer, LayerCopy, Op, Origin, Outcome, Rejection, Request, RequestId, Value};
+use crate::command::{
+    Channel, Committed, EditConflicts, Layer, LayerCopy, Op, Origin, Outcome, Rejection, Request,
+    RequestId, Value,
+};
 use crate::{proposer, state_machine::cut};
 
 /// The longest that a forwarded request may wait.
@@ -16,7 +20,12 @@ pub(crate) const MAX_TIMEOUT: Duration = Duration::from_secs(300);
 const MAX_ITEMS: usize = 65_536;
 
 pub(crate) fn request_to(request: &Request, timeout: Duration) -> pb::ForwardRequest {
-    let Request { id, origin, op, timeout: _ } = request;
+    let Request {
+        id,
+        origin,
+        op,
+        timeout: _,
+    } = request;
     pb::ForwardRequest {
         client_id: id.client.to_vec().into(),
         seq: id.seq,
@@ -35,7 +44,9 @@ pub(crate) fn request_to(request: &Request, timeout: Duration) -> pb::ForwardReq
 }
 
 pub(crate) fn request_from(request: pb::ForwardRequest) -> Result<Request, Malformed> {
-    let client = request.client_id[..].try_into().map_err(|_| Malformed("client id"))?;
+    let client = request.client_id[..]
+        .try_into()
+        .map_err(|_| Malformed("client id"))?;
     let channel = match request.channel {
         0 => Channel::Mysql,
         1 => Channel::Pgsql,
@@ -44,8 +55,16 @@ pub(crate) fn request_from(request: pb::ForwardRequest) -> Result<Request, Malfo
         _ => return Err(Malformed("channel")),
     };
     Ok(Request {
-        id: RequestId { client, seq: request.seq },
-        origin: Origin { actor: request.actor, channel, node: request.origin_node, client_addr: request.client_addr },
+        id: RequestId {
+            client,
+            seq: request.seq,
+        },
+        origin: Origin {
+            actor: request.actor,
+            channel,
+            node: request.origin_node,
+            client_addr: request.client_addr,
+        },
         op: op_from(request.op.ok_or(Malformed("operation"))?)?,
         timeout: Duration::from_millis(request.timeout_ms).min(MAX_TIMEOUT),
     })
@@ -53,22 +72,44 @@ pub(crate) fn request_from(request: pb::ForwardRequest) -> Result<Request, Malfo
 
 fn op_to(op: &Op) -> PbOp {
     match op {
-        Op::Sql { text, params, masked } => PbOp::Sql(pb::Sql {
+        Op::Sql {
+            text,
+            params,
+            masked,
+        } => PbOp::Sql(pb::Sql {
             text: text.clone(),
             params: params.iter().map(value_to).collect(),
             masked: cut(masked, proposer::MAX_HISTORY_BYTES).into(),
         }),
         Op::Commit(commit) => PbOp::Commit(commit.clone()),
         Op::LayerCopy(copy) => PbOp::LayerCopy(copy_to(copy)),
-        Op::NodeOverride { node_id, name, value } => {
-            PbOp::NodeOverride(pb::NodeOverride { node_id: *node_id, name: name.clone(), value: value.clone() })
-        }
-        Op::JoinToken { sha256, voter, expires_ms } => {
-            PbOp::JoinToken(pb::JoinToken { sha256: sha256.to_vec().into(), voter: *voter, expires_ms: *expires_ms })
-        }
+        Op::NodeOverride {
+            node_id,
+            name,
+            value,
+        } => PbOp::NodeOverride(pb::NodeOverride {
+            node_id: *node_id,
+            name: name.clone(),
+            value: value.clone(),
+        }),
+        Op::JoinToken {
+            sha256,
+            voter,
+            expires_ms,
+        } => PbOp::JoinToken(pb::JoinToken {
+            sha256: sha256.to_vec().into(),
+            voter: *voter,
+            expires_ms: *expires_ms,
+        }),
         Op::FinalizeUpgrade { level } => PbOp::FinalizeUpgrade(*level),
-        Op::ChangeNode { node_id, change } => PbOp::ChangeNode(pb::ChangeNode { node_id: *node_id, change: Some(change.into()) }),
-        Op::RemoveNode { node_id, force } => PbOp::RemoveNode(pb::RemoveNode { node_id: *node_id, force: *force }),
+        Op::ChangeNode { node_id, change } => PbOp::ChangeNode(pb::ChangeNode {
+            node_id: *node_id,
+            change: Some(change.into()),
+        }),
+        Op::RemoveNode { node_id, force } => PbOp::RemoveNode(pb::RemoveNode {
+            node_id: *node_id,
+            force: *force,
+        }),
     }
 }
 
@@ -78,20 +119,35 @@ fn op_from(op: PbOp) -> Result<Op, Malformed> {
             if sql.params.len() > MAX_ITEMS {
                 return Err(Malformed("parameters"));
             }
-            Op::Sql { text: sql.text, params: sql.params.into_iter().map(value_from).collect::<Result<_, _>>()?, masked: sql.masked }
+            Op::Sql {
+                text: sql.text,
+                params: sql
+                    .params
+                    .into_iter()
+                    .map(value_from)
+                    .collect::<Result<_, _>>()?,
+                masked: sql.masked,
+            }
         }
         PbOp::Commit(commit) => Op::Commit(commit),
         PbOp::LayerCopy(copy) => Op::LayerCopy(copy_from(copy)?),
-        PbOp::NodeOverride(row) => Op::NodeOverride { node_id: row.node_id, name: row.name, value: row.value },
+        PbOp::NodeOverride(row) => Op::NodeOverride {
+            node_id: row.node_id,
+            name: row.name,
+            value: row.value,
+        },
         PbOp::JoinToken(token) => Op::JoinToken {
-            sha256: token.sha256[..].try_into().map_err(|_| Malformed("token"))?,
+            sha256: token.sha256[..]
+                .try_into()
+                .map_err(|_| Malformed("token"))?,
             voter: token.voter,
             expires_ms: token.expires_ms,
         },
         PbOp::FinalizeUpgrade(level) => Op::FinalizeUpgrade { level },
-        PbOp::ChangeNode(pb::ChangeNode { node_id, change }) => {
-            Op::ChangeNode { node_id, change: change.ok_or(Malformed("change of a node"))?.into() }
-        }
+        PbOp::ChangeNode(pb::ChangeNode { node_id, change }) => Op::ChangeNode {
+            node_id,
+            change: change.ok_or(Malformed("change of a node"))?.into(),
+        },
         PbOp::RemoveNode(pb::RemoveNode { node_id, force }) => Op::RemoveNode { node_id, force },
     })
 }
@@ -146,7 +202,11 @@ fn copy_to(copy: &LayerCopy) -> pb::LayerCopy {
         dry_run: copy.dry_run,
         force: copy.force,
         comment: copy.comment.clone(),
-        seen: copy.seen.iter().map(|index| pb::OptionalIndex { index: *index }).collect(),
+        seen: copy
+            .seen
+            .iter()
+            .map(|index| pb::OptionalIndex { index: *index })
+            .collect(),
         conflicts: match copy.conflicts {
             EditConflicts::Warn => 0,
             EditConflicts::Error => 1,
@@ -194,14 +254,18 @@ pub(crate) fn outcome_to(outcome: Outcome) -> pb::ForwardResponse {
         Outcome::Rejected(rejection) => PbResult::Rejected(rejection_to(rejection)),
         Outcome::Unknown(rejection) => PbResult::Unknown(rejection_to(rejection)),
     };
-    pb::ForwardResponse { result: Some(result) }
+    pb::ForwardResponse {
+        result: Some(result),
+    }
 }
 
 /// What the leader knows of a request, `Some(None)` = it was not applied; `None` = it cannot tell.
 pub(crate) fn known_from(response: pb::OutcomeResponse) -> Option<Option<Outcome>> {
     match response.result? {
         PbKnown::Committed(committed) => Some(Some(Outcome::Committed(committed_from(committed)))),
-        PbKnown::Rejected(rejection) => Some(Some(Outcome::Rejected(rejection_from(rejection).ok()?))),
+        PbKnown::Rejected(rejection) => {
+            Some(Some(Outcome::Rejected(rejection_from(rejection).ok()?)))
+        }
         PbKnown::NotApplied(pb::Blank {}) => Some(None),
         PbKnown::NotLeader(_) => None,
     }
@@ -210,10 +274,14 @@ pub(crate) fn known_from(response: pb::OutcomeResponse) -> Option<Option<Outcome
 pub(crate) fn known_to(known: Option<Outcome>) -> pb::OutcomeResponse {
     let result = match known {
         Some(Outcome::Committed(committed)) => PbKnown::Committed(committed_to(committed)),
-        Some(Outcome::Rejected(rejection) | Outcome::Unknown(rejection)) => PbKnown::Rejected(rejection_to(rejection)),
+        Some(Outcome::Rejected(rejection) | Outcome::Unknown(rejection)) => {
+            PbKnown::Rejected(rejection_to(rejection))
+        }
         None => PbKnown::NotApplied(pb::Blank {}),
     };
-    pb::OutcomeResponse { result: Some(result) }
+    pb::OutcomeResponse {
+        result: Some(result),
+    }
 }
 
 fn committed_to(committed: Committed) -> pb::Committed {
@@ -224,7 +292,14 @@ fn committed_to(committed: Committed) -> pb::Committed {
         last_insert_id: committed.last_insert_id,
         info: committed.info,
         warnings: committed.warnings,
-        memory: committed.memory.into_iter().map(|(module, memory_index)| pb::ModuleIndex { module, memory_index }).collect(),
+        memory: committed
+            .memory
+            .into_iter()
+            .map(|(module, memory_index)| pb::ModuleIndex {
+                module,
+                memory_index,
+            })
+            .collect(),
     }
 }
 
@@ -237,7 +312,11 @@ fn committed_from(committed: pb::Committed) -> Committed {
         info: committed.info,
         warnings: committed.warnings,
         live: false,
-        memory: committed.memory.into_iter().map(|row| (row.module, row.memory_index)).collect(),
+        memory: committed
+            .memory
+            .into_iter()
+            .map(|row| (row.module, row.memory_index))
+            .collect(),
     }
 }
 
@@ -277,31 +356,76 @@ mod tests {
             seen: vec![None, Some(0)],
             conflicts: EditConflicts::Error,
         };
-        let params = vec![Value::Null, Value::Integer(-1), Value::Real(0.5), Value::Text("t".into()), Value::Blob(vec![0, 255])];
+        let params = vec![
+            Value::Null,
+            Value::Integer(-1),
+            Value::Real(0.5),
+            Value::Text("t".into()),
+            Value::Blob(vec![0, 255]),
+        ];
         let ops = [
-            Op::Sql { text: "INSERT".into(), params, masked: "INSERT".into() },
+            Op::Sql {
+                text: "INSERT".into(),
+                params,
+                masked: "INSERT".into(),
+            },
             Op::LayerCopy(copy),
-            Op::NodeOverride { node_id: 3, name: "mysql-interfaces".into(), value: None },
-            Op::JoinToken { sha256: [4; 32], voter: true, expires_ms: 99 },
-            Op::RemoveNode { node_id: 9, force: true },
+            Op::NodeOverride {
+                node_id: 3,
+                name: "mysql-interfaces".into(),
+                value: None,
+            },
+            Op::JoinToken {
+                sha256: [4; 32],
+                voter: true,
+                expires_ms: 99,
+            },
+            Op::RemoveNode {
+                node_id: 9,
+                force: true,
+            },
         ];
         for op in ops {
-            let origin = Origin { actor: "admin".into(), channel: Channel::Pgsql, node: 2, client_addr: "10.0.0.7".into() };
-            let request = Request { id: RequestId { client: [3; 16], seq: 8 }, origin, op, timeout: Duration::from_secs(5) };
-            assert_eq!(request_from(request_to(&request, request.timeout)).unwrap(), request);
+            let origin = Origin {
+                actor: "admin".into(),
+                channel: Channel::Pgsql,
+                node: 2,
+                client_addr: "10.0.0.7".into(),
+            };
+            let request = Request {
+                id: RequestId {
+                    client: [3; 16],
+                    seq: 8,
+                },
+                origin,
+                op,
+                timeout: Duration::from_secs(5),
+            };
+            assert_eq!(
+                request_from(request_to(&request, request.timeout)).unwrap(),
+                request
+            );
         }
     }
 
     #[test]
     fn the_three_outcomes_stay_three() {
-        let committed =
-            Committed { index: 9, revision: Some(2), affected: 1, memory: vec![("MYSQL USERS".into(), 9)], ..Default::default() };
+        let committed = Committed {
+            index: 9,
+            revision: Some(2),
+            affected: 1,
+            memory: vec![("MYSQL USERS".into(), 9)],
+            ..Default::default()
+        };
         for outcome in [
             Outcome::Committed(committed),
             Outcome::Rejected(Rejection::read_only("no quorum")),
             Outcome::Unknown(Rejection::unknown("no answer")),
         ] {
-            assert_eq!(outcome_from(outcome_to(outcome.clone())).unwrap(), Some(outcome));
+            assert_eq!(
+                outcome_from(outcome_to(outcome.clone())).unwrap(),
+                Some(outcome)
+            );
         }
     }
 }

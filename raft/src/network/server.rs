@@ -28,21 +28,39 @@ use crate::{
 };
 
 /// Connections on which no member has spoken yet. A node that joins has all of its time on one.
-const GUESTS: GuestLimits = GuestLimits { places: 128, first: Duration::from_secs(60), next: None, bytes: 2 << 20 };
+const GUESTS: GuestLimits = GuestLimits {
+    places: 128,
+    first: Duration::from_secs(60),
+    next: None,
+    bytes: 2 << 20,
+};
 /// Calls at once on a connection; a member's further ones wait at its side.
 const MAX_STREAMS: u32 = 256;
 
 /// Serves peers until the task is aborted; connections end with the runtime.
 pub(crate) fn serve(core: Arc<Core>, listener: TcpListener) -> JoinHandle<()> {
-    let Identity { cluster_id, node_id, .. } = core.identity.clone();
+    let Identity {
+        cluster_id,
+        node_id,
+        ..
+    } = core.identity.clone();
     let guests = Guests::new(GUESTS);
     let (roster, refusals) = (core.roster.clone(), core.refusals.clone());
     let incoming = accept::incoming(listener, core.tls.clone(), guests.clone(), refusals.clone());
-    let admission = Arc::new(Admission { cluster_id, node_id, roster, guests, refusals });
+    let admission = Arc::new(Admission {
+        cluster_id,
+        node_id,
+        roster,
+        guests,
+        refusals,
+    });
     let service = Service { core };
-    let transport =
-        RaftTransportServer::new(service.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES).max_encoding_message_size(MAX_MESSAGE_BYTES);
-    let internal = InternalServer::new(service).max_decoding_message_size(MAX_INTERNAL_BYTES).max_encoding_message_size(MAX_MESSAGE_BYTES);
+    let transport = RaftTransportServer::new(service.clone())
+        .max_decoding_message_size(MAX_MESSAGE_BYTES)
+        .max_encoding_message_size(MAX_MESSAGE_BYTES);
+    let internal = InternalServer::new(service)
+        .max_decoding_message_size(MAX_INTERNAL_BYTES)
+        .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let join = internal.clone().max_decoding_message_size(MAX_JOIN_BYTES);
     let router = Server::builder()
         .http2_keepalive_interval(Some(Duration::from_secs(10)))
@@ -68,45 +86,84 @@ fn stopped(e: impl std::fmt::Display) -> Status {
 
 #[tonic::async_trait]
 impl RaftTransport for Service {
-    async fn append(&self, request: Request<pb::AppendRequest>) -> Result<Response<pb::AppendResponse>, Status> {
+    async fn append(
+        &self,
+        request: Request<pb::AppendRequest>,
+    ) -> Result<Response<pb::AppendResponse>, Status> {
         let request = convert::append_request_from(request.into_inner())?;
         let vote = request.vote;
-        let response = self.core.raft.append_entries(request).await.map_err(stopped)?;
-        if !matches!(response, openraft::raft::AppendEntriesResponse::HigherVote(_)) {
+        let response = self
+            .core
+            .raft
+            .append_entries(request)
+            .await
+            .map_err(stopped)?;
+        if !matches!(
+            response,
+            openraft::raft::AppendEntriesResponse::HigherVote(_)
+        ) {
             self.core.contact.heard(vote.leader_id.voted_for);
         }
         Ok(Response::new(convert::append_response_to(&response)))
     }
 
-    async fn vote(&self, request: Request<pb::VoteRequest>) -> Result<Response<pb::VoteResponse>, Status> {
+    async fn vote(
+        &self,
+        request: Request<pb::VoteRequest>,
+    ) -> Result<Response<pb::VoteResponse>, Status> {
         let request = convert::vote_request_from(request.get_ref())?;
         let response = self.core.raft.vote(request).await.map_err(stopped)?;
         Ok(Response::new(convert::vote_response_to(&response)))
     }
 
-    async fn pre_vote(&self, request: Request<pb::VoteRequest>) -> Result<Response<pb::VoteResponse>, Status> {
+    async fn pre_vote(
+        &self,
+        request: Request<pb::VoteRequest>,
+    ) -> Result<Response<pb::VoteResponse>, Status> {
         let request = convert::vote_request_from(request.get_ref())?;
         let response = self.core.raft.pre_vote(request).await.map_err(stopped)?;
         Ok(Response::new(convert::vote_response_to(&response)))
     }
 
-    async fn transfer_leader(&self, request: Request<pb::TransferLeaderRequest>) -> Result<Response<pb::TransferLeaderResponse>, Status> {
+    async fn transfer_leader(
+        &self,
+        request: Request<pb::TransferLeaderRequest>,
+    ) -> Result<Response<pb::TransferLeaderResponse>, Status> {
         let request = convert::transfer_request_from(request.get_ref())?;
-        let response = self.core.raft.handle_transfer_leader(request).await.map_err(stopped)?;
+        let response = self
+            .core
+            .raft
+            .handle_transfer_leader(request)
+            .await
+            .map_err(stopped)?;
         Ok(Response::new(convert::transfer_response_to(&response)))
     }
 
-    async fn install_snapshot(&self, request: Request<Streaming<pb::SnapshotChunk>>) -> Result<Response<pb::SnapshotResponse>, Status> {
+    async fn install_snapshot(
+        &self,
+        request: Request<Streaming<pb::SnapshotChunk>>,
+    ) -> Result<Response<pb::SnapshotResponse>, Status> {
         let (vote, snapshot) = receive(&self.core, request.into_inner()).await?;
         let vote = convert::vote_from(&vote);
         let last = snapshot.meta.last_log_id;
         // openraft panics on such input; only a forged or foreign snapshot can be like this.
-        if last.is_some_and(|last| term_of(&last) > vote.leader_id.term) || contradicts(&self.core, last) {
-            return Err(Status::invalid_argument("the snapshot contradicts its leader's term or this node's log"));
+        if last.is_some_and(|last| term_of(&last) > vote.leader_id.term)
+            || contradicts(&self.core, last)
+        {
+            return Err(Status::invalid_argument(
+                "the snapshot contradicts its leader's term or this node's log",
+            ));
         }
         self.core.contact.heard(vote.leader_id.voted_for);
-        let response = self.core.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped)?;
-        Ok(Response::new(pb::SnapshotResponse { vote: Some(convert::vote_to(&response.vote)) }))
+        let response = self
+            .core
+            .raft
+            .install_full_snapshot(vote, snapshot)
+            .await
+            .map_err(stopped)?;
+        Ok(Response::new(pb::SnapshotResponse {
+            vote: Some(convert::vote_to(&response.vote)),
+        }))
     }
 }
 
@@ -119,15 +176,25 @@ fn contradicts(core: &Core, last: Option<LogId>) -> bool {
     }
 }
 
-async fn receive(core: &Core, mut stream: Streaming<pb::SnapshotChunk>) -> Result<(pb::Vote, Snapshot), Status> {
+async fn receive(
+    core: &Core,
+    mut stream: Streaming<pb::SnapshotChunk>,
+) -> Result<(pb::Vote, Snapshot), Status> {
     let malformed = || Status::invalid_argument("malformed snapshot stream");
     let refused = |e: io::Error| Status::invalid_argument(e.to_string());
-    let Some(pb::SnapshotChunk { part: Some(Part::Header(header)) }) = stream.message().await? else { return Err(malformed()) };
+    let Some(pb::SnapshotChunk {
+        part: Some(Part::Header(header)),
+    }) = stream.message().await?
+    else {
+        return Err(malformed());
+    };
     let vote = header.vote.ok_or_else(malformed)?;
     let meta = snapshots::meta_of(&header).map_err(refused)?;
     let mut incoming = core.snapshots.receive(&header).map_err(refused)?;
     while let Some(chunk) = stream.message().await? {
-        let Some(Part::Data(data)) = chunk.part else { return Err(malformed()) };
+        let Some(Part::Data(data)) = chunk.part else {
+            return Err(malformed());
+        };
         incoming = tokio::task::spawn_blocking(move || incoming.write(&data).map(|()| incoming))
             .await
             .map_err(|e| Status::internal(e.to_string()))?
@@ -144,13 +211,25 @@ async fn receive(core: &Core, mut stream: Streaming<pb::SnapshotChunk>) -> Resul
         })?;
         Ok(data)
     };
-    let data = tokio::task::spawn_blocking(whole).await.map_err(|e| Status::internal(e.to_string()))?.map_err(refused)?;
-    Ok((vote, Snapshot { meta, snapshot: data }))
+    let data = tokio::task::spawn_blocking(whole)
+        .await
+        .map_err(|e| Status::internal(e.to_string()))?
+        .map_err(refused)?;
+    Ok((
+        vote,
+        Snapshot {
+            meta,
+            snapshot: data,
+        },
+    ))
 }
 
 #[tonic::async_trait]
 impl Internal for Service {
-    async fn report_status(&self, request: Request<pb::NodeReport>) -> Result<Response<pb::ReportAnswer>, Status> {
+    async fn report_status(
+        &self,
+        request: Request<pb::NodeReport>,
+    ) -> Result<Response<pb::ReportAnswer>, Status> {
         let from = peer(&request)?;
         let report = request.into_inner();
         if report.node_id != from {
@@ -160,72 +239,136 @@ impl Internal for Service {
         Ok(Response::new(self.core.report_answer()))
     }
 
-    async fn read_index(&self, _: Request<pb::ReadIndexRequest>) -> Result<Response<pb::ReadIndexResponse>, Status> {
+    async fn read_index(
+        &self,
+        _: Request<pb::ReadIndexRequest>,
+    ) -> Result<Response<pb::ReadIndexResponse>, Status> {
         use pb::read_index_response::Result as Pb;
         let result = match self.core.read_index().await {
             Ok(id) => Pb::ReadLogId(convert::log_id_to(&id)),
             Err(reason) => Pb::NotLeader(self.core.not_leader(reason)),
         };
-        Ok(Response::new(pb::ReadIndexResponse { result: Some(result) }))
+        Ok(Response::new(pb::ReadIndexResponse {
+            result: Some(result),
+        }))
     }
 
-    async fn compare_tables(&self, request: Request<pb::TablesAt>) -> Result<Response<pb::TablesAtAnswer>, Status> {
+    async fn compare_tables(
+        &self,
+        request: Request<pb::TablesAt>,
+    ) -> Result<Response<pb::TablesAtAnswer>, Status> {
         let from = peer(&request)?;
-        Ok(Response::new(divergence::answer(&self.core, from, request.get_ref())))
+        Ok(Response::new(divergence::answer(
+            &self.core,
+            from,
+            request.get_ref(),
+        )))
     }
 
-    async fn read_config_state(&self, request: Request<pb::ConfigStateRequest>) -> Result<Response<pb::ConfigState>, Status> {
+    async fn read_config_state(
+        &self,
+        request: Request<pb::ConfigStateRequest>,
+    ) -> Result<Response<pb::ConfigState>, Status> {
         peer(&request)?;
         let core = self.core.clone();
-        let read = tokio::task::spawn_blocking(move || core.config_state()).await.map_err(|e| Status::internal(e.to_string()))?;
-        read.map(Response::new).map_err(|e| Status::internal(e.to_string()))
+        let read = tokio::task::spawn_blocking(move || core.config_state())
+            .await
+            .map_err(|e| Status::internal(e.to_string()))?;
+        read.map(Response::new)
+            .map_err(|e| Status::internal(e.to_string()))
     }
 
-    async fn stats(&self, request: Request<pb::StatsMessage>) -> Result<Response<pb::StatsMessage>, Status> {
+    async fn stats(
+        &self,
+        request: Request<pb::StatsMessage>,
+    ) -> Result<Response<pb::StatsMessage>, Status> {
         peer(&request)?;
-        let answer = self.core.stats_handler.get().ok_or_else(|| Status::unavailable("it is starting"))?;
-        Ok(Response::new(pb::StatsMessage { json: answer(request.into_inner().json).await? }))
+        let answer = self
+            .core
+            .stats_handler
+            .get()
+            .ok_or_else(|| Status::unavailable("it is starting"))?;
+        Ok(Response::new(pb::StatsMessage {
+            json: answer(request.into_inner().json).await?,
+        }))
     }
 
-    async fn vacate(&self, request: Request<pb::VacateRequest>) -> Result<Response<pb::VacateAnswer>, Status> {
+    async fn vacate(
+        &self,
+        request: Request<pb::VacateRequest>,
+    ) -> Result<Response<pb::VacateAnswer>, Status> {
         peer(&request)?;
-        let vacate = self.core.vacate_handler.get().ok_or_else(|| Status::unavailable("no pools yet"))?;
+        let vacate = self
+            .core
+            .vacate_handler
+            .get()
+            .ok_or_else(|| Status::unavailable("no pools yet"))?;
         vacate(request.into_inner().database).await;
         Ok(Response::new(pb::VacateAnswer {}))
     }
 
-    async fn kill(&self, request: Request<pb::KillRequest>) -> Result<Response<pb::KillAnswer>, Status> {
+    async fn kill(
+        &self,
+        request: Request<pb::KillRequest>,
+    ) -> Result<Response<pb::KillAnswer>, Status> {
         peer(&request)?;
-        let killer = self.core.killer.get().ok_or_else(|| Status::unavailable("no sessions yet"))?;
+        let killer = self
+            .core
+            .killer
+            .get()
+            .ok_or_else(|| Status::unavailable("no sessions yet"))?;
         let outcome = killer(request.into_inner()).await.into();
         Ok(Response::new(pb::KillAnswer { outcome }))
     }
 
-    async fn failover(&self, request: Request<pb::FailoverMessage>) -> Result<Response<pb::FailoverMessage>, Status> {
-        let handler = self.core.failover.get().ok_or_else(|| Status::unavailable("failover has not started yet"))?;
+    async fn failover(
+        &self,
+        request: Request<pb::FailoverMessage>,
+    ) -> Result<Response<pb::FailoverMessage>, Status> {
+        let handler = self
+            .core
+            .failover
+            .get()
+            .ok_or_else(|| Status::unavailable("failover has not started yet"))?;
         let body = handler(peer(&request)?, request.into_inner().body).await;
-        Ok(Response::new(pb::FailoverMessage { body: body.ok_or_else(|| Status::invalid_argument("the call is not understood"))? }))
+        Ok(Response::new(pb::FailoverMessage {
+            body: body.ok_or_else(|| Status::invalid_argument("the call is not understood"))?,
+        }))
     }
 
-    async fn read_members(&self, request: Request<pb::MembersRequest>) -> Result<Response<pb::Members>, Status> {
+    async fn read_members(
+        &self,
+        request: Request<pb::MembersRequest>,
+    ) -> Result<Response<pb::Members>, Status> {
         peer(&request)?;
         Ok(Response::new(self.core.roster.members()))
     }
 
-    async fn read_authorities(&self, request: Request<pb::AuthoritiesRequest>) -> Result<Response<pb::Authorities>, Status> {
+    async fn read_authorities(
+        &self,
+        request: Request<pb::AuthoritiesRequest>,
+    ) -> Result<Response<pb::Authorities>, Status> {
         authorities::hand_out(&self.core, peer(&request)?).map(Response::new)
     }
 
     async fn certify_key(&self, request: Request<pb::Pem>) -> Result<Response<pb::Pem>, Status> {
-        Ok(Response::new(pb::Pem { text: authorities::certify(&self.core, peer(&request)?, &request.get_ref().text)? }))
+        Ok(Response::new(pb::Pem {
+            text: authorities::certify(&self.core, peer(&request)?, &request.get_ref().text)?,
+        }))
     }
 
-    async fn confirm_key(&self, request: Request<pb::NextKey>) -> Result<Response<pb::Blank>, Status> {
+    async fn confirm_key(
+        &self,
+        request: Request<pb::NextKey>,
+    ) -> Result<Response<pb::Blank>, Status> {
         rotation::confirm(&self.core, peer(&request)?, &request.get_ref().sha256).await?;
         Ok(Response::new(pb::Blank {}))
     }
 
-    async fn join(&self, request: Request<pb::JoinRequest>) -> Result<Response<pb::JoinResponse>, Status> {
+    async fn join(
+        &self,
+        request: Request<pb::JoinRequest>,
+    ) -> Result<Response<pb::JoinResponse>, Status> {
         let forwarded = request.extensions().get::<PeerId>().is_some();
         let peer = request.remote_addr();
         let admitted = admit::admit(&self.core, request.into_inner(), forwarded).await;
@@ -237,33 +380,53 @@ impl Internal for Service {
         admitted.map(Response::new)
     }
 
-    async fn forward_sql(&self, request: Request<pb::ForwardRequest>) -> Result<Response<pb::ForwardResponse>, Status> {
+    async fn forward_sql(
+        &self,
+        request: Request<pb::ForwardRequest>,
+    ) -> Result<Response<pb::ForwardResponse>, Status> {
         let from = peer(&request)?;
         let request = super::request::request_from(request.into_inner())?;
-        if matches!(request.op, Op::ChangeNode { node_id, change: NodeChange::Keys(_) } if node_id != from) {
+        if matches!(request.op, Op::ChangeNode { node_id, change: NodeChange::Keys(_) } if node_id != from)
+        {
             return Err(Status::permission_denied("a node changes its own key only"));
         }
         Ok(Response::new(self.core.execute_forwarded(request).await))
     }
 
-    async fn outcome(&self, request: Request<pb::OutcomeRequest>) -> Result<Response<pb::OutcomeResponse>, Status> {
+    async fn outcome(
+        &self,
+        request: Request<pb::OutcomeRequest>,
+    ) -> Result<Response<pb::OutcomeResponse>, Status> {
         let pb::OutcomeRequest { client_id, seq } = request.into_inner();
-        let client = client_id[..].try_into().map_err(|_| Status::invalid_argument("client id"))?;
-        Ok(Response::new(match self.core.outcome(&RequestId { client, seq }).await {
-            Ok(known) => super::request::known_to(known),
-            Err(reason) => {
-                let result = pb::outcome_response::Result::NotLeader(self.core.not_leader(reason));
-                pb::OutcomeResponse { result: Some(result) }
-            }
-        }))
+        let client = client_id[..]
+            .try_into()
+            .map_err(|_| Status::invalid_argument("client id"))?;
+        Ok(Response::new(
+            match self.core.outcome(&RequestId { client, seq }).await {
+                Ok(known) => super::request::known_to(known),
+                Err(reason) => {
+                    let result =
+                        pb::outcome_response::Result::NotLeader(self.core.not_leader(reason));
+                    pb::OutcomeResponse {
+                        result: Some(result),
+                    }
+                }
+            },
+        ))
     }
 
-    async fn transfer_leadership(&self, request: Request<pb::TransferRequest>) -> Result<Response<pb::TransferResponse>, Status> {
-        Ok(Response::new(self.core.transfer_forwarded(request.into_inner()).await))
+    async fn transfer_leadership(
+        &self,
+        request: Request<pb::TransferRequest>,
+    ) -> Result<Response<pb::TransferResponse>, Status> {
+        Ok(Response::new(
+            self.core.transfer_forwarded(request.into_inner()).await,
+        ))
     }
 }
 
 fn peer<T>(request: &Request<T>) -> Result<u64, Status> {
     let peer = request.extensions().get::<PeerId>();
-    peer.map(|peer| peer.0).ok_or_else(|| Status::unauthenticated("members only"))
+    peer.map(|peer| peer.0)
+        .ok_or_else(|| Status::unauthenticated("members only"))
 }

@@ -41,21 +41,38 @@ impl KeyHash {
 
     /// The key that a certificate is for; whether the other side has it, TLS has checked.
     pub(crate) fn of_certificate(certificate: &CertificateDer<'_>) -> Result<Self, rustls::Error> {
-        Ok(Self::of(&ParsedCertificate::try_from(certificate)?.subject_public_key_info()))
+        Ok(Self::of(
+            &ParsedCertificate::try_from(certificate)?.subject_public_key_info(),
+        ))
     }
 }
 
 /// Whether a certificate (whose chain TLS has verified) is that of node `id`.
 pub(crate) fn is_node(certificate: &CertificateDer<'_>, id: u64, cluster_id: &str) -> bool {
-    let Ok(parsed) = ParsedCertificate::try_from(certificate) else { return false };
-    let Ok(name) = ServerName::try_from(peer_name(id, cluster_id)) else { return false };
+    let Ok(parsed) = ParsedCertificate::try_from(certificate) else {
+        return false;
+    };
+    let Ok(name) = ServerName::try_from(peer_name(id, cluster_id)) else {
+        return false;
+    };
     rustls::client::verify_server_name(&parsed, &name).is_ok()
 }
 
 /// Whether one of `authorities` has given the certificate this name.
-fn certified(authorities: &RootCertStore, certificate: &CertificateDer<'_>, name: &str, now: UnixTime) -> Result<(), rustls::Error> {
+fn certified(
+    authorities: &RootCertStore,
+    certificate: &CertificateDer<'_>,
+    name: &str,
+    now: UnixTime,
+) -> Result<(), rustls::Error> {
     let parsed = ParsedCertificate::try_from(certificate)?;
-    rustls::client::verify_server_cert_signed_by_trust_anchor(&parsed, authorities, &[], now, algorithms().all)?;
+    rustls::client::verify_server_cert_signed_by_trust_anchor(
+        &parsed,
+        authorities,
+        &[],
+        now,
+        algorithms().all,
+    )?;
     let name = ServerName::try_from(name).map_err(|e| rustls::Error::General(e.to_string()))?;
     rustls::client::verify_server_name(&parsed, &name)
 }
@@ -68,8 +85,14 @@ pub(crate) fn joining(pins: Vec<[u8; 32]>, cluster_id: &str) -> Arc<dyn ServerCe
         if pins.contains(&KeyHash::of_certificate(certificate)?.0) {
             return Ok(());
         }
-        let authority = chain.iter().find(|authority| pins.contains(&Sha256::digest(authority).into()));
-        let unknown = || rustls::Error::General("this is no member that the token names; join through the one that made it".into());
+        let authority = chain
+            .iter()
+            .find(|authority| pins.contains(&Sha256::digest(authority).into()));
+        let unknown = || {
+            rustls::Error::General(
+                "this is no member that the token names; join through the one that made it".into(),
+            )
+        };
         let mut authorities = RootCertStore::empty();
         authorities.add(authority.ok_or_else(unknown)?.clone().into_owned())?;
         certified(&authorities, certificate, &name, now)
@@ -83,9 +106,15 @@ pub(super) fn algorithms() -> WebPkiSupportedAlgorithms {
 /// Accepts the certificates that `judge` accepts; that the other side has the key of its certificate is always checked.
 pub(super) fn verifier<F>(judge: F) -> Arc<dyn ServerCertVerifier>
 where
-    F: Fn(&CertificateDer<'_>, &[CertificateDer<'_>], UnixTime) -> Result<(), rustls::Error> + Send + Sync + 'static,
+    F: Fn(&CertificateDer<'_>, &[CertificateDer<'_>], UnixTime) -> Result<(), rustls::Error>
+        + Send
+        + Sync
+        + 'static,
 {
-    Arc::new(Verifier { judge, algorithms: algorithms() })
+    Arc::new(Verifier {
+        judge,
+        algorithms: algorithms(),
+    })
 }
 
 struct Verifier<F> {
@@ -101,7 +130,9 @@ impl<F> fmt::Debug for Verifier<F> {
 
 impl<F> ServerCertVerifier for Verifier<F>
 where
-    F: Fn(&CertificateDer<'_>, &[CertificateDer<'_>], UnixTime) -> Result<(), rustls::Error> + Send + Sync,
+    F: Fn(&CertificateDer<'_>, &[CertificateDer<'_>], UnixTime) -> Result<(), rustls::Error>
+        + Send
+        + Sync,
 {
     fn verify_server_cert(
         &self,
@@ -147,8 +178,12 @@ mod tests {
     const CLUSTER: &str = "0b0e7a52-0000-4000-8000-000000000001";
 
     fn issued(authority: &Authority, id: u64) -> Vec<CertificateDer<'static>> {
-        let pem = authority.issue_peer(&KeyRequest::new().unwrap().request_pem, id, CLUSTER).unwrap();
-        CertificateDer::pem_slice_iter(pem.as_bytes()).map(Result::unwrap).collect()
+        let pem = authority
+            .issue_peer(&KeyRequest::new().unwrap().request_pem, id, CLUSTER)
+            .unwrap();
+        CertificateDer::pem_slice_iter(pem.as_bytes())
+            .map(Result::unwrap)
+            .collect()
     }
 
     #[test]
@@ -157,37 +192,68 @@ mod tests {
         let certificate = &issued(&authority, 17)[0];
         assert!(is_node(certificate, 17, CLUSTER));
         assert!(!is_node(certificate, 1, CLUSTER));
-        assert!(!is_node(certificate, 17, "0b0e7a52-0000-4000-8000-000000000002"));
+        assert!(!is_node(
+            certificate,
+            17,
+            "0b0e7a52-0000-4000-8000-000000000002"
+        ));
     }
 
     #[test]
     fn a_server_certificate_is_no_peer_even_if_its_node_is_named_like_one() {
         let authority = Authority::for_members(CLUSTER).unwrap();
         let request = KeyRequest::new().unwrap().request_pem;
-        let pem = authority.issue_server(&request, &peer_name(1, CLUSTER), "10.0.0.7:6035").unwrap();
-        assert!(!is_node(&CertificateDer::from_pem_slice(pem.as_bytes()).unwrap(), 1, CLUSTER));
+        let pem = authority
+            .issue_server(&request, &peer_name(1, CLUSTER), "10.0.0.7:6035")
+            .unwrap();
+        assert!(!is_node(
+            &CertificateDer::from_pem_slice(pem.as_bytes()).unwrap(),
+            1,
+            CLUSTER
+        ));
     }
 
     #[test]
     fn a_key_is_the_same_in_its_request_and_in_its_certificate() {
         let request = KeyRequest::new().unwrap().request_pem;
-        let certificate = Authority::for_members(CLUSTER).unwrap().issue_peer(&request, 1, CLUSTER).unwrap();
+        let certificate = Authority::for_members(CLUSTER)
+            .unwrap()
+            .issue_peer(&request, 1, CLUSTER)
+            .unwrap();
         let certificate = CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap();
-        assert_eq!(KeyHash::of_certificate(&certificate).unwrap(), key_of_request(&request).unwrap());
+        assert_eq!(
+            KeyHash::of_certificate(&certificate).unwrap(),
+            key_of_request(&request).unwrap()
+        );
     }
 
     #[test]
     fn a_joiner_trusts_whom_its_token_names_and_not_what_the_authority_signed() {
-        let (authority, other) = (Authority::for_members(CLUSTER).unwrap(), Authority::for_members(CLUSTER).unwrap());
-        let (member, forged, foreign) = (issued(&authority, 1), issued(&authority, 1), issued(&other, 1));
+        let (authority, other) = (
+            Authority::for_members(CLUSTER).unwrap(),
+            Authority::for_members(CLUSTER).unwrap(),
+        );
+        let (member, forged, foreign) = (
+            issued(&authority, 1),
+            issued(&authority, 1),
+            issued(&other, 1),
+        );
         let host = ServerName::try_from("10.0.0.7").unwrap();
         let verify = |pin: [u8; 32], chain: &[CertificateDer<'_>]| {
-            joining(vec![[0; 32], pin], CLUSTER).verify_server_cert(&chain[0], &chain[1..], &host, &[], UnixTime::now()).is_ok()
+            joining(vec![[0; 32], pin], CLUSTER)
+                .verify_server_cert(&chain[0], &chain[1..], &host, &[], UnixTime::now())
+                .is_ok()
         };
         let key = KeyHash::of_certificate(&member[0]).unwrap().0;
         assert!(verify(key, &member));
         assert!(!verify(key, &forged));
-        assert!(!verify(key, &[forged[0].clone(), member[0].clone(), member[1].clone()]), "the member's certificate has signed nothing");
+        assert!(
+            !verify(
+                key,
+                &[forged[0].clone(), member[0].clone(), member[1].clone()]
+            ),
+            "the member's certificate has signed nothing"
+        );
         // A token of an earlier build names the authority.
         let authority = Sha256::digest(&member[1]).into();
         assert!(verify(authority, &member));

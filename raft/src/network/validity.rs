@@ -38,13 +38,18 @@ pub(crate) fn advise(error: &Error) -> String {
 }
 
 fn date(time: UnixTime) -> String {
-    ASN1Time::from_timestamp(time.as_secs().cast_signed()).map_or_else(|_| time.as_secs().to_string(), |date| date.to_string())
+    ASN1Time::from_timestamp(time.as_secs().cast_signed())
+        .map_or_else(|_| time.as_secs().to_string(), |date| date.to_string())
 }
 
 /// The date on which the first certificate of a PEM file expired, if it has.
 #[must_use]
 pub fn expired_on(pem: &[u8]) -> Option<String> {
     let certificate = CertificateDer::from_pem_slice(pem).ok()?;
-    let end = x509_parser::parse_x509_certificate(&certificate).ok()?.1.validity().not_after;
+    let end = x509_parser::parse_x509_certificate(&certificate)
+        .ok()?
+        .1
+        .validity()
+        .not_after;
     (end < ASN1Time::now()).then(|| end.to_string())
 }

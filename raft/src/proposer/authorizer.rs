@@ -15,23 +15,36 @@ pub(super) enum Access {
 pub(super) fn check(context: &AuthContext<'_>) -> Access {
     match context.action {
         AuthAction::Select | AuthAction::Recursive => Access::Allowed,
-        AuthAction::Function { function_name } if function_name.eq_ignore_ascii_case("load_extension") => {
+        AuthAction::Function { function_name }
+            if function_name.eq_ignore_ascii_case("load_extension") =>
+        {
             Access::Denied("extensions cannot be loaded".into())
         }
         AuthAction::Function { .. } => Access::Allowed,
-        AuthAction::Update { table_name, column_name: "weight" | "comment" } if lists_members(table_name) => Access::Allowed,
-        AuthAction::Insert { table_name } | AuthAction::Delete { table_name } | AuthAction::Update { table_name, .. } => {
-            write(table_name, context.accessor)
-        }
+        AuthAction::Update {
+            table_name,
+            column_name: "weight" | "comment",
+        } if lists_members(table_name) => Access::Allowed,
+        AuthAction::Insert { table_name }
+        | AuthAction::Delete { table_name }
+        | AuthAction::Update { table_name, .. } => write(table_name, context.accessor),
         // No column of it is read: only its rows are counted, and it may be the name of a WITH.
-        AuthAction::Read { column_name: "", .. } => Access::Allowed,
+        AuthAction::Read {
+            column_name: "", ..
+        } => Access::Allowed,
         AuthAction::Read { table_name, .. } => read(table_name, context.accessor),
-        AuthAction::Pragma { pragma_name, .. } => Access::Denied(format!("PRAGMA {pragma_name} is not available here")),
-        AuthAction::Attach { .. } | AuthAction::Detach { .. } => Access::Denied("ATTACH and DETACH are not available here".into()),
+        AuthAction::Pragma { pragma_name, .. } => {
+            Access::Denied(format!("PRAGMA {pragma_name} is not available here"))
+        }
+        AuthAction::Attach { .. } | AuthAction::Detach { .. } => {
+            Access::Denied("ATTACH and DETACH are not available here".into())
+        }
         AuthAction::Transaction { .. } | AuthAction::Savepoint { .. } => {
             Access::Denied("transaction control does not belong into a change".into())
         }
-        _ => Access::Denied("tables of the configuration cannot be created, changed or dropped".into()),
+        _ => Access::Denied(
+            "tables of the configuration cannot be created, changed or dropped".into(),
+        ),
     }
 }
 
@@ -42,17 +55,23 @@ fn write(name: &str, accessor: Option<&str>) -> Access {
                    use `quorumsql join` and `quorumsql ctl remove` to change the members";
         return Access::Denied(why.into());
     }
-    if writable(name) || (name == CAPTURE && accessor.is_some_and(|accessor| accessor.starts_with("qs_"))) {
+    if writable(name)
+        || (name == CAPTURE && accessor.is_some_and(|accessor| accessor.starts_with("qs_")))
+    {
         return Access::Allowed;
     }
     if is_mirror(name) {
         return Access::Denied(mirror_is_read_only(name));
     }
     if crate::failover::TABLES.contains(&name) {
-        return Access::Denied(format!("{name} is written by decisions only: use the FAILOVER commands"));
+        return Access::Denied(format!(
+            "{name} is written by decisions only: use the FAILOVER commands"
+        ));
     }
     if name.starts_with("sqlite_") {
-        return Access::Denied("tables of the configuration cannot be created, changed or dropped".into());
+        return Access::Denied(
+            "tables of the configuration cannot be created, changed or dropped".into(),
+        );
     }
     Access::Denied(format!("table {name} cannot be changed"))
 }
@@ -68,22 +87,31 @@ fn lists_members(name: &str) -> bool {
 
 /// SQLite gives the authorizer names as they were declared, which is in lower case.
 fn writable(name: &str) -> bool {
-    Schema::newest().table(name.strip_prefix("disk_").unwrap_or(name)).is_some()
+    Schema::newest()
+        .table(name.strip_prefix("disk_").unwrap_or(name))
+        .is_some()
 }
 
 fn is_mirror(name: &str) -> bool {
-    name.strip_prefix("runtime_").is_some_and(|name| Schema::newest().table(name).is_some())
+    name.strip_prefix("runtime_")
+        .is_some_and(|name| Schema::newest().table(name).is_some())
 }
 
 /// All layers may be read (RUNTIME through its mirror), nothing internal.
 fn read(name: &str, accessor: Option<&str>) -> Access {
     // A WITH can call itself like a mirror or a trigger, so the name of the accessor alone proves nothing.
     let through_mirror = accessor.is_some_and(|accessor| {
-        name.strip_prefix("base_").is_some_and(|mirror| mirror.eq_ignore_ascii_case(accessor))
+        name.strip_prefix("base_")
+            .is_some_and(|mirror| mirror.eq_ignore_ascii_case(accessor))
             || (name == CAPTURE && accessor.starts_with("qs_"))
     });
     let function = matches!(name, "json_each" | "json_tree");
-    if through_mirror || function || writable(name) || is_mirror(name) || crate::failover::TABLES.contains(&name) {
+    if through_mirror
+        || function
+        || writable(name)
+        || is_mirror(name)
+        || crate::failover::TABLES.contains(&name)
+    {
         return Access::Allowed;
     }
     Access::Denied(format!("no such table: {name}"))

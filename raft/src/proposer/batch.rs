@@ -18,7 +18,9 @@ use super::{commit, secrets};
 use crate::command::{Committed, MAX_CHANGE_BYTES, Rejection, Validator, Value, now_ms};
 use crate::state_machine::apply::{apply_entry, level_of};
 use crate::state_machine::schema::Meta;
-use crate::state_machine::{ApplyOutcome, StateMachine, StorageError, known_result, parts, savepoint, transaction};
+use crate::state_machine::{
+    ApplyOutcome, StateMachine, StorageError, known_result, parts, savepoint, transaction,
+};
 use crate::tables::needs_upgrade;
 
 /// A batch ends at this size. An entry that cannot travel in parts is never larger.
@@ -42,7 +44,13 @@ pub(super) fn compute(
         };
         let connection = speculation.connection();
         connection.execute_batch("BEGIN IMMEDIATE")?;
-        let computed = compute_all(speculation, state.expect(), validator, tasks, Instant::now() + TURN);
+        let computed = compute_all(
+            speculation,
+            state.expect(),
+            validator,
+            tasks,
+            Instant::now() + TURN,
+        );
         if let Some(error) = speculation.take_broken_file() {
             state.fail(&error);
         }
@@ -51,14 +59,29 @@ pub(super) fn compute(
         }
         computed
     })?;
-    Ok(tasks.iter().zip(computed).map(|(task, tried)| tried.validated(task, validator)).collect())
+    Ok(tasks
+        .iter()
+        .zip(computed)
+        .map(|(task, tried)| tried.validated(task, validator))
+        .collect())
 }
 
 /// Computes one task on a private copy of the tables, until its own deadline.
-pub(super) fn compute_on_copy(state: &StateMachine, validator: &dyn Validator, task: &QueuedRequest) -> Result<Computed, StorageError> {
+pub(super) fn compute_on_copy(
+    state: &StateMachine,
+    validator: &dyn Validator,
+    task: &QueuedRequest,
+) -> Result<Computed, StorageError> {
     let copy = Speculation::copy_of(state.path(), ":memory:")?;
     copy.connection().execute_batch("BEGIN")?;
-    let tried = compute_all(&copy, state.expect(), validator, std::slice::from_ref(task), task.statement_deadline)?.pop();
+    let tried = compute_all(
+        &copy,
+        state.expect(),
+        validator,
+        std::slice::from_ref(task),
+        task.statement_deadline,
+    )?
+    .pop();
     drop(copy);
     Ok(tried.map_or(Computed::Deferred, |tried| tried.validated(task, validator)))
 }
@@ -73,7 +96,9 @@ struct Tried {
 impl Tried {
     /// Takes as long as the validator takes: nobody may wait for the tables meanwhile.
     fn validated(self, task: &QueuedRequest, validator: &dyn Validator) -> Computed {
-        let Some(publication) = self.publication else { return self.computed };
+        let Some(publication) = self.publication else {
+            return self.computed;
+        };
         match publication.validate(validator) {
             Ok(warnings) => {
                 task.add_warnings(warnings);
@@ -93,7 +118,8 @@ fn compute_all(
 ) -> Result<Vec<Tried>, StorageError> {
     let mut meta = Meta::read(speculation.connection())?;
     let mut random = [0_u8; 8];
-    getrandom::fill(&mut random).map_err(|error| StorageError::Refused(format!("no randomness for a batch: {error}")))?;
+    getrandom::fill(&mut random)
+        .map_err(|error| StorageError::Refused(format!("no randomness for a batch: {error}")))?;
     let mut batch = Batch {
         speculation,
         validator,
@@ -110,12 +136,19 @@ fn compute_all(
     let mut tried = Vec::with_capacity(tasks.len());
     for (position, task) in tasks.iter().enumerate() {
         let over = position > 0 && (batch.is_over(&meta) || Instant::now() >= end);
-        let computed = match if over { Computed::Deferred } else { batch.attempt(&mut meta, task) } {
+        let computed = match if over {
+            Computed::Deferred
+        } else {
+            batch.attempt(&mut meta, task)
+        } {
             // It had only what the others had left.
             Computed::Interrupted if position > 0 => Computed::Deferred,
             computed => computed,
         };
-        tried.push(Tried { computed, publication: batch.publication.take() });
+        tried.push(Tried {
+            computed,
+            publication: batch.publication.take(),
+        });
     }
     speculation.interrupt_at(None);
     Ok(tried)
@@ -164,7 +197,11 @@ impl Batch<'_> {
             if error.is_interrupt() {
                 self.closed = true;
                 let late = Instant::now() >= task.statement_deadline;
-                return if late { rejected(Rejection::interrupted()) } else { Computed::Interrupted };
+                return if late {
+                    rejected(Rejection::interrupted())
+                } else {
+                    Computed::Interrupted
+                };
             }
             tracing::error!(%error, "request could not be computed");
             let rejection = Rejection::admin(format!("the change could not be computed: {error}"));
@@ -178,14 +215,28 @@ impl Batch<'_> {
         if let Some(known) = known_result(connection, meta.last_index, &task.id)? {
             // A result of this batch is not committed yet: it is looked at again when it is.
             let speculative = known.outcome == ApplyOutcome::Ok && known.index > self.applied;
-            return Ok(if speculative { Computed::Deferred } else { Computed::RequestResult(RequestResult::Applied(known)) });
+            return Ok(if speculative {
+                Computed::Deferred
+            } else {
+                Computed::RequestResult(RequestResult::Applied(known))
+            });
         }
         let schema = self.speculation.schema();
         match &task.what {
-            What::Sql { text, params, masked } => self.run_sql(meta, task, text, params, masked),
+            What::Sql {
+                text,
+                params,
+                masked,
+            } => self.run_sql(meta, task, text, params, masked),
             What::Commit(encoded) => self.commit(meta, task, encoded),
             What::LayerCopy(copy) => match layer_copy_op(schema, copy) {
-                Ok(op) => self.speculate(meta, task, Op::LayerCopy(op), &copy_statement(schema, copy), &copy.comment),
+                Ok(op) => self.speculate(
+                    meta,
+                    task,
+                    Op::LayerCopy(op),
+                    &copy_statement(schema, copy),
+                    &copy.comment,
+                ),
                 Err(rejection) => Ok(rejected(rejection)),
             },
             What::Op(op) => match self.check(op) {
@@ -197,9 +248,11 @@ impl Batch<'_> {
 
     fn check(&self, op: &pb::log_entry::Op) -> Result<(), String> {
         match op {
-            pb::log_entry::Op::NodeOverride(pb::NodeOverride { name, value: Some(value), .. }) => {
-                self.speculation.schema().check_variable(name, value)
-            }
+            pb::log_entry::Op::NodeOverride(pb::NodeOverride {
+                name,
+                value: Some(value),
+                ..
+            }) => self.speculation.schema().check_variable(name, value),
             _ => Ok(()),
         }
     }
@@ -213,7 +266,9 @@ impl Batch<'_> {
         masked: &str,
     ) -> Result<Computed, StorageError> {
         let connection = self.speculation.connection();
-        let mut change = match savepoint(connection, || Ok::<_, StorageError>((false, self.speculation.run(text, params)?)))? {
+        let mut change = match savepoint(connection, || {
+            Ok::<_, StorageError>((false, self.speculation.run(text, params)?))
+        })? {
             Ok(captured) => captured.change,
             Err(rejection) => return Ok(rejected(rejection)),
         };
@@ -222,25 +277,45 @@ impl Batch<'_> {
             return Ok(unchanged(self.applied, change.affected));
         }
         task.add_warnings(blanked_columns(&change, self.speculation.schema()));
-        secrets::hash_unused(&mut change, self.validator, || self.speculation.check_time())?;
+        secrets::hash_unused(&mut change, self.validator, || {
+            self.speculation.check_time()
+        })?;
         self.speculate(meta, task, Op::Change(change), masked, "")
     }
 
-    fn commit(&mut self, meta: &mut Meta, task: &QueuedRequest, encoded: &Bytes) -> Result<Computed, StorageError> {
+    fn commit(
+        &mut self,
+        meta: &mut Meta,
+        task: &QueuedRequest,
+        encoded: &Bytes,
+    ) -> Result<Computed, StorageError> {
         // Decoding cannot be interrupted at the end of a turn, so a large transaction is computed aside at once.
         if encoded.len() > MAX_BATCH_BYTES && self.end < task.statement_deadline {
             self.closed = true;
             return Ok(Computed::Interrupted);
         }
-        let request = pb::Commit::decode(encoded.clone()).map_err(|error| StorageError::Refused(error.to_string()))?;
-        if let Some(conflict) = commit::conflict(self.speculation.connection(), meta, &request, &task.id.client, now_ms())? {
+        let request = pb::Commit::decode(encoded.clone())
+            .map_err(|error| StorageError::Refused(error.to_string()))?;
+        if let Some(conflict) = commit::conflict(
+            self.speculation.connection(),
+            meta,
+            &request,
+            &task.id.client,
+            now_ms(),
+        )? {
             return Ok(rejected(Rejection::conflict(conflict)));
         }
         let steps = commit::effective_steps(request.steps);
         if steps.is_empty() {
             return Ok(unchanged(self.applied, 0));
         }
-        let computed = self.speculate(meta, task, Op::Transaction(pb::Transaction { steps }), &request.statement, &request.reason);
+        let computed = self.speculate(
+            meta,
+            task,
+            Op::Transaction(pb::Transaction { steps }),
+            &request.statement,
+            &request.reason,
+        );
         computed.or_else(|error| commit::clash(error).map(rejected))
     }
 
@@ -253,17 +328,30 @@ impl Batch<'_> {
         statement: &str,
         reason: &str,
     ) -> Result<Computed, StorageError> {
-        if level_of(&op) > meta.feature_level && !matches!(op, Op::Bootstrap(_) | Op::FeatureLevel(_)) {
+        if level_of(&op) > meta.feature_level
+            && !matches!(op, Op::Bootstrap(_) | Op::FeatureLevel(_))
+        {
             return Ok(rejected(Rejection::admin(needs_upgrade("this command"))));
         }
         let based = depends_on_rows(&op);
-        let mut entry = pb::LogEntry { expect: Some(self.expect.clone()), ..entry(task, op, statement, reason) };
+        let mut entry = pb::LogEntry {
+            expect: Some(self.expect.clone()),
+            ..entry(task, op, statement, reason)
+        };
         if based {
-            (entry.base_index, entry.batch, entry.batch_position) = (Some(self.base), self.id, self.position);
+            (entry.base_index, entry.batch, entry.batch_position) =
+                (Some(self.base), self.id, self.position);
         }
         // Only one lane sends parts, so those of two entries never mix.
         let divisible = based && meta.schema_version >= transaction::LEVEL;
-        let (size, limit) = (entry.encoded_len(), if divisible { MAX_CHANGE_BYTES } else { MAX_BATCH_BYTES });
+        let (size, limit) = (
+            entry.encoded_len(),
+            if divisible {
+                MAX_CHANGE_BYTES
+            } else {
+                MAX_BATCH_BYTES
+            },
+        );
         if size > limit {
             return Ok(rejected(Rejection::too_large(size, limit)));
         }
@@ -275,14 +363,29 @@ impl Batch<'_> {
             if result.outcome != ApplyOutcome::Ok {
                 return Ok((false, Some(RequestResult::Applied(result))));
             }
-            if let Some(loads) = entry.op.as_ref().map(loads).filter(|loads| !loads.is_empty()) {
-                self.publication = Some(Publication::read(connection, self.speculation.schema(), &loads)?);
+            if let Some(loads) = entry
+                .op
+                .as_ref()
+                .map(loads)
+                .filter(|loads| !loads.is_empty())
+            {
+                self.publication = Some(Publication::read(
+                    connection,
+                    self.speculation.schema(),
+                    &loads,
+                )?);
                 // Whether it takes effect is not known yet.
                 self.closed = true;
             }
             let answer = matches!(&task.what, What::LayerCopy(copy) if copy.dry_run).then(|| {
                 let (info, warnings) = (format!("dry run: {}", result.message), result.warnings);
-                RequestResult::Unchanged(Committed { index: index - 1, info, warnings, live: true, ..Committed::default() })
+                RequestResult::Unchanged(Committed {
+                    index: index - 1,
+                    info,
+                    warnings,
+                    live: true,
+                    ..Committed::default()
+                })
             });
             Ok::<_, StorageError>((answer.is_none(), answer))
         })?;
@@ -315,5 +418,10 @@ fn rejected(rejection: Rejection) -> Computed {
 }
 
 fn unchanged(index: u64, affected: u64) -> Computed {
-    Computed::RequestResult(RequestResult::Unchanged(Committed { index, affected, live: true, ..Committed::default() }))
+    Computed::RequestResult(RequestResult::Unchanged(Committed {
+        index,
+        affected,
+        live: true,
+        ..Committed::default()
+    }))
 }

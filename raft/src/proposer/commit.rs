@@ -29,10 +29,21 @@ impl TableRead {
     /// # Errors
     /// Of SQLite.
     pub fn of(connection: &Connection, table: &str, layer: Layer) -> rusqlite::Result<Self> {
-        let index = unsigned(connection.query_row("SELECT last_index FROM main.raft_meta", [], |row| row.get(0))?);
+        let index = unsigned(connection.query_row(
+            "SELECT last_index FROM main.raft_meta",
+            [],
+            |row| row.get(0),
+        )?);
         let sql = r#"SELECT min(memory_index) - 1 FROM main.dirty WHERE pair = 'mr' AND "table" = ?1 AND memory_index > 0"#;
-        let loaded: Option<i64> = if layer == Layer::Runtime { connection.query_row(sql, [table], |row| row.get(0))? } else { None };
-        Ok(Self { index, shown_index: loaded.map_or(index, unsigned) })
+        let loaded: Option<i64> = if layer == Layer::Runtime {
+            connection.query_row(sql, [table], |row| row.get(0))?
+        } else {
+            None
+        };
+        Ok(Self {
+            index,
+            shown_index: loaded.map_or(index, unsigned),
+        })
     }
 }
 
@@ -45,22 +56,43 @@ pub(super) fn conflict(
     now_ms: u64,
 ) -> rusqlite::Result<Option<String>> {
     if commit.schema_version != meta.schema_version {
-        return Ok(Some("the cluster was upgraded during the transaction; retry".into()));
+        return Ok(Some(
+            "the cluster was upgraded during the transaction; retry".into(),
+        ));
     }
     if let Some(conflict) = failed_condition(connection, meta, commit)? {
         return Ok(Some(conflict));
     }
-    for change in transaction::table_changes(&commit.steps).filter(|change| change.layer() == pb::Layer::Memory) {
-        let Some(table) = Schema::at(meta.schema_version).table(&change.table) else { continue };
+    for change in transaction::table_changes(&commit.steps)
+        .filter(|change| change.layer() == pb::Layer::Memory)
+    {
+        let Some(table) = Schema::at(meta.schema_version).table(&change.table) else {
+            continue;
+        };
         let (name, base) = (table.name, commit.base_index);
-        let read = commit.reads.get(name).copied().unwrap_or(pb::TableRead { index: base, shown_index: base });
+        let read = commit.reads.get(name).copied().unwrap_or(pb::TableRead {
+            index: base,
+            shown_index: base,
+        });
         if meta.last_index.saturating_sub(read.index) > row_versions::KEPT_ENTRIES {
-            return Ok(Some(format!("this connection read {name} too long ago to tell what has changed; read the table again and retry")));
+            return Ok(Some(format!(
+                "this connection read {name} too long ago to tell what has changed; read the table again and retry"
+            )));
         }
-        for key in change.rows.iter().flat_map(|row| [&row.old, &row.new]).filter_map(|values| change::key_of(table, values)) {
+        for key in change
+            .rows
+            .iter()
+            .flat_map(|row| [&row.old, &row.new])
+            .filter_map(|values| change::key_of(table, values))
+        {
             let version = row_versions::by_another(connection, name, &row::encode(&key), client)?;
-            if let Some(RowVersion { index, author, .. }) = version.filter(|version| is_unseen(version, read, now_ms)) {
-                let (key, author) = (row::key_text(&key), author.unwrap_or_else(|| "another connection".into()));
+            if let Some(RowVersion { index, author, .. }) =
+                version.filter(|version| is_unseen(version, read, now_ms))
+            {
+                let (key, author) = (
+                    row::key_text(&key),
+                    author.unwrap_or_else(|| "another connection".into()),
+                );
                 return Ok(Some(format!(
                     "row {key} of {name} was changed by {author} at index {index}, which this connection has not seen; read {name} again and retry"
                 )));
@@ -71,19 +103,34 @@ pub(super) fn conflict(
 }
 
 fn is_unseen(version: &RowVersion, read: pb::TableRead, now_ms: u64) -> bool {
-    version.index > read.index || (version.index > read.shown_index && now_ms.abs_diff(version.at_ms) < LOAD_EXPECTED_MS)
+    version.index > read.index
+        || (version.index > read.shown_index && now_ms.abs_diff(version.at_ms) < LOAD_EXPECTED_MS)
 }
 
 /// The conditions that were asked for explicitly: the cluster's revision, and modules that must not have changed at all.
-pub(super) fn failed_condition(connection: &Connection, meta: &Meta, commit: &pb::Commit) -> rusqlite::Result<Option<String>> {
-    if let Some(expected) = commit.if_revision.filter(|expected| *expected != meta.runtime_revision) {
-        return revision_conflict(connection, "configuration", meta.runtime_revision, expected).map(Some);
+pub(super) fn failed_condition(
+    connection: &Connection,
+    meta: &Meta,
+    commit: &pb::Commit,
+) -> rusqlite::Result<Option<String>> {
+    if let Some(expected) = commit
+        .if_revision
+        .filter(|expected| *expected != meta.runtime_revision)
+    {
+        return revision_conflict(connection, "configuration", meta.runtime_revision, expected)
+            .map(Some);
     }
     for (module, since) in &commit.unchanged_since {
         let sql = "SELECT max(memory_index, runtime_index) FROM module_state WHERE module = ?1";
-        let index = unsigned(connection.prepare_cached(sql)?.query_row([module], |row| row.get(0))?);
+        let index = unsigned(
+            connection
+                .prepare_cached(sql)?
+                .query_row([module], |row| row.get(0))?,
+        );
         if index > *since {
-            return Ok(Some(format!("{module} was changed at index {index}, after this change was planned at index {since}; retry")));
+            return Ok(Some(format!(
+                "{module} was changed at index {index}, after this change was planned at index {since}; retry"
+            )));
         }
     }
     Ok(None)
@@ -92,7 +139,9 @@ pub(super) fn failed_condition(connection: &Connection, meta: &Meta, commit: &pb
 /// The steps as they enter the log.
 pub(super) fn effective_steps(mut steps: Vec<pb::Step>) -> Vec<pb::Step> {
     steps.retain_mut(|step| {
-        let Some(pb::step::Op::Change(change)) = &mut step.op else { return true };
+        let Some(pb::step::Op::Change(change)) = &mut step.op else {
+            return true;
+        };
         drop_unchanged(change);
         !change.tables.is_empty()
     });
@@ -103,10 +152,16 @@ pub(super) fn effective_steps(mut steps: Vec<pb::Step>) -> Vec<pb::Step> {
 pub(super) fn clash(error: StorageError) -> Result<Rejection, StorageError> {
     let reason = match error {
         StorageError::Diverged { reason, .. } => reason,
-        StorageError::Sqlite(error) if error.sqlite_error_code() == Some(ErrorCode::ConstraintViolation) => error.to_string(),
+        StorageError::Sqlite(error)
+            if error.sqlite_error_code() == Some(ErrorCode::ConstraintViolation) =>
+        {
+            error.to_string()
+        }
         error => return Err(error),
     };
-    Ok(Rejection::conflict(format!("the transaction clashes with a change of another connection: {reason}; retry")))
+    Ok(Rejection::conflict(format!(
+        "the transaction clashes with a change of another connection: {reason}; retry"
+    )))
 }
 
 #[cfg(test)]
@@ -115,11 +170,30 @@ mod tests {
 
     #[test]
     fn a_change_is_unseen_after_the_read_or_while_its_load_is_expected() {
-        let read = pb::TableRead { index: 20, shown_index: 10 };
-        for (index, age_ms, expected) in
-            [(10, 0, false), (11, 0, true), (20, LOAD_EXPECTED_MS - 1, true), (20, LOAD_EXPECTED_MS, false), (21, LOAD_EXPECTED_MS, true)]
-        {
-            assert_eq!(is_unseen(&RowVersion { index, author: None, at_ms: 5 }, read, 5 + age_ms), expected, "{index} {age_ms}");
+        let read = pb::TableRead {
+            index: 20,
+            shown_index: 10,
+        };
+        for (index, age_ms, expected) in [
+            (10, 0, false),
+            (11, 0, true),
+            (20, LOAD_EXPECTED_MS - 1, true),
+            (20, LOAD_EXPECTED_MS, false),
+            (21, LOAD_EXPECTED_MS, true),
+        ] {
+            assert_eq!(
+                is_unseen(
+                    &RowVersion {
+                        index,
+                        author: None,
+                        at_ms: 5
+                    },
+                    read,
+                    5 + age_ms
+                ),
+                expected,
+                "{index} {age_ms}"
+            );
         }
     }
 }

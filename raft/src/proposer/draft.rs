@@ -61,14 +61,30 @@ impl Draft {
 
     pub(crate) fn open(state: &Path, validator: Arc<dyn Validator>) -> Result<Self, Rejection> {
         static OPENED: AtomicU64 = AtomicU64::new(0);
-        let uri = format!("file:draft-{}?mode=memory&cache=shared", OPENED.fetch_add(1, Ordering::Relaxed));
+        let uri = format!(
+            "file:draft-{}?mode=memory&cache=shared",
+            OPENED.fetch_add(1, Ordering::Relaxed)
+        );
         let tables = Speculation::copy_of(state, &uri).map_err(failed)?;
         let meta = Meta::read(tables.connection()).map_err(failed)?;
         if meta.schema_version < Self::LEVEL {
-            return Err(Rejection::admin(needs_upgrade("a change in several steps (transaction, ROLLBACK CONFIG, apply, import)")));
+            return Err(Rejection::admin(needs_upgrade(
+                "a change in several steps (transaction, ROLLBACK CONFIG, apply, import)",
+            )));
         }
-        let commit = pb::Commit { base_index: meta.last_index, schema_version: meta.schema_version, ..pb::Commit::default() };
-        Ok(Self { tables, reader: DraftReader { uri }, validator, commit, bytes: 0, title: None })
+        let commit = pb::Commit {
+            base_index: meta.last_index,
+            schema_version: meta.schema_version,
+            ..pb::Commit::default()
+        };
+        Ok(Self {
+            tables,
+            reader: DraftReader { uri },
+            validator,
+            commit,
+            bytes: 0,
+            title: None,
+        })
     }
 
     /// For reading the tables with the changes so far.
@@ -80,7 +96,9 @@ impl Draft {
     /// Whether a statement has matched rows, beside LOADs and SAVEs.
     #[must_use]
     pub fn changes_rows(&self) -> bool {
-        transaction::table_changes(&self.commit.steps).next().is_some()
+        transaction::table_changes(&self.commit.steps)
+            .next()
+            .is_some()
     }
 
     /// Runs a statement, a LOAD or a SAVE. The result is what its client is told; nothing is committed yet.
@@ -89,9 +107,17 @@ impl Draft {
     /// The refusal that `op` would get outside a transaction; other operations cannot be part of one.
     pub fn execute(&mut self, op: &Op) -> Result<Committed, Rejection> {
         match op {
-            Op::Sql { text, params, masked } => self.run_sql(text, params).inspect(|_| append(&mut self.commit.statement, masked)),
+            Op::Sql {
+                text,
+                params,
+                masked,
+            } => self
+                .run_sql(text, params)
+                .inspect(|_| append(&mut self.commit.statement, masked)),
             Op::LayerCopy(copy) => self.copy(copy),
-            _ => Err(Rejection::admin("this command cannot be part of a transaction: COMMIT or ROLLBACK first")),
+            _ => Err(Rejection::admin(
+                "this command cannot be part of a transaction: COMMIT or ROLLBACK first",
+            )),
         }
     }
 
@@ -101,7 +127,9 @@ impl Draft {
             tables.interrupt_at(Some(Instant::now() + STATEMENT_TIME));
             let captured = tables.run(text, params).and_then(|mut captured| {
                 if let Ok(captured) = &mut captured {
-                    secrets::hash_unused(&mut captured.change, &*self.validator, || tables.check_time())?;
+                    secrets::hash_unused(&mut captured.change, &*self.validator, || {
+                        tables.check_time()
+                    })?;
                 }
                 Ok(captured)
             });
@@ -110,19 +138,41 @@ impl Draft {
         });
         let change = captured.map_err(failed)??.change;
         let warnings = blanked_columns(&change, tables.schema());
-        let (index, affected, last_insert_id) = (self.commit.base_index, change.affected, change.last_insert_id);
+        let (index, affected, last_insert_id) = (
+            self.commit.base_index,
+            change.affected,
+            change.last_insert_id,
+        );
         self.change_rows(change.tables)?;
-        Ok(Committed { index, affected, last_insert_id, warnings, ..Committed::default() })
+        Ok(Committed {
+            index,
+            affected,
+            last_insert_id,
+            warnings,
+            ..Committed::default()
+        })
     }
 
     fn change_rows(&mut self, mut tables: Vec<pb::TableChange>) -> Result<(), Rejection> {
         // Inserted keys raise the counter by themselves. The copy's own value could lower the cluster's.
-        tables.iter_mut().for_each(|table| table.autoincrement = None);
-        let bytes = self.bytes + tables.iter().flat_map(|table| &table.rows).map(Message::encoded_len).sum::<usize>();
+        tables
+            .iter_mut()
+            .for_each(|table| table.autoincrement = None);
+        let bytes = self.bytes
+            + tables
+                .iter()
+                .flat_map(|table| &table.rows)
+                .map(Message::encoded_len)
+                .sum::<usize>();
         if bytes > MAX_CHANGE_BYTES {
             return Err(Rejection::too_large(bytes, MAX_CHANGE_BYTES));
         }
-        let step = pb::Step { op: Some(pb::step::Op::Change(pb::Change { tables, ..pb::Change::default() })) };
+        let step = pb::Step {
+            op: Some(pb::step::Op::Change(pb::Change {
+                tables,
+                ..pb::Change::default()
+            })),
+        };
         self.try_step(&step, false)?;
         self.bytes = bytes;
         push(&mut self.commit.steps, step);
@@ -133,27 +183,42 @@ impl Draft {
         let schema = self.tables.schema();
         let mut op = layer_copy_op(schema, copy)?;
         // A connection that has read nothing has still not seen what others stage between now and its COMMIT.
-        op.modules.iter_mut().for_each(|module| module.seen = module.seen.or(Some(self.commit.base_index)));
-        let step = pb::Step { op: Some(pb::step::Op::LayerCopy(op)) };
+        op.modules
+            .iter_mut()
+            .for_each(|module| module.seen = module.seen.or(Some(self.commit.base_index)));
+        let step = pb::Step {
+            op: Some(pb::step::Op::LayerCopy(op)),
+        };
         let result = self.try_step(&step, copy.dry_run)?;
         if copy.dry_run {
-            return Ok(Committed { info: format!("dry run: {}", result.info), ..result });
+            return Ok(Committed {
+                info: format!("dry run: {}", result.info),
+                ..result
+            });
         }
         self.bytes += step.encoded_len();
         self.commit.steps.push(step);
         append(&mut self.commit.statement, &copy_statement(schema, copy));
         append(&mut self.commit.reason, &copy.comment);
-        Ok(Committed { info: format!("at COMMIT: {}", result.info), ..result })
+        Ok(Committed {
+            info: format!("at COMMIT: {}", result.info),
+            ..result
+        })
     }
 
     /// Applies a step to the copy, and takes it back if it is refused or a dry run.
     fn try_step(&self, step: &pb::Step, dry_run: bool) -> Result<Committed, Rejection> {
         let connection = self.tables.connection();
         let attempt = || {
-            let mut result = transaction::try_step(connection, step).map_err(failed)?.into_committed()?;
+            let mut result = transaction::try_step(connection, step)
+                .map_err(failed)?
+                .into_committed()?;
             if let Some(load) = transaction::load_of(step) {
-                let publication = Publication::read(connection, self.tables.schema(), &[load]).map_err(failed)?;
-                result.warnings.extend(publication.validate(&*self.validator)?);
+                let publication =
+                    Publication::read(connection, self.tables.schema(), &[load]).map_err(failed)?;
+                result
+                    .warnings
+                    .extend(publication.validate(&*self.validator)?);
             }
             Ok(result)
         };
@@ -169,9 +234,13 @@ impl Draft {
     ///
     /// # Errors
     /// History does not have the revision.
-    pub fn restore(&mut self, revision: u64, modules: &[&str]) -> Result<(Vec<String>, Vec<String>), Rejection> {
-        let plan =
-            revisions::plan_rollback(self.tables.connection(), modules, revision).map_err(|error| Rejection::admin(error.to_string()))?;
+    pub fn restore(
+        &mut self,
+        revision: u64,
+        modules: &[&str],
+    ) -> Result<(Vec<String>, Vec<String>), Rejection> {
+        let plan = revisions::plan_rollback(self.tables.connection(), modules, revision)
+            .map_err(|error| Rejection::admin(error.to_string()))?;
         self.change_rows(plan.changes)?;
         self.require(None, &plan.modules, Some(self.commit.base_index))?;
         Ok((plan.modules, plan.warnings))
@@ -181,11 +250,22 @@ impl Draft {
     ///
     /// # Errors
     /// A condition has failed already.
-    pub fn require(&mut self, revision: Option<u64>, modules: &[String], unchanged_since: Option<u64>) -> Result<(), Rejection> {
+    pub fn require(
+        &mut self,
+        revision: Option<u64>,
+        modules: &[String],
+        unchanged_since: Option<u64>,
+    ) -> Result<(), Rejection> {
         self.commit.if_revision = revision.or(self.commit.if_revision);
-        self.commit.unchanged_since.extend(modules.iter().filter_map(|module| Some((module.clone(), unchanged_since?))));
+        self.commit.unchanged_since.extend(
+            modules
+                .iter()
+                .filter_map(|module| Some((module.clone(), unchanged_since?))),
+        );
         let connection = self.tables.connection();
-        let conflict = Meta::read(connection).and_then(|meta| failed_condition(connection, &meta, &self.commit)).map_err(failed)?;
+        let conflict = Meta::read(connection)
+            .and_then(|meta| failed_condition(connection, &meta, &self.commit))
+            .map_err(failed)?;
         conflict.map(Rejection::conflict).map_or(Ok(()), Err)
     }
 
@@ -199,10 +279,22 @@ impl Draft {
     /// # Errors
     /// It is too large.
     pub fn into_commit(self, reads: &BTreeMap<&'static str, TableRead>) -> Result<Op, Rejection> {
-        let reads =
-            reads.iter().map(|(table, read)| (table.to_string(), pb::TableRead { index: read.index, shown_index: read.shown_index }));
+        let reads = reads.iter().map(|(table, read)| {
+            (
+                table.to_string(),
+                pb::TableRead {
+                    index: read.index,
+                    shown_index: read.shown_index,
+                },
+            )
+        });
         let statement = self.title.unwrap_or(self.commit.statement);
-        let encoded = pb::Commit { reads: reads.collect(), statement, ..self.commit }.encode_to_vec();
+        let encoded = pb::Commit {
+            reads: reads.collect(),
+            statement,
+            ..self.commit
+        }
+        .encode_to_vec();
         if encoded.len() > MAX_CHANGE_BYTES {
             return Err(Rejection::too_large(encoded.len(), MAX_CHANGE_BYTES));
         }
@@ -215,7 +307,11 @@ fn push(steps: &mut Vec<pb::Step>, step: pb::Step) {
     match (steps.last_mut().and_then(|last| last.op.as_mut()), step.op) {
         (Some(pb::step::Op::Change(earlier)), Some(pb::step::Op::Change(change))) => {
             for table in change.tables {
-                match earlier.tables.iter_mut().find(|known| known.table == table.table && known.layer == table.layer) {
+                match earlier
+                    .tables
+                    .iter_mut()
+                    .find(|known| known.table == table.table && known.layer == table.layer)
+                {
                     Some(known) => known.rows.extend(table.rows),
                     None => earlier.tables.push(table),
                 }

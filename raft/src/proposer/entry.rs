@@ -14,7 +14,12 @@ use crate::tables::{Schema, needs_upgrade};
 pub(crate) const MAX_HISTORY_BYTES: usize = 4096;
 
 /// The entry of a request, without its place in a batch.
-pub(super) fn entry(task: &QueuedRequest, op: pb::log_entry::Op, statement: &str, reason: &str) -> pb::LogEntry {
+pub(super) fn entry(
+    task: &QueuedRequest,
+    op: pb::log_entry::Op,
+    statement: &str,
+    reason: &str,
+) -> pb::LogEntry {
     let origin = &task.origin;
     pb::LogEntry {
         format: 1,
@@ -34,16 +39,30 @@ pub(super) fn entry(task: &QueuedRequest, op: pb::log_entry::Op, statement: &str
 }
 
 pub(super) fn layer_copy_op(schema: &Schema, copy: &LayerCopy) -> Result<pb::LayerCopy, Rejection> {
-    if !matches!((copy.from, copy.to), (Layer::Memory, Layer::Runtime | Layer::Disk) | (Layer::Runtime | Layer::Disk, Layer::Memory)) {
-        return Err(Rejection::admin(format!("no module is copied from {:?} to {:?} directly", copy.from, copy.to)));
+    if !matches!(
+        (copy.from, copy.to),
+        (Layer::Memory, Layer::Runtime | Layer::Disk)
+            | (Layer::Runtime | Layer::Disk, Layer::Memory)
+    ) {
+        return Err(Rejection::admin(format!(
+            "no module is copied from {:?} to {:?} directly",
+            copy.from, copy.to
+        )));
     }
     let mut modules = Vec::new();
     for (position, name) in copy.modules.iter().enumerate() {
         let Some(module) = schema.module(name) else {
-            let newer = Schema::newest().module(name).map(|module| needs_upgrade(&format!("module {}", module.name)));
-            return Err(Rejection::admin(newer.unwrap_or_else(|| format!("unknown module {name}"))));
+            let newer = Schema::newest()
+                .module(name)
+                .map(|module| needs_upgrade(&format!("module {}", module.name)));
+            return Err(Rejection::admin(
+                newer.unwrap_or_else(|| format!("unknown module {name}")),
+            ));
         };
-        modules.push(pb::CopiedModule { name: module.name.into(), seen: copy.seen.get(position).copied().flatten() });
+        modules.push(pb::CopiedModule {
+            name: module.name.into(),
+            seen: copy.seen.get(position).copied().flatten(),
+        });
     }
     Ok(pb::LayerCopy {
         modules,
@@ -64,7 +83,11 @@ pub(super) fn layer_copy_op(schema: &Schema, copy: &LayerCopy) -> Result<pb::Lay
 /// The command as history shows it.
 pub(super) fn copy_statement(schema: &Schema, copy: &LayerCopy) -> String {
     let all = copy.modules.len() == schema.modules.len();
-    let modules = if all { "ALL".into() } else { copy.modules.join(", ") };
+    let modules = if all {
+        "ALL".into()
+    } else {
+        copy.modules.join(", ")
+    };
     let mut text = match (copy.from, copy.to) {
         (_, Layer::Runtime) => format!("LOAD {modules} TO RUNTIME"),
         (Layer::Runtime, _) => format!("SAVE {modules} FROM RUNTIME"),

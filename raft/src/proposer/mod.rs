@@ -51,7 +51,11 @@ pub(crate) enum ProposeError {
 /// The log as the proposer sees it; implemented with openraft.
 pub(crate) trait Log: Send + Sync + 'static {
     /// Appends the entries in order in this term only, and waits until they are applied here. One answer for each.
-    fn propose(&self, term: u64, entries: Vec<Bytes>) -> impl Future<Output = Vec<Result<ApplyResult, ProposeError>>> + Send;
+    fn propose(
+        &self,
+        term: u64,
+        entries: Vec<Bytes>,
+    ) -> impl Future<Output = Vec<Result<ApplyResult, ProposeError>>> + Send;
 }
 
 /// What the proposer answers.
@@ -99,7 +103,11 @@ struct Queue {
 
 impl Proposer {
     /// Starts the lanes on the current tokio runtime; they end when the last handle is dropped.
-    pub(crate) fn start<L: Log>(state: Arc<StateMachine>, log: Arc<L>, validator: Arc<dyn Validator>) -> Self {
+    pub(crate) fn start<L: Log>(
+        state: Arc<StateMachine>,
+        log: Arc<L>,
+        validator: Arc<dyn Validator>,
+    ) -> Self {
         let (proposer, task) = Self::new(state, log, validator);
         tokio::spawn(task);
         proposer
@@ -115,14 +123,36 @@ impl Proposer {
         let speculation = Arc::default();
         let start = |lane| {
             let (tasks, waiting) = mpsc::channel(QUEUE_LENGTH);
-            let worker = Worker::new(lane, state.clone(), log.clone(), validator.clone(), leading.clone(), Arc::clone(&speculation));
-            (Queue { tasks, bytes: Arc::default() }, worker::run(worker, waiting))
+            let worker = Worker::new(
+                lane,
+                state.clone(),
+                log.clone(),
+                validator.clone(),
+                leading.clone(),
+                Arc::clone(&speculation),
+            );
+            (
+                Queue {
+                    tasks,
+                    bytes: Arc::default(),
+                },
+                worker::run(worker, waiting),
+            )
         };
-        let ((decisions, deciding), (statements, executing)) = (start(Lane::Decisions), start(Lane::Statements));
+        let ((decisions, deciding), (statements, executing)) =
+            (start(Lane::Decisions), start(Lane::Statements));
         let lanes = async {
             tokio::join!(deciding, executing);
         };
-        (Self { validator, decisions, statements, lead: Arc::new(lead) }, lanes)
+        (
+            Self {
+                validator,
+                decisions,
+                statements,
+                lead: Arc::new(lead),
+            },
+            lanes,
+        )
     }
 
     /// What checks the rows of a LOAD.
@@ -132,12 +162,18 @@ impl Proposer {
 
     /// Tells it that this node leads in `term` (it opens for work once an entry of that term is applied), or that it does not.
     pub(crate) fn lead(&self, term: Option<u64>) {
-        self.lead.send_if_modified(|leading| std::mem::replace(leading, term) != term);
+        self.lead
+            .send_if_modified(|leading| std::mem::replace(leading, term) != term);
     }
 
     /// Executes a request of an admin connection. Dropping the future does not undo it.
     pub(crate) async fn execute(&self, request: Request) -> ProposerAnswer {
-        let Request { id, origin, op, timeout } = request;
+        let Request {
+            id,
+            origin,
+            op,
+            timeout,
+        } = request;
         let what = match What::of(op) {
             Ok(what) => what,
             Err(rejection) => return ProposerAnswer::Outcome(Outcome::Rejected(rejection)),
@@ -146,7 +182,11 @@ impl Proposer {
         ProposerAnswer::Outcome(match answer {
             RequestResult::NotLeader => return ProposerAnswer::NotLeader,
             RequestResult::Rejected(rejection) => Outcome::Rejected(rejection),
-            RequestResult::Unknown => Outcome::Unknown(Rejection::no_answer(timeout.as_millis(), &id.client, id.seq)),
+            RequestResult::Unknown => Outcome::Unknown(Rejection::no_answer(
+                timeout.as_millis(),
+                &id.client,
+                id.seq,
+            )),
             RequestResult::Unchanged(mut committed) => {
                 committed.warnings.extend(warnings);
                 Outcome::Committed(committed)
@@ -162,17 +202,39 @@ impl Proposer {
     }
 
     /// Proposes an operation of this crate: `NodeAlloc`, `NodeUpsert`, `NodeRemove`, `Bootstrap`, `Tick`.
-    pub(crate) async fn command(&self, id: RequestId, origin: Origin, op: pb::log_entry::Op, timeout: Duration) -> CommandAnswer {
-        match self.submit(id, origin, What::Op(Box::new(op)), timeout).await.0 {
+    pub(crate) async fn command(
+        &self,
+        id: RequestId,
+        origin: Origin,
+        op: pb::log_entry::Op,
+        timeout: Duration,
+    ) -> CommandAnswer {
+        match self
+            .submit(id, origin, What::Op(Box::new(op)), timeout)
+            .await
+            .0
+        {
             RequestResult::Applied(result) => CommandAnswer::Applied(result),
-            RequestResult::Unchanged(committed) => CommandAnswer::Applied(ApplyResult::ok(committed.index)),
+            RequestResult::Unchanged(committed) => {
+                CommandAnswer::Applied(ApplyResult::ok(committed.index))
+            }
             RequestResult::Rejected(rejection) => CommandAnswer::Rejected(rejection),
-            RequestResult::Unknown => CommandAnswer::Unknown(Rejection::no_answer(timeout.as_millis(), &id.client, id.seq)),
+            RequestResult::Unknown => CommandAnswer::Unknown(Rejection::no_answer(
+                timeout.as_millis(),
+                &id.client,
+                id.seq,
+            )),
             RequestResult::NotLeader => CommandAnswer::NotLeader,
         }
     }
 
-    async fn submit(&self, id: RequestId, origin: Origin, what: What, timeout: Duration) -> (RequestResult, Vec<String>) {
+    async fn submit(
+        &self,
+        id: RequestId,
+        origin: Origin,
+        what: What,
+        timeout: Duration,
+    ) -> (RequestResult, Vec<String>) {
         if self.lead.borrow().is_none() {
             return (RequestResult::NotLeader, Vec::new());
         }
@@ -188,8 +250,12 @@ impl Proposer {
         let (progress, deadline) = (task.progress.clone(), task.deadline);
         match queue.tasks.try_send(task) {
             Ok(()) => {}
-            Err(mpsc::error::TrySendError::Full(_)) => return (RequestResult::Rejected(Rejection::queue_full()), Vec::new()),
-            Err(mpsc::error::TrySendError::Closed(_)) => return (RequestResult::NotLeader, Vec::new()),
+            Err(mpsc::error::TrySendError::Full(_)) => {
+                return (RequestResult::Rejected(Rejection::queue_full()), Vec::new());
+            }
+            Err(mpsc::error::TrySendError::Closed(_)) => {
+                return (RequestResult::NotLeader, Vec::new());
+            }
         }
         match tokio::time::timeout_at(deadline, reply).await {
             Ok(Ok(answer)) => answer,
@@ -216,9 +282,16 @@ struct Share {
 impl Share {
     fn take(bytes: &Arc<AtomicUsize>, size: usize) -> Option<Self> {
         // One large transaction must not fill the queue for all small changes.
-        let size = if size > QUEUE_BYTES { QUEUE_BYTES * 3 / 4 } else { size };
+        let size = if size > QUEUE_BYTES {
+            QUEUE_BYTES * 3 / 4
+        } else {
+            size
+        };
         let before = bytes.fetch_add(size, Ordering::Relaxed);
-        let share = Self { bytes: bytes.clone(), size };
+        let share = Self {
+            bytes: bytes.clone(),
+            size,
+        };
         (before == 0 || before + size <= QUEUE_BYTES).then_some(share)
     }
 }

@@ -16,26 +16,46 @@ pub(super) struct Publication {
 
 impl Publication {
     /// Reads them where the LOADs have been tried.
-    pub(super) fn read(connection: &rusqlite::Connection, schema: &'static Schema, loads: &[&pb::LayerCopy]) -> rusqlite::Result<Self> {
-        let loaded = |module: &&ModuleDescription| loads.iter().flat_map(|load| &load.modules).any(|loaded| loaded.name == module.name);
+    pub(super) fn read(
+        connection: &rusqlite::Connection,
+        schema: &'static Schema,
+        loads: &[&pb::LayerCopy],
+    ) -> rusqlite::Result<Self> {
+        let loaded = |module: &&ModuleDescription| {
+            loads
+                .iter()
+                .flat_map(|load| &load.modules)
+                .any(|loaded| loaded.name == module.name)
+        };
         let modules = schema.modules.iter().filter(loaded);
         let modules = modules.map(|module| Ok((module, module_rows(connection, schema, module)?)));
-        Ok(Self { schema, modules: modules.collect::<rusqlite::Result<_>>()? })
+        Ok(Self {
+            schema,
+            modules: modules.collect::<rusqlite::Result<_>>()?,
+        })
     }
 
     /// Warnings for the client, or the first row that is wrong.
     pub(super) fn validate(&self, validator: &dyn Validator) -> Result<Vec<String>, Rejection> {
         let mut warnings = Vec::new();
         for (module, rows) in &self.modules {
-            let checked = self.schema.check_variables(module, rows).and_then(|()| validator.validate(module.name, rows));
-            let refused = |reason| Rejection::admin(format!("LOAD {} {INVALID_ROW} {reason}", module.name));
+            let checked = self
+                .schema
+                .check_variables(module, rows)
+                .and_then(|()| validator.validate(module.name, rows));
+            let refused =
+                |reason| Rejection::admin(format!("LOAD {} {INVALID_ROW} {reason}", module.name));
             warnings.extend(checked.map_err(refused)?);
         }
         Ok(warnings)
     }
 }
 
-fn module_rows(connection: &rusqlite::Connection, schema: &'static Schema, module: &ModuleDescription) -> rusqlite::Result<Vec<TableRows>> {
+fn module_rows(
+    connection: &rusqlite::Connection,
+    schema: &'static Schema,
+    module: &ModuleDescription,
+) -> rusqlite::Result<Vec<TableRows>> {
     let mut found = Vec::new();
     for table in module.tables.iter().filter_map(|name| schema.table(name)) {
         let rows = row::fetch_all(connection, table, Layer::Runtime)?;
@@ -46,7 +66,11 @@ fn module_rows(connection: &rusqlite::Connection, schema: &'static Schema, modul
         };
         found.push(TableRows {
             table: table.name.into(),
-            columns: table.columns.iter().map(|column| column.name.into()).collect(),
+            columns: table
+                .columns
+                .iter()
+                .map(|column| column.name.into())
+                .collect(),
             rows: rows.into_iter().filter(mine).collect(),
         });
     }
@@ -58,7 +82,11 @@ impl Schema {
     ///
     /// # Errors
     /// The first row that is wrong.
-    pub fn check_variables(&self, module: &ModuleDescription, tables: &[TableRows]) -> Result<(), String> {
+    pub fn check_variables(
+        &self,
+        module: &ModuleDescription,
+        tables: &[TableRows],
+    ) -> Result<(), String> {
         if module.variable_prefix.is_none() {
             return Ok(());
         }
@@ -70,9 +98,15 @@ impl Schema {
                 Value::Text(text) => text.clone(),
                 Value::Integer(number) => number.to_string(),
                 Value::Real(number) => number.to_string(),
-                Value::Null | Value::Blob(_) => return Err(format!("global_variables ('{name}'): variable_value is not text")),
+                Value::Null | Value::Blob(_) => {
+                    return Err(format!(
+                        "global_variables ('{name}'): variable_value is not text"
+                    ));
+                }
             };
-            self.check_variable(name, &text).map_err(|reason| format!("global_variables ('{name}'), column variable_value: {reason}"))?;
+            self.check_variable(name, &text).map_err(|reason| {
+                format!("global_variables ('{name}'), column variable_value: {reason}")
+            })?;
         }
         Ok(())
     }

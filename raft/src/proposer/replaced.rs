@@ -12,10 +12,19 @@ const MAX_WARNINGS: usize = 16;
 
 /// One warning for each row of `*_hostgroup_attributes` in which columns go back to their defaults.
 pub(super) fn blanked_columns(change: &pb::Change, schema: &Schema) -> Vec<String> {
-    let tables = change.tables.iter().filter(|table| table.table.ends_with("_hostgroup_attributes"));
-    let pairs = tables.flat_map(|table| table.rows.windows(2).map(move |pair| (&table.table, &pair[0], &pair[1])));
+    let tables = change
+        .tables
+        .iter()
+        .filter(|table| table.table.ends_with("_hostgroup_attributes"));
+    let pairs = tables.flat_map(|table| {
+        table
+            .rows
+            .windows(2)
+            .map(move |pair| (&table.table, &pair[0], &pair[1]))
+    });
     // A REPLACE is captured as a delete and an insert.
-    let replaced = pairs.filter(|(_, deleted, inserted)| deleted.new.is_empty() && inserted.old.is_empty());
+    let replaced =
+        pairs.filter(|(_, deleted, inserted)| deleted.new.is_empty() && inserted.old.is_empty());
     let warnings = replaced.filter_map(|(table, deleted, inserted)| {
         let (old, new) = (row::from_proto(&deleted.old), row::from_proto(&inserted.new));
         let cells = schema.table(table)?.columns.iter().zip(old.iter().zip(&new));

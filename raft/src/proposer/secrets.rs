@@ -12,26 +12,50 @@ type Stored = HashMap<String, (Vec<pb::Value>, Vec<pb::Value>)>;
 
 /// Replaces clear texts in the new rows of a statement by what `validator` makes of them, as long as `check_time` finds that there is
 /// time: a hash takes a millisecond or more.
-pub(super) fn hash_unused<E>(change: &mut pb::Change, validator: &dyn Validator, check_time: impl Fn() -> Result<(), E>) -> Result<(), E> {
+pub(super) fn hash_unused<E>(
+    change: &mut pb::Change,
+    validator: &dyn Validator,
+    check_time: impl Fn() -> Result<(), E>,
+) -> Result<(), E> {
     for table in &mut change.tables {
-        let Some(description) = Schema::newest().table(&table.table).filter(|table| !table.secrets.is_empty()) else { continue };
+        let Some(description) = Schema::newest()
+            .table(&table.table)
+            .filter(|table| !table.secrets.is_empty())
+        else {
+            continue;
+        };
         let position = |name: &str| table.columns.iter().position(|column| column == name);
-        let (Some(name), Some(backend)) = (position("username"), position("backend")) else { continue };
-        let secrets: Vec<(&str, usize)> = description.secrets.iter().filter_map(|secret| Some((*secret, position(secret)?))).collect();
+        let (Some(name), Some(backend)) = (position("username"), position("backend")) else {
+            continue;
+        };
+        let secrets: Vec<(&str, usize)> = description
+            .secrets
+            .iter()
+            .filter_map(|secret| Some((*secret, position(secret)?)))
+            .collect();
         let mut stored = Stored::new();
         for row in &mut table.rows {
             // The statement has changed a row twice: the second time it found what the first had left.
-            if let Some((_, hashed)) = text(&row.old, name).and_then(|name| stored.get(name)).filter(|(left, _)| *left == row.old) {
+            if let Some((_, hashed)) = text(&row.old, name)
+                .and_then(|name| stored.get(name))
+                .filter(|(left, _)| *left == row.old)
+            {
                 row.old.clone_from(hashed);
             }
-            if row.new.get(backend).and_then(|value| value.kind.as_ref()) != Some(&pb::value::Kind::Integer(0)) {
+            if row.new.get(backend).and_then(|value| value.kind.as_ref())
+                != Some(&pb::value::Kind::Integer(0))
+            {
                 continue;
             }
             check_time()?;
             let left = row.new.clone();
             for (secret, at) in &secrets {
-                if let Some(hash) = text(&row.new, *at).and_then(|clear| validator.stored_secret(&table.table, secret, clear)) {
-                    row.new[*at] = pb::Value { kind: Some(pb::value::Kind::Text(hash)) };
+                if let Some(hash) = text(&row.new, *at)
+                    .and_then(|clear| validator.stored_secret(&table.table, secret, clear))
+                {
+                    row.new[*at] = pb::Value {
+                        kind: Some(pb::value::Kind::Text(hash)),
+                    };
                 }
             }
             if let Some(name) = text(&left, name).filter(|_| left != row.new) {
@@ -67,7 +91,11 @@ mod tests {
     }
 
     fn row(password: &str, backend: i64) -> Vec<pb::Value> {
-        let kinds = [pb::value::Kind::Text("ann".into()), pb::value::Kind::Text(password.into()), pb::value::Kind::Integer(backend)];
+        let kinds = [
+            pb::value::Kind::Text("ann".into()),
+            pb::value::Kind::Text(password.into()),
+            pb::value::Kind::Integer(backend),
+        ];
         kinds.map(|kind| pb::Value { kind: Some(kind) }).to_vec()
     }
 
@@ -77,19 +105,49 @@ mod tests {
             (vec![], row("secret", 1), vec![], row("secret", 1)),
             (vec![], row("secret", 0), vec![], row("terces", 0)),
             // Changed again by the same statement, then taken out.
-            (row("secret", 0), row("other", 0), row("terces", 0), row("rehto", 0)),
+            (
+                row("secret", 0),
+                row("other", 0),
+                row("terces", 0),
+                row("rehto", 0),
+            ),
             (row("other", 0), vec![], row("rehto", 0), vec![]),
             // A clear text of an earlier build is found as it is.
             (row("old", 0), row("new", 0), row("old", 0), row("wen", 0)),
         ];
-        let columns = ["username", "password", "backend"].map(str::to_owned).to_vec();
+        let columns = ["username", "password", "backend"]
+            .map(str::to_owned)
+            .to_vec();
         let change = |rows: Vec<pb::RowChange>| pb::Change {
-            tables: vec![pb::TableChange { table: "mysql_users".into(), columns: columns.clone(), rows, ..Default::default() }],
+            tables: vec![pb::TableChange {
+                table: "mysql_users".into(),
+                columns: columns.clone(),
+                rows,
+                ..Default::default()
+            }],
             ..Default::default()
         };
-        let mut found = change(rows.iter().cloned().map(|(old, new, ..)| pb::RowChange { old, new }).collect());
-        assert_eq!(hash_unused(&mut found, &Reverse, || Ok::<_, ()>(())), Ok(()));
-        assert_eq!(found, change(rows.into_iter().map(|(.., old, new)| pb::RowChange { old, new }).collect()));
-        assert_eq!(hash_unused(&mut found, &Reverse, || Err("late")), Err("late"));
+        let mut found = change(
+            rows.iter()
+                .cloned()
+                .map(|(old, new, ..)| pb::RowChange { old, new })
+                .collect(),
+        );
+        assert_eq!(
+            hash_unused(&mut found, &Reverse, || Ok::<_, ()>(())),
+            Ok(())
+        );
+        assert_eq!(
+            found,
+            change(
+                rows.into_iter()
+                    .map(|(.., old, new)| pb::RowChange { old, new })
+                    .collect()
+            )
+        );
+        assert_eq!(
+            hash_unused(&mut found, &Reverse, || Err("late")),
+            Err("late")
+        );
     }
 }

@@ -47,7 +47,8 @@ struct Guard {
 
 impl Guard {
     fn is_over(&self) -> bool {
-        self.deadline.is_some_and(|deadline| Instant::now() >= deadline)
+        self.deadline
+            .is_some_and(|deadline| Instant::now() >= deadline)
     }
 }
 
@@ -98,12 +99,22 @@ impl Speculation {
         let guard = Arc::new(Mutex::new(Guard::default()));
         let watched = guard.clone();
         let flags = FunctionFlags::SQLITE_UTF8 | FunctionFlags::SQLITE_INNOCUOUS;
-        connection.create_scalar_function("qs_capturing", 0, flags, move |_| Ok(watched.lock().user))?;
+        connection
+            .create_scalar_function("qs_capturing", 0, flags, move |_| Ok(watched.lock().user))?;
         let watched = guard.clone();
-        connection.authorizer(Some(move |context: AuthContext<'_>| authorize(&watched, &context)))?;
+        connection.authorizer(Some(move |context: AuthContext<'_>| {
+            authorize(&watched, &context)
+        }))?;
         let watched = guard.clone();
-        connection.progress_handler(INSTRUCTIONS_PER_CHECK, Some(move || watched.lock().is_over()))?;
-        Ok(Self { connection, schema, guard })
+        connection.progress_handler(
+            INSTRUCTIONS_PER_CHECK,
+            Some(move || watched.lock().is_over()),
+        )?;
+        Ok(Self {
+            connection,
+            schema,
+            guard,
+        })
     }
 
     /// Whether `state.db` still has the tables with which this was opened.
@@ -126,17 +137,34 @@ impl Speculation {
 
     /// The same error for work between SQLite's statements.
     pub(super) fn check_time(&self) -> rusqlite::Result<()> {
-        let interrupt = || rusqlite::Error::SqliteFailure(rusqlite::ffi::Error::new(rusqlite::ffi::SQLITE_INTERRUPT), None);
-        if self.guard.lock().is_over() { Err(interrupt()) } else { Ok(()) }
+        let interrupt = || {
+            rusqlite::Error::SqliteFailure(
+                rusqlite::ffi::Error::new(rusqlite::ffi::SQLITE_INTERRUPT),
+                None,
+            )
+        };
+        if self.guard.lock().is_over() {
+            Err(interrupt())
+        } else {
+            Ok(())
+        }
     }
 
     /// Runs one statement and returns the rows that it changed, or why it is refused. The caller undoes its effects.
-    pub(crate) fn run(&self, text: &str, params: &[Value]) -> Result<Result<CapturedChange, Rejection>, StorageError> {
+    pub(crate) fn run(
+        &self,
+        text: &str,
+        params: &[Value],
+    ) -> Result<Result<CapturedChange, Rejection>, StorageError> {
         let sql = sqlname::rewrite_qualified(text, sqlname::replicated_name);
         match self.capture(&sql, params) {
             Ok(captured) => Ok(Ok(captured)),
             Err(StatementFailure::Refused(message)) => Ok(Err(Rejection::admin(message))),
-            Err(StatementFailure::Sqlite(error)) if error.sqlite_error_code() == Some(ErrorCode::OperationInterrupted) => Err(error.into()),
+            Err(StatementFailure::Sqlite(error))
+                if error.sqlite_error_code() == Some(ErrorCode::OperationInterrupted) =>
+            {
+                Err(error.into())
+            }
             Err(StatementFailure::Sqlite(error)) => Ok(Err(self.explain(error))),
         }
     }
@@ -155,35 +183,59 @@ impl Speculation {
     fn execute(&self, sql: &str, params: &[Value]) -> Result<usize, StatementFailure> {
         let mut statement = self.connection.prepare(sql)?;
         if statement.readonly() || statement.is_explain() != 0 {
-            return Err(StatementFailure::Refused("this statement changes nothing and cannot be replicated".into()));
+            return Err(StatementFailure::Refused(
+                "this statement changes nothing and cannot be replicated".into(),
+            ));
         }
         if statement.column_count() > 0 {
-            return Err(StatementFailure::Refused("RETURNING is not available: read the table after the change".into()));
+            return Err(StatementFailure::Refused(
+                "RETURNING is not available: read the table after the change".into(),
+            ));
         }
         Ok(statement.execute(params_from_iter(params))?)
     }
 
     /// The counters of AUTOINCREMENT.
     fn counters(&self) -> rusqlite::Result<Vec<(String, i64)>> {
-        let mut statement = self.connection.prepare_cached("SELECT name, seq FROM sqlite_sequence")?;
+        let mut statement = self
+            .connection
+            .prepare_cached("SELECT name, seq FROM sqlite_sequence")?;
         let rows = statement.query_map([], |row| Ok((row.get(0)?, row.get(1)?)))?;
         rows.collect()
     }
 
-    fn collect(&self, affected: usize, counters: &[(String, i64)]) -> rusqlite::Result<CapturedChange> {
-        let mut change = pb::Change { affected: affected as u64, ..pb::Change::default() };
-        let mut statement = self.connection.prepare_cached(&format!("SELECT * FROM temp.{CAPTURE} ORDER BY seq"))?;
+    fn collect(
+        &self,
+        affected: usize,
+        counters: &[(String, i64)],
+    ) -> rusqlite::Result<CapturedChange> {
+        let mut change = pb::Change {
+            affected: affected as u64,
+            ..pb::Change::default()
+        };
+        let mut statement = self
+            .connection
+            .prepare_cached(&format!("SELECT * FROM temp.{CAPTURE} ORDER BY seq"))?;
         let mut rows = statement.query([])?;
         let width = capture_width(self.schema);
         while let Some(found) = rows.next()? {
             let physical: String = found.get(1)?;
-            let Some((table, layer)) = self.schema.tables.iter().find_map(|table| Some((table, layer_named(table, &physical)?))) else {
+            let Some((table, layer)) = self
+                .schema
+                .tables
+                .iter()
+                .find_map(|table| Some((table, layer_named(table, &physical)?)))
+            else {
                 continue;
             };
             let op: String = found.get(2)?;
             let values = |from: usize| row::values_of(found, from, table.columns.len());
             let old = if op == "i" { Row::new() } else { values(3)? };
-            let new = if op == "d" { Row::new() } else { values(3 + width)? };
+            let new = if op == "d" {
+                Row::new()
+            } else {
+                values(3 + width)?
+            };
             if op == "i"
                 && table.autoincrement
                 && let Some(Value::Integer(id)) = row::key_of(table, &new).first()
@@ -191,14 +243,25 @@ impl Speculation {
                 change.last_insert_id = *id;
             }
             let changes = table_change(&mut change, table, layer);
-            changes.rows.push(pb::RowChange { old: row::to_proto(&old), new: row::to_proto(&new) });
+            changes.rows.push(pb::RowChange {
+                old: row::to_proto(&old),
+                new: row::to_proto(&new),
+            });
         }
         for table in &mut change.tables {
-            let Some(description) = self.schema.table(&table.table).filter(|table| table.autoincrement) else {
+            let Some(description) = self
+                .schema
+                .table(&table.table)
+                .filter(|table| table.autoincrement)
+            else {
                 continue;
             };
             let physical = description.physical(change::layer_of(table.layer()));
-            let counter = |list: &[(String, i64)]| list.iter().find(|(name, _)| *name == physical).map(|(_, counter)| *counter);
+            let counter = |list: &[(String, i64)]| {
+                list.iter()
+                    .find(|(name, _)| *name == physical)
+                    .map(|(_, counter)| *counter)
+            };
             let after = self.counters()?;
             table.autoincrement = counter(&after).filter(|after| Some(*after) != counter(counters));
         }
@@ -241,7 +304,8 @@ impl From<rusqlite::Error> for StatementFailure {
 
 fn message_of(error: &rusqlite::Error) -> String {
     match error {
-        rusqlite::Error::SqlInputError { msg, .. } | rusqlite::Error::SqliteFailure(_, Some(msg)) => msg.clone(),
+        rusqlite::Error::SqlInputError { msg, .. }
+        | rusqlite::Error::SqliteFailure(_, Some(msg)) => msg.clone(),
         rusqlite::Error::MultipleStatement => "one statement at a time".into(),
         rusqlite::Error::Utf8Error(..) => "text must be UTF-8".into(),
         other => other.to_string(),
@@ -255,14 +319,25 @@ fn visible_names(schema: &Schema, message: &str) -> String {
     }
     if let Some(name) = message.strip_prefix("no such table: ") {
         let bare = name.rsplit('.').next().unwrap_or(name);
-        if name.starts_with("monitor.") || name.starts_with("stats.") || bare.starts_with("stats_") {
-            return format!("{name} is this node's own and cannot be read in a change of the configuration");
+        if name.starts_with("monitor.") || name.starts_with("stats.") || bare.starts_with("stats_")
+        {
+            return format!(
+                "{name} is this node's own and cannot be read in a change of the configuration"
+            );
         }
     }
-    if let Some(name) = message.strip_prefix("cannot modify ").and_then(|rest| rest.strip_suffix(" because it is a view")) {
+    if let Some(name) = message
+        .strip_prefix("cannot modify ")
+        .and_then(|rest| rest.strip_suffix(" because it is a view"))
+    {
         return authorizer::mirror_is_read_only(name);
     }
-    schema.tables.iter().fold(message.to_string(), |text, table| text.replace(&format!("disk_{}", table.name), table.name))
+    schema
+        .tables
+        .iter()
+        .fold(message.to_string(), |text, table| {
+            text.replace(&format!("disk_{}", table.name), table.name)
+        })
 }
 
 fn authorize(guard: &Mutex<Guard>, context: &AuthContext<'_>) -> Authorization {
@@ -283,19 +358,32 @@ fn authorize(guard: &Mutex<Guard>, context: &AuthContext<'_>) -> Authorization {
 pub(super) fn drop_unchanged(change: &mut pb::Change) {
     for table in &mut change.tables {
         // Protobuf's equality takes -0.0 for 0.0; the hashes do not.
-        table.rows.retain(|row| row.old != row.new || !row::same(&row::from_proto(&row.old), &row::from_proto(&row.new)));
+        table.rows.retain(|row| {
+            row.old != row.new || !row::same(&row::from_proto(&row.old), &row::from_proto(&row.new))
+        });
     }
     change.tables.retain(|table| !table.rows.is_empty());
 }
 
-fn table_change<'a>(change: &'a mut pb::Change, table: &TableDescription, layer: Layer) -> &'a mut pb::TableChange {
+fn table_change<'a>(
+    change: &'a mut pb::Change,
+    table: &TableDescription,
+    layer: Layer,
+) -> &'a mut pb::TableChange {
     let wanted = i32::from(change::layer_to_proto(layer));
-    let found = change.tables.iter().position(|known| known.table == table.name && known.layer == wanted);
+    let found = change
+        .tables
+        .iter()
+        .position(|known| known.table == table.name && known.layer == wanted);
     let position = found.unwrap_or_else(|| {
         change.tables.push(pb::TableChange {
             layer: wanted,
             table: table.name.into(),
-            columns: table.columns.iter().map(|column| column.name.into()).collect(),
+            columns: table
+                .columns
+                .iter()
+                .map(|column| column.name.into())
+                .collect(),
             ..pb::TableChange::default()
         });
         change.tables.len() - 1
@@ -304,35 +392,55 @@ fn table_change<'a>(change: &'a mut pb::Change, table: &TableDescription, layer:
 }
 
 fn layer_named(table: &TableDescription, physical: &str) -> Option<Layer> {
-    [Layer::Memory, Layer::Disk].into_iter().find(|layer| physical.ends_with(table.name) && table.physical(*layer) == physical)
+    [Layer::Memory, Layer::Disk]
+        .into_iter()
+        .find(|layer| physical.ends_with(table.name) && table.physical(*layer) == physical)
 }
 
 /// TEMP table of captured rows: position, physical table, `i` `u` `d`, then the old values and the new values.
 pub(super) const CAPTURE: &str = "qs_captured";
 
 fn capture_width(schema: &Schema) -> usize {
-    schema.tables.iter().map(|table| table.columns.len()).max().unwrap_or(0)
+    schema
+        .tables
+        .iter()
+        .map(|table| table.columns.len())
+        .max()
+        .unwrap_or(0)
 }
 
 /// The TEMP table, the triggers that fill it, and the views that show RUNTIME.
 fn capture_ddl(schema: &Schema) -> String {
     let width = capture_width(schema);
-    let columns: Vec<String> = ["o", "n"].iter().flat_map(|side| (0..width).map(move |n| format!("{side}{n}"))).collect();
-    let mut ddl = format!("CREATE TEMP TABLE {CAPTURE} (seq INTEGER PRIMARY KEY, phys, op, {});", columns.join(", "));
+    let columns: Vec<String> = ["o", "n"]
+        .iter()
+        .flat_map(|side| (0..width).map(move |n| format!("{side}{n}")))
+        .collect();
+    let mut ddl = format!(
+        "CREATE TEMP TABLE {CAPTURE} (seq INTEGER PRIMARY KEY, phys, op, {});",
+        columns.join(", ")
+    );
     for table in &schema.tables {
         for layer in [Layer::Memory, Layer::Disk] {
             for (event, op) in [("INSERT", 'i'), ("UPDATE", 'u'), ("DELETE", 'd')] {
                 ddl.push_str(&trigger(table, layer, event, op));
             }
         }
-        ddl.push_str(&format!("CREATE TEMP VIEW {} AS SELECT * FROM main.{};", table.runtime_name(), table.physical(Layer::Runtime)));
+        ddl.push_str(&format!(
+            "CREATE TEMP VIEW {} AS SELECT * FROM main.{};",
+            table.runtime_name(),
+            table.physical(Layer::Runtime)
+        ));
     }
     ddl
 }
 
 fn trigger(table: &TableDescription, layer: Layer, event: &str, op: char) -> String {
     let physical = table.physical(layer);
-    let (mut names, mut values) = (vec!["phys".to_string(), "op".to_string()], vec![format!("'{physical}'"), format!("'{op}'")]);
+    let (mut names, mut values) = (
+        vec!["phys".to_string(), "op".to_string()],
+        vec![format!("'{physical}'"), format!("'{op}'")],
+    );
     for (side, source) in [("o", "OLD"), ("n", "NEW")] {
         if (op == 'i' && side == "o") || (op == 'd' && side == "n") {
             continue;

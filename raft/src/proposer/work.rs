@@ -18,7 +18,11 @@ use crate::tables::Schema;
 #[derive(Debug)]
 pub(super) enum What {
     /// A statement of a user, to be run on the leader's rows.
-    Sql { text: String, params: Vec<Value>, masked: String },
+    Sql {
+        text: String,
+        params: Vec<Value>,
+        masked: String,
+    },
     /// LOAD or SAVE.
     LayerCopy(LayerCopy),
     /// An encoded `Commit`.
@@ -30,37 +34,84 @@ pub(super) enum What {
 impl What {
     pub(super) fn of(op: Op) -> Result<Self, Rejection> {
         Ok(match op {
-            Op::Sql { text, params, masked } => Self::Sql { text, params, masked },
+            Op::Sql {
+                text,
+                params,
+                masked,
+            } => Self::Sql {
+                text,
+                params,
+                masked,
+            },
             Op::Commit(commit) => Self::Commit(commit),
             Op::LayerCopy(copy) => Self::LayerCopy(copy),
-            Op::NodeOverride { node_id, name, value } => {
-                Self::Op(Box::new(pb::log_entry::Op::NodeOverride(pb::NodeOverride { node_id, name, value })))
-            }
-            Op::JoinToken { sha256, voter, expires_ms } => {
+            Op::NodeOverride {
+                node_id,
+                name,
+                value,
+            } => Self::Op(Box::new(pb::log_entry::Op::NodeOverride(
+                pb::NodeOverride {
+                    node_id,
+                    name,
+                    value,
+                },
+            ))),
+            Op::JoinToken {
+                sha256,
+                voter,
+                expires_ms,
+            } => {
                 let token_sha256 = Bytes::copy_from_slice(&sha256);
-                Self::Op(Box::new(pb::log_entry::Op::JoinToken(pb::JoinToken { token_sha256, voter, expires_ms })))
+                Self::Op(Box::new(pb::log_entry::Op::JoinToken(pb::JoinToken {
+                    token_sha256,
+                    voter,
+                    expires_ms,
+                })))
             }
             Op::FinalizeUpgrade { level } => {
-                let added = Schema::at(level).variables.iter().filter(|variable| variable.since > Schema::first().version);
-                let variables = added.map(|variable| pb::Override { name: variable.name.into(), value: variable.default.into() }).collect();
-                Self::Op(Box::new(pb::log_entry::Op::Migrate(pb::Migrate { to: level, variables })))
+                let added = Schema::at(level)
+                    .variables
+                    .iter()
+                    .filter(|variable| variable.since > Schema::first().version);
+                let variables = added
+                    .map(|variable| pb::Override {
+                        name: variable.name.into(),
+                        value: variable.default.into(),
+                    })
+                    .collect();
+                Self::Op(Box::new(pb::log_entry::Op::Migrate(pb::Migrate {
+                    to: level,
+                    variables,
+                })))
             }
-            Op::ChangeNode { node_id, change } => Self::Op(Box::new(pb::log_entry::Op::NodeUpsert(change.entry(node_id)))),
-            Op::RemoveNode { node_id, force: _ } => Self::Op(Box::new(pb::log_entry::Op::NodeRemove(pb::NodeRemove { node_id }))),
+            Op::ChangeNode { node_id, change } => Self::Op(Box::new(
+                pb::log_entry::Op::NodeUpsert(change.entry(node_id)),
+            )),
+            Op::RemoveNode { node_id, force: _ } => {
+                Self::Op(Box::new(pb::log_entry::Op::NodeRemove(pb::NodeRemove {
+                    node_id,
+                })))
+            }
         })
     }
 
     pub(super) fn lane(&self) -> Lane {
         match self {
             Self::Op(op) if !depends_on_rows(op) => Lane::Decisions,
-            Self::Sql { .. } | Self::LayerCopy(_) | Self::Commit(_) | Self::Op(_) => Lane::Statements,
+            Self::Sql { .. } | Self::LayerCopy(_) | Self::Commit(_) | Self::Op(_) => {
+                Lane::Statements
+            }
         }
     }
 
     /// Bytes that it occupies in the queue, roughly.
     pub(super) fn size(&self) -> usize {
         match self {
-            Self::Sql { text, params, masked } => text.len() + masked.len() + params.iter().map(Value::size).sum::<usize>(),
+            Self::Sql {
+                text,
+                params,
+                masked,
+            } => text.len() + masked.len() + params.iter().map(Value::size).sum::<usize>(),
             Self::LayerCopy(_) => 256,
             Self::Commit(commit) => commit.len(),
             Self::Op(op) => op.encoded_len(),
@@ -80,7 +131,10 @@ pub(super) enum Lane {
 /// Whether an entry is right only on the rows on which it was computed.
 pub(super) fn depends_on_rows(op: &pb::log_entry::Op) -> bool {
     use pb::log_entry::Op;
-    matches!(op, Op::Change(_) | Op::LayerCopy(_) | Op::Transaction(_) | Op::Migrate(_))
+    matches!(
+        op,
+        Op::Change(_) | Op::LayerCopy(_) | Op::Transaction(_) | Op::Migrate(_)
+    )
 }
 
 /// How far a task has come, seen by both ends.
@@ -95,12 +149,16 @@ const ABANDONED: u8 = 2;
 
 impl Progress {
     pub(super) fn take(&self) -> bool {
-        let outcome = self.0.compare_exchange(QUEUED, TAKEN, Ordering::AcqRel, Ordering::Acquire);
+        let outcome = self
+            .0
+            .compare_exchange(QUEUED, TAKEN, Ordering::AcqRel, Ordering::Acquire);
         outcome.is_ok() || outcome == Err(TAKEN)
     }
 
     pub(super) fn abandon(&self) -> bool {
-        self.0.compare_exchange(QUEUED, ABANDONED, Ordering::AcqRel, Ordering::Acquire).is_ok()
+        self.0
+            .compare_exchange(QUEUED, ABANDONED, Ordering::AcqRel, Ordering::Acquire)
+            .is_ok()
     }
 }
 
@@ -133,7 +191,20 @@ impl QueuedRequest {
         let deadline = now.checked_add(timeout).unwrap_or(now);
         let statement_deadline = now.checked_add(timeout - timeout / 8).unwrap_or(now);
         let progress = Arc::new(Progress::default());
-        (Self { id, origin, what, deadline, statement_deadline, progress, warnings: Mutex::default(), retries: 0, reply }, receiver)
+        (
+            Self {
+                id,
+                origin,
+                what,
+                deadline,
+                statement_deadline,
+                progress,
+                warnings: Mutex::default(),
+                retries: 0,
+                reply,
+            },
+            receiver,
+        )
     }
 
     pub(super) fn add_warnings(&self, warnings: Vec<String>) {

@@ -86,9 +86,14 @@ pub(super) async fn run<L: Log>(mut worker: Worker<L>, mut tasks: mpsc::Receiver
         };
         let Some(term) = worker.term().await else {
             if let Event::Computed(computed) = event {
-                worker.pending.extend(computed.into_iter().map(|(task, _)| task));
+                worker
+                    .pending
+                    .extend(computed.into_iter().map(|(task, _)| task));
             }
-            worker.pending.drain(..).for_each(|task| task.answer(RequestResult::NotLeader));
+            worker
+                .pending
+                .drain(..)
+                .for_each(|task| task.answer(RequestResult::NotLeader));
             continue;
         };
         match event {
@@ -117,7 +122,18 @@ impl<L: Log> Worker<L> {
     ) -> Self {
         let applied = state.watch();
         let copies = Arc::new(Semaphore::new(COPIES));
-        Self { lane, state, log, validator, lead, applied, speculation, pending: VecDeque::new(), aside: FuturesUnordered::new(), copies }
+        Self {
+            lane,
+            state,
+            log,
+            validator,
+            lead,
+            applied,
+            speculation,
+            pending: VecDeque::new(),
+            aside: FuturesUnordered::new(),
+            copies,
+        }
     }
 
     /// The term in which this node leads, once an entry of it is applied here, so that the rows are those of all earlier leaders.
@@ -137,31 +153,53 @@ impl<L: Log> Worker<L> {
 
     async fn tick(&mut self, term: u64) {
         let op = Some(pb::log_entry::Op::Tick(pb::Tick {}));
-        let entry = pb::LogEntry { format: 1, required_level: 1, expect: Some(self.state.expect()), op, ..pb::LogEntry::default() };
-        let answers = self.log.propose(term, vec![entry.encode_to_vec().into()]).await;
+        let entry = pb::LogEntry {
+            format: 1,
+            required_level: 1,
+            expect: Some(self.state.expect()),
+            op,
+            ..pb::LogEntry::default()
+        };
+        let answers = self
+            .log
+            .propose(term, vec![entry.encode_to_vec().into()])
+            .await;
         if let Some(Err(error)) = answers.first() {
             tracing::debug!(?error, "tick not applied");
         }
     }
 
     async fn batch(&mut self, term: u64) {
-        let taken: Vec<QueuedRequest> = self.pending.drain(..).filter(|task| task.progress.take()).collect();
+        let taken: Vec<QueuedRequest> = self
+            .pending
+            .drain(..)
+            .filter(|task| task.progress.take())
+            .collect();
         if taken.is_empty() {
             return;
         }
-        let (state, speculation, validator) = (self.state.clone(), self.speculation.clone(), self.validator.clone());
+        let (state, speculation, validator) = (
+            self.state.clone(),
+            self.speculation.clone(),
+            self.validator.clone(),
+        );
         let work = blocking::run(move || {
             let computed = batch::compute(&state, &speculation, &*validator, &taken);
             (taken, computed)
         });
         match work.await {
-            Ok((taken, Ok(computed))) => self.settle(term, taken.into_iter().zip(computed).collect()).await,
+            Ok((taken, Ok(computed))) => {
+                self.settle(term, taken.into_iter().zip(computed).collect())
+                    .await
+            }
             Ok((taken, Err(error))) => {
                 if error.is_broken_file() {
                     self.state.fail(&error);
                 }
                 let refusal = not_computed(&error);
-                taken.into_iter().for_each(|task| task.answer(refusal.clone()));
+                taken
+                    .into_iter()
+                    .for_each(|task| task.answer(refusal.clone()));
             }
             Err(error) => {
                 // The tasks are gone with the panic: their callers see a dropped reply, which is "unknown".
@@ -179,7 +217,9 @@ impl<L: Log> Worker<L> {
         for (task, computed) in computed {
             let done = match computed {
                 // Its rows were changed while it was computed aside. This time those who change them wait.
-                Computed::Interrupted if task.retries() > 0 => compute_aside(self.state.clone(), self.validator.clone(), task, None).await,
+                Computed::Interrupted if task.retries() > 0 => {
+                    compute_aside(self.state.clone(), self.validator.clone(), task, None).await
+                }
                 computed => Some((task, computed)),
             };
             match done {
@@ -202,25 +242,48 @@ impl<L: Log> Worker<L> {
         }
     }
 
-    async fn propose_in_parts(&mut self, term: u64, task: QueuedRequest, mut parts: Vec<bytes::Bytes>) {
-        tracing::info!(user = task.origin.actor, parts = parts.len(), "a large change is replicated in parts");
+    async fn propose_in_parts(
+        &mut self,
+        term: u64,
+        task: QueuedRequest,
+        mut parts: Vec<bytes::Bytes>,
+    ) {
+        tracing::info!(
+            user = task.origin.actor,
+            parts = parts.len(),
+            "a large change is replicated in parts"
+        );
         let last = parts.pop();
         for window in parts.chunks(PARTS_IN_FLIGHT) {
-            if self.log.propose(term, window.to_vec()).await.iter().any(Result::is_err) {
+            if self
+                .log
+                .propose(term, window.to_vec())
+                .await
+                .iter()
+                .any(Result::is_err)
+            {
                 // Without its last part the change has no effect, so it can be sent again.
                 return task.answer(RequestResult::NotLeader);
             }
         }
-        self.propose(term, vec![task], last.into_iter().collect()).await;
+        self.propose(term, vec![task], last.into_iter().collect())
+            .await;
     }
 
     /// Has a statement computed on a copy of the tables while others go on.
     fn set_aside(&self, task: QueuedRequest) {
-        let (state, validator, copies) = (self.state.clone(), self.validator.clone(), self.copies.clone());
+        let (state, validator, copies) = (
+            self.state.clone(),
+            self.validator.clone(),
+            self.copies.clone(),
+        );
         self.aside.push(Box::pin(async move {
             match timeout_at(task.statement_deadline, copies.acquire_owned()).await {
                 Ok(Ok(turn)) => compute_aside(state, validator, task, Some(turn)).await,
-                Ok(Err(_)) | Err(_) => Some((task, Computed::RequestResult(RequestResult::Rejected(Rejection::interrupted())))),
+                Ok(Err(_)) | Err(_) => Some((
+                    task,
+                    Computed::RequestResult(RequestResult::Rejected(Rejection::interrupted())),
+                )),
             }
         }));
     }
@@ -230,14 +293,19 @@ impl<L: Log> Worker<L> {
         let mut again = Vec::new();
         for task in tasks {
             match answers.next() {
-                Some(Ok(result)) if result.outcome == ApplyOutcome::Retry && task.retries() < MAX_RETRIES => {
+                Some(Ok(result))
+                    if result.outcome == ApplyOutcome::Retry && task.retries() < MAX_RETRIES =>
+                {
                     again.push(task.once_more());
                 }
                 Some(answer) => task.answer(final_answer(answer)),
                 None => task.answer(RequestResult::Unknown),
             }
         }
-        again.into_iter().rev().for_each(|task| self.pending.push_front(task));
+        again
+            .into_iter()
+            .rev()
+            .for_each(|task| self.pending.push_front(task));
     }
 }
 
@@ -250,20 +318,29 @@ async fn compute_aside(
     let work = blocking::run(move || {
         let computed = batch::compute_on_copy(&state, &*validator, &task);
         drop(turn);
-        (task, computed.unwrap_or_else(|error| Computed::RequestResult(not_computed(&error))))
+        (
+            task,
+            computed.unwrap_or_else(|error| Computed::RequestResult(not_computed(&error))),
+        )
     });
-    work.await.inspect_err(|error| tracing::error!(%error, "proposer panicked")).ok()
+    work.await
+        .inspect_err(|error| tracing::error!(%error, "proposer panicked"))
+        .ok()
 }
 
 fn not_computed(error: &StorageError) -> RequestResult {
     tracing::error!(%error, "a change could not be computed");
-    RequestResult::Rejected(Rejection::admin(format!("the change could not be computed: {error}")))
+    RequestResult::Rejected(Rejection::admin(format!(
+        "the change could not be computed: {error}"
+    )))
 }
 
 fn final_answer(answer: Result<ApplyResult, ProposeError>) -> RequestResult {
     match answer {
         Ok(result) => RequestResult::Applied(result),
-        Err(ProposeError::NotLeader { .. } | ProposeError::LeaseExpired) => RequestResult::NotLeader,
+        Err(ProposeError::NotLeader { .. } | ProposeError::LeaseExpired) => {
+            RequestResult::NotLeader
+        }
         Err(ProposeError::Discarded | ProposeError::Fatal(_)) => RequestResult::Unknown,
     }
 }

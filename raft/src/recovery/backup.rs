@@ -75,7 +75,9 @@ pub fn verify(path: &Path) -> Result<BackupManifest, StartError> {
     let created_ms = check_seal(path).map_err(|e| refused(e.to_string()))?;
     let manifest = read_manifest(path, created_ms).map_err(|e| refused(e.to_string()))?;
     if manifest.cluster_id.is_empty() {
-        return Err(refused("its node had not received the configuration of its cluster yet".into()));
+        return Err(refused(
+            "its node had not received the configuration of its cluster yet".into(),
+        ));
     }
     Ok(manifest)
 }
@@ -91,20 +93,42 @@ fn check_seal(path: &Path) -> io::Result<i64> {
         file.read_exact_at(&mut hash, size - HASH_BYTES)?;
     }
     if magic != *MAGIC {
-        return Err(io::Error::other("this is no backup of quorumsql, or its end is missing"));
+        return Err(io::Error::other(
+            "this is no backup of quorumsql, or its end is missing",
+        ));
     }
     if digest(&file, size - HASH_BYTES)? != hash {
-        return Err(io::Error::other("the backup is damaged: its content does not have its SHA-256"));
+        return Err(io::Error::other(
+            "the backup is damaged: its content does not have its SHA-256",
+        ));
     }
     Ok(i64::from_be_bytes(created))
 }
 
 fn read_manifest(path: &Path, created_ms: i64) -> Result<BackupManifest, StorageError> {
     let connection = Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_ONLY)?;
-    let Meta { cluster_id, last_term: term, last_index: index, runtime_revision: revision, feature_level, .. } = Meta::read(&connection)?;
+    let Meta {
+        cluster_id,
+        last_term: term,
+        last_index: index,
+        runtime_revision: revision,
+        feature_level,
+        ..
+    } = Meta::read(&connection)?;
     StateMachine::verify_snapshot(path, term, index)?;
-    let created = connection.query_row("SELECT strftime('%Y-%m-%dT%H:%M:%SZ', ?1 / 1000, 'unixepoch')", [created_ms], |row| row.get(0))?;
-    Ok(BackupManifest { cluster_id, term, index, revision, feature_level, created })
+    let created = connection.query_row(
+        "SELECT strftime('%Y-%m-%dT%H:%M:%SZ', ?1 / 1000, 'unixepoch')",
+        [created_ms],
+        |row| row.get(0),
+    )?;
+    Ok(BackupManifest {
+        cluster_id,
+        term,
+        index,
+        revision,
+        feature_level,
+        created,
+    })
 }
 
 /// Writes the database of a verified backup to `target`.

@@ -53,20 +53,42 @@ pub async fn restore(options: &RaftOptions, file: &Path) -> Result<NewCluster, S
 }
 
 /// The identity file comes last: a directory without it does not start.
-pub(super) async fn found(options: &RaftOptions, file: &Path, predecessor: Option<&FormerMember>) -> Result<NewCluster, StartError> {
+pub(super) async fn found(
+    options: &RaftOptions,
+    file: &Path,
+    predecessor: Option<&FormerMember>,
+) -> Result<NewCluster, StartError> {
     let (source, layout) = (backup::verify(file)?, Layout::new(&options.data_dir));
     let uuid = || new_uuid().map_err(StartError::storage);
     let node_id = first_index(source.index, now_ms());
-    let identity = Identity { cluster_id: uuid()?, node_id, slot: 1, name: options.name.clone(), incarnation: uuid()? };
+    let identity = Identity {
+        cluster_id: uuid()?,
+        node_id,
+        slot: 1,
+        name: options.name.clone(),
+        incarnation: uuid()?,
+    };
 
     let mut bundle = certify(&identity, options)?;
-    let same_client_authority = predecessor.map_or(Ok(false), |former| bundle.keep_client_trust(&former.files))?;
-    layout.create().and_then(|()| bundle.write(&layout)).map_err(StartError::storage)?;
+    let same_client_authority =
+        predecessor.map_or(Ok(false), |former| bundle.keep_client_trust(&former.files))?;
+    layout
+        .create()
+        .and_then(|()| bundle.write(&layout))
+        .map_err(StartError::storage)?;
     backup::unpack(file, &layout.state()).map_err(StartError::storage)?;
-    refound::rewrite(&layout.state(), seed(options, &identity, &source, predecessor)?).map_err(StartError::storage)?;
+    refound::rewrite(
+        &layout.state(),
+        seed(options, &identity, &source, predecessor)?,
+    )
+    .map_err(StartError::storage)?;
     begin_log(options, &identity).await?;
     identity.write(&layout).map_err(StartError::storage)?;
-    Ok(NewCluster { identity, source, same_client_authority })
+    Ok(NewCluster {
+        identity,
+        source,
+        same_client_authority,
+    })
 }
 
 /// Where the new log begins. The old cluster may have gone on after `last`, but not by 2^32 entries. The distance grows with the clock,
@@ -81,21 +103,55 @@ fn seed(
     source: &BackupManifest,
     predecessor: Option<&FormerMember>,
 ) -> Result<ClusterSeed, StartError> {
-    let Identity { cluster_id, node_id: index, name, incarnation, .. } = identity.clone();
+    let Identity {
+        cluster_id,
+        node_id: index,
+        name,
+        incarnation,
+        ..
+    } = identity.clone();
     let raft_addr = options.advertise.clone();
-    let member = Member { raft_addr: raft_addr.clone(), name: name.clone() };
-    let alone = Membership::new(vec![BTreeSet::from([index])], BTreeMap::from([(index, member)])).map_err(StartError::storage)?;
-    let cert_sha256 = PeerTls::load(&Layout::new(&options.data_dir), &cluster_id)?.key().0.to_vec().into();
-    let command = if predecessor.is_some() { "force-new-cluster" } else { "restore" };
+    let member = Member {
+        raft_addr: raft_addr.clone(),
+        name: name.clone(),
+    };
+    let alone = Membership::new(
+        vec![BTreeSet::from([index])],
+        BTreeMap::from([(index, member)]),
+    )
+    .map_err(StartError::storage)?;
+    let cert_sha256 = PeerTls::load(&Layout::new(&options.data_dir), &cluster_id)?
+        .key()
+        .0
+        .to_vec()
+        .into();
+    let command = if predecessor.is_some() {
+        "force-new-cluster"
+    } else {
+        "restore"
+    };
     Ok(ClusterSeed {
         cluster_id,
         index,
-        membership: convert::encode_membership(&StoredMembership::new(Some(log_id(source.term, index)), alone)),
-        node: pb::NodeAlloc { name, raft_addr, build: options.build.clone(), incarnation, cert_sha256, ..Default::default() },
+        membership: convert::encode_membership(&StoredMembership::new(
+            Some(log_id(source.term, index)),
+            alone,
+        )),
+        node: pb::NodeAlloc {
+            name,
+            raft_addr,
+            build: options.build.clone(),
+            incarnation,
+            cert_sha256,
+            ..Default::default()
+        },
         predecessor: predecessor.map(|former| former.node_id),
         entry: pb::LogEntry {
             actor: command.into(),
-            statement: format!("{command} from cluster {} at index {}", source.cluster_id, source.index),
+            statement: format!(
+                "{command} from cluster {} at index {}",
+                source.cluster_id, source.index
+            ),
             origin_node: index,
             proposed_at_ms: now_ms(),
             ..Default::default()
@@ -106,13 +162,20 @@ fn seed(
 /// A snapshot of the state, and an empty log behind it.
 async fn begin_log(options: &RaftOptions, identity: &Identity) -> Result<(), StartError> {
     let layout = Layout::new(&options.data_dir);
-    let built =
-        StateMachine::open(&layout.state()).and_then(|state| state.build_snapshot(&layout.snapshots())).map_err(StartError::storage)?;
-    Snapshots::open(&layout.snapshots()).and_then(|snapshots| snapshots.adopt_built(&built)).map_err(StartError::storage)?;
+    let built = StateMachine::open(&layout.state())
+        .and_then(|state| state.build_snapshot(&layout.snapshots()))
+        .map_err(StartError::storage)?;
+    Snapshots::open(&layout.snapshots())
+        .and_then(|snapshots| snapshots.adopt_built(&built))
+        .map_err(StartError::storage)?;
     let mut log = LogStore::open(&layout.raft(), options.log_store, &owner(identity))?;
     // The first election must be of a later term than anything that was applied.
-    log.save_vote(&Vote::new(built.term, identity.node_id)).await.map_err(StartError::storage)?;
-    log.purge(log_id(built.term, built.index)).await.map_err(StartError::storage)?;
+    log.save_vote(&Vote::new(built.term, identity.node_id))
+        .await
+        .map_err(StartError::storage)?;
+    log.purge(log_id(built.term, built.index))
+        .await
+        .map_err(StartError::storage)?;
     log.close().await.map_err(StartError::storage)
 }
 
@@ -124,8 +187,14 @@ mod tests {
     fn a_new_log_begins_beyond_its_source_and_beyond_earlier_restores() {
         const NOW: u64 = 1_800_000_000_000;
         for last in [7, first_index(7, NOW)] {
-            assert!(first_index(last, 0) >= last + (1 << 32), "whatever the clock says");
-            assert!(first_index(last, NOW + 60_000) > first_index(last, NOW) + 50_000, "a minute and 50,000 entries later");
+            assert!(
+                first_index(last, 0) >= last + (1 << 32),
+                "whatever the clock says"
+            );
+            assert!(
+                first_index(last, NOW + 60_000) > first_index(last, NOW) + 50_000,
+                "a minute and 50,000 entries later"
+            );
         }
     }
 }

@@ -27,8 +27,17 @@ use crate::{
 };
 
 /// What belongs to the old cluster. The identity is set aside first, so that no start finds a part of the rest.
-const OLD_FILES: [&str; 9] =
-    ["identity", "raft", "snapshots", "state.db", "state.db-wal", "state.db-shm", "tls", "introductions", "removed"];
+const OLD_FILES: [&str; 9] = [
+    "identity",
+    "raft",
+    "snapshots",
+    "state.db",
+    "state.db-wal",
+    "state.db-shm",
+    "tls",
+    "introductions",
+    "removed",
+];
 
 /// How far a stopped node has come.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -56,13 +65,32 @@ struct Survivor {
 /// # Errors
 /// The node runs, or its files are damaged.
 pub async fn inspect(options: &RaftOptions) -> Result<SurvivorReport, StartError> {
-    let Survivor { identity, state, unapplied, .. } = open(options).await?;
+    let Survivor {
+        identity,
+        state,
+        unapplied,
+        ..
+    } = open(options).await?;
     let applied = state.applied();
-    let membership = convert::decode_membership(&applied.membership).map_err(StartError::storage)?;
-    let others = membership.nodes().filter(|(id, _)| **id != identity.node_id);
-    let others = others.map(|(_, node)| (node.name.clone(), node.raft_addr.clone())).collect();
-    let last = unapplied.last().map_or((applied.term, applied.index), |entry| (entry.term, entry.index));
-    Ok(SurvivorReport { identity, last, applied_index: applied.index, others })
+    let membership =
+        convert::decode_membership(&applied.membership).map_err(StartError::storage)?;
+    let others = membership
+        .nodes()
+        .filter(|(id, _)| **id != identity.node_id);
+    let others = others
+        .map(|(_, node)| (node.name.clone(), node.raft_addr.clone()))
+        .collect();
+    let last = unapplied
+        .last()
+        .map_or((applied.term, applied.index), |entry| {
+            (entry.term, entry.index)
+        });
+    Ok(SurvivorReport {
+        identity,
+        last,
+        applied_index: applied.index,
+        others,
+    })
 }
 
 /// Makes a new cluster of all that this node has, and says where its old files are kept. Blocks.
@@ -70,15 +98,33 @@ pub async fn inspect(options: &RaftOptions) -> Result<SurvivorReport, StartError
 /// # Errors
 /// As [`inspect`], or storage fails. Once anything is moved, the directory of the old files has a `backup` for [`super::restore()`].
 pub async fn force_new_cluster(options: &RaftOptions) -> Result<(NewCluster, PathBuf), StartError> {
-    let Survivor { identity, state, unapplied, peer_port: _held } = open(options).await?;
+    let Survivor {
+        identity,
+        state,
+        unapplied,
+        peer_port: _held,
+    } = open(options).await?;
     let kept = options.data_dir.join(format!("old-cluster-{}", now_ms()));
     fs::create_dir(&kept).map_err(StartError::storage)?;
     let file = kept.join("backup");
     back_up(state, unapplied, &file)?;
     set_aside(&options.data_dir, &kept).map_err(StartError::storage)?;
-    let predecessor = FormerMember { node_id: identity.node_id, files: Layout::new(&kept) };
-    let unfinished = |e| StartError::Backup(format!("{e}; go on with quorumsql restore {} into an empty data directory", file.display()));
-    Ok((restore::found(options, &file, Some(&predecessor)).await.map_err(unfinished)?, kept))
+    let predecessor = FormerMember {
+        node_id: identity.node_id,
+        files: Layout::new(&kept),
+    };
+    let unfinished = |e| {
+        StartError::Backup(format!(
+            "{e}; go on with quorumsql restore {} into an empty data directory",
+            file.display()
+        ))
+    };
+    Ok((
+        restore::found(options, &file, Some(&predecessor))
+            .await
+            .map_err(unfinished)?,
+        kept,
+    ))
 }
 
 async fn open(options: &RaftOptions) -> Result<Survivor, StartError> {
@@ -89,19 +135,37 @@ async fn open(options: &RaftOptions) -> Result<Survivor, StartError> {
     let state = StateMachine::open(&layout.state()).map_err(StartError::storage)?;
     let applied = state.applied();
     let mut entries = Vec::new();
-    if let Some(mut log) = LogStore::salvage(&layout.raft(), options.log_store, &owner(&identity))? {
-        entries = log.get_log_reader().await.try_get_log_entries(applied.index + 1..).await.map_err(StartError::storage)?;
+    if let Some(mut log) = LogStore::salvage(&layout.raft(), options.log_store, &owner(&identity))?
+    {
+        entries = log
+            .get_log_reader()
+            .await
+            .try_get_log_entries(applied.index + 1..)
+            .await
+            .map_err(StartError::storage)?;
         log.close().await.map_err(StartError::storage)?;
     }
-    let unapplied = entries.iter().take_while(|entry| entry.log_id > log_id(applied.term, applied.index)).map(to_apply).collect();
-    Ok(Survivor { identity, state, unapplied, peer_port })
+    let unapplied = entries
+        .iter()
+        .take_while(|entry| entry.log_id > log_id(applied.term, applied.index))
+        .map(to_apply)
+        .collect();
+    Ok(Survivor {
+        identity,
+        state,
+        unapplied,
+        peer_port,
+    })
 }
 
 /// The leader may have acknowledged entries that this node stored and never heard the commit of, so they count, as they would after an
 /// election. They are applied to a copy: the old files stay those of a correct member.
 fn back_up(state: StateMachine, unapplied: Vec<ApplyEntry>, file: &Path) -> Result<(), StartError> {
     let scratch = file.with_extension("db");
-    let copy = state.copy_to(&scratch).and_then(|()| StateMachine::open(&scratch)).map_err(StartError::storage)?;
+    let copy = state
+        .copy_to(&scratch)
+        .and_then(|()| StateMachine::open(&scratch))
+        .map_err(StartError::storage)?;
     copy.apply(unapplied).map_err(StartError::storage)?;
     backup::write(&copy, file)?;
     drop(copy);

@@ -52,13 +52,31 @@ pub struct ColumnDiff {
 ///
 /// # Errors
 /// As [`RevisionError`].
-pub fn diff(connection: &Connection, modules: &[&str], baseline: Baseline) -> Result<Vec<RowDiff>, RevisionError> {
+pub fn diff(
+    connection: &Connection,
+    modules: &[&str],
+    baseline: Baseline,
+) -> Result<Vec<RowDiff>, RevisionError> {
     collect(connection, modules, |table| {
-        let mut staged = delta::to_memory(connection, table, if baseline == Baseline::Disk { Layer::Disk } else { Layer::Runtime })?;
+        let mut staged = delta::to_memory(
+            connection,
+            table,
+            if baseline == Baseline::Disk {
+                Layer::Disk
+            } else {
+                Layer::Runtime
+            },
+        )?;
         // LOAD and SAVE never delete a variable.
         staged.retain(|_, pair| pair.new.is_some() || table.name != "global_variables");
-        let Baseline::Revision(revision) = baseline else { return Ok(staged) };
-        Ok(delta::chain(delta::of_revisions(connection, table, revision, current(connection)?)?.into_iter().chain(staged)))
+        let Baseline::Revision(revision) = baseline else {
+            return Ok(staged);
+        };
+        Ok(delta::chain(
+            delta::of_revisions(connection, table, revision, current(connection)?)?
+                .into_iter()
+                .chain(staged),
+        ))
     })
 }
 
@@ -66,8 +84,15 @@ pub fn diff(connection: &Connection, modules: &[&str], baseline: Baseline) -> Re
 ///
 /// # Errors
 /// As [`RevisionError`].
-pub fn between(connection: &Connection, modules: &[&str], from: u64, to: u64) -> Result<Vec<RowDiff>, RevisionError> {
-    collect(connection, modules, |table| delta::of_revisions(connection, table, from, to))
+pub fn between(
+    connection: &Connection,
+    modules: &[&str],
+    from: u64,
+    to: u64,
+) -> Result<Vec<RowDiff>, RevisionError> {
+    collect(connection, modules, |table| {
+        delta::of_revisions(connection, table, from, to)
+    })
 }
 
 fn collect(
@@ -77,10 +102,20 @@ fn collect(
 ) -> Result<Vec<RowDiff>, RevisionError> {
     let schema = Schema::of(connection)?;
     let mut found = Vec::new();
-    for module in schema.modules.iter().filter(|module| modules.is_empty() || modules.contains(&module.name)) {
+    for module in schema
+        .modules
+        .iter()
+        .filter(|module| modules.is_empty() || modules.contains(&module.name))
+    {
         for table in module.tables.iter().filter_map(|name| schema.table(name)) {
-            let pairs = delta_of(table)?.into_values().filter(|pair| pair.belongs_to(module));
-            found.extend(pairs.filter_map(|pair| RowDiff::new(table, pair.old.as_deref(), pair.new.as_deref())));
+            let pairs = delta_of(table)?
+                .into_values()
+                .filter(|pair| pair.belongs_to(module));
+            found.extend(
+                pairs.filter_map(|pair| {
+                    RowDiff::new(table, pair.old.as_deref(), pair.new.as_deref())
+                }),
+            );
         }
     }
     Ok(found)
@@ -89,7 +124,11 @@ fn collect(
 impl RowDiff {
     /// Between two whole rows with the same key, of which one may be absent; `None` = they do not differ.
     #[must_use]
-    pub fn new(table: &TableDescription, old: Option<&[Value]>, new: Option<&[Value]>) -> Option<Self> {
+    pub fn new(
+        table: &TableDescription,
+        old: Option<&[Value]>,
+        new: Option<&[Value]>,
+    ) -> Option<Self> {
         let op = match (old, new) {
             _ if old == new => return None,
             (None, _) => '+',
@@ -99,16 +138,39 @@ impl RowDiff {
         let (schema, key) = (Schema::newest(), row::key_of(table, new.or(old)?));
         // A name that is not known may be a misspelt one of a secret.
         let is_secret = |name: &str| is_secret_variable(name) || schema.variable(name).is_none();
-        let secret_row = table.name == "global_variables" && matches!(&key[..], [Value::Text(name)] if is_secret(name));
+        let secret_row = table.name == "global_variables"
+            && matches!(&key[..], [Value::Text(name)] if is_secret(name));
         let mut columns = Vec::new();
-        for (at, column) in table.columns.iter().enumerate().filter(|(_, column)| !table.primary_key.contains(&column.name)) {
-            let [before, after] = [old, new].map(|row| row.map_or_else(|| column.default_value(), |row| row[at].clone()));
+        for (at, column) in table
+            .columns
+            .iter()
+            .enumerate()
+            .filter(|(_, column)| !table.primary_key.contains(&column.name))
+        {
+            let [before, after] = [old, new]
+                .map(|row| row.map_or_else(|| column.default_value(), |row| row[at].clone()));
             if before != after {
-                let shown = |value| if secret_row || table.secrets.contains(&column.name) { mask(&value) } else { value };
-                columns.push(ColumnDiff { name: column.name, old: old.and(Some(shown(before))), new: new.and(Some(shown(after))) });
+                let shown = |value| {
+                    if secret_row || table.secrets.contains(&column.name) {
+                        mask(&value)
+                    } else {
+                        value
+                    }
+                };
+                columns.push(ColumnDiff {
+                    name: column.name,
+                    old: old.and(Some(shown(before))),
+                    new: new.and(Some(shown(after))),
+                });
             }
         }
-        Some(Self { module: schema.module_of(table, key.first()?)?.key(), table: table.name, op, key: row::key_text(&key), columns })
+        Some(Self {
+            module: schema.module_of(table, key.first()?)?.key(),
+            table: table.name,
+            op,
+            key: row::key_text(&key),
+            columns,
+        })
     }
 }
 

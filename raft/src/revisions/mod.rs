@@ -66,14 +66,23 @@ pub struct Revision {
 /// # Errors
 /// Of SQLite.
 pub fn current(connection: &Connection) -> rusqlite::Result<u64> {
-    connection.query_row("SELECT runtime_revision FROM main.raft_meta", [], |row| row.get(0)).map(unsigned)
+    connection
+        .query_row("SELECT runtime_revision FROM main.raft_meta", [], |row| {
+            row.get(0)
+        })
+        .map(unsigned)
 }
 
 /// The newest `limit` revisions above `after` that changed `module` (`MYSQL USERS`), newest first.
 ///
 /// # Errors
 /// Of SQLite.
-pub fn history(connection: &Connection, module: Option<&str>, after: u64, limit: u32) -> rusqlite::Result<Vec<Revision>> {
+pub fn history(
+    connection: &Connection,
+    module: Option<&str>,
+    after: u64,
+    limit: u32,
+) -> rusqlite::Result<Vec<Revision>> {
     let sql = r#"SELECT revision, "index", at_ms, node, actor, client_addr, channel, statement, modules, reason, result, lower(hex(hash_after))
                  FROM main.config_history WHERE revision > ?2 AND (?1 IS NULL OR instr(',' || modules || ',', ',' || ?1 || ','))
                  ORDER BY revision DESC LIMIT ?3"#;
@@ -103,6 +112,17 @@ pub fn history(connection: &Connection, module: Option<&str>, after: u64, limit:
 /// As [`RevisionError`].
 pub fn check_known(connection: &Connection, revision: u64) -> Result<(), RevisionError> {
     let sql = "SELECT coalesce(min(revision), 1) - 1 FROM main.config_history";
-    let (oldest, newest) = (unsigned(connection.query_row(sql, [], |row| row.get(0))?), current(connection)?);
-    if (oldest..=newest).contains(&revision) { Ok(()) } else { Err(RevisionError::Unknown { revision, oldest: oldest.max(1), newest }) }
+    let (oldest, newest) = (
+        unsigned(connection.query_row(sql, [], |row| row.get(0))?),
+        current(connection)?,
+    );
+    if (oldest..=newest).contains(&revision) {
+        Ok(())
+    } else {
+        Err(RevisionError::Unknown {
+            revision,
+            oldest: oldest.max(1),
+            newest,
+        })
+    }
 }

@@ -21,10 +21,18 @@ pub(crate) struct RollbackPlan {
     pub(crate) warnings: Vec<String>,
 }
 
-pub(crate) fn plan(connection: &Connection, modules: &[&str], revision: u64) -> Result<RollbackPlan, RevisionError> {
+pub(crate) fn plan(
+    connection: &Connection,
+    modules: &[&str],
+    revision: u64,
+) -> Result<RollbackPlan, RevisionError> {
     let schema = Schema::of(connection)?;
     let mut plan = RollbackPlan::default();
-    for module in schema.modules.iter().filter(|module| modules.is_empty() || modules.contains(&module.name)) {
+    for module in schema
+        .modules
+        .iter()
+        .filter(|module| modules.is_empty() || modules.contains(&module.name))
+    {
         let mut tables = Vec::new();
         for table in module.tables.iter().filter_map(|name| schema.table(name)) {
             let mut loaded = loaded_since(connection, table, revision)?;
@@ -39,16 +47,25 @@ pub(crate) fn plan(connection: &Connection, modules: &[&str], revision: u64) -> 
             let mut staged = delta::to_memory(connection, table, Layer::Runtime)?;
             staged.retain(|_, pair| pair.belongs_to(module));
             if !staged.is_empty() {
-                plan.warnings.push(format!("the rollback discards staged rows of {} that were not loaded: {}", table.name, staged.len()));
+                plan.warnings.push(format!(
+                    "the rollback discards staged rows of {} that were not loaded: {}",
+                    table.name,
+                    staged.len()
+                ));
             }
-            plan.changes.push(undo(table, &delta::chain(loaded.into_iter().chain(staged))));
+            plan.changes
+                .push(undo(table, &delta::chain(loaded.into_iter().chain(staged))));
         }
     }
     Ok(plan)
 }
 
 /// From RUNTIME at `revision` to RUNTIME now.
-fn loaded_since(connection: &Connection, table: &TableDescription, revision: u64) -> Result<Delta, RevisionError> {
+fn loaded_since(
+    connection: &Connection,
+    table: &TableDescription,
+    revision: u64,
+) -> Result<Delta, RevisionError> {
     let mut loaded = delta::of_revisions(connection, table, revision, current(connection)?)?;
     if FIXED_ROWS.contains(&table.name) {
         // An upgrade is not undone.
@@ -66,12 +83,33 @@ fn loaded_since(connection: &Connection, table: &TableDescription, revision: u64
 /// because they may swap such values.
 fn undo(table: &TableDescription, delta: &Delta) -> pb::TableChange {
     let values = |row: &Option<Row>| row::to_proto(row.as_deref().unwrap_or_default());
-    let mut rows: Vec<_> = delta.values().map(|pair| pb::RowChange { old: values(&pair.new), new: values(&pair.old) }).collect();
+    let mut rows: Vec<_> = delta
+        .values()
+        .map(|pair| pb::RowChange {
+            old: values(&pair.new),
+            new: values(&pair.old),
+        })
+        .collect();
     if !table.unique.is_empty() {
-        let inserts: Vec<_> = rows.iter_mut().map(|row| pb::RowChange { old: Vec::new(), new: std::mem::take(&mut row.new) }).collect();
+        let inserts: Vec<_> = rows
+            .iter_mut()
+            .map(|row| pb::RowChange {
+                old: Vec::new(),
+                new: std::mem::take(&mut row.new),
+            })
+            .collect();
         rows.extend(inserts);
         rows.retain(|row| row.old != row.new);
     }
-    let columns = table.columns.iter().map(|column| column.name.into()).collect();
-    pb::TableChange { table: table.name.into(), columns, rows, ..pb::TableChange::default() }
+    let columns = table
+        .columns
+        .iter()
+        .map(|column| column.name.into())
+        .collect();
+    pb::TableChange {
+        table: table.name.into(),
+        columns,
+        rows,
+        ..pb::TableChange::default()
+    }
 }

@@ -27,7 +27,11 @@ pub(crate) enum Violation {
     /// A node's part in consensus is over.
     Ended { node: u64, reason: String },
     /// R2: the state machine has what the own log may lose.
-    AheadOfLog { node: u64, applied: u64, durable_below: u64 },
+    AheadOfLog {
+        node: u64,
+        applied: u64,
+        durable_below: u64,
+    },
     /// Something did not happen that must.
     NoProgress(String),
     /// A node that reaches nobody has raised its term, and deposes the leader when it comes back.
@@ -55,12 +59,18 @@ pub(crate) struct Journal {
 
 impl Journal {
     pub(crate) fn new() -> Self {
-        Self { begin: Instant::now(), told: Mutex::default() }
+        Self {
+            begin: Instant::now(),
+            told: Mutex::default(),
+        }
     }
 
     pub(crate) fn note(&self, event: String) {
         let at = self.begin.elapsed();
-        self.told.lock().events.push(format!("{:9.4} {event}", at.as_secs_f64()));
+        self.told
+            .lock()
+            .events
+            .push(format!("{:9.4} {event}", at.as_secs_f64()));
     }
 
     pub(crate) fn fail(&self, failure: Violation) {
@@ -77,7 +87,10 @@ impl Journal {
             told.by_index.insert(index, write.into())
         };
         if let Some(other) = other {
-            self.fail(Violation::SharedIndex { index, writes: [other, write.into()] });
+            self.fail(Violation::SharedIndex {
+                index,
+                writes: [other, write.into()],
+            });
         }
     }
 
@@ -96,7 +109,10 @@ impl Journal {
         let other = self.told.lock().leaders.insert(term, node);
         match other {
             None => self.note(format!("node {node} leads term {term}")),
-            Some(other) if other != node => self.fail(Violation::TwoLeaders { term, leaders: [other, node] }),
+            Some(other) if other != node => self.fail(Violation::TwoLeaders {
+                term,
+                leaders: [other, node],
+            }),
             Some(_) => {}
         }
     }
@@ -107,7 +123,12 @@ impl Journal {
 
     pub(crate) fn counts(&self) -> Counts {
         let told = self.told.lock();
-        Counts { acknowledged: told.acknowledged.len(), refused: told.refused.len(), unknown: told.unknown, terms: told.leaders.len() }
+        Counts {
+            acknowledged: told.acknowledged.len(),
+            refused: told.refused.len(),
+            unknown: told.unknown,
+            terms: told.leaders.len(),
+        }
     }
 
     pub(crate) fn events(&self) -> Vec<String> {
@@ -135,8 +156,16 @@ impl Counts {
 
 impl fmt::Display for Counts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { acknowledged, refused, unknown, terms } = self;
-        write!(f, "{acknowledged} acknowledged, {refused} refused, {unknown} unknown, {terms} terms")
+        let Self {
+            acknowledged,
+            refused,
+            unknown,
+            terms,
+        } = self;
+        write!(
+            f,
+            "{acknowledged} acknowledged, {refused} refused, {unknown} unknown, {terms} terms"
+        )
     }
 }
 
@@ -147,8 +176,12 @@ pub(crate) fn check(cluster: &Cluster) {
     for (id, other) in &dumps {
         if other != first {
             let differs = first.iter().zip(other).find(|(a, b)| a != b);
-            let differs = differs.map_or_else(|| "number of rows".into(), |(a, b)| format!("{a} | {b}"));
-            cluster.journal.fail(Violation::Differ { nodes: [NODES.start, *id], first: differs });
+            let differs =
+                differs.map_or_else(|| "number of rows".into(), |(a, b)| format!("{a} | {b}"));
+            cluster.journal.fail(Violation::Differ {
+                nodes: [NODES.start, *id],
+                first: differs,
+            });
         }
         check_rows(cluster, *id);
     }
@@ -161,25 +194,50 @@ fn check_rows(cluster: &Cluster, node: u64) {
     }
     let failures: Vec<Violation> = {
         let told = cluster.journal.told.lock();
-        let lost = told.acknowledged.keys().filter(|write| !write.starts_with(NO_ROW) && !times.contains_key(*write));
-        let lost = lost.map(|write| Violation::Lost { node, write: write.clone() });
-        let duplicate = times.iter().filter(|(_, times)| **times > 1).map(|(write, _)| Violation::Duplicate { node, write: write.clone() });
-        let refused = told.refused.iter().filter(|write| times.contains_key(*write));
-        lost.chain(duplicate).chain(refused.map(|write| Violation::Refused { node, write: write.clone() })).collect()
+        let lost = told
+            .acknowledged
+            .keys()
+            .filter(|write| !write.starts_with(NO_ROW) && !times.contains_key(*write));
+        let lost = lost.map(|write| Violation::Lost {
+            node,
+            write: write.clone(),
+        });
+        let duplicate = times
+            .iter()
+            .filter(|(_, times)| **times > 1)
+            .map(|(write, _)| Violation::Duplicate {
+                node,
+                write: write.clone(),
+            });
+        let refused = told
+            .refused
+            .iter()
+            .filter(|write| times.contains_key(*write));
+        lost.chain(duplicate)
+            .chain(refused.map(|write| Violation::Refused {
+                node,
+                write: write.clone(),
+            }))
+            .collect()
     };
-    failures.into_iter().for_each(|failure| cluster.journal.fail(failure));
+    failures
+        .into_iter()
+        .for_each(|failure| cluster.journal.fail(failure));
 }
 
 /// Name of writes that put in no row, as LOAD.
 pub(crate) const NO_ROW: &str = "load";
 
 fn open(cluster: &Cluster, node: u64) -> Connection {
-    Connection::open_with_flags(cluster.state_db(node), OpenFlags::SQLITE_OPEN_READ_ONLY).expect("state.db opens")
+    Connection::open_with_flags(cluster.state_db(node), OpenFlags::SQLITE_OPEN_READ_ONLY)
+        .expect("state.db opens")
 }
 
 fn comments(cluster: &Cluster, node: u64) -> Vec<String> {
     let connection = open(cluster, node);
-    let mut statement = connection.prepare("SELECT comment FROM mysql_query_rules").expect("the table exists");
+    let mut statement = connection
+        .prepare("SELECT comment FROM mysql_query_rules")
+        .expect("the table exists");
     let rows = statement.query_map([], |row| row.get(0)).expect("is read");
     rows.map(|row| row.expect("is text")).collect()
 }
@@ -187,16 +245,26 @@ fn comments(cluster: &Cluster, node: u64) -> Vec<String> {
 /// All tables of `state.db` with all their rows, hashes included, sorted.
 fn dump(cluster: &Cluster, node: u64) -> Vec<String> {
     let connection = open(cluster, node);
-    let mut names = connection.prepare("SELECT name FROM sqlite_schema WHERE type = 'table' ORDER BY name").expect("is valid");
-    let names: Vec<String> = names.query_map([], |row| row.get(0)).expect("is read").map(|name| name.expect("is text")).collect();
+    let mut names = connection
+        .prepare("SELECT name FROM sqlite_schema WHERE type = 'table' ORDER BY name")
+        .expect("is valid");
+    let names: Vec<String> = names
+        .query_map([], |row| row.get(0))
+        .expect("is read")
+        .map(|name| name.expect("is text"))
+        .collect();
     let mut lines = Vec::new();
     for table in names {
-        let mut statement = connection.prepare(&format!("SELECT * FROM \"{table}\"")).expect("the table exists");
+        let mut statement = connection
+            .prepare(&format!("SELECT * FROM \"{table}\""))
+            .expect("the table exists");
         let width = statement.column_count();
         let mut rows = statement.query([]).expect("is read");
         let first = lines.len();
         while let Some(row) = rows.next().expect("is read") {
-            let cells: Vec<String> = (0..width).map(|column| cell(row.get_ref(column).expect("exists"))).collect();
+            let cells: Vec<String> = (0..width)
+                .map(|column| cell(row.get_ref(column).expect("exists")))
+                .collect();
             lines.push(format!("{table}: {}", cells.join(", ")));
         }
         lines[first..].sort();

@@ -10,7 +10,9 @@ use super::{
     dice::SeededRandom,
     node::{ATTEMPT, unknown},
 };
-use crate::command::{Channel, Committed, EditConflicts, Layer, LayerCopy, Op, Origin, Outcome, Request, RequestId};
+use crate::command::{
+    Channel, Committed, EditConflicts, Layer, LayerCopy, Op, Origin, Outcome, Request, RequestId,
+};
 use crate::core::submit::RequestHistory;
 
 /// How a client names its requests.
@@ -38,19 +40,43 @@ pub(crate) struct Client {
 
 impl Client {
     pub(crate) fn new(seed: u64, number: u64) -> Self {
-        Self { number, written: 0, seq: 0, dice: SeededRandom::of(seed, &[CLIENT, number]), ids: Ids::Right, forgetful: false, then: None }
+        Self {
+            number,
+            written: 0,
+            seq: 0,
+            dice: SeededRandom::of(seed, &[CLIENT, number]),
+            ids: Ids::Right,
+            forgetful: false,
+            then: None,
+        }
     }
 
     /// Puts one row in, through the node at `door` or through any; tells the journal how it ended.
-    pub(crate) async fn insert(&mut self, cluster: &Cluster, door: Option<u64>, patience: Duration) -> Outcome {
+    pub(crate) async fn insert(
+        &mut self,
+        cluster: &Cluster,
+        door: Option<u64>,
+        patience: Duration,
+    ) -> Outcome {
         self.insert_computed(cluster, "1", door, patience).await
     }
 
-    async fn insert_computed(&mut self, cluster: &Cluster, one: &str, door: Option<u64>, patience: Duration) -> Outcome {
+    async fn insert_computed(
+        &mut self,
+        cluster: &Cluster,
+        one: &str,
+        door: Option<u64>,
+        patience: Duration,
+    ) -> Outcome {
         self.written += 1;
         let name = format!("c{}-{}", self.number, self.written);
-        let text = format!("INSERT INTO mysql_query_rules (active, comment) VALUES ({one}, '{name}')");
-        let op = Op::Sql { masked: text.clone(), text, params: Vec::new() };
+        let text =
+            format!("INSERT INTO mysql_query_rules (active, comment) VALUES ({one}, '{name}')");
+        let op = Op::Sql {
+            masked: text.clone(),
+            text,
+            params: Vec::new(),
+        };
         self.write(cluster, &name, op, door, patience).await
     }
 
@@ -70,7 +96,8 @@ impl Client {
             seen: vec![None],
             conflicts: EditConflicts::Off,
         };
-        self.write(cluster, &name, Op::LayerCopy(copy), None, patience).await
+        self.write(cluster, &name, Op::LayerCopy(copy), None, patience)
+            .await
     }
 
     /// Random writes until `end`.
@@ -80,7 +107,8 @@ impl Client {
                 self.load(cluster, ms(4000)).await;
             } else if self.dice.percent(15) {
                 // It needs longer than the leader's lock may be held.
-                self.insert_computed(cluster, "long()", None, ms(4000)).await;
+                self.insert_computed(cluster, "long()", None, ms(4000))
+                    .await;
             } else {
                 self.insert(cluster, None, ms(4000)).await;
             }
@@ -88,18 +116,33 @@ impl Client {
         }
     }
 
-    async fn write(&mut self, cluster: &Cluster, name: &str, op: Op, door: Option<u64>, patience: Duration) -> Outcome {
+    async fn write(
+        &mut self,
+        cluster: &Cluster,
+        name: &str,
+        op: Op,
+        door: Option<u64>,
+        patience: Duration,
+    ) -> Outcome {
         self.seq += 1;
         let outcome = self.until_decided(cluster, op, door, patience).await;
         match &outcome {
-            Outcome::Committed(Committed { index, .. }) => cluster.journal.acknowledged(name, *index),
+            Outcome::Committed(Committed { index, .. }) => {
+                cluster.journal.acknowledged(name, *index)
+            }
             Outcome::Rejected(rejection) => cluster.journal.refused(name, &rejection.message),
             Outcome::Unknown(_) => cluster.journal.unknown(name),
         }
         outcome
     }
 
-    async fn until_decided(&mut self, cluster: &Cluster, op: Op, door: Option<u64>, patience: Duration) -> Outcome {
+    async fn until_decided(
+        &mut self,
+        cluster: &Cluster,
+        op: Op,
+        door: Option<u64>,
+        patience: Duration,
+    ) -> Outcome {
         let deadline = Instant::now() + patience;
         let (mut back_off, mut known, mut attempts) = (ms(5), RequestHistory::default(), 0);
         loop {
@@ -113,8 +156,18 @@ impl Client {
             };
             let mut client = [0; 16];
             client[..8].copy_from_slice(&self.number.to_be_bytes());
-            let origin = Origin { actor: format!("client{}", self.number), channel: Channel::Mysql, node, client_addr: String::new() };
-            let request = Request { id: RequestId { client, seq }, origin, op: op.clone(), timeout: ATTEMPT };
+            let origin = Origin {
+                actor: format!("client{}", self.number),
+                channel: Channel::Mysql,
+                node,
+                client_addr: String::new(),
+            };
+            let request = Request {
+                id: RequestId { client, seq },
+                origin,
+                op: op.clone(),
+                timeout: ATTEMPT,
+            };
             if self.forgetful {
                 known = RequestHistory::default();
             }
@@ -124,8 +177,13 @@ impl Client {
                 return decided;
             }
             if Instant::now() + back_off >= deadline {
-                let refused = crate::command::Rejection::read_only("configuration is read-only: no leader");
-                return if known.maybe_done { unknown() } else { Outcome::Rejected(refused) };
+                let refused =
+                    crate::command::Rejection::read_only("configuration is read-only: no leader");
+                return if known.maybe_done {
+                    unknown()
+                } else {
+                    Outcome::Rejected(refused)
+                };
             }
             tokio::time::sleep(back_off).await;
             back_off = (back_off * 2).min(ms(100));
@@ -137,7 +195,10 @@ impl Client {
 async fn ask(cluster: &Cluster, id: u64, request: Request) -> Option<Outcome> {
     let node = cluster.network.node(id)?;
     let serving = node.clone();
-    node.host.spawn(async move { serving.execute(request).await }).await.unwrap_or_else(|_| Some(unknown()))
+    node.host
+        .spawn(async move { serving.execute(request).await })
+        .await
+        .unwrap_or_else(|_| Some(unknown()))
 }
 
 const CLIENT: u64 = 3;

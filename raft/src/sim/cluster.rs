@@ -42,8 +42,14 @@ pub(crate) struct Plan {
 
 impl Plan {
     pub(crate) fn new(seed: u64) -> Self {
-        let config = core::config("simulated", 0, &Timings::default()).expect("the default timings are valid");
-        Self { seed, config, delay: us(300)..us(2300), flush: us(500)..ms(15) }
+        let config = core::config("simulated", 0, &Timings::default())
+            .expect("the default timings are valid");
+        Self {
+            seed,
+            config,
+            delay: us(300)..us(2300),
+            flush: us(500)..ms(15),
+        }
     }
 }
 
@@ -77,20 +83,35 @@ pub(crate) struct Cluster {
 
 /// Runs a simulation: one thread, and a clock that jumps to the next timer whenever nothing is left to do.
 pub(crate) fn simulate<T>(body: impl Future<Output = T>) -> T {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .start_paused(true)
+        .build();
     runtime.expect("a runtime").block_on(body)
 }
 
 impl Cluster {
     /// Five empty nodes that have become one cluster.
     pub(crate) async fn form(plan: Plan) -> Arc<Self> {
-        let Plan { seed, config, delay, flush } = plan;
+        let Plan {
+            seed,
+            config,
+            delay,
+            flush,
+        } = plan;
         let cluster = Arc::new(Self {
             seed,
             network: Network::new(seed, delay),
             journal: Arc::new(Journal::new()),
             config: Arc::new(config),
-            disks: NODES.map(|id| (id, Disk::new(SeededRandom::of(seed, &[DISK, id]), flush.clone()))).collect(),
+            disks: NODES
+                .map(|id| {
+                    (
+                        id,
+                        Disk::new(SeededRandom::of(seed, &[DISK, id]), flush.clone()),
+                    )
+                })
+                .collect(),
             mutations: Mutex::default(),
             lives: AtomicU64::new(0),
             directory: directory(),
@@ -98,9 +119,21 @@ impl Cluster {
         for id in NODES {
             cluster.start(id).await;
         }
-        let member = |id| (id, Member { raft_addr: format!("node{id}:6035"), name: format!("node{id}") });
+        let member = |id| {
+            (
+                id,
+                Member {
+                    raft_addr: format!("node{id}:6035"),
+                    name: format!("node{id}"),
+                },
+            )
+        };
         let first = cluster.network.node(1).expect("just started");
-        first.raft.initialize(NODES.map(member).collect::<BTreeMap<_, _>>()).await.expect("an empty node can be initialized");
+        first
+            .raft
+            .initialize(NODES.map(member).collect::<BTreeMap<_, _>>())
+            .await
+            .expect("an empty node can be initialized");
         cluster.leader().await;
         cluster
     }
@@ -136,16 +169,24 @@ impl Cluster {
         match Node::start(parts).await {
             Ok(node) => {
                 let applied = node.state.applied();
-                self.journal.note(format!("node {id} starts, applied ({}, {})", applied.term, applied.index));
+                self.journal.note(format!(
+                    "node {id} starts, applied ({}, {})",
+                    applied.term, applied.index
+                ));
                 self.network.plug(&node);
             }
-            Err(reason) => self.journal.fail(Violation::Ended { node: id, reason: format!("does not start: {reason}") }),
+            Err(reason) => self.journal.fail(Violation::Ended {
+                node: id,
+                reason: format!("does not start: {reason}"),
+            }),
         }
     }
 
     /// One node stops where it is, its unflushed writes are gone or not.
     pub(crate) fn crash(&self, id: u64, tail: Tail, rows: Rows) {
-        let Some(node) = self.network.node(id) else { return };
+        let Some(node) = self.network.node(id) else {
+            return;
+        };
         node.host.kill();
         self.network.unplug(id);
         self.check_alive(&node);
@@ -154,16 +195,26 @@ impl Cluster {
             self.restore_state(id).expect("files can be copied");
         }
         let applied = node.state.applied();
-        self.journal.note(format!("node {id} crashes, {lost} writes lost, applied ({}, {}), {rows:?}", applied.term, applied.index));
+        self.journal.note(format!(
+            "node {id} crashes, {lost} writes lost, applied ({}, {}), {rows:?}",
+            applied.term, applied.index
+        ));
     }
 
     fn state_files(&self, id: u64) -> [(PathBuf, PathBuf); 2] {
         let directory = self.directory.path().join(id.to_string());
-        ["state.db", "state.db-wal"].map(|name| (directory.join(name), directory.join(format!("saved.{name}"))))
+        ["state.db", "state.db-wal"].map(|name| {
+            (
+                directory.join(name),
+                directory.join(format!("saved.{name}")),
+            )
+        })
     }
 
     fn save_state(&self, id: u64) -> io::Result<()> {
-        self.state_files(id).iter().try_for_each(|(file, saved)| copy_or_remove(file, saved))
+        self.state_files(id)
+            .iter()
+            .try_for_each(|(file, saved)| copy_or_remove(file, saved))
     }
 
     /// New files: who still has the old ones open changes nothing in them.
@@ -173,19 +224,31 @@ impl Cluster {
             remove(file)?;
         }
         remove(&files[0].0.with_extension("db-shm"))?;
-        files.iter().try_for_each(|(file, saved)| copy_or_remove(saved, file))
+        files
+            .iter()
+            .try_for_each(|(file, saved)| copy_or_remove(saved, file))
     }
 
     /// What must hold of a node at every time.
     pub(crate) fn check_alive(&self, node: &Node) {
         if let Some(reason) = node.ended() {
-            self.journal.fail(Violation::Ended { node: node.id, reason });
+            self.journal.fail(Violation::Ended {
+                node: node.id,
+                reason,
+            });
         }
         let (applied, durable_below) = (node.state.applied(), self.disks[&node.id].durable_below());
-        let in_snapshot = node.snapshots.current().and_then(|snapshot| snapshot.meta.last_log_id);
+        let in_snapshot = node
+            .snapshots
+            .current()
+            .and_then(|snapshot| snapshot.meta.last_log_id);
         let covered = in_snapshot.is_some_and(|last| last.index >= applied.index);
         if applied.index >= durable_below && !covered && !applied.membership.is_empty() {
-            self.journal.fail(Violation::AheadOfLog { node: node.id, applied: applied.index, durable_below });
+            self.journal.fail(Violation::AheadOfLog {
+                node: node.id,
+                applied: applied.index,
+                durable_below,
+            });
         }
     }
 
@@ -193,7 +256,11 @@ impl Cluster {
     pub(crate) fn known_leader(&self) -> Option<Arc<Node>> {
         let nodes = self.network.nodes();
         let leads = |node: &&Arc<Node>| node.metrics().state == ServerState::Leader;
-        nodes.iter().filter(leads).max_by_key(|node| node.metrics().current_term).cloned()
+        nodes
+            .iter()
+            .filter(leads)
+            .max_by_key(|node| node.metrics().current_term)
+            .cloned()
     }
 
     /// Waits for a leader; a cluster that has a majority gets one.
@@ -204,23 +271,33 @@ impl Cluster {
     /// Waits for a leader that is one of `ids` and whose followers know it.
     pub(crate) async fn leader_among(&self, ids: &[u64]) -> Arc<Node> {
         let found = || {
-            let leader = self.known_leader().filter(|leader| ids.contains(&leader.id))?;
+            let leader = self
+                .known_leader()
+                .filter(|leader| ids.contains(&leader.id))?;
             let knows = |node: &&Arc<Node>| node.metrics().current_leader == Some(leader.id);
             let following = self.network.nodes().iter().filter(knows).count();
             (following > ids.len() / 2).then_some(leader)
         };
-        self.until("a leader", ms(60_000), found).await.expect("a cluster with a majority elects a leader")
+        self.until("a leader", ms(60_000), found)
+            .await
+            .expect("a cluster with a majority elects a leader")
     }
 
     /// Waits until `found` gives something. Without it within `limit` of simulated time, the failure is noted.
-    pub(crate) async fn until<T>(&self, what: &str, limit: Duration, found: impl Fn() -> Option<T>) -> Option<T> {
+    pub(crate) async fn until<T>(
+        &self,
+        what: &str,
+        limit: Duration,
+        found: impl Fn() -> Option<T>,
+    ) -> Option<T> {
         let deadline = Instant::now() + limit;
         loop {
             if let Some(found) = found() {
                 return Some(found);
             }
             if Instant::now() >= deadline {
-                self.journal.fail(Violation::NoProgress(format!("{what} within {limit:?}")));
+                self.journal
+                    .fail(Violation::NoProgress(format!("{what} within {limit:?}")));
                 return None;
             }
             tokio::time::sleep(ms(1)).await;
@@ -239,15 +316,39 @@ impl Cluster {
     /// After healing: all nodes run and have applied the same entries.
     pub(crate) async fn settle(&self) {
         let settled = || {
-            let positions: Vec<_> = self.network.nodes().iter().map(|node| node.metrics()).collect();
-            let last = positions.iter().map(|metrics| metrics.last_log_index).max()?;
-            let equal = positions.iter().all(|metrics| metrics.last_applied.map(|id| id.index) == last);
-            let one_leader = positions.iter().all(|metrics| metrics.current_leader.is_some());
+            let positions: Vec<_> = self
+                .network
+                .nodes()
+                .iter()
+                .map(|node| node.metrics())
+                .collect();
+            let last = positions
+                .iter()
+                .map(|metrics| metrics.last_log_index)
+                .max()?;
+            let equal = positions
+                .iter()
+                .all(|metrics| metrics.last_applied.map(|id| id.index) == last);
+            let one_leader = positions
+                .iter()
+                .all(|metrics| metrics.current_leader.is_some());
             (equal && one_leader && positions.len() == NODES.count()).then_some(())
         };
-        let ended = || self.network.nodes().iter().any(|node| node.ended().is_some()).then_some(());
-        self.until("all nodes at the same index", ms(60_000), || settled().or_else(ended)).await;
-        self.network.nodes().iter().for_each(|node| self.check_alive(node));
+        let ended = || {
+            self.network
+                .nodes()
+                .iter()
+                .any(|node| node.ended().is_some())
+                .then_some(())
+        };
+        self.until("all nodes at the same index", ms(60_000), || {
+            settled().or_else(ended)
+        })
+        .await;
+        self.network
+            .nodes()
+            .iter()
+            .for_each(|node| self.check_alive(node));
     }
 
     pub(crate) fn state_db(&self, id: u64) -> PathBuf {
@@ -257,16 +358,27 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        self.network.nodes().iter().for_each(|node| node.host.kill());
+        self.network
+            .nodes()
+            .iter()
+            .for_each(|node| node.host.kill());
     }
 }
 
 fn copy_or_remove(from: &Path, to: &Path) -> io::Result<()> {
-    if from.exists() { fs::copy(from, to).map(drop) } else { remove(to) }
+    if from.exists() {
+        fs::copy(from, to).map(drop)
+    } else {
+        remove(to)
+    }
 }
 
 fn remove(file: &Path) -> io::Result<()> {
-    if file.exists() { fs::remove_file(file) } else { Ok(()) }
+    if file.exists() {
+        fs::remove_file(file)
+    } else {
+        Ok(())
+    }
 }
 
 const DISK: u64 = 1;
@@ -275,7 +387,11 @@ const HOST: u64 = 2;
 /// In memory where the system has such a place: SQLite's syncs cost nothing there.
 fn directory() -> TempDir {
     let memory = Path::new("/dev/shm");
-    let made = if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() };
+    let made = if memory.is_dir() {
+        tempfile::tempdir_in(memory)
+    } else {
+        tempfile::tempdir()
+    };
     let made = made.expect("a directory");
     for id in NODES {
         fs::create_dir(made.path().join(id.to_string())).expect("a directory");

@@ -16,7 +16,11 @@ impl SeededRandom {
 
     /// The stream of one purpose: equal seeds and labels give equal streams.
     pub(crate) fn of(seed: u64, labels: &[u64]) -> Self {
-        Self::new(labels.iter().fold(mix(seed), |seed, label| mix(seed ^ mix(*label))))
+        Self::new(
+            labels
+                .iter()
+                .fold(mix(seed), |seed, label| mix(seed ^ mix(*label))),
+        )
     }
 
     pub(crate) fn next(&self) -> u64 {

@@ -57,7 +57,9 @@ impl Content {
         for write in self.unflushed.drain(..count) {
             match write {
                 Write::Entry(index, bytes) => drop(self.entries.insert(index, bytes)),
-                Write::Truncate(after) => drop(self.entries.split_off(&after.map_or(0, |after| after + 1))),
+                Write::Truncate(after) => {
+                    drop(self.entries.split_off(&after.map_or(0, |after| after + 1)))
+                }
                 Write::Purge(index) => self.entries = self.entries.split_off(&(index + 1)),
                 Write::Meta(key, value) => drop(self.meta.insert(key.name(), value)),
             }
@@ -67,7 +69,12 @@ impl Content {
 
 impl Disk {
     pub(crate) fn new(dice: SeededRandom, flush: Range<Duration>) -> Self {
-        let inner = Inner { content: Mutex::default(), flush: Mutex::new(flush), lies: AtomicBool::new(false), dice };
+        let inner = Inner {
+            content: Mutex::default(),
+            flush: Mutex::new(flush),
+            lies: AtomicBool::new(false),
+            dice,
+        };
         Self(Arc::new(inner))
     }
 
@@ -85,7 +92,9 @@ impl Disk {
         let unflushed = content.unflushed.len();
         let kept = match tail {
             Tail::Dropped => 0,
-            Tail::SomeKept => usize::try_from(self.0.dice.below(unflushed as u64 + 1)).expect("fits"),
+            Tail::SomeKept => {
+                usize::try_from(self.0.dice.below(unflushed as u64 + 1)).expect("fits")
+            }
         };
         content.settle(kept);
         content.unflushed.clear();
@@ -94,7 +103,13 @@ impl Disk {
 
     /// Index after the last durable entry.
     pub(crate) fn durable_below(&self) -> u64 {
-        self.0.content.lock().entries.keys().next_back().map_or(0, |last| last + 1)
+        self.0
+            .content
+            .lock()
+            .entries
+            .keys()
+            .next_back()
+            .map_or(0, |last| last + 1)
     }
 
     /// The log writer's task: as its thread, but flushing takes simulated time.
@@ -120,7 +135,9 @@ impl Disk {
 
 impl Backend for Disk {
     fn append(&mut self, entries: &[(u64, Bytes)]) -> io::Result<()> {
-        let writes = entries.iter().map(|(index, bytes)| Write::Entry(*index, bytes.clone()));
+        let writes = entries
+            .iter()
+            .map(|(index, bytes)| Write::Entry(*index, bytes.clone()));
         self.0.content.lock().unflushed.extend(writes);
         Ok(())
     }
@@ -136,7 +153,11 @@ impl Backend for Disk {
     }
 
     fn put_meta(&mut self, key: MetaKey, value: &[u8]) -> io::Result<()> {
-        self.0.content.lock().unflushed.push(Write::Meta(key, value.to_vec()));
+        self.0
+            .content
+            .lock()
+            .unflushed
+            .push(Write::Meta(key, value.to_vec()));
         Ok(())
     }
 
@@ -153,7 +174,12 @@ impl Backend for Disk {
 
     fn scan(&mut self, from: u64, visit: &mut dyn FnMut(Scanned)) -> io::Result<()> {
         let content = self.0.content.lock();
-        content.entries.range(from..).for_each(|(index, bytes)| visit(Scanned { index: *index, bytes: Ok(bytes.to_vec()) }));
+        content.entries.range(from..).for_each(|(index, bytes)| {
+            visit(Scanned {
+                index: *index,
+                bytes: Ok(bytes.to_vec()),
+            })
+        });
         Ok(())
     }
 
@@ -164,6 +190,13 @@ impl Backend for Disk {
 
 impl BackendReader for Disk {
     fn read(&self, range: Range<u64>) -> io::Result<Vec<(u64, Vec<u8>)>> {
-        Ok(self.0.content.lock().entries.range(range).map(|(index, bytes)| (*index, bytes.to_vec())).collect())
+        Ok(self
+            .0
+            .content
+            .lock()
+            .entries
+            .range(range)
+            .map(|(index, bytes)| (*index, bytes.to_vec()))
+            .collect())
     }
 }

@@ -20,7 +20,9 @@ pub(crate) async fn run(cluster: Arc<Cluster>, end: Instant) {
         tokio::time::sleep(ms(50 + dice.below(quiet))).await;
         repairs.extend(strike(&cluster, &dice));
         if let Some(leader) = cluster.known_leader() {
-            cluster.journal.leads(leader.metrics().current_term, leader.id);
+            cluster
+                .journal
+                .leads(leader.metrics().current_term, leader.id);
         }
     }
     for repair in repairs {
@@ -45,7 +47,9 @@ fn strike(cluster: &Arc<Cluster>, dice: &SeededRandom) -> Vec<JoinHandle<()>> {
         }
         60..68 => {
             let (left, right): (Vec<u64>, Vec<u64>) = NODES.partition(|_| dice.percent(50));
-            cluster.journal.note(format!("partition {left:?} {right:?}"));
+            cluster
+                .journal
+                .note(format!("partition {left:?} {right:?}"));
             cluster.network.partition(&[&left, &right]);
             vec![repair_later(cluster, dice)]
         }
@@ -59,15 +63,25 @@ fn strike(cluster: &Arc<Cluster>, dice: &SeededRandom) -> Vec<JoinHandle<()>> {
         }
         78..84 => {
             let percent = 5 + dice.below(30);
-            cluster.journal.note(format!("{percent} % of all messages are lost"));
+            cluster
+                .journal
+                .note(format!("{percent} % of all messages are lost"));
             cluster.network.lose(percent);
             vec![repair_later(cluster, dice)]
         }
         84..92 => {
-            let Some(node) = leader.and_then(|leader| cluster.network.node(leader)) else { return Vec::new() };
-            cluster.journal.note(format!("leadership is handed from {} to {any}", node.id));
+            let Some(node) = leader.and_then(|leader| cluster.network.node(leader)) else {
+                return Vec::new();
+            };
+            cluster
+                .journal
+                .note(format!("leadership is handed from {} to {any}", node.id));
             // A leader that has just lost its part refuses.
-            drop(node.host.clone().spawn(async move { node.raft.trigger().transfer_leader(any).await }));
+            drop(
+                node.host
+                    .clone()
+                    .spawn(async move { node.raft.trigger().transfer_leader(any).await }),
+            );
             Vec::new()
         }
         _ => {
@@ -81,9 +95,25 @@ fn strike(cluster: &Arc<Cluster>, dice: &SeededRandom) -> Vec<JoinHandle<()>> {
 fn crash(cluster: &Arc<Cluster>, dice: &SeededRandom, ids: &[u64]) -> Vec<JoinHandle<()>> {
     let running = ids.iter().copied().filter(|id| cluster.is_up(*id));
     let crash = |id| {
-        let tail = if dice.percent(50) { Tail::Dropped } else { Tail::SomeKept };
-        cluster.crash(id, tail, if dice.percent(70) { Rows::All } else { Rows::OfTheStart });
-        let down = if dice.percent(50) { ms(1 + dice.below(50)) } else { ms(dice.below(2500)) };
+        let tail = if dice.percent(50) {
+            Tail::Dropped
+        } else {
+            Tail::SomeKept
+        };
+        cluster.crash(
+            id,
+            tail,
+            if dice.percent(70) {
+                Rows::All
+            } else {
+                Rows::OfTheStart
+            },
+        );
+        let down = if dice.percent(50) {
+            ms(1 + dice.below(50))
+        } else {
+            ms(dice.below(2500))
+        };
         let cluster = cluster.clone();
         tokio::spawn(async move {
             tokio::time::sleep(down).await;
@@ -104,8 +134,12 @@ fn repair_later(cluster: &Arc<Cluster>, dice: &SeededRandom) -> JoinHandle<()> {
 
 /// Writes a snapshot and purges the log up to it, so that who lags gets the snapshot.
 fn snapshot(cluster: &Arc<Cluster>, id: u64) {
-    let Some(node) = cluster.network.node(id) else { return };
-    cluster.journal.note(format!("node {id} writes a snapshot and purges its log"));
+    let Some(node) = cluster.network.node(id) else {
+        return;
+    };
+    cluster
+        .journal
+        .note(format!("node {id} writes a snapshot and purges its log"));
     let host = node.host.clone();
     host.spawn(async move {
         node.raft.trigger().snapshot().await.ok()?;

@@ -13,7 +13,11 @@ use crate::command::Outcome;
 
 /// All messages and flushes take the same, short time: what a schedule says is what happens.
 fn plan() -> Plan {
-    Plan { delay: ms(1)..ms(2), flush: ms(1)..ms(2), ..Plan::new(1) }
+    Plan {
+        delay: ms(1)..ms(2),
+        flush: ms(1)..ms(2),
+        ..Plan::new(1)
+    }
 }
 
 /// Repairs everything, waits until it is quiet, and compares.
@@ -52,9 +56,16 @@ fn leader_that_lost_its_tail_comes_back_at_once(restore: bool) -> Vec<Violation>
         let index = index_of(&client.insert(&cluster, Some(leader.id), ms(5000)).await) + 1;
         cluster.disk(leader.id).flushes_within(ms(300)..ms(301));
         let (writing, door) = (cluster.clone(), leader.id);
-        let unfinished = tokio::spawn(async move { Client::new(1, 2).insert(&writing, Some(door), ms(10)).await });
+        let unfinished =
+            tokio::spawn(
+                async move { Client::new(1, 2).insert(&writing, Some(door), ms(10)).await },
+            );
         let follower = cluster.network.node(follower).expect("runs");
-        cluster.until("the followers' apply", ms(5000), || (follower.state.applied().index >= index).then_some(())).await;
+        cluster
+            .until("the followers' apply", ms(5000), || {
+                (follower.state.applied().index >= index).then_some(())
+            })
+            .await;
         cluster.crash(leader.id, Tail::Dropped, Rows::All);
         cluster.disk(leader.id).flushes_within(ms(1)..ms(2));
         cluster.start(leader.id).await;
@@ -68,8 +79,18 @@ fn leader_that_lost_its_tail_comes_back_at_once(restore: bool) -> Vec<Violation>
 fn a_restarted_leader_does_not_go_on_in_its_term() {
     assert_eq!(leader_that_lost_its_tail_comes_back_at_once(false), []);
     let failures = leader_that_lost_its_tail_comes_back_at_once(true);
-    assert!(failures.iter().any(|failure| matches!(failure, Violation::Lost { .. })), "{failures:?}");
-    assert!(failures.iter().any(|failure| matches!(failure, Violation::Differ { .. })), "{failures:?}");
+    assert!(
+        failures
+            .iter()
+            .any(|failure| matches!(failure, Violation::Lost { .. })),
+        "{failures:?}"
+    );
+    assert!(
+        failures
+            .iter()
+            .any(|failure| matches!(failure, Violation::Differ { .. })),
+        "{failures:?}"
+    );
 }
 
 /// A quorum of three acknowledges; then its power is lost.
@@ -85,10 +106,18 @@ fn quorum_loses_power_after_an_acknowledgement(lies: bool) -> Vec<Violation> {
             }
         }
         cluster.network.partition(&[&quorum, &[third, fourth]]);
-        index_of(&Client::new(1, 1).insert(&cluster, Some(leader.id), ms(10_000)).await);
-        quorum.into_iter().for_each(|id| cluster.crash(id, Tail::Dropped, Rows::OfTheStart));
+        index_of(
+            &Client::new(1, 1)
+                .insert(&cluster, Some(leader.id), ms(10_000))
+                .await,
+        );
+        quorum
+            .into_iter()
+            .for_each(|id| cluster.crash(id, Tail::Dropped, Rows::OfTheStart));
         // A vote has to be flushed within the election timeout.
-        quorum.into_iter().for_each(|id| cluster.disk(id).flushes_within(ms(1)..ms(2)));
+        quorum
+            .into_iter()
+            .for_each(|id| cluster.disk(id).flushes_within(ms(1)..ms(2)));
         verdict(&cluster).await
     })
 }
@@ -97,7 +126,12 @@ fn quorum_loses_power_after_an_acknowledgement(lies: bool) -> Vec<Violation> {
 fn what_is_acknowledged_is_on_the_disks_of_a_quorum() {
     assert_eq!(quorum_loses_power_after_an_acknowledgement(false), []);
     let failures = quorum_loses_power_after_an_acknowledgement(true);
-    assert!(failures.iter().any(|failure| matches!(failure, Violation::Lost { .. })), "{failures:?}");
+    assert!(
+        failures
+            .iter()
+            .any(|failure| matches!(failure, Violation::Lost { .. })),
+        "{failures:?}"
+    );
 }
 
 fn writes_while_one_node_applies(mutation: impl FnOnce(u64) -> Mutation) -> Vec<Violation> {
@@ -120,8 +154,18 @@ fn writes_while_one_node_applies(mutation: impl FnOnce(u64) -> Mutation) -> Vec<
 fn a_node_that_skips_an_entry_is_noticed() {
     assert_eq!(writes_while_one_node_applies(|_| Mutation::None), []);
     let failures = writes_while_one_node_applies(|index| Mutation::Skips { index });
-    assert!(failures.iter().any(|failure| matches!(failure, Violation::Differ { .. })), "{failures:?}");
-    assert!(failures.iter().any(|failure| matches!(failure, Violation::Lost { .. })), "{failures:?}");
+    assert!(
+        failures
+            .iter()
+            .any(|failure| matches!(failure, Violation::Differ { .. })),
+        "{failures:?}"
+    );
+    assert!(
+        failures
+            .iter()
+            .any(|failure| matches!(failure, Violation::Lost { .. })),
+        "{failures:?}"
+    );
 }
 
 /// R2. A follower hears that an entry is committed by others before its own disk has it.
@@ -135,7 +179,11 @@ fn follower_hears_of_a_commit_before_its_own_flush(mutation: Mutation) -> Vec<Vi
         let mut client = Client::new(1, 1);
         let first = index_of(&client.insert(&cluster, Some(leader.id), ms(5000)).await);
         let slow = cluster.network.node(follower).expect("runs");
-        cluster.until("the follower's apply", ms(5000), || (slow.state.applied().index >= first).then_some(())).await;
+        cluster
+            .until("the follower's apply", ms(5000), || {
+                (slow.state.applied().index >= first).then_some(())
+            })
+            .await;
         cluster.disk(follower).flushes_within(ms(800)..ms(801));
         index_of(&client.insert(&cluster, Some(leader.id), ms(5000)).await);
         tokio::time::sleep(ms(400)).await;
@@ -148,9 +196,17 @@ fn follower_hears_of_a_commit_before_its_own_flush(mutation: Mutation) -> Vec<Vi
 
 #[test]
 fn apply_is_never_ahead_of_the_own_log() {
-    assert_eq!(follower_hears_of_a_commit_before_its_own_flush(Mutation::None), []);
+    assert_eq!(
+        follower_hears_of_a_commit_before_its_own_flush(Mutation::None),
+        []
+    );
     let failures = follower_hears_of_a_commit_before_its_own_flush(Mutation::AppliesUnflushed);
-    assert!(failures.iter().any(|failure| matches!(failure, Violation::AheadOfLog { .. })), "{failures:?}");
+    assert!(
+        failures
+            .iter()
+            .any(|failure| matches!(failure, Violation::AheadOfLog { .. })),
+        "{failures:?}"
+    );
 }
 
 /// A node that reaches nobody for a while.
@@ -160,26 +216,46 @@ fn isolated_node_comes_back(plan: Plan, prepare: impl FnOnce(&Cluster)) -> Vec<V
         prepare(&cluster);
         let (leader, [alone, others @ ..]) = roles(&cluster).await;
         let term = leader.metrics().current_term;
-        cluster.network.partition(&[&[alone], &[&others[..], &[leader.id]].concat()]);
+        cluster
+            .network
+            .partition(&[&[alone], &[&others[..], &[leader.id]].concat()]);
         tokio::time::sleep(ms(10_000)).await;
-        let to = cluster.network.node(alone).expect("runs").metrics().current_term;
+        let to = cluster
+            .network
+            .node(alone)
+            .expect("runs")
+            .metrics()
+            .current_term;
         if to > term {
-            cluster.journal.fail(Violation::TermRaised { node: alone, from: term, to });
+            cluster.journal.fail(Violation::TermRaised {
+                node: alone,
+                from: term,
+                to,
+            });
         }
         cluster.network.heal();
         tokio::time::sleep(ms(2000)).await;
         let now = cluster.leader().await;
         if now.id != leader.id || now.metrics().current_term != term {
-            cluster.journal.fail(Violation::NoProgress(format!("leader {} was deposed", leader.id)));
+            cluster.journal.fail(Violation::NoProgress(format!(
+                "leader {} was deposed",
+                leader.id
+            )));
         }
-        Client::new(1, 1).insert(&cluster, Some(alone), ms(5000)).await;
+        Client::new(1, 1)
+            .insert(&cluster, Some(alone), ms(5000))
+            .await;
         verdict(&cluster).await
     })
 }
 
 #[test]
 fn an_isolated_node_does_not_raise_its_term() {
-    let raised = |failures: &[Violation]| failures.iter().any(|failure| matches!(failure, Violation::TermRaised { .. }));
+    let raised = |failures: &[Violation]| {
+        failures
+            .iter()
+            .any(|failure| matches!(failure, Violation::TermRaised { .. }))
+    };
     assert_eq!(isolated_node_comes_back(plan(), |_| {}), []);
     let mut without = plan();
     without.config.enable_pre_vote = None;
@@ -200,7 +276,11 @@ fn answer_is_lost_on_its_way(ids: Ids) -> Vec<Violation> {
         cluster.network.cut(leader.id, door);
         let (repaired, position) = (cluster.clone(), leader.state.applied().index);
         let repair = tokio::spawn(async move {
-            repaired.until("the write", ms(5000), || (leader.state.applied().index > position).then_some(())).await;
+            repaired
+                .until("the write", ms(5000), || {
+                    (leader.state.applied().index > position).then_some(())
+                })
+                .await;
             tokio::time::sleep(ms(100)).await;
             repaired.network.heal();
         });
@@ -214,7 +294,12 @@ fn answer_is_lost_on_its_way(ids: Ids) -> Vec<Violation> {
 fn a_write_that_is_asked_for_again_takes_effect_once() {
     assert_eq!(answer_is_lost_on_its_way(Ids::Right), []);
     let failures = answer_is_lost_on_its_way(Ids::EachAttempt);
-    assert!(failures.iter().any(|failure| matches!(failure, Violation::Duplicate { .. })), "{failures:?}");
+    assert!(
+        failures
+            .iter()
+            .any(|failure| matches!(failure, Violation::Duplicate { .. })),
+        "{failures:?}"
+    );
 }
 
 /// The first attempt waits in the leader's queue when the second one finds it full.
@@ -250,7 +335,12 @@ fn queue_is_full_for_a_repetition(forgetful: bool) -> Vec<Violation> {
 fn a_refusal_says_nothing_about_an_earlier_attempt() {
     assert_eq!(queue_is_full_for_a_repetition(false), []);
     let failures = queue_is_full_for_a_repetition(true);
-    assert!(failures.iter().any(|failure| matches!(failure, Violation::Refused { .. })), "{failures:?}");
+    assert!(
+        failures
+            .iter()
+            .any(|failure| matches!(failure, Violation::Refused { .. })),
+        "{failures:?}"
+    );
 }
 
 /// Two writes, one after the other.
@@ -269,8 +359,18 @@ fn two_writes(ids: Ids) -> Vec<Violation> {
 fn a_request_id_that_is_used_twice_is_noticed() {
     assert_eq!(two_writes(Ids::Right), []);
     let failures = two_writes(Ids::Reused);
-    assert!(failures.iter().any(|failure| matches!(failure, Violation::Lost { .. })), "{failures:?}");
-    assert!(failures.iter().any(|failure| matches!(failure, Violation::SharedIndex { .. })), "{failures:?}");
+    assert!(
+        failures
+            .iter()
+            .any(|failure| matches!(failure, Violation::Lost { .. })),
+        "{failures:?}"
+    );
+    assert!(
+        failures
+            .iter()
+            .any(|failure| matches!(failure, Violation::SharedIndex { .. })),
+        "{failures:?}"
+    );
 }
 
 /// openraft's issue 2080: the old leader reaches only a bridge, which hears it and the two others that could elect; the fifth is alone.
@@ -282,11 +382,25 @@ fn old_leader_reaches_only_a_bridge(probe: bool) -> Vec<Violation> {
         }
         let cluster = Cluster::form(plan).await;
         let (old, [bridge, left, right, alone]) = roles(&cluster).await;
-        cluster.network.partition(&[&[old.id, bridge], &[bridge, left, right], &[alone]]);
+        cluster
+            .network
+            .partition(&[&[old.id, bridge], &[bridge, left, right], &[alone]]);
         let side = [bridge, left, right];
-        let elected = || cluster.known_leader().filter(|leader| side.contains(&leader.id));
-        if cluster.until("a leader of the majority", ms(30_000), elected).await.is_some() {
-            index_of(&Client::new(1, 1).insert(&cluster, Some(left), ms(10_000)).await);
+        let elected = || {
+            cluster
+                .known_leader()
+                .filter(|leader| side.contains(&leader.id))
+        };
+        if cluster
+            .until("a leader of the majority", ms(30_000), elected)
+            .await
+            .is_some()
+        {
+            index_of(
+                &Client::new(1, 1)
+                    .insert(&cluster, Some(left), ms(10_000))
+                    .await,
+            );
         }
         verdict(&cluster).await
     })
@@ -296,5 +410,10 @@ fn old_leader_reaches_only_a_bridge(probe: bool) -> Vec<Violation> {
 fn a_majority_behind_a_bridge_elects() {
     assert_eq!(old_leader_reaches_only_a_bridge(true), []);
     let failures = old_leader_reaches_only_a_bridge(false);
-    assert!(failures.iter().any(|failure| matches!(failure, Violation::NoProgress(_))), "{failures:?}");
+    assert!(
+        failures
+            .iter()
+            .any(|failure| matches!(failure, Violation::NoProgress(_))),
+        "{failures:?}"
+    );
 }

@@ -11,11 +11,13 @@ use std::{
 
 use openraft::{
     RaftNetworkFactory, RaftNetworkV2,
-    errors::{NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError, Timeout, Unreachable},
+    errors::{
+        NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError, Timeout, Unreachable,
+    },
     network::{RPCOption, RPCTypes},
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
-        VoteResponse,
+        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+        TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
 use parking_lot::Mutex;
@@ -92,8 +94,15 @@ impl Network {
 
     /// Cuts both directions between every two that are not in one group.
     pub(crate) fn partition(&self, groups: &[&[u64]]) {
-        let together = |a: u64, b: u64| groups.iter().any(|group| group.contains(&a) && group.contains(&b));
-        let all: BTreeSet<u64> = groups.iter().flat_map(|group| group.iter().copied()).collect();
+        let together = |a: u64, b: u64| {
+            groups
+                .iter()
+                .any(|group| group.contains(&a) && group.contains(&b))
+        };
+        let all: BTreeSet<u64> = groups
+            .iter()
+            .flat_map(|group| group.iter().copied())
+            .collect();
         for from in &all {
             for to in all.iter().filter(|to| !together(*from, **to)) {
                 self.cut(*from, *to);
@@ -120,7 +129,10 @@ impl Network {
         let (delay, lost) = {
             let mut wires = self.0.lock();
             let (seed, loss, delay) = (wires.seed, wires.loss_percent, wires.delay.clone());
-            let dice = wires.dice.entry((from, to)).or_insert_with(|| SeededRandom::of(seed, &[from, to]));
+            let dice = wires
+                .dice
+                .entry((from, to))
+                .or_insert_with(|| SeededRandom::of(seed, &[from, to]));
             (dice.in_range(&delay), dice.percent(loss))
         };
         tokio::time::sleep(delay).await;
@@ -129,7 +141,13 @@ impl Network {
 
     /// Sends `request`, lets `serve` answer it in a task of the node at `to`, and brings the answer back. A caller that gives up
     /// stops nothing of this.
-    fn round<Q, A, F>(&self, from: u64, to: u64, request: Q, serve: impl FnOnce(Arc<Node>, Q) -> F + Send + 'static) -> Round<A>
+    fn round<Q, A, F>(
+        &self,
+        from: u64,
+        to: u64,
+        request: Q,
+        serve: impl FnOnce(Arc<Node>, Q) -> F + Send + 'static,
+    ) -> Round<A>
     where
         Q: Message + Default + 'static,
         A: Message + Default + 'static,
@@ -142,11 +160,16 @@ impl Network {
                 if !network.travel(from, to).await {
                     return Err(Gone::Silence);
                 }
-                let node = network.node(to).ok_or(Gone::Refused("connection refused"))?;
-                let request = Q::decode(&bytes[..]).map_err(|_| Gone::Refused("malformed request"))?;
+                let node = network
+                    .node(to)
+                    .ok_or(Gone::Refused("connection refused"))?;
+                let request =
+                    Q::decode(&bytes[..]).map_err(|_| Gone::Refused("malformed request"))?;
                 let answer = node.host.spawn(serve(node.clone(), request)).await;
                 let answer = answer.map_err(|_| Gone::Refused("connection reset"))?;
-                let bytes = answer.ok_or(Gone::Refused("consensus stopped"))?.encode_to_vec();
+                let bytes = answer
+                    .ok_or(Gone::Refused("consensus stopped"))?
+                    .encode_to_vec();
                 if !network.travel(to, from).await {
                     return Err(Gone::Silence);
                 }
@@ -158,7 +181,12 @@ impl Network {
     }
 
     /// A client's write at a follower goes to the leader; `None` = no answer.
-    pub(crate) async fn forward(&self, from: u64, to: u64, request: pb::ForwardRequest) -> Option<pb::ForwardResponse> {
+    pub(crate) async fn forward(
+        &self,
+        from: u64,
+        to: u64,
+        request: pb::ForwardRequest,
+    ) -> Option<pb::ForwardResponse> {
         let serve = |node: Arc<Node>, request| async move { node.execute_forwarded(request).await };
         match self.round(from, to, request, serve).0.await {
             Ok(Ok(response)) => Some(response),
@@ -187,7 +215,11 @@ impl RaftNetworkFactory<TypeConfig> for Dialer {
     type Network = Wire;
 
     async fn new_client(&mut self, to: u64, _: &Member) -> Wire {
-        Wire { network: self.network.clone(), from: self.from, to }
+        Wire {
+            network: self.network.clone(),
+            from: self.from,
+            to,
+        }
     }
 }
 
@@ -205,7 +237,12 @@ impl Wire {
         F: Future<Output = Option<A>> + Send + 'static,
     {
         let round = async {
-            match self.network.round(self.from, self.to, request, serve).0.await {
+            match self
+                .network
+                .round(self.from, self.to, request, serve)
+                .0
+                .await
+            {
                 Ok(Err(Gone::Silence)) | Err(_) => std::future::pending().await,
                 Ok(Err(Gone::Refused(why))) => Err(Unreachable::from_string(why).into()),
                 Ok(Ok(answer)) => Ok(answer),
@@ -213,7 +250,13 @@ impl Wire {
         };
         match tokio::time::timeout(timeout, round).await {
             Ok(answer) => answer,
-            Err(_) => Err(Timeout { action, id: self.from, target: self.to, timeout }.into()),
+            Err(_) => Err(Timeout {
+                action,
+                id: self.from,
+                target: self.to,
+                timeout,
+            }
+            .into()),
         }
     }
 }
@@ -237,31 +280,69 @@ impl RaftNetworkV2<TypeConfig> for Wire {
     ) -> Result<AppendEntriesResponse<TypeConfig>, Rpc> {
         let timeout = patience(&rpc, option).soft_ttl();
         let serve = |node: Arc<Node>, request| async move {
-            let response = node.raft.append_entries(convert::append_request_from(request).ok()?).await;
+            let response = node
+                .raft
+                .append_entries(convert::append_request_from(request).ok()?)
+                .await;
             answered(response).map(|response| convert::append_response_to(&response))
         };
-        let answer = self.call(RPCTypes::AppendEntries, timeout, convert::append_request_to(&rpc), serve).await?;
+        let answer = self
+            .call(
+                RPCTypes::AppendEntries,
+                timeout,
+                convert::append_request_to(&rpc),
+                serve,
+            )
+            .await?;
         convert::append_response_from(answer).map_err(malformed)
     }
 
-    async fn vote(&mut self, rpc: VoteRequest<TypeConfig>, option: RPCOption) -> Result<VoteResponse<TypeConfig>, Rpc> {
+    async fn vote(
+        &mut self,
+        rpc: VoteRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<TypeConfig>, Rpc> {
         let serve = |node: Arc<Node>, request| async move {
-            let response = node.raft.vote(convert::vote_request_from(&request).ok()?).await;
+            let response = node
+                .raft
+                .vote(convert::vote_request_from(&request).ok()?)
+                .await;
             answered(response).map(|response| convert::vote_response_to(&response))
         };
-        let answer = self.call(RPCTypes::Vote, option.soft_ttl(), convert::vote_request_to(&rpc), serve).await?;
+        let answer = self
+            .call(
+                RPCTypes::Vote,
+                option.soft_ttl(),
+                convert::vote_request_to(&rpc),
+                serve,
+            )
+            .await?;
         convert::vote_response_from(&answer).map_err(malformed)
     }
 
-    async fn pre_vote(&mut self, rpc: VoteRequest<TypeConfig>, option: RPCOption) -> Result<VoteResponse<TypeConfig>, Rpc> {
+    async fn pre_vote(
+        &mut self,
+        rpc: VoteRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<TypeConfig>, Rpc> {
         if self.network.0.lock().grants_pre_votes {
             return Ok(VoteResponse::new(rpc.vote, None, true));
         }
         let serve = |node: Arc<Node>, request| async move {
-            let response = node.raft.pre_vote(convert::vote_request_from(&request).ok()?).await;
+            let response = node
+                .raft
+                .pre_vote(convert::vote_request_from(&request).ok()?)
+                .await;
             answered(response).map(|response| convert::vote_response_to(&response))
         };
-        let answer = self.call(RPCTypes::Vote, option.soft_ttl(), convert::vote_request_to(&rpc), serve).await?;
+        let answer = self
+            .call(
+                RPCTypes::Vote,
+                option.soft_ttl(),
+                convert::vote_request_to(&rpc),
+                serve,
+            )
+            .await?;
         convert::vote_response_from(&answer).map_err(malformed)
     }
 
@@ -271,10 +352,21 @@ impl RaftNetworkV2<TypeConfig> for Wire {
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, Rpc> {
         let serve = |node: Arc<Node>, request| async move {
-            let response = node.raft.handle_transfer_leader(convert::transfer_request_from(&request).ok()?).await.ok()?;
+            let response = node
+                .raft
+                .handle_transfer_leader(convert::transfer_request_from(&request).ok()?)
+                .await
+                .ok()?;
             Some(convert::transfer_response_to(&response))
         };
-        let answer = self.call(RPCTypes::TransferLeader, option.soft_ttl(), convert::transfer_request_to(&req), serve).await?;
+        let answer = self
+            .call(
+                RPCTypes::TransferLeader,
+                option.soft_ttl(),
+                convert::transfer_request_to(&req),
+                serve,
+            )
+            .await?;
         convert::transfer_response_from(&answer).map_err(malformed)
     }
 
@@ -286,15 +378,23 @@ impl RaftNetworkV2<TypeConfig> for Wire {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let header = pb::SnapshotHeader { vote: Some(convert::vote_to(&vote)), ..snapshots::header(&snapshot) };
+        let header = pb::SnapshotHeader {
+            vote: Some(convert::vote_to(&vote)),
+            ..snapshots::header(&snapshot)
+        };
         let file = snapshot.snapshot.path.clone();
         let serve = |node: Arc<Node>, header: pb::SnapshotHeader| async move {
             let vote = convert::vote_from(header.vote.as_ref()?);
             let mut incoming = node.snapshots.receive(&header).ok()?;
             incoming.write(&std::fs::read(file).ok()?).ok()?;
-            let received = Snapshot { meta: snapshots::meta_of(&header).ok()?, snapshot: incoming.finish().ok()? };
+            let received = Snapshot {
+                meta: snapshots::meta_of(&header).ok()?,
+                snapshot: incoming.finish().ok()?,
+            };
             let response = node.raft.install_full_snapshot(vote, received).await.ok()?;
-            Some(pb::SnapshotResponse { vote: Some(convert::vote_to(&response.vote)) })
+            Some(pb::SnapshotResponse {
+                vote: Some(convert::vote_to(&response.vote)),
+            })
         };
         let call = self.call(RPCTypes::InstallSnapshot, option.soft_ttl(), header, serve);
         let answer = tokio::select! {
@@ -302,7 +402,11 @@ impl RaftNetworkV2<TypeConfig> for Wire {
             closed = cancel => return Err(closed.into()),
             answer = call => answer?,
         };
-        let vote = answer.vote.as_ref().map(convert::vote_from).ok_or_else(|| NetworkError::from_string("malformed snapshot response"))?;
+        let vote = answer
+            .vote
+            .as_ref()
+            .map(convert::vote_from)
+            .ok_or_else(|| NetworkError::from_string("malformed snapshot response"))?;
         Ok(SnapshotResponse::new(vote))
     }
 }

@@ -71,19 +71,48 @@ impl Node {
     }
 
     async fn open(parts: Parts) -> Result<Arc<Self>, String> {
-        let Parts { id, host, config, network, disk, directory, mutation } = parts;
-        let (log, state, snapshots) = open_storage(&host, disk, &directory).map_err(|e| e.to_string())?;
+        let Parts {
+            id,
+            host,
+            config,
+            network,
+            disk,
+            directory,
+            mutation,
+        } = parts;
+        let (log, state, snapshots) =
+            open_storage(&host, disk, &directory).map_err(|e| e.to_string())?;
         let progress = (mutation != Mutation::AppliesUnflushed).then(|| log.progress());
         let mut machine = Machine::new(state.clone(), snapshots.clone(), progress);
         if let Mutation::Skips { index } = mutation {
             machine.skip(index);
         }
-        snapshot_if_ahead(&machine, &log).await.map_err(|e| e.to_string())?;
-        let dialer = Dialer { network: network.clone(), from: id };
-        let raft = Raft::build(id, config, dialer, log, machine).await.map_err(|e| e.to_string())?;
-        let (proposer, task) = Proposer::new(state.clone(), Arc::new(RaftLog { raft: raft.clone() }), Arc::new(AnyRows));
+        snapshot_if_ahead(&machine, &log)
+            .await
+            .map_err(|e| e.to_string())?;
+        let dialer = Dialer {
+            network: network.clone(),
+            from: id,
+        };
+        let raft = Raft::build(id, config, dialer, log, machine)
+            .await
+            .map_err(|e| e.to_string())?;
+        let (proposer, task) = Proposer::new(
+            state.clone(),
+            Arc::new(RaftLog { raft: raft.clone() }),
+            Arc::new(AnyRows),
+        );
         host.spawn(task);
-        let node = Arc::new(Self { id, host: host.clone(), raft, state, snapshots, proposer, network, ended: Mutex::default() });
+        let node = Arc::new(Self {
+            id,
+            host: host.clone(),
+            raft,
+            state,
+            snapshots,
+            proposer,
+            network,
+            ended: Mutex::default(),
+        });
         node.raft.run();
         let followed = node.clone();
         host.spawn(async move {
@@ -107,20 +136,31 @@ impl Node {
             leader if leader == self.id => decided(self.proposer.execute(request).await),
             leader => {
                 let timeout = request.timeout;
-                let forwarded = self.network.forward(self.id, leader, request::request_to(&request, timeout));
+                let forwarded =
+                    self.network
+                        .forward(self.id, leader, request::request_to(&request, timeout));
                 match tokio::time::timeout(timeout, forwarded).await {
-                    Ok(Some(response)) => request::outcome_from(response).expect("a leader answers in its own format"),
+                    Ok(Some(response)) => {
+                        request::outcome_from(response).expect("a leader answers in its own format")
+                    }
                     Ok(None) | Err(_) => Some(unknown()),
                 }
             }
         }
     }
 
-    pub(crate) async fn execute_forwarded(&self, request: pb::ForwardRequest) -> Option<pb::ForwardResponse> {
+    pub(crate) async fn execute_forwarded(
+        &self,
+        request: pb::ForwardRequest,
+    ) -> Option<pb::ForwardResponse> {
         let request = request::request_from(request).ok()?;
         Some(match decided(self.proposer.execute(request).await) {
             Some(outcome) => request::outcome_to(outcome),
-            None => pb::ForwardResponse { result: Some(pb::forward_response::Result::NotLeader(pb::NotLeader::default())) },
+            None => pb::ForwardResponse {
+                result: Some(pb::forward_response::Result::NotLeader(
+                    pb::NotLeader::default(),
+                )),
+            },
         })
     }
 }
@@ -137,7 +177,11 @@ fn decided(answer: ProposerAnswer) -> Option<Outcome> {
     }
 }
 
-fn open_storage(host: &Arc<Host>, disk: Disk, directory: &Path) -> io::Result<(LogStore, Arc<StateMachine>, Arc<Snapshots>)> {
+fn open_storage(
+    host: &Arc<Host>,
+    disk: Disk,
+    directory: &Path,
+) -> io::Result<(LogStore, Arc<StateMachine>, Arc<Snapshots>)> {
     let writer = (disk.clone(), host.clone());
     let run = move |writes| {
         let (disk, host) = writer;
@@ -146,7 +190,10 @@ fn open_storage(host: &Arc<Host>, disk: Disk, directory: &Path) -> io::Result<(L
     };
     let log = LogStore::recover(Box::new(disk), "simulated", run).map_err(io::Error::other)?;
     let state = StateMachine::open(&directory.join("state.db")).map_err(io::Error::other)?;
-    assert!(log.term() >= state.applied().term, "a real node would take this crash for the loss of its log");
+    assert!(
+        log.term() >= state.applied().term,
+        "a real node would take this crash for the loss of its log"
+    );
     let snapshots = Snapshots::open(&directory.join("snapshots"))?;
     Ok((log, Arc::new(state), Arc::new(snapshots)))
 }

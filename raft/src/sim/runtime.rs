@@ -34,11 +34,18 @@ pub(crate) struct Host {
 
 impl Host {
     pub(crate) fn new(dice: SeededRandom) -> Arc<Self> {
-        Arc::new(Self { dice, dead: AtomicBool::new(false), tasks: Mutex::default() })
+        Arc::new(Self {
+            dice,
+            dead: AtomicBool::new(false),
+            tasks: Mutex::default(),
+        })
     }
 
     /// Runs a task that belongs to this host, as do those that it spawns through openraft.
-    pub(crate) fn spawn<T: Send + 'static>(self: &Arc<Self>, task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
+    pub(crate) fn spawn<T: Send + 'static>(
+        self: &Arc<Self>,
+        task: impl Future<Output = T> + Send + 'static,
+    ) -> JoinHandle<T> {
         let handle = tokio::spawn(HOST.scope(self.clone(), task));
         if self.dead.load(Ordering::Relaxed) {
             handle.abort();
@@ -60,7 +67,8 @@ impl Host {
 
 /// How long blocking work takes on the simulated clock; `None` outside the simulation.
 pub(crate) fn blocking_pause() -> Option<Duration> {
-    HOST.try_with(|host| Duration::from_micros(host.dice.below(600))).ok()
+    HOST.try_with(|host| Duration::from_micros(host.dice.below(600)))
+        .ok()
 }
 
 /// See the module.
@@ -73,7 +81,8 @@ impl AsyncRuntime for Runtime {
     type Sleep = <TokioRuntime as AsyncRuntime>::Sleep;
     type Instant = <TokioRuntime as AsyncRuntime>::Instant;
     type TimeoutError = <TokioRuntime as AsyncRuntime>::TimeoutError;
-    type Timeout<R, T: Future<Output = R> + OptionalSend> = <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
+    type Timeout<R, T: Future<Output = R> + OptionalSend> =
+        <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
     type ThreadLocalRng = <Seeded as AsyncRuntime>::ThreadLocalRng;
     type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
     type Watch = <TokioRuntime as AsyncRuntime>::Watch;
@@ -99,11 +108,17 @@ impl AsyncRuntime for Runtime {
         TokioRuntime::sleep_until(deadline)
     }
 
-    fn timeout<R, F: Future<Output = R> + OptionalSend>(duration: Duration, future: F) -> Self::Timeout<R, F> {
+    fn timeout<R, F: Future<Output = R> + OptionalSend>(
+        duration: Duration,
+        future: F,
+    ) -> Self::Timeout<R, F> {
         TokioRuntime::timeout(duration, future)
     }
 
-    fn timeout_at<R, F: Future<Output = R> + OptionalSend>(deadline: Self::Instant, future: F) -> Self::Timeout<R, F> {
+    fn timeout_at<R, F: Future<Output = R> + OptionalSend>(
+        deadline: Self::Instant,
+        future: F,
+    ) -> Self::Timeout<R, F> {
         TokioRuntime::timeout_at(deadline, future)
     }
 
@@ -117,7 +132,9 @@ impl AsyncRuntime for Runtime {
             getrandom::fill(&mut random).expect("the system has random numbers");
             u64::from_be_bytes(random)
         });
-        Seeded::scope(seed, async { Seeded::thread_rng() }).now_or_never().expect("is ready at once")
+        Seeded::scope(seed, async { Seeded::thread_rng() })
+            .now_or_never()
+            .expect("is ready at once")
     }
 
     fn new(threads: usize) -> Self {

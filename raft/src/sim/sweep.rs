@@ -29,7 +29,11 @@ const SEEDS: u64 = 24;
 
 #[test]
 fn nothing_acknowledged_is_lost_under_random_faults() {
-    let number = |name: &str| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
+    let number = |name: &str| {
+        std::env::var(name)
+            .ok()
+            .map(|text| text.parse::<u64>().expect("a number"))
+    };
     let seeds = match number("QUORUMSQL_SIM_SEED") {
         Some(seed) => seed..seed + 1,
         None => 1..number("QUORUMSQL_SIM_SEEDS").unwrap_or(SEEDS) + 1,
@@ -52,7 +56,11 @@ fn nothing_acknowledged_is_lost_under_random_faults() {
                     total.lock().add(journal.counts());
                     if !journal.failures().is_empty() {
                         failed.lock().insert(seed);
-                        println!("seed {seed}: {:#?}\n{}", journal.failures(), journal.events().join("\n"));
+                        println!(
+                            "seed {seed}: {:#?}\n{}",
+                            journal.failures(),
+                            journal.events().join("\n")
+                        );
                     }
                 }
             });
@@ -60,7 +68,10 @@ fn nothing_acknowledged_is_lost_under_random_faults() {
     });
     println!("{} seeds: {}", last - seeds.start, total.lock());
     let failed = failed.lock();
-    assert!(failed.is_empty(), "seeds {failed:?} failed; QUORUMSQL_SIM_SEED runs one again");
+    assert!(
+        failed.is_empty(),
+        "seeds {failed:?} failed; QUORUMSQL_SIM_SEED runs one again"
+    );
     assert!(total.lock().acknowledged > 0);
 }
 
@@ -104,7 +115,9 @@ async fn must_progress(cluster: &Cluster) {
         let before = cluster.journal.counts().acknowledged;
         client.insert(cluster, Some(door), ms(20_000)).await;
         if cluster.journal.counts().acknowledged == before {
-            cluster.journal.fail(Violation::NoProgress(format!("a write through node {door} after the repair")));
+            cluster.journal.fail(Violation::NoProgress(format!(
+                "a write through node {door} after the repair"
+            )));
         }
     }
 }

@@ -12,7 +12,10 @@ use super::connection::savepoint;
 use super::hash::{self, HashKey, TableHash};
 use super::result::ApplyResult;
 use super::schema::Meta;
-use super::{ApplyOutcome, StorageError, audit, change, failover, layer_copy, nodes, parts, requests, row_versions, transaction, upgrade};
+use super::{
+    ApplyOutcome, StorageError, audit, change, failover, layer_copy, nodes, parts, requests,
+    row_versions, transaction, upgrade,
+};
 use crate::tables::{Schema, newest_level};
 
 /// What an operation needs to know about its entry, and where it records what it did.
@@ -41,11 +44,18 @@ impl Context<'_> {
 
     /// The entry can't be what a leader of this protocol writes.
     pub(crate) fn damaged(&self, reason: impl Into<String>) -> StorageError {
-        StorageError::Damaged { index: self.index, reason: reason.into() }
+        StorageError::Damaged {
+            index: self.index,
+            reason: reason.into(),
+        }
     }
 
     pub(crate) fn diverged(&self, reason: impl Into<String>) -> StorageError {
-        StorageError::Diverged { index: self.index, at: self.index.saturating_sub(1), reason: reason.into() }
+        StorageError::Diverged {
+            index: self.index,
+            at: self.index.saturating_sub(1),
+            reason: reason.into(),
+        }
     }
 
     pub(crate) fn refused(&self, outcome: ApplyOutcome, message: impl Into<String>) -> ApplyResult {
@@ -61,7 +71,12 @@ pub(crate) fn decode(index: u64, bytes: bytes::Bytes) -> Result<pb::LogEntry, St
     })?;
     let unknown = entry.op.is_none() || entry.format != 1;
     if entry.required_level > newest_level() || unknown {
-        return Err(StorageError::newer(index, entry.required_level.max(newest_level() + u32::from(unknown))));
+        return Err(StorageError::newer(
+            index,
+            entry
+                .required_level
+                .max(newest_level() + u32::from(unknown)),
+        ));
     }
     Ok(entry)
 }
@@ -91,7 +106,10 @@ pub(crate) struct Effect {
 
 impl From<ApplyResult> for Effect {
     fn from(result: ApplyResult) -> Self {
-        Self { result, hashes: Vec::new() }
+        Self {
+            result,
+            hashes: Vec::new(),
+        }
     }
 }
 
@@ -114,7 +132,14 @@ pub(crate) fn apply_entry(
     }
     let before = meta.clone();
     let effect = savepoint(connection, || {
-        let mut context = Context { connection, term, index, entry, meta, changes: Changes::default() };
+        let mut context = Context {
+            connection,
+            term,
+            index,
+            entry,
+            meta,
+            changes: Changes::default(),
+        };
         let result = operate(&mut context)?;
         if result.outcome != ApplyOutcome::Ok {
             return Ok((false, result.into()));
@@ -130,9 +155,18 @@ pub(crate) fn apply_entry(
             failover::follow_configuration(&mut context)?;
         }
         if context.meta.failover_index != before.failover_index {
-            context.changes.hashes.extend(hash::renew_failover(connection)?);
+            context
+                .changes
+                .hashes
+                .extend(hash::renew_failover(connection)?);
         }
-        Ok::<_, StorageError>((true, Effect { result, hashes: context.changes.hashes }))
+        Ok::<_, StorageError>((
+            true,
+            Effect {
+                result,
+                hashes: context.changes.hashes,
+            },
+        ))
     });
     if !matches!(&effect, Ok(Effect { result, .. }) if result.outcome == ApplyOutcome::Ok) {
         *meta = before;
@@ -143,8 +177,15 @@ pub(crate) fn apply_entry(
 }
 
 /// An entry that fits nobody's rows: the tables of the leader that wrote it differed from those of the majority.
-pub(crate) fn refuse(connection: &Connection, index: u64, entry: &pb::LogEntry, reason: &str) -> Result<Effect, StorageError> {
-    let message = format!("no effect: the tables of the leader that computed this change differed from those of the majority: {reason}");
+pub(crate) fn refuse(
+    connection: &Connection,
+    index: u64,
+    entry: &pb::LogEntry,
+    reason: &str,
+) -> Result<Effect, StorageError> {
+    let message = format!(
+        "no effect: the tables of the leader that computed this change differed from those of the majority: {reason}"
+    );
     let result = ApplyResult::refused(index, ApplyOutcome::Refused, message);
     requests::remember(connection, entry, &result)?;
     Ok(result.into())
@@ -155,7 +196,10 @@ fn fits(meta: &Meta, entry: &pb::LogEntry) -> bool {
     match entry.base_index {
         None => true,
         Some(base) if entry.batch_position == 0 => meta.last_data_index == base,
-        Some(_) => meta.last_batch == entry.batch && meta.last_batch_position.checked_add(1) == Some(entry.batch_position),
+        Some(_) => {
+            meta.last_batch == entry.batch
+                && meta.last_batch_position.checked_add(1) == Some(entry.batch_position)
+        }
     }
 }
 

@@ -26,7 +26,10 @@ pub(crate) fn layer_to_proto(layer: Layer) -> pb::Layer {
     }
 }
 
-pub(crate) fn apply(context: &mut Context<'_>, op: &pb::Change) -> Result<ApplyResult, StorageError> {
+pub(crate) fn apply(
+    context: &mut Context<'_>,
+    op: &pb::Change,
+) -> Result<ApplyResult, StorageError> {
     for change in &op.tables {
         let layer = layer_of(change.layer());
         if layer == Layer::Runtime {
@@ -34,8 +37,18 @@ pub(crate) fn apply(context: &mut Context<'_>, op: &pb::Change) -> Result<ApplyR
         }
         apply_table(context, layer, change)?;
     }
-    let memory_modules = context.changes.modules(Layer::Memory).into_iter().map(String::from).collect();
-    Ok(ApplyResult { affected: op.affected, last_insert_id: op.last_insert_id, memory_modules, ..ApplyResult::ok(context.index) })
+    let memory_modules = context
+        .changes
+        .modules(Layer::Memory)
+        .into_iter()
+        .map(String::from)
+        .collect();
+    Ok(ApplyResult {
+        affected: op.affected,
+        last_insert_id: op.last_insert_id,
+        memory_modules,
+        ..ApplyResult::ok(context.index)
+    })
 }
 
 /// The key of an old or new row that has all columns of its table; `None` = there is no such row.
@@ -44,12 +57,23 @@ pub(crate) fn key_of(table: &TableDescription, values: &[pb::Value]) -> Option<r
 }
 
 /// The rows of one table in one layer.
-pub(crate) fn apply_table(context: &mut Context<'_>, layer: Layer, change: &pb::TableChange) -> Result<(), StorageError> {
-    let Some(table) = context.schema().table(&change.table).filter(|table| table.name == change.table) else {
+pub(crate) fn apply_table(
+    context: &mut Context<'_>,
+    layer: Layer,
+    change: &pb::TableChange,
+) -> Result<(), StorageError> {
+    let Some(table) = context
+        .schema()
+        .table(&change.table)
+        .filter(|table| table.name == change.table)
+    else {
         return Err(context.damaged(format!("unknown table {}", change.table)));
     };
-    let positions: Option<Vec<usize>> =
-        change.columns.iter().map(|name| table.columns.iter().position(|column| column.name == name)).collect();
+    let positions: Option<Vec<usize>> = change
+        .columns
+        .iter()
+        .map(|name| table.columns.iter().position(|column| column.name == name))
+        .collect();
     let Some(positions) = positions else {
         return Err(context.damaged(format!("unknown column of {}", change.table)));
     };
@@ -57,7 +81,11 @@ pub(crate) fn apply_table(context: &mut Context<'_>, layer: Layer, change: &pb::
         apply_row(context, table, layer, &positions, row)?;
     }
     match change.autoincrement {
-        Some(counter) if table.autoincrement => Ok(set_autoincrement(context.connection, &table.physical(layer), counter)?),
+        Some(counter) if table.autoincrement => Ok(set_autoincrement(
+            context.connection,
+            &table.physical(layer),
+            counter,
+        )?),
         Some(_) => Err(context.damaged(format!("{} has no AUTOINCREMENT", change.table))),
         None => Ok(()),
     }
@@ -73,12 +101,26 @@ fn apply_row(
     let (old, new) = (row::from_proto(&change.old), row::from_proto(&change.new));
     for values in [&old, &new] {
         if !values.is_empty() && values.len() != positions.len() {
-            return Err(context.damaged(format!("a row of {} has {} values for {} columns", table.name, values.len(), positions.len())));
+            return Err(context.damaged(format!(
+                "a row of {} has {} values for {} columns",
+                table.name,
+                values.len(),
+                positions.len()
+            )));
         }
     }
-    let whole = positions.len() == table.columns.len() && positions.iter().enumerate().all(|(n, position)| n == *position);
+    let whole = positions.len() == table.columns.len()
+        && positions
+            .iter()
+            .enumerate()
+            .all(|(n, position)| n == *position);
     if whole {
-        return context.change_row(table, layer, Some(old).filter(|row| !row.is_empty()), Some(new).filter(|row| !row.is_empty()));
+        return context.change_row(
+            table,
+            layer,
+            Some(old).filter(|row| !row.is_empty()),
+            Some(new).filter(|row| !row.is_empty()),
+        );
     }
     if old.is_empty() {
         return insert_with_defaults(context, table, layer, positions, &new);
@@ -86,7 +128,10 @@ fn apply_row(
     let present = present_row(context, table, layer, positions, &old)?;
     let replaced = Some(new).filter(|row| !row.is_empty()).map(|values| {
         let mut row = present.clone();
-        positions.iter().zip(values).for_each(|(position, value)| row[*position] = value);
+        positions
+            .iter()
+            .zip(values)
+            .for_each(|(position, value)| row[*position] = value);
         row
     });
     context.change_row(table, layer, Some(present), replaced)
@@ -102,10 +147,22 @@ fn present_row(
 ) -> Result<row::Row, StorageError> {
     let key = named_key(context, table, positions, old)?;
     let present = row::fetch(context.connection, table, layer, &key)?;
-    let fits = |row: &row::Row| row::same(&positions.iter().map(|position| row[*position].clone()).collect::<Vec<_>>(), old);
-    present
-        .filter(fits)
-        .ok_or_else(|| context.diverged(format!("row {} of {} is not as expected", row::key_text(&key), table.physical(layer))))
+    let fits = |row: &row::Row| {
+        row::same(
+            &positions
+                .iter()
+                .map(|position| row[*position].clone())
+                .collect::<Vec<_>>(),
+            old,
+        )
+    };
+    present.filter(fits).ok_or_else(|| {
+        context.diverged(format!(
+            "row {} of {} is not as expected",
+            row::key_text(&key),
+            table.physical(layer)
+        ))
+    })
 }
 
 fn named_key(
@@ -114,7 +171,12 @@ fn named_key(
     positions: &[usize],
     values: &[crate::command::Value],
 ) -> Result<row::Row, StorageError> {
-    let value = |column: &usize| positions.iter().position(|position| position == column).map(|n| values[n].clone());
+    let value = |column: &usize| {
+        positions
+            .iter()
+            .position(|position| position == column)
+            .map(|n| values[n].clone())
+    };
     table
         .key_positions()
         .iter()
@@ -133,12 +195,26 @@ fn insert_with_defaults(
 ) -> Result<(), StorageError> {
     let key = named_key(context, table, positions, values)?;
     if row::fetch(context.connection, table, layer, &key)?.is_some() {
-        return Err(context.diverged(format!("row {} of {} exists already", row::key_text(&key), table.physical(layer))));
+        return Err(context.diverged(format!(
+            "row {} of {} exists already",
+            row::key_text(&key),
+            table.physical(layer)
+        )));
     }
-    let names: Vec<&str> = positions.iter().map(|position| table.columns[*position].name).collect();
+    let names: Vec<&str> = positions
+        .iter()
+        .map(|position| table.columns[*position].name)
+        .collect();
     let marks = vec!["?"; names.len()].join(", ");
-    let sql = format!("INSERT INTO {} ({}) VALUES ({marks})", table.physical(layer), names.join(", "));
-    context.connection.prepare_cached(&sql)?.execute(rusqlite::params_from_iter(values))?;
+    let sql = format!(
+        "INSERT INTO {} ({}) VALUES ({marks})",
+        table.physical(layer),
+        names.join(", ")
+    );
+    context
+        .connection
+        .prepare_cached(&sql)?
+        .execute(rusqlite::params_from_iter(values))?;
     let row = row::fetch(context.connection, table, layer, &key)?;
     context.account(table, layer, None, row)
 }

@@ -45,19 +45,36 @@ pub(crate) struct Revision {
 impl Changes {
     /// Modules of which rows of `layer` changed.
     pub(crate) fn modules(&self, layer: Layer) -> BTreeSet<&'static str> {
-        self.tally.keys().filter(|(changed, module, _)| *changed == layer && !module.is_empty()).map(|(_, module, _)| *module).collect()
+        self.tally
+            .keys()
+            .filter(|(changed, module, _)| *changed == layer && !module.is_empty())
+            .map(|(_, module, _)| *module)
+            .collect()
     }
 
     /// Difference in the number of rows.
     pub(crate) fn rows(&self, layer: Layer, module: &'static str, table: &'static str) -> i64 {
-        self.tally.get(&(layer, module, table)).map_or(0, |(rows, _)| *rows)
+        self.tally
+            .get(&(layer, module, table))
+            .map_or(0, |(rows, _)| *rows)
     }
 
-    fn add(&mut self, layer: Layer, module: &'static str, table: &'static TableDescription, row: &[crate::command::Value], sign: i64) {
+    fn add(
+        &mut self,
+        layer: Layer,
+        module: &'static str,
+        table: &'static TableDescription,
+        row: &[crate::command::Value],
+        sign: i64,
+    ) {
         let (rows, sum) = self.tally.entry((layer, module, table.name)).or_default();
         *rows += sign;
         let hash = hash::row_hash(table.name, row);
-        *sum = if sign > 0 { sum.wrapping_add(hash) } else { sum.wrapping_sub(hash) };
+        *sum = if sign > 0 {
+            sum.wrapping_add(hash)
+        } else {
+            sum.wrapping_sub(hash)
+        };
     }
 }
 
@@ -100,8 +117,13 @@ impl Context<'_> {
             (None, None) => 1,
         };
         if written != 1 {
-            let key = old_key.unwrap_or_else(|| new.map(|row| row::key_of(table, &row)).unwrap_or_default());
-            return Err(self.diverged(format!("{written} rows of {} have the key {}", table.physical(layer), row::key_text(&key))));
+            let key = old_key
+                .unwrap_or_else(|| new.map(|row| row::key_of(table, &row)).unwrap_or_default());
+            return Err(self.diverged(format!(
+                "{written} rows of {} have the key {}",
+                table.physical(layer),
+                row::key_text(&key)
+            )));
         }
         self.account(table, layer, old, new)
     }
@@ -127,7 +149,11 @@ impl Context<'_> {
             (Some(_), None) => "exists already",
             (Some(_), Some(_)) => "has other values",
         };
-        Err(self.diverged(format!("row {} of {} {what}", row::key_text(key), table.physical(layer))))
+        Err(self.diverged(format!(
+            "row {} of {} {what}",
+            row::key_text(key),
+            table.physical(layer)
+        )))
     }
 
     /// Books a change of a row that has been written.
@@ -140,7 +166,13 @@ impl Context<'_> {
     ) -> Result<(), StorageError> {
         for (row, sign) in [(&old, -1), (&new, 1)] {
             if let Some(row) = row {
-                self.changes.add(layer, hash::scope_of(self.schema(), table, row), table, row, sign);
+                self.changes.add(
+                    layer,
+                    hash::scope_of(self.schema(), table, row),
+                    table,
+                    row,
+                    sign,
+                );
                 let key = row::encode(&row::key_of(table, row));
                 self.mark_dirty(table, layer, &key)?;
                 if layer == Layer::Memory {
@@ -149,15 +181,28 @@ impl Context<'_> {
             }
         }
         if layer == Layer::Runtime
-            && let Some(key) = new.as_ref().or(old.as_ref()).map(|row| row::key_of(table, row))
+            && let Some(key) = new
+                .as_ref()
+                .or(old.as_ref())
+                .map(|row| row::key_of(table, row))
         {
-            self.changes.runtime.push(RuntimeChange { table, key, old, new });
+            self.changes.runtime.push(RuntimeChange {
+                table,
+                key,
+                old,
+                new,
+            });
         }
         Ok(())
     }
 
     /// Two layers may differ in this key from now on; who changed MEMORY last is kept for other editors.
-    fn mark_dirty(&self, table: &TableDescription, layer: Layer, key: &[u8]) -> Result<(), StorageError> {
+    fn mark_dirty(
+        &self,
+        table: &TableDescription,
+        layer: Layer,
+        key: &[u8],
+    ) -> Result<(), StorageError> {
         let pairs: &[&str] = match layer {
             Layer::Memory => &["mr", "md"],
             Layer::Runtime => &["mr"],
@@ -172,8 +217,9 @@ impl Context<'_> {
         } else {
             "NOTHING"
         };
-        let mut statement =
-            self.connection.prepare_cached(&format!("INSERT INTO dirty VALUES (?1, ?2, ?3, ?4, ?5, ?6) ON CONFLICT DO {on_conflict}"))?;
+        let mut statement = self.connection.prepare_cached(&format!(
+            "INSERT INTO dirty VALUES (?1, ?2, ?3, ?4, ?5, ?6) ON CONFLICT DO {on_conflict}"
+        ))?;
         for pair in pairs {
             statement.execute((pair, table.name, key, signed(index), &author, signed(node)))?;
         }
@@ -207,8 +253,13 @@ impl Context<'_> {
             let mut value = hash::read(self.connection, *layer, module, name)?;
             value.rows += rows;
             value.hash = value.hash.wrapping_add(*sum);
-            if let Some(table) = self.schema().table(name).filter(|table| table.autoincrement) {
-                value.autoincrement = schema::autoincrement(self.connection, &table.physical(*layer))?;
+            if let Some(table) = self
+                .schema()
+                .table(name)
+                .filter(|table| table.autoincrement)
+            {
+                value.autoincrement =
+                    schema::autoincrement(self.connection, &table.physical(*layer))?;
             }
             let key = hash::key(*layer, module, name);
             hash::write(self.connection, &key, value)?;
@@ -222,14 +273,25 @@ impl Context<'_> {
         match layer {
             Layer::Memory => {
                 let sql = "UPDATE module_state SET memory_index = ?2, memory_author = ?3, memory_node = ?4 WHERE module = ?1";
-                self.connection.prepare_cached(sql)?.execute((module, index, self.author(), signed(self.entry.origin_node)))?;
+                self.connection.prepare_cached(sql)?.execute((
+                    module,
+                    index,
+                    self.author(),
+                    signed(self.entry.origin_node),
+                ))?;
             }
             Layer::Runtime => {
                 let sql = "UPDATE module_state SET runtime_revision = ?2, runtime_index = ?3 WHERE module = ?1";
-                self.connection.prepare_cached(sql)?.execute((module, signed(self.meta.runtime_revision), index))?;
+                self.connection.prepare_cached(sql)?.execute((
+                    module,
+                    signed(self.meta.runtime_revision),
+                    index,
+                ))?;
             }
             Layer::Disk => {
-                self.connection.prepare_cached("UPDATE module_state SET disk_index = ?2 WHERE module = ?1")?.execute((module, index))?;
+                self.connection
+                    .prepare_cached("UPDATE module_state SET disk_index = ?2 WHERE module = ?1")?
+                    .execute((module, index))?;
             }
         }
         Ok(())
@@ -238,7 +300,11 @@ impl Context<'_> {
     /// The changes of RUNTIME in this entry are the next revision. `before` is the runtime layer before them.
     pub(crate) fn new_revision(&mut self, before: (i64, u128), modules: String) -> u64 {
         self.meta.runtime_revision += 1;
-        self.changes.revision = Some(Revision { before, modules, result: String::new() });
+        self.changes.revision = Some(Revision {
+            before,
+            modules,
+            result: String::new(),
+        });
         self.meta.runtime_revision
     }
 

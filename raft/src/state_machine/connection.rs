@@ -24,13 +24,22 @@ pub(crate) fn open(path: &Path) -> rusqlite::Result<Connection> {
 
 /// A private copy of the file as it is now, in the in-memory database `name`. Whoever writes to the file goes on meanwhile.
 pub(crate) fn copy_to_memory(path: &Path, name: &str) -> Result<Connection, StorageError> {
-    let source = Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX)?;
+    let source = Connection::open_with_flags(
+        path,
+        OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX,
+    )?;
     let mut copy = Connection::open(name)?;
-    copy.query_row(&format!("PRAGMA max_page_count = {MAX_COPIED_PAGES}"), [], |_| Ok(()))?;
+    copy.query_row(
+        &format!("PRAGMA max_page_count = {MAX_COPIED_PAGES}"),
+        [],
+        |_| Ok(()),
+    )?;
     // All pages at once; rusqlite refuses the -1 of SQLite's manual.
     let step = Backup::new(&source, &mut copy)?.step(i32::MAX)?;
     if step != StepResult::Done {
-        return Err(StorageError::Refused(format!("copying state.db ended with {step:?}")));
+        return Err(StorageError::Refused(format!(
+            "copying state.db ended with {step:?}"
+        )));
     }
     Ok(configured(copy)?)
 }
@@ -44,7 +53,10 @@ fn configured(connection: Connection) -> rusqlite::Result<Connection> {
 }
 
 /// Runs `work` in a savepoint of an open transaction: kept when it returns `Ok(true, _)`, undone otherwise.
-pub(crate) fn savepoint<T, E: From<rusqlite::Error>>(connection: &Connection, work: impl FnOnce() -> Result<(bool, T), E>) -> Result<T, E> {
+pub(crate) fn savepoint<T, E: From<rusqlite::Error>>(
+    connection: &Connection,
+    work: impl FnOnce() -> Result<(bool, T), E>,
+) -> Result<T, E> {
     connection.execute_batch("SAVEPOINT entry")?;
     let result = work();
     match &result {

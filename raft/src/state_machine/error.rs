@@ -47,7 +47,9 @@ pub(crate) enum StorageError {
         reason: String,
     },
     /// The rows in `state.db` are not those that were applied: somebody else, or the disk, has changed them.
-    #[error("state.db at index {index}: the rows do not have the hashes stored with them: {differences}")]
+    #[error(
+        "state.db at index {index}: the rows do not have the hashes stored with them: {differences}"
+    )]
     Altered {
         /// Applied index of the file.
         index: u64,
@@ -81,8 +83,13 @@ impl StorageError {
     /// an AUTOINCREMENT key has reached its end.
     pub(crate) fn is_broken_file(&self) -> bool {
         use rusqlite::ErrorCode::{CannotOpen, DatabaseCorrupt, NotADatabase, SystemIoFailure};
-        let Self::Sqlite(error) = self else { return false };
-        matches!(error.sqlite_error_code(), Some(SystemIoFailure | DatabaseCorrupt | NotADatabase | CannotOpen))
+        let Self::Sqlite(error) = self else {
+            return false;
+        };
+        matches!(
+            error.sqlite_error_code(),
+            Some(SystemIoFailure | DatabaseCorrupt | NotADatabase | CannotOpen)
+        )
     }
 
     /// Whether SQLite was interrupted because the time was over.
@@ -92,11 +99,18 @@ impl StorageError {
 
     /// An entry that does not decode is one of a newer build, as far as this one can tell.
     pub(crate) fn newer(index: u64, needed: u32) -> Self {
-        Self::FeatureLevel { index, needed, known: newest_level() }
+        Self::FeatureLevel {
+            index,
+            needed,
+            known: newest_level(),
+        }
     }
 
     /// Whether the process has to exit with 78 because it can't understand the log.
     pub(crate) fn is_undecodable(&self) -> bool {
-        matches!(self, Self::FeatureLevel { .. } | Self::Damaged { .. } | Self::NewerState { .. })
+        matches!(
+            self,
+            Self::FeatureLevel { .. } | Self::Damaged { .. } | Self::NewerState { .. }
+        )
     }
 }

@@ -25,35 +25,45 @@ pub(crate) fn record(context: &mut Context<'_>, revision: &Revision) -> Result<(
     let (rows_after, hash_after) = hash::runtime_summary(context.connection)?;
     let entry = context.entry;
     let sql = "INSERT INTO config_history VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15, ?16, ?17)";
-    context.connection.prepare_cached(sql)?.execute(rusqlite::params![
-        signed(context.meta.runtime_revision),
-        signed(context.term),
-        signed(context.index),
-        signed(entry.proposed_at_ms),
-        signed(entry.origin_node),
-        entry.actor,
-        entry.client_addr,
-        channel_name(entry.channel()),
-        entry.statement,
-        revision.modules,
-        revision.before.0,
-        rows_after,
-        revision.before.1.to_be_bytes(),
-        hash_after.to_be_bytes(),
-        entry.reason,
-        revision.result,
-        bytes,
-    ])?;
+    context
+        .connection
+        .prepare_cached(sql)?
+        .execute(rusqlite::params![
+            signed(context.meta.runtime_revision),
+            signed(context.term),
+            signed(context.index),
+            signed(entry.proposed_at_ms),
+            signed(entry.origin_node),
+            entry.actor,
+            entry.client_addr,
+            channel_name(entry.channel()),
+            entry.statement,
+            revision.modules,
+            revision.before.0,
+            rows_after,
+            revision.before.1.to_be_bytes(),
+            hash_after.to_be_bytes(),
+            entry.reason,
+            revision.result,
+            bytes,
+        ])?;
     prune(context)
 }
 
-fn record_change(context: &Context<'_>, position: usize, change: &RuntimeChange) -> Result<i64, StorageError> {
+fn record_change(
+    context: &Context<'_>,
+    position: usize,
+    change: &RuntimeChange,
+) -> Result<i64, StorageError> {
     let op = match (&change.old, &change.new) {
         (None, _) => "+",
         (Some(_), None) => "-",
         (Some(_), Some(_)) => "~",
     };
-    let (old, new) = (change.old.as_deref().map(row::encode), change.new.as_deref().map(row::encode));
+    let (old, new) = (
+        change.old.as_deref().map(row::encode),
+        change.new.as_deref().map(row::encode),
+    );
     let size = old.as_ref().map_or(0, Vec::len) + new.as_ref().map_or(0, Vec::len);
     let sql = "INSERT INTO config_changes VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7)";
     let sequence = i64::try_from(position + 1).unwrap_or(i64::MAX);
@@ -87,12 +97,20 @@ fn prune(context: &Context<'_>) -> Result<(), StorageError> {
     }
     let sql = "SELECT max(revision) FROM (SELECT revision, sum(bytes) OVER (ORDER BY revision DESC) AS size FROM config_history) \
                WHERE revision <= ?1 OR size > ?2";
-    let last: Option<i64> =
-        context.connection.prepare_cached(sql)?.query_row((signed(newest.saturating_sub(KEPT_REVISIONS)), KEPT_BYTES), |row| row.get(0))?;
+    let last: Option<i64> = context.connection.prepare_cached(sql)?.query_row(
+        (signed(newest.saturating_sub(KEPT_REVISIONS)), KEPT_BYTES),
+        |row| row.get(0),
+    )?;
     if let Some(last) = last.filter(|last| *last > 0) {
         let last = last.min(signed(newest) - 1);
-        context.connection.prepare_cached("DELETE FROM config_changes WHERE revision <= ?1")?.execute([last])?;
-        context.connection.prepare_cached("DELETE FROM config_history WHERE revision <= ?1")?.execute([last])?;
+        context
+            .connection
+            .prepare_cached("DELETE FROM config_changes WHERE revision <= ?1")?
+            .execute([last])?;
+        context
+            .connection
+            .prepare_cached("DELETE FROM config_history WHERE revision <= ?1")?
+            .execute([last])?;
     }
     Ok(())
 }

@@ -33,7 +33,10 @@ pub(super) struct CopyReport {
     pub(super) warnings: Vec<String>,
 }
 
-pub(crate) fn apply(context: &mut Context<'_>, op: &pb::LayerCopy) -> Result<ApplyResult, StorageError> {
+pub(crate) fn apply(
+    context: &mut Context<'_>,
+    op: &pb::LayerCopy,
+) -> Result<ApplyResult, StorageError> {
     let mut report = CopyReport::default();
     match copy(context, op, &mut report)? {
         Some(refusal) => Ok(refusal),
@@ -42,7 +45,11 @@ pub(crate) fn apply(context: &mut Context<'_>, op: &pb::LayerCopy) -> Result<App
 }
 
 /// Copies the rows and adds them to `report`, or returns the refusal.
-pub(super) fn copy(context: &mut Context<'_>, op: &pb::LayerCopy, report: &mut CopyReport) -> Result<Option<ApplyResult>, StorageError> {
+pub(super) fn copy(
+    context: &mut Context<'_>,
+    op: &pb::LayerCopy,
+    report: &mut CopyReport,
+) -> Result<Option<ApplyResult>, StorageError> {
     let (from, to) = (layer_of(op.from()), layer_of(op.to()));
     let Some(pair) = pair(from, to) else {
         return Err(context.damaged(format!("no copy from {from:?} to {to:?}")));
@@ -65,7 +72,9 @@ pub(super) fn copy(context: &mut Context<'_>, op: &pb::LayerCopy, report: &mut C
             let Some(table) = context.schema().table(name) else {
                 return Err(context.damaged(format!("unknown table {name}")));
             };
-            if let Some(refusal) = copy_table(context, op, module, table, (from, to, pair), *seen, report)? {
+            if let Some(refusal) =
+                copy_table(context, op, module, table, (from, to, pair), *seen, report)?
+            {
                 return Ok(Some(refusal));
             }
         }
@@ -82,25 +91,48 @@ fn pair(from: Layer, to: Layer) -> Option<&'static str> {
 }
 
 /// The result of the entry. What it changed in RUNTIME becomes the next revision.
-pub(super) fn finish(context: &mut Context<'_>, to: Layer, report: CopyReport) -> Result<ApplyResult, StorageError> {
+pub(super) fn finish(
+    context: &mut Context<'_>,
+    to: Layer,
+    report: CopyReport,
+) -> Result<ApplyResult, StorageError> {
     let rows = rows_text(&report.changed);
-    let mut result = ApplyResult { warnings: report.warnings, ..ApplyResult::ok(context.index) };
+    let mut result = ApplyResult {
+        warnings: report.warnings,
+        ..ApplyResult::ok(context.index)
+    };
     result.message = if to == Layer::Runtime && !report.changed.is_empty() {
         // Earlier levels name all modules of the LOAD, changed or not.
         let only_changed = context.meta.schema_version >= transaction::LEVEL;
-        let names = if only_changed { context.changes.modules(Layer::Runtime).into_iter().collect() } else { report.modules };
+        let names = if only_changed {
+            context
+                .changes
+                .modules(Layer::Runtime)
+                .into_iter()
+                .collect()
+        } else {
+            report.modules
+        };
         // The hashes of this entry are not written yet.
         let before = hash::runtime_summary(context.connection)?;
         let revision = context.new_revision(before, names.join(","));
         result.revision = Some(revision);
         format!("revision {revision}, {rows}")
     } else if to == Layer::Runtime {
-        format!("revision {} unchanged, {rows}", context.meta.runtime_revision)
+        format!(
+            "revision {} unchanged, {rows}",
+            context.meta.runtime_revision
+        )
     } else {
         rows
     };
     context.describe_revision(&result.message);
-    result.memory_modules = context.changes.modules(Layer::Memory).into_iter().map(String::from).collect();
+    result.memory_modules = context
+        .changes
+        .modules(Layer::Memory)
+        .into_iter()
+        .map(String::from)
+        .collect();
     Ok(result)
 }
 
@@ -108,8 +140,15 @@ pub(super) fn rows_text(changed: &[(&str, usize)]) -> String {
     if changed.is_empty() {
         return "0 rows changed".into();
     }
-    let parts: Vec<String> =
-        changed.iter().map(|(table, rows)| format!("{rows} row{} changed in {table}", if *rows == 1 { "" } else { "s" })).collect();
+    let parts: Vec<String> = changed
+        .iter()
+        .map(|(table, rows)| {
+            format!(
+                "{rows} row{} changed in {table}",
+                if *rows == 1 { "" } else { "s" }
+            )
+        })
+        .collect();
     parts.join(", ")
 }
 
@@ -125,7 +164,10 @@ fn check_revision(
     let (what, current) = match modules {
         [(module, _)] => {
             let sql = "SELECT runtime_revision FROM module_state WHERE module = ?1";
-            let current: i64 = context.connection.prepare_cached(sql)?.query_row([module.name], |row| row.get(0))?;
+            let current: i64 = context
+                .connection
+                .prepare_cached(sql)?
+                .query_row([module.name], |row| row.get(0))?;
             (format!("module {}", module.key()), unsigned(current))
         }
         _ => ("configuration".into(), context.meta.runtime_revision),
@@ -133,19 +175,37 @@ fn check_revision(
     if current == expected {
         return Ok(None);
     }
-    Ok(Some(context.refused(ApplyOutcome::RevisionConflict, revision_conflict(context.connection, &what, current, expected)?)))
+    Ok(Some(context.refused(
+        ApplyOutcome::RevisionConflict,
+        revision_conflict(context.connection, &what, current, expected)?,
+    )))
 }
 
 /// What the loser of a compare-and-set is told.
-pub(crate) fn revision_conflict(connection: &Connection, what: &str, current: u64, expected: u64) -> rusqlite::Result<String> {
+pub(crate) fn revision_conflict(
+    connection: &Connection,
+    what: &str,
+    current: u64,
+    expected: u64,
+) -> rusqlite::Result<String> {
     let sql = "SELECT actor, client_addr, node FROM config_history WHERE revision = ?1";
-    let by: Option<(String, String, i64)> =
-        connection.prepare_cached(sql)?.query_row([signed(current)], |row| Ok((row.get(0)?, row.get(1)?, row.get(2)?))).optional()?;
+    let by: Option<(String, String, i64)> = connection
+        .prepare_cached(sql)?
+        .query_row([signed(current)], |row| {
+            Ok((row.get(0)?, row.get(1)?, row.get(2)?))
+        })
+        .optional()?;
     let by = by.map_or(String::new(), |(actor, address, node)| {
-        let at = if address.is_empty() { String::new() } else { format!("@{address}") };
+        let at = if address.is_empty() {
+            String::new()
+        } else {
+            format!("@{address}")
+        };
         format!(", changed by {actor}{at} on node {node}")
     });
-    Ok(format!("revision conflict: {what} is at {current}, expected {expected}{by}"))
+    Ok(format!(
+        "revision conflict: {what} is at {current}, expected {expected}{by}"
+    ))
 }
 
 fn copy_table(
@@ -187,7 +247,10 @@ fn copy_table(
     write(context, table, (to, pair), &differing)?;
     let rows_after = rows_stored + context.changes.rows(to, module.name, table.name);
     if to == Layer::Runtime && !op.allow_empty && rows_before > 0 && rows_after == 0 {
-        let message = format!("LOAD {} TO RUNTIME would remove all {rows_before} rows of {}; {ADD_FORCE}", module.name, table.name);
+        let message = format!(
+            "LOAD {} TO RUNTIME would remove all {rows_before} rows of {}; {ADD_FORCE}",
+            module.name, table.name
+        );
         return Ok(Some(context.refused(ApplyOutcome::Refused, message)));
     }
     if !differing.is_empty() {
@@ -227,8 +290,14 @@ fn write(
 }
 
 fn same_unique_keys(table: &TableDescription, left: &[Value], right: &[Value]) -> bool {
-    let columns = table.unique.iter().flat_map(|columns| columns.iter()).filter_map(|column| table.position(column));
-    columns.into_iter().all(|position| left[position] == right[position])
+    let columns = table
+        .unique
+        .iter()
+        .flat_map(|columns| columns.iter())
+        .filter_map(|column| table.position(column));
+    columns
+        .into_iter()
+        .all(|position| left[position] == right[position])
 }
 
 fn candidates(
@@ -241,7 +310,12 @@ fn candidates(
     let mut statement = context.connection.prepare_cached(sql)?;
     let rows = statement.query_map((pair, table.name), |row| {
         let (index, author, node): (i64, String, i64) = (row.get(1)?, row.get(2)?, row.get(3)?);
-        Ok((row.get::<_, Vec<u8>>(0)?, unsigned(index), author, unsigned(node)))
+        Ok((
+            row.get::<_, Vec<u8>>(0)?,
+            unsigned(index),
+            author,
+            unsigned(node),
+        ))
     })?;
     let mut found = Vec::new();
     for row in rows {
@@ -249,17 +323,34 @@ fn candidates(
         let Some(key) = row::decode(&pk) else {
             return Err(context.damaged(format!("unreadable key in dirty for {}", table.name)));
         };
-        let mine = key.first().and_then(|first| context.schema().module_of(table, first)).is_some_and(|owner| owner.name == module.name);
+        let mine = key
+            .first()
+            .and_then(|first| context.schema().module_of(table, first))
+            .is_some_and(|owner| owner.name == module.name);
         if mine {
-            found.push(ChangedKey { key, pk, memory_index, memory_author, memory_node });
+            found.push(ChangedKey {
+                key,
+                pk,
+                memory_index,
+                memory_author,
+                memory_node,
+            });
         }
     }
     Ok(found)
 }
 
-fn clean(context: &Context<'_>, pair: &str, table: &TableDescription, candidate: &ChangedKey) -> Result<(), StorageError> {
+fn clean(
+    context: &Context<'_>,
+    pair: &str,
+    table: &TableDescription,
+    candidate: &ChangedKey,
+) -> Result<(), StorageError> {
     let sql = r#"DELETE FROM dirty WHERE pair = ?1 AND "table" = ?2 AND pk = ?3"#;
-    context.connection.prepare_cached(sql)?.execute((pair, table.name, &candidate.pk))?;
+    context
+        .connection
+        .prepare_cached(sql)?
+        .execute((pair, table.name, &candidate.pk))?;
     Ok(())
 }
 
@@ -278,11 +369,18 @@ fn check_editors(
     let unseen: Vec<&ChangedKey> = differing
         .iter()
         .map(|(candidate, ..)| candidate)
-        .filter(|candidate| candidate.memory_index > seen && candidate.memory_index != context.index)
+        .filter(|candidate| {
+            candidate.memory_index > seen && candidate.memory_index != context.index
+        })
         .collect();
     let first = unseen.first()?;
     let changed_by = |candidate: &ChangedKey| {
-        let ChangedKey { memory_author, memory_node, memory_index, .. } = candidate;
+        let ChangedKey {
+            memory_author,
+            memory_node,
+            memory_index,
+            ..
+        } = candidate;
         format!(
             "was changed by {memory_author} on node {memory_node} at index {memory_index}, after index {seen} which this connection has seen"
         )
@@ -290,16 +388,28 @@ fn check_editors(
     match mode {
         pb::EditConflicts::Off => None,
         pb::EditConflicts::Error => {
-            let message =
-                format!("{name} {}; read the table again, or SAVE {name} FROM RUNTIME, and retry", changed_by(first), name = module.name);
+            let message = format!(
+                "{name} {}; read the table again, or SAVE {name} FROM RUNTIME, and retry",
+                changed_by(first),
+                name = module.name
+            );
             Some(context.refused(ApplyOutcome::Conflict, message))
         }
         pb::EditConflicts::Warn => {
             for candidate in unseen.iter().take(NAMED_ROWS) {
-                report.warnings.push(format!("row {} of {} {}", row::key_text(&candidate.key), table.name, changed_by(candidate)));
+                report.warnings.push(format!(
+                    "row {} of {} {}",
+                    row::key_text(&candidate.key),
+                    table.name,
+                    changed_by(candidate)
+                ));
             }
             if unseen.len() > NAMED_ROWS {
-                report.warnings.push(format!("{} more rows of {} were changed by others", unseen.len() - NAMED_ROWS, table.name));
+                report.warnings.push(format!(
+                    "{} more rows of {} were changed by others",
+                    unseen.len() - NAMED_ROWS,
+                    table.name
+                ));
             }
             None
         }

@@ -141,7 +141,10 @@ enum Halt {
 
 impl fmt::Debug for StateMachine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("StateMachine").field("path", &self.path).field("applied", &self.watch.borrow()).finish_non_exhaustive()
+        f.debug_struct("StateMachine")
+            .field("path", &self.path)
+            .field("applied", &self.watch.borrow())
+            .finish_non_exhaustive()
     }
 }
 
@@ -154,7 +157,10 @@ impl StateMachine {
         let tables = hash::verified(&connection, meta.last_index)?;
         let machine = Self {
             path: path.to_path_buf(),
-            writer: Mutex::new(Writer { connection, halt: Halt::Running }),
+            writer: Mutex::new(Writer {
+                connection,
+                halt: Halt::Running,
+            }),
             applied: Mutex::new(AppliedState::default()),
             roots: Mutex::new(Roots::new(meta.last_index, tables)),
             watch: watch::Sender::new(Applied::default()),
@@ -185,11 +191,19 @@ impl StateMachine {
 
     /// As [`Self::apply`]. The voters have decided that this node's rows are right although entry `judged` contradicts them: it is
     /// applied if it fits, else it has no effect, which is so on every node of the majority.
-    pub(crate) fn apply_judged(&self, batch: Vec<ApplyEntry>, judged: u64) -> Result<Vec<ApplyResult>, StorageError> {
+    pub(crate) fn apply_judged(
+        &self,
+        batch: Vec<ApplyEntry>,
+        judged: u64,
+    ) -> Result<Vec<ApplyResult>, StorageError> {
         self.apply_as(batch, Some(judged))
     }
 
-    fn apply_as(&self, batch: Vec<ApplyEntry>, judged: Option<u64>) -> Result<Vec<ApplyResult>, StorageError> {
+    fn apply_as(
+        &self,
+        batch: Vec<ApplyEntry>,
+        judged: Option<u64>,
+    ) -> Result<Vec<ApplyResult>, StorageError> {
         let mut writer = self.writer.lock();
         match writer.halt {
             Halt::Running => {}
@@ -225,10 +239,21 @@ impl StateMachine {
         let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
         let mut meta = Meta::read(&transaction)?;
         let mut results = Vec::with_capacity(batch.len());
-        for ApplyEntry { term, index, payload } in batch {
+        for ApplyEntry {
+            term,
+            index,
+            payload,
+        } in batch
+        {
             // Entries without data may follow a gap: openraft's own suite does that, and there is nothing in them to lose.
-            if matches!(payload, Payload::Data(_)) && meta.last_index != 0 && index != meta.last_index + 1 {
-                return Err(StorageError::Damaged { index, reason: format!("entry {} was expected", meta.last_index + 1) });
+            if matches!(payload, Payload::Data(_))
+                && meta.last_index != 0
+                && index != meta.last_index + 1
+            {
+                return Err(StorageError::Damaged {
+                    index,
+                    reason: format!("entry {} was expected", meta.last_index + 1),
+                });
             }
             let effect = match payload {
                 Payload::Blank => ApplyResult::ok(index).into(),
@@ -264,12 +289,20 @@ impl StateMachine {
     /// What the next entry of a leader says about its tables.
     pub(crate) fn expect(&self) -> pb::Expect {
         let (index, root) = self.roots.lock().newest();
-        pb::Expect { index, root: Bytes::copy_from_slice(&root.to_be_bytes()) }
+        pb::Expect {
+            index,
+            root: Bytes::copy_from_slice(&root.to_be_bytes()),
+        }
     }
 
     /// The number of rows in all tables and layers. Cheap.
     pub(crate) fn rows(&self) -> u64 {
-        self.roots.lock().tables().values().map(|table| table.rows.unsigned_abs()).sum()
+        self.roots
+            .lock()
+            .tables()
+            .values()
+            .map(|table| table.rows.unsigned_abs())
+            .sum()
     }
 
     /// This node's root at `index`; `None` = not applied yet, or too long ago.
@@ -317,7 +350,13 @@ impl StateMachine {
 
     /// Replaces the whole state by a received snapshot, whose bytes the caller has checked against their SHA-256; blocks.
     /// A refused file leaves everything as it was; an error while copying stops this state machine.
-    pub(crate) fn install_snapshot(&self, file: &Path, term: u64, index: u64, membership: Vec<u8>) -> Result<(), StorageError> {
+    pub(crate) fn install_snapshot(
+        &self,
+        file: &Path,
+        term: u64,
+        index: u64,
+        membership: Vec<u8>,
+    ) -> Result<(), StorageError> {
         let tables = snapshot::verify(file, term, index)?;
         let mut writer = self.writer.lock();
         if writer.halt != Halt::Running {
@@ -375,13 +414,20 @@ impl StateMachine {
     #[cfg(test)]
     pub(crate) fn hashes_hold(&self) -> bool {
         self.on_writer(|connection| {
-            hash::stored(connection).unwrap() == hash::recompute(connection, Schema::of(connection).unwrap()).unwrap()
+            hash::stored(connection).unwrap()
+                == hash::recompute(connection, Schema::of(connection).unwrap()).unwrap()
         })
     }
 
     /// Publishes what another process has applied to the same file.
     pub(crate) fn applied_elsewhere(&self, runtime_index: u64, failover_index: u64) {
-        self.watch.send_modify(|applied| *applied = Applied { runtime_index, failover_index, ..*applied });
+        self.watch.send_modify(|applied| {
+            *applied = Applied {
+                runtime_index,
+                failover_index,
+                ..*applied
+            }
+        });
     }
 
     /// Published after each applied batch and each installed snapshot.
@@ -390,7 +436,11 @@ impl StateMachine {
     }
 
     fn publish(&self, meta: &Meta) {
-        *self.applied.lock() = AppliedState { term: meta.last_term, index: meta.last_index, membership: meta.membership.clone() };
+        *self.applied.lock() = AppliedState {
+            term: meta.last_term,
+            index: meta.last_index,
+            membership: meta.membership.clone(),
+        };
         self.watch.send_replace(Applied {
             index: meta.last_index,
             revision: meta.runtime_revision,
@@ -410,7 +460,9 @@ fn apply_if_it_fits(
     entry: &pb::LogEntry,
 ) -> Result<apply::Effect, StorageError> {
     match apply::apply_entry(connection, meta, term, index, entry) {
-        Err(StorageError::Diverged { reason, .. }) => apply::refuse(connection, index, entry, &reason),
+        Err(StorageError::Diverged { reason, .. }) => {
+            apply::refuse(connection, index, entry, &reason)
+        }
         applied => applied,
     }
 }
@@ -418,20 +470,36 @@ fn apply_if_it_fits(
 /// What the leader's tables were when it computed the entry, and what they were here. An index that is no longer remembered, or was
 /// applied before the last start, cannot be compared; a later entry tells.
 fn compare(roots: &Mutex<Roots>, index: u64, entry: &pb::LogEntry) -> Result<(), StorageError> {
-    let Some(expect) = &entry.expect else { return Ok(()) };
+    let Some(expect) = &entry.expect else {
+        return Ok(());
+    };
     let Ok(leaders) = <[u8; 16]>::try_from(&expect.root[..]).map(u128::from_be_bytes) else {
-        return Err(StorageError::Damaged { index, reason: "the root of the leader's tables is no root".into() });
+        return Err(StorageError::Damaged {
+            index,
+            reason: "the root of the leader's tables is no root".into(),
+        });
     };
     match roots.lock().at(expect.index) {
         Some(own) if own != leaders => {
-            let reason = format!("at index {} the root of its tables was {own:032x}, the leader's {leaders:032x}", expect.index);
-            Err(StorageError::Diverged { index, at: expect.index, reason })
+            let reason = format!(
+                "at index {} the root of its tables was {own:032x}, the leader's {leaders:032x}",
+                expect.index
+            );
+            Err(StorageError::Diverged {
+                index,
+                at: expect.index,
+                reason,
+            })
         }
         _ => Ok(()),
     }
 }
 
 /// What `connection` knows about a request: its result, a refusal if it comes too late, or nothing.
-pub(crate) fn known_result(connection: &Connection, index: u64, id: &RequestId) -> Result<Option<ApplyResult>, StorageError> {
+pub(crate) fn known_result(
+    connection: &Connection,
+    index: u64,
+    id: &RequestId,
+) -> Result<Option<ApplyResult>, StorageError> {
     requests::lookup(connection, index, &id.client, id.seq)
 }

@@ -15,7 +15,9 @@ pub(super) struct Omission {
 #[cfg(debug_assertions)]
 impl Omission {
     pub(super) fn from_environment() -> Self {
-        Self { table: parking_lot::Mutex::new(std::env::var("QUORUMSQL_TEST_OMIT").ok()) }
+        Self {
+            table: parking_lot::Mutex::new(std::env::var("QUORUMSQL_TEST_OMIT").ok()),
+        }
     }
 
     /// From now on.
@@ -26,7 +28,9 @@ impl Omission {
 
     /// The entry without what is to be left out.
     pub(super) fn spare(&self, mut entry: pb::LogEntry) -> pb::LogEntry {
-        if let (Some(table), Some(pb::log_entry::Op::Change(change))) = (&*self.table.lock(), &mut entry.op) {
+        if let (Some(table), Some(pb::log_entry::Op::Change(change))) =
+            (&*self.table.lock(), &mut entry.op)
+        {
             change.tables.retain(|changed| changed.table != *table);
         }
         entry

@@ -42,9 +42,16 @@ pub fn module_layers(connection: &Connection) -> rusqlite::Result<Vec<ModuleLaye
     let mut found = Vec::with_capacity(3 * modules.len());
     for module in modules {
         let sql = "SELECT memory_index, runtime_revision, runtime_index, disk_index FROM main.module_state WHERE module = ?1";
-        let (memory, revision, runtime, disk): (i64, i64, i64, i64) =
-            connection.prepare_cached(sql)?.query_row([module.name], |row| Ok((row.get(0)?, row.get(1)?, row.get(2)?, row.get(3)?)))?;
-        for (layer, revision, index) in [("memory", None, memory), ("runtime", Some(revision), runtime), ("disk", None, disk)] {
+        let (memory, revision, runtime, disk): (i64, i64, i64, i64) = connection
+            .prepare_cached(sql)?
+            .query_row([module.name], |row| {
+                Ok((row.get(0)?, row.get(1)?, row.get(2)?, row.get(3)?))
+            })?;
+        for (layer, revision, index) in [
+            ("memory", None, memory),
+            ("runtime", Some(revision), runtime),
+            ("disk", None, disk),
+        ] {
             found.push(ModuleLayer {
                 module: module.key(),
                 layer: layer.into(),
@@ -57,7 +64,11 @@ pub fn module_layers(connection: &Connection) -> rusqlite::Result<Vec<ModuleLaye
     Ok(found)
 }
 
-fn layer_hash(connection: &Connection, layer: &str, module: &ModuleDescription) -> rusqlite::Result<String> {
+fn layer_hash(
+    connection: &Connection,
+    layer: &str,
+    module: &ModuleDescription,
+) -> rusqlite::Result<String> {
     let sql = r#"SELECT lower(hex(hash)) FROM main.table_hash WHERE layer = ?1 AND module = ?2 AND "table" = ?3"#;
     let mut statement = connection.prepare_cached(sql)?;
     let mut hashes = Vec::with_capacity(module.tables.len());
@@ -71,6 +82,9 @@ fn layer_hash(connection: &Connection, layer: &str, module: &ModuleDescription) 
 /// The applied index and [`module_layers`] of one state.
 pub(crate) fn config_state(connection: &Connection) -> rusqlite::Result<(u64, Vec<ModuleLayer>)> {
     let transaction = connection.unchecked_transaction()?;
-    let applied = transaction.query_row("SELECT last_index FROM raft_meta WHERE id = 1", [], |row| row.get(0))?;
+    let applied =
+        transaction.query_row("SELECT last_index FROM raft_meta WHERE id = 1", [], |row| {
+            row.get(0)
+        })?;
     Ok((unsigned(applied), module_layers(&transaction)?))
 }

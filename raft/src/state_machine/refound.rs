@@ -24,17 +24,40 @@ pub(crate) struct ClusterSeed {
 
 /// Rewrites a file that nobody has open. Configuration, history and failover's roles stay; members and join tokens go.
 pub(crate) fn rewrite(file: &Path, seed: ClusterSeed) -> Result<(), StorageError> {
-    let ClusterSeed { cluster_id, index, membership, node, predecessor, entry } = seed;
+    let ClusterSeed {
+        cluster_id,
+        index,
+        membership,
+        node,
+        predecessor,
+        entry,
+    } = seed;
     let mut connection = connection::open(file)?;
     connection.pragma_update(None, "synchronous", "FULL")?;
     let transaction = connection.transaction()?;
     transaction.execute_batch("DELETE FROM cluster_nodes; DELETE FROM join_tokens")?;
-    transaction.execute("DELETE FROM node_overrides WHERE node_id IS NOT ?1", [predecessor.map(signed)])?;
+    transaction.execute(
+        "DELETE FROM node_overrides WHERE node_id IS NOT ?1",
+        [predecessor.map(signed)],
+    )?;
     transaction.execute("UPDATE node_overrides SET node_id = ?1", [signed(index)])?;
 
-    let mut meta = Meta { cluster_id, membership, last_index: index, runtime_index: index, ..Meta::read(&transaction)? };
+    let mut meta = Meta {
+        cluster_id,
+        membership,
+        last_index: index,
+        runtime_index: index,
+        ..Meta::read(&transaction)?
+    };
     let term = meta.last_term;
-    let mut context = Context { connection: &transaction, term, index, entry: &entry, meta: &mut meta, changes: Changes::default() };
+    let mut context = Context {
+        connection: &transaction,
+        term,
+        index,
+        entry: &entry,
+        meta: &mut meta,
+        changes: Changes::default(),
+    };
     context.new_revision(hash::runtime_summary(&transaction)?, String::new());
     context.describe_revision("new cluster");
     nodes::insert_node(&mut context, index, 1, &node, "voter")?;

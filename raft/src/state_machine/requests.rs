@@ -14,7 +14,11 @@ const KEPT_WRITERS: u32 = 10_000;
 const COUNT_EVERY: u64 = 256;
 
 /// The answer to an entry whose request was applied before, or comes after a later one of the same writer.
-pub(crate) fn answered(connection: &Connection, index: u64, entry: &pb::LogEntry) -> Result<Option<ApplyResult>, StorageError> {
+pub(crate) fn answered(
+    connection: &Connection,
+    index: u64,
+    entry: &pb::LogEntry,
+) -> Result<Option<ApplyResult>, StorageError> {
     if entry.client_id.is_empty() {
         return Ok(None);
     }
@@ -22,10 +26,17 @@ pub(crate) fn answered(connection: &Connection, index: u64, entry: &pb::LogEntry
 }
 
 /// What is known about request `seq` of `client`: its result, a refusal if a later one was applied, or nothing.
-pub(crate) fn lookup(connection: &Connection, index: u64, client: &[u8], seq: u64) -> Result<Option<ApplyResult>, StorageError> {
+pub(crate) fn lookup(
+    connection: &Connection,
+    index: u64,
+    client: &[u8],
+    seq: u64,
+) -> Result<Option<ApplyResult>, StorageError> {
     let sql = "SELECT last_seq, result FROM request_ids WHERE client_id = ?1";
     let mut statement = connection.prepare_cached(sql)?;
-    let found: Option<(i64, Vec<u8>)> = statement.query_row([client], |row| Ok((row.get(0)?, row.get(1)?))).optional()?;
+    let found: Option<(i64, Vec<u8>)> = statement
+        .query_row([client], |row| Ok((row.get(0)?, row.get(1)?)))
+        .optional()?;
     let Some((last, result)) = found.map(|(last, result)| (unsigned(last), result)) else {
         return Ok(None);
     };
@@ -34,23 +45,38 @@ pub(crate) fn lookup(connection: &Connection, index: u64, client: &[u8], seq: u6
     }
     if seq < last {
         let message = format!("request {seq} is older than request {last} of the same connection");
-        return Ok(Some(ApplyResult::refused(index, ApplyOutcome::Refused, message)));
+        return Ok(Some(ApplyResult::refused(
+            index,
+            ApplyOutcome::Refused,
+            message,
+        )));
     }
-    let result = ApplyResult::decode(&result).map_err(|error| StorageError::Refused(format!("request_ids: unreadable result: {error}")))?;
+    let result = ApplyResult::decode(&result).map_err(|error| {
+        StorageError::Refused(format!("request_ids: unreadable result: {error}"))
+    })?;
     Ok(Some(result))
 }
 
 /// Keeps the result for retries. `Retry` is none: the same request will be computed again.
-pub(crate) fn remember(connection: &Connection, entry: &pb::LogEntry, result: &ApplyResult) -> Result<(), StorageError> {
+pub(crate) fn remember(
+    connection: &Connection,
+    entry: &pb::LogEntry,
+    result: &ApplyResult,
+) -> Result<(), StorageError> {
     if entry.client_id.is_empty() || result.outcome == ApplyOutcome::Retry {
         return Ok(());
     }
     let sql = "INSERT OR REPLACE INTO request_ids VALUES (?1, ?2, ?3, ?4, ?5)";
     let used = signed(entry.proposed_at_ms);
-    connection.prepare_cached(sql)?.execute((&entry.client_id[..], signed(entry.seq), signed(result.index), result.encode(), used))?;
+    connection.prepare_cached(sql)?.execute((
+        &entry.client_id[..],
+        signed(entry.seq),
+        signed(result.index),
+        result.encode(),
+        used,
+    ))?;
     if result.index.is_multiple_of(COUNT_EVERY) {
-        let sql =
-            "DELETE FROM request_ids WHERE client_id IN (SELECT client_id FROM request_ids ORDER BY \"index\" DESC LIMIT -1 OFFSET ?1)";
+        let sql = "DELETE FROM request_ids WHERE client_id IN (SELECT client_id FROM request_ids ORDER BY \"index\" DESC LIMIT -1 OFFSET ?1)";
         connection.prepare_cached(sql)?.execute([KEPT_WRITERS])?;
     }
     Ok(())
@@ -68,12 +94,19 @@ mod tests {
     }
 
     fn used(connection: &Connection, writer: u32, index: u64, at_ms: u64) {
-        let entry = pb::LogEntry { client_id: writer.to_be_bytes().to_vec().into(), seq: 1, proposed_at_ms: at_ms, ..Default::default() };
+        let entry = pb::LogEntry {
+            client_id: writer.to_be_bytes().to_vec().into(),
+            seq: 1,
+            proposed_at_ms: at_ms,
+            ..Default::default()
+        };
         remember(connection, &entry, &ApplyResult::ok(index)).unwrap();
     }
 
     fn known(connection: &Connection, writer: u32) -> bool {
-        lookup(connection, 0, &writer.to_be_bytes(), 1).unwrap().is_some()
+        lookup(connection, 0, &writer.to_be_bytes(), 1)
+            .unwrap()
+            .is_some()
     }
 
     #[test]

@@ -53,11 +53,19 @@ pub(crate) struct ApplyResult {
 
 impl ApplyResult {
     pub(crate) fn ok(index: u64) -> Self {
-        Self { index, ..Self::default() }
+        Self {
+            index,
+            ..Self::default()
+        }
     }
 
     pub(crate) fn refused(index: u64, outcome: ApplyOutcome, message: impl Into<String>) -> Self {
-        Self { index, outcome, message: message.into(), ..Self::default() }
+        Self {
+            index,
+            outcome,
+            message: message.into(),
+            ..Self::default()
+        }
     }
 
     /// Protobuf `ApplyResult`, at most [`MAX_RESULT_BYTES`]: texts are cut, warnings from the last.
@@ -76,7 +84,11 @@ impl ApplyResult {
             affected: self.affected,
             last_insert_id: self.last_insert_id,
             message: cut(&self.message, 512).to_string(),
-            warnings: self.warnings.iter().map(|warning| cut(warning, 256).to_string()).collect(),
+            warnings: self
+                .warnings
+                .iter()
+                .map(|warning| cut(warning, 256).to_string())
+                .collect(),
             memory_modules: self.memory_modules.clone(),
             node_id: self.node_id,
             slot: self.slot.into(),
@@ -121,10 +133,18 @@ impl ApplyResult {
                 info: self.message,
                 warnings: self.warnings,
                 live: false,
-                memory: self.memory_modules.into_iter().map(|module| (module, self.index)).collect(),
+                memory: self
+                    .memory_modules
+                    .into_iter()
+                    .map(|module| (module, self.index))
+                    .collect(),
             }),
-            ApplyOutcome::Retry => Err(Rejection::conflict("the configuration changed while this statement was computed; try again")),
-            ApplyOutcome::Conflict | ApplyOutcome::RevisionConflict => Err(Rejection::conflict(self.message)),
+            ApplyOutcome::Retry => Err(Rejection::conflict(
+                "the configuration changed while this statement was computed; try again",
+            )),
+            ApplyOutcome::Conflict | ApplyOutcome::RevisionConflict => {
+                Err(Rejection::conflict(self.message))
+            }
             ApplyOutcome::Refused => Err(Rejection::admin(self.message)),
         }
     }
@@ -141,12 +161,21 @@ pub(crate) fn cut(text: &str, limit: usize) -> &str {
 
 impl Rejection {
     pub(crate) fn new(mysql: (u16, &str), pgsql_state: &str, message: impl Into<String>) -> Self {
-        Self { mysql_code: mysql.0, mysql_state: mysql.1.into(), pgsql_state: pgsql_state.into(), message: message.into() }
+        Self {
+            mysql_code: mysql.0,
+            mysql_state: mysql.1.into(),
+            pgsql_state: pgsql_state.into(),
+            message: message.into(),
+        }
     }
 
     /// An error of SQL or of a command: 1045 / 28000 with the reference's prefix.
     pub(crate) fn admin(message: impl AsRef<str>) -> Self {
-        Self::new((1045, "28000"), "28000", format!("ProxySQL Admin Error: {}", message.as_ref()))
+        Self::new(
+            (1045, "28000"),
+            "28000",
+            format!("ProxySQL Admin Error: {}", message.as_ref()),
+        )
     }
 
     /// The loser of a race between editors: 1213 / 40001.
@@ -156,17 +185,29 @@ impl Rejection {
 
     /// 1153 / 54000.
     pub(crate) fn too_large(bytes: usize, limit: usize) -> Self {
-        Self::new((1153, "08S01"), "54000", format!("change of {bytes} bytes exceeds {limit}"))
+        Self::new(
+            (1153, "08S01"),
+            "54000",
+            format!("change of {bytes} bytes exceeds {limit}"),
+        )
     }
 
     /// 1153 / 54000: refused before it is read.
     pub(crate) fn long_statement(bytes: usize, limit: usize) -> Self {
-        Self::new((1153, "08S01"), "54000", format!("statement of {bytes} bytes exceeds {limit}"))
+        Self::new(
+            (1153, "08S01"),
+            "54000",
+            format!("statement of {bytes} bytes exceeds {limit}"),
+        )
     }
 
     /// 1205 / 53000.
     pub(crate) fn queue_full() -> Self {
-        Self::new((1205, "HY000"), "53000", "too many configuration changes in progress, try again")
+        Self::new(
+            (1205, "HY000"),
+            "53000",
+            "too many configuration changes in progress, try again",
+        )
     }
 
     /// 3024 / 57014.
@@ -178,7 +219,9 @@ impl Rejection {
     /// Nobody knows whether it will be applied.
     pub(crate) fn no_answer(waited_ms: u128, client: &[u8; 16], seq: u64) -> Self {
         let client: String = client.iter().map(|byte| format!("{byte:02x}")).collect();
-        Self::unknown(format!("no answer within {waited_ms} ms; the change may still be applied (request {client}:{seq})"))
+        Self::unknown(format!(
+            "no answer within {waited_ms} ms; the change may still be applied (request {client}:{seq})"
+        ))
     }
 }
 

@@ -28,12 +28,21 @@ impl Roots {
     /// What is known after a start or an installation: one index.
     pub(crate) fn new(index: u64, tables: Tables) -> Self {
         let root = root_of(&tables);
-        Self { tables, past: VecDeque::from([EarlierRoot { index, root, undo: Vec::new() }]) }
+        Self {
+            tables,
+            past: VecDeque::from([EarlierRoot {
+                index,
+                root,
+                undo: Vec::new(),
+            }]),
+        }
     }
 
     /// The newest index and its root.
     pub(crate) fn newest(&self) -> (u64, u128) {
-        self.past.back().map_or((0, 0), |past| (past.index, past.root))
+        self.past
+            .back()
+            .map_or((0, 0), |past| (past.index, past.root))
     }
 
     /// Hashes at the newest index.
@@ -43,7 +52,10 @@ impl Roots {
 
     /// The root at `index`; `None` = too old, or not applied yet.
     pub(crate) fn at(&self, index: u64) -> Option<u128> {
-        let position = self.past.binary_search_by_key(&index, |past| past.index).ok()?;
+        let position = self
+            .past
+            .binary_search_by_key(&index, |past| past.index)
+            .ok()?;
         self.past.get(position).map(|past| past.root)
     }
 
@@ -51,7 +63,11 @@ impl Roots {
     pub(crate) fn tables_at(&self, index: u64) -> Option<Tables> {
         self.at(index)?;
         let mut tables = self.tables.clone();
-        self.past.iter().rev().take_while(|past| past.index > index).for_each(|past| undo(&mut tables, &past.undo));
+        self.past
+            .iter()
+            .rev()
+            .take_while(|past| past.index > index)
+            .for_each(|past| undo(&mut tables, &past.undo));
         Some(tables)
     }
 
@@ -67,7 +83,11 @@ impl Roots {
         if !replaced.is_empty() {
             root = root_of(&self.tables);
         }
-        self.past.push_back(EarlierRoot { index, root, undo: replaced });
+        self.past.push_back(EarlierRoot {
+            index,
+            root,
+            undo: replaced,
+        });
         if self.past.len() > KEPT {
             self.past.pop_front();
         }
@@ -85,7 +105,10 @@ impl Roots {
 
 fn undo(tables: &mut Tables, replaced: &[(HashKey, TableHash)]) {
     // One entry may have replaced a part twice.
-    replaced.iter().rev().for_each(|(key, before)| set(tables, key, *before));
+    replaced
+        .iter()
+        .rev()
+        .for_each(|(key, before)| set(tables, key, *before));
 }
 
 fn set(tables: &mut Tables, key: &HashKey, hash: TableHash) {
@@ -103,7 +126,14 @@ mod tests {
     use crate::state_machine::hash::key;
 
     fn part(table: &str, rows: i64) -> (HashKey, TableHash) {
-        (key(Layer::Memory, "M", table), TableHash { rows, hash: rows.unsigned_abs().into(), autoincrement: 0 })
+        (
+            key(Layer::Memory, "M", table),
+            TableHash {
+                rows,
+                hash: rows.unsigned_abs().into(),
+                autoincrement: 0,
+            },
+        )
     }
 
     #[test]
@@ -113,12 +143,19 @@ mod tests {
         roots.push(8, vec![part("a", 5), part("a", 2), part("b", 1)]);
         roots.push(9, vec![]);
         roots.push(10, vec![part("a", 0), part("b", 0)]);
-        assert_eq!(roots.newest(), (10, empty), "an emptied table and one that never had rows are equal");
+        assert_eq!(
+            roots.newest(),
+            (10, empty),
+            "an emptied table and one that never had rows are equal"
+        );
         assert_eq!(roots.at(9), roots.at(8));
         assert_ne!(roots.at(8), roots.at(7));
         assert_eq!((roots.at(6), roots.at(11)), (None, None));
         assert_eq!(roots.tables_at(7), Some(Tables::from([part("a", 1)])));
-        assert_eq!(roots.tables_at(9), Some(Tables::from([part("a", 2), part("b", 1)])));
+        assert_eq!(
+            roots.tables_at(9),
+            Some(Tables::from([part("a", 2), part("b", 1)]))
+        );
 
         let at_eight = roots.at(8).unwrap();
         roots.rewind(8);

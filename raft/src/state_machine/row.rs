@@ -38,9 +38,16 @@ pub(crate) fn value_of(value: ValueRef<'_>) -> Result<Value, std::str::Utf8Error
 }
 
 /// The columns `from..from + count` of a result row.
-pub(crate) fn values_of(row: &rusqlite::Row<'_>, from: usize, count: usize) -> rusqlite::Result<Row> {
+pub(crate) fn values_of(
+    row: &rusqlite::Row<'_>,
+    from: usize,
+    count: usize,
+) -> rusqlite::Result<Row> {
     (from..from + count)
-        .map(|position| value_of(row.get_ref(position)?).map_err(|error| rusqlite::Error::Utf8Error(position, error)))
+        .map(|position| {
+            value_of(row.get_ref(position)?)
+                .map_err(|error| rusqlite::Error::Utf8Error(position, error))
+        })
         .collect()
 }
 
@@ -107,12 +114,20 @@ pub(crate) fn decode(mut bytes: &[u8]) -> Option<Row> {
     while let Some((tag, rest)) = bytes.split_first() {
         let (value, rest) = match tag {
             0 => (Value::Null, rest),
-            1 => rest.split_first_chunk().map(|(raw, rest)| (Value::Integer(i64::from_be_bytes(*raw)), rest))?,
-            2 => rest.split_first_chunk().map(|(raw, rest)| (Value::Real(f64::from_bits(u64::from_be_bytes(*raw))), rest))?,
+            1 => rest
+                .split_first_chunk()
+                .map(|(raw, rest)| (Value::Integer(i64::from_be_bytes(*raw)), rest))?,
+            2 => rest
+                .split_first_chunk()
+                .map(|(raw, rest)| (Value::Real(f64::from_bits(u64::from_be_bytes(*raw))), rest))?,
             3 | 4 => {
                 let (raw, rest) = rest.split_first_chunk()?;
                 let (value, rest) = rest.split_at_checked(u32::from_be_bytes(*raw) as usize)?;
-                let value = if *tag == 3 { Value::Text(String::from_utf8(value.to_vec()).ok()?) } else { Value::Blob(value.to_vec()) };
+                let value = if *tag == 3 {
+                    Value::Text(String::from_utf8(value.to_vec()).ok()?)
+                } else {
+                    Value::Blob(value.to_vec())
+                };
                 (value, rest)
             }
             _ => return None,
@@ -163,26 +178,57 @@ type Layout = (&'static str, usize, Layer);
 
 static STATEMENTS: LazyLock<HashMap<Layout, Statements>> = LazyLock::new(|| {
     let schemas = (0..=newest_level()).map(Schema::at);
-    let layouts = schemas.flat_map(|schema| &schema.tables).flat_map(|table| LAYERS.map(|layer| (table, layer)));
-    layouts.map(|(table, layer)| ((table.name, table.columns.len(), layer), Statements::new(table, layer))).collect()
+    let layouts = schemas
+        .flat_map(|schema| &schema.tables)
+        .flat_map(|table| LAYERS.map(|layer| (table, layer)));
+    layouts
+        .map(|(table, layer)| {
+            (
+                (table.name, table.columns.len(), layer),
+                Statements::new(table, layer),
+            )
+        })
+        .collect()
 });
 
 impl Statements {
     fn new(table: &TableDescription, layer: Layer) -> Self {
-        let (name, columns, count) = (table.physical(layer), table.column_list(), table.columns.len());
+        let (name, columns, count) = (
+            table.physical(layer),
+            table.column_list(),
+            table.columns.len(),
+        );
         let values: Vec<String> = (1..=count).map(|n| format!("?{n}")).collect();
-        let assignments: Vec<String> =
-            table.columns.iter().zip(&values).map(|(column, value)| format!("{} = {value}", column.name)).collect();
+        let assignments: Vec<String> = table
+            .columns
+            .iter()
+            .zip(&values)
+            .map(|(column, value)| format!("{} = {value}", column.name))
+            .collect();
         let by_key = |first: usize| -> String {
-            let terms: Vec<String> =
-                table.primary_key.iter().enumerate().map(|(n, column)| format!("{column} IS ?{}", first + n)).collect();
+            let terms: Vec<String> = table
+                .primary_key
+                .iter()
+                .enumerate()
+                .map(|(n, column)| format!("{column} IS ?{}", first + n))
+                .collect();
             terms.join(" AND ")
         };
         Self {
             select: format!("SELECT {columns} FROM {name} WHERE {}", by_key(1)),
-            select_all: format!("SELECT {columns} FROM {name} ORDER BY {}", table.primary_key.join(", ")),
-            insert: format!("INSERT INTO {name} ({columns}) VALUES ({})", values.join(", ")),
-            update: format!("UPDATE {name} SET {} WHERE {}", assignments.join(", "), by_key(count + 1)),
+            select_all: format!(
+                "SELECT {columns} FROM {name} ORDER BY {}",
+                table.primary_key.join(", ")
+            ),
+            insert: format!(
+                "INSERT INTO {name} ({columns}) VALUES ({})",
+                values.join(", ")
+            ),
+            update: format!(
+                "UPDATE {name} SET {} WHERE {}",
+                assignments.join(", "),
+                by_key(count + 1)
+            ),
             delete: format!("DELETE FROM {name} WHERE {}", by_key(1)),
             key: table.key_positions(),
         }
@@ -195,18 +241,37 @@ impl Statements {
 
 /// The key of a full row.
 pub(crate) fn key_of(table: &TableDescription, row: &[Value]) -> Row {
-    Statements::of(table, Layer::Memory).key.iter().map(|position| row[*position].clone()).collect()
+    Statements::of(table, Layer::Memory)
+        .key
+        .iter()
+        .map(|position| row[*position].clone())
+        .collect()
 }
 
-pub(crate) fn fetch(connection: &Connection, table: &TableDescription, layer: Layer, key: &[Value]) -> rusqlite::Result<Option<Row>> {
+pub(crate) fn fetch(
+    connection: &Connection,
+    table: &TableDescription,
+    layer: Layer,
+    key: &[Value],
+) -> rusqlite::Result<Option<Row>> {
     let mut statement = connection.prepare_cached(&Statements::of(table, layer).select)?;
-    statement.query_row(params_from_iter(key), |row| values_of(row, 0, table.columns.len())).optional()
+    statement
+        .query_row(params_from_iter(key), |row| {
+            values_of(row, 0, table.columns.len())
+        })
+        .optional()
 }
 
 /// All rows in key order.
-pub(crate) fn fetch_all(connection: &Connection, table: &TableDescription, layer: Layer) -> rusqlite::Result<Vec<Row>> {
+pub(crate) fn fetch_all(
+    connection: &Connection,
+    table: &TableDescription,
+    layer: Layer,
+) -> rusqlite::Result<Vec<Row>> {
     let mut statement = connection.prepare_cached(&Statements::of(table, layer).select_all)?;
-    statement.query_map([], |row| values_of(row, 0, table.columns.len()))?.collect()
+    statement
+        .query_map([], |row| values_of(row, 0, table.columns.len()))?
+        .collect()
 }
 
 /// Calls `work` with every row, in key order; one row is in memory at a time.
@@ -224,8 +289,15 @@ pub(crate) fn for_each(
     Ok(())
 }
 
-pub(crate) fn insert(connection: &Connection, table: &TableDescription, layer: Layer, row: &[Value]) -> rusqlite::Result<usize> {
-    connection.prepare_cached(&Statements::of(table, layer).insert)?.execute(params_from_iter(row))
+pub(crate) fn insert(
+    connection: &Connection,
+    table: &TableDescription,
+    layer: Layer,
+    row: &[Value],
+) -> rusqlite::Result<usize> {
+    connection
+        .prepare_cached(&Statements::of(table, layer).insert)?
+        .execute(params_from_iter(row))
 }
 
 pub(crate) fn update(
@@ -235,11 +307,20 @@ pub(crate) fn update(
     key: &[Value],
     row: &[Value],
 ) -> rusqlite::Result<usize> {
-    connection.prepare_cached(&Statements::of(table, layer).update)?.execute(params_from_iter(row.iter().chain(key)))
+    connection
+        .prepare_cached(&Statements::of(table, layer).update)?
+        .execute(params_from_iter(row.iter().chain(key)))
 }
 
-pub(crate) fn delete(connection: &Connection, table: &TableDescription, layer: Layer, key: &[Value]) -> rusqlite::Result<usize> {
-    connection.prepare_cached(&Statements::of(table, layer).delete)?.execute(params_from_iter(key))
+pub(crate) fn delete(
+    connection: &Connection,
+    table: &TableDescription,
+    layer: Layer,
+    key: &[Value],
+) -> rusqlite::Result<usize> {
+    connection
+        .prepare_cached(&Statements::of(table, layer).delete)?
+        .execute(params_from_iter(key))
 }
 
 #[cfg(test)]
@@ -248,7 +329,13 @@ mod tests {
 
     #[test]
     fn canonical_bytes_and_protobuf_give_the_row_back() {
-        let row = vec![Value::Null, Value::Integer(-1), Value::Real(0.5), Value::Text("ä".into()), Value::Blob(vec![0, 255])];
+        let row = vec![
+            Value::Null,
+            Value::Integer(-1),
+            Value::Real(0.5),
+            Value::Text("ä".into()),
+            Value::Blob(vec![0, 255]),
+        ];
         let bytes = encode(&row);
         assert_eq!(bytes[..10], [0, 1, 255, 255, 255, 255, 255, 255, 255, 255]);
         assert_eq!(decode(&bytes), Some(row.clone()));

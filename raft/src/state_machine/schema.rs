@@ -97,15 +97,23 @@ pub(crate) const LAYERS: [Layer; 3] = [Layer::Memory, Layer::Runtime, Layer::Dis
 /// Makes the first layout in an empty file, because the log says from its first entry on how it grows; checks the version of a file
 /// that has content.
 pub(crate) fn prepare(connection: &Connection) -> Result<(), StorageError> {
-    let known: Option<String> =
-        connection.query_row("SELECT name FROM sqlite_schema WHERE name = 'raft_meta'", [], |row| row.get(0)).optional()?;
+    let known: Option<String> = connection
+        .query_row(
+            "SELECT name FROM sqlite_schema WHERE name = 'raft_meta'",
+            [],
+            |row| row.get(0),
+        )
+        .optional()?;
     if known.is_some() {
         return check_version(connection);
     }
     let transaction = connection.unchecked_transaction()?;
     migrate(&transaction, Schema::at(0), Schema::first())?;
     let version = Schema::first().version;
-    transaction.execute("INSERT INTO raft_meta VALUES (1, 0, 0, x'', '', 1, ?1, 0, 0, 0, 0, 0)", [version])?;
+    transaction.execute(
+        "INSERT INTO raft_meta VALUES (1, 0, 0, x'', '', 1, ?1, 0, 0, 0, 0, 0)",
+        [version],
+    )?;
     transaction.commit()?;
     Ok(())
 }
@@ -114,48 +122,89 @@ pub(crate) fn prepare(connection: &Connection) -> Result<(), StorageError> {
 pub(crate) fn check_version(connection: &Connection) -> Result<(), StorageError> {
     let sql = "SELECT max(feature_level, schema_version) FROM raft_meta WHERE id = 1";
     let found: u32 = connection.query_row(sql, [], |row| row.get(0))?;
-    if found > newest_level() { Err(StorageError::NewerState { found }) } else { Ok(()) }
+    if found > newest_level() {
+        Err(StorageError::NewerState { found })
+    } else {
+        Ok(())
+    }
 }
 
 /// Brings the tables from one version to a later one: rows stay, and have the defaults of new columns.
 pub(crate) fn migrate(connection: &Connection, from: &Schema, to: &Schema) -> rusqlite::Result<()> {
-    for (_, statements) in INTERNAL.iter().filter(|(since, _)| (from.version + 1..=to.version).contains(since)) {
+    for (_, statements) in INTERNAL
+        .iter()
+        .filter(|(since, _)| (from.version + 1..=to.version).contains(since))
+    {
         connection.execute_batch(statements)?;
     }
-    for (table, layer) in to.tables.iter().flat_map(|table| LAYERS.map(|layer| (table, layer))) {
+    for (table, layer) in to
+        .tables
+        .iter()
+        .flat_map(|table| LAYERS.map(|layer| (table, layer)))
+    {
         match from.table(table.name) {
             None => connection.execute_batch(&table.ddl(layer))?,
-            Some(before) if before.ddl(layer) != table.ddl(layer) => remake(connection, before, table, layer)?,
+            Some(before) if before.ddl(layer) != table.ddl(layer) => {
+                remake(connection, before, table, layer)?
+            }
             Some(_) => {}
         }
     }
     for module in &to.modules {
-        connection.execute("INSERT OR IGNORE INTO module_state (module) VALUES (?1)", [module.name])?;
+        connection.execute(
+            "INSERT OR IGNORE INTO module_state (module) VALUES (?1)",
+            [module.name],
+        )?;
     }
     Ok(())
 }
 
 /// SQLite can add a column, but not change the CHECK of one: the table is made anew for both.
-fn remake(connection: &Connection, before: &TableDescription, table: &TableDescription, layer: Layer) -> rusqlite::Result<()> {
-    let (name, columns, ddl) = (table.physical(layer), before.column_list(), table.ddl(layer));
+fn remake(
+    connection: &Connection,
+    before: &TableDescription,
+    table: &TableDescription,
+    layer: Layer,
+) -> rusqlite::Result<()> {
+    let (name, columns, ddl) = (
+        table.physical(layer),
+        before.column_list(),
+        table.ddl(layer),
+    );
     let counter = autoincrement(connection, &name)?;
     connection.execute_batch(&format!(
         "CREATE TEMP TABLE kept_rows AS SELECT {columns} FROM main.{name}; DROP TABLE main.{name}; {ddl};
          INSERT INTO main.{name} ({columns}) SELECT {columns} FROM temp.kept_rows; DROP TABLE temp.kept_rows;"
     ))?;
-    if counter == 0 { Ok(()) } else { set_autoincrement(connection, &name, counter) }
+    if counter == 0 {
+        Ok(())
+    } else {
+        set_autoincrement(connection, &name, counter)
+    }
 }
 
 /// Counter of AUTOINCREMENT of a physical table; 0 = it has none.
 pub(crate) fn autoincrement(connection: &Connection, physical: &str) -> rusqlite::Result<i64> {
-    let mut statement = connection.prepare_cached("SELECT seq FROM sqlite_sequence WHERE name = ?1")?;
-    Ok(statement.query_row([physical], |row| row.get(0)).optional()?.unwrap_or(0))
+    let mut statement =
+        connection.prepare_cached("SELECT seq FROM sqlite_sequence WHERE name = ?1")?;
+    Ok(statement
+        .query_row([physical], |row| row.get(0))
+        .optional()?
+        .unwrap_or(0))
 }
 
-pub(crate) fn set_autoincrement(connection: &Connection, physical: &str, counter: i64) -> rusqlite::Result<()> {
-    let changed = connection.prepare_cached("UPDATE sqlite_sequence SET seq = ?2 WHERE name = ?1")?.execute((physical, counter))?;
+pub(crate) fn set_autoincrement(
+    connection: &Connection,
+    physical: &str,
+    counter: i64,
+) -> rusqlite::Result<()> {
+    let changed = connection
+        .prepare_cached("UPDATE sqlite_sequence SET seq = ?2 WHERE name = ?1")?
+        .execute((physical, counter))?;
     if changed == 0 {
-        connection.prepare_cached("INSERT INTO sqlite_sequence (name, seq) VALUES (?1, ?2)")?.execute((physical, counter))?;
+        connection
+            .prepare_cached("INSERT INTO sqlite_sequence (name, seq) VALUES (?1, ?2)")?
+            .execute((physical, counter))?;
     }
     Ok(())
 }
@@ -224,7 +273,9 @@ impl Meta {
             self.schema_version,
         ))?;
         if self.schema_version >= failover::LEVEL {
-            connection.prepare_cached("UPDATE raft_meta SET failover_index = ?1 WHERE id = 1")?.execute([signed(self.failover_index)])?;
+            connection
+                .prepare_cached("UPDATE raft_meta SET failover_index = ?1 WHERE id = 1")?
+                .execute([signed(self.failover_index)])?;
         }
         Ok(())
     }

@@ -34,20 +34,29 @@ pub(super) fn build(state: &Path, dir: &Path) -> Result<SnapshotFile, StorageErr
 }
 
 /// Runs `work` on a thread that gives way to queries and commits. It is a new one, because a thread cannot take its priority back.
-fn in_background<T: Send>(work: impl FnOnce() -> Result<T, StorageError> + Send) -> Result<T, StorageError> {
+fn in_background<T: Send>(
+    work: impl FnOnce() -> Result<T, StorageError> + Send,
+) -> Result<T, StorageError> {
     thread::scope(|scope| {
-        let thread = thread::Builder::new().name("snapshot".into()).spawn_scoped(scope, || {
-            // On Linux it concerns this thread alone. If it is refused, others wait a little longer.
-            let _ = rustix::process::nice(NICENESS);
-            work()
-        });
-        thread.map_err(StorageError::io("starting a snapshot"))?.join().unwrap_or_else(|panic| resume_unwind(panic))
+        let thread = thread::Builder::new()
+            .name("snapshot".into())
+            .spawn_scoped(scope, || {
+                // On Linux it concerns this thread alone. If it is refused, others wait a little longer.
+                let _ = rustix::process::nice(NICENESS);
+                work()
+            });
+        thread
+            .map_err(StorageError::io("starting a snapshot"))?
+            .join()
+            .unwrap_or_else(|panic| resume_unwind(panic))
     })
 }
 
 fn temporary_name(dir: &Path) -> Result<PathBuf, StorageError> {
     let mut random = [0_u8; 8];
-    getrandom::fill(&mut random).map_err(|error| StorageError::Refused(format!("no randomness for a file name: {error}")))?;
+    getrandom::fill(&mut random).map_err(|error| {
+        StorageError::Refused(format!("no randomness for a file name: {error}"))
+    })?;
     Ok(dir.join(format!("tmp-{:016x}", u64::from_be_bytes(random))))
 }
 
@@ -59,16 +68,30 @@ fn write(state: &Path, dir: &Path, temporary: &Path) -> Result<SnapshotFile, Sto
     hash::verified(&copied, meta.last_index)?;
     let (size, sha256) = digest(temporary)?;
     let path = dir.join(format!("{}-{}.db", meta.last_term, meta.last_index));
-    File::open(temporary).and_then(|file| file.sync_all()).map_err(StorageError::io("fsync of a snapshot"))?;
+    File::open(temporary)
+        .and_then(|file| file.sync_all())
+        .map_err(StorageError::io("fsync of a snapshot"))?;
     fs::rename(temporary, &path).map_err(StorageError::io("rename of a snapshot"))?;
-    File::open(dir).and_then(|directory| directory.sync_all()).map_err(StorageError::io("fsync of the snapshot directory"))?;
-    Ok(SnapshotFile { path, term: meta.last_term, index: meta.last_index, membership: meta.membership, size, sha256 })
+    File::open(dir)
+        .and_then(|directory| directory.sync_all())
+        .map_err(StorageError::io("fsync of the snapshot directory"))?;
+    Ok(SnapshotFile {
+        path,
+        term: meta.last_term,
+        index: meta.last_index,
+        membership: meta.membership,
+        size,
+        sha256,
+    })
 }
 
 /// One whole transaction of `state` as a file of its own, which must not exist.
 pub(super) fn copy(state: &Path, target: &Path) -> Result<(), StorageError> {
     let Some(name) = target.to_str() else {
-        return Err(StorageError::Refused(format!("{} is not UTF-8", target.display())));
+        return Err(StorageError::Refused(format!(
+            "{} is not UTF-8",
+            target.display()
+        )));
     };
     let mut source = Connection::open_with_flags(state, OpenFlags::SQLITE_OPEN_READ_WRITE)?;
     let copy = File::create_new(target).map_err(StorageError::io("creating a copy of state.db"))?;
@@ -88,14 +111,19 @@ fn flush_in_steps(copy: File, wal: Option<File>) -> impl FnMut() -> bool {
         if size >= flushed + FLUSH_BYTES {
             flushed = size;
             // An error is told to SQLite's own descriptor as well.
-            wal.iter().chain([&copy]).for_each(|file| drop(file.sync_data()));
+            wal.iter()
+                .chain([&copy])
+                .for_each(|file| drop(file.sync_data()));
         }
         false
     }
 }
 
 fn open(file: &Path) -> Result<Connection, StorageError> {
-    Ok(Connection::open_with_flags(file, OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX)?)
+    Ok(Connection::open_with_flags(
+        file,
+        OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX,
+    )?)
 }
 
 fn digest(path: &Path) -> Result<(u64, [u8; 32]), StorageError> {
@@ -104,7 +132,9 @@ fn digest(path: &Path) -> Result<(u64, [u8; 32]), StorageError> {
     let mut buffer = vec![0_u8; 64 << 10];
     let mut size = 0;
     loop {
-        let read = file.read(&mut buffer).map_err(StorageError::io("reading a snapshot"))?;
+        let read = file
+            .read(&mut buffer)
+            .map_err(StorageError::io("reading a snapshot"))?;
         if read == 0 {
             return Ok((size, hasher.finalize().into()));
         }
@@ -120,18 +150,24 @@ pub(super) fn verify(file: &Path, term: u64, index: u64) -> Result<Tables, Stora
     let meta = Meta::read(&connection)?;
     if (meta.last_term, meta.last_index) != (term, index) {
         let (found_term, found) = (meta.last_term, meta.last_index);
-        return Err(StorageError::Refused(format!("snapshot holds entry {found} of term {found_term}, not {index} of term {term}")));
+        return Err(StorageError::Refused(format!(
+            "snapshot holds entry {found} of term {found_term}, not {index} of term {term}"
+        )));
     }
     hash::verified(&connection, index).map_err(|error| match error {
-        StorageError::Altered { differences, .. } => {
-            StorageError::Refused(format!("the rows of snapshot {term}-{index} do not have the hashes stored in it: {differences}"))
-        }
+        StorageError::Altered { differences, .. } => StorageError::Refused(format!(
+            "the rows of snapshot {term}-{index} do not have the hashes stored in it: {differences}"
+        )),
         error => error,
     })
 }
 
 /// Copies the file over the live state in one step: readers keep their view until it is complete.
-pub(super) fn install(live: &mut Connection, file: &Path, membership: Vec<u8>) -> Result<Meta, StorageError> {
+pub(super) fn install(
+    live: &mut Connection,
+    file: &Path,
+    membership: Vec<u8>,
+) -> Result<Meta, StorageError> {
     let source = open(file)?;
     // The log is cut up to the snapshot afterwards, so this one transaction must survive a power loss by itself.
     live.pragma_update(None, "synchronous", "FULL")?;
@@ -140,7 +176,9 @@ pub(super) fn install(live: &mut Connection, file: &Path, membership: Vec<u8>) -
         // All pages at once; rusqlite refuses the -1 of SQLite's manual.
         let step = backup.step(i32::MAX)?;
         if step != StepResult::Done {
-            return Err(StorageError::Refused(format!("copying a snapshot ended with {step:?}")));
+            return Err(StorageError::Refused(format!(
+                "copying a snapshot ended with {step:?}"
+            )));
         }
     }
     live.flush_prepared_statement_cache();

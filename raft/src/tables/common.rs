@@ -22,8 +22,16 @@ pub(super) static SCHEDULER: TableDescription = TableDescription {
     since: 4,
     columns: &[
         column("id", "INTEGER", "NOT NULL"),
-        column("active", "INT", "CHECK (active IN (0,1)) NOT NULL DEFAULT 1"),
-        column("interval_ms", "INTEGER", "CHECK (interval_ms>=100 AND interval_ms<=100000000) NOT NULL"),
+        column(
+            "active",
+            "INT",
+            "CHECK (active IN (0,1)) NOT NULL DEFAULT 1",
+        ),
+        column(
+            "interval_ms",
+            "INTEGER",
+            "CHECK (interval_ms>=100 AND interval_ms<=100000000) NOT NULL",
+        ),
         column("filename", "VARCHAR", "NOT NULL"),
         column("arg1", "VARCHAR", ""),
         column("arg2", "VARCHAR", ""),
@@ -44,9 +52,21 @@ pub(super) static RESTAPI_ROUTES: TableDescription = TableDescription {
     since: 4,
     columns: &[
         column("id", "INTEGER", "NOT NULL"),
-        column("active", "INT", "CHECK (active IN (0,1)) NOT NULL DEFAULT 1"),
-        column("timeout_ms", "INTEGER", "CHECK (timeout_ms>=100 AND timeout_ms<=100000000) NOT NULL"),
-        column("method", "VARCHAR", "CHECK (UPPER(method) IN ('GET','POST')) NOT NULL"),
+        column(
+            "active",
+            "INT",
+            "CHECK (active IN (0,1)) NOT NULL DEFAULT 1",
+        ),
+        column(
+            "timeout_ms",
+            "INTEGER",
+            "CHECK (timeout_ms>=100 AND timeout_ms<=100000000) NOT NULL",
+        ),
+        column(
+            "method",
+            "VARCHAR",
+            "CHECK (UPPER(method) IN ('GET','POST')) NOT NULL",
+        ),
         column("uri", "VARCHAR", "NOT NULL"),
         column("script", "VARCHAR", "NOT NULL"),
         column("comment", "VARCHAR", "NOT NULL DEFAULT ''"),
@@ -60,7 +80,10 @@ pub(super) static RESTAPI_ROUTES: TableDescription = TableDescription {
 pub(super) static COREDUMP_FILTERS: TableDescription = TableDescription {
     name: "coredump_filters",
     since: 4,
-    columns: &[column("filename", "VARCHAR", "NOT NULL"), column("line", "INT", "NOT NULL")],
+    columns: &[
+        column("filename", "VARCHAR", "NOT NULL"),
+        column("line", "INT", "NOT NULL"),
+    ],
     primary_key: &["filename", "line"],
     unique: &[],
     autoincrement: false,

@@ -36,23 +36,45 @@ pub struct TableDescription {
 }
 
 /// A column that was there from the beginning.
-pub(super) const fn column(name: &'static str, kind: &'static str, clause: &'static str) -> ColumnDescription {
-    ColumnDescription { name, kind, clause, since: FIRST }
+pub(super) const fn column(
+    name: &'static str,
+    kind: &'static str,
+    clause: &'static str,
+) -> ColumnDescription {
+    ColumnDescription {
+        name,
+        kind,
+        clause,
+        since: FIRST,
+    }
 }
 
 impl ColumnDescription {
     /// What a row gets that does not name it.
     #[must_use]
     pub fn default_value(&self) -> Value {
-        let Some((_, rest)) = self.clause.split_once("DEFAULT ") else { return Value::Null };
-        match rest.trim_start_matches('(').strip_prefix('\'').and_then(|quoted| quoted.split_once('\'')) {
+        let Some((_, rest)) = self.clause.split_once("DEFAULT ") else {
+            return Value::Null;
+        };
+        match rest
+            .trim_start_matches('(')
+            .strip_prefix('\'')
+            .and_then(|quoted| quoted.split_once('\''))
+        {
             Some((text, _)) => Value::Text(text.into()),
-            None => rest.split(' ').next().and_then(|number| number.parse().ok()).map_or(Value::Null, Value::Integer),
+            None => rest
+                .split(' ')
+                .next()
+                .and_then(|number| number.parse().ok())
+                .map_or(Value::Null, Value::Integer),
         }
     }
 
     /// The same column, brought by a later schema version.
-    #[cfg_attr(not(debug_assertions), expect(dead_code, reason = "no later version has a column yet"))]
+    #[cfg_attr(
+        not(debug_assertions),
+        expect(dead_code, reason = "no later version has a column yet")
+    )]
     pub(super) const fn since(self, since: u32) -> Self {
         Self { since, ..self }
     }
@@ -79,7 +101,10 @@ impl TableDescription {
     /// The runtime base has no AUTOINCREMENT: its keys always come from MEMORY.
     #[must_use]
     pub fn ddl(&self, layer: Layer) -> String {
-        self.create_table(&self.physical(layer), self.autoincrement && layer != Layer::Runtime)
+        self.create_table(
+            &self.physical(layer),
+            self.autoincrement && layer != Layer::Runtime,
+        )
     }
 
     /// The text that `SHOW CREATE TABLE` prints for a table with these columns under the name `visible`:
@@ -87,26 +112,46 @@ impl TableDescription {
     #[must_use]
     pub fn show_create(&self, visible: &str) -> String {
         let open = format!("CREATE TABLE {visible} (");
-        self.create_table(visible, self.autoincrement).replace(" , ", ",\n    ").replacen(&open, &format!("{open}\n    "), 1)
+        self.create_table(visible, self.autoincrement)
+            .replace(" , ", ",\n    ")
+            .replacen(&open, &format!("{open}\n    "), 1)
     }
 
     fn create_table(&self, name: &str, autoincrement: bool) -> String {
-        let mut parts: Vec<String> = self.columns.iter().map(|column| self.column_clause(column, autoincrement)).collect();
-        let inline = self.columns.iter().any(|column| column.clause.contains("PRIMARY KEY"));
+        let mut parts: Vec<String> = self
+            .columns
+            .iter()
+            .map(|column| self.column_clause(column, autoincrement))
+            .collect();
+        let inline = self
+            .columns
+            .iter()
+            .any(|column| column.clause.contains("PRIMARY KEY"));
         if !self.rowid_key() && !inline {
             parts.push(format!("PRIMARY KEY ({})", self.primary_key.join(", ")));
         }
-        parts.extend(self.unique.iter().map(|columns| format!("UNIQUE ({})", columns.join(", "))));
+        parts.extend(
+            self.unique
+                .iter()
+                .map(|columns| format!("UNIQUE ({})", columns.join(", "))),
+        );
         format!("CREATE TABLE {name} ({})", parts.join(" , "))
     }
 
     fn column_clause(&self, column: &ColumnDescription, autoincrement: bool) -> String {
-        let ColumnDescription { name, kind, clause, since: _ } = column;
+        let ColumnDescription {
+            name,
+            kind,
+            clause,
+            since: _,
+        } = column;
         if !self.rowid_key() || !self.primary_key.contains(name) {
             return format!("{name} {kind} {clause}").trim_end().to_string();
         }
         let counter = if autoincrement { " AUTOINCREMENT" } else { "" };
-        format!("{name} {kind} PRIMARY KEY{counter} {clause}").trim_end().to_string()
+        format!("{name} {kind} PRIMARY KEY{counter} {clause}")
+            .trim_end()
+            .to_string()
     }
 
     /// Whether the key is SQLite's rowid.
@@ -117,7 +162,9 @@ impl TableDescription {
     /// Position of a column, without regard to case.
     #[must_use]
     pub fn position(&self, column: &str) -> Option<usize> {
-        self.columns.iter().position(|candidate| candidate.name.eq_ignore_ascii_case(column))
+        self.columns
+            .iter()
+            .position(|candidate| candidate.name.eq_ignore_ascii_case(column))
     }
 
     /// The column with this name, without regard to case.
@@ -129,13 +176,20 @@ impl TableDescription {
     /// Positions of the key columns, in key order.
     #[must_use]
     pub fn key_positions(&self) -> Vec<usize> {
-        self.primary_key.iter().filter_map(|name| self.position(name)).collect()
+        self.primary_key
+            .iter()
+            .filter_map(|name| self.position(name))
+            .collect()
     }
 
     /// Column names joined for a statement.
     #[must_use]
     pub fn column_list(&self) -> String {
-        self.columns.iter().map(|column| column.name).collect::<Vec<_>>().join(", ")
+        self.columns
+            .iter()
+            .map(|column| column.name)
+            .collect::<Vec<_>>()
+            .join(", ")
     }
 }
 
@@ -151,28 +205,49 @@ mod tests {
         let connection = Connection::open_in_memory().expect("opens");
         for description in &Schema::newest().tables {
             for layer in [Layer::Memory, Layer::Runtime, Layer::Disk] {
-                connection.execute_batch(&description.ddl(layer)).expect(description.name);
+                connection
+                    .execute_batch(&description.ddl(layer))
+                    .expect(description.name);
             }
             let mut statement = connection
                 .prepare("SELECT name FROM pragma_table_info(?1) WHERE pk > 0 AND \"notnull\" = 1 ORDER BY pk")
                 .expect("prepares");
-            let keys: Vec<String> =
-                statement.query_map([description.name], |row| row.get(0)).expect("runs").map(|row| row.expect("row")).collect();
+            let keys: Vec<String> = statement
+                .query_map([description.name], |row| row.get(0))
+                .expect("runs")
+                .map(|row| row.expect("row"))
+                .collect();
             assert_eq!(keys, description.primary_key, "{}", description.name);
             for column in description.columns {
                 let sql = "SELECT coalesce(dflt_value, 'NULL') FROM pragma_table_info(?1) WHERE name = ?2";
-                let default: String = connection.query_row(sql, [description.name, column.name], |row| row.get(0)).expect("runs");
-                let equal = connection.query_row(&format!("SELECT ?1 IS {default}"), [column.default_value()], |row| row.get(0));
-                assert_eq!(equal, Ok(true), "default of {}.{}", description.name, column.name);
+                let default: String = connection
+                    .query_row(sql, [description.name, column.name], |row| row.get(0))
+                    .expect("runs");
+                let equal = connection.query_row(
+                    &format!("SELECT ?1 IS {default}"),
+                    [column.default_value()],
+                    |row| row.get(0),
+                );
+                assert_eq!(
+                    equal,
+                    Ok(true),
+                    "default of {}.{}",
+                    description.name,
+                    column.name
+                );
             }
-            assert_eq!(description.key_positions().len(), description.primary_key.len());
+            assert_eq!(
+                description.key_positions().len(),
+                description.primary_key.len()
+            );
         }
     }
 
     #[test]
     fn show_create_table_reads_as_the_reference_prints_it() {
         let table = |name| Schema::newest().table(name).expect("exists");
-        let text = table("mysql_replication_hostgroups").show_create("mysql_replication_hostgroups");
+        let text =
+            table("mysql_replication_hostgroups").show_create("mysql_replication_hostgroups");
         let expected = "CREATE TABLE mysql_replication_hostgroups (\n    writer_hostgroup INT CHECK (writer_hostgroup>=0) NOT NULL PRIMARY KEY,\n    \
             reader_hostgroup INT NOT NULL CHECK (reader_hostgroup<>writer_hostgroup AND reader_hostgroup>=0),\n    \
             check_type VARCHAR CHECK (LOWER(check_type) IN ('read_only','innodb_read_only','super_read_only','read_only|innodb_read_only','read_only&innodb_read_only')) NOT NULL DEFAULT 'read_only',\n    \

@@ -2,7 +2,11 @@
 
 use super::description::{ColumnDescription, TableDescription, column};
 
-const PROTOCOL: ColumnDescription = column("protocol", "VARCHAR", "CHECK (protocol IN ('mysql','pgsql')) NOT NULL");
+const PROTOCOL: ColumnDescription = column(
+    "protocol",
+    "VARCHAR",
+    "CHECK (protocol IN ('mysql','pgsql')) NOT NULL",
+);
 const COMMENT: ColumnDescription = column("comment", "VARCHAR", "NOT NULL DEFAULT ''");
 
 /// NULL in `writers`, `minority_policy` or `route_lease_ms` means the value of the `failover-*` variable.
@@ -11,19 +15,67 @@ pub(super) static FAILOVER_DOMAINS: TableDescription = TableDescription {
     since: 3,
     columns: &[
         PROTOCOL,
-        column("writer_hostgroup", "INT", "CHECK (writer_hostgroup>=0) NOT NULL"),
-        column("active", "INT", "CHECK (active IN (0,1)) NOT NULL DEFAULT 1"),
+        column(
+            "writer_hostgroup",
+            "INT",
+            "CHECK (writer_hostgroup>=0) NOT NULL",
+        ),
+        column(
+            "active",
+            "INT",
+            "CHECK (active IN (0,1)) NOT NULL DEFAULT 1",
+        ),
         column("writers", "VARCHAR", "CHECK (writers IN ('single','many'))"),
-        column("minority_policy", "VARCHAR", "CHECK (minority_policy IN ('serve_last_known','fence_writes','fence_all'))"),
-        column("route_lease_ms", "INT", "CHECK (route_lease_ms BETWEEN 500 AND 60000)"),
-        column("retry_down", "INT", "CHECK (retry_down BETWEEN 1 AND 1000) NOT NULL DEFAULT 1"),
-        column("retry_up", "INT", "CHECK (retry_up BETWEEN 1 AND 1000) NOT NULL DEFAULT 1"),
-        column("fail_back", "INT", "CHECK (fail_back IN (0,1)) NOT NULL DEFAULT 0"),
-        column("partial_visibility", "VARCHAR", "CHECK (partial_visibility IN ('hold','majority')) NOT NULL DEFAULT 'hold'"),
-        column("drain_ms", "INT", "CHECK (drain_ms BETWEEN 0 AND 600000) NOT NULL DEFAULT 5000"),
-        column("role_attributes", "VARCHAR", "CHECK (role_attributes IN ('own','writer','both')) NOT NULL DEFAULT 'own'"),
-        column("segment", "INT", "CHECK (segment BETWEEN 0 AND 255) NOT NULL DEFAULT 0"),
-        column("segment_policy", "VARCHAR", "CHECK (segment_policy IN ('prefer','require','ignore')) NOT NULL DEFAULT 'prefer'"),
+        column(
+            "minority_policy",
+            "VARCHAR",
+            "CHECK (minority_policy IN ('serve_last_known','fence_writes','fence_all'))",
+        ),
+        column(
+            "route_lease_ms",
+            "INT",
+            "CHECK (route_lease_ms BETWEEN 500 AND 60000)",
+        ),
+        column(
+            "retry_down",
+            "INT",
+            "CHECK (retry_down BETWEEN 1 AND 1000) NOT NULL DEFAULT 1",
+        ),
+        column(
+            "retry_up",
+            "INT",
+            "CHECK (retry_up BETWEEN 1 AND 1000) NOT NULL DEFAULT 1",
+        ),
+        column(
+            "fail_back",
+            "INT",
+            "CHECK (fail_back IN (0,1)) NOT NULL DEFAULT 0",
+        ),
+        column(
+            "partial_visibility",
+            "VARCHAR",
+            "CHECK (partial_visibility IN ('hold','majority')) NOT NULL DEFAULT 'hold'",
+        ),
+        column(
+            "drain_ms",
+            "INT",
+            "CHECK (drain_ms BETWEEN 0 AND 600000) NOT NULL DEFAULT 5000",
+        ),
+        column(
+            "role_attributes",
+            "VARCHAR",
+            "CHECK (role_attributes IN ('own','writer','both')) NOT NULL DEFAULT 'own'",
+        ),
+        column(
+            "segment",
+            "INT",
+            "CHECK (segment BETWEEN 0 AND 255) NOT NULL DEFAULT 0",
+        ),
+        column(
+            "segment_policy",
+            "VARCHAR",
+            "CHECK (segment_policy IN ('prefer','require','ignore')) NOT NULL DEFAULT 'prefer'",
+        ),
         COMMENT,
     ],
     primary_key: &["protocol", "writer_hostgroup"],
@@ -45,7 +97,11 @@ pub(super) static FAILOVER_SERVERS: TableDescription = TableDescription {
             "VARCHAR",
             "CHECK (promotion_rule IN ('prefer','neutral','prefer_not','must_not')) NOT NULL DEFAULT 'neutral'",
         ),
-        column("promotion_weight", "INT", "CHECK (promotion_weight BETWEEN 0 AND 10000000)"),
+        column(
+            "promotion_weight",
+            "INT",
+            "CHECK (promotion_weight BETWEEN 0 AND 10000000)",
+        ),
         column("segment", "INT", "CHECK (segment BETWEEN 0 AND 255)"),
         COMMENT,
     ],

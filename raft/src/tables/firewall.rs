@@ -6,10 +6,18 @@ pub(super) static MYSQL_FIREWALL_WHITELIST_USERS: TableDescription = TableDescri
     name: "mysql_firewall_whitelist_users",
     since: 4,
     columns: &[
-        column("active", "INT", "CHECK (active IN (0,1)) NOT NULL DEFAULT 1"),
+        column(
+            "active",
+            "INT",
+            "CHECK (active IN (0,1)) NOT NULL DEFAULT 1",
+        ),
         column("username", "VARCHAR", "NOT NULL"),
         column("client_address", "VARCHAR", "NOT NULL"),
-        column("mode", "VARCHAR", "CHECK (mode IN ('OFF','DETECTING','PROTECTING')) NOT NULL DEFAULT ('OFF')"),
+        column(
+            "mode",
+            "VARCHAR",
+            "CHECK (mode IN ('OFF','DETECTING','PROTECTING')) NOT NULL DEFAULT ('OFF')",
+        ),
         column("comment", "VARCHAR", "NOT NULL"),
     ],
     primary_key: &["username", "client_address"],
@@ -18,14 +26,20 @@ pub(super) static MYSQL_FIREWALL_WHITELIST_USERS: TableDescription = TableDescri
     secrets: &[],
 };
 
-pub(super) static PGSQL_FIREWALL_WHITELIST_USERS: TableDescription =
-    TableDescription { name: "pgsql_firewall_whitelist_users", ..MYSQL_FIREWALL_WHITELIST_USERS };
+pub(super) static PGSQL_FIREWALL_WHITELIST_USERS: TableDescription = TableDescription {
+    name: "pgsql_firewall_whitelist_users",
+    ..MYSQL_FIREWALL_WHITELIST_USERS
+};
 
 pub(super) static MYSQL_FIREWALL_WHITELIST_RULES: TableDescription = TableDescription {
     name: "mysql_firewall_whitelist_rules",
     since: 4,
     columns: &[
-        column("active", "INT", "CHECK (active IN (0,1)) NOT NULL DEFAULT 1"),
+        column(
+            "active",
+            "INT",
+            "CHECK (active IN (0,1)) NOT NULL DEFAULT 1",
+        ),
         column("username", "VARCHAR", "NOT NULL"),
         column("client_address", "VARCHAR", "NOT NULL"),
         column("schemaname", "VARCHAR", "NOT NULL"),
@@ -33,7 +47,13 @@ pub(super) static MYSQL_FIREWALL_WHITELIST_RULES: TableDescription = TableDescri
         column("digest", "VARCHAR", "NOT NULL"),
         column("comment", "VARCHAR", "NOT NULL"),
     ],
-    primary_key: &["username", "client_address", "schemaname", "flagIN", "digest"],
+    primary_key: &[
+        "username",
+        "client_address",
+        "schemaname",
+        "flagIN",
+        "digest",
+    ],
     unique: &[],
     autoincrement: false,
     secrets: &[],
@@ -43,7 +63,11 @@ pub(super) static PGSQL_FIREWALL_WHITELIST_RULES: TableDescription = TableDescri
     name: "pgsql_firewall_whitelist_rules",
     since: 4,
     columns: &[
-        column("active", "INT", "CHECK (active IN (0,1)) NOT NULL DEFAULT 1"),
+        column(
+            "active",
+            "INT",
+            "CHECK (active IN (0,1)) NOT NULL DEFAULT 1",
+        ),
         column("username", "VARCHAR", "NOT NULL"),
         column("client_address", "VARCHAR", "NOT NULL"),
         column("database", "VARCHAR", "NOT NULL"),
@@ -60,12 +84,21 @@ pub(super) static PGSQL_FIREWALL_WHITELIST_RULES: TableDescription = TableDescri
 pub(super) static MYSQL_FIREWALL_WHITELIST_SQLI_FINGERPRINTS: TableDescription = TableDescription {
     name: "mysql_firewall_whitelist_sqli_fingerprints",
     since: 4,
-    columns: &[column("active", "INT", "CHECK (active IN (0,1)) NOT NULL DEFAULT 1"), column("fingerprint", "VARCHAR", "NOT NULL")],
+    columns: &[
+        column(
+            "active",
+            "INT",
+            "CHECK (active IN (0,1)) NOT NULL DEFAULT 1",
+        ),
+        column("fingerprint", "VARCHAR", "NOT NULL"),
+    ],
     primary_key: &["fingerprint"],
     unique: &[],
     autoincrement: false,
     secrets: &[],
 };
 
-pub(super) static PGSQL_FIREWALL_WHITELIST_SQLI_FINGERPRINTS: TableDescription =
-    TableDescription { name: "pgsql_firewall_whitelist_sqli_fingerprints", ..MYSQL_FIREWALL_WHITELIST_SQLI_FINGERPRINTS };
+pub(super) static PGSQL_FIREWALL_WHITELIST_SQLI_FINGERPRINTS: TableDescription = TableDescription {
+    name: "pgsql_firewall_whitelist_sqli_fingerprints",
+    ..MYSQL_FIREWALL_WHITELIST_SQLI_FINGERPRINTS
+};

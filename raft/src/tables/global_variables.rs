@@ -6,7 +6,10 @@ use super::schema::FIRST;
 pub(super) static GLOBAL_VARIABLES: TableDescription = TableDescription {
     name: "global_variables",
     since: FIRST,
-    columns: &[column("variable_name", "VARCHAR", "NOT NULL PRIMARY KEY"), column("variable_value", "VARCHAR", "NOT NULL")],
+    columns: &[
+        column("variable_name", "VARCHAR", "NOT NULL PRIMARY KEY"),
+        column("variable_value", "VARCHAR", "NOT NULL"),
+    ],
     primary_key: &["variable_name"],
     unique: &[],
     autoincrement: false,

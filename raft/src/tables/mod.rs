@@ -51,11 +51,19 @@ impl ModuleDescription {
 }
 
 const fn module(name: &'static str, tables: &'static [&'static str]) -> ModuleDescription {
-    ModuleDescription { name, tables, variable_prefix: None }
+    ModuleDescription {
+        name,
+        tables,
+        variable_prefix: None,
+    }
 }
 
 const fn variables_module(name: &'static str, prefix: &'static str) -> ModuleDescription {
-    ModuleDescription { name, tables: &["global_variables"], variable_prefix: Some(prefix) }
+    ModuleDescription {
+        name,
+        tables: &["global_variables"],
+        variable_prefix: Some(prefix),
+    }
 }
 
 /// All modules, in the order in which `LOAD ALL` takes them; a cluster has those of which it has tables and variables.
@@ -73,22 +81,44 @@ static MODULES: [ModuleDescription; 17] = [
         ],
     ),
     module("MYSQL USERS", &["mysql_users", "mysql_ldap_mapping"]),
-    module("MYSQL QUERY RULES", &["mysql_query_rules", "mysql_query_rules_fast_routing"]),
+    module(
+        "MYSQL QUERY RULES",
+        &["mysql_query_rules", "mysql_query_rules_fast_routing"],
+    ),
     variables_module("MYSQL VARIABLES", "mysql-"),
-    module("PGSQL SERVERS", &["pgsql_servers", "pgsql_replication_hostgroups", "pgsql_hostgroup_attributes", "pgsql_servers_ssl_params"]),
+    module(
+        "PGSQL SERVERS",
+        &[
+            "pgsql_servers",
+            "pgsql_replication_hostgroups",
+            "pgsql_hostgroup_attributes",
+            "pgsql_servers_ssl_params",
+        ],
+    ),
     module("PGSQL USERS", &["pgsql_users", "pgsql_ldap_mapping"]),
-    module("PGSQL QUERY RULES", &["pgsql_query_rules", "pgsql_query_rules_fast_routing"]),
+    module(
+        "PGSQL QUERY RULES",
+        &["pgsql_query_rules", "pgsql_query_rules_fast_routing"],
+    ),
     variables_module("PGSQL VARIABLES", "pgsql-"),
     variables_module("ADMIN VARIABLES", "admin-"),
     module("FAILOVER", &["failover_domains", "failover_servers"]),
     variables_module("FAILOVER VARIABLES", "failover-"),
     module(
         "MYSQL FIREWALL",
-        &["mysql_firewall_whitelist_users", "mysql_firewall_whitelist_rules", "mysql_firewall_whitelist_sqli_fingerprints"],
+        &[
+            "mysql_firewall_whitelist_users",
+            "mysql_firewall_whitelist_rules",
+            "mysql_firewall_whitelist_sqli_fingerprints",
+        ],
     ),
     module(
         "PGSQL FIREWALL",
-        &["pgsql_firewall_whitelist_users", "pgsql_firewall_whitelist_rules", "pgsql_firewall_whitelist_sqli_fingerprints"],
+        &[
+            "pgsql_firewall_whitelist_users",
+            "pgsql_firewall_whitelist_rules",
+            "pgsql_firewall_whitelist_sqli_fingerprints",
+        ],
     ),
     module("PROXYSQL SERVERS", &["proxysql_servers"]),
     module("SCHEDULER", &["scheduler"]),

@@ -9,15 +9,19 @@ const NEXT: u32 = LEVEL + 1;
 
 /// Whether this process does.
 pub(super) fn is_known() -> bool {
-    static KNOWN: std::sync::LazyLock<bool> =
-        std::sync::LazyLock::new(|| cfg!(test) || std::env::var_os("QUORUMSQL_TEST_NEXT_LEVEL").is_some());
+    static KNOWN: std::sync::LazyLock<bool> = std::sync::LazyLock::new(|| {
+        cfg!(test) || std::env::var_os("QUORUMSQL_TEST_NEXT_LEVEL").is_some()
+    });
     *KNOWN
 }
 
 const THINGS: TableDescription = TableDescription {
     name: "mysql_test_things",
     since: NEXT,
-    columns: &[column("id", "INT", "NOT NULL PRIMARY KEY"), column("thing", "VARCHAR", "NOT NULL DEFAULT ''")],
+    columns: &[
+        column("id", "INT", "NOT NULL PRIMARY KEY"),
+        column("thing", "VARCHAR", "NOT NULL DEFAULT ''"),
+    ],
     primary_key: &["id"],
     unique: &[],
     autoincrement: false,
@@ -25,15 +29,21 @@ const THINGS: TableDescription = TableDescription {
 };
 
 /// A table with its module, a column, a value of a column, a variable, a value of a variable.
-pub(super) fn describe(tables: &mut Vec<TableDescription>, modules: &mut Vec<ModuleDescription>, variables: &mut Vec<VariableDescription>) {
+pub(super) fn describe(
+    tables: &mut Vec<TableDescription>,
+    modules: &mut Vec<ModuleDescription>,
+    variables: &mut Vec<VariableDescription>,
+) {
     modules.push(module("MYSQL TEST THINGS", &["mysql_test_things"]));
     tables.push(THINGS);
     for table in tables.iter_mut() {
         let added = match table.name {
             "mysql_query_rules" => column("test_note", "VARCHAR", "NOT NULL DEFAULT 'none'"),
-            "pgsql_replication_hostgroups" => {
-                column("check_type", "VARCHAR", "CHECK (LOWER(check_type) IN ('read_only','test')) NOT NULL DEFAULT 'read_only'")
-            }
+            "pgsql_replication_hostgroups" => column(
+                "check_type",
+                "VARCHAR",
+                "CHECK (LOWER(check_type) IN ('read_only','test')) NOT NULL DEFAULT 'read_only'",
+            ),
             _ => continue,
         };
         table.columns = [table.columns, &[added.since(NEXT)]].concat().leak();
@@ -42,5 +52,13 @@ pub(super) fn describe(tables: &mut Vec<TableDescription>, modules: &mut Vec<Mod
         "mysql-test_next	int	7	0	9	no	Exists from the next level on.	no",
         "admin-edit_conflicts	string	warn		off|warn|error|test	no	Has one more value from the next level on.	yes",
     ];
-    variables.extend(lines.into_iter().filter_map(parse).map(|variable| VariableDescription { since: NEXT, ..variable }));
+    variables.extend(
+        lines
+            .into_iter()
+            .filter_map(parse)
+            .map(|variable| VariableDescription {
+                since: NEXT,
+                ..variable
+            }),
+    );
 }

@@ -4,17 +4,28 @@ use super::description::{ColumnDescription, TableDescription, column};
 use super::schema::FIRST;
 
 const RULE_ID: ColumnDescription = column("rule_id", "INTEGER", "NOT NULL");
-const ACTIVE: ColumnDescription = column("active", "INT", "CHECK (active IN (0,1)) NOT NULL DEFAULT 0");
+const ACTIVE: ColumnDescription = column(
+    "active",
+    "INT",
+    "CHECK (active IN (0,1)) NOT NULL DEFAULT 0",
+);
 const USERNAME: ColumnDescription = column("username", "VARCHAR", "");
 const FLAGIN: ColumnDescription = column("flagIN", "INT", "CHECK (flagIN >= 0) NOT NULL DEFAULT 0");
 const CLIENT_ADDR: ColumnDescription = column("client_addr", "VARCHAR", "");
 const PROXY_ADDR: ColumnDescription = column("proxy_addr", "VARCHAR", "");
-const PROXY_PORT: ColumnDescription = column("proxy_port", "INT", "CHECK (proxy_port >= 0 AND proxy_port <= 65535)");
+const PROXY_PORT: ColumnDescription = column(
+    "proxy_port",
+    "INT",
+    "CHECK (proxy_port >= 0 AND proxy_port <= 65535)",
+);
 const DIGEST: ColumnDescription = column("digest", "VARCHAR", "");
 const MATCH_DIGEST: ColumnDescription = column("match_digest", "VARCHAR", "");
 const MATCH_PATTERN: ColumnDescription = column("match_pattern", "VARCHAR", "");
-const NEGATE_MATCH_PATTERN: ColumnDescription =
-    column("negate_match_pattern", "INT", "CHECK (negate_match_pattern IN (0,1)) NOT NULL DEFAULT 0");
+const NEGATE_MATCH_PATTERN: ColumnDescription = column(
+    "negate_match_pattern",
+    "INT",
+    "CHECK (negate_match_pattern IN (0,1)) NOT NULL DEFAULT 0",
+);
 const RE_MODIFIERS: ColumnDescription = column("re_modifiers", "VARCHAR", "DEFAULT 'CASELESS'");
 const FLAGOUT: ColumnDescription = column("flagOUT", "INT", "CHECK (flagOUT >= 0)");
 const REPLACE_PATTERN: ColumnDescription = column(
@@ -22,13 +33,24 @@ const REPLACE_PATTERN: ColumnDescription = column(
     "VARCHAR",
     "CHECK(CASE WHEN replace_pattern IS NULL THEN 1 WHEN replace_pattern IS NOT NULL AND match_pattern IS NOT NULL THEN 1 ELSE 0 END)",
 );
-const DESTINATION_HOSTGROUP: ColumnDescription = column("destination_hostgroup", "INT", "DEFAULT NULL");
+const DESTINATION_HOSTGROUP: ColumnDescription =
+    column("destination_hostgroup", "INT", "DEFAULT NULL");
 const CACHE_TTL: ColumnDescription = column("cache_ttl", "INT", "CHECK(cache_ttl > 0)");
-const CACHE_EMPTY_RESULT: ColumnDescription = column("cache_empty_result", "INT", "CHECK (cache_empty_result IN (0,1)) DEFAULT NULL");
-const CACHE_TIMEOUT: ColumnDescription = column("cache_timeout", "INT", "CHECK(cache_timeout >= 0)");
-const RECONNECT: ColumnDescription = column("reconnect", "INT", "CHECK (reconnect IN (0,1)) DEFAULT NULL");
+const CACHE_EMPTY_RESULT: ColumnDescription = column(
+    "cache_empty_result",
+    "INT",
+    "CHECK (cache_empty_result IN (0,1)) DEFAULT NULL",
+);
+const CACHE_TIMEOUT: ColumnDescription =
+    column("cache_timeout", "INT", "CHECK(cache_timeout >= 0)");
+const RECONNECT: ColumnDescription = column(
+    "reconnect",
+    "INT",
+    "CHECK (reconnect IN (0,1)) DEFAULT NULL",
+);
 const TIMEOUT: ColumnDescription = column("timeout", "INT UNSIGNED", "CHECK (timeout >= 0)");
-const RETRIES: ColumnDescription = column("retries", "INT", "CHECK (retries>=0 AND retries <=1000)");
+const RETRIES: ColumnDescription =
+    column("retries", "INT", "CHECK (retries>=0 AND retries <=1000)");
 const DELAY: ColumnDescription = column("delay", "INT UNSIGNED", "CHECK (delay >=0)");
 const NEXT_QUERY_FLAGIN: ColumnDescription = column("next_query_flagIN", "INT UNSIGNED", "");
 const MIRROR_FLAGOUT: ColumnDescription = column("mirror_flagOUT", "INT UNSIGNED", "");
@@ -39,8 +61,11 @@ const STICKY_CONN: ColumnDescription = column("sticky_conn", "INT", "CHECK (stic
 const MULTIPLEX: ColumnDescription = column("multiplex", "INT", "CHECK (multiplex IN (0,1,2))");
 const LOG: ColumnDescription = column("log", "INT", "CHECK (log IN (0,1))");
 const APPLY: ColumnDescription = column("apply", "INT", "CHECK(apply IN (0,1)) NOT NULL DEFAULT 0");
-const ATTRIBUTES: ColumnDescription =
-    column("attributes", "VARCHAR", "CHECK (JSON_VALID(attributes) OR attributes = '') NOT NULL DEFAULT ''");
+const ATTRIBUTES: ColumnDescription = column(
+    "attributes",
+    "VARCHAR",
+    "CHECK (JSON_VALID(attributes) OR attributes = '') NOT NULL DEFAULT ''",
+);
 const COMMENT: ColumnDescription = column("comment", "VARCHAR", "");
 
 pub(super) static MYSQL_QUERY_RULES: TableDescription = TableDescription {
@@ -141,7 +166,11 @@ pub(super) static MYSQL_QUERY_RULES_FAST_ROUTING: TableDescription = TableDescri
         column("username", "VARCHAR", "NOT NULL"),
         column("schemaname", "VARCHAR", "NOT NULL"),
         column("flagIN", "INT", "NOT NULL DEFAULT 0"),
-        column("destination_hostgroup", "INT", "CHECK (destination_hostgroup >= 0) NOT NULL"),
+        column(
+            "destination_hostgroup",
+            "INT",
+            "CHECK (destination_hostgroup >= 0) NOT NULL",
+        ),
         column("comment", "VARCHAR", "NOT NULL"),
     ],
     primary_key: &["username", "schemaname", "flagIN"],
@@ -157,7 +186,11 @@ pub(super) static PGSQL_QUERY_RULES_FAST_ROUTING: TableDescription = TableDescri
         column("username", "VARCHAR", "NOT NULL"),
         column("database", "VARCHAR", "NOT NULL"),
         column("flagIN", "INT", "NOT NULL DEFAULT 0"),
-        column("destination_hostgroup", "INT", "CHECK (destination_hostgroup >= 0) NOT NULL"),
+        column(
+            "destination_hostgroup",
+            "INT",
+            "CHECK (destination_hostgroup >= 0) NOT NULL",
+        ),
         column("comment", "VARCHAR", "NOT NULL"),
     ],
     primary_key: &["username", "database", "flagIN"],

@@ -4,9 +4,16 @@ use super::description::{ColumnDescription, TableDescription, column};
 use super::schema::FIRST;
 
 // The column that is the key carries PRIMARY KEY itself, as in the reference's text.
-const WRITER: ColumnDescription = column("writer_hostgroup", "INT", "CHECK (writer_hostgroup>=0) NOT NULL PRIMARY KEY");
-const READER: ColumnDescription =
-    column("reader_hostgroup", "INT", "NOT NULL CHECK (reader_hostgroup<>writer_hostgroup AND reader_hostgroup>=0)");
+const WRITER: ColumnDescription = column(
+    "writer_hostgroup",
+    "INT",
+    "CHECK (writer_hostgroup>=0) NOT NULL PRIMARY KEY",
+);
+const READER: ColumnDescription = column(
+    "reader_hostgroup",
+    "INT",
+    "NOT NULL CHECK (reader_hostgroup<>writer_hostgroup AND reader_hostgroup>=0)",
+);
 const COMMENT: ColumnDescription = column("comment", "VARCHAR", "NOT NULL DEFAULT ''");
 
 pub(super) static MYSQL_REPLICATION_HOSTGROUPS: TableDescription = TableDescription {
@@ -34,7 +41,11 @@ pub(super) static PGSQL_REPLICATION_HOSTGROUPS: TableDescription = TableDescript
     columns: &[
         WRITER,
         READER,
-        column("check_type", "VARCHAR", "CHECK (LOWER(check_type) IN ('read_only')) NOT NULL DEFAULT 'read_only'"),
+        column(
+            "check_type",
+            "VARCHAR",
+            "CHECK (LOWER(check_type) IN ('read_only')) NOT NULL DEFAULT 'read_only'",
+        ),
         COMMENT,
     ],
     primary_key: &["writer_hostgroup"],

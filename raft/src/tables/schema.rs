@@ -29,7 +29,8 @@ pub struct Schema {
     pub variables: Vec<VariableDescription>,
 }
 
-static SCHEMAS: LazyLock<Vec<Schema>> = LazyLock::new(|| (0..=newest_level()).map(Schema::derive).collect());
+static SCHEMAS: LazyLock<Vec<Schema>> =
+    LazyLock::new(|| (0..=newest_level()).map(Schema::derive).collect());
 
 /// The highest feature level that this build knows, and with it the newest schema version.
 #[must_use]
@@ -64,55 +65,94 @@ impl Schema {
     /// # Errors
     /// Of SQLite.
     pub fn of(connection: &Connection) -> rusqlite::Result<&'static Self> {
-        let mut statement = connection.prepare_cached("SELECT schema_version FROM main.raft_meta WHERE id = 1")?;
+        let mut statement =
+            connection.prepare_cached("SELECT schema_version FROM main.raft_meta WHERE id = 1")?;
         statement.query_row([], |row| row.get(0)).map(Self::at)
     }
 
     fn derive(version: u32) -> Self {
-        let (mut tables, mut modules, mut variables) = (TABLES.map(|table| *table).to_vec(), MODULES.to_vec(), described());
+        let (mut tables, mut modules, mut variables) = (
+            TABLES.map(|table| *table).to_vec(),
+            MODULES.to_vec(),
+            described(),
+        );
         #[cfg(debug_assertions)]
         super::next_level::describe(&mut tables, &mut modules, &mut variables);
         tables.retain(|table| table.since <= version);
         for table in &mut tables {
-            table.columns = in_force(table.columns, |column| (column.name, column.since), version).leak();
+            table.columns =
+                in_force(table.columns, |column| (column.name, column.since), version).leak();
         }
-        variables = in_force(&variables, |variable| (variable.name, variable.since), version);
+        variables = in_force(
+            &variables,
+            |variable| (variable.name, variable.since),
+            version,
+        );
         modules.retain_mut(|module| {
-            let own: Vec<&str> = module.tables.iter().copied().filter(|name| tables.iter().any(|table| table.name == *name)).collect();
-            let has_variables = |prefix: &str| variables.iter().any(|variable| variable.name.starts_with(prefix));
+            let own: Vec<&str> = module
+                .tables
+                .iter()
+                .copied()
+                .filter(|name| tables.iter().any(|table| table.name == *name))
+                .collect();
+            let has_variables = |prefix: &str| {
+                variables
+                    .iter()
+                    .any(|variable| variable.name.starts_with(prefix))
+            };
             module.tables = own.leak();
             !module.tables.is_empty() && module.variable_prefix.is_none_or(has_variables)
         });
-        Self { version, tables, modules, variables }
+        Self {
+            version,
+            tables,
+            modules,
+            variables,
+        }
     }
 
     /// The table with this visible name (as SQLite: without regard to case).
     #[must_use]
     pub fn table(&self, name: &str) -> Option<&TableDescription> {
-        self.tables.iter().find(|table| table.name.eq_ignore_ascii_case(name))
+        self.tables
+            .iter()
+            .find(|table| table.name.eq_ignore_ascii_case(name))
     }
 
     /// The tables that decisions of failover write and admin sessions read.
     #[must_use]
     pub fn state_tables(&self) -> &'static [&'static str] {
-        if self.version >= failover::LEVEL { &failover::TABLES } else { &[] }
+        if self.version >= failover::LEVEL {
+            &failover::TABLES
+        } else {
+            &[]
+        }
     }
 
     /// The module with this name (`MYSQL SERVERS`, any case).
     #[must_use]
     pub fn module(&self, name: &str) -> Option<&ModuleDescription> {
-        self.modules.iter().find(|module| module.name.eq_ignore_ascii_case(name))
+        self.modules
+            .iter()
+            .find(|module| module.name.eq_ignore_ascii_case(name))
     }
 
     /// The module to which a row belongs: by its table, in `global_variables` by the prefix of its key.
     /// `None` for variables whose prefix no module has.
     #[must_use]
-    pub fn module_of(&self, table: &TableDescription, first_key: &Value) -> Option<&ModuleDescription> {
-        self.modules.iter().filter(|module| module.tables.contains(&table.name)).find(|module| match (module.variable_prefix, first_key) {
-            (None, _) => true,
-            (Some(prefix), Value::Text(name)) => name.starts_with(prefix),
-            (Some(_), _) => false,
-        })
+    pub fn module_of(
+        &self,
+        table: &TableDescription,
+        first_key: &Value,
+    ) -> Option<&ModuleDescription> {
+        self.modules
+            .iter()
+            .filter(|module| module.tables.contains(&table.name))
+            .find(|module| match (module.variable_prefix, first_key) {
+                (None, _) => true,
+                (Some(prefix), Value::Text(name)) => name.starts_with(prefix),
+                (Some(_), _) => false,
+            })
     }
 
     /// The variable with exactly this name.
@@ -124,7 +164,9 @@ impl Schema {
     /// A checked value in its one spelling: `TRUE` and `1` are `true` where the variable is a switch, and a number has no blanks.
     #[must_use]
     pub fn plain_value(&self, name: &str, value: String) -> String {
-        let switch = [("true", "1"), ("false", "0")].into_iter().find(|(word, digit)| value.eq_ignore_ascii_case(word) || value == *digit);
+        let switch = [("true", "1"), ("false", "0")]
+            .into_iter()
+            .find(|(word, digit)| value.eq_ignore_ascii_case(word) || value == *digit);
         if switch.is_none_or(|(word, _)| value == word) && value.trim() == value {
             return value;
         }
@@ -140,11 +182,20 @@ impl Schema {
     /// # Errors
     /// Unknown name, or a value outside type and range; the text names the variable (and not a secret's value).
     pub fn check_variable(&self, name: &str, value: &str) -> Result<(), String> {
-        let checked = self.variable(name).ok_or_else(|| format!("unknown variable {name}")).and_then(|variable| variable.check(value));
+        let checked = self
+            .variable(name)
+            .ok_or_else(|| format!("unknown variable {name}"))
+            .and_then(|variable| variable.check(value));
         let newest = Self::newest();
         match checked {
-            Err(_) if newest.version > self.version && newest.check_variable(name, value).is_ok() => {
-                let what = if self.variable(name).is_some() { format!("this value of {name}") } else { format!("variable {name}") };
+            Err(_)
+                if newest.version > self.version && newest.check_variable(name, value).is_ok() =>
+            {
+                let what = if self.variable(name).is_some() {
+                    format!("this value of {name}")
+                } else {
+                    format!("variable {name}")
+                };
                 Err(needs_upgrade(&what))
             }
             checked => checked,
@@ -157,24 +208,47 @@ impl Schema {
         let known = &Self::newest().tables;
         let bare = |name: &str| name.rsplit('.').next().unwrap_or(name).to_owned();
         if let Some(name) = refusal.strip_prefix("no such table: ").map(bare) {
-            let name = name.strip_prefix("disk_").or_else(|| name.strip_prefix("runtime_")).unwrap_or(&name);
+            let name = name
+                .strip_prefix("disk_")
+                .or_else(|| name.strip_prefix("runtime_"))
+                .unwrap_or(&name);
             let newer = known.iter().any(|table| table.name == name) && self.table(name).is_none();
-            let newer = newer || (failover::TABLES.contains(&name) && self.version < failover::LEVEL);
+            let newer =
+                newer || (failover::TABLES.contains(&name) && self.version < failover::LEVEL);
             return newer.then(|| needs_upgrade(&format!("table {name}")));
         }
         if let Some(check) = refusal.strip_prefix("CHECK constraint failed: ") {
-            let mut columns = self.tables.iter().flat_map(|table| table.columns.iter().map(move |column| (table, column)));
+            let mut columns = self
+                .tables
+                .iter()
+                .flat_map(|table| table.columns.iter().map(move |column| (table, column)));
             let (table, column) = columns.find(|(table, column)| {
-                let newest = known.iter().find(|newest| newest.name == table.name).and_then(|newest| newest.column(column.name));
-                column.clause.contains(check) && newest.is_some_and(|newest| newest.clause != column.clause)
+                let newest = known
+                    .iter()
+                    .find(|newest| newest.name == table.name)
+                    .and_then(|newest| newest.column(column.name));
+                column.clause.contains(check)
+                    && newest.is_some_and(|newest| newest.clause != column.clause)
             })?;
-            return Some(format!("{refusal}; {}", needs_upgrade(&format!("what else {}.{} can be", table.name, column.name))));
+            return Some(format!(
+                "{refusal}; {}",
+                needs_upgrade(&format!("what else {}.{} can be", table.name, column.name))
+            ));
         }
-        let column =
-            refusal.strip_prefix("no such column: ").or_else(|| refusal.split_once(" has no column named ").map(|(_, name)| name))?;
+        let column = refusal.strip_prefix("no such column: ").or_else(|| {
+            refusal
+                .split_once(" has no column named ")
+                .map(|(_, name)| name)
+        })?;
         let column = bare(column);
-        let lacks = |table: &&TableDescription| self.table(table.name).is_none_or(|own| own.column(&column).is_none());
-        let table = known.iter().filter(|table| table.column(&column).is_some()).find(lacks)?;
+        let lacks = |table: &&TableDescription| {
+            self.table(table.name)
+                .is_none_or(|own| own.column(&column).is_none())
+        };
+        let table = known
+            .iter()
+            .filter(|table| table.column(&column).is_some())
+            .find(lacks)?;
         Some(needs_upgrade(&format!("column {column} of {}", table.name)))
     }
 }
@@ -182,14 +256,23 @@ impl Schema {
 /// Why something that this build knows cannot be used in a cluster that does not have it yet; `what` names it.
 #[must_use]
 pub fn needs_upgrade(what: &str) -> String {
-    format!("{what} is newer than this cluster: when all members run a build that knows it, `quorumsql ctl upgrade finalize` brings it")
+    format!(
+        "{what} is newer than this cluster: when all members run a build that knows it, `quorumsql ctl upgrade finalize` brings it"
+    )
 }
 
 /// What a version has of a list in which each item says its name and its version.
-fn in_force<T: Copy>(items: &[T], identity: impl Fn(&T) -> (&'static str, u32), version: u32) -> Vec<T> {
+fn in_force<T: Copy>(
+    items: &[T],
+    identity: impl Fn(&T) -> (&'static str, u32),
+    version: u32,
+) -> Vec<T> {
     let mut found: Vec<T> = Vec::with_capacity(items.len());
     for item in items.iter().filter(|item| identity(item).1 <= version) {
-        match found.iter_mut().find(|earlier| identity(earlier).0 == identity(item).0) {
+        match found
+            .iter_mut()
+            .find(|earlier| identity(earlier).0 == identity(item).0)
+        {
             Some(earlier) => *earlier = *item,
             None => found.push(*item),
         }
@@ -204,14 +287,25 @@ mod tests {
     #[test]
     fn every_table_of_a_module_exists_and_every_table_has_a_module() {
         let schema = Schema::newest();
-        assert!(MODULES.iter().all(|module| schema.module(module.name) == Some(module)));
+        assert!(
+            MODULES
+                .iter()
+                .all(|module| schema.module(module.name) == Some(module))
+        );
         for module in &schema.modules {
             for name in module.tables {
                 assert!(schema.table(name).is_some(), "{name}");
             }
         }
         for table in &schema.tables {
-            assert!(schema.modules.iter().any(|module| module.tables.contains(&table.name)), "{}", table.name);
+            assert!(
+                schema
+                    .modules
+                    .iter()
+                    .any(|module| module.tables.contains(&table.name)),
+                "{}",
+                table.name
+            );
         }
     }
 
@@ -219,11 +313,25 @@ mod tests {
     fn a_variable_belongs_to_the_module_of_its_prefix() {
         let schema = Schema::newest();
         let variables = schema.table("GLOBAL_VARIABLES").expect("exists");
-        let cases = [("mysql-threads", Some("MYSQL VARIABLES")), ("pgsql-threads", Some("PGSQL VARIABLES")), ("clickhouse-port", None)];
+        let cases = [
+            ("mysql-threads", Some("MYSQL VARIABLES")),
+            ("pgsql-threads", Some("PGSQL VARIABLES")),
+            ("clickhouse-port", None),
+        ];
         for (name, expected) in cases {
-            assert_eq!(schema.module_of(variables, &Value::Text(name.into())).map(|module| module.name), expected);
+            assert_eq!(
+                schema
+                    .module_of(variables, &Value::Text(name.into()))
+                    .map(|module| module.name),
+                expected
+            );
         }
-        assert_eq!(schema.module("mysql query rules").map(ModuleDescription::key), Some("mysql_query_rules".into()));
+        assert_eq!(
+            schema
+                .module("mysql query rules")
+                .map(ModuleDescription::key),
+            Some("mysql_query_rules".into())
+        );
     }
 
     #[test]

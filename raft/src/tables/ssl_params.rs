@@ -7,7 +7,11 @@ pub(super) static MYSQL_SERVERS_SSL_PARAMS: TableDescription = TableDescription 
     since: 4,
     columns: &[
         column("hostname", "VARCHAR", "NOT NULL"),
-        column("port", "INT", "CHECK (port >= 0 AND port <= 65535) NOT NULL DEFAULT 3306"),
+        column(
+            "port",
+            "INT",
+            "CHECK (port >= 0 AND port <= 65535) NOT NULL DEFAULT 3306",
+        ),
         column("username", "VARCHAR", "NOT NULL DEFAULT ''"),
         column("ssl_ca", "VARCHAR", "NOT NULL DEFAULT ''"),
         column("ssl_cert", "VARCHAR", "NOT NULL DEFAULT ''"),
@@ -30,7 +34,11 @@ pub(super) static PGSQL_SERVERS_SSL_PARAMS: TableDescription = TableDescription 
     since: 4,
     columns: &[
         column("hostname", "VARCHAR", "NOT NULL"),
-        column("port", "INT", "CHECK (port >= 0 AND port <= 65535) NOT NULL DEFAULT 5432"),
+        column(
+            "port",
+            "INT",
+            "CHECK (port >= 0 AND port <= 65535) NOT NULL DEFAULT 5432",
+        ),
         column("username", "VARCHAR", "NOT NULL DEFAULT ''"),
         column("ssl_ca", "VARCHAR", "NOT NULL DEFAULT ''"),
         column("ssl_cert", "VARCHAR", "NOT NULL DEFAULT ''"),
@@ -39,7 +47,11 @@ pub(super) static PGSQL_SERVERS_SSL_PARAMS: TableDescription = TableDescription 
         column("ssl_crl", "VARCHAR", "NOT NULL DEFAULT ''"),
         column("ssl_crlpath", "VARCHAR", "NOT NULL DEFAULT ''"),
         column("ssl_cipher", "VARCHAR", "NOT NULL DEFAULT ''"),
-        column("ssl_protocol_version_range", "VARCHAR", "NOT NULL DEFAULT ''"),
+        column(
+            "ssl_protocol_version_range",
+            "VARCHAR",
+            "NOT NULL DEFAULT ''",
+        ),
         column("comment", "VARCHAR", "NOT NULL DEFAULT ''"),
     ],
     primary_key: &["hostname", "port", "username"],

@@ -11,15 +11,29 @@ const USERNAME: ColumnDescription = column("username", "VARCHAR", "NOT NULL");
 const PASSWORD: ColumnDescription = column("password", "VARCHAR", "");
 const ACTIVE: ColumnDescription = flag("active", "CHECK (active IN (0,1)) NOT NULL DEFAULT 1");
 const USE_SSL: ColumnDescription = flag("use_ssl", "CHECK (use_ssl IN (0,1)) NOT NULL DEFAULT 0");
-const DEFAULT_HOSTGROUP: ColumnDescription = column("default_hostgroup", "INT", "NOT NULL DEFAULT 0");
-const TRANSACTION_PERSISTENT: ColumnDescription =
-    flag("transaction_persistent", "CHECK (transaction_persistent IN (0,1)) NOT NULL DEFAULT 1");
-const FAST_FORWARD: ColumnDescription = flag("fast_forward", "CHECK (fast_forward IN (0,1)) NOT NULL DEFAULT 0");
+const DEFAULT_HOSTGROUP: ColumnDescription =
+    column("default_hostgroup", "INT", "NOT NULL DEFAULT 0");
+const TRANSACTION_PERSISTENT: ColumnDescription = flag(
+    "transaction_persistent",
+    "CHECK (transaction_persistent IN (0,1)) NOT NULL DEFAULT 1",
+);
+const FAST_FORWARD: ColumnDescription = flag(
+    "fast_forward",
+    "CHECK (fast_forward IN (0,1)) NOT NULL DEFAULT 0",
+);
 const BACKEND: ColumnDescription = flag("backend", "CHECK (backend IN (0,1)) NOT NULL DEFAULT 1");
-const FRONTEND: ColumnDescription = flag("frontend", "CHECK (frontend IN (0,1)) NOT NULL DEFAULT 1");
-const MAX_CONNECTIONS: ColumnDescription = column("max_connections", "INT", "CHECK (max_connections >=0) NOT NULL DEFAULT 10000");
-const ATTRIBUTES: ColumnDescription =
-    column("attributes", "VARCHAR", "CHECK (JSON_VALID(attributes) OR attributes = '') NOT NULL DEFAULT ''");
+const FRONTEND: ColumnDescription =
+    flag("frontend", "CHECK (frontend IN (0,1)) NOT NULL DEFAULT 1");
+const MAX_CONNECTIONS: ColumnDescription = column(
+    "max_connections",
+    "INT",
+    "CHECK (max_connections >=0) NOT NULL DEFAULT 10000",
+);
+const ATTRIBUTES: ColumnDescription = column(
+    "attributes",
+    "VARCHAR",
+    "CHECK (JSON_VALID(attributes) OR attributes = '') NOT NULL DEFAULT ''",
+);
 const COMMENT: ColumnDescription = column("comment", "VARCHAR", "NOT NULL DEFAULT ''");
 // `attributes` may hold an additional password.
 const SECRETS: &[&str] = &["password", "attributes"];
@@ -34,7 +48,10 @@ pub(super) static MYSQL_USERS: TableDescription = TableDescription {
         USE_SSL,
         DEFAULT_HOSTGROUP,
         column("default_schema", "VARCHAR", ""),
-        flag("schema_locked", "CHECK (schema_locked IN (0,1)) NOT NULL DEFAULT 0"),
+        flag(
+            "schema_locked",
+            "CHECK (schema_locked IN (0,1)) NOT NULL DEFAULT 0",
+        ),
         TRANSACTION_PERSISTENT,
         FAST_FORWARD,
         BACKEND,
@@ -76,7 +93,11 @@ pub(super) static MYSQL_LDAP_MAPPING: TableDescription = TableDescription {
     name: "mysql_ldap_mapping",
     since: 4,
     columns: &[
-        column("priority", "INTEGER", "CHECK (priority >= 1 AND priority <= 1000000) NOT NULL"),
+        column(
+            "priority",
+            "INTEGER",
+            "CHECK (priority >= 1 AND priority <= 1000000) NOT NULL",
+        ),
         column("frontend_entity", "VARCHAR", "NOT NULL"),
         column("backend_entity", "VARCHAR", "NOT NULL"),
         column("comment", "VARCHAR", "NOT NULL DEFAULT ''"),
@@ -87,4 +108,7 @@ pub(super) static MYSQL_LDAP_MAPPING: TableDescription = TableDescription {
     secrets: &[],
 };
 
-pub(super) static PGSQL_LDAP_MAPPING: TableDescription = TableDescription { name: "pgsql_ldap_mapping", ..MYSQL_LDAP_MAPPING };
+pub(super) static PGSQL_LDAP_MAPPING: TableDescription = TableDescription {
+    name: "pgsql_ldap_mapping",
+    ..MYSQL_LDAP_MAPPING
+};

@@ -53,21 +53,37 @@ pub struct VariableDescription {
 
 /// All lines of the file, in order.
 pub(super) fn described() -> Vec<VariableDescription> {
-    include_str!("variables.tsv").lines().skip(1).filter_map(parse).collect()
+    include_str!("variables.tsv")
+        .lines()
+        .skip(1)
+        .filter_map(parse)
+        .collect()
 }
 
 /// One line; without the last column the variable was there from the beginning.
 pub(super) fn parse(line: &'static str) -> Option<VariableDescription> {
     let mut fields = line.split('\t');
     let mut next = || fields.next();
-    let (name, kind, default, min, max_or_allowed, restart, meaning, effective) =
-        (next()?, next()?, next()?, next()?, next()?, next()?, next()?, next()?);
+    let (name, kind, default, min, max_or_allowed, restart, meaning, effective) = (
+        next()?,
+        next()?,
+        next()?,
+        next()?,
+        next()?,
+        next()?,
+        next()?,
+        next()?,
+    );
     let kind = match kind {
         "bool" => VariableKind::Bool,
         "int" => VariableKind::Int,
         _ => VariableKind::String,
     };
-    let default = if name == "admin-version" { ADMIN_VERSION } else { default };
+    let default = if name == "admin-version" {
+        ADMIN_VERSION
+    } else {
+        default
+    };
     Some(VariableDescription {
         name,
         kind,
@@ -77,7 +93,9 @@ pub(super) fn parse(line: &'static str) -> Option<VariableDescription> {
         restart: restart == "yes",
         meaning,
         effective: effective == "yes",
-        since: fields.next().map_or(Some(FIRST), |since| since.parse().ok())?,
+        since: fields
+            .next()
+            .map_or(Some(FIRST), |since| since.parse().ok())?,
     })
 }
 
@@ -90,31 +108,53 @@ pub fn is_secret_variable(name: &str) -> bool {
 /// One place to listen at; an empty one between two signs is passed over.
 fn is_listener(place: &str) -> bool {
     let place = place.trim();
-    let host_and_port = |(host, port): (&str, &str)| !host.is_empty() && port.parse::<u16>().is_ok();
+    let host_and_port =
+        |(host, port): (&str, &str)| !host.is_empty() && port.parse::<u16>().is_ok();
     place.is_empty() || place.starts_with('/') || place.rsplit_once(':').is_some_and(host_and_port)
 }
 
 impl VariableDescription {
     /// The list of allowed texts, where there is one.
     fn allowed(&self) -> Option<Vec<&'static str>> {
-        let listed = self.kind == VariableKind::String && self.max_or_allowed.contains('|') && !self.max_or_allowed.contains([' ', '*']);
-        listed.then(|| self.max_or_allowed.split('|').map(|word| if word == "''" { "" } else { word }).collect())
+        let listed = self.kind == VariableKind::String
+            && self.max_or_allowed.contains('|')
+            && !self.max_or_allowed.contains([' ', '*']);
+        listed.then(|| {
+            self.max_or_allowed
+                .split('|')
+                .map(|word| if word == "''" { "" } else { word })
+                .collect()
+        })
     }
 
     /// Checks a value for RUNTIME; the error does not repeat that of a secret.
     pub(super) fn check(&self, value: &str) -> Result<(), String> {
         let checked = match self.kind {
-            VariableKind::Bool if matches!(value.to_ascii_lowercase().as_str(), "true" | "false" | "1" | "0") => Ok(()),
+            VariableKind::Bool
+                if matches!(
+                    value.to_ascii_lowercase().as_str(),
+                    "true" | "false" | "1" | "0"
+                ) =>
+            {
+                Ok(())
+            }
             VariableKind::Bool => Err("expected true or false".into()),
             VariableKind::Int => self.check_integer(value),
             VariableKind::String => self.check_text(value),
         };
-        let shown = if is_secret_variable(self.name) { String::new() } else { format!(" '{value}'") };
+        let shown = if is_secret_variable(self.name) {
+            String::new()
+        } else {
+            format!(" '{value}'")
+        };
         checked.map_err(|wanted| format!("invalid value{shown} for {}: {wanted}", self.name))
     }
 
     fn check_integer(&self, value: &str) -> Result<(), String> {
-        let number: i64 = value.trim().parse().map_err(|_| String::from("expected an integer"))?;
+        let number: i64 = value
+            .trim()
+            .parse()
+            .map_err(|_| String::from("expected an integer"))?;
         let max = self.max_or_allowed.parse().ok();
         if self.min.is_none_or(|min| number >= min) && max.is_none_or(|max| number <= max) {
             return Ok(());
@@ -134,7 +174,9 @@ impl VariableDescription {
             return Err("expected HOST:PORT or /path/to/socket, several separated by `;`".into());
         }
         match self.allowed() {
-            Some(words) if !words.contains(&value) => Err(format!("expected one of {}", self.max_or_allowed)),
+            Some(words) if !words.contains(&value) => {
+                Err(format!("expected one of {}", self.max_or_allowed))
+            }
             _ => Ok(()),
         }
     }
@@ -151,9 +193,17 @@ mod tests {
 
     #[test]
     fn the_file_is_whole_and_every_default_is_a_valid_value() {
-        assert_eq!(described().len(), include_str!("variables.tsv").lines().count() - 1);
+        assert_eq!(
+            described().len(),
+            include_str!("variables.tsv").lines().count() - 1
+        );
         for variable in described() {
-            assert_eq!(variable.check(variable.default), Ok(()), "{}", variable.name);
+            assert_eq!(
+                variable.check(variable.default),
+                Ok(()),
+                "{}",
+                variable.name
+            );
         }
     }
 
@@ -165,7 +215,11 @@ mod tests {
             ("pgsql-default_standard_conforming_strings", "on"),
             ("pgsql-default_timezone", "GMT"),
         ] {
-            assert_eq!(variable(name).map(|variable| variable.default), Some(default), "{name}");
+            assert_eq!(
+                variable(name).map(|variable| variable.default),
+                Some(default),
+                "{name}"
+            );
         }
     }
 
@@ -182,25 +236,43 @@ mod tests {
             ("mysql-ssl_p2s_mode", "", true),
             ("mysql-default_schema", "", false),
             ("mysql-proxy_protocol_networks", "10.0.0.0/8", true),
-            ("mysql-interfaces", "0.0.0.0:6033;[::1]:6033; /tmp/mysql.sock", true),
+            (
+                "mysql-interfaces",
+                "0.0.0.0:6033;[::1]:6033; /tmp/mysql.sock",
+                true,
+            ),
             ("pgsql-interfaces", "", true),
             ("pgsql-interfaces", "127.0.0.1:6133;localhost", false),
             ("pgsql-interfaces", "localhost:6133", true),
             ("mysql-no_such", "1", false),
         ];
         for (name, value, valid) in cases {
-            assert_eq!(Schema::newest().check_variable(name, value).is_ok(), valid, "{name} = {value}");
+            assert_eq!(
+                Schema::newest().check_variable(name, value).is_ok(),
+                valid,
+                "{name} = {value}"
+            );
         }
         assert_eq!(
             Schema::first().check_variable("admin-edit_conflicts", "x"),
-            Err("invalid value 'x' for admin-edit_conflicts: expected one of off|warn|error".into())
+            Err(
+                "invalid value 'x' for admin-edit_conflicts: expected one of off|warn|error".into()
+            )
         );
     }
 
     #[test]
     fn variables_of_the_data_plane_are_marked_effective() {
-        for (name, effective) in [("mysql-routing_guard", true), ("pgsql-wait_timeout", true), ("mysql-ffto_enabled", false)] {
-            assert_eq!(variable(name).map(|variable| variable.effective), Some(effective), "{name}");
+        for (name, effective) in [
+            ("mysql-routing_guard", true),
+            ("pgsql-wait_timeout", true),
+            ("mysql-ffto_enabled", false),
+        ] {
+            assert_eq!(
+                variable(name).map(|variable| variable.effective),
+                Some(effective),
+                "{name}"
+            );
         }
     }
 }

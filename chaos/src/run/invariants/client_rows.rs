@@ -12,15 +12,36 @@ pub(super) fn check(history: &History) -> anyhow::Result<usize> {
     for row in &history.ledger {
         ensure!(stored.insert(row), "row {row} is stored twice");
     }
-    for Transaction { node, row, rolled_back, result, .. } in &history.traffic {
+    for Transaction {
+        node,
+        row,
+        rolled_back,
+        result,
+        ..
+    } in &history.traffic
+    {
         let is_stored = stored.remove(row);
-        ensure!(!(*rolled_back && is_stored), "row {row} was never committed, and is stored");
+        ensure!(
+            !(*rolled_back && is_stored),
+            "row {row} was never committed, and is stored"
+        );
         if let Ok(read) = result {
             let expected = (!rolled_back).then_some(*row);
-            ensure!(read == expected.as_slice(), "a client of node {node} read {read:?} instead of {:?}", expected.as_slice());
-            ensure!(*rolled_back || is_stored, "row {row} was committed through node {node}, and is lost");
+            ensure!(
+                read == expected.as_slice(),
+                "a client of node {node} read {read:?} instead of {:?}",
+                expected.as_slice()
+            );
+            ensure!(
+                *rolled_back || is_stored,
+                "row {row} was committed through node {node}, and is lost"
+            );
         }
     }
-    ensure!(stored.is_empty(), "{} rows are stored that no client wrote", stored.len());
+    ensure!(
+        stored.is_empty(),
+        "{} rows are stored that no client wrote",
+        stored.len()
+    );
     Ok(history.traffic.len())
 }

@@ -6,13 +6,30 @@ use anyhow::bail;
 use crate::run::history::{History, Transaction, timestamp};
 
 pub(super) fn check(history: &History) -> anyhow::Result<usize> {
-    let mut errors = history.traffic.iter().filter(|transaction| transaction.result.is_err() && !is_excused(history, transaction));
-    if let Some(Transaction { node, protocol, time, result: Err(error), .. }) = errors.next() {
-        bail!("the {protocol:?} client of node {node} at {}: {error} (and {} more)", timestamp(time.end), errors.count());
+    let mut errors = history
+        .traffic
+        .iter()
+        .filter(|transaction| transaction.result.is_err() && !is_excused(history, transaction));
+    if let Some(Transaction {
+        node,
+        protocol,
+        time,
+        result: Err(error),
+        ..
+    }) = errors.next()
+    {
+        bail!(
+            "the {protocol:?} client of node {node} at {}: {error} (and {} more)",
+            timestamp(time.end),
+            errors.count()
+        );
     }
     Ok(history.traffic.len())
 }
 
 fn is_excused(history: &History, transaction: &Transaction) -> bool {
-    history.outages.iter().any(|(node, time)| *node == transaction.node && time.contains(&transaction.time.end))
+    history
+        .outages
+        .iter()
+        .any(|(node, time)| *node == transaction.node && time.contains(&transaction.time.end))
 }

@@ -15,9 +15,14 @@ use crate::run::history::{AdminAnswer, AdminOperation, History, TableView};
 
 pub(super) fn check(history: &History) -> anyhow::Result<usize> {
     for state in &history.final_states {
-        compare(&history.admin, &state.rules).map_err(|violation| anyhow!("on node {}: {violation:?}", state.node))?;
+        compare(&history.admin, &state.rules)
+            .map_err(|violation| anyhow!("on node {}: {violation:?}", state.node))?;
     }
-    Ok(if history.final_states.is_empty() { 0 } else { history.admin.len() })
+    Ok(if history.final_states.is_empty() {
+        0
+    } else {
+        history.admin.len()
+    })
 }
 
 /// Why a history is none of a linearizable register of rows in which every write happens once.
@@ -32,7 +37,11 @@ enum Violation {
     /// There, and nobody wrote it.
     Foreign(String),
     /// The answer names another key than the row has.
-    Key { row: String, answered: u64, stored: u64 },
+    Key {
+        row: String,
+        answered: u64,
+        stored: u64,
+    },
     /// A read that saw no state which the table ever had.
     NoState(TableView),
     /// The first had returned before the second was invoked, and has a later place (the same one, where the second is a write).
@@ -67,32 +76,62 @@ fn compare(history: &[AdminOperation], table: &[(u64, String)]) -> Result<(), Vi
             _ => None,
         })
         .collect();
-    placed.extend(reads.iter().map(|(operation, seen)| read_at(operation, seen, seen.last.0)));
+    placed.extend(
+        reads
+            .iter()
+            .map(|(operation, seen)| read_at(operation, seen, seen.last.0)),
+    );
     real_time(placed)?;
-    real_time(reads.iter().map(|(operation, seen)| read_at(operation, seen, seen.index)).collect())?;
+    real_time(
+        reads
+            .iter()
+            .map(|(operation, seen)| read_at(operation, seen, seen.index))
+            .collect(),
+    )?;
     states(reads.into_iter().map(|(_, seen)| seen).collect(), table)
 }
 
 /// Every write that happened, once each is there as its answer says.
-fn writes(history: &[AdminOperation], keys: &BTreeMap<&str, u64>) -> Result<Vec<OrderedOperation>, Violation> {
+fn writes(
+    history: &[AdminOperation],
+    keys: &BTreeMap<&str, u64>,
+) -> Result<Vec<OrderedOperation>, Violation> {
     let (mut placed, mut asked) = (Vec::new(), BTreeSet::new());
-    for AdminOperation { invoked, returned, answer, .. } in history {
+    for AdminOperation {
+        invoked,
+        returned,
+        answer,
+        ..
+    } in history
+    {
         let (row, answered) = match answer {
             AdminAnswer::Acknowledged { row, key } => (row, Some(*key)),
             AdminAnswer::Unknown { row } => (row, None),
-            AdminAnswer::Refused { row } if keys.contains_key(row.as_str()) => return Err(Violation::Refused(row.clone())),
+            AdminAnswer::Refused { row } if keys.contains_key(row.as_str()) => {
+                return Err(Violation::Refused(row.clone()));
+            }
             AdminAnswer::Refused { .. } | AdminAnswer::Read(_) => continue,
         };
         asked.insert(row.as_str());
         let place = match (keys.get(row.as_str()), answered) {
             (Some(stored), Some(answered)) if *stored != answered => {
-                return Err(Violation::Key { row: row.clone(), answered, stored: *stored });
+                return Err(Violation::Key {
+                    row: row.clone(),
+                    answered,
+                    stored: *stored,
+                });
             }
             (Some(stored), _) => *stored,
             (None, Some(_)) => return Err(Violation::Lost(row.clone())),
             (None, None) => continue,
         };
-        placed.push(OrderedOperation { invoked: *invoked, returned: answered.map(|_| *returned), place, read: false, name: row.clone() });
+        placed.push(OrderedOperation {
+            invoked: *invoked,
+            returned: answered.map(|_| *returned),
+            place,
+            read: false,
+            name: row.clone(),
+        });
     }
     match keys.keys().find(|row| !asked.contains(*row)) {
         Some(row) => Err(Violation::Foreign((*row).to_owned())),
@@ -101,24 +140,38 @@ fn writes(history: &[AdminOperation], keys: &BTreeMap<&str, u64>) -> Result<Vec<
 }
 
 fn read_at(operation: &AdminOperation, seen: &TableView, place: u64) -> OrderedOperation {
-    OrderedOperation { invoked: operation.invoked, returned: Some(operation.returned), place, read: true, name: format!("{seen:?}") }
+    OrderedOperation {
+        invoked: operation.invoked,
+        returned: Some(operation.returned),
+        place,
+        read: true,
+        name: format!("{seen:?}"),
+    }
 }
 
 /// An operation that returned before another was invoked has a smaller place; before a read, it may have the same.
 fn real_time(mut operations: Vec<OrderedOperation>) -> Result<(), Violation> {
     operations.sort_by_key(|operation| operation.invoked);
-    let mut returned: Vec<&OrderedOperation> = operations.iter().filter(|operation| operation.returned.is_some()).collect();
+    let mut returned: Vec<&OrderedOperation> = operations
+        .iter()
+        .filter(|operation| operation.returned.is_some())
+        .collect();
     returned.sort_by_key(|operation| operation.returned);
     let mut returned = returned.into_iter().peekable();
     let mut highest: Option<&OrderedOperation> = None;
     for second in &operations {
         while let Some(next) = returned.next_if(|next| next.returned < Some(second.invoked)) {
-            highest = highest.filter(|highest| highest.place >= next.place).or(Some(next));
+            highest = highest
+                .filter(|highest| highest.place >= next.place)
+                .or(Some(next));
         }
         if let Some(first) = highest
             && (second.place < first.place || (second.place == first.place && !second.read))
         {
-            return Err(Violation::Order { first: first.name.clone(), second: second.name.clone() });
+            return Err(Violation::Order {
+                first: first.name.clone(),
+                second: second.name.clone(),
+            });
         }
     }
     Ok(())
@@ -128,14 +181,17 @@ fn real_time(mut operations: Vec<OrderedOperation>) -> Result<(), Violation> {
 fn states(mut reads: Vec<&TableView>, table: &[(u64, String)]) -> Result<(), Violation> {
     for seen in &reads {
         let there = table.partition_point(|(key, _)| *key <= seen.last.0);
-        if there != seen.count || table[..there].last().unwrap_or(&(0, String::new())) != &seen.last {
+        if there != seen.count || table[..there].last().unwrap_or(&(0, String::new())) != &seen.last
+        {
             return Err(Violation::NoState((*seen).clone()));
         }
     }
     reads.sort_by_key(|seen| (seen.index, seen.last.0));
     for pair in reads.windows(2) {
         let (first, second) = (pair[0], pair[1]);
-        if second.last.0 < first.last.0 || (second.index == first.index && second.last.0 != first.last.0) {
+        if second.last.0 < first.last.0
+            || (second.index == first.index && second.last.0 != first.last.0)
+        {
             return Err(Violation::Index(first.clone(), second.clone()));
         }
     }
@@ -149,11 +205,23 @@ mod tests {
     type Table<'a> = &'a [(u64, &'a str)];
 
     fn at(invoked: u64, returned: u64, answer: AdminAnswer) -> AdminOperation {
-        AdminOperation { node: 1, invoked: Duration::from_millis(invoked), returned: Duration::from_millis(returned), answer }
+        AdminOperation {
+            node: 1,
+            invoked: Duration::from_millis(invoked),
+            returned: Duration::from_millis(returned),
+            answer,
+        }
     }
 
     fn done(invoked: u64, returned: u64, row: &str, key: u64) -> AdminOperation {
-        at(invoked, returned, AdminAnswer::Acknowledged { row: row.into(), key })
+        at(
+            invoked,
+            returned,
+            AdminAnswer::Acknowledged {
+                row: row.into(),
+                key,
+            },
+        )
     }
 
     fn refused(row: &str) -> AdminOperation {
@@ -161,19 +229,40 @@ mod tests {
     }
 
     fn unknown(invoked: u64, row: &str) -> AdminOperation {
-        at(invoked, invoked + 1, AdminAnswer::Unknown { row: row.into() })
+        at(
+            invoked,
+            invoked + 1,
+            AdminAnswer::Unknown { row: row.into() },
+        )
     }
 
     fn seen(index: u64, count: usize, last: (u64, &str)) -> TableView {
-        TableView { index, count, last: (last.0, last.1.into()) }
+        TableView {
+            index,
+            count,
+            last: (last.0, last.1.into()),
+        }
     }
 
-    fn read(invoked: u64, returned: u64, index: u64, count: usize, last: (u64, &str)) -> AdminOperation {
-        at(invoked, returned, AdminAnswer::Read(seen(index, count, last)))
+    fn read(
+        invoked: u64,
+        returned: u64,
+        index: u64,
+        count: usize,
+        last: (u64, &str),
+    ) -> AdminOperation {
+        at(
+            invoked,
+            returned,
+            AdminAnswer::Read(seen(index, count, last)),
+        )
     }
 
     fn verdict(history: &[AdminOperation], table: Table<'_>) -> Result<(), Violation> {
-        let table: Vec<_> = table.iter().map(|(key, row)| (*key, (*row).to_owned())).collect();
+        let table: Vec<_> = table
+            .iter()
+            .map(|(key, row)| (*key, (*row).to_owned()))
+            .collect();
         compare(history, &table)
     }
 
@@ -181,23 +270,57 @@ mod tests {
     fn good_histories_pass() {
         let cases: [(&str, Vec<AdminOperation>, Table); 8] = [
             ("nothing", vec![], &[]),
-            ("one after the other", vec![done(0, 1, "a", 4), done(2, 3, "b", 6), read(4, 5, 9, 2, (6, "b"))], &[(4, "a"), (6, "b")]),
-            ("together, in either order", vec![done(0, 9, "a", 5), done(1, 8, "b", 4)], &[(4, "b"), (5, "a")]),
+            (
+                "one after the other",
+                vec![
+                    done(0, 1, "a", 4),
+                    done(2, 3, "b", 6),
+                    read(4, 5, 9, 2, (6, "b")),
+                ],
+                &[(4, "a"), (6, "b")],
+            ),
+            (
+                "together, in either order",
+                vec![done(0, 9, "a", 5), done(1, 8, "b", 4)],
+                &[(4, "b"), (5, "a")],
+            ),
             (
                 "a read beside a write that it sees",
-                vec![done(0, 1, "a", 4), done(2, 9, "b", 5), read(3, 4, 8, 2, (5, "b"))],
+                vec![
+                    done(0, 1, "a", 4),
+                    done(2, 9, "b", 5),
+                    read(3, 4, 8, 2, (5, "b")),
+                ],
                 &[(4, "a"), (5, "b")],
             ),
             (
                 "a read beside a write that it does not see",
-                vec![done(0, 1, "a", 4), done(2, 9, "b", 5), read(3, 8, 7, 1, (4, "a"))],
+                vec![
+                    done(0, 1, "a", 4),
+                    done(2, 9, "b", 5),
+                    read(3, 8, 7, 1, (4, "a")),
+                ],
                 &[(4, "a"), (5, "b")],
             ),
-            ("refused, and not there", vec![done(0, 1, "a", 4), refused("b")], &[(4, "a")]),
-            ("unknown, one there and one not", vec![done(0, 1, "a", 4), unknown(2, "b"), unknown(2, "c")], &[(4, "a"), (5, "b")]),
+            (
+                "refused, and not there",
+                vec![done(0, 1, "a", 4), refused("b")],
+                &[(4, "a")],
+            ),
+            (
+                "unknown, one there and one not",
+                vec![done(0, 1, "a", 4), unknown(2, "b"), unknown(2, "c")],
+                &[(4, "a"), (5, "b")],
+            ),
             (
                 "an unknown write that happens after its connection broke",
-                vec![done(0, 1, "a", 4), unknown(2, "b"), read(5, 6, 7, 1, (4, "a")), done(7, 8, "c", 5), read(9, 10, 12, 3, (6, "b"))],
+                vec![
+                    done(0, 1, "a", 4),
+                    unknown(2, "b"),
+                    read(5, 6, 7, 1, (4, "a")),
+                    done(7, 8, "c", 5),
+                    read(9, 10, 12, 3, (6, "b")),
+                ],
                 &[(4, "a"), (5, "c"), (6, "b")],
             ),
         ];
@@ -208,28 +331,89 @@ mod tests {
 
     #[test]
     fn bad_histories_are_named() {
-        let order = |first: &str, second: &str| Violation::Order { first: first.into(), second: second.into() };
+        let order = |first: &str, second: &str| Violation::Order {
+            first: first.into(),
+            second: second.into(),
+        };
         let name = |seen: TableView| format!("{seen:?}");
         let (a, b) = ((4, "a"), (5, "b"));
         let cases: [(&str, Vec<AdminOperation>, Table, Violation); 15] = [
-            ("lost", vec![done(0, 1, "a", 4), done(2, 3, "b", 5)], &[b], Violation::Lost("a".into())),
-            ("there twice", vec![done(0, 1, "a", 4)], &[a, (5, "a")], Violation::Repeated("a".into())),
-            ("unknown, and there twice", vec![unknown(0, "a")], &[a, (5, "a")], Violation::Repeated("a".into())),
-            ("refused, and there", vec![refused("a")], &[a], Violation::Refused("a".into())),
-            ("written by nobody", vec![done(0, 1, "a", 4)], &[a, b], Violation::Foreign("b".into())),
-            ("another key", vec![done(0, 1, "a", 5)], &[a], Violation::Key { row: "a".into(), answered: 5, stored: 4 }),
+            (
+                "lost",
+                vec![done(0, 1, "a", 4), done(2, 3, "b", 5)],
+                &[b],
+                Violation::Lost("a".into()),
+            ),
+            (
+                "there twice",
+                vec![done(0, 1, "a", 4)],
+                &[a, (5, "a")],
+                Violation::Repeated("a".into()),
+            ),
+            (
+                "unknown, and there twice",
+                vec![unknown(0, "a")],
+                &[a, (5, "a")],
+                Violation::Repeated("a".into()),
+            ),
+            (
+                "refused, and there",
+                vec![refused("a")],
+                &[a],
+                Violation::Refused("a".into()),
+            ),
+            (
+                "written by nobody",
+                vec![done(0, 1, "a", 4)],
+                &[a, b],
+                Violation::Foreign("b".into()),
+            ),
+            (
+                "another key",
+                vec![done(0, 1, "a", 5)],
+                &[a],
+                Violation::Key {
+                    row: "a".into(),
+                    answered: 5,
+                    stored: 4,
+                },
+            ),
             (
                 "two answers with one key",
                 vec![done(0, 9, "a", 4), done(0, 9, "b", 4)],
                 &[a, b],
-                Violation::Key { row: "b".into(), answered: 4, stored: 5 },
+                Violation::Key {
+                    row: "b".into(),
+                    answered: 4,
+                    stored: 5,
+                },
             ),
-            ("a later write before an earlier one", vec![done(0, 1, "b", 5), done(2, 3, "a", 4)], &[a, b], order("b", "a")),
-            ("an unknown write before it was asked for", vec![done(0, 1, "b", 5), unknown(2, "a")], &[a, b], order("b", "a")),
-            ("a stale read", vec![done(0, 1, "a", 4), done(2, 3, "b", 5), read(4, 5, 7, 1, a)], &[a, b], order("b", &name(seen(7, 1, a)))),
+            (
+                "a later write before an earlier one",
+                vec![done(0, 1, "b", 5), done(2, 3, "a", 4)],
+                &[a, b],
+                order("b", "a"),
+            ),
+            (
+                "an unknown write before it was asked for",
+                vec![done(0, 1, "b", 5), unknown(2, "a")],
+                &[a, b],
+                order("b", "a"),
+            ),
+            (
+                "a stale read",
+                vec![done(0, 1, "a", 4), done(2, 3, "b", 5), read(4, 5, 7, 1, a)],
+                &[a, b],
+                order("b", &name(seen(7, 1, a))),
+            ),
             (
                 "a read that another read overtakes",
-                vec![done(0, 1, "a", 4), done(2, 9, "b", 5), read(3, 4, 8, 2, b), read(5, 6, 8, 1, a)],
+                vec![
+                    done(0, 1, "a", 4),
+                    done(2, 9, "b", 5),
+                    read(3, 4, 8, 2, b),
+                    read(5, 6, 8, 1, a),
+                ],
                 &[a, b],
                 order(&name(seen(8, 2, b)), &name(seen(8, 1, a))),
             ),
@@ -253,7 +437,12 @@ mod tests {
             ),
             (
                 "two states of one index",
-                vec![done(0, 1, "a", 4), done(2, 9, "b", 5), read(3, 8, 7, 1, a), read(3, 8, 7, 2, b)],
+                vec![
+                    done(0, 1, "a", 4),
+                    done(2, 9, "b", 5),
+                    read(3, 8, 7, 1, a),
+                    read(3, 8, 7, 2, b),
+                ],
                 &[a, b],
                 Violation::Index(seen(7, 1, a), seen(7, 2, b)),
             ),
@@ -262,6 +451,10 @@ mod tests {
             assert_eq!(verdict(&history, table), Err(violation), "{what}");
         }
         let sinking = [done(0, 1, "a", 4), read(2, 3, 8, 1, a), read(4, 5, 7, 1, a)];
-        assert_eq!(verdict(&sinking, &[a]), Err(order(&name(seen(8, 1, a)), &name(seen(7, 1, a)))), "an index that sinks");
+        assert_eq!(
+            verdict(&sinking, &[a]),
+            Err(order(&name(seen(8, 1, a)), &name(seen(7, 1, a)))),
+            "an index that sinks"
+        );
     }
 }

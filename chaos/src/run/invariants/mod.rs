@@ -21,12 +21,28 @@ type Checker = fn(&History) -> anyhow::Result<usize>;
 const INVARIANTS: [(&str, &str, Checker); 10] = [
     ("one leader a term", "terms", one_leader::check),
     ("applied prefixes are equal", "comparisons", prefixes::check),
-    ("admin writes are linearizable", "operations", linearizable::check),
+    (
+        "admin writes are linearizable",
+        "operations",
+        linearizable::check,
+    ),
     ("revisions never go back", "samples", revisions::check),
     ("one holder a token", "tokens", one_holder::check),
-    ("consensus causes no client error", "transactions", data_plane::check),
-    ("clients' rows are stored once", "transactions", client_rows::check),
-    ("hashes are equal after healing", "nodes", convergence::check),
+    (
+        "consensus causes no client error",
+        "transactions",
+        data_plane::check,
+    ),
+    (
+        "clients' rows are stored once",
+        "transactions",
+        client_rows::check,
+    ),
+    (
+        "hashes are equal after healing",
+        "nodes",
+        convergence::check,
+    ),
     ("memory and descriptors return", "nodes", resources::check),
     ("the cluster recovers", "scenarios", recovery::check),
 ];

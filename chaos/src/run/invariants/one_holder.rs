@@ -5,8 +5,13 @@ use anyhow::ensure;
 use crate::run::history::History;
 
 pub(super) fn check(history: &History) -> anyhow::Result<usize> {
-    for ((token, holder), (next_token, other)) in history.locks.iter().zip(history.locks.iter().skip(1)) {
-        ensure!(token != next_token, "the nodes with ids {holder} and {other} both held token {token}");
+    for ((token, holder), (next_token, other)) in
+        history.locks.iter().zip(history.locks.iter().skip(1))
+    {
+        ensure!(
+            token != next_token,
+            "the nodes with ids {holder} and {other} both held token {token}"
+        );
     }
     Ok(history.locks.len())
 }

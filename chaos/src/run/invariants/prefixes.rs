@@ -6,9 +6,14 @@ use crate::run::history::History;
 
 pub(super) fn check(history: &History) -> anyhow::Result<usize> {
     let mut comparisons = 0;
-    for ((index, node, hash), (next_index, other, other_hash)) in history.prefixes.iter().zip(history.prefixes.iter().skip(1)) {
+    for ((index, node, hash), (next_index, other, other_hash)) in
+        history.prefixes.iter().zip(history.prefixes.iter().skip(1))
+    {
         if index == next_index {
-            ensure!(hash == other_hash, "the nodes with ids {node} and {other} had different tables at index {index}");
+            ensure!(
+                hash == other_hash,
+                "the nodes with ids {node} and {other} had different tables at index {index}"
+            );
             comparisons += 1;
         }
     }

@@ -6,6 +6,10 @@ use anyhow::ensure;
 use crate::run::history::History;
 
 pub(super) fn check(history: &History) -> anyhow::Result<usize> {
-    ensure!(history.failures.is_empty(), "{}", history.failures.join("; "));
+    ensure!(
+        history.failures.is_empty(),
+        "{}",
+        history.failures.join("; ")
+    );
     Ok(history.episodes.len())
 }

@@ -18,10 +18,23 @@ const KEPT_ENTRIES: u64 = 20_000;
 
 pub(in crate::run) fn check(history: &History) -> anyhow::Result<usize> {
     for ((before, after), node) in history.resources.iter().zip(1..) {
-        let limit = before.descriptors + SPARE_DESCRIPTORS + DESCRIPTORS_PER_PEER * (history.resources.len() - 1);
-        ensure!(after.descriptors <= limit, "node {node} has {} descriptors, and began with {}", after.descriptors, before.descriptors);
-        let limit = before.memory_kib + SPARE_KIB + KIB_PER_ENTRY * after.applied_index.min(KEPT_ENTRIES);
-        ensure!(after.memory_kib <= limit, "node {node} has {} MiB, and began with {}", after.memory_kib >> 10, before.memory_kib >> 10);
+        let limit = before.descriptors
+            + SPARE_DESCRIPTORS
+            + DESCRIPTORS_PER_PEER * (history.resources.len() - 1);
+        ensure!(
+            after.descriptors <= limit,
+            "node {node} has {} descriptors, and began with {}",
+            after.descriptors,
+            before.descriptors
+        );
+        let limit =
+            before.memory_kib + SPARE_KIB + KIB_PER_ENTRY * after.applied_index.min(KEPT_ENTRIES);
+        ensure!(
+            after.memory_kib <= limit,
+            "node {node} has {} MiB, and began with {}",
+            after.memory_kib >> 10,
+            before.memory_kib >> 10
+        );
     }
     Ok(history.resources.len())
 }

@@ -15,10 +15,25 @@ pub(super) struct Report<'a> {
 }
 
 impl<'a> Report<'a> {
-    pub(super) fn new(history: &'a History, verdicts: &[InvariantVerdict], seed: u64, command: &str) -> Self {
-        let title = match verdicts.iter().filter(|verdict| verdict.outcome.is_err()).count() {
-            0 => format!("PASSED: all {} invariants hold (seed {seed})", verdicts.len()),
-            failed => format!("FAILED: {failed} of {} invariants (seed {seed})", verdicts.len()),
+    pub(super) fn new(
+        history: &'a History,
+        verdicts: &[InvariantVerdict],
+        seed: u64,
+        command: &str,
+    ) -> Self {
+        let title = match verdicts
+            .iter()
+            .filter(|verdict| verdict.outcome.is_err())
+            .count()
+        {
+            0 => format!(
+                "PASSED: all {} invariants hold (seed {seed})",
+                verdicts.len()
+            ),
+            failed => format!(
+                "FAILED: {failed} of {} invariants (seed {seed})",
+                verdicts.len()
+            ),
         };
         let mut tables = vec![
             tables::run(history, command),
@@ -28,7 +43,11 @@ impl<'a> Report<'a> {
             tables::errors(history),
         ];
         tables.retain(|table| !table.rows.is_empty());
-        Self { title, history, tables }
+        Self {
+            title,
+            history,
+            tables,
+        }
     }
 
     /// The tables, for a terminal.
@@ -37,13 +56,24 @@ impl<'a> Report<'a> {
     }
 
     pub(super) fn markdown(&self) -> String {
-        format!("# {}\n{}\n## Timeline\n\n```\n{}\n```\n", self.title, self.summary(), self.events())
+        format!(
+            "# {}\n{}\n## Timeline\n\n```\n{}\n```\n",
+            self.title,
+            self.summary(),
+            self.events()
+        )
     }
 
     pub(super) fn html(&self) -> String {
         let (verdict, figures) = self.tables.split_at(2);
-        let [verdict, figures] = [verdict, figures].map(|tables| tables.iter().map(html_table).collect::<String>());
-        let (title, style, chart, events) = (&self.title, include_str!("style.css"), chart::draw(self.history), escape(&self.events()));
+        let [verdict, figures] =
+            [verdict, figures].map(|tables| tables.iter().map(html_table).collect::<String>());
+        let (title, style, chart, events) = (
+            &self.title,
+            include_str!("style.css"),
+            chart::draw(self.history),
+            escape(&self.events()),
+        );
         format!(
             "<!doctype html>\n<html lang=en><meta charset=utf-8><title>quorumsql chaos: {title}</title><style>{style}</style>\n\
              <h1>{title}</h1>{verdict}<h2>Timeline</h2>{chart}<details><summary>All events</summary><pre>{events}</pre></details>\n\
@@ -52,25 +82,56 @@ impl<'a> Report<'a> {
     }
 
     fn events(&self) -> String {
-        self.history.events.iter().map(|(at, text)| format!("{}  {text}", timestamp(*at))).collect::<Vec<_>>().join("\n")
+        self.history
+            .events
+            .iter()
+            .map(|(at, text)| format!("{}  {text}", timestamp(*at)))
+            .collect::<Vec<_>>()
+            .join("\n")
     }
 }
 
 fn markdown_table(table: &ReportTable) -> String {
-    let width = |column: usize| table.rows.iter().chain([&table.header]).map(|row| row[column].len().min(60)).max().unwrap_or(0);
+    let width = |column: usize| {
+        table
+            .rows
+            .iter()
+            .chain([&table.header])
+            .map(|row| row[column].len().min(60))
+            .max()
+            .unwrap_or(0)
+    };
     let widths: Vec<usize> = (0..table.header.len()).map(width).collect();
     let line = |row: &Vec<String>| {
-        let cells = row.iter().zip(&widths).map(|(cell, width)| format!("{:width$}", cell.replace('|', "\\|").replace('\n', " ")));
+        let cells = row
+            .iter()
+            .zip(&widths)
+            .map(|(cell, width)| format!("{:width$}", cell.replace('|', "\\|").replace('\n', " ")));
         format!("| {} |\n", cells.collect::<Vec<_>>().join(" | "))
     };
     let rule = widths.iter().map(|width| "-".repeat(*width)).collect();
-    format!("\n## {}\n\n{}", table.title, [&table.header, &rule].into_iter().chain(&table.rows).map(line).collect::<String>())
+    format!(
+        "\n## {}\n\n{}",
+        table.title,
+        [&table.header, &rule]
+            .into_iter()
+            .chain(&table.rows)
+            .map(line)
+            .collect::<String>()
+    )
 }
 
 fn html_table(table: &ReportTable) -> String {
-    let line = |tag: &str, row: &[String]| row.iter().fold("\n<tr>".to_owned(), |line, cell| line + tag + &escape(cell));
+    let line = |tag: &str, row: &[String]| {
+        row.iter()
+            .fold("\n<tr>".to_owned(), |line, cell| line + tag + &escape(cell))
+    };
     let rows: String = table.rows.iter().map(|row| line("<td>", row)).collect();
-    format!("<h2>{}</h2><table>{}{rows}</table>\n", table.title, line("<th>", &table.header))
+    format!(
+        "<h2>{}</h2><table>{}{rows}</table>\n",
+        table.title,
+        line("<th>", &table.header)
+    )
 }
 
 fn escape(text: &str) -> String {

@@ -13,8 +13,16 @@ pub(super) struct ReportTable {
     pub(super) rows: Vec<Vec<String>>,
 }
 
-fn table<const N: usize>(title: &'static str, header: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> ReportTable {
-    ReportTable { title, header: header.map(str::to_owned).into(), rows: rows.into_iter().map(Vec::from).collect() }
+fn table<const N: usize>(
+    title: &'static str,
+    header: [&str; N],
+    rows: impl IntoIterator<Item = [String; N]>,
+) -> ReportTable {
+    ReportTable {
+        title,
+        header: header.map(str::to_owned).into(),
+        rows: rows.into_iter().map(Vec::from).collect(),
+    }
 }
 
 pub(super) fn run(history: &History, command: &str) -> ReportTable {
@@ -27,24 +35,47 @@ pub(super) fn run(history: &History, command: &str) -> ReportTable {
             AdminAnswer::Read(_) => reads += 1,
         }
     }
-    let failed = history.traffic.iter().filter(|transaction| transaction.result.is_err()).count();
+    let failed = history
+        .traffic
+        .iter()
+        .filter(|transaction| transaction.result.is_err())
+        .count();
     let rows = [
         ("command", command.to_owned()),
         ("version and commit", history.build.clone()),
         ("length", timestamp(history.length)),
         ("faults", history.faults.len().to_string()),
-        ("client transactions", format!("{} done, {failed} failed", history.traffic.len() - failed)),
-        ("admin writes", format!("{acknowledged} acknowledged, {refused} refused (some on purpose), {unknown} unknown")),
+        (
+            "client transactions",
+            format!("{} done, {failed} failed", history.traffic.len() - failed),
+        ),
+        (
+            "admin writes",
+            format!(
+                "{acknowledged} acknowledged, {refused} refused (some on purpose), {unknown} unknown"
+            ),
+        ),
         ("linearizable reads", reads.to_string()),
         ("loads", history.loads.to_string()),
         ("members joined", history.joins.to_string()),
     ];
-    table("Run", ["what", "value"], rows.map(|(name, value)| [name.to_owned(), value]))
+    table(
+        "Run",
+        ["what", "value"],
+        rows.map(|(name, value)| [name.to_owned(), value]),
+    )
 }
 
 pub(super) fn invariants(verdicts: &[InvariantVerdict]) -> ReportTable {
-    let row = |InvariantVerdict { invariant, outcome: Ok(text) | Err(text) }: &InvariantVerdict| [(*invariant).to_owned(), text.clone()];
-    table("Invariants", ["invariant", "verdict"], verdicts.iter().map(row))
+    let row = |InvariantVerdict {
+                   invariant,
+                   outcome: Ok(text) | Err(text),
+               }: &InvariantVerdict| [(*invariant).to_owned(), text.clone()];
+    table(
+        "Invariants",
+        ["invariant", "verdict"],
+        verdicts.iter().map(row),
+    )
 }
 
 pub(super) fn scenarios(history: &History) -> ReportTable {
@@ -53,45 +84,95 @@ pub(super) fn scenarios(history: &History) -> ReportTable {
         by_name.entry(&episode.scenario).or_default().push(episode);
     }
     let row = |(name, episodes): (&str, Vec<&Episode>)| {
-        let traffic = || episodes.iter().flat_map(|episode| history.traffic_in(&episode.time));
+        let traffic = || {
+            episodes
+                .iter()
+                .flat_map(|episode| history.traffic_in(&episode.time))
+        };
         [
             name.to_owned(),
             episodes.len().to_string(),
-            episodes.iter().map(|episode| episode.elections).sum::<u64>().to_string(),
-            format!("{:.1} s", episodes.iter().map(|episode| write_gap(history, episode)).max().unwrap_or_default().as_secs_f64()),
+            episodes
+                .iter()
+                .map(|episode| episode.elections)
+                .sum::<u64>()
+                .to_string(),
+            format!(
+                "{:.1} s",
+                episodes
+                    .iter()
+                    .map(|episode| write_gap(history, episode))
+                    .max()
+                    .unwrap_or_default()
+                    .as_secs_f64()
+            ),
             traffic().count().to_string(),
-            traffic().filter(|transaction| transaction.result.is_err()).count().to_string(),
+            traffic()
+                .filter(|transaction| transaction.result.is_err())
+                .count()
+                .to_string(),
         ]
     };
-    let header = ["scenario", "runs", "elections", "longest gap in admin writes", "client transactions", "client errors"];
+    let header = [
+        "scenario",
+        "runs",
+        "elections",
+        "longest gap in admin writes",
+        "client transactions",
+        "client errors",
+    ];
     table("Scenarios", header, by_name.into_iter().map(row))
 }
 
 /// The longest time in which no node acknowledged an admin write.
 fn write_gap(history: &History, episode: &Episode) -> Duration {
-    let times = history.admin_in(&episode.time).iter().filter(|write| write.is_acknowledged()).map(|write| write.returned);
-    times.scan(episode.time.start, |last, at| Some(at - std::mem::replace(last, at))).max().unwrap_or_default()
+    let times = history
+        .admin_in(&episode.time)
+        .iter()
+        .filter(|write| write.is_acknowledged())
+        .map(|write| write.returned);
+    times
+        .scan(episode.time.start, |last, at| {
+            Some(at - std::mem::replace(last, at))
+        })
+        .max()
+        .unwrap_or_default()
 }
 
 pub(super) fn resources(history: &History) -> ReportTable {
-    let rows = history.resources.iter().enumerate().map(|(index, (before, after))| {
-        [
-            (index + 1).to_string(),
-            format!("{} to {}", before.memory_kib >> 10, after.memory_kib >> 10),
-            format!("{} to {}", before.descriptors, after.descriptors),
-            format!("{} to {}", before.applied_index, after.applied_index),
-        ]
-    });
-    table("Before and after the faults", ["node", "memory, MiB", "descriptors", "applied index"], rows)
+    let rows = history
+        .resources
+        .iter()
+        .enumerate()
+        .map(|(index, (before, after))| {
+            [
+                (index + 1).to_string(),
+                format!("{} to {}", before.memory_kib >> 10, after.memory_kib >> 10),
+                format!("{} to {}", before.descriptors, after.descriptors),
+                format!("{} to {}", before.applied_index, after.applied_index),
+            ]
+        });
+    table(
+        "Before and after the faults",
+        ["node", "memory, MiB", "descriptors", "applied index"],
+        rows,
+    )
 }
 
 pub(super) fn errors(history: &History) -> ReportTable {
     let mut counts = BTreeMap::<&String, usize>::new();
-    for error in history.traffic.iter().filter_map(|transaction| transaction.result.as_ref().err()) {
+    for error in history
+        .traffic
+        .iter()
+        .filter_map(|transaction| transaction.result.as_ref().err())
+    {
         *counts.entry(error).or_default() += 1;
     }
     let mut counts = Vec::from_iter(counts);
     counts.sort_by_key(|(_, count)| Reverse(*count));
-    let rows = counts.into_iter().take(15).map(|(error, count)| [count.to_string(), error.clone()]);
+    let rows = counts
+        .into_iter()
+        .take(15)
+        .map(|(error, count)| [count.to_string(), error.clone()]);
     table("Most frequent client errors", ["count", "error"], rows)
 }

@@ -12,14 +12,16 @@ use crate::run::history::{AdminAnswer, AdminOperation, TableView};
 
 /// The error *outcome unknown*. Any other says that nothing was changed.
 const UNKNOWN: u16 = 1105;
-const READ: &str =
-    "/* linearizable */ SELECT @@quorumsql_applied_index, count(*), ifnull(max(rule_id), 0), ifnull(comment, '') FROM mysql_query_rules";
+const READ: &str = "/* linearizable */ SELECT @@quorumsql_applied_index, count(*), ifnull(max(rule_id), 0), ifnull(comment, '') FROM mysql_query_rules";
 
 pub(super) async fn run(context: Arc<WorkloadContext>, node: usize, mut random: SeededRandom) {
     let (recorder, mut connection) = (&context.recorder, None);
     for number in (0_u64..).take_while(|_| context.running()) {
         context.pause(&mut random).await;
-        let Some(conn) = connection.as_mut().filter(|conn: &&mut Conn| !conn.is_disconnected()) else {
+        let Some(conn) = connection
+            .as_mut()
+            .filter(|conn: &&mut Conn| !conn.is_disconnected())
+        else {
             connection = admin(&context.layout.host(node)).await.ok();
             continue;
         };
@@ -31,19 +33,36 @@ pub(super) async fn run(context: Arc<WorkloadContext>, node: usize, mut random: 
             _ => Some(write(conn, row, 0).await),
         };
         if let Some(answer) = answer {
-            recorder.history().admin.push(AdminOperation { node, invoked, returned: recorder.now(), answer });
+            recorder.history().admin.push(AdminOperation {
+                node,
+                invoked,
+                returned: recorder.now(),
+                answer,
+            });
         }
     }
 }
 
 async fn read(conn: &mut Conn) -> Option<AdminAnswer> {
     let (index, count, key, row) = conn.query_first(READ).await.ok()??;
-    Some(AdminAnswer::Read(TableView { index, count, last: (key, row) }))
+    Some(AdminAnswer::Read(TableView {
+        index,
+        count,
+        last: (key, row),
+    }))
 }
 
 async fn write(conn: &mut Conn, row: String, active: u8) -> AdminAnswer {
-    match conn.query_drop(format!("INSERT INTO mysql_query_rules (active, comment) VALUES ({active}, '{row}')")).await {
-        Ok(()) => AdminAnswer::Acknowledged { row, key: conn.last_insert_id().unwrap_or_default() },
+    match conn
+        .query_drop(format!(
+            "INSERT INTO mysql_query_rules (active, comment) VALUES ({active}, '{row}')"
+        ))
+        .await
+    {
+        Ok(()) => AdminAnswer::Acknowledged {
+            row,
+            key: conn.last_insert_id().unwrap_or_default(),
+        },
         Err(Error::Server(error)) if error.code != UNKNOWN => AdminAnswer::Refused { row },
         Err(_) => AdminAnswer::Unknown { row },
     }

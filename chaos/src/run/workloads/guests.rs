@@ -19,22 +19,41 @@ use crate::run::node::{Node, NodeTemplate};
 const ADMISSION: Duration = Duration::from_secs(45);
 const RETRY: Duration = Duration::from_millis(500);
 
-pub(super) async fn run(context: Arc<WorkloadContext>, template: Arc<NodeTemplate>, mut random: SeededRandom) {
+pub(super) async fn run(
+    context: Arc<WorkloadContext>,
+    template: Arc<NodeTemplate>,
+    mut random: SeededRandom,
+) {
     let wanted = || context.guests_wanted.load(Relaxed) || context.recorder.history().joins == 0;
     for number in (1_u64..).take_while(|_| wanted()) {
-        context.recorder.failure(visit(&context, &template, &format!("guest{number}"), &mut random).await);
+        context
+            .recorder
+            .failure(visit(&context, &template, &format!("guest{number}"), &mut random).await);
         linger(&context, &mut random).await;
     }
 }
 
-async fn visit(context: &WorkloadContext, template: &NodeTemplate, name: &str, random: &mut SeededRandom) -> anyhow::Result<()> {
-    let WorkloadContext { layout, recorder, .. } = context;
+async fn visit(
+    context: &WorkloadContext,
+    template: &NodeTemplate,
+    name: &str,
+    random: &mut SeededRandom,
+) -> anyhow::Result<()> {
+    let WorkloadContext {
+        layout, recorder, ..
+    } = context;
     let mut guest = template.create(layout.guest(), name)?;
-    let (peer, role) = (1 + random.below(layout.nodes), [Role::Voter, Role::Voter, Role::Learner][random.below(3)]);
+    let (peer, role) = (
+        1 + random.below(layout.nodes),
+        [Role::Voter, Role::Voter, Role::Learner][random.below(3)],
+    );
     let admission = admit(context, &mut guest, peer, role).await;
     match &admission {
         Ok(()) => {
-            recorder.event(format!("{name} has joined as node {} ({role:?})", layout.guest()));
+            recorder.event(format!(
+                "{name} has joined as node {} ({role:?})",
+                layout.guest()
+            ));
             recorder.history().joins += 1;
             linger(context, random).await;
         }
@@ -50,14 +69,26 @@ async fn visit(context: &WorkloadContext, template: &NodeTemplate, name: &str, r
     guest.end(Signal::KILL)
 }
 
-async fn admit(context: &WorkloadContext, guest: &mut Node, peer: usize, role: Role) -> anyhow::Result<()> {
+async fn admit(
+    context: &WorkloadContext,
+    guest: &mut Node,
+    peer: usize,
+    role: Role,
+) -> anyhow::Result<()> {
     guest.join(&context.layout, peer, role).await?;
     guest.start();
     let end = Instant::now() + ADMISSION;
-    let has_role =
-        |own: StatusResponse| own.members.iter().any(|member| member.node_id == own.node_id && member.voter == (role == Role::Voter));
+    let has_role = |own: StatusResponse| {
+        own.members
+            .iter()
+            .any(|member| member.node_id == own.node_id && member.voter == (role == Role::Voter))
+    };
     while !status(&guest.host).await.is_ok_and(has_role) {
-        ensure!(Instant::now() < end, "it has not caught up within {} s", ADMISSION.as_secs());
+        ensure!(
+            Instant::now() < end,
+            "it has not caught up within {} s",
+            ADMISSION.as_secs()
+        );
         sleep(RETRY).await;
     }
     Ok(())
@@ -73,7 +104,12 @@ async fn remove_guests(context: &WorkloadContext) -> bool {
         for member in answer.unwrap_or_default().members {
             if member.name.starts_with("guest") {
                 gone = false;
-                let _tried_again = grpc(&host).remove(as_admin(RemoveRequest { node_id: member.node_id, ..Default::default() })).await;
+                let _tried_again = grpc(&host)
+                    .remove(as_admin(RemoveRequest {
+                        node_id: member.node_id,
+                        ..Default::default()
+                    }))
+                    .await;
             }
         }
     }

@@ -11,10 +11,22 @@ use crate::bench::clients::{admin, execute};
 const INTERVAL: Duration = Duration::from_secs(1);
 /// A module, and a change of it with `$n` for a number.
 const CHANGES: [(&str, &str); 5] = [
-    ("MYSQL SERVERS", "UPDATE mysql_servers SET weight = $n, comment = $n"),
-    ("PGSQL SERVERS", "UPDATE pgsql_servers SET weight = $n, comment = $n"),
-    ("MYSQL USERS", "UPDATE mysql_users SET max_connections = 1000 + $n, comment = $n"),
-    ("PGSQL USERS", "UPDATE pgsql_users SET max_connections = 1000 + $n, comment = $n"),
+    (
+        "MYSQL SERVERS",
+        "UPDATE mysql_servers SET weight = $n, comment = $n",
+    ),
+    (
+        "PGSQL SERVERS",
+        "UPDATE pgsql_servers SET weight = $n, comment = $n",
+    ),
+    (
+        "MYSQL USERS",
+        "UPDATE mysql_users SET max_connections = 1000 + $n, comment = $n",
+    ),
+    (
+        "PGSQL USERS",
+        "UPDATE pgsql_users SET max_connections = 1000 + $n, comment = $n",
+    ),
     (
         "PGSQL QUERY RULES",
         "REPLACE INTO pgsql_query_rules (rule_id, active, match_digest, destination_hostgroup, comment) VALUES (1, 1, '^SELECT|$n', 10, $n)",
@@ -24,8 +36,13 @@ const CHANGES: [(&str, &str); 5] = [
 pub(super) async fn run(context: Arc<WorkloadContext>, mut random: SeededRandom) {
     for number in (1_u64..).take_while(|_| context.running()) {
         let (module, change) = CHANGES[random.below(CHANGES.len())];
-        let statements = [change.replace("$n", &number.to_string()), format!("LOAD {module} TO RUNTIME"), format!("SAVE {module} TO DISK")];
-        if let Ok(mut conn) = admin(&context.layout.host(1 + random.below(context.layout.nodes))).await
+        let statements = [
+            change.replace("$n", &number.to_string()),
+            format!("LOAD {module} TO RUNTIME"),
+            format!("SAVE {module} TO DISK"),
+        ];
+        if let Ok(mut conn) =
+            admin(&context.layout.host(1 + random.below(context.layout.nodes))).await
             && execute(&mut conn, &statements).await.is_ok()
         {
             context.recorder.history().loads += 1;

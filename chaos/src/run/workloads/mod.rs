@@ -43,7 +43,12 @@ struct WorkloadContext {
 
 impl Workloads {
     /// Starts all but the changes of membership.
-    pub(super) fn start(layout: &AddressLayout, recorder: Arc<Recorder>, seed: u64, pause: Duration) -> Self {
+    pub(super) fn start(
+        layout: &AddressLayout,
+        recorder: Arc<Recorder>,
+        seed: u64,
+        pause: Duration,
+    ) -> Self {
         let (running, guests_wanted, saturated) = (true.into(), true.into(), false.into());
         let context = Arc::new(WorkloadContext {
             layout: layout.clone(),
@@ -67,24 +72,38 @@ impl Workloads {
             clients.spawn(observer::status(context.clone(), node));
         }
         clients.spawn(loads::run(context.clone(), random()));
-        Self { context, random: random(), clients, guests: JoinSet::new() }
+        Self {
+            context,
+            random: random(),
+            clients,
+            guests: JoinSet::new(),
+        }
     }
 
     pub(super) fn start_guests(&mut self, template: Arc<NodeTemplate>) {
-        self.guests.spawn(guests::run(self.context.clone(), template, SeededRandom(self.random.0)));
+        self.guests.spawn(guests::run(
+            self.context.clone(),
+            template,
+            SeededRandom(self.random.0),
+        ));
     }
 
     /// Returns when at least one guest has been a member, and the last one is removed.
     pub(super) async fn stop_guests(&mut self) -> anyhow::Result<()> {
         self.context.guests_wanted.store(false, Relaxed);
-        finish(&mut self.guests).await.context("a change of membership does not end")
+        finish(&mut self.guests)
+            .await
+            .context("a change of membership does not end")
     }
 
     /// Returns when every statement has its answer.
     pub(super) async fn stop(&mut self) -> anyhow::Result<()> {
         let guests = self.stop_guests().await;
         self.context.running.store(false, Relaxed);
-        finish(&mut self.clients).await.context("a statement gets no answer").and(guests)
+        finish(&mut self.clients)
+            .await
+            .context("a statement gets no answer")
+            .and(guests)
     }
 
     /// Uses up all CPU until [`Self::relax`]: the clients of the traffic ports do not pause, and two threads for each core spin.
@@ -117,6 +136,8 @@ impl WorkloadContext {
 
     /// Of random length, so that the clients' operations overlap in ever new ways.
     async fn pause(&self, random: &mut SeededRandom) {
-        self.slowdown.sleep(self.pause * random.below(200) as u32 / 100).await;
+        self.slowdown
+            .sleep(self.pause * random.below(200) as u32 / 100)
+            .await;
     }
 }

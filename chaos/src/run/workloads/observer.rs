@@ -33,7 +33,13 @@ pub(super) async fn status(context: Arc<WorkloadContext>, node: usize) {
 }
 
 fn record(recorder: &Recorder, node: usize, status: &StatusResponse) {
-    let StatusResponse { term, leader_id, node_id, revision, .. } = *status;
+    let StatusResponse {
+        term,
+        leader_id,
+        node_id,
+        revision,
+        ..
+    } = *status;
     let member = |id| status.members.iter().find(|member| member.node_id == id);
     let role = match leader_id {
         _ if leader_id == 0 || !status.consensus_stopped.is_empty() => Role::Leaderless,
@@ -41,8 +47,17 @@ fn record(recorder: &Recorder, node: usize, status: &StatusResponse) {
         _ => Role::Follower,
     };
     let mut history = recorder.history();
-    history.statuses.push(StatusSample { at: recorder.now(), node, term, role });
-    history.revisions.entry(format!("the status of {}", status.name)).or_default().push(revision);
+    history.statuses.push(StatusSample {
+        at: recorder.now(),
+        node,
+        term,
+        role,
+    });
+    history
+        .revisions
+        .entry(format!("the status of {}", status.name))
+        .or_default()
+        .push(revision);
     if let Some(own) = member(node_id) {
         history.build.clone_from(&own.build);
     }
@@ -64,7 +79,11 @@ async fn sample_tables(context: &WorkloadContext, node: usize) -> anyhow::Result
     let mut conn = admin(&context.layout.host(node)).await?;
     while context.running() {
         for (index, id, hashes) in conn.query::<(u64, u64, String), _>(HASHES).await? {
-            context.recorder.history().prefixes.insert((index, id, BuildHasherDefault::<DefaultHasher>::new().hash_one(hashes)));
+            context.recorder.history().prefixes.insert((
+                index,
+                id,
+                BuildHasherDefault::<DefaultHasher>::new().hash_one(hashes),
+            ));
         }
         let locks: Vec<(u64, u64)> = conn.query(LOCKS).await?;
         context.recorder.history().locks.extend(locks);

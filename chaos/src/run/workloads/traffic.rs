@@ -15,14 +15,25 @@ use crate::run::links::Link;
 /// Logins have to work under faults, too.
 const TRANSACTIONS_PER_LOGIN: usize = 30;
 
-pub(super) async fn run(context: Arc<WorkloadContext>, node: usize, protocol: Protocol, mut random: SeededRandom) {
+pub(super) async fn run(
+    context: Arc<WorkloadContext>,
+    node: usize,
+    protocol: Protocol,
+    mut random: SeededRandom,
+) {
     let (host, port) = context.layout.entrance(Link::Client(node, protocol));
     let (recorder, mut connection) = (&context.recorder, None);
     let first_row = (10 * node as i64 + protocol as i64) * 1_000_000_000;
     for row in (first_row..).take_while(|_| context.running()) {
-        let (start, ending) = (recorder.now(), [None, None, Some("COMMIT"), Some("COMMIT"), Some("ROLLBACK")][random.below(5)]);
+        let (start, ending) = (
+            recorder.now(),
+            [None, None, Some("COMMIT"), Some("COMMIT"), Some("ROLLBACK")][random.below(5)],
+        );
         let attempt = async {
-            let mut client = match connection.take().filter(|_| random.below(TRANSACTIONS_PER_LOGIN) > 0) {
+            let mut client = match connection
+                .take()
+                .filter(|_| random.below(TRANSACTIONS_PER_LOGIN) > 0)
+            {
                 Some(client) => client,
                 None => Client::connect(protocol, &host, port).await?,
             };
@@ -30,8 +41,20 @@ pub(super) async fn run(context: Arc<WorkloadContext>, node: usize, protocol: Pr
             connection = Some(client);
             anyhow::Ok(rows)
         };
-        let (result, rolled_back) = (attempt.await.map_err(|error| error.root_cause().to_string()), ending == Some("ROLLBACK"));
-        recorder.history().traffic.push(Transaction { node, protocol, time: start..recorder.now(), row, rolled_back, result });
+        let (result, rolled_back) = (
+            attempt
+                .await
+                .map_err(|error| error.root_cause().to_string()),
+            ending == Some("ROLLBACK"),
+        );
+        recorder.history().traffic.push(Transaction {
+            node,
+            protocol,
+            time: start..recorder.now(),
+            row,
+            rolled_back,
+            result,
+        });
         if !context.saturated.load(Relaxed) {
             context.pause(&mut random).await;
         }
@@ -39,16 +62,30 @@ pub(super) async fn run(context: Arc<WorkloadContext>, node: usize, protocol: Pr
 }
 
 /// Writes by text, reads by a prepared statement.
-async fn write_and_read(client: &mut Client, row: i64, ending: Option<&str>) -> anyhow::Result<Vec<i64>> {
+async fn write_and_read(
+    client: &mut Client,
+    row: i64,
+    ending: Option<&str>,
+) -> anyhow::Result<Vec<i64>> {
     if ending.is_some() {
         client.read("BEGIN").await?;
     }
-    client.read(&format!("INSERT INTO ledger VALUES ({row})")).await?;
+    client
+        .read(&format!("INSERT INTO ledger VALUES ({row})"))
+        .await?;
     if let Some(ending) = ending {
         client.read(ending).await?;
     }
     Ok(match client {
-        Client::Mysql(conn) => conn.exec("SELECT id FROM ledger WHERE id = ?", (row,)).await?,
-        Client::Pgsql(client) => client.query("SELECT id FROM ledger WHERE id = $1", &[&row]).await?.iter().map(|row| row.get(0)).collect(),
+        Client::Mysql(conn) => {
+            conn.exec("SELECT id FROM ledger WHERE id = ?", (row,))
+                .await?
+        }
+        Client::Pgsql(client) => client
+            .query("SELECT id FROM ledger WHERE id = $1", &[&row])
+            .await?
+            .iter()
+            .map(|row| row.get(0))
+            .collect(),
     })
 }

@@ -29,7 +29,10 @@ use std::time::Duration;
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Token};
 use parking_lot::Mutex;
-use rustix::time::{Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create, timerfd_settime};
+use rustix::time::{
+    Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create,
+    timerfd_settime,
+};
 
 pub(crate) use socket::Driven;
 use socket::Sockets;
@@ -89,7 +92,10 @@ pub fn spawn(task: impl Future<Output = ()> + 'static) {
 ///
 /// # Errors
 /// The system has no thread or no descriptors left.
-pub fn start_thread(name: String, mut work: impl AsyncFnMut() + Send + 'static) -> io::Result<JoinHandle<()>> {
+pub fn start_thread(
+    name: String,
+    mut work: impl AsyncFnMut() + Send + 'static,
+) -> io::Result<JoinHandle<()>> {
     let (started, standing) = sync_channel(1);
     let thread = thread::Builder::new().name(name).spawn(move || {
         let (driver, outcome) = match Driver::new() {
@@ -102,23 +108,29 @@ pub fn start_thread(name: String, mut work: impl AsyncFnMut() + Send + 'static) 
             while driver.block_on(panics(work())) {}
         }
     })?;
-    standing.recv().unwrap_or_else(|_| Err(io::Error::other("the thread ended at its start")))?;
+    standing
+        .recv()
+        .unwrap_or_else(|_| Err(io::Error::other("the thread ended at its start")))?;
     Ok(thread)
 }
 
 /// Whether `work` ends by a panic.
 async fn panics(work: impl Future<Output = ()>) -> bool {
     let mut work = pin!(work);
-    std::future::poll_fn(|cx| match catch_unwind(AssertUnwindSafe(|| work.as_mut().poll(cx))) {
-        Ok(polled) => polled.map(|()| false),
-        Err(_) => Poll::Ready(true),
-    })
+    std::future::poll_fn(
+        |cx| match catch_unwind(AssertUnwindSafe(|| work.as_mut().poll(cx))) {
+            Ok(polled) => polled.map(|()| false),
+            Err(_) => Poll::Ready(true),
+        },
+    )
     .await
 }
 
 /// Ready once every [`TICK`], for one task of this thread, with the number of ticks that have passed since it asked last.
 pub async fn next_tick() -> u64 {
-    let Some(driver) = current() else { return std::future::pending().await };
+    let Some(driver) = current() else {
+        return std::future::pending().await;
+    };
     std::future::poll_fn(|cx| {
         if driver.has_ticked.take() {
             // The clock goes on when it has been read, so it does not wake a thread that never asks.
@@ -169,16 +181,32 @@ impl Driver {
         let poll = mio::Poll::new()?;
         let bell = mio::Waker::new(poll.registry(), BELL)?;
         let registry = poll.registry().try_clone()?;
-        let clock = timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK)?;
-        let tick = Timespec { tv_sec: 0, tv_nsec: TICK.subsec_nanos().into() };
-        timerfd_settime(&clock, TimerfdTimerFlags::empty(), &Itimerspec { it_interval: tick, it_value: tick })?;
+        let clock = timerfd_create(
+            TimerfdClockId::Monotonic,
+            TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK,
+        )?;
+        let tick = Timespec {
+            tv_sec: 0,
+            tv_nsec: TICK.subsec_nanos().into(),
+        };
+        timerfd_settime(
+            &clock,
+            TimerfdTimerFlags::empty(),
+            &Itimerspec {
+                it_interval: tick,
+                it_value: tick,
+            },
+        )?;
         registry.register(&mut SourceFd(&clock.as_raw_fd()), CLOCK, Interest::READABLE)?;
         Ok(Rc::new(Self {
             poll: RefCell::new(poll),
             events: RefCell::new(Events::with_capacity(EVENTS)),
             sockets: Sockets::new(registry),
             tasks: Tasks::default(),
-            remote: Arc::new(Remote { woken: Mutex::default(), bell }),
+            remote: Arc::new(Remote {
+                woken: Mutex::default(),
+                bell,
+            }),
             budget: Cell::new(0),
             clock,
             has_ticked: Cell::new(false),
@@ -201,7 +229,9 @@ impl Driver {
                     Some(MAIN) => {
                         main.starts();
                         self.budget.set(BUDGET);
-                        if let Poll::Ready(done) = future.as_mut().poll(&mut Context::from_waker(&waker)) {
+                        if let Poll::Ready(done) =
+                            future.as_mut().poll(&mut Context::from_waker(&waker))
+                        {
                             return done;
                         }
                     }
@@ -217,7 +247,11 @@ impl Driver {
 
     /// Takes what the kernel has to tell; waits for it if there is nothing else to do.
     fn turn(&self) {
-        let patience = if self.tasks.is_idle() { None } else { Some(Duration::ZERO) };
+        let patience = if self.tasks.is_idle() {
+            None
+        } else {
+            Some(Duration::ZERO)
+        };
         let mut events = self.events.borrow_mut();
         match self.poll.borrow_mut().poll(&mut events, patience) {
             Ok(()) => {}

@@ -38,13 +38,18 @@ pub(super) struct Sockets {
 
 impl Sockets {
     pub(super) fn new(registry: Registry) -> Self {
-        Self { registry, all: RefCell::default() }
+        Self {
+            registry,
+            all: RefCell::default(),
+        }
     }
 
     /// An event that comes late concerns another socket of the same number, which then looks once in vain.
     pub(super) fn tell(&self, event: &Event) {
         let all = self.all.borrow();
-        let Some(socket) = all.get(event.token().0) else { return };
+        let Some(socket) = all.get(event.token().0) else {
+            return;
+        };
         let failed = event.is_error();
         if event.is_read_closed() || failed {
             socket.ended.set(true);
@@ -70,7 +75,11 @@ fn wake(waker: &RefCell<Option<Waker>>) {
 
 #[inline]
 fn keep(waker: &RefCell<Option<Waker>>, waiting: &Waker) {
-    if !waker.borrow().as_ref().is_some_and(|kept| kept.will_wake(waiting)) {
+    if !waker
+        .borrow()
+        .as_ref()
+        .is_some_and(|kept| kept.will_wake(waiting))
+    {
         waker.replace(Some(waiting.clone()));
     }
 }
@@ -86,7 +95,13 @@ struct Watch(Rc<Watched>);
 
 impl Drop for Watch {
     fn drop(&mut self) {
-        let place = self.0.driver.sockets.all.borrow_mut().try_remove(self.0.number);
+        let place = self
+            .0
+            .driver
+            .sockets
+            .all
+            .borrow_mut()
+            .try_remove(self.0.number);
         drop(place);
     }
 }
@@ -108,7 +123,11 @@ impl Driven {
         let place = all.vacant_entry();
         let number = place.key();
         // What was there before the watch began is told, too.
-        driver.sockets.registry.register(&mut SourceFd(&fd.as_raw_fd()), Token(number), Interest::READABLE | Interest::WRITABLE)?;
+        driver.sockets.registry.register(
+            &mut SourceFd(&fd.as_raw_fd()),
+            Token(number),
+            Interest::READABLE | Interest::WRITABLE,
+        )?;
         let watched = place.insert(Rc::new(Watched {
             driver: Rc::clone(&driver),
             number,
@@ -118,7 +137,10 @@ impl Driven {
             reader: RefCell::default(),
             writer: RefCell::default(),
         }));
-        Ok(Self { fd, watch: Watch(Rc::clone(watched)) })
+        Ok(Self {
+            fd,
+            watch: Watch(Rc::clone(watched)),
+        })
     }
 
     /// Whether there is nothing to read as far as the driver knows. `waiting` is woken when there is.
@@ -134,7 +156,11 @@ impl Driven {
     /// Reads into `buffer` if there is something as far as the driver knows; 0 = the peer closed (or there was no room). `waiting` is
     /// woken when there is something, or at once if its task has to let others run first.
     #[inline]
-    pub(crate) fn poll_read(&self, waiting: Option<&Waker>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
+    pub(crate) fn poll_read(
+        &self,
+        waiting: Option<&Waker>,
+        buffer: &mut [u8],
+    ) -> Poll<io::Result<usize>> {
         let socket = &*self.watch.0;
         if waiting.is_some_and(|waiting| !socket.driver.spend(waiting)) {
             return Poll::Pending;
@@ -160,7 +186,11 @@ impl Driven {
     }
 
     /// Writes from the front of `bytes`. `waiting` as for a read.
-    pub(crate) fn poll_write(&self, waiting: Option<&Waker>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    pub(crate) fn poll_write(
+        &self,
+        waiting: Option<&Waker>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         let socket = &*self.watch.0;
         if waiting.is_some_and(|waiting| !socket.driver.spend(waiting)) {
             return Poll::Pending;
@@ -203,6 +233,9 @@ impl AsFd for Driven {
 
 impl fmt::Debug for Driven {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Driven").field("fd", &self.fd).field("number", &self.watch.0.number).finish_non_exhaustive()
+        f.debug_struct("Driven")
+            .field("fd", &self.fd)
+            .field("number", &self.watch.0.number)
+            .finish_non_exhaustive()
     }
 }

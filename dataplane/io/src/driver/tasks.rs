@@ -29,7 +29,11 @@ pub(super) struct TaskWaker {
 
 impl TaskWaker {
     pub(super) fn new(number: usize, remote: &Arc<Remote>) -> Arc<Self> {
-        Arc::new(Self { number, queued: AtomicBool::new(false), remote: Arc::clone(remote) })
+        Arc::new(Self {
+            number,
+            queued: AtomicBool::new(false),
+            remote: Arc::clone(remote),
+        })
     }
 
     /// The task is about to be polled: from now on a wake-up means another poll. What was written before an earlier one is seen.
@@ -71,7 +75,11 @@ impl Tasks {
         let place = all.vacant_entry();
         let state = TaskWaker::new(place.key(), remote);
         let waker = Waker::from(Arc::clone(&state));
-        place.insert(Rc::new(SpawnedTask { state, waker: waker.clone(), work: Cell::new(Some(work)) }));
+        place.insert(Rc::new(SpawnedTask {
+            state,
+            waker: waker.clone(),
+            work: Cell::new(Some(work)),
+        }));
         drop(all);
         waker.wake();
     }
@@ -93,11 +101,18 @@ impl Tasks {
 
     /// Polls a task. A panic ends it; it is dropped while the panic unwinds, so that what it owns can tell.
     pub(super) fn run(&self, number: usize) {
-        let Some(task) = self.all.borrow().get(number).cloned() else { return };
+        let Some(task) = self.all.borrow().get(number).cloned() else {
+            return;
+        };
         task.state.starts();
-        let Some(mut work) = task.work.take() else { return };
+        let Some(mut work) = task.work.take() else {
+            return;
+        };
         let polled = catch_unwind(AssertUnwindSafe(move || {
-            let is_pending = work.as_mut().poll(&mut Context::from_waker(&task.waker)).is_pending();
+            let is_pending = work
+                .as_mut()
+                .poll(&mut Context::from_waker(&task.waker))
+                .is_pending();
             task.work.set(is_pending.then_some(work));
             is_pending
         }));

@@ -22,13 +22,17 @@ pub(crate) async fn next_turn() {
 
 async fn read(socket: &Driven, room: usize) -> Vec<u8> {
     let mut buffer = vec![0; room];
-    let count = std::future::poll_fn(|cx| socket.poll_read(Some(cx.waker()), &mut buffer)).await.unwrap();
+    let count = std::future::poll_fn(|cx| socket.poll_read(Some(cx.waker()), &mut buffer))
+        .await
+        .unwrap();
     buffer.truncate(count);
     buffer
 }
 
 async fn write(socket: &Driven, bytes: &[u8]) -> usize {
-    std::future::poll_fn(|cx| socket.poll_write(Some(cx.waker()), bytes)).await.unwrap()
+    std::future::poll_fn(|cx| socket.poll_write(Some(cx.waker()), bytes))
+        .await
+        .unwrap()
 }
 
 #[test]
@@ -64,7 +68,10 @@ fn what_comes_piece_by_piece_is_read_to_its_end() {
         drop(peer);
         assert_eq!(read(&socket, 16).await, b"last words");
         assert!(read(&socket, 16).await.is_empty(), "the end");
-        assert!(read(&socket, 16).await.is_empty(), "is told as often as one asks");
+        assert!(
+            read(&socket, 16).await.is_empty(),
+            "is told as often as one asks"
+        );
     });
 }
 
@@ -92,7 +99,9 @@ fn a_writer_waits_for_room() {
 fn other_threads_wake_tasks() {
     block_on(async {
         let (sender, mut receiver) = tokio::sync::mpsc::channel(4);
-        let thread = std::thread::spawn(move || (0..1000).for_each(|number| sender.blocking_send(number).unwrap()));
+        let thread = std::thread::spawn(move || {
+            (0..1000).for_each(|number| sender.blocking_send(number).unwrap())
+        });
         let mut expected = 0;
         while let Some(number) = receiver.recv().await {
             assert_eq!(number, expected);
@@ -160,7 +169,9 @@ fn tasks_that_are_left_are_dropped_and_may_spawn_in_vain() {
     }
     let dropped = Arc::new(AtomicUsize::new(0));
     block_on(async {
-        let held = Spawns { _dropped: Dropped(Arc::clone(&dropped), false) };
+        let held = Spawns {
+            _dropped: Dropped(Arc::clone(&dropped), false),
+        };
         let (socket, peer) = pair();
         spawn(async move {
             let _held = (held, peer);
@@ -178,8 +189,12 @@ fn time_passes_for_who_waits_and_for_who_does_not() {
         next_tick().await;
         std::thread::sleep(2 * TICK);
         next_turn().await;
-        let passed = std::future::poll_fn(|cx| Poll::Ready(std::pin::pin!(next_tick()).poll(cx))).await;
-        assert!(matches!(passed, Poll::Ready(2..)), "they have passed already, and each counts: {passed:?}");
+        let passed =
+            std::future::poll_fn(|cx| Poll::Ready(std::pin::pin!(next_tick()).poll(cx))).await;
+        assert!(
+            matches!(passed, Poll::Ready(2..)),
+            "they have passed already, and each counts: {passed:?}"
+        );
     });
 }
 
@@ -204,6 +219,10 @@ fn a_thread_begins_anew_after_a_panic() {
         told.send((runs, count.load(Ordering::Relaxed))).unwrap();
     });
     thread.unwrap().join().unwrap();
-    assert_eq!(heard.recv(), Ok((3, 2)), "what was left of the runs before had gone");
+    assert_eq!(
+        heard.recv(),
+        Ok((3, 2)),
+        "what was left of the runs before had gone"
+    );
     assert_eq!(dropped.load(Ordering::Relaxed), 3);
 }

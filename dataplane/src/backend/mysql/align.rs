@@ -30,19 +30,45 @@ const SCHEMA: &str = "";
 impl Backend {
     /// Sends what differs from `goal`. `changes_settings` = the command behind it is a SET or a USE: it runs though the server refuses what it
     /// may take the place of.
-    pub(crate) async fn align(&mut self, goal: &Settings, changes_settings: bool) -> Result<(), AlignError> {
+    pub(crate) async fn align(
+        &mut self,
+        goal: &Settings,
+        changes_settings: bool,
+    ) -> Result<(), AlignError> {
         let have = self.state.settings.clone();
         let mut steps = Vec::new();
         if have.autocommit != goal.autocommit {
-            steps.push((None, query(if goal.autocommit { "SET autocommit=1" } else { "SET autocommit=0" })));
+            steps.push((
+                None,
+                query(if goal.autocommit {
+                    "SET autocommit=1"
+                } else {
+                    "SET autocommit=0"
+                }),
+            ));
         }
         if have.multi_statements != goal.multi_statements {
-            steps.push((None, vec![byte::SET_OPTION, u8::from(!goal.multi_statements), 0]));
+            steps.push((
+                None,
+                vec![byte::SET_OPTION, u8::from(!goal.multi_statements), 0],
+            ));
         }
-        let is_ignored = |name| self.state.setup.as_ref().is_some_and(|setup| setup.ignores(name));
-        steps.extend(have.changes_to(goal).filter(|(name, _)| !is_ignored(name)).map(|(name, sql)| (Some(name), query(&sql))));
+        let is_ignored = |name| {
+            self.state
+                .setup
+                .as_ref()
+                .is_some_and(|setup| setup.ignores(name))
+        };
+        steps.extend(
+            have.changes_to(goal)
+                .filter(|(name, _)| !is_ignored(name))
+                .map(|(name, sql)| (Some(name), query(&sql))),
+        );
         if have.schema != goal.schema && !goal.schema.is_empty() {
-            steps.push((Some(SCHEMA), [&[byte::INIT_DB], goal.schema.as_bytes()].concat()));
+            steps.push((
+                Some(SCHEMA),
+                [&[byte::INIT_DB], goal.schema.as_bytes()].concat(),
+            ));
         }
         let (names, payloads): (Vec<_>, Vec<_>) = steps.into_iter().unzip();
         let (mut settings, mut refused) = (goal.clone(), None);
@@ -59,7 +85,11 @@ impl Backend {
                 Some(name) => {
                     let variables = Arc::make_mut(&mut settings.variables);
                     variables.remove(name);
-                    variables.extend(have.variables.get(name).map(|literal| (name, literal.clone())));
+                    variables.extend(
+                        have.variables
+                            .get(name)
+                            .map(|literal| (name, literal.clone())),
+                    );
                 }
                 None => {}
             }

@@ -38,7 +38,11 @@ pub(crate) fn query(sql: &str) -> Vec<u8> {
 
 impl Backend {
     /// Sends a command and reads its whole answer.
-    pub(crate) async fn call(&mut self, question: ResponseKind, payload: &[u8]) -> Result<Outcome, BrokenBackend> {
+    pub(crate) async fn call(
+        &mut self,
+        question: ResponseKind,
+        payload: &[u8],
+    ) -> Result<Outcome, BrokenBackend> {
         self.ask(&[payload]).await?;
         let mut unread = Vec::new();
         let (outcome, _) = self.read_answer(question, &mut unread).await?;
@@ -47,8 +51,12 @@ impl Backend {
     }
 
     /// Sends commands in one piece and reads their answers, which must be one packet each (OK, EOF or ERR).
-    pub(crate) async fn pipeline(&mut self, payloads: &[Vec<u8>]) -> Result<Vec<Outcome>, BrokenBackend> {
-        self.ask(&payloads.iter().map(Vec::as_slice).collect::<Vec<_>>()).await?;
+    pub(crate) async fn pipeline(
+        &mut self,
+        payloads: &[Vec<u8>],
+    ) -> Result<Vec<Outcome>, BrokenBackend> {
+        self.ask(&payloads.iter().map(Vec::as_slice).collect::<Vec<_>>())
+            .await?;
         let mut unread = Vec::new();
         let mut outcomes = Vec::with_capacity(payloads.len());
         for _ in payloads {
@@ -74,7 +82,11 @@ impl Backend {
     }
 
     /// One answer, and the payloads of its packets. `unread` has what came behind it. Nothing that we ask has a long one.
-    async fn read_answer(&mut self, question: ResponseKind, unread: &mut Vec<u8>) -> Result<(Outcome, Vec<Vec<u8>>), BrokenBackend> {
+    async fn read_answer(
+        &mut self,
+        question: ResponseKind,
+        unread: &mut Vec<u8>,
+    ) -> Result<(Outcome, Vec<Vec<u8>>), BrokenBackend> {
         let capabilities = self.state.capabilities;
         let mut scanner = ResponseScanner::new(question, capabilities, capabilities);
         let (mut payloads, mut left) = (Vec::new(), MAX_CONTROL);
@@ -96,7 +108,11 @@ impl Backend {
         self.state.due -= 1;
         let answer = scanner.into_answer();
         self.state.on_answer(&answer);
-        let outcome = if answer.error.is_some() { Err(payloads.pop().unwrap_or_default()) } else { Ok(answer) };
+        let outcome = if answer.error.is_some() {
+            Err(payloads.pop().unwrap_or_default())
+        } else {
+            Ok(answer)
+        };
         Ok((outcome, payloads))
     }
 
@@ -128,7 +144,9 @@ impl Backend {
             [byte::STMT_PREPARE, ..] => stats.server_prepares.add(1),
             [byte::STMT_CLOSE, ..] => stats.server_closes.add(1),
             [byte::INIT_DB, ..] => stats.server_init_dbs.add(1),
-            [byte::QUERY, sql @ ..] if sql.starts_with(b"SET NAMES ") => stats.server_set_names.add(1),
+            [byte::QUERY, sql @ ..] if sql.starts_with(b"SET NAMES ") => {
+                stats.server_set_names.add(1)
+            }
             _ => {}
         }
     }
@@ -138,7 +156,8 @@ impl Backend {
         let mut bytes = Vec::new();
         for id in ids {
             self.count(&[byte::STMT_CLOSE]);
-            PacketWriter::new(&mut bytes, 0).payload(&[&[byte::STMT_CLOSE], &id.to_le_bytes()[..]].concat());
+            PacketWriter::new(&mut bytes, 0)
+                .payload(&[&[byte::STMT_CLOSE], &id.to_le_bytes()[..]].concat());
         }
         if !bytes.is_empty() {
             self.link.send_bytes(&bytes);
@@ -146,30 +165,61 @@ impl Backend {
     }
 
     /// The first row that a statement of our own selects, as texts; empty = it did not.
-    pub(crate) async fn select_row(&mut self, sql: &str) -> Result<Vec<Option<String>>, BrokenBackend> {
+    pub(crate) async fn select_row(
+        &mut self,
+        sql: &str,
+    ) -> Result<Vec<Option<String>>, BrokenBackend> {
         self.ask(&[&query(sql)]).await?;
         let mut unread = Vec::new();
         let (outcome, payloads) = self.read_answer(ResponseKind::Results, &mut unread).await?;
         nothing_behind(&unread)?;
         // Column count, definitions, their EOF for an old server; then the row.
-        let columns = payloads.first().and_then(|count| count.first()).copied().map_or(0, usize::from);
-        let before = if self.state.capabilities.contains(Capabilities::DEPRECATE_EOF) { 1 + columns } else { 2 + columns };
-        let Some(row) = payloads.get(before).filter(|_| outcome.is_ok_and(|answer| answer.rows > 0)) else { return Ok(Vec::new()) };
+        let columns = payloads
+            .first()
+            .and_then(|count| count.first())
+            .copied()
+            .map_or(0, usize::from);
+        let before = if self
+            .state
+            .capabilities
+            .contains(Capabilities::DEPRECATE_EOF)
+        {
+            1 + columns
+        } else {
+            2 + columns
+        };
+        let Some(row) = payloads
+            .get(before)
+            .filter(|_| outcome.is_ok_and(|answer| answer.rows > 0))
+        else {
+            return Ok(Vec::new());
+        };
         let mut reader = Reader::new(row);
-        let cells = (0..columns).map(|_| Ok(reader.nullable_bytes("value")?.map(|text| String::from_utf8_lossy(text).into_owned())));
+        let cells = (0..columns).map(|_| {
+            Ok(reader
+                .nullable_bytes("value")?
+                .map(|text| String::from_utf8_lossy(text).into_owned()))
+        });
         Ok(cells.collect::<Result<_, WireError>>()?)
     }
 
     /// Asks whether commits of this user, and that of connection `thread`, wait for a semi-synchronous replica.
     pub(crate) async fn ack_wait(&mut self, thread: u32) -> Result<AckWait, BrokenBackend> {
-        const IS_ON: &str =
-            "SHOW GLOBAL STATUS WHERE Variable_name IN ('Rpl_semi_sync_master_status', 'Rpl_semi_sync_source_status') AND Value = 'ON'";
+        const IS_ON: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN ('Rpl_semi_sync_master_status', 'Rpl_semi_sync_source_status') AND Value = 'ON'";
         if self.select_row(IS_ON).await?.is_empty() {
             return Ok(AckWait::Never);
         }
-        let waiters =
-            format!("SELECT MAX(ID = {thread}) FROM information_schema.PROCESSLIST WHERE STATE LIKE 'Waiting for semi-sync ACK%'");
-        Ok(AckWait::of_waiters(self.select_row(&waiters).await?.pop().flatten().as_deref().map(str::as_bytes)))
+        let waiters = format!(
+            "SELECT MAX(ID = {thread}) FROM information_schema.PROCESSLIST WHERE STATE LIKE 'Waiting for semi-sync ACK%'"
+        );
+        Ok(AckWait::of_waiters(
+            self.select_row(&waiters)
+                .await?
+                .pop()
+                .flatten()
+                .as_deref()
+                .map(str::as_bytes),
+        ))
     }
 
     /// Runs a statement of our own that has no result set.
@@ -179,5 +229,9 @@ impl Backend {
 }
 
 fn nothing_behind(unread: &[u8]) -> Result<(), WireError> {
-    if unread.is_empty() { Ok(()) } else { Err(WireError::Malformed("bytes after the end of an answer")) }
+    if unread.is_empty() {
+        Ok(())
+    } else {
+        Err(WireError::Malformed("bytes after the end of an answer"))
+    }
 }

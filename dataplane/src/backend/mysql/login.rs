@@ -6,14 +6,18 @@ use quorumsql_io::Link;
 use quorumsql_wire::mysql::auth::RsaError;
 use quorumsql_wire::mysql::client_auth::{ClientAuth, ClientAuthError, ClientStep};
 use quorumsql_wire::mysql::command::byte;
-use quorumsql_wire::mysql::handshake::{Greeting, HandshakeResponse, MAX_LOGIN_PACKET, SslRequest, put_attribute};
+use quorumsql_wire::mysql::handshake::{
+    Greeting, HandshakeResponse, MAX_LOGIN_PACKET, SslRequest, put_attribute,
+};
 use quorumsql_wire::mysql::{Capabilities, ErrPacket, OkPacket, Status, WireError};
 
 use super::super::LoginTarget;
 use super::call::{BrokenBackend, query};
 use super::packets::Packets;
 use super::settings::{REPORT_CHANGES, Settings, handshake_id};
-use super::{Backend, BackendState, KEY_CAPABILITIES, PreparedStatements, Product, ServerLogin, Traces};
+use super::{
+    Backend, BackendState, KEY_CAPABILITIES, PreparedStatements, Product, ServerLogin, Traces,
+};
 use crate::config::{Protocol, Server};
 use crate::pool::{ConnectError, Fault, PoolKey, ServerError, WorkerResources};
 use crate::tls::{Fingerprint, TlsError};
@@ -49,7 +53,10 @@ pub(crate) async fn log_in(
     login: &ServerLogin,
     client: Capabilities,
 ) -> Result<LoggedIn, ConnectError> {
-    let mut link = target.connect(Protocol::Mysql).await.inspect_err(|_| target.logins.versions.note_silent(target.address))?;
+    let mut link = target
+        .connect(Protocol::Mysql)
+        .await
+        .inspect_err(|_| target.logins.versions.note_silent(target.address))?;
     let mut packets = Packets::new(&mut link, MAX_LOGIN_PACKET);
     let payload = packets.read().await?;
     refuse(&payload)?;
@@ -58,11 +65,25 @@ pub(crate) async fn log_in(
     let capabilities = negotiate(&greeting, client)?;
     let product = Product::of(&greeting.server_version);
     let charset = handshake_id(login.charset, product);
-    let request = SslRequest { capabilities: capabilities.with(Capabilities::SSL), max_packet: MAX_PACKET, charset };
+    let request = SslRequest {
+        capabilities: capabilities.with(Capabilities::SSL),
+        max_packet: MAX_PACKET,
+        charset,
+    };
     encrypt(target, &mut packets, &greeting, request).await?;
-    let capabilities = if packets.link.tls().is_some() { request.capabilities } else { capabilities };
+    let capabilities = if packets.link.tls().is_some() {
+        request.capabilities
+    } else {
+        capabilities
+    };
     let secure = packets.link.is_secure();
-    let (auth, plugin, reply) = ClientAuth::begin(login.proof.clone(), &greeting.plugin, greeting.scramble, secure).map_err(unusable)?;
+    let (auth, plugin, reply) = ClientAuth::begin(
+        login.proof.clone(),
+        &greeting.plugin,
+        greeting.scramble,
+        secure,
+    )
+    .map_err(unusable)?;
     let mut attributes = Vec::new();
     put_attribute(&mut attributes, "program_name", "quorumsql");
     let response = HandshakeResponse {
@@ -86,7 +107,13 @@ pub(crate) async fn log_in(
     }
     let status = outcome?;
     packets.end()?;
-    Ok(LoggedIn { link, thread_id: greeting.connection_id, product, capabilities, status })
+    Ok(LoggedIn {
+        link,
+        thread_id: greeting.connection_id,
+        product,
+        capabilities,
+        status,
+    })
 }
 
 /// Opens a connection for the pool, logged in as its key's user.
@@ -97,8 +124,19 @@ pub(super) async fn connect(
     login: &ServerLogin,
 ) -> Result<Backend, ConnectError> {
     let client = Capabilities(key.parts().capabilities);
-    let LoggedIn { link, thread_id, product, capabilities, status } =
-        log_in(LoginTarget::of_worker(worker, server), &key.parts().user, login, client & KEY_CAPABILITIES).await?;
+    let LoggedIn {
+        link,
+        thread_id,
+        product,
+        capabilities,
+        status,
+    } = log_in(
+        LoginTarget::of_worker(worker, server),
+        &key.parts().user,
+        login,
+        client & KEY_CAPABILITIES,
+    )
+    .await?;
     let mut backend = Backend {
         link,
         cells: Arc::clone(&worker.cells),
@@ -106,7 +144,10 @@ pub(super) async fn connect(
             thread_id,
             product,
             capabilities,
-            settings: Settings::of_login(login.charset, capabilities.contains(Capabilities::MULTI_STATEMENTS)),
+            settings: Settings::of_login(
+                login.charset,
+                capabilities.contains(Capabilities::MULTI_STATEMENTS),
+            ),
             setup: server.attributes.setup.clone(),
             due: 0,
             status,
@@ -122,7 +163,11 @@ pub(super) async fn connect(
         },
     };
     let broken = |error: BrokenBackend| ConnectError::Protocol(error.to_string());
-    backend.run_init_connect().await.map_err(broken)?.map_err(|reason| ConnectError::of_init_connect(&reason))?;
+    backend
+        .run_init_connect()
+        .await
+        .map_err(broken)?
+        .map_err(|reason| ConnectError::of_init_connect(&reason))?;
     backend.get_ready().await.map_err(broken)?;
     Ok(backend)
 }
@@ -131,22 +176,36 @@ impl Backend {
     /// Behind the login: asks for session state in OK packets, and for what a reset would not bring back. A server that cannot tell the
     /// first is used without.
     async fn get_ready(&mut self) -> Result<(), BrokenBackend> {
-        if self.state.capabilities.contains(Capabilities::SESSION_TRACK) {
+        if self
+            .state
+            .capabilities
+            .contains(Capabilities::SESSION_TRACK)
+        {
             let _told = self.run(REPORT_CHANGES).await?;
         }
-        self.state.is_galera =
-            self.state.product == Product::Mariadb && self.select_row("SELECT @@global.wsrep_on").await? == [Some("1".into())];
+        self.state.is_galera = self.state.product == Product::Mariadb
+            && self.select_row("SELECT @@global.wsrep_on").await? == [Some("1".into())];
         self.state.initial = self.initial_state().await?;
-        (self.state.is_new, self.state.traces, self.state.has_insert_id) = (true, Traces::Nothing, false);
+        (
+            self.state.is_new,
+            self.state.traces,
+            self.state.has_insert_id,
+        ) = (true, Traces::Nothing, false);
         Ok(())
     }
 
     /// What a server gives a connection when it logs in, and not again when it is reset: `init_connect`, which can set anything, and the
     /// account's role.
     async fn initial_state(&mut self) -> Result<Vec<Option<String>>, BrokenBackend> {
-        let state = self.select_row("SELECT @@init_connect, CURRENT_ROLE()").await?;
+        let state = self
+            .select_row("SELECT @@init_connect, CURRENT_ROLE()")
+            .await?;
         // MySQL 5.7 has no roles.
-        if state.is_empty() { self.select_row("SELECT @@init_connect").await } else { Ok(state) }
+        if state.is_empty() {
+            self.select_row("SELECT @@init_connect").await
+        } else {
+            Ok(state)
+        }
     }
 
     async fn all_succeed(&mut self, commands: &[Vec<u8>]) -> Result<bool, BrokenBackend> {
@@ -158,27 +217,40 @@ impl Backend {
         if self.state.is_new {
             return Ok(true);
         }
-        let has_init_connect =
-            self.state.initial.first().is_some_and(|statements| statements.as_ref().is_some_and(|text| !text.is_empty()));
+        let has_init_connect = self
+            .state
+            .initial
+            .first()
+            .is_some_and(|statements| statements.as_ref().is_some_and(|text| !text.is_empty()));
         if has_init_connect || self.state.is_ones_own || self.state.is_galera {
             return Ok(false);
         }
         let mut commands = vec![vec![byte::RESET_CONNECTION]];
         // As after a login, `init_connect` comes before the reports: it can neither turn them off nor show in them.
         if self.state.setup.is_some()
-            && !(self.all_succeed(&std::mem::take(&mut commands)).await? && self.run_init_connect().await?.is_ok())
+            && !(self.all_succeed(&std::mem::take(&mut commands)).await?
+                && self.run_init_connect().await?.is_ok())
         {
             return Ok(false);
         }
-        if self.state.capabilities.contains(Capabilities::SESSION_TRACK) {
+        if self
+            .state
+            .capabilities
+            .contains(Capabilities::SESSION_TRACK)
+        {
             commands.push(query(REPORT_CHANGES));
         }
-        if !self.all_succeed(&commands).await? || self.initial_state().await? != self.state.initial {
+        if !self.all_succeed(&commands).await? || self.initial_state().await? != self.state.initial
+        {
             return Ok(false);
         }
         self.state.prepared.clear();
         self.state.settings.variables = Arc::default();
-        (self.state.is_new, self.state.traces, self.state.has_insert_id) = (true, Traces::Nothing, false);
+        (
+            self.state.is_new,
+            self.state.traces,
+            self.state.has_insert_id,
+        ) = (true, Traces::Nothing, false);
         Ok(true)
     }
 }
@@ -186,13 +258,18 @@ impl Backend {
 fn negotiate(greeting: &Greeting, client: Capabilities) -> Result<Capabilities, ConnectError> {
     let missing = client.without(greeting.capabilities);
     if missing.contains(Capabilities::EXTENDED_METADATA) {
-        let text =
-            format!("the client was greeted as by MariaDB and uses its extended metadata, which server {} lacks", greeting.server_version);
+        let text = format!(
+            "the client was greeted as by MariaDB and uses its extended metadata, which server {} lacks",
+            greeting.server_version
+        );
         return Err(ConnectError::Unusable(text));
     }
     // The form of every answer depends on these: they cannot be left out quietly.
     if missing.0 & (Capabilities::DEPRECATE_EOF.0 | Capabilities::MULTI_STATEMENTS.0) != 0 {
-        let text = format!("server {} lacks capabilities that the client uses: {:#x}", greeting.server_version, missing.0);
+        let text = format!(
+            "server {} lacks capabilities that the client uses: {:#x}",
+            greeting.server_version, missing.0
+        );
         return Err(ConnectError::Unusable(text));
     }
     Ok((WANTED | client) & greeting.capabilities)
@@ -210,12 +287,20 @@ async fn authenticate(
         match auth.on_packet(&payload).map_err(unusable)? {
             ClientStep::Send(reply) => packets.write(&reply).await?,
             ClientStep::Reveal { key, payload } => {
-                let key = key.map(|pem| Fingerprint::of_key(&pem).ok_or_else(|| unusable(RsaError::Key.into()))).transpose()?;
+                let key = key
+                    .map(|pem| {
+                        Fingerprint::of_key(&pem).ok_or_else(|| unusable(RsaError::Key.into()))
+                    })
+                    .transpose()?;
                 target.may_read_password(packets.link, key)?;
                 packets.write(&payload).await?;
             }
             ClientStep::Wait => {}
-            ClientStep::Done => return Ok(OkPacket::decode(&payload, capabilities).map_err(protocol)?.status),
+            ClientStep::Done => {
+                return Ok(OkPacket::decode(&payload, capabilities)
+                    .map_err(protocol)?
+                    .status);
+            }
         }
     }
 }
@@ -229,7 +314,15 @@ pub(crate) fn refuse(payload: &[u8]) -> Result<(), ConnectError> {
     let fault = fault(err.code);
     let mut raw = Vec::new();
     err.encode(&mut raw);
-    Err(ConnectError::Server { error: ServerError { code: err.code, sqlstate: err.sqlstate, message: err.message, raw }, fault })
+    Err(ConnectError::Server {
+        error: ServerError {
+            code: err.code,
+            sqlstate: err.sqlstate,
+            message: err.message,
+            raw,
+        },
+        fault,
+    })
 }
 
 /// Errors that are the user's or the schema's fault and never shun a server (mysql-dataplane 9.4).
@@ -267,8 +360,15 @@ fn unusable(error: ClientAuthError) -> ConnectError {
 }
 
 /// TLS as the server's row says. A Unix socket needs none.
-async fn encrypt(target: LoginTarget<'_>, packets: &mut Packets<'_>, greeting: &Greeting, request: SslRequest) -> Result<(), ConnectError> {
-    let Some(connector) = target.tls.connector().filter(|_| target.address.port != 0) else { return Ok(()) };
+async fn encrypt(
+    target: LoginTarget<'_>,
+    packets: &mut Packets<'_>,
+    greeting: &Greeting,
+    request: SslRequest,
+) -> Result<(), ConnectError> {
+    let Some(connector) = target.tls.connector().filter(|_| target.address.port != 0) else {
+        return Ok(());
+    };
     if !greeting.capabilities.contains(Capabilities::SSL) {
         return Ok(target.tls.not_offered()?);
     }
@@ -278,5 +378,7 @@ async fn encrypt(target: LoginTarget<'_>, packets: &mut Packets<'_>, greeting: &
     let mut payload = Vec::new();
     request.encode(&mut payload);
     packets.write(&payload).await?;
-    Ok(connector.encrypt(packets.link, &target.address.host).await?)
+    Ok(connector
+        .encrypt(packets.link, &target.address.host)
+        .await?)
 }

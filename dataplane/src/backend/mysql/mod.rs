@@ -77,7 +77,11 @@ pub(crate) enum Product {
 impl Product {
     /// As the version of its greeting says.
     pub(crate) fn of(server_version: &str) -> Self {
-        if is_mariadb(server_version) { Self::Mariadb } else { Self::Mysql }
+        if is_mariadb(server_version) {
+            Self::Mariadb
+        } else {
+            Self::Mysql
+        }
     }
 }
 
@@ -215,7 +219,13 @@ impl Dialect for Mysql {
             (false, false) => LastWord::Idle,
         };
         let (leftovers, is_ones_own) = (state.traces != Traces::Nothing, state.is_ones_own);
-        Evidence { responses_due: state.due > 0, last_word, cancelled: !state.kills.is_empty(), leftovers, is_ones_own }
+        Evidence {
+            responses_due: state.due > 0,
+            last_word,
+            cancelled: !state.kills.is_empty(),
+            leftovers,
+            is_ones_own,
+        }
     }
 
     fn on_idle_bytes(_backend: &mut Backend, bytes: &Chunk) -> bool {
@@ -239,6 +249,8 @@ impl Dialect for Mysql {
 
 impl fmt::Debug for Backend {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Backend").field("thread_id", &self.state.thread_id).finish_non_exhaustive()
+        f.debug_struct("Backend")
+            .field("thread_id", &self.state.thread_id)
+            .finish_non_exhaustive()
     }
 }

@@ -18,7 +18,12 @@ pub(crate) struct Packets<'a> {
 
 impl<'a> Packets<'a> {
     pub(crate) fn new(link: &'a mut Link, limit: usize) -> Self {
-        Self { link, early: None, sequence: 0, limit }
+        Self {
+            link,
+            early: None,
+            sequence: 0,
+            limit,
+        }
     }
 
     /// The payload of the next packet.
@@ -27,7 +32,10 @@ impl<'a> Packets<'a> {
     }
 
     /// What `decode` makes of it.
-    pub(crate) async fn read_with<T>(&mut self, decode: impl FnOnce(&[u8]) -> Result<T, ConnectError>) -> Result<T, ConnectError> {
+    pub(crate) async fn read_with<T>(
+        &mut self,
+        decode: impl FnOnce(&[u8]) -> Result<T, ConnectError>,
+    ) -> Result<T, ConnectError> {
         let closed = || ConnectError::Protocol("server closed the connection".into());
         let mut chunk = match self.early.take() {
             Some(early) => early,
@@ -68,6 +76,12 @@ impl<'a> Packets<'a> {
 
     /// The dialogue is over: nothing may have come behind it.
     pub(crate) fn end(self) -> Result<(), ConnectError> {
-        if self.has_early() { Err(ConnectError::Protocol("the server said more than was asked".into())) } else { Ok(()) }
+        if self.has_early() {
+            Err(ConnectError::Protocol(
+                "the server said more than was asked".into(),
+            ))
+        } else {
+            Ok(())
+        }
     }
 }

@@ -32,7 +32,12 @@ impl StatementText {
     pub(crate) fn new(sql: &[u8], schema: &str, variables: &Arc<Variables>) -> Self {
         let mut hasher = DefaultHasher::new();
         (sql, schema, variables).hash(&mut hasher);
-        Self { hash: hasher.finish(), sql: sql.into(), schema: schema.into(), variables: Arc::clone(variables) }
+        Self {
+            hash: hasher.finish(),
+            sql: sql.into(),
+            schema: schema.into(),
+            variables: Arc::clone(variables),
+        }
     }
 
     /// A text that is prepared in schema `s`.
@@ -75,13 +80,19 @@ struct ServerStatement {
 impl ServerStatement {
     /// Whether it has had no values but of these kinds. NULL is of every kind.
     fn fits(&self, kinds: &[ParameterKind]) -> bool {
-        let fits = |(had, has): (&ParameterKind, &ParameterKind)| had == has || [had, has].contains(&&ParameterKind::Null);
+        let fits = |(had, has): (&ParameterKind, &ParameterKind)| {
+            had == has || [had, has].contains(&&ParameterKind::Null)
+        };
         self.kinds.iter().zip(kinds).all(fits)
     }
 
     fn had(&mut self, kinds: &[ParameterKind]) {
         self.kinds.resize(kinds.len(), ParameterKind::Null);
-        let unknown = self.kinds.iter_mut().zip(kinds).filter(|(had, _)| **had == ParameterKind::Null);
+        let unknown = self
+            .kinds
+            .iter_mut()
+            .zip(kinds)
+            .filter(|(had, _)| **had == ParameterKind::Null);
         unknown.for_each(|(had, kind)| *had = *kind);
     }
 }
@@ -97,7 +108,10 @@ pub(crate) struct PreparedStatements {
 impl PreparedStatements {
     /// Of a new connection. MariaDB resolves types at each execution.
     pub(crate) fn new(product: Product) -> Self {
-        Self { prepared: Vec::new(), keeps_types: product == Product::Mysql }
+        Self {
+            prepared: Vec::new(),
+            keeps_types: product == Product::Mysql,
+        }
     }
 
     /// The hashes of their texts.
@@ -107,9 +121,15 @@ impl PreparedStatements {
 
     /// Where a statement is that a client's may be executed by, as it was bound.
     fn position(&self, statement: &BoundStatement) -> Option<usize> {
-        let serves =
-            |prepared: &ServerStatement| prepared.cursor.is_none() && prepared.text == statement.text && prepared.fits(&statement.kinds);
-        let own = self.prepared.iter().position(|prepared| prepared.cursor == Some(statement.id));
+        let serves = |prepared: &ServerStatement| {
+            prepared.cursor.is_none()
+                && prepared.text == statement.text
+                && prepared.fits(&statement.kinds)
+        };
+        let own = self
+            .prepared
+            .iter()
+            .position(|prepared| prepared.cursor == Some(statement.id));
         own.or_else(|| self.prepared.iter().rposition(serves))
     }
 
@@ -140,7 +160,9 @@ impl PreparedStatements {
     }
 
     fn shed(&mut self, is_spare: impl Fn(&ServerStatement) -> bool) -> Vec<u32> {
-        let spare = self.prepared.extract_if(.., |prepared| prepared.cursor.is_none() && is_spare(prepared));
+        let spare = self.prepared.extract_if(.., |prepared| {
+            prepared.cursor.is_none() && is_spare(prepared)
+        });
         spare.map(|prepared| prepared.id).collect()
     }
 
@@ -154,7 +176,12 @@ impl PreparedStatements {
             spare.next().filter(|_| self.prepared.len() >= MAX_PREPARED)
         };
         let closed = place.map(|at| self.prepared.remove(at).id);
-        self.prepared.push(ServerStatement { text, id, kinds: Vec::new(), cursor: None });
+        self.prepared.push(ServerStatement {
+            text,
+            id,
+            kinds: Vec::new(),
+            cursor: None,
+        });
         closed
     }
 
@@ -167,17 +194,26 @@ impl PreparedStatements {
 
     /// The server's id of the statement with a client's open cursor.
     pub(crate) fn cursor(&self, id: u32) -> Option<u32> {
-        self.prepared.iter().find(|prepared| prepared.cursor == Some(id)).map(|prepared| prepared.id)
+        self.prepared
+            .iter()
+            .find(|prepared| prepared.cursor == Some(id))
+            .map(|prepared| prepared.id)
     }
 
     /// A client's cursor is closed.
     pub(crate) fn close_cursor(&mut self, id: u32) {
-        self.prepared.iter_mut().filter(|prepared| prepared.cursor == Some(id)).for_each(|prepared| prepared.cursor = None);
+        self.prepared
+            .iter_mut()
+            .filter(|prepared| prepared.cursor == Some(id))
+            .for_each(|prepared| prepared.cursor = None);
     }
 
     /// Forgets the statement with a client's open cursor. Returns the server's id.
     pub(crate) fn take_cursor(&mut self, id: u32) -> Option<u32> {
-        let at = self.prepared.iter().position(|prepared| prepared.cursor == Some(id))?;
+        let at = self
+            .prepared
+            .iter()
+            .position(|prepared| prepared.cursor == Some(id))?;
         Some(self.prepared.remove(at).id)
     }
 
@@ -205,11 +241,20 @@ mod tests {
             static LAST: Cell<u32> = const { Cell::new(0) };
         }
         LAST.set(LAST.get() + 1);
-        BoundStatement { id: LAST.get(), text: StatementText::of(sql.as_bytes()), kinds: Vec::new() }
+        BoundStatement {
+            id: LAST.get(),
+            text: StatementText::of(sql.as_bytes()),
+            kinds: Vec::new(),
+        }
     }
 
     /// Executes a client's statement, which is prepared as `id` if need be.
-    fn execute(registry: &mut PreparedStatements, client: &mut BoundStatement, kinds: &[ParameterKind], id: u32) -> u32 {
+    fn execute(
+        registry: &mut PreparedStatements,
+        client: &mut BoundStatement,
+        kinds: &[ParameterKind],
+        id: u32,
+    ) -> u32 {
         client.kinds = kinds.to_vec();
         registry.execute(client).unwrap_or_else(|| {
             registry.add(Arc::clone(&client.text), id);
@@ -219,16 +264,25 @@ mod tests {
 
     #[test]
     fn long_texts_do_not_pile_up() {
-        let (mut prepared, long) = (PreparedStatements::new(Product::Mysql), vec![b' '; MAX_BYTES]);
-        let texts = [b"short", &long[..], &long[..], b"other", b"third"].into_iter().zip(1..);
-        let closed: Vec<_> = texts.map(|(sql, id)| prepared.add(StatementText::of(sql), id)).collect();
+        let (mut prepared, long) = (
+            PreparedStatements::new(Product::Mysql),
+            vec![b' '; MAX_BYTES],
+        );
+        let texts = [b"short", &long[..], &long[..], b"other", b"third"]
+            .into_iter()
+            .zip(1..);
+        let closed: Vec<_> = texts
+            .map(|(sql, id)| prepared.add(StatementText::of(sql), id))
+            .collect();
         assert_eq!(closed, [None, None, Some(2), Some(3), None]);
     }
 
     #[test]
     fn the_least_recently_used_is_closed_for_a_new_one() {
         let mut registry = PreparedStatements::new(Product::Mariadb);
-        let clients: Vec<_> = (0..=MAX_PREPARED).map(|number| client(&number.to_string())).collect();
+        let clients: Vec<_> = (0..=MAX_PREPARED)
+            .map(|number| client(&number.to_string()))
+            .collect();
         for (number, client) in clients[..MAX_PREPARED].iter().enumerate() {
             assert_eq!(registry.add(Arc::clone(&client.text), number as u32), None);
         }
@@ -259,7 +313,11 @@ mod tests {
                 (0, [Double, Int], others[0]),
                 (1, [Text, Int], 1),
             ] {
-                assert_eq!(execute(&mut registry, &mut clients[who], &kinds, id), id, "{product:?} {kinds:?}");
+                assert_eq!(
+                    execute(&mut registry, &mut clients[who], &kinds, id),
+                    id,
+                    "{product:?} {kinds:?}"
+                );
             }
         }
     }
@@ -272,22 +330,41 @@ mod tests {
             assert_eq!(execute(&mut registry, &mut a, &[Int], 1), 1);
             registry.executed(a.id, true);
             assert_eq!(execute(&mut registry, &mut b, &[Int], 2), 2);
-            assert_eq!((registry.cursor(a.id), registry.cursor(b.id)), (Some(1), None));
+            assert_eq!(
+                (registry.cursor(a.id), registry.cursor(b.id)),
+                (Some(1), None)
+            );
             for number in 10..200 {
-                assert_ne!(registry.add(client(&number.to_string()).text, number), Some(1));
+                assert_ne!(
+                    registry.add(client(&number.to_string()).text, number),
+                    Some(1)
+                );
             }
-            assert_eq!((registry.take_all().len(), registry.take_all().len()), (MAX_PREPARED - 1, 0));
+            assert_eq!(
+                (registry.take_all().len(), registry.take_all().len()),
+                (MAX_PREPARED - 1, 0)
+            );
             assert_eq!(execute(&mut registry, &mut a, &[Int], 3), 1);
-            assert_eq!((registry.take_cursor(a.id), registry.cursor(a.id)), (Some(1), None));
+            assert_eq!(
+                (registry.take_cursor(a.id), registry.cursor(a.id)),
+                (Some(1), None)
+            );
         }
     }
 
     #[test]
     fn a_text_under_another_setting_is_another_statement() {
         let variables = |mode: &str| Arc::new(Variables::from([("sql_mode", mode.to_owned())]));
-        let (first, ansi) = (StatementText::new(b"q", "a", &variables("''")), variables("'ANSI'"));
+        let (first, ansi) = (
+            StatementText::new(b"q", "a", &variables("''")),
+            variables("'ANSI'"),
+        );
         assert_eq!(first, StatementText::new(b"q", "a", &variables("''")));
-        for (sql, schema, variables) in [(b"r", "a", &variables("''")), (b"q", "b", &variables("''")), (b"q", "a", &ansi)] {
+        for (sql, schema, variables) in [
+            (b"r", "a", &variables("''")),
+            (b"q", "b", &variables("''")),
+            (b"q", "a", &ansi),
+        ] {
             assert_ne!(first, StatementText::new(sql, schema, variables));
         }
     }

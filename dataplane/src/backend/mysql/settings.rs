@@ -18,7 +18,13 @@ pub(crate) type Variables = BTreeMap<&'static str, String>;
 pub(crate) const SQL_MODE: &str = "sql_mode";
 
 /// What SET NAMES sets, itself first.
-const OF_NAMES: [&str; 5] = [NAMES, NAMES_COLLATE, "character_set_client", "character_set_results", "collation_connection"];
+const OF_NAMES: [&str; 5] = [
+    NAMES,
+    NAMES_COLLATE,
+    "character_set_client",
+    "character_set_results",
+    "collation_connection",
+];
 
 /// The statement after which a server tells of `sql_mode` and of every other change of the session, beside what it tells clients anyway.
 /// MariaDB's Connector/J must hear of the isolation level, or it leaves out SETs of it. That has a new name since MariaDB 11.1.1 and MySQL 5.7.20.
@@ -48,17 +54,31 @@ pub(crate) struct Settings {
 impl Settings {
     /// Behind a login with this collation id.
     pub(crate) fn of_login(charset: u8, multi_statements: bool) -> Self {
-        let names = charset::collation(u16::from(charset))
-            .map(|(charset, collation)| [(NAMES, charset.to_owned()), (NAMES_COLLATE, format!("{charset} COLLATE {collation}"))]);
+        let names = charset::collation(u16::from(charset)).map(|(charset, collation)| {
+            [
+                (NAMES, charset.to_owned()),
+                (NAMES_COLLATE, format!("{charset} COLLATE {collation}")),
+            ]
+        });
         let variables = names.into_iter().flatten().collect();
-        Self { schema: String::new(), autocommit: true, multi_statements, variables: shared(variables) }
+        Self {
+            schema: String::new(),
+            autocommit: true,
+            multi_statements,
+            variables: shared(variables),
+        }
     }
 
     /// The same behind COM_RESET_CONNECTION: MariaDB goes back to the names of the login, MySQL to its own. Each takes the other's for a comment.
     pub(crate) fn of_reset(charset: u8, multi_statements: bool) -> Self {
         let of_login = Self::of_login(charset, multi_statements);
-        let of_reset = |(name, names): (&&'static str, &String)| (*name, format!("/*!50700 DEFAULT*/ /*M!{names}*/"));
-        Self { variables: shared(of_login.variables.iter().map(of_reset).collect()), ..of_login }
+        let of_reset = |(name, names): (&&'static str, &String)| {
+            (*name, format!("/*!50700 DEFAULT*/ /*M!{names}*/"))
+        };
+        Self {
+            variables: shared(of_login.variables.iter().map(of_reset).collect()),
+            ..of_login
+        }
     }
 
     /// Takes over what a SET says.
@@ -80,16 +100,29 @@ impl Settings {
     /// Whether a connection with these can get those of `goal` one by one. Nothing takes a schema off it, and a variable only a reset: not
     /// `= DEFAULT`, which MySQL 9 takes for OFF with `foreign_key_checks`.
     pub(crate) fn can_become(&self, goal: &Self) -> bool {
-        let is_foreign = |name: &&str| !goal.variables.contains_key(name) && !OF_NAMES.contains(name);
-        (self.schema.is_empty() || !goal.schema.is_empty()) && !self.variables.keys().any(is_foreign)
+        let is_foreign =
+            |name: &&str| !goal.variables.contains_key(name) && !OF_NAMES.contains(name);
+        (self.schema.is_empty() || !goal.schema.is_empty())
+            && !self.variables.keys().any(is_foreign)
     }
 
     /// The variables that must be set for `goal`, in order, with their statements.
-    pub(super) fn changes_to<'a>(&self, goal: &'a Self) -> impl Iterator<Item = (&'static str, String)> + 'a {
+    pub(super) fn changes_to<'a>(
+        &self,
+        goal: &'a Self,
+    ) -> impl Iterator<Item = (&'static str, String)> + 'a {
         let differs = |name: &str| self.variables.get(name) != goal.variables.get(name);
         let names_differ = OF_NAMES.into_iter().any(differs);
-        let changed: Vec<_> = goal.variables.keys().map(|name| differs(name) || names_differ && OF_NAMES.contains(name)).collect();
-        let variables = goal.variables.iter().zip(changed).filter(|(_, is_changed)| *is_changed);
+        let changed: Vec<_> = goal
+            .variables
+            .keys()
+            .map(|name| differs(name) || names_differ && OF_NAMES.contains(name))
+            .collect();
+        let variables = goal
+            .variables
+            .iter()
+            .zip(changed)
+            .filter(|(_, is_changed)| *is_changed);
         variables.map(|((name, literal), _)| (*name, statement(name, literal)))
     }
 
@@ -98,14 +131,25 @@ impl Settings {
         if sql.is_ascii() {
             return Encoding::Plain;
         }
-        let charset = ["character_set_client", NAMES].into_iter().find_map(|name| self.variables.get(name));
+        let charset = ["character_set_client", NAMES]
+            .into_iter()
+            .find_map(|name| self.variables.get(name));
         let charset = charset.map_or("", String::as_str);
-        Encoding::of_mysql(charset.split_once("/*M!").map_or(charset, |(_, of_login)| of_login.trim_end_matches("*/")))
+        Encoding::of_mysql(
+            charset
+                .split_once("/*M!")
+                .map_or(charset, |(_, of_login)| of_login.trim_end_matches("*/")),
+        )
     }
 
     /// Double quotes hold names.
     pub(crate) fn ansi_quotes(&self) -> bool {
-        self.variables.get(SQL_MODE).is_some_and(|modes| modes.trim_matches('\'').split(',').any(|mode| mode == "ANSI_QUOTES"))
+        self.variables.get(SQL_MODE).is_some_and(|modes| {
+            modes
+                .trim_matches('\'')
+                .split(',')
+                .any(|mode| mode == "ANSI_QUOTES")
+        })
     }
 }
 
@@ -125,15 +169,22 @@ fn statement(name: &str, literal: &str) -> String {
 /// The literal of `sql_mode` as a server told it. `None` = a mode in which statements are read by another grammar.
 pub(crate) fn sql_mode(told: &[u8]) -> Option<String> {
     let mode = std::str::from_utf8(told).ok()?;
-    let is_plain = mode.bytes().all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit() || matches!(byte, b'_' | b','));
+    let is_plain = mode.bytes().all(|byte| {
+        byte.is_ascii_uppercase() || byte.is_ascii_digit() || matches!(byte, b'_' | b',')
+    });
     (is_plain && !mode.split(',').any(|mode| mode == "ORACLE")).then(|| format!("'{mode}'"))
 }
 
 /// MariaDB does not know MySQL 8's collations and would fall back to its own default character set: it gets the same character set with a
 /// collation that it knows.
 pub(super) fn handshake_id(id: u8, product: Product) -> u8 {
-    let is_unknown = charset::collation(u16::from(id)).is_some_and(|(_, name)| name.contains("_0900_"));
-    if is_unknown && product == Product::Mariadb { charset::UTF8MB4_GENERAL_CI } else { id }
+    let is_unknown =
+        charset::collation(u16::from(id)).is_some_and(|(_, name)| name.contains("_0900_"));
+    if is_unknown && product == Product::Mariadb {
+        charset::UTF8MB4_GENERAL_CI
+    } else {
+        id
+    }
 }
 
 #[cfg(test)]
@@ -141,9 +192,15 @@ mod tests {
     use super::*;
 
     fn after(variables: &[(&'static str, &str)]) -> Settings {
-        let variables = variables.iter().map(|(name, literal)| (*name, (*literal).to_owned())).collect();
+        let variables = variables
+            .iter()
+            .map(|(name, literal)| (*name, (*literal).to_owned()))
+            .collect();
         let mut settings = Settings::of_login(45, false);
-        settings.apply(&SettingChanges { variables, ..SettingChanges::default() });
+        settings.apply(&SettingChanges {
+            variables,
+            ..SettingChanges::default()
+        });
         settings
     }
 
@@ -153,41 +210,91 @@ mod tests {
         let results = ("character_set_results", "null");
         for (have, goal, statements) in [
             (after(&[]), after(&[]), vec![]),
-            (after(&[]), after(&[("time_zone", "'+01:00'")]), vec!["SET SESSION time_zone='+01:00'"]),
-            (after(&[]), after(&[(NAMES, "latin1")]), vec!["SET NAMES latin1"]),
-            (after(&[(NAMES, "latin1")]), after(&[]), vec!["SET NAMES utf8mb4", "SET NAMES utf8mb4 COLLATE utf8mb4_general_ci"]),
+            (
+                after(&[]),
+                after(&[("time_zone", "'+01:00'")]),
+                vec!["SET SESSION time_zone='+01:00'"],
+            ),
+            (
+                after(&[]),
+                after(&[(NAMES, "latin1")]),
+                vec!["SET NAMES latin1"],
+            ),
+            (
+                after(&[(NAMES, "latin1")]),
+                after(&[]),
+                vec![
+                    "SET NAMES utf8mb4",
+                    "SET NAMES utf8mb4 COLLATE utf8mb4_general_ci",
+                ],
+            ),
             // It would set the rest, too.
             (
                 after(&[(NAMES, "utf8mb4"), results]),
                 after(&[(NAMES, "utf8mb4"), (collation, "utf8mb4_bin"), results]),
-                vec!["SET NAMES utf8mb4", "SET SESSION character_set_results=null", "SET SESSION collation_connection=utf8mb4_bin"],
+                vec![
+                    "SET NAMES utf8mb4",
+                    "SET SESSION character_set_results=null",
+                    "SET SESSION collation_connection=utf8mb4_bin",
+                ],
             ),
-            (after(&[]), after(&[(ISOLATION, "SERIALIZABLE")]), vec!["SET SESSION TRANSACTION ISOLATION LEVEL SERIALIZABLE"]),
+            (
+                after(&[]),
+                after(&[(ISOLATION, "SERIALIZABLE")]),
+                vec!["SET SESSION TRANSACTION ISOLATION LEVEL SERIALIZABLE"],
+            ),
         ] {
-            let told: Vec<_> = have.changes_to(&goal).map(|(_, statement)| statement).collect();
+            let told: Vec<_> = have
+                .changes_to(&goal)
+                .map(|(_, statement)| statement)
+                .collect();
             assert_eq!(told, statements);
         }
-        let names: Vec<_> = after(&[]).changes_to(&Settings::of_reset(45, false)).map(|(_, statement)| statement).collect();
+        let names: Vec<_> = after(&[])
+            .changes_to(&Settings::of_reset(45, false))
+            .map(|(_, statement)| statement)
+            .collect();
         assert_eq!(names[0], "SET NAMES /*!50700 DEFAULT*/ /*M!utf8mb4*/");
-        assert_eq!(Settings::of_reset(28, false).encoding("ü".as_bytes()), Encoding::of_mysql("gbk"));
-        assert_eq!((handshake_id(255, Product::Mariadb), handshake_id(255, Product::Mysql)), (45, 255));
+        assert_eq!(
+            Settings::of_reset(28, false).encoding("ü".as_bytes()),
+            Encoding::of_mysql("gbk")
+        );
+        assert_eq!(
+            (
+                handshake_id(255, Product::Mariadb),
+                handshake_id(255, Product::Mysql)
+            ),
+            (45, 255)
+        );
     }
 
     #[test]
     fn what_only_a_reset_takes_off() {
         let (plain, zone) = (after(&[]), after(&[("time_zone", "'+01:00'")]));
         assert!(plain.can_become(&zone) && !zone.can_become(&plain));
-        assert!(after(&[("character_set_results", "null")]).can_become(&plain), "SET NAMES does");
-        let shop = Settings { schema: "shop".into(), ..plain.clone() };
+        assert!(
+            after(&[("character_set_results", "null")]).can_become(&plain),
+            "SET NAMES does"
+        );
+        let shop = Settings {
+            schema: "shop".into(),
+            ..plain.clone()
+        };
         assert!(plain.can_become(&shop) && !shop.can_become(&plain));
     }
 
     #[test]
     fn modes_that_a_server_tells() {
-        assert_eq!(sql_mode(b"STRICT_TRANS_TABLES,ANSI_QUOTES").as_deref(), Some("'STRICT_TRANS_TABLES,ANSI_QUOTES'"));
+        assert_eq!(
+            sql_mode(b"STRICT_TRANS_TABLES,ANSI_QUOTES").as_deref(),
+            Some("'STRICT_TRANS_TABLES,ANSI_QUOTES'")
+        );
         assert_eq!(sql_mode(b"").as_deref(), Some("''"));
         assert_eq!(sql_mode(b"PIPES_AS_CONCAT,ORACLE"), None);
         assert_eq!(sql_mode(b"A'B"), None);
-        assert!(after(&[(SQL_MODE, "'A,ANSI_QUOTES'")]).ansi_quotes() && !after(&[(SQL_MODE, "'ANSI'")]).ansi_quotes());
+        assert!(
+            after(&[(SQL_MODE, "'A,ANSI_QUOTES'")]).ansi_quotes()
+                && !after(&[(SQL_MODE, "'ANSI'")]).ansi_quotes()
+        );
     }
 }

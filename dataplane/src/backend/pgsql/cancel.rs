@@ -26,27 +26,46 @@ pub(crate) struct CancelKey {
 pub(crate) type CancelRequest = oneshot::Receiver<()>;
 
 /// Sends a cancel request on a connection of its own, in the background, if `is_wanted` says so. The server answers with nothing but closing.
-pub(crate) fn send_cancel(ctx: &Rc<WorkerContext>, key: CancelKey, is_wanted: impl Future<Output = bool> + 'static) -> CancelRequest {
+pub(crate) fn send_cancel(
+    ctx: &Rc<WorkerContext>,
+    key: CancelKey,
+    is_wanted: impl Future<Output = bool> + 'static,
+) -> CancelRequest {
     let worker = Rc::clone(ctx);
-    stop_in_background(ctx.ticker(), format!("a cancel request to {}", key.address), async move {
-        if !is_wanted.await {
-            return Ok(());
-        }
-        let mut link = worker.logins.names[Protocol::Pgsql.index()].connect(&key.address, worker.chunks()).await?;
-        encrypt(&mut link, &key.address, &key.tls).await?;
-        let mut request = Vec::with_capacity(16);
-        startup::cancel_request(&mut request, key.pid, &key.secret);
-        link.send_bytes(&request).await?;
-        // Until the server has closed, the signal may still be on its way.
-        while !link.recv().await?.is_empty() {}
-        Ok::<_, TlsError>(())
-    })
+    stop_in_background(
+        ctx.ticker(),
+        format!("a cancel request to {}", key.address),
+        async move {
+            if !is_wanted.await {
+                return Ok(());
+            }
+            let mut link = worker.logins.names[Protocol::Pgsql.index()]
+                .connect(&key.address, worker.chunks())
+                .await?;
+            encrypt(&mut link, &key.address, &key.tls).await?;
+            let mut request = Vec::with_capacity(16);
+            startup::cancel_request(&mut request, key.pid, &key.secret);
+            link.send_bytes(&request).await?;
+            // Until the server has closed, the signal may still be on its way.
+            while !link.recv().await?.is_empty() {}
+            Ok::<_, TlsError>(())
+        },
+    )
 }
 
 /// Asks, on a connection of its own, whether commits of this user, and that of the connection with `key`, wait for a synchronous standby.
-pub(crate) async fn ack_wait(ctx: &WorkerContext, key: &CancelKey, credentials: Credentials<'_>) -> Result<AckWait, BackendError> {
+pub(crate) async fn ack_wait(
+    ctx: &WorkerContext,
+    key: &CancelKey,
+    credentials: Credentials<'_>,
+) -> Result<AckWait, BackendError> {
     const MAX_ANSWER: usize = 64 * 1024;
-    let target = LoginTarget { address: &key.address, tls: &key.tls, logins: &ctx.logins, chunks: ctx.chunks() };
+    let target = LoginTarget {
+        address: &key.address,
+        tls: &key.tls,
+        logins: &ctx.logins,
+        chunks: ctx.chunks(),
+    };
     let mut link = log_in(target, credentials).await?.link;
     let sql = format!(
         "SELECT pg_catalog.max((pid = {})::int) FROM pg_catalog.pg_stat_activity WHERE wait_event = 'SyncRep' \

@@ -10,7 +10,9 @@ use quorumsql_wire::pgsql::sqlstate;
 use super::login::connect;
 use super::{BackendError, Credentials, PgBackend};
 use crate::config::{Protocol, Server};
-use crate::pool::{ConnectError, Dialect, Evidence, Fault, LastWord, PoolKey, ServerError, WorkerResources};
+use crate::pool::{
+    ConnectError, Dialect, Evidence, Fault, LastWord, PoolKey, ServerError, WorkerResources,
+};
 
 /// PostgreSQL, for the pool.
 #[derive(Debug)]
@@ -30,14 +32,28 @@ impl Dialect for Pgsql {
     type Backend = Box<PgBackend>;
     type Login = Login;
 
-    async fn connect(worker: &WorkerResources, server: &Server, key: &PoolKey, login: &Login) -> Result<Self::Backend, ConnectError> {
+    async fn connect(
+        worker: &WorkerResources,
+        server: &Server,
+        key: &PoolKey,
+        login: &Login,
+    ) -> Result<Self::Backend, ConnectError> {
         let parts = key.parts();
-        let credentials = Credentials { user: &parts.user, password: &login.password, database: &parts.database, startup: &parts.startup };
+        let credentials = Credentials {
+            user: &parts.user,
+            password: &login.password,
+            database: &parts.database,
+            startup: &parts.startup,
+        };
         let mut backend = Box::new(connect(worker, server, credentials).await?);
         match backend.run_init_connect().await {
             Ok(()) if backend.status == TransactionStatus::Idle => Ok(backend),
-            Ok(()) => Err(ConnectError::of_init_connect("it leaves a transaction open")),
-            Err(BackendError::Server(fields)) => Err(ConnectError::of_init_connect(&fields.message)),
+            Ok(()) => Err(ConnectError::of_init_connect(
+                "it leaves a transaction open",
+            )),
+            Err(BackendError::Server(fields)) => {
+                Err(ConnectError::of_init_connect(&fields.message))
+            }
             Err(error) => Err(error.into()),
         }
     }
@@ -50,7 +66,11 @@ impl Dialect for Pgsql {
         backend.due.shrink();
         Evidence {
             responses_due: !backend.due.is_idle() || backend.scanner.pending() > 0,
-            last_word: if backend.status == TransactionStatus::Idle { LastWord::Idle } else { LastWord::InTransaction },
+            last_word: if backend.status == TransactionStatus::Idle {
+                LastWord::Idle
+            } else {
+                LastWord::InTransaction
+            },
             cancelled: backend.tainted || !backend.is_spared(),
             // The next client's connection is aligned with what functions may have changed when it is taken.
             leftovers: false,
@@ -80,21 +100,33 @@ impl From<BackendError> for ConnectError {
         match error {
             BackendError::Server(fields) => {
                 let fault = fault(&fields.code);
-                Self::Server { error: server_error(&fields), fault }
+                Self::Server {
+                    error: server_error(&fields),
+                    fault,
+                }
             }
             BackendError::Io(error) => Self::Io(error),
             BackendError::Tls(error) => Self::Tls(error),
             BackendError::UnknownServer(error) => Self::UnknownServer(error),
             BackendError::Auth(_) => Self::Unusable(error.to_string()),
-            BackendError::Closed | BackendError::Protocol(_) | BackendError::Unexpected(_) => Self::Protocol(error.to_string()),
+            BackendError::Closed | BackendError::Protocol(_) | BackendError::Unexpected(_) => {
+                Self::Protocol(error.to_string())
+            }
         }
     }
 }
 
 fn server_error(fields: &ErrorFields) -> ServerError {
     let sqlstate = fields.code.as_bytes().try_into().unwrap_or(*b"08006");
-    let raw = fields.to_bytes().split_off(quorumsql_wire::pgsql::frame::HEADER_LENGTH);
-    ServerError { code: 0, sqlstate, message: fields.message.clone(), raw }
+    let raw = fields
+        .to_bytes()
+        .split_off(quorumsql_wire::pgsql::frame::HEADER_LENGTH);
+    ServerError {
+        code: 0,
+        sqlstate,
+        message: fields.message.clone(),
+        raw,
+    }
 }
 
 /// Whose fault a refused login is, by SQLSTATE: what the client or its account got wrong is told at once, all else may pass. `57P03` is said

@@ -44,12 +44,21 @@ pub(crate) struct LoggedIn {
 }
 
 /// Opens a connection and logs in. Bounded by the caller's deadline; dropping the future abandons the attempt.
-pub(crate) async fn log_in(target: LoginTarget<'_>, credentials: Credentials<'_>) -> Result<LoggedIn, BackendError> {
+pub(crate) async fn log_in(
+    target: LoginTarget<'_>,
+    credentials: Credentials<'_>,
+) -> Result<LoggedIn, BackendError> {
     let mut link = target.connect(Protocol::Pgsql).await?;
     encrypt(&mut link, target.address, target.tls).await?;
     let mut out = Vec::with_capacity(256);
-    let identity = [("user", credentials.user), ("database", credentials.database)];
-    let more = credentials.startup.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+    let identity = [
+        ("user", credentials.user),
+        ("database", credentials.database),
+    ];
+    let more = credentials
+        .startup
+        .iter()
+        .map(|(name, value)| (name.as_str(), value.as_str()));
     startup::startup_message(&mut out, identity.into_iter().chain(more));
     link.send_bytes(&out).await?;
     let mut messages = MessageReader::new(&mut link, LOGIN_CAP);
@@ -61,7 +70,12 @@ pub(crate) async fn log_in(target: LoginTarget<'_>, credentials: Credentials<'_>
             tag::PARAMETER_STATUS if parameters.len() < MAX_PARAMETERS => parameters.push(body),
             tag::BACKEND_KEY_DATA => {
                 let (pid, secret) = backend::decode_backend_key_data(&body)?;
-                key = Some(CancelKey { address: target.address.clone(), tls: target.tls.clone(), pid, secret: secret.into() });
+                key = Some(CancelKey {
+                    address: target.address.clone(),
+                    tls: target.tls.clone(),
+                    pid,
+                    secret: secret.into(),
+                });
             }
             tag::NOTICE => {}
             tag::ERROR => return Err(BackendError::Server(Box::new(ErrorFields::decode(&body)?))),
@@ -70,14 +84,28 @@ pub(crate) async fn log_in(target: LoginTarget<'_>, credentials: Credentials<'_>
         }
     }
     messages.end()?;
-    Ok(LoggedIn { link, parameters, key })
+    Ok(LoggedIn {
+        link,
+        parameters,
+        key,
+    })
 }
 
-async fn authenticate(target: LoginTarget<'_>, credentials: Credentials<'_>, messages: &mut MessageReader<'_>) -> Result<(), BackendError> {
+async fn authenticate(
+    target: LoginTarget<'_>,
+    credentials: Credentials<'_>,
+    messages: &mut MessageReader<'_>,
+) -> Result<(), BackendError> {
     let link = &messages.link;
-    let policy = if link.is_secure() || is_local(link.peer_addr()) { CleartextPolicy::Allow } else { CleartextPolicy::Refuse };
+    let policy = if link.is_secure() || is_local(link.peer_addr()) {
+        CleartextPolicy::Allow
+    } else {
+        CleartextPolicy::Refuse
+    };
     let keys = Arc::clone(&target.logins.keys);
-    let mut auth = ClientAuth::new(credentials.user, credentials.password, policy).bound_to(end_point(link)).remembering(keys);
+    let mut auth = ClientAuth::new(credentials.user, credentials.password, policy)
+        .bound_to(end_point(link))
+        .remembering(keys);
     loop {
         let (message, body) = messages.next().await?;
         if message == tag::ERROR {
@@ -92,7 +120,11 @@ async fn authenticate(target: LoginTarget<'_>, credentials: Credentials<'_>, mes
             let step = auth.on_request(&body, &random, &mut out);
             (auth, step, out)
         };
-        let done = if is_dear { target.logins.servers.run(&target.address.host, work).await } else { Some(work()) };
+        let done = if is_dear {
+            target.logins.servers.run(&target.address.host, work).await
+        } else {
+            Some(work())
+        };
         let (step, out);
         (auth, step, out) = done.ok_or_else(|| std::io::Error::other("no key could be derived"))?;
         let step = step?;
@@ -109,17 +141,48 @@ async fn authenticate(target: LoginTarget<'_>, credentials: Credentials<'_>, mes
 }
 
 /// Opens a connection for the pool.
-pub(crate) async fn connect(worker: &WorkerResources, server: &Server, credentials: Credentials<'_>) -> Result<PgBackend, BackendError> {
+pub(crate) async fn connect(
+    worker: &WorkerResources,
+    server: &Server,
+    credentials: Credentials<'_>,
+) -> Result<PgBackend, BackendError> {
     let born = worker.logins.new_defaults.load(Ordering::Relaxed);
     let setup = server.attributes.setup.clone();
     // Of equal names the last counts, which is the client's.
-    let of_client = credentials.startup.iter().filter(|(name, _)| !setup.as_ref().is_some_and(|setup| setup.ignores(name)));
-    let startup: Vec<_> = setup.iter().flat_map(|setup| &setup.parameters).chain(of_client).cloned().collect();
-    let LoggedIn { link, parameters, key } =
-        log_in(LoginTarget::of_worker(worker, server), Credentials { startup: &startup, ..credentials }).await?;
+    let of_client = credentials
+        .startup
+        .iter()
+        .filter(|(name, _)| !setup.as_ref().is_some_and(|setup| setup.ignores(name)));
+    let startup: Vec<_> = setup
+        .iter()
+        .flat_map(|setup| &setup.parameters)
+        .chain(of_client)
+        .cloned()
+        .collect();
+    let LoggedIn {
+        link,
+        parameters,
+        key,
+    } = log_in(
+        LoginTarget::of_worker(worker, server),
+        Credentials {
+            startup: &startup,
+            ..credentials
+        },
+    )
+    .await?;
     let opened = Settings::opened_with(credentials.startup);
-    let mut state = ConnectionState { settings: opened.clone(), opened, setup, born, key, ..ConnectionState::default() };
-    parameters.iter().for_each(|body| state.on_parameter_status(body));
+    let mut state = ConnectionState {
+        settings: opened.clone(),
+        opened,
+        setup,
+        born,
+        key,
+        ..ConnectionState::default()
+    };
+    parameters
+        .iter()
+        .for_each(|body| state.on_parameter_status(body));
     Ok(PgBackend::new(link, state))
 }
 
@@ -140,8 +203,14 @@ fn is_local(peer: &Endpoint) -> bool {
 }
 
 /// Asks for TLS as the server's row says. A Unix socket needs none, and PostgreSQL offers none there.
-pub(super) async fn encrypt(link: &mut Link, address: &ServerAddress, tls: &ServerTls) -> Result<(), TlsError> {
-    let Some(connector) = tls.connector().filter(|_| address.port != 0) else { return Ok(()) };
+pub(super) async fn encrypt(
+    link: &mut Link,
+    address: &ServerAddress,
+    tls: &ServerTls,
+) -> Result<(), TlsError> {
+    let Some(connector) = tls.connector().filter(|_| address.port != 0) else {
+        return Ok(());
+    };
     let mut request = Vec::with_capacity(8);
     startup::ssl_request(&mut request);
     link.send_bytes(&request).await?;
@@ -150,8 +219,14 @@ pub(super) async fn encrypt(link: &mut Link, address: &ServerAddress, tls: &Serv
         [ACCEPT_TLS] => connector.encrypt(link, &address.host).await,
         [REFUSE_ENCRYPTION] => tls.not_offered(),
         [ACCEPT_TLS, ..] => Err(TlsError::PlainBytes),
-        [] => Err(std::io::Error::new(std::io::ErrorKind::UnexpectedEof, "the server closed when it was asked for it").into()),
+        [] => Err(std::io::Error::new(
+            std::io::ErrorKind::UnexpectedEof,
+            "the server closed when it was asked for it",
+        )
+        .into()),
         // An error message of a server that is too old or too busy: plain text that anyone could have put there is not shown.
-        _ => Err(TlsError::Setup("the server answered neither yes nor no when it was asked for it".into())),
+        _ => Err(TlsError::Setup(
+            "the server answered neither yes nor no when it was asked for it".into(),
+        )),
     }
 }

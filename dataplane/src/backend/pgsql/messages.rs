@@ -23,7 +23,11 @@ pub(crate) struct MessageReader<'a> {
 
 impl<'a> MessageReader<'a> {
     pub(crate) fn new(link: &'a mut Link, limit: usize) -> Self {
-        Self { link, buffer: Vec::new(), limit }
+        Self {
+            link,
+            buffer: Vec::new(),
+            limit,
+        }
     }
 
     /// Tag and body of the next message.
@@ -45,7 +49,10 @@ impl<'a> MessageReader<'a> {
     }
 
     /// The answer to a Query, up to its ReadyForQuery, also behind an error unless the connection ends with it.
-    pub(crate) async fn answer(mut self, mut on_message: impl FnMut(u8, &[u8]) -> Result<(), WireError>) -> Result<(), BackendError> {
+    pub(crate) async fn answer(
+        mut self,
+        mut on_message: impl FnMut(u8, &[u8]) -> Result<(), WireError>,
+    ) -> Result<(), BackendError> {
         let mut refused = Ok(());
         loop {
             let (message, body) = self.next().await?;
@@ -72,7 +79,9 @@ impl<'a> MessageReader<'a> {
 
     /// The dialogue is over: nothing may have come behind it.
     pub(crate) fn end(self) -> Result<(), BackendError> {
-        self.buffer.first().map_or(Ok(()), |tag| Err(BackendError::Unexpected(*tag)))
+        self.buffer
+            .first()
+            .map_or(Ok(()), |tag| Err(BackendError::Unexpected(*tag)))
     }
 }
 
@@ -98,7 +107,11 @@ impl PgBackend {
     /// # Errors
     /// The connection must be closed.
     pub(crate) async fn reset(&mut self) -> Result<(), BackendError> {
-        let rollback = if self.status == TransactionStatus::Idle { "" } else { "ROLLBACK" };
+        let rollback = if self.status == TransactionStatus::Idle {
+            ""
+        } else {
+            "ROLLBACK"
+        };
         for sql in [rollback, "DISCARD ALL", "RESET ROLE"] {
             self.query(sql).await?;
         }
@@ -109,7 +122,9 @@ impl PgBackend {
 
     /// Runs `init_connect`, if it does more than set parameters. Then the client's start-up parameters are put back, because they win.
     pub(super) async fn run_init_connect(&mut self) -> Result<(), BackendError> {
-        let Some(sql) = self.state.init_connect() else { return Ok(()) };
+        let Some(sql) = self.state.init_connect() else {
+            return Ok(());
+        };
         self.query(&sql).await?;
         let mut resets = Vec::new();
         encode(&mut resets, &Settings::default().align(&self.state.opened));
@@ -129,9 +144,18 @@ impl PgBackend {
     /// Sends what yields one ReadyForQuery, and waits for that.
     async fn run(&mut self, request: &[u8]) -> Result<(), BackendError> {
         // Who stops waiting leaves it behind: the connection is not clean then.
-        self.due.push(PendingResponse::own(Expects::OwnCommands, OnSuccess::Nothing));
+        self.due.push(PendingResponse::own(
+            Expects::OwnCommands,
+            OnSuccess::Nothing,
+        ));
         self.link.send_bytes(request).await?;
-        let Self { link, state, status, due, .. } = self;
+        let Self {
+            link,
+            state,
+            status,
+            due,
+            ..
+        } = self;
         state.prepared.unnamed = 0;
         let answer = MessageReader::new(link, ANSWER_LIMIT).answer(|message, body| {
             match message {

@@ -120,24 +120,35 @@ impl ConnectionState {
 
     /// What it reported last of `name`.
     pub(crate) fn reported(&self, name: &str) -> Option<&str> {
-        let (_, value) = self.report.iter().find(|(known, _)| **known == *name.as_bytes())?;
+        let (_, value) = self
+            .report
+            .iter()
+            .find(|(known, _)| **known == *name.as_bytes())?;
         std::str::from_utf8(value).ok()
     }
 
     /// The ParameterStatus messages of a welcome.
     pub(crate) fn welcome(&self, out: &mut Vec<u8>) {
-        self.report.iter().for_each(|(name, value)| backend::parameter_status(out, name, value));
+        self.report
+            .iter()
+            .for_each(|(name, value)| backend::parameter_status(out, name, value));
     }
 
     /// What gives it the settings of a session. Those that its hostgroup ignores go back to their first values.
     pub(crate) fn steps_to<'s>(&'s self, want: &'s Settings) -> Vec<ParameterChange<'s>> {
         let is_ignored = |name| self.setup.as_ref().is_some_and(|setup| setup.ignores(name));
-        want.align(&self.settings).into_iter().map(|(name, value)| (name, value.filter(|_| !is_ignored(name)))).collect()
+        want.align(&self.settings)
+            .into_iter()
+            .map(|(name, value)| (name, value.filter(|_| !is_ignored(name))))
+            .collect()
     }
 
     /// `init_connect`, if it does more than set parameters.
     pub(crate) fn init_connect(&self) -> Option<String> {
-        self.setup.as_ref().map(|setup| setup.statements.clone()).filter(|sql| !sql.is_empty())
+        self.setup
+            .as_ref()
+            .map(|setup| setup.statements.clone())
+            .filter(|sql| !sql.is_empty())
     }
 
     /// DISCARD ALL has been done on it.
@@ -150,13 +161,29 @@ impl ConnectionState {
 impl PgBackend {
     /// A connection on which nothing runs.
     pub(crate) fn new(link: Link, state: ConnectionState) -> Self {
-        let (scanner, due, status) = (Scanner::default(), PendingResponses::default(), TransactionStatus::Idle);
-        Self { link, scanner, status, due, cancel: None, tainted: false, state }
+        let (scanner, due, status) = (
+            Scanner::default(),
+            PendingResponses::default(),
+            TransactionStatus::Idle,
+        );
+        Self {
+            link,
+            scanner,
+            status,
+            due,
+            cancel: None,
+            tainted: false,
+            state,
+        }
     }
 
     /// Whether no cancel request is under way.
     pub(crate) fn is_spared(&mut self) -> bool {
-        if self.cancel.as_mut().is_some_and(|request| matches!(request.try_recv(), Err(TryRecvError::Closed) | Ok(()))) {
+        if self
+            .cancel
+            .as_mut()
+            .is_some_and(|request| matches!(request.try_recv(), Err(TryRecvError::Closed) | Ok(())))
+        {
             self.cancel = None;
         }
         self.cancel.is_none()
@@ -167,11 +194,19 @@ impl PgBackend {
     pub(crate) fn on_idle_bytes(&mut self, mut bytes: &[u8]) -> bool {
         while !bytes.is_empty() {
             match self.scanner.next(bytes) {
-                Ok(MessagePart::Whole { tag: tag::PARAMETER_STATUS, body, size }) => {
+                Ok(MessagePart::Whole {
+                    tag: tag::PARAMETER_STATUS,
+                    body,
+                    size,
+                }) => {
                     self.state.on_parameter_status(body);
                     bytes = &bytes[size..];
                 }
-                Ok(MessagePart::Whole { tag: tag::NOTICE, size, .. }) => bytes = &bytes[size..],
+                Ok(MessagePart::Whole {
+                    tag: tag::NOTICE,
+                    size,
+                    ..
+                }) => bytes = &bytes[size..],
                 // Half a message is as good as another: the connection can be done without.
                 Ok(_) | Err(_) => return false,
             }
@@ -182,6 +217,9 @@ impl PgBackend {
 
 impl fmt::Debug for PgBackend {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PgBackend").field("link", &self.link).field("status", &self.status).finish_non_exhaustive()
+        f.debug_struct("PgBackend")
+            .field("link", &self.link)
+            .field("status", &self.status)
+            .finish_non_exhaustive()
     }
 }

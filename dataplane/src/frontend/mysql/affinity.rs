@@ -1,6 +1,8 @@
 //! Why a session keeps its server connection between statements (mysql-dataplane 6.1).
 
-use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet, StatementClass, StatementFacts, Transaction};
+use quorumsql_wire::sql::{
+    Effects, MysqlCommand, MysqlSet, StatementClass, StatementFacts, Transaction,
+};
 
 use crate::fence::UNSEEN_WRITES;
 
@@ -60,7 +62,9 @@ const STATE: Effects = Effects::USER_VARIABLE
     .with(Effects::INSTANCE_LOCK);
 
 /// Effects that a rule with `multiplex = 2` takes for none.
-const VOUCHED: Effects = Effects::USER_VARIABLE.with(Effects::NEXTVAL).with(Effects::CONNECTION_ID);
+const VOUCHED: Effects = Effects::USER_VARIABLE
+    .with(Effects::NEXTVAL)
+    .with(Effects::CONNECTION_ID);
 
 /// Whether a statement got an error.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -88,15 +92,23 @@ pub(crate) fn is_vouched(multiplex: Option<u8>) -> bool {
 impl StatementTraits {
     /// Of a text, and the rule that matches it.
     pub(crate) fn new(facts: &StatementFacts, multiplex: Option<u8>) -> Self {
-        let StatementFacts { class, mut effects, .. } = *facts;
+        let StatementFacts {
+            class, mut effects, ..
+        } = *facts;
         let is_followed = match facts.command.as_deref() {
-            Some(MysqlCommand::Set(set)) => *set != MysqlSet::Untracked || effects.contains(Effects::TRANSACTION_SETTING),
+            Some(MysqlCommand::Set(set)) => {
+                *set != MysqlSet::Untracked || effects.contains(Effects::TRANSACTION_SETTING)
+            }
             _ => class != StatementClass::Set,
         };
         if !is_followed {
             effects |= Effects::HIDDEN;
         }
-        Self { class, effects, multiplex }
+        Self {
+            class,
+            effects,
+            multiplex,
+        }
     }
 
     /// A plain read: it may run twice, and nothing comes of the first time.
@@ -111,20 +123,32 @@ impl StatementTraits {
 
     /// An open transaction is as open behind it: if its connection is lost, the transaction is surely rolled back.
     pub(crate) fn cannot_commit(&self) -> bool {
-        let ends = matches!(self.class, StatementClass::Transaction(Transaction::Savepoint | Transaction::Rollback));
-        ends && !self.effects.contains(Effects::MULTI) || self.class != StatementClass::Ddl && self.is_single_plain()
+        let ends = matches!(
+            self.class,
+            StatementClass::Transaction(Transaction::Savepoint | Transaction::Rollback)
+        );
+        ends && !self.effects.contains(Effects::MULTI)
+            || self.class != StatementClass::Ddl && self.is_single_plain()
     }
 
     /// It may change `LAST_INSERT_ID()` without telling.
     pub(crate) fn hides_insert_id(&self) -> bool {
         self.class == StatementClass::Call
-            || self.class == StatementClass::Other && self.effects.intersects(Effects::MULTI | Effects::CALLS_UNKNOWN)
+            || self.class == StatementClass::Other
+                && self
+                    .effects
+                    .intersects(Effects::MULTI | Effects::CALLS_UNKNOWN)
     }
 
     /// It changes no data.
     pub(crate) fn only_reads(&self) -> bool {
-        matches!(self.class, StatementClass::Read | StatementClass::LockingRead | StatementClass::Neutral | StatementClass::Use)
-            && !self.effects.intersects(UNSEEN_WRITES)
+        matches!(
+            self.class,
+            StatementClass::Read
+                | StatementClass::LockingRead
+                | StatementClass::Neutral
+                | StatementClass::Use
+        ) && !self.effects.intersects(UNSEEN_WRITES)
     }
 
     /// A single statement that cannot begin a transaction by failing: no procedure, no text of several statements.
@@ -144,8 +168,11 @@ impl StatementTraits {
     /// The session is surely as its text says, whatever the server reports: a SET, what a rule vouches for, and a read that has set variables for
     /// itself alone.
     pub(crate) fn tells_all(&self) -> bool {
-        let sets_for_itself = self.class == StatementClass::Read && self.effects.contains(Effects::SETS_FOR_ITSELF);
-        self.class == StatementClass::Set || self.multiplex == Some(2) || sets_for_itself && !self.effects.contains(Effects::CALLS_UNKNOWN)
+        let sets_for_itself =
+            self.class == StatementClass::Read && self.effects.contains(Effects::SETS_FOR_ITSELF);
+        self.class == StatementClass::Set
+            || self.multiplex == Some(2)
+            || sets_for_itself && !self.effects.contains(Effects::CALLS_UNKNOWN)
     }
 }
 
@@ -157,7 +184,12 @@ impl ConnectionAffinity {
 
     /// Hard, by more than a transaction.
     pub(crate) fn beyond_transaction(&self) -> bool {
-        self.state || self.by_rule || self.next_transaction || self.locks || self.tables || !self.cursors.is_empty()
+        self.state
+            || self.by_rule
+            || self.next_transaction
+            || self.locks
+            || self.tables
+            || !self.cursors.is_empty()
     }
 
     /// The session loses more than a transaction with its connection.
@@ -178,7 +210,8 @@ impl ConnectionAffinity {
     /// Whether a statement may need what those before it have left.
     pub(crate) fn concerns(&self, sent: &StatementTraits) -> bool {
         let reads = Effects::SHOW_WARNINGS | Effects::LAST_INSERT_ID | Effects::FOUND_ROWS;
-        let may_need_all = !sent.is_single_plain() || sent.is_opaque() || sent.effects.intersects(Effects::PINS);
+        let may_need_all =
+            !sent.is_single_plain() || sent.is_opaque() || sent.effects.intersects(Effects::PINS);
         sent.effects.intersects(reads) || self.routine && may_need_all
     }
 
@@ -208,7 +241,12 @@ impl ConnectionAffinity {
     /// could expect, unless there were others before it.
     pub(crate) fn after(&mut self, sent: StatementTraits, failed: Failed, autocommit: bool) {
         let StatementTraits { class, effects, .. } = sent;
-        let ends = matches!(class, StatementClass::Transaction(Transaction::Begin { .. } | Transaction::Commit | Transaction::Rollback));
+        let ends = matches!(
+            class,
+            StatementClass::Transaction(
+                Transaction::Begin { .. } | Transaction::Commit | Transaction::Rollback
+            )
+        );
         if autocommit || ends && failed == Failed::No {
             self.needs_commit = false;
         } else if !ends && class != StatementClass::Set && !sent.is_single_plain() {
@@ -228,10 +266,14 @@ impl ConnectionAffinity {
             Some(2) => class != StatementClass::Set && effects.without(VOUCHED).intersects(STATE),
             _ => effects.intersects(STATE),
         };
-        self.is_read_only |= class == StatementClass::Transaction(Transaction::Begin { read_only: true });
-        self.next_transaction = effects.contains(Effects::TRANSACTION_SETTING) || self.next_transaction && (self.transaction || !ends);
-        self.tables = effects.contains(Effects::LOCK_TABLES) || self.tables && !gives_up(Effects::UNLOCK_TABLES);
-        self.locks = effects.contains(Effects::LOCK) || self.locks && !gives_up(Effects::RELEASE_LOCKS);
+        self.is_read_only |=
+            class == StatementClass::Transaction(Transaction::Begin { read_only: true });
+        self.next_transaction = effects.contains(Effects::TRANSACTION_SETTING)
+            || self.next_transaction && (self.transaction || !ends);
+        self.tables = effects.contains(Effects::LOCK_TABLES)
+            || self.tables && !gives_up(Effects::UNLOCK_TABLES);
+        self.locks =
+            effects.contains(Effects::LOCK) || self.locks && !gives_up(Effects::RELEASE_LOCKS);
         self.found_rows = effects.contains(Effects::CALC_FOUND_ROWS);
     }
 }
@@ -243,7 +285,11 @@ mod tests {
     use super::*;
 
     const fn sent(class: StatementClass, effects: Effects) -> StatementTraits {
-        StatementTraits { class, effects, multiplex: None }
+        StatementTraits {
+            class,
+            effects,
+            multiplex: None,
+        }
     }
 
     fn text(sql: &str) -> StatementTraits {
@@ -271,18 +317,27 @@ mod tests {
             (&["SET autocommit = 1; SET profiling = 1", "SELECT 1"], true),
             (&["SET NAMES latin1", "SET GLOBAL read_only = 1"], false),
             (&["CREATE TEMPORARY TABLE t (a INT)", "DROP TABLE t"], true),
-            (&["SELECT 1", "INSERT INTO t VALUES (LAST_INSERT_ID())"], false),
+            (
+                &["SELECT 1", "INSERT INTO t VALUES (LAST_INSERT_ID())"],
+                false,
+            ),
             (&["SET TRANSACTION READ ONLY"], true),
             (&["LOCK TABLES t READ", "SELECT 1"], true),
             (&["LOCK TABLES t READ", "SELECT 1", "UNLOCK TABLES"], false),
             (&["SELECT GET_LOCK('a', 1)", "SELECT 1"], true),
-            (&["SELECT GET_LOCK('a', 1)", "SELECT RELEASE_ALL_LOCKS()"], false),
+            (
+                &["SELECT GET_LOCK('a', 1)", "SELECT RELEASE_ALL_LOCKS()"],
+                false,
+            ),
             (&["CALL p()"], true),
             (&["CALL p()", "CALL p()", "SELECT @a"], true),
             (&["CALL p()", "SELECT 1 FROM t"], false),
             (&["CALL p()", "INSERT INTO t VALUES (1)"], false),
             (&["SELECT SQL_CALC_FOUND_ROWS 1"], true),
-            (&["SELECT SQL_CALC_FOUND_ROWS 1", "SELECT FOUND_ROWS()"], false),
+            (
+                &["SELECT SQL_CALC_FOUND_ROWS 1", "SELECT FOUND_ROWS()"],
+                false,
+            ),
         ] {
             assert_eq!(behind(statements).any(), is_kept, "{statements:?}");
         }
@@ -290,7 +345,11 @@ mod tests {
 
     #[test]
     fn warnings_last_until_another_statement() {
-        let mut affinity = ConnectionAffinity { warnings: true, insert_id: 2, ..ConnectionAffinity::default() };
+        let mut affinity = ConnectionAffinity {
+            warnings: true,
+            insert_id: 2,
+            ..ConnectionAffinity::default()
+        };
         affinity.before(&text("SHOW WARNINGS"));
         assert!(affinity.warnings && affinity.insert_id == 1);
         affinity.before(&text("SELECT 1"));
@@ -331,26 +390,57 @@ mod tests {
         for (class, effects, cannot) in [
             (StatementClass::Write, Effects::NONE, true),
             (StatementClass::Read, Effects::CALLS_UNKNOWN, true),
-            (StatementClass::Transaction(Transaction::Rollback), Effects::NONE, true),
-            (StatementClass::Transaction(Transaction::Savepoint), Effects::NONE, true),
-            (StatementClass::Transaction(Transaction::Commit), Effects::NONE, false),
-            (StatementClass::Transaction(Transaction::Begin { read_only: false }), Effects::NONE, false),
+            (
+                StatementClass::Transaction(Transaction::Rollback),
+                Effects::NONE,
+                true,
+            ),
+            (
+                StatementClass::Transaction(Transaction::Savepoint),
+                Effects::NONE,
+                true,
+            ),
+            (
+                StatementClass::Transaction(Transaction::Commit),
+                Effects::NONE,
+                false,
+            ),
+            (
+                StatementClass::Transaction(Transaction::Begin { read_only: false }),
+                Effects::NONE,
+                false,
+            ),
             (StatementClass::Ddl, Effects::NONE, false),
             (StatementClass::Call, Effects::CALLS_UNKNOWN, false),
             (StatementClass::Set, Effects::NONE, false),
             (StatementClass::Write, Effects::MULTI, false),
         ] {
-            assert_eq!(sent(class, effects).cannot_commit(), cannot, "{class:?} {effects:?}");
+            assert_eq!(
+                sent(class, effects).cannot_commit(),
+                cannot,
+                "{class:?} {effects:?}"
+            );
         }
     }
 
     #[test]
     fn rules_decide_multiplexing() {
         let mut affinity = ConnectionAffinity::default();
-        for (sql, multiplex, is_kept) in
-            [("SET @a = 1", 2, false), ("DO 1", 0, true), ("DO 1", 1, false), ("SET @a = 1", 1, true), ("DO 1", 1, true)]
-        {
-            affinity.after(StatementTraits { multiplex: Some(multiplex), ..text(sql) }, Failed::No, true);
+        for (sql, multiplex, is_kept) in [
+            ("SET @a = 1", 2, false),
+            ("DO 1", 0, true),
+            ("DO 1", 1, false),
+            ("SET @a = 1", 1, true),
+            ("DO 1", 1, true),
+        ] {
+            affinity.after(
+                StatementTraits {
+                    multiplex: Some(multiplex),
+                    ..text(sql)
+                },
+                Failed::No,
+                true,
+            );
             assert_eq!(affinity.hard(), is_kept, "{sql}: {multiplex}");
         }
     }

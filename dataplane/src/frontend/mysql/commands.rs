@@ -17,7 +17,10 @@ use crate::pool::snapshot::Snapshot;
 impl MysqlSession {
     /// Begins the next command that the client has sent; `None` = no whole one is there, or it does not read its answers.
     pub(super) fn next_command(&mut self) -> Option<Next> {
-        self.commands.kept.as_ref().filter(|_| self.link.unsent() <= BACKLOG)?;
+        self.commands
+            .kept
+            .as_ref()
+            .filter(|_| self.link.unsent() <= BACKLOG)?;
         let config = self.ctx.config();
         let limit = config.side(Protocol::Mysql).variables.max_allowed_packet as usize;
         match self.commands.next(limit, self.ctx.chunks()) {
@@ -30,13 +33,18 @@ impl MysqlSession {
 
     /// It is too large. As with a server, that ends the session.
     fn refuse_packet(&mut self) -> Next {
-        let _ = self.send_error(1, error_code::PACKET_TOO_LARGE, "Got a packet bigger than 'max_allowed_packet' bytes");
+        let _ = self.send_error(
+            1,
+            error_code::PACKET_TOO_LARGE,
+            "Got a packet bigger than 'max_allowed_packet' bytes",
+        );
         self.end()
     }
 
     pub(super) fn begin_command(&mut self, request: Request, config: Rc<Snapshot>) -> Next {
         self.session.forget_kill_query();
-        if self.held.as_ref().is_some_and(PooledConnection::is_cut) && self.lose_held() == Next::End {
+        if self.held.as_ref().is_some_and(PooledConnection::is_cut) && self.lose_held() == Next::End
+        {
             return Next::End;
         }
         let sequence = request.sequence;
@@ -45,29 +53,49 @@ impl MysqlSession {
             if request.payload().first().copied().is_some_and(is_silent) {
                 return Next::Wait;
             }
-            return self.send_error(sequence, error_code::MALFORMED_PACKET, "Malformed communication packet");
+            return self.send_error(
+                sequence,
+                error_code::MALFORMED_PACKET,
+                "Malformed communication packet",
+            );
         };
         match command {
             Command::Query(_) => self.query(request, config),
-            Command::Execute { statement, .. } => self.execute(request, self.state.statements.resolve(statement), config),
+            Command::Execute { statement, .. } => {
+                self.execute(request, self.state.statements.resolve(statement), config)
+            }
             Command::Prepare(_) => self.prepare(request, config),
             Command::CloseStatement(id) => self.close_statement(id),
-            Command::SendLongData { statement, parameter, data } => {
+            Command::SendLongData {
+                statement,
+                parameter,
+                data,
+            } => {
                 let limit = config.side(Protocol::Mysql).variables.max_allowed_packet as usize;
                 let statement = self.state.statements.resolve(statement);
                 let is_known = self.state.statements.get(statement).is_some();
-                if is_known && !self.state.long_data.add(statement, parameter, data, limit) { self.refuse_packet() } else { Next::Wait }
+                if is_known && !self.state.long_data.add(statement, parameter, data, limit) {
+                    self.refuse_packet()
+                } else {
+                    Next::Wait
+                }
             }
             Command::ResetStatement(id) => self.reset_statement(request, id),
             Command::Fetch { statement, .. } => self.fetch(request, statement),
             Command::FieldList { .. } => {
-                let facts = StatementFacts { class: StatementClass::Neutral, ..StatementFacts::new() };
+                let facts = StatementFacts {
+                    class: StatementClass::Neutral,
+                    ..StatementFacts::new()
+                };
                 self.run_without_rules(request, ServerCommand::FieldList, facts)
             }
             Command::Quit => self.end(),
             // A client that holds a lock pings to keep it, and to learn of its loss.
             Command::Ping if self.state.affinity.hard() => {
-                let facts = StatementFacts { class: StatementClass::Neutral, ..StatementFacts::new() };
+                let facts = StatementFacts {
+                    class: StatementClass::Neutral,
+                    ..StatementFacts::new()
+                };
                 self.run_without_rules(request, ServerCommand::Ping, facts)
             }
             Command::Ping => self.send_ok(sequence, ""),
@@ -85,7 +113,12 @@ impl MysqlSession {
             }
             Command::ResetConnection => self.begin(Task::ResetSession(sequence)),
             Command::ChangeUser(_) => self.begin(Task::ChangeUser(request)),
-            Command::ProcessKill(id) => self.begin(Task::Kill { id, query_only: false, sequence, rest: None }),
+            Command::ProcessKill(id) => self.begin(Task::Kill {
+                id,
+                query_only: false,
+                sequence,
+                rest: None,
+            }),
             Command::SetOption(_) | Command::Other(_) => {
                 self.ctx.stats(Protocol::Mysql).unexpected_packets.add(1);
                 self.send_error(sequence, error_code::UNKNOWN_COMMAND, "Unknown command")
@@ -98,11 +131,18 @@ impl MysqlSession {
     fn statistics(&self) -> String {
         let uptime = self.ctx.ticker().now() / 10;
         let stats = self.ctx.stats(Protocol::Mysql);
-        format!("Uptime: {uptime} Threads: {}  Questions: {}  Slow queries: 0", stats.connected.get(), stats.queries.get())
+        format!(
+            "Uptime: {uptime} Threads: {}  Questions: {}  Slow queries: 0",
+            stats.connected.get(),
+            stats.queries.get()
+        )
     }
 }
 
 /// Whether a command has no answer.
 const fn is_silent(command: u8) -> bool {
-    matches!(command, byte::QUIT | byte::STMT_SEND_LONG_DATA | byte::STMT_CLOSE)
+    matches!(
+        command,
+        byte::QUIT | byte::STMT_SEND_LONG_DATA | byte::STMT_CLOSE
+    )
 }

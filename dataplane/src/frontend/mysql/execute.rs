@@ -26,7 +26,10 @@ use crate::frontend::drive::Next;
 use crate::pool::snapshot::Snapshot;
 
 /// `ER_STMT_HAS_NO_OPEN_CURSOR`.
-const NO_OPEN_CURSOR: ErrorCode = ErrorCode { code: 1421, sqlstate: *b"HY000" };
+const NO_OPEN_CURSOR: ErrorCode = ErrorCode {
+    code: 1421,
+    sqlstate: *b"HY000",
+};
 
 /// Long data goes to a server in pieces of so many bytes: a packet beyond its `max_allowed_packet` would end the connection.
 const LONG_DATA_PIECE: usize = 512 << 10;
@@ -43,23 +46,38 @@ impl MysqlSession {
         };
         let facts = self.facts(&config, sql);
         let settings = &self.state.settings;
-        let text = self.texts.borrow_mut().intern(StatementText::new(sql, &settings.schema, &settings.variables));
+        let text = self.texts.borrow_mut().intern(StatementText::new(
+            sql,
+            &settings.schema,
+            &settings.variables,
+        ));
         self.statement(request, ServerCommand::Prepare { id, text }, facts, config)
     }
 
     /// COM_STMT_EXECUTE: routed anew each time.
     pub(super) fn execute(&mut self, request: Request, id: u32, config: Rc<Snapshot>) -> Next {
         self.ctx.stats(Protocol::Mysql).executes.add(1);
-        let Some(statement) = self.state.statements.get_mut(id) else { return self.unknown_statement(id, request.sequence) };
+        let Some(statement) = self.state.statements.get_mut(id) else {
+            return self.unknown_statement(id, request.sequence);
+        };
         let checked = check_execute(&request, statement, &self.state.long_data);
         let (bound, variables) = (&mut statement.bound, &self.state.settings.variables);
         if bound.text.variables != *variables {
             // Under other settings it is another statement, in the schema in which it was prepared.
-            bound.text = self.texts.borrow_mut().intern(StatementText::new(&bound.text.sql, &bound.text.schema, variables));
+            bound.text = self.texts.borrow_mut().intern(StatementText::new(
+                &bound.text.sql,
+                &bound.text.schema,
+                variables,
+            ));
         }
         let facts = Rc::clone(&statement.scan);
         let next = match checked {
-            Ok(types_follow) => self.statement(request, ServerCommand::Execute { id, types_follow }, facts, config),
+            Ok(types_follow) => self.statement(
+                request,
+                ServerCommand::Execute { id, types_follow },
+                facts,
+                config,
+            ),
             Err((code, text)) => self.send_error(request.sequence, code, text),
         };
         if next == Next::Wait && self.is_idle() {
@@ -69,7 +87,8 @@ impl MysqlSession {
     }
 
     pub(super) fn unknown_statement(&mut self, id: u32, sequence: u8) -> Next {
-        let text = format!("Unknown prepared statement handler ({id}) given to mysql_stmt_precheck");
+        let text =
+            format!("Unknown prepared statement handler ({id}) given to mysql_stmt_precheck");
         self.send_error(sequence, error_code::UNKNOWN_STATEMENT, text)
     }
 
@@ -78,8 +97,16 @@ impl MysqlSession {
         if self.state.statements.get(id).is_none() {
             return self.unknown_statement(id, request.sequence);
         }
-        let Some(cursor) = self.held.as_ref().and_then(|held| held.state.prepared.cursor(id)) else {
-            return self.send_error(request.sequence, NO_OPEN_CURSOR, format!("The statement ({id}) has no open cursor."));
+        let Some(cursor) = self
+            .held
+            .as_ref()
+            .and_then(|held| held.state.prepared.cursor(id))
+        else {
+            return self.send_error(
+                request.sequence,
+                NO_OPEN_CURSOR,
+                format!("The statement ({id}) has no open cursor."),
+            );
         };
         request.set_statement(cursor);
         self.run_without_rules(request, ServerCommand::Fetch { id }, StatementFacts::new())
@@ -91,11 +118,19 @@ impl MysqlSession {
             return self.unknown_statement(id, request.sequence);
         }
         self.state.long_data.forget(id);
-        let Some(cursor) = self.held.as_ref().and_then(|held| held.state.prepared.cursor(id)) else {
+        let Some(cursor) = self
+            .held
+            .as_ref()
+            .and_then(|held| held.state.prepared.cursor(id))
+        else {
             return self.send_ok(request.sequence, "");
         };
         request.set_statement(cursor);
-        self.run_without_rules(request, ServerCommand::CloseCursor { id }, StatementFacts::new())
+        self.run_without_rules(
+            request,
+            ServerCommand::CloseCursor { id },
+            StatementFacts::new(),
+        )
     }
 
     /// COM_STMT_CLOSE. What others may use on a server stays there, but for a statement with an open cursor.
@@ -104,7 +139,9 @@ impl MysqlSession {
         self.state.statements.close(id);
         self.state.long_data.forget(id);
         self.state.affinity.note_cursor(id, false);
-        let Some(mut held) = self.held.take() else { return Next::Wait };
+        let Some(mut held) = self.held.take() else {
+            return Next::Wait;
+        };
         let closed = held.state.prepared.take_cursor(id);
         held.close_statements(closed);
         self.keep_or_release(held)
@@ -120,8 +157,15 @@ pub(super) fn send_execute(
     long_data: &LongData,
     types_follow: bool,
 ) -> u8 {
-    let server_id = server.state.prepared.execute(&statement.bound).unwrap_or_default();
-    if types_follow && long_data.of(statement.bound.id).next().is_none() && request.set_statement(server_id) {
+    let server_id = server
+        .state
+        .prepared
+        .execute(&statement.bound)
+        .unwrap_or_default();
+    if types_follow
+        && long_data.of(statement.bound.id).next().is_none()
+        && request.set_statement(server_id)
+    {
         server.send(&request.raw);
         return request.sequence;
     }
@@ -149,8 +193,20 @@ pub(super) fn send_execute(
 }
 
 /// The statement is not prepared on this connection: prepares it in the schema in which the client did.
-pub(super) async fn prepare_again(server: &mut Backend, settings: &Settings, text: &Arc<StatementText>) -> Result<(), AlignError> {
-    server.align(&Settings { schema: text.schema.to_string(), ..settings.clone() }, false).await?;
+pub(super) async fn prepare_again(
+    server: &mut Backend,
+    settings: &Settings,
+    text: &Arc<StatementText>,
+) -> Result<(), AlignError> {
+    server
+        .align(
+            &Settings {
+                schema: text.schema.to_string(),
+                ..settings.clone()
+            },
+            false,
+        )
+        .await?;
     let prepared = prepare_here(server, text).await?;
     let closed = server.state.prepared.add(Arc::clone(text), prepared);
     server.close_statements(closed);
@@ -169,14 +225,29 @@ async fn prepare_here(server: &mut Backend, text: &StatementText) -> Result<u32,
         answered = server.call(ResponseKind::Prepare, &payload).await?;
     }
     let prepared = answered.map_err(AlignError::Refused)?.prepared;
-    Ok(prepared.ok_or(BrokenBackend::Wire(WireError::Malformed("no answer to COM_STMT_PREPARE")))?.statement)
+    Ok(prepared
+        .ok_or(BrokenBackend::Wire(WireError::Malformed(
+            "no answer to COM_STMT_PREPARE",
+        )))?
+        .statement)
 }
 
 /// Checks an execution before anything is sent, and remembers its types. Tells whether it carries all that a server needs to know
 /// of them.
-fn check_execute(request: &Request, statement: &mut ClientStatement, long_data: &LongData) -> Result<bool, (ErrorCode, String)> {
-    let wrong = || (error_code::WRONG_ARGUMENTS, "Incorrect arguments to mysqld_stmt_execute".to_owned());
-    let Ok(Command::Execute { body, .. }) = Command::decode(request.payload()) else { return Err(wrong()) };
+fn check_execute(
+    request: &Request,
+    statement: &mut ClientStatement,
+    long_data: &LongData,
+) -> Result<bool, (ErrorCode, String)> {
+    let wrong = || {
+        (
+            error_code::WRONG_ARGUMENTS,
+            "Incorrect arguments to mysqld_stmt_execute".to_owned(),
+        )
+    };
+    let Ok(Command::Execute { body, .. }) = Command::decode(request.payload()) else {
+        return Err(wrong());
+    };
     let body = ExecuteBody::decode(body, statement.parameters).map_err(|_| wrong())?;
     if let Some(types) = body.types {
         statement.types.clear();
@@ -190,12 +261,23 @@ fn check_execute(request: &Request, statement: &mut ClientStatement, long_data: 
         statement.types = [kind::NULL, 0].repeat(usize::from(statement.parameters));
     }
     let id = statement.bound.id;
-    body.check_values(&statement.types, |index| long_data.get(id, index), &mut statement.bound.kinds).map_err(|_| wrong())?;
+    body.check_values(
+        &statement.types,
+        |index| long_data.get(id, index),
+        &mut statement.bound.kinds,
+    )
+    .map_err(|_| wrong())?;
     Ok(statement.parameters == 0 || body.types.is_some())
 }
 
 /// The payload of an execution with the server's id and with types. `payload` has been checked.
-fn put_execute(payload: &[u8], server_id: u32, statement: &ClientStatement, types_follow: bool, out: &mut Vec<u8>) {
+fn put_execute(
+    payload: &[u8],
+    server_id: u32,
+    statement: &ClientStatement,
+    types_follow: bool,
+    out: &mut Vec<u8>,
+) {
     out.push(byte::STMT_EXECUTE);
     out.extend_from_slice(&server_id.to_le_bytes());
     let rest = &payload[5..];
@@ -218,11 +300,17 @@ mod tests {
 
     #[test]
     fn types_are_put_in_where_the_client_left_them_out() {
-        let mut statement = ClientStatement::new(1, StatementText::of(b"SELECT ?, ?"), Rc::default(), 2);
+        let mut statement =
+            ClientStatement::new(1, StatementText::of(b"SELECT ?, ?"), Rc::default(), 2);
         statement.types = vec![3, 0, 253, 0];
         let payload = [0x17, 1, 0, 0, 0, 0, 1, 0, 0, 0, 0b10, 0, 7, 0, 0, 0];
         let mut out = Vec::new();
         put_execute(&payload, 9, &statement, false, &mut out);
-        assert_eq!(out, [0x17, 9, 0, 0, 0, 0, 1, 0, 0, 0, 0b10, 1, 3, 0, 253, 0, 7, 0, 0, 0]);
+        assert_eq!(
+            out,
+            [
+                0x17, 9, 0, 0, 0, 0, 1, 0, 0, 0, 0b10, 1, 3, 0, 253, 0, 7, 0, 0, 0
+            ]
+        );
     }
 }

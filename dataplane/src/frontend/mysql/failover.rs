@@ -53,7 +53,10 @@ impl PendingCommand {
     /// Whether its server may commit something while it runs.
     pub(super) fn may_commit(&self, session: &SessionState) -> bool {
         let in_transaction = session.affinity.transaction || !session.settings.autocommit;
-        self.command.runs() && session.affinity.writes && !self.traits.only_reads() && !(in_transaction && self.traits.cannot_commit())
+        self.command.runs()
+            && session.affinity.writes
+            && !self.traits.only_reads()
+            && !(in_transaction && self.traits.cannot_commit())
     }
 }
 
@@ -61,9 +64,18 @@ impl RunningCommand {
     /// Looks at an error, or at the answer to a write, and reports what it says of the server. `is_start` = the
     /// client has read nothing of the answer.
     pub(super) fn remedy(&mut self, session: &SessionState, is_start: bool) -> Option<Remedy> {
-        let Self { server, unit, scanner, .. } = self;
+        let Self {
+            server,
+            unit,
+            scanner,
+            ..
+        } = self;
         let (answer, sent, affinity) = (scanner.answer(), unit.traits, &session.affinity);
-        let may_have_succeeded = if sent.is_single_plain() { scanner.is_done() && answer.error.is_none() } else { answer.status.is_some() };
+        let may_have_succeeded = if sent.is_single_plain() {
+            scanner.is_done() && answer.error.is_none()
+        } else {
+            answer.status.is_some()
+        };
         if may_have_succeeded
             && unit.may_commit(session)
             && let Some(cause) = doubt(server, self.commit.as_ref())
@@ -86,13 +98,19 @@ impl RunningCommand {
             return None;
         }
         if affinity.hard() {
-            let is_uncommitted = sent.cannot_commit() || is_refused && sent.class == StatementClass::Transaction(Transaction::Commit);
+            let is_uncommitted = sent.cannot_commit()
+                || is_refused && sent.class == StatementClass::Transaction(Transaction::Commit);
             // More than a transaction is given up only when the cluster has decided.
-            let is_over = server.row().is_demoted() || affinity.transaction && !affinity.is_irreplaceable();
+            let is_over =
+                server.row().is_demoted() || affinity.transaction && !affinity.is_irreplaceable();
             return (is_uncommitted && is_over).then_some(Remedy::GiveUp);
         }
-        let is_single_write = sent.class == StatementClass::Write && sent.is_single_plain() && !sent.effects.contains(Effects::FOUND_ROWS);
-        let may_repeat = !unit.is_repeated && server.state.kills.is_empty() && (sent.may_run_again() || is_refused && is_single_write);
+        let is_single_write = sent.class == StatementClass::Write
+            && sent.is_single_plain()
+            && !sent.effects.contains(Effects::FOUND_ROWS);
+        let may_repeat = !unit.is_repeated
+            && server.state.kills.is_empty()
+            && (sent.may_run_again() || is_refused && is_single_write);
         may_repeat.then(|| Remedy::RunAgain(server.avoid_refusing()))
     }
 }
@@ -101,9 +119,21 @@ impl MysqlSession {
     /// Ends the running command by `remedy`; what was read last of its answer is not relayed.
     #[cold]
     pub(super) fn apply_remedy(&mut self, remedy: Remedy) -> Next {
-        let Phase::Running(running) = std::mem::replace(&mut self.phase, Phase::Idle) else { return Next::Wait };
-        let RunningCommand { mut server, mut unit, scanner, .. } = *running;
-        let error = scanner.answer().error.as_ref().map(|error| error.message.clone()).unwrap_or_default();
+        let Phase::Running(running) = std::mem::replace(&mut self.phase, Phase::Idle) else {
+            return Next::Wait;
+        };
+        let RunningCommand {
+            mut server,
+            mut unit,
+            scanner,
+            ..
+        } = *running;
+        let error = scanner
+            .answer()
+            .error
+            .as_ref()
+            .map(|error| error.message.clone())
+            .unwrap_or_default();
         match remedy {
             Remedy::RunAgain(avoid) => {
                 tracing::info!(error, server = %server.address(), "statement runs again on another connection");
@@ -119,7 +149,9 @@ impl MysqlSession {
             Remedy::Unknown { cause, is_start } => {
                 tracing::warn!(server = %server.address(), "outcome of a statement is unknown: {cause}");
                 if is_start {
-                    let _ = self.fail(unit, |client, sequence| client.send_error(sequence, error_code::SERVER_LOST, LOST));
+                    let _ = self.fail(unit, |client, sequence| {
+                        client.send_error(sequence, error_code::SERVER_LOST, LOST)
+                    });
                 }
                 Next::End
             }
@@ -131,7 +163,11 @@ impl MysqlSession {
     pub(super) fn on_server_gone(&mut self) -> Next {
         match &self.phase {
             Phase::Running(running) if !running.server.is_cut() => Next::Wait,
-            Phase::Running(running) if running.server.row().is_drained() && !self.state.affinity.hard() => Next::Wait,
+            Phase::Running(running)
+                if running.server.row().is_drained() && !self.state.affinity.hard() =>
+            {
+                Next::Wait
+            }
             Phase::Running(_) => self.on_loss(LossCause::out_of_service()),
             Phase::Idle | Phase::Dialogue(_) => self.lose_held(),
         }
@@ -152,24 +188,41 @@ impl MysqlSession {
     pub(super) fn fenced(&mut self, unit: &PendingCommand) -> Option<String> {
         let affinity = &mut self.state.affinity;
         affinity.writes &= affinity.transaction;
-        let changes_server = matches!(unit.facts.command.as_deref(), Some(MysqlCommand::Set(MysqlSet::Global)));
-        let may_write =
-            unit.command.runs() && (changes_server || fence::may_write(unit.traits.class, unit.traits.effects, affinity.writes));
+        let changes_server = matches!(
+            unit.facts.command.as_deref(),
+            Some(MysqlCommand::Set(MysqlSet::Global))
+        );
+        let may_write = unit.command.runs()
+            && (changes_server
+                || fence::may_write(unit.traits.class, unit.traits.effects, affinity.writes));
         affinity.writes |= may_write;
         self.ctx.fenced(Protocol::Mysql, unit.hostgroup, may_write)
     }
 
     /// Refuses a fenced command. An open transaction is rolled back by closing its connection.
     #[cold]
-    pub(super) fn refuse_fenced(&mut self, unit: PendingCommand, server: Option<PooledConnection<Mysql>>, text: String) -> Next {
-        let ends = matches!(unit.traits.class, StatementClass::Transaction(Transaction::Commit | Transaction::Rollback));
-        let next = self.fail(unit, |client, sequence| client.send_error(sequence, error_code::READ_ONLY, text.clone()));
+    pub(super) fn refuse_fenced(
+        &mut self,
+        unit: PendingCommand,
+        server: Option<PooledConnection<Mysql>>,
+        text: String,
+    ) -> Next {
+        let ends = matches!(
+            unit.traits.class,
+            StatementClass::Transaction(Transaction::Commit | Transaction::Rollback)
+        );
+        let next = self.fail(unit, |client, sequence| {
+            client.send_error(sequence, error_code::READ_ONLY, text.clone())
+        });
         if !self.state.affinity.transaction {
-            return server.filter(|_| next != Next::End).map_or(next, |server| self.keep_or_release(server));
+            return server
+                .filter(|_| next != Next::End)
+                .map_or(next, |server| self.keep_or_release(server));
         }
         let next = self.lose_held();
         // From a server, 1290 leaves the transaction open: a client that goes on must learn that it is gone.
-        self.state.transaction_lost = (!ends).then(|| format!("transaction rolled back: {text}").into());
+        self.state.transaction_lost =
+            (!ends).then(|| format!("transaction rolled back: {text}").into());
         next
     }
 }

@@ -43,9 +43,16 @@ struct VersionSummary {
 }
 
 /// The profile for a client that has connected to `local`.
-pub(super) async fn profile(ctx: &Rc<WorkerContext>, variables: &Variables, local: &Endpoint) -> ServerProfile {
+pub(super) async fn profile(
+    ctx: &Rc<WorkerContext>,
+    variables: &Variables,
+    local: &Endpoint,
+) -> ServerProfile {
     let summary = ctx.extension(|_| Rc::<RefCell<VersionSummary>>::default());
-    let of_listener = of_listener(&variables.server_version_by_interface, local.ip().zip(local.port()).map(SocketAddr::from));
+    let of_listener = of_listener(
+        &variables.server_version_by_interface,
+        local.ip().zip(local.port()).map(SocketAddr::from),
+    );
     let is_set = of_listener.is_some() || !variables.server_version.is_empty();
     while !summary.borrow_mut().refresh(ctx) && !is_set {
         ctx.ticker().next_tick().await;
@@ -58,23 +65,47 @@ impl VersionSummary {
     fn refresh(&mut self, ctx: &WorkerContext) -> bool {
         let (config, versions, now) = (ctx.config(), &ctx.logins.versions, ctx.ticker().now());
         if std::mem::replace(&mut self.index, config.index) != config.index {
-            self.defaults = config.mysql.users.values().map(|user| user.default_hostgroup).collect();
+            self.defaults = config
+                .mysql
+                .users
+                .values()
+                .map(|user| user.default_hostgroup)
+                .collect();
             self.waits_until = now + PATIENCE;
         }
         let stamp = (ctx.generation(), versions.changes());
         if std::mem::replace(&mut self.stamp, stamp) != stamp {
             let candidates = ctx.candidates();
-            let servers = || candidates.all(Protocol::Mysql).iter().map(|candidate| &candidate.server);
-            let own: Vec<_> =
-                servers().filter(|server| self.defaults.contains(&server.hostgroup)).map(|server| server.address.clone()).collect();
-            self.all = servers().filter_map(|server| versions.of(&server.address)).collect();
+            let servers = || {
+                candidates
+                    .all(Protocol::Mysql)
+                    .iter()
+                    .map(|candidate| &candidate.server)
+            };
+            let own: Vec<_> = servers()
+                .filter(|server| self.defaults.contains(&server.hostgroup))
+                .map(|server| server.address.clone())
+                .collect();
+            self.all = servers()
+                .filter_map(|server| versions.of(&server.address))
+                .collect();
             self.all.sort_by_cached_key(ServerVersion::numbers);
             self.all.dedup();
-            let lowest = own.iter().filter_map(|address| versions.of(address)).min_by_key(ServerVersion::numbers);
+            let lowest = own
+                .iter()
+                .filter_map(|address| versions.of(address))
+                .min_by_key(ServerVersion::numbers);
             // A writer hostgroup is empty during a failover.
-            self.lowest = lowest.or_else(|| self.lowest.take()).or_else(|| self.all.first().cloned());
-            let warning = versions.mixed(&own).filter(|_| config.mysql.variables.follows_server_versions());
-            if let (false, Some(warning)) = (std::mem::replace(&mut self.is_mixed, warning.is_some()), warning) {
+            self.lowest = lowest
+                .or_else(|| self.lowest.take())
+                .or_else(|| self.all.first().cloned());
+            let warning = versions
+                .mixed(&own)
+                .filter(|_| config.mysql.variables.follows_server_versions());
+            if let (false, Some(warning)) = (
+                std::mem::replace(&mut self.is_mixed, warning.is_some()),
+                warning,
+            ) {
                 tracing::warn!("{warning}");
             }
         }
@@ -87,13 +118,22 @@ impl VersionSummary {
             (_, collation) if !set.is_empty() => (set, collation),
             // The variables' default: nobody has chosen it.
             (Some(lowest), charset::UTF8_GENERAL_CI) => (lowest.text.as_str(), lowest.collation),
-            (lowest, collation) => (lowest.as_ref().map_or(FALLBACK_VERSION, |lowest| &lowest.text), collation),
+            (lowest, collation) => (
+                lowest
+                    .as_ref()
+                    .map_or(FALLBACK_VERSION, |lowest| &lowest.text),
+                collation,
+            ),
         };
         let mut capabilities = Capabilities::SERVER_DEFAULT;
         if is_mariadb(version) {
             capabilities = capabilities.without(Capabilities::LONG_PASSWORD);
             // Column definitions are relayed as they come, so every server that the client may reach must have it.
-            let mut reached = self.all.iter().filter(|server| of_listener.is_none() || is_mariadb(&server.text)).peekable();
+            let mut reached = self
+                .all
+                .iter()
+                .filter(|server| of_listener.is_none() || is_mariadb(&server.text))
+                .peekable();
             if reached.peek().is_some() && reached.all(|server| server.has_extended_metadata) {
                 capabilities = capabilities.with(Capabilities::EXTENDED_METADATA);
             }
@@ -102,7 +142,12 @@ impl VersionSummary {
         if !self.all.is_empty() && self.all.iter().all(|server| server.no_backslash_escapes) {
             status = status.with(Status::NO_BACKSLASH_ESCAPES);
         }
-        ServerProfile { version: version.to_owned(), collation, capabilities, status }
+        ServerProfile {
+            version: version.to_owned(),
+            collation,
+            capabilities,
+            status,
+        }
     }
 }
 
@@ -110,10 +155,15 @@ impl VersionSummary {
 fn of_listener(versions: &[(String, String)], local: Option<SocketAddr>) -> Option<&str> {
     let is_it = |listener: &str| match (local, listener.parse::<SocketAddr>()) {
         (None, _) => listener.starts_with('/'),
-        (Some(local), Ok(bound)) => bound == local || bound.ip().is_unspecified() && bound.port() == local.port(),
+        (Some(local), Ok(bound)) => {
+            bound == local || bound.ip().is_unspecified() && bound.port() == local.port()
+        }
         (Some(local), Err(_)) => listener.ends_with(&format!(":{}", local.port())),
     };
-    versions.iter().find(|(listener, _)| is_it(listener)).map(|(_, version)| version.as_str())
+    versions
+        .iter()
+        .find(|(listener, _)| is_it(listener))
+        .map(|(_, version)| version.as_str())
 }
 
 /// `default_collation_connection`, else that of `default_charset`.
@@ -131,30 +181,74 @@ mod tests {
     #[test]
     fn the_greeting_follows_the_servers_unless_a_version_is_set() {
         let mysql = &ServerVersion::new("9.1.0", 255, false);
-        let (old, new) = (&ServerVersion::new("5.5.5-10.4.9-MariaDB", 8, false), &ServerVersion::new("11.4.2-MariaDB", 45, true));
+        let (old, new) = (
+            &ServerVersion::new("5.5.5-10.4.9-MariaDB", 8, false),
+            &ServerVersion::new("11.4.2-MariaDB", 45, true),
+        );
         assert!(mysql.numbers() < old.numbers() && old.numbers() < new.numbers());
         // The servers, of which the first is the lowest of the default hostgroups; the variable; the listener's version.
         for (servers, set, of_listener, expected) in [
             (vec![], "", None, ("8.0.11", 33, false)),
             (vec![mysql], "", None, ("9.1.0", 255, false)),
             (vec![new], "", None, ("5.5.5-11.4.2-MariaDB", 45, true)),
-            (vec![new, old], "", None, ("5.5.5-11.4.2-MariaDB", 45, false)),
-            (vec![new, mysql], "", None, ("5.5.5-11.4.2-MariaDB", 45, false)),
+            (
+                vec![new, old],
+                "",
+                None,
+                ("5.5.5-11.4.2-MariaDB", 45, false),
+            ),
+            (
+                vec![new, mysql],
+                "",
+                None,
+                ("5.5.5-11.4.2-MariaDB", 45, false),
+            ),
             (vec![new], "8.4.0", None, ("8.4.0", 33, false)),
-            (vec![], "11.4.0-MariaDB", None, ("11.4.0-MariaDB", 33, false)),
-            (vec![mysql, new], "8.4.0", Some("11.4.0-MariaDB"), ("11.4.0-MariaDB", 33, true)),
+            (
+                vec![],
+                "11.4.0-MariaDB",
+                None,
+                ("11.4.0-MariaDB", 33, false),
+            ),
+            (
+                vec![mysql, new],
+                "8.4.0",
+                Some("11.4.0-MariaDB"),
+                ("11.4.0-MariaDB", 33, true),
+            ),
         ] {
             let all: Vec<_> = servers.into_iter().cloned().collect();
-            let summary = VersionSummary { lowest: all.first().cloned(), all, ..VersionSummary::default() };
-            let variables = Variables { server_version: set.into(), default_charset: "utf8".into(), ..Variables::default() };
-            let ServerProfile { version, collation, capabilities, .. } = summary.choose(&variables, of_listener);
-            assert_eq!((version.as_str(), collation, capabilities.contains(Capabilities::EXTENDED_METADATA)), expected);
+            let summary = VersionSummary {
+                lowest: all.first().cloned(),
+                all,
+                ..VersionSummary::default()
+            };
+            let variables = Variables {
+                server_version: set.into(),
+                default_charset: "utf8".into(),
+                ..Variables::default()
+            };
+            let ServerProfile {
+                version,
+                collation,
+                capabilities,
+                ..
+            } = summary.choose(&variables, of_listener);
+            assert_eq!(
+                (
+                    version.as_str(),
+                    collation,
+                    capabilities.contains(Capabilities::EXTENDED_METADATA)
+                ),
+                expected
+            );
         }
     }
 
     #[test]
     fn listeners_are_found_by_the_address_that_the_client_reached() {
-        let versions = ["10.0.0.1:1", "0.0.0.0:2", "proxy:3", "/run/socket"].map(|listener| (listener.to_owned(), listener.to_owned()));
+        let versions = ["10.0.0.1:1", "0.0.0.0:2", "proxy:3", "/run/socket"]
+            .map(|listener| (listener.to_owned(), listener.to_owned()));
         for (local, expected) in [
             ("10.0.0.1:1", Some("10.0.0.1:1")),
             ("10.0.0.2:1", None),
@@ -162,7 +256,11 @@ mod tests {
             ("10.0.0.2:3", Some("proxy:3")),
             ("", Some("/run/socket")),
         ] {
-            assert_eq!(of_listener(&versions, local.parse().ok()), expected, "{local}");
+            assert_eq!(
+                of_listener(&versions, local.parse().ok()),
+                expected,
+                "{local}"
+            );
         }
     }
 }

@@ -4,12 +4,18 @@ use super::run::ServerCommand;
 use super::{MysqlSession, Phase, Task};
 use crate::backend::mysql::Mysql;
 use crate::pool::PooledConnection;
-use crate::stats::inventory::{ConnectionEnds, PreparedHandles, PreparedRow, SessionRow, SessionSummary, shown};
+use crate::stats::inventory::{
+    ConnectionEnds, PreparedHandles, PreparedRow, SessionRow, SessionSummary, shown,
+};
 use crate::worker::inspect::Inspect;
 
 impl MysqlSession {
     fn connection(&self) -> Option<&PooledConnection<Mysql>> {
-        if let Phase::Running(running) = &self.phase { Some(&running.server) } else { self.held.as_ref() }
+        if let Phase::Running(running) = &self.phase {
+            Some(&running.server)
+        } else {
+            self.held.as_ref()
+        }
     }
 }
 
@@ -22,8 +28,16 @@ impl Inspect for MysqlSession {
         } else {
             self.connection().map(PooledConnection::hostgroup)
         };
-        let (affinity, statements) = (&self.state.affinity, self.state.statements.iter().len() as u32);
-        SessionSummary { hostgroup, in_transaction: affinity.transaction, is_pinned: affinity.beyond_transaction(), statements }
+        let (affinity, statements) = (
+            &self.state.affinity,
+            self.state.statements.iter().len() as u32,
+        );
+        SessionSummary {
+            hostgroup,
+            in_transaction: affinity.transaction,
+            is_pinned: affinity.beyond_transaction(),
+            statements,
+        }
     }
 
     fn describe(&self, row: &mut SessionRow) {
@@ -35,9 +49,14 @@ impl Inspect for MysqlSession {
             },
             _ => "Sleep",
         };
-        let (Some(server), ties) = (self.connection(), &self.state.affinity) else { return };
-        row.server =
-            Some(ConnectionEnds { address: server.address().clone(), local: *server.link.local_addr(), id: Some(server.state.thread_id) });
+        let (Some(server), ties) = (self.connection(), &self.state.affinity) else {
+            return;
+        };
+        row.server = Some(ConnectionEnds {
+            address: server.address().clone(),
+            local: *server.link.local_addr(),
+            id: Some(server.state.thread_id),
+        });
         let flags = [
             (ties.tables, 0x10),
             (ties.locks, 0x40),
@@ -45,7 +64,13 @@ impl Inspect for MysqlSession {
             (ties.found_rows, 0x200),
             (ties.warnings, 0x1000),
         ];
-        row.status_flags = Some(flags.iter().filter(|(is_set, _)| *is_set).map(|(_, bit)| bit).sum());
+        row.status_flags = Some(
+            flags
+                .iter()
+                .filter(|(is_set, _)| *is_set)
+                .map(|(_, bit)| bit)
+                .sum(),
+        );
     }
 
     fn add_prepared(&self, handles: &mut PreparedHandles) {
@@ -60,6 +85,11 @@ impl Inspect for MysqlSession {
                 ..PreparedRow::default()
             });
         }
-        handles.add_server(self.key.hash(), self.connection().into_iter().flat_map(|server| server.state.prepared.keys()));
+        handles.add_server(
+            self.key.hash(),
+            self.connection()
+                .into_iter()
+                .flat_map(|server| server.state.prepared.keys()),
+        );
     }
 }

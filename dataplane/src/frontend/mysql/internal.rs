@@ -9,9 +9,17 @@ use super::MysqlSession;
 impl MysqlSession {
     /// The session as JSON.
     pub(super) fn internal_session(&self) -> String {
-        let (state, user, client) = (&self.state, &self.identity.user, &self.state.origin.client_addr);
+        let (state, user, client) = (
+            &self.state,
+            &self.identity.user,
+            &self.state.origin.client_addr,
+        );
         let affinity = &state.affinity;
-        let variables = state.settings.variables.iter().map(|(name, literal)| (name, literal.trim_matches('\'')));
+        let variables = state
+            .settings
+            .variables
+            .iter()
+            .map(|(name, literal)| (name, literal.trim_matches('\'')));
         let backends = self.held.iter().map(|held| {
             json!({
                 "hostgroup_id": held.hostgroup().0,

@@ -28,19 +28,49 @@ pub(super) enum KillTarget {
 
 impl MysqlSession {
     /// KILL, COM_PROCESS_KILL. The `rest` of its text runs if it succeeds and leaves this session alone.
-    pub(super) async fn kill(&mut self, id: u32, query_only: bool, sequence: u8, rest: Option<Request>) -> Next {
-        let authority = KillAuthority::User { protocol: Protocol::Mysql, name: self.identity.user.name.clone(), query_only };
-        match self.ctx.shared().kill(KillRequest { session: id, authority }).await {
+    pub(super) async fn kill(
+        &mut self,
+        id: u32,
+        query_only: bool,
+        sequence: u8,
+        rest: Option<Request>,
+    ) -> Next {
+        let authority = KillAuthority::User {
+            protocol: Protocol::Mysql,
+            name: self.identity.user.name.clone(),
+            query_only,
+        };
+        match self
+            .ctx
+            .shared()
+            .kill(KillRequest {
+                session: id,
+                authority,
+            })
+            .await
+        {
             KillOutcome::Killed => match rest {
                 None => self.send_ok(sequence, ""),
-                Some(_) if id == self.session.id() => self.send_error(sequence, error_code::INTERRUPTED, "Query execution was interrupted"),
+                Some(_) if id == self.session.id() => self.send_error(
+                    sequence,
+                    error_code::INTERRUPTED,
+                    "Query execution was interrupted",
+                ),
                 Some(rest) => {
                     self.send_ok_before_more(sequence);
                     self.begin_command(rest, self.ctx.config())
                 }
             },
-            KillOutcome::Denied => self.send_error(sequence, error_code::KILL_DENIED, format!("You are not owner of thread {id}")),
-            KillOutcome::NoSession => self.send_error(sequence, error_code::NO_SUCH_THREAD, format!("Unknown thread id: {id}")),
+            KillOutcome::Denied => self.send_error(
+                sequence,
+                error_code::KILL_DENIED,
+                format!("You are not owner of thread {id}"),
+            ),
+            KillOutcome::NoSession => self.send_error(
+                sequence,
+                error_code::NO_SUCH_THREAD,
+                format!("Unknown thread id: {id}"),
+            ),
         }
     }
 
@@ -53,7 +83,10 @@ impl MysqlSession {
         aim: KillTarget,
         commit: Option<&CommitWatch>,
     ) -> oneshot::Receiver<()> {
-        let (thread, gate) = (victim.state.thread_id, commit.map(|watch| watch.gate(self.session.entry())));
+        let (thread, gate) = (
+            victim.state.thread_id,
+            commit.map(|watch| watch.gate(self.session.entry())),
+        );
         let stats = self.ctx.stats(Protocol::Mysql);
         let (sql, attempts) = match aim {
             KillTarget::Statement => (format!("KILL QUERY {thread}"), &stats.killed_queries),
@@ -73,12 +106,16 @@ impl MysqlSession {
     /// Asks a server why it answers no write.
     pub(super) fn explain_stall(&self, stalled: &PooledConnection<Mysql>) {
         let (thread, row) = (stalled.state.thread_id, Arc::clone(stalled.row()));
-        drop(self.beside(stalled, format!("asking {} why writes stall", row.address()), async move |server| {
-            if server.ack_wait(thread).await? >= AckWait::Others {
-                row.note_missing_acks();
-            }
-            Ok(())
-        }));
+        drop(self.beside(
+            stalled,
+            format!("asking {} why writes stall", row.address()),
+            async move |server| {
+                if server.ack_wait(thread).await? >= AckWait::Others {
+                    row.note_missing_acks();
+                }
+                Ok(())
+            },
+        ));
     }
 
     /// Does `work` in the background, on a new connection to the server of a busy one.
@@ -88,9 +125,16 @@ impl MysqlSession {
         request: String,
         work: impl AsyncFnOnce(&mut Backend) -> Result<(), BrokenBackend> + 'static,
     ) -> oneshot::Receiver<()> {
-        let (ctx, server, key, login) = (Rc::clone(&self.ctx), busy.server(), self.key.clone(), self.server_login.clone());
+        let (ctx, server, key, login) = (
+            Rc::clone(&self.ctx),
+            busy.server(),
+            self.key.clone(),
+            self.server_login.clone(),
+        );
         stop_in_background(self.ctx.ticker(), request, async move {
-            let mut other = Mysql::connect(&ctx, &server, &key, &login).await.map_err(|error| error.to_string())?;
+            let mut other = Mysql::connect(&ctx, &server, &key, &login)
+                .await
+                .map_err(|error| error.to_string())?;
             work(&mut other).await.map_err(|error| error.to_string())
         })
     }

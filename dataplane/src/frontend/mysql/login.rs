@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use quorumsql_io::Link;
 use quorumsql_wire::mysql::error_code;
-use quorumsql_wire::mysql::handshake::{CACHING_SHA2, Greeting, HandshakeResponse, NATIVE, Scramble, SslRequest, new_scramble};
+use quorumsql_wire::mysql::handshake::{
+    CACHING_SHA2, Greeting, HandshakeResponse, NATIVE, Scramble, SslRequest, new_scramble,
+};
 use quorumsql_wire::mysql::server_auth::{FirstReply, Proof};
 use quorumsql_wire::mysql::{Capabilities, OkPacket, Status};
 
@@ -25,9 +27,18 @@ use crate::worker::WorkerContext;
 use crate::worker::session::SessionGuard;
 
 /// Greets a client and lets it in, or says why not.
-pub(super) async fn log_in(link: Link, session: SessionGuard, ctx: Rc<WorkerContext>) -> Option<Box<MysqlSession>> {
+pub(super) async fn log_in(
+    link: Link,
+    session: SessionGuard,
+    ctx: Rc<WorkerContext>,
+) -> Option<Box<MysqlSession>> {
     let (address, entry) = (link.peer_addr().host(), session.entry());
-    let login = ClientLogin { link, session, config: ctx.config(), ctx: Rc::clone(&ctx) };
+    let login = ClientLogin {
+        link,
+        session,
+        config: ctx.config(),
+        ctx: Rc::clone(&ctx),
+    };
     let_in(&ctx, &entry, &address, login.run()).await
 }
 
@@ -41,16 +52,29 @@ struct ClientLogin {
 impl ClientLogin {
     async fn run(mut self) -> Option<Box<MysqlSession>> {
         let variables = Arc::clone(&self.config.side(Protocol::Mysql).variables);
-        let offered = if variables.default_authentication_plugin == CACHING_SHA2 { CACHING_SHA2 } else { NATIVE };
+        let offered = if variables.default_authentication_plugin == CACHING_SHA2 {
+            CACHING_SHA2
+        } else {
+            NATIVE
+        };
         let scramble = new_scramble().ok()?;
         let profile = profile(&self.ctx, &variables, self.link.local_addr()).await;
         let greeting = self.greeting(&profile, offered, scramble);
-        let mut wire = LoginWire { link: &mut self.link, sequence: 0, ctx: &self.ctx };
+        let mut wire = LoginWire {
+            link: &mut self.link,
+            sequence: 0,
+            ctx: &self.ctx,
+        };
         wire.write(|out| greeting.encode(out));
         read_proxy_header(wire.link, &self.ctx, Protocol::Mysql).await?;
         let mut payload = wire.read().await?;
-        if let (Some(tls), Some(_)) = (&self.config.side(Protocol::Mysql).client_tls, SslRequest::decode(&payload)) {
-            accept_tls(wire.link, tls, &self.ctx, Protocol::Mysql).await.ok()?;
+        if let (Some(tls), Some(_)) = (
+            &self.config.side(Protocol::Mysql).client_tls,
+            SslRequest::decode(&payload),
+        ) {
+            accept_tls(wire.link, tls, &self.ctx, Protocol::Mysql)
+                .await
+                .ok()?;
             payload = wire.read().await?;
         }
         let Ok(mut response) = HandshakeResponse::decode(&payload) else {
@@ -60,7 +84,11 @@ impl ClientLogin {
         if response.charset == 0 {
             response.charset = profile.collation;
         }
-        let account = self.config.account(Protocol::Mysql, &String::from_utf8_lossy(response.user), &self.ctx.shared().logins.secret);
+        let account = self.config.account(
+            Protocol::Mysql,
+            &String::from_utf8_lossy(response.user),
+            &self.ctx.shared().logins.secret,
+        );
         let first = FirstReply {
             offered,
             scramble,
@@ -71,15 +99,32 @@ impl ClientLogin {
         };
         // The checks are in the order of mysql-dataplane 1.8.
         let proof = wire.prove(&account, AuthOccasion::Login, &first).await?;
-        let Some(place) = self.ctx.shared().limits.client(Protocol::Mysql, variables.max_connections) else {
+        let Some(place) = self
+            .ctx
+            .shared()
+            .limits
+            .client(Protocol::Mysql, variables.max_connections)
+        else {
             self.ctx.stats(Protocol::Mysql).denied_limit.add(1);
             return wire.refuse(error_code::CON_COUNT, "Too many connections");
         };
-        let identity = MysqlIdentity { _place: place, user_place: wire.user_place(&account.user)?, user: account.user };
+        let identity = MysqlIdentity {
+            _place: place,
+            user_place: wire.user_place(&account.user)?,
+            user: account.user,
+        };
         wire.check_tls(&identity.user)?;
-        let (sequence, ok) = (wire.sequence, OkPacket { status: profile.status, ..OkPacket::default() });
+        let (sequence, ok) = (
+            wire.sequence,
+            OkPacket {
+                status: profile.status,
+                ..OkPacket::default()
+            },
+        );
         let mut client = self.into_client(&response, identity, proof, profile.status);
-        send_packets(&mut client.link, sequence, |packets| packets.packet(|out| ok.encode(0, out)));
+        send_packets(&mut client.link, sequence, |packets| {
+            packets.packet(|out| ok.encode(0, out))
+        });
         Some(client)
     }
 
@@ -99,18 +144,35 @@ impl ClientLogin {
     }
 
     /// The session as it is after login.
-    fn into_client(self, response: &HandshakeResponse<'_>, identity: MysqlIdentity, proof: Proof, modes: Status) -> Box<MysqlSession> {
-        let schema = first_schema(response.schema, &identity.user, self.config.variables(Protocol::Mysql));
+    fn into_client(
+        self,
+        response: &HandshakeResponse<'_>,
+        identity: MysqlIdentity,
+        proof: Proof,
+        modes: Status,
+    ) -> Box<MysqlSession> {
+        let schema = first_schema(
+            response.schema,
+            &identity.user,
+            self.config.variables(Protocol::Mysql),
+        );
         let mut capabilities = response.capabilities;
         if capabilities.contains(Capabilities::MULTI_STATEMENTS) {
             capabilities = capabilities.with(Capabilities::MULTI_RESULTS);
         }
         let charset = response.charset;
-        let Self { link, session, ctx, .. } = self;
+        let Self {
+            link, session, ctx, ..
+        } = self;
         session.logged_in();
         let origin = ctx.origin(&link, &identity.user.name, &schema);
         session.set_origin(&origin);
-        let state = SessionState::new(origin, charset, modes, capabilities.contains(Capabilities::MULTI_STATEMENTS));
+        let state = SessionState::new(
+            origin,
+            charset,
+            modes,
+            capabilities.contains(Capabilities::MULTI_STATEMENTS),
+        );
         let pool = ctx.pool();
         Box::new(MysqlSession {
             key: pool_key(&pool, &identity.user.name, capabilities),
@@ -135,12 +197,25 @@ impl ClientLogin {
 /// The schema in which a session begins. The variable's default stands for none, as a client has that names none to a server.
 pub(super) fn first_schema(asked: Option<&[u8]>, user: &User, variables: &Variables) -> String {
     const NONE: &str = "information_schema";
-    let default = || if variables.default_schema == NONE { String::new() } else { variables.default_schema.clone() };
-    asked.map(|name| String::from_utf8_lossy(name).into_owned()).or_else(|| user.default_schema.clone()).unwrap_or_else(default)
+    let default = || {
+        if variables.default_schema == NONE {
+            String::new()
+        } else {
+            variables.default_schema.clone()
+        }
+    };
+    asked
+        .map(|name| String::from_utf8_lossy(name).into_owned())
+        .or_else(|| user.default_schema.clone())
+        .unwrap_or_else(default)
 }
 
 /// What connections must be like for this client.
 pub(super) fn pool_key(pool: &Pool<Mysql>, user: &str, capabilities: Capabilities) -> PoolKey {
     let capabilities = (capabilities & KEY_CAPABILITIES).0;
-    pool.key(KeyParts { user: user.to_owned(), capabilities, ..KeyParts::default() })
+    pool.key(KeyParts {
+        user: user.to_owned(),
+        capabilities,
+        ..KeyParts::default()
+    })
 }

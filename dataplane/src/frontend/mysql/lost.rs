@@ -55,18 +55,29 @@ impl PendingCommand {
     /// commit on their own, or in the wrong schema: the session ends with the error.
     fn must_succeed(&self, affinity: &ConnectionAffinity) -> bool {
         // `SET @n = ROW_COUNT()` is refused for what it says, whatever the servers do.
-        self.command.runs() && self.facts.sets_context() && !affinity.transaction && !self.facts.effects.contains(Effects::FOUND_ROWS)
+        self.command.runs()
+            && self.facts.sets_context()
+            && !affinity.transaction
+            && !self.facts.effects.contains(Effects::FOUND_ROWS)
     }
 }
 
 impl MysqlSession {
     /// A command fails before a server has seen it; the session goes on, unless it had to succeed.
     #[cold]
-    pub(super) fn fail(&mut self, unit: PendingCommand, tell: impl FnOnce(&mut Self, u8) -> Next) -> Next {
+    pub(super) fn fail(
+        &mut self,
+        unit: PendingCommand,
+        tell: impl FnOnce(&mut Self, u8) -> Next,
+    ) -> Next {
         self.state.note_counts(None, None);
         self.end_unit(&unit, RowCounts::default());
         let next = tell(self, unit.request.sequence);
-        if unit.must_succeed(&self.state.affinity) { Next::End } else { next }
+        if unit.must_succeed(&self.state.affinity) {
+            Next::End
+        } else {
+            next
+        }
     }
 
     /// The same where it has a connection already, which stays good.
@@ -77,7 +88,11 @@ impl MysqlSession {
         unit: PendingCommand,
         tell: impl FnOnce(&mut Self, u8) -> Next,
     ) -> Next {
-        if self.fail(unit, tell) == Next::End { Next::End } else { self.keep_or_release(server) }
+        if self.fail(unit, tell) == Next::End {
+            Next::End
+        } else {
+            self.keep_or_release(server)
+        }
     }
 
     /// There is no connection for it.
@@ -86,7 +101,9 @@ impl MysqlSession {
         let error = match reason {
             NoConnection::Unavailable(error) => error,
             NoConnection::Interrupted(Interruption::Signal(Signal::KillQuery)) => {
-                return self.fail(unit, |client, sequence| client.send_error(sequence, error_code::INTERRUPTED, INTERRUPTED));
+                return self.fail(unit, |client, sequence| {
+                    client.send_error(sequence, error_code::INTERRUPTED, INTERRUPTED)
+                });
             }
             NoConnection::Interrupted(_) => return Next::End,
         };
@@ -96,12 +113,16 @@ impl MysqlSession {
         self.fail(unit, |client, sequence| match error {
             _ if is_lost_read => client.send_error(sequence, error_code::SERVER_LOST, LOST),
             AcquireError::Refused(refused) => client.send_payload(sequence, &refused.raw),
-            AcquireError::Timeout { ref cause, .. } => {
-                client.send_error(sequence, error_code::CONNECT_TIMEOUT, format!("{error} ({cause})"))
-            }
-            AcquireError::Failed { ref cause, .. } => {
-                client.send_error(sequence, error_code::CONNECT_FAILURE, format!("{error} ({cause})"))
-            }
+            AcquireError::Timeout { ref cause, .. } => client.send_error(
+                sequence,
+                error_code::CONNECT_TIMEOUT,
+                format!("{error} ({cause})"),
+            ),
+            AcquireError::Failed { ref cause, .. } => client.send_error(
+                sequence,
+                error_code::CONNECT_FAILURE,
+                format!("{error} ({cause})"),
+            ),
         })
     }
 
@@ -109,13 +130,20 @@ impl MysqlSession {
     /// ends if it loses more.
     #[cold]
     pub(super) fn lose_held(&mut self) -> Next {
-        let text = self.held.take().map_or(ROLLED_BACK.into(), |held| held.rollback_text());
+        let text = self
+            .held
+            .take()
+            .map_or(ROLLED_BACK.into(), |held| held.rollback_text());
         self.state.last_insert_id = self.state.known_insert_id();
         let affinity = std::mem::take(&mut self.state.affinity);
         if affinity.transaction {
             self.state.transaction_lost = Some(text.into());
         }
-        if affinity.is_irreplaceable() { Next::End } else { Next::Wait }
+        if affinity.is_irreplaceable() {
+            Next::End
+        } else {
+            Next::Wait
+        }
     }
 
     /// The answer that the client waits for will not come to its end.
@@ -123,7 +151,12 @@ impl MysqlSession {
     pub(super) fn on_loss(&mut self, loss: LossCause) -> Next {
         match std::mem::replace(&mut self.phase, Phase::Idle) {
             Phase::Running(running) => {
-                let RunningCommand { server, unit, scanner, .. } = *running;
+                let RunningCommand {
+                    server,
+                    unit,
+                    scanner,
+                    ..
+                } = *running;
                 self.lose(server, unit, loss, Some(&scanner))
             }
             phase => {
@@ -152,7 +185,8 @@ impl MysqlSession {
         let told = answer.and_then(ResponseScanner::last_sequence);
         // What was scanned has been sent, or will be before anything else, unless there was nonsense behind it. Half a packet, or who knows
         // how much, cannot be followed by an error.
-        let is_cut = answer.is_some_and(|answer| !answer.at_packet_boundary()) || told.is_some() && matches!(loss, LossCause::Protocol(_));
+        let is_cut = answer.is_some_and(|answer| !answer.at_packet_boundary())
+            || told.is_some() && matches!(loss, LossCause::Protocol(_));
         let cause = match loss {
             LossCause::ClientGone => {
                 self.kill_on_server(&server, KillTarget::Connection, commit.as_ref());
@@ -160,22 +194,38 @@ impl MysqlSession {
             }
             LossCause::TimedOut => {
                 self.kill_on_server(&server, KillTarget::Connection, commit.as_ref());
-                Some((error_code::QUERY_TIMEOUT, "Query execution was interrupted, query_timeout exceeded"))
+                Some((
+                    error_code::QUERY_TIMEOUT,
+                    "Query execution was interrupted, query_timeout exceeded",
+                ))
             }
             LossCause::Stopped => Some((error_code::INTERRUPTED, INTERRUPTED)),
             LossCause::Server(error) => {
                 tracing::warn!(error, server = %server.address(), "server connection lost during a statement");
                 server.suspect();
-                self.ctx.note_failure(server.row(), &error_code::SERVER_LOST.code);
-                self.ctx.stats(Protocol::Mysql).cut_off.add((ran && server.is_cut()).into());
-                let only_begins = matches!(sent.class, StatementClass::Transaction(Transaction::Begin { .. }));
-                let is_harmless =
-                    autocommit && sent.may_run_again() || only_begins || matches!(unit.command, ServerCommand::Prepare { .. });
+                self.ctx
+                    .note_failure(server.row(), &error_code::SERVER_LOST.code);
+                self.ctx
+                    .stats(Protocol::Mysql)
+                    .cut_off
+                    .add((ran && server.is_cut()).into());
+                let only_begins = matches!(
+                    sent.class,
+                    StatementClass::Transaction(Transaction::Begin { .. })
+                );
+                let is_harmless = autocommit && sent.may_run_again()
+                    || only_begins
+                    || matches!(unit.command, ServerCommand::Prepare { .. });
                 // What was held back from a server that is out of service has not had its attempt.
                 let is_attempt = answer.is_some() || !server.is_cut();
-                let may_run = (answer.is_none() || told.is_none() && is_harmless) && !(is_attempt && unit.is_repeated);
+                let may_run = (answer.is_none() || told.is_none() && is_harmless)
+                    && !(is_attempt && unit.is_repeated);
                 if may_run && !affinity.hard() && !affinity.untold_id {
-                    (unit.is_repeated, unit.on_held, unit.avoid) = (unit.is_repeated || is_attempt, false, Some(server.avoid_lost()));
+                    (unit.is_repeated, unit.on_held, unit.avoid) = (
+                        unit.is_repeated || is_attempt,
+                        false,
+                        Some(server.avoid_lost()),
+                    );
                     return self.begin(Task::Run(unit, None));
                 }
                 None
@@ -193,16 +243,21 @@ impl MysqlSession {
         if is_cut {
             return Next::End;
         }
-        let is_rolled_back = (affinity.transaction || ran && !autocommit) && (!ran || sent.cannot_commit());
+        let is_rolled_back =
+            (affinity.transaction || ran && !autocommit) && (!ran || sent.cannot_commit());
         let goes_on = !affinity.is_irreplaceable()
             && !unit.must_succeed(&affinity)
-            && (is_rolled_back || !affinity.hard() && (cause.is_some() || !ran || sent.only_reads()));
+            && (is_rolled_back
+                || !affinity.hard() && (cause.is_some() || !ran || sent.only_reads()));
         let next = match cause {
             // It has what it wants.
-            None if is_rolled_back && goes_on && ends_transaction && sent.class == ROLLBACK => self.send_ok(sequence, ""),
+            None if is_rolled_back && goes_on && ends_transaction && sent.class == ROLLBACK => {
+                self.send_ok(sequence, "")
+            }
             None if is_rolled_back && goes_on => {
                 // The error of a prepare or a ping may never reach the application.
-                self.state.transaction_lost = (!unit.command.runs()).then(|| rolled_back.as_str().into());
+                self.state.transaction_lost =
+                    (!unit.command.runs()).then(|| rolled_back.as_str().into());
                 self.send_error(sequence, error_code::DEADLOCK, rolled_back)
             }
             None => self.send_error(sequence, error_code::SERVER_LOST, LOST),

@@ -138,7 +138,9 @@ enum Task {
 
 /// Serves one client to its end. Small while it waits: the login is in a box of its own.
 async fn serve(login: Pin<Box<impl Future<Output = Option<Box<MysqlSession>>>>>) {
-    let Some(client) = login.await.map(|client| Rc::new(RefCell::new(*client))) else { return };
+    let Some(client) = login.await.map(|client| Rc::new(RefCell::new(*client))) else {
+        return;
+    };
     client.borrow_mut().rest();
     drive(client).await;
 }
@@ -149,12 +151,22 @@ impl Session for MysqlSession {
     fn needs(&mut self) -> Needs<'_, Mysql> {
         let may_drain = !self.state.affinity.transaction;
         let (input, server) = match &mut self.phase {
-            Phase::Running(running) => (Input::Closing, Some((&mut running.server, &mut running.kept))),
+            Phase::Running(running) => (
+                Input::Closing,
+                Some((&mut running.server, &mut running.kept)),
+            ),
             Phase::Idle | Phase::Dialogue(_) => (Input::More(&mut self.commands.kept), None),
         };
         let stats = self.ctx.stats(Protocol::Mysql);
         let may_drain = may_drain && server.is_none();
-        Needs { entry: &self.session, stats, client: &mut self.link, input, server, may_drain }
+        Needs {
+            entry: &self.session,
+            stats,
+            client: &mut self.link,
+            input,
+            server,
+            may_drain,
+        }
     }
 
     fn on_event(&mut self, event: SessionEvent) -> Next {
@@ -168,7 +180,11 @@ impl Session for MysqlSession {
             SessionEvent::Deadline if matches!(self.phase, Phase::Running(_)) => self.on_overdue(),
             _ if matches!(self.phase, Phase::Running(_)) => self.on_loss(LossCause::ClientGone),
             SessionEvent::Signal(Signal::Drain) => {
-                let _ = self.send_error(0, error_code::SERVER_SHUTDOWN, "Server shutdown in progress");
+                let _ = self.send_error(
+                    0,
+                    error_code::SERVER_SHUTDOWN,
+                    "Server shutdown in progress",
+                );
                 self.end()
             }
             SessionEvent::Deadline => return self.on_idle_expired(),
@@ -178,12 +194,19 @@ impl Session for MysqlSession {
     }
 
     async fn dialogue(&mut self) -> Next {
-        let Phase::Dialogue(task) = std::mem::replace(&mut self.phase, Phase::Idle) else { return self.go_on(Next::Wait) };
+        let Phase::Dialogue(task) = std::mem::replace(&mut self.phase, Phase::Idle) else {
+            return self.go_on(Next::Wait);
+        };
         let next = match *task {
             Task::Run(unit, server) => self.prepare_and_send(unit, server).await,
             Task::Ask(running, changed) => self.ask_for_changes(running, changed).await,
             Task::GiveBack(server) => self.give_back(server).await,
-            Task::Kill { id, query_only, sequence, rest } => self.kill(id, query_only, sequence, rest).await,
+            Task::Kill {
+                id,
+                query_only,
+                sequence,
+                rest,
+            } => self.kill(id, query_only, sequence, rest).await,
             Task::ShowProcesses { full, sequence } => self.show_processes(full, sequence).await,
             Task::ChangeUser(request) => self.change_user(&request).await,
             Task::ResetSession(sequence) => self.reset_session(sequence).await,
@@ -224,14 +247,20 @@ impl MysqlSession {
 
     /// The wait for the next command begins, or for the rest of one.
     fn rest(&mut self) {
-        self.session.activity.replace((self.ctx.ticker().now(), None));
+        self.session
+            .activity
+            .replace((self.ctx.ticker().now(), None));
         self.session.timer.arm(self.idle_limit());
     }
 
     /// The session ends; its connection goes back clean, or is closed.
     #[cold]
     fn end(&mut self) -> Next {
-        if self.held.is_some() { self.begin(Task::End) } else { Next::End }
+        if self.held.is_some() {
+            self.begin(Task::End)
+        } else {
+            Next::End
+        }
     }
 
     /// Deadline of the wait for a command, or when to look whether somebody needs the connection.
@@ -245,7 +274,10 @@ impl MysqlSession {
             TICK
         } else {
             let limit = variables.wait_timeout;
-            self.state.wait_timeout.filter(|own| *own < limit || limit.is_zero()).unwrap_or(limit)
+            self.state
+                .wait_timeout
+                .filter(|own| *own < limit || limit.is_zero())
+                .unwrap_or(limit)
         }
     }
 
@@ -255,7 +287,8 @@ impl MysqlSession {
         if !self.state.affinity.hard()
             && let Some(held) = &self.held
         {
-            let is_wanted = (held.is_wanted() || !held.is_current()) && !self.state.affinity.found_rows;
+            let is_wanted =
+                (held.is_wanted() || !held.is_current()) && !self.state.affinity.found_rows;
             if (is_wanted || self.ctx.ticker().now() >= self.kept_until)
                 && let Some(held) = self.held.take()
             {
@@ -267,8 +300,16 @@ impl MysqlSession {
             self.session.timer.arm(TICK);
             return Next::Wait;
         }
-        let cause = if self.state.affinity.transaction { "of (possible) transaction idle" } else { "inactive" };
-        tracing::warn!("Killing client connection {} because {cause} for {}ms", self.link.peer_addr(), self.idle_limit().as_millis());
+        let cause = if self.state.affinity.transaction {
+            "of (possible) transaction idle"
+        } else {
+            "inactive"
+        };
+        tracing::warn!(
+            "Killing client connection {} because {cause} for {}ms",
+            self.link.peer_addr(),
+            self.idle_limit().as_millis()
+        );
         self.end()
     }
 }
@@ -281,6 +322,10 @@ mod tests {
     fn a_waiting_session_is_small() {
         let size = size_of_val(&serve(Box::pin(std::future::ready(None))));
         assert!(size <= 128, "{size}");
-        assert!(size_of::<MysqlSession>() <= 1024, "{}", size_of::<MysqlSession>());
+        assert!(
+            size_of::<MysqlSession>() <= 1024,
+            "{}",
+            size_of::<MysqlSession>()
+        );
     }
 }

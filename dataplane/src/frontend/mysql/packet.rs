@@ -24,7 +24,12 @@ impl Request {
     pub(super) fn rest(sql: &[u8], sequence: u8) -> Self {
         let mut raw = Vec::new();
         PacketWriter::new(&mut raw, 0).payload(&[&[byte::QUERY], sql].concat());
-        Self { raw: Chunk::from_vec(raw), joined: None, sequence, server_sequence: 1 }
+        Self {
+            raw: Chunk::from_vec(raw),
+            joined: None,
+            sequence,
+            server_sequence: 1,
+        }
     }
 
     /// The payload.
@@ -50,15 +55,30 @@ pub(super) struct CommandReader {
 
 impl CommandReader {
     /// The next command, if it is whole. `limit` bounds its payload.
-    pub(super) fn next(&mut self, limit: usize, chunks: &ChunkPool) -> Result<Option<Request>, WireError> {
-        let Some(chunk) = self.kept.take() else { return Ok(None) };
+    pub(super) fn next(
+        &mut self,
+        limit: usize,
+        chunks: &ChunkPool,
+    ) -> Result<Option<Request>, WireError> {
+        let Some(chunk) = self.kept.take() else {
+            return Ok(None);
+        };
         let Some(packet) = decode_packet(&chunk, limit)? else {
             self.kept = Some(chunk);
             return Ok(None);
         };
         let (consumed, sequence) = (packet.consumed, packet.sequence.wrapping_add(1));
-        let joined = if let Cow::Owned(payload) = packet.payload { Some(payload) } else { None };
-        Ok(Some(Request { raw: self.split(chunk, consumed, chunks), joined, sequence, server_sequence: sequence }))
+        let joined = if let Cow::Owned(payload) = packet.payload {
+            Some(payload)
+        } else {
+            None
+        };
+        Ok(Some(Request {
+            raw: self.split(chunk, consumed, chunks),
+            joined,
+            sequence,
+            server_sequence: sequence,
+        }))
     }
 
     /// The first `length` bytes. The shorter part is copied, so that a thousand small commands in one read cost one read.

@@ -61,13 +61,22 @@ impl LoginWire<'_> {
     }
 
     pub(super) fn refuse<T>(&mut self, code: ErrorCode, text: &str) -> Option<T> {
-        self.ctx.shared().logins.refusals.log(&self.link.peer_addr().host(), text);
+        self.ctx
+            .shared()
+            .logins
+            .refusals
+            .log(&self.link.peer_addr().host(), text);
         self.write(|out| ErrPacket::new(code, text).encode(out));
         None
     }
 
     /// Lets the client prove that it is who `account` is for.
-    pub(super) async fn prove(&mut self, account: &Account, occasion: AuthOccasion, first: &FirstReply<'_>) -> Option<Proof> {
+    pub(super) async fn prove(
+        &mut self,
+        account: &Account,
+        occasion: AuthOccasion,
+        first: &FirstReply<'_>,
+    ) -> Option<Proof> {
         let (user, ctx) = (&account.user, self.ctx);
         let known = ctx.shared().logins.known.of(&user.password);
         let (mut auth, asked) = match occasion {
@@ -93,10 +102,17 @@ impl LoginWire<'_> {
                     return Some(proof);
                 }
                 AuthStep::Accepted { .. } | AuthStep::Denied(_) => {
-                    let denial = if let AuthStep::Denied(denial) = step { denial } else { Denial::WrongPassword };
+                    let denial = if let AuthStep::Denied(denial) = step {
+                        denial
+                    } else {
+                        Denial::WrongPassword
+                    };
                     ctx.stats(Protocol::Mysql).denied_password.add(1);
                     ctx.ticker().reaches(heard + REFUSAL_TICKS).await;
-                    return self.refuse(error_code::ACCESS_DENIED, &denied(&user.name, self.link, with_password, denial));
+                    return self.refuse(
+                        error_code::ACCESS_DENIED,
+                        &denied(&user.name, self.link, with_password, denial),
+                    );
                 }
             }
         }
@@ -114,8 +130,15 @@ impl LoginWire<'_> {
 
     pub(super) fn check_tls(&mut self, user: &User) -> Option<()> {
         if user.require_tls && self.link.tls().is_none() {
-            let using = if user.password.is_empty() { "NO" } else { "YES" };
-            let text = format!("ProxySQL Error: Access denied for user '{}' (using password: {using}). SSL is required", user.name);
+            let using = if user.password.is_empty() {
+                "NO"
+            } else {
+                "YES"
+            };
+            let text = format!(
+                "ProxySQL Error: Access denied for user '{}' (using password: {using}). SSL is required",
+                user.name
+            );
             return self.refuse(error_code::ACCESS_DENIED, &text);
         }
         Some(())
@@ -125,11 +148,19 @@ impl LoginWire<'_> {
 /// The primary password, and the additional one.
 fn passwords(user: &User) -> Vec<StoredPassword> {
     let stored = std::iter::once(user.password.as_str()).chain(user.additional_password.as_deref());
-    stored.map(|text| StoredPassword::parse(text.as_bytes())).collect()
+    stored
+        .map(|text| StoredPassword::parse(text.as_bytes()))
+        .collect()
 }
 
 /// One step of the dialogue; elsewhere if it takes long.
-async fn judge(link: &Link, ctx: &WorkerContext, user: &User, mut auth: ServerAuth, reply: Vec<u8>) -> Option<(ServerAuth, AuthStep)> {
+async fn judge(
+    link: &Link,
+    ctx: &WorkerContext,
+    user: &User,
+    mut auth: ServerAuth,
+    reply: Vec<u8>,
+) -> Option<(ServerAuth, AuthStep)> {
     let logins = &ctx.shared().logins;
     let is_dear = auth.is_dear();
     let (known, stored) = (Arc::clone(&logins.known), user.password.clone());
@@ -139,21 +170,34 @@ async fn judge(link: &Link, ctx: &WorkerContext, user: &User, mut auth: ServerAu
             auth.learn(known.of(&stored));
         }
         let step = auth.on_reply(&reply);
-        if let AuthStep::Accepted { proof: Proof::Clear(clear), which: 0, .. } = &step
+        if let AuthStep::Accepted {
+            proof: Proof::Clear(clear),
+            which: 0,
+            ..
+        } = &step
             && clear.as_slice() != stored.as_bytes()
         {
             known.note(&stored, clear);
         }
         (auth, step)
     };
-    if is_dear { logins.clients.run(&link.peer_addr().host(), work).await } else { Some(work()) }
+    if is_dear {
+        logins.clients.run(&link.peer_addr().host(), work).await
+    } else {
+        Some(work())
+    }
 }
 
 /// The text of 1045 (mysql-dataplane 1.8).
 fn denied(user: &str, link: &Link, with_password: bool, denial: Denial) -> String {
-    let (client, using) = (link.peer_addr().host(), if with_password { "YES" } else { "NO" });
+    let (client, using) = (
+        link.peer_addr().host(),
+        if with_password { "YES" } else { "NO" },
+    );
     match denial {
-        Denial::WrongPassword => format!("ProxySQL Error: Access denied for user '{user}'@'{client}' (using password: {using})"),
+        Denial::WrongPassword => format!(
+            "ProxySQL Error: Access denied for user '{user}'@'{client}' (using password: {using})"
+        ),
         Denial::NeedsSecureChannel => format!(
             "ProxySQL Error: Access denied for user '{user}'@'{client}': the stored password is a hash that only full \
              authentication can check, which needs an encrypted connection; connect with TLS or a Unix socket, or store the \

@@ -32,34 +32,56 @@ pub(super) struct RunningCommand {
 impl MysqlSession {
     /// More of the answer. The usual one is one receive and one send.
     pub(super) fn on_server(&mut self) -> Next {
-        let Phase::Running(running) = &mut self.phase else { return Next::Wait };
-        let Some(mut chunk) = running.kept.take() else { return Next::Wait };
+        let Phase::Running(running) = &mut self.phase else {
+            return Next::Wait;
+        };
+        let Some(mut chunk) = running.kept.take() else {
+            return Next::Wait;
+        };
         let is_start = running.scanner.last_sequence().is_none();
         let scanned = match running.scanner.scan(&mut chunk) {
             Ok(scanned) => scanned,
             Err(error) => return self.on_loss(LossCause::Protocol(error)),
         };
         if let Some(error) = &running.scanner.answer().error {
-            self.ctx.note_error(running.server.row(), &self.state.origin, &error.code, &error.message);
+            self.ctx.note_error(
+                running.server.row(),
+                &self.state.origin,
+                &error.code,
+                &error.message,
+            );
         }
         if (running.scanner.answer().error.is_some() || self.state.affinity.writes)
             && let Some(remedy) = running.remedy(&self.state, is_start)
         {
             return self.apply_remedy(remedy);
         }
-        let rest = (scanned.forward < scanned.end).then(|| self.ctx.chunks().copy_of(&chunk[scanned.forward..scanned.end]));
+        let rest = (scanned.forward < scanned.end).then(|| {
+            self.ctx
+                .chunks()
+                .copy_of(&chunk[scanned.forward..scanned.end])
+        });
         chunk.truncate(scanned.forward);
         let is_done = running.scanner.is_done();
-        let spare = if is_done { running.spare_statements() } else { Vec::new() };
+        let spare = if is_done {
+            running.spare_statements()
+        } else {
+            Vec::new()
+        };
         if spare.is_empty() && !chunk.is_empty() {
-            self.ctx.stats(Protocol::Mysql).bytes_sent.add(chunk.len() as u64);
+            self.ctx
+                .stats(Protocol::Mysql)
+                .bytes_sent
+                .add(chunk.len() as u64);
             self.link.send(chunk);
         }
         if !is_done {
             running.kept = rest;
             return Next::Wait;
         }
-        let Phase::Running(mut running) = std::mem::replace(&mut self.phase, Phase::Idle) else { return Next::Wait };
+        let Phase::Running(mut running) = std::mem::replace(&mut self.phase, Phase::Idle) else {
+            return Next::Wait;
+        };
         running.server.end_write(false);
         match rest {
             None => running.server.state.due -= 1,
@@ -69,7 +91,11 @@ impl MysqlSession {
         if spare.is_empty() {
             return self.on_answer(running);
         }
-        let RunningCommand { mut server, mut unit, .. } = *running;
+        let RunningCommand {
+            mut server,
+            mut unit,
+            ..
+        } = *running;
         server.close_statements(spare);
         unit.is_repeated = true;
         self.send_to_server(server, unit)
@@ -78,13 +104,23 @@ impl MysqlSession {
     /// KILL QUERY: the server is asked to end the statement, and its 1317 is relayed. Without a statement it means nothing.
     #[cold]
     pub(super) fn stop_statement(&mut self) -> Next {
-        let Phase::Running(running) = &mut self.phase else { return Next::Wait };
-        if running.unit.may_commit(&self.state) && running.commit.get_or_insert_default().is_waiting() {
+        let Phase::Running(running) = &mut self.phase else {
+            return Next::Wait;
+        };
+        if running.unit.may_commit(&self.state)
+            && running.commit.get_or_insert_default().is_waiting()
+        {
             return self.on_loss(LossCause::Server(UNACKNOWLEDGED.into()));
         }
-        let Phase::Running(running) = &self.phase else { return Next::Wait };
+        let Phase::Running(running) = &self.phase else {
+            return Next::Wait;
+        };
         if running.server.state.kills.len() < KILLS {
-            let kill = self.kill_on_server(&running.server, KillTarget::Statement, running.commit.as_ref());
+            let kill = self.kill_on_server(
+                &running.server,
+                KillTarget::Statement,
+                running.commit.as_ref(),
+            );
             if let Phase::Running(running) = &mut self.phase {
                 running.server.state.kills.push(kill);
             }
@@ -95,12 +131,16 @@ impl MysqlSession {
     /// The statement's time is over. One that may commit is called interrupted only when its server says so.
     #[cold]
     pub(super) fn on_overdue(&mut self) -> Next {
-        let Phase::Running(running) = &mut self.phase else { return Next::Wait };
+        let Phase::Running(running) = &mut self.phase else {
+            return Next::Wait;
+        };
         if !running.unit.may_commit(&self.state) {
             return self.on_loss(LossCause::TimedOut);
         }
         if std::mem::replace(&mut running.is_overdue, true) {
-            return self.on_loss(LossCause::Server("the statement's time is over, and KILL QUERY has not ended it".into()));
+            return self.on_loss(LossCause::Server(
+                "the statement's time is over, and KILL QUERY has not ended it".into(),
+            ));
         }
         self.session.timer.arm(CANCEL_LIMIT);
         self.stop_statement()
@@ -113,6 +153,10 @@ impl RunningCommand {
         let error = self.scanner.answer().error.as_ref();
         let is_full = matches!(self.unit.command, ServerCommand::Prepare { .. })
             && error.is_some_and(|error| error.code == error_code::MAX_PREPARED.code);
-        if is_full && !self.unit.is_repeated { self.server.state.prepared.take_all() } else { Vec::new() }
+        if is_full && !self.unit.is_repeated {
+            self.server.state.prepared.take_all()
+        } else {
+            Vec::new()
+        }
     }
 }

@@ -1,7 +1,9 @@
 //! Answers of our own to a client. Nobody waits until it has read them: the loop takes no further command while they pile up.
 
 use quorumsql_io::Link;
-use quorumsql_wire::mysql::column::{Column, End, flag, write_binary_row, write_columns, write_text_row};
+use quorumsql_wire::mysql::column::{
+    Column, End, flag, write_binary_row, write_columns, write_text_row,
+};
 use quorumsql_wire::mysql::error_code::ErrorCode;
 use quorumsql_wire::mysql::params::Value;
 use quorumsql_wire::mysql::{ErrPacket, OkPacket, PacketWriter, Status};
@@ -25,7 +27,11 @@ pub(super) enum RowFormat {
 }
 
 /// Sends packets that `fill` writes, the first with `sequence`; how many bytes. A broken client shows at the next receive.
-pub(super) fn send_packets(link: &mut Link, sequence: u8, fill: impl FnOnce(&mut PacketWriter<'_>)) -> usize {
+pub(super) fn send_packets(
+    link: &mut Link,
+    sequence: u8,
+    fill: impl FnOnce(&mut PacketWriter<'_>),
+) -> usize {
     let mut bytes = Vec::new();
     fill(&mut PacketWriter::new(&mut bytes, sequence));
     link.send_bytes(&bytes);
@@ -34,17 +40,27 @@ pub(super) fn send_packets(link: &mut Link, sequence: u8, fill: impl FnOnce(&mut
 
 /// What a function returns.
 pub(super) fn number(name: &str) -> Column {
-    Column { flags: flag::NOT_NULL | flag::BINARY, ..Column::integer(name) }
+    Column {
+        flags: flag::NOT_NULL | flag::BINARY,
+        ..Column::integer(name)
+    }
 }
 
 impl MysqlSession {
     /// Status of answers that no server gave.
     fn status(&self) -> Status {
         let state = &self.state;
-        let mut status = Status(state.modes.0 & (Status::NO_BACKSLASH_ESCAPES.0 | Status::ANSI_QUOTES.0));
+        let mut status =
+            Status(state.modes.0 & (Status::NO_BACKSLASH_ESCAPES.0 | Status::ANSI_QUOTES.0));
         // A driver that hears of no transaction may leave out the COMMIT that would tell it of the loss.
         let is_open = state.affinity.transaction || state.transaction_lost.is_some();
-        for (_, bit) in [(state.settings.autocommit, Status::AUTOCOMMIT), (is_open, Status::IN_TRANS)].iter().filter(|(on, _)| *on) {
+        for (_, bit) in [
+            (state.settings.autocommit, Status::AUTOCOMMIT),
+            (is_open, Status::IN_TRANS),
+        ]
+        .iter()
+        .filter(|(on, _)| *on)
+        {
             status = status.with(*bit);
         }
         status
@@ -59,19 +75,34 @@ impl MysqlSession {
     /// OK with an optional text; `sequence` is that of the request's last packet + 1.
     #[cold]
     pub(super) fn send_ok(&mut self, sequence: u8, info: &str) -> Next {
-        let ok = OkPacket { status: self.status(), info: info.as_bytes(), ..OkPacket::default() };
+        let ok = OkPacket {
+            status: self.status(),
+            info: info.as_bytes(),
+            ..OkPacket::default()
+        };
         self.send(sequence, |packets| packets.packet(|out| ok.encode(0, out)))
     }
 
     /// EOF, or OK with 0xFE for a client with DEPRECATE_EOF.
     pub(super) fn send_eof(&mut self, sequence: u8) -> Next {
         let (capabilities, status) = (self.capabilities, self.status());
-        self.send(sequence, |packets| End { status, warnings: 0 }.write(capabilities, packets))
+        self.send(sequence, |packets| {
+            End {
+                status,
+                warnings: 0,
+            }
+            .write(capabilities, packets)
+        })
     }
 
     /// ERR.
     #[cold]
-    pub(super) fn send_error(&mut self, sequence: u8, code: ErrorCode, message: impl Into<String>) -> Next {
+    pub(super) fn send_error(
+        &mut self,
+        sequence: u8,
+        code: ErrorCode,
+        message: impl Into<String>,
+    ) -> Next {
         self.ctx.stats(Protocol::Mysql).own_errors.add(1);
         let err = ErrPacket::new(code, message);
         self.send(sequence, |packets| packets.packet(|out| err.encode(out)))
@@ -84,7 +115,10 @@ impl MysqlSession {
 
     /// OK for a statement that is not the last of its text.
     pub(super) fn send_ok_before_more(&mut self, sequence: u8) {
-        let ok = OkPacket { status: self.status().with(Status::MORE_RESULTS), ..OkPacket::default() };
+        let ok = OkPacket {
+            status: self.status().with(Status::MORE_RESULTS),
+            ..OkPacket::default()
+        };
         let _ = self.send(sequence, |packets| packets.packet(|out| ok.encode(0, out)));
     }
 
@@ -101,35 +135,60 @@ impl MysqlSession {
         self.send(sequence, |packets| {
             write_columns(columns, capabilities, status, packets);
             for row in rows {
-                let texts = row.each_ref().map(|text| text.as_deref().map(str::as_bytes));
+                let texts = row
+                    .each_ref()
+                    .map(|text| text.as_deref().map(str::as_bytes));
                 match format {
                     RowFormat::Text => write_text_row(texts, packets),
-                    RowFormat::Binary => write_binary_row(columns, &texts.map(|text| text.map_or(Value::Null, Value::Bytes)), packets),
+                    RowFormat::Binary => write_binary_row(
+                        columns,
+                        &texts.map(|text| text.map_or(Value::Null, Value::Bytes)),
+                        packets,
+                    ),
                 }
             }
-            End { status, warnings: 0 }.write(capabilities, packets);
+            End {
+                status,
+                warnings: 0,
+            }
+            .write(capabilities, packets);
         })
     }
 
     /// Answers what needs no server (mysql-dataplane 3.2, 3.3); `None` = a server must.
     #[cold]
-    pub(super) fn answer_here(&mut self, command: &MysqlCommand, sent_as: &ServerCommand, sql: &[u8], sequence: u8) -> Option<Next> {
+    pub(super) fn answer_here(
+        &mut self,
+        command: &MysqlCommand,
+        sent_as: &ServerCommand,
+        sql: &[u8],
+        sequence: u8,
+    ) -> Option<Next> {
         let format = match (sent_as, command) {
             (ServerCommand::Query, _) => RowFormat::Text,
-            (ServerCommand::Execute { .. }, MysqlCommand::TlsStatus(_) | MysqlCommand::Select(SessionValue::ConnectionId, _)) => {
-                RowFormat::Binary
-            }
+            (
+                ServerCommand::Execute { .. },
+                MysqlCommand::TlsStatus(_) | MysqlCommand::Select(SessionValue::ConnectionId, _),
+            ) => RowFormat::Binary,
             _ => return None,
         };
         let next = match command {
-            MysqlCommand::Set(MysqlSet::Settings(changes)) if !changes.asks && self.held.is_none() => {
+            MysqlCommand::Set(MysqlSet::Settings(changes))
+                if !changes.asks && self.held.is_none() =>
+            {
                 self.state.apply(changes);
                 self.send_ok(sequence, "")
             }
-            MysqlCommand::EndTransaction if !self.state.affinity.hard() => self.send_ok(sequence, ""),
+            MysqlCommand::EndTransaction if !self.state.affinity.hard() => {
+                self.send_ok(sequence, "")
+            }
             // The connection in hand knows of the last statement.
             MysqlCommand::Select(SessionValue::RowCount, _) if self.held.is_some() => return None,
-            MysqlCommand::Select(SessionValue::FoundRows, _) if self.held.is_some() && self.state.affinity.has_selected => return None,
+            MysqlCommand::Select(SessionValue::FoundRows, _)
+                if self.held.is_some() && self.state.affinity.has_selected =>
+            {
+                return None;
+            }
             MysqlCommand::Select(value, name) => {
                 let (column, value) = match value {
                     // KILL takes it.
@@ -141,19 +200,51 @@ impl MysqlSession {
                 return Some(self.send_rows(sequence, format, &[column], &[[Some(value)]]));
             }
             MysqlCommand::InternalSession => {
-                return Some(self.send_rows(sequence, format, &[Column::text("session_info")], &[[Some(self.internal_session())]]));
+                return Some(self.send_rows(
+                    sequence,
+                    format,
+                    &[Column::text("session_info")],
+                    &[[Some(self.internal_session())]],
+                ));
             }
             MysqlCommand::TlsStatus(variable) => {
-                let row = [variable.name().to_owned(), tls_status(&self.link, *variable).unwrap_or_default()].map(Some);
-                return Some(self.send_rows(sequence, format, &["Variable_name", "Value"].map(Column::text), &[row]));
+                let row = [
+                    variable.name().to_owned(),
+                    tls_status(&self.link, *variable).unwrap_or_default(),
+                ]
+                .map(Some);
+                return Some(self.send_rows(
+                    sequence,
+                    format,
+                    &["Variable_name", "Value"].map(Column::text),
+                    &[row],
+                ));
             }
-            MysqlCommand::ProcessList { full } => self.begin(Task::ShowProcesses { full: *full, sequence }),
-            MysqlCommand::Kill { rest: Some(_), .. } if !self.state.settings.multi_statements || sql.len() > MAX_KILL_TEXT => return None,
-            MysqlCommand::Kill { id, query_only, rest } => {
+            MysqlCommand::ProcessList { full } => self.begin(Task::ShowProcesses {
+                full: *full,
+                sequence,
+            }),
+            MysqlCommand::Kill { rest: Some(_), .. }
+                if !self.state.settings.multi_statements || sql.len() > MAX_KILL_TEXT =>
+            {
+                return None;
+            }
+            MysqlCommand::Kill {
+                id,
+                query_only,
+                rest,
+            } => {
                 let rest = rest.map(|start| Request::rest(&sql[start..], sequence.wrapping_add(1)));
-                self.begin(Task::Kill { id: *id, query_only: *query_only, sequence, rest })
+                self.begin(Task::Kill {
+                    id: *id,
+                    query_only: *query_only,
+                    sequence,
+                    rest,
+                })
             }
-            MysqlCommand::Use(_) | MysqlCommand::Set(_) | MysqlCommand::EndTransaction => return None,
+            MysqlCommand::Use(_) | MysqlCommand::Set(_) | MysqlCommand::EndTransaction => {
+                return None;
+            }
         };
         self.state.note_counts(Some(0), None);
         Some(next)

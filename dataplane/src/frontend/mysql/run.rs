@@ -59,12 +59,19 @@ pub(super) struct PendingCommand {
 impl PendingCommand {
     /// How long it may run on its server.
     fn time_limit(&self) -> Duration {
-        self.config.mysql.query_timeout(self.timeout, self.hostgroup)
+        self.config
+            .mysql
+            .query_timeout(self.timeout, self.hostgroup)
     }
 
     /// Settings that it changes, all of which the session can remember.
     pub(super) fn changes(&self) -> Option<&SettingChanges> {
-        match self.facts.command.as_deref().filter(|_| self.command.runs()) {
+        match self
+            .facts
+            .command
+            .as_deref()
+            .filter(|_| self.command.runs())
+        {
             Some(MysqlCommand::Set(MysqlSet::Settings(changes))) => Some(changes),
             _ => None,
         }
@@ -72,13 +79,25 @@ impl PendingCommand {
 
     /// Whether all that a SET changes is in `ignore_session_variables`.
     fn hostgroup_ignores(&self, changes: &SettingChanges) -> bool {
-        let Some(setup) = &self.config.mysql.hostgroups.of(self.hostgroup).setup else { return false };
-        changes.autocommit.is_none() && !changes.sql_mode && changes.variables.iter().all(|(name, _)| setup.ignores(name))
+        let Some(setup) = &self.config.mysql.hostgroups.of(self.hostgroup).setup else {
+            return false;
+        };
+        changes.autocommit.is_none()
+            && !changes.sql_mode
+            && changes
+                .variables
+                .iter()
+                .all(|(name, _)| setup.ignores(name))
     }
 
     /// The schema that it changes to.
     pub(super) fn schema(&self) -> Option<&str> {
-        match self.facts.command.as_deref().filter(|_| self.command.runs()) {
+        match self
+            .facts
+            .command
+            .as_deref()
+            .filter(|_| self.command.runs())
+        {
             Some(MysqlCommand::Use(schema)) => Some(schema),
             _ => None,
         }
@@ -116,8 +135,13 @@ impl ServerCommand {
 
     /// The prepared statement that it executes.
     pub(super) fn statement<'a>(&self, session: &'a SessionState) -> Option<&'a BoundStatement> {
-        let Self::Execute { id, .. } = self else { return None };
-        session.statements.get(*id).map(|statement| &statement.bound)
+        let Self::Execute { id, .. } = self else {
+            return None;
+        };
+        session
+            .statements
+            .get(*id)
+            .map(|statement| &statement.bound)
     }
 
     const fn response(&self) -> ResponseKind {
@@ -133,7 +157,10 @@ impl ServerCommand {
 impl MysqlSession {
     /// Runs a command on a server: at once if a connection is at hand that lacks nothing, as usually.
     pub(super) fn run(&mut self, unit: PendingCommand) -> Next {
-        if let Some(changes) = unit.changes().filter(|changes| unit.hostgroup_ignores(changes)) {
+        if let Some(changes) = unit
+            .changes()
+            .filter(|changes| unit.hostgroup_ignores(changes))
+        {
             // The session keeps it for other hostgroups.
             self.state.apply(changes);
             self.end_unit(&unit, RowCounts::default());
@@ -145,25 +172,45 @@ impl MysqlSession {
         let server = if unit.on_held {
             self.held.take()
         } else if self.held.is_none() {
-            self.pool.acquire_now(&unit.config, &self.pool_request(unit.hostgroup))
+            self.pool
+                .acquire_now(&unit.config, &self.pool_request(unit.hostgroup))
         } else {
             None
         };
-        let Some(mut server) = server else { return self.begin(Task::Run(unit, None)) };
+        let Some(mut server) = server else {
+            return self.begin(Task::Run(unit, None));
+        };
         let is_ready = |server: &Backend| self.is_ready(server, &unit);
         // One of the pool has just been looked at.
-        let is_fit = if unit.on_held { server.is_quiet() && is_ready(&server) } else { is_ready(&server) || server.prefer(is_ready) };
-        if is_fit { self.send_to_server(server, unit) } else { self.begin(Task::Run(unit, Some(server))) }
+        let is_fit = if unit.on_held {
+            server.is_quiet() && is_ready(&server)
+        } else {
+            is_ready(&server) || server.prefer(is_ready)
+        };
+        if is_fit {
+            self.send_to_server(server, unit)
+        } else {
+            self.begin(Task::Run(unit, Some(server)))
+        }
     }
 
     fn pool_request(&self, hostgroup: HostgroupId) -> pool::ConnectionRequest<'_, Mysql> {
-        pool::ConnectionRequest { holder: self.session.holder(), key: &self.key, login: &self.server_login, hostgroup, avoid: None }
+        pool::ConnectionRequest {
+            holder: self.session.holder(),
+            key: &self.key,
+            login: &self.server_login,
+            hostgroup,
+            avoid: None,
+        }
     }
 
     /// Whether a connection lacks nothing for a command.
     fn is_ready(&self, server: &Backend, unit: &PendingCommand) -> bool {
         server.state.settings == self.state.settings
-            && unit.command.statement(&self.state).is_none_or(|statement| server.state.prepared.has(statement))
+            && unit
+                .command
+                .statement(&self.state)
+                .is_none_or(|statement| server.state.prepared.has(statement))
             && self.lost_insert_id(server, unit).is_none()
             && !unit.has_lost(Effects::NEXTVAL)
     }
@@ -171,28 +218,43 @@ impl MysqlSession {
     /// `LAST_INSERT_ID()`, if the command may need it and its connection may not have it.
     fn lost_insert_id(&self, server: &Backend, unit: &PendingCommand) -> Option<u64> {
         let (id, sent) = (self.state.last_insert_id, &unit.traits);
-        let needs_it = sent.effects.contains(Effects::LAST_INSERT_ID) || sent.is_opaque() || sent.hides_insert_id();
+        let needs_it = sent.effects.contains(Effects::LAST_INSERT_ID)
+            || sent.is_opaque()
+            || sent.hides_insert_id();
         // Setting it would take the counts away.
         let needs_counts = unit.on_held && sent.effects.contains(Effects::FOUND_ROWS);
-        (id != 0 && unit.command.runs() && !server.state.has_insert_id && needs_it && !needs_counts).then_some(id)
+        (id != 0 && unit.command.runs() && !server.state.has_insert_id && needs_it && !needs_counts)
+            .then_some(id)
     }
 
     /// Finds a connection for a command, brings it to the session's settings, and sends. Nothing of the command is sent before every step was
     /// confirmed.
-    pub(super) async fn prepare_and_send(&mut self, mut unit: PendingCommand, mut at_hand: Option<PooledConnection<Mysql>>) -> Next {
+    pub(super) async fn prepare_and_send(
+        &mut self,
+        mut unit: PendingCommand,
+        mut at_hand: Option<PooledConnection<Mysql>>,
+    ) -> Next {
         if !unit.on_held
             && let Some(held) = self.held.take()
         {
             // It was kept for a few statements only, and this one goes elsewhere.
             self.state.affinity.drop_soft();
             if self.give_back(held).await == Next::End {
-                let _ = self.fail(unit, |client, sequence| client.send_error(sequence, error_code::SERVER_LOST, LOST));
+                let _ = self.fail(unit, |client, sequence| {
+                    client.send_error(sequence, error_code::SERVER_LOST, LOST)
+                });
                 return Next::End;
             }
         }
-        let is_setting = matches!(unit.facts.command.as_deref(), Some(MysqlCommand::Set(MysqlSet::Settings(_)) | MysqlCommand::Use(_)));
+        let is_setting = matches!(
+            unit.facts.command.as_deref(),
+            Some(MysqlCommand::Set(MysqlSet::Settings(_)) | MysqlCommand::Use(_))
+        );
         if is_setting && at_hand.is_none() && unit.traits.multiplex != Some(0) {
-            unit.hostgroup = self.ctx.stand_in(Protocol::Mysql, unit.hostgroup).unwrap_or(unit.hostgroup);
+            unit.hostgroup = self
+                .ctx
+                .stand_in(Protocol::Mysql, unit.hostgroup)
+                .unwrap_or(unit.hostgroup);
         }
         if let Some(text) = self.fenced(&unit) {
             return self.refuse_fenced(unit, at_hand, text);
@@ -212,14 +274,23 @@ impl MysqlSession {
         };
         match self.take_steps(&mut server, &unit).await {
             Ok(Ok(())) => self.send_to_server(server, unit),
-            Ok(Err(AlignError::Refused(payload))) => self.fail_on(server, unit, |client, sequence| client.send_payload(sequence, &payload)),
-            Ok(Err(AlignError::Broken(error))) => self.lose(server, unit, LossCause::Server(error.to_string()), None),
+            Ok(Err(AlignError::Refused(payload))) => {
+                self.fail_on(server, unit, |client, sequence| {
+                    client.send_payload(sequence, &payload)
+                })
+            }
+            Ok(Err(AlignError::Broken(error))) => {
+                self.lose(server, unit, LossCause::Server(error.to_string()), None)
+            }
             Err(loss) => self.lose(server, unit, loss, None),
         }
     }
 
     /// A connection of the pool.
-    async fn acquire(&mut self, unit: &PendingCommand) -> Result<PooledConnection<Mysql>, NoConnection> {
+    async fn acquire(
+        &mut self,
+        unit: &PendingCommand,
+    ) -> Result<PooledConnection<Mysql>, NoConnection> {
         let request = pool::ConnectionRequest {
             holder: self.session.holder(),
             key: &self.key,
@@ -227,7 +298,13 @@ impl MysqlSession {
             hostgroup: unit.hostgroup,
             avoid: unit.avoid,
         };
-        Ok(self.session.watch(&mut self.link, pin!(self.pool.acquire(&unit.config, request))).await??)
+        Ok(self
+            .session
+            .watch(
+                &mut self.link,
+                pin!(self.pool.acquire(&unit.config, request)),
+            )
+            .await??)
     }
 
     /// Whether a connection of the pool can be brought to the session's settings, perhaps after a change to another idle one, or a reset. What
@@ -238,7 +315,8 @@ impl MysqlSession {
             schema.clone_into(&mut goal.schema);
         }
         let can_become = |server: &Backend| server.state.settings.can_become(&goal);
-        let is_fit = !unit.has_lost(Effects::NEXTVAL) && (can_become(server) || server.prefer(can_become));
+        let is_fit =
+            !unit.has_lost(Effects::NEXTVAL) && (can_become(server) || server.prefer(can_become));
         is_fit || self.reset(server).await && can_become(server)
     }
 
@@ -254,10 +332,19 @@ impl MysqlSession {
         let (insert_id, settings) = (self.lost_insert_id(server, unit), &self.state.settings);
         let statement = unit.command.statement(&self.state);
         let mut steps = pin!(async {
-            server.align(settings, unit.changes().is_some() || unit.schema().is_some()).await?;
+            server
+                .align(
+                    settings,
+                    unit.changes().is_some() || unit.schema().is_some(),
+                )
+                .await?;
             if let Some(id) = insert_id {
                 // Unless an INSERT has made a newer one here. Its answer does not say whether it has made its id or was given it.
-                let _set = server.run(&format!("DO LAST_INSERT_ID(IF(LAST_INSERT_ID() = 0, {id}, LAST_INSERT_ID()))")).await?;
+                let _set = server
+                    .run(&format!(
+                        "DO LAST_INSERT_ID(IF(LAST_INSERT_ID() = 0, {id}, LAST_INSERT_ID()))"
+                    ))
+                    .await?;
                 server.state.leave(Traces::OfStatement);
                 server.state.has_insert_id = true;
             }
@@ -269,20 +356,34 @@ impl MysqlSession {
         let (ticker, limit) = (self.ctx.ticker(), unit.time_limit());
         let mut is_stopped = false;
         let watched = loop {
-            match ticker.guard(limit, pin!(self.session.watch(&mut self.link, steps.as_mut()))).await {
+            match ticker
+                .guard(
+                    limit,
+                    pin!(self.session.watch(&mut self.link, steps.as_mut())),
+                )
+                .await
+            {
                 // It waits for the statement: here it would cost the transaction.
-                Ok(Err(Interruption::Signal(Signal::KillQuery))) if unit.on_held => is_stopped = true,
+                Ok(Err(Interruption::Signal(Signal::KillQuery))) if unit.on_held => {
+                    is_stopped = true
+                }
                 watched => break watched,
             }
         };
         if is_stopped {
             self.session.signal(Signal::KillQuery);
         }
-        watched.map_err(|_| LossCause::TimedOut)?.map_err(LossCause::from)
+        watched
+            .map_err(|_| LossCause::TimedOut)?
+            .map_err(LossCause::from)
     }
 
     /// Hands the command to its server.
-    pub(super) fn send_to_server(&mut self, mut server: PooledConnection<Mysql>, mut unit: PendingCommand) -> Next {
+    pub(super) fn send_to_server(
+        &mut self,
+        mut server: PooledConnection<Mysql>,
+        mut unit: PendingCommand,
+    ) -> Next {
         // The fence first: a lease is renewed only when the placement that closes a writer is in force.
         if let Some(text) = self.fenced(&unit) {
             return self.refuse_fenced(unit, Some(server), text);
@@ -291,17 +392,32 @@ impl MysqlSession {
             return self.lose(server, unit, LossCause::out_of_service(), None);
         }
         self.state.affinity.has_selected &= unit.on_held;
-        let lacks_select = unit.facts.needs_select && unit.command.runs() && !self.state.affinity.has_selected;
+        let lacks_select =
+            unit.facts.needs_select && unit.command.runs() && !self.state.affinity.has_selected;
         if unit.has_lost(Effects::FOUND_ROWS) || lacks_select {
-            return self.fail_on(server, unit, |client, sequence| client.send_error(sequence, error_code::NOT_SUPPORTED, COUNTS_LOST));
+            return self.fail_on(server, unit, |client, sequence| {
+                client.send_error(sequence, error_code::NOT_SUPPORTED, COUNTS_LOST)
+            });
         }
         let sequence = unit.request.sequence;
         let mut answer_sequence = unit.request.server_sequence;
         match &unit.command {
             ServerCommand::Execute { id, types_follow } => {
                 if let Some(statement) = self.state.statements.get(*id) {
-                    answer_sequence = send_execute(&mut server, &mut unit.request, statement, &self.state.long_data, *types_follow);
-                    server.cells().bytes_sent.add(self.state.long_data.of(statement.bound.id).map(|(_, data)| data.len() as u64).sum());
+                    answer_sequence = send_execute(
+                        &mut server,
+                        &mut unit.request,
+                        statement,
+                        &self.state.long_data,
+                        *types_follow,
+                    );
+                    server.cells().bytes_sent.add(
+                        self.state
+                            .long_data
+                            .of(statement.bound.id)
+                            .map(|(_, data)| data.len() as u64)
+                            .sum(),
+                    );
                 }
             }
             _ => server.send(&unit.request.raw),
@@ -309,12 +425,19 @@ impl MysqlSession {
         self.ctx.stats(Protocol::Mysql).forwarded.add(1);
         server.cells().queries.add(1);
         server.cells().bytes_sent.add(unit.request.raw.len() as u64);
-        if let Poll::Ready(Err(error)) = server.link().poll_sent(&mut Context::from_waker(Waker::noop())) {
+        if let Poll::Ready(Err(error)) = server
+            .link()
+            .poll_sent(&mut Context::from_waker(Waker::noop()))
+        {
             // The connection had died: the command was not whole at the server.
             return self.lose(server, unit, LossCause::Server(error.to_string()), None);
         }
-        let mut scanner = ResponseScanner::new(unit.command.response(), server.state.capabilities, self.capabilities)
-            .with_sequence_shift(sequence.wrapping_sub(answer_sequence));
+        let mut scanner = ResponseScanner::new(
+            unit.command.response(),
+            server.state.capabilities,
+            self.capabilities,
+        )
+        .with_sequence_shift(sequence.wrapping_sub(answer_sequence));
         if let ServerCommand::Prepare { id, .. } = unit.command {
             scanner = scanner.with_statement(id);
         }
@@ -322,7 +445,14 @@ impl MysqlSession {
             server.begin_write(unit.traits.class);
         }
         self.session.timer.arm(unit.time_limit());
-        self.phase = Phase::Running(Box::new(RunningCommand { server, unit, scanner, kept: None, commit: None, is_overdue: false }));
+        self.phase = Phase::Running(Box::new(RunningCommand {
+            server,
+            unit,
+            scanner,
+            kept: None,
+            commit: None,
+            is_overdue: false,
+        }));
         Next::Wait
     }
 }

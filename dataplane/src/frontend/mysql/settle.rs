@@ -8,7 +8,9 @@ use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::scanner::{ResponseKind, ServerResponse};
 use quorumsql_wire::mysql::track::{Change, changes};
 use quorumsql_wire::mysql::{Status, error_code};
-use quorumsql_wire::sql::{ACCESS_MODE, Effects, ISOLATION, SettingChanges, StatementClass, Transaction};
+use quorumsql_wire::sql::{
+    ACCESS_MODE, Effects, ISOLATION, SettingChanges, StatementClass, Transaction,
+};
 
 use super::affinity::{Failed, StatementTraits};
 use super::relay::RunningCommand;
@@ -32,25 +34,39 @@ const ROLLBACKS: [u16; 4] = [1020, 1205, 1206, 1213];
 fn is_silent(state: &BackendState, sent: StatementTraits, answer: &ServerResponse) -> bool {
     if let Some(error) = &answer.error {
         // DDL commits before it fails. Taken for open, the transaction would be told as rolled back with writes that have committed.
-        let may_have_ended = state.in_transaction() && (sent.class == StatementClass::Ddl || ROLLBACKS.contains(&error.code));
-        return may_have_ended || !sent.is_single_plain() || sent.effects.contains(Effects::CALLS_UNKNOWN);
+        let may_have_ended = state.in_transaction()
+            && (sent.class == StatementClass::Ddl || ROLLBACKS.contains(&error.code));
+        return may_have_ended
+            || !sent.is_single_plain()
+            || sent.effects.contains(Effects::CALLS_UNKNOWN);
     }
-    answer.last_rows.is_some() && state.tells_late() && sent.effects.intersects(Effects::CALLS_UNKNOWN | Effects::SETS_FOR_ITSELF)
+    answer.last_rows.is_some()
+        && state.tells_late()
+        && sent
+            .effects
+            .intersects(Effects::CALLS_UNKNOWN | Effects::SETS_FOR_ITSELF)
 }
 
 /// Whether a text has changed its session in a way that cannot be repeated on another connection, beyond what its effects say.
-fn has_unknown_state(unit: &PendingCommand, answer: &ServerResponse, changed: SessionChanges) -> bool {
+fn has_unknown_state(
+    unit: &PendingCommand,
+    answer: &ServerResponse,
+    changed: SessionChanges,
+) -> bool {
     let effects = unit.traits.effects;
     // A SET among several statements is not always reported: a USE beside it hides it, and it may turn the reports off.
     let is_changed = changed.untracked || effects.contains(Effects::SESSION_SETTING);
     // What follows the definition of a routine is read as its body, so only the number of results shows that it has run.
-    let has_run_more = answer.further_results >= unit.facts.statements.max(1) && !effects.contains(Effects::CALLS_UNKNOWN);
+    let has_run_more = answer.further_results >= unit.facts.statements.max(1)
+        && !effects.contains(Effects::CALLS_UNKNOWN);
     is_changed && !unit.traits.tells_all() || has_run_more
 }
 
 /// Whether a SET has changed `sql_mode` and turned off the report of it, as the first one of MariaDB's Connector/J does.
 fn hides_sql_mode(unit: &PendingCommand, answer: &ServerResponse) -> bool {
-    unit.changes().is_some_and(|changes| changes.sql_mode && changes.has_ignored) && answer.error.is_none()
+    unit.changes()
+        .is_some_and(|changes| changes.sql_mode && changes.has_ignored)
+        && answer.error.is_none()
 }
 
 /// Whether a statement may have opened a table. With autocommit off, MySQL keeps its metadata lock until COMMIT, also where no
@@ -62,9 +78,15 @@ fn may_open_table(unit: &PendingCommand) -> bool {
 impl MysqlSession {
     /// The answer is whole. What it cannot tell, the server is asked.
     pub(super) fn on_answer(&mut self, mut running: Box<RunningCommand>) -> Next {
-        let RunningCommand { server, unit, scanner, .. } = &mut *running;
+        let RunningCommand {
+            server,
+            unit,
+            scanner,
+            ..
+        } = &mut *running;
         let changed = server.state.on_answer(scanner.answer());
-        let must_ask = is_silent(&server.state, unit.traits, scanner.answer()) || hides_sql_mode(unit, scanner.answer());
+        let must_ask = is_silent(&server.state, unit.traits, scanner.answer())
+            || hides_sql_mode(unit, scanner.answer());
         if must_ask && !matches!(unit.command, ServerCommand::Prepare { .. }) {
             // If the connection is lost here, a transaction that may have begun is lost with it.
             server.state.in_doubt = true;
@@ -74,11 +96,19 @@ impl MysqlSession {
     }
 
     /// Asks the server by a ping, or a SET that changes nothing, whose answer has the status and what has changed.
-    pub(super) async fn ask_for_changes(&mut self, mut running: Box<RunningCommand>, mut changed: SessionChanges) -> Next {
+    pub(super) async fn ask_for_changes(
+        &mut self,
+        mut running: Box<RunningCommand>,
+        mut changed: SessionChanges,
+    ) -> Next {
         let has_failed = running.scanner.answer().error.is_some();
         let asks_mode = hides_sql_mode(&running.unit, running.scanner.answer());
         let server = &mut running.server;
-        let question = if asks_mode { query(&format!("{REPORT_CHANGES}, sql_mode=@@sql_mode")) } else { vec![byte::PING] };
+        let question = if asks_mode {
+            query(&format!("{REPORT_CHANGES}, sql_mode=@@sql_mode"))
+        } else {
+            vec![byte::PING]
+        };
         let asked = Box::pin(server.call(ResponseKind::Simple, &question));
         let Ok(Ok(Ok(told))) = self.ctx.ticker().guard(RESET_LIMIT, asked).await else {
             self.state.affinity.transaction |= has_failed || server.state.in_transaction();
@@ -93,15 +123,35 @@ impl MysqlSession {
     }
 
     /// Takes over what the answer says, and decides whether the connection is kept. `told` answers our question after it.
-    fn settle(&mut self, mut running: Box<RunningCommand>, changed: SessionChanges, told: Option<&ServerResponse>) -> Next {
-        let RunningCommand { server, unit, scanner, .. } = &mut *running;
+    fn settle(
+        &mut self,
+        mut running: Box<RunningCommand>,
+        changed: SessionChanges,
+        told: Option<&ServerResponse>,
+    ) -> Next {
+        let RunningCommand {
+            server,
+            unit,
+            scanner,
+            ..
+        } = &mut *running;
         let answer = scanner.answer();
-        let (sent, failed) = (unit.traits, if answer.error.is_some() { Failed::Yes } else { Failed::No });
+        let (sent, failed) = (
+            unit.traits,
+            if answer.error.is_some() {
+                Failed::Yes
+            } else {
+                Failed::No
+            },
+        );
         if failed == Failed::No {
             self.note_settings(server, unit, told.unwrap_or(answer));
         }
         let enters_schema = changed.schema || failed == Failed::No && unit.schema().is_some();
-        let ends_transaction = matches!(sent.class, StatementClass::Transaction(Transaction::Commit | Transaction::Rollback));
+        let ends_transaction = matches!(
+            sent.class,
+            StatementClass::Transaction(Transaction::Commit | Transaction::Rollback)
+        );
         if failed == Failed::No && ends_transaction && sent.effects.contains(Effects::HIDDEN) {
             // `COMMIT RELEASE`: the server closes the connection behind its answer, and the session goes with it.
             self.end_unit(&running.unit, RowCounts::default());
@@ -112,11 +162,19 @@ impl MysqlSession {
             self.note_insert_id(server, unit, answer, failed);
         }
         self.note_prepared(server, unit, answer);
-        let rows = RowCounts { affected: answer.rows_affected, sent: answer.rows };
+        let rows = RowCounts {
+            affected: answer.rows_affected,
+            sent: answer.rows,
+        };
         self.end_unit(&running.unit, rows);
         if enters_schema {
-            self.state.settings.schema.clone_from(&running.server.state.settings.schema);
-            self.state.origin = self.ctx.origin_in(&self.state.origin, &self.state.settings.schema);
+            self.state
+                .settings
+                .schema
+                .clone_from(&running.server.state.settings.schema);
+            self.state.origin = self
+                .ctx
+                .origin_in(&self.state.origin, &self.state.settings.schema);
             self.session.set_origin(&self.state.origin);
         }
         self.keep_or_release(running.server)
@@ -128,28 +186,56 @@ impl MysqlSession {
             self.state.long_data.forget(id);
         }
         if let Some(started) = unit.started {
-            self.ctx.count(Protocol::Mysql, &self.state.origin, Some(unit.hostgroup), &unit.facts, started, rows);
+            self.ctx.count(
+                Protocol::Mysql,
+                &self.state.origin,
+                Some(unit.hostgroup),
+                &unit.facts,
+                started,
+                rows,
+            );
         }
     }
 
     /// A SET that the session understands, or a USE, has run on a server.
-    fn note_settings(&mut self, server: &mut PooledConnection<Mysql>, unit: &PendingCommand, answer: &ServerResponse) {
+    fn note_settings(
+        &mut self,
+        server: &mut PooledConnection<Mysql>,
+        unit: &PendingCommand,
+        answer: &ServerResponse,
+    ) {
         // Not every server tells what a USE has done.
         if let Some(schema) = unit.schema() {
             schema.clone_into(&mut server.state.settings.schema);
         }
-        let Some(changes) = unit.changes() else { return };
+        let Some(changes) = unit.changes() else {
+            return;
+        };
         // An ignored variable is never set back: only a reset mends it.
-        let spoils = |setup: &ConnectionSetup| changes.variables.iter().any(|(name, _)| setup.ignores(name));
+        let spoils = |setup: &ConnectionSetup| {
+            changes
+                .variables
+                .iter()
+                .any(|(name, _)| setup.ignores(name))
+        };
         if changes.has_ignored || server.state.setup.as_deref().is_some_and(spoils) {
             server.state.leave(Traces::OfSession);
         }
         // The open transaction keeps what the session had before.
-        let sets_modes = changes.variables.iter().any(|(name, _)| [ISOLATION, ACCESS_MODE].contains(name));
+        let sets_modes = changes
+            .variables
+            .iter()
+            .any(|(name, _)| [ISOLATION, ACCESS_MODE].contains(name));
         self.state.affinity.next_transaction |= sets_modes && self.state.affinity.transaction;
         let mode = changes.sql_mode.then(|| told_sql_mode(answer));
-        let told =
-            SettingChanges { variables: mode.iter().flatten().map(|mode| (SQL_MODE, mode.clone())).collect(), ..SettingChanges::default() };
+        let told = SettingChanges {
+            variables: mode
+                .iter()
+                .flatten()
+                .map(|mode| (SQL_MODE, mode.clone()))
+                .collect(),
+            ..SettingChanges::default()
+        };
         self.state.affinity.state |= mode == Some(None);
         for changes in [changes, &told] {
             self.state.apply(changes);
@@ -169,10 +255,16 @@ impl MysqlSession {
         let (sent, state) = (unit.traits, &mut self.state);
         if unit.command.runs() {
             let given = answer.last_rows.filter(|_| failed == Failed::No);
-            state.note_counts((failed == Failed::No && given.is_none()).then_some(answer.affected), given);
+            state.note_counts(
+                (failed == Failed::No && given.is_none()).then_some(answer.affected),
+                given,
+            );
             let (selects, calls) = (unit.facts.selects, sent.class == StatementClass::Call);
-            state.affinity.has_selected |= failed == Failed::No && (selects || calls && answer.further_results > 0);
-            if sent.effects.contains(Effects::CALC_FOUND_ROWS) || failed == Failed::No && given.is_none() && (selects || calls) {
+            state.affinity.has_selected |=
+                failed == Failed::No && (selects || calls && answer.further_results > 0);
+            if sent.effects.contains(Effects::CALC_FOUND_ROWS)
+                || failed == Failed::No && given.is_none() && (selects || calls)
+            {
                 state.found_rows = None;
             }
         }
@@ -180,11 +272,24 @@ impl MysqlSession {
         let autocommit = server.state.settings.autocommit;
         (state.settings.autocommit, state.modes) = (autocommit, server.state.status);
         // An error has no status, and with autocommit off a transaction may have begun, though not by a USE.
-        let may_be_open = failed == Failed::Yes && !autocommit && (affinity.transaction || unit.schema().is_none());
+        let may_be_open = failed == Failed::Yes
+            && !autocommit
+            && (affinity.transaction || unit.schema().is_none());
         affinity.in_transaction(server.state.in_transaction() || may_be_open);
         // With `sql_select_limit = 0` a SELECT calls nothing.
-        let uncalled = if answer.last_rows == Some(0) { Effects::RELEASE_LOCKS } else { Effects::NONE };
-        affinity.after(StatementTraits { effects: sent.effects.without(uncalled), ..sent }, failed, autocommit);
+        let uncalled = if answer.last_rows == Some(0) {
+            Effects::RELEASE_LOCKS
+        } else {
+            Effects::NONE
+        };
+        affinity.after(
+            StatementTraits {
+                effects: sent.effects.without(uncalled),
+                ..sent
+            },
+            failed,
+            autocommit,
+        );
         affinity.needs_commit |= !autocommit
             && !server.state.in_transaction()
             && server.state.product == Product::Mysql
@@ -194,15 +299,32 @@ impl MysqlSession {
         // A schema that others have left on the connection is not to be seen behind a USE that fails.
         affinity.warnings |= unit.schema().is_none()
             && (answer.warnings > 0 || failed == Failed::Yes)
-            && unit.config.mysql.hostgroups.of(unit.hostgroup).handle_warnings;
-        server.state.is_ones_own |= affinity.state && sent.effects.intersects(Effects::CONNECTION_ID | Effects::AMBIGUOUS);
-        if sent.is_opaque() || affinity.by_rule || failed == Failed::Yes && sent.effects.intersects(Effects::PINS) {
+            && unit
+                .config
+                .mysql
+                .hostgroups
+                .of(unit.hostgroup)
+                .handle_warnings;
+        server.state.is_ones_own |= affinity.state
+            && sent
+                .effects
+                .intersects(Effects::CONNECTION_ID | Effects::AMBIGUOUS);
+        if sent.is_opaque()
+            || affinity.by_rule
+            || failed == Failed::Yes && sent.effects.intersects(Effects::PINS)
+        {
             server.state.leave(Traces::OfSession);
         }
     }
 
     /// What the answer says of `LAST_INSERT_ID()`.
-    fn note_insert_id(&mut self, server: &mut PooledConnection<Mysql>, unit: &PendingCommand, answer: &ServerResponse, failed: Failed) {
+    fn note_insert_id(
+        &mut self,
+        server: &mut PooledConnection<Mysql>,
+        unit: &PendingCommand,
+        answer: &ServerResponse,
+        failed: Failed,
+    ) {
         let (sent, affinity) = (unit.traits, &mut self.state.affinity);
         // INSERT … RETURNING tells no id, nor does what runs inside of a procedure.
         let returned = sent.class == StatementClass::Write && answer.rows > 0;
@@ -218,23 +340,41 @@ impl MysqlSession {
             server.state.leave(Traces::OfStatement);
         }
         if (returned || answer.affected > 0 && answer.insert_id > 0) && failed == Failed::No {
-            affinity.insert_id = unit.config.variables(Protocol::Mysql).auto_increment_delay_multiplex;
+            affinity.insert_id = unit
+                .config
+                .variables(Protocol::Mysql)
+                .auto_increment_delay_multiplex;
         }
     }
 
     /// What the answer means for prepared statements and their cursors.
-    fn note_prepared(&mut self, server: &mut PooledConnection<Mysql>, unit: &PendingCommand, answer: &ServerResponse) {
+    fn note_prepared(
+        &mut self,
+        server: &mut PooledConnection<Mysql>,
+        unit: &PendingCommand,
+        answer: &ServerResponse,
+    ) {
         let code = answer.error.as_ref().map(|error| error.code);
         let status = answer.status.unwrap_or_default();
         let prepared = &mut server.state.prepared;
         match &unit.command {
             ServerCommand::Prepare { id, text } => {
-                let Some(answer) = answer.prepared else { return };
+                let Some(answer) = answer.prepared else {
+                    return;
+                };
                 let mut closed = prepared.take(text);
                 closed.extend(prepared.add(Arc::clone(text), answer.statement));
                 server.close_statements(closed);
-                let statement = ClientStatement::new(*id, Arc::clone(text), Rc::clone(&unit.facts).kept(), answer.parameters);
-                self.state.statements.insert(ClientStatement { columns: answer.columns, ..statement });
+                let statement = ClientStatement::new(
+                    *id,
+                    Arc::clone(text),
+                    Rc::clone(&unit.facts).kept(),
+                    answer.parameters,
+                );
+                self.state.statements.insert(ClientStatement {
+                    columns: answer.columns,
+                    ..statement
+                });
             }
             ServerCommand::Execute { id, .. } => {
                 let opened = status.contains(Status::CURSOR_EXISTS);
@@ -266,9 +406,17 @@ impl MysqlSession {
         if !self.state.affinity.any() {
             return self.release(server);
         }
-        let hold = self.ctx.config().variables(Protocol::Mysql).auto_increment_delay_multiplex_timeout;
+        let hold = self
+            .ctx
+            .config()
+            .variables(Protocol::Mysql)
+            .auto_increment_delay_multiplex_timeout;
         let ticks = u64::try_from(hold.as_millis().div_ceil(TICK.as_millis())).unwrap_or(u64::MAX);
-        self.kept_until = if ticks == 0 { u64::MAX } else { self.ctx.ticker().now().saturating_add(ticks) };
+        self.kept_until = if ticks == 0 {
+            u64::MAX
+        } else {
+            self.ctx.ticker().now().saturating_add(ticks)
+        };
         self.held = Some(server);
         Next::Wait
     }
@@ -316,18 +464,35 @@ impl MysqlSession {
     /// not believe that it has it.
     async fn take_traces(&mut self, server: &mut PooledConnection<Mysql>) -> bool {
         // MariaDB forgets warnings and errors only for a statement that names a table.
-        const OF_STATEMENT: &str = "SELECT LAST_INSERT_ID(), LAST_INSERT_ID(0) FROM (SELECT 1) AS t LIMIT 1";
+        const OF_STATEMENT: &str =
+            "SELECT LAST_INSERT_ID(), LAST_INSERT_ID(0) FROM (SELECT 1) AS t LIMIT 1";
         const OF_SESSION: &str = "SELECT LAST_INSERT_ID(), RELEASE_ALL_LOCKS() LIMIT 1";
         let needs_reset = server.state.traces == Traces::OfSession;
         let taken = Box::pin(async {
-            let row = if needs_reset { server.select_row(OF_SESSION).await? } else { Vec::new() };
+            let row = if needs_reset {
+                server.select_row(OF_SESSION).await?
+            } else {
+                Vec::new()
+            };
             // MariaDB before 10.5.2 cannot say whether there are locks.
-            if row.is_empty() { server.select_row(OF_STATEMENT).await } else { Ok(row) }
+            if row.is_empty() {
+                server.select_row(OF_STATEMENT).await
+            } else {
+                Ok(row)
+            }
         });
-        let Ok(Ok(row)) = self.ctx.ticker().guard(RESET_LIMIT, taken).await else { return false };
-        let [Some(id), locks] = &row[..] else { return false };
+        let Ok(Ok(row)) = self.ctx.ticker().guard(RESET_LIMIT, taken).await else {
+            return false;
+        };
+        let [Some(id), locks] = &row[..] else {
+            return false;
+        };
         // It was 0 before the session had the connection.
-        self.state.last_insert_id = id.parse().ok().filter(|id| *id != 0).unwrap_or(self.state.last_insert_id);
+        self.state.last_insert_id = id
+            .parse()
+            .ok()
+            .filter(|id| *id != 0)
+            .unwrap_or(self.state.last_insert_id);
         (self.state.affinity.told_id, self.state.affinity.untold_id) = (0, false);
         if needs_reset && locks.as_deref() != Some("0") {
             tracing::warn!(
@@ -344,12 +509,20 @@ impl MysqlSession {
     /// Takes all session state off a connection; `false` = it is of no use any more.
     pub(super) async fn reset(&self, server: &mut PooledConnection<Mysql>) -> bool {
         self.ctx.stats(Protocol::Mysql).resets.add(1);
-        matches!(self.ctx.ticker().guard(RESET_LIMIT, Box::pin(server.reset())).await, Ok(Ok(true)))
+        matches!(
+            self.ctx
+                .ticker()
+                .guard(RESET_LIMIT, Box::pin(server.reset()))
+                .await,
+            Ok(Ok(true))
+        )
     }
 
     /// At the end, and at COM_RESET_CONNECTION: the connection goes back clean, or is closed.
     pub(super) async fn give_up_connection(&mut self) {
-        let Some(mut held) = self.held.take().filter(|held| held.is_current()) else { return };
+        let Some(mut held) = self.held.take().filter(|held| held.is_current()) else {
+            return;
+        };
         let affinity = std::mem::take(&mut self.state.affinity);
         // A transaction has been rolled back when the client is answered; closing its connection makes it sure.
         let is_clean = if affinity.hard() || held.state.traces == Traces::OfSession {
@@ -366,7 +539,10 @@ impl MysqlSession {
 /// The new value of `sql_mode`, as a literal.
 fn told_sql_mode(answer: &ServerResponse) -> Option<String> {
     let values = changes(&answer.state).filter_map(|change| match change {
-        Ok(Change::Variable { name: b"sql_mode", value }) => Some(value),
+        Ok(Change::Variable {
+            name: b"sql_mode",
+            value,
+        }) => Some(value),
         _ => None,
     });
     sql_mode(values.last()?)

@@ -44,8 +44,16 @@ pub(crate) struct SessionState {
 
 impl SessionState {
     /// The state after login.
-    pub(crate) fn new(origin: Arc<Origin>, login_charset: u8, modes: Status, multi_statements: bool) -> Self {
-        let settings = Settings { schema: origin.schema.to_string(), ..Settings::of_login(login_charset, multi_statements) };
+    pub(crate) fn new(
+        origin: Arc<Origin>,
+        login_charset: u8,
+        modes: Status,
+        multi_statements: bool,
+    ) -> Self {
+        let settings = Settings {
+            schema: origin.schema.to_string(),
+            ..Settings::of_login(login_charset, multi_statements)
+        };
         Self {
             origin,
             settings,
@@ -65,16 +73,35 @@ impl SessionState {
 
     /// COM_RESET_CONNECTION: everything returns to its value after login, but the schema and, as with servers, the counts.
     pub(crate) fn reset(&mut self) {
-        let (statements, found_rows, row_count) = (self.statements.forgotten(), self.found_rows, self.row_count);
+        let (statements, found_rows, row_count) =
+            (self.statements.forgotten(), self.found_rows, self.row_count);
         let of_reset = Settings::of_reset(self.login_charset, self.settings.multi_statements);
-        let settings = Settings { schema: self.origin.schema.to_string(), ..of_reset };
-        let of_login = Self::new(Arc::clone(&self.origin), self.login_charset, self.login_modes, settings.multi_statements);
-        *self = Self { settings, statements, found_rows, row_count, ..of_login };
+        let settings = Settings {
+            schema: self.origin.schema.to_string(),
+            ..of_reset
+        };
+        let of_login = Self::new(
+            Arc::clone(&self.origin),
+            self.login_charset,
+            self.login_modes,
+            settings.multi_statements,
+        );
+        *self = Self {
+            settings,
+            statements,
+            found_rows,
+            row_count,
+            ..of_login
+        };
     }
 
     /// `LAST_INSERT_ID()`, as far as it is known without the connection in hand.
     pub(crate) fn known_insert_id(&self) -> u64 {
-        if self.affinity.told_id == 0 { self.last_insert_id } else { self.affinity.told_id }
+        if self.affinity.told_id == 0 {
+            self.last_insert_id
+        } else {
+            self.affinity.told_id
+        }
     }
 
     /// A statement has changed so many rows, or given so many; neither = it has failed.
@@ -92,7 +119,11 @@ impl SessionState {
     #[cold]
     pub(crate) fn apply(&mut self, changes: &SettingChanges) {
         self.settings.apply(changes);
-        let seconds = self.settings.variables.get("wait_timeout").and_then(|literal| literal.parse().ok());
+        let seconds = self
+            .settings
+            .variables
+            .get("wait_timeout")
+            .and_then(|literal| literal.parse().ok());
         // A server takes 0 for 1; a timer would take it for "never".
         self.wait_timeout = seconds.map(|seconds: u64| Duration::from_secs(seconds.max(1)));
     }

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use quorumsql_io::ticker::micros;
 use quorumsql_wire::mysql::error_code::{self, ErrorCode};
-use quorumsql_wire::sql::{Effects, Encoding, MysqlCommand, MysqlSet, NAMES, StatementClass, StatementFacts, Transaction};
+use quorumsql_wire::sql::{
+    Effects, Encoding, MysqlCommand, MysqlSet, NAMES, StatementClass, StatementFacts, Transaction,
+};
 
 use super::MysqlSession;
 use super::affinity::StatementTraits;
@@ -28,26 +30,49 @@ impl MysqlSession {
 
     /// What a statement's text says.
     pub(super) fn facts(&self, config: &Snapshot, sql: &[u8]) -> Rc<KnownStatement> {
-        self.ctx.statements(Protocol::Mysql).scan(sql, &config.variables(Protocol::Mysql).digest_options, |options| {
-            options.backslash_escapes = !self.state.no_backslash_escapes();
-            options.ansi_quotes = self.state.settings.ansi_quotes();
-            self.state.settings.encoding(sql)
-        })
+        self.ctx.statements(Protocol::Mysql).scan(
+            sql,
+            &config.variables(Protocol::Mysql).digest_options,
+            |options| {
+                options.backslash_escapes = !self.state.no_backslash_escapes();
+                options.ansi_quotes = self.state.settings.ansi_quotes();
+                self.state.settings.encoding(sql)
+            },
+        )
     }
 
     /// Routes a statement, and answers it or runs it.
-    pub(super) fn statement(&mut self, request: Request, command: ServerCommand, facts: Rc<KnownStatement>, config: Rc<Snapshot>) -> Next {
+    pub(super) fn statement(
+        &mut self,
+        request: Request,
+        command: ServerCommand,
+        facts: Rc<KnownStatement>,
+        config: Rc<Snapshot>,
+    ) -> Next {
         let variables = config.variables(Protocol::Mysql);
-        self.session.activity.replace((self.ctx.ticker().now(), Some(Rc::clone(&facts))));
+        self.session
+            .activity
+            .replace((self.ctx.ticker().now(), Some(Rc::clone(&facts))));
         let started = (command.runs() && variables.query_digests).then(micros);
-        let prepared = command.statement(&self.state).map(|statement| Arc::clone(&statement.text));
-        let sql = prepared.as_ref().map_or_else(|| &request.payload()[1..], |text| &text.sql);
+        let prepared = command
+            .statement(&self.state)
+            .map(|statement| Arc::clone(&statement.text));
+        let sql = prepared
+            .as_ref()
+            .map_or_else(|| &request.payload()[1..], |text| &text.sql);
         let routed = self.route(sql, &facts, &command, request.sequence, &config);
-        if command.runs() && (facts.command.is_some() || facts.class == StatementClass::LockingRead) {
+        if command.runs() && (facts.command.is_some() || facts.class == StatementClass::LockingRead)
+        {
             self.count_kind(&facts, routed.is_err());
         }
         match routed {
-            Ok((traits, Destination { hostgroup, on_held, .. }, timeout)) => self.run(PendingCommand {
+            Ok((
+                traits,
+                Destination {
+                    hostgroup, on_held, ..
+                },
+                timeout,
+            )) => self.run(PendingCommand {
                 command,
                 request,
                 facts,
@@ -62,7 +87,14 @@ impl MysqlSession {
             }),
             Err(next) => {
                 if let Some(started) = started {
-                    self.ctx.count(Protocol::Mysql, &self.state.origin, None, &facts, started, RowCounts::default());
+                    self.ctx.count(
+                        Protocol::Mysql,
+                        &self.state.origin,
+                        None,
+                        &facts,
+                        started,
+                        RowCounts::default(),
+                    );
                 }
                 next
             }
@@ -76,33 +108,67 @@ impl MysqlSession {
         match (facts.class, facts.command.as_deref()) {
             (_, Some(MysqlCommand::Set(MysqlSet::Settings(changes)))) => {
                 stats.autocommits.add(changes.autocommit.is_some().into());
-                stats.autocommits_answered.add((changes.autocommit.is_some() && is_answered).into());
-                stats.set_names.add(changes.variables.iter().any(|(name, _)| *name == NAMES).into());
+                stats
+                    .autocommits_answered
+                    .add((changes.autocommit.is_some() && is_answered).into());
+                stats.set_names.add(
+                    changes
+                        .variables
+                        .iter()
+                        .any(|(name, _)| *name == NAMES)
+                        .into(),
+                );
             }
-            (_, Some(MysqlCommand::Set(MysqlSet::Untracked))) if !facts.effects.contains(Effects::TRANSACTION_SETTING) => {
+            (_, Some(MysqlCommand::Set(MysqlSet::Untracked)))
+                if !facts.effects.contains(Effects::TRANSACTION_SETTING) =>
+            {
                 stats.untracked_sets.add((!is_answered).into());
             }
-            (StatementClass::Transaction(Transaction::Commit), _) => stats.commits_answered.add(is_answered.into()),
-            (StatementClass::Transaction(Transaction::Rollback), _) => stats.rollbacks_answered.add(is_answered.into()),
-            (StatementClass::LockingRead, _) if !self.state.settings.autocommit => stats.locking_reads.add(1),
+            (StatementClass::Transaction(Transaction::Commit), _) => {
+                stats.commits_answered.add(is_answered.into())
+            }
+            (StatementClass::Transaction(Transaction::Rollback), _) => {
+                stats.rollbacks_answered.add(is_answered.into())
+            }
+            (StatementClass::LockingRead, _) if !self.state.settings.autocommit => {
+                stats.locking_reads.add(1)
+            }
             _ => {}
         }
     }
 
     /// Where the rules send a change to `schema`: as if it were the session's already, for only its own servers may have it.
     #[cold]
-    fn destination_in(&self, schema: &str, facts: &StatementFacts, sql: &[u8], config: &Snapshot) -> Option<HostgroupId> {
+    fn destination_in(
+        &self,
+        schema: &str,
+        facts: &StatementFacts,
+        sql: &[u8],
+        config: &Snapshot,
+    ) -> Option<HostgroupId> {
         let origin = &self.ctx.origin_in(&self.state.origin, schema);
-        config.mysql.rules.destination(&RuleInput { origin, digest: facts.digest, digest_text: &facts.digest_text, sql })
+        config.mysql.rules.destination(&RuleInput {
+            origin,
+            digest: facts.digest,
+            digest_text: &facts.digest_text,
+            sql,
+        })
     }
 
     /// What is no statement goes to the held connection, or to the user's default hostgroup; a change of schema to that schema's.
     #[cold]
-    pub(super) fn run_without_rules(&mut self, request: Request, command: ServerCommand, facts: StatementFacts) -> Next {
+    pub(super) fn run_without_rules(
+        &mut self,
+        request: Request,
+        command: ServerCommand,
+        facts: StatementFacts,
+    ) -> Next {
         let (config, facts) = (self.ctx.config(), KnownStatement::new(facts));
         let held = self.held.as_ref().map(|held| held.hostgroup());
         let hostgroup = match facts.command.as_deref() {
-            Some(MysqlCommand::Use(schema)) if !self.state.affinity.hard() => self.destination_in(schema, &facts, b"", &config),
+            Some(MysqlCommand::Use(schema)) if !self.state.affinity.hard() => {
+                self.destination_in(schema, &facts, b"", &config)
+            }
             _ => held,
         };
         let hostgroup = hostgroup.unwrap_or_else(|| self.default_hostgroup(&config));
@@ -158,14 +224,26 @@ impl MysqlSession {
         {
             let next = self.send_error(sequence, error_code::DEADLOCK, String::from(text));
             // What is sent behind a BEGIN or USE must not run without it.
-            return Err(if facts.sets_context() { Next::End } else { next });
+            return Err(if facts.sets_context() {
+                Next::End
+            } else {
+                next
+            });
         }
         // A prepared statement means the tables of the schema in which it was prepared, so it belongs to that schema's servers.
-        let schema = command.statement(&self.state).map(|statement| &*statement.text.schema);
-        let former =
-            schema.filter(|schema| *schema != self.state.settings.schema).map(|schema| self.ctx.origin_in(&self.state.origin, schema));
+        let schema = command
+            .statement(&self.state)
+            .map(|statement| &*statement.text.schema);
+        let former = schema
+            .filter(|schema| *schema != self.state.settings.schema)
+            .map(|schema| self.ctx.origin_in(&self.state.origin, schema));
         let origin = former.as_ref().unwrap_or(&self.state.origin);
-        let input = RuleInput { origin, digest: facts.digest, digest_text: &facts.digest_text, sql };
+        let input = RuleInput {
+            origin,
+            digest: facts.digest,
+            digest_text: &facts.digest_text,
+            sql,
+        };
         let mut rules = self.ctx.evaluate(config, Protocol::Mysql, &input, facts);
         if let Some(own) = facts.command.as_deref().filter(|_| !rules.is_answer()) {
             if let (MysqlCommand::Use(schema), None) = (own, &facts.hints) {
@@ -179,13 +257,16 @@ impl MysqlSession {
         let traits = StatementTraits::new(facts, rules.multiplex);
         let (code, text) = match self.find_route(facts, traits, &rules, config) {
             Route::Answer(text) => return Err(self.send_ok(sequence, &text)),
-            Route::Server(_) if facts.effects.contains(Effects::READS_CLIENT) => {
-                (error_code::UNSUPPORTED_LOCAL_INFILE, "Unsupported 'LOAD DATA LOCAL INFILE' command".into())
-            }
+            Route::Server(_) if facts.effects.contains(Effects::READS_CLIENT) => (
+                error_code::UNSUPPORTED_LOCAL_INFILE,
+                "Unsupported 'LOAD DATA LOCAL INFILE' command".into(),
+            ),
             // The ids of connections are ours.
-            Route::Server(_) if facts.effects.contains(Effects::KILLS) => {
-                (error_code::NOT_SUPPORTED, "KILL needs a plain number, must be first in its text, and cannot be prepared".into())
-            }
+            Route::Server(_) if facts.effects.contains(Effects::KILLS) => (
+                error_code::NOT_SUPPORTED,
+                "KILL needs a plain number, must be first in its text, and cannot be prepared"
+                    .into(),
+            ),
             Route::Server(destination) => return Ok((traits, destination, rules.timeout)),
             Route::Refuse(refusal) => (error_of(&refusal), refusal.to_string()),
         };
@@ -194,10 +275,17 @@ impl MysqlSession {
 
     /// The hostgroup for statements to which no rule gives one.
     pub(super) fn default_hostgroup(&self, config: &Snapshot) -> HostgroupId {
-        self.default_hostgroup.under(config, Protocol::Mysql, &self.identity.user.name)
+        self.default_hostgroup
+            .under(config, Protocol::Mysql, &self.identity.user.name)
     }
 
-    fn find_route(&self, facts: &KnownStatement, traits: StatementTraits, rules: &RuleOutcome, config: &Snapshot) -> Route {
+    fn find_route(
+        &self,
+        facts: &KnownStatement,
+        traits: StatementTraits,
+        rules: &RuleOutcome,
+        config: &Snapshot,
+    ) -> Route {
         let side = config.side(Protocol::Mysql);
         let set = match facts.command.as_deref() {
             Some(MysqlCommand::Set(set)) if !traits.effects.contains(Effects::HIDDEN) => set,
@@ -206,21 +294,32 @@ impl MysqlSession {
         let ties = &self.state.affinity;
         let affinity = if ties.beyond_transaction() && !ties.transaction {
             Affinity::SessionState
-        } else if ties.hard() || matches!(set, MysqlSet::Settings(_)) || ties.concerns(&traits) && only_asks(facts, traits, ties.routine) {
+        } else if ties.hard()
+            || matches!(set, MysqlSet::Settings(_))
+            || ties.concerns(&traits) && only_asks(facts, traits, ties.routine)
+        {
             Affinity::Transaction
         } else {
             Affinity::None
         };
         // A server that takes no new work, or a connection with an older `init_connect`, keeps only what cannot run elsewhere.
-        let must_stay = || ties.hard() || traits.effects.intersects(Effects::SHOW_WARNINGS | Effects::FOUND_ROWS);
-        let held = self
-            .held
-            .as_ref()
-            .filter(|held| held.is_current() && held.state.setup == side.hostgroups.of(held.hostgroup()).setup || must_stay());
+        let must_stay = || {
+            ties.hard()
+                || traits
+                    .effects
+                    .intersects(Effects::SHOW_WARNINGS | Effects::FOUND_ROWS)
+        };
+        let held = self.held.as_ref().filter(|held| {
+            held.is_current() && held.state.setup == side.hostgroups.of(held.hostgroup()).setup
+                || must_stay()
+        });
         let input = RouteInput {
             rules,
             default_hostgroup: self.default_hostgroup(config),
-            held: held.map(|held| HeldConnection { hostgroup: held.hostgroup(), affinity }),
+            held: held.map(|held| HeldConnection {
+                hostgroup: held.hostgroup(),
+                affinity,
+            }),
             class: facts.class,
             effects: facts.effects,
             writes: facts.writes || *set == MysqlSet::Global,
@@ -239,13 +338,22 @@ impl MysqlSession {
 #[cold]
 fn only_asks(facts: &StatementFacts, traits: StatementTraits, is_behind_routine: bool) -> bool {
     const COUNTS: Effects = Effects::SHOW_WARNINGS.with(Effects::FOUND_ROWS);
-    const ASKS: Effects = COUNTS.with(Effects::LAST_INSERT_ID).with(Effects::USER_VARIABLE);
+    const ASKS: Effects = COUNTS
+        .with(Effects::LAST_INSERT_ID)
+        .with(Effects::USER_VARIABLE);
     // Behind anything but a routine the connection may be a reader's. The id of an insert can be had elsewhere, counts cannot.
-    let takes_variable = facts.effects.contains(Effects::USER_VARIABLE) && !facts.effects.intersects(COUNTS);
-    let pins = !is_behind_routine && (takes_variable || facts.effects.without(ASKS).intersects(Effects::PINS));
+    let takes_variable =
+        facts.effects.contains(Effects::USER_VARIABLE) && !facts.effects.intersects(COUNTS);
+    let pins = !is_behind_routine
+        && (takes_variable || facts.effects.without(ASKS).intersects(Effects::PINS));
     let needs_data = facts.writes || facts.names_table || facts.class == StatementClass::Ddl;
-    let may_do_more = pins || !traits.only_reads() && facts.effects.intersects(Effects::CALLS_UNKNOWN | Effects::MULTI);
-    facts.effects.intersects(ASKS) && !needs_data && !may_do_more || matches!(facts.command.as_deref(), Some(MysqlCommand::Select(..)))
+    let may_do_more = pins
+        || !traits.only_reads()
+            && facts
+                .effects
+                .intersects(Effects::CALLS_UNKNOWN | Effects::MULTI);
+    facts.effects.intersects(ASKS) && !needs_data && !may_do_more
+        || matches!(facts.command.as_deref(), Some(MysqlCommand::Select(..)))
 }
 
 fn error_of(refusal: &RouteError) -> ErrorCode {

@@ -29,9 +29,24 @@ pub(crate) struct ClientStatement {
 
 impl ClientStatement {
     /// A statement that was just prepared.
-    pub(crate) fn new(id: u32, text: Arc<StatementText>, scan: Rc<KnownStatement>, parameters: u16) -> Self {
-        let bound = BoundStatement { id, text, kinds: Vec::new() };
-        Self { bound, scan, parameters, columns: 0, types: Vec::new() }
+    pub(crate) fn new(
+        id: u32,
+        text: Arc<StatementText>,
+        scan: Rc<KnownStatement>,
+        parameters: u16,
+    ) -> Self {
+        let bound = BoundStatement {
+            id,
+            text,
+            kinds: Vec::new(),
+        };
+        Self {
+            bound,
+            scan,
+            parameters,
+            columns: 0,
+            types: Vec::new(),
+        }
     }
 }
 
@@ -47,12 +62,16 @@ pub(crate) struct Statements {
 impl Statements {
     /// None any more. Ids go on: one that a client still has names no new statement.
     pub(crate) fn forgotten(&self) -> Self {
-        Self { last_id: self.last_id, ..Self::default() }
+        Self {
+            last_id: self.last_id,
+            ..Self::default()
+        }
     }
 
     /// An id for a new statement; `None` = there are too many.
     pub(crate) fn next_id(&mut self, text: usize) -> Option<u32> {
-        let has_room = self.by_id.len() < MAX_STATEMENTS && self.text_bytes.saturating_add(text) <= MAX_TEXT;
+        let has_room =
+            self.by_id.len() < MAX_STATEMENTS && self.text_bytes.saturating_add(text) <= MAX_TEXT;
         loop {
             self.last_id = (self.last_id.wrapping_add(1) % u32::MAX).max(1);
             if self.find(self.last_id).is_err() {
@@ -86,7 +105,9 @@ impl Statements {
 
     /// The statement with this id.
     pub(crate) fn get(&self, id: u32) -> Option<&ClientStatement> {
-        self.by_id.get(self.find(id).ok()?).map(|(_, statement)| &**statement)
+        self.by_id
+            .get(self.find(id).ok()?)
+            .map(|(_, statement)| &**statement)
     }
 
     /// The same, to be changed.
@@ -99,7 +120,9 @@ impl Statements {
     pub(crate) fn close(&mut self, id: u32) {
         if let Ok(at) = self.find(id) {
             let (_, statement) = self.by_id.remove(at);
-            self.text_bytes = self.text_bytes.saturating_sub(statement.bound.text.sql.len());
+            self.text_bytes = self
+                .text_bytes
+                .saturating_sub(statement.bound.text.sql.len());
         }
     }
 }
@@ -120,11 +143,20 @@ const PLACE: usize = 64;
 impl LongData {
     /// Appends a piece; `false` = all together would be more than `limit` bytes, and the places of one statement with all parameters that there
     /// can be. Cost: the piece's length, however many parameters there are.
-    pub(crate) fn add(&mut self, statement: u32, parameter: u16, data: &[u8], limit: usize) -> bool {
-        let kept = self.parameters.entry((statement, parameter)).or_insert_with(|| {
-            self.size += PLACE;
-            Vec::new()
-        });
+    pub(crate) fn add(
+        &mut self,
+        statement: u32,
+        parameter: u16,
+        data: &[u8],
+        limit: usize,
+    ) -> bool {
+        let kept = self
+            .parameters
+            .entry((statement, parameter))
+            .or_insert_with(|| {
+                self.size += PLACE;
+                Vec::new()
+            });
         self.size += data.len();
         let fits = self.size <= limit.saturating_add(PLACE << 16);
         if fits {
@@ -135,12 +167,16 @@ impl LongData {
 
     /// What has come for a statement, by parameter.
     pub(crate) fn of(&self, statement: u32) -> impl Iterator<Item = (u16, &[u8])> {
-        self.parameters.range((statement, 0)..=(statement, u16::MAX)).map(|((_, parameter), data)| (*parameter, data.as_slice()))
+        self.parameters
+            .range((statement, 0)..=(statement, u16::MAX))
+            .map(|((_, parameter), data)| (*parameter, data.as_slice()))
     }
 
     /// What has come for a parameter.
     pub(crate) fn get(&self, statement: u32, index: usize) -> Option<&[u8]> {
-        self.parameters.get(&(statement, u16::try_from(index).ok()?)).map(Vec::as_slice)
+        self.parameters
+            .get(&(statement, u16::try_from(index).ok()?))
+            .map(Vec::as_slice)
     }
 
     /// The statement has been executed with it, or is reset or closed.
@@ -173,7 +209,11 @@ mod tests {
         assert_eq!(statements.next_id(1), Some(4));
         statements.close(2);
         assert!(statements.get(2).is_none() && statements.get(3).is_some());
-        assert_eq!(statements.next_id(MAX_TEXT), None, "texts are bounded together");
+        assert_eq!(
+            statements.next_id(MAX_TEXT),
+            None,
+            "texts are bounded together"
+        );
         let mut statements = statements.forgotten();
         assert!(statements.get_mut(4).is_none());
         assert_eq!(statements.next_id(1), Some(6));
@@ -183,11 +223,24 @@ mod tests {
     fn long_data_are_put_together_and_bounded_together() {
         let mut long = LongData::default();
         let limit = 100;
-        assert!(long.add(1, 0, b"abc", limit) && long.add(1, 0, b"d", limit) && long.add(2, 1, b"x", limit));
-        assert_eq!((long.get(1, 0), long.get(1, 1), long.of(1).count()), (Some(&b"abcd"[..]), None, 1));
+        assert!(
+            long.add(1, 0, b"abc", limit)
+                && long.add(1, 0, b"d", limit)
+                && long.add(2, 1, b"x", limit)
+        );
+        assert_eq!(
+            (long.get(1, 0), long.get(1, 1), long.of(1).count()),
+            (Some(&b"abcd"[..]), None, 1)
+        );
         long.forget(1);
-        assert_eq!((long.size, long.of(1).count(), long.get(2, 1)), (PLACE + 1, 0, Some(&b"x"[..])));
-        assert!(!long.add(3, 0, &vec![0; PLACE << 16], limit), "statements count together");
+        assert_eq!(
+            (long.size, long.of(1).count(), long.get(2, 1)),
+            (PLACE + 1, 0, Some(&b"x"[..]))
+        );
+        assert!(
+            !long.add(3, 0, &vec![0; PLACE << 16], limit),
+            "statements count together"
+        );
     }
 
     /// 720 KB stalled a worker for 2.3 s. A sum or a search for each piece would hang here.

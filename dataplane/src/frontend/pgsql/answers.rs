@@ -26,13 +26,19 @@ struct ReadOnly;
 impl PgsqlSession {
     /// Takes bytes of the server (with what was left of the read before).
     pub(super) fn on_server_bytes(&mut self) -> Result<(), End> {
-        let Some(mut chunk) = self.server.as_mut().and_then(|server| server.rest.take()) else { return Ok(()) };
+        let Some(mut chunk) = self.server.as_mut().and_then(|server| server.rest.take()) else {
+            return Ok(());
+        };
         // What of the chunk was edited, and the end of that part.
         let (mut edited, mut done, mut at) = (Vec::new(), 0, 0);
         let lost: Option<Box<dyn Error>> = loop {
-            let Some(server) = self.server.as_mut().filter(|server| !server.is_killing()) else { break None };
+            let Some(server) = self.server.as_mut().filter(|server| !server.is_killing()) else {
+                break None;
+            };
             let (message, body, size) = match server.conn.scanner.next(&chunk[at..]) {
-                Ok(MessagePart::Whole { tag, body, size } | MessagePart::Start { tag, body, size }) => (tag, body, size),
+                Ok(
+                    MessagePart::Whole { tag, body, size } | MessagePart::Start { tag, body, size },
+                ) => (tag, body, size),
                 Ok(MessagePart::Rest { size }) => {
                     if server.hides_rest {
                         edited.extend_from_slice(&chunk[done..at]);
@@ -54,15 +60,23 @@ impl PgsqlSession {
                 Err(error) => break Some(error),
             }
             at += size;
-            self.server.iter_mut().for_each(|server| server.hides_rest = done == at);
+            self.server
+                .iter_mut()
+                .for_each(|server| server.hides_rest = done == at);
         };
-        if let Some(server) = self.server.as_mut().filter(|server| matches!(server.exchange, Exchange::Repeatable(_))) {
+        if let Some(server) = self
+            .server
+            .as_mut()
+            .filter(|server| matches!(server.exchange, Exchange::Repeatable(_)))
+        {
             match &lost {
                 Some(cause) if cause.is::<ReadOnly>() => {
                     self.repeat(&cause.to_string());
                     return Ok(());
                 }
-                Some(cause) if server.repeats_on(RepeatOn::Loss) => return self.lose(cause.to_string()),
+                Some(cause) if server.repeats_on(RepeatOn::Loss) => {
+                    return self.lose(cause.to_string());
+                }
                 // The client reads a part of the answer.
                 _ if done < at || !edited.is_empty() => server.end_replay(),
                 _ => {}
@@ -71,7 +85,11 @@ impl PgsqlSession {
         if let Some(server) = self.server.as_mut().filter(|_| at < chunk.len()) {
             // A full read has more behind it.
             let chunks = self.ctx.chunks();
-            let mut rest = if chunk.spare() == 0 { chunks.take_large() } else { chunks.take() };
+            let mut rest = if chunk.spare() == 0 {
+                chunks.take_large()
+            } else {
+                chunks.take()
+            };
             rest.extend_from_slice(&chunk[at..]);
             server.rest = Some(rest);
         }
@@ -89,9 +107,15 @@ impl PgsqlSession {
 
     /// One message; `raw` is all of it that is there.
     fn on_server_message(&mut self, message: u8, body: &[u8], raw: &[u8]) -> Replacement {
-        let Some(server) = &mut self.server else { return Ok(None) };
+        let Some(server) = &mut self.server else {
+            return Ok(None);
+        };
         if message == tag::DATA_ROW && server.conn.due.relays_rows() {
-            return Ok(if matches!(server.exchange, Exchange::Killed) { server.confirm_kill(raw) } else { None });
+            return Ok(if matches!(server.exchange, Exchange::Killed) {
+                server.confirm_kill(raw)
+            } else {
+                None
+            });
         }
         if server.awaits_write && matches!(message, tag::COMMAND_COMPLETE | tag::READY) {
             server.check_success()?;
@@ -104,13 +128,25 @@ impl PgsqlSession {
             tag::PARAMETER_STATUS => return self.on_parameter(body),
             tag::ERROR => return self.on_error(body, raw),
             tag::COMMAND_COMPLETE => self.on_complete(body),
-            tag::PARAMETER_DESCRIPTION | tag::ROW_DESCRIPTION | tag::NO_DATA => self.on_description(message, body),
-            tag::COPY_IN => server.exchange = Exchange::Copying { has_early_sync: false },
+            tag::PARAMETER_DESCRIPTION | tag::ROW_DESCRIPTION | tag::NO_DATA => {
+                self.on_description(message, body)
+            }
+            tag::COPY_IN => {
+                server.exchange = Exchange::Copying {
+                    has_early_sync: false,
+                }
+            }
             tag::READY => server.conn.status = TransactionStatus::decode(body)?,
             _ => {}
         }
-        let Some(server) = &mut self.server else { return Ok(None) };
-        let is_hidden = server.conn.due.head().is_some_and(|head| head.audience == Audience::Proxy);
+        let Some(server) = &mut self.server else {
+            return Ok(None);
+        };
+        let is_hidden = server
+            .conn
+            .due
+            .head()
+            .is_some_and(|head| head.audience == Audience::Proxy);
         if let Some(done) = server.conn.due.take(message)? {
             let ends_unit = message == tag::READY && done.expects != Expects::OwnCommands;
             self.on_success(done);
@@ -124,15 +160,26 @@ impl PgsqlSession {
     #[cold]
     fn on_error(&mut self, body: &[u8], raw: &[u8]) -> Replacement {
         let fields = ErrorFields::decode(body)?;
-        let Some(server) = &mut self.server else { return Ok(None) };
-        self.ctx.note_error(server.conn.row(), &self.identity.origin, &fields.code, &fields.message);
+        let Some(server) = &mut self.server else {
+            return Ok(None);
+        };
+        self.ctx.note_error(
+            server.conn.row(),
+            &self.identity.origin,
+            &fields.code,
+            &fields.message,
+        );
         if ends_connection(fields.severity) {
             return Err(fields.message.into());
         }
         // Unless the session has asked for it, a writer that refuses to write may not be the writer any more.
         let is_refused = fields.code == sqlstate::READ_ONLY_SQL_TRANSACTION
             && self.ctx.config().pgsql.is_writer(server.conn.hostgroup())
-            && self.state.settings.get("default_transaction_read_only").is_none_or(|value| value == "off");
+            && self
+                .state
+                .settings
+                .get("default_transaction_read_only")
+                .is_none_or(|value| value == "off");
         if is_refused {
             server.conn.suspect();
             if server.has_transaction_on_standby() {
@@ -142,35 +189,52 @@ impl PgsqlSession {
         server.end_write(fields.code == sqlstate::DISK_FULL);
         let failed = server.conn.due.fail().ok_or(Unexpected(tag::ERROR))?;
         if failed.expects == Expects::OwnCommands {
-            return self.on_refused_command(failed.on_success, fields).map(|()| Some(Vec::new()));
+            return self
+                .on_refused_command(failed.on_success, fields)
+                .map(|()| Some(Vec::new()));
         }
         if is_refused && server.repeats_on(RepeatOn::Refusal) {
             return Err(ReadOnly.into());
         }
-        if !matches!(failed.expects, Expects::Query | Expects::Sync) && !server.conn.due.has_client_sync() {
+        if !matches!(failed.expects, Expects::Query | Expects::Sync)
+            && !server.conn.due.has_client_sync()
+        {
             self.phase = Phase::SkipToSync;
         }
         let is_whole = server.conn.scanner.pending() == 0;
         server.is_doubtful = true;
         // Its plans are about what is gone.
         server.conn.tainted |= fields.code.starts_with("XX");
-        let cancelled = server.cancellation.take().filter(|_| fields.code == sqlstate::QUERY_CANCELED);
+        let cancelled = server
+            .cancellation
+            .take()
+            .filter(|_| fields.code == sqlstate::QUERY_CANCELED);
         let prepared = &mut server.conn.state.prepared;
         let replacement = match (failed.audience, cancelled) {
             (Audience::ClientRefused(refusal), _) => Some(refusal.to_bytes()),
-            (_, Some(cancelled)) => Some(ErrorFields::error(sqlstate::QUERY_CANCELED, cancelled.reason).to_bytes()),
+            (_, Some(cancelled)) => {
+                Some(ErrorFields::error(sqlstate::QUERY_CANCELED, cancelled.reason).to_bytes())
+            }
             _ => renamed(raw, |number| {
                 let key = prepared.key_of(number)?;
                 if fields.code == sqlstate::INVALID_SQL_STATEMENT_NAME {
                     prepared.retire(key);
                 }
-                Some(self.state.statements.iter().find(|(_, statement)| statement.key() == key).map_or(&b""[..], |(name, _)| name))
+                Some(
+                    self.state
+                        .statements
+                        .iter()
+                        .find(|(_, statement)| statement.key() == key)
+                        .map_or(&b""[..], |(name, _)| name),
+                )
             }),
         };
         match failed.on_success {
             OnSuccess::Run(effects) => server.pins.join(effects.pins),
             // A server drops its unnamed statement before it parses the next.
-            OnSuccess::Define { name, number: 0, .. } => {
+            OnSuccess::Define {
+                name, number: 0, ..
+            } => {
                 prepared.unnamed = 0;
                 self.state.statements.remove(&name);
             }
@@ -184,18 +248,32 @@ impl PgsqlSession {
     }
 
     /// The server has refused commands of our own.
-    fn on_refused_command(&mut self, command: OnSuccess, fields: ErrorFields) -> Result<(), Box<dyn Error>> {
-        let Some(server) = &mut self.server else { return Ok(()) };
+    fn on_refused_command(
+        &mut self,
+        command: OnSuccess,
+        fields: ErrorFields,
+    ) -> Result<(), Box<dyn Error>> {
+        let Some(server) = &mut self.server else {
+            return Ok(());
+        };
         match command {
             // What its last client has set there may be why: one that is opened in its place suits.
             OnSuccess::Align(_) if server.is_replaceable() => self.server = None,
             // Its statement was cancelled meanwhile.
             OnSuccess::Align(_) if self.phase.waiting().is_none() => {}
-            OnSuccess::Align(_) => self.fail_front(&fields.detail("while setting the session's parameters on its connection")),
+            OnSuccess::Align(_) => self.fail_front(
+                &fields.detail("while setting the session's parameters on its connection"),
+            ),
             OnSuccess::Judge { name, asked } => self.judge(&name, asked, CallTrace::State),
             OnSuccess::Unpin => {}
             // What was sent behind it must not run without it.
-            _ => return Err(format!("the connection cannot be prepared for the statement: {}", fields.message).into()),
+            _ => {
+                return Err(format!(
+                    "the connection cannot be prepared for the statement: {}",
+                    fields.message
+                )
+                .into());
+            }
         }
         Ok(())
     }
@@ -205,7 +283,12 @@ impl PgsqlSession {
 #[cold]
 fn on_warning(body: &[u8]) -> Replacement {
     match ErrorFields::decode(body) {
-        Ok(fields) if fields.code == sqlstate::ADMIN_SHUTDOWN || fields.code == sqlstate::CRASH_SHUTDOWN => Err(fields.message.into()),
+        Ok(fields)
+            if fields.code == sqlstate::ADMIN_SHUTDOWN
+                || fields.code == sqlstate::CRASH_SHUTDOWN =>
+        {
+            Err(fields.message.into())
+        }
         _ => Ok(None),
     }
 }

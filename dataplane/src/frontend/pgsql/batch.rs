@@ -28,7 +28,11 @@ struct BatchFacts {
 
 impl PgsqlSession {
     /// Parse, Bind, Describe, Execute and Close.
-    pub(super) fn on_batch_message(&mut self, header: Header, input: &[u8]) -> Result<MessageStep, MessageStep> {
+    pub(super) fn on_batch_message(
+        &mut self,
+        header: Header,
+        input: &[u8],
+    ) -> Result<MessageStep, MessageStep> {
         if !self.is_in_batch() {
             if self.server.is_none() && matches!(header.tag, b'C' | b'P') {
                 self.answer_alone(header, input)?;
@@ -42,7 +46,9 @@ impl PgsqlSession {
     /// prepares them one by one on many connections (pgbench) would otherwise wait for connections that its own transactions hold.
     fn answer_alone(&mut self, header: Header, input: &[u8]) -> Result<(), MessageStep> {
         match decode(header, input)? {
-            FrontendMessage::Close(Target::Statement, name) => return Err(self.answer_close(Target::Statement, name, header)),
+            FrontendMessage::Close(Target::Statement, name) => {
+                return Err(self.answer_close(Target::Statement, name, header));
+            }
             FrontendMessage::Parse(parse)
                 if !parse.name.is_empty()
                     && !self.has_too_many_statements(parse.sql.len())
@@ -52,7 +58,9 @@ impl PgsqlSession {
                 if !text.says_all() {
                     return Ok(());
                 }
-                self.state.statements.insert(parse.name.into(), self.new_statement(text));
+                self.state
+                    .statements
+                    .insert(parse.name.into(), self.new_statement(text));
                 self.say_with(backend::parse_complete);
             }
             _ => return Ok(()),
@@ -62,24 +70,50 @@ impl PgsqlSession {
 
     /// Looks at the batch and routes it.
     fn decide_batch(&mut self, header: Header, input: &[u8]) -> Result<Unit, MessageStep> {
-        let BatchFacts { mut unit, first, others } = self.look_ahead(input)?;
+        let BatchFacts {
+            mut unit,
+            first,
+            others,
+        } = self.look_ahead(input)?;
         // Nothing but portals, or statements that do not exist: the server says so in its own words.
-        let Some(first) = first else { return Ok(Unit { effects: unit.effects, ..self.unknown_unit() }) };
+        let Some(first) = first else {
+            return Ok(Unit {
+                effects: unit.effects,
+                ..self.unknown_unit()
+            });
+        };
         let (route, rules) = self.route(&first.sql, &first.scanned, unit.class, unit.effects);
         if let (Route::Answer(text), true) = (&route, self.server.is_none() && others.is_empty()) {
-            let notice = Some(ErrorFields::notice(sqlstate::SUCCESSFUL_COMPLETION, &**text));
+            let notice = Some(ErrorFields::notice(
+                sqlstate::SUCCESSFUL_COMPLETION,
+                &**text,
+            ));
             let tag = empty_tag(&first.scanned.verb());
-            self.phase = Phase::Local(Box::new(LocalBatch { text: first, tag, notice }));
+            self.phase = Phase::Local(Box::new(LocalBatch {
+                text: first,
+                tag,
+                notice,
+            }));
             return Err(MessageStep::Pass(Passing::default()));
         }
-        unit.hostgroup = destination(&route, &first.scanned).map_err(|fields| self.refuse(&fields, header))?;
+        unit.hostgroup =
+            destination(&route, &first.scanned).map_err(|fields| self.refuse(&fields, header))?;
         unit.begins = first.scanned.begins();
-        unit.sets_context = [&first].into_iter().chain(&others).any(|text| text.scanned.sets_context());
+        unit.sets_context = [&first]
+            .into_iter()
+            .chain(&others)
+            .any(|text| text.scanned.sets_context());
         (unit.multiplex, unit.timeout, unit.evaluated) = (rules.multiplex, rules.timeout, first.id);
         if others.is_empty() {
             self.place_set(&mut unit, &first.scanned);
         }
-        self.judge_functions(&mut unit, [&first].into_iter().chain(&others).map(|text| &*text.scanned));
+        self.judge_functions(
+            &mut unit,
+            [&first]
+                .into_iter()
+                .chain(&others)
+                .map(|text| &*text.scanned),
+        );
         Ok(unit)
     }
 
@@ -90,9 +124,13 @@ impl PgsqlSession {
         let (mut at, mut has_bound) = (0, false);
         while let Ok(header) = Header::decode(&input[at..], LONGEST) {
             let tag = header.map_or(0, |header| header.tag);
-            let name = match header.map_or(Err(MessageStep::More(HEADER_LENGTH)), |header| decode(header, &input[at..])) {
+            let name = match header.map_or(Err(MessageStep::More(HEADER_LENGTH)), |header| {
+                decode(header, &input[at..])
+            }) {
                 // Each part that comes is looked at from the start, so that only the first may be long.
-                Err(MessageStep::More(needed)) if at == 0 && tag == b'P' || at + needed <= 2 * SMALL_MESSAGE => {
+                Err(MessageStep::More(needed))
+                    if at == 0 && tag == b'P' || at + needed <= 2 * SMALL_MESSAGE =>
+                {
                     return Err(MessageStep::More(at + needed));
                 }
                 Ok(FrontendMessage::Sync) => return Ok(facts.complete(has_bound)),
@@ -109,11 +147,18 @@ impl PgsqlSession {
                     Some(bind.statement)
                 }
                 Ok(FrontendMessage::Describe(Target::Statement, name)) => Some(name),
-                Ok(FrontendMessage::Describe(..) | FrontendMessage::Execute { .. } | FrontendMessage::Close(..)) => None,
+                Ok(
+                    FrontendMessage::Describe(..)
+                    | FrontendMessage::Execute { .. }
+                    | FrontendMessage::Close(..),
+                ) => None,
                 _ => break,
             };
             if let Some(name) = name {
-                let in_batch = parsed.iter().rfind(|(known, _)| *known == name).map(|(_, text)| text);
+                let in_batch = parsed
+                    .iter()
+                    .rfind(|(known, _)| *known == name)
+                    .map(|(_, text)| text);
                 // Another is the server's, which may do anything, or nobody's.
                 match in_batch.or_else(|| Some(&self.statement(name)?.text)) {
                     Some(text) => facts.add(text),
@@ -132,7 +177,11 @@ impl PgsqlSession {
     /// This text with these types, read once.
     pub(super) fn text(&self, sql: &[u8], types: &[u8]) -> Rc<StatementText> {
         // What is not ASCII is another text to a client of another encoding.
-        let encoding = if sql.is_ascii() { None } else { self.state.settings.get("client_encoding") };
+        let encoding = if sql.is_ascii() {
+            None
+        } else {
+            self.state.settings.get("client_encoding")
+        };
         let describe = || StatementText {
             id: next_id(),
             sql: sql.into(),
@@ -140,17 +189,28 @@ impl PgsqlSession {
             encoding: encoding.map(Into::into),
             scanned: self.scan(sql).kept(),
         };
-        self.identity.worker.registry.borrow_mut().text((sql, encoding), types, describe)
+        self.identity
+            .worker
+            .registry
+            .borrow_mut()
+            .text((sql, encoding), types, describe)
     }
 
     /// What the client prepares by this text.
     pub(super) fn new_statement(&self, text: Rc<StatementText>) -> PreparedStatement {
-        if text.says_all() { self.identity.worker.registry.borrow_mut().plain(text) } else { PreparedStatement::new(text) }
+        if text.says_all() {
+            self.identity.worker.registry.borrow_mut().plain(text)
+        } else {
+            PreparedStatement::new(text)
+        }
     }
 
     /// What the client means by the name of a statement, once all that it has sent is answered.
     pub(super) fn statement(&self, name: &[u8]) -> Option<&PreparedStatement> {
-        let pending = self.server.as_ref().and_then(|server| server.conn.due.statement(name));
+        let pending = self
+            .server
+            .as_ref()
+            .and_then(|server| server.conn.due.statement(name));
         pending.unwrap_or_else(|| self.state.statements.get(name))
     }
 }
@@ -159,14 +219,23 @@ impl BatchFacts {
     /// The batch has been seen to its end. One that binds nothing only prepares, which changes no data whatever the statement is.
     fn complete(mut self, has_bound: bool) -> Self {
         if self.others.is_empty() {
-            self.unit.repeat_on = if has_bound { RepeatOn::of(self.unit.class, self.unit.effects) } else { Some(RepeatOn::Loss) };
+            self.unit.repeat_on = if has_bound {
+                RepeatOn::of(self.unit.class, self.unit.effects)
+            } else {
+                Some(RepeatOn::Loss)
+            };
         }
         self
     }
 
     fn add(&mut self, text: &Rc<StatementText>) {
         // A statement that is parsed and bound in one batch counts once.
-        if self.first.iter().chain(&self.others).any(|known| known.id == text.id) {
+        if self
+            .first
+            .iter()
+            .chain(&self.others)
+            .any(|known| known.id == text.id)
+        {
             return;
         }
         self.unit.class = self.unit.class.join(text.scanned.class);
@@ -184,7 +253,10 @@ pub(super) fn unknown_statement(name: &[u8]) -> ErrorFields {
     let text = if name.is_empty() {
         "unnamed prepared statement does not exist".to_owned()
     } else {
-        format!("prepared statement \"{}\" does not exist", String::from_utf8_lossy(name))
+        format!(
+            "prepared statement \"{}\" does not exist",
+            String::from_utf8_lossy(name)
+        )
     };
     ErrorFields::error(sqlstate::INVALID_SQL_STATEMENT_NAME, text)
 }

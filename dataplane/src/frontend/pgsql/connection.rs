@@ -14,7 +14,9 @@ use quorumsql_wire::sql::{Effects, exclusive_database};
 use super::deadline::CANCELLED;
 use super::messages::{LONGEST, MessageStep};
 use super::unit::Unit;
-use super::{AttachedServer, End, Exchange, PgsqlIdentity, PgsqlSession, Phase, TransactionChanges, shutdown};
+use super::{
+    AttachedServer, End, Exchange, PgsqlIdentity, PgsqlSession, Phase, TransactionChanges, shutdown,
+};
 use crate::backend::pgsql::Pgsql;
 use crate::config::Protocol;
 use crate::pool::{AcquireError, ConnectionRequest, Dialect as _, PooledConnection};
@@ -27,15 +29,28 @@ use crate::worker::vacate::Vacating;
 const RESET_LIMIT: Duration = Duration::from_secs(5);
 
 impl PgsqlIdentity {
-    fn request<'a>(&'a self, session: &'a SessionGuard, unit: &Unit) -> ConnectionRequest<'a, Pgsql> {
-        ConnectionRequest { holder: session.holder(), key: &self.key, login: &self.login, hostgroup: unit.hostgroup, avoid: unit.avoid }
+    fn request<'a>(
+        &'a self,
+        session: &'a SessionGuard,
+        unit: &Unit,
+    ) -> ConnectionRequest<'a, Pgsql> {
+        ConnectionRequest {
+            holder: session.holder(),
+            key: &self.key,
+            login: &self.login,
+            hostgroup: unit.hostgroup,
+            avoid: unit.avoid,
+        }
     }
 }
 
 impl PgsqlSession {
     /// Takes an idle connection, if there is one.
     pub(super) fn take_idle_connection(&mut self, unit: &Unit) {
-        if let Some(conn) = self.identity.pool.acquire_now(&self.ctx.config(), &self.identity.request(&self.guard, unit)) {
+        if let Some(conn) = self.identity.pool.acquire_now(
+            &self.ctx.config(),
+            &self.identity.request(&self.guard, unit),
+        ) {
             self.attach(conn, unit.effects);
         }
     }
@@ -43,7 +58,9 @@ impl PgsqlSession {
     fn attach(&mut self, mut conn: PooledConnection<Pgsql>, effects: Effects) {
         let (sequences, login) = (self.state.sequences, &self.identity.login);
         if effects.contains(Effects::LAST_INSERT_ID) && !sequences.are_at(conn.state.sequences) {
-            conn.prefer(|other| sequences.are_at(other.state.sequences) && Pgsql::fits(other, login));
+            conn.prefer(|other| {
+                sequences.are_at(other.state.sequences) && Pgsql::fits(other, login)
+            });
         }
         self.server = Some(Box::new(AttachedServer {
             conn,
@@ -69,15 +86,29 @@ impl PgsqlSession {
             }
             return Ok(());
         }
-        let Some(unit) = self.phase.waiting() else { return Ok(()) };
+        let Some(unit) = self.phase.waiting() else {
+            return Ok(());
+        };
         let config = self.ctx.config();
-        let acquire = self.identity.pool.acquire(&config, self.identity.request(&self.guard, unit));
+        let acquire = self
+            .identity
+            .pool
+            .acquire(&config, self.identity.request(&self.guard, unit));
         // What stands before a Terminate is run though the client may be gone.
-        let acquired = if self.has_said_goodbye() { Ok(acquire.await) } else { self.guard.watch(&mut self.link, pin!(acquire)).await };
-        match acquired.map_err(NoConnection::from).and_then(|conn| Ok(conn?)) {
+        let acquired = if self.has_said_goodbye() {
+            Ok(acquire.await)
+        } else {
+            self.guard.watch(&mut self.link, pin!(acquire)).await
+        };
+        match acquired
+            .map_err(NoConnection::from)
+            .and_then(|conn| Ok(conn?))
+        {
             Ok(conn) => self.attach(conn, unit.effects),
             Err(NoConnection::Interrupted(Interruption::ClientGone)) => return Err(End::Quiet),
-            Err(NoConnection::Interrupted(Interruption::Signal(Signal::Kill))) => return Err(End::Fatal(shutdown())),
+            Err(NoConnection::Interrupted(Interruption::Signal(Signal::Kill))) => {
+                return Err(End::Fatal(shutdown()));
+            }
             Err(error) => {
                 self.ctx.stats(Protocol::Pgsql).acquire_failed.add(1);
                 self.fail_front(&acquire_error(&error));
@@ -89,11 +120,19 @@ impl PgsqlSession {
     /// The message at the front is the one that cannot be answered: its error, and the way on from there.
     #[cold]
     pub(super) fn fail_front(&mut self, fields: &ErrorFields) {
-        if self.phase.take_waiting().is_some_and(|unit| unit.sets_context) && self.status() == TransactionStatus::Idle {
+        if self
+            .phase
+            .take_waiting()
+            .is_some_and(|unit| unit.sets_context)
+            && self.status() == TransactionStatus::Idle
+        {
             self.phase = Phase::Ending(Box::new(fields.clone()));
             return;
         }
-        self.server.as_deref_mut().into_iter().for_each(AttachedServer::end_replay);
+        self.server
+            .as_deref_mut()
+            .into_iter()
+            .for_each(AttachedServer::end_replay);
         if let Some(input) = &self.input.bytes
             && let Ok(Some(header)) = Header::decode(input, LONGEST)
             && let MessageStep::Pass(passing) = self.refuse(fields, header)
@@ -106,14 +145,21 @@ impl PgsqlSession {
     #[cold]
     pub(super) fn vacate_for(&mut self, sql: &[u8]) {
         if let (Some(server), Some(database)) = (&mut self.server, exclusive_database(sql)) {
-            server.exchange = Exchange::Vacating { _guard: Vacating::start(&self.ctx, database, self.guard.id()) };
+            server.exchange = Exchange::Vacating {
+                _guard: Vacating::start(&self.ctx, database, self.guard.id()),
+            };
         }
     }
 
     /// Gives the connection back if nothing ties the session to it.
     pub(super) fn detach_if_free(&mut self) {
-        let (Some(server), None) = (&mut self.server, self.phase.waiting()) else { return };
-        if !server.conn.due.is_idle() || server.output.is_some() || server.conn.status != TransactionStatus::Idle {
+        let (Some(server), None) = (&mut self.server, self.phase.waiting()) else {
+            return;
+        };
+        if !server.conn.due.is_idle()
+            || server.output.is_some()
+            || server.conn.status != TransactionStatus::Idle
+        {
             return;
         }
         if !server.pins.is_empty() {
@@ -122,9 +168,14 @@ impl PgsqlSession {
             if std::mem::take(&mut server.is_doubtful)
                 && let Some(question) = server.pins.question()
             {
-                self.command(OnSuccess::Unpin, |out| frontend::query(out, question.as_bytes()));
+                self.command(OnSuccess::Unpin, |out| {
+                    frontend::query(out, question.as_bytes())
+                });
             }
-        } else if let Some(AttachedServer { conn, rest: None, .. }) = self.server.take().map(|server| *server) {
+        } else if let Some(AttachedServer {
+            conn, rest: None, ..
+        }) = self.server.take().map(|server| *server)
+        {
             conn.release();
         }
     }
@@ -134,9 +185,22 @@ impl PgsqlSession {
     pub(super) fn leave(&mut self) {
         // What runs is stopped: closing the socket alone lets it run on.
         let _ends_anyway = self.cancel_running(CANCELLED);
-        let Some(AttachedServer { mut conn, rest, pins, .. }) = self.server.take().map(|server| *server) else { return };
+        let Some(AttachedServer {
+            mut conn,
+            rest,
+            pins,
+            ..
+        }) = self.server.take().map(|server| *server)
+        else {
+            return;
+        };
         let ctx = Rc::clone(&self.ctx);
-        if !conn.due.is_idle() || rest.is_some() || conn.link.unsent() > 0 || conn.tainted || !conn.is_spared() {
+        if !conn.due.is_idle()
+            || rest.is_some()
+            || conn.link.unsent() > 0
+            || conn.tainted
+            || !conn.is_spared()
+        {
             return;
         }
         // Which no reset surely ends.
@@ -144,7 +208,11 @@ impl PgsqlSession {
             return;
         }
         driver::spawn(async move {
-            match ctx.ticker().guard(RESET_LIMIT, Box::pin(conn.reset())).await {
+            match ctx
+                .ticker()
+                .guard(RESET_LIMIT, Box::pin(conn.reset()))
+                .await
+            {
                 Ok(Ok(())) => conn.release(),
                 failed => tracing::debug!(?failed, "connection is closed: it cannot be reset"),
             }
@@ -156,10 +224,13 @@ impl PgsqlSession {
 fn acquire_error(reason: &NoConnection) -> ErrorFields {
     match reason {
         NoConnection::Unavailable(AcquireError::Refused(refusal)) => {
-            let code = std::str::from_utf8(&refusal.sqlstate).unwrap_or(sqlstate::CONNECTION_FAILURE);
+            let code =
+                std::str::from_utf8(&refusal.sqlstate).unwrap_or(sqlstate::CONNECTION_FAILURE);
             ErrorFields::error(code, format!("server login failed: {}", refusal.message))
         }
-        NoConnection::Unavailable(error) => ErrorFields::error(sqlstate::UNABLE_TO_CONNECT, error.to_string()).detail(error.cause()),
+        NoConnection::Unavailable(error) => {
+            ErrorFields::error(sqlstate::UNABLE_TO_CONNECT, error.to_string()).detail(error.cause())
+        }
         NoConnection::Interrupted(_) => ErrorFields::error(sqlstate::QUERY_CANCELED, CANCELLED),
     }
 }

@@ -41,10 +41,18 @@ impl PgsqlSession {
     /// Runs the session's timer for what the session is waiting for.
     pub(super) fn arm(&mut self) {
         let deadline = match &self.server {
-            Some(server) if !server.conn.due.is_empty() && self.deadline == Deadline::Cancel => return,
+            Some(server) if !server.conn.due.is_empty() && self.deadline == Deadline::Cancel => {
+                return;
+            }
             Some(server) if !server.conn.due.is_empty() => Deadline::Query,
-            Some(server) if server.conn.status != TransactionStatus::Idle || !server.conn.due.is_idle() => Deadline::Transaction,
-            Some(server) if server.pins.has(Pin::Sequence) && !server.pins.hold_state() => Deadline::Sequence,
+            Some(server)
+                if server.conn.status != TransactionStatus::Idle || !server.conn.due.is_idle() =>
+            {
+                Deadline::Transaction
+            }
+            Some(server) if server.pins.has(Pin::Sequence) && !server.pins.hold_state() => {
+                Deadline::Sequence
+            }
             _ => Deadline::Idle,
         };
         if deadline == self.deadline {
@@ -53,7 +61,9 @@ impl PgsqlSession {
         let config = self.ctx.config();
         let variables = config.variables(Protocol::Pgsql);
         let limit = match (deadline, &self.server) {
-            (Deadline::Query, Some(server)) => config.pgsql.query_timeout(server.unit.timeout, server.conn.hostgroup()),
+            (Deadline::Query, Some(server)) => config
+                .pgsql
+                .query_timeout(server.unit.timeout, server.conn.hostgroup()),
             (Deadline::Transaction, _) => variables.max_transaction_idle_time,
             (Deadline::Sequence, _) => SEQUENCE_LIMIT,
             _ => variables.wait_timeout,
@@ -71,7 +81,9 @@ impl PgsqlSession {
                 self.guard.timer.arm(CANCEL_LIMIT);
                 return self.cancel_running(QUERY_TIMEOUT);
             }
-            Deadline::Cancel => return self.lose("the server did not answer a cancel request".into()),
+            Deadline::Cancel => {
+                return self.lose("the server did not answer a cancel request".into());
+            }
             Deadline::Sequence => {
                 self.deadline = Deadline::New;
                 if let Some(server) = &mut self.server {
@@ -79,10 +91,14 @@ impl PgsqlSession {
                 }
                 return Ok(());
             }
-            Deadline::Transaction => {
-                (sqlstate::IDLE_IN_TRANSACTION_SESSION_TIMEOUT, "terminating connection due to idle-in-transaction timeout")
-            }
-            Deadline::Idle | Deadline::New => (sqlstate::IDLE_SESSION_TIMEOUT, "terminating connection due to idle-session timeout"),
+            Deadline::Transaction => (
+                sqlstate::IDLE_IN_TRANSACTION_SESSION_TIMEOUT,
+                "terminating connection due to idle-in-transaction timeout",
+            ),
+            Deadline::Idle | Deadline::New => (
+                sqlstate::IDLE_SESSION_TIMEOUT,
+                "terminating connection due to idle-session timeout",
+            ),
         };
         Err(End::Fatal(ErrorFields::fatal(code, text)))
     }
@@ -91,9 +107,13 @@ impl PgsqlSession {
     pub(super) fn on_signal(&mut self, signal: Signal) -> Result<(), End> {
         match signal {
             Signal::Kill | Signal::Drain => return Err(End::Fatal(shutdown())),
-            Signal::KillQuery if self.phase.waiting().is_none() => self.cancel_running(CANCELLED)?,
+            Signal::KillQuery if self.phase.waiting().is_none() => {
+                self.cancel_running(CANCELLED)?
+            }
             // Only commands of our own run: the statement that waits for them is not sent.
-            Signal::KillQuery => self.fail_front(&ErrorFields::error(sqlstate::QUERY_CANCELED, CANCELLED)),
+            Signal::KillQuery => {
+                self.fail_front(&ErrorFields::error(sqlstate::QUERY_CANCELED, CANCELLED))
+            }
             Signal::Stalled => self.explain_stall(),
             // The connection is looked at after each event.
             Signal::ServerGone => {}

@@ -30,24 +30,42 @@ impl AttachedServer {
     /// Whether its server may commit something while the unit runs.
     pub(super) fn may_commit(&self) -> bool {
         let rolls_back = self.unit.class == StatementClass::Transaction(Transaction::Rollback);
-        !rolls_back && (self.unit.ends || self.conn.status == TransactionStatus::Idle && self.unit.may_write() && !self.is_copying())
+        !rolls_back
+            && (self.unit.ends
+                || self.conn.status == TransactionStatus::Idle
+                    && self.unit.may_write()
+                    && !self.is_copying())
     }
 
     /// Whether the connection is to be given up now. After a planned switchover a single statement may still finish.
     pub(super) fn is_cut(&self) -> bool {
-        let runs_alone = || self.conn.status == TransactionStatus::Idle && !self.pins.hold_state() && !self.conn.due.is_empty();
-        self.conn.is_cut() && !(runs_alone() && !self.conn.due.awaits_sync() && self.conn.row().is_drained())
+        let runs_alone = || {
+            self.conn.status == TransactionStatus::Idle
+                && !self.pins.hold_state()
+                && !self.conn.due.is_empty()
+        };
+        self.conn.is_cut()
+            && !(runs_alone() && !self.conn.due.awaits_sync() && self.conn.row().is_drained())
     }
 
     /// Its server is a standby, and the session loses nothing with it but an open transaction.
     pub(super) fn has_transaction_on_standby(&self) -> bool {
         let is_open = self.conn.status == TransactionStatus::InTransaction && !self.unit.ends;
-        is_open && !self.pins.hold_state() && self.conn.state.reported("in_hot_standby") == Some("on")
+        is_open
+            && !self.pins.hold_state()
+            && self.conn.state.reported("in_hot_standby") == Some("on")
     }
 
     /// A success is about to be relayed; an error says why the client must not read it.
     pub(super) fn check_success(&self) -> Result<(), &'static str> {
-        let doubt = self.may_commit().then(|| doubt(&self.conn, self.cancellation.as_ref().map(|cancelled| &cancelled.commit)));
+        let doubt = self.may_commit().then(|| {
+            doubt(
+                &self.conn,
+                self.cancellation
+                    .as_ref()
+                    .map(|cancelled| &cancelled.commit),
+            )
+        });
         doubt.flatten().map_or(Ok(()), Err)
     }
 
@@ -67,18 +85,29 @@ impl AttachedServer {
 
 /// Whether a notice says that the wait for a standby was interrupted. Its text may be translated, the name of its routine is not.
 pub(super) fn ends_ack_wait(notice: &[u8]) -> bool {
-    notice.split(|byte| *byte == 0).any(|field| field == b"RSyncRepWaitForLSN")
+    notice
+        .split(|byte| *byte == 0)
+        .any(|field| field == b"RSyncRepWaitForLSN")
 }
 
 impl PgsqlSession {
     /// A SET that ties the session to no connection does not wait for a writer.
     pub(super) fn place_set(&self, unit: &mut Unit, facts: &StatementFacts) {
-        let is_tracked = |change| self.state.settings.clone().apply(change, &self.identity.start).is_ok();
+        let is_tracked = |change| {
+            self.state
+                .settings
+                .clone()
+                .apply(change, &self.identity.start)
+                .is_ok()
+        };
         if unit.class == StatementClass::Set
             && let Some(reader) = self.ctx.stand_in(Protocol::Pgsql, unit.hostgroup)
             && unit.multiplex != Some(0)
             && PinSet::of(unit.effects).is_empty()
-            && facts.changes.iter().all(|change| *change != SessionChange::Unfollowed && is_tracked(change))
+            && facts
+                .changes
+                .iter()
+                .all(|change| *change != SessionChange::Unfollowed && is_tracked(change))
         {
             unit.hostgroup = reader;
         }
@@ -86,43 +115,73 @@ impl PgsqlSession {
 
     /// Notes whether a unit writes, and refuses it if a fence keeps it from its hostgroup. An open transaction is rolled back by closing its
     /// connection.
-    pub(super) fn pass_fence(&mut self, unit: &mut Unit, header: Header) -> Result<(), MessageStep> {
-        let open = self.server.as_ref().filter(|server| server.conn.status != TransactionStatus::Idle || server.conn.due.awaits_sync());
+    pub(super) fn pass_fence(
+        &mut self,
+        unit: &mut Unit,
+        header: Header,
+    ) -> Result<(), MessageStep> {
+        let open = self.server.as_ref().filter(|server| {
+            server.conn.status != TransactionStatus::Idle || server.conn.due.awaits_sync()
+        });
         let has_written = open.is_some_and(|server| server.unit.writes);
         // Preparing a write is no write.
         let may_write = (has_written || unit.begins || unit.repeat_on != Some(RepeatOn::Loss))
             && fence::may_write(unit.class, unit.effects, has_written);
         unit.writes = may_write || has_written;
-        let hostgroup = self.server.as_ref().map_or(unit.hostgroup, |server| server.conn.hostgroup());
-        let Some(text) = self.ctx.fenced(Protocol::Pgsql, hostgroup, may_write) else { return Ok(()) };
+        let hostgroup = self
+            .server
+            .as_ref()
+            .map_or(unit.hostgroup, |server| server.conn.hostgroup());
+        let Some(text) = self.ctx.fenced(Protocol::Pgsql, hostgroup, may_write) else {
+            return Ok(());
+        };
         let fields = ErrorFields::error(sqlstate::READ_ONLY_SQL_TRANSACTION, text.as_str());
         if open.is_none() {
-            return Err(if unit.sets_context { MessageStep::End(failed_context(&fields)) } else { self.refuse(&fields, header) });
+            return Err(if unit.sets_context {
+                MessageStep::End(failed_context(&fields))
+            } else {
+                self.refuse(&fields, header)
+            });
         }
         if self.is_in_batch() {
             return Err(MessageStep::End(outcome_unknown(text)));
         }
         self.lose(text).map_err(MessageStep::End)?;
-        self.lost.iter_mut().for_each(|lost| *lost.error = fields.clone());
+        self.lost
+            .iter_mut()
+            .for_each(|lost| *lost.error = fields.clone());
         // The message is read again, now as one of a lost transaction.
         Err(MessageStep::Pass(Passing::default()))
     }
 
     /// Execute, Sync and CopyDone can commit long after their unit has passed the fence. The session ends if the lease has ended since.
     pub(super) fn pass_fence_again(&self) -> Result<(), MessageStep> {
-        let Some(server) = self.server.as_ref().filter(|server| server.unit.writes) else { return Ok(()) };
-        let rolls_back = server.unit.class == StatementClass::Transaction(Transaction::Rollback) || matches!(self.phase, Phase::SkipToSync);
-        let refusal = self.ctx.fenced(Protocol::Pgsql, server.conn.hostgroup(), true).filter(|_| !rolls_back);
+        let Some(server) = self.server.as_ref().filter(|server| server.unit.writes) else {
+            return Ok(());
+        };
+        let rolls_back = server.unit.class == StatementClass::Transaction(Transaction::Rollback)
+            || matches!(self.phase, Phase::SkipToSync);
+        let refusal = self
+            .ctx
+            .fenced(Protocol::Pgsql, server.conn.hostgroup(), true)
+            .filter(|_| !rolls_back);
         refusal.map_or(Ok(()), |text| Err(MessageStep::End(outcome_unknown(text))))
     }
 
     /// Cancels what the server runs for this session, if it runs anything; the client reads `reason`. Until the request has arrived nothing else is
     /// sent. A commit that waits for its standby is not cancelled ([`crate::frontend::commit`]).
     pub(super) fn cancel_running(&mut self, reason: &'static str) -> Result<(), End> {
-        let running = self.server.as_ref().filter(|server| !server.conn.due.is_empty());
-        let Some(key) = running.and_then(|server| server.conn.state.key.clone()) else { return Ok(()) };
+        let running = self
+            .server
+            .as_ref()
+            .filter(|server| !server.conn.due.is_empty());
+        let Some(key) = running.and_then(|server| server.conn.state.key.clone()) else {
+            return Ok(());
+        };
         let asked = self.ask_ack_wait(key.clone());
-        let Some(server) = &mut self.server else { return Ok(()) };
+        let Some(server) = &mut self.server else {
+            return Ok(());
+        };
         server.end_replay();
         let may_commit = server.may_commit();
         let cancellation = server.cancellation.get_or_insert_default();
@@ -133,7 +192,13 @@ impl PgsqlSession {
         let gate = may_commit.then(|| cancellation.commit.gate(self.guard.entry()));
         // Two requests under way would need two waits for their ends.
         if server.conn.is_spared() {
-            let is_wanted = async move { if let Some(may_go_on) = gate { may_go_on(asked.await) } else { true } };
+            let is_wanted = async move {
+                if let Some(may_go_on) = gate {
+                    may_go_on(asked.await)
+                } else {
+                    true
+                }
+            };
             server.conn.cancel = Some(send_cancel(&self.ctx, key, is_wanted));
         }
         Ok(())
@@ -141,10 +206,16 @@ impl PgsqlSession {
 
     /// The server of the session's connection answers no write: it is asked why.
     pub(super) fn explain_stall(&self) {
-        if let Some(server) = self.server.as_ref().filter(|server| server.conn.claim_stall_inquiry())
+        if let Some(server) = self
+            .server
+            .as_ref()
+            .filter(|server| server.conn.claim_stall_inquiry())
             && let Some(key) = &server.conn.state.key
         {
-            let (asked, row) = (self.ask_ack_wait(key.clone()), Arc::clone(server.conn.row()));
+            let (asked, row) = (
+                self.ask_ack_wait(key.clone()),
+                Arc::clone(server.conn.row()),
+            );
             driver::spawn(async move {
                 if asked.await >= AckWait::Others {
                     row.note_missing_acks();
@@ -155,11 +226,26 @@ impl PgsqlSession {
 
     /// [`ack_wait`] as this session's user; it may outlive the session.
     fn ask_ack_wait(&self, key: CancelKey) -> impl Future<Output = AckWait> + use<> {
-        let (ctx, origin, login) = (Rc::clone(&self.ctx), Arc::clone(&self.identity.origin), self.identity.login.clone());
+        let (ctx, origin, login) = (
+            Rc::clone(&self.ctx),
+            Arc::clone(&self.identity.origin),
+            self.identity.login.clone(),
+        );
         async move {
-            let credentials = Credentials { user: &origin.user, password: &login.password, database: &origin.schema, startup: &[] };
-            let answer = ctx.ticker().guard(ASK_LIMIT, Box::pin(ack_wait(&ctx, &key, credentials))).await;
-            answer.ok().and_then(Result::ok).unwrap_or(AckWait::Possible)
+            let credentials = Credentials {
+                user: &origin.user,
+                password: &login.password,
+                database: &origin.schema,
+                startup: &[],
+            };
+            let answer = ctx
+                .ticker()
+                .guard(ASK_LIMIT, Box::pin(ack_wait(&ctx, &key, credentials)))
+                .await;
+            answer
+                .ok()
+                .and_then(Result::ok)
+                .unwrap_or(AckWait::Possible)
         }
     }
 }

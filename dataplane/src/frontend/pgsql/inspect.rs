@@ -4,7 +4,9 @@ use quorumsql_wire::pgsql::backend::TransactionStatus;
 
 use super::{AttachedServer, PgsqlSession};
 use crate::session::pgsql::pins::Pin;
-use crate::stats::inventory::{ConnectionEnds, PreparedHandles, PreparedRow, SessionRow, SessionSummary, shown};
+use crate::stats::inventory::{
+    ConnectionEnds, PreparedHandles, PreparedRow, SessionRow, SessionSummary, shown,
+};
 use crate::worker::inspect::Inspect;
 
 impl PgsqlSession {
@@ -18,7 +20,9 @@ impl Inspect for PgsqlSession {
     fn summary(&self) -> SessionSummary {
         let server = self.server.as_ref();
         SessionSummary {
-            hostgroup: server.map(|server| server.conn.hostgroup()).or(self.phase.waiting().map(|unit| unit.hostgroup)),
+            hostgroup: server
+                .map(|server| server.conn.hostgroup())
+                .or(self.phase.waiting().map(|unit| unit.hostgroup)),
             in_transaction: self.status() != TransactionStatus::Idle,
             is_pinned: server.is_some_and(|server| !server.pins.is_empty()),
             statements: self.state.statements.len() as u32,
@@ -27,16 +31,43 @@ impl Inspect for PgsqlSession {
 
     fn describe(&self, row: &mut SessionRow) {
         row.command = "Sleep";
-        let Some(AttachedServer { conn, unit, pins, .. }) = self.server.as_deref() else { return };
+        let Some(AttachedServer {
+            conn, unit, pins, ..
+        }) = self.server.as_deref()
+        else {
+            return;
+        };
         if !conn.due.is_empty() {
-            row.command = if unit.text.is_some() { "Query" } else { "Execute" };
-            row.statement = conn.due.running().or(unit.text.as_ref()).map(|facts| shown(&facts.digest_text));
+            row.command = if unit.text.is_some() {
+                "Query"
+            } else {
+                "Execute"
+            };
+            row.statement = conn
+                .due
+                .running()
+                .or(unit.text.as_ref())
+                .map(|facts| shown(&facts.digest_text));
         }
         let id = conn.state.key.as_ref().map(|key| key.pid);
-        row.server = Some(ConnectionEnds { address: conn.address().clone(), local: *conn.link.local_addr(), id });
-        let flags =
-            [(pins.has(Pin::Prepare), 0x8), (pins.has(Pin::Temporary), 0x20), (pins.has(Pin::Lock), 0x40), (!pins.is_empty(), 0x80)];
-        row.status_flags = Some(flags.iter().filter(|(is_set, _)| *is_set).map(|(_, bit)| bit).sum());
+        row.server = Some(ConnectionEnds {
+            address: conn.address().clone(),
+            local: *conn.link.local_addr(),
+            id,
+        });
+        let flags = [
+            (pins.has(Pin::Prepare), 0x8),
+            (pins.has(Pin::Temporary), 0x20),
+            (pins.has(Pin::Lock), 0x40),
+            (!pins.is_empty(), 0x80),
+        ];
+        row.status_flags = Some(
+            flags
+                .iter()
+                .filter(|(is_set, _)| *is_set)
+                .map(|(_, bit)| bit)
+                .sum(),
+        );
     }
 
     fn add_prepared(&self, handles: &mut PreparedHandles) {
@@ -51,6 +82,11 @@ impl Inspect for PgsqlSession {
                 ..PreparedRow::default()
             });
         }
-        handles.add_server(pool, self.server.iter().flat_map(|server| server.conn.state.prepared.keys()));
+        handles.add_server(
+            pool,
+            self.server
+                .iter()
+                .flat_map(|server| server.conn.state.prepared.keys()),
+        );
     }
 }

@@ -14,16 +14,25 @@ use crate::worker::kill::{KillAuthority, KillOutcome, KillRequest};
 impl AttachedServer {
     /// The effects of the statement that is being answered, if it is such a call.
     fn running_kill(&self) -> Option<Effects> {
-        let OnSuccess::Run(running) = &self.conn.due.head()?.on_success else { return None };
-        Some(running.text.effects).filter(|effects| effects.intersects(Effects::KILLS | Effects::CANCELS))
+        let OnSuccess::Run(running) = &self.conn.due.head()?.on_success else {
+            return None;
+        };
+        Some(running.text.effects)
+            .filter(|effects| effects.intersects(Effects::KILLS | Effects::CANCELS))
     }
 
     /// Keeps a notice back if it is such a warning.
     #[cold]
     pub(super) fn hold_kill(&mut self, body: &[u8], raw: &[u8]) -> Option<()> {
-        let effects = self.running_kill().filter(|_| matches!(self.exchange, Exchange::Plain | Exchange::Killed))?;
+        let effects = self
+            .running_kill()
+            .filter(|_| matches!(self.exchange, Exchange::Plain | Exchange::Killed))?;
         let session = backend::decode_unknown_process(body)?;
-        self.exchange = Exchange::Killing { session, query_only: effects.contains(Effects::CANCELS), warning: raw.into() };
+        self.exchange = Exchange::Killing {
+            session,
+            query_only: effects.contains(Effects::CANCELS),
+            warning: raw.into(),
+        };
         Some(())
     }
 
@@ -47,15 +56,39 @@ impl AttachedServer {
 impl PgsqlSession {
     /// Asks the session's node, and goes on with the server's answer.
     pub(super) async fn kill(&mut self) -> Result<(), End> {
-        let exchange = self.server.as_mut().map(|server| std::mem::take(&mut server.exchange));
-        let Some(Exchange::Killing { session, query_only, warning }) = exchange else { return Ok(()) };
-        let authority = KillAuthority::User { protocol: Protocol::Pgsql, name: self.identity.origin.user.to_string(), query_only };
-        match self.ctx.shared().kill(KillRequest { session, authority }).await {
-            KillOutcome::Killed => self.server.iter_mut().for_each(|server| server.exchange = Exchange::Killed),
+        let exchange = self
+            .server
+            .as_mut()
+            .map(|server| std::mem::take(&mut server.exchange));
+        let Some(Exchange::Killing {
+            session,
+            query_only,
+            warning,
+        }) = exchange
+        else {
+            return Ok(());
+        };
+        let authority = KillAuthority::User {
+            protocol: Protocol::Pgsql,
+            name: self.identity.origin.user.to_string(),
+            query_only,
+        };
+        match self
+            .ctx
+            .shared()
+            .kill(KillRequest { session, authority })
+            .await
+        {
+            KillOutcome::Killed => self
+                .server
+                .iter_mut()
+                .for_each(|server| server.exchange = Exchange::Killed),
             KillOutcome::Denied | KillOutcome::NoSession => self.say(&warning),
         }
         // A session that has ended itself gets no row.
-        self.guard.interrupt().map_or(Ok(()), |signal| self.on_signal(signal))?;
+        self.guard
+            .interrupt()
+            .map_or(Ok(()), |signal| self.on_signal(signal))?;
         self.on_server_bytes()
     }
 }

@@ -31,13 +31,21 @@ pub(super) struct LocalBatch {
 impl PgsqlSession {
     /// A message of a [`LocalBatch`]. One about another statement ends it: that is not done by being answered.
     #[cold]
-    pub(super) fn on_local_message(&mut self, header: Header, input: &[u8]) -> Result<MessageStep, MessageStep> {
+    pub(super) fn on_local_message(
+        &mut self,
+        header: Header,
+        input: &[u8],
+    ) -> Result<MessageStep, MessageStep> {
         let message = decode(header, input)?;
-        let Phase::Local(batch) = &self.phase else { return Err(MessageStep::Hold) };
+        let Phase::Local(batch) = &self.phase else {
+            return Err(MessageStep::Hold);
+        };
         let LocalBatch { text, tag, notice } = &**batch;
         let is_another = match &message {
             FrontendMessage::Parse(parse) => *parse.sql != *text.sql,
-            FrontendMessage::Bind(bind) => self.statement(bind.statement).is_none_or(|named| named.text.sql != text.sql),
+            FrontendMessage::Bind(bind) => self
+                .statement(bind.statement)
+                .is_none_or(|named| named.text.sql != text.sql),
             _ => matches!(header.tag, b'Q' | b'F'),
         };
         if is_another {
@@ -48,7 +56,9 @@ impl PgsqlSession {
         match message {
             FrontendMessage::Parse(parse) => {
                 let text = self.text(parse.sql, parse.parameter_types);
-                self.state.statements.insert(parse.name.into(), self.new_statement(text));
+                self.state
+                    .statements
+                    .insert(parse.name.into(), self.new_statement(text));
                 backend::parse_complete(&mut out);
             }
             FrontendMessage::Bind(_) => backend::bind_complete(&mut out),
@@ -64,7 +74,9 @@ impl PgsqlSession {
                 self.count_answered(&text.scanned);
                 self.lost = None;
             }
-            FrontendMessage::Close(target, name) => return Ok(self.answer_close(target, name, header)),
+            FrontendMessage::Close(target, name) => {
+                return Ok(self.answer_close(target, name, header));
+            }
             _ => {}
         }
         self.say(&out);
@@ -72,7 +84,12 @@ impl PgsqlSession {
     }
 
     /// A Close that no server needs to see.
-    pub(super) fn answer_close(&mut self, target: Target, name: &[u8], header: Header) -> MessageStep {
+    pub(super) fn answer_close(
+        &mut self,
+        target: Target,
+        name: &[u8],
+        header: Header,
+    ) -> MessageStep {
         if target == Target::Statement {
             self.state.statements.remove(name);
         }
@@ -83,19 +100,32 @@ impl PgsqlSession {
     /// Times a statement that begins now; `None` = `pgsql-query_digests` is off.
     pub(super) fn timer(&self, facts: &Rc<KnownStatement>) -> Option<StatementTimer> {
         let is_on = self.ctx.config().variables(Protocol::Pgsql).query_digests;
-        is_on.then(|| StatementTimer { facts: Rc::clone(facts), started: micros(), rows: RowCounts::default() })
+        is_on.then(|| StatementTimer {
+            facts: Rc::clone(facts),
+            started: micros(),
+            rows: RowCounts::default(),
+        })
     }
 
     /// Counts a statement that was answered here.
     #[cold]
     pub(super) fn count_answered(&self, facts: &Rc<KnownStatement>) {
-        self.timer(facts).into_iter().for_each(|timer| self.stop(&timer));
+        self.timer(facts)
+            .into_iter()
+            .for_each(|timer| self.stop(&timer));
     }
 
     /// A statement has ended.
     pub(super) fn stop(&self, timer: &StatementTimer) {
         let hostgroup = self.server.as_ref().map(|server| server.conn.hostgroup());
-        self.ctx.count(Protocol::Pgsql, &self.identity.origin, hostgroup, &timer.facts, timer.started, timer.rows);
+        self.ctx.count(
+            Protocol::Pgsql,
+            &self.identity.origin,
+            hostgroup,
+            &timer.facts,
+            timer.started,
+            timer.rows,
+        );
     }
 }
 

@@ -62,7 +62,11 @@ impl From<WireError> for Refused {
 
 /// Logs a client in; `None` = it is not let in and has been told.
 pub(super) async fn run(newcomer: Box<Newcomer>) -> Option<Box<PgsqlSession>> {
-    let Newcomer { mut link, session, ctx } = *newcomer;
+    let Newcomer {
+        mut link,
+        session,
+        ctx,
+    } = *newcomer;
     let address = link.peer_addr().host();
     let login = async {
         read_proxy_header(&mut link, &ctx, Protocol::Pgsql).await?;
@@ -70,8 +74,12 @@ pub(super) async fn run(newcomer: Box<Newcomer>) -> Option<Box<PgsqlSession>> {
             Ok(identity) => return Some(identity),
             Err(Refused::Quiet) => {}
             Err(Refused::Told(fields)) => {
-                ctx.logins.refusals.log(&link.peer_addr().host(), &fields.message);
-                ctx.stats(Protocol::Pgsql).denied_password.add(u64::from(fields.code == sqlstate::INVALID_PASSWORD));
+                ctx.logins
+                    .refusals
+                    .log(&link.peer_addr().host(), &fields.message);
+                ctx.stats(Protocol::Pgsql)
+                    .denied_password
+                    .add(u64::from(fields.code == sqlstate::INVALID_PASSWORD));
                 link.send_bytes(&fields.to_bytes());
             }
         }
@@ -80,7 +88,12 @@ pub(super) async fn run(newcomer: Box<Newcomer>) -> Option<Box<PgsqlSession>> {
     let identity = let_in(&ctx, &session, &address, login).await??;
     let state = SessionState {
         settings: identity.start.clone(),
-        told_name: identity.start.get(APPLICATION_NAME).unwrap_or_default().as_bytes().into(),
+        told_name: identity
+            .start
+            .get(APPLICATION_NAME)
+            .unwrap_or_default()
+            .as_bytes()
+            .into(),
         sequences: Sequences::of(session.id()),
         ..SessionState::default()
     };
@@ -100,22 +113,36 @@ pub(super) async fn run(newcomer: Box<Newcomer>) -> Option<Box<PgsqlSession>> {
     }))
 }
 
-async fn dialogue(link: &mut Link, session: &SessionGuard, ctx: &Rc<WorkerContext>) -> Result<Option<PgsqlIdentity>, Refused> {
-    let Some((packet, tls)) = first_packets(link, ctx).await? else { return Ok(None) };
+async fn dialogue(
+    link: &mut Link,
+    session: &SessionGuard,
+    ctx: &Rc<WorkerContext>,
+) -> Result<Option<PgsqlIdentity>, Refused> {
+    let Some((packet, tls)) = first_packets(link, ctx).await? else {
+        return Ok(None);
+    };
     let parameters = packet.parameters().map_err(|error| error.error_fields())?;
     let mut out = Vec::with_capacity(1024);
     let (minor, tell) = packet.negotiate(&parameters);
     if tell {
         backend::negotiate_protocol_version(&mut out, minor, &parameters.extensions);
     }
-    parameters.refuse_replication().map_err(|error| error.error_fields())?;
-    if session.take_signal().is_some_and(|signal| matches!(signal, Signal::Drain | Signal::Kill)) {
+    parameters
+        .refuse_replication()
+        .map_err(|error| error.error_fields())?;
+    if session
+        .take_signal()
+        .is_some_and(|signal| matches!(signal, Signal::Drain | Signal::Kill))
+    {
         return Err(shutdown().into());
     }
     let worker = ctx.extension(|_| Rc::<PgWorker>::default());
     let user = authenticate(link, ctx, &worker, &parameters, tls.as_deref(), &mut out).await?;
     if user.require_tls && tls.is_none() {
-        let text = format!("ProxySQL Error: Access denied for user '{}' (using password: YES). SSL is required", user.name);
+        let text = format!(
+            "ProxySQL Error: Access denied for user '{}' (using password: YES). SSL is required",
+            user.name
+        );
         return Err(ErrorFields::fatal(sqlstate::INVALID_AUTHORIZATION_SPECIFICATION, text).into());
     }
     // Not before the password is right: strangers would keep users out.
@@ -124,12 +151,29 @@ async fn dialogue(link: &mut Link, session: &SessionGuard, ctx: &Rc<WorkerContex
         .shared()
         .limits
         .client(Protocol::Pgsql, max)
-        .ok_or_else(|| too_many(&stats.denied_limit, "sorry, too many clients already".into()))?;
-    let user_place = ctx.shared().limits.user(Protocol::Pgsql, &user.name, user.max_connections);
-    let user_place =
-        user_place.ok_or_else(|| too_many(&stats.denied_user_limit, format!("too many connections for role \"{}\"", user.name)))?;
+        .ok_or_else(|| {
+            too_many(
+                &stats.denied_limit,
+                "sorry, too many clients already".into(),
+            )
+        })?;
+    let user_place = ctx
+        .shared()
+        .limits
+        .user(Protocol::Pgsql, &user.name, user.max_connections);
+    let user_place = user_place.ok_or_else(|| {
+        too_many(
+            &stats.denied_user_limit,
+            format!("too many connections for role \"{}\"", user.name),
+        )
+    })?;
 
-    let StartupParameters { user: name, database, settings, .. } = parameters;
+    let StartupParameters {
+        user: name,
+        database,
+        settings,
+        ..
+    } = parameters;
     let start = Settings::from_startup(settings).shared(&mut worker.parameters.borrow_mut());
     if let Some(text) = start.unsuitable() {
         return Err(ErrorFields::fatal(sqlstate::FEATURE_NOT_SUPPORTED, text).into());
@@ -137,16 +181,32 @@ async fn dialogue(link: &mut Link, session: &SessionGuard, ctx: &Rc<WorkerContex
     let (pool, origin) = (ctx.pool(), ctx.origin(link, &name, &database));
     let identity = PgsqlIdentity {
         worker,
-        key: pool.key(KeyParts { user: name, database, startup: start.opening(), ..KeyParts::default() }),
+        key: pool.key(KeyParts {
+            user: name,
+            database,
+            startup: start.opening(),
+            ..KeyParts::default()
+        }),
         pool,
-        login: Login { password: user.password.clone(), born: ctx.logins.new_defaults.load(Ordering::Relaxed) },
+        login: Login {
+            password: user.password.clone(),
+            born: ctx.logins.new_defaults.load(Ordering::Relaxed),
+        },
         origin,
         default_hostgroup: DefaultHostgroup::new(&user),
         start,
         _places: (place, user_place),
     };
     backend::authentication_ok(&mut out);
-    welcome(link, session, ctx, &identity, user.default_hostgroup, &mut out).await?;
+    welcome(
+        link,
+        session,
+        ctx,
+        &identity,
+        user.default_hostgroup,
+        &mut out,
+    )
+    .await?;
     backend::backend_key_data(&mut out, session.id(), &new_key(session)?);
     backend::ready_for_query(&mut out, TransactionStatus::Idle);
     session.logged_in();
@@ -169,7 +229,10 @@ fn new_key(session: &SessionGuard) -> io::Result<[u8; 4]> {
 
 /// Answers what comes before the start-up packet, and says with what TLS it came; `None` = there will be none (cancel
 /// requests). Inside TLS, only these two are legal.
-async fn first_packets(link: &mut Link, ctx: &Rc<WorkerContext>) -> Result<Option<(StartupPacket, Option<Arc<ClientTls>>)>, Refused> {
+async fn first_packets(
+    link: &mut Link,
+    ctx: &Rc<WorkerContext>,
+) -> Result<Option<(StartupPacket, Option<Arc<ClientTls>>)>, Refused> {
     let offered = ctx.config().side(Protocol::Pgsql).client_tls.clone();
     let (mut tls_asked, mut gss_asked, mut buffer) = (false, false, Vec::new());
     loop {
@@ -190,11 +253,19 @@ async fn first_packets(link: &mut Link, ctx: &Rc<WorkerContext>) -> Result<Optio
             (FirstPacket::Cancel { pid, key }, _) => {
                 let authority = KillAuthority::CancelKey(key.to_vec());
                 // Its sender hears when this is done, and nothing of the outcome.
-                let _ = ctx.shared().kill(KillRequest { session: pid, authority }).await;
+                let _ = ctx
+                    .shared()
+                    .kill(KillRequest {
+                        session: pid,
+                        authority,
+                    })
+                    .await;
                 return Ok(None);
             }
             _ if link.tls().is_some() => return Err(Refused::Quiet),
-            (FirstPacket::DirectTls, Some(tls)) => direct_tls(link, ctx, tls, std::mem::take(&mut buffer)).await?,
+            (FirstPacket::DirectTls, Some(tls)) => {
+                direct_tls(link, ctx, tls, std::mem::take(&mut buffer)).await?
+            }
             (FirstPacket::SslRequest, Some(tls)) => {
                 // A client waits for the answer: these bytes were put there by somebody else (CVE-2021-23214).
                 if !buffer.is_empty() {
@@ -202,7 +273,9 @@ async fn first_packets(link: &mut Link, ctx: &Rc<WorkerContext>) -> Result<Optio
                     return Err(ErrorFields::fatal(sqlstate::PROTOCOL_VIOLATION, text).into());
                 }
                 link.send_bytes(&[startup::ACCEPT_TLS]).await?;
-                accept_tls(link, tls, ctx, Protocol::Pgsql).await.map_err(|_| Refused::Quiet)?;
+                accept_tls(link, tls, ctx, Protocol::Pgsql)
+                    .await
+                    .map_err(|_| Refused::Quiet)?;
             }
             (FirstPacket::SslRequest, None) if !tls_asked => {
                 tls_asked = true;
@@ -219,13 +292,23 @@ async fn first_packets(link: &mut Link, ctx: &Rc<WorkerContext>) -> Result<Optio
 
 /// TLS without a request for it (`sslnegotiation=direct`): the client must say that it means PostgreSQL, so that what another
 /// protocol's client was made to send is never taken for a login.
-async fn direct_tls(link: &mut Link, ctx: &Rc<WorkerContext>, tls: &ClientTls, hello: Vec<u8>) -> Result<(), Refused> {
+async fn direct_tls(
+    link: &mut Link,
+    ctx: &Rc<WorkerContext>,
+    tls: &ClientTls,
+    hello: Vec<u8>,
+) -> Result<(), Refused> {
     link.unread(Chunk::from_vec(hello));
-    accept_tls(link, tls, ctx, Protocol::Pgsql).await.map_err(|_| Refused::Quiet)?;
+    accept_tls(link, tls, ctx, Protocol::Pgsql)
+        .await
+        .map_err(|_| Refused::Quiet)?;
     if link.tls().and_then(|facts| facts.alpn_protocol()) == Some(ALPN_POSTGRESQL) {
         return Ok(());
     }
-    ctx.shared().logins.refusals.log(&link.peer_addr().host(), "direct TLS without the ALPN name `postgresql`");
+    ctx.shared().logins.refusals.log(
+        &link.peer_addr().host(),
+        "direct TLS without the ALPN name `postgresql`",
+    );
     Err(Refused::Quiet)
 }
 
@@ -238,9 +321,18 @@ async fn authenticate(
     out: &mut Vec<u8>,
 ) -> Result<Arc<User>, Refused> {
     let logins = &ctx.shared().logins;
-    let account = ctx.config().account(Protocol::Pgsql, &parameters.user, &logins.secret);
+    let account = ctx
+        .config()
+        .account(Protocol::Pgsql, &parameters.user, &logins.secret);
     let secrets = worker.secrets(&account, &logins.secret);
-    let mut auth = ServerAuth::start(&parameters.user, secrets, Method::default(), tls.and_then(ClientTls::end_point), nonce()?, out);
+    let mut auth = ServerAuth::start(
+        &parameters.user,
+        secrets,
+        Method::default(),
+        tls.and_then(ClientTls::end_point),
+        nonce()?,
+        out,
+    );
     let mut messages = MessageReader::new(link, MESSAGE_CAP);
     loop {
         messages.link.send_bytes(out).await?;
@@ -256,7 +348,14 @@ async fn authenticate(
             let step = auth.on_message(&answer, &mut out);
             (auth, step, out)
         };
-        let done = if is_dear { logins.clients.run(&messages.link.peer_addr().host(), work).await } else { Some(work()) };
+        let done = if is_dear {
+            logins
+                .clients
+                .run(&messages.link.peer_addr().host(), work)
+                .await
+        } else {
+            Some(work())
+        };
         let step;
         (auth, step, *out) = done.ok_or(Refused::Quiet)?;
         match step {
@@ -267,7 +366,9 @@ async fn authenticate(
             }
             ServerStep::Done | ServerStep::Failed(_) => {
                 ctx.ticker().reaches(heard + REFUSAL_TICKS).await;
-                let ServerStep::Failed(fields) = step else { return Err(password_failed(&parameters.user).into()) };
+                let ServerStep::Failed(fields) = step else {
+                    return Err(password_failed(&parameters.user).into());
+                };
                 return Err(fields.into());
             }
         }
@@ -283,19 +384,45 @@ async fn welcome(
     hostgroup: HostgroupId,
     out: &mut Vec<u8>,
 ) -> Result<(), Refused> {
-    let (config, PgsqlIdentity { worker, pool, key, login, origin, start, .. }) = (ctx.config(), identity);
+    let (
+        config,
+        PgsqlIdentity {
+            worker,
+            pool,
+            key,
+            login,
+            origin,
+            start,
+            ..
+        },
+    ) = (ctx.config(), identity);
     if let Some(text) = ctx.fenced(Protocol::Pgsql, hostgroup, false) {
         return Err(ErrorFields::fatal(sqlstate::CANNOT_CONNECT_NOW, text).into());
     }
-    let known_by = (config.index, hostgroup, origin.user.to_string(), origin.schema.to_string(), start.clone(), login.born);
+    let known_by = (
+        config.index,
+        hostgroup,
+        origin.user.to_string(),
+        origin.schema.to_string(),
+        start.clone(),
+        login.born,
+    );
     if let Some(known) = worker.welcomes.borrow().get(&known_by) {
         out.extend_from_slice(known);
         return Ok(());
     }
     let probe = async {
         loop {
-            let request = ConnectionRequest { holder: session.holder(), key, login, hostgroup, avoid: None };
-            let mut server = session.watch(link, pin!(pool.acquire(&config, request))).await??;
+            let request = ConnectionRequest {
+                holder: session.holder(),
+                key,
+                login,
+                hostgroup,
+                avoid: None,
+            };
+            let mut server = session
+                .watch(link, pin!(pool.acquire(&config, request)))
+                .await??;
             match server.align(start).await {
                 // What its last client has set there may be why.
                 Err(_) if server.state.settings != server.state.opened => {}
@@ -314,16 +441,28 @@ async fn welcome(
         }
         // The server's refusal of a parameter, or of the login, is the client's to read.
         Ok(Ok((_, Err(BackendError::Server(fields))))) => *fields,
-        Ok(Err(NoConnection::Unavailable(AcquireError::Refused(error)))) => ErrorFields::decode(&error.raw)?,
+        Ok(Err(NoConnection::Unavailable(AcquireError::Refused(error)))) => {
+            ErrorFields::decode(&error.raw)?
+        }
         Ok(Err(NoConnection::Interrupted(Interruption::ClientGone))) => return Err(Refused::Quiet),
-        Ok(Err(NoConnection::Interrupted(Interruption::Signal(_)))) => return Err(shutdown().into()),
+        Ok(Err(NoConnection::Interrupted(Interruption::Signal(_)))) => {
+            return Err(shutdown().into());
+        }
         failed => {
-            tracing::info!(session.id = session.id(), ?failed, "client is let in without a server");
+            tracing::info!(
+                session.id = session.id(),
+                ?failed,
+                "client is let in without a server"
+            );
             made_up_welcome(ctx, identity, out);
             return Ok(());
         }
     };
-    Err(ErrorFields { severity: Severity::Fatal, ..refusal }.into())
+    Err(ErrorFields {
+        severity: Severity::Fatal,
+        ..refusal
+    }
+    .into())
 }
 
 /// What a PostgreSQL server would report, when none can be asked: an outage of the servers must not lock clients out.
@@ -349,7 +488,10 @@ fn made_up_welcome(ctx: &WorkerContext, identity: &PgsqlIdentity, out: &mut Vec<
         ("TimeZone", "GMT"),
     ];
     for (name, otherwise) in values {
-        let value = identity.start.get(&name.to_ascii_lowercase()).unwrap_or(otherwise);
+        let value = identity
+            .start
+            .get(&name.to_ascii_lowercase())
+            .unwrap_or(otherwise);
         backend::parameter_status(out, name.as_bytes(), value.as_bytes());
     }
 }

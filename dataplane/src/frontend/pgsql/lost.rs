@@ -49,13 +49,19 @@ impl PgsqlSession {
     pub(super) fn lose(&mut self, cause: String) -> Result<(), End> {
         if let Some(server) = &self.server {
             server.conn.suspect();
-            self.ctx.note_failure(server.conn.row(), &sqlstate::CONNECTION_FAILURE);
-            self.ctx.stats(Protocol::Pgsql).cut_off.add((!server.conn.due.is_empty() && server.conn.is_cut()).into());
+            self.ctx
+                .note_failure(server.conn.row(), &sqlstate::CONNECTION_FAILURE);
+            self.ctx
+                .stats(Protocol::Pgsql)
+                .cut_off
+                .add((!server.conn.due.is_empty() && server.conn.is_cut()).into());
         }
         if self.repeat_after_loss(&cause) {
             return Ok(());
         }
-        let Some(server) = self.server.take().map(|server| *server) else { return Ok(()) };
+        let Some(server) = self.server.take().map(|server| *server) else {
+            return Ok(());
+        };
         let is_unsent = self.phase.waiting().is_some() && !server.is_kept();
         let (is_replaceable, may_commit) = (server.is_replaceable(), server.may_commit());
         if let Some(before) = server.transaction.before {
@@ -74,23 +80,46 @@ impl PgsqlSession {
             return Err(outcome_unknown(cause));
         }
         if server.pins.hold_state() {
-            let text = format!("connection to server lost together with connection state ({})", server.pins.reasons());
-            return Err(End::Fatal(ErrorFields::fatal(sqlstate::ADMIN_SHUTDOWN, text).detail(cause)));
+            let text = format!(
+                "connection to server lost together with connection state ({})",
+                server.pins.reasons()
+            );
+            return Err(End::Fatal(
+                ErrorFields::fatal(sqlstate::ADMIN_SHUTDOWN, text).detail(cause),
+            ));
         }
         let fields = match server.cancellation {
-            _ if in_transaction || server.unit.begins => ErrorFields::error(sqlstate::SERIALIZATION_FAILURE, server.conn.rollback_text()),
+            _ if in_transaction || server.unit.begins => {
+                ErrorFields::error(sqlstate::SERIALIZATION_FAILURE, server.conn.rollback_text())
+            }
             Some(cancelled) => ErrorFields::error(sqlstate::QUERY_CANCELED, cancelled.reason),
-            None => ErrorFields::error(sqlstate::CONNECTION_FAILURE, "Lost connection to PostgreSQL server during query"),
+            None => ErrorFields::error(
+                sqlstate::CONNECTION_FAILURE,
+                "Lost connection to PostgreSQL server during query",
+            ),
         };
         let fields = fields.detail(cause);
-        self.lost = in_transaction.then(|| LostTransaction { error: Box::new(fields.clone()), is_told: unfinished.is_some() });
+        self.lost = in_transaction.then(|| LostTransaction {
+            error: Box::new(fields.clone()),
+            is_told: unfinished.is_some(),
+        });
         match unfinished {
-            Some(Unfinished::Query) if rolls_back && !server.unit.effects.contains(Effects::CHAIN) => self.answer_rollback(),
-            Some(_) if server.unit.sets_context && !in_transaction => return Err(failed_context(&fields)),
+            Some(Unfinished::Query)
+                if rolls_back && !server.unit.effects.contains(Effects::CHAIN) =>
+            {
+                self.answer_rollback()
+            }
+            Some(_) if server.unit.sets_context && !in_transaction => {
+                return Err(failed_context(&fields));
+            }
             Some(unfinished) => {
                 let is_open = unfinished == Unfinished::OpenBatch;
                 self.say_error(&fields, !is_open);
-                self.phase = if is_open { Phase::SkipToSync } else { Phase::Serving };
+                self.phase = if is_open {
+                    Phase::SkipToSync
+                } else {
+                    Phase::Serving
+                };
             }
             // Another connection would end so, too.
             None if is_unsent && !is_replaceable => self.fail_front(&fields),
@@ -109,27 +138,45 @@ impl PgsqlSession {
 
     /// A message of a session whose transaction is gone.
     #[cold]
-    pub(super) fn on_lost_message(&mut self, header: Header, input: &[u8]) -> Result<MessageStep, MessageStep> {
+    pub(super) fn on_lost_message(
+        &mut self,
+        header: Header,
+        input: &[u8],
+    ) -> Result<MessageStep, MessageStep> {
         let message = decode(header, input)?;
         let text = match message {
             FrontendMessage::Parse(parse) => Some(self.text(parse.sql, parse.parameter_types)),
-            FrontendMessage::Bind(bind) => self.statement(bind.statement).map(|statement| statement.text.clone()),
-            FrontendMessage::Close(target, name) => return Ok(self.answer_close(target, name, header)),
+            FrontendMessage::Bind(bind) => self
+                .statement(bind.statement)
+                .map(|statement| statement.text.clone()),
+            FrontendMessage::Close(target, name) => {
+                return Ok(self.answer_close(target, name, header));
+            }
             _ => None,
         };
         let facts = match message {
             FrontendMessage::Query(sql) => Some(self.scan(sql)),
             _ => text.as_ref().map(|text| text.scanned.clone()),
         };
-        let begins_another = facts.as_ref().is_some_and(|facts| facts.effects.contains(Effects::CHAIN));
+        let begins_another = facts
+            .as_ref()
+            .is_some_and(|facts| facts.effects.contains(Effects::CHAIN));
         match facts.map(|facts| facts.class) {
-            Some(StatementClass::Transaction(Transaction::Rollback)) if !begins_another && header.tag == b'Q' => {
+            Some(StatementClass::Transaction(Transaction::Rollback))
+                if !begins_another && header.tag == b'Q' =>
+            {
                 self.answer_rollback();
                 Ok(drop_message(header))
             }
             Some(StatementClass::Transaction(Transaction::Rollback)) if !begins_another => {
                 let tag = "ROLLBACK".into();
-                self.phase = text.map_or(Phase::Serving, |text| Phase::Local(Box::new(LocalBatch { text, tag, notice: None })));
+                self.phase = text.map_or(Phase::Serving, |text| {
+                    Phase::Local(Box::new(LocalBatch {
+                        text,
+                        tag,
+                        notice: None,
+                    }))
+                });
                 self.on_local_message(header, input)
             }
             Some(StatementClass::Transaction(Transaction::Commit | Transaction::TwoPhase)) => {
@@ -141,7 +188,11 @@ impl PgsqlSession {
                 let was_told = std::mem::replace(&mut lost.is_told, true);
                 // PostgreSQL's words in a failed transaction.
                 let text = "current transaction is aborted, commands ignored until end of transaction block";
-                let fields = if was_told { ErrorFields::error(sqlstate::IN_FAILED_SQL_TRANSACTION, text) } else { (*lost.error).clone() };
+                let fields = if was_told {
+                    ErrorFields::error(sqlstate::IN_FAILED_SQL_TRANSACTION, text)
+                } else {
+                    (*lost.error).clone()
+                };
                 Ok(self.refuse(&fields, header))
             }
         }
@@ -152,7 +203,10 @@ impl PgsqlSession {
 /// their own, or run with the role before, and nothing tells them from what a client sends that has read the error.
 #[cold]
 pub(super) fn failed_context(fields: &ErrorFields) -> End {
-    End::Fatal(ErrorFields { severity: Severity::Fatal, ..fields.clone() })
+    End::Fatal(ErrorFields {
+        severity: Severity::Fatal,
+        ..fields.clone()
+    })
 }
 
 /// Nobody knows whether it was committed: a client that went on as if it had not been would do it twice.

@@ -55,17 +55,26 @@ pub(super) struct Passing {
 impl PgsqlSession {
     /// Deals with the client's messages as far as possible without waiting, and gives the connection back if it is free.
     pub(super) fn advance(&mut self) -> Result<Next, End> {
-        if self.server.as_deref().is_some_and(AttachedServer::is_killing) {
+        if self
+            .server
+            .as_deref()
+            .is_some_and(AttachedServer::is_killing)
+        {
             return Ok(Next::Dialogue);
         }
         self.detach_if_free();
         let step = self.read_messages()?;
         self.detach_if_free();
         self.flush();
-        let is_quiet = |server: &AttachedServer| server.conn.due.is_empty() && server.conn.link.unsent() == 0;
+        let is_quiet =
+            |server: &AttachedServer| server.conn.due.is_empty() && server.conn.link.unsent() == 0;
         self.input.needed = match step {
             MessageStep::Dialogue => return Ok(Next::Dialogue),
-            MessageStep::Leave if self.link.unsent() == 0 && self.server.as_deref().is_none_or(is_quiet) => return Err(End::Quiet),
+            MessageStep::Leave
+                if self.link.unsent() == 0 && self.server.as_deref().is_none_or(is_quiet) =>
+            {
+                return Err(End::Quiet);
+            }
             MessageStep::More(needed) => needed,
             _ => 0,
         };
@@ -79,12 +88,18 @@ impl PgsqlSession {
             if self.server.as_deref().is_some_and(AttachedServer::is_cut) {
                 self.lose("the server was taken out of service".into())?;
             }
-            let Some(chunk) = self.input.bytes.take() else { return Ok(MessageStep::Hold) };
+            let Some(chunk) = self.input.bytes.take() else {
+                return Ok(MessageStep::Hold);
+            };
             if self.input.passing != Passing::default() {
                 self.pass(chunk);
                 continue;
             }
-            if self.server.as_ref().is_some_and(|server| server.conn.due.is_full()) {
+            if self
+                .server
+                .as_ref()
+                .is_some_and(|server| server.conn.due.is_full())
+            {
                 // The server may keep its answers until it is asked for them.
                 self.ask(frontend::flush);
                 self.input.bytes = Some(chunk);
@@ -92,7 +107,9 @@ impl PgsqlSession {
             }
             // PostgreSQL closes without a word when a length is below its minimum.
             let header = Header::decode(&chunk, LONGEST).map_err(|_| End::Quiet)?;
-            let step = header.map_or(Ok(MessageStep::More(HEADER_LENGTH)), |header| self.on_message(header, &chunk));
+            let step = header.map_or(Ok(MessageStep::More(HEADER_LENGTH)), |header| {
+                self.on_message(header, &chunk)
+            });
             self.input.bytes = Some(chunk);
             match step.unwrap_or_else(|step| step) {
                 // What was decided was about this message, which may have met another end.
@@ -110,9 +127,14 @@ impl PgsqlSession {
     fn pass(&mut self, mut chunk: Chunk) {
         let dropped = self.input.passing.dropped.min(chunk.len());
         let forwarded = self.input.passing.forwarded.min(chunk.len() - dropped);
-        self.server.iter_mut().for_each(|server| server.record(&chunk[..dropped + forwarded]));
+        self.server
+            .iter_mut()
+            .for_each(|server| server.record(&chunk[..dropped + forwarded]));
         chunk.advance(dropped);
-        self.input.passing = Passing { dropped: self.input.passing.dropped - dropped, forwarded: self.input.passing.forwarded - forwarded };
+        self.input.passing = Passing {
+            dropped: self.input.passing.dropped - dropped,
+            forwarded: self.input.passing.forwarded - forwarded,
+        };
         if let Some(server) = &mut self.server {
             server.conn.due.set_cut(self.input.passing.forwarded > 0);
             match &mut server.output {
@@ -129,21 +151,38 @@ impl PgsqlSession {
         self.input.bytes = (!chunk.is_empty()).then_some(chunk);
     }
 
-    pub(super) fn on_message(&mut self, header: Header, input: &[u8]) -> Result<MessageStep, MessageStep> {
+    pub(super) fn on_message(
+        &mut self,
+        header: Header,
+        input: &[u8],
+    ) -> Result<MessageStep, MessageStep> {
         let is_in_batch = self.is_in_batch();
-        let is_copying = self.server.as_deref().is_some_and(AttachedServer::is_copying);
+        let is_copying = self
+            .server
+            .as_deref()
+            .is_some_and(AttachedServer::is_copying);
         if (is_in_batch || is_copying) && matches!(header.tag, b'E' | b'S' | b'c') {
             self.pass_fence_again()?;
         }
-        let running = self.server.as_ref().filter(|server| !server.conn.due.is_empty());
+        let running = self
+            .server
+            .as_ref()
+            .filter(|server| !server.conn.due.is_empty());
         match header.tag {
-            tag if !FrontendMessage::is_known(tag) => Err(violation(format!("invalid frontend message type {tag}"))),
+            tag if !FrontendMessage::is_known(tag) => {
+                Err(violation(format!("invalid frontend message type {tag}")))
+            }
             // A batch without its Sync, or half a COPY, is undone by closing its connection.
             b'X' if is_in_batch || is_copying => Err(MessageStep::End(End::Quiet)),
             b'X' => Ok(MessageStep::Leave),
-            b'S' | b'H' if header.body > 0 => decode(header, input).and(Err(violation("invalid message format"))),
+            b'S' | b'H' if header.body > 0 => {
+                decode(header, input).and(Err(violation("invalid message format")))
+            }
             // What it means is known when the server has said whether a COPY begins.
-            _ if is_in_batch && running.is_some_and(|server| matches!(server.exchange, Exchange::CopyExpected)) => {
+            _ if is_in_batch
+                && running
+                    .is_some_and(|server| matches!(server.exchange, Exchange::CopyExpected)) =>
+            {
                 self.ask(frontend::flush);
                 Ok(MessageStep::Hold)
             }
@@ -154,10 +193,20 @@ impl PgsqlSession {
             tag if is_copying => self.interrupt_copy(tag),
             // One unit at a time: what an answer belongs to, and where the next unit goes, is known then.
             _ if !is_in_batch && running.is_some() => Ok(MessageStep::Hold),
-            b'Q' | b'P' | b'F' if header.body > self.ctx.config().variables(Protocol::Pgsql).max_allowed_packet as usize => {
+            b'Q' | b'P' | b'F'
+                if header.body
+                    > self
+                        .ctx
+                        .config()
+                        .variables(Protocol::Pgsql)
+                        .max_allowed_packet as usize =>
+            {
                 self.ctx.stats(Protocol::Pgsql).queries.add(1);
                 let text = "Got a packet bigger than 'max_allowed_packet' bytes";
-                Ok(self.refuse(&ErrorFields::error(sqlstate::PROGRAM_LIMIT_EXCEEDED, text), header))
+                Ok(self.refuse(
+                    &ErrorFields::error(sqlstate::PROGRAM_LIMIT_EXCEEDED, text),
+                    header,
+                ))
             }
             tag => match &self.phase {
                 Phase::Ending(fields) => Err(MessageStep::End(failed_context(fields))),
@@ -173,7 +222,10 @@ impl PgsqlSession {
     fn on_sync(&mut self, header: Header) -> MessageStep {
         let step = match self.server.as_deref_mut() {
             // It would be ignored.
-            Some(AttachedServer { exchange: Exchange::Copying { has_early_sync }, .. }) => {
+            Some(AttachedServer {
+                exchange: Exchange::Copying { has_early_sync },
+                ..
+            }) => {
                 *has_early_sync = true;
                 return drop_message(header);
             }
@@ -193,7 +245,13 @@ impl PgsqlSession {
 
     /// Where nothing was sent but statements to be parsed, they are finished: what comes next may go elsewhere (asyncpg prepares so).
     fn on_flush(&mut self, header: Header) -> MessageStep {
-        let Some(server) = self.server.as_mut().filter(|server| server.conn.due.awaits_sync()) else { return drop_message(header) };
+        let Some(server) = self
+            .server
+            .as_mut()
+            .filter(|server| server.conn.due.awaits_sync())
+        else {
+            return drop_message(header);
+        };
         if server.unit.has_bound {
             return forward(header);
         }
@@ -204,19 +262,38 @@ impl PgsqlSession {
 
     /// A message that is not data makes the COPY fail, unless it has failed already, and waits for its end.
     fn interrupt_copy(&mut self, tag: u8) -> Result<MessageStep, MessageStep> {
-        let has_sync = matches!(self.server.as_deref(), Some(AttachedServer { exchange: Exchange::Copying { has_early_sync: true }, .. }));
+        let has_sync = matches!(
+            self.server.as_deref(),
+            Some(AttachedServer {
+                exchange: Exchange::Copying {
+                    has_early_sync: true
+                },
+                ..
+            })
+        );
         // It would be thrown away with the rest of the batch, and never answered.
         if matches!(tag, b'Q' | b'F') && self.is_in_batch() && !has_sync {
             return Err(violation("a batch must be ended by Sync behind COPY"));
         }
-        self.ask(|out| frontend::copy_fail(out, format!("unexpected message type 0x{tag:02X} during COPY from stdin").as_bytes()));
+        self.ask(|out| {
+            frontend::copy_fail(
+                out,
+                format!("unexpected message type 0x{tag:02X} during COPY from stdin").as_bytes(),
+            )
+        });
         self.fail_exchange();
         Ok(MessageStep::Hold)
     }
 
     /// The unit in flight fails: a Sync that its COPY has kept back is sent.
     pub(super) fn fail_exchange(&mut self) {
-        if let Some(Exchange::Copying { has_early_sync: true }) = self.server.as_mut().map(|server| std::mem::take(&mut server.exchange)) {
+        if let Some(Exchange::Copying {
+            has_early_sync: true,
+        }) = self
+            .server
+            .as_mut()
+            .map(|server| std::mem::take(&mut server.exchange))
+        {
             self.phase = Phase::Serving;
             self.ask(frontend::sync);
             self.expect(PendingResponse::new(Expects::Sync));
@@ -227,11 +304,19 @@ impl PgsqlSession {
     fn on_copy_data(&mut self, header: Header) -> MessageStep {
         match &mut self.server {
             Some(server) if server.is_copying() => {
-                server.exchange = if header.tag == b'd' { Exchange::Copying { has_early_sync: false } } else { Exchange::Plain };
+                server.exchange = if header.tag == b'd' {
+                    Exchange::Copying {
+                        has_early_sync: false,
+                    }
+                } else {
+                    Exchange::Plain
+                };
                 forward(header)
             }
             // Whether a COPY of its Query begins is still to be said.
-            Some(server) if !server.conn.due.is_empty() && !server.conn.due.awaits_sync() => MessageStep::Hold,
+            Some(server) if !server.conn.due.is_empty() && !server.conn.due.awaits_sync() => {
+                MessageStep::Hold
+            }
             // Its COPY has ended.
             _ => drop_message(header),
         }
@@ -242,16 +327,25 @@ impl PgsqlSession {
     #[cold]
     pub(super) fn refuse(&mut self, fields: &ErrorFields, header: Header) -> MessageStep {
         let ends_unit = matches!(header.tag, b'Q' | b'F');
-        let must_fail =
-            |server: &AttachedServer| server.conn.due.awaits_sync() || server.conn.status == backend::TransactionStatus::InTransaction;
+        let must_fail = |server: &AttachedServer| {
+            server.conn.due.awaits_sync()
+                || server.conn.status == backend::TransactionStatus::InTransaction
+        };
         if self.server.as_deref().is_some_and(must_fail) {
             // It fails where the client's message would have stood: such a statement never exists.
             self.ask(|out| match ends_unit {
                 true => frontend::query(out, b"EXECUTE __qsql_poison"),
                 false => frontend::describe(out, frontend::Target::Statement, b"__qsql_poison"),
             });
-            let expects = if ends_unit { Expects::Query } else { Expects::Describe };
-            self.expect(PendingResponse { audience: Audience::ClientRefused(Box::new(fields.clone())), ..PendingResponse::new(expects) });
+            let expects = if ends_unit {
+                Expects::Query
+            } else {
+                Expects::Describe
+            };
+            self.expect(PendingResponse {
+                audience: Audience::ClientRefused(Box::new(fields.clone())),
+                ..PendingResponse::new(expects)
+            });
         } else {
             self.say_error(fields, ends_unit);
             if !ends_unit {
@@ -270,8 +364,16 @@ pub(super) fn decode(header: Header, input: &[u8]) -> Result<FrontendMessage<'_>
         if let Some(end) = cut(body)
             && let Some(length) = cut(&body[end + 1..])
         {
-            let (portal, statement, rest) = (&body[..end], &body[end + 1..][..length], &body[end + length + 2..]);
-            return Ok(FrontendMessage::Bind(Bind { portal, statement, rest }));
+            let (portal, statement, rest) = (
+                &body[..end],
+                &body[end + 1..][..length],
+                &body[end + length + 2..],
+            );
+            return Ok(FrontendMessage::Bind(Bind {
+                portal,
+                statement,
+                rest,
+            }));
         }
     }
     let is_too_long = match header.tag {
@@ -284,23 +386,43 @@ pub(super) fn decode(header: Header, input: &[u8]) -> Result<FrontendMessage<'_>
         return Err(MessageStep::End(End::Quiet));
     }
     if body.len() < header.body {
-        return Err(MessageStep::More(HEADER_LENGTH + if header.tag == b'B' { header.body.min(SMALL_MESSAGE + 1) } else { header.body }));
+        return Err(MessageStep::More(
+            HEADER_LENGTH
+                + if header.tag == b'B' {
+                    header.body.min(SMALL_MESSAGE + 1)
+                } else {
+                    header.body
+                },
+        ));
     }
-    FrontendMessage::decode(Frame { tag: header.tag, body }).map_err(|_| violation("invalid message format"))
+    FrontendMessage::decode(Frame {
+        tag: header.tag,
+        body,
+    })
+    .map_err(|_| violation("invalid message format"))
 }
 
 /// Sends the message at the front on.
 pub(super) fn forward(header: Header) -> MessageStep {
-    MessageStep::Pass(Passing { dropped: 0, forwarded: header.size() })
+    MessageStep::Pass(Passing {
+        dropped: 0,
+        forwarded: header.size(),
+    })
 }
 
 /// Throws the message at the front away.
 pub(super) fn drop_message(header: Header) -> MessageStep {
-    MessageStep::Pass(Passing { dropped: header.size(), forwarded: 0 })
+    MessageStep::Pass(Passing {
+        dropped: header.size(),
+        forwarded: 0,
+    })
 }
 
 /// The client does not keep to the protocol as drivers do.
 #[cold]
 pub(super) fn violation(text: impl Into<String>) -> MessageStep {
-    MessageStep::End(End::Fatal(ErrorFields::fatal(sqlstate::PROTOCOL_VIOLATION, text)))
+    MessageStep::End(End::Fatal(ErrorFields::fatal(
+        sqlstate::PROTOCOL_VIOLATION,
+        text,
+    )))
 }

@@ -75,12 +75,17 @@ pub(crate) fn spawn(link: Link, session: SessionGuard, ctx: Rc<WorkerContext>) {
 /// Whether a client is let in, for tests of logins.
 #[cfg(test)]
 pub(crate) async fn logs_in(link: Link, session: SessionGuard, ctx: Rc<WorkerContext>) -> bool {
-    login::run(Box::new(Newcomer { link, session, ctx })).await.is_some()
+    login::run(Box::new(Newcomer { link, session, ctx }))
+        .await
+        .is_some()
 }
 
 /// Serves one client to its end.
 async fn serve(newcomer: Box<Newcomer>) {
-    if let Some(session) = Box::pin(login::run(newcomer)).await.map(|session| Rc::new(RefCell::new(*session))) {
+    if let Some(session) = Box::pin(login::run(newcomer))
+        .await
+        .map(|session| Rc::new(RefCell::new(*session)))
+    {
         drive(session).await;
     }
 }
@@ -154,13 +159,21 @@ enum Phase {
 impl Phase {
     /// The unit that waits for a connection.
     fn waiting(&self) -> Option<&Unit> {
-        if let Self::Waiting(unit) = self { Some(unit) } else { None }
+        if let Self::Waiting(unit) = self {
+            Some(unit)
+        } else {
+            None
+        }
     }
 
     /// Ends that wait; any other phase stays.
     fn take_waiting(&mut self) -> Option<Box<Unit>> {
         self.waiting()?;
-        if let Self::Waiting(unit) = std::mem::take(self) { Some(unit) } else { None }
+        if let Self::Waiting(unit) = std::mem::take(self) {
+            Some(unit)
+        } else {
+            None
+        }
     }
 }
 
@@ -201,7 +214,11 @@ enum Exchange {
     /// The server takes data. A Sync that came before the first data was kept back, and is due if the COPY fails.
     Copying { has_early_sync: bool },
     /// The server has sent this warning because it does not know the session that is to be ended.
-    Killing { session: u32, query_only: bool, warning: Box<[u8]> },
+    Killing {
+        session: u32,
+        query_only: bool,
+        warning: Box<[u8]>,
+    },
     /// That session was ours: the next row is to say so.
     Killed,
 }
@@ -254,7 +271,10 @@ enum End {
 
 /// What a session reads that is told to stop.
 fn shutdown() -> ErrorFields {
-    ErrorFields::fatal(sqlstate::ADMIN_SHUTDOWN, "terminating connection due to administrator command")
+    ErrorFields::fatal(
+        sqlstate::ADMIN_SHUTDOWN,
+        "terminating connection due to administrator command",
+    )
 }
 
 impl Session for PgsqlSession {
@@ -270,13 +290,25 @@ impl Session for PgsqlSession {
         } else {
             Input::More(&mut self.input.bytes)
         };
-        let server = self.server.as_mut().map(|server| (&mut server.conn, &mut server.rest));
-        Needs { entry: &self.guard, stats: self.ctx.stats(Protocol::Pgsql), client: &mut self.link, input, server, may_drain }
+        let server = self
+            .server
+            .as_mut()
+            .map(|server| (&mut server.conn, &mut server.rest));
+        Needs {
+            entry: &self.guard,
+            stats: self.ctx.stats(Protocol::Pgsql),
+            client: &mut self.link,
+            input,
+            server,
+            may_drain,
+        }
     }
 
     fn on_event(&mut self, event: SessionEvent) -> Next {
         let outcome = match event {
-            SessionEvent::Client if !matches!(self.deadline, Deadline::Query | Deadline::Cancel) => {
+            SessionEvent::Client
+                if !matches!(self.deadline, Deadline::Query | Deadline::Cancel) =>
+            {
                 self.deadline = Deadline::New;
                 Ok(())
             }
@@ -297,8 +329,15 @@ impl Session for PgsqlSession {
 
     async fn dialogue(&mut self) -> Next {
         self.note_activity();
-        let outcome =
-            if self.server.as_deref().is_some_and(AttachedServer::is_killing) { self.kill().await } else { self.get_connection().await };
+        let outcome = if self
+            .server
+            .as_deref()
+            .is_some_and(AttachedServer::is_killing)
+        {
+            self.kill().await
+        } else {
+            self.get_connection().await
+        };
         self.go_on(outcome)
     }
 }
@@ -306,13 +345,18 @@ impl Session for PgsqlSession {
 impl PgsqlSession {
     /// Deals with what the client has sent, as far as that is possible now, and says what is to be said.
     fn go_on(&mut self, outcome: Result<(), End>) -> Next {
-        outcome.and_then(|()| self.advance()).unwrap_or_else(|end| self.end(end))
+        outcome
+            .and_then(|()| self.advance())
+            .unwrap_or_else(|end| self.end(end))
     }
 
     #[cold]
     fn end(&mut self, end: End) -> Next {
         // Within a message it would be read as a part of that.
-        let is_within = self.server.as_ref().is_some_and(|server| server.conn.scanner.pending() > 0);
+        let is_within = self
+            .server
+            .as_ref()
+            .is_some_and(|server| server.conn.scanner.pending() > 0);
         if let (End::Fatal(fields), false) = (end, is_within) {
             self.say_with(|out| fields.encode(out));
             self.ctx.stats(Protocol::Pgsql).aborted.add(1);
@@ -324,13 +368,18 @@ impl PgsqlSession {
 
     /// Nothing runs, and no transaction is open.
     fn is_idle(&self) -> bool {
-        let is_idle = |server: &AttachedServer| server.conn.due.is_idle() && server.conn.status == TransactionStatus::Idle;
+        let is_idle = |server: &AttachedServer| {
+            server.conn.due.is_idle() && server.conn.status == TransactionStatus::Idle
+        };
         self.input.bytes.is_none() && self.server.as_deref().is_none_or(is_idle)
     }
 
     /// The last that the client has sent is Terminate.
     fn has_said_goodbye(&self) -> bool {
-        self.input.bytes.as_ref().is_some_and(|input| input.ends_with(Pgsql::goodbye()))
+        self.input
+            .bytes
+            .as_ref()
+            .is_some_and(|input| input.ends_with(Pgsql::goodbye()))
     }
 
     /// Status that a ReadyForQuery of ours must carry.
@@ -345,7 +394,10 @@ impl PgsqlSession {
     /// Hands over what was collected in one event.
     fn flush(&mut self) {
         if let Some(output) = self.output.take() {
-            self.ctx.stats(Protocol::Pgsql).bytes_sent.add(output.len() as u64);
+            self.ctx
+                .stats(Protocol::Pgsql)
+                .bytes_sent
+                .add(output.len() as u64);
             self.link.send(output);
         }
         if let Some(server) = &mut self.server
@@ -358,7 +410,9 @@ impl PgsqlSession {
 
     /// Appends bytes for the client.
     fn say(&mut self, bytes: &[u8]) {
-        self.output.get_or_insert_with(|| self.ctx.chunks().take()).extend_from_slice(bytes);
+        self.output
+            .get_or_insert_with(|| self.ctx.chunks().take())
+            .extend_from_slice(bytes);
     }
 
     /// Appends messages for the client.
@@ -388,7 +442,10 @@ impl PgsqlSession {
         let mut bytes = Vec::with_capacity(128);
         encode(&mut bytes);
         if let Some(server) = &mut self.server {
-            server.output.get_or_insert_with(|| self.ctx.chunks().take()).extend_from_slice(&bytes);
+            server
+                .output
+                .get_or_insert_with(|| self.ctx.chunks().take())
+                .extend_from_slice(&bytes);
         }
     }
 
@@ -417,7 +474,11 @@ mod tests {
 
     #[test]
     fn a_waiting_client_is_cheap() {
-        assert!(size_of_future(serve) <= 128, "{} bytes", size_of_future(serve));
+        assert!(
+            size_of_future(serve) <= 128,
+            "{} bytes",
+            size_of_future(serve)
+        );
         // With the counts of its `Rc`, so that it fits the allocator's class of this size.
         let size = size_of::<RefCell<PgsqlSession>>() + 2 * size_of::<usize>();
         assert!(size <= 512, "{size} bytes");

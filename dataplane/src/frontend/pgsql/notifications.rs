@@ -24,7 +24,10 @@ impl AttachedServer {
         }
         let state = &mut self.conn.state;
         if let Some(key) = &state.key {
-            state.notifier.get_or_insert_with(|| notifiers.register(&key.address, key.pid)).begin(session);
+            state
+                .notifier
+                .get_or_insert_with(|| notifiers.register(&key.address, key.pid))
+                .begin(session);
         }
     }
 }
@@ -37,8 +40,14 @@ impl PgsqlSession {
         let own = server.conn.state.key.as_ref()?;
         let (pid, rest) = message.get(HEADER_LENGTH..)?.split_first_chunk()?;
         let pid = u32::from_be_bytes(*pid);
-        let sender =
-            if pid == own.pid { self.guard.id() } else { self.ctx.shared().notifiers.sender(server.listens?, &own.address, pid)? };
+        let sender = if pid == own.pid {
+            self.guard.id()
+        } else {
+            self.ctx
+                .shared()
+                .notifiers
+                .sender(server.listens?, &own.address, pid)?
+        };
         Some([&message[..HEADER_LENGTH], &sender.to_be_bytes(), rest].concat())
     }
 }

@@ -22,12 +22,22 @@ use crate::session::pgsql::settings::{APPLICATION_NAME, DATE_STYLE};
 use crate::stats::digests::RowCounts;
 
 /// Statements behind which a server reports parameters.
-const SETS: Effects = Effects::SESSION_SETTING.with(Effects::SET_CONFIG).with(Effects::TRANSACTION_SETTING).with(Effects::DISCARD_ALL);
+const SETS: Effects = Effects::SESSION_SETTING
+    .with(Effects::SET_CONFIG)
+    .with(Effects::TRANSACTION_SETTING)
+    .with(Effects::DISCARD_ALL);
 
 impl PgsqlSession {
     /// What a text that is sent now leaves in its session; `bound` = its changes with values, `multiplex` = what a rule says of it.
-    pub(super) fn text_effects(&self, text: &Rc<KnownStatement>, bound: Option<Vec<SessionChange>>, multiplex: Option<u8>) -> OnSuccess {
-        let Some(server) = &self.server else { return OnSuccess::Nothing };
+    pub(super) fn text_effects(
+        &self,
+        text: &Rc<KnownStatement>,
+        bound: Option<Vec<SessionChange>>,
+        multiplex: Option<u8>,
+    ) -> OnSuccess {
+        let Some(server) = &self.server else {
+            return OnSuccess::Nothing;
+        };
         let mut pins = PinSet::default();
         if multiplex != Some(2) && !text.effects.is_empty() {
             pins = PinSet::of(text.effects);
@@ -38,16 +48,25 @@ impl PgsqlSession {
                 pins.add(Pin::Hidden);
             }
         }
-        if pins.is_empty() && text.changes.is_empty() && !text.effects.intersects(Effects::KILLS | Effects::CANCELS) {
+        if pins.is_empty()
+            && text.changes.is_empty()
+            && !text.effects.intersects(Effects::KILLS | Effects::CANCELS)
+        {
             return OnSuccess::Nothing;
         }
-        OnSuccess::Run(Box::new(TextEffects { text: Rc::clone(text), bound, pins }))
+        OnSuccess::Run(Box::new(TextEffects {
+            text: Rc::clone(text),
+            bound,
+            pins,
+        }))
     }
 
     /// A response is complete, and no error.
     pub(super) fn on_success(&mut self, done: PendingResponse) {
         done.timer.iter().for_each(|timer| self.stop(timer));
-        let Some(server) = &mut self.server else { return };
+        let Some(server) = &mut self.server else {
+            return;
+        };
         if matches!(done.expects, Expects::Query | Expects::OwnCommands) {
             server.conn.state.prepared.unnamed = 0;
         }
@@ -61,11 +80,21 @@ impl PgsqlSession {
 
     #[inline(never)]
     fn take_effect(&mut self, effect: OnSuccess) {
-        let Some(server) = &mut self.server else { return };
+        let Some(server) = &mut self.server else {
+            return;
+        };
         let prepared = &mut server.conn.state.prepared;
         match effect {
-            OnSuccess::Nothing | OnSuccess::Describe { .. } | OnSuccess::Compare { .. } | OnSuccess::Judge { .. } | OnSuccess::Unpin => {}
-            OnSuccess::Define { name, statement, number } => {
+            OnSuccess::Nothing
+            | OnSuccess::Describe { .. }
+            | OnSuccess::Compare { .. }
+            | OnSuccess::Judge { .. }
+            | OnSuccess::Unpin => {}
+            OnSuccess::Define {
+                name,
+                statement,
+                number,
+            } => {
                 if number > 0 {
                     prepared.add(statement.key(), number);
                     if let Exchange::Repeatable(replay) = &mut server.exchange {
@@ -84,7 +113,10 @@ impl PgsqlSession {
             OnSuccess::Align(settings) => server.conn.state.settings = settings,
             OnSuccess::Run(effects) => {
                 server.pins.join(effects.pins);
-                effects.changes().iter().for_each(|change| self.change(change));
+                effects
+                    .changes()
+                    .iter()
+                    .for_each(|change| self.change(change));
             }
         }
     }
@@ -92,7 +124,9 @@ impl PgsqlSession {
     /// A statement has changed the session.
     #[cold]
     fn change(&mut self, change: &SessionChange) {
-        let Some(server) = &mut self.server else { return };
+        let Some(server) = &mut self.server else {
+            return;
+        };
         match change {
             SessionChange::Deallocate(name) => drop(self.state.statements.remove(name.as_bytes())),
             SessionChange::DeallocateAll => self.state.statements.retain(|name, _| name.is_empty()),
@@ -101,13 +135,24 @@ impl PgsqlSession {
             _ if server.transaction.has_savepoint => server.pins.add(Pin::Set),
             _ => {
                 // What a function in `init_connect` has set does not come back.
-                server.conn.tainted |= *change == SessionChange::ResetAll && server.conn.state.init_connect().is_some();
-                server.transaction.before.get_or_insert_with(|| self.state.settings.clone());
-                server.transaction.sets_date_style |= matches!(change, SessionChange::Set(name, _) if name == DATE_STYLE);
-                if self.state.settings.apply(change, &self.identity.start).is_err() {
+                server.conn.tainted |= *change == SessionChange::ResetAll
+                    && server.conn.state.init_connect().is_some();
+                server
+                    .transaction
+                    .before
+                    .get_or_insert_with(|| self.state.settings.clone());
+                server.transaction.sets_date_style |=
+                    matches!(change, SessionChange::Set(name, _) if name == DATE_STYLE);
+                if self
+                    .state
+                    .settings
+                    .apply(change, &self.identity.start)
+                    .is_err()
+                {
                     server.pins.add(Pin::Set);
                 }
-                self.state.settings = std::mem::take(&mut self.state.settings).shared(&mut self.identity.worker.parameters.borrow_mut());
+                self.state.settings = std::mem::take(&mut self.state.settings)
+                    .shared(&mut self.identity.worker.parameters.borrow_mut());
                 server.conn.state.settings = self.state.settings.behind(change);
             }
         }
@@ -116,7 +161,9 @@ impl PgsqlSession {
     /// The open transaction was rolled back, or will be; or a part of it was, if it has savepoints.
     #[cold]
     pub(super) fn undo_settings(&mut self) {
-        let Some(server) = &mut self.server else { return };
+        let Some(server) = &mut self.server else {
+            return;
+        };
         if server.transaction.has_savepoint && server.transaction.before.is_some() {
             server.pins.add(Pin::Set);
         } else if let Some(before) = server.transaction.before.take() {
@@ -135,34 +182,63 @@ impl PgsqlSession {
     pub(super) fn judge(&mut self, name: &str, asked: u64, trace: CallTrace) {
         let Some(server) = &self.server else { return };
         // A transaction that began before functions changed may still see the old ones.
-        if server.conn.status != TransactionStatus::Idle && server.transaction.functions_changed != self.functions_changed() {
+        if server.conn.status != TransactionStatus::Idle
+            && server.transaction.functions_changed != self.functions_changed()
+        {
             return;
         }
-        let database = (writer_of(&self.ctx.config(), server.conn.hostgroup()), &*self.identity.origin.schema);
-        self.identity.worker.functions.borrow_mut().note(database, name, trace, asked);
+        let database = (
+            writer_of(&self.ctx.config(), server.conn.hostgroup()),
+            &*self.identity.origin.schema,
+        );
+        self.identity
+            .worker
+            .functions
+            .borrow_mut()
+            .note(database, name, trace, asked);
     }
 
     /// The server describes a statement in two messages: the types of its parameters, then its rows.
     pub(super) fn on_description(&mut self, message: u8, body: &[u8]) {
-        let Some(server) = &mut self.server else { return };
-        let (conn, is_of_rows) = (&mut **server.conn, message != backend::tag::PARAMETER_DESCRIPTION);
+        let Some(server) = &mut self.server else {
+            return;
+        };
+        let (conn, is_of_rows) = (
+            &mut **server.conn,
+            message != backend::tag::PARAMETER_DESCRIPTION,
+        );
         match conn.due.head_mut().map(|head| &mut head.on_success) {
             Some(&mut OnSuccess::Compare { key, rows }) if is_of_rows && rows != shape(body) => {
                 conn.state.prepared.retire(key);
                 let text = "cached plan must not change result type";
                 self.fail_front(&ErrorFields::error(sqlstate::FEATURE_NOT_SUPPORTED, text));
             }
-            Some(OnSuccess::Describe { types, .. }) if !is_of_rows => *types = body.get(2..).unwrap_or_default().into(),
+            Some(OnSuccess::Describe { types, .. }) if !is_of_rows => {
+                *types = body.get(2..).unwrap_or_default().into()
+            }
             Some(OnSuccess::Describe { name, types }) => {
-                let Some(statement) = self.state.statements.get_mut(name).filter(|statement| statement.parsed.is_none()) else { return };
-                let parsed = self.identity.worker.registry.borrow_mut().settle(ParsedStatement {
-                    id: statement.id(),
-                    text: Rc::clone(&statement.text),
-                    settings: conn.state.settings.of_texts(),
-                    types: std::mem::take(types),
-                    rows: shape(body),
-                    is_private: !server.transaction.local.is_empty() || server.pins.hold_state(),
-                });
+                let Some(statement) = self
+                    .state
+                    .statements
+                    .get_mut(name)
+                    .filter(|statement| statement.parsed.is_none())
+                else {
+                    return;
+                };
+                let parsed = self
+                    .identity
+                    .worker
+                    .registry
+                    .borrow_mut()
+                    .settle(ParsedStatement {
+                        id: statement.id(),
+                        text: Rc::clone(&statement.text),
+                        settings: conn.state.settings.of_texts(),
+                        types: std::mem::take(types),
+                        rows: shape(body),
+                        is_private: !server.transaction.local.is_empty()
+                            || server.pins.hold_state(),
+                    });
                 conn.state.prepared.settle(statement.id(), parsed.id);
                 statement.parsed = Some(parsed);
             }
@@ -173,11 +249,19 @@ impl PgsqlSession {
     /// The server reports a parameter. What no SET has changed came by a function or trigger, and is its client's all the same.
     #[cold]
     pub(super) fn on_parameter(&mut self, body: &[u8]) -> Replacement {
-        let Some(server) = &mut self.server else { return Ok(None) };
+        let Some(server) = &mut self.server else {
+            return Ok(None);
+        };
         let (name, value) = backend::decode_parameter_status(body)?;
         server.conn.state.note_parameter(name, value);
-        let is_own = server.conn.due.head().is_some_and(|head| head.expects == Expects::OwnCommands);
-        let changes = !server.transaction.local.is_empty() || server.transaction.before.is_some() || server.unit.effects.intersects(SETS);
+        let is_own = server
+            .conn
+            .due
+            .head()
+            .is_some_and(|head| head.expects == Expects::OwnCommands);
+        let changes = !server.transaction.local.is_empty()
+            || server.transaction.before.is_some()
+            || server.unit.effects.intersects(SETS);
         let is_expected = is_own || changes;
         if name == b"in_hot_standby" {
             // This one changes by itself, when the server is promoted.
@@ -189,7 +273,15 @@ impl PgsqlSession {
             return Ok(is_own.then(Vec::new));
         }
         // Server connections are opened without one: a reset leads to what the client has begun with.
-        let value = if value.is_empty() { self.identity.start.get(APPLICATION_NAME).unwrap_or_default().as_bytes() } else { value };
+        let value = if value.is_empty() {
+            self.identity
+                .start
+                .get(APPLICATION_NAME)
+                .unwrap_or_default()
+                .as_bytes()
+        } else {
+            value
+        };
         let mut message = Vec::new();
         if *self.state.told_name != *value {
             self.state.told_name = value.into();
@@ -200,8 +292,12 @@ impl PgsqlSession {
 
     /// A statement has succeeded; `tag` is its command tag with its end.
     pub(super) fn on_complete(&mut self, tag: &[u8]) {
-        let Some(server) = &mut self.server else { return };
-        let Some(head) = server.conn.due.head_mut() else { return };
+        let Some(server) = &mut self.server else {
+            return;
+        };
+        let Some(head) = server.conn.due.head_mut() else {
+            return;
+        };
         let rows = rows_of(tag);
         if let Some(timer) = &mut head.timer {
             timer.rows.affected += rows.affected;
@@ -217,7 +313,8 @@ impl PgsqlSession {
         }
         match tag {
             b"DISCARD ALL\0" => {
-                server.conn.tainted |= server.pins.has(Pin::Hidden) || server.conn.state.init_connect().is_some();
+                server.conn.tainted |=
+                    server.pins.has(Pin::Hidden) || server.conn.state.init_connect().is_some();
                 server.pins.discard();
                 server.conn.state.forget();
                 server.conn.state.settings = self.identity.start.discarded();
@@ -226,17 +323,31 @@ impl PgsqlSession {
                 self.identity.pool.close_reserved_of(self.guard.holder());
             }
             b"DEALLOCATE ALL\0" => server.conn.state.prepared.clear(),
-            b"DO\0" => server.transaction.has_new_functions |= server.unit.effects.contains(Effects::DEFINES_FUNCTION),
-            _ if [&b" FUNCTION\0"[..], b" PROCEDURE\0", b" ROUTINE\0", b" EXTENSION\0"].iter().any(|object| tag.ends_with(object)) => {
+            b"DO\0" => {
+                server.transaction.has_new_functions |=
+                    server.unit.effects.contains(Effects::DEFINES_FUNCTION)
+            }
+            _ if [
+                &b" FUNCTION\0"[..],
+                b" PROCEDURE\0",
+                b" ROUTINE\0",
+                b" EXTENSION\0",
+            ]
+            .iter()
+            .any(|object| tag.ends_with(object)) =>
+            {
                 server.transaction.has_new_functions = true;
             }
-            b"ALTER ROLE\0" | b"ALTER DATABASE\0" | b"DROP DATABASE\0" => server.transaction.redefines = true,
+            b"ALTER ROLE\0" | b"ALTER DATABASE\0" | b"DROP DATABASE\0" => {
+                server.transaction.redefines = true
+            }
             b"SAVEPOINT\0" => server.transaction.has_savepoint = true,
             b"COMMIT\0" | b"PREPARE TRANSACTION\0" => server.transaction.before = None,
             b"ROLLBACK\0" => {
                 server.is_doubtful = true;
                 let class = server.unit.class;
-                server.transaction.has_savepoint &= class != StatementClass::Transaction(Transaction::Rollback);
+                server.transaction.has_savepoint &=
+                    class != StatementClass::Transaction(Transaction::Rollback);
                 if class != StatementClass::Transaction(Transaction::Savepoint) {
                     self.undo_settings();
                 }
@@ -247,18 +358,35 @@ impl PgsqlSession {
 
     /// The server is ready for the next unit.
     pub(super) fn on_ready(&mut self) {
-        const ENDS: Effects = Effects::MAY_UNPIN.with(Effects::UNLISTEN).with(Effects::DISCARD_TEMP);
-        let Some(server) = &mut self.server else { return };
+        const ENDS: Effects = Effects::MAY_UNPIN
+            .with(Effects::UNLISTEN)
+            .with(Effects::DISCARD_TEMP);
+        let Some(server) = &mut self.server else {
+            return;
+        };
         server.is_doubtful |= server.unit.effects.intersects(ENDS);
         server.end_write(false);
         (server.exchange, server.cancellation) = (Exchange::Plain, None);
         if server.unit.may_notify() {
-            server.conn.state.notifier.iter_mut().for_each(Notifier::end);
+            server
+                .conn
+                .state
+                .notifier
+                .iter_mut()
+                .for_each(Notifier::end);
         }
         if server.conn.status == TransactionStatus::Idle {
-            let TransactionChanges { redefines, has_new_functions, sets_date_style, .. } = std::mem::take(&mut server.transaction);
+            let TransactionChanges {
+                redefines,
+                has_new_functions,
+                sets_date_style,
+                ..
+            } = std::mem::take(&mut server.transaction);
             if has_new_functions {
-                self.ctx.logins.new_functions.store(micros(), Ordering::Relaxed);
+                self.ctx
+                    .logins
+                    .new_functions
+                    .store(micros(), Ordering::Relaxed);
             }
             if redefines {
                 self.ctx.logins.new_defaults.fetch_add(1, Ordering::Relaxed);
@@ -273,14 +401,19 @@ impl PgsqlSession {
     /// Keeps DateStyle as the server reports it, with both halves.
     #[cold]
     fn complete_date_style(&mut self) {
-        let Some(server) = &mut self.server else { return };
-        let Some(style) = server.conn.state.reported("DateStyle") else { return };
+        let Some(server) = &mut self.server else {
+            return;
+        };
+        let Some(style) = server.conn.state.reported("DateStyle") else {
+            return;
+        };
         let change = SessionChange::Set(DATE_STYLE.into(), SettingValue::Text(style.into()));
         for settings in [&mut self.state.settings, &mut server.conn.state.settings] {
             if settings.apply(&change, &self.identity.start).is_err() {
                 server.pins.add(Pin::Set);
             }
-            *settings = std::mem::take(settings).shared(&mut self.identity.worker.parameters.borrow_mut());
+            *settings =
+                std::mem::take(settings).shared(&mut self.identity.worker.parameters.borrow_mut());
         }
     }
 }
@@ -288,10 +421,30 @@ impl PgsqlSession {
 /// Affected and returned rows of a CommandComplete: `SELECT 5`, `INSERT 0 1`, `COPY 3`.
 fn rows_of(tag: &[u8]) -> RowCounts {
     let tag = tag.strip_suffix(b"\0").unwrap_or(tag);
-    let digits = tag.rsplit(|byte| !byte.is_ascii_digit()).next().unwrap_or_default();
-    let count = digits.iter().try_fold(0_u64, |count, digit| count.checked_mul(10)?.checked_add(u64::from(digit - b'0'))).unwrap_or(0);
-    let returns = [&b"SELECT "[..], b"FETCH ", b"SHOW "].iter().any(|start| tag.starts_with(start));
-    if returns { RowCounts { affected: 0, sent: count } } else { RowCounts { affected: count, sent: 0 } }
+    let digits = tag
+        .rsplit(|byte| !byte.is_ascii_digit())
+        .next()
+        .unwrap_or_default();
+    let count = digits
+        .iter()
+        .try_fold(0_u64, |count, digit| {
+            count.checked_mul(10)?.checked_add(u64::from(digit - b'0'))
+        })
+        .unwrap_or(0);
+    let returns = [&b"SELECT "[..], b"FETCH ", b"SHOW "]
+        .iter()
+        .any(|start| tag.starts_with(start));
+    if returns {
+        RowCounts {
+            affected: 0,
+            sent: count,
+        }
+    } else {
+        RowCounts {
+            affected: count,
+            sent: 0,
+        }
+    }
 }
 
 #[cfg(test)]
@@ -312,7 +465,12 @@ mod tests {
         ];
         for (tag, want) in table {
             let rows = rows_of(tag);
-            assert_eq!((rows.affected, rows.sent), want, "{}", String::from_utf8_lossy(tag));
+            assert_eq!(
+                (rows.affected, rows.sent),
+                want,
+                "{}",
+                String::from_utf8_lossy(tag)
+            );
         }
     }
 }

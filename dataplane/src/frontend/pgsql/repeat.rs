@@ -30,7 +30,13 @@ impl RepeatOn {
         match class {
             StatementClass::Read if effects.is_empty() => Some(Self::Loss),
             StatementClass::Transaction(Transaction::Begin { .. }) => Some(Self::Loss),
-            StatementClass::Write if effects.without(Effects::NEXTVAL | Effects::CALLS_UNKNOWN).is_empty() => Some(Self::Refusal),
+            StatementClass::Write
+                if effects
+                    .without(Effects::NEXTVAL | Effects::CALLS_UNKNOWN)
+                    .is_empty() =>
+            {
+                Some(Self::Refusal)
+            }
             _ => None,
         }
     }
@@ -49,14 +55,19 @@ impl AttachedServer {
     pub(super) fn begin_exchange(&mut self) {
         (self.exchange, self.cancellation) = (Exchange::Plain, None);
         if self.unit.repeat_on.is_some() && !self.unit.is_repeated && self.has_nothing_to_lose() {
-            self.exchange = Exchange::Repeatable(Replay { sent: Vec::with_capacity(256), prepared: Vec::new() });
+            self.exchange = Exchange::Repeatable(Replay {
+                sent: Vec::with_capacity(256),
+                prepared: Vec::new(),
+            });
         }
     }
 
     /// More of it is taken from the client's input.
     pub(super) fn record(&mut self, bytes: &[u8]) {
         match &mut self.exchange {
-            Exchange::Repeatable(replay) if replay.sent.len() + bytes.len() <= LIMIT => replay.sent.extend_from_slice(bytes),
+            Exchange::Repeatable(replay) if replay.sent.len() + bytes.len() <= LIMIT => {
+                replay.sent.extend_from_slice(bytes)
+            }
             _ => self.end_replay(),
         }
     }
@@ -81,13 +92,16 @@ impl AttachedServer {
 impl PgsqlSession {
     /// The connection is lost. `true` = the client does not notice: its unit was not sent yet, or may run again.
     pub(super) fn repeat_after_loss(&mut self, cause: &str) -> bool {
-        let Some(server) = &self.server else { return false };
+        let Some(server) = &self.server else {
+            return false;
+        };
         if let Phase::Waiting(unsent) = &mut self.phase
             && !unsent.is_repeated
             && server.has_nothing_to_lose()
         {
             // What was held back from a server that is out of service has not had its attempt.
-            (unsent.is_repeated, unsent.avoid) = (!server.conn.is_cut(), Some(server.conn.avoid_lost()));
+            (unsent.is_repeated, unsent.avoid) =
+                (!server.conn.is_cut(), Some(server.conn.avoid_lost()));
             self.server = None;
         } else if server.repeats_on(RepeatOn::Loss) {
             self.repeat(cause);
@@ -98,17 +112,37 @@ impl PgsqlSession {
     /// Closes the connection, and leaves the session as it was before the unit in flight was sent.
     #[cold]
     pub(super) fn repeat(&mut self, cause: &str) {
-        let Some(AttachedServer { conn, unit, exchange: Exchange::Repeatable(mut replay), .. }) = self.server.take().map(|server| *server)
+        let Some(AttachedServer {
+            conn,
+            unit,
+            exchange: Exchange::Repeatable(mut replay),
+            ..
+        }) = self.server.take().map(|server| *server)
         else {
             return;
         };
         tracing::info!(session.id = self.guard.id(), server.addr = %conn.address(), cause, "statement runs again on another connection");
-        replay.sent.extend_from_slice(self.input.bytes.as_deref().unwrap_or_default());
-        (self.input.bytes, self.input.passing) = (Some(Chunk::from_vec(replay.sent)), Passing::default());
-        replay.prepared.iter().for_each(|name| drop(self.state.statements.remove(name)));
+        replay
+            .sent
+            .extend_from_slice(self.input.bytes.as_deref().unwrap_or_default());
+        (self.input.bytes, self.input.passing) =
+            (Some(Chunk::from_vec(replay.sent)), Passing::default());
+        replay
+            .prepared
+            .iter()
+            .for_each(|name| drop(self.state.statements.remove(name)));
         self.state.portals.clear();
-        let avoid = Some(if unit.repeat_on == Some(RepeatOn::Refusal) { conn.avoid_refusing() } else { conn.avoid_lost() });
-        self.phase = Phase::Waiting(Box::new(Unit { is_repeated: true, avoid, has_bound: false, ..unit }));
+        let avoid = Some(if unit.repeat_on == Some(RepeatOn::Refusal) {
+            conn.avoid_refusing()
+        } else {
+            conn.avoid_lost()
+        });
+        self.phase = Phase::Waiting(Box::new(Unit {
+            is_repeated: true,
+            avoid,
+            has_bound: false,
+            ..unit
+        }));
     }
 }
 
@@ -128,8 +162,14 @@ mod tests {
             ("SELECT * FROM t FOR UPDATE", None),
             ("SELECT pg_advisory_lock(1)", None),
             ("SELECT 1; COMMIT", None),
-            ("INSERT INTO t VALUES (nextval('s'), mine(1))", Some(RepeatOn::Refusal)),
-            ("WITH gone AS (DELETE FROM t RETURNING i) SELECT * FROM gone", Some(RepeatOn::Refusal)),
+            (
+                "INSERT INTO t VALUES (nextval('s'), mine(1))",
+                Some(RepeatOn::Refusal),
+            ),
+            (
+                "WITH gone AS (DELETE FROM t RETURNING i) SELECT * FROM gone",
+                Some(RepeatOn::Refusal),
+            ),
             ("DELETE FROM t; DELETE FROM u", None),
             ("COPY t FROM STDIN", None),
             ("CALL p()", None),

@@ -28,7 +28,10 @@ pub(super) struct Sequences {
 impl Sequences {
     /// Of a session that begins.
     pub(super) fn of(session: u32) -> Self {
-        Self { latest: u64::from(session) << 32, ..Self::default() }
+        Self {
+            latest: u64::from(session) << 32,
+            ..Self::default()
+        }
     }
 
     /// No connection has its latest state any more.
@@ -45,8 +48,13 @@ impl Sequences {
 impl PgsqlSession {
     /// A unit begins: the connection forgets what is not the session's latest if it may look at that, and is stamped if it may take a number.
     pub(super) fn begin_sequences(&mut self, unit: &Unit) {
-        const LOOKS: Effects = Effects::CALLS_UNKNOWN.with(Effects::NEXTVAL).with(Effects::LAST_INSERT_ID).with(Effects::EXECUTE_TEXT);
-        let Some(server) = &mut self.server else { return };
+        const LOOKS: Effects = Effects::CALLS_UNKNOWN
+            .with(Effects::NEXTVAL)
+            .with(Effects::LAST_INSERT_ID)
+            .with(Effects::EXECUTE_TEXT);
+        let Some(server) = &mut self.server else {
+            return;
+        };
         if server.pins.has(Pin::Sequence) {
             self.state.sequences.pinned_for = self.state.sequences.pinned_for.saturating_sub(1);
             if self.state.sequences.pinned_for == 0 {
@@ -55,16 +63,26 @@ impl PgsqlSession {
         }
         let is_read = matches!(
             unit.class,
-            StatementClass::Read | StatementClass::LockingRead | StatementClass::Neutral | StatementClass::Set | StatementClass::Empty
+            StatementClass::Read
+                | StatementClass::LockingRead
+                | StatementClass::Neutral
+                | StatementClass::Set
+                | StatementClass::Empty
         );
         if is_read && !unit.effects.intersects(LOOKS) {
             return;
         }
-        if server.conn.state.sequences != 0 && !self.state.sequences.are_at(server.conn.state.sequences) {
+        if server.conn.state.sequences != 0
+            && !self.state.sequences.are_at(server.conn.state.sequences)
+        {
             server.conn.state.sequences = 0;
-            self.command(OnSuccess::Nothing, |out| frontend::query(out, b"DISCARD SEQUENCES"));
+            self.command(OnSuccess::Nothing, |out| {
+                frontend::query(out, b"DISCARD SEQUENCES")
+            });
         }
-        let Some(server) = &mut self.server else { return };
+        let Some(server) = &mut self.server else {
+            return;
+        };
         let reads = unit.effects.contains(Effects::LAST_INSERT_ID);
         self.state.sequences.are_read |= reads;
         // What asks for a number may take one, too, by a column's default.
@@ -73,9 +91,14 @@ impl PgsqlSession {
         }
         self.state.sequences.latest += 1;
         server.conn.state.sequences = self.state.sequences.latest;
-        let delay = self.ctx.config().variables(Protocol::Pgsql).auto_increment_delay_multiplex;
+        let delay = self
+            .ctx
+            .config()
+            .variables(Protocol::Pgsql)
+            .auto_increment_delay_multiplex;
         let is_asked_for = self.state.sequences.are_read && !reads;
-        let is_named = unit.effects.contains(Effects::NEXTVAL) && server.conn.status == TransactionStatus::Idle;
+        let is_named = unit.effects.contains(Effects::NEXTVAL)
+            && server.conn.status == TransactionStatus::Idle;
         if (is_asked_for || is_named) && delay > 0 && unit.multiplex != Some(2) {
             server.pins.add(Pin::Sequence);
             self.state.sequences.pinned_for = delay;

@@ -17,7 +17,9 @@ use super::{Exchange, PgsqlSession, Portal};
 use crate::rules::RuleOutcome;
 use crate::session::pgsql::pending::{Expects, OnSuccess, PendingResponse};
 use crate::session::pgsql::pins::Pin;
-use crate::session::pgsql::prepared::{ParsedStatement, PreparedStatement, ServerName, StatementText, is_ours, next_id};
+use crate::session::pgsql::prepared::{
+    ParsedStatement, PreparedStatement, ServerName, StatementText, is_ours, next_id,
+};
 use crate::session::pgsql::settings::{SET, encode_step};
 
 /// Statements that one client may have prepared.
@@ -29,8 +31,16 @@ const PORTALS: usize = 64;
 
 impl PgsqlSession {
     /// The message at the front goes to the server.
-    pub(super) fn send_message(&mut self, header: Header, input: &[u8]) -> Result<MessageStep, MessageStep> {
-        if self.server.as_ref().is_some_and(|server| server.conn.due.is_comparing()) {
+    pub(super) fn send_message(
+        &mut self,
+        header: Header,
+        input: &[u8],
+    ) -> Result<MessageStep, MessageStep> {
+        if self
+            .server
+            .as_ref()
+            .is_some_and(|server| server.conn.due.is_comparing())
+        {
             return Err(MessageStep::Hold);
         }
         match decode(header, input)? {
@@ -38,21 +48,40 @@ impl PgsqlSession {
             FrontendMessage::Bind(bind) => return self.send_bind(bind, header, input),
             FrontendMessage::Describe(Target::Statement, name) => {
                 let (there, _) = self.find_on_server(name, header)?;
-                let on_success = OnSuccess::Describe { name: name.into(), types: Box::default() };
-                self.expect(PendingResponse { on_success, ..PendingResponse::new(Expects::Describe) });
-                let Some(there) = there else { return Ok(forward(header)) };
+                let on_success = OnSuccess::Describe {
+                    name: name.into(),
+                    types: Box::default(),
+                };
+                self.expect(PendingResponse {
+                    on_success,
+                    ..PendingResponse::new(Expects::Describe)
+                });
+                let Some(there) = there else {
+                    return Ok(forward(header));
+                };
                 self.ask(|out| frontend::describe(out, Target::Statement, &there));
                 return Ok(drop_message(header));
             }
             FrontendMessage::Close(Target::Statement, name) => {
                 // By its clients' names a server knows only what was prepared as text. It closes what it does not know, too.
                 let is_text = self.statement(name).is_none() && !name.is_empty() && !is_ours(name);
-                self.expect(PendingResponse { on_success: OnSuccess::Forget(name.into()), ..PendingResponse::new(Expects::Close) });
-                self.ask(|out| frontend::close(out, Target::Statement, if is_text { name } else { ServerName::NONE }));
+                self.expect(PendingResponse {
+                    on_success: OnSuccess::Forget(name.into()),
+                    ..PendingResponse::new(Expects::Close)
+                });
+                self.ask(|out| {
+                    frontend::close(
+                        out,
+                        Target::Statement,
+                        if is_text { name } else { ServerName::NONE },
+                    )
+                });
                 return Ok(drop_message(header));
             }
             FrontendMessage::Execute { portal, .. } => self.expect_execute(portal),
-            FrontendMessage::Describe(Target::Portal, _) => self.expect(PendingResponse::new(Expects::Describe)),
+            FrontendMessage::Describe(Target::Portal, _) => {
+                self.expect(PendingResponse::new(Expects::Describe))
+            }
             FrontendMessage::Close(Target::Portal, name) => {
                 self.state.portals.retain(|portal| *portal.name != *name);
                 self.expect(PendingResponse::new(Expects::Close));
@@ -63,18 +92,30 @@ impl PgsqlSession {
     }
 
     #[inline(never)]
-    fn send_parse(&mut self, parse: Parse<'_>, header: Header, input: &[u8]) -> Result<MessageStep, MessageStep> {
+    fn send_parse(
+        &mut self,
+        parse: Parse<'_>,
+        header: Header,
+        input: &[u8],
+    ) -> Result<MessageStep, MessageStep> {
         let text = self.text(parse.sql, parse.parameter_types);
-        self.evaluate_in_batch(&text).map_err(|fields| self.refuse(&fields, header))?;
+        self.evaluate_in_batch(&text)
+            .map_err(|fields| self.refuse(&fields, header))?;
         let is_taken = !parse.name.is_empty() && self.statement(parse.name).is_some();
         if is_taken || self.has_too_many_statements(parse.sql.len()) {
             // Whether the text can be parsed is told before.
             self.parse(0, parse.sql, parse.parameter_types);
             let (code, text) = if is_taken {
                 let name = String::from_utf8_lossy(parse.name);
-                (sqlstate::DUPLICATE_PREPARED_STATEMENT, format!("prepared statement \"{name}\" already exists"))
+                (
+                    sqlstate::DUPLICATE_PREPARED_STATEMENT,
+                    format!("prepared statement \"{name}\" already exists"),
+                )
             } else {
-                (sqlstate::PROGRAM_LIMIT_EXCEEDED, "the session has too many prepared statements".into())
+                (
+                    sqlstate::PROGRAM_LIMIT_EXCEEDED,
+                    "the session has too many prepared statements".into(),
+                )
             };
             return Err(self.refuse(&ErrorFields::error(code, text), header));
         }
@@ -89,8 +130,15 @@ impl PgsqlSession {
         let says_all = text.says_all();
         let statement = self.new_statement(text);
         let number = if parse.name.is_empty() { 0 } else { next_id() };
-        let on_success = OnSuccess::Define { name: parse.name.into(), statement, number };
-        self.expect(PendingResponse { on_success, ..PendingResponse::new(Expects::Parse) });
+        let on_success = OnSuccess::Define {
+            name: parse.name.into(),
+            statement,
+            number,
+        };
+        self.expect(PendingResponse {
+            on_success,
+            ..PendingResponse::new(Expects::Parse)
+        });
         // What it means is to be known where it is executed later: the client asks for that, or we do. An unnamed one that is bound at once is not.
         let is_described = says_all || is_followed_up(parse.name, &input[header.size()..]);
         if number == 0 && renamed.is_none() && is_described {
@@ -101,61 +149,139 @@ impl PgsqlSession {
         self.ask(|out| frontend::parse(out, there, sql, parse.parameter_types));
         if !is_described {
             self.ask(|out| frontend::describe(out, Target::Statement, there));
-            self.expect(PendingResponse::own(Expects::Describe, OnSuccess::Describe { name: parse.name.into(), types: Box::default() }));
+            self.expect(PendingResponse::own(
+                Expects::Describe,
+                OnSuccess::Describe {
+                    name: parse.name.into(),
+                    types: Box::default(),
+                },
+            ));
         }
         Ok(drop_message(header))
     }
 
     /// Whether there is no place for another one of this length.
     pub(super) fn has_too_many_statements(&self, length: usize) -> bool {
-        let texts = || self.state.statements.values().map(|statement| statement.text.sql.len()).sum::<usize>();
-        self.state.statements.len() >= PER_CLIENT_LIMIT || length > TEXTS_LIMIT / PER_CLIENT_LIMIT && length + texts() > TEXTS_LIMIT
+        let texts = || {
+            self.state
+                .statements
+                .values()
+                .map(|statement| statement.text.sql.len())
+                .sum::<usize>()
+        };
+        self.state.statements.len() >= PER_CLIENT_LIMIT
+            || length > TEXTS_LIMIT / PER_CLIENT_LIMIT && length + texts() > TEXTS_LIMIT
     }
 
     /// Of a Bind only the names at its start are looked at; the rest is passed on as it comes.
-    fn send_bind(&mut self, bind: Bind<'_>, header: Header, input: &[u8]) -> Result<MessageStep, MessageStep> {
+    fn send_bind(
+        &mut self,
+        bind: Bind<'_>,
+        header: Header,
+        input: &[u8],
+    ) -> Result<MessageStep, MessageStep> {
         let (there, text) = self.find_on_server(bind.statement, header)?;
         self.note_portal(text, &bind);
-        self.server.iter_mut().for_each(|server| server.unit.has_bound = true);
+        self.server
+            .iter_mut()
+            .for_each(|server| server.unit.has_bound = true);
         self.expect(PendingResponse::new(Expects::Bind));
-        let Some(there) = there else { return Ok(forward(header)) };
-        let length = u32::try_from(header.body - bind.statement.len() + there.len() + 4).unwrap_or(u32::MAX);
+        let Some(there) = there else {
+            return Ok(forward(header));
+        };
+        let length =
+            u32::try_from(header.body - bind.statement.len() + there.len() + 4).unwrap_or(u32::MAX);
         if let Some(server) = &mut self.server {
-            let output = server.output.get_or_insert_with(|| self.ctx.chunks().take());
-            for part in [b"B", &length.to_be_bytes()[..], bind.portal, b"\0", &there, b"\0"] {
+            let output = server
+                .output
+                .get_or_insert_with(|| self.ctx.chunks().take());
+            for part in [
+                b"B",
+                &length.to_be_bytes()[..],
+                bind.portal,
+                b"\0",
+                &there,
+                b"\0",
+            ] {
                 output.extend_from_slice(part);
             }
         }
         let start = input.len().min(header.size()) - bind.rest.len();
-        Ok(MessageStep::Pass(Passing { dropped: start, forwarded: header.size() - start }))
+        Ok(MessageStep::Pass(Passing {
+            dropped: start,
+            forwarded: header.size() - start,
+        }))
     }
 
     fn note_portal(&mut self, text: Option<Rc<StatementText>>, bind: &Bind<'_>) {
-        self.state.portals.retain(|portal| *portal.name != *bind.portal);
-        let (Some(text), Some(server)) = (text, &mut self.server) else { return };
+        self.state
+            .portals
+            .retain(|portal| *portal.name != *bind.portal);
+        let (Some(text), Some(server)) = (text, &mut self.server) else {
+            return;
+        };
         if self.state.portals.len() >= PORTALS {
             // What it does is not followed.
             return server.pins.add(Pin::Hidden);
         }
-        let is_bound = |change: &SessionChange| matches!(change, SessionChange::Set(_, SettingValue::Bound(_)));
+        let is_bound = |change: &SessionChange| {
+            matches!(change, SessionChange::Set(_, SettingValue::Bound(_)))
+        };
         let changes = text.scanned.changes.iter().any(is_bound).then(|| {
-            let values = bind.arguments().map(|arguments| arguments.values).unwrap_or_default();
-            text.scanned.changes.iter().map(|change| change.bind(&values)).collect()
+            let values = bind
+                .arguments()
+                .map(|arguments| arguments.values)
+                .unwrap_or_default();
+            text.scanned
+                .changes
+                .iter()
+                .map(|change| change.bind(&values))
+                .collect()
         });
-        self.state.portals.push(Portal { name: bind.portal.into(), text, changes, multiplex: server.unit.multiplex });
+        self.state.portals.push(Portal {
+            name: bind.portal.into(),
+            text,
+            changes,
+            multiplex: server.unit.multiplex,
+        });
     }
 
     fn expect_execute(&mut self, portal: &[u8]) {
-        let Some(Portal { text, changes, multiplex, .. }) = self.state.portals.iter().find(|known| *known.name == *portal) else {
+        let Some(Portal {
+            text,
+            changes,
+            multiplex,
+            ..
+        }) = self
+            .state
+            .portals
+            .iter()
+            .find(|known| *known.name == *portal)
+        else {
             return self.expect(PendingResponse::new(Expects::Execute));
         };
-        let (timer, on_success) = (self.timer(&text.scanned), self.text_effects(&text.scanned, changes.clone(), *multiplex));
-        let Some(server) = &mut self.server else { return };
-        server.conn.due.push(PendingResponse { timer, on_success, ..PendingResponse::new(Expects::Execute) });
+        let (timer, on_success) = (
+            self.timer(&text.scanned),
+            self.text_effects(&text.scanned, changes.clone(), *multiplex),
+        );
+        let Some(server) = &mut self.server else {
+            return;
+        };
+        server.conn.due.push(PendingResponse {
+            timer,
+            on_success,
+            ..PendingResponse::new(Expects::Execute)
+        });
         server.conn.begin_write(text.scanned.class);
         // Outside a transaction block CALL and DO may commit or roll back what the batch has set, and nothing tells.
-        let may_end = matches!(text.scanned.class, StatementClass::Call | StatementClass::Other) && !server.unit.begins;
-        let sets = server.unit.effects.intersects(Effects::SESSION_SETTING | Effects::SET_CONFIG);
+        let may_end = matches!(
+            text.scanned.class,
+            StatementClass::Call | StatementClass::Other
+        ) && !server.unit.begins;
+        let sets = server
+            .unit
+            .effects
+            .intersects(Effects::SESSION_SETTING | Effects::SET_CONFIG);
         if may_end && sets && server.conn.status == TransactionStatus::Idle {
             server.pins.add(Pin::Set);
         }
@@ -168,7 +294,11 @@ impl PgsqlSession {
 
     /// What the client means by the name of a statement, and by which name the server knows it; `None` = by the same. `Err` = the message at the front
     /// waits for that, or is refused.
-    fn find_on_server(&mut self, name: &[u8], header: Header) -> Result<(Option<ServerName>, Option<Rc<StatementText>>), MessageStep> {
+    fn find_on_server(
+        &mut self,
+        name: &[u8],
+        header: Header,
+    ) -> Result<(Option<ServerName>, Option<Rc<StatementText>>), MessageStep> {
         let Some(statement) = self.statement(name).cloned() else {
             // PREPARE as text makes statements that only the server knows, and only its client meets them there.
             if !name.is_empty() && !is_ours(name) {
@@ -177,13 +307,19 @@ impl PgsqlSession {
             return Err(self.refuse(&unknown_statement(name), header));
         };
         let text = Rc::clone(&statement.text);
-        self.evaluate_in_batch(&text).map_err(|fields| self.refuse(&fields, header))?;
-        let Some(server) = &self.server else { return Err(MessageStep::Hold) };
+        self.evaluate_in_batch(&text)
+            .map_err(|fields| self.refuse(&fields, header))?;
+        let Some(server) = &self.server else {
+            return Err(MessageStep::Hold);
+        };
         let (due, held) = (&server.conn.due, &server.conn.state.prepared);
         if name.is_empty() && due.unnamed().unwrap_or(held.unnamed) == statement.id() {
             return Ok((None, Some(text)));
         }
-        let there = match due.number_of(statement.key()).or_else(|| held.find(statement.key())) {
+        let there = match due
+            .number_of(statement.key())
+            .or_else(|| held.find(statement.key()))
+        {
             Some(number) => ServerName::of(number),
             None => self.parse_again(&statement, header)?,
         };
@@ -193,25 +329,47 @@ impl PgsqlSession {
     /// Parses a statement that the server does not hold. The message at the front waits until the server has said that its rows are those that
     /// the client knows.
     #[cold]
-    fn parse_again(&mut self, statement: &PreparedStatement, header: Header) -> Result<ServerName, MessageStep> {
-        let Some(server) = &self.server else { return Err(MessageStep::Hold) };
+    fn parse_again(
+        &mut self,
+        statement: &PreparedStatement,
+        header: Header,
+    ) -> Result<ServerName, MessageStep> {
+        let Some(server) = &self.server else {
+            return Err(MessageStep::Hold);
+        };
         // An unnamed one that was executed at once, and nobody has asked what it means.
-        let Some(parsed) = &statement.parsed else { return Err(self.refuse(&unknown_statement(b""), header)) };
+        let Some(parsed) = &statement.parsed else {
+            return Err(self.refuse(&unknown_statement(b""), header));
+        };
         let have = server.conn.state.settings.of_texts();
         let is_plain = statement.text.says_all();
         // What was set out of sight could not be restored.
         let is_unknown = server.pins.has(Pin::Set) || server.pins.has(Pin::Hidden);
-        let want = if is_plain || is_unknown || statement.text.scanned.class == StatementClass::Set { &have } else { &parsed.settings };
+        let want = if is_plain || is_unknown || statement.text.scanned.class == StatementClass::Set
+        {
+            &have
+        } else {
+            &parsed.settings
+        };
         let steps = want.align_literals(&have);
         if !steps.is_empty() && server.conn.due.may_change_session() {
             // What is to be restored is known when that has been answered.
             self.ask(frontend::flush);
             return Err(MessageStep::Hold);
         }
-        if steps.iter().any(|(name, _)| server.transaction.local.iter().any(|local| local == name || local.is_empty())) {
+        if steps.iter().any(|(name, _)| {
+            server
+                .transaction
+                .local
+                .iter()
+                .any(|local| local == name || local.is_empty())
+        }) {
             // To parse it as it was parsed before would end what SET LOCAL has begun.
             let text = "cannot use a statement that was prepared with another value of a parameter which SET LOCAL has set";
-            return Err(self.refuse(&ErrorFields::error(sqlstate::FEATURE_NOT_SUPPORTED, text), header));
+            return Err(self.refuse(
+                &ErrorFields::error(sqlstate::FEATURE_NOT_SUPPORTED, text),
+                header,
+            ));
         }
         self.set_all(steps);
         let there = self.parse(statement.key(), &statement.text.sql, &parsed.types);
@@ -224,7 +382,10 @@ impl PgsqlSession {
             frontend::flush(out);
         });
         let ParsedStatement { id, rows, .. } = **parsed;
-        self.expect(PendingResponse::own(Expects::Describe, OnSuccess::Compare { key: id, rows }));
+        self.expect(PendingResponse::own(
+            Expects::Describe,
+            OnSuccess::Compare { key: id, rows },
+        ));
         Err(MessageStep::Hold)
     }
 
@@ -233,17 +394,24 @@ impl PgsqlSession {
         let number = next_id();
         let name = ServerName::of(number);
         self.ask(|out| frontend::parse(out, &name, sql, types));
-        self.expect(PendingResponse::own(Expects::Parse, OnSuccess::Hold { key, number }));
+        self.expect(PendingResponse::own(
+            Expects::Parse,
+            OnSuccess::Hold { key, number },
+        ));
         name
     }
 
     /// Closes statements that nobody uses, so that their number is bounded.
     pub(super) fn close_old_statements(&mut self) {
-        let Some(server) = &mut self.server else { return };
+        let Some(server) = &mut self.server else {
+            return;
+        };
         let old = server.conn.state.prepared.take_old();
         if !old.is_empty() {
             self.command(OnSuccess::Nothing, |out| {
-                old.iter().for_each(|number| frontend::close(out, Target::Statement, &ServerName::of(*number)));
+                old.iter().for_each(|number| {
+                    frontend::close(out, Target::Statement, &ServerName::of(*number))
+                });
                 frontend::sync(out);
             });
         }
@@ -258,7 +426,12 @@ impl PgsqlSession {
                 encode_step(out, &name, step);
                 frontend::close(out, Target::Statement, &name);
             });
-            for expects in [Expects::Parse, Expects::Bind, Expects::Execute, Expects::Close] {
+            for expects in [
+                Expects::Parse,
+                Expects::Bind,
+                Expects::Execute,
+                Expects::Close,
+            ] {
                 self.expect(PendingResponse::own(expects, OnSuccess::Nothing));
             }
         }
@@ -268,7 +441,9 @@ impl PgsqlSession {
     fn evaluate_in_batch(&mut self, text: &StatementText) -> Result<(), ErrorFields> {
         let facts = &text.scanned;
         reserved_name(facts)?;
-        let Some(server) = &mut self.server else { return Ok(()) };
+        let Some(server) = &mut self.server else {
+            return Ok(());
+        };
         if server.unit.evaluated == text.id {
             return Ok(());
         }
@@ -276,7 +451,8 @@ impl PgsqlSession {
         server.unit.class = server.unit.class.join(facts.class);
         server.unit.effects |= facts.effects;
         server.unit.ends |= facts.ends;
-        let (route, RuleOutcome { multiplex, .. }) = self.route(&text.sql, facts, facts.class, facts.effects);
+        let (route, RuleOutcome { multiplex, .. }) =
+            self.route(&text.sql, facts, facts.class, facts.effects);
         destination(&route, facts)?;
         if let Some(server) = &mut self.server {
             server.unit.multiplex = multiplex;
@@ -291,7 +467,9 @@ fn is_followed_up(name: &[u8], next: &[u8]) -> bool {
     match next.first() {
         Some(b'B') => name.is_empty(),
         Some(b'D') => {
-            let described = next.get(HEADER_LENGTH..).and_then(|body| body.strip_prefix(b"S")?.strip_prefix(name));
+            let described = next
+                .get(HEADER_LENGTH..)
+                .and_then(|body| body.strip_prefix(b"S")?.strip_prefix(name));
             described.is_some_and(|rest| rest.first() == Some(&0))
         }
         _ => false,

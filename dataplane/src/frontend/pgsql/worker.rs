@@ -46,10 +46,19 @@ pub(super) struct PgWorker {
 impl PgWorker {
     /// The secrets of an account. Those of users are kept, so that what is derived from a stored password is derived once.
     pub(super) fn secrets(&self, account: &Account, secret: &Secret) -> Arc<Secrets> {
-        let User { name, password, additional_password, .. } = &*account.user;
+        let User {
+            name,
+            password,
+            additional_password,
+            ..
+        } = &*account.user;
         let make = || {
             let salt = Verifier::salt_for(secret.bytes(), name);
-            Arc::new(Secrets::new(password, additional_password.as_deref(), &salt))
+            Arc::new(Secrets::new(
+                password,
+                additional_password.as_deref(),
+                &salt,
+            ))
         };
         if !account.exists {
             return make();
@@ -58,7 +67,10 @@ impl PgWorker {
         if all.len() >= SECRETS_LIMIT {
             all.clear();
         }
-        Arc::clone(all.entry((name.clone(), password.clone(), additional_password.clone())).or_insert_with(make))
+        Arc::clone(
+            all.entry((name.clone(), password.clone(), additional_password.clone()))
+                .or_insert_with(make),
+        )
     }
 
     /// Keeps a welcome.

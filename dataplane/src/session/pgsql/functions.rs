@@ -64,12 +64,20 @@ pub(crate) type Database<'d> = (HostgroupId, &'d str);
 
 impl KnownFunctions {
     /// What a call of a function leaves in the session; `None` = the server is to be asked. Answers from before functions were `changed` do not hold.
-    pub(crate) fn trace(&self, database: Database<'_>, name: &str, changed: u64, now: u64) -> Option<CallTrace> {
+    pub(crate) fn trace(
+        &self,
+        database: Database<'_>,
+        name: &str,
+        changed: u64,
+        now: u64,
+    ) -> Option<CallTrace> {
         if !is_plain(name) {
             return Some(CallTrace::State);
         }
-        let answer =
-            self.known.get(&self.hasher.hash_one((database, name))).filter(|answer| answer.time > changed && now < answer.time + AGE_US);
+        let answer = self
+            .known
+            .get(&self.hasher.hash_one((database, name)))
+            .filter(|answer| answer.time > changed && now < answer.time + AGE_US);
         answer.map(|answer| answer.trace)
     }
 
@@ -85,13 +93,19 @@ impl KnownFunctions {
         if self.known.len() >= LIMIT {
             self.known.clear();
         }
-        self.known.insert(self.hasher.hash_one((database, name)), FunctionVerdict { trace, time });
+        self.known.insert(
+            self.hasher.hash_one((database, name)),
+            FunctionVerdict { trace, time },
+        );
     }
 }
 
 /// Whether a name can stand in a question as it is.
 fn is_plain(name: &str) -> bool {
-    (1..=63).contains(&name.len()) && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+    (1..=63).contains(&name.len())
+        && name
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
 }
 
 /// A query with as many rows as [`CallTrace`] has steps to what a function of this name leaves in the session. 16384 is the first number that is not the
@@ -121,7 +135,9 @@ FROM called JOIN pg_catalog.pg_proc AS f ON f.oid OPERATOR(pg_catalog.=) id
             '|[[:<:]](temp|temporary|pg_temp|hold|pg_settings)[[:>:]]|[[:<:]]execute[[:>:]](?![[:space:]]+(function|procedure)[[:>:]])')
     ELSE true END) AS judged (leaves_state)"#;
     // The name last: it may have one of the other words in it.
-    TEXT.replace("LIBRARIES", LIBRARIES).replace("WRITING", &writing_functions()).replace("NAME", name)
+    TEXT.replace("LIBRARIES", LIBRARIES)
+        .replace("WRITING", &writing_functions())
+        .replace("NAME", name)
 }
 
 #[cfg(test)]
@@ -136,14 +152,45 @@ mod tests {
         functions.note(here, "f", Sequences, 5);
         functions.note(here, "g", State, 5);
         functions.note(here, "h", Nothing, 5);
-        assert_eq!((functions.trace(here, "f", 0, 6), functions.trace(here, "g", 0, 6)), (Some(Sequences), Some(State)));
-        assert_eq!((functions.trace(there, "f", 0, 6), functions.trace(here, "f", 0, 5 + AGE_US)), (None, None));
         assert_eq!(
-            (functions.was_harmless(here, "h", 0), functions.was_harmless(here, "f", 0), functions.was_harmless(there, "h", 0)),
+            (
+                functions.trace(here, "f", 0, 6),
+                functions.trace(here, "g", 0, 6)
+            ),
+            (Some(Sequences), Some(State))
+        );
+        assert_eq!(
+            (
+                functions.trace(there, "f", 0, 6),
+                functions.trace(here, "f", 0, 5 + AGE_US)
+            ),
+            (None, None)
+        );
+        assert_eq!(
+            (
+                functions.was_harmless(here, "h", 0),
+                functions.was_harmless(here, "f", 0),
+                functions.was_harmless(there, "h", 0)
+            ),
             (true, false, false)
         );
-        assert_eq!((functions.trace(here, "", 0, 6), functions.trace(here, "a'b", 0, 6)), (Some(State), Some(State)));
-        assert_eq!((functions.trace(here, "f", 6, 7), functions.was_harmless(here, "h", 6)), (None, false));
-        assert_eq!((CallTrace::of_rows(0), CallTrace::of_rows(2)), (Nothing, State));
+        assert_eq!(
+            (
+                functions.trace(here, "", 0, 6),
+                functions.trace(here, "a'b", 0, 6)
+            ),
+            (Some(State), Some(State))
+        );
+        assert_eq!(
+            (
+                functions.trace(here, "f", 6, 7),
+                functions.was_harmless(here, "h", 6)
+            ),
+            (None, false)
+        );
+        assert_eq!(
+            (CallTrace::of_rows(0), CallTrace::of_rows(2)),
+            (Nothing, State)
+        );
     }
 }

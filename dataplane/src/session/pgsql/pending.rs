@@ -81,7 +81,11 @@ pub(crate) enum OnSuccess {
     #[default]
     Nothing,
     /// The client has a statement of this name, and the server by the name with this number; 0 = as its unnamed one.
-    Define { name: Box<[u8]>, statement: PreparedStatement, number: u64 },
+    Define {
+        name: Box<[u8]>,
+        statement: PreparedStatement,
+        number: u64,
+    },
     /// The server holds the statement with this key by the name with this number.
     Hold { key: u64, number: u64 },
     /// The server has described the client's statement of this name; `types` are those of its parameters, which come first.
@@ -150,12 +154,21 @@ impl Expects {
 impl PendingResponse {
     /// The client's message, which changes nothing.
     pub(crate) fn new(expects: Expects) -> Self {
-        Self { expects, audience: Audience::Client, on_success: OnSuccess::Nothing, timer: None }
+        Self {
+            expects,
+            audience: Audience::Client,
+            on_success: OnSuccess::Nothing,
+            timer: None,
+        }
     }
 
     /// Of a message of our own.
     pub(crate) fn own(expects: Expects, on_success: OnSuccess) -> Self {
-        Self { audience: Audience::Proxy, on_success, ..Self::new(expects) }
+        Self {
+            audience: Audience::Proxy,
+            on_success,
+            ..Self::new(expects)
+        }
     }
 
     /// Whether it is all that `message` is due for; an error = it is not due.
@@ -167,9 +180,21 @@ impl PendingResponse {
             | (Expects::Bind, tag::BIND_COMPLETE)
             | (Expects::Close, tag::CLOSE_COMPLETE)
             | (Expects::Describe, tag::ROW_DESCRIPTION | tag::NO_DATA)
-            | (Expects::Execute, tag::COMMAND_COMPLETE | tag::EMPTY_QUERY | tag::PORTAL_SUSPENDED) => true,
-            (Expects::Query, tag::ROW_DESCRIPTION | tag::COMMAND_COMPLETE | tag::EMPTY_QUERY | tag::FUNCTION_CALL)
-            | (Expects::Query | Expects::Execute, tag::DATA_ROW | tag::COPY_IN | tag::COPY_OUT | tag::COPY_DATA | tag::COPY_DONE)
+            | (
+                Expects::Execute,
+                tag::COMMAND_COMPLETE | tag::EMPTY_QUERY | tag::PORTAL_SUSPENDED,
+            ) => true,
+            (
+                Expects::Query,
+                tag::ROW_DESCRIPTION
+                | tag::COMMAND_COMPLETE
+                | tag::EMPTY_QUERY
+                | tag::FUNCTION_CALL,
+            )
+            | (
+                Expects::Query | Expects::Execute,
+                tag::DATA_ROW | tag::COPY_IN | tag::COPY_OUT | tag::COPY_DATA | tag::COPY_DONE,
+            )
             | (Expects::Describe, tag::PARAMETER_DESCRIPTION) => false,
             _ => return Err(Unexpected(message)),
         };
@@ -180,7 +205,9 @@ impl PendingResponse {
 impl PendingResponses {
     /// The first statement that is timed and has not ended.
     pub(crate) fn running(&self) -> Option<&Rc<KnownStatement>> {
-        self.due.iter().find_map(|response| Some(&response.timer.as_ref()?.facts))
+        self.due
+            .iter()
+            .find_map(|response| Some(&response.timer.as_ref()?.facts))
     }
 
     /// Gives room back that only a long pipeline needs.
@@ -228,7 +255,12 @@ impl PendingResponses {
 
     /// Rows may come next, and the client reads them.
     pub(crate) fn relays_rows(&self) -> bool {
-        self.head().is_some_and(|head| matches!((head.expects, &head.audience), (Expects::Query | Expects::Execute, Audience::Client)))
+        self.head().is_some_and(|head| {
+            matches!(
+                (head.expects, &head.audience),
+                (Expects::Query | Expects::Execute, Audience::Client)
+            )
+        })
     }
 
     /// The same, to note what it has told so far.
@@ -241,7 +273,11 @@ impl PendingResponses {
     /// # Errors
     /// It was not due.
     pub(crate) fn take(&mut self, message: u8) -> Result<Option<PendingResponse>, Unexpected> {
-        let is_over = self.due.front().ok_or(Unexpected(message))?.is_over(message)?;
+        let is_over = self
+            .due
+            .front()
+            .ok_or(Unexpected(message))?
+            .is_over(message)?;
         Ok(if is_over { self.due.pop_front() } else { None })
     }
 
@@ -250,11 +286,20 @@ impl PendingResponses {
     pub(crate) fn fail(&mut self) -> Option<PendingResponse> {
         let head = self.due.front_mut()?;
         if head.expects.ends_unit() {
-            let (audience, on_success) = (head.audience.clone(), std::mem::take(&mut head.on_success));
-            return Some(PendingResponse { audience, on_success, ..PendingResponse::new(head.expects) });
+            let (audience, on_success) =
+                (head.audience.clone(), std::mem::take(&mut head.on_success));
+            return Some(PendingResponse {
+                audience,
+                on_success,
+                ..PendingResponse::new(head.expects)
+            });
         }
         let mut failed = self.due.pop_front()?;
-        let skipped = self.due.iter().position(|due| due.expects == Expects::Sync).unwrap_or(self.due.len());
+        let skipped = self
+            .due
+            .iter()
+            .position(|due| due.expects == Expects::Sync)
+            .unwrap_or(self.due.len());
         // What fails at its Bind is a statement that has run.
         let timer = self.due.drain(..skipped).find_map(|due| due.timer);
         failed.timer = failed.timer.or(timer);
@@ -265,7 +310,9 @@ impl PendingResponses {
 
     /// Whether the client has ended the batch that has failed.
     pub(crate) fn has_client_sync(&self) -> bool {
-        self.due.front().is_some_and(|next| next.audience == Audience::Client)
+        self.due
+            .front()
+            .is_some_and(|next| next.audience == Audience::Client)
     }
 
     /// What was sent last, the latest first.
@@ -276,9 +323,17 @@ impl PendingResponses {
     /// What the client will mean by the name of a statement when all is answered. Outer `None`: what is due is not about it.
     pub(crate) fn statement(&self, name: &[u8]) -> Option<Option<&PreparedStatement>> {
         self.latest().find_map(|due| match &due.on_success {
-            OnSuccess::Define { name: known, statement, .. } if **known == *name => Some(Some(statement)),
+            OnSuccess::Define {
+                name: known,
+                statement,
+                ..
+            } if **known == *name => Some(Some(statement)),
             OnSuccess::Forget(known) if **known == *name => Some(None),
-            OnSuccess::Run(effects) if effects.changes().iter().any(|change| forgets(change, name)) => Some(None),
+            OnSuccess::Run(effects)
+                if effects.changes().iter().any(|change| forgets(change, name)) =>
+            {
+                Some(None)
+            }
             // A Query ends the unnamed one.
             _ => (name.is_empty() && due.expects == Expects::Query).then_some(None),
         })
@@ -287,7 +342,9 @@ impl PendingResponses {
     /// The number of the name by which the server will hold the statement with this key.
     pub(crate) fn number_of(&self, key: u64) -> Option<u64> {
         self.latest().find_map(|due| match &due.on_success {
-            OnSuccess::Define { statement, number, .. } if statement.key() == key && *number > 0 => Some(*number),
+            OnSuccess::Define {
+                statement, number, ..
+            } if statement.key() == key && *number > 0 => Some(*number),
             OnSuccess::Hold { key: known, number } if *known == key => Some(*number),
             _ => None,
         })
@@ -296,28 +353,50 @@ impl PendingResponses {
     /// The statement that the server will hold as its unnamed one, by its id. `None` = what is due is not about it.
     pub(crate) fn unnamed(&self) -> Option<u64> {
         self.latest().find_map(|due| match &due.on_success {
-            OnSuccess::Define { statement, number: 0, .. } => Some(statement.id()),
+            OnSuccess::Define {
+                statement,
+                number: 0,
+                ..
+            } => Some(statement.id()),
             _ => matches!(due.expects, Expects::Query | Expects::OwnCommands).then_some(0),
         })
     }
 
     /// Whether the message at the front of the client waits for a description of ours.
     pub(crate) fn is_comparing(&self) -> bool {
-        matches!(self.due.back(), Some(PendingResponse { on_success: OnSuccess::Compare { .. }, .. }))
+        matches!(
+            self.due.back(),
+            Some(PendingResponse {
+                on_success: OnSuccess::Compare { .. },
+                ..
+            })
+        )
     }
 
     /// Whether a statement is under way that does more than read and write.
     pub(crate) fn may_change_session(&self) -> bool {
-        self.due.iter().any(|due| matches!(due.on_success, OnSuccess::Run(_)))
+        self.due
+            .iter()
+            .any(|due| matches!(due.on_success, OnSuccess::Run(_)))
     }
 
     /// What the client waits for.
     pub(crate) fn unfinished(&self) -> Option<Unfinished> {
         match self.due.back() {
             _ if self.awaits_sync => Some(Unfinished::OpenBatch),
-            Some(PendingResponse { expects: Expects::Query, .. }) => Some(Unfinished::Query),
-            Some(PendingResponse { expects: Expects::Sync, audience: Audience::Proxy, .. }) => Some(Unfinished::OpenBatch),
-            Some(PendingResponse { expects: Expects::Sync, .. }) => Some(Unfinished::Batch),
+            Some(PendingResponse {
+                expects: Expects::Query,
+                ..
+            }) => Some(Unfinished::Query),
+            Some(PendingResponse {
+                expects: Expects::Sync,
+                audience: Audience::Proxy,
+                ..
+            }) => Some(Unfinished::OpenBatch),
+            Some(PendingResponse {
+                expects: Expects::Sync,
+                ..
+            }) => Some(Unfinished::Batch),
             _ => None,
         }
     }

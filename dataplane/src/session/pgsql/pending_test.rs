@@ -4,7 +4,11 @@ use super::*;
 fn parse(name: &str, number: u64) -> PendingResponse {
     let statement = PreparedStatement::new(Rc::default());
     PendingResponse {
-        on_success: OnSuccess::Define { name: name.as_bytes().into(), statement, number },
+        on_success: OnSuccess::Define {
+            name: name.as_bytes().into(),
+            statement,
+            number,
+        },
         ..PendingResponse::new(Expects::Parse)
     }
 }
@@ -12,11 +16,21 @@ fn parse(name: &str, number: u64) -> PendingResponse {
 /// Feeds tags: `.` = more is due of the same, `+` = it is over, `!` = unexpected; an error ends what it ends. And how many are left.
 fn run(due: &[Expects], tags: &[u8]) -> (String, usize) {
     let mut pending = PendingResponses::default();
-    due.iter().for_each(|expects| pending.push(PendingResponse::new(*expects)));
+    due.iter()
+        .for_each(|expects| pending.push(PendingResponse::new(*expects)));
     let mut seen = String::new();
     for &message in tags {
         if message == tag::ERROR {
-            seen.push(if pending.fail().is_some_and(|failed| !failed.expects.ends_unit()) { '+' } else { '.' });
+            seen.push(
+                if pending
+                    .fail()
+                    .is_some_and(|failed| !failed.expects.ends_unit())
+                {
+                    '+'
+                } else {
+                    '.'
+                },
+            );
             continue;
         }
         seen.push(match pending.take(message) {
@@ -38,10 +52,18 @@ fn each_message_is_for_what_is_due_first() {
         (&[Query], b"HddcCZ", ".....+"),
         (&[OwnCommands, Query], b"12CZTDCZ", "...+...+"),
         (&[Query], b"VZ", ".+"),
-        (&[Parse, Bind, Describe, Execute, Sync], b"12tTDCZ", "++.+.++"),
+        (
+            &[Parse, Bind, Describe, Execute, Sync],
+            b"12tTDCZ",
+            "++.+.++",
+        ),
         (&[Bind, Describe, Execute, Close, Sync], b"2nI3Z", "+++++"),
         (&[OwnCommands, Bind, Execute, Sync], b"EZ2EZ", ".++++"),
-        (&[Bind, Execute, Sync, Bind, Execute, Sync], b"EZ2CZ", "+++++"),
+        (
+            &[Bind, Execute, Sync, Bind, Execute, Sync],
+            b"EZ2CZ",
+            "+++++",
+        ),
         (&[Parse], b"2", "!"),
         (&[Bind], b"1", "!"),
         (&[Sync], b"C", "!"),
@@ -50,7 +72,12 @@ fn each_message_is_for_what_is_due_first() {
     ];
     for (due, tags, seen) in cases {
         let left = usize::from(seen == "!" && !due.is_empty());
-        assert_eq!(run(due, tags), (seen.into(), left), "{due:?} {}", String::from_utf8_lossy(tags));
+        assert_eq!(
+            run(due, tags),
+            (seen.into(), left),
+            "{due:?} {}",
+            String::from_utf8_lossy(tags)
+        );
     }
 }
 
@@ -59,34 +86,91 @@ fn what_fails_has_not_happened() {
     let mut pending = PendingResponses::default();
     pending.push(PendingResponse::new(Expects::Execute));
     pending.push(parse("s", 7));
-    assert_eq!((pending.fail().map(|failed| failed.expects), pending.has_client_sync()), (Some(Expects::Execute), false));
-    assert!(pending.is_empty() && !pending.is_idle(), "the server waits for a Sync");
+    assert_eq!(
+        (
+            pending.fail().map(|failed| failed.expects),
+            pending.has_client_sync()
+        ),
+        (Some(Expects::Execute), false)
+    );
+    assert!(
+        pending.is_empty() && !pending.is_idle(),
+        "the server waits for a Sync"
+    );
     pending.push(PendingResponse::new(Expects::Sync));
     assert!(pending.has_client_sync());
-    assert_eq!(pending.take(tag::READY).unwrap().map(|done| done.expects), Some(Expects::Sync));
+    assert_eq!(
+        pending.take(tag::READY).unwrap().map(|done| done.expects),
+        Some(Expects::Sync)
+    );
     assert!(pending.is_idle());
     // Of a Query, the end is still to come.
-    pending.push(PendingResponse { on_success: OnSuccess::Unpin, ..PendingResponse::new(Expects::Query) });
-    assert!(matches!(pending.fail(), Some(PendingResponse { on_success: OnSuccess::Unpin, .. })));
-    assert!(matches!(pending.take(tag::READY), Ok(Some(PendingResponse { on_success: OnSuccess::Nothing, .. }))));
+    pending.push(PendingResponse {
+        on_success: OnSuccess::Unpin,
+        ..PendingResponse::new(Expects::Query)
+    });
+    assert!(matches!(
+        pending.fail(),
+        Some(PendingResponse {
+            on_success: OnSuccess::Unpin,
+            ..
+        })
+    ));
+    assert!(matches!(
+        pending.take(tag::READY),
+        Ok(Some(PendingResponse {
+            on_success: OnSuccess::Nothing,
+            ..
+        }))
+    ));
 }
 
 #[test]
 fn names_are_what_they_will_be() {
     let mut pending = PendingResponses::default();
-    let known = |pending: &PendingResponses, name: &str| pending.statement(name.as_bytes()).map(|statement| statement.is_some());
+    let known = |pending: &PendingResponses, name: &str| {
+        pending
+            .statement(name.as_bytes())
+            .map(|statement| statement.is_some())
+    };
     pending.push(parse("a", 7));
     pending.push(parse("", 0));
-    assert_eq!((known(&pending, "a"), known(&pending, ""), known(&pending, "b")), (Some(true), Some(true), None));
+    assert_eq!(
+        (
+            known(&pending, "a"),
+            known(&pending, ""),
+            known(&pending, "b")
+        ),
+        (Some(true), Some(true), None)
+    );
     let key = pending.statement(b"a").unwrap().unwrap().key();
     let unnamed = pending.statement(b"").unwrap().unwrap().id();
-    assert_eq!((pending.number_of(key), pending.unnamed()), (Some(7), Some(unnamed)));
-    let facts = quorumsql_wire::sql::StatementFacts { changes: vec![SessionChange::DeallocateAll], ..Default::default() };
-    let effects = TextEffects { text: KnownStatement::new(facts), bound: None, pins: PinSet::default() };
-    pending.push(PendingResponse { on_success: OnSuccess::Run(Box::new(effects)), ..PendingResponse::new(Expects::Execute) });
-    assert_eq!((known(&pending, "a"), known(&pending, "")), (Some(false), Some(true)));
+    assert_eq!(
+        (pending.number_of(key), pending.unnamed()),
+        (Some(7), Some(unnamed))
+    );
+    let facts = quorumsql_wire::sql::StatementFacts {
+        changes: vec![SessionChange::DeallocateAll],
+        ..Default::default()
+    };
+    let effects = TextEffects {
+        text: KnownStatement::new(facts),
+        bound: None,
+        pins: PinSet::default(),
+    };
+    pending.push(PendingResponse {
+        on_success: OnSuccess::Run(Box::new(effects)),
+        ..PendingResponse::new(Expects::Execute)
+    });
+    assert_eq!(
+        (known(&pending, "a"), known(&pending, "")),
+        (Some(false), Some(true))
+    );
     pending.push(PendingResponse::new(Expects::Query));
-    assert_eq!((known(&pending, ""), pending.unnamed()), (Some(false), Some(0)));
+    assert_eq!(
+        (known(&pending, ""), pending.unnamed()),
+        (Some(false), Some(0))
+    );
 }
 
 #[test]
@@ -100,7 +184,8 @@ fn a_unit_that_is_not_finished() {
         (&[Bind], Some(Unfinished::OpenBatch)),
     ] {
         let mut pending = PendingResponses::default();
-        due.iter().for_each(|expects| pending.push(PendingResponse::new(*expects)));
+        due.iter()
+            .for_each(|expects| pending.push(PendingResponse::new(*expects)));
         assert_eq!(pending.unfinished(), unfinished, "{due:?}");
     }
 }
@@ -119,25 +204,31 @@ fn any_order_of_messages_is_survived() {
         Expects::Execute,
         Expects::Close,
     ];
-    bolero::check!().with_type::<Vec<(bool, u8)>>().for_each(|steps| {
-        let mut pending = PendingResponses::default();
-        for (is_push, number) in steps {
-            let number = usize::from(*number);
-            if *is_push {
-                pending.push(PendingResponse::new(KINDS[number % KINDS.len()]));
-            } else if TAGS[number % TAGS.len()] == tag::ERROR {
-                let _failed = pending.fail();
-            } else {
-                let _taken = pending.take(TAGS[number % TAGS.len()]);
+    bolero::check!()
+        .with_type::<Vec<(bool, u8)>>()
+        .for_each(|steps| {
+            let mut pending = PendingResponses::default();
+            for (is_push, number) in steps {
+                let number = usize::from(*number);
+                if *is_push {
+                    pending.push(PendingResponse::new(KINDS[number % KINDS.len()]));
+                } else if TAGS[number % TAGS.len()] == tag::ERROR {
+                    let _failed = pending.fail();
+                } else {
+                    let _taken = pending.take(TAGS[number % TAGS.len()]);
+                }
+                assert_eq!(pending.head().is_none(), pending.is_empty());
             }
-            assert_eq!(pending.head().is_none(), pending.is_empty());
-        }
-    });
+        });
 }
 
 /// The text of a statement costs its clients nothing that do not use it.
 #[test]
 fn entries_are_small() {
-    assert!(size_of::<PendingResponse>() <= 128, "{}", size_of::<PendingResponse>());
+    assert!(
+        size_of::<PendingResponse>() <= 128,
+        "{}",
+        size_of::<PendingResponse>()
+    );
     drop(StatementText::default());
 }

@@ -48,7 +48,12 @@ const BY_EFFECT: [(Effects, Pin); 6] = [
     (Effects::LISTEN, Pin::Listen),
     (Effects::PREPARE_TEXT, Pin::Prepare),
     (Effects::HOLD_CURSOR, Pin::Cursor),
-    (Effects::HIDDEN.with(Effects::SEED).with(Effects::LOAD_LIBRARY), Pin::Hidden),
+    (
+        Effects::HIDDEN
+            .with(Effects::SEED)
+            .with(Effects::LOAD_LIBRARY),
+        Pin::Hidden,
+    ),
 ];
 
 /// What a server can be asked about: rows that there are of it as long as what made the pin lives. Everything that is made in the temporary schema
@@ -58,7 +63,10 @@ const ASKED: [(Pin, &str); 5] = [
         Pin::Temporary,
         "pg_depend WHERE refclassid OPERATOR(pg_catalog.=) 2615 AND refobjid OPERATOR(pg_catalog.=) pg_catalog.pg_my_temp_schema()",
     ),
-    (Pin::Lock, "pg_locks WHERE locktype OPERATOR(pg_catalog.=) 'advisory' AND pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid()"),
+    (
+        Pin::Lock,
+        "pg_locks WHERE locktype OPERATOR(pg_catalog.=) 'advisory' AND pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid()",
+    ),
     (Pin::Listen, "pg_listening_channels()"),
     (Pin::Prepare, "pg_prepared_statements WHERE from_sql"),
     (Pin::Cursor, "pg_cursors WHERE is_holdable"),
@@ -74,7 +82,9 @@ impl PinSet {
     /// The pins that a statement of these effects makes. Where in doubt there is a pin: a needless one costs a connection, a missing one a wrong
     /// answer.
     pub(crate) fn of(effects: Effects) -> Self {
-        let made = BY_EFFECT.iter().filter(|(effect, _)| effects.intersects(*effect));
+        let made = BY_EFFECT
+            .iter()
+            .filter(|(effect, _)| effects.intersects(*effect));
         Self(made.fold(0, |all, (_, pin)| all | pin.bit()))
     }
 
@@ -125,9 +135,15 @@ impl PinSet {
     /// A query without rows if all of them, but for a sequence's, are over; `None` = one is there of which no server knows.
     pub(crate) fn question(self) -> Option<String> {
         let asked: Vec<_> = ASKED.iter().filter(|(pin, _)| self.has(*pin)).collect();
-        let known = asked.iter().fold(Pin::Sequence.bit(), |all, (pin, _)| all | pin.bit());
-        let parts: Vec<_> = asked.iter().map(|(_, rows)| format!("SELECT 1 FROM pg_catalog.{rows}")).collect();
-        (self.0 & !known == 0 && !parts.is_empty()).then(|| format!("{} LIMIT 1", parts.join(" UNION ALL ")))
+        let known = asked
+            .iter()
+            .fold(Pin::Sequence.bit(), |all, (pin, _)| all | pin.bit());
+        let parts: Vec<_> = asked
+            .iter()
+            .map(|(_, rows)| format!("SELECT 1 FROM pg_catalog.{rows}"))
+            .collect();
+        (self.0 & !known == 0 && !parts.is_empty())
+            .then(|| format!("{} LIMIT 1", parts.join(" UNION ALL ")))
     }
 
     /// There were no rows.
@@ -137,7 +153,12 @@ impl PinSet {
 
     /// Their names, for messages.
     pub(crate) fn reasons(self) -> String {
-        NAMES.iter().filter(|(pin, _)| self.has(*pin)).map(|(_, name)| *name).collect::<Vec<_>>().join(", ")
+        NAMES
+            .iter()
+            .filter(|(pin, _)| self.has(*pin))
+            .map(|(_, name)| *name)
+            .collect::<Vec<_>>()
+            .join(", ")
     }
 }
 
@@ -147,11 +168,21 @@ mod tests {
 
     #[test]
     fn pins_are_added_named_and_discarded() {
-        let mut pins = PinSet::of(Effects::TRANSACTION_SETTING | Effects::MULTI | Effects::MAY_UNPIN | Effects::SESSION_SETTING);
+        let mut pins = PinSet::of(
+            Effects::TRANSACTION_SETTING
+                | Effects::MULTI
+                | Effects::MAY_UNPIN
+                | Effects::SESSION_SETTING,
+        );
         assert!(pins.is_empty());
-        pins.join(PinSet::of(Effects::LISTEN | Effects::TEMP_TABLE | Effects::SEED));
+        pins.join(PinSet::of(
+            Effects::LISTEN | Effects::TEMP_TABLE | Effects::SEED,
+        ));
         pins.add(Pin::Rule);
-        assert_eq!(pins.reasons(), "temporary table, LISTEN, function or body that may change the session, rule");
+        assert_eq!(
+            pins.reasons(),
+            "temporary table, LISTEN, function or body that may change the session, rule"
+        );
         pins.discard();
         assert_eq!((pins.hold_state(), pins.reasons().as_str()), (true, "rule"));
         NAMES.iter().for_each(|(pin, _)| pins.add(*pin));

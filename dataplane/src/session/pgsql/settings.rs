@@ -52,7 +52,13 @@ impl Settings {
             match name.as_str() {
                 // As a server cleans it, which has it in no encoding.
                 APPLICATION_NAME => {
-                    let clean = |byte: u8| if (b' '..=b'~').contains(&byte) { char::from(byte) } else { '?' };
+                    let clean = |byte: u8| {
+                        if (b' '..=b'~').contains(&byte) {
+                            char::from(byte)
+                        } else {
+                            '?'
+                        }
+                    };
                     application_name = value.bytes().map(clean).collect::<String>().into();
                 }
                 // Spelled in many ways, of which each would have its own connections.
@@ -61,12 +67,18 @@ impl Settings {
             }
             name != APPLICATION_NAME
         });
-        Self { parameters: Arc::new(Parameters(parameters)), application_name }
+        Self {
+            parameters: Arc::new(Parameters(parameters)),
+            application_name,
+        }
     }
 
     /// Those with which a server connection was opened.
     pub(crate) fn opened_with(parameters: &[(String, String)]) -> Self {
-        Self { parameters: Arc::new(Parameters(parameters.to_vec())), application_name: Arc::default() }
+        Self {
+            parameters: Arc::new(Parameters(parameters.to_vec())),
+            application_name: Arc::default(),
+        }
     }
 
     /// Those with which a server connection is opened.
@@ -76,7 +88,10 @@ impl Settings {
 
     /// The same with the parameters that others have, too.
     pub(crate) fn shared(self, known: &mut Interner<Parameters>) -> Self {
-        Self { parameters: known.intern(Arc::unwrap_or_clone(self.parameters)), ..self }
+        Self {
+            parameters: known.intern(Arc::unwrap_or_clone(self.parameters)),
+            ..self
+        }
     }
 
     /// All that means something to the text of a statement: an application's own, which have a dot in their names, do not.
@@ -85,25 +100,49 @@ impl Settings {
         if !self.parameters.0.iter().any(is_own) {
             return Arc::clone(&self.parameters);
         }
-        Arc::new(Parameters(self.parameters.0.iter().filter(|parameter| !is_own(parameter)).cloned().collect()))
+        Arc::new(Parameters(
+            self.parameters
+                .0
+                .iter()
+                .filter(|parameter| !is_own(parameter))
+                .cloned()
+                .collect(),
+        ))
     }
 
     /// The value of `name`, if it is not the server's own.
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
-        if name == APPLICATION_NAME { Some(&self.application_name) } else { self.parameters.get(name) }
+        if name == APPLICATION_NAME {
+            Some(&self.application_name)
+        } else {
+            self.parameters.get(name)
+        }
     }
 
     /// Why no client can start with these: what they make of the session is not told by its statements.
     pub(crate) fn unsuitable(&self) -> Option<&'static str> {
-        let off = |value: &str| ["off", "false", "no", "0"].iter().any(|off| off.eq_ignore_ascii_case(value.trim()));
-        if self.get("search_path").is_some_and(|path| path.to_ascii_lowercase().contains("pg_temp")) {
-            return Some("a search_path with pg_temp cannot be a start-up parameter: use SET in the session");
+        let off = |value: &str| {
+            ["off", "false", "no", "0"]
+                .iter()
+                .any(|off| off.eq_ignore_ascii_case(value.trim()))
+        };
+        if self
+            .get("search_path")
+            .is_some_and(|path| path.to_ascii_lowercase().contains("pg_temp"))
+        {
+            return Some(
+                "a search_path with pg_temp cannot be a start-up parameter: use SET in the session",
+            );
         }
         if self.get("standard_conforming_strings").is_some_and(off) {
-            return Some("standard_conforming_strings = off cannot be a start-up parameter: use SET in the session");
+            return Some(
+                "standard_conforming_strings = off cannot be a start-up parameter: use SET in the session",
+            );
         }
         if self.get("session_authorization").is_some() {
-            return Some("session_authorization cannot be a start-up parameter: use SET in the session");
+            return Some(
+                "session_authorization cannot be a start-up parameter: use SET in the session",
+            );
         }
         None
     }
@@ -112,42 +151,70 @@ impl Settings {
     ///
     /// # Errors
     /// What it did cannot be followed.
-    pub(crate) fn apply(&mut self, change: &SessionChange, start: &Self) -> Result<(), NotFollowed> {
+    pub(crate) fn apply(
+        &mut self,
+        change: &SessionChange,
+        start: &Self,
+    ) -> Result<(), NotFollowed> {
         match change {
             SessionChange::Set(name, SettingValue::Text(value)) if name == APPLICATION_NAME => {
                 self.application_name = value.as_str().into()
             }
-            SessionChange::Set(name, SettingValue::Text(value)) => Arc::make_mut(&mut self.parameters).set(name, value)?,
-            SessionChange::Reset(name) if name == APPLICATION_NAME => self.application_name = Arc::clone(&start.application_name),
-            SessionChange::Reset(name) => Arc::make_mut(&mut self.parameters).set_as(name, &start.parameters),
+            SessionChange::Set(name, SettingValue::Text(value)) => {
+                Arc::make_mut(&mut self.parameters).set(name, value)?
+            }
+            SessionChange::Reset(name) if name == APPLICATION_NAME => {
+                self.application_name = Arc::clone(&start.application_name)
+            }
+            SessionChange::Reset(name) => {
+                Arc::make_mut(&mut self.parameters).set_as(name, &start.parameters)
+            }
             SessionChange::ResetAll => {
                 let before = std::mem::replace(self, start.clone());
                 if before.get(ROLE) != start.get(ROLE) {
                     Arc::make_mut(&mut self.parameters).set_as(ROLE, &before.parameters);
                 }
             }
-            SessionChange::Local(_) | SessionChange::Deallocate(_) | SessionChange::DeallocateAll => {}
-            SessionChange::Set(_, SettingValue::Bound(_)) | SessionChange::Unfollowed => return Err(NotFollowed),
+            SessionChange::Local(_)
+            | SessionChange::Deallocate(_)
+            | SessionChange::DeallocateAll => {}
+            SessionChange::Set(_, SettingValue::Bound(_)) | SessionChange::Unfollowed => {
+                return Err(NotFollowed);
+            }
         }
-        if self.can_be_said() { Ok(()) } else { Err(NotFollowed) }
+        if self.can_be_said() {
+            Ok(())
+        } else {
+            Err(NotFollowed)
+        }
     }
 
     /// Whether a connection can be told of them: what we say is UTF-8, which is another text in another `client_encoding`.
     fn can_be_said(&self) -> bool {
-        let is_ascii = || self.application_name.is_ascii() && self.parameters.0.iter().all(|(_, value)| value.is_ascii());
+        let is_ascii = || {
+            self.application_name.is_ascii()
+                && self.parameters.0.iter().all(|(_, value)| value.is_ascii())
+        };
         self.get(ENCODING).is_none_or(is_utf8) || is_ascii()
     }
 
     /// What a connection has on which a session that wants these has just made `change`: RESET has led it back to what it was opened with.
     pub(crate) fn behind(&self, change: &SessionChange) -> Self {
-        let resets_name =
-            matches!(change, SessionChange::ResetAll) || matches!(change, SessionChange::Reset(name) if name == APPLICATION_NAME);
-        if resets_name { self.without_name() } else { self.clone() }
+        let resets_name = matches!(change, SessionChange::ResetAll)
+            || matches!(change, SessionChange::Reset(name) if name == APPLICATION_NAME);
+        if resets_name {
+            self.without_name()
+        } else {
+            self.clone()
+        }
     }
 
     /// What a connection has that was opened for a session which began with these.
     pub(crate) fn without_name(&self) -> Self {
-        Self { application_name: Arc::default(), ..self.clone() }
+        Self {
+            application_name: Arc::default(),
+            ..self.clone()
+        }
     }
 
     /// The same behind DISCARD ALL, which ends SESSION AUTHORIZATION. That leaves no role, whatever the session began with, on servers older than the
@@ -160,7 +227,11 @@ impl Settings {
 
     /// What turns a connection that has `have` into one that has `self`, in order; empty = nothing to do.
     pub(crate) fn align<'s>(&'s self, have: &'s Self) -> Vec<ParameterChange<'s>> {
-        let mut steps = if self.parameters == have.parameters { Vec::new() } else { self.parameters.align(&have.parameters) };
+        let mut steps = if self.parameters == have.parameters {
+            Vec::new()
+        } else {
+            self.parameters.align(&have.parameters)
+        };
         if self.application_name != have.application_name {
             steps.push((APPLICATION_NAME, Some(&self.application_name)));
         }
@@ -171,9 +242,18 @@ impl Settings {
 impl Parameters {
     /// What turns a connection that has `have` into one that has `self`, in order. What only `have` has was set since the connection was opened.
     pub(crate) fn align<'s>(&'s self, have: &'s Self) -> Vec<ParameterChange<'s>> {
-        let is_reset = |name: &str, had: &str| self.get(name).is_none_or(|wanted| name == DATE_STYLE && wanted != had);
-        let gone = have.iter().filter(|(name, had)| is_reset(name, had)).map(|(name, _)| (name, None));
-        let new = self.iter().filter(|(name, value)| have.get(name) != Some(value)).map(|(name, value)| (name, Some(value)));
+        let is_reset = |name: &str, had: &str| {
+            self.get(name)
+                .is_none_or(|wanted| name == DATE_STYLE && wanted != had)
+        };
+        let gone = have
+            .iter()
+            .filter(|(name, had)| is_reset(name, had))
+            .map(|(name, _)| (name, None));
+        let new = self
+            .iter()
+            .filter(|(name, value)| have.get(name) != Some(value))
+            .map(|(name, value)| (name, Some(value)));
         let mut steps: Vec<_> = gone.chain(new).filter(|(name, _)| *name != ROLE).collect();
         steps.sort_by_key(|(name, _)| *name != ENCODING);
         let (role, had) = (self.get(ROLE), have.get(ROLE));
@@ -199,11 +279,17 @@ impl Parameters {
             "transform_null_equals",
             "xmloption",
         ];
-        self.align(have).into_iter().filter(|(name, _)| OF_LITERALS.contains(name)).collect()
+        self.align(have)
+            .into_iter()
+            .filter(|(name, _)| OF_LITERALS.contains(name))
+            .collect()
     }
 
     fn set(&mut self, name: &str, value: &str) -> Result<(), NotFollowed> {
-        match self.0.binary_search_by(|(known, _)| known.as_str().cmp(name)) {
+        match self
+            .0
+            .binary_search_by(|(known, _)| known.as_str().cmp(name))
+        {
             Ok(index) => value.clone_into(&mut self.0[index].1),
             Err(_) if self.0.len() >= LIMIT => return Err(NotFollowed),
             Err(index) => self.0.insert(index, (name.to_owned(), value.to_owned())),
@@ -220,16 +306,25 @@ impl Parameters {
     }
 
     fn get(&self, name: &str) -> Option<&str> {
-        self.0.binary_search_by(|(known, _)| known.as_str().cmp(name)).ok().map(|index| self.0[index].1.as_str())
+        self.0
+            .binary_search_by(|(known, _)| known.as_str().cmp(name))
+            .ok()
+            .map(|index| self.0[index].1.as_str())
     }
 
     fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.0.iter().map(|(name, value)| (name.as_str(), value.as_str()))
+        self.0
+            .iter()
+            .map(|(name, value)| (name.as_str(), value.as_str()))
     }
 }
 
 fn is_utf8(encoding: &str) -> bool {
-    let plain: String = encoding.chars().filter(char::is_ascii_alphanumeric).map(|c| c.to_ascii_lowercase()).collect();
+    let plain: String = encoding
+        .chars()
+        .filter(char::is_ascii_alphanumeric)
+        .map(|c| c.to_ascii_lowercase())
+        .collect();
     matches!(plain.as_str(), "utf8" | "unicode")
 }
 
@@ -263,7 +358,12 @@ mod tests {
     use super::*;
 
     fn settings(pairs: &[(&str, &str)]) -> Settings {
-        Settings::from_startup(pairs.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect())
+        Settings::from_startup(
+            pairs
+                .iter()
+                .map(|(name, value)| ((*name).into(), (*value).into()))
+                .collect(),
+        )
     }
 
     fn set(name: &str, value: &str) -> SessionChange {
@@ -272,9 +372,18 @@ mod tests {
 
     #[test]
     fn the_last_of_equal_names_wins_and_one_is_apart() {
-        let start = settings(&[("b", "1"), ("application_name", "ü\n1"), ("b", "3"), ("a", "2"), ("client_encoding", "'utf-8'")]);
+        let start = settings(&[
+            ("b", "1"),
+            ("application_name", "ü\n1"),
+            ("b", "3"),
+            ("a", "2"),
+            ("client_encoding", "'utf-8'"),
+        ]);
         assert_eq!(start.get("application_name"), Some("???1"));
-        assert_eq!(Settings::opened_with(&start.opening()), settings(&[("a", "2"), ("b", "3"), ("client_encoding", "UTF8")]));
+        assert_eq!(
+            Settings::opened_with(&start.opening()),
+            settings(&[("a", "2"), ("b", "3"), ("client_encoding", "UTF8")])
+        );
     }
 
     #[test]
@@ -287,7 +396,11 @@ mod tests {
             ("session_authorization", "x", true),
             ("application_name", "pg_temp", false),
         ] {
-            assert_eq!(settings(&[(name, value)]).unsuitable().is_some(), refused, "{name} {value}");
+            assert_eq!(
+                settings(&[(name, value)]).unsuitable().is_some(),
+                refused,
+                "{name} {value}"
+            );
         }
     }
 
@@ -295,29 +408,55 @@ mod tests {
     fn a_reset_leads_to_what_was_asked_for_at_start_up() {
         let start = settings(&[("a", "0"), ("application_name", "x"), ("role", "r")]);
         for (changes, expected) in [
-            (&[set("a", "1"), SessionChange::Reset("a".into())][..], start.clone()),
+            (
+                &[set("a", "1"), SessionChange::Reset("a".into())][..],
+                start.clone(),
+            ),
             (
                 &[set("b", "1"), set("role", "s"), SessionChange::ResetAll],
                 settings(&[("a", "0"), ("application_name", "x"), ("role", "s")]),
             ),
-            (&[set("role", "s"), SessionChange::Reset("role".into())], start.clone()),
-            (&[set("application_name", "y"), SessionChange::Reset("application_name".into())], start.clone()),
+            (
+                &[set("role", "s"), SessionChange::Reset("role".into())],
+                start.clone(),
+            ),
+            (
+                &[
+                    set("application_name", "y"),
+                    SessionChange::Reset("application_name".into()),
+                ],
+                start.clone(),
+            ),
         ] {
             let mut want = start.clone();
-            changes.iter().for_each(|change| want.apply(change, &start).unwrap());
+            changes
+                .iter()
+                .for_each(|change| want.apply(change, &start).unwrap());
             assert_eq!(want, expected, "{changes:?}");
         }
-        assert_eq!(start.behind(&SessionChange::ResetAll), settings(&[("a", "0"), ("role", "r")]));
+        assert_eq!(
+            start.behind(&SessionChange::ResetAll),
+            settings(&[("a", "0"), ("role", "r")])
+        );
         assert_eq!(start.discarded(), settings(&[("a", "0"), ("role", "none")]));
     }
 
     #[test]
     fn what_no_other_connection_can_be_given() {
         let start = settings(&[("client_encoding", "SJIS")]);
-        assert_eq!(start.clone().apply(&set("search_path", "\u{fc}"), &start), Err(NotFollowed));
-        assert_eq!(start.clone().apply(&SessionChange::Unfollowed, &start), Err(NotFollowed));
+        assert_eq!(
+            start.clone().apply(&set("search_path", "\u{fc}"), &start),
+            Err(NotFollowed)
+        );
+        assert_eq!(
+            start.clone().apply(&SessionChange::Unfollowed, &start),
+            Err(NotFollowed)
+        );
         let mut full = Settings::default();
-        let refused = (0..).find(|number| full.apply(&set(&format!("a.x{number}"), ""), &start).is_err());
+        let refused = (0..).find(|number| {
+            full.apply(&set(&format!("a.x{number}"), ""), &start)
+                .is_err()
+        });
         assert_eq!(refused, Some(LIMIT));
     }
 
@@ -325,17 +464,37 @@ mod tests {
     fn only_the_difference_is_set() {
         let cases: [(&[_], &[_], &[ParameterChange<'_>]); 8] = [
             (&[], &[], &[]),
-            (&[("a", "1"), ("role", "r")], &[("a", "1"), ("role", "r")], &[]),
+            (
+                &[("a", "1"), ("role", "r")],
+                &[("a", "1"), ("role", "r")],
+                &[],
+            ),
             (&[("a", "1")], &[], &[("a", Some("1"))]),
             (&[], &[("a.b", "1")], &[("a.b", None)]),
-            (&[("application_name", "x")], &[("application_name", "y")], &[("application_name", Some("x"))]),
+            (
+                &[("application_name", "x")],
+                &[("application_name", "y")],
+                &[("application_name", Some("x"))],
+            ),
             (
                 &[("a", "1"), ("client_encoding", "LATIN1"), ("d", "4")],
                 &[("b", "2"), ("d", "4")],
-                &[("client_encoding", Some("LATIN1")), ("b", None), ("a", Some("1"))],
+                &[
+                    ("client_encoding", Some("LATIN1")),
+                    ("b", None),
+                    ("a", Some("1")),
+                ],
             ),
-            (&[("a", "1"), ("role", "r")], &[("role", "r")], &[("role", None), ("a", Some("1")), ("role", Some("r"))]),
-            (&[("role", "r")], &[("a", "1")], &[("a", None), ("role", Some("r"))]),
+            (
+                &[("a", "1"), ("role", "r")],
+                &[("role", "r")],
+                &[("role", None), ("a", Some("1")), ("role", Some("r"))],
+            ),
+            (
+                &[("role", "r")],
+                &[("a", "1")],
+                &[("a", None), ("role", Some("r"))],
+            ),
         ];
         for (want, have, expected) in cases {
             assert_eq!(settings(want).align(&settings(have)), expected);
@@ -351,7 +510,14 @@ mod tests {
             frontend::bind(&mut bind, b"", b"", rest);
             bind
         };
-        let rest = [bind(b"\0\0\0\x02\0\0\0\x01a\0\0\0\x03\\';\0\0"), bind(b"\0\0\0\x02\0\0\0\x01b\xff\xff\xff\xff\0\0")];
-        assert!(rest.iter().all(|bind| out.windows(bind.len()).any(|part| part == bind)), "{out:?}");
+        let rest = [
+            bind(b"\0\0\0\x02\0\0\0\x01a\0\0\0\x03\\';\0\0"),
+            bind(b"\0\0\0\x02\0\0\0\x01b\xff\xff\xff\xff\0\0"),
+        ];
+        assert!(
+            rest.iter()
+                .all(|bind| out.windows(bind.len()).any(|part| part == bind)),
+            "{out:?}"
+        );
     }
 }

@@ -52,22 +52,48 @@ enum Phase {
 
 impl Due {
     pub(super) fn new(kind: Kind, message: &str, statements: VecDeque<Said>) -> Self {
-        let phase = if kind == Kind::Fetch { Phase::Rows } else { Phase::Head };
-        Self { kind, message: message.into(), statements, phase, sequence: 1, first_row: None }
+        let phase = if kind == Kind::Fetch {
+            Phase::Rows
+        } else {
+            Phase::Head
+        };
+        Self {
+            kind,
+            message: message.into(),
+            statements,
+            phase,
+            sequence: 1,
+            first_row: None,
+        }
     }
 }
 
 impl MysqlDialogue {
     /// Takes a packet for the oldest command that waits. What it returns is for the script's reader.
-    pub(super) fn on_packet(&mut self, payload: &[u8], sequence: u8, ledger: &mut Ledger) -> Result<Option<String>, String> {
+    pub(super) fn on_packet(
+        &mut self,
+        payload: &[u8],
+        sequence: u8,
+        ledger: &mut Ledger,
+    ) -> Result<Option<String>, String> {
         let is_new = self.capabilities.contains(Capabilities::DEPRECATE_EOF);
-        let Some(due) = self.due.front_mut() else { return Err(format!("an answer to nothing: {}", shown(payload))) };
+        let Some(due) = self.due.front_mut() else {
+            return Err(format!("an answer to nothing: {}", shown(payload)));
+        };
         if sequence != due.sequence {
-            return Err(format!("packet {sequence} comes in place of {} to {}", due.sequence, due.message));
+            return Err(format!(
+                "packet {sequence} comes in place of {} to {}",
+                due.sequence, due.message
+            ));
         }
         due.sequence = due.sequence.wrapping_add(1);
         if payload.first() == Some(&0xff) {
-            return self.on_error(&ErrPacket::decode(payload).map_err(|error| error.to_string())?, ledger).map(Some);
+            return self
+                .on_error(
+                    &ErrPacket::decode(payload).map_err(|error| error.to_string())?,
+                    ledger,
+                )
+                .map(Some);
         }
         match (due.phase, &due.kind) {
             (Phase::Head, Kind::Plain | Kind::Reset) => {
@@ -76,13 +102,21 @@ impl MysqlDialogue {
             }
             (Phase::Head, Kind::Prepare(name)) => {
                 let prepared = PrepareOk::decode(payload).map_err(|error| error.to_string())?;
-                let behind = |count: u16| if count == 0 { 0 } else { usize::from(count) + usize::from(!is_new) };
-                due.phase = Phase::Definitions(behind(prepared.parameters) + behind(prepared.columns));
+                let behind = |count: u16| {
+                    if count == 0 {
+                        0
+                    } else {
+                        usize::from(count) + usize::from(!is_new)
+                    }
+                };
+                due.phase =
+                    Phase::Definitions(behind(prepared.parameters) + behind(prepared.columns));
                 self.prepared.entry(name.clone()).or_default().id = prepared.statement;
                 Ok(self.finish_if_prepared())
             }
             (Phase::Head, _) if payload.first() == Some(&0) => {
-                let ok = OkPacket::decode(payload, self.capabilities).map_err(|error| error.to_string())?;
+                let ok = OkPacket::decode(payload, self.capabilities)
+                    .map_err(|error| error.to_string())?;
                 self.on_done(ok.status, true, ledger).map(Some)
             }
             (Phase::Head, _) if payload.len() > 9 || payload.first() == Some(&0xfb) => {
@@ -97,10 +131,16 @@ impl MysqlDialogue {
                 Ok(self.finish_if_prepared())
             }
             (Phase::Definitions(left), _) => {
-                due.phase = if left == 1 { Phase::Rows } else { Phase::Definitions(left - 1) };
+                due.phase = if left == 1 {
+                    Phase::Rows
+                } else {
+                    Phase::Definitions(left - 1)
+                };
                 // An open cursor: rows come when they are fetched.
                 match status(payload, self.capabilities) {
-                    Some(status) if left == 1 && !is_new && status.contains(Status::CURSOR_EXISTS) => {
+                    Some(status)
+                        if left == 1 && !is_new && status.contains(Status::CURSOR_EXISTS) =>
+                    {
                         self.on_done(status, false, ledger).map(Some)
                     }
                     _ => Ok(None),
@@ -117,7 +157,10 @@ impl MysqlDialogue {
     }
 
     fn finish_if_prepared(&mut self) -> Option<String> {
-        let is_over = self.due.front().is_some_and(|due| due.phase == Phase::Definitions(0));
+        let is_over = self
+            .due
+            .front()
+            .is_some_and(|due| due.phase == Phase::Definitions(0));
         is_over.then(|| {
             self.due.pop_front();
             "prepared".into()
@@ -125,16 +168,32 @@ impl MysqlDialogue {
     }
 
     fn on_plain(&mut self, ledger: &mut Ledger) {
-        if self.due.pop_front().is_some_and(|due| due.kind == Kind::Reset) {
+        if self
+            .due
+            .pop_front()
+            .is_some_and(|due| due.kind == Kind::Reset)
+        {
             ledger.new_session();
             self.prepared.clear();
-            (self.autocommit, self.has_begun, self.has_locked_tables, self.holds_lock) = (true, false, false, false);
+            (
+                self.autocommit,
+                self.has_begun,
+                self.has_locked_tables,
+                self.holds_lock,
+            ) = (true, false, false, false);
         }
     }
 
     /// A result has ended. `is_ok` = by an OK packet, without rows: only that ends a CALL.
-    fn on_done(&mut self, status: Status, is_ok: bool, ledger: &mut Ledger) -> Result<String, String> {
-        let Some(due) = self.due.front_mut() else { return Ok(String::new()) };
+    fn on_done(
+        &mut self,
+        status: Status,
+        is_ok: bool,
+        ledger: &mut Ledger,
+    ) -> Result<String, String> {
+        let Some(due) = self.due.front_mut() else {
+            return Ok(String::new());
+        };
         let row = due.first_row.take();
         let note = row.as_deref().map_or("OK".into(), shown);
         due.phase = Phase::Head;
@@ -143,7 +202,9 @@ impl MysqlDialogue {
             self.due.pop_front();
             return Ok(note);
         }
-        let Some(said) = due.statements.front().cloned() else { return Err(format!("one more result than statements: {note}")) };
+        let Some(said) = due.statements.front().cloned() else {
+            return Err(format!("one more result than statements: {note}"));
+        };
         let is_inside_call = said.text.starts_with("CALL") && !is_ok;
         let has_cursor = status.contains(Status::CURSOR_EXISTS);
         if !is_inside_call {
@@ -153,13 +214,21 @@ impl MysqlDialogue {
             let left = due.statements.len();
             self.due.pop_front();
             if left > 0 {
-                return Err(format!("{left} statements behind {:?} are not answered", said.text));
+                return Err(format!(
+                    "{left} statements behind {:?} are not answered",
+                    said.text
+                ));
             }
         }
         if !is_ok && !has_cursor {
             self.check_answer(&said, row.as_deref().unwrap_or_default(), ledger)?;
         }
-        let sets_it = |statement: &Statement| statement.does.iter().any(|effect| matches!(effect, Effect::Autocommit(_)));
+        let sets_it = |statement: &Statement| {
+            statement
+                .does
+                .iter()
+                .any(|effect| matches!(effect, Effect::Autocommit(_)))
+        };
         if self.is_excused(Trouble::Lost) && !said.statement.is_some_and(sets_it) {
             // What was lost may have set it, or not.
             self.autocommit = status.contains(Status::AUTOCOMMIT);
@@ -167,7 +236,8 @@ impl MysqlDialogue {
         if !is_inside_call {
             for effect in said.statement.map_or(&[][..], |statement| statement.does) {
                 // MariaDB gives them back at COMMIT AND CHAIN already: then this ends no transaction.
-                self.has_locked_tables &= !(*effect == Effect::UnlockTables && status.contains(Status::IN_TRANS));
+                self.has_locked_tables &=
+                    !(*effect == Effect::UnlockTables && status.contains(Status::IN_TRANS));
                 self.apply(&said, *effect, ledger)?;
             }
             self.check_status(&said, status, ledger)?;
@@ -176,7 +246,10 @@ impl MysqlDialogue {
     }
 
     fn check_answer(&mut self, said: &Said, row: &[u8], ledger: &Ledger) -> Result<(), String> {
-        let wanted = match said.statement.map_or(Answer::Any, |statement| statement.answer) {
+        let wanted = match said
+            .statement
+            .map_or(Answer::Any, |statement| statement.answer)
+        {
             Answer::Any => return Ok(()),
             Answer::Mine => self.me.clone(),
             Answer::MyId if ledger.setting("id") != "committed" => return Ok(()),
@@ -204,12 +277,23 @@ impl MysqlDialogue {
                 return Ok(());
             }
         };
-        if holds(row, &wanted) { Ok(()) } else { Err(format!("{:?} brings {} in place of {wanted:?}", said.text, shown(row))) }
+        if holds(row, &wanted) {
+            Ok(())
+        } else {
+            Err(format!(
+                "{:?} brings {} in place of {wanted:?}",
+                said.text,
+                shown(row)
+            ))
+        }
     }
 
     /// The server's word on the transaction is what a direct connection would say.
     fn check_status(&self, said: &Said, status: Status, ledger: &Ledger) -> Result<(), String> {
-        let (is_open, autocommit) = (status.contains(Status::IN_TRANS), status.contains(Status::AUTOCOMMIT));
+        let (is_open, autocommit) = (
+            status.contains(Status::IN_TRANS),
+            status.contains(Status::AUTOCOMMIT),
+        );
         let text = &said.text;
         if self.is_excused(Trouble::Lost) {
             Ok(())
@@ -218,7 +302,9 @@ impl MysqlDialogue {
         } else if self.has_begun && !is_open {
             Err(format!("the transaction is gone behind {text:?}"))
         } else if autocommit && !ledger.is_open() && is_open {
-            Err(format!("{text:?} ran in a transaction that the client has not begun"))
+            Err(format!(
+                "{text:?} ran in a transaction that the client has not begun"
+            ))
         } else {
             Ok(())
         }
@@ -232,7 +318,9 @@ impl MysqlDialogue {
             self.due.append(&mut others);
             return Ok(note);
         }
-        let Some(due) = self.due.pop_front() else { return Err(format!("an error for nothing: {note}")) };
+        let Some(due) = self.due.pop_front() else {
+            return Err(format!("an error for nothing: {note}"));
+        };
         if error.code == ROLLED_BACK && self.is_excused(Trouble::Lost) {
             ledger.rollback();
             self.has_begun = false;
@@ -243,13 +331,25 @@ impl MysqlDialogue {
             self.excuse(Trouble::NotBegun);
         }
         let is_locked = LOCKED.contains(&error.code) && self.has_locked_tables;
-        let Some(said) = due.statements.front().filter(|_| !is_killed && !is_locked) else { return Ok(note) };
-        let Some(statement) = said.statement else { return Ok(note) };
+        let Some(said) = due.statements.front().filter(|_| !is_killed && !is_locked) else {
+            return Ok(note);
+        };
+        let Some(statement) = said.statement else {
+            return Ok(note);
+        };
         let code = error.code.to_string();
-        let is_there = statement.needs.is_some_and(|what| ledger.has_savepoint(what) || ledger.setting(what) == "there");
-        match statement.fails.iter().find(|(own, _)| *own == code && !is_there) {
+        let is_there = statement
+            .needs
+            .is_some_and(|what| ledger.has_savepoint(what) || ledger.setting(what) == "there");
+        match statement
+            .fails
+            .iter()
+            .find(|(own, _)| *own == code && !is_there)
+        {
             Some((_, effects)) => {
-                effects.iter().try_for_each(|effect| self.apply(said, *effect, ledger))?;
+                effects
+                    .iter()
+                    .try_for_each(|effect| self.apply(said, *effect, ledger))?;
                 Ok(note)
             }
             None => Err(format!("{note}, to {:?}", said.text)),
@@ -260,7 +360,8 @@ impl MysqlDialogue {
         if matches!(effect, Effect::Insert | Effect::Update | Effect::Delete) && !self.autocommit {
             ledger.begin();
         }
-        let settings = ["time_zone", "sql_mode"].map(|name| (name, ledger.setting(name).to_owned()));
+        let settings =
+            ["time_zone", "sql_mode"].map(|name| (name, ledger.setting(name).to_owned()));
         if said.change_row(effect, &[Settings::from(settings)], ledger, true) {
             return Ok(());
         }
@@ -268,7 +369,8 @@ impl MysqlDialogue {
             Effect::Begin | Effect::CommitAndBegin => {
                 ledger.commit();
                 ledger.begin();
-                (self.has_begun, self.has_locked_tables) = (true, self.has_locked_tables && effect != Effect::Begin);
+                (self.has_begun, self.has_locked_tables) =
+                    (true, self.has_locked_tables && effect != Effect::Begin);
             }
             Effect::Commit => self.end_transaction(ledger, Ledger::commit),
             Effect::Rollback => self.end_transaction(ledger, Ledger::rollback),
@@ -304,7 +406,14 @@ impl MysqlDialogue {
                     self.end_transaction(ledger, Ledger::commit);
                 }
             }
-            Effect::NewId => ledger.set_for_good("id", if self.autocommit && !ledger.is_open() { "committed" } else { UNKNOWN }),
+            Effect::NewId => ledger.set_for_good(
+                "id",
+                if self.autocommit && !ledger.is_open() {
+                    "committed"
+                } else {
+                    UNKNOWN
+                },
+            ),
             Effect::Unlock => self.holds_lock = false,
             Effect::Insert | Effect::Update | Effect::Delete => {}
         }
@@ -322,8 +431,14 @@ impl MysqlDialogue {
         outcome.rollback();
         for due in std::mem::take(&mut self.due) {
             for said in due.statements {
-                let Some(statement) = said.statement else { continue };
-                for effect in statement.does.iter().chain(statement.fails.iter().flat_map(|(_, effects)| *effects)) {
+                let Some(statement) = said.statement else {
+                    continue;
+                };
+                for effect in statement
+                    .does
+                    .iter()
+                    .chain(statement.fails.iter().flat_map(|(_, effects)| *effects))
+                {
                     let _ = self.apply(&said, *effect, ledger);
                     let mut end = ledger.clone();
                     end.rollback();
@@ -342,7 +457,9 @@ fn status(payload: &[u8], capabilities: Capabilities) -> Option<Status> {
         return None;
     }
     if capabilities.contains(Capabilities::DEPRECATE_EOF) {
-        return OkPacket::decode(payload, capabilities).ok().map(|ok| ok.status);
+        return OkPacket::decode(payload, capabilities)
+            .ok()
+            .map(|ok| ok.status);
     }
     EofPacket::decode(payload).ok().map(|eof| eof.status)
 }

@@ -15,7 +15,13 @@ use crate::run::Database;
 use crate::script::Step;
 
 /// Types of the column `notes.value`, by client.
-const TYPES: &[&str] = &["DATETIME", "TIMESTAMP NULL", "VARCHAR(12)", "DATE", "VARCHAR(40)"];
+const TYPES: &[&str] = &[
+    "DATETIME",
+    "TIMESTAMP NULL",
+    "VARCHAR(12)",
+    "DATE",
+    "VARCHAR(40)",
+];
 const OPERATOR: &str = "CREATE USER operator@'%' IDENTIFIED BY 'operator'; GRANT ALL ON *.* TO operator@'%' WITH GRANT OPTION;
     CREATE TABLE demo.ids (id BIGINT AUTO_INCREMENT PRIMARY KEY, marker VARCHAR(20))";
 /// What each client has in its schema.
@@ -94,13 +100,19 @@ impl<K: Kind> MysqlFamily<K> {
             .user(Some("operator"))
             .pass(Some("operator"))
             .prefer_socket(false);
-        let mut family = Self { _server: server, port, operator: Conn::new(options).await.unwrap() };
+        let mut family = Self {
+            _server: server,
+            port,
+            operator: Conn::new(options).await.unwrap(),
+        };
         for client in 0..CLIENTS {
             let me = marker(client);
             family.run(&format!("CREATE DATABASE `{me}`")).await;
             family.run(&format!("USE `{me}`")).await;
             for sql in SCHEMA {
-                family.run(&sql.replace("TYPE)", &format!("{})", TYPES[client % TYPES.len()]))).await;
+                family
+                    .run(&sql.replace("TYPE)", &format!("{})", TYPES[client % TYPES.len()])))
+                    .await;
             }
             family.run(&format!("CREATE ROLE `{me}`")).await;
             family.run(&format!("GRANT `{me}` TO demo@'%'")).await;
@@ -109,7 +121,10 @@ impl<K: Kind> MysqlFamily<K> {
     }
 
     async fn run(&mut self, sql: &str) {
-        self.operator.query_drop(sql).await.unwrap_or_else(|error| panic!("{sql}: {error}"));
+        self.operator
+            .query_drop(sql)
+            .await
+            .unwrap_or_else(|error| panic!("{sql}: {error}"));
     }
 }
 
@@ -119,7 +134,10 @@ impl<K: Kind> Database for MysqlFamily<K> {
     const NAME: &'static str = K::NAME;
 
     fn plane(&self, connections: u32) -> (Proxy, u16) {
-        let mut setup = Setup { connections, ..Setup::sharing(self.port) };
+        let mut setup = Setup {
+            connections,
+            ..Setup::sharing(self.port)
+        };
         setup.variables.free_connections_pct = 100;
         setup.variables.auto_increment_delay_multiplex = 5;
         setup.variables.connect_timeout_server_max = std::time::Duration::from_secs(15);
@@ -134,12 +152,17 @@ impl<K: Kind> Database for MysqlFamily<K> {
 
     async fn clear(&mut self) {
         for client in 0..CLIENTS {
-            self.run(&format!("DELETE FROM `{}`.notes", marker(client))).await;
+            self.run(&format!("DELETE FROM `{}`.notes", marker(client)))
+                .await;
         }
     }
 
     async fn end_connections(&mut self) {
-        let ids: Vec<u64> = self.operator.query("SELECT id FROM information_schema.processlist WHERE user = 'demo'").await.unwrap();
+        let ids: Vec<u64> = self
+            .operator
+            .query("SELECT id FROM information_schema.processlist WHERE user = 'demo'")
+            .await
+            .unwrap();
         for id in ids {
             // It may have ended by itself.
             let _ = self.operator.query_drop(format!("KILL {id}")).await;
@@ -147,30 +170,62 @@ impl<K: Kind> Database for MysqlFamily<K> {
     }
 
     async fn rows(&mut self, client: usize) -> Vec<Found> {
-        let sql = format!("SELECT id, marker, COALESCE(CAST(value AS CHAR), 'NULL') FROM `{}`.notes", marker(client));
+        let sql = format!(
+            "SELECT id, marker, COALESCE(CAST(value AS CHAR), 'NULL') FROM `{}`.notes",
+            marker(client)
+        );
         self.run("SET time_zone = '+00:00'").await;
         let rows: Vec<Row> = self.operator.query(sql).await.unwrap();
         let found = rows.into_iter().map(mysql_async::from_row);
-        found.map(|(id, marker, value)| Found { id, marker, value }).collect()
+        found
+            .map(|(id, marker, value)| Found { id, marker, value })
+            .collect()
     }
 
     async fn store(&mut self, client: usize, written: &Written) -> Result<String, String> {
-        self.run("SET time_zone = DEFAULT, sql_mode = DEFAULT").await;
-        for (name, value) in written.settings.iter().filter(|(_, value)| !value.is_empty() && *value != UNKNOWN) {
-            self.run(&format!("SET {name} = '{}'", if value == "none" { "" } else { value })).await;
+        self.run("SET time_zone = DEFAULT, sql_mode = DEFAULT")
+            .await;
+        for (name, value) in written
+            .settings
+            .iter()
+            .filter(|(_, value)| !value.is_empty() && *value != UNKNOWN)
+        {
+            self.run(&format!(
+                "SET {name} = '{}'",
+                if value == "none" { "" } else { value }
+            ))
+            .await;
         }
-        let literal = if written.literal.is_empty() { "NULL".into() } else { format!("'{}'", written.literal) };
+        let literal = if written.literal.is_empty() {
+            "NULL".into()
+        } else {
+            format!("'{}'", written.literal)
+        };
         let twin = format!("`{}`.twin", marker(client));
-        let stored = self.operator.query_drop(format!("INSERT INTO {twin} VALUES (1, '', {literal})")).await;
+        let stored = self
+            .operator
+            .query_drop(format!("INSERT INTO {twin} VALUES (1, '', {literal})"))
+            .await;
         self.run("SET time_zone = '+00:00'").await;
-        let value: Option<String> =
-            self.operator.query_first(format!("SELECT COALESCE(CAST(value AS CHAR), 'NULL') FROM {twin}")).await.unwrap();
+        let value: Option<String> = self
+            .operator
+            .query_first(format!(
+                "SELECT COALESCE(CAST(value AS CHAR), 'NULL') FROM {twin}"
+            ))
+            .await
+            .unwrap();
         self.run(&format!("DELETE FROM {twin}")).await;
         stored.map_err(|error| error.to_string())?;
         Ok(value.unwrap())
     }
 
     fn episode(client: usize, dice: &mut SeededRandom, rows: &mut u64) -> Vec<Step> {
-        grammar::episode(Author { client, dice, rows, table: grammar::STATEMENTS, steps: Vec::new() })
+        grammar::episode(Author {
+            client,
+            dice,
+            rows,
+            table: grammar::STATEMENTS,
+            steps: Vec::new(),
+        })
     }
 }

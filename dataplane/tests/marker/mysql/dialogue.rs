@@ -67,7 +67,11 @@ impl Dialogue for MysqlDialogue {
         let newer = Capabilities::DEPRECATE_EOF | Capabilities::SESSION_TRACK;
         Self {
             me: marker(client),
-            capabilities: if words == "new" { CAPABILITIES | newer } else { CAPABILITIES },
+            capabilities: if words == "new" {
+                CAPABILITIES | newer
+            } else {
+                CAPABILITIES
+            },
             login: Login::Greeting,
             id: 0,
             due: VecDeque::new(),
@@ -88,37 +92,83 @@ impl Dialogue for MysqlDialogue {
     fn say(&mut self, message: &str, out: &mut Vec<u8>, _: &mut Ledger) {
         let (verb, rest) = message.split_once(' ').unwrap_or((message, ""));
         let (name, more) = rest.split_once(' ').unwrap_or((rest, ""));
-        let id = self.prepared.get(name).map_or(0, |prepared| prepared.id).to_le_bytes();
+        let id = self
+            .prepared
+            .get(name)
+            .map_or(0, |prepared| prepared.id)
+            .to_le_bytes();
         match verb {
             "query" => {
-                self.due.push_back(Due::new(Kind::Results, message, rest.split("; ").map(|text| Said::find(STATEMENTS, text)).collect()));
+                self.due.push_back(Due::new(
+                    Kind::Results,
+                    message,
+                    rest.split("; ")
+                        .map(|text| Said::find(STATEMENTS, text))
+                        .collect(),
+                ));
                 if rest.contains("RELEASE_LOCK") {
                     self.holds_lock = false;
                 }
                 command(out, byte::QUERY, rest.as_bytes());
             }
             "prepare" => {
-                self.prepared.insert(name.into(), Prepared { sql: more.into(), ..Prepared::default() });
-                self.due.push_back(Due::new(Kind::Prepare(name.into()), message, VecDeque::new()));
+                self.prepared.insert(
+                    name.into(),
+                    Prepared {
+                        sql: more.into(),
+                        ..Prepared::default()
+                    },
+                );
+                self.due.push_back(Due::new(
+                    Kind::Prepare(name.into()),
+                    message,
+                    VecDeque::new(),
+                ));
                 command(out, byte::STMT_PREPARE, more.as_bytes());
             }
             "execute" | "cursor" => {
                 let prepared = self.prepared.entry(name.into()).or_default();
                 let (text, parameters) = prepared.bind(more);
                 let is_known = prepared.id != 0;
-                self.due.push_back(Due::new(Kind::Results, message, is_known.then(|| Said::find(STATEMENTS, &text)).into_iter().collect()));
+                self.due.push_back(Due::new(
+                    Kind::Results,
+                    message,
+                    is_known
+                        .then(|| Said::find(STATEMENTS, &text))
+                        .into_iter()
+                        .collect(),
+                ));
                 let flags = u8::from(verb == "cursor");
-                command(out, byte::STMT_EXECUTE, &[&id[..], &[flags, 1, 0, 0, 0], &parameters].concat());
+                command(
+                    out,
+                    byte::STMT_EXECUTE,
+                    &[&id[..], &[flags, 1, 0, 0, 0], &parameters].concat(),
+                );
             }
             "fetch" => {
-                self.due.push_back(Due::new(Kind::Fetch, message, VecDeque::new()));
-                command(out, byte::STMT_FETCH, &[id, more.parse::<u32>().unwrap().to_le_bytes()].concat());
+                self.due
+                    .push_back(Due::new(Kind::Fetch, message, VecDeque::new()));
+                command(
+                    out,
+                    byte::STMT_FETCH,
+                    &[id, more.parse::<u32>().unwrap().to_le_bytes()].concat(),
+                );
             }
             "long" => {
                 let (parameter, text) = more.split_once(' ').unwrap();
                 let parameter = parameter.parse::<u16>().unwrap();
-                self.prepared.entry(name.into()).or_default().long.entry(parameter.into()).or_default().push_str(text);
-                command(out, byte::STMT_SEND_LONG_DATA, &[&id[..], &parameter.to_le_bytes(), text.as_bytes()].concat());
+                self.prepared
+                    .entry(name.into())
+                    .or_default()
+                    .long
+                    .entry(parameter.into())
+                    .or_default()
+                    .push_str(text);
+                command(
+                    out,
+                    byte::STMT_SEND_LONG_DATA,
+                    &[&id[..], &parameter.to_le_bytes(), text.as_bytes()].concat(),
+                );
             }
             "forget" => {
                 self.prepared.remove(name);
@@ -134,7 +184,8 @@ impl Dialogue for MysqlDialogue {
                 self.plain(message, out, byte::INIT_DB, me.as_bytes());
             }
             "reset" => {
-                self.due.push_back(Due::new(Kind::Reset, message, VecDeque::new()));
+                self.due
+                    .push_back(Due::new(Kind::Reset, message, VecDeque::new()));
                 self.holds_lock = false;
                 command(out, byte::RESET_CONNECTION, b"");
             }
@@ -144,15 +195,24 @@ impl Dialogue for MysqlDialogue {
                 command(out, byte::QUIT, b"");
             }
             "raw" => {
-                let bytes: Vec<u8> = (0..rest.len() / 2).map(|i| u8::from_str_radix(&rest[2 * i..2 * i + 2], 16).unwrap()).collect();
+                let bytes: Vec<u8> = (0..rest.len() / 2)
+                    .map(|i| u8::from_str_radix(&rest[2 * i..2 * i + 2], 16).unwrap())
+                    .collect();
                 self.plain(message, out, bytes[0], &bytes[1..]);
             }
             _ => panic!("no message: {message}"),
         }
     }
 
-    fn hear(&mut self, bytes: &[u8], out: &mut Vec<u8>, ledger: &mut Ledger) -> Result<Option<Heard>, String> {
-        let Some(packet) = decode_packet(bytes, LONGEST).map_err(|error| error.to_string())? else { return Ok(None) };
+    fn hear(
+        &mut self,
+        bytes: &[u8],
+        out: &mut Vec<u8>,
+        ledger: &mut Ledger,
+    ) -> Result<Option<Heard>, String> {
+        let Some(packet) = decode_packet(bytes, LONGEST).map_err(|error| error.to_string())? else {
+            return Ok(None);
+        };
         let (size, next) = (packet.consumed, packet.sequence.wrapping_add(1));
         let note = match &mut self.login {
             Login::Done => self.on_packet(&packet.payload, packet.sequence, ledger)?,
@@ -160,13 +220,18 @@ impl Dialogue for MysqlDialogue {
                 self.greeted(&packet.payload, next, out);
                 None
             }
-            Login::Auth(auth) => match auth.on_packet(&packet.payload).map_err(|error| format!("login: {error}"))? {
+            Login::Auth(auth) => match auth
+                .on_packet(&packet.payload)
+                .map_err(|error| format!("login: {error}"))?
+            {
                 ClientStep::Send(reply) => {
                     PacketWriter::new(out, next).payload(&reply);
                     None
                 }
                 ClientStep::Wait => None,
-                ClientStep::Reveal { .. } => return Err("login: it asks for the password in clear".into()),
+                ClientStep::Reveal { .. } => {
+                    return Err("login: it asks for the password in clear".into());
+                }
                 ClientStep::Done => {
                     self.login = Login::Done;
                     Some("logged in".into())
@@ -217,7 +282,8 @@ impl MysqlDialogue {
         let greeting = Greeting::decode(payload).unwrap();
         self.id = greeting.connection_id;
         let proof = Proof::Clear(Zeroizing::new(b"demo".to_vec()));
-        let (auth, plugin, reply) = ClientAuth::begin(proof, &greeting.plugin, greeting.scramble, false).unwrap();
+        let (auth, plugin, reply) =
+            ClientAuth::begin(proof, &greeting.plugin, greeting.scramble, false).unwrap();
         let response = HandshakeResponse {
             capabilities: self.capabilities,
             max_packet: 1 << 24,
@@ -236,7 +302,8 @@ impl MysqlDialogue {
 
     /// A command that is answered by OK, EOF or an error.
     fn plain(&mut self, message: &str, out: &mut Vec<u8>, command_byte: u8, body: &[u8]) {
-        self.due.push_back(Due::new(Kind::Plain, message, VecDeque::new()));
+        self.due
+            .push_back(Due::new(Kind::Plain, message, VecDeque::new()));
         command(out, command_byte, body);
     }
 }
@@ -251,12 +318,28 @@ impl Prepared {
         const LONGLONG: u8 = 8;
         const VAR_STRING: u8 = 253;
         let (mut text, mut types, mut data) = (self.sql.clone(), Vec::new(), Vec::new());
-        let values: Vec<_> = values.split('|').filter(|value| !value.is_empty()).collect();
+        let values: Vec<_> = values
+            .split('|')
+            .filter(|value| !value.is_empty())
+            .collect();
         for (index, value) in values.iter().enumerate() {
-            let quoted = value.strip_prefix('\'').and_then(|value| value.strip_suffix('\''));
-            let shown = if *value == "@" { format!("'{}'", self.long.remove(&index).unwrap_or_default()) } else { (*value).to_owned() };
+            let quoted = value
+                .strip_prefix('\'')
+                .and_then(|value| value.strip_suffix('\''));
+            let shown = if *value == "@" {
+                format!("'{}'", self.long.remove(&index).unwrap_or_default())
+            } else {
+                (*value).to_owned()
+            };
             text = text.replacen('?', &shown, 1);
-            types.extend([if quoted.is_none() && *value != "@" { LONGLONG } else { VAR_STRING }, 0]);
+            types.extend([
+                if quoted.is_none() && *value != "@" {
+                    LONGLONG
+                } else {
+                    VAR_STRING
+                },
+                0,
+            ]);
             match quoted {
                 Some(quoted) => data.lenenc_bytes(quoted.as_bytes()),
                 None if *value == "@" => {}

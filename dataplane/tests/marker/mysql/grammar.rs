@@ -5,13 +5,17 @@ use crate::checks::CLIENTS;
 use crate::script::Step;
 use crate::statements::Answer::{BriefLock, Count, Lock, Mine, MyId, Setting};
 use crate::statements::Effect::{
-    Autocommit, Begin, Commit, CommitAndBegin, Delete, Drop, Forget, Insert, LockTables, Make, Mark, NewId, Release, Rollback, RollbackTo,
-    Savepoint, Set, Unlock, UnlockTables, Update,
+    Autocommit, Begin, Commit, CommitAndBegin, Delete, Drop, Forget, Insert, LockTables, Make,
+    Mark, NewId, Release, Rollback, RollbackTo, Savepoint, Set, Unlock, UnlockTables, Update,
 };
 use crate::statements::{Effect, Statement, is_left_out, parametrised, say};
 
 const ZONES: &[&str] = &["+00:00", "+03:00", "-05:00", "+09:30"];
-const MODES: &[&str] = &["STRICT_ALL_TABLES", "STRICT_TRANS_TABLES", "NO_ENGINE_SUBSTITUTION"];
+const MODES: &[&str] = &[
+    "STRICT_ALL_TABLES",
+    "STRICT_TRANS_TABLES",
+    "NO_ENGINE_SUBSTITUTION",
+];
 /// A value that does not fit.
 const TOO_LONG: (&str, &[Effect]) = ("1406", &[]);
 
@@ -111,11 +115,23 @@ fn act(author: &mut Author<'_>) {
         36 => {
             let whom = author.dice.below(CLIENTS);
             let kill = format!("query KILL QUERY {{{whom}}}");
-            author.step(if is_left_out(&kill) { "ping".into() } else { kill });
+            author.step(if is_left_out(&kill) {
+                "ping".into()
+            } else {
+                kill
+            });
         }
         37 if author.dice.once_in(4) => author.step("lose"),
         _ => {
-            let message = author.dice.of(&["ping", "reset", "use", "raw 77", "raw 17010000", "execute nothing ", "fetch nothing 1"]);
+            let message = author.dice.of(&[
+                "ping",
+                "reset",
+                "use",
+                "raw 77",
+                "raw 17010000",
+                "execute nothing ",
+                "fetch nothing 1",
+            ]);
             author.step(message);
         }
     }
@@ -129,15 +145,38 @@ fn half(author: &mut Author<'_>) {
 
 /// A statement by COM_STMT_PREPARE, executed a few times.
 fn prepared(author: &mut Author<'_>) {
-    let statement =
-        author.choose(|statement| ["SELECT", "INSERT", "UPDATE", "DELETE", "CALL"].iter().any(|verb| statement.text.starts_with(verb)));
+    let statement = author.choose(|statement| {
+        ["SELECT", "INSERT", "UPDATE", "DELETE", "CALL"]
+            .iter()
+            .any(|verb| statement.text.starts_with(verb))
+    });
     let name = author.dice.of(&["w", "x"]);
-    author.step(format!("prepare {name} {}", parametrised(statement.text, |_| "?".into())));
+    author.step(format!(
+        "prepare {name} {}",
+        parametrised(statement.text, |_| "?".into())
+    ));
     for _ in 0..=author.dice.below(2) {
         let (row, value) = (author.row(statement), author.value(statement));
-        let places: Vec<_> = statement.text.chars().filter(|place| matches!(place, '#' | '~')).collect();
-        let mut values: Vec<_> = places.iter().map(|place| if *place == '#' { row.to_string() } else { format!("'{value}'") }).collect();
-        if let Some(long) = places.iter().position(|place| *place == '~').filter(|_| author.dice.once_in(4)) {
+        let places: Vec<_> = statement
+            .text
+            .chars()
+            .filter(|place| matches!(place, '#' | '~'))
+            .collect();
+        let mut values: Vec<_> = places
+            .iter()
+            .map(|place| {
+                if *place == '#' {
+                    row.to_string()
+                } else {
+                    format!("'{value}'")
+                }
+            })
+            .collect();
+        if let Some(long) = places
+            .iter()
+            .position(|place| *place == '~')
+            .filter(|_| author.dice.once_in(4))
+        {
             values[long] = "@".into();
             author.step(format!("long {name} {long} {value}"));
         }

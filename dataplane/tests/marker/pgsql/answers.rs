@@ -13,7 +13,9 @@ use crate::ledger::{Ledger, UNKNOWN};
 use crate::statements::{Answer, Effect, Said};
 
 /// Errors that tell of a server connection that has ended.
-const LOST: &[&str] = &["08006", "08007", "08003", "57P01", "57P02", "40001", "08001"];
+const LOST: &[&str] = &[
+    "08006", "08007", "08003", "57P01", "57P02", "40001", "08001",
+];
 const CANCELLED: &str = "57014";
 const IN_FAILED_TRANSACTION: &str = "25P02";
 
@@ -41,18 +43,35 @@ pub(super) enum Kind {
 
 impl Due {
     pub(super) fn new(kind: Kind, said: Option<Said>) -> Self {
-        Self { kind, said, copied: Vec::new(), first_row: None }
+        Self {
+            kind,
+            said,
+            copied: Vec::new(),
+            first_row: None,
+        }
     }
 }
 
 impl PgsqlDialogue {
     /// Takes a message for what is due first. What it returns is for the script's reader.
-    pub(super) fn on_message(&mut self, tag: u8, body: &[u8], ledger: &mut Ledger) -> Result<Option<String>, String> {
+    pub(super) fn on_message(
+        &mut self,
+        tag: u8,
+        body: &[u8],
+        ledger: &mut Ledger,
+    ) -> Result<Option<String>, String> {
         let kind = self.due.front().map(|due| due.kind.clone());
         match (tag, kind) {
             // Parameters, notices and notifications come when they like; COPY's data and descriptions of rows end nothing.
             (b'S' | b'N' | b'A' | b'G' | b'H' | b'd' | b'c' | b't', _) => return Ok(None),
-            (b'E', _) => return self.on_error(&ErrorFields::decode(body).map_err(|error| error.to_string())?, ledger).map(Some),
+            (b'E', _) => {
+                return self
+                    .on_error(
+                        &ErrorFields::decode(body).map_err(|error| error.to_string())?,
+                        ledger,
+                    )
+                    .map(Some);
+            }
             (b'T', Some(Kind::Statement(None))) => return Ok(None),
             (b'D', Some(Kind::Statement(_))) => {
                 if let Some(due) = self.due.front_mut() {
@@ -60,18 +79,33 @@ impl PgsqlDialogue {
                 }
                 return Ok(None);
             }
-            (b'1', Some(Kind::Parse(name))) => drop(self.settings_of.insert(name, self.settings(ledger))),
-            (b'2', Some(Kind::Bind(portal, _))) => drop(self.settings_of.insert(format!("portal {portal}"), self.settings(ledger))),
-            (b'3', Some(Kind::Close)) | (b'T' | b'n', Some(Kind::Describe)) | (b'V', Some(Kind::Call)) => {}
+            (b'1', Some(Kind::Parse(name))) => {
+                drop(self.settings_of.insert(name, self.settings(ledger)))
+            }
+            (b'2', Some(Kind::Bind(portal, _))) => drop(
+                self.settings_of
+                    .insert(format!("portal {portal}"), self.settings(ledger)),
+            ),
+            (b'3', Some(Kind::Close))
+            | (b'T' | b'n', Some(Kind::Describe))
+            | (b'V', Some(Kind::Call)) => {}
             (b'C' | b'I' | b's', Some(Kind::Statement(portal))) => {
                 let due = self.pop();
-                return self.on_complete(&due, portal.as_deref(), body, ledger).map(Some);
+                return self
+                    .on_complete(&due, portal.as_deref(), body, ledger)
+                    .map(Some);
             }
             (b'Z', Some(Kind::Ready)) => {
                 self.pop();
                 return self.on_ready(body[0], ledger).map(|()| None);
             }
-            (_, due) => return Err(format!("{} {} comes in place of {due:?}", char::from(tag), shown(body))),
+            (_, due) => {
+                return Err(format!(
+                    "{} {} comes in place of {due:?}",
+                    char::from(tag),
+                    shown(body)
+                ));
+            }
         }
         self.pop();
         Ok(None)
@@ -87,7 +121,8 @@ impl PgsqlDialogue {
         if tag == b'E' && holds(body, CANCELLED) && holds(body, "SFATAL") {
             self.excuse(Trouble::NotBegun);
         }
-        let may_be_hit = tag == b'E' && (holds(body, CANCELLED) || holds(body, "C08006")) && !self.sees_end;
+        let may_be_hit =
+            tag == b'E' && (holds(body, CANCELLED) || holds(body, "C08006")) && !self.sees_end;
         if may_be_hit {
             self.end.push('!');
             frontend::query(out, format!("SELECT '{}'", self.end).as_bytes());
@@ -100,20 +135,39 @@ impl PgsqlDialogue {
         (tag != b'S').then(|| format!("{} {}", char::from(tag), shown(body)))
     }
 
-    fn on_complete(&mut self, due: &Due, portal: Option<&str>, tag: &[u8], ledger: &mut Ledger) -> Result<String, String> {
-        let Some(said) = &due.said else { return Ok(String::new()) };
+    fn on_complete(
+        &mut self,
+        due: &Due,
+        portal: Option<&str>,
+        tag: &[u8],
+        ledger: &mut Ledger,
+    ) -> Result<String, String> {
+        let Some(said) = &due.said else {
+            return Ok(String::new());
+        };
         let statement = said.statement;
         self.check_answer(said, due.first_row.as_deref(), ledger)?;
-        let settings = portal.map_or_else(|| vec![self.settings(ledger)], |portal| self.settings_of_portal(portal, ledger));
-        let tag = String::from_utf8_lossy(tag).trim_end_matches('\0').to_owned();
+        let settings = portal.map_or_else(
+            || vec![self.settings(ledger)],
+            |portal| self.settings_of_portal(portal, ledger),
+        );
+        let tag = String::from_utf8_lossy(tag)
+            .trim_end_matches('\0')
+            .to_owned();
         let note = due.first_row.as_deref().map_or_else(|| tag.clone(), shown);
         for copied in &due.copied {
             self.begin_implicitly(ledger);
             copied.change_row(Effect::Insert, &settings, ledger, true);
         }
         for effect in statement.map_or(&[][..], |statement| statement.does) {
-            if matches!(effect, Effect::Commit | Effect::CommitAndBegin) && tag == "ROLLBACK" && !self.has_failed {
-                return Err(format!("{:?} is answered by ROLLBACK, though the client has heard of no error", said.text));
+            if matches!(effect, Effect::Commit | Effect::CommitAndBegin)
+                && tag == "ROLLBACK"
+                && !self.has_failed
+            {
+                return Err(format!(
+                    "{:?} is answered by ROLLBACK, though the client has heard of no error",
+                    said.text
+                ));
             }
             self.apply(said, *effect, ledger);
             if matches!(effect, Effect::Insert | Effect::Update | Effect::Delete) {
@@ -124,8 +178,16 @@ impl PgsqlDialogue {
         Ok(note)
     }
 
-    fn check_answer(&mut self, said: &Said, row: Option<&[u8]>, ledger: &Ledger) -> Result<(), String> {
-        let wanted = match said.statement.map_or(Answer::Any, |statement| statement.answer) {
+    fn check_answer(
+        &mut self,
+        said: &Said,
+        row: Option<&[u8]>,
+        ledger: &Ledger,
+    ) -> Result<(), String> {
+        let wanted = match said
+            .statement
+            .map_or(Answer::Any, |statement| statement.answer)
+        {
             Answer::Any => return Ok(()),
             Answer::MyId if ledger.setting("id") != "there" => return Ok(()),
             Answer::Mine | Answer::MyId => self.me.clone(),
@@ -148,7 +210,15 @@ impl PgsqlDialogue {
             }
         };
         let row = row.unwrap_or_default();
-        if holds(row, &wanted) { Ok(()) } else { Err(format!("{:?} brings {} in place of {wanted:?}", said.text, shown(row))) }
+        if holds(row, &wanted) {
+            Ok(())
+        } else {
+            Err(format!(
+                "{:?} brings {} in place of {wanted:?}",
+                said.text,
+                shown(row)
+            ))
+        }
     }
 
     fn begin_implicitly(&mut self, ledger: &mut Ledger) {
@@ -191,13 +261,20 @@ impl PgsqlDialogue {
             }
             Effect::Unlock => self.holds_lock = false,
             Effect::Forget(name) => ledger.set_for_good(name, UNKNOWN),
-            Effect::Set(_) | Effect::SetLocal(_) | Effect::Mark(_) | Effect::Reset(_) | Effect::Make(_) | Effect::Drop(_) => {
+            Effect::Set(_)
+            | Effect::SetLocal(_)
+            | Effect::Mark(_)
+            | Effect::Reset(_)
+            | Effect::Make(_)
+            | Effect::Drop(_) => {
                 self.begin_implicitly(ledger);
                 match effect {
                     Effect::Set(name) => ledger.set(name, &said.value),
                     Effect::SetLocal(name) => ledger.set_local(name, &said.value),
                     Effect::Mark(name) => ledger.set(name, &self.me.clone()),
-                    Effect::Reset(name) => ledger.set(name, self.start.get(name).map_or("", String::as_str)),
+                    Effect::Reset(name) => {
+                        ledger.set(name, self.start.get(name).map_or("", String::as_str))
+                    }
                     Effect::Make(name) => ledger.set(name, "there"),
                     Effect::Drop(name) => ledger.set(name, ""),
                     _ => {}
@@ -229,7 +306,11 @@ impl PgsqlDialogue {
             (self.in_block, self.has_failed) = (status != b'I', status == b'E');
             return Ok(());
         }
-        Err(format!("the transaction's status is {} in place of {}", char::from(status), char::from(expected)))
+        Err(format!(
+            "the transaction's status is {} in place of {}",
+            char::from(status),
+            char::from(expected)
+        ))
     }
 
     fn on_error(&mut self, error: &ErrorFields, ledger: &mut Ledger) -> Result<String, String> {
@@ -244,17 +325,27 @@ impl PgsqlDialogue {
             self.lose(failed, ledger);
             return Ok(note);
         }
-        if error.code == CANCELLED && failed.iter().filter_map(|due| due.said.as_ref()).any(Said::must_succeed) {
+        if error.code == CANCELLED
+            && failed
+                .iter()
+                .filter_map(|due| due.said.as_ref())
+                .any(Said::must_succeed)
+        {
             self.excuse(Trouble::NotBegun);
         }
         // The whole text is parsed before the first statement of it runs.
-        let breaks_text = |due: &Due| due.said.as_ref().and_then(|said| said.statement).is_some_and(|statement| statement.fails == SYNTAX);
+        let breaks_text = |due: &Due| {
+            due.said
+                .as_ref()
+                .and_then(|said| said.statement)
+                .is_some_and(|statement| statement.fails == SYNTAX)
+        };
         if error.code == IN_FAILED_TRANSACTION && self.in_block && self.is_excused(Trouble::Lost) {
             // It was lost with its server, and reads as failed until the client ends it.
             (self.has_failed, self.is_implicit) = (true, false);
         }
-        let is_expected =
-            self.is_expected(&error.code, failed.front(), ledger) || error.code == SYNTAX[0].0 && failed.iter().any(breaks_text);
+        let is_expected = self.is_expected(&error.code, failed.front(), ledger)
+            || error.code == SYNTAX[0].0 && failed.iter().any(breaks_text);
         if self.in_block {
             self.has_failed = true;
         } else {
@@ -266,19 +357,31 @@ impl PgsqlDialogue {
                 && said.text.starts_with("CALL commits(")
             {
                 let settings = self.settings(ledger);
-                said.change_row(Effect::Insert, std::slice::from_ref(&settings), ledger, false);
+                said.change_row(
+                    Effect::Insert,
+                    std::slice::from_ref(&settings),
+                    ledger,
+                    false,
+                );
             }
         }
         if is_expected {
             Ok(note)
         } else {
-            Err(format!("{note}, to {:?}", failed.front().map(|due| (&due.kind, due.said.as_ref().map(|said| &said.text)))))
+            Err(format!(
+                "{note}, to {:?}",
+                failed
+                    .front()
+                    .map(|due| (&due.kind, due.said.as_ref().map(|said| &said.text)))
+            ))
         }
     }
 
     fn is_expected(&self, code: &str, due: Option<&Due>, ledger: &Ledger) -> bool {
         let Some(due) = due else { return false };
-        if code == IN_FAILED_TRANSACTION && self.has_failed || code == CANCELLED && self.is_excused(Trouble::Killed) {
+        if code == IN_FAILED_TRANSACTION && self.has_failed
+            || code == CANCELLED && self.is_excused(Trouble::Killed)
+        {
             return true;
         }
         // A statement of which the parsing failed.
@@ -292,8 +395,12 @@ impl PgsqlDialogue {
             return true;
         }
         let Some(said) = &due.said else { return false };
-        let Some(statement) = said.statement else { return true };
-        let is_there = statement.needs.is_some_and(|what| ledger.has_savepoint(what) || ledger.setting(what) == "there");
+        let Some(statement) = said.statement else {
+            return true;
+        };
+        let is_there = statement
+            .needs
+            .is_some_and(|what| ledger.has_savepoint(what) || ledger.setting(what) == "there");
         statement.fails.iter().any(|(own, _)| *own == code) && !is_there
     }
 
@@ -310,10 +417,17 @@ impl PgsqlDialogue {
             if due.kind == Kind::Ready && self.is_implicit {
                 ledger.commit();
             }
-            let Some(said) = due.said.filter(|_| matches!(due.kind, Kind::Statement(_))) else { continue };
+            let Some(said) = due.said.filter(|_| matches!(due.kind, Kind::Statement(_))) else {
+                continue;
+            };
             for copied in &due.copied {
                 self.begin_implicitly(ledger);
-                copied.change_row(Effect::Insert, std::slice::from_ref(&settings), ledger, true);
+                copied.change_row(
+                    Effect::Insert,
+                    std::slice::from_ref(&settings),
+                    ledger,
+                    true,
+                );
             }
             for effect in said.statement.map_or(&[][..], |statement| statement.does) {
                 self.apply(&said, *effect, ledger);

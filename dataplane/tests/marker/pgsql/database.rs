@@ -43,18 +43,38 @@ impl InPostgres {
             "demo",
             "CREATE ROLE operator LOGIN SUPERUSER PASSWORD 'operator'; CREATE TABLE ids (id serial PRIMARY KEY, marker text)",
         );
-        let operator = connect(config_at(server.port).user("operator").password("operator")).await.unwrap();
+        let operator = connect(config_at(server.port).user("operator").password("operator"))
+            .await
+            .unwrap();
         for client in 0..CLIENTS {
-            let sql = SCHEMA.replace("ME", &marker(client)).replace("TYPE)", &format!("{})", TYPES[client % TYPES.len()]));
+            let sql = SCHEMA
+                .replace("ME", &marker(client))
+                .replace("TYPE)", &format!("{})", TYPES[client % TYPES.len()]));
             operator.batch_execute(&sql).await.unwrap();
         }
         Self { server, operator }
     }
 
     async fn rows_of(&self, sql: &str) -> Result<Vec<Vec<String>>, String> {
-        let messages = self.operator.simple_query(sql).await.map_err(|error| format!("{error:?}"))?;
-        let rows = messages.iter().filter_map(|message| if let SimpleQueryMessage::Row(row) = message { Some(row) } else { None });
-        Ok(rows.map(|row| (0..row.len()).map(|column| row.get(column).unwrap_or("NULL").to_owned()).collect()).collect())
+        let messages = self
+            .operator
+            .simple_query(sql)
+            .await
+            .map_err(|error| format!("{error:?}"))?;
+        let rows = messages.iter().filter_map(|message| {
+            if let SimpleQueryMessage::Row(row) = message {
+                Some(row)
+            } else {
+                None
+            }
+        });
+        Ok(rows
+            .map(|row| {
+                (0..row.len())
+                    .map(|column| row.get(column).unwrap_or("NULL").to_owned())
+                    .collect()
+            })
+            .collect())
     }
 }
 
@@ -64,9 +84,15 @@ impl Database for InPostgres {
     const NAME: &'static str = "postgres";
 
     fn plane(&self, connections: u32) -> (Plane, u16) {
-        let variables =
-            quorumsql_dataplane::config::Variables { connect_timeout_server_max: std::time::Duration::from_secs(15), ..quick() };
-        let plane = Setup { variables: Some(variables), ..Setup::writer(&self.server, connections) }.start();
+        let variables = quorumsql_dataplane::config::Variables {
+            connect_timeout_server_max: std::time::Duration::from_secs(15),
+            ..quick()
+        };
+        let plane = Setup {
+            variables: Some(variables),
+            ..Setup::writer(&self.server, connections)
+        }
+        .start();
         let port = plane.port;
         (plane, port)
     }
@@ -76,37 +102,73 @@ impl Database for InPostgres {
     }
 
     async fn clear(&mut self) {
-        let sql: Vec<_> = (0..CLIENTS).map(|client| format!("DELETE FROM \"{}\".notes", marker(client))).collect();
+        let sql: Vec<_> = (0..CLIENTS)
+            .map(|client| format!("DELETE FROM \"{}\".notes", marker(client)))
+            .collect();
         self.operator.batch_execute(&sql.join("; ")).await.unwrap();
     }
 
     async fn end_connections(&mut self) {
-        self.operator.batch_execute("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'demo'").await.unwrap();
+        self.operator
+            .batch_execute(
+                "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'demo'",
+            )
+            .await
+            .unwrap();
     }
 
     async fn rows(&mut self, client: usize) -> Vec<Found> {
-        let sql = format!("SET timezone = 'UTC'; SET datestyle = 'ISO'; SELECT id, marker, value::text FROM \"{}\".notes", marker(client));
+        let sql = format!(
+            "SET timezone = 'UTC'; SET datestyle = 'ISO'; SELECT id, marker, value::text FROM \"{}\".notes",
+            marker(client)
+        );
         let rows = self.rows_of(&sql).await.unwrap();
-        let found = rows.into_iter().map(|row| <[String; 3]>::try_from(row).unwrap());
-        found.map(|[id, marker, value]| Found { id: id.parse().unwrap(), marker, value }).collect()
+        let found = rows
+            .into_iter()
+            .map(|row| <[String; 3]>::try_from(row).unwrap());
+        found
+            .map(|[id, marker, value]| Found {
+                id: id.parse().unwrap(),
+                marker,
+                value,
+            })
+            .collect()
     }
 
     async fn store(&mut self, client: usize, written: &Written) -> Result<String, String> {
-        let set = written.settings.iter().filter(|(_, value)| !value.is_empty() && *value != crate::ledger::UNKNOWN);
-        let set: String = set.map(|(name, value)| format!("SET LOCAL {name} = '{value}'; ")).collect();
-        let literal = if written.literal.is_empty() { "NULL".into() } else { format!("'{}'", written.literal) };
+        let set = written
+            .settings
+            .iter()
+            .filter(|(_, value)| !value.is_empty() && *value != crate::ledger::UNKNOWN);
+        let set: String = set
+            .map(|(name, value)| format!("SET LOCAL {name} = '{value}'; "))
+            .collect();
+        let literal = if written.literal.is_empty() {
+            "NULL".into()
+        } else {
+            format!("'{}'", written.literal)
+        };
         let notes = format!("\"{}\".notes", marker(client));
         let sql = format!(
             "BEGIN; {set}INSERT INTO {notes} VALUES (0, '', {literal}); SET LOCAL timezone = 'UTC'; SET LOCAL datestyle = 'ISO';
              SELECT value::text FROM {notes} WHERE id = 0"
         );
-        self.operator.batch_execute("RESET timezone; RESET datestyle").await.unwrap();
+        self.operator
+            .batch_execute("RESET timezone; RESET datestyle")
+            .await
+            .unwrap();
         let stored = self.rows_of(&sql).await;
         self.operator.batch_execute("ROLLBACK").await.unwrap();
         stored.map(|rows| rows[0][0].clone())
     }
 
     fn episode(client: usize, dice: &mut SeededRandom, rows: &mut u64) -> Vec<Step> {
-        grammar::episode(Author { client, dice, rows, table: grammar::STATEMENTS, steps: Vec::new() })
+        grammar::episode(Author {
+            client,
+            dice,
+            rows,
+            table: grammar::STATEMENTS,
+            steps: Vec::new(),
+        })
     }
 }

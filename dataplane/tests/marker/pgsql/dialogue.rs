@@ -57,14 +57,26 @@ impl Dialogue for PgsqlDialogue {
     fn log_in(client: usize, words: &str, out: &mut Vec<u8>, ledger: &mut Ledger) -> Self {
         let me = marker(client);
         let path = format!("\"{me}\"");
-        let parameters: Vec<_> = words.split(';').filter_map(|word| word.split_once('=')).collect();
+        let parameters: Vec<_> = words
+            .split(';')
+            .filter_map(|word| word.split_once('='))
+            .collect();
         let mut start = Settings::new();
         for name in ["timezone", "datestyle", "role"] {
-            let value = parameters.iter().find(|(known, _)| *known == name).map_or("", |(_, value)| value);
+            let value = parameters
+                .iter()
+                .find(|(known, _)| *known == name)
+                .map_or("", |(_, value)| value);
             start.insert(name, value.into());
             ledger.set_for_good(name, value);
         }
-        let all = [("user", "demo"), ("database", "demo"), ("search_path", path.as_str())].into_iter().chain(parameters.iter().copied());
+        let all = [
+            ("user", "demo"),
+            ("database", "demo"),
+            ("search_path", path.as_str()),
+        ]
+        .into_iter()
+        .chain(parameters.iter().copied());
         startup::startup_message(out, all);
         Self {
             me,
@@ -100,12 +112,30 @@ impl Dialogue for PgsqlDialogue {
         self.holds_lock &= !self.is_lock_brief;
         let (verb, rest) = message.split_once(' ').unwrap_or((message, ""));
         let (name, more) = rest.split_once(' ').unwrap_or((rest, ""));
-        let unnamed = |name: &str| if name == "-" { String::new() } else { name.to_owned() };
-        let target = || if name == "S" { Target::Statement } else { Target::Portal };
+        let unnamed = |name: &str| {
+            if name == "-" {
+                String::new()
+            } else {
+                name.to_owned()
+            }
+        };
+        let target = || {
+            if name == "S" {
+                Target::Statement
+            } else {
+                Target::Portal
+            }
+        };
         match verb {
             "wild" => {
                 ledger.end_somehow();
-                (self.is_wild, self.in_block, self.is_implicit, self.has_failed, self.skips) = (true, false, false, false, false);
+                (
+                    self.is_wild,
+                    self.in_block,
+                    self.is_implicit,
+                    self.has_failed,
+                    self.skips,
+                ) = (true, false, false, false, false);
                 // The rest of half a message may come with it.
                 for due in std::mem::take(&mut self.due) {
                     self.expect(due.kind, due.said, ledger);
@@ -117,38 +147,76 @@ impl Dialogue for PgsqlDialogue {
             }
             "Q" => {
                 for text in rest.split("; ") {
-                    self.expect(Kind::Statement(None), Some(Said::find(STATEMENTS, text)), ledger);
+                    self.expect(
+                        Kind::Statement(None),
+                        Some(Said::find(STATEMENTS, text)),
+                        ledger,
+                    );
                 }
                 self.expect_ready(ledger);
                 frontend::query(out, rest.as_bytes());
             }
             "P" => {
                 self.texts.insert(name.into(), more.into());
-                self.expect(Kind::Parse(name.into()), Some(Said::find_prepared(STATEMENTS, more, |number| format!("${number}"))), ledger);
+                self.expect(
+                    Kind::Parse(name.into()),
+                    Some(Said::find_prepared(STATEMENTS, more, |number| {
+                        format!("${number}")
+                    })),
+                    ledger,
+                );
                 frontend::parse(out, unnamed(name).as_bytes(), more.as_bytes(), b"");
             }
             "B" => {
                 let (statement, values) = more.split_once(' ').unwrap_or((more, ""));
-                let values: Vec<_> = values.split('|').filter(|value| !value.is_empty()).collect();
+                let values: Vec<_> = values
+                    .split('|')
+                    .filter(|value| !value.is_empty())
+                    .collect();
                 let mut text = self.texts.get(statement).cloned().unwrap_or_default();
                 for (index, value) in values.iter().enumerate() {
                     let is_number = value.bytes().all(|byte| byte.is_ascii_digit());
-                    text = text.replace(&format!("${}", index + 1), &if is_number { (*value).to_owned() } else { format!("'{value}'") });
+                    text = text.replace(
+                        &format!("${}", index + 1),
+                        &if is_number {
+                            (*value).to_owned()
+                        } else {
+                            format!("'{value}'")
+                        },
+                    );
                 }
-                self.portals.insert(name.into(), (statement.into(), text.clone()));
-                self.expect(Kind::Bind(name.into(), statement.into()), Some(Said::find(STATEMENTS, &text)), ledger);
-                frontend::bind(out, unnamed(name).as_bytes(), unnamed(statement).as_bytes(), &arguments(&values));
+                self.portals
+                    .insert(name.into(), (statement.into(), text.clone()));
+                self.expect(
+                    Kind::Bind(name.into(), statement.into()),
+                    Some(Said::find(STATEMENTS, &text)),
+                    ledger,
+                );
+                frontend::bind(
+                    out,
+                    unnamed(name).as_bytes(),
+                    unnamed(statement).as_bytes(),
+                    &arguments(&values),
+                );
             }
             "D" => {
                 // The Parse before it may be answered from memory: then this is where a BEGIN waits for a server.
-                let begin =
-                    self.texts.get(more).filter(|_| name == "S").map(|text| Said::find(STATEMENTS, text)).filter(Said::must_succeed);
+                let begin = self
+                    .texts
+                    .get(more)
+                    .filter(|_| name == "S")
+                    .map(|text| Said::find(STATEMENTS, text))
+                    .filter(Said::must_succeed);
                 self.expect(Kind::Describe, begin, ledger);
                 frontend::describe(out, target(), unnamed(more).as_bytes());
             }
             "E" => {
                 let (_, text) = self.portals.get(name).cloned().unwrap_or_default();
-                self.expect(Kind::Statement(Some(name.into())), Some(Said::find(STATEMENTS, &text)), ledger);
+                self.expect(
+                    Kind::Statement(Some(name.into())),
+                    Some(Said::find(STATEMENTS, &text)),
+                    ledger,
+                );
                 frontend::execute(out, unnamed(name).as_bytes(), more.parse().unwrap());
             }
             "C" => {
@@ -168,11 +236,15 @@ impl Dialogue for PgsqlDialogue {
                 // int4pl(1, 2), with arguments and result as text.
                 self.expect(Kind::Call, None, ledger);
                 self.expect_ready(ledger);
-                frame::encode(out, b'F', |out| out.extend_from_slice(b"\0\0\0\xb1\0\0\0\x02\0\0\0\x011\0\0\0\x012\0\0"));
+                frame::encode(out, b'F', |out| {
+                    out.extend_from_slice(b"\0\0\0\xb1\0\0\0\x02\0\0\0\x011\0\0\0\x012\0\0")
+                });
             }
             "d" => {
                 self.copy(rest, ledger);
-                frame::encode(out, b'd', |out| out.extend_from_slice(format!("{rest}\n").as_bytes()));
+                frame::encode(out, b'd', |out| {
+                    out.extend_from_slice(format!("{rest}\n").as_bytes())
+                });
             }
             "c" => frame::encode(out, b'c', |_| {}),
             "f" => frontend::copy_fail(out, rest.as_bytes()),
@@ -185,24 +257,50 @@ impl Dialogue for PgsqlDialogue {
         }
     }
 
-    fn hear(&mut self, bytes: &[u8], out: &mut Vec<u8>, ledger: &mut Ledger) -> Result<Option<Heard>, String> {
-        let Some(frame) = frame::decode(bytes, usize::MAX).map_err(|error| error.to_string())? else { return Ok(None) };
+    fn hear(
+        &mut self,
+        bytes: &[u8],
+        out: &mut Vec<u8>,
+        ledger: &mut Ledger,
+    ) -> Result<Option<Heard>, String> {
+        let Some(frame) = frame::decode(bytes, usize::MAX).map_err(|error| error.to_string())?
+        else {
+            return Ok(None);
+        };
         let size = frame.size();
         if self.is_logged_in {
-            let note =
-                if self.is_wild { self.on_wild(frame.tag, frame.body, out) } else { self.on_message(frame.tag, frame.body, ledger)? };
+            let note = if self.is_wild {
+                self.on_wild(frame.tag, frame.body, out)
+            } else {
+                self.on_message(frame.tag, frame.body, ledger)?
+            };
             return Ok(Some(Heard { size, note }));
         }
         match (frame.tag, &mut self.login) {
             (b'R', Some(auth)) => {
-                if auth.on_request(frame.body, &[7; 18], out).map_err(|error| format!("login: {error}"))? == ClientStep::Done {
+                if auth
+                    .on_request(frame.body, &[7; 18], out)
+                    .map_err(|error| format!("login: {error}"))?
+                    == ClientStep::Done
+                {
                     self.login = None;
                 }
             }
-            (b'K', _) => self.key = (u32::from_be_bytes(frame.body[..4].try_into().unwrap()), frame.body[4..].to_vec()),
+            (b'K', _) => {
+                self.key = (
+                    u32::from_be_bytes(frame.body[..4].try_into().unwrap()),
+                    frame.body[4..].to_vec(),
+                )
+            }
             (b'Z', _) => self.is_logged_in = true,
             (b'S' | b'N', _) => {}
-            (tag, _) => return Err(format!("login: {} {}", char::from(tag), String::from_utf8_lossy(frame.body))),
+            (tag, _) => {
+                return Err(format!(
+                    "login: {} {}",
+                    char::from(tag),
+                    String::from_utf8_lossy(frame.body)
+                ));
+            }
         }
         let note = self.is_logged_in.then(|| "logged in".into());
         Ok(Some(Heard { size, note }))
@@ -256,15 +354,27 @@ impl PgsqlDialogue {
             }
             return;
         }
-        let Some((said, statement)) = said.as_ref().and_then(|said| said.statement.map(|statement| (said, statement))) else { return };
+        let Some((said, statement)) = said
+            .as_ref()
+            .and_then(|said| said.statement.map(|statement| (said, statement)))
+        else {
+            return;
+        };
         for effect in statement.does {
             match effect {
-                Effect::Set(name) | Effect::Mark(name) | Effect::Reset(name) | Effect::Make(name) | Effect::Drop(name) => {
-                    ledger.set_for_good(name, UNKNOWN)
-                }
+                Effect::Set(name)
+                | Effect::Mark(name)
+                | Effect::Reset(name)
+                | Effect::Make(name)
+                | Effect::Drop(name) => ledger.set_for_good(name, UNKNOWN),
                 Effect::NewId => ledger.set_for_good("id", UNKNOWN),
                 Effect::Unlock => self.holds_lock = false,
-                _ => drop(said.change_row(*effect, &[Settings::from([("timezone", UNKNOWN.into())])], ledger, false)),
+                _ => drop(said.change_row(
+                    *effect,
+                    &[Settings::from([("timezone", UNKNOWN.into())])],
+                    ledger,
+                    false,
+                )),
             }
         }
     }
@@ -279,24 +389,46 @@ impl PgsqlDialogue {
         let fields: Vec<_> = line.split(',').collect();
         let [row, _, value] = fields[..] else { return };
         let Ok(row) = row.parse() else { return };
-        let said = Said { row, value: value.into(), ..Said::find(STATEMENTS, COPY) };
+        let said = Said {
+            row,
+            value: value.into(),
+            ..Said::find(STATEMENTS, COPY)
+        };
         if self.is_wild {
-            said.change_row(Effect::Insert, &[Settings::from([("timezone", UNKNOWN.into())])], ledger, false);
-        } else if let Some(due) = self.due.iter_mut().rev().find(|due| matches!(due.kind, Kind::Statement(_))) {
+            said.change_row(
+                Effect::Insert,
+                &[Settings::from([("timezone", UNKNOWN.into())])],
+                ledger,
+                false,
+            );
+        } else if let Some(due) = self
+            .due
+            .iter_mut()
+            .rev()
+            .find(|due| matches!(due.kind, Kind::Statement(_)))
+        {
             due.copied.push(said);
         }
     }
 
     /// The settings in force that decide what is stored.
     pub(super) fn settings(&self, ledger: &Ledger) -> Settings {
-        SETTINGS.iter().map(|name| (*name, ledger.setting(name).to_owned())).collect()
+        SETTINGS
+            .iter()
+            .map(|name| (*name, ledger.setting(name).to_owned()))
+            .collect()
     }
 
     /// Settings with which a portal's values may have been read: parameters when it was bound, literals when its text was parsed, or when the
     /// server planned it anew.
     pub(super) fn settings_of_portal(&self, portal: &str, ledger: &Ledger) -> Vec<Settings> {
-        let Some((statement, _)) = self.portals.get(portal) else { return vec![self.settings(ledger)] };
-        let has_parameters = self.texts.get(statement).is_some_and(|text| text.contains('$'));
+        let Some((statement, _)) = self.portals.get(portal) else {
+            return vec![self.settings(ledger)];
+        };
+        let has_parameters = self
+            .texts
+            .get(statement)
+            .is_some_and(|text| text.contains('$'));
         let bound = self.settings_of.get(&format!("portal {portal}"));
         let parsed = self.settings_of.get(statement).filter(|_| !has_parameters);
         bound.into_iter().chain(parsed).cloned().collect()

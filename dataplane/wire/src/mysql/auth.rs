@@ -38,7 +38,12 @@ fn xor<const N: usize>(left: [u8; N], right: [u8; N]) -> [u8; N] {
 
 /// Compares without an early end.
 pub(super) fn equal(left: &[u8], right: &[u8]) -> bool {
-    left.len() == right.len() && left.iter().zip(right).fold(0, |difference, (a, b)| difference | (a ^ b)) == 0
+    left.len() == right.len()
+        && left
+            .iter()
+            .zip(right)
+            .fold(0, |difference, (a, b)| difference | (a ^ b))
+            == 0
 }
 
 /// `SHA1(password)`.
@@ -91,7 +96,11 @@ impl Sha2Hash {
     /// Hashes a password with a salt, as `CREATE USER … IDENTIFIED WITH caching_sha2_password` does (5000 rounds).
     #[must_use]
     pub fn new(password: &[u8], salt: [u8; 20]) -> Self {
-        Self { rounds: 5000, salt, digest: sha256_crypt(password, &salt, 5000) }
+        Self {
+            rounds: 5000,
+            salt,
+            digest: sha256_crypt(password, &salt, 5000),
+        }
     }
 
     /// Reads the 70 bytes `$A$005$<salt><digest>`. One that asks for too many rounds is a hash too, which no password fits.
@@ -101,7 +110,11 @@ impl Sha2Hash {
         let (thousands, rest) = rest.split_first_chunk::<3>()?;
         let thousands = u32::from_str_radix(std::str::from_utf8(thousands).ok()?, 16).ok()?;
         let (salt, digest) = rest.strip_prefix(b"$")?.split_first_chunk::<20>()?;
-        Some(Self { rounds: thousands * 1000, salt: *salt, digest: digest.try_into().ok()? })
+        Some(Self {
+            rounds: thousands * 1000,
+            salt: *salt,
+            digest: digest.try_into().ok()?,
+        })
     }
 
     /// The 70 bytes.
@@ -116,7 +129,8 @@ impl Sha2Hash {
     /// Rounds of SHA-256 that it takes to check a password; 0 = none, because no server has such a password or such a hash.
     #[must_use]
     pub fn rounds_for(&self, password: &[u8]) -> u32 {
-        let may_fit = password.len() <= MAX_HASHED_PASSWORD && (1000..=MAX_ROUNDS).contains(&self.rounds);
+        let may_fit =
+            password.len() <= MAX_HASHED_PASSWORD && (1000..=MAX_ROUNDS).contains(&self.rounds);
         if may_fit { self.rounds } else { 0 }
     }
 
@@ -174,13 +188,26 @@ impl StoredPassword {
     #[must_use]
     pub fn stand_in(like: &str, secret: &[u8], user: &str) -> String {
         let random = |what: &[u8]| sha256(&[secret, what, user.as_bytes()]);
-        let hex = |bytes: &[u8]| bytes.iter().fold(String::new(), |text, byte| text + &format!("{byte:02X}"));
+        let hex = |bytes: &[u8]| {
+            bytes
+                .iter()
+                .fold(String::new(), |text, byte| text + &format!("{byte:02X}"))
+        };
         match Self::parse(like.as_bytes()) {
             Self::Native(_) => format!("*{}", hex(&random(b"native")[..20])),
             Self::Sha2(hash) => {
-                let (salt, digest) = (crypt_base64(&random(b"salt")), crypt_base64(&random(b"digest")));
-                let characters = salt[..20].iter().chain(&digest).map(|byte| char::from(*byte));
-                format!("$A${:03X}$", hash.rounds / 1000).chars().chain(characters).collect()
+                let (salt, digest) = (
+                    crypt_base64(&random(b"salt")),
+                    crypt_base64(&random(b"digest")),
+                );
+                let characters = salt[..20]
+                    .iter()
+                    .chain(&digest)
+                    .map(|byte| char::from(*byte));
+                format!("$A${:03X}$", hash.rounds / 1000)
+                    .chars()
+                    .chain(characters)
+                    .collect()
             }
             Self::Clear(_) | Self::Empty => hex(&random(b"clear")),
         }
@@ -192,7 +219,9 @@ impl StoredPassword {
         match self {
             Self::Empty => password.is_empty(),
             Self::Clear(stored) => equal(stored, password),
-            Self::Native(stage2) => !password.is_empty() && equal(&native_stage2(&native_stage1(password)), stage2),
+            Self::Native(stage2) => {
+                !password.is_empty() && equal(&native_stage2(&native_stage1(password)), stage2)
+            }
             Self::Sha2(hash) => !password.is_empty() && hash.verify(password),
         }
     }
@@ -211,7 +240,9 @@ impl fmt::Debug for StoredPassword {
 
 /// `*` and 40 hex digits.
 fn parse_native(text: &[u8]) -> Option<[u8; 20]> {
-    let digits = text.strip_prefix(b"*").filter(|digits| digits.len() == 40)?;
+    let digits = text
+        .strip_prefix(b"*")
+        .filter(|digits| digits.len() == 40)?;
     let mut stage2 = [0; 20];
     for (byte, pair) in stage2.iter_mut().zip(digits.chunks(2)) {
         *byte = u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok()?;
@@ -223,10 +254,12 @@ fn parse_native(text: &[u8]) -> Option<[u8; 20]> {
 #[must_use]
 pub fn native_hash_text(password: &[u8]) -> String {
     use std::fmt::Write;
-    native_stage2(&native_stage1(password)).iter().fold(String::from("*"), |mut text, byte| {
-        let _ = write!(text, "{byte:02X}");
-        text
-    })
+    native_stage2(&native_stage1(password))
+        .iter()
+        .fold(String::from("*"), |mut text, byte| {
+            let _ = write!(text, "{byte:02X}");
+            text
+        })
 }
 
 /// sha256-crypt ("Unix crypt using SHA-256 and SHA-512", Ulrich Drepper, version 0.6), the 43 characters of its digest.
@@ -323,7 +356,9 @@ pub enum RsaError {
 ///
 /// Encryption only, with a public exponent: nothing secret decides the time it takes. Bad keys are errors.
 pub fn rsa_encrypt(pem: &[u8], password: &[u8], scramble: &Scramble) -> Result<Vec<u8>, RsaError> {
-    let pem = std::str::from_utf8(pem).map_err(|_| RsaError::Key)?.trim_matches(['\0', '\n', '\r', ' ']);
+    let pem = std::str::from_utf8(pem)
+        .map_err(|_| RsaError::Key)?
+        .trim_matches(['\0', '\n', '\r', ' ']);
     let key = RsaPublicKey::from_public_key_pem(pem).map_err(|_| RsaError::Key)?;
     let size = key.size();
     if size > MAX_KEY_BYTES {
@@ -337,7 +372,9 @@ pub fn rsa_encrypt(pem: &[u8], password: &[u8], scramble: &Scramble) -> Result<V
     let mut seed = [0; OAEP_HASH];
     getrandom::fill(&mut seed).map_err(|_| RsaError::Random)?;
     let block = Zeroizing::new(oaep_block(&message, size, seed)?);
-    let cipher = BigUint::from_bytes_be(&block).modpow(key.e(), key.n()).to_bytes_be();
+    let cipher = BigUint::from_bytes_be(&block)
+        .modpow(key.e(), key.n())
+        .to_bytes_be();
     let mut out = vec![0; size - cipher.len()];
     out.extend_from_slice(&cipher);
     Ok(out)
@@ -369,7 +406,9 @@ fn oaep_block(message: &[u8], size: usize, mut seed: [u8; OAEP_HASH]) -> Result<
 fn mask(data: &mut [u8], seed: &[u8]) {
     for (counter, part) in (0u32..).zip(data.chunks_mut(OAEP_HASH)) {
         let stream = sha1(&[seed, &counter.to_be_bytes()]);
-        part.iter_mut().zip(stream).for_each(|(byte, mask)| *byte ^= mask);
+        part.iter_mut()
+            .zip(stream)
+            .for_each(|(byte, mask)| *byte ^= mask);
     }
 }
 

@@ -98,25 +98,53 @@ impl Column {
     /// A text column in utf8mb3 (collation 33), as servers name results that belong to no table.
     #[must_use]
     pub fn text(name: impl Into<String>) -> Self {
-        Self { name: name.into(), charset: 33, length: 1024, kind: kind::VAR_STRING, decimals: 31, ..Self::default() }
+        Self {
+            name: name.into(),
+            charset: 33,
+            length: 1024,
+            kind: kind::VAR_STRING,
+            decimals: 31,
+            ..Self::default()
+        }
     }
 
     /// A signed 64-bit number.
     #[must_use]
     pub fn integer(name: impl Into<String>) -> Self {
-        Self { name: name.into(), charset: 63, length: 21, kind: kind::LONGLONG, flags: flag::BINARY, ..Self::default() }
+        Self {
+            name: name.into(),
+            charset: 63,
+            length: 21,
+            kind: kind::LONGLONG,
+            flags: flag::BINARY,
+            ..Self::default()
+        }
     }
 
     /// A double.
     #[must_use]
     pub fn double(name: impl Into<String>) -> Self {
-        Self { name: name.into(), charset: 63, length: 23, kind: kind::DOUBLE, flags: flag::BINARY, decimals: 31, ..Self::default() }
+        Self {
+            name: name.into(),
+            charset: 63,
+            length: 23,
+            kind: kind::DOUBLE,
+            flags: flag::BINARY,
+            decimals: 31,
+            ..Self::default()
+        }
     }
 
     /// Appends the payload, for a client with these capabilities.
     pub fn encode(&self, capabilities: Capabilities, out: &mut Vec<u8>) {
         out.lenenc_bytes(b"def");
-        for text in [&self.schema, &self.table, &self.org_table, &self.name, &self.org_name] {
+        for text in [
+            &self.schema,
+            &self.table,
+            &self.org_table,
+            &self.name,
+            &self.org_name,
+        ] {
             out.lenenc_bytes(text.as_bytes());
         }
         if capabilities.contains(Capabilities::EXTENDED_METADATA) {
@@ -155,32 +183,60 @@ impl End {
     pub fn write(self, capabilities: Capabilities, packets: &mut PacketWriter<'_>) {
         packets.packet(|out| {
             if capabilities.contains(Capabilities::DEPRECATE_EOF) {
-                OkPacket { status: self.status, warnings: self.warnings, ..OkPacket::default() }.encode(0xfe, out);
+                OkPacket {
+                    status: self.status,
+                    warnings: self.warnings,
+                    ..OkPacket::default()
+                }
+                .encode(0xfe, out);
             } else {
-                EofPacket { warnings: self.warnings, status: self.status }.encode(out);
+                EofPacket {
+                    warnings: self.warnings,
+                    status: self.status,
+                }
+                .encode(out);
             }
         });
     }
 }
 
 /// The head of a result set: column count, definitions, and EOF for a client without DEPRECATE_EOF.
-pub fn write_columns(columns: &[Column], capabilities: Capabilities, status: Status, packets: &mut PacketWriter<'_>) {
+pub fn write_columns(
+    columns: &[Column],
+    capabilities: Capabilities,
+    status: Status,
+    packets: &mut PacketWriter<'_>,
+) {
     packets.packet(|out| out.lenenc(columns.len() as u64));
     write_definitions(columns, capabilities, status, packets);
 }
 
 /// Column definitions without their count, as after [`super::response::PrepareOk`]; nothing for no columns.
-pub fn write_definitions(columns: &[Column], capabilities: Capabilities, status: Status, packets: &mut PacketWriter<'_>) {
+pub fn write_definitions(
+    columns: &[Column],
+    capabilities: Capabilities,
+    status: Status,
+    packets: &mut PacketWriter<'_>,
+) {
     for column in columns {
         packets.packet(|out| column.encode(capabilities, out));
     }
     if !columns.is_empty() && !capabilities.contains(Capabilities::DEPRECATE_EOF) {
-        packets.packet(|out| EofPacket { warnings: 0, status }.encode(out));
+        packets.packet(|out| {
+            EofPacket {
+                warnings: 0,
+                status,
+            }
+            .encode(out)
+        });
     }
 }
 
 /// A row of COM_QUERY.
-pub fn write_text_row<'v>(values: impl IntoIterator<Item = Option<&'v [u8]>>, packets: &mut PacketWriter<'_>) {
+pub fn write_text_row<'v>(
+    values: impl IntoIterator<Item = Option<&'v [u8]>>,
+    packets: &mut PacketWriter<'_>,
+) {
     packets.packet(|out| {
         for value in values {
             match value {
@@ -203,10 +259,16 @@ mod tests {
 
     #[test]
     fn a_definition_byte_by_byte() {
-        let column = Column { schema: "s".into(), table: "t".into(), org_table: "t".into(), ..Column::integer("id") };
+        let column = Column {
+            schema: "s".into(),
+            table: "t".into(),
+            org_table: "t".into(),
+            ..Column::integer("id")
+        };
         let mut out = Vec::new();
         column.encode(Capabilities::NONE, &mut out);
-        let expected = b"\x03def\x01s\x01t\x01t\x02id\x00\x0c\x3f\x00\x15\x00\x00\x00\x08\x80\x00\x00\x00\x00";
+        let expected =
+            b"\x03def\x01s\x01t\x01t\x02id\x00\x0c\x3f\x00\x15\x00\x00\x00\x08\x80\x00\x00\x00\x00";
         assert_eq!(out, expected);
         assert_eq!(Column::decode_name(&out), Ok(column.name));
         for end in 0..b"\x03def\x01s\x01t\x01t\x02id".len() {
@@ -216,13 +278,19 @@ mod tests {
 
     #[test]
     fn a_result_set_in_both_forms() {
-        for (capabilities, packets_expected) in [(Capabilities::NONE, 5), (Capabilities::DEPRECATE_EOF, 4)] {
+        for (capabilities, packets_expected) in
+            [(Capabilities::NONE, 5), (Capabilities::DEPRECATE_EOF, 4)]
+        {
             let mut out = Vec::new();
             let mut packets = PacketWriter::new(&mut out, 1);
             let columns = [Column::text("a")];
             write_columns(&columns, capabilities, Status::AUTOCOMMIT, &mut packets);
             write_text_row([Some(&b"x"[..])], &mut packets);
-            End { status: Status::AUTOCOMMIT, warnings: 0 }.write(capabilities, &mut packets);
+            End {
+                status: Status::AUTOCOMMIT,
+                warnings: 0,
+            }
+            .write(capabilities, &mut packets);
             let mut rest = &out[..];
             let mut count = 0;
             while let Some(packet) = decode_packet(rest, 1 << 20).unwrap() {

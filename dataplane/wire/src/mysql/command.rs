@@ -109,7 +109,10 @@ impl<'a> Command<'a> {
             byte::QUIT => Self::Quit,
             byte::INIT_DB => Self::InitDb(reader.take_rest()),
             byte::QUERY => Self::Query(reader.take_rest()),
-            byte::FIELD_LIST => Self::FieldList { table: reader.nul_bytes("table")?, wildcard: reader.take_rest() },
+            byte::FIELD_LIST => Self::FieldList {
+                table: reader.nul_bytes("table")?,
+                wildcard: reader.take_rest(),
+            },
             byte::STATISTICS => Self::Statistics,
             byte::PROCESS_KILL => Self::ProcessKill(reader.u32("connection id")?),
             byte::PING => Self::Ping,
@@ -119,7 +122,11 @@ impl<'a> Command<'a> {
                 let statement = reader.u32("statement id")?;
                 let flags = reader.u8("cursor flags")?;
                 reader.u32("iteration count")?;
-                Self::Execute { statement, flags, body: reader.take_rest() }
+                Self::Execute {
+                    statement,
+                    flags,
+                    body: reader.take_rest(),
+                }
             }
             byte::STMT_SEND_LONG_DATA => Self::SendLongData {
                 statement: reader.u32("statement id")?,
@@ -129,7 +136,10 @@ impl<'a> Command<'a> {
             byte::STMT_CLOSE => Self::CloseStatement(reader.u32("statement id")?),
             byte::STMT_RESET => Self::ResetStatement(reader.u32("statement id")?),
             byte::SET_OPTION => Self::SetOption(reader.u16("option")?),
-            byte::STMT_FETCH => Self::Fetch { statement: reader.u32("statement id")?, rows: reader.u32("row count")? },
+            byte::STMT_FETCH => Self::Fetch {
+                statement: reader.u32("statement id")?,
+                rows: reader.u32("row count")?,
+            },
             byte::RESET_CONNECTION => Self::ResetConnection,
             other => Self::Other(other),
         };
@@ -147,14 +157,40 @@ mod tests {
             (&[1], Command::Quit),
             (b"\x02shop", Command::InitDb(b"shop")),
             (b"\x03SELECT 1", Command::Query(b"SELECT 1")),
-            (b"\x04t\0a%", Command::FieldList { table: b"t", wildcard: b"a%" }),
+            (
+                b"\x04t\0a%",
+                Command::FieldList {
+                    table: b"t",
+                    wildcard: b"a%",
+                },
+            ),
             (&[0x0e], Command::Ping),
             (b"\x16SELECT ?", Command::Prepare(b"SELECT ?")),
-            (&[0x17, 1, 0, 0, 0, 1, 1, 0, 0, 0, 9], Command::Execute { statement: 1, flags: 1, body: &[9] }),
-            (&[0x18, 2, 0, 0, 0, 3, 0, 7, 8], Command::SendLongData { statement: 2, parameter: 3, data: &[7, 8] }),
+            (
+                &[0x17, 1, 0, 0, 0, 1, 1, 0, 0, 0, 9],
+                Command::Execute {
+                    statement: 1,
+                    flags: 1,
+                    body: &[9],
+                },
+            ),
+            (
+                &[0x18, 2, 0, 0, 0, 3, 0, 7, 8],
+                Command::SendLongData {
+                    statement: 2,
+                    parameter: 3,
+                    data: &[7, 8],
+                },
+            ),
             (&[0x19, 4, 0, 0, 0], Command::CloseStatement(4)),
             (&[0x1b, 1, 0], Command::SetOption(1)),
-            (&[0x1c, 1, 0, 0, 0, 10, 0, 0, 0], Command::Fetch { statement: 1, rows: 10 }),
+            (
+                &[0x1c, 1, 0, 0, 0, 10, 0, 0, 0],
+                Command::Fetch {
+                    statement: 1,
+                    rows: 10,
+                },
+            ),
             (&[0x12, 0, 0], Command::Other(0x12)),
         ];
         for (payload, expected) in cases {
@@ -164,7 +200,14 @@ mod tests {
 
     #[test]
     fn truncated_commands_are_errors() {
-        for payload in [&[][..], &[0x17, 1, 0, 0, 0, 1, 1, 0, 0], &[0x18, 1, 0, 0, 0, 1], &[0x19, 1], &[0x1c, 1, 0, 0, 0], b"\x04t"] {
+        for payload in [
+            &[][..],
+            &[0x17, 1, 0, 0, 0, 1, 1, 0, 0],
+            &[0x18, 1, 0, 0, 0, 1],
+            &[0x19, 1],
+            &[0x1c, 1, 0, 0, 0],
+            b"\x04t",
+        ] {
             assert!(Command::decode(payload).is_err(), "{payload:?}");
         }
     }

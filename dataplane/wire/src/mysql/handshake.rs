@@ -83,7 +83,8 @@ impl Greeting {
         if reader.u8("protocol version")? != 10 {
             return Err(WireError::Malformed("greeting of a protocol other than 10"));
         }
-        let server_version = String::from_utf8_lossy(reader.nul_bytes("server version")?).into_owned();
+        let server_version =
+            String::from_utf8_lossy(reader.nul_bytes("server version")?).into_owned();
         let connection_id = reader.u32("connection id")?;
         let mut scramble = [0; SCRAMBLE_LEN];
         scramble[..8].copy_from_slice(reader.take(8, "scramble")?);
@@ -94,7 +95,10 @@ impl Greeting {
         let high = reader.u16("capabilities")?;
         reader.u8("scramble length")?;
         reader.take(6, "reserved")?;
-        let capabilities = with_extensions(u32::from(low) | u32::from(high) << 16, reader.u32("reserved")?);
+        let capabilities = with_extensions(
+            u32::from(low) | u32::from(high) << 16,
+            reader.u32("reserved")?,
+        );
         if !capabilities.contains(Capabilities::PROTOCOL_41 | Capabilities::SECURE_CONNECTION) {
             return Err(WireError::Malformed("server without protocol 4.1"));
         }
@@ -102,19 +106,34 @@ impl Greeting {
         reader.u8("scramble end")?;
         let plugin = if capabilities.contains(Capabilities::PLUGIN_AUTH) {
             let text = reader.take_rest();
-            let end = text.iter().position(|&byte| byte == 0).unwrap_or(text.len());
+            let end = text
+                .iter()
+                .position(|&byte| byte == 0)
+                .unwrap_or(text.len());
             String::from_utf8_lossy(&text[..end]).into_owned()
         } else {
             NATIVE.to_owned()
         };
-        Ok(Self { server_version, connection_id, scramble, capabilities, charset, status, plugin })
+        Ok(Self {
+            server_version,
+            connection_id,
+            scramble,
+            capabilities,
+            charset,
+            status,
+            plugin,
+        })
     }
 }
 
 /// MariaDB's capabilities stand in bytes that MySQL reserves; they count where LONG_PASSWORD is not set.
 fn with_extensions(common: u32, extensions: u32) -> Capabilities {
     let common = Capabilities(common.into());
-    if common.contains(Capabilities::LONG_PASSWORD) { common } else { common.with(Capabilities(u64::from(extensions) << 32)) }
+    if common.contains(Capabilities::LONG_PASSWORD) {
+        common
+    } else {
+        common.with(Capabilities(u64::from(extensions) << 32))
+    }
 }
 
 /// `Protocol::HandshakeResponse41`, the client's answer.
@@ -142,7 +161,11 @@ impl<'a> HandshakeResponse<'a> {
     /// Reads a payload. Clients of protocols before 4.1 are an error (1043).
     pub fn decode(payload: &'a [u8]) -> Result<Self, WireError> {
         let mut reader = Reader::new(payload);
-        let SslRequest { capabilities, max_packet, charset } = SslRequest::read(&mut reader)?;
+        let SslRequest {
+            capabilities,
+            max_packet,
+            charset,
+        } = SslRequest::read(&mut reader)?;
         if !capabilities.contains(Capabilities::PROTOCOL_41) {
             return Err(WireError::Malformed("client without protocol 4.1"));
         }
@@ -155,19 +178,40 @@ impl<'a> HandshakeResponse<'a> {
         } else {
             reader.nul_bytes("authentication reply")?
         };
-        let schema = optional_name(&mut reader, capabilities.contains(Capabilities::CONNECT_WITH_DB))?;
-        let plugin = optional_name(&mut reader, capabilities.contains(Capabilities::PLUGIN_AUTH))?;
-        let attributes = if capabilities.contains(Capabilities::CONNECT_ATTRS) && !reader.is_empty() {
+        let schema = optional_name(
+            &mut reader,
+            capabilities.contains(Capabilities::CONNECT_WITH_DB),
+        )?;
+        let plugin = optional_name(
+            &mut reader,
+            capabilities.contains(Capabilities::PLUGIN_AUTH),
+        )?;
+        let attributes = if capabilities.contains(Capabilities::CONNECT_ATTRS) && !reader.is_empty()
+        {
             reader.lenenc_bytes("connection attributes")?
         } else {
             &[]
         };
-        Ok(Self { capabilities, max_packet, charset, user, auth, schema, plugin, attributes })
+        Ok(Self {
+            capabilities,
+            max_packet,
+            charset,
+            user,
+            auth,
+            schema,
+            plugin,
+            attributes,
+        })
     }
 
     /// Appends the payload; the optional parts go by the capability bits.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        SslRequest { capabilities: self.capabilities, max_packet: self.max_packet, charset: self.charset }.encode(out);
+        SslRequest {
+            capabilities: self.capabilities,
+            max_packet: self.max_packet,
+            charset: self.charset,
+        }
+        .encode(out);
         out.nul_bytes(self.user);
         if self.capabilities.contains(Capabilities::PLUGIN_AUTH_LENENC) {
             out.lenenc_bytes(self.auth);
@@ -188,11 +232,18 @@ impl<'a> HandshakeResponse<'a> {
 }
 
 /// A name that ends with NUL or with the packet (some clients leave the last NUL out); empty = none.
-fn optional_name<'a>(reader: &mut Reader<'a>, present: bool) -> Result<Option<&'a [u8]>, WireError> {
+fn optional_name<'a>(
+    reader: &mut Reader<'a>,
+    present: bool,
+) -> Result<Option<&'a [u8]>, WireError> {
     if !present || reader.is_empty() {
         return Ok(None);
     }
-    let name = if reader.rest().contains(&0) { reader.nul_bytes("name")? } else { reader.take_rest() };
+    let name = if reader.rest().contains(&0) {
+        reader.nul_bytes("name")?
+    } else {
+        reader.take_rest()
+    };
     Ok((!name.is_empty()).then_some(name))
 }
 
@@ -217,13 +268,25 @@ impl SslRequest {
     /// `None` = the payload is not an SSLRequest.
     #[must_use]
     pub fn decode(payload: &[u8]) -> Option<Self> {
-        Self::read(&mut Reader::new(payload)).ok().filter(|request| payload.len() == 32 && request.capabilities.contains(Capabilities::SSL))
+        Self::read(&mut Reader::new(payload))
+            .ok()
+            .filter(|request| {
+                payload.len() == 32 && request.capabilities.contains(Capabilities::SSL)
+            })
     }
 
     fn read(reader: &mut Reader<'_>) -> Result<Self, WireError> {
-        let (common, max_packet, charset) = (reader.u32("capabilities")?, reader.u32("max packet")?, reader.u8("character set")?);
+        let (common, max_packet, charset) = (
+            reader.u32("capabilities")?,
+            reader.u32("max packet")?,
+            reader.u8("character set")?,
+        );
         reader.take(19, "filler")?;
-        Ok(Self { capabilities: with_extensions(common, reader.u32("filler")?), max_packet, charset })
+        Ok(Self {
+            capabilities: with_extensions(common, reader.u32("filler")?),
+            max_packet,
+            charset,
+        })
     }
 
     /// Appends the payload.
@@ -262,7 +325,10 @@ impl<'a> AuthSwitch<'a> {
         }
         let plugin = reader.nul_bytes("plugin")?;
         let data = reader.take_rest();
-        Ok(Self { plugin, data: data.strip_suffix(&[0]).unwrap_or(data) })
+        Ok(Self {
+            plugin,
+            data: data.strip_suffix(&[0]).unwrap_or(data),
+        })
     }
 
     /// The data as a scramble.
@@ -299,9 +365,22 @@ impl<'a> ChangeUser<'a> {
             reader.nul_bytes("authentication reply")?
         };
         let schema = optional_name(&mut reader, true)?;
-        let charset = if reader.is_empty() { None } else { Some(reader.u16("character set")?) };
-        let plugin = optional_name(&mut reader, capabilities.contains(Capabilities::PLUGIN_AUTH))?;
-        Ok(Self { user, auth, schema, charset, plugin })
+        let charset = if reader.is_empty() {
+            None
+        } else {
+            Some(reader.u16("character set")?)
+        };
+        let plugin = optional_name(
+            &mut reader,
+            capabilities.contains(Capabilities::PLUGIN_AUTH),
+        )?;
+        Ok(Self {
+            user,
+            auth,
+            schema,
+            charset,
+            plugin,
+        })
     }
 
     /// Appends the payload, command byte included.

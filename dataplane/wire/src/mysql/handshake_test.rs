@@ -66,7 +66,10 @@ fn an_authentication_reply_may_not_reach_beyond_its_packet() {
     out.nul_bytes(b"u");
     out.u8(200);
     out.bytes(&[1; 20]);
-    assert_eq!(HandshakeResponse::decode(&out), Err(WireError::Truncated("authentication reply")));
+    assert_eq!(
+        HandshakeResponse::decode(&out),
+        Err(WireError::Truncated("authentication reply"))
+    );
 }
 
 #[test]
@@ -83,16 +86,28 @@ fn old_clients_are_refused_and_tls_requests_recognised() {
 #[test]
 fn switches_and_user_changes_round_trip() {
     let mut out = Vec::new();
-    let switch = AuthSwitch { plugin: CACHING_SHA2.as_bytes(), data: b"abcdefgh12345678ABCD" };
+    let switch = AuthSwitch {
+        plugin: CACHING_SHA2.as_bytes(),
+        data: b"abcdefgh12345678ABCD",
+    };
     switch.encode(&mut out);
     assert_eq!(AuthSwitch::decode(&out), Ok(switch.clone()));
     assert_eq!(switch.scramble(), Some(*b"abcdefgh12345678ABCD"));
     assert!(AuthSwitch::decode(&[0xfe]).is_err());
 
-    let change = ChangeUser { user: b"u", auth: &[9; 20], schema: None, charset: Some(255), plugin: Some(NATIVE.as_bytes()) };
+    let change = ChangeUser {
+        user: b"u",
+        auth: &[9; 20],
+        schema: None,
+        charset: Some(255),
+        plugin: Some(NATIVE.as_bytes()),
+    };
     out.clear();
     change.encode(&mut out);
-    assert_eq!(ChangeUser::decode(&out[1..], Capabilities::SERVER_DEFAULT), Ok(change));
+    assert_eq!(
+        ChangeUser::decode(&out[1..], Capabilities::SERVER_DEFAULT),
+        Ok(change)
+    );
     assert!(ChangeUser::decode(b"u\0\xffabc", Capabilities::SERVER_DEFAULT).is_err());
 }
 
@@ -100,7 +115,11 @@ fn switches_and_user_changes_round_trip() {
 fn scrambles_avoid_the_bytes_that_end_or_split_them() {
     for _ in 0..50 {
         let scramble = new_scramble().unwrap();
-        assert!(scramble.iter().all(|&byte| byte != 0 && byte != b'$' && byte < 0x80));
+        assert!(
+            scramble
+                .iter()
+                .all(|&byte| byte != 0 && byte != b'$' && byte < 0x80)
+        );
     }
 }
 

@@ -24,13 +24,21 @@ impl Header {
     #[must_use]
     pub fn read(bytes: &[u8]) -> Option<Self> {
         let [a, b, c, sequence] = *bytes.first_chunk::<HEADER_LEN>()?;
-        Some(Self { length: usize::from(a) | usize::from(b) << 8 | usize::from(c) << 16, sequence })
+        Some(Self {
+            length: usize::from(a) | usize::from(b) << 8 | usize::from(c) << 16,
+            sequence,
+        })
     }
 
     /// The four bytes. `length` must be at most [`MAX_PART`].
     #[must_use]
     pub const fn bytes(self) -> [u8; HEADER_LEN] {
-        [self.length as u8, (self.length >> 8) as u8, (self.length >> 16) as u8, self.sequence]
+        [
+            self.length as u8,
+            (self.length >> 8) as u8,
+            (self.length >> 16) as u8,
+            self.sequence,
+        ]
     }
 
     /// `true` = this part is full, so that another one follows.
@@ -56,14 +64,25 @@ pub struct Packet<'a> {
 /// `limit` bounds the payload (all parts); it is checked against the announced length, before the bytes arrive. Cost: looks at
 /// headers only; copies only a payload of several parts.
 pub fn decode_packet(buffer: &[u8], limit: usize) -> Result<Option<Packet<'_>>, WireError> {
-    let Some(first) = Header::read(buffer) else { return Ok(None) };
+    let Some(first) = Header::read(buffer) else {
+        return Ok(None);
+    };
     if first.length > limit {
-        return Err(WireError::TooLong { announced: first.length, limit });
+        return Err(WireError::TooLong {
+            announced: first.length,
+            limit,
+        });
     }
     if !first.continues() {
         let end = HEADER_LEN + first.length;
-        let Some(payload) = buffer.get(HEADER_LEN..end) else { return Ok(None) };
-        return Ok(Some(Packet { payload: Cow::Borrowed(payload), consumed: end, sequence: first.sequence }));
+        let Some(payload) = buffer.get(HEADER_LEN..end) else {
+            return Ok(None);
+        };
+        return Ok(Some(Packet {
+            payload: Cow::Borrowed(payload),
+            consumed: end,
+            sequence: first.sequence,
+        }));
     }
     decode_parts(buffer, limit)
 }
@@ -74,13 +93,18 @@ fn decode_parts(buffer: &[u8], limit: usize) -> Result<Option<Packet<'_>>, WireE
     let mut total = 0;
     let mut expected: Option<u8> = None;
     let sequence = loop {
-        let Some(header) = buffer.get(position..).and_then(Header::read) else { return Ok(None) };
+        let Some(header) = buffer.get(position..).and_then(Header::read) else {
+            return Ok(None);
+        };
         if expected.is_some_and(|sequence| sequence != header.sequence) {
             return Err(WireError::Sequence);
         }
         total += header.length;
         if total > limit {
-            return Err(WireError::TooLong { announced: total, limit });
+            return Err(WireError::TooLong {
+                announced: total,
+                limit,
+            });
         }
         position += HEADER_LEN + header.length;
         if !header.continues() {
@@ -95,7 +119,11 @@ fn decode_parts(buffer: &[u8], limit: usize) -> Result<Option<Packet<'_>>, WireE
     for part in buffer[..position].chunks(HEADER_LEN + MAX_PART) {
         payload.extend_from_slice(&part[HEADER_LEN..]);
     }
-    Ok(Some(Packet { payload: Cow::Owned(payload), consumed: position, sequence }))
+    Ok(Some(Packet {
+        payload: Cow::Owned(payload),
+        consumed: position,
+        sequence,
+    }))
 }
 
 /// Writes packets of one answer (or one request) with consecutive sequence ids.
@@ -135,7 +163,10 @@ impl<'a> PacketWriter<'a> {
         fill(self.out);
         let length = self.out.len() - start - HEADER_LEN;
         if length < MAX_PART {
-            let header = Header { length, sequence: self.next() };
+            let header = Header {
+                length,
+                sequence: self.next(),
+            };
             self.out[start..start + HEADER_LEN].copy_from_slice(&header.bytes());
         } else {
             let payload = self.out.split_off(start + HEADER_LEN);
@@ -149,7 +180,10 @@ impl<'a> PacketWriter<'a> {
         let mut rest = payload;
         loop {
             let (part, tail) = rest.split_at(rest.len().min(MAX_PART));
-            let header = Header { length: part.len(), sequence: self.next() };
+            let header = Header {
+                length: part.len(),
+                sequence: self.next(),
+            };
             self.out.extend_from_slice(&header.bytes());
             self.out.extend_from_slice(part);
             rest = tail;
@@ -179,13 +213,28 @@ mod tests {
             assert_eq!(decode_packet(&bytes[..end], LIMIT), Ok(None), "{end}");
         }
         let packet = decode_packet(&bytes, LIMIT).unwrap().unwrap();
-        assert_eq!((&*packet.payload, packet.consumed, packet.sequence), (&b"abc"[..], 7, 7));
+        assert_eq!(
+            (&*packet.payload, packet.consumed, packet.sequence),
+            (&b"abc"[..], 7, 7)
+        );
     }
 
     #[test]
     fn the_limit_holds_before_the_bytes_arrive() {
-        assert_eq!(decode_packet(&[0xff, 0xff, 0, 0], 1024), Err(WireError::TooLong { announced: 65_535, limit: 1024 }));
-        assert_eq!(decode_packet(&[0xff, 0xff, 0xff, 0], 1 << 20), Err(WireError::TooLong { announced: MAX_PART, limit: 1 << 20 }));
+        assert_eq!(
+            decode_packet(&[0xff, 0xff, 0, 0], 1024),
+            Err(WireError::TooLong {
+                announced: 65_535,
+                limit: 1024
+            })
+        );
+        assert_eq!(
+            decode_packet(&[0xff, 0xff, 0xff, 0], 1 << 20),
+            Err(WireError::TooLong {
+                announced: MAX_PART,
+                limit: 1 << 20
+            })
+        );
     }
 
     #[test]
@@ -200,7 +249,10 @@ mod tests {
             assert_eq!(out.len(), length + parts * HEADER_LEN);
             assert_eq!(decode_packet(&out[..out.len() - 1], LIMIT), Ok(None));
             let packet = decode_packet(&out, LIMIT).unwrap().unwrap();
-            assert!(*packet.payload == payload && packet.consumed == out.len(), "{length}");
+            assert!(
+                *packet.payload == payload && packet.consumed == out.len(),
+                "{length}"
+            );
         }
     }
 

@@ -23,7 +23,11 @@ impl<'a> ExecuteBody<'a> {
     /// Reads the body for a statement with this many parameters.
     pub fn decode(body: &'a [u8], parameters: u16) -> Result<Self, WireError> {
         if parameters == 0 {
-            return Ok(Self { null_bitmap: &[], types: None, values: &[] });
+            return Ok(Self {
+                null_bitmap: &[],
+                types: None,
+                values: &[],
+            });
         }
         let mut reader = Reader::new(body);
         let count = usize::from(parameters);
@@ -32,17 +36,27 @@ impl<'a> ExecuteBody<'a> {
             0 => None,
             _ => Some(reader.take(2 * count, "parameter types")?),
         };
-        Ok(Self { null_bitmap, types, values: reader.take_rest() })
+        Ok(Self {
+            null_bitmap,
+            types,
+            values: reader.take_rest(),
+        })
     }
 
     /// `true` = parameter `index` is NULL.
     #[must_use]
     pub fn is_null(&self, index: usize) -> bool {
-        self.null_bitmap.get(index / 8).is_some_and(|byte| byte & 1 << (index % 8) != 0)
+        self.null_bitmap
+            .get(index / 8)
+            .is_some_and(|byte| byte & 1 << (index % 8) != 0)
     }
 
     /// All parameters. `types` are this body's or the remembered ones; `long_data(i)` gives what COM_STMT_SEND_LONG_DATA sent.
-    pub fn decode_values(&self, types: &[u8], long_data: impl Fn(usize) -> Option<&'a [u8]>) -> Result<Vec<Value<'a>>, WireError> {
+    pub fn decode_values(
+        &self,
+        types: &[u8],
+        long_data: impl Fn(usize) -> Option<&'a [u8]>,
+    ) -> Result<Vec<Value<'a>>, WireError> {
         let mut reader = Reader::new(self.values);
         let mut values = Vec::with_capacity(types.len() / 2);
         for (index, pair) in types.chunks_exact(2).enumerate() {
@@ -183,7 +197,11 @@ pub enum Value<'a> {
 
 impl<'a> Value<'a> {
     /// Reads a value of this type.
-    pub fn decode(type_byte: u8, unsigned: bool, reader: &mut Reader<'a>) -> Result<Self, WireError> {
+    pub fn decode(
+        type_byte: u8,
+        unsigned: bool,
+        reader: &mut Reader<'a>,
+    ) -> Result<Self, WireError> {
         const WHAT: &str = "parameter value";
         let value = match (type_byte, unsigned) {
             (kind::NULL, _) => Self::Null,
@@ -199,7 +217,9 @@ impl<'a> Value<'a> {
             (kind::DOUBLE, _) => Self::Double(f64::from_bits(reader.u64(WHAT)?)),
             (kind::DATE | kind::DATETIME | kind::TIMESTAMP, _) => Self::decode_datetime(reader)?,
             (kind::TIME, _) => Self::decode_time(reader)?,
-            (kind::VARCHAR | kind::BIT | kind::JSON..=kind::GEOMETRY | 0, _) => Self::Bytes(reader.lenenc_bytes(WHAT)?),
+            (kind::VARCHAR | kind::BIT | kind::JSON..=kind::GEOMETRY | 0, _) => {
+                Self::Bytes(reader.lenenc_bytes(WHAT)?)
+            }
             _ => return Err(WireError::Malformed("unknown parameter type")),
         };
         Ok(value)
@@ -212,10 +232,26 @@ impl<'a> Value<'a> {
             return Err(WireError::Malformed("length of a date"));
         }
         let mut part = Reader::new(reader.take(usize::from(length), WHAT)?);
-        let (year, month, day) = if length >= 4 { (part.u16(WHAT)?, part.u8(WHAT)?, part.u8(WHAT)?) } else { (0, 0, 0) };
-        let (hour, minute, second) = if length >= 7 { (part.u8(WHAT)?, part.u8(WHAT)?, part.u8(WHAT)?) } else { (0, 0, 0) };
+        let (year, month, day) = if length >= 4 {
+            (part.u16(WHAT)?, part.u8(WHAT)?, part.u8(WHAT)?)
+        } else {
+            (0, 0, 0)
+        };
+        let (hour, minute, second) = if length >= 7 {
+            (part.u8(WHAT)?, part.u8(WHAT)?, part.u8(WHAT)?)
+        } else {
+            (0, 0, 0)
+        };
         let micros = if length == 11 { part.u32(WHAT)? } else { 0 };
-        Ok(Self::DateTime { year, month, day, hour, minute, second, micros })
+        Ok(Self::DateTime {
+            year,
+            month,
+            day,
+            hour,
+            minute,
+            second,
+            micros,
+        })
     }
 
     fn decode_time(reader: &mut Reader<'a>) -> Result<Self, WireError> {
@@ -226,7 +262,14 @@ impl<'a> Value<'a> {
         }
         let mut part = Reader::new(reader.take(usize::from(length), WHAT)?);
         if length == 0 {
-            return Ok(Self::Time { negative: false, days: 0, hour: 0, minute: 0, second: 0, micros: 0 });
+            return Ok(Self::Time {
+                negative: false,
+                days: 0,
+                hour: 0,
+                minute: 0,
+                second: 0,
+                micros: 0,
+            });
         }
         Ok(Self::Time {
             negative: part.u8(WHAT)? != 0,
@@ -248,16 +291,38 @@ impl<'a> Value<'a> {
             Self::UInt(number) => number.to_string(),
             Self::Float(number) => number.to_string(),
             Self::Double(number) => number.to_string(),
-            Self::DateTime { year, month, day, hour, minute, second, micros } => {
+            Self::DateTime {
+                year,
+                month,
+                day,
+                hour,
+                minute,
+                second,
+                micros,
+            } => {
                 let mut text = format!("{year:04}-{month:02}-{day:02}");
                 if (hour, minute, second, micros) != (0, 0, 0, 0) {
-                    text.push_str(&format!(" {hour:02}:{minute:02}:{second:02}{}", fraction(micros)));
+                    text.push_str(&format!(
+                        " {hour:02}:{minute:02}:{second:02}{}",
+                        fraction(micros)
+                    ));
                 }
                 text
             }
-            Self::Time { negative, days, hour, minute, second, micros } => {
+            Self::Time {
+                negative,
+                days,
+                hour,
+                minute,
+                second,
+                micros,
+            } => {
                 let hours = u64::from(days) * 24 + u64::from(hour);
-                format!("{}{hours:02}:{minute:02}:{second:02}{}", if negative { "-" } else { "" }, fraction(micros))
+                format!(
+                    "{}{hours:02}:{minute:02}:{second:02}{}",
+                    if negative { "-" } else { "" },
+                    fraction(micros)
+                )
             }
         };
         Some(text.into_bytes())
@@ -276,19 +341,26 @@ impl<'a> Value<'a> {
         match (*self, column.kind) {
             (Self::Null, _) => {}
             (Self::Int(number), _) => integer(out, number),
-            (Self::UInt(number), kind::TINY..=kind::LONG | kind::LONGLONG | kind::INT24 | kind::YEAR) => integer(out, number as i64),
+            (
+                Self::UInt(number),
+                kind::TINY..=kind::LONG | kind::LONGLONG | kind::INT24 | kind::YEAR,
+            ) => integer(out, number as i64),
             (Self::Double(number), kind::DOUBLE) => out.u64(number.to_bits()),
             (Self::Double(number), kind::FLOAT) => out.u32((number as f32).to_bits()),
             (Self::Float(number), kind::FLOAT) => out.u32(number.to_bits()),
             (Self::Float(number), kind::DOUBLE) => out.u64(f64::from(number).to_bits()),
-            (Self::Double(number), kind::TINY..=kind::LONG | kind::LONGLONG | kind::INT24) => integer(out, number as i64),
+            (Self::Double(number), kind::TINY..=kind::LONG | kind::LONGLONG | kind::INT24) => {
+                integer(out, number as i64)
+            }
             (_, kind::TINY..=kind::DOUBLE | kind::LONGLONG | kind::INT24 | kind::YEAR) => {
                 let text = self.to_text().unwrap_or_default();
                 let text = std::str::from_utf8(&text).unwrap_or_default();
                 match column.kind {
                     kind::DOUBLE => out.u64(text.parse::<f64>().unwrap_or_default().to_bits()),
                     kind::FLOAT => out.u32(text.parse::<f32>().unwrap_or_default().to_bits()),
-                    _ if column.flags & flag::UNSIGNED != 0 => integer(out, text.parse::<u64>().unwrap_or_default() as i64),
+                    _ if column.flags & flag::UNSIGNED != 0 => {
+                        integer(out, text.parse::<u64>().unwrap_or_default() as i64)
+                    }
                     _ => integer(out, text.parse().unwrap_or_default()),
                 }
             }
@@ -298,7 +370,11 @@ impl<'a> Value<'a> {
 }
 
 fn fraction(micros: u32) -> String {
-    if micros == 0 { String::new() } else { format!(".{micros:06}") }
+    if micros == 0 {
+        String::new()
+    } else {
+        format!(".{micros:06}")
+    }
 }
 
 /// A binary row: 0, NULL bitmap with two bits offset, values in the form of their columns' types. Date and time columns must be
@@ -322,14 +398,43 @@ mod tests {
 
     #[test]
     fn an_execute_body_byte_by_byte() {
-        let body = [0b010, 1, kind::LONG, 0, kind::VAR_STRING, 0, kind::LONGLONG, 0x80, 7, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0x80];
+        let body = [
+            0b010,
+            1,
+            kind::LONG,
+            0,
+            kind::VAR_STRING,
+            0,
+            kind::LONGLONG,
+            0x80,
+            7,
+            0,
+            0,
+            0,
+            1,
+            0,
+            0,
+            0,
+            0,
+            0,
+            0,
+            0x80,
+        ];
         let execute = ExecuteBody::decode(&body, 3).unwrap();
         assert!(execute.is_null(1) && !execute.is_null(0));
         let types = execute.types.unwrap();
         let values = execute.decode_values(types, |_| None).unwrap();
-        assert_eq!(values, [Value::Int(7), Value::Null, Value::UInt(0x8000_0000_0000_0001)]);
+        assert_eq!(
+            values,
+            [
+                Value::Int(7),
+                Value::Null,
+                Value::UInt(0x8000_0000_0000_0001)
+            ]
+        );
         for end in 0..body.len() {
-            let short = ExecuteBody::decode(&body[..end], 3).and_then(|body| body.decode_values(types, |_| None));
+            let short = ExecuteBody::decode(&body[..end], 3)
+                .and_then(|body| body.decode_values(types, |_| None));
             assert!(short.is_err(), "{end}");
         }
     }
@@ -339,13 +444,17 @@ mod tests {
         let execute = ExecuteBody::decode(&[0, 0, 2, b'h', b'i'], 2).unwrap();
         assert_eq!(execute.types, None);
         let types = [kind::BLOB, 0, kind::VAR_STRING, 0];
-        let values = execute.decode_values(&types, |index| (index == 0).then_some(&b"long"[..])).unwrap();
+        let values = execute
+            .decode_values(&types, |index| (index == 0).then_some(&b"long"[..]))
+            .unwrap();
         assert_eq!(values, [Value::Bytes(b"long"), Value::Bytes(b"hi")]);
     }
 
     #[test]
     fn what_a_server_takes_values_for() {
-        use ParameterKind::{BigNumber, Binary, Date, DateTime, Decimal, Double, Int, Null, Text, Time, UInt};
+        use ParameterKind::{
+            BigNumber, Binary, Date, DateTime, Decimal, Double, Int, Null, Text, Time, UInt,
+        };
         let text = |text: &str| [&[text.len() as u8], text.as_bytes()].concat();
         let cases: Vec<([u8; 2], Vec<u8>, ParameterKind)> = vec![
             ([kind::TINY, 0], vec![1], Int),
@@ -362,7 +471,11 @@ mod tests {
             ([kind::VAR_STRING, 0], text("12"), Text),
             ([kind::STRING, 0], text(""), Text),
             ([kind::BLOB, 0], text("x"), Binary),
-            ([kind::STRING, 0], text("550e8400-e29b-41d4-a716-446655440000"), Text),
+            (
+                [kind::STRING, 0],
+                text("550e8400-e29b-41d4-a716-446655440000"),
+                Text,
+            ),
             ([kind::STRING, 0], text("123456789012345678"), Text),
             ([kind::STRING, 0], text("-9223372036854775809"), BigNumber),
             ([kind::BLOB, 0], text(" 1e30"), BigNumber),
@@ -370,13 +483,22 @@ mod tests {
         let mut kinds = Vec::new();
         for (types, value, expected) in cases {
             let body = [&[0, 1], &types[..], &value].concat();
-            ExecuteBody::decode(&body, 1).unwrap().check_values(&types, |_| None, &mut kinds).unwrap();
+            ExecuteBody::decode(&body, 1)
+                .unwrap()
+                .check_values(&types, |_| None, &mut kinds)
+                .unwrap();
             assert_eq!(kinds, [expected], "{types:?} {value:?}");
         }
         let null = ExecuteBody::decode(&[1, 1, kind::LONG, 0], 1).unwrap();
-        null.check_values(&[kind::LONG, 0], |_| None, &mut kinds).unwrap();
+        null.check_values(&[kind::LONG, 0], |_| None, &mut kinds)
+            .unwrap();
         assert_eq!(kinds, [Null]);
-        null.check_values(&[kind::BLOB, 0], |_| Some(b"99999999999999999999"), &mut kinds).unwrap();
+        null.check_values(
+            &[kind::BLOB, 0],
+            |_| Some(b"99999999999999999999"),
+            &mut kinds,
+        )
+        .unwrap();
         assert_eq!(kinds, [BigNumber], "long data");
     }
 
@@ -384,8 +506,16 @@ mod tests {
     fn dates_and_times() {
         let cases: [(u8, &[u8], &str); 6] = [
             (kind::DATETIME, &[4, 0xea, 7, 11, 30], "2026-11-30"),
-            (kind::DATETIME, &[7, 0xea, 7, 11, 30, 17, 5, 9], "2026-11-30 17:05:09"),
-            (kind::TIMESTAMP, &[11, 0xea, 7, 11, 30, 17, 5, 9, 64, 66, 15, 0], "2026-11-30 17:05:09.1000000"),
+            (
+                kind::DATETIME,
+                &[7, 0xea, 7, 11, 30, 17, 5, 9],
+                "2026-11-30 17:05:09",
+            ),
+            (
+                kind::TIMESTAMP,
+                &[11, 0xea, 7, 11, 30, 17, 5, 9, 64, 66, 15, 0],
+                "2026-11-30 17:05:09.1000000",
+            ),
             (kind::DATE, &[0], "0000-00-00"),
             (kind::TIME, &[8, 1, 1, 0, 0, 0, 2, 3, 4], "-26:03:04"),
             (kind::TIME, &[0], "00:00:00"),
@@ -403,8 +533,17 @@ mod tests {
     fn a_binary_row_byte_by_byte() {
         let columns = [Column::integer("a"), Column::text("b"), Column::text("c")];
         let mut out = Vec::new();
-        put_binary_row(&columns, &[Value::Int(-2), Value::Null, Value::Bytes(b"x")], &mut out);
-        assert_eq!(out, [0, 0b1000, 0xfe, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1, b'x']);
+        put_binary_row(
+            &columns,
+            &[Value::Int(-2), Value::Null, Value::Bytes(b"x")],
+            &mut out,
+        );
+        assert_eq!(
+            out,
+            [
+                0, 0b1000, 0xfe, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1, b'x'
+            ]
+        );
         out.clear();
         put_binary_row(&columns[..1], &[Value::Bytes(b"42")], &mut out);
         assert_eq!(out, [0, 0, 42, 0, 0, 0, 0, 0, 0, 0]);
@@ -412,10 +551,12 @@ mod tests {
 
     #[test]
     fn parameters_never_panic() {
-        bolero::check!().with_type::<(Vec<u8>, u16)>().for_each(|(bytes, count)| {
-            if let Ok(body) = ExecuteBody::decode(bytes, *count) {
-                let _ = body.decode_values(body.types.unwrap_or_default(), |_| None);
-            }
-        });
+        bolero::check!()
+            .with_type::<(Vec<u8>, u16)>()
+            .for_each(|(bytes, count)| {
+                if let Ok(body) = ExecuteBody::decode(bytes, *count) {
+                    let _ = body.decode_values(body.types.unwrap_or_default(), |_| None);
+                }
+            });
     }
 }

@@ -51,14 +51,20 @@ impl<'a> Reader<'a> {
 
     /// Exactly `count` bytes.
     pub fn take(&mut self, count: usize, what: &'static str) -> Result<&'a [u8], WireError> {
-        let (head, tail) = self.rest.split_at_checked(count).ok_or(WireError::Truncated(what))?;
+        let (head, tail) = self
+            .rest
+            .split_at_checked(count)
+            .ok_or(WireError::Truncated(what))?;
         self.rest = tail;
         Ok(head)
     }
 
     /// Exactly `N` bytes.
     pub fn array<const N: usize>(&mut self, what: &'static str) -> Result<[u8; N], WireError> {
-        let (head, tail) = self.rest.split_first_chunk::<N>().ok_or(WireError::Truncated(what))?;
+        let (head, tail) = self
+            .rest
+            .split_first_chunk::<N>()
+            .ok_or(WireError::Truncated(what))?;
         self.rest = tail;
         Ok(*head)
     }
@@ -96,7 +102,9 @@ impl<'a> Reader<'a> {
             0xfc => Ok(u64::from(self.u16(what)?)),
             0xfd => Ok(u64::from(self.u24(what)?)),
             0xfe => self.u64(what),
-            _ => Err(WireError::Malformed("length-encoded integer starts with a reserved byte")),
+            _ => Err(WireError::Malformed(
+                "length-encoded integer starts with a reserved byte",
+            )),
         }
     }
 
@@ -117,7 +125,11 @@ impl<'a> Reader<'a> {
 
     /// `string<NUL>` without its NUL.
     pub fn nul_bytes(&mut self, what: &'static str) -> Result<&'a [u8], WireError> {
-        let end = self.rest.iter().position(|&byte| byte == 0).ok_or(WireError::Truncated(what))?;
+        let end = self
+            .rest
+            .iter()
+            .position(|&byte| byte == 0)
+            .ok_or(WireError::Truncated(what))?;
         let text = &self.rest[..end];
         self.rest = &self.rest[end + 1..];
         Ok(text)
@@ -142,7 +154,12 @@ mod tests {
             (&[0xfd, 0, 0, 1], Ok(65_536)),
             (&[0xfe, 0, 0, 0, 1, 0, 0, 0, 0], Ok(16_777_216)),
             (&[0xfc, 1], Err(WireError::Truncated("n"))),
-            (&[0xfb], Err(WireError::Malformed("length-encoded integer starts with a reserved byte"))),
+            (
+                &[0xfb],
+                Err(WireError::Malformed(
+                    "length-encoded integer starts with a reserved byte",
+                )),
+            ),
             (&[], Err(WireError::Truncated("n"))),
         ];
         for (bytes, expected) in cases {
@@ -152,10 +169,19 @@ mod tests {
 
     #[test]
     fn a_length_that_lies_is_an_error() {
-        assert_eq!(Reader::new(&[5, b'a', b'b']).lenenc_bytes("s"), Err(WireError::Truncated("s")));
+        assert_eq!(
+            Reader::new(&[5, b'a', b'b']).lenenc_bytes("s"),
+            Err(WireError::Truncated("s"))
+        );
         let huge = [0xfe, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1];
-        assert_eq!(Reader::new(&huge).lenenc_bytes("s"), Err(WireError::Truncated("s")));
-        assert_eq!(Reader::new(b"abc").nul_bytes("s"), Err(WireError::Truncated("s")));
+        assert_eq!(
+            Reader::new(&huge).lenenc_bytes("s"),
+            Err(WireError::Truncated("s"))
+        );
+        assert_eq!(
+            Reader::new(b"abc").nul_bytes("s"),
+            Err(WireError::Truncated("s"))
+        );
     }
 
     #[test]

@@ -41,7 +41,14 @@ impl<'a> OkPacket<'a> {
         let insert_id = reader.lenenc("insert id")?;
         let status = Status(reader.u16("status")?);
         let warnings = reader.u16("warnings")?;
-        let mut ok = Self { affected, insert_id, status, warnings, info: &[], state: &[] };
+        let mut ok = Self {
+            affected,
+            insert_id,
+            status,
+            warnings,
+            info: &[],
+            state: &[],
+        };
         if reader.is_empty() {
             return Ok(ok);
         }
@@ -64,7 +71,11 @@ impl<'a> OkPacket<'a> {
 
     /// Appends the payload with first byte 0, or 0xFE at the end of a result set.
     pub fn encode(&self, header: u8, out: &mut Vec<u8>) {
-        let status = if self.state.is_empty() { self.status.without(Status::SESSION_STATE_CHANGED) } else { self.status };
+        let status = if self.state.is_empty() {
+            self.status.without(Status::SESSION_STATE_CHANGED)
+        } else {
+            self.status
+        };
         out.u8(header);
         out.lenenc(self.affected);
         out.lenenc(self.insert_id);
@@ -98,7 +109,11 @@ impl ErrPacket {
     /// An error of our own.
     #[must_use]
     pub fn new(error: ErrorCode, message: impl Into<String>) -> Self {
-        Self { code: error.code, sqlstate: error.sqlstate, message: message.into() }
+        Self {
+            code: error.code,
+            sqlstate: error.sqlstate,
+            message: message.into(),
+        }
     }
 
     /// Reads a payload that starts with 0xFF.
@@ -114,7 +129,11 @@ impl ErrPacket {
         } else {
             *b"HY000"
         };
-        Ok(Self { code, sqlstate, message: String::from_utf8_lossy(reader.take_rest()).into_owned() })
+        Ok(Self {
+            code,
+            sqlstate,
+            message: String::from_utf8_lossy(reader.take_rest()).into_owned(),
+        })
     }
 
     /// Appends the payload; the message is cut at [`MAX_ERROR_MESSAGE`] bytes.
@@ -147,7 +166,10 @@ impl EofPacket {
         if reader.u8("EOF")? != 0xfe || payload.len() > 8 {
             return Err(WireError::Malformed("not an EOF packet"));
         }
-        Ok(Self { warnings: reader.u16("warnings")?, status: Status(reader.u16("status")?) })
+        Ok(Self {
+            warnings: reader.u16("warnings")?,
+            status: Status(reader.u16("status")?),
+        })
     }
 
     /// Appends the payload.
@@ -182,8 +204,17 @@ impl PrepareOk {
         let columns = reader.u16("column count")?;
         let parameters = reader.u16("parameter count")?;
         reader.u8("filler")?;
-        let warnings = if reader.is_empty() { 0 } else { reader.u16("warnings")? };
-        Ok(Self { statement, columns, parameters, warnings })
+        let warnings = if reader.is_empty() {
+            0
+        } else {
+            reader.u16("warnings")?
+        };
+        Ok(Self {
+            statement,
+            columns,
+            parameters,
+            warnings,
+        })
     }
 
     /// Appends the payload.
@@ -207,7 +238,13 @@ mod tests {
     #[test]
     fn ok_packets_byte_by_byte() {
         let plain = [0, 1, 0xfc, 0, 1, 2, 0, 3, 0];
-        let ok = OkPacket { affected: 1, insert_id: 256, status: Status(2), warnings: 3, ..OkPacket::default() };
+        let ok = OkPacket {
+            affected: 1,
+            insert_id: 256,
+            status: Status(2),
+            warnings: 3,
+            ..OkPacket::default()
+        };
         assert_eq!(OkPacket::decode(&plain, TRACK), Ok(ok));
         let mut out = Vec::new();
         ok.encode(0, &mut out);
@@ -229,16 +266,30 @@ mod tests {
         out.clear();
         stripped.encode(0xfe, &mut out);
         assert_eq!(out, b"\xfe\0\0\x02\0\0\0\x02hi");
-        assert!(OkPacket::decode(b"\xfe\0\0\x02\x40\0\0\x02hi\x09\x01", TRACK).is_err(), "a length that lies");
-        assert_eq!(OkPacket::decode(b"\0\0\0\x02\0\0\0Text", Capabilities::NONE).unwrap().info, b"Text");
+        assert!(
+            OkPacket::decode(b"\xfe\0\0\x02\x40\0\0\x02hi\x09\x01", TRACK).is_err(),
+            "a length that lies"
+        );
+        assert_eq!(
+            OkPacket::decode(b"\0\0\0\x02\0\0\0Text", Capabilities::NONE)
+                .unwrap()
+                .info,
+            b"Text"
+        );
     }
 
     #[test]
     fn errors_with_and_without_sqlstate() {
         let err = ErrPacket::decode(b"\xff\x48\x04#HY000No tables used").unwrap();
-        assert_eq!((err.code, &err.sqlstate, &*err.message), (1096, b"HY000", "No tables used"));
+        assert_eq!(
+            (err.code, &err.sqlstate, &*err.message),
+            (1096, b"HY000", "No tables used")
+        );
         let early = ErrPacket::decode(b"\xff\x10\x04Too many connections").unwrap();
-        assert_eq!((early.code, &*early.message), (1040, "Too many connections"));
+        assert_eq!(
+            (early.code, &*early.message),
+            (1040, "Too many connections")
+        );
         let long = ErrPacket::new(error_code::UNKNOWN, "ä".repeat(400));
         let mut out = Vec::new();
         long.encode(&mut out);
@@ -255,14 +306,22 @@ mod tests {
 
     #[test]
     fn eof_and_prepare_answers() {
-        let eof = EofPacket { warnings: 1, status: Status::AUTOCOMMIT };
+        let eof = EofPacket {
+            warnings: 1,
+            status: Status::AUTOCOMMIT,
+        };
         let mut out = Vec::new();
         eof.encode(&mut out);
         assert_eq!(out, [0xfe, 1, 0, 2, 0]);
         assert_eq!(EofPacket::decode(&out), Ok(eof));
         assert!(EofPacket::decode(&[0xfe; 9]).is_err());
 
-        let prepared = PrepareOk { statement: 7, columns: 2, parameters: 1, warnings: 0 };
+        let prepared = PrepareOk {
+            statement: 7,
+            columns: 2,
+            parameters: 1,
+            warnings: 0,
+        };
         out.clear();
         prepared.encode(&mut out);
         assert_eq!(out, [0, 7, 0, 0, 0, 2, 0, 1, 0, 0, 0, 0]);

@@ -117,7 +117,11 @@ impl ResponseScanner {
     /// DEPRECATE_EOF; a client without SESSION_TRACK gets OK packets without session state.
     #[must_use]
     pub fn new(question: ResponseKind, server: Capabilities, client: Capabilities) -> Self {
-        let state = if question == ResponseKind::Rows { State::Rows } else { State::First };
+        let state = if question == ResponseKind::Rows {
+            State::Rows
+        } else {
+            State::First
+        };
         Self {
             question,
             state,
@@ -190,8 +194,12 @@ impl ResponseScanner {
             if at == end || self.is_done() {
                 break;
             }
-            let Some(header) = Header::read(&bytes[at..end]) else { break };
-            if self.sequence_shift != 0 && (self.continued || self.releases(header, &bytes[at..end])?) {
+            let Some(header) = Header::read(&bytes[at..end]) else {
+                break;
+            };
+            if self.sequence_shift != 0
+                && (self.continued || self.releases(header, &bytes[at..end])?)
+            {
                 bytes[at + 3] = header.sequence.wrapping_add(self.sequence_shift);
             }
             let sequence = header.sequence.wrapping_add(self.sequence_shift);
@@ -205,7 +213,9 @@ impl ResponseScanner {
             if header.length == 0 {
                 return Err(WireError::Malformed("empty packet in an answer"));
             }
-            let Some(&first) = bytes[..end].get(at + HEADER_LEN) else { break };
+            let Some(&first) = bytes[..end].get(at + HEADER_LEN) else {
+                break;
+            };
             if self.skips(header, first)? {
                 self.skip_packet(header);
                 self.last_sequence = Some(sequence);
@@ -213,7 +223,10 @@ impl ResponseScanner {
                 continue;
             }
             if header.length > MAX_CONTROL {
-                return Err(WireError::TooLong { announced: header.length, limit: MAX_CONTROL });
+                return Err(WireError::TooLong {
+                    announced: header.length,
+                    limit: MAX_CONTROL,
+                });
             }
             let after = at + HEADER_LEN + header.length;
             if after > end {
@@ -237,7 +250,9 @@ impl ResponseScanner {
 
     /// `true` = the packet that starts here will leave in this scan (so that its header may be patched once).
     fn releases(&self, header: Header, bytes: &[u8]) -> Result<bool, WireError> {
-        let Some(&first) = bytes.get(HEADER_LEN) else { return Ok(false) };
+        let Some(&first) = bytes.get(HEADER_LEN) else {
+            return Ok(false);
+        };
         let skipped = match self.state {
             State::Definitions { .. } => true,
             State::Rows => !self.ends_rows(header, first),
@@ -251,7 +266,9 @@ impl ResponseScanner {
         match &mut self.state {
             State::Definitions { left, then } => {
                 if first == 0xff {
-                    return Err(WireError::Malformed("error packet among column definitions"));
+                    return Err(WireError::Malformed(
+                        "error packet among column definitions",
+                    ));
                 }
                 let then = *then;
                 *left -= 1;
@@ -288,7 +305,10 @@ impl ResponseScanner {
         self.state = match then {
             Then::Rows => State::Rows,
             Then::PreparedColumns(0) | Then::Done => State::Done,
-            Then::PreparedColumns(count) => State::Definitions { left: u64::from(count), then: Then::Done },
+            Then::PreparedColumns(count) => State::Definitions {
+                left: u64::from(count),
+                then: Then::Done,
+            },
         };
     }
 
@@ -307,7 +327,11 @@ impl ResponseScanner {
                 self.answer.status = Some(status);
                 // With a cursor the rows come by COM_STMT_FETCH.
                 let cursor = status.contains(Status::CURSOR_EXISTS);
-                self.enter(if then == Then::Rows && cursor { Then::Done } else { then });
+                self.enter(if then == Then::Rows && cursor {
+                    Then::Done
+                } else {
+                    then
+                });
                 Ok(0)
             }
             (State::Rows, _) if self.deprecate_eof => self.on_ok(packet),
@@ -328,14 +352,19 @@ impl ResponseScanner {
             (ResponseKind::Simple, 0xfe) if payload.len() <= 5 => self.on_eof(packet).map(|()| 0),
             (ResponseKind::Simple, 0xfe) => self.on_ok(packet),
             // No client offers files to servers: whoever asks is after one that it should not have (LOAD DATA LOCAL is refused before).
-            (ResponseKind::Results, 0xfb) => Err(WireError::Malformed("the server asks for a file of the client")),
+            (ResponseKind::Results, 0xfb) => Err(WireError::Malformed(
+                "the server asks for a file of the client",
+            )),
             (ResponseKind::Results, _) => {
                 let left = Reader::new(payload).lenenc("column count")?;
                 if left == 0 || left > MAX_COLUMNS {
                     return Err(WireError::Malformed("a result set has 1 to 65535 columns"));
                 }
                 self.answer.last_rows = Some(0);
-                self.state = State::Definitions { left, then: Then::Rows };
+                self.state = State::Definitions {
+                    left,
+                    then: Then::Rows,
+                };
                 Ok(0)
             }
             _ => Err(WireError::Malformed("unexpected first packet of an answer")),
@@ -352,7 +381,10 @@ impl ResponseScanner {
         if prepared.parameters == 0 {
             self.enter(Then::PreparedColumns(prepared.columns));
         } else {
-            self.state = State::Definitions { left: u64::from(prepared.parameters), then: Then::PreparedColumns(prepared.columns) };
+            self.state = State::Definitions {
+                left: u64::from(prepared.parameters),
+                then: Then::PreparedColumns(prepared.columns),
+            };
         }
         Ok(())
     }
@@ -386,18 +418,31 @@ impl ResponseScanner {
             return Ok(0);
         }
         if self.answer.state.len() + ok.state.len() > MAX_STATE {
-            return Err(WireError::TooLong { announced: self.answer.state.len() + ok.state.len(), limit: MAX_STATE });
+            return Err(WireError::TooLong {
+                announced: self.answer.state.len() + ok.state.len(),
+                limit: MAX_STATE,
+            });
         }
         self.answer.state.extend_from_slice(ok.state);
-        let told = if self.tells_state { track::told(ok.state) } else { Vec::new() };
+        let told = if self.tells_state {
+            track::told(ok.state)
+        } else {
+            Vec::new()
+        };
         if told == ok.state && !told.is_empty() {
             return Ok(0);
         }
         let mut stripped = Vec::with_capacity(payload.len());
         OkPacket { state: &told, ..ok }.encode(payload[0], &mut stripped);
         // It is longer only if the server tells of state that it has not agreed to tell of.
-        let shorter = payload.len().checked_sub(stripped.len()).ok_or(WireError::Malformed("session state that was not agreed on"))?;
-        let header = Header { length: stripped.len(), sequence: packet[3] };
+        let shorter = payload
+            .len()
+            .checked_sub(stripped.len())
+            .ok_or(WireError::Malformed("session state that was not agreed on"))?;
+        let header = Header {
+            length: stripped.len(),
+            sequence: packet[3],
+        };
         packet[..HEADER_LEN].copy_from_slice(&header.bytes());
         packet[HEADER_LEN..HEADER_LEN + stripped.len()].copy_from_slice(&stripped);
         Ok(shorter)

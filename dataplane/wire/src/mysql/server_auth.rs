@@ -11,7 +11,9 @@
 
 use zeroize::Zeroizing;
 
-use super::auth::{Stage1, StoredPassword, equal, native_stage1, native_stage2, native_verify, sha2_verify};
+use super::auth::{
+    Stage1, StoredPassword, equal, native_stage1, native_stage2, native_verify, sha2_verify,
+};
 use super::handshake::{AuthSwitch, CACHING_SHA2, CLEAR, NATIVE, Scramble};
 
 /// What a login proved, and with what a server connection can therefore be opened.
@@ -139,13 +141,30 @@ impl ServerAuth {
     ) -> (Self, Option<Vec<u8>>) {
         let named = first.client_plugin.and_then(Plugin::named);
         let offered = Plugin::named(first.offered.as_bytes());
-        let spoken = if first.client_plugin.is_some() { named } else { Some(Plugin::Native) };
+        let spoken = if first.client_plugin.is_some() {
+            named
+        } else {
+            Some(Plugin::Native)
+        };
         let plugin = choose(&passwords, spoken, first.secure);
-        let replied_for_it = spoken == Some(plugin) && (plugin == Plugin::Clear || offered == Some(plugin));
-        let without_plugins = first.client_plugin.is_none() && plugin == Plugin::Native && !first.reply.is_empty();
+        let replied_for_it =
+            spoken == Some(plugin) && (plugin == Plugin::Clear || offered == Some(plugin));
+        let without_plugins =
+            first.client_plugin.is_none() && plugin == Plugin::Native && !first.reply.is_empty();
         let answers = replied_for_it || without_plugins;
-        let scramble = if answers { first.scramble } else { first.fresh_scramble };
-        let auth = Self { passwords, known_clear, secure: first.secure, plugin, scramble, expect: Expect::Reply };
+        let scramble = if answers {
+            first.scramble
+        } else {
+            first.fresh_scramble
+        };
+        let auth = Self {
+            passwords,
+            known_clear,
+            secure: first.secure,
+            plugin,
+            scramble,
+            expect: Expect::Reply,
+        };
         let asked = (!answers).then(|| auth.switch_request());
         (auth, asked)
     }
@@ -158,7 +177,14 @@ impl ServerAuth {
     ) -> (Self, Option<Vec<u8>>) {
         let spoken = first.client_plugin.and_then(Plugin::named);
         let plugin = choose(&passwords, spoken, first.secure);
-        let auth = Self { passwords, known_clear, secure: first.secure, plugin, scramble: first.fresh_scramble, expect: Expect::Reply };
+        let auth = Self {
+            passwords,
+            known_clear,
+            secure: first.secure,
+            plugin,
+            scramble: first.fresh_scramble,
+            expect: Expect::Reply,
+        };
         let asked = auth.switch_request();
         (auth, Some(asked))
     }
@@ -173,12 +199,22 @@ impl ServerAuth {
     pub fn is_dear(&self) -> bool {
         let in_clear = self.expect == Expect::FullPassword || self.plugin == Plugin::Clear;
         let known = usize::from(self.known_clear.is_some());
-        in_clear && self.secure && self.passwords.iter().skip(known).any(|password| matches!(password, StoredPassword::Sha2(_)))
+        in_clear
+            && self.secure
+            && self
+                .passwords
+                .iter()
+                .skip(known)
+                .any(|password| matches!(password, StoredPassword::Sha2(_)))
     }
 
     fn switch_request(&self) -> Vec<u8> {
         let mut payload = Vec::new();
-        AuthSwitch { plugin: self.plugin.name().as_bytes(), data: &self.scramble }.encode(&mut payload);
+        AuthSwitch {
+            plugin: self.plugin.name().as_bytes(),
+            data: &self.scramble,
+        }
+        .encode(&mut payload);
         payload
     }
 
@@ -203,15 +239,19 @@ impl ServerAuth {
             let proof = match password {
                 StoredPassword::Empty => reply.is_empty().then_some(Proof::Empty),
                 StoredPassword::Clear(clear) => {
-                    native_verify(&native_stage2(&native_stage1(clear)), &self.scramble, reply).map(|_| Proof::Clear(clear.clone()))
+                    native_verify(&native_stage2(&native_stage1(clear)), &self.scramble, reply)
+                        .map(|_| Proof::Clear(clear.clone()))
                 }
-                StoredPassword::Native(stage2) => {
-                    native_verify(stage2, &self.scramble, reply).map(|stage1| Proof::Stage1(Zeroizing::new(stage1)))
-                }
+                StoredPassword::Native(stage2) => native_verify(stage2, &self.scramble, reply)
+                    .map(|stage1| Proof::Stage1(Zeroizing::new(stage1))),
                 StoredPassword::Sha2(_) => None,
             };
             if let Some(proof) = proof {
-                return AuthStep::Accepted { before: Vec::new(), proof, which };
+                return AuthStep::Accepted {
+                    before: Vec::new(),
+                    proof,
+                    which,
+                };
             }
         }
         AuthStep::Denied(Denial::WrongPassword)
@@ -220,8 +260,16 @@ impl ServerAuth {
     fn fast(&mut self, reply: &[u8]) -> AuthStep {
         // An empty password travels as an empty packet, or as a lone NUL after a switch.
         if reply.is_empty() || reply == [0] {
-            return match self.passwords.iter().position(|password| *password == StoredPassword::Empty) {
-                Some(which) => AuthStep::Accepted { before: Vec::new(), proof: Proof::Empty, which },
+            return match self
+                .passwords
+                .iter()
+                .position(|password| *password == StoredPassword::Empty)
+            {
+                Some(which) => AuthStep::Accepted {
+                    before: Vec::new(),
+                    proof: Proof::Empty,
+                    which,
+                },
                 None => AuthStep::Denied(Denial::WrongPassword),
             };
         }
@@ -236,7 +284,11 @@ impl ServerAuth {
                 StoredPassword::Empty => None,
             };
             if let Some(clear) = clear.filter(|clear| sha2_verify(clear, &self.scramble, reply)) {
-                return AuthStep::Accepted { before: vec![1, 3], proof: Proof::Clear(clear.clone()), which };
+                return AuthStep::Accepted {
+                    before: vec![1, 3],
+                    proof: Proof::Clear(clear.clone()),
+                    which,
+                };
             }
         }
         match (only_full, self.secure) {
@@ -259,8 +311,16 @@ impl ServerAuth {
             _ => stored.verify_clear(password),
         };
         match self.passwords.iter().enumerate().position(fits) {
-            Some(which) if password.is_empty() => AuthStep::Accepted { before: Vec::new(), proof: Proof::Empty, which },
-            Some(which) => AuthStep::Accepted { before: Vec::new(), proof: Proof::Clear(Zeroizing::new(password.to_vec())), which },
+            Some(which) if password.is_empty() => AuthStep::Accepted {
+                before: Vec::new(),
+                proof: Proof::Empty,
+                which,
+            },
+            Some(which) => AuthStep::Accepted {
+                before: Vec::new(),
+                proof: Proof::Clear(Zeroizing::new(password.to_vec())),
+                which,
+            },
             None => AuthStep::Denied(Denial::WrongPassword),
         }
     }

@@ -9,13 +9,32 @@ fn sha2_hash() -> Vec<u8> {
     super::super::auth::Sha2Hash::new(b"secret", *b"0123456789abcdefghij").text()
 }
 
-fn begin(stored: &[u8], offered: &str, plugin: Option<&str>, reply: &[u8], secure: bool) -> (ServerAuth, AuthStep) {
-    let first = FirstReply { offered, scramble: GREETING, client_plugin: plugin.map(str::as_bytes), reply, fresh_scramble: FRESH, secure };
-    judged(ServerAuth::begin(vec![StoredPassword::parse(stored)], None, &first), reply)
+fn begin(
+    stored: &[u8],
+    offered: &str,
+    plugin: Option<&str>,
+    reply: &[u8],
+    secure: bool,
+) -> (ServerAuth, AuthStep) {
+    let first = FirstReply {
+        offered,
+        scramble: GREETING,
+        client_plugin: plugin.map(str::as_bytes),
+        reply,
+        fresh_scramble: FRESH,
+        secure,
+    };
+    judged(
+        ServerAuth::begin(vec![StoredPassword::parse(stored)], None, &first),
+        reply,
+    )
 }
 
 /// What comes of the first reply.
-fn judged((mut auth, asked): (ServerAuth, Option<Vec<u8>>), reply: &[u8]) -> (ServerAuth, AuthStep) {
+fn judged(
+    (mut auth, asked): (ServerAuth, Option<Vec<u8>>),
+    reply: &[u8],
+) -> (ServerAuth, AuthStep) {
     let step = asked.map_or_else(|| auth.on_reply(reply), AuthStep::Continue);
     (auth, step)
 }
@@ -31,39 +50,79 @@ fn accepted(step: &AuthStep) -> bool {
 #[test]
 fn native_clients_log_in_at_once_where_it_was_offered() {
     for stored in [&b"secret"[..], HASH] {
-        assert!(accepted(&begin(stored, NATIVE, Some(NATIVE), &native(&GREETING), false).1));
-        assert!(accepted(&begin(stored, NATIVE, None, &native(&GREETING), false).1), "clients without plugin names");
-        assert_eq!(begin(stored, NATIVE, Some(NATIVE), &[0; 20], false).1, AuthStep::Denied(Denial::WrongPassword));
-        assert_eq!(begin(stored, NATIVE, Some(NATIVE), b"", false).1, AuthStep::Denied(Denial::WrongPassword));
+        assert!(accepted(
+            &begin(stored, NATIVE, Some(NATIVE), &native(&GREETING), false).1
+        ));
+        assert!(
+            accepted(&begin(stored, NATIVE, None, &native(&GREETING), false).1),
+            "clients without plugin names"
+        );
+        assert_eq!(
+            begin(stored, NATIVE, Some(NATIVE), &[0; 20], false).1,
+            AuthStep::Denied(Denial::WrongPassword)
+        );
+        assert_eq!(
+            begin(stored, NATIVE, Some(NATIVE), b"", false).1,
+            AuthStep::Denied(Denial::WrongPassword)
+        );
     }
     assert!(accepted(&begin(b"", NATIVE, Some(NATIVE), b"", false).1));
-    assert_eq!(begin(b"", NATIVE, Some(NATIVE), &[1; 20], false).1, AuthStep::Denied(Denial::WrongPassword));
+    assert_eq!(
+        begin(b"", NATIVE, Some(NATIVE), &[1; 20], false).1,
+        AuthStep::Denied(Denial::WrongPassword)
+    );
 }
 
 #[test]
 fn a_caching_sha2_client_is_answered_in_its_own_plugin() {
     let (mut auth, step) = begin(b"secret", NATIVE, Some(CACHING_SHA2), b"", false);
-    let AuthStep::Continue(switch) = step else { panic!("{step:?}") };
+    let AuthStep::Continue(switch) = step else {
+        panic!("{step:?}")
+    };
     let switch = AuthSwitch::decode(&switch).unwrap();
-    assert_eq!((switch.plugin, switch.scramble()), (CACHING_SHA2.as_bytes(), Some(FRESH)));
+    assert_eq!(
+        (switch.plugin, switch.scramble()),
+        (CACHING_SHA2.as_bytes(), Some(FRESH))
+    );
     let step = auth.on_reply(&sha2_reply(b"secret", &FRESH));
-    assert!(matches!(&step, AuthStep::Accepted { before, proof: Proof::Clear(_), which: 0 } if before == &[1, 3]), "{step:?}");
+    assert!(
+        matches!(&step, AuthStep::Accepted { before, proof: Proof::Clear(_), which: 0 } if before == &[1, 3]),
+        "{step:?}"
+    );
 
     let (mut auth, _) = begin(b"secret", NATIVE, Some(CACHING_SHA2), b"", false);
-    assert_eq!(auth.on_reply(&sha2_reply(b"wrong", &FRESH)), AuthStep::Denied(Denial::WrongPassword));
-    assert!(accepted(&begin(b"secret", CACHING_SHA2, Some(CACHING_SHA2), &sha2_reply(b"secret", &GREETING), false).1));
+    assert_eq!(
+        auth.on_reply(&sha2_reply(b"wrong", &FRESH)),
+        AuthStep::Denied(Denial::WrongPassword)
+    );
+    assert!(accepted(
+        &begin(
+            b"secret",
+            CACHING_SHA2,
+            Some(CACHING_SHA2),
+            &sha2_reply(b"secret", &GREETING),
+            false
+        )
+        .1
+    ));
 }
 
 #[test]
 fn full_authentication_needs_an_encrypted_connection() {
     let reply = sha2_reply(b"secret", &GREETING);
     let stored = sha2_hash();
-    assert_eq!(begin(&stored, CACHING_SHA2, Some(CACHING_SHA2), &reply, false).1, AuthStep::Denied(Denial::NeedsSecureChannel));
+    assert_eq!(
+        begin(&stored, CACHING_SHA2, Some(CACHING_SHA2), &reply, false).1,
+        AuthStep::Denied(Denial::NeedsSecureChannel)
+    );
     let (mut auth, step) = begin(&stored, CACHING_SHA2, Some(CACHING_SHA2), &reply, true);
     assert_eq!(step, AuthStep::Continue(vec![1, 4]));
     assert!(accepted(&auth.on_reply(b"secret\0")));
     let (mut auth, _) = begin(&stored, CACHING_SHA2, Some(CACHING_SHA2), &reply, true);
-    assert_eq!(auth.on_reply(b"wrong\0"), AuthStep::Denied(Denial::WrongPassword));
+    assert_eq!(
+        auth.on_reply(b"wrong\0"),
+        AuthStep::Denied(Denial::WrongPassword)
+    );
 }
 
 #[test]
@@ -83,12 +142,24 @@ fn a_password_learnt_before_gives_the_fast_path() {
 
 #[test]
 fn only_a_hash_that_nobody_has_proved_yet_is_dear() {
-    let clear = |stored: &[u8]| begin(stored, CACHING_SHA2, Some(CACHING_SHA2), &sha2_reply(b"wrong", &GREETING), true).0;
+    let clear = |stored: &[u8]| {
+        begin(
+            stored,
+            CACHING_SHA2,
+            Some(CACHING_SHA2),
+            &sha2_reply(b"wrong", &GREETING),
+            true,
+        )
+        .0
+    };
     assert!(clear(&sha2_hash()).is_dear() && !clear(HASH).is_dear());
     let mut auth = clear(&sha2_hash());
     auth.learn(Some(Zeroizing::new(b"secret".to_vec())));
     assert!(!auth.is_dear());
-    assert_eq!(auth.on_reply(b"wrong\0"), AuthStep::Denied(Denial::WrongPassword));
+    assert_eq!(
+        auth.on_reply(b"wrong\0"),
+        AuthStep::Denied(Denial::WrongPassword)
+    );
     assert!(accepted(&auth.on_reply(b"secret\0")));
 }
 
@@ -103,8 +174,14 @@ fn stored_forms_decide_the_switch() {
     assert_eq!(plugin_asked(HASH, CACHING_SHA2, false), NATIVE);
     assert_eq!(plugin_asked(HASH, CACHING_SHA2, true), CACHING_SHA2);
     assert_eq!(plugin_asked(&sha2_hash(), NATIVE, false), CACHING_SHA2);
-    assert_eq!(plugin_asked(b"secret", CLEAR, false), NATIVE, "no password in clear over plain text");
-    assert!(accepted(&begin(b"secret", NATIVE, Some(CLEAR), b"secret\0", true).1));
+    assert_eq!(
+        plugin_asked(b"secret", CLEAR, false),
+        NATIVE,
+        "no password in clear over plain text"
+    );
+    assert!(accepted(
+        &begin(b"secret", NATIVE, Some(CLEAR), b"secret\0", true).1
+    ));
 }
 
 /// Every packet that a client sees before it is refused, of one that tries `password` with `plugin`.
@@ -114,10 +191,17 @@ fn seen(stored: &str, plugin: &str, secure: bool, password: &[u8]) -> Vec<AuthSt
         b"caching_sha2_password" => sha2_reply(password, scramble).to_vec(),
         _ => password.to_vec(),
     };
-    let (mut auth, mut step) = begin(stored.as_bytes(), NATIVE, Some(plugin), &scrambled(&GREETING, plugin.as_bytes()), secure);
+    let (mut auth, mut step) = begin(
+        stored.as_bytes(),
+        NATIVE,
+        Some(plugin),
+        &scrambled(&GREETING, plugin.as_bytes()),
+        secure,
+    );
     let mut steps = Vec::new();
     while let AuthStep::Continue(payload) = &step {
-        let reply = AuthSwitch::decode(payload).map_or(password.to_vec(), |switch| scrambled(&FRESH, switch.plugin));
+        let reply = AuthSwitch::decode(payload)
+            .map_or(password.to_vec(), |switch| scrambled(&FRESH, switch.plugin));
         steps.push(std::mem::replace(&mut step, auth.on_reply(&reply)));
     }
     steps.push(step);
@@ -129,11 +213,16 @@ fn nobody_can_tell_an_unknown_user_from_one_whose_password_is_wrong() {
     let sha2 = String::from_utf8(sha2_hash()).unwrap();
     for stored in ["secret", std::str::from_utf8(HASH).unwrap(), &sha2] {
         let unknown = StoredPassword::stand_in(stored, b"secret of the node", "nobody");
-        for (plugin, secure) in
-            [NATIVE, CACHING_SHA2, CLEAR, "client_ed25519"].into_iter().flat_map(|plugin| [(plugin, false), (plugin, true)])
+        for (plugin, secure) in [NATIVE, CACHING_SHA2, CLEAR, "client_ed25519"]
+            .into_iter()
+            .flat_map(|plugin| [(plugin, false), (plugin, true)])
         {
             let refused = seen(&unknown, plugin, secure, b"wrong");
-            assert_eq!(refused, seen(stored, plugin, secure, b"wrong"), "{stored} {plugin} {secure}");
+            assert_eq!(
+                refused,
+                seen(stored, plugin, secure, b"wrong"),
+                "{stored} {plugin} {secure}"
+            );
             assert!(matches!(refused.last(), Some(AuthStep::Denied(_))));
         }
     }
@@ -142,13 +231,27 @@ fn nobody_can_tell_an_unknown_user_from_one_whose_password_is_wrong() {
 #[test]
 fn logins_of_any_bytes_end() {
     let sha2 = String::from_utf8(sha2_hash()).unwrap();
-    bolero::check!().with_type::<(u8, Vec<u8>, Vec<u8>, Vec<u8>)>().for_each(|(choice, first, second, third)| {
-        let bit = |number: u8| choice & 1 << number != 0;
-        let stored = [&b""[..], b"secret", HASH, if bit(5) { sha2.as_bytes() } else { b"x" }][usize::from(choice & 3)];
-        let plugin = [Some(NATIVE), Some(CACHING_SHA2), Some(CLEAR), None][usize::from(choice >> 2 & 3)];
-        let (mut auth, _) = begin(stored, if bit(4) { NATIVE } else { CACHING_SHA2 }, plugin, first, bit(6));
-        let _ = (auth.on_reply(second), auth.on_reply(third));
-    });
+    bolero::check!()
+        .with_type::<(u8, Vec<u8>, Vec<u8>, Vec<u8>)>()
+        .for_each(|(choice, first, second, third)| {
+            let bit = |number: u8| choice & 1 << number != 0;
+            let stored = [
+                &b""[..],
+                b"secret",
+                HASH,
+                if bit(5) { sha2.as_bytes() } else { b"x" },
+            ][usize::from(choice & 3)];
+            let plugin =
+                [Some(NATIVE), Some(CACHING_SHA2), Some(CLEAR), None][usize::from(choice >> 2 & 3)];
+            let (mut auth, _) = begin(
+                stored,
+                if bit(4) { NATIVE } else { CACHING_SHA2 },
+                plugin,
+                first,
+                bit(6),
+            );
+            let _ = (auth.on_reply(second), auth.on_reply(third));
+        });
 }
 
 #[test]
@@ -161,6 +264,12 @@ fn the_second_password_is_tried_after_the_first() {
         fresh_scramble: FRESH,
         secure: false,
     };
-    let passwords = vec![StoredPassword::parse(b"old"), StoredPassword::parse(b"secret")];
-    assert!(matches!(judged(ServerAuth::begin(passwords, None, &first), first.reply).1, AuthStep::Accepted { which: 1, .. }));
+    let passwords = vec![
+        StoredPassword::parse(b"old"),
+        StoredPassword::parse(b"secret"),
+    ];
+    assert!(matches!(
+        judged(ServerAuth::begin(passwords, None, &first), first.reply).1,
+        AuthStep::Accepted { which: 1, .. }
+    ));
 }

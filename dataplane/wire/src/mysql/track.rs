@@ -12,7 +12,8 @@ pub(super) fn told(state: &[u8]) -> Vec<u8> {
             let entry = reader.rest();
             let kind = reader.u8("session state type")?;
             let data = reader.lenenc_bytes("session state")?;
-            let is_ours = kind == 2 || kind == 0 && Reader::new(data).lenenc_bytes("variable name")? == b"sql_mode";
+            let is_ours = kind == 2
+                || kind == 0 && Reader::new(data).lenenc_bytes("variable name")? == b"sql_mode";
             if !is_ours {
                 told.extend_from_slice(&entry[..entry.len() - reader.rest().len()]);
             }
@@ -51,7 +52,10 @@ pub struct Changes<'a> {
 /// Iterates over session state data. After an error it ends.
 #[must_use]
 pub const fn changes(state: &[u8]) -> Changes<'_> {
-    Changes { reader: Reader::new(state), variables: Reader::new(&[]) }
+    Changes {
+        reader: Reader::new(state),
+        variables: Reader::new(&[]),
+    }
 }
 
 impl<'a> Changes<'a> {
@@ -69,7 +73,11 @@ impl<'a> Changes<'a> {
             let data = self.reader.lenenc_bytes("session state")?;
             match kind {
                 0 => self.variables = Reader::new(data),
-                1 => return Ok(Some(Change::Schema(Reader::new(data).lenenc_bytes("schema")?))),
+                1 => {
+                    return Ok(Some(Change::Schema(
+                        Reader::new(data).lenenc_bytes("schema")?,
+                    )));
+                }
                 // MySQL's manual shows a string<lenenc> inside; MySQL 9.7 and MariaDB 10.11 send the lone digit.
                 2 => return Ok(Some(Change::State(data.last() == Some(&b'1')))),
                 other => return Ok(Some(Change::Other(other))),
@@ -98,14 +106,25 @@ mod tests {
     fn every_type() {
         let state = b"\x00\x0f\x0aautocommit\x03OFF\x01\x05\x04shop\x02\x011\x05\x01\x00";
         let all: Result<Vec<_>, _> = changes(state).collect();
-        let expected =
-            [Change::Variable { name: b"autocommit", value: b"OFF" }, Change::Schema(b"shop"), Change::State(true), Change::Other(5)];
+        let expected = [
+            Change::Variable {
+                name: b"autocommit",
+                value: b"OFF",
+            },
+            Change::Schema(b"shop"),
+            Change::State(true),
+            Change::Other(5),
+        ];
         assert_eq!(all.unwrap(), expected);
     }
 
     #[test]
     fn clients_are_told_what_is_theirs() {
-        let (schema, mode, state) = (&b"\x01\x05\x04shop"[..], &b"\x00\x0a\x08sql_mode\x00"[..], &b"\x02\x011"[..]);
+        let (schema, mode, state) = (
+            &b"\x01\x05\x04shop"[..],
+            &b"\x00\x0a\x08sql_mode\x00"[..],
+            &b"\x02\x011"[..],
+        );
         let zone = b"\x00\x11\x09time_zone\x06SYSTEM";
         let all = [schema, mode, zone, state].concat();
         assert_eq!(told(&all), [schema, zone].concat());

@@ -84,7 +84,16 @@ mod tests {
 
     #[test]
     fn length_encoded_integers_round_trip_at_their_borders() {
-        for value in [0, 250, 251, 0xffff, 0x1_0000, 0xff_ffff, 0x100_0000, u64::MAX] {
+        for value in [
+            0,
+            250,
+            251,
+            0xffff,
+            0x1_0000,
+            0xff_ffff,
+            0x100_0000,
+            u64::MAX,
+        ] {
             let mut out = Vec::new();
             out.lenenc(value);
             let mut reader = Reader::new(&out);

@@ -12,7 +12,9 @@ use thiserror::Error;
 use super::client_keys::KnownKeys;
 use super::error_fields::ErrorFields;
 use super::password::{StoredPassword, md5_answer, md5_answer_of_hash};
-use super::scram::{self, Binding, Challenge, ClientExchange, NONCE_BYTES, ScramError, ServerExchange, Verifier};
+use super::scram::{
+    self, Binding, Challenge, ClientExchange, NONCE_BYTES, ScramError, ServerExchange, Verifier,
+};
 use super::{backend, frontend, sqlstate};
 
 /// Most bytes of a client's answer to an authentication request (PostgreSQL's `PG_MAX_SASL_MESSAGE_LENGTH`).
@@ -52,8 +54,16 @@ impl Secrets {
     /// on all nodes keep challenges equal through a load balancer; not secret.
     #[must_use]
     pub fn new(password: &str, additional: Option<&str>, salt: &[u8]) -> Self {
-        let (password, additional) = (StoredPassword::parse(password), additional.map(StoredPassword::parse));
-        Self { password, additional, salt: salt.to_vec(), verifiers: OnceLock::new() }
+        let (password, additional) = (
+            StoredPassword::parse(password),
+            additional.map(StoredPassword::parse),
+        );
+        Self {
+            password,
+            additional,
+            salt: salt.to_vec(),
+            verifiers: OnceLock::new(),
+        }
     }
 
     fn stored(&self) -> impl Iterator<Item = &StoredPassword> {
@@ -64,24 +74,39 @@ impl Secrets {
         match &self.password {
             StoredPassword::Scram(verifier) => verifier.challenge(),
             StoredPassword::Empty | StoredPassword::Plain(_) | StoredPassword::Md5(_) => {
-                Challenge { salt: &self.salt, iterations: scram::DEFAULT_ITERATIONS }
+                Challenge {
+                    salt: &self.salt,
+                    iterations: scram::DEFAULT_ITERATIONS,
+                }
             }
         }
     }
 
     /// Whether a proof can be checked without deriving anything.
     fn are_derived(&self) -> bool {
-        self.verifiers.get().is_some() || !self.stored().any(|stored| matches!(stored, StoredPassword::Plain(_)))
+        self.verifiers.get().is_some()
+            || !self
+                .stored()
+                .any(|stored| matches!(stored, StoredPassword::Plain(_)))
     }
 
     fn verifiers(&self) -> &[Verifier] {
         let challenge = self.challenge();
         let verifier_of = |stored: &StoredPassword| match stored {
-            StoredPassword::Plain(text) => Some(Verifier::derive(text.as_bytes(), &self.salt, scram::DEFAULT_ITERATIONS)),
+            StoredPassword::Plain(text) => Some(Verifier::derive(
+                text.as_bytes(),
+                &self.salt,
+                scram::DEFAULT_ITERATIONS,
+            )),
             StoredPassword::Scram(verifier) => Some(verifier.clone()),
             StoredPassword::Empty | StoredPassword::Md5(_) => None,
         };
-        self.verifiers.get_or_init(|| self.stored().filter_map(verifier_of).filter(|verifier| verifier.challenge() == challenge).collect())
+        self.verifiers.get_or_init(|| {
+            self.stored()
+                .filter_map(verifier_of)
+                .filter(|verifier| verifier.challenge() == challenge)
+                .collect()
+        })
     }
 }
 
@@ -142,11 +167,23 @@ impl ServerAuth {
             }
             Method::Md5 | Method::Scram => {
                 let mechanisms = [scram::MECHANISM_PLUS, scram::MECHANISM];
-                backend::authentication_sasl(out, if binding.is_some() { &mechanisms } else { &mechanisms[1..] });
+                backend::authentication_sasl(
+                    out,
+                    if binding.is_some() {
+                        &mechanisms
+                    } else {
+                        &mechanisms[1..]
+                    },
+                );
                 ServerState::SaslInitial(random)
             }
         };
-        Self { user: user.to_owned(), secrets, binding: binding.map(Into::into), state }
+        Self {
+            user: user.to_owned(),
+            secrets,
+            binding: binding.map(Into::into),
+            state,
+        }
     }
 
     /// Whether the next message is checked by what takes milliseconds.
@@ -154,7 +191,10 @@ impl ServerAuth {
     pub fn is_dear(&self) -> bool {
         match self.state {
             ServerState::SaslFinal(_) => !self.secrets.are_derived(),
-            ServerState::Cleartext => self.secrets.stored().any(|stored| matches!(stored, StoredPassword::Scram(_))),
+            ServerState::Cleartext => self
+                .secrets
+                .stored()
+                .any(|stored| matches!(stored, StoredPassword::Scram(_))),
             ServerState::Md5(_) | ServerState::SaslInitial(_) | ServerState::Finished => false,
         }
     }
@@ -162,36 +202,70 @@ impl ServerAuth {
     /// Takes the body of the client's next `p` message.
     pub fn on_message(&mut self, body: &[u8], out: &mut Vec<u8>) -> ServerStep {
         match std::mem::replace(&mut self.state, ServerState::Finished) {
-            ServerState::Cleartext => self.on_password(body, |stored, user, text| stored.verify_cleartext(user, text)),
-            ServerState::Md5(salt) => self.on_password(body, |stored, user, text| stored.verify_md5(user, salt, text) == Some(true)),
+            ServerState::Cleartext => self.on_password(body, |stored, user, text| {
+                stored.verify_cleartext(user, text)
+            }),
+            ServerState::Md5(salt) => self.on_password(body, |stored, user, text| {
+                stored.verify_md5(user, salt, text) == Some(true)
+            }),
             ServerState::SaslInitial(nonce) => self.on_sasl_initial(body, &nonce, out),
-            ServerState::SaslFinal(exchange) => match exchange.finish(body, self.secrets.verifiers()) {
-                Ok(last) => {
-                    backend::authentication_sasl_final(out, &last);
-                    ServerStep::Done
+            ServerState::SaslFinal(exchange) => {
+                match exchange.finish(body, self.secrets.verifiers()) {
+                    Ok(last) => {
+                        backend::authentication_sasl_final(out, &last);
+                        ServerStep::Done
+                    }
+                    Err(error) => self.scram_failed(error),
                 }
-                Err(error) => self.scram_failed(error),
-            },
-            ServerState::Finished => ServerStep::Failed(ErrorFields::fatal(sqlstate::PROTOCOL_VIOLATION, "unexpected password message")),
+            }
+            ServerState::Finished => ServerStep::Failed(ErrorFields::fatal(
+                sqlstate::PROTOCOL_VIOLATION,
+                "unexpected password message",
+            )),
         }
     }
 
-    fn on_password(&self, body: &[u8], verify: impl Fn(&StoredPassword, &str, &[u8]) -> bool) -> ServerStep {
+    fn on_password(
+        &self,
+        body: &[u8],
+        verify: impl Fn(&StoredPassword, &str, &[u8]) -> bool,
+    ) -> ServerStep {
         let Ok(text) = frontend::decode_password(body) else {
-            return ServerStep::Failed(ErrorFields::fatal(sqlstate::PROTOCOL_VIOLATION, "invalid password packet size"));
+            return ServerStep::Failed(ErrorFields::fatal(
+                sqlstate::PROTOCOL_VIOLATION,
+                "invalid password packet size",
+            ));
         };
         if text.is_empty() {
-            return ServerStep::Failed(ErrorFields::fatal(sqlstate::INVALID_PASSWORD, "empty password returned by client"));
+            return ServerStep::Failed(ErrorFields::fatal(
+                sqlstate::INVALID_PASSWORD,
+                "empty password returned by client",
+            ));
         }
-        if self.secrets.stored().any(|stored| verify(stored, &self.user, text)) { ServerStep::Done } else { self.failed() }
+        if self
+            .secrets
+            .stored()
+            .any(|stored| verify(stored, &self.user, text))
+        {
+            ServerStep::Done
+        } else {
+            self.failed()
+        }
     }
 
-    fn on_sasl_initial(&mut self, body: &[u8], nonce: &[u8; NONCE_BYTES], out: &mut Vec<u8>) -> ServerStep {
+    fn on_sasl_initial(
+        &mut self,
+        body: &[u8],
+        nonce: &[u8; NONCE_BYTES],
+        out: &mut Vec<u8>,
+    ) -> ServerStep {
         let Ok((mechanism, data)) = frontend::decode_sasl_initial_response(body) else {
             return self.scram_failed(ScramError::Malformed);
         };
         let binding = match &self.binding {
-            Some(data) if mechanism == scram::MECHANISM_PLUS.as_bytes() => Some(Binding::Bound(data)),
+            Some(data) if mechanism == scram::MECHANISM_PLUS.as_bytes() => {
+                Some(Binding::Bound(data))
+            }
             Some(_) if mechanism == scram::MECHANISM.as_bytes() => Some(Binding::NotChosen),
             None if mechanism == scram::MECHANISM.as_bytes() => Some(Binding::NotOffered),
             _ => None,
@@ -201,7 +275,9 @@ impl ServerAuth {
             return ServerStep::Failed(ErrorFields::fatal(sqlstate::PROTOCOL_VIOLATION, text));
         };
         // SCRAM begins with the client's word; who leaves it out has nothing to say.
-        let Some(data) = data else { return self.scram_failed(ScramError::Malformed) };
+        let Some(data) = data else {
+            return self.scram_failed(ScramError::Malformed);
+        };
         match ServerExchange::start(self.secrets.challenge(), data, nonce, binding) {
             Ok((exchange, challenge)) => {
                 backend::authentication_sasl_continue(out, &challenge);
@@ -214,10 +290,12 @@ impl ServerAuth {
 
     fn scram_failed(&self, error: ScramError) -> ServerStep {
         match error {
-            ScramError::Malformed | ScramError::ChannelBinding => {
-                ServerStep::Failed(ErrorFields::fatal(sqlstate::PROTOCOL_VIOLATION, error.to_string()))
+            ScramError::Malformed | ScramError::ChannelBinding => ServerStep::Failed(
+                ErrorFields::fatal(sqlstate::PROTOCOL_VIOLATION, error.to_string()),
+            ),
+            ScramError::WrongPassword | ScramError::ServerSignature | ScramError::Iterations(_) => {
+                self.failed()
             }
-            ScramError::WrongPassword | ScramError::ServerSignature | ScramError::Iterations(_) => self.failed(),
         }
     }
 
@@ -229,7 +307,10 @@ impl ServerAuth {
 /// The error of a wrong password, and of everything that must look like one.
 #[must_use]
 pub fn password_failed(user: &str) -> ErrorFields {
-    ErrorFields::fatal(sqlstate::INVALID_PASSWORD, format!("password authentication failed for user \"{user}\""))
+    ErrorFields::fatal(
+        sqlstate::INVALID_PASSWORD,
+        format!("password authentication failed for user \"{user}\""),
+    )
 }
 
 /// Whether a password may be sent as it is.
@@ -245,7 +326,9 @@ pub enum CleartextPolicy {
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum ClientAuthError {
     /// The server wants what we cannot derive from the stored form.
-    #[error("the server asks for {wanted}, which needs the password in clear text, but only {stored} is stored for user \"{user}\"")]
+    #[error(
+        "the server asks for {wanted}, which needs the password in clear text, but only {stored} is stored for user \"{user}\""
+    )]
     NeedsPlain {
         /// What the server wants.
         wanted: &'static str,
@@ -304,13 +387,23 @@ impl ClientAuth {
     #[must_use]
     pub fn new(user: &str, stored: &str, cleartext: CleartextPolicy) -> Self {
         let password = StoredPassword::parse(stored);
-        Self { user: user.to_owned(), password, cleartext, binding: None, known: Arc::default(), state: ClientState::Start }
+        Self {
+            user: user.to_owned(),
+            password,
+            cleartext,
+            binding: None,
+            known: Arc::default(),
+            state: ClientState::Start,
+        }
     }
 
     /// Binds the login to the TLS connection: `tls-server-end-point` of the server's certificate, where there is one.
     #[must_use]
     pub fn bound_to(self, end_point: Option<Vec<u8>>) -> Self {
-        Self { binding: end_point, ..self }
+        Self {
+            binding: end_point,
+            ..self
+        }
     }
 
     /// Looks for SCRAM's keys among those that were derived before, and puts new ones there.
@@ -330,22 +423,34 @@ impl ClientAuth {
     ///
     /// # Errors
     /// Each is final: close the connection.
-    pub fn on_request(&mut self, body: &[u8], random: &[u8; NONCE_BYTES], out: &mut Vec<u8>) -> Result<ClientStep, ClientAuthError> {
+    pub fn on_request(
+        &mut self,
+        body: &[u8],
+        random: &[u8; NONCE_BYTES],
+        out: &mut Vec<u8>,
+    ) -> Result<ClientStep, ClientAuthError> {
         use backend::Authentication as Request;
         let request = Request::decode(body).map_err(|_| ClientAuthError::Unexpected)?;
         let state = std::mem::replace(&mut self.state, ClientState::Answered);
         self.state = match (state, request) {
-            (ClientState::Start | ClientState::Answered, Request::Ok) => return Ok(ClientStep::Done),
+            (ClientState::Start | ClientState::Answered, Request::Ok) => {
+                return Ok(ClientStep::Done);
+            }
             (ClientState::Start, Request::CleartextPassword) => {
                 self.answer_cleartext(out)?;
                 return Ok(ClientStep::Reveal);
             }
             (ClientState::Start, Request::Md5Password(salt)) => self.answer_md5(salt, out)?,
-            (ClientState::Start, Request::Sasl(mechanisms)) => self.answer_sasl(mechanisms, random, out)?,
+            (ClientState::Start, Request::Sasl(mechanisms)) => {
+                self.answer_sasl(mechanisms, random, out)?
+            }
             (ClientState::Challenge(mut exchange), Request::SaslContinue(challenge)) => {
                 frontend::sasl_response(
                     out,
-                    &exchange.on_challenge(challenge, &mut self.known.lock().unwrap_or_else(PoisonError::into_inner))?,
+                    &exchange.on_challenge(
+                        challenge,
+                        &mut self.known.lock().unwrap_or_else(PoisonError::into_inner),
+                    )?,
                 );
                 ClientState::Final(exchange)
             }
@@ -380,10 +485,19 @@ impl ClientAuth {
         Ok(ClientState::Answered)
     }
 
-    fn answer_sasl(&self, mechanisms: &[u8], random: &[u8; NONCE_BYTES], out: &mut Vec<u8>) -> Result<ClientState, ClientAuthError> {
-        let offers = |mechanism: &str| backend::sasl_mechanisms(mechanisms).any(|name| name == mechanism.as_bytes());
+    fn answer_sasl(
+        &self,
+        mechanisms: &[u8],
+        random: &[u8; NONCE_BYTES],
+        out: &mut Vec<u8>,
+    ) -> Result<ClientState, ClientAuthError> {
+        let offers = |mechanism: &str| {
+            backend::sasl_mechanisms(mechanisms).any(|name| name == mechanism.as_bytes())
+        };
         let (mechanism, binding) = match &self.binding {
-            Some(data) if offers(scram::MECHANISM_PLUS) => (scram::MECHANISM_PLUS, Binding::Bound(data)),
+            Some(data) if offers(scram::MECHANISM_PLUS) => {
+                (scram::MECHANISM_PLUS, Binding::Bound(data))
+            }
             Some(_) => (scram::MECHANISM, Binding::NotChosen),
             None => (scram::MECHANISM, Binding::NotOffered),
         };
@@ -405,7 +519,11 @@ impl ClientAuth {
             StoredPassword::Md5(_) => "an md5 hash",
             StoredPassword::Scram(_) => "a SCRAM verifier",
         };
-        ClientAuthError::NeedsPlain { wanted, stored, user: self.user.clone() }
+        ClientAuthError::NeedsPlain {
+            wanted,
+            stored,
+            user: self.user.clone(),
+        }
     }
 }
 
@@ -415,10 +533,16 @@ mod tests {
     use super::*;
 
     /// Lets both sides talk to each other until one of them is done; `None` = the client gave up.
-    fn login(stored: &str, additional: Option<&str>, method: Method, given: &str) -> Result<Option<ServerStep>, ClientAuthError> {
+    fn login(
+        stored: &str,
+        additional: Option<&str>,
+        method: Method,
+        given: &str,
+    ) -> Result<Option<ServerStep>, ClientAuthError> {
         let mut to_client = Vec::new();
         let secrets = Arc::new(Secrets::new(stored, additional, b"0123456789abcdef"));
-        let mut server = ServerAuth::start("u", secrets, method, None, [3; NONCE_BYTES], &mut to_client);
+        let mut server =
+            ServerAuth::start("u", secrets, method, None, [3; NONCE_BYTES], &mut to_client);
         let mut client = ClientAuth::new("u", given, CleartextPolicy::Allow);
         for _ in 0..5 {
             let mut to_server = Vec::new();
@@ -450,8 +574,16 @@ mod tests {
         let scram = Verifier::derive(b"secret", b"some salt", 2).to_stored();
         for method in [Method::Cleartext, Method::Md5, Method::Scram] {
             for stored in ["secret", scram.as_str()] {
-                assert_eq!(login(stored, None, method, "secret"), Ok(Some(ServerStep::Done)), "{method:?} {stored}");
-                assert_eq!(login(stored, None, method, "other"), Ok(Some(ServerStep::Failed(password_failed("u")))), "{method:?} {stored}");
+                assert_eq!(
+                    login(stored, None, method, "secret"),
+                    Ok(Some(ServerStep::Done)),
+                    "{method:?} {stored}"
+                );
+                assert_eq!(
+                    login(stored, None, method, "other"),
+                    Ok(Some(ServerStep::Failed(password_failed("u")))),
+                    "{method:?} {stored}"
+                );
             }
         }
     }
@@ -459,29 +591,53 @@ mod tests {
     #[test]
     fn the_additional_password_counts() {
         for method in [Method::Cleartext, Method::Md5, Method::Scram] {
-            assert_eq!(login("old", Some("new"), method, "new"), Ok(Some(ServerStep::Done)), "{method:?}");
-            assert_eq!(login("old", Some("new"), method, "old"), Ok(Some(ServerStep::Done)), "{method:?}");
+            assert_eq!(
+                login("old", Some("new"), method, "new"),
+                Ok(Some(ServerStep::Done)),
+                "{method:?}"
+            );
+            assert_eq!(
+                login("old", Some("new"), method, "old"),
+                Ok(Some(ServerStep::Done)),
+                "{method:?}"
+            );
         }
         let other_salt = Verifier::derive(b"new", b"another salt", 4096).to_stored();
         let refused = Ok(Some(ServerStep::Failed(password_failed("u"))));
-        assert_eq!(login("old", Some(&other_salt), Method::Scram, "new"), refused, "one challenge has one salt");
+        assert_eq!(
+            login("old", Some(&other_salt), Method::Scram, "new"),
+            refused,
+            "one challenge has one salt"
+        );
     }
 
     #[test]
     fn nobody_logs_in_without_a_stored_password() {
         for method in [Method::Cleartext, Method::Md5, Method::Scram] {
-            assert_eq!(login("", None, method, "x"), Ok(Some(ServerStep::Failed(password_failed("u")))), "{method:?}");
+            assert_eq!(
+                login("", None, method, "x"),
+                Ok(Some(ServerStep::Failed(password_failed("u")))),
+                "{method:?}"
+            );
         }
     }
 
     #[test]
     fn a_stored_hash_chooses_its_method() {
         let mut out = Vec::new();
-        let hashed = Arc::new(Secrets::new("md562af4dd09bbb41884907a838a3233294", None, b"salt"));
+        let hashed = Arc::new(Secrets::new(
+            "md562af4dd09bbb41884907a838a3233294",
+            None,
+            b"salt",
+        ));
         let _ = ServerAuth::start("u", hashed, Method::Scram, None, [3; NONCE_BYTES], &mut out);
         assert_eq!(out, b"R\0\0\0\x0c\0\0\0\x05\x03\x03\x03\x03");
         out.clear();
-        let scram = Arc::new(Secrets::new(&Verifier::derive(b"x", b"s", 1).to_stored(), None, b"salt"));
+        let scram = Arc::new(Secrets::new(
+            &Verifier::derive(b"x", b"s", 1).to_stored(),
+            None,
+            b"salt",
+        ));
         let _ = ServerAuth::start("u", scram, Method::Md5, None, [3; NONCE_BYTES], &mut out);
         assert_eq!(out[8], 10);
     }
@@ -492,15 +648,27 @@ mod tests {
         for stored in ["secret", "md562af4dd09bbb41884907a838a3233294", &scram] {
             {
                 let method = Method::default();
-                let requests = [stored, &*StoredPassword::stand_in(stored, b"secret of the node", "nobody")].map(|stored| {
+                let requests = [
+                    stored,
+                    &*StoredPassword::stand_in(stored, b"secret of the node", "nobody"),
+                ]
+                .map(|stored| {
                     let mut out = Vec::new();
                     let salt = Verifier::salt_for(b"secret of the node", "nobody");
-                    let mut server =
-                        ServerAuth::start("nobody", Arc::new(Secrets::new(stored, None, &salt)), method, None, [3; NONCE_BYTES], &mut out);
+                    let mut server = ServerAuth::start(
+                        "nobody",
+                        Arc::new(Secrets::new(stored, None, &salt)),
+                        method,
+                        None,
+                        [3; NONCE_BYTES],
+                        &mut out,
+                    );
                     let mut client = ClientAuth::new("nobody", "wrong", CleartextPolicy::Allow);
                     let (mut seen, mut answer) = (Vec::new(), Vec::new());
                     loop {
-                        client.on_request(&out[5..], &[5; NONCE_BYTES], &mut answer).unwrap();
+                        client
+                            .on_request(&out[5..], &[5; NONCE_BYTES], &mut answer)
+                            .unwrap();
                         seen.push(std::mem::take(&mut out));
                         let step = server.on_message(&std::mem::take(&mut answer)[5..], &mut out);
                         if step != ServerStep::Continue {
@@ -510,9 +678,14 @@ mod tests {
                     }
                 });
                 // A verifier has its own salt, of which only the length can be the same.
-                let lengths = requests.each_ref().map(|seen| seen.iter().map(Vec::len).collect::<Vec<_>>());
+                let lengths = requests
+                    .each_ref()
+                    .map(|seen| seen.iter().map(Vec::len).collect::<Vec<_>>());
                 assert_eq!(lengths[0], lengths[1], "{stored} {method:?}");
-                assert!(requests[0] == requests[1] || stored == scram, "{stored} {method:?}");
+                assert!(
+                    requests[0] == requests[1] || stored == scram,
+                    "{stored} {method:?}"
+                );
             }
         }
     }
@@ -523,26 +696,52 @@ mod tests {
         let mut dear = Vec::new();
         for _ in 0..2 {
             let (mut out, mut answer) = (Vec::new(), Vec::new());
-            let mut server = ServerAuth::start("u", Arc::clone(&secrets), Method::Scram, None, [3; NONCE_BYTES], &mut out);
+            let mut server = ServerAuth::start(
+                "u",
+                Arc::clone(&secrets),
+                Method::Scram,
+                None,
+                [3; NONCE_BYTES],
+                &mut out,
+            );
             let mut client = ClientAuth::new("u", "secret", CleartextPolicy::Refuse);
             for _ in 0..2 {
                 dear.push((server.is_dear(), client.is_dear()));
-                client.on_request(&std::mem::take(&mut out)[5..], &[5; NONCE_BYTES], &mut answer).unwrap();
+                client
+                    .on_request(
+                        &std::mem::take(&mut out)[5..],
+                        &[5; NONCE_BYTES],
+                        &mut answer,
+                    )
+                    .unwrap();
                 let _ = server.on_message(&std::mem::take(&mut answer)[5..], &mut out);
             }
         }
         // The server's first message, its challenge; the same again.
-        assert_eq!(dear, [(false, false), (true, true), (false, false), (false, true)]);
+        assert_eq!(
+            dear,
+            [(false, false), (true, true), (false, false), (false, true)]
+        );
     }
 
     #[test]
     fn what_a_verifier_cannot_do_is_said() {
         let stored = Verifier::derive(b"x", b"s", 1).to_stored();
         let mut out = Vec::new();
-        for (body, wanted) in [(&b"\0\0\0\x05abcd"[..], "an md5 password"), (b"\0\0\0\x0aSCRAM-SHA-256\0\0", "SCRAM-SHA-256")] {
+        for (body, wanted) in [
+            (&b"\0\0\0\x05abcd"[..], "an md5 password"),
+            (b"\0\0\0\x0aSCRAM-SHA-256\0\0", "SCRAM-SHA-256"),
+        ] {
             let mut client = ClientAuth::new("u", &stored, CleartextPolicy::Allow);
             let error = client.on_request(body, &[0; NONCE_BYTES], &mut out);
-            assert_eq!(error, Err(ClientAuthError::NeedsPlain { wanted, stored: "a SCRAM verifier", user: "u".into() }));
+            assert_eq!(
+                error,
+                Err(ClientAuthError::NeedsPlain {
+                    wanted,
+                    stored: "a SCRAM verifier",
+                    user: "u".into()
+                })
+            );
         }
     }
 
@@ -551,45 +750,88 @@ mod tests {
         let sasl = b"\0\0\0\x0aSCRAM-SHA-256\0\0";
         let mut out = Vec::new();
         let mut client = ClientAuth::new("u", "p", CleartextPolicy::Refuse);
-        client.on_request(sasl, &[0; NONCE_BYTES], &mut out).unwrap();
+        client
+            .on_request(sasl, &[0; NONCE_BYTES], &mut out)
+            .unwrap();
         assert_eq!(
             client.on_request(b"\0\0\0\0", &[0; NONCE_BYTES], &mut out),
             Err(ClientAuthError::Unexpected),
             "Ok in the middle of SCRAM"
         );
         let mut client = ClientAuth::new("u", "p", CleartextPolicy::Refuse);
-        assert_eq!(client.on_request(b"\0\0\0\x03", &[0; NONCE_BYTES], &mut out), Err(ClientAuthError::Cleartext));
+        assert_eq!(
+            client.on_request(b"\0\0\0\x03", &[0; NONCE_BYTES], &mut out),
+            Err(ClientAuthError::Cleartext)
+        );
         let mut client = ClientAuth::new("u", "p", CleartextPolicy::Refuse);
-        assert_eq!(client.on_request(b"\0\0\0\x07", &[0; NONCE_BYTES], &mut out), Err(ClientAuthError::Method(7)));
+        assert_eq!(
+            client.on_request(b"\0\0\0\x07", &[0; NONCE_BYTES], &mut out),
+            Err(ClientAuthError::Method(7))
+        );
         let mut client = ClientAuth::new("u", "p", CleartextPolicy::Refuse);
-        assert_eq!(client.on_request(b"\0\0\0\x0aOTHER\0\0", &[0; NONCE_BYTES], &mut out), Err(ClientAuthError::Mechanism));
+        assert_eq!(
+            client.on_request(b"\0\0\0\x0aOTHER\0\0", &[0; NONCE_BYTES], &mut out),
+            Err(ClientAuthError::Mechanism)
+        );
     }
 
     #[test]
     fn over_tls_the_login_is_bound_to_the_certificate() {
         let secrets = Arc::new(Secrets::new("p", None, b"0123456789abcdef"));
         for (ours, theirs, mechanism, done) in [
-            (Some(&b"hash"[..]), Some(&b"hash"[..]), "SCRAM-SHA-256-PLUS", true),
+            (
+                Some(&b"hash"[..]),
+                Some(&b"hash"[..]),
+                "SCRAM-SHA-256-PLUS",
+                true,
+            ),
             (Some(b"hash"), Some(b"other"), "SCRAM-SHA-256-PLUS", false),
             (Some(b"hash"), None, "SCRAM-SHA-256", true),
             (None, Some(b"hash"), "SCRAM-SHA-256", true),
         ] {
             let (mut to_client, mut to_server) = (Vec::new(), Vec::new());
-            let mut server = ServerAuth::start("u", Arc::clone(&secrets), Method::Scram, ours, [3; NONCE_BYTES], &mut to_client);
-            let mut client = ClientAuth::new("u", "p", CleartextPolicy::Refuse).bound_to(theirs.map(<[u8]>::to_vec));
-            client.on_request(&to_client[5..], &[5; NONCE_BYTES], &mut to_server).unwrap();
-            assert_eq!(frontend::decode_sasl_initial_response(&to_server[5..]).unwrap().0, mechanism.as_bytes());
+            let mut server = ServerAuth::start(
+                "u",
+                Arc::clone(&secrets),
+                Method::Scram,
+                ours,
+                [3; NONCE_BYTES],
+                &mut to_client,
+            );
+            let mut client = ClientAuth::new("u", "p", CleartextPolicy::Refuse)
+                .bound_to(theirs.map(<[u8]>::to_vec));
+            client
+                .on_request(&to_client[5..], &[5; NONCE_BYTES], &mut to_server)
+                .unwrap();
+            assert_eq!(
+                frontend::decode_sasl_initial_response(&to_server[5..])
+                    .unwrap()
+                    .0,
+                mechanism.as_bytes()
+            );
             to_client.clear();
-            assert_eq!(server.on_message(&to_server[5..], &mut to_client), ServerStep::Continue);
+            assert_eq!(
+                server.on_message(&to_server[5..], &mut to_client),
+                ServerStep::Continue
+            );
             to_server.clear();
-            client.on_request(&to_client[5..], &[5; NONCE_BYTES], &mut to_server).unwrap();
-            assert_eq!(server.on_message(&to_server[5..], &mut Vec::new()) == ServerStep::Done, done, "{ours:?} {theirs:?}");
+            client
+                .on_request(&to_client[5..], &[5; NONCE_BYTES], &mut to_server)
+                .unwrap();
+            assert_eq!(
+                server.on_message(&to_server[5..], &mut Vec::new()) == ServerStep::Done,
+                done,
+                "{ours:?} {theirs:?}"
+            );
         }
     }
 
     #[test]
     fn trust_is_done_at_once() {
         let mut client = ClientAuth::new("u", "", CleartextPolicy::Refuse);
-        assert_eq!(client.on_request(b"\0\0\0\0", &[0; NONCE_BYTES], &mut Vec::new()), Ok(ClientStep::Done));
+        assert_eq!(
+            client.on_request(b"\0\0\0\0", &[0; NONCE_BYTES], &mut Vec::new()),
+            Ok(ClientStep::Done)
+        );
     }
 }

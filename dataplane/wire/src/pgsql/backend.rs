@@ -140,7 +140,8 @@ impl<'a> Authentication<'a> {
 
 /// Names in an `R 10` list.
 pub fn sasl_mechanisms(list: &[u8]) -> impl Iterator<Item = &[u8]> {
-    list.split(|byte| *byte == 0).filter(|name| !name.is_empty())
+    list.split(|byte| *byte == 0)
+        .filter(|name| !name.is_empty())
 }
 
 /// ParameterStatus: name and value.
@@ -162,7 +163,11 @@ pub fn decode_backend_key_data(body: &[u8]) -> Result<(u32, &[u8]), WireError> {
     let mut reader = Reader::new(body);
     let pid = reader.u32()?;
     let key = reader.rest();
-    if (4..=super::startup::CANCEL_KEY_LENGTH).contains(&key.len()) { Ok((pid, key)) } else { Err(WireError::Malformed) }
+    if (4..=super::startup::CANCEL_KEY_LENGTH).contains(&key.len()) {
+        Ok((pid, key))
+    } else {
+        Err(WireError::Malformed)
+    }
 }
 
 /// The id in the warning of `pg_terminate_backend` or `pg_cancel_backend` that there is no such process; `None` = another notice. Its text may be
@@ -171,7 +176,9 @@ pub fn decode_backend_key_data(body: &[u8]) -> Result<(u32, &[u8]), WireError> {
 pub fn decode_unknown_process(notice: &[u8]) -> Option<u32> {
     let fields = || notice.split(|byte| *byte == 0);
     fields().find(|field| *field == b"Rpg_signal_backend")?;
-    let mut words = fields().find_map(|field| field.strip_prefix(b"M"))?.split(|byte| !byte.is_ascii_digit() && *byte != b'-');
+    let mut words = fields()
+        .find_map(|field| field.strip_prefix(b"M"))?
+        .split(|byte| !byte.is_ascii_digit() && *byte != b'-');
     words.find_map(|word| str::from_utf8(word).ok()?.parse().ok())
 }
 
@@ -201,7 +208,11 @@ pub fn decode_data_row(body: &[u8]) -> Result<Vec<Option<&[u8]>>, WireError> {
     for _ in 0..reader.u16()? {
         // −1 is NULL; other negative lengths are beyond any body.
         let length = reader.u32()?;
-        values.push(if length == u32::MAX { None } else { Some(reader.bytes(length as usize)?) });
+        values.push(if length == u32::MAX {
+            None
+        } else {
+            Some(reader.bytes(length as usize)?)
+        });
     }
     reader.end()?;
     Ok(values)
@@ -256,7 +267,15 @@ impl Column {
             oid::INT8 | oid::FLOAT8 => 8,
             _ => -1,
         };
-        Self { name: name.into(), table_oid: 0, attribute: 0, type_oid, type_length, type_modifier: -1, format: 0 }
+        Self {
+            name: name.into(),
+            table_oid: 0,
+            attribute: 0,
+            type_oid,
+            type_length,
+            type_modifier: -1,
+            format: 0,
+        }
     }
 }
 
@@ -379,7 +398,9 @@ pub fn parameter_description(out: &mut Vec<u8>, oids: &[u32]) {
 
 /// CommandComplete with a tag as `INSERT 0 1`.
 pub fn command_complete(out: &mut Vec<u8>, text: &str) {
-    encode(out, tag::COMMAND_COMPLETE, |out| put_text(out, text.as_bytes()));
+    encode(out, tag::COMMAND_COMPLETE, |out| {
+        put_text(out, text.as_bytes())
+    });
 }
 
 /// EmptyQueryResponse.
@@ -432,9 +453,16 @@ mod tests {
         ];
         assert_eq!(out, expected.concat());
         let [head, row] = [&expected[0][5..], &expected[1][5..]];
-        assert_eq!((decode_column_names(head), decode_data_row(row)), (Ok(vec!["a".to_owned()]), Ok(vec![Some(&b"1"[..]), None])));
+        assert_eq!(
+            (decode_column_names(head), decode_data_row(row)),
+            (Ok(vec!["a".to_owned()]), Ok(vec![Some(&b"1"[..]), None]))
+        );
         for end in 0..head.len() {
-            assert!(decode_column_names(&head[..end]).is_err() && (end >= row.len() || decode_data_row(&row[..end]).is_err()), "{end}");
+            assert!(
+                decode_column_names(&head[..end]).is_err()
+                    && (end >= row.len() || decode_data_row(&row[..end]).is_err()),
+                "{end}"
+            );
         }
     }
 
@@ -457,7 +485,14 @@ mod tests {
     #[test]
     fn empty_messages() {
         let mut out = Vec::new();
-        for put in [parse_complete, bind_complete, close_complete, no_data, portal_suspended, empty_query] {
+        for put in [
+            parse_complete,
+            bind_complete,
+            close_complete,
+            no_data,
+            portal_suspended,
+            empty_query,
+        ] {
             put(&mut out);
         }
         let tags: Vec<u8> = out.chunks(5).map(|message| message[0]).collect();
@@ -488,15 +523,33 @@ mod tests {
 
     #[test]
     fn short_bodies() {
-        assert_eq!(decode_parameter_status(b"a\0b\0"), Ok((&b"a"[..], &b"b"[..])));
+        assert_eq!(
+            decode_parameter_status(b"a\0b\0"),
+            Ok((&b"a"[..], &b"b"[..]))
+        );
         assert!(decode_parameter_status(b"a\0b").is_err());
-        assert_eq!(decode_backend_key_data(b"\0\0\0\x01abcd"), Ok((1, &b"abcd"[..])));
+        assert_eq!(
+            decode_backend_key_data(b"\0\0\0\x01abcd"),
+            Ok((1, &b"abcd"[..]))
+        );
         assert!(decode_backend_key_data(b"\0\0\0\x01abc").is_err());
-        for (body, expected) in [(&b"I"[..], true), (b"X", false), (b"", false), (b"II", false)] {
-            assert_eq!(TransactionStatus::decode(body).is_ok(), expected, "{body:?}");
+        for (body, expected) in [
+            (&b"I"[..], true),
+            (b"X", false),
+            (b"", false),
+            (b"II", false),
+        ] {
+            assert_eq!(
+                TransactionStatus::decode(body).is_ok(),
+                expected,
+                "{body:?}"
+            );
         }
         let mut out = Vec::new();
         parameter_description(&mut out, &[23, 0]);
-        assert_eq!(frame::decode(&out, 100).unwrap().unwrap().body, b"\0\x02\0\0\0\x17\0\0\0\0");
+        assert_eq!(
+            frame::decode(&out, 100).unwrap().unwrap().body,
+            b"\0\x02\0\0\0\x17\0\0\0\0"
+        );
     }
 }

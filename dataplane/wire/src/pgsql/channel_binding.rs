@@ -52,7 +52,9 @@ fn signature_hash(certificate: &[u8]) -> Option<Hash> {
 
 /// Contents of the DER element at the front, if it has this tag, and what follows it.
 fn element(bytes: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
-    let [found, length, rest @ ..] = bytes else { return None };
+    let [found, length, rest @ ..] = bytes else {
+        return None;
+    };
     if *found != tag {
         return None;
     }
@@ -61,7 +63,12 @@ fn element(bytes: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
         // Lengths of up to three bytes: certificates are far smaller than 16 MiB.
         long @ 0x81..=0x83 => {
             let (digits, rest) = rest.split_at_checked(long - 0x80)?;
-            (digits.iter().fold(0, |sum, digit| sum << 8 | usize::from(*digit)), rest)
+            (
+                digits
+                    .iter()
+                    .fold(0, |sum, digit| sum << 8 | usize::from(*digit)),
+                rest,
+            )
         }
         _ => return None,
     };
@@ -75,7 +82,10 @@ mod tests {
     fn certificate(oid: &[u8]) -> Vec<u8> {
         let wrap = |tag: u8, body: &[u8]| [&[tag, body.len() as u8][..], body].concat();
         let algorithm = wrap(0x30, &[wrap(0x06, oid), vec![5, 0]].concat());
-        wrap(0x30, &[wrap(0x30, b"to be signed"), algorithm, vec![3, 1, 0]].concat())
+        wrap(
+            0x30,
+            &[wrap(0x30, b"to be signed"), algorithm, vec![3, 1, 0]].concat(),
+        )
     }
 
     #[test]
@@ -96,18 +106,32 @@ mod tests {
             (vec![0x2b, 0x65, 0x70], None),
         ] {
             let certificate = certificate(&oid);
-            assert_eq!(server_end_point(&certificate).map(|hash| hash.len()), length, "{oid:x?}");
+            assert_eq!(
+                server_end_point(&certificate).map(|hash| hash.len()),
+                length,
+                "{oid:x?}"
+            );
             for cut in 0..certificate.len() - 3 {
                 // Whatever is cut off, there is no panic; a hash only while the algorithm is there.
                 let _ = server_end_point(&certificate[..cut]);
             }
         }
-        assert_eq!(server_end_point(&certificate(&rsa(11))), Some(Sha256::digest(certificate(&rsa(11))).to_vec()));
+        assert_eq!(
+            server_end_point(&certificate(&rsa(11))),
+            Some(Sha256::digest(certificate(&rsa(11))).to_vec())
+        );
     }
 
     #[test]
     fn no_certificate() {
-        for bytes in [&b""[..], b"\x30", b"\x30\x80", b"\x30\x84\xff\xff\xff\xff", b"\x30\x83\xff\xff", b"\x31\x00"] {
+        for bytes in [
+            &b""[..],
+            b"\x30",
+            b"\x30\x80",
+            b"\x30\x84\xff\xff\xff\xff",
+            b"\x30\x83\xff\xff",
+            b"\x31\x00",
+        ] {
             assert_eq!(server_end_point(bytes), None, "{bytes:x?}");
         }
     }

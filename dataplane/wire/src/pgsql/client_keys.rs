@@ -24,7 +24,10 @@ pub(super) struct ClientKeys {
 impl ClientKeys {
     fn derive(password: &[u8], salt: &[u8], iterations: u32) -> Self {
         let mut salted = salted_password(password, salt, iterations);
-        let keys = Self { client: hmac(&salted, &[b"Client Key"]), server: hmac(&salted, &[b"Server Key"]) };
+        let keys = Self {
+            client: hmac(&salted, &[b"Client Key"]),
+            server: hmac(&salted, &[b"Server Key"]),
+        };
         salted.zeroize();
         keys
     }
@@ -55,17 +58,25 @@ impl KnownKeys {
         if self.0.len() >= LIMIT {
             self.0.clear();
         }
-        let source = Source { password: Sha256::digest(password).into(), salt: salt.into(), iterations };
+        let source = Source {
+            password: Sha256::digest(password).into(),
+            salt: salt.into(),
+            iterations,
+        };
         match self.0.entry(source) {
             Entry::Occupied(known) => known.get().clone(),
-            Entry::Vacant(place) => place.insert(ClientKeys::derive(password, salt, iterations)).clone(),
+            Entry::Vacant(place) => place
+                .insert(ClientKeys::derive(password, salt, iterations))
+                .clone(),
         }
     }
 }
 
 impl std::fmt::Debug for KnownKeys {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("KnownKeys").field("count", &self.0.len()).finish_non_exhaustive()
+        f.debug_struct("KnownKeys")
+            .field("count", &self.0.len())
+            .finish_non_exhaustive()
     }
 }
 
@@ -75,11 +86,20 @@ mod tests {
     use super::*;
 
     fn login(keys: &mut KnownKeys, password: &[u8], salt: &[u8], iterations: u32) -> bool {
-        let (mut client, first) = ClientExchange::start(password, &[7; NONCE_BYTES], Binding::NotOffered);
+        let (mut client, first) =
+            ClientExchange::start(password, &[7; NONCE_BYTES], Binding::NotOffered);
         let verifier = Verifier::derive(b"secret", salt, iterations);
-        let (server, challenge) = ServerExchange::start(verifier.challenge(), &first, &[9; NONCE_BYTES], Binding::NotOffered).unwrap();
+        let (server, challenge) = ServerExchange::start(
+            verifier.challenge(),
+            &first,
+            &[9; NONCE_BYTES],
+            Binding::NotOffered,
+        )
+        .unwrap();
         let answer = client.on_challenge(&challenge, keys).unwrap();
-        server.finish(&answer, &[verifier]).is_ok_and(|last| client.on_final(&last).is_ok())
+        server
+            .finish(&answer, &[verifier])
+            .is_ok_and(|last| client.on_final(&last).is_ok())
     }
 
     #[test]
@@ -93,7 +113,11 @@ mod tests {
             (b"secret", b"salt", 3, true, 4),
         ] {
             let outcome = (login(&mut keys, password, salt, iterations), keys.0.len());
-            assert_eq!(outcome, (accepted, count), "{password:?} {salt:?} {iterations}");
+            assert_eq!(
+                outcome,
+                (accepted, count),
+                "{password:?} {salt:?} {iterations}"
+            );
         }
         // What is known is used, right or wrong.
         keys.0.values_mut().for_each(|keys| keys.client = [0; 32]);

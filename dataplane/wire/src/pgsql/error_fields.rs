@@ -61,7 +61,14 @@ pub struct ErrorFields {
 
 impl ErrorFields {
     fn new(severity: Severity, code: &str, message: impl Into<String>) -> Self {
-        Self { severity, code: code.into(), message: message.into(), detail: None, hint: None, position: None }
+        Self {
+            severity,
+            code: code.into(),
+            message: message.into(),
+            detail: None,
+            hint: None,
+            position: None,
+        }
     }
 
     /// An error after which the connection goes on.
@@ -139,13 +146,19 @@ impl ErrorFields {
                 _ => {}
             }
         }
-        fields.severity = severity.or(localized).map_or(Severity::Error, Severity::parse);
+        fields.severity = severity
+            .or(localized)
+            .map_or(Severity::Error, Severity::parse);
         Ok(fields)
     }
 
     /// Appends the message: ErrorResponse, or NoticeResponse for a warning or notice.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        let tag = if matches!(self.severity, Severity::Warning | Severity::Notice) { b'N' } else { b'E' };
+        let tag = if matches!(self.severity, Severity::Warning | Severity::Notice) {
+            b'N'
+        } else {
+            b'E'
+        };
         encode(out, tag, |out| {
             let mut field = |kind: u8, value: &str| {
                 out.push(kind);
@@ -186,8 +199,13 @@ mod tests {
     #[test]
     fn bytes_of_an_error() {
         let mut out = Vec::new();
-        ErrorFields::fatal("28P01", "no").hint("try").encode(&mut out);
-        assert_eq!(out, b"E\0\0\0\x2eSFATAL\0VFATAL\0C28P01\0Mno\0Htry\0Rquorumsql\0\0");
+        ErrorFields::fatal("28P01", "no")
+            .hint("try")
+            .encode(&mut out);
+        assert_eq!(
+            out,
+            b"E\0\0\0\x2eSFATAL\0VFATAL\0C28P01\0Mno\0Htry\0Rquorumsql\0\0"
+        );
     }
 
     #[test]
@@ -211,13 +229,28 @@ mod tests {
         let cases: [(&[u8], Seen); 5] = [
             (b"", None),
             (b"\0", Some((Severity::Error, "", ""))),
-            (b"SERREUR\0VERROR\0C42601\0Merreur\0\0", Some((Severity::Error, "42601", "erreur"))),
-            (b"SFATAL\0Mno code\0\0", Some((Severity::Fatal, "", "no code"))),
-            (b"SERROR\0C22012\0Mcut of", Some((Severity::Error, "22012", ""))),
+            (
+                b"SERREUR\0VERROR\0C42601\0Merreur\0\0",
+                Some((Severity::Error, "42601", "erreur")),
+            ),
+            (
+                b"SFATAL\0Mno code\0\0",
+                Some((Severity::Fatal, "", "no code")),
+            ),
+            (
+                b"SERROR\0C22012\0Mcut of",
+                Some((Severity::Error, "22012", "")),
+            ),
         ];
         for (body, expected) in cases {
             let fields = ErrorFields::decode(body).ok();
-            assert_eq!(fields.as_ref().map(|f| (f.severity, f.code.as_str(), f.message.as_str())), expected, "{body:?}");
+            assert_eq!(
+                fields
+                    .as_ref()
+                    .map(|f| (f.severity, f.code.as_str(), f.message.as_str())),
+                expected,
+                "{body:?}"
+            );
         }
     }
 }

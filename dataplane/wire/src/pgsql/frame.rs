@@ -26,11 +26,18 @@ impl Header {
     /// # Errors
     /// A length below 4, or a body longer than `cap`.
     pub fn decode(buffer: &[u8], cap: usize) -> Result<Option<Self>, WireError> {
-        let Some(head) = buffer.get(..HEADER_LENGTH) else { return Ok(None) };
+        let Some(head) = buffer.get(..HEADER_LENGTH) else {
+            return Ok(None);
+        };
         let length = u32::from_be_bytes([head[1], head[2], head[3], head[4]]);
-        let body = length.checked_sub(4).ok_or(WireError::LengthTooSmall(length))? as usize;
+        let body = length
+            .checked_sub(4)
+            .ok_or(WireError::LengthTooSmall(length))? as usize;
         if body > cap {
-            return Err(WireError::TooLong { length: body as u64, limit: cap as u64 });
+            return Err(WireError::TooLong {
+                length: body as u64,
+                limit: cap as u64,
+            });
         }
         Ok(Some(Self { tag: head[0], body }))
     }
@@ -58,8 +65,13 @@ impl Frame<'_> {
 /// # Errors
 /// As [`Header::decode`].
 pub fn decode(buffer: &[u8], cap: usize) -> Result<Option<Frame<'_>>, WireError> {
-    let Some(header) = Header::decode(buffer, cap)? else { return Ok(None) };
-    Ok(buffer.get(HEADER_LENGTH..header.size()).map(|body| Frame { tag: header.tag, body }))
+    let Some(header) = Header::decode(buffer, cap)? else {
+        return Ok(None);
+    };
+    Ok(buffer.get(HEADER_LENGTH..header.size()).map(|body| Frame {
+        tag: header.tag,
+        body,
+    }))
 }
 
 /// Appends a message of type `tag` whose body `fill` writes; the length is set afterwards.
@@ -79,7 +91,10 @@ pub fn encode_untyped(out: &mut Vec<u8>, fill: impl FnOnce(&mut Vec<u8>)) {
 
 /// Appends `text` and its NUL. A NUL inside would end the field early, so the text is cut there.
 pub fn put_text(out: &mut Vec<u8>, text: &[u8]) {
-    let end = text.iter().position(|byte| *byte == 0).unwrap_or(text.len());
+    let end = text
+        .iter()
+        .position(|byte| *byte == 0)
+        .unwrap_or(text.len());
     out.extend_from_slice(&text[..end]);
     out.push(0);
 }
@@ -96,8 +111,20 @@ mod tests {
             (b"Q\0\0\0", Ok(None)),
             (b"S\0\0\0\x04", Ok(Some(Header { tag: b'S', body: 0 }))),
             (b"S\0\0\0\x03", Err(WireError::LengthTooSmall(3))),
-            (b"Q\0\0\0\x0e", Ok(Some(Header { tag: b'Q', body: 10 }))),
-            (b"Q\xff\xff\xff\xff", Err(WireError::TooLong { length: 0xffff_fffb, limit: 10 })),
+            (
+                b"Q\0\0\0\x0e",
+                Ok(Some(Header {
+                    tag: b'Q',
+                    body: 10,
+                })),
+            ),
+            (
+                b"Q\xff\xff\xff\xff",
+                Err(WireError::TooLong {
+                    length: 0xffff_fffb,
+                    limit: 10,
+                }),
+            ),
         ];
         for (bytes, expected) in cases {
             assert_eq!(Header::decode(bytes, 10), expected, "{bytes:?}");
@@ -111,7 +138,10 @@ mod tests {
             assert_eq!(decode(&whole[..cut], 100), Ok(None), "{cut}");
         }
         let frame = decode(whole, 100).unwrap().unwrap();
-        assert_eq!((frame.tag, frame.body, frame.size()), (b'Q', &b"SELECT 1\0"[..], 14));
+        assert_eq!(
+            (frame.tag, frame.body, frame.size()),
+            (b'Q', &b"SELECT 1\0"[..], 14)
+        );
     }
 
     #[test]

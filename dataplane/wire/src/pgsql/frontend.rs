@@ -73,7 +73,9 @@ pub struct Parse<'a> {
 impl<'a> Parse<'a> {
     /// The parameter types as numbers.
     pub fn oids(&self) -> impl ExactSizeIterator<Item = u32> + 'a {
-        self.parameter_types.chunks_exact(4).map(|raw| u32::from_be_bytes([raw[0], raw[1], raw[2], raw[3]]))
+        self.parameter_types
+            .chunks_exact(4)
+            .map(|raw| u32::from_be_bytes([raw[0], raw[1], raw[2], raw[3]]))
     }
 }
 
@@ -149,13 +151,19 @@ impl<'a> Bind<'a> {
         for _ in 0..count {
             values.push(match reader.i32()? {
                 -1 => None,
-                length => Some(reader.bytes(usize::try_from(length).map_err(|_| WireError::Malformed)?)?),
+                length => {
+                    Some(reader.bytes(usize::try_from(length).map_err(|_| WireError::Malformed)?)?)
+                }
             });
         }
         let count = reader.u16()?;
         let result_formats = Formats(reader.bytes(usize::from(count) * 2)?);
         reader.end()?;
-        Ok(Arguments { formats, values, result_formats })
+        Ok(Arguments {
+            formats,
+            values,
+            result_formats,
+        })
     }
 }
 
@@ -171,9 +179,17 @@ impl<'a> FrontendMessage<'a> {
             b'P' => {
                 let (name, sql) = (reader.text()?, reader.text()?);
                 let count = reader.u16()?;
-                Self::Parse(Parse { name, sql, parameter_types: reader.bytes(usize::from(count) * 4)? })
+                Self::Parse(Parse {
+                    name,
+                    sql,
+                    parameter_types: reader.bytes(usize::from(count) * 4)?,
+                })
             }
-            b'B' => Self::Bind(Bind { portal: reader.text()?, statement: reader.text()?, rest: reader.rest() }),
+            b'B' => Self::Bind(Bind {
+                portal: reader.text()?,
+                statement: reader.text()?,
+                rest: reader.rest(),
+            }),
             b'D' => {
                 let target = target(&mut reader)?;
                 Self::Describe(target, reader.text()?)
@@ -182,7 +198,10 @@ impl<'a> FrontendMessage<'a> {
                 let target = target(&mut reader)?;
                 Self::Close(target, reader.text()?)
             }
-            b'E' => Self::Execute { portal: reader.text()?, max_rows: reader.u32()? },
+            b'E' => Self::Execute {
+                portal: reader.text()?,
+                max_rows: reader.u32()?,
+            },
             b'S' => Self::Sync,
             b'H' => Self::Flush,
             b'X' => Self::Terminate,
@@ -200,7 +219,21 @@ impl<'a> FrontendMessage<'a> {
     /// Whether `tag` is the type of a message that a logged-in client may send.
     #[must_use]
     pub const fn is_known(tag: u8) -> bool {
-        matches!(tag, b'Q' | b'P' | b'B' | b'D' | b'C' | b'E' | b'S' | b'H' | b'X' | b'd' | b'c' | b'f' | b'F')
+        matches!(
+            tag,
+            b'Q' | b'P'
+                | b'B'
+                | b'D'
+                | b'C'
+                | b'E'
+                | b'S'
+                | b'H'
+                | b'X'
+                | b'd'
+                | b'c'
+                | b'f'
+                | b'F'
+        )
     }
 }
 
@@ -336,16 +369,48 @@ mod tests {
 
     #[test]
     fn messages_of_a_client() {
-        let parse = Parse { name: b"s", sql: b"SELECT $1", parameter_types: b"\0\0\0\x17" };
-        let bind = Bind { portal: b"p", statement: b"s", rest: b"\0\0\0\x01\0\0\0\x01" };
+        let parse = Parse {
+            name: b"s",
+            sql: b"SELECT $1",
+            parameter_types: b"\0\0\0\x17",
+        };
+        let bind = Bind {
+            portal: b"p",
+            statement: b"s",
+            rest: b"\0\0\0\x01\0\0\0\x01",
+        };
         let cases: [(&[u8], FrontendMessage<'_>); 14] = [
-            (b"Q\0\0\0\x0dSELECT 1\0", FrontendMessage::Query(b"SELECT 1")),
-            (b"P\0\0\0\x16s\0SELECT $1\0\0\x01\0\0\0\x17", FrontendMessage::Parse(parse)),
-            (b"B\0\0\0\x10p\0s\0\0\0\0\x01\0\0\0\x01", FrontendMessage::Bind(bind)),
-            (b"D\0\0\0\x07Ss\0", FrontendMessage::Describe(Target::Statement, b"s")),
-            (b"D\0\0\0\x06P\0", FrontendMessage::Describe(Target::Portal, b"")),
-            (b"E\0\0\0\x09\0\0\0\0\x05", FrontendMessage::Execute { portal: b"", max_rows: 5 }),
-            (b"C\0\0\0\x07Ss\0", FrontendMessage::Close(Target::Statement, b"s")),
+            (
+                b"Q\0\0\0\x0dSELECT 1\0",
+                FrontendMessage::Query(b"SELECT 1"),
+            ),
+            (
+                b"P\0\0\0\x16s\0SELECT $1\0\0\x01\0\0\0\x17",
+                FrontendMessage::Parse(parse),
+            ),
+            (
+                b"B\0\0\0\x10p\0s\0\0\0\0\x01\0\0\0\x01",
+                FrontendMessage::Bind(bind),
+            ),
+            (
+                b"D\0\0\0\x07Ss\0",
+                FrontendMessage::Describe(Target::Statement, b"s"),
+            ),
+            (
+                b"D\0\0\0\x06P\0",
+                FrontendMessage::Describe(Target::Portal, b""),
+            ),
+            (
+                b"E\0\0\0\x09\0\0\0\0\x05",
+                FrontendMessage::Execute {
+                    portal: b"",
+                    max_rows: 5,
+                },
+            ),
+            (
+                b"C\0\0\0\x07Ss\0",
+                FrontendMessage::Close(Target::Statement, b"s"),
+            ),
             (b"S\0\0\0\x04", FrontendMessage::Sync),
             (b"H\0\0\0\x04", FrontendMessage::Flush),
             (b"X\0\0\0\x04", FrontendMessage::Terminate),
@@ -380,15 +445,40 @@ mod tests {
     #[test]
     fn arguments_of_bind() {
         let rest = b"\0\x01\0\x01\0\x02\0\0\0\x02ab\xff\xff\xff\xff\0\x02\0\0\0\x01";
-        let bind = Bind { portal: b"", statement: b"", rest };
+        let bind = Bind {
+            portal: b"",
+            statement: b"",
+            rest,
+        };
         let arguments = bind.arguments().unwrap();
         assert_eq!(arguments.values, [Some(&b"ab"[..]), None]);
-        assert_eq!((arguments.formats.of(0), arguments.formats.of(1)), (Some(Format::Binary), Some(Format::Binary)));
-        assert_eq!([0, 1, 2].map(|i| arguments.result_formats.of(i)), [Some(Format::Text), Some(Format::Binary), None]);
+        assert_eq!(
+            (arguments.formats.of(0), arguments.formats.of(1)),
+            (Some(Format::Binary), Some(Format::Binary))
+        );
+        assert_eq!(
+            [0, 1, 2].map(|i| arguments.result_formats.of(i)),
+            [Some(Format::Text), Some(Format::Binary), None]
+        );
         for cut in 0..rest.len() {
-            assert!(Bind { rest: &rest[..cut], ..bind }.arguments().is_err(), "{cut}");
+            assert!(
+                Bind {
+                    rest: &rest[..cut],
+                    ..bind
+                }
+                .arguments()
+                .is_err(),
+                "{cut}"
+            );
         }
-        assert!(Bind { rest: b"\0\0\0\x01\xff\xff\xff\xfe\0\0", ..bind }.arguments().is_err());
+        assert!(
+            Bind {
+                rest: b"\0\0\0\x01\xff\xff\xff\xfe\0\0",
+                ..bind
+            }
+            .arguments()
+            .is_err()
+        );
     }
 
     #[test]
@@ -410,15 +500,40 @@ mod tests {
             rest = &rest[frame.size()..];
         }
         assert_eq!(seen.len(), 9);
-        assert_eq!(seen[0], FrontendMessage::Parse(Parse { name: b"s", sql: b"SELECT $1", parameter_types: b"\0\0\0\x17" }));
-        assert_eq!(seen[3], FrontendMessage::Execute { portal: b"p", max_rows: 7 });
+        assert_eq!(
+            seen[0],
+            FrontendMessage::Parse(Parse {
+                name: b"s",
+                sql: b"SELECT $1",
+                parameter_types: b"\0\0\0\x17"
+            })
+        );
+        assert_eq!(
+            seen[3],
+            FrontendMessage::Execute {
+                portal: b"p",
+                max_rows: 7
+            }
+        );
     }
 
     #[test]
     fn sasl_bodies() {
-        assert_eq!(decode_sasl_initial_response(b"M\0\0\0\0\x02ab"), Ok((&b"M"[..], Some(&b"ab"[..]))));
-        assert_eq!(decode_sasl_initial_response(b"M\0\xff\xff\xff\xff"), Ok((&b"M"[..], None)));
-        for bad in [&b"M\0\0\0\0\x03ab"[..], b"M\0\0\0\0\x01ab", b"M\0\xff\xff\xff\xfe", b"M", b"M\0\x7f\xff\xff\xff"] {
+        assert_eq!(
+            decode_sasl_initial_response(b"M\0\0\0\0\x02ab"),
+            Ok((&b"M"[..], Some(&b"ab"[..])))
+        );
+        assert_eq!(
+            decode_sasl_initial_response(b"M\0\xff\xff\xff\xff"),
+            Ok((&b"M"[..], None))
+        );
+        for bad in [
+            &b"M\0\0\0\0\x03ab"[..],
+            b"M\0\0\0\0\x01ab",
+            b"M\0\xff\xff\xff\xfe",
+            b"M",
+            b"M\0\x7f\xff\xff\xff",
+        ] {
             assert!(decode_sasl_initial_response(bad).is_err(), "{bad:?}");
         }
         assert_eq!(decode_password(b"pw\0"), Ok(&b"pw"[..]));

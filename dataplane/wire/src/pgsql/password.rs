@@ -39,8 +39,14 @@ impl StoredPassword {
         if let Some(verifier) = Verifier::parse(stored) {
             return Self::Scram(verifier);
         }
-        match stored.strip_prefix("md5").map(str::as_bytes).and_then(|hex| <[u8; 32]>::try_from(hex).ok()) {
-            Some(hex) if hex.iter().all(u8::is_ascii_hexdigit) => Self::Md5(hex.map(|digit| digit.to_ascii_lowercase())),
+        match stored
+            .strip_prefix("md5")
+            .map(str::as_bytes)
+            .and_then(|hex| <[u8; 32]>::try_from(hex).ok())
+        {
+            Some(hex) if hex.iter().all(u8::is_ascii_hexdigit) => {
+                Self::Md5(hex.map(|digit| digit.to_ascii_lowercase()))
+            }
             _ => Self::Plain(stored.to_owned()),
         }
     }
@@ -54,7 +60,9 @@ impl StoredPassword {
                 let hex = md5_hex(&[&hmac(secret, &[b"md5", user.as_bytes()])]).map(char::from);
                 return "md5".chars().chain(hex).collect();
             }
-            Self::Scram(verifier) => return Verifier::stand_in(verifier.challenge(), secret, user).to_stored(),
+            Self::Scram(verifier) => {
+                return Verifier::stand_in(verifier.challenge(), secret, user).to_stored();
+            }
             Self::Plain(_) | Self::Empty => Challenge::DEFAULT,
         };
         Verifier::stand_in(challenge, secret, user).to_stored()
@@ -123,10 +131,24 @@ mod tests {
     #[test]
     fn forms_are_recognised() {
         let scram = "SCRAM-SHA-256$4096:W22ZaJ0SNY7soEsUEjb6gQ==$WG5d8oPm3OtcPnkdi4Uo7BkeZkBFzpcXkuLmtbsT4qY=:wfPLwcE6nTWhTAmQ7tl2KeoiWGPlZqQxSrmfPwDl2dU=";
-        assert!(matches!(StoredPassword::parse(scram), StoredPassword::Scram(_)));
-        assert!(matches!(StoredPassword::parse("md562af4dd09bbb41884907a838a3233294"), StoredPassword::Md5(_)));
-        for plain in ["secret", "md5short", "SCRAM-SHA-256$nonsense", "md5zzaf4dd09bbb41884907a838a3233294"] {
-            assert!(matches!(StoredPassword::parse(plain), StoredPassword::Plain(_)), "{plain}");
+        assert!(matches!(
+            StoredPassword::parse(scram),
+            StoredPassword::Scram(_)
+        ));
+        assert!(matches!(
+            StoredPassword::parse("md562af4dd09bbb41884907a838a3233294"),
+            StoredPassword::Md5(_)
+        ));
+        for plain in [
+            "secret",
+            "md5short",
+            "SCRAM-SHA-256$nonsense",
+            "md5zzaf4dd09bbb41884907a838a3233294",
+        ] {
+            assert!(
+                matches!(StoredPassword::parse(plain), StoredPassword::Plain(_)),
+                "{plain}"
+            );
         }
         assert!(matches!(StoredPassword::parse(""), StoredPassword::Empty));
     }
@@ -134,12 +156,24 @@ mod tests {
     #[test]
     fn md5_exchange() {
         let salt = [0x2a, 0x3d, 0x8f, 0xe0];
-        assert_eq!(&md5_answer("md5_user", b"password", salt), b"md562af4dd09bbb41884907a838a3233294");
-        let stored = format!("md5{}", String::from_utf8(md5_hex(&[b"password", b"md5_user"]).to_vec()).unwrap());
+        assert_eq!(
+            &md5_answer("md5_user", b"password", salt),
+            b"md562af4dd09bbb41884907a838a3233294"
+        );
+        let stored = format!(
+            "md5{}",
+            String::from_utf8(md5_hex(&[b"password", b"md5_user"]).to_vec()).unwrap()
+        );
         for stored in ["password", stored.as_str()] {
             let stored = StoredPassword::parse(stored);
-            assert_eq!(stored.verify_md5("md5_user", salt, b"md562af4dd09bbb41884907a838a3233294"), Some(true));
-            assert_eq!(stored.verify_md5("md5_user", salt, b"md562af4dd09bbb41884907a838a3233295"), Some(false));
+            assert_eq!(
+                stored.verify_md5("md5_user", salt, b"md562af4dd09bbb41884907a838a3233294"),
+                Some(true)
+            );
+            assert_eq!(
+                stored.verify_md5("md5_user", salt, b"md562af4dd09bbb41884907a838a3233295"),
+                Some(false)
+            );
             assert!(stored.verify_cleartext("md5_user", b"password"));
             assert!(!stored.verify_cleartext("md5_user", b"Password"));
         }

@@ -17,7 +17,10 @@ fn first_packets_never_panic() {
                 && let Ok(parameters) = packet.parameters()
             {
                 assert!(!parameters.user.is_empty() && !parameters.database.is_empty());
-                let _ = (packet.negotiate(&parameters), parameters.refuse_replication());
+                let _ = (
+                    packet.negotiate(&parameters),
+                    parameters.refuse_replication(),
+                );
             }
         }
     });
@@ -25,23 +28,31 @@ fn first_packets_never_panic() {
 
 #[test]
 fn client_messages_never_panic_and_come_back() {
-    bolero::check!().with_type::<(u8, Vec<u8>)>().for_each(|(tag, body)| {
-        let mut out = Vec::new();
-        match FrontendMessage::decode(frame::Frame { tag: *tag, body }) {
-            Ok(FrontendMessage::Query(sql)) => frontend::query(&mut out, sql),
-            Ok(FrontendMessage::Parse(parse)) => frontend::parse(&mut out, parse.name, parse.sql, parse.parameter_types),
-            Ok(FrontendMessage::Bind(bind)) => {
-                let _ = bind.arguments();
-                frontend::bind(&mut out, bind.portal, bind.statement, bind.rest);
+    bolero::check!()
+        .with_type::<(u8, Vec<u8>)>()
+        .for_each(|(tag, body)| {
+            let mut out = Vec::new();
+            match FrontendMessage::decode(frame::Frame { tag: *tag, body }) {
+                Ok(FrontendMessage::Query(sql)) => frontend::query(&mut out, sql),
+                Ok(FrontendMessage::Parse(parse)) => {
+                    frontend::parse(&mut out, parse.name, parse.sql, parse.parameter_types)
+                }
+                Ok(FrontendMessage::Bind(bind)) => {
+                    let _ = bind.arguments();
+                    frontend::bind(&mut out, bind.portal, bind.statement, bind.rest);
+                }
+                Ok(FrontendMessage::Describe(target, name)) => {
+                    frontend::describe(&mut out, target, name)
+                }
+                Ok(FrontendMessage::Close(target, name)) => frontend::close(&mut out, target, name),
+                Ok(FrontendMessage::Execute { portal, max_rows }) => {
+                    frontend::execute(&mut out, portal, max_rows)
+                }
+                _ => return,
             }
-            Ok(FrontendMessage::Describe(target, name)) => frontend::describe(&mut out, target, name),
-            Ok(FrontendMessage::Close(target, name)) => frontend::close(&mut out, target, name),
-            Ok(FrontendMessage::Execute { portal, max_rows }) => frontend::execute(&mut out, portal, max_rows),
-            _ => return,
-        }
-        let again = frame::decode(&out, usize::MAX >> 1).unwrap().unwrap();
-        assert_eq!((again.tag, again.body), (*tag, &body[..]));
-    });
+            let again = frame::decode(&out, usize::MAX >> 1).unwrap().unwrap();
+            assert_eq!((again.tag, again.body), (*tag, &body[..]));
+        });
 }
 
 #[test]
@@ -56,7 +67,9 @@ fn server_messages_never_panic() {
         let mut at = 0;
         while let Ok(step) = scanner.next(&body[at..]) {
             at += match step {
-                MessagePart::Whole { size, .. } | MessagePart::Start { size, .. } | MessagePart::Rest { size } => size,
+                MessagePart::Whole { size, .. }
+                | MessagePart::Start { size, .. }
+                | MessagePart::Rest { size } => size,
                 MessagePart::Need => break,
             };
         }
@@ -73,7 +86,10 @@ fn seen(stream: &[u8], size: usize) -> (Vec<u8>, bool) {
         loop {
             match scanner.next(&held[at..]) {
                 Ok(MessagePart::Whole { tag, size, body }) => {
-                    let _ = (ErrorFields::decode(body), backend::TransactionStatus::decode(body));
+                    let _ = (
+                        ErrorFields::decode(body),
+                        backend::TransactionStatus::decode(body),
+                    );
                     tags.push(tag);
                     at += size;
                 }
@@ -95,28 +111,48 @@ fn seen(stream: &[u8], size: usize) -> (Vec<u8>, bool) {
 #[test]
 fn whatever_a_server_sends_reads_the_same_in_whatever_pieces() {
     const TAGS: &[u8] = b"RK23CWdcGHDIEVvnNAtS1sZT?";
-    bolero::check!().with_type::<(u8, Vec<(u8, Vec<u8>)>, Vec<u8>)>().for_each(|(size, messages, rest)| {
-        let mut stream = Vec::new();
-        for (tag, body) in messages {
-            frame::encode(&mut stream, TAGS[usize::from(*tag) % TAGS.len()], |out| out.extend_from_slice(body));
-        }
-        stream.extend_from_slice(rest);
-        assert_eq!(seen(&stream, usize::from(*size).max(1)), seen(&stream, stream.len().max(1)));
-    });
+    bolero::check!()
+        .with_type::<(u8, Vec<(u8, Vec<u8>)>, Vec<u8>)>()
+        .for_each(|(size, messages, rest)| {
+            let mut stream = Vec::new();
+            for (tag, body) in messages {
+                frame::encode(&mut stream, TAGS[usize::from(*tag) % TAGS.len()], |out| {
+                    out.extend_from_slice(body)
+                });
+            }
+            stream.extend_from_slice(rest);
+            assert_eq!(
+                seen(&stream, usize::from(*size).max(1)),
+                seen(&stream, stream.len().max(1))
+            );
+        });
 }
 
 #[test]
 fn logins_never_panic() {
-    let secrets = std::sync::Arc::new(Secrets::new(&StoredPassword::stand_in("", b"s", "u"), None, b"s"));
-    bolero::check!().with_type::<(Vec<u8>, Vec<u8>)>().for_each(|(first, second)| {
-        for method in [Method::Cleartext, Method::Md5, Method::Scram] {
+    let secrets = std::sync::Arc::new(Secrets::new(
+        &StoredPassword::stand_in("", b"s", "u"),
+        None,
+        b"s",
+    ));
+    bolero::check!()
+        .with_type::<(Vec<u8>, Vec<u8>)>()
+        .for_each(|(first, second)| {
+            for method in [Method::Cleartext, Method::Md5, Method::Scram] {
+                let mut out = Vec::new();
+                let mut server =
+                    ServerAuth::start("u", secrets.clone(), method, None, [0; 18], &mut out);
+                let _ = (
+                    server.on_message(first, &mut out),
+                    server.on_message(second, &mut out),
+                );
+            }
+            let mut client = ClientAuth::new("u", "p", CleartextPolicy::Allow);
             let mut out = Vec::new();
-            let mut server = ServerAuth::start("u", secrets.clone(), method, None, [0; 18], &mut out);
-            let _ = (server.on_message(first, &mut out), server.on_message(second, &mut out));
-        }
-        let mut client = ClientAuth::new("u", "p", CleartextPolicy::Allow);
-        let mut out = Vec::new();
-        let _ = client.on_request(b"\0\0\0\x0aSCRAM-SHA-256\0\0", &[0; 18], &mut out);
-        let _ = (client.on_request(first, &[0; 18], &mut out), client.on_request(second, &[0; 18], &mut out));
-    });
+            let _ = client.on_request(b"\0\0\0\x0aSCRAM-SHA-256\0\0", &[0; 18], &mut out);
+            let _ = (
+                client.on_request(first, &[0; 18], &mut out),
+                client.on_request(second, &[0; 18], &mut out),
+            );
+        });
 }

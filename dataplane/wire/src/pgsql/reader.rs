@@ -67,7 +67,9 @@ impl<'a> Reader<'a> {
     /// Bytes up to a NUL, which is consumed and not returned.
     pub(crate) fn text(&mut self) -> Result<&'a [u8], WireError> {
         // Looks at many bytes at once: the texts of statements are read here.
-        let text = CStr::from_bytes_until_nul(self.rest).map_err(|_| WireError::Malformed)?.to_bytes();
+        let text = CStr::from_bytes_until_nul(self.rest)
+            .map_err(|_| WireError::Malformed)?
+            .to_bytes();
         self.rest = &self.rest[text.len() + 1..];
         Ok(text)
     }
@@ -82,6 +84,10 @@ impl<'a> Reader<'a> {
 
     /// Every field has been read: nothing may be left.
     pub(crate) fn end(&self) -> Result<(), WireError> {
-        if self.rest.is_empty() { Ok(()) } else { Err(WireError::Malformed) }
+        if self.rest.is_empty() {
+            Ok(())
+        } else {
+            Err(WireError::Malformed)
+        }
     }
 }

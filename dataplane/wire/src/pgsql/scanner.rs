@@ -67,25 +67,50 @@ impl Scanner {
             self.pending -= size;
             return Ok(MessagePart::Rest { size });
         }
-        let Some(header) = Header::decode(input, SERVER_CAP)? else { return Ok(MessagePart::Need) };
+        let Some(header) = Header::decode(input, SERVER_CAP)? else {
+            return Ok(MessagePart::Need);
+        };
         let here = input.len().min(header.size());
         if here < header.size() && header.size() <= HOLD {
             return Ok(MessagePart::Need);
         }
-        let cap = if matches!(header.tag, tag::ROW_DESCRIPTION | tag::PARAMETER_DESCRIPTION) { DESCRIPTION_CAP } else { LOOK_CAP };
+        let cap = if matches!(
+            header.tag,
+            tag::ROW_DESCRIPTION | tag::PARAMETER_DESCRIPTION
+        ) {
+            DESCRIPTION_CAP
+        } else {
+            LOOK_CAP
+        };
         if is_bulk(header.tag) || (header.body > cap && here >= HEADER_LENGTH + cap) {
             self.pending = header.size() - here;
-            return Ok(MessagePart::Start { tag: header.tag, body: &input[HEADER_LENGTH..here], size: here });
+            return Ok(MessagePart::Start {
+                tag: header.tag,
+                body: &input[HEADER_LENGTH..here],
+                size: here,
+            });
         }
         if here < header.size() {
             return Ok(MessagePart::Need);
         }
-        Ok(MessagePart::Whole { tag: header.tag, body: &input[HEADER_LENGTH..here], size: here })
+        Ok(MessagePart::Whole {
+            tag: header.tag,
+            body: &input[HEADER_LENGTH..here],
+            size: here,
+        })
     }
 }
 
 const fn is_bulk(tag: u8) -> bool {
-    matches!(tag, tag::DATA_ROW | tag::COPY_DATA | tag::FUNCTION_CALL | tag::COPY_IN | tag::COPY_OUT | tag::COPY_BOTH)
+    matches!(
+        tag,
+        tag::DATA_ROW
+            | tag::COPY_DATA
+            | tag::FUNCTION_CALL
+            | tag::COPY_IN
+            | tag::COPY_OUT
+            | tag::COPY_BOTH
+    )
 }
 
 #[cfg(test)]
@@ -118,7 +143,10 @@ mod tests {
     #[test]
     fn the_same_messages_however_the_stream_is_cut() {
         let mut stream = Vec::new();
-        backend::row_description(&mut stream, &[backend::Column::new("a", backend::oid::TEXT)]);
+        backend::row_description(
+            &mut stream,
+            &[backend::Column::new("a", backend::oid::TEXT)],
+        );
         backend::data_row(&mut stream, [Some(&[b'x'; 300][..])].into_iter());
         backend::data_row(&mut stream, [Some(&[b'x'; HOLD][..])].into_iter());
         backend::command_complete(&mut stream, "SELECT 2");
@@ -132,25 +160,60 @@ mod tests {
     fn a_short_row_comes_whole_and_a_long_one_as_it_comes() {
         let mut scanner = Scanner::default();
         assert_eq!(scanner.next(b"D\0\0\x1f\xffab").unwrap(), MessagePart::Need);
-        assert_eq!(scanner.next(b"D\0\0\x20\0ab").unwrap(), MessagePart::Start { tag: b'D', body: b"ab", size: 7 });
+        assert_eq!(
+            scanner.next(b"D\0\0\x20\0ab").unwrap(),
+            MessagePart::Start {
+                tag: b'D',
+                body: b"ab",
+                size: 7
+            }
+        );
         assert_eq!(scanner.pending(), HOLD - 6);
         assert_eq!(scanner.next(b"").unwrap(), MessagePart::Need);
         let rest = [&vec![b'x'; HOLD - 6][..], b"Z"].concat();
-        assert_eq!(scanner.next(&rest).unwrap(), MessagePart::Rest { size: HOLD - 6 });
+        assert_eq!(
+            scanner.next(&rest).unwrap(),
+            MessagePart::Rest { size: HOLD - 6 }
+        );
         assert_eq!(scanner.next(b"Z\0\0\0\x05").unwrap(), MessagePart::Need);
-        assert_eq!(scanner.next(b"Z\0\0\0\x05I").unwrap(), MessagePart::Whole { tag: b'Z', body: b"I", size: 6 });
+        assert_eq!(
+            scanner.next(b"Z\0\0\0\x05I").unwrap(),
+            MessagePart::Whole {
+                tag: b'Z',
+                body: b"I",
+                size: 6
+            }
+        );
     }
 
     #[test]
     fn a_very_long_error_is_looked_at_in_part() {
         let mut stream = Vec::new();
-        super::super::error_fields::ErrorFields::error("P0001", "x".repeat(100_000)).encode(&mut stream);
+        super::super::error_fields::ErrorFields::error("P0001", "x".repeat(100_000))
+            .encode(&mut stream);
         let mut scanner = Scanner::default();
         assert_eq!(scanner.next(&stream[..1000]).unwrap(), MessagePart::Need);
-        let MessagePart::Start { tag: b'E', body, size } = scanner.next(&stream[..70_000]).unwrap() else { panic!("not started") };
+        let MessagePart::Start {
+            tag: b'E',
+            body,
+            size,
+        } = scanner.next(&stream[..70_000]).unwrap()
+        else {
+            panic!("not started")
+        };
         assert_eq!((size, body.len()), (70_000, 69_995));
-        assert_eq!(super::super::error_fields::ErrorFields::decode(body).unwrap().code, "P0001");
-        assert_eq!(scanner.next(&stream[70_000..]).unwrap(), MessagePart::Rest { size: stream.len() - 70_000 });
+        assert_eq!(
+            super::super::error_fields::ErrorFields::decode(body)
+                .unwrap()
+                .code,
+            "P0001"
+        );
+        assert_eq!(
+            scanner.next(&stream[70_000..]).unwrap(),
+            MessagePart::Rest {
+                size: stream.len() - 70_000
+            }
+        );
     }
 
     #[test]

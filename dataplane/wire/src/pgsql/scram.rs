@@ -84,7 +84,12 @@ impl Verifier {
         let stored_key = Sha256::digest(hmac(&salted, &[b"Client Key"])).into();
         let server_key = hmac(&salted, &[b"Server Key"]);
         salted.zeroize();
-        Self { iterations, salt: salt.to_vec(), stored_key, server_key }
+        Self {
+            iterations,
+            salt: salt.to_vec(),
+            stored_key,
+            server_key,
+        }
     }
 
     /// Parses the stored form. Any number of iterations will do: they cost the client, not who checks its proof.
@@ -94,8 +99,16 @@ impl Verifier {
         let (salt, keys) = rest.split_once('$')?;
         let (stored_key, server_key) = keys.split_once(':')?;
         let iterations = iterations.parse().ok().filter(|count| *count >= 1)?;
-        let salt = BASE64.decode(salt).ok().filter(|salt| !salt.is_empty() && salt.len() <= MAX_SALT)?;
-        Some(Self { iterations, salt, stored_key: decode_key(stored_key)?, server_key: decode_key(server_key)? })
+        let salt = BASE64
+            .decode(salt)
+            .ok()
+            .filter(|salt| !salt.is_empty() && salt.len() <= MAX_SALT)?;
+        Some(Self {
+            iterations,
+            salt,
+            stored_key: decode_key(stored_key)?,
+            server_key: decode_key(server_key)?,
+        })
     }
 
     /// A verifier that no password fits, for a user who does not exist: always the same for one user and `secret`, and with as many
@@ -107,7 +120,12 @@ impl Verifier {
             .take(like.salt.len().clamp(1, MAX_SALT))
             .collect();
         let key = hmac(secret, &[b"key", user.as_bytes()]);
-        Self { iterations: like.iterations, salt, stored_key: key, server_key: key }
+        Self {
+            iterations: like.iterations,
+            salt,
+            stored_key: key,
+            server_key: key,
+        }
     }
 
     /// The salt of a verifier that is derived from clear text: as that of a user who does not exist, so that salts do not tell who does.
@@ -119,20 +137,28 @@ impl Verifier {
     /// What a client is told of it.
     #[must_use]
     pub fn challenge(&self) -> Challenge<'_> {
-        Challenge { salt: &self.salt, iterations: self.iterations }
+        Challenge {
+            salt: &self.salt,
+            iterations: self.iterations,
+        }
     }
 
     /// The stored form.
     #[must_use]
     pub fn to_stored(&self) -> String {
-        let [salt, stored, server] = [&self.salt[..], &self.stored_key, &self.server_key].map(|bytes| BASE64.encode(bytes));
+        let [salt, stored, server] =
+            [&self.salt[..], &self.stored_key, &self.server_key].map(|bytes| BASE64.encode(bytes));
         format!("SCRAM-SHA-256${}:{salt}${stored}:{server}", self.iterations)
     }
 
     /// Whether `password` fits; derives, so it is as dear as [`Verifier::derive`]. With more than [`MAX_ITERATIONS`] none does.
     #[must_use]
     pub fn verify_password(&self, password: &[u8]) -> bool {
-        self.iterations <= MAX_ITERATIONS && equal(&Self::derive(password, &self.salt, self.iterations).stored_key, &self.stored_key)
+        self.iterations <= MAX_ITERATIONS
+            && equal(
+                &Self::derive(password, &self.salt, self.iterations).stored_key,
+                &self.stored_key,
+            )
     }
 }
 
@@ -147,7 +173,10 @@ pub struct Challenge<'a> {
 
 impl Challenge<'_> {
     /// As PostgreSQL makes verifiers, and we do.
-    pub const DEFAULT: Self = Self { salt: &[0; 16], iterations: DEFAULT_ITERATIONS };
+    pub const DEFAULT: Self = Self {
+        salt: &[0; 16],
+        iterations: DEFAULT_ITERATIONS,
+    };
 }
 
 /// The server's side after its first message.
@@ -174,7 +203,12 @@ impl ServerExchange {
     ) -> Result<(Self, Vec<u8>), ScramError> {
         let message = std::str::from_utf8(client_first).map_err(|_| ScramError::Malformed)?;
         let (binding, bare) = match (offer, message.get(..3)) {
-            (Binding::Bound(data), _) => (Binding::bound(data), message.strip_prefix(BINDING_HEADER).ok_or(ScramError::Malformed)?),
+            (Binding::Bound(data), _) => (
+                Binding::bound(data),
+                message
+                    .strip_prefix(BINDING_HEADER)
+                    .ok_or(ScramError::Malformed)?,
+            ),
             (_, Some("n,,")) => ("biws".to_owned(), &message[3..]),
             (Binding::NotOffered, Some("y,,")) => ("eSws".to_owned(), &message[3..]),
             (Binding::NotChosen, Some("y,,")) => return Err(ScramError::ChannelBinding),
@@ -184,14 +218,28 @@ impl ServerExchange {
         if !parts.next().is_some_and(|user| user.starts_with("n=")) {
             return Err(ScramError::Malformed);
         }
-        let client_nonce = parts.next().and_then(|part| part.strip_prefix("r=")).ok_or(ScramError::Malformed)?;
+        let client_nonce = parts
+            .next()
+            .and_then(|part| part.strip_prefix("r="))
+            .ok_or(ScramError::Malformed)?;
         if client_nonce.is_empty() || !client_nonce.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(ScramError::Malformed);
         }
         let nonce = format!("{client_nonce}{}", BASE64.encode(nonce));
-        let challenge = format!("r={nonce},s={},i={}", BASE64.encode(secret.salt), secret.iterations);
+        let challenge = format!(
+            "r={nonce},s={},i={}",
+            BASE64.encode(secret.salt),
+            secret.iterations
+        );
         let transcript = [bare.as_bytes(), b",", challenge.as_bytes()].concat();
-        Ok((Self { transcript, binding, nonce }, challenge.into_bytes()))
+        Ok((
+            Self {
+                transcript,
+                binding,
+                nonce,
+            },
+            challenge.into_bytes(),
+        ))
     }
 
     /// Checks the client's final message against `verifiers` of the salt and iterations that the challenge named; returns the data of
@@ -199,13 +247,23 @@ impl ServerExchange {
     ///
     /// # Errors
     /// A message that breaks the grammar, or a proof that does not fit.
-    pub fn finish(&self, client_final: &[u8], verifiers: &[Verifier]) -> Result<Vec<u8>, ScramError> {
+    pub fn finish(
+        &self,
+        client_final: &[u8],
+        verifiers: &[Verifier],
+    ) -> Result<Vec<u8>, ScramError> {
         let message = std::str::from_utf8(client_final).map_err(|_| ScramError::Malformed)?;
         let (without_proof, proof) = message.rsplit_once(",p=").ok_or(ScramError::Malformed)?;
         let proof: Key = decode_key(proof).ok_or(ScramError::Malformed)?;
         let mut parts = without_proof.split(',');
-        let binding = parts.next().and_then(|part| part.strip_prefix("c=")).ok_or(ScramError::Malformed)?;
-        let nonce = parts.next().and_then(|part| part.strip_prefix("r=")).ok_or(ScramError::Malformed)?;
+        let binding = parts
+            .next()
+            .and_then(|part| part.strip_prefix("c="))
+            .ok_or(ScramError::Malformed)?;
+        let nonce = parts
+            .next()
+            .and_then(|part| part.strip_prefix("r="))
+            .ok_or(ScramError::Malformed)?;
         if nonce != self.nonce {
             return Err(ScramError::Malformed);
         }
@@ -217,8 +275,15 @@ impl ServerExchange {
             let client_key = xor(proof, hmac(&verifier.stored_key, &auth_message));
             equal(&Sha256::digest(client_key), &verifier.stored_key)
         };
-        let verifier = verifiers.iter().find(proven).ok_or(ScramError::WrongPassword)?;
-        Ok(format!("v={}", BASE64.encode(hmac(&verifier.server_key, &auth_message))).into_bytes())
+        let verifier = verifiers
+            .iter()
+            .find(proven)
+            .ok_or(ScramError::WrongPassword)?;
+        Ok(format!(
+            "v={}",
+            BASE64.encode(hmac(&verifier.server_key, &auth_message))
+        )
+        .into_bytes())
     }
 }
 
@@ -235,7 +300,11 @@ impl ClientExchange {
     /// Starts; returns the data of SASLInitialResponse. `nonce` is [`NONCE_BYTES`] of fresh randomness.
     #[must_use]
     /// `NotChosen` = we could, but the server does not offer it.
-    pub fn start(password: &[u8], nonce: &[u8; NONCE_BYTES], binding: Binding<'_>) -> (Self, Vec<u8>) {
+    pub fn start(
+        password: &[u8],
+        nonce: &[u8; NONCE_BYTES],
+        binding: Binding<'_>,
+    ) -> (Self, Vec<u8>) {
         let first_bare = format!("n=,r={}", BASE64.encode(nonce));
         let (header, binding) = match binding {
             Binding::NotOffered => ("n,,", "biws".to_owned()),
@@ -243,17 +312,34 @@ impl ClientExchange {
             Binding::Bound(data) => (BINDING_HEADER, Binding::bound(data)),
         };
         let first = format!("{header}{first_bare}").into_bytes();
-        (Self { password: password.to_vec(), first_bare, binding, signature: None }, first)
+        (
+            Self {
+                password: password.to_vec(),
+                first_bare,
+                binding,
+                signature: None,
+            },
+            first,
+        )
     }
 
     /// Answers the server's challenge; returns the data of SASLResponse. Derives the key (PBKDF2) unless it is among the known ones.
     ///
     /// # Errors
     /// A challenge that breaks the grammar or asks for too much work.
-    pub fn on_challenge(&mut self, challenge: &[u8], known: &mut KnownKeys) -> Result<Vec<u8>, ScramError> {
+    pub fn on_challenge(
+        &mut self,
+        challenge: &[u8],
+        known: &mut KnownKeys,
+    ) -> Result<Vec<u8>, ScramError> {
         let text = std::str::from_utf8(challenge).map_err(|_| ScramError::Malformed)?;
         let mut parts = text.split(',');
-        let mut field = |prefix: &str| parts.next().and_then(|part| part.strip_prefix(prefix)).ok_or(ScramError::Malformed);
+        let mut field = |prefix: &str| {
+            parts
+                .next()
+                .and_then(|part| part.strip_prefix(prefix))
+                .ok_or(ScramError::Malformed)
+        };
         let (nonce, salt, iterations) = (field("r=")?, field("s=")?, field("i=")?);
         let own = self.first_bare.strip_prefix("n=,r=").unwrap_or_default();
         if !nonce.starts_with(own) || nonce.len() == own.len() || self.signature.is_some() {
@@ -270,7 +356,13 @@ impl ClientExchange {
         let keys = known.of(&self.password, &salt, iterations);
         let stored_key: Key = Sha256::digest(keys.client).into();
         let without_proof = format!("c={},r={nonce}", self.binding);
-        let auth_message: [&[u8]; 5] = [self.first_bare.as_bytes(), b",", challenge, b",", without_proof.as_bytes()];
+        let auth_message: [&[u8]; 5] = [
+            self.first_bare.as_bytes(),
+            b",",
+            challenge,
+            b",",
+            without_proof.as_bytes(),
+        ];
         let proof = xor(keys.client, hmac(&stored_key, &auth_message));
         self.signature = Some(hmac(&keys.server, &auth_message));
         self.password.zeroize();
@@ -282,7 +374,10 @@ impl ClientExchange {
     /// # Errors
     /// Not the signature of one who knows the password.
     pub fn on_final(&self, data: &[u8]) -> Result<(), ScramError> {
-        let signature = data.strip_prefix(b"v=").and_then(|text| std::str::from_utf8(text).ok()).and_then(decode_key);
+        let signature = data
+            .strip_prefix(b"v=")
+            .and_then(|text| std::str::from_utf8(text).ok())
+            .and_then(decode_key);
         match (signature, self.signature) {
             (Some(theirs), Some(ours)) if equal(&theirs, &ours) => Ok(()),
             _ => Err(ScramError::ServerSignature),
@@ -321,7 +416,9 @@ fn xor(mut left: Key, right: Key) -> Key {
 
 /// PBKDF2-HMAC-SHA-256 with one block. SASLprep applies to valid UTF-8; anything else is taken as bytes (PostgreSQL's rule).
 pub(super) fn salted_password(password: &[u8], salt: &[u8], iterations: u32) -> Key {
-    let prepared = std::str::from_utf8(password).ok().and_then(|text| stringprep::saslprep(text).ok());
+    let prepared = std::str::from_utf8(password)
+        .ok()
+        .and_then(|text| stringprep::saslprep(text).ok());
     let mac = keyed(prepared.as_ref().map_or(password, |text| text.as_bytes()));
     let mut first = mac.clone();
     first.update(salt);
@@ -359,13 +456,22 @@ mod tests {
             nonce: nonce.into(),
         };
         let last = format!("c=biws,r={nonce},p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=");
-        assert_eq!(exchange.finish(last.as_bytes(), &[verifier]).unwrap(), b"v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=");
+        assert_eq!(
+            exchange.finish(last.as_bytes(), &[verifier]).unwrap(),
+            b"v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4="
+        );
     }
 
     fn exchange(stored: &[u8], given: &[u8]) -> Result<(), ScramError> {
         let verifier = Verifier::derive(stored, b"0123456789abcdef", 2);
-        let (mut client, first) = ClientExchange::start(given, &[7; NONCE_BYTES], Binding::NotOffered);
-        let (server, challenge) = ServerExchange::start(verifier.challenge(), &first, &[9; NONCE_BYTES], Binding::NotOffered)?;
+        let (mut client, first) =
+            ClientExchange::start(given, &[7; NONCE_BYTES], Binding::NotOffered);
+        let (server, challenge) = ServerExchange::start(
+            verifier.challenge(),
+            &first,
+            &[9; NONCE_BYTES],
+            Binding::NotOffered,
+        )?;
         let answer = client.on_challenge(&challenge, &mut KnownKeys::default())?;
         client.on_final(&server.finish(&answer, &[verifier])?)
     }
@@ -373,9 +479,20 @@ mod tests {
     #[test]
     fn both_sides_agree() {
         assert_eq!(exchange(b"secret", b"secret"), Ok(()));
-        assert_eq!(exchange(b"secret", b"Secret"), Err(ScramError::WrongPassword));
-        assert_eq!(exchange("a\u{a0}b".as_bytes(), b"a b"), Ok(()), "SASLprep maps the no-break space");
-        assert_eq!(exchange(b"\xff\xfe", b"\xff\xfe"), Ok(()), "not UTF-8: bytes as they are");
+        assert_eq!(
+            exchange(b"secret", b"Secret"),
+            Err(ScramError::WrongPassword)
+        );
+        assert_eq!(
+            exchange("a\u{a0}b".as_bytes(), b"a b"),
+            Ok(()),
+            "SASLprep maps the no-break space"
+        );
+        assert_eq!(
+            exchange(b"\xff\xfe", b"\xff\xfe"),
+            Ok(()),
+            "not UTF-8: bytes as they are"
+        );
     }
 
     #[test]
@@ -386,7 +503,11 @@ mod tests {
             (NotChosen, NotOffered, Ok(())),
             (NotOffered, NotChosen, Ok(())),
             // Another certificate in the middle.
-            (Bound(b"hash"), Bound(b"other"), Err(ScramError::ChannelBinding)),
+            (
+                Bound(b"hash"),
+                Bound(b"other"),
+                Err(ScramError::ChannelBinding),
+            ),
             // Our offer was taken out in the middle.
             (NotChosen, NotChosen, Err(ScramError::ChannelBinding)),
             // Mechanism and header contradict each other.
@@ -395,10 +516,12 @@ mod tests {
         ] {
             let (mut one, first) = ClientExchange::start(b"secret", &[7; NONCE_BYTES], client);
             let verifier = Verifier::derive(b"secret", b"salt", 2);
-            let outcome = ServerExchange::start(verifier.challenge(), &first, &[9; NONCE_BYTES], server).and_then(|(other, challenge)| {
-                let answer = one.on_challenge(&challenge, &mut KnownKeys::default())?;
-                one.on_final(&other.finish(&answer, &[verifier])?)
-            });
+            let outcome =
+                ServerExchange::start(verifier.challenge(), &first, &[9; NONCE_BYTES], server)
+                    .and_then(|(other, challenge)| {
+                        let answer = one.on_challenge(&challenge, &mut KnownKeys::default())?;
+                        one.on_final(&other.finish(&answer, &[verifier])?)
+                    });
             assert_eq!(outcome, expected, "{client:?} {server:?}");
         }
     }
@@ -409,32 +532,75 @@ mod tests {
         assert!(Verifier::parse(&verifier.to_stored()) == Some(verifier.clone()));
         assert!(verifier.verify_password(b"x") && !verifier.verify_password(b"y"));
         let many = verifier.to_stored().replacen("$3:", "$4000000000:", 1);
-        let many = Verifier::parse(&many).expect("else the hash would be taken for a password in clear");
-        assert!(!many.verify_password(b"x"), "and it would take half an hour");
-        for bad in ["", "SCRAM-SHA-256$", "SCRAM-SHA-256$0:YQ==$YQ==:YQ==", "SCRAM-SHA-256$4096:YQ==$YQ==:YQ==", "SCRAM-SHA-1$1:a$b:c"] {
+        let many =
+            Verifier::parse(&many).expect("else the hash would be taken for a password in clear");
+        assert!(
+            !many.verify_password(b"x"),
+            "and it would take half an hour"
+        );
+        for bad in [
+            "",
+            "SCRAM-SHA-256$",
+            "SCRAM-SHA-256$0:YQ==$YQ==:YQ==",
+            "SCRAM-SHA-256$4096:YQ==$YQ==:YQ==",
+            "SCRAM-SHA-1$1:a$b:c",
+        ] {
             assert!(Verifier::parse(bad).is_none(), "{bad}");
         }
     }
 
     #[test]
     fn a_stand_in_is_stable_and_looks_like_the_other() {
-        for like in [Verifier::derive(b"x", b"0123456789abcdef", 4096), Verifier::derive(b"x", &[7; 40], 9)] {
+        for like in [
+            Verifier::derive(b"x", b"0123456789abcdef", 4096),
+            Verifier::derive(b"x", &[7; 40], 9),
+        ] {
             let made = Verifier::stand_in(like.challenge(), b"k", "u");
-            assert_eq!((made.salt.len(), made.iterations), (like.salt.len(), like.iterations));
-            assert!(made == Verifier::stand_in(like.challenge(), b"k", "u") && made != Verifier::stand_in(like.challenge(), b"k", "v"));
+            assert_eq!(
+                (made.salt.len(), made.iterations),
+                (like.salt.len(), like.iterations)
+            );
+            assert!(
+                made == Verifier::stand_in(like.challenge(), b"k", "u")
+                    && made != Verifier::stand_in(like.challenge(), b"k", "v")
+            );
         }
     }
 
     #[test]
     fn malformed_first_messages() {
-        for bad in ["", "n,", "n,a=x,n=,r=abc", "p=tls-server-end-point,,n=,r=abc", "n,,r=abc", "n,,n=", "n,,n=,r=", "n,,n=,r=a b"] {
-            assert!(ServerExchange::start(Challenge::DEFAULT, bad.as_bytes(), &[0; NONCE_BYTES], Binding::NotOffered).is_err(), "{bad}");
+        for bad in [
+            "",
+            "n,",
+            "n,a=x,n=,r=abc",
+            "p=tls-server-end-point,,n=,r=abc",
+            "n,,r=abc",
+            "n,,n=",
+            "n,,n=,r=",
+            "n,,n=,r=a b",
+        ] {
+            assert!(
+                ServerExchange::start(
+                    Challenge::DEFAULT,
+                    bad.as_bytes(),
+                    &[0; NONCE_BYTES],
+                    Binding::NotOffered
+                )
+                .is_err(),
+                "{bad}"
+            );
         }
     }
 
     #[test]
     fn malformed_last_messages() {
-        let (server, _) = ServerExchange::start(Challenge::DEFAULT, b"n,,n=,r=abc", &[0; NONCE_BYTES], Binding::NotOffered).unwrap();
+        let (server, _) = ServerExchange::start(
+            Challenge::DEFAULT,
+            b"n,,n=,r=abc",
+            &[0; NONCE_BYTES],
+            Binding::NotOffered,
+        )
+        .unwrap();
         let verifiers = [Verifier::stand_in(Challenge::DEFAULT, b"", "")];
         let nonce = server.nonce.clone();
         let proof = BASE64.encode([0; 32]);
@@ -442,21 +608,47 @@ mod tests {
             (String::new(), ScramError::Malformed),
             (format!("c=biws,r={nonce}"), ScramError::Malformed),
             (format!("c=biws,r={nonce},p=AAAA"), ScramError::Malformed),
-            (format!("c=biws,r={nonce}x,p={proof}"), ScramError::Malformed),
-            (format!("c=eSws,r={nonce},p={proof}"), ScramError::ChannelBinding),
-            (format!("c=biws,r={nonce},p={proof}"), ScramError::WrongPassword),
+            (
+                format!("c=biws,r={nonce}x,p={proof}"),
+                ScramError::Malformed,
+            ),
+            (
+                format!("c=eSws,r={nonce},p={proof}"),
+                ScramError::ChannelBinding,
+            ),
+            (
+                format!("c=biws,r={nonce},p={proof}"),
+                ScramError::WrongPassword,
+            ),
         ] {
-            assert_eq!(server.finish(message.as_bytes(), &verifiers), Err(expected), "{message}");
+            assert_eq!(
+                server.finish(message.as_bytes(), &verifiers),
+                Err(expected),
+                "{message}"
+            );
         }
     }
 
     #[test]
     fn hostile_challenges() {
-        for bad in ["", "r=x,s=YQ==,i=1", "r=NONCE,s=YQ==,i=1", "r=NONCEx,s=,i=1", "r=NONCEx,s=YQ==,i=0", "r=NONCEx,s=YQ==,i=4294967295"] {
-            let (mut client, first) = ClientExchange::start(b"p", &[7; NONCE_BYTES], Binding::NotOffered);
+        for bad in [
+            "",
+            "r=x,s=YQ==,i=1",
+            "r=NONCE,s=YQ==,i=1",
+            "r=NONCEx,s=,i=1",
+            "r=NONCEx,s=YQ==,i=0",
+            "r=NONCEx,s=YQ==,i=4294967295",
+        ] {
+            let (mut client, first) =
+                ClientExchange::start(b"p", &[7; NONCE_BYTES], Binding::NotOffered);
             let nonce = String::from_utf8(first[8..].to_vec()).unwrap();
             let challenge = bad.replace("NONCE", &nonce);
-            assert!(client.on_challenge(challenge.as_bytes(), &mut KnownKeys::default()).is_err(), "{bad}");
+            assert!(
+                client
+                    .on_challenge(challenge.as_bytes(), &mut KnownKeys::default())
+                    .is_err(),
+                "{bad}"
+            );
             assert_eq!(client.on_final(b"v=AAAA"), Err(ScramError::ServerSignature));
         }
     }

@@ -82,7 +82,9 @@ pub enum StartupError {
     #[error("no PostgreSQL user name specified in startup packet")]
     NoUser,
     /// `options` with something other than settings.
-    #[error("unsupported options startup parameter: only '-c config=val' and '--config=val' are allowed")]
+    #[error(
+        "unsupported options startup parameter: only '-c config=val' and '--config=val' are allowed"
+    )]
     Options,
     /// A parameter that is no UTF-8, and so another text to each encoding.
     #[error("invalid byte sequence for encoding \"UTF8\" in startup parameter \"{0}\"")]
@@ -100,7 +102,9 @@ impl StartupError {
     #[must_use]
     pub fn error_fields(&self) -> ErrorFields {
         let code = match self {
-            Self::Version(..) | Self::Options | Self::ReplicationUnsupported => sqlstate::FEATURE_NOT_SUPPORTED,
+            Self::Version(..) | Self::Options | Self::ReplicationUnsupported => {
+                sqlstate::FEATURE_NOT_SUPPORTED
+            }
             Self::Layout => sqlstate::PROTOCOL_VIOLATION,
             Self::NoUser => sqlstate::INVALID_AUTHORIZATION_SPECIFICATION,
             Self::Encoding(_) => sqlstate::CHARACTER_NOT_IN_REPERTOIRE,
@@ -108,7 +112,9 @@ impl StartupError {
         };
         let fields = ErrorFields::fatal(code, self.to_string());
         match self {
-            Self::Replication(_) => fields.hint("Valid values are: \"false\", 0, \"true\", 1, \"database\"."),
+            Self::Replication(_) => {
+                fields.hint("Valid values are: \"false\", 0, \"true\", 1, \"database\".")
+            }
             _ => fields,
         }
     }
@@ -124,22 +130,33 @@ pub fn decode_first_packet(buffer: &[u8]) -> Result<Option<(FirstPacket, usize)>
         Some(&TLS_RECORD) => return Ok(Some((FirstPacket::DirectTls, 0))),
         Some(_) => {}
     }
-    let Some(head) = buffer.get(..4) else { return Ok(None) };
+    let Some(head) = buffer.get(..4) else {
+        return Ok(None);
+    };
     let length = u32::from_be_bytes([head[0], head[1], head[2], head[3]]);
     let size = length as usize;
     if size < *PACKET_LENGTHS.start() {
         return Err(WireError::LengthTooSmall(length));
     }
     if size > *PACKET_LENGTHS.end() {
-        return Err(WireError::TooLong { length: u64::from(length), limit: *PACKET_LENGTHS.end() as u64 });
+        return Err(WireError::TooLong {
+            length: u64::from(length),
+            limit: *PACKET_LENGTHS.end() as u64,
+        });
     }
-    let Some(packet) = buffer.get(4..size) else { return Ok(None) };
+    let Some(packet) = buffer.get(4..size) else {
+        return Ok(None);
+    };
     let mut reader = Reader::new(packet);
     let code = reader.u32()?;
     let first = match code {
         SSL | GSS => {
             reader.end()?;
-            if code == SSL { FirstPacket::SslRequest } else { FirstPacket::GssEncRequest }
+            if code == SSL {
+                FirstPacket::SslRequest
+            } else {
+                FirstPacket::GssEncRequest
+            }
         }
         CANCEL => {
             let pid = reader.u32()?;
@@ -147,10 +164,17 @@ pub fn decode_first_packet(buffer: &[u8]) -> Result<Option<(FirstPacket, usize)>
             if !(4..=CANCEL_KEY_LENGTH).contains(&key.len()) {
                 return Err(WireError::Malformed);
             }
-            FirstPacket::Cancel { pid, key: key.to_vec() }
+            FirstPacket::Cancel {
+                pid,
+                key: key.to_vec(),
+            }
         }
         _ if (code >> 16) == 1234 => return Err(WireError::Malformed),
-        _ => FirstPacket::Startup(StartupPacket { major: (code >> 16) as u16, minor: code as u16, body: reader.rest().to_vec() }),
+        _ => FirstPacket::Startup(StartupPacket {
+            major: (code >> 16) as u16,
+            minor: code as u16,
+            body: reader.rest().to_vec(),
+        }),
     };
     Ok(Some((first, size)))
 }
@@ -168,13 +192,15 @@ impl StartupPacket {
         let mut explicit = Vec::new();
         let mut reader = Reader::new(&self.body);
         loop {
-            let name = String::from_utf8_lossy(reader.text().map_err(|_| StartupError::Layout)?).into_owned();
+            let name = String::from_utf8_lossy(reader.text().map_err(|_| StartupError::Layout)?)
+                .into_owned();
             if name.is_empty() {
                 break;
             }
             let value = reader.text().map_err(|_| StartupError::Layout)?;
             // Names that lead nowhere are refused by their own errors; of an application's name a server keeps the ASCII part.
-            let is_text = matches!(name.as_str(), "user" | "database" | "application_name") || std::str::from_utf8(value).is_ok();
+            let is_text = matches!(name.as_str(), "user" | "database" | "application_name")
+                || std::str::from_utf8(value).is_ok();
             if !is_text || name.contains(char::REPLACEMENT_CHARACTER) {
                 return Err(StartupError::Encoding(name));
             }
@@ -205,7 +231,10 @@ impl StartupPacket {
     #[must_use]
     pub fn negotiate(&self, parameters: &StartupParameters) -> (u16, bool) {
         let minor = if self.minor >= 2 { 2 } else { 0 };
-        (minor, !parameters.extensions.is_empty() || !matches!(self.minor, 0 | 2))
+        (
+            minor,
+            !parameters.extensions.is_empty() || !matches!(self.minor, 0 | 2),
+        )
     }
 }
 
@@ -215,7 +244,9 @@ impl StartupParameters {
     /// # Errors
     /// Replication is refused, as is a value that is none.
     pub fn refuse_replication(&self) -> Result<(), StartupError> {
-        let Some(value) = &self.replication else { return Ok(()) };
+        let Some(value) = &self.replication else {
+            return Ok(());
+        };
         match value.to_ascii_lowercase().as_str() {
             "false" | "off" | "no" | "0" => Ok(()),
             "true" | "on" | "yes" | "1" | "database" => Err(StartupError::ReplicationUnsupported),
@@ -226,7 +257,10 @@ impl StartupParameters {
 
 fn cut_name(mut name: String) -> String {
     if name.len() > NAME_LENGTH {
-        let end = (0..=NAME_LENGTH).rev().find(|end| name.is_char_boundary(*end)).unwrap_or(0);
+        let end = (0..=NAME_LENGTH)
+            .rev()
+            .find(|end| name.is_char_boundary(*end))
+            .unwrap_or(0);
         name.truncate(end);
     }
     name
@@ -240,7 +274,14 @@ fn parse_options(options: &str) -> Result<Vec<(String, String)>, StartupError> {
         let (setting, long) = if let Some(rest) = word.strip_prefix("--") {
             (rest.to_owned(), true)
         } else if let Some(rest) = word.strip_prefix("-c") {
-            (if rest.is_empty() { words.next().ok_or(StartupError::Options)? } else { rest.to_owned() }, false)
+            (
+                if rest.is_empty() {
+                    words.next().ok_or(StartupError::Options)?
+                } else {
+                    rest.to_owned()
+                },
+                false,
+            )
         } else {
             return Err(StartupError::Options);
         };
@@ -249,7 +290,10 @@ fn parse_options(options: &str) -> Result<Vec<(String, String)>, StartupError> {
             return Err(StartupError::Options);
         }
         let name = name.to_ascii_lowercase();
-        settings.push((if long { name.replace('-', "_") } else { name }, value.to_owned()));
+        settings.push((
+            if long { name.replace('-', "_") } else { name },
+            value.to_owned(),
+        ));
     }
     Ok(settings)
 }
@@ -270,7 +314,10 @@ fn split_words(text: &str) -> Vec<String> {
 }
 
 /// A StartupMessage of protocol 3.0, as we send it to servers.
-pub fn startup_message<'a>(out: &mut Vec<u8>, parameters: impl IntoIterator<Item = (&'a str, &'a str)>) {
+pub fn startup_message<'a>(
+    out: &mut Vec<u8>,
+    parameters: impl IntoIterator<Item = (&'a str, &'a str)>,
+) {
     encode_untyped(out, |out| {
         out.extend_from_slice(&0x0003_0000_u32.to_be_bytes());
         for (name, value) in parameters {
@@ -300,23 +347,46 @@ mod tests {
     use super::*;
 
     fn startup(major: u16, minor: u16, body: &[u8]) -> StartupPacket {
-        StartupPacket { major, minor, body: body.to_vec() }
+        StartupPacket {
+            major,
+            minor,
+            body: body.to_vec(),
+        }
     }
 
     #[test]
     fn first_packets() {
-        let key = FirstPacket::Cancel { pid: 7, key: vec![1, 2, 3, 4] };
+        let key = FirstPacket::Cancel {
+            pid: 7,
+            key: vec![1, 2, 3, 4],
+        };
         let cases: [(&[u8], FirstPacket, usize); 5] = [
             (b"\0\0\0\x08\x04\xd2\x16\x2f", FirstPacket::SslRequest, 8),
             (b"\0\0\0\x08\x04\xd2\x16\x30", FirstPacket::GssEncRequest, 8),
-            (b"\0\0\0\x10\x04\xd2\x16\x2e\0\0\0\x07\x01\x02\x03\x04", key, 16),
+            (
+                b"\0\0\0\x10\x04\xd2\x16\x2e\0\0\0\x07\x01\x02\x03\x04",
+                key,
+                16,
+            ),
             (b"\x16\x03\x01", FirstPacket::DirectTls, 0),
-            (b"\0\0\0\x11\0\x03\0\0user\0me\0\0extra", FirstPacket::Startup(startup(3, 0, b"user\0me\0\0")), 17),
+            (
+                b"\0\0\0\x11\0\x03\0\0user\0me\0\0extra",
+                FirstPacket::Startup(startup(3, 0, b"user\0me\0\0")),
+                17,
+            ),
         ];
         for (bytes, expected, size) in cases {
-            assert_eq!(decode_first_packet(bytes), Ok(Some((expected, size))), "{bytes:?}");
+            assert_eq!(
+                decode_first_packet(bytes),
+                Ok(Some((expected, size))),
+                "{bytes:?}"
+            );
             for cut in 1..size {
-                assert_eq!(decode_first_packet(&bytes[..cut]), Ok(None), "{bytes:?} cut at {cut}");
+                assert_eq!(
+                    decode_first_packet(&bytes[..cut]),
+                    Ok(None),
+                    "{bytes:?} cut at {cut}"
+                );
             }
         }
     }
@@ -338,11 +408,30 @@ mod tests {
 
     #[test]
     fn parameters_are_sorted_out() {
-        let packet = startup(3, 0, b"user\0me\0options\0-c a.b=1\\ 2 --work-mem=3 -cx==\0DateStyle\0ISO\0_pq_.foo\0\0\0");
+        let packet = startup(
+            3,
+            0,
+            b"user\0me\0options\0-c a.b=1\\ 2 --work-mem=3 -cx==\0DateStyle\0ISO\0_pq_.foo\0\0\0",
+        );
         let parameters = packet.parameters().unwrap();
-        assert_eq!((parameters.user.as_str(), parameters.database.as_str()), ("me", "me"));
-        let settings: Vec<(&str, &str)> = parameters.settings.iter().map(|(n, v)| (n.as_str(), v.as_str())).collect();
-        assert_eq!(settings, [("a.b", "1 2"), ("work_mem", "3"), ("x", "="), ("datestyle", "ISO")]);
+        assert_eq!(
+            (parameters.user.as_str(), parameters.database.as_str()),
+            ("me", "me")
+        );
+        let settings: Vec<(&str, &str)> = parameters
+            .settings
+            .iter()
+            .map(|(n, v)| (n.as_str(), v.as_str()))
+            .collect();
+        assert_eq!(
+            settings,
+            [
+                ("a.b", "1 2"),
+                ("work_mem", "3"),
+                ("x", "="),
+                ("datestyle", "ISO")
+            ]
+        );
         assert_eq!(packet.negotiate(&parameters), (0, true));
     }
 
@@ -354,9 +443,18 @@ mod tests {
             (startup(3, 0, b"user\0me\0"), StartupError::Layout),
             (startup(3, 0, b"user\0me\0\0x"), StartupError::Layout),
             (startup(3, 0, b"database\0d\0\0"), StartupError::NoUser),
-            (startup(3, 0, b"user\0me\0options\0-d 5\0\0"), StartupError::Options),
-            (startup(3, 0, b"user\0me\0options\0-c\0\0"), StartupError::Options),
-            (startup(3, 0, b"user\0me\0search_path\0\xe9\0\0"), StartupError::Encoding("search_path".into())),
+            (
+                startup(3, 0, b"user\0me\0options\0-d 5\0\0"),
+                StartupError::Options,
+            ),
+            (
+                startup(3, 0, b"user\0me\0options\0-c\0\0"),
+                StartupError::Options,
+            ),
+            (
+                startup(3, 0, b"user\0me\0search_path\0\xe9\0\0"),
+                StartupError::Encoding("search_path".into()),
+            ),
         ];
         for (packet, expected) in cases {
             assert_eq!(packet.parameters(), Err(expected), "{packet:?}");
@@ -371,18 +469,32 @@ mod tests {
             ("0", Ok(())),
             ("x", Err(StartupError::Replication("x".into()))),
         ] {
-            let parameters = StartupParameters { replication: Some(value.into()), ..StartupParameters::default() };
+            let parameters = StartupParameters {
+                replication: Some(value.into()),
+                ..StartupParameters::default()
+            };
             assert_eq!(parameters.refuse_replication(), expected, "{value}");
         }
     }
 
     #[test]
     fn versions_are_negotiated() {
-        for (minor, extensions, expected) in
-            [(0, 0, (0, false)), (2, 0, (2, false)), (1, 0, (0, true)), (9999, 0, (2, true)), (0, 1, (0, true))]
-        {
-            let parameters = StartupParameters { extensions: vec!["_pq_.x".into(); extensions], ..StartupParameters::default() };
-            assert_eq!(startup(3, minor, b"").negotiate(&parameters), expected, "{minor}");
+        for (minor, extensions, expected) in [
+            (0, 0, (0, false)),
+            (2, 0, (2, false)),
+            (1, 0, (0, true)),
+            (9999, 0, (2, true)),
+            (0, 1, (0, true)),
+        ] {
+            let parameters = StartupParameters {
+                extensions: vec!["_pq_.x".into(); extensions],
+                ..StartupParameters::default()
+            };
+            assert_eq!(
+                startup(3, minor, b"").negotiate(&parameters),
+                expected,
+                "{minor}"
+            );
         }
     }
 

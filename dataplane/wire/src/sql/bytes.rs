@@ -51,14 +51,18 @@ pub(crate) fn skip(text: &[u8], from: usize, mask: u8) -> usize {
 /// Index of the first `needle` at or after `from`, or the end of the text.
 #[inline]
 pub(crate) fn find(text: &[u8], from: usize, needle: u8) -> usize {
-    text.get(from..).and_then(|rest| rest.iter().position(|byte| *byte == needle)).map_or(text.len(), |offset| from + offset)
+    text.get(from..)
+        .and_then(|rest| rest.iter().position(|byte| *byte == needle))
+        .map_or(text.len(), |offset| from + offset)
 }
 
 /// Index just behind the first `*/` at or after `from`, or the end of the text; and whether it was there.
 #[inline]
 pub(crate) fn comment_end(text: &[u8], from: usize) -> (usize, bool) {
     let rest = text.get(from..).unwrap_or_default();
-    rest.windows(2).position(|pair| pair == b"*/").map_or((text.len(), false), |offset| (from + offset + 2, true))
+    rest.windows(2)
+        .position(|pair| pair == b"*/")
+        .map_or((text.len(), false), |offset| (from + offset + 2, true))
 }
 
 /// The constant that starts with the quote at `start`: index of its closing quote and index behind it; `None` if it never ends.

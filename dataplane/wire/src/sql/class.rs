@@ -71,7 +71,10 @@ impl StatementClass {
     /// True where a reader may run the statement (effects are judged apart: [`super::Effects::PINS`]).
     #[must_use]
     pub const fn is_plain_read(self) -> bool {
-        matches!(self, Self::Read | Self::Transaction(Transaction::Begin { read_only: true }))
+        matches!(
+            self,
+            Self::Read | Self::Transaction(Transaction::Begin { read_only: true })
+        )
     }
 
     /// True where the routing guard has no say: the statement concerns the connection, not the data.
@@ -83,7 +86,9 @@ impl StatementClass {
             Self::Empty
                 | Self::Neutral
                 | Self::Use
-                | Self::Transaction(Transaction::Commit | Transaction::Rollback | Transaction::Savepoint)
+                | Self::Transaction(
+                    Transaction::Commit | Transaction::Rollback | Transaction::Savepoint
+                )
         )
     }
 
@@ -111,14 +116,42 @@ mod tests {
     fn joined_reads_stay_a_read_and_mixtures_do_not() {
         let begin = StatementClass::Transaction(Transaction::Begin { read_only: true });
         let table = [
-            (StatementClass::Empty, StatementClass::Read, StatementClass::Read),
-            (StatementClass::Read, StatementClass::Empty, StatementClass::Read),
-            (StatementClass::Read, StatementClass::Neutral, StatementClass::Read),
-            (StatementClass::Neutral, StatementClass::Neutral, StatementClass::Neutral),
-            (StatementClass::Read, StatementClass::Write, StatementClass::Other),
-            (StatementClass::Read, StatementClass::LockingRead, StatementClass::Other),
+            (
+                StatementClass::Empty,
+                StatementClass::Read,
+                StatementClass::Read,
+            ),
+            (
+                StatementClass::Read,
+                StatementClass::Empty,
+                StatementClass::Read,
+            ),
+            (
+                StatementClass::Read,
+                StatementClass::Neutral,
+                StatementClass::Read,
+            ),
+            (
+                StatementClass::Neutral,
+                StatementClass::Neutral,
+                StatementClass::Neutral,
+            ),
+            (
+                StatementClass::Read,
+                StatementClass::Write,
+                StatementClass::Other,
+            ),
+            (
+                StatementClass::Read,
+                StatementClass::LockingRead,
+                StatementClass::Other,
+            ),
             (begin, StatementClass::Read, StatementClass::Other),
-            (StatementClass::Set, StatementClass::Set, StatementClass::Set),
+            (
+                StatementClass::Set,
+                StatementClass::Set,
+                StatementClass::Set,
+            ),
         ];
         for (a, b, want) in table {
             assert_eq!(a.join(b), want, "{a:?} then {b:?}");

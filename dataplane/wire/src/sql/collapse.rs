@@ -35,7 +35,10 @@ impl Collapse<'_> {
         let mut read = 0;
         let mut parameter = false;
         while read < text.len() {
-            let plain = text[read..].iter().position(|byte| bytes::is(*byte, special)).unwrap_or(text.len() - read);
+            let plain = text[read..]
+                .iter()
+                .position(|byte| bytes::is(*byte, special))
+                .unwrap_or(text.len() - read);
             if plain > 0 {
                 if write < read {
                     text.copy_within(read..read + plain, write);
@@ -48,7 +51,8 @@ impl Collapse<'_> {
             let byte = text[read];
             match byte {
                 b'"' if self.quoted_identifiers => {
-                    let end = bytes::quoted_end(text, read, false).map_or(text.len(), |(_, end)| end);
+                    let end =
+                        bytes::quoted_end(text, read, false).map_or(text.len(), |(_, end)| end);
                     text.copy_within(read..end, write);
                     write += end - read;
                     read = end;
@@ -57,7 +61,8 @@ impl Collapse<'_> {
                 b' ' if self.drops_blank(text, read) => {}
                 b'+' | b'-' if drops_sign(text, read) => {}
                 b'0'..=b'9' if self.options.no_digits => {
-                    parameter = self.quoted_identifiers && (parameter || (read > 0 && text[read - 1] == b'$'));
+                    parameter = self.quoted_identifiers
+                        && (parameter || (read > 0 && text[read - 1] == b'$'));
                     if parameter || write == 0 || text[write - 1] != b'?' {
                         text[write] = if parameter { byte } else { b'?' };
                         write += 1;
@@ -84,7 +89,10 @@ impl Collapse<'_> {
         if self.options.keep_comment && before == b'/' && left(text, at, 2) == b'*' {
             return false;
         }
-        before == b',' || after == b',' || (is_operator(before) && after == b'?') || (before == b'?' && is_operator(after))
+        before == b','
+            || after == b','
+            || (is_operator(before) && after == b'?')
+            || (before == b'?' && is_operator(after))
     }
 
     /// Pass 3: in a region from `(` to the next `)`, a run of values that is longer than the limit by two.
@@ -94,7 +102,11 @@ impl Collapse<'_> {
         let mut inside = false;
         while read < text.len() {
             let byte = text[read];
-            if !inside || byte != b'?' || !text[read..].starts_with(b"?,?,") || is_operator(left(text, read, 1)) {
+            if !inside
+                || byte != b'?'
+                || !text[read..].starts_with(b"?,?,")
+                || is_operator(left(text, read, 1))
+            {
                 inside = if inside { byte != b')' } else { byte == b'(' };
                 text[write] = byte;
                 write += 1;
@@ -104,7 +116,10 @@ impl Collapse<'_> {
                 }
                 continue;
             }
-            let pairs = text[read..].chunks_exact(2).take_while(|pair| *pair == b"?,").count();
+            let pairs = text[read..]
+                .chunks_exact(2)
+                .take_while(|pair| *pair == b"?,")
+                .count();
             let end = read + 2 * pairs;
             let closed = text.get(end + 1) == Some(&b')');
             let elements = pairs + usize::from(closed);
@@ -128,7 +143,10 @@ impl Collapse<'_> {
 
     /// Pass 4: lists of tuples that pass 3 has cut.
     fn tuple_lists(&self, text: &mut Vec<u8>) {
-        let (limit, groups) = (self.options.grouping_limit, self.options.groups_grouping_limit);
+        let (limit, groups) = (
+            self.options.grouping_limit,
+            self.options.groups_grouping_limit,
+        );
         let tuple = 2 * limit + 5;
         let (mut read, mut write) = (0, 0);
         while read < text.len() {
@@ -173,7 +191,11 @@ pub(crate) fn trim_end(text: &mut Vec<u8>) {
 }
 
 fn left(text: &[u8], at: usize, distance: usize) -> u8 {
-    if at >= distance { text[at - distance] } else { b'0' }
+    if at >= distance {
+        text[at - distance]
+    } else {
+        b'0'
+    }
 }
 
 fn right(text: &[u8], at: usize) -> u8 {
@@ -197,18 +219,31 @@ fn drops_sign(text: &[u8], at: usize) -> bool {
 
 /// `(` + limit × `?,` + `...)`.
 fn is_cut_tuple(text: &[u8], limit: usize) -> bool {
-    let Some(rest) = text.strip_prefix(b"(") else { return false };
-    rest.len() >= 2 * limit + 4 && rest[2 * limit..].starts_with(b"...)") && rest.chunks_exact(2).take(limit).all(|pair| pair == b"?,")
+    let Some(rest) = text.strip_prefix(b"(") else {
+        return false;
+    };
+    rest.len() >= 2 * limit + 4
+        && rest[2 * limit..].starts_with(b"...)")
+        && rest.chunks_exact(2).take(limit).all(|pair| pair == b"?,")
 }
 
 fn ends_with_cut_list(text: &[u8], limit: usize) -> bool {
-    let Some(rest) = text.strip_suffix(b"...") else { return false };
-    rest.len() >= 2 * limit && rest[rest.len() - 2 * limit..].chunks_exact(2).all(|pair| pair == b"?,")
+    let Some(rest) = text.strip_suffix(b"...") else {
+        return false;
+    };
+    rest.len() >= 2 * limit
+        && rest[rest.len() - 2 * limit..]
+            .chunks_exact(2)
+            .all(|pair| pair == b"?,")
 }
 
 /// Behind a list that was cut: values that came later.
 fn skip_values(text: &[u8], mut at: usize) -> usize {
-    while text[at..].starts_with(b",?") && text.get(at + 2).is_none_or(|byte| !bytes::is(*byte, WORD | DIGIT | HIGH)) {
+    while text[at..].starts_with(b",?")
+        && text
+            .get(at + 2)
+            .is_none_or(|byte| !bytes::is(*byte, WORD | DIGIT | HIGH))
+    {
         at += 2;
     }
     at

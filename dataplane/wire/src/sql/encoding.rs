@@ -32,9 +32,8 @@ impl Encoding {
     #[must_use]
     pub fn of_mysql(charset: &str) -> Self {
         match charset {
-            "armscii8" | "cp1250" | "dec8" | "geostd8" | "greek" | "hebrew" | "latin1" | "latin2" | "latin5" | "latin7" => {
-                Self::Blank(0xa0)
-            }
+            "armscii8" | "cp1250" | "dec8" | "geostd8" | "greek" | "hebrew" | "latin1"
+            | "latin2" | "latin5" | "latin7" => Self::Blank(0xa0),
             "cp852" | "cp866" | "keybcs2" => Self::Blank(0xff),
             "sjis" | "cp932" => Self::Sjis,
             "big5" => Self::Big5,
@@ -47,9 +46,15 @@ impl Encoding {
     /// That of PostgreSQL's `client_encoding`, in any of its spellings.
     #[must_use]
     pub fn of_pgsql(encoding: &str) -> Self {
-        let name: String = encoding.chars().filter(char::is_ascii_alphanumeric).map(|c| c.to_ascii_lowercase()).collect();
+        let name: String = encoding
+            .chars()
+            .filter(char::is_ascii_alphanumeric)
+            .map(|c| c.to_ascii_lowercase())
+            .collect();
         match name.as_str() {
-            "sjis" | "shiftjis" | "mskanji" | "win932" | "windows932" | "shiftjis2004" => Self::Sjis,
+            "sjis" | "shiftjis" | "mskanji" | "win932" | "windows932" | "shiftjis2004" => {
+                Self::Sjis
+            }
             "big5" | "win950" | "windows950" => Self::Big5,
             "gbk" | "win936" | "windows936" | "uhc" | "win949" | "windows949" => Self::Gbk,
             "gb18030" => Self::Gb18030,
@@ -90,13 +95,16 @@ impl Encoding {
     /// an error to PostgreSQL.
     fn width(self, text: &[u8]) -> usize {
         let is = |index: usize, ranges: &[std::ops::RangeInclusive<u8>]| {
-            text.get(index).is_some_and(|byte| ranges.iter().any(|range| range.contains(byte)))
+            text.get(index)
+                .is_some_and(|byte| ranges.iter().any(|range| range.contains(byte)))
         };
         let is_two = match self {
             Self::Plain | Self::Blank(_) => false,
             Self::Sjis => is(0, &[0x81..=0x9f, 0xe0..=0xfc]) && is(1, &[0x40..=0x7e, 0x80..=0xfc]),
             Self::Big5 => is(0, &[0xa1..=0xf9]) && is(1, &[0x40..=0x7e, 0xa1..=0xfe]),
-            Self::Gbk | Self::Gb18030 => is(0, &[0x81..=0xfe]) && is(1, &[0x40..=0x7e, 0x80..=0xfe]),
+            Self::Gbk | Self::Gb18030 => {
+                is(0, &[0x81..=0xfe]) && is(1, &[0x40..=0x7e, 0x80..=0xfe])
+            }
             Self::Johab => is(1, &[0x31..=0x7e, 0x91..=0xfe]),
         };
         let is_four = || {
@@ -116,42 +124,67 @@ impl Encoding {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sql::{Effects, ScanOptions, StatementClass, StatementFacts, scan_mysql, scan_pgsql};
+    use crate::sql::{
+        Effects, ScanOptions, StatementClass, StatementFacts, scan_mysql, scan_pgsql,
+    };
 
     #[test]
     fn what_is_part_of_a_character_is_no_symbol() {
         let cases: [(Encoding, &[u8], &[u8]); 14] = [
             (Encoding::Plain, b"'\x95\\'\xa0", b"'\x95\\'\xa0"),
             (Encoding::Sjis, b"plain \\ text", b"plain \\ text"),
-            (Encoding::Sjis, b"'\x95\\', '\x83`'", b"'\x95\xdc', '\x83\xe0'"),
+            (
+                Encoding::Sjis,
+                b"'\x95\\', '\x83`'",
+                b"'\x95\xdc', '\x83\xe0'",
+            ),
             // Half-width katakana are one byte, and no character ends with a quote.
             (Encoding::Sjis, b"\xb1\\\x95'\x95", b"\xb1\\\x95'\x95"),
             (Encoding::Sjis, b"\x95\x95\\", b"\x95\x95\\"),
             (Encoding::Big5, b"\xa1\\\x95\\", b"\xa1\xdc\x95\\"),
             (Encoding::Gbk, b"\xbf\\\\", b"\xbf\xdc\\"),
-            (Encoding::Gb18030, b"\x81\x30\x81\x30\\\x81\\", b"\x81\xb0\x81\xb0\\\x81\xdc"),
+            (
+                Encoding::Gb18030,
+                b"\x81\x30\x81\x30\\\x81\\",
+                b"\x81\xb0\x81\xb0\\\x81\xdc",
+            ),
             (Encoding::Gb18030, b"\x81\x30\\\x81", b"\x81\x30\\\x81"),
             (Encoding::Johab, b"\x8a1\x8a\\", b"\x8a\xb1\x8a\xdc"),
-            (Encoding::Blank(0xa0), b"FOR\xa0UPDATE '\xa0\xe9'", b"FOR UPDATE ' \xe9'"),
+            (
+                Encoding::Blank(0xa0),
+                b"FOR\xa0UPDATE '\xa0\xe9'",
+                b"FOR UPDATE ' \xe9'",
+            ),
             (Encoding::Blank(0xff), b"FOR\xffUPDATE", b"FOR UPDATE"),
             (Encoding::Gbk, b"", b""),
             (Encoding::Gbk, b"\x81", b"\x81"),
         ];
         for (encoding, text, plain) in cases {
-            assert_eq!(&*encoding.plain(text), plain, "{encoding:?} {}", text.escape_ascii());
+            assert_eq!(
+                &*encoding.plain(text),
+                plain,
+                "{encoding:?} {}",
+                text.escape_ascii()
+            );
         }
     }
 
     #[test]
     fn names_are_known_in_their_spellings() {
-        for (name, expected) in
-            [("latin1", Encoding::Blank(0xa0)), ("cp932", Encoding::Sjis), ("utf8mb4", Encoding::Plain), ("", Encoding::Plain)]
-        {
+        for (name, expected) in [
+            ("latin1", Encoding::Blank(0xa0)),
+            ("cp932", Encoding::Sjis),
+            ("utf8mb4", Encoding::Plain),
+            ("", Encoding::Plain),
+        ] {
             assert_eq!(Encoding::of_mysql(name), expected, "{name}");
         }
-        for (name, expected) in
-            [("Shift-JIS", Encoding::Sjis), ("'win950'", Encoding::Big5), ("UTF8", Encoding::Plain), ("EUC_JP", Encoding::Plain)]
-        {
+        for (name, expected) in [
+            ("Shift-JIS", Encoding::Sjis),
+            ("'win950'", Encoding::Big5),
+            ("UTF8", Encoding::Plain),
+            ("EUC_JP", Encoding::Plain),
+        ] {
             assert_eq!(Encoding::of_pgsql(name), expected, "{name}");
         }
     }
@@ -160,17 +193,58 @@ mod tests {
     fn statements_in_other_character_sets() {
         let mut scan = StatementFacts::default();
         let cases: [(&str, &[u8], StatementClass, Effects); 5] = [
-            ("sjis", b"SELECT * FROM t WHERE b = '\x95\\' FOR UPDATE", StatementClass::LockingRead, Effects::NONE),
-            ("sjis", b"SELECT '\x83\\'; INSERT INTO t VALUES (1); -- '", StatementClass::Other, Effects::MULTI),
-            ("gbk", b"SELECT '\xbf\\', @x := 5; -- '", StatementClass::Read, Effects::USER_VARIABLE),
-            ("latin1", b"SELECT GET_LOCK\xa0('l', 1)", StatementClass::Read, Effects::LOCK),
-            ("latin1", b"SELECT a INTO\xa0OUTFILE '/tmp/f' FROM t", StatementClass::Write, Effects::NONE),
+            (
+                "sjis",
+                b"SELECT * FROM t WHERE b = '\x95\\' FOR UPDATE",
+                StatementClass::LockingRead,
+                Effects::NONE,
+            ),
+            (
+                "sjis",
+                b"SELECT '\x83\\'; INSERT INTO t VALUES (1); -- '",
+                StatementClass::Other,
+                Effects::MULTI,
+            ),
+            (
+                "gbk",
+                b"SELECT '\xbf\\', @x := 5; -- '",
+                StatementClass::Read,
+                Effects::USER_VARIABLE,
+            ),
+            (
+                "latin1",
+                b"SELECT GET_LOCK\xa0('l', 1)",
+                StatementClass::Read,
+                Effects::LOCK,
+            ),
+            (
+                "latin1",
+                b"SELECT a INTO\xa0OUTFILE '/tmp/f' FROM t",
+                StatementClass::Write,
+                Effects::NONE,
+            ),
         ];
         for (charset, sql, class, effects) in cases {
-            scan_mysql(&Encoding::of_mysql(charset).plain(sql), &ScanOptions::MYSQL, &mut scan);
-            assert_eq!((scan.class, scan.effects), (class, effects), "{}", sql.escape_ascii());
+            scan_mysql(
+                &Encoding::of_mysql(charset).plain(sql),
+                &ScanOptions::MYSQL,
+                &mut scan,
+            );
+            assert_eq!(
+                (scan.class, scan.effects),
+                (class, effects),
+                "{}",
+                sql.escape_ascii()
+            );
         }
-        scan_pgsql(&Encoding::of_pgsql("SJIS").plain(b"SELECT E'\x83\\'; INSERT INTO w VALUES (1); --'"), &ScanOptions::PGSQL, &mut scan);
-        assert_eq!((scan.class, scan.effects), (StatementClass::Other, Effects::MULTI));
+        scan_pgsql(
+            &Encoding::of_pgsql("SJIS").plain(b"SELECT E'\x83\\'; INSERT INTO w VALUES (1); --'"),
+            &ScanOptions::PGSQL,
+            &mut scan,
+        );
+        assert_eq!(
+            (scan.class, scan.effects),
+            (StatementClass::Other, Effects::MULTI)
+        );
     }
 }

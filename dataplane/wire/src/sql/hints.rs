@@ -15,13 +15,28 @@ pub struct Hints {
 impl Hints {
     /// Reads a comment from its `/*` to its `*/`; `None` = it has no pairs.
     pub(super) fn read(comment: &[u8]) -> Option<Box<Self>> {
-        let body = comment.strip_prefix(b"/*")?.strip_suffix(b"*/").filter(|body| body.len() <= MAX_COMMENT)?;
-        let is_key = |key: &str| !key.is_empty() && key.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
-        let pairs = body.split(|byte| *byte == b';').filter_map(|pair| std::str::from_utf8(pair).ok()?.split_once('='));
+        let body = comment
+            .strip_prefix(b"/*")?
+            .strip_suffix(b"*/")
+            .filter(|body| body.len() <= MAX_COMMENT)?;
+        let is_key = |key: &str| {
+            !key.is_empty()
+                && key
+                    .bytes()
+                    .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+        };
+        let pairs = body
+            .split(|byte| *byte == b';')
+            .filter_map(|pair| std::str::from_utf8(pair).ok()?.split_once('='));
         let mut hints = Self::default();
-        for (key, value) in pairs.map(|(key, value)| (key.trim(), value.trim())).filter(|(key, _)| is_key(key)) {
+        for (key, value) in pairs
+            .map(|(key, value)| (key.trim(), value.trim()))
+            .filter(|(key, _)| is_key(key))
+        {
             match value.parse() {
-                Ok(hostgroup) if key.eq_ignore_ascii_case("hostgroup") => hints.hostgroup = Some(hostgroup),
+                Ok(hostgroup) if key.eq_ignore_ascii_case("hostgroup") => {
+                    hints.hostgroup = Some(hostgroup)
+                }
                 _ => hints.ignored.push(key.to_ascii_lowercase().into()),
             }
         }
@@ -34,7 +49,11 @@ mod tests {
     use crate::sql::{ScanOptions, StatementFacts, scan_mysql, scan_pgsql};
 
     fn found(facts: &StatementFacts) -> (Option<u32>, String) {
-        facts.hints.as_ref().map(|hints| (hints.hostgroup, hints.ignored.join(","))).unwrap_or_default()
+        facts
+            .hints
+            .as_ref()
+            .map(|hints| (hints.hostgroup, hints.ignored.join(",")))
+            .unwrap_or_default()
     }
 
     #[test]
@@ -46,12 +65,20 @@ mod tests {
             ("SELECT 1", None, ""),
             ("SELECT /* ;hostgroup=1 */ 1", Some(1), ""),
             ("SELECT /*+ ;hostgroup=2 */ 1", Some(2), ""),
-            ("SELECT 1 /*Cache_ttl=5; HOSTGROUP = 0;mirror=*/", Some(0), "cache_ttl,mirror"),
+            (
+                "SELECT 1 /*Cache_ttl=5; HOSTGROUP = 0;mirror=*/",
+                Some(0),
+                "cache_ttl,mirror",
+            ),
             ("/* hostgroup=-1 */ SELECT 1", None, "hostgroup"),
             ("/* hostgroup=4294967296 */ SELECT 1", None, "hostgroup"),
             ("/* first */ /* hostgroup=1 */ SELECT 1", None, ""),
             ("SELECT /*+ SET_VAR(a=1) */ 1", None, ""),
-            ("SELECT '/* hostgroup=1 */', \"/* hostgroup=1 */\" -- /* hostgroup=1 */", None, ""),
+            (
+                "SELECT '/* hostgroup=1 */', \"/* hostgroup=1 */\" -- /* hostgroup=1 */",
+                None,
+                "",
+            ),
             ("SELECT 1 /* hostgroup=1", None, ""),
             ("/*/", None, ""),
             (&long, None, ""),
@@ -59,15 +86,30 @@ mod tests {
             scan_mysql(sql.as_bytes(), &ScanOptions::MYSQL, &mut facts);
             assert_eq!(found(&facts), (hostgroup, ignored.into()), "MySQL: {sql}");
             scan_pgsql(sql.as_bytes(), &ScanOptions::PGSQL, &mut facts);
-            assert_eq!(found(&facts), (hostgroup, ignored.into()), "PostgreSQL: {sql}");
+            assert_eq!(
+                found(&facts),
+                (hostgroup, ignored.into()),
+                "PostgreSQL: {sql}"
+            );
         }
     }
 
     #[test]
     fn data_and_executed_comments_are_no_hints() {
         let mut facts = StatementFacts::new();
-        for sql in [r"SELECT '\', '/* hostgroup=1 */'", "SELECT `/* hostgroup=1 */`", "UPDATE t SET /*M! hostgroup=1 */"] {
-            scan_mysql(sql.as_bytes(), &ScanOptions { backslash_escapes: false, ..ScanOptions::MYSQL }, &mut facts);
+        for sql in [
+            r"SELECT '\', '/* hostgroup=1 */'",
+            "SELECT `/* hostgroup=1 */`",
+            "UPDATE t SET /*M! hostgroup=1 */",
+        ] {
+            scan_mysql(
+                sql.as_bytes(),
+                &ScanOptions {
+                    backslash_escapes: false,
+                    ..ScanOptions::MYSQL
+                },
+                &mut facts,
+            );
             assert_eq!(facts.hints, None, "{sql}");
         }
     }

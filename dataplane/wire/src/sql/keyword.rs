@@ -109,8 +109,13 @@ impl Keyword {
         let mut place = place(folded);
         loop {
             let index = usize::from(TABLE[place]);
-            let Some((text, keyword)) = WORDS.get(index) else { return Self::Unknown };
-            if FOLDED[index] == folded && text.len() == word.len() && (word.len() <= 8 || text.eq_ignore_ascii_case(word)) {
+            let Some((text, keyword)) = WORDS.get(index) else {
+                return Self::Unknown;
+            };
+            if FOLDED[index] == folded
+                && text.len() == word.len()
+                && (word.len() <= 8 || text.eq_ignore_ascii_case(word))
+            {
                 return *keyword;
             }
             place = (place + 1) % PLACES;
@@ -128,13 +133,24 @@ mod tests {
             assert_eq!(Keyword::find(text), *keyword);
             assert_eq!(Keyword::find(&text.to_ascii_uppercase()), *keyword);
         }
-        for other in [b"".as_slice(), b"selec", b"selects", b"1select", b"sbtest1", "\u{e9}".as_bytes(), &[0xff; 40]] {
+        for other in [
+            b"".as_slice(),
+            b"selec",
+            b"selects",
+            b"1select",
+            b"sbtest1",
+            "\u{e9}".as_bytes(),
+            &[0xff; 40],
+        ] {
             assert_eq!(Keyword::find(other), Keyword::Unknown);
         }
     }
 
     #[test]
     fn spellings_are_not_longer_than_said() {
-        assert_eq!(WORDS.iter().map(|(text, _)| text.len()).max(), Some(LONGEST));
+        assert_eq!(
+            WORDS.iter().map(|(text, _)| text.len()).max(),
+            Some(LONGEST)
+        );
     }
 }

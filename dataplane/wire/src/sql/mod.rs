@@ -33,10 +33,12 @@ pub use effects::Effects;
 pub use encoding::Encoding;
 pub use hints::Hints;
 pub use mysql::{
-    ACCESS_MODE, ISOLATION, MysqlCommand, MysqlSet, NAMES, NAMES_COLLATE, SessionValue, SettingChanges, TlsVariable, optional_setting,
-    scan_mysql,
+    ACCESS_MODE, ISOLATION, MysqlCommand, MysqlSet, NAMES, NAMES_COLLATE, SessionValue,
+    SettingChanges, TlsVariable, optional_setting, scan_mysql,
 };
-pub use pgsql::{RESERVED_PREFIX, SessionChange, SettingValue, exclusive_database, scan_pgsql, writing_functions};
+pub use pgsql::{
+    RESERVED_PREFIX, SessionChange, SettingValue, exclusive_database, scan_pgsql, writing_functions,
+};
 pub use skeleton::{Dialect, MAX_SKELETON, skeleton};
 pub use spooky::spooky_hash64;
 
@@ -82,7 +84,10 @@ impl ScanOptions {
     };
 
     /// The reference's defaults for PostgreSQL.
-    pub const PGSQL: Self = Self { backslash_escapes: false, ..Self::MYSQL };
+    pub const PGSQL: Self = Self {
+        backslash_escapes: false,
+        ..Self::MYSQL
+    };
 }
 
 /// What is known of one statement text. Kept by the session and filled anew for each.
@@ -153,8 +158,13 @@ impl StatementFacts {
     /// Its first word, in capitals.
     #[must_use]
     pub fn verb(&self) -> String {
-        let letters = self.digest_text.iter().take_while(|byte| byte.is_ascii_alphabetic());
-        letters.map(|byte| char::from(byte.to_ascii_uppercase())).collect()
+        let letters = self
+            .digest_text
+            .iter()
+            .take_while(|byte| byte.is_ascii_alphabetic());
+        letters
+            .map(|byte| char::from(byte.to_ascii_uppercase()))
+            .collect()
     }
 
     /// Digest and class are known.
@@ -166,15 +176,25 @@ impl StatementFacts {
     /// Whether its first statement begins a transaction.
     #[must_use]
     pub const fn begins(&self) -> bool {
-        matches!(self.first, StatementClass::Transaction(Transaction::Begin { .. }))
+        matches!(
+            self.first,
+            StatementClass::Transaction(Transaction::Begin { .. })
+        )
     }
 
     /// Whether it decides what later statements do: in which transaction, on which tables, as whom, with which settings.
     #[must_use]
     pub fn sets_context(&self) -> bool {
-        let effects =
-            Effects::XA | Effects::CHAIN | Effects::DISCARD_ALL | Effects::SET_CONFIG | Effects::TEMP_TABLE | Effects::LOCK_TABLES;
-        let is_global = matches!(self.command.as_deref(), Some(MysqlCommand::Set(MysqlSet::Global)));
+        let effects = Effects::XA
+            | Effects::CHAIN
+            | Effects::DISCARD_ALL
+            | Effects::SET_CONFIG
+            | Effects::TEMP_TABLE
+            | Effects::LOCK_TABLES;
+        let is_global = matches!(
+            self.command.as_deref(),
+            Some(MysqlCommand::Set(MysqlSet::Global))
+        );
         self.begins_or_sets && !is_global || self.effects.intersects(effects)
     }
 
@@ -189,9 +209,18 @@ impl StatementFacts {
         }
         self.statements = self.statements.saturating_add(1);
         self.effects |= effects;
-        self.begins_or_sets |=
-            matches!(class, StatementClass::Transaction(Transaction::Begin { .. }) | StatementClass::Set | StatementClass::Use);
+        self.begins_or_sets |= matches!(
+            class,
+            StatementClass::Transaction(Transaction::Begin { .. })
+                | StatementClass::Set
+                | StatementClass::Use
+        );
         self.writes |= class == StatementClass::Write;
-        self.ends |= matches!(class, StatementClass::Transaction(Transaction::Commit | Transaction::Rollback | Transaction::TwoPhase));
+        self.ends |= matches!(
+            class,
+            StatementClass::Transaction(
+                Transaction::Commit | Transaction::Rollback | Transaction::TwoPhase
+            )
+        );
     }
 }

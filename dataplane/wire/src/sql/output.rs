@@ -16,9 +16,19 @@ pub(crate) struct Output<'a> {
 }
 
 impl<'a> Output<'a> {
-    pub(crate) fn new(text: &'a mut Vec<u8>, options: &'a ScanOptions, quoted_identifiers: bool) -> Self {
+    pub(crate) fn new(
+        text: &'a mut Vec<u8>,
+        options: &'a ScanOptions,
+        quoted_identifiers: bool,
+    ) -> Self {
         text.clear();
-        Self { text, options, quoted_identifiers, continued: false, full: options.max_query_length == 0 }
+        Self {
+            text,
+            options,
+            quoted_identifiers,
+            continued: false,
+            full: options.max_query_length == 0,
+        }
     }
 
     /// Nothing more will be taken: the pass can end.
@@ -30,14 +40,21 @@ impl<'a> Output<'a> {
     #[inline]
     fn room(&mut self, wanted: usize) -> usize {
         let room = self.options.max_query_length - self.text.len();
-        if room >= wanted { wanted } else { self.make_room(wanted) }
+        if room >= wanted {
+            wanted
+        } else {
+            self.make_room(wanted)
+        }
     }
 
     #[cold]
     fn make_room(&mut self, wanted: usize) -> usize {
         self.collapse();
         self.continued = true;
-        let room = self.options.max_query_length.saturating_sub(self.text.len());
+        let room = self
+            .options
+            .max_query_length
+            .saturating_sub(self.text.len());
         // A fold that frees little would make the whole quadratic.
         let enough = room >= wanted && room >= self.options.max_query_length / 4;
         self.full = !enough;
@@ -45,7 +62,12 @@ impl<'a> Output<'a> {
     }
 
     fn collapse(&mut self) {
-        Collapse { options: self.options, quoted_identifiers: self.quoted_identifiers, continued: self.continued }.run(self.text);
+        Collapse {
+            options: self.options,
+            quoted_identifiers: self.quoted_identifiers,
+            continued: self.continued,
+        }
+        .run(self.text);
     }
 
     /// Copies text, in lower case if so configured.

@@ -60,7 +60,11 @@ fn options(base: ScanOptions, seed: u8) -> ScanOptions {
         keep_comment: bit(3),
         grouping_limit: usize::from(seed % 4),
         groups_grouping_limit: usize::from(seed % 3),
-        max_query_length: if bit(4) { usize::from(seed) / 4 } else { 65_000 },
+        max_query_length: if bit(4) {
+            usize::from(seed) / 4
+        } else {
+            65_000
+        },
         max_digest_length: if bit(5) { 16 } else { 2048 },
         backslash_escapes: bit(6) || base.backslash_escapes,
         ansi_quotes: bit(7),
@@ -68,13 +72,21 @@ fn options(base: ScanOptions, seed: u8) -> ScanOptions {
 }
 
 fn check(text: &[u8], seed: u8) {
-    for (base, scan_text) in
-        [(ScanOptions::MYSQL, scan_mysql as fn(&[u8], &ScanOptions, &mut StatementFacts)), (ScanOptions::PGSQL, scan_pgsql)]
-    {
+    for (base, scan_text) in [
+        (
+            ScanOptions::MYSQL,
+            scan_mysql as fn(&[u8], &ScanOptions, &mut StatementFacts),
+        ),
+        (ScanOptions::PGSQL, scan_pgsql),
+    ] {
         let options = options(base, seed);
         let mut scan = StatementFacts::new();
         scan_text(text, &options, &mut scan);
-        assert!(scan.digest_text.len() <= options.max_query_length, "{} bytes", scan.digest_text.len());
+        assert!(
+            scan.digest_text.len() <= options.max_query_length,
+            "{} bytes",
+            scan.digest_text.len()
+        );
         let first = scan.clone();
         // A scan that is used again knows nothing of the statement before.
         scan_text(b"BEGIN; SELECT @a, f(1,2,3,4,5,6)", &options, &mut scan);
@@ -85,18 +97,30 @@ fn check(text: &[u8], seed: u8) {
 
 #[test]
 fn any_bytes_are_scanned_within_bounds() {
-    bolero::check!().with_type::<(u8, Vec<u8>)>().for_each(|(seed, bytes)| check(bytes, *seed));
+    bolero::check!()
+        .with_type::<(u8, Vec<u8>)>()
+        .for_each(|(seed, bytes)| check(bytes, *seed));
 }
 
 #[test]
 fn any_pieces_are_scanned_within_bounds() {
-    bolero::check!().with_type::<(u8, Vec<u8>)>().for_each(|(seed, bytes)| check(&compose(bytes), *seed));
+    bolero::check!()
+        .with_type::<(u8, Vec<u8>)>()
+        .for_each(|(seed, bytes)| check(&compose(bytes), *seed));
 }
 
 /// Adversarial texts are read in linear time: a quadratic lexer would hang here.
 #[test]
 fn long_repetitions_are_linear() {
-    for piece in PIECES.iter().chain(&["(?,?,?,...),", "ARRAY[ARRAY[1,", "'a'::a.", "$a", "1,", "(1,2,3,4,5),", "a$b$"]) {
+    for piece in PIECES.iter().chain(&[
+        "(?,?,?,...),",
+        "ARRAY[ARRAY[1,",
+        "'a'::a.",
+        "$a",
+        "1,",
+        "(1,2,3,4,5),",
+        "a$b$",
+    ]) {
         let text = piece.repeat(50_000 / piece.len());
         check(text.as_bytes(), 0);
         check(text.as_bytes(), 0b0011_0111);

@@ -80,16 +80,22 @@ pub fn skeleton(sql: &[u8], dialect: Dialect, out: &mut Vec<u8>) -> bool {
         let end = match CLASSES[usize::from(byte)] {
             LETTER | PLAIN => Some(skip(sql, at + 1, LETTER | PLAIN)),
             // It belongs to the name before it.
-            DIGIT if at > 0 && CLASSES[usize::from(sql[at - 1])] == LETTER => Some(skip(sql, at + 1, LETTER | DIGIT)),
+            DIGIT if at > 0 && CLASSES[usize::from(sql[at - 1])] == LETTER => {
+                Some(skip(sql, at + 1, LETTER | DIGIT))
+            }
             DIGIT => {
-                let Some(end) = number_end(sql, at) else { return false };
+                let Some(end) = number_end(sql, at) else {
+                    return false;
+                };
                 out.extend_from_slice(&sql[kept..at]);
                 out.push(NUMBER);
                 (kept, at) = (end, end);
                 continue;
             }
             _ if byte == b'\'' => {
-                let Some(end) = string_end(sql, at) else { return false };
+                let Some(end) = string_end(sql, at) else {
+                    return false;
+                };
                 out.extend_from_slice(&sql[kept..at]);
                 out.push(STRING);
                 (kept, at) = (end, end);
@@ -123,7 +129,9 @@ fn number_end(sql: &[u8], start: usize) -> Option<usize> {
 
 /// A string without anything that could be an escape.
 fn string_end(sql: &[u8], start: usize) -> Option<usize> {
-    let length = sql[start + 1..].iter().position(|byte| matches!(byte, b'\'' | b'\\' | 0))?;
+    let length = sql[start + 1..]
+        .iter()
+        .position(|byte| matches!(byte, b'\'' | b'\\' | 0))?;
     let close = start + 1 + length;
     (sql[close] == b'\'' && sql.get(close + 1) != Some(&b'\'')).then_some(close + 1)
 }
@@ -137,12 +145,15 @@ fn special_end(sql: &[u8], at: usize, dialect: Dialect) -> Option<usize> {
         b'$' if dialect == Dialect::Pgsql => {
             let end = skip(sql, at + 1, DIGIT);
             let alone = at == 0 || CLASSES[usize::from(sql[at - 1])] & (LETTER | DIGIT) == 0;
-            let ends = sql.get(end).is_none_or(|byte| CLASSES[usize::from(*byte)] & PLAIN != 0 && *byte != b'.');
+            let ends = sql
+                .get(end)
+                .is_none_or(|byte| CLASSES[usize::from(*byte)] & PLAIN != 0 && *byte != b'.');
             (alone && end > at + 1 && ends).then_some(end)
         }
         quote if quote == dialect.name_quote() => {
             let end = skip(sql, at + 1, LETTER | DIGIT);
-            (end > at + 1 && sql.get(end) == Some(&quote) && sql.get(end + 1) != Some(&quote)).then_some(end + 1)
+            (end > at + 1 && sql.get(end) == Some(&quote) && sql.get(end + 1) != Some(&quote))
+                .then_some(end + 1)
         }
         _ => None,
     }
@@ -153,7 +164,10 @@ impl StatementFacts {
     #[must_use]
     pub fn is_of_skeleton(&self) -> bool {
         self.statements == 1
-            && matches!(self.class, StatementClass::Read | StatementClass::LockingRead | StatementClass::Write)
+            && matches!(
+                self.class,
+                StatementClass::Read | StatementClass::LockingRead | StatementClass::Write
+            )
             && !self.effects.contains(Effects::SET_CONFIG)
     }
 }
@@ -171,8 +185,14 @@ mod tests {
     #[test]
     fn literals_go_and_everything_else_stays() {
         let both = [
-            ("SELECT c FROM sbtest1 WHERE id=5012", "SELECT c FROM sbtest1 WHERE id=\u{1}"),
-            ("select a1,t.b from t where x='abc' and y>-1.5", "select a1,t.b from t where x=\u{2} and y>-\u{1}"),
+            (
+                "SELECT c FROM sbtest1 WHERE id=5012",
+                "SELECT c FROM sbtest1 WHERE id=\u{1}",
+            ),
+            (
+                "select a1,t.b from t where x='abc' and y>-1.5",
+                "select a1,t.b from t where x=\u{2} and y>-\u{1}",
+            ),
             ("SELECT x'ff', 'ü' /2", "SELECT x\u{2}, \u{2} /\u{1}"),
             ("", ""),
         ];
@@ -181,7 +201,10 @@ mod tests {
                 assert_eq!(of(sql, dialect).as_deref(), Some(expected), "{sql}");
             }
         }
-        assert_eq!(of("SELECT `a1` FROM `t` LIMIT 1", Dialect::Mysql).as_deref(), Some("SELECT `a1` FROM `t` LIMIT \u{1}"));
+        assert_eq!(
+            of("SELECT `a1` FROM `t` LIMIT 1", Dialect::Mysql).as_deref(),
+            Some("SELECT `a1` FROM `t` LIMIT \u{1}")
+        );
         assert_eq!(
             of("SELECT \"A1\" FROM t WHERE a=$1 AND b=2", Dialect::Pgsql).as_deref(),
             Some("SELECT \"A1\" FROM t WHERE a=$1 AND b=\u{1}")
@@ -218,7 +241,12 @@ mod tests {
                 assert_eq!(of(sql, dialect), None, "{sql}");
             }
         }
-        for (sql, dialect) in [("$1", Dialect::Mysql), ("$1a", Dialect::Pgsql), ("`a`", Dialect::Pgsql), ("\"a\"", Dialect::Mysql)] {
+        for (sql, dialect) in [
+            ("$1", Dialect::Mysql),
+            ("$1a", Dialect::Pgsql),
+            ("`a`", Dialect::Pgsql),
+            ("\"a\"", Dialect::Mysql),
+        ] {
             assert_eq!(of(sql, dialect), None, "{sql}");
         }
         assert_eq!(of(&"a".repeat(MAX_SKELETON + 1), Dialect::Mysql), None);
@@ -295,36 +323,56 @@ mod tests {
     #[test]
     fn texts_of_one_skeleton_scan_alike() {
         type ScanText = fn(&[u8], &ScanOptions, &mut StatementFacts);
-        let dialects = [(Dialect::Mysql, ScanOptions::MYSQL, scan_mysql as ScanText), (Dialect::Pgsql, ScanOptions::PGSQL, scan_pgsql)];
-        bolero::check!().with_type::<(u8, Vec<u8>, Vec<u8>)>().for_each(|(seed, pieces, literals)| {
-            let text: Vec<u8> = pieces.iter().flat_map(|piece| PIECES[usize::from(*piece) % PIECES.len()].bytes()).collect();
-            for (dialect, base, scan_text) in dialects {
-                let bit = |n: u8| seed & (1 << n) != 0;
-                let options = ScanOptions {
-                    lowercase: bit(0),
-                    replace_null: bit(1),
-                    no_digits: bit(2),
-                    max_query_length: if bit(3) { 24 } else { 65_000 },
-                    backslash_escapes: bit(4),
-                    ansi_quotes: bit(5),
-                    groups_grouping_limit: usize::from(seed >> 6),
-                    ..base
-                };
-                let (mut one, mut other) = (Vec::new(), Vec::new());
-                if !skeleton(&text, dialect, &mut one) {
-                    continue;
+        let dialects = [
+            (Dialect::Mysql, ScanOptions::MYSQL, scan_mysql as ScanText),
+            (Dialect::Pgsql, ScanOptions::PGSQL, scan_pgsql),
+        ];
+        bolero::check!()
+            .with_type::<(u8, Vec<u8>, Vec<u8>)>()
+            .for_each(|(seed, pieces, literals)| {
+                let text: Vec<u8> = pieces
+                    .iter()
+                    .flat_map(|piece| PIECES[usize::from(*piece) % PIECES.len()].bytes())
+                    .collect();
+                for (dialect, base, scan_text) in dialects {
+                    let bit = |n: u8| seed & (1 << n) != 0;
+                    let options = ScanOptions {
+                        lowercase: bit(0),
+                        replace_null: bit(1),
+                        no_digits: bit(2),
+                        max_query_length: if bit(3) { 24 } else { 65_000 },
+                        backslash_escapes: bit(4),
+                        ansi_quotes: bit(5),
+                        groups_grouping_limit: usize::from(seed >> 6),
+                        ..base
+                    };
+                    let (mut one, mut other) = (Vec::new(), Vec::new());
+                    if !skeleton(&text, dialect, &mut one) {
+                        continue;
+                    }
+                    let refilled = refill(&one, literals);
+                    assert!(
+                        skeleton(&refilled, dialect, &mut other) || refilled.len() > MAX_SKELETON
+                    );
+                    let (mut first, mut second) = (StatementFacts::new(), StatementFacts::new());
+                    scan_text(&text, &options, &mut first);
+                    // How a session reads strings does not matter either.
+                    let other_session = ScanOptions {
+                        backslash_escapes: bit(6),
+                        ansi_quotes: bit(7),
+                        ..options
+                    };
+                    scan_text(&refilled, &other_session, &mut second);
+                    if one == other && first.is_of_skeleton() {
+                        assert_eq!(
+                            format!("{first:?}"),
+                            format!("{second:?}"),
+                            "{}\n{}",
+                            text.escape_ascii(),
+                            refilled.escape_ascii()
+                        );
+                    }
                 }
-                let refilled = refill(&one, literals);
-                assert!(skeleton(&refilled, dialect, &mut other) || refilled.len() > MAX_SKELETON);
-                let (mut first, mut second) = (StatementFacts::new(), StatementFacts::new());
-                scan_text(&text, &options, &mut first);
-                // How a session reads strings does not matter either.
-                let other_session = ScanOptions { backslash_escapes: bit(6), ansi_quotes: bit(7), ..options };
-                scan_text(&refilled, &other_session, &mut second);
-                if one == other && first.is_of_skeleton() {
-                    assert_eq!(format!("{first:?}"), format!("{second:?}"), "{}\n{}", text.escape_ascii(), refilled.escape_ascii());
-                }
-            }
-        });
+            });
     }
 }

@@ -11,7 +11,11 @@ const SHORT_LIMIT: usize = 2 * BLOCK;
 /// The 64-bit hash of `message`.
 #[must_use]
 pub fn spooky_hash64(message: &[u8]) -> u64 {
-    if message.len() < SHORT_LIMIT { short(message) } else { long(message) }
+    if message.len() < SHORT_LIMIT {
+        short(message)
+    } else {
+        long(message)
+    }
 }
 
 /// Up to eight bytes, little-endian.
@@ -52,7 +56,10 @@ fn short(message: &[u8]) -> u64 {
 }
 
 fn short_mix(h: &mut [u64; 4]) {
-    for (i, rotation) in [50, 52, 30, 41, 54, 48, 38, 37, 62, 34, 5, 36].into_iter().enumerate() {
+    for (i, rotation) in [50, 52, 30, 41, 54, 48, 38, 37, 62, 34, 5, 36]
+        .into_iter()
+        .enumerate()
+    {
         let (a, b, c) = ((i + 2) % 4, (i + 3) % 4, i % 4);
         h[a] = h[a].rotate_left(rotation).wrapping_add(h[b]);
         h[c] ^= h[a];
@@ -60,7 +67,10 @@ fn short_mix(h: &mut [u64; 4]) {
 }
 
 fn short_end(h: &mut [u64; 4]) {
-    for (i, rotation) in [15, 52, 26, 51, 28, 9, 47, 54, 32, 25, 63].into_iter().enumerate() {
+    for (i, rotation) in [15, 52, 26, 51, 28, 9, 47, 54, 32, 25, 63]
+        .into_iter()
+        .enumerate()
+    {
         let (a, b) = ((i + 3) % 4, (i + 2) % 4);
         h[a] ^= h[b];
         h[b] = h[b].rotate_left(rotation);

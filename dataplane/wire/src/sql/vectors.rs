@@ -13,20 +13,26 @@ pub(super) struct Vector<'a> {
 
 /// The vectors of `file`; `base` has the dialect's defaults.
 pub(super) fn read(file: &str, base: ScanOptions) -> impl Iterator<Item = Vector<'_>> {
-    file.lines().filter(|line| !line.starts_with('#')).map(move |line| {
-        let fields: Vec<_> = line.split('\t').collect();
-        Vector {
-            number: fields[0],
-            options: options(fields[1], base),
-            input: unescape(fields[2]),
-            text: fields[3],
-            digest: fields.get(4).copied(),
-        }
-    })
+    file.lines()
+        .filter(|line| !line.starts_with('#'))
+        .map(move |line| {
+            let fields: Vec<_> = line.split('\t').collect();
+            Vector {
+                number: fields[0],
+                options: options(fields[1], base),
+                input: unescape(fields[2]),
+                text: fields[3],
+                digest: fields.get(4).copied(),
+            }
+        })
 }
 
 /// Runs all vectors of `file`: how many there were, after saying which failed.
-pub(super) fn check(file: &str, base: ScanOptions, scan_text: fn(&[u8], &ScanOptions, &mut StatementFacts)) -> usize {
+pub(super) fn check(
+    file: &str,
+    base: ScanOptions,
+    scan_text: fn(&[u8], &ScanOptions, &mut StatementFacts),
+) -> usize {
     let mut scan = StatementFacts::new();
     let mut wrong = Vec::new();
     let mut count = 0;
@@ -35,7 +41,10 @@ pub(super) fn check(file: &str, base: ScanOptions, scan_text: fn(&[u8], &ScanOpt
         let text = String::from_utf8_lossy(&scan.digest_text).into_owned();
         let digest = format!("0x{:016X}", scan.digest);
         if text != vector.text || vector.digest.is_some_and(|want| want != digest) {
-            wrong.push(format!("{}: {}\n  want {}\n  got  {text} {digest}", vector.number, vector.input, vector.text));
+            wrong.push(format!(
+                "{}: {}\n  want {}\n  got  {text} {digest}",
+                vector.number, vector.input, vector.text
+            ));
         }
         count += 1;
     }
@@ -44,7 +53,10 @@ pub(super) fn check(file: &str, base: ScanOptions, scan_text: fn(&[u8], &ScanOpt
 }
 
 fn unescape(text: &str) -> String {
-    text.replace('\u{2420}', " ").replace('\u{21e5}', "\t").replace('\u{23ce}', "\n").replace('\u{240d}', "\r")
+    text.replace('\u{2420}', " ")
+        .replace('\u{21e5}', "\t")
+        .replace('\u{23ce}', "\n")
+        .replace('\u{240d}', "\r")
 }
 
 fn options(text: &str, base: ScanOptions) -> ScanOptions {

@@ -16,9 +16,15 @@ pub(crate) enum ShowConfig {
     /// One line for each module.
     Modules,
     /// How MEMORY of `modules` (empty = all) differs from `baseline`.
-    Diff { modules: Vec<&'static str>, baseline: Baseline },
+    Diff {
+        modules: Vec<&'static str>,
+        baseline: Baseline,
+    },
     /// The newest revisions.
-    History { module: Option<&'static str>, limit: u32 },
+    History {
+        module: Option<&'static str>,
+        limit: u32,
+    },
     /// What one revision changed; they count from 1.
     Revision(u64),
     /// The changes that are under way.
@@ -28,15 +34,27 @@ pub(crate) enum ShowConfig {
 /// `cursor` stands on CONFIG.
 pub(super) fn show(cursor: &mut Cursor<'_>) -> Command {
     cursor.next();
-    subject(cursor).filter(|_| cursor.at_end()).map_or_else(|| refused(SHOW_USAGE), Command::ShowConfig)
+    subject(cursor)
+        .filter(|_| cursor.at_end())
+        .map_or_else(|| refused(SHOW_USAGE), Command::ShowConfig)
 }
 
 fn subject(cursor: &mut Cursor<'_>) -> Option<ShowConfig> {
     Some(if cursor.accept("DIFF") {
-        ShowConfig::Diff { modules: modules(cursor)?, baseline: baseline(cursor)? }
+        ShowConfig::Diff {
+            modules: modules(cursor)?,
+            baseline: baseline(cursor)?,
+        }
     } else if cursor.accept("HISTORY") {
         let module = modules(cursor)?.pop();
-        ShowConfig::History { module, limit: if cursor.accept("LIMIT") { cursor.next()?.text.parse().ok()? } else { u32::MAX } }
+        ShowConfig::History {
+            module,
+            limit: if cursor.accept("LIMIT") {
+                cursor.next()?.text.parse().ok()?
+            } else {
+                u32::MAX
+            },
+        }
     } else if cursor.accept("REVISION") {
         ShowConfig::Revision(revision(cursor)?)
     } else if cursor.accept("PROGRESS") {
@@ -48,7 +66,8 @@ fn subject(cursor: &mut Cursor<'_>) -> Option<ShowConfig> {
 
 /// `cursor` stands on ROLLBACK.
 pub(super) fn rollback(cursor: &mut Cursor<'_>) -> Command {
-    if (cursor.accept_all(&["ROLLBACK", "CONFIG", "TO", "REVISION"]) || cursor.accept_all(&["ROLLBACK", "CONFIG", "TO"]))
+    if (cursor.accept_all(&["ROLLBACK", "CONFIG", "TO", "REVISION"])
+        || cursor.accept_all(&["ROLLBACK", "CONFIG", "TO"]))
         && let Some(revision) = revision(cursor)
         && let Some(modules) = modules(cursor)
         && let Ok(Command::Copy(load)) = layers::options(cursor, CopyCommand::load(modules))
@@ -66,7 +85,10 @@ fn modules(cursor: &mut Cursor<'_>) -> Option<Vec<&'static str>> {
     // FAILOVER VARIABLES is tried before FAILOVER.
     let mut known: Vec<_> = Schema::newest().modules.iter().collect();
     known.sort_by_key(|module| std::cmp::Reverse(module.name.len()));
-    let found = known.iter().find(|module| cursor.accept(&module.key()) || cursor.accept_all(&module.name.split(' ').collect::<Vec<_>>()));
+    let found = known.iter().find(|module| {
+        cursor.accept(&module.key())
+            || cursor.accept_all(&module.name.split(' ').collect::<Vec<_>>())
+    });
     found.map(|module| vec![module.name])
 }
 
@@ -81,5 +103,10 @@ fn baseline(cursor: &mut Cursor<'_>) -> Option<Baseline> {
 }
 
 fn revision(cursor: &mut Cursor<'_>) -> Option<u64> {
-    cursor.next()?.text.parse().ok().filter(|revision| *revision > 0)
+    cursor
+        .next()?
+        .text
+        .parse()
+        .ok()
+        .filter(|revision| *revision > 0)
 }

@@ -60,14 +60,24 @@ fn options(cursor: &mut Cursor<'_>, mut command: ExplainCommand) -> Option<Expla
 /// A text in quotes, or a plain name.
 fn text(cursor: &mut Cursor<'_>) -> Option<String> {
     let token = cursor.next()?;
-    matches!(token.kind, Kind::String | Kind::DoubleQuoted | Kind::Name | Kind::Word).then(|| token.unquoted())
+    matches!(
+        token.kind,
+        Kind::String | Kind::DoubleQuoted | Kind::Name | Kind::Word
+    )
+    .then(|| token.unquoted())
 }
 
 /// `ip`, `ip:port`; the port is behind the last colon, unless there are several and no brackets (IPv6).
 fn address(text: &str) -> Option<(String, Option<u16>)> {
-    let plain = |text: &str| text.trim_start_matches('[').trim_end_matches(']').to_owned();
+    let plain = |text: &str| {
+        text.trim_start_matches('[')
+            .trim_end_matches(']')
+            .to_owned()
+    };
     match text.rsplit_once(':') {
-        Some((address, port)) if !address.contains(':') || address.ends_with(']') => Some((plain(address), Some(port.parse().ok()?))),
+        Some((address, port)) if !address.contains(':') || address.ends_with(']') => {
+            Some((plain(address), Some(port.parse().ok()?)))
+        }
         _ => Some((plain(text), None)),
     }
 }
@@ -80,11 +90,20 @@ mod tests {
     #[test]
     fn all_forms_are_read() {
         let explained = |command| Command::ExplainRules(Box::new(command));
-        let plain = ExplainCommand { sql: "SELECT 'x'".into(), ..ExplainCommand::default() };
-        assert_eq!(parse("EXPLAIN RULES 'SELECT ''x'''"), explained(plain.clone()));
+        let plain = ExplainCommand {
+            sql: "SELECT 'x'".into(),
+            ..ExplainCommand::default()
+        };
+        assert_eq!(
+            parse("EXPLAIN RULES 'SELECT ''x'''"),
+            explained(plain.clone())
+        );
         assert_eq!(
             parse("explain pgsql rules \"SELECT 'x'\";"),
-            explained(ExplainCommand { protocol: Some(Protocol::Pgsql), ..plain.clone() })
+            explained(ExplainCommand {
+                protocol: Some(Protocol::Pgsql),
+                ..plain.clone()
+            })
         );
         let full = ExplainCommand {
             protocol: Some(Protocol::Mysql),
@@ -100,7 +119,12 @@ mod tests {
         assert_eq!(address("fe80::1"), Some(("fe80::1".into(), None)));
         assert_eq!(address("1.2.3.4:x"), None);
         assert_eq!(parse("EXPLAIN SELECT 1"), Command::Read);
-        for wrong in ["EXPLAIN RULES", "EXPLAIN RULES 5", "EXPLAIN RULES 'x' USER", "EXPLAIN RULES 'x' LAYER MEMORY"] {
+        for wrong in [
+            "EXPLAIN RULES",
+            "EXPLAIN RULES 5",
+            "EXPLAIN RULES 'x' USER",
+            "EXPLAIN RULES 'x' LAYER MEMORY",
+        ] {
             assert!(matches!(parse(wrong), Command::Refused(_)), "{wrong}");
         }
     }

@@ -49,7 +49,10 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Command {
         if !cursor.accept("EVALUATE") {
             return change(cursor);
         }
-        selector(cursor).filter(|_| ends(cursor)).map(FailoverCommand::Evaluate).ok_or_else(|| "say FAILOVER EVALUATE [HOSTGROUP n]".into())
+        selector(cursor)
+            .filter(|_| ends(cursor))
+            .map(FailoverCommand::Evaluate)
+            .ok_or_else(|| "say FAILOVER EVALUATE [HOSTGROUP n]".into())
     })
 }
 
@@ -59,7 +62,10 @@ pub(super) fn parse_show(cursor: &mut Cursor<'_>) -> Command {
     statement(cursor, |cursor| show(cursor).ok_or_else(|| USAGE.into()))
 }
 
-fn statement(cursor: &mut Cursor<'_>, rest: fn(&mut Cursor<'_>) -> Result<FailoverCommand, String>) -> Command {
+fn statement(
+    cursor: &mut Cursor<'_>,
+    rest: fn(&mut Cursor<'_>) -> Result<FailoverCommand, String>,
+) -> Command {
     cursor.next();
     match cursor.peek().and_then(|word| not_available(word.text)) {
         Some(why) => Command::Refused(why),
@@ -74,7 +80,13 @@ fn show(cursor: &mut Cursor<'_>) -> Option<FailoverCommand> {
         "STATUS" => Subject::Status,
         "VERDICTS" => Subject::Verdicts,
         "LOCKS" => Subject::Locks,
-        "HISTORY" => Subject::History { limit: if cursor.accept("LIMIT") { number(cursor)? } else { 0 } },
+        "HISTORY" => Subject::History {
+            limit: if cursor.accept("LIMIT") {
+                number(cursor)?
+            } else {
+                0
+            },
+        },
         _ => return None,
     };
     ends(cursor).then_some(FailoverCommand::Show(subject, selector))
@@ -82,23 +94,37 @@ fn show(cursor: &mut Cursor<'_>) -> Option<FailoverCommand> {
 
 /// `[MYSQL | PGSQL] [HOSTGROUP n]`
 fn selector(cursor: &mut Cursor<'_>) -> Option<Selector> {
-    let protocol = ["mysql", "pgsql"].into_iter().find(|word| cursor.accept(word)).unwrap_or_default();
-    let hostgroup = if cursor.accept("HOSTGROUP") { Some(number(cursor)?) } else { None };
+    let protocol = ["mysql", "pgsql"]
+        .into_iter()
+        .find(|word| cursor.accept(word))
+        .unwrap_or_default();
+    let hostgroup = if cursor.accept("HOSTGROUP") {
+        Some(number(cursor)?)
+    } else {
+        None
+    };
     Selector::new(protocol, hostgroup).ok()
 }
 
 fn change(cursor: &mut Cursor<'_>) -> Result<FailoverCommand, String> {
-    let found = SYNTAX.into_iter().find(|(verb, _)| cursor.accept_all(&verb.as_str().split(' ').collect::<Vec<_>>()));
+    let found = SYNTAX
+        .into_iter()
+        .find(|(verb, _)| cursor.accept_all(&verb.as_str().split(' ').collect::<Vec<_>>()));
     let (verb, syntax) = found.ok_or_else(|| {
-        format!("say SHOW FAILOVER STATUS, or FAILOVER and one of EVALUATE, {}", SYNTAX.map(|(verb, _)| verb.as_str()).join(", "))
+        format!(
+            "say SHOW FAILOVER STATUS, or FAILOVER and one of EVALUATE, {}",
+            SYNTAX.map(|(verb, _)| verb.as_str()).join(", ")
+        )
     })?;
     let wrong = |what: String| format!("{what}: say FAILOVER {verb} {syntax} [DRY RUN]");
     let mut arguments = ChangeRequest::default();
     while !ends(cursor) {
         let near = cursor.rest();
-        clause(cursor, &mut arguments).ok_or_else(|| wrong(format!("syntax error near \"{near:.40}\"")))?;
+        clause(cursor, &mut arguments)
+            .ok_or_else(|| wrong(format!("syntax error near \"{near:.40}\"")))?;
     }
-    let command = operator::OperatorCommand::new(verb, arguments).map_err(|error| wrong(error.to_string()))?;
+    let command = operator::OperatorCommand::new(verb, arguments)
+        .map_err(|error| wrong(error.to_string()))?;
     Ok(FailoverCommand::Change(Box::new(command)))
 }
 
@@ -117,7 +143,9 @@ fn clause(cursor: &mut Cursor<'_>, arguments: &mut ChangeRequest) -> Option<()> 
         "reason" => set_once(&mut arguments.reason, text(cursor)?),
         "force" => set_once(&mut arguments.force, true),
         "dry" if cursor.accept("RUN") => set_once(&mut arguments.dry_run, true),
-        "if" if cursor.accept("VERSION") => set_once(&mut arguments.expected_role_version, Some(number(cursor)?)),
+        "if" if cursor.accept("VERSION") => {
+            set_once(&mut arguments.expected_role_version, Some(number(cursor)?))
+        }
         _ => None,
     }
 }
@@ -131,11 +159,18 @@ fn number<T: FromStr>(cursor: &mut Cursor<'_>) -> Option<T> {
 }
 
 fn text(cursor: &mut Cursor<'_>) -> Option<String> {
-    cursor.next().filter(|token| matches!(token.kind, Kind::String | Kind::DoubleQuoted)).map(|token| token.unquoted())
+    cursor
+        .next()
+        .filter(|token| matches!(token.kind, Kind::String | Kind::DoubleQuoted))
+        .map(|token| token.unquoted())
 }
 
 fn ends(cursor: &Cursor<'_>) -> bool {
-    cursor.tokens.iter().skip(cursor.at).all(|token| token.is_sign(';'))
+    cursor
+        .tokens
+        .iter()
+        .skip(cursor.at)
+        .all(|token| token.is_sign(';'))
 }
 
 #[cfg(test)]
@@ -148,28 +183,80 @@ mod tests {
     #[test]
     fn every_statement_means_the_same_as_its_grpc_call() {
         for (sql, verb, arguments) in [
-            ("SWITCHOVER HOSTGROUP 10 TO 'a:1' DRY RUN", Verb::Switchover, json!({"hostgroup": 10, "server": "a:1", "dry_run": true})),
+            (
+                "SWITCHOVER HOSTGROUP 10 TO 'a:1' DRY RUN",
+                Verb::Switchover,
+                json!({"hostgroup": 10, "server": "a:1", "dry_run": true}),
+            ),
             (
                 "promote '[::1]:5432' in pgsql hostgroup 0 force if version 7;",
                 Verb::Promote,
                 json!({"protocol": "pgsql", "hostgroup": 0, "server": "::1:5432", "force": true, "expected_role_version": 7}),
             ),
             ("FREEZE", Verb::Freeze, json!({})),
-            ("FREEZE REASON 'it''s late' FOR 60", Verb::Freeze, json!({"reason": "it's late", "duration_s": 60})),
-            ("UNFREEZE MYSQL", Verb::Unfreeze, json!({"protocol": "mysql"})),
-            ("ACK DECISION 'ab'", Verb::Acknowledge, json!({"decision_id": "ab"})),
-            ("QUARANTINE \"a:1\"", Verb::Quarantine, json!({"server": "a:1"})),
-            ("RELEASE 'a:1' IN HOSTGROUP 3", Verb::Release, json!({"server": "a:1", "hostgroup": 3})),
-            ("DOWNTIME 'a:1' FOR 5 REASON 'x'", Verb::Downtime, json!({"server": "a:1", "duration_s": 5, "reason": "x"})),
-            ("END DOWNTIME 'a:1'", Verb::EndDowntime, json!({"server": "a:1"})),
-            ("ACCEPT IDENTITY HOSTGROUP 1", Verb::AcceptIdentity, json!({"hostgroup": 1})),
-            ("SAVE PLACEMENT HOSTGROUP 1", Verb::SavePlacement, json!({"hostgroup": 1})),
+            (
+                "FREEZE REASON 'it''s late' FOR 60",
+                Verb::Freeze,
+                json!({"reason": "it's late", "duration_s": 60}),
+            ),
+            (
+                "UNFREEZE MYSQL",
+                Verb::Unfreeze,
+                json!({"protocol": "mysql"}),
+            ),
+            (
+                "ACK DECISION 'ab'",
+                Verb::Acknowledge,
+                json!({"decision_id": "ab"}),
+            ),
+            (
+                "QUARANTINE \"a:1\"",
+                Verb::Quarantine,
+                json!({"server": "a:1"}),
+            ),
+            (
+                "RELEASE 'a:1' IN HOSTGROUP 3",
+                Verb::Release,
+                json!({"server": "a:1", "hostgroup": 3}),
+            ),
+            (
+                "DOWNTIME 'a:1' FOR 5 REASON 'x'",
+                Verb::Downtime,
+                json!({"server": "a:1", "duration_s": 5, "reason": "x"}),
+            ),
+            (
+                "END DOWNTIME 'a:1'",
+                Verb::EndDowntime,
+                json!({"server": "a:1"}),
+            ),
+            (
+                "ACCEPT IDENTITY HOSTGROUP 1",
+                Verb::AcceptIdentity,
+                json!({"hostgroup": 1}),
+            ),
+            (
+                "SAVE PLACEMENT HOSTGROUP 1",
+                Verb::SavePlacement,
+                json!({"hostgroup": 1}),
+            ),
         ] {
-            let call = operator::OperatorCommand::new(verb, serde_json::from_value(arguments).unwrap()).unwrap();
-            assert_eq!(parse(&format!("FAILOVER {sql}")), Command::Failover(FailoverCommand::Change(Box::new(call))), "{sql}");
+            let call =
+                operator::OperatorCommand::new(verb, serde_json::from_value(arguments).unwrap())
+                    .unwrap();
+            assert_eq!(
+                parse(&format!("FAILOVER {sql}")),
+                Command::Failover(FailoverCommand::Change(Box::new(call))),
+                "{sql}"
+            );
         }
-        let history = FailoverCommand::Show(Subject::History { limit: 5 }, Selector::new("pgsql", Some(10)).unwrap());
-        assert_eq!(parse("SHOW FAILOVER HISTORY PGSQL HOSTGROUP 10 LIMIT 5"), Command::Failover(history));
+        let history = FailoverCommand::Show(
+            Subject::History { limit: 5 },
+            Selector::new("pgsql", Some(10)).unwrap(),
+        );
+        assert_eq!(
+            parse("SHOW FAILOVER HISTORY PGSQL HOSTGROUP 10 LIMIT 5"),
+            Command::Failover(history)
+        );
     }
 
     #[test]
@@ -177,14 +264,32 @@ mod tests {
         for (sql, expected) in [
             ("FAILOVER", "one of EVALUATE, SWITCHOVER"),
             ("SHOW FAILOVER STATUS LIMIT 1", "say SHOW FAILOVER {STATUS"),
-            ("FAILOVER EVALUATE 10", "say FAILOVER EVALUATE [HOSTGROUP n]"),
-            ("FAILOVER PROMOTE 'a:1'", "PROMOTE needs a hostgroup: say FAILOVER PROMOTE 'host:port' IN HOSTGROUP n"),
-            ("FAILOVER PROMOTE 'a' IN HOSTGROUP 1", "needs a server as 'host:port'"),
-            ("FAILOVER PROMOTE 'a:1' IN HOSTGROUP 1 DRYRUN", "near \"DRYRUN\""),
-            ("FAILOVER SWITCHOVER HOSTGROUP 1 TO 'a:1' FORCE", "takes no FORCE"),
+            (
+                "FAILOVER EVALUATE 10",
+                "say FAILOVER EVALUATE [HOSTGROUP n]",
+            ),
+            (
+                "FAILOVER PROMOTE 'a:1'",
+                "PROMOTE needs a hostgroup: say FAILOVER PROMOTE 'host:port' IN HOSTGROUP n",
+            ),
+            (
+                "FAILOVER PROMOTE 'a' IN HOSTGROUP 1",
+                "needs a server as 'host:port'",
+            ),
+            (
+                "FAILOVER PROMOTE 'a:1' IN HOSTGROUP 1 DRYRUN",
+                "near \"DRYRUN\"",
+            ),
+            (
+                "FAILOVER SWITCHOVER HOSTGROUP 1 TO 'a:1' FORCE",
+                "takes no FORCE",
+            ),
             ("FAILOVER FREEZE 'a:1'", "takes no server"),
             ("FAILOVER FREEZE 10", "near \"10\""),
-            ("FAILOVER FREEZE HOSTGROUP 1 HOSTGROUP 2", "near \"HOSTGROUP 2\""),
+            (
+                "FAILOVER FREEZE HOSTGROUP 1 HOSTGROUP 2",
+                "near \"HOSTGROUP 2\"",
+            ),
             ("FAILOVER FREEZE FOR 0", "a duration of 1 to"),
             ("FAILOVER FREEZE FOR 10 MINUTES", "[FOR seconds]"),
             ("FAILOVER FREEZE REASON 'a\nb'", "texts of one line"),
@@ -192,12 +297,28 @@ mod tests {
             ("FAILOVER QUARANTINE 'a:1' FOR 60", "takes no duration"),
             ("FAILOVER DOWNTIME 'a:1' FOR 60", "needs a reason"),
             ("FAILOVER ACK", "needs a hostgroup or a decision"),
-            ("FAILOVER ABORT HOSTGROUP 1", "FAILOVER ABORT is not available in this version"),
-            ("FAILOVER RESUME HOSTGROUP 1", "FAILOVER RESUME is not available"),
-            ("FAILOVER LOCK TRANSFER HOSTGROUP 1 TO NODE 2", "ctl transfer-leadership"),
-            ("SHOW FAILOVER INTENTS", "SHOW FAILOVER INTENTS is not available"),
+            (
+                "FAILOVER ABORT HOSTGROUP 1",
+                "FAILOVER ABORT is not available in this version",
+            ),
+            (
+                "FAILOVER RESUME HOSTGROUP 1",
+                "FAILOVER RESUME is not available",
+            ),
+            (
+                "FAILOVER LOCK TRANSFER HOSTGROUP 1 TO NODE 2",
+                "ctl transfer-leadership",
+            ),
+            (
+                "SHOW FAILOVER INTENTS",
+                "SHOW FAILOVER INTENTS is not available",
+            ),
         ] {
-            assert!(matches!(parse(sql), Command::Refused(why) if why.contains(expected)), "{sql}: {:?}", parse(sql));
+            assert!(
+                matches!(parse(sql), Command::Refused(why) if why.contains(expected)),
+                "{sql}: {:?}",
+                parse(sql)
+            );
         }
     }
 }

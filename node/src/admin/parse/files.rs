@@ -47,8 +47,11 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Option<Command> {
     } else if cursor.accept_all(&["SAVE", "CONFIG", "TO", "FILE"]) {
         FileCommand::Save(file_name(cursor))
     } else if cursor.accept("IMPORT") {
-        let usage = || refused("expected IMPORT PGBOUNCER CONFIG FROM 'file' [DRY RUN] [IGNORE WARNINGS]");
-        return Some(import(cursor).map_or_else(usage, |import| Command::File(FileCommand::ImportPgbouncer(import))));
+        let usage =
+            || refused("expected IMPORT PGBOUNCER CONFIG FROM 'file' [DRY RUN] [IGNORE WARNINGS]");
+        return Some(import(cursor).map_or_else(usage, |import| {
+            Command::File(FileCommand::ImportPgbouncer(import))
+        }));
     } else {
         FileCommand::Load(loaded_modules(cursor.tokens)?)
     };
@@ -61,17 +64,41 @@ fn file_name(cursor: &Cursor<'_>) -> String {
 }
 
 fn import(cursor: &mut Cursor<'_>) -> Option<ImportCommand> {
-    cursor.accept_all(&["PGBOUNCER", "CONFIG", "FROM"]).then_some(())?;
-    let file = cursor.next().filter(|token| matches!(token.kind, Kind::String | Kind::DoubleQuoted))?.unquoted();
-    let (dry_run, ignore_warnings) = (cursor.accept_all(&["DRY", "RUN"]), cursor.accept_all(&["IGNORE", "WARNINGS"]));
-    cursor.at_end().then_some(ImportCommand { file, dry_run, ignore_warnings })
+    cursor
+        .accept_all(&["PGBOUNCER", "CONFIG", "FROM"])
+        .then_some(())?;
+    let file = cursor
+        .next()
+        .filter(|token| matches!(token.kind, Kind::String | Kind::DoubleQuoted))?
+        .unquoted();
+    let (dry_run, ignore_warnings) = (
+        cursor.accept_all(&["DRY", "RUN"]),
+        cursor.accept_all(&["IGNORE", "WARNINGS"]),
+    );
+    cursor.at_end().then_some(ImportCommand {
+        file,
+        dry_run,
+        ignore_warnings,
+    })
 }
 
 fn loaded_modules(tokens: &[Token<'_>]) -> Option<Vec<&'static ModuleDescription>> {
-    let [load, name @ .., from, config] = tokens else { return None };
+    let [load, name @ .., from, config] = tokens else {
+        return None;
+    };
     if !(load.is("LOAD") && from.is("FROM") && config.is("CONFIG")) {
         return None;
     }
-    let (name, schema) = (name.iter().map(|word| word.text).collect::<Vec<_>>().join(" "), Schema::newest());
-    if name.eq_ignore_ascii_case("ALL") { Some(schema.modules.iter().collect()) } else { schema.module(&name).map(|module| vec![module]) }
+    let (name, schema) = (
+        name.iter()
+            .map(|word| word.text)
+            .collect::<Vec<_>>()
+            .join(" "),
+        Schema::newest(),
+    );
+    if name.eq_ignore_ascii_case("ALL") {
+        Some(schema.modules.iter().collect())
+    } else {
+        schema.module(&name).map(|module| vec![module])
+    }
 }

@@ -28,9 +28,15 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Option<Command> {
     }
     if cursor.accept_all(&["RESET", "LOCAL"]) {
         let is_whole = cursor.accept("OVERRIDES") && cursor.at_end();
-        return Some(if is_whole { Command::Node(NodeCommand::ResetOverrides) } else { refused("expected RESET LOCAL OVERRIDES") });
+        return Some(if is_whole {
+            Command::Node(NodeCommand::ResetOverrides)
+        } else {
+            refused("expected RESET LOCAL OVERRIDES")
+        });
     }
-    let [first, verb] = cursor.tokens else { return None };
+    let [first, verb] = cursor.tokens else {
+        return None;
+    };
     let command = match verb.text.to_ascii_uppercase().as_str() {
         "PAUSE" => ProcessCommand::Pause,
         "RESUME" => ProcessCommand::Resume,
@@ -39,27 +45,51 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Option<Command> {
         "RESTART" => ProcessCommand::Restart,
         _ => return None,
     };
-    first.is("PROXYSQL").then_some(Command::Node(NodeCommand::Process(command)))
+    first
+        .is("PROXYSQL")
+        .then_some(Command::Node(NodeCommand::Process(command)))
 }
 
 fn local_override(cursor: &mut Cursor<'_>) -> Option<NodeCommand> {
     let mut seconds = DAY;
     if let Some(at) = cursor.tokens.iter().position(|token| token.is("FOR")) {
-        let (before, [word, number]) = cursor.tokens.split_at(at) else { return None };
-        seconds = number.text.parse().ok().filter(|seconds| (1..=DAY).contains(seconds))?;
+        let (before, [word, number]) = cursor.tokens.split_at(at) else {
+            return None;
+        };
+        seconds = number
+            .text
+            .parse()
+            .ok()
+            .filter(|seconds| (1..=DAY).contains(seconds))?;
         (cursor.sql, cursor.tokens) = (cursor.sql.get(..word.start)?, before);
     }
     // Tables show an IPv6 address without brackets.
     let server = |cursor: &mut Cursor<'_>| Some(cursor.next()?.unquoted().replace(['[', ']'], ""));
     let change = if cursor.accept("SERVER") {
         let server = server(cursor).filter(|_| cursor.accept("STATUS"))?;
-        LocalChange::Status { server, status: cursor.next().filter(|_| cursor.at_end())?.unquoted().to_ascii_uppercase() }
+        LocalChange::Status {
+            server,
+            status: cursor
+                .next()
+                .filter(|_| cursor.at_end())?
+                .unquoted()
+                .to_ascii_uppercase(),
+        }
     } else if cursor.accept_all(&["WRITER", "OF", "HOSTGROUP"]) {
         let hostgroup = cursor.next()?.text.parse().ok()?;
-        LocalChange::Writer { protocol: String::new(), hostgroup, server: server(cursor).filter(|_| cursor.at_end())? }
+        LocalChange::Writer {
+            protocol: String::new(),
+            hostgroup,
+            server: server(cursor).filter(|_| cursor.at_end())?,
+        }
     } else {
-        let (name, value) = assignment(cursor).ok().filter(|(_, value)| is_one_value(value))?;
-        LocalChange::Variable { name, value: literal(&value) }
+        let (name, value) = assignment(cursor)
+            .ok()
+            .filter(|(_, value)| is_one_value(value))?;
+        LocalChange::Variable {
+            name,
+            value: literal(&value),
+        }
     };
     Some(NodeCommand::Override(change, Duration::from_secs(seconds)))
 }

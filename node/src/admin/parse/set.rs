@@ -107,7 +107,10 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Command {
             if !is_one_value(&value) {
                 return refused(USAGE);
             }
-            Command::Set(SetCommand::Variable { name, value: literal(&value) })
+            Command::Set(SetCommand::Variable {
+                name,
+                value: literal(&value),
+            })
         }
         Ok((name, _)) | Err(name) if is_client_word(&name) => Command::Ignored,
         Ok((name, _)) => Command::Set(SetCommand::Unknown(name)),
@@ -121,26 +124,43 @@ fn node(cursor: &mut Cursor<'_>) -> Command {
     };
     match assignment(cursor) {
         Ok((name, value)) if is_ours(&name) && is_one_value(&value) => {
-            let value = if value.eq_ignore_ascii_case("DEFAULT") { None } else { Some(literal(&value)) };
-            Command::Set(SetCommand::Node { node_id, name, value })
+            let value = if value.eq_ignore_ascii_case("DEFAULT") {
+                None
+            } else {
+                Some(literal(&value))
+            };
+            Command::Set(SetCommand::Node {
+                node_id,
+                name,
+                value,
+            })
         }
-        _ => refused("SET NODE needs one variable with its prefix: SET NODE 3 mysql-interfaces='…'"),
+        _ => {
+            refused("SET NODE needs one variable with its prefix: SET NODE 3 mysql-interfaces='…'")
+        }
     }
 }
 
 fn connection(cursor: &mut Cursor<'_>) -> Command {
     match assignment(cursor) {
-        Ok((name, value)) if name == "read_level" => Command::Set(SetCommand::ReadLevel(literal(&value).to_ascii_lowercase())),
-        Ok((name, value)) if name == "read_after" => literal(&value)
-            .parse()
-            .map_or_else(|_| refused("read_after is a log index"), |index| Command::Set(SetCommand::ReadAfter(index))),
-        _ => refused("SET CONNECTION knows read_level = 'auto', 'local' or 'linearizable', and read_after = index"),
+        Ok((name, value)) if name == "read_level" => {
+            Command::Set(SetCommand::ReadLevel(literal(&value).to_ascii_lowercase()))
+        }
+        Ok((name, value)) if name == "read_after" => literal(&value).parse().map_or_else(
+            |_| refused("read_after is a log index"),
+            |index| Command::Set(SetCommand::ReadAfter(index)),
+        ),
+        _ => refused(
+            "SET CONNECTION knows read_level = 'auto', 'local' or 'linearizable', and read_after = index",
+        ),
     }
 }
 
 /// `name = value`, `name := value`, `name TO value`; an error is the first word of what has no sign.
 pub(super) fn assignment(cursor: &mut Cursor<'_>) -> Result<(String, String), String> {
-    let Some(first) = cursor.peek() else { return Err(String::new()) };
+    let Some(first) = cursor.peek() else {
+        return Err(String::new());
+    };
     let start = first.start;
     while let Some(token) = cursor.next() {
         let sign = token.is_sign('=')
@@ -158,28 +178,55 @@ pub(super) fn assignment(cursor: &mut Cursor<'_>) -> Result<(String, String), St
 /// Not nothing, and not `1, other = 2` or `'a', NAMES utf8`. A list without quotes (`ANSI,NO_ZERO_DATE`) is one value.
 pub(super) fn is_one_value(value: &str) -> bool {
     let found = crate::sql_server::lexer::tokens(value);
-    let is_plain = |token: &Token<'_>| !token.is_sign('=') && !matches!(token.kind, Kind::String | Kind::DoubleQuoted);
-    !value.is_empty() && (found.iter().all(is_plain) || !found.iter().any(|token| token.is_sign(',')))
+    let is_plain = |token: &Token<'_>| {
+        !token.is_sign('=') && !matches!(token.kind, Kind::String | Kind::DoubleQuoted)
+    };
+    !value.is_empty()
+        && (found.iter().all(is_plain) || !found.iter().any(|token| token.is_sign(',')))
 }
 
 /// Names are found in any case; ours are then spelt as in `global_variables` (`mysql-query_cache_size_MB`).
 fn plain_name(name: &str) -> String {
-    let name = name.trim_matches(['`', '"', '\'']).trim_start_matches("@@").to_ascii_lowercase();
-    let name = ["global.", "session.", "local."].iter().find_map(|scope| name.strip_prefix(scope)).unwrap_or(&name);
+    let name = name
+        .trim_matches(['`', '"', '\''])
+        .trim_start_matches("@@")
+        .to_ascii_lowercase();
+    let name = ["global.", "session.", "local."]
+        .iter()
+        .find_map(|scope| name.strip_prefix(scope))
+        .unwrap_or(&name);
     let name: String = name.split_whitespace().collect();
-    let known = quorumsql_raft::tables::Schema::newest().variables.iter().find(|variable| variable.name.eq_ignore_ascii_case(&name));
+    let known = quorumsql_raft::tables::Schema::newest()
+        .variables
+        .iter()
+        .find(|variable| variable.name.eq_ignore_ascii_case(&name));
     known.map_or(name, |variable| variable.name.to_owned())
 }
 
 fn is_ours(name: &str) -> bool {
-    ["mysql-", "pgsql-", "admin-", "failover-", "ldap-", "sqliteserver-", "clickhouse-"].iter().any(|prefix| name.starts_with(prefix))
+    [
+        "mysql-",
+        "pgsql-",
+        "admin-",
+        "failover-",
+        "ldap-",
+        "sqliteserver-",
+        "clickhouse-",
+    ]
+    .iter()
+    .any(|prefix| name.starts_with(prefix))
 }
 
 /// The name up to its first blank or sign decides (`SET NAMES utf8`, `SET TRANSACTION ISOLATION …`, `SET @old=…`).
 fn is_client_word(name: &str) -> bool {
-    let word: String = name.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect();
+    let word: String = name
+        .chars()
+        .take_while(|c| c.is_alphanumeric() || *c == '_')
+        .collect();
     name.starts_with('@')
-        || CLIENT_WORDS.iter().any(|known| known.eq_ignore_ascii_case(&word))
+        || CLIENT_WORDS
+            .iter()
+            .any(|known| known.eq_ignore_ascii_case(&word))
         || name.eq_ignore_ascii_case("characteristics")
 }
 
@@ -187,19 +234,28 @@ fn is_client_word(name: &str) -> bool {
 pub(super) fn literal(value: &str) -> String {
     let found = crate::sql_server::lexer::tokens(value);
     match found.as_slice() {
-        [only] if matches!(only.kind, Kind::String | Kind::DoubleQuoted | Kind::Name) => only.unquoted(),
-        [_, _, _, ..] if found.iter().all(is_operand_or_operator) => computed(value).unwrap_or_else(|_| value.trim().to_owned()),
+        [only] if matches!(only.kind, Kind::String | Kind::DoubleQuoted | Kind::Name) => {
+            only.unquoted()
+        }
+        [_, _, _, ..] if found.iter().all(is_operand_or_operator) => {
+            computed(value).unwrap_or_else(|_| value.trim().to_owned())
+        }
         _ => value.trim().to_owned(),
     }
 }
 
 /// Without the dot: `8.10` is a version, not a number.
 fn is_operand_or_operator(token: &Token<'_>) -> bool {
-    matches!(token.kind, Kind::Number | Kind::String) || "+-*/|()".chars().any(|sign| token.is_sign(sign))
+    matches!(token.kind, Kind::Number | Kind::String)
+        || "+-*/|()".chars().any(|sign| token.is_sign(sign))
 }
 
 fn computed(expression: &str) -> rusqlite::Result<String> {
-    rusqlite::Connection::open_in_memory()?.query_row(&format!("SELECT CAST({expression} AS TEXT)"), [], |row| row.get(0))
+    rusqlite::Connection::open_in_memory()?.query_row(
+        &format!("SELECT CAST({expression} AS TEXT)"),
+        [],
+        |row| row.get(0),
+    )
 }
 
 #[cfg(test)]
@@ -210,20 +266,63 @@ mod tests {
     #[test]
     fn variables_are_set_with_and_without_quotes() {
         for (sql, name, value) in [
-            ("SET mysql-max_connections=3000", "mysql-max_connections", "3000"),
-            ("set mysql-max_connections = '3000'", "mysql-max_connections", "3000"),
-            ("SET mysql-wait_timeout = 8 * (3600 * 1000)", "mysql-wait_timeout", "28800000"),
-            ("SET mysql-server_version = 8.10", "mysql-server_version", "8.10"),
+            (
+                "SET mysql-max_connections=3000",
+                "mysql-max_connections",
+                "3000",
+            ),
+            (
+                "set mysql-max_connections = '3000'",
+                "mysql-max_connections",
+                "3000",
+            ),
+            (
+                "SET mysql-wait_timeout = 8 * (3600 * 1000)",
+                "mysql-wait_timeout",
+                "28800000",
+            ),
+            (
+                "SET mysql-server_version = 8.10",
+                "mysql-server_version",
+                "8.10",
+            ),
             ("SET admin-read_only=true", "admin-read_only", "true"),
-            ("SET GLOBAL mysql-server_version = \"8.0.30\"", "mysql-server_version", "8.0.30"),
-            ("SET `mysql-interfaces`='0.0.0.0:6033;/tmp/x.sock'", "mysql-interfaces", "0.0.0.0:6033;/tmp/x.sock"),
+            (
+                "SET GLOBAL mysql-server_version = \"8.0.30\"",
+                "mysql-server_version",
+                "8.0.30",
+            ),
+            (
+                "SET `mysql-interfaces`='0.0.0.0:6033;/tmp/x.sock'",
+                "mysql-interfaces",
+                "0.0.0.0:6033;/tmp/x.sock",
+            ),
             ("SET @@mysql-wait_timeout := -1", "mysql-wait_timeout", "-1"),
-            ("SET pgsql-server_version TO '16'", "pgsql-server_version", "16"),
-            ("SET mysql-monitor_password='it''s'", "mysql-monitor_password", "it's"),
-            ("SET mysql-query_cache_size_MB=64", "mysql-query_cache_size_MB", "64"),
-            ("SET MYSQL-query_cache_size_mb=64", "mysql-query_cache_size_MB", "64"),
+            (
+                "SET pgsql-server_version TO '16'",
+                "pgsql-server_version",
+                "16",
+            ),
+            (
+                "SET mysql-monitor_password='it''s'",
+                "mysql-monitor_password",
+                "it's",
+            ),
+            (
+                "SET mysql-query_cache_size_MB=64",
+                "mysql-query_cache_size_MB",
+                "64",
+            ),
+            (
+                "SET MYSQL-query_cache_size_mb=64",
+                "mysql-query_cache_size_MB",
+                "64",
+            ),
         ] {
-            let expected = SetCommand::Variable { name: name.into(), value: value.into() };
+            let expected = SetCommand::Variable {
+                name: name.into(),
+                value: value.into(),
+            };
             assert_eq!(parse(sql), Command::Set(expected), "{sql}");
         }
     }
@@ -243,19 +342,41 @@ mod tests {
         ] {
             assert_eq!(parse(sql), Command::Ignored, "{sql}");
         }
-        assert_eq!(parse("SET foo=1"), Command::Set(SetCommand::Unknown("foo".into())));
-        assert!(matches!(parse("SET mysql-init_connect='x'"), Command::Refused(_)));
+        assert_eq!(
+            parse("SET foo=1"),
+            Command::Set(SetCommand::Unknown("foo".into()))
+        );
+        assert!(matches!(
+            parse("SET mysql-init_connect='x'"),
+            Command::Refused(_)
+        ));
     }
 
     #[test]
     fn overrides_name_their_node() {
         let set = |value: Option<&str>| {
-            Command::Set(SetCommand::Node { node_id: 3, name: "mysql-interfaces".into(), value: value.map(str::to_owned) })
+            Command::Set(SetCommand::Node {
+                node_id: 3,
+                name: "mysql-interfaces".into(),
+                value: value.map(str::to_owned),
+            })
         };
-        assert_eq!(parse("SET NODE 3 mysql-interfaces='127.0.0.1:6033'"), set(Some("127.0.0.1:6033")));
+        assert_eq!(
+            parse("SET NODE 3 mysql-interfaces='127.0.0.1:6033'"),
+            set(Some("127.0.0.1:6033"))
+        );
         assert_eq!(parse("SET NODE 3 mysql-interfaces=DEFAULT"), set(None));
-        assert!(matches!(parse("SET NODE three mysql-interfaces='x'"), Command::Refused(_)));
-        assert_eq!(parse("SET CONNECTION read_level='LOCAL'"), Command::Set(SetCommand::ReadLevel("local".into())));
-        assert_eq!(parse("SET CONNECTION read_after=12"), Command::Set(SetCommand::ReadAfter(12)));
+        assert!(matches!(
+            parse("SET NODE three mysql-interfaces='x'"),
+            Command::Refused(_)
+        ));
+        assert_eq!(
+            parse("SET CONNECTION read_level='LOCAL'"),
+            Command::Set(SetCommand::ReadLevel("local".into()))
+        );
+        assert_eq!(
+            parse("SET CONNECTION read_after=12"),
+            Command::Set(SetCommand::ReadAfter(12))
+        );
     }
 }

@@ -81,7 +81,12 @@ pub(crate) enum ShowCommand {
 pub(super) fn parse(cursor: &mut Cursor<'_>) -> Command {
     let verb = cursor.next();
     if verb.is_some_and(|token| !token.is("SHOW")) {
-        return cursor.qualified().map_or(Command::Syntax { near: "DESCRIBE".into() }, |(_, table)| show(ShowCommand::Fields(table)));
+        return cursor.qualified().map_or(
+            Command::Syntax {
+                near: "DESCRIBE".into(),
+            },
+            |(_, table)| show(ShowCommand::Fields(table)),
+        );
     }
     let full = cursor.accept("FULL");
     let words = cursor.words();
@@ -93,7 +98,9 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Command {
             cursor
                 .qualified()
                 .filter(|_| cursor.at_end())
-                .map_or_else(syntax, |(schema, table)| show(ShowCommand::CreateTable { schema, table }))
+                .map_or_else(syntax, |(schema, table)| {
+                    show(ShowCommand::CreateTable { schema, table })
+                })
         }
         ["DATABASES" | "SCHEMAS", ..] => show(ShowCommand::Databases),
         ["WARNINGS", ..] => show(ShowCommand::Warnings),
@@ -121,7 +128,9 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Command {
         ["COLLATION", ..] => show(ShowCommand::Collation),
         ["FIELDS" | "COLUMNS", "FROM" | "IN", ..] => {
             cursor.at += 2;
-            cursor.qualified().map_or_else(syntax, |(_, table)| show(ShowCommand::Fields(table)))
+            cursor
+                .qualified()
+                .map_or_else(syntax, |(_, table)| show(ShowCommand::Fields(table)))
         }
         ["TABLE", "STATUS", ..] => {
             cursor.at += 2;
@@ -130,12 +139,22 @@ pub(super) fn parse(cursor: &mut Cursor<'_>) -> Command {
             }
             filter(cursor).map_or_else(syntax, |filter| show(ShowCommand::TableStatus(filter)))
         }
-        ["ENGINES" | "PLUGINS" | "TRIGGERS" | "EVENTS" | "INDEX" | "INDEXES" | "KEYS", ..] | ["PROCEDURE" | "FUNCTION", "STATUS", ..] => {
-            show(ShowCommand::Nothing)
+        [
+            "ENGINES" | "PLUGINS" | "TRIGGERS" | "EVENTS" | "INDEX" | "INDEXES" | "KEYS",
+            ..,
+        ]
+        | ["PROCEDURE" | "FUNCTION", "STATUS", ..] => show(ShowCommand::Nothing),
+        ["TSDB", ..] => refused(&format!(
+            "SHOW {}{} is not available in this version",
+            if full { "FULL " } else { "" },
+            words.join(" ")
+        )),
+        [name] if name.chars().all(|c| c.is_alphanumeric() || c == '_') => {
+            show(ShowCommand::Parameter(name.to_ascii_lowercase()))
         }
-        ["TSDB", ..] => refused(&format!("SHOW {}{} is not available in this version", if full { "FULL " } else { "" }, words.join(" "))),
-        [name] if name.chars().all(|c| c.is_alphanumeric() || c == '_') => show(ShowCommand::Parameter(name.to_ascii_lowercase())),
-        ["TRANSACTION", "ISOLATION", "LEVEL"] => show(ShowCommand::Parameter("transaction_isolation".into())),
+        ["TRANSACTION", "ISOLATION", "LEVEL"] => {
+            show(ShowCommand::Parameter("transaction_isolation".into()))
+        }
         ["TIME", "ZONE"] => show(ShowCommand::Parameter("timezone".into())),
         _ => syntax(),
     }
@@ -146,7 +165,9 @@ fn show(command: ShowCommand) -> Command {
 }
 
 fn syntax() -> Command {
-    Command::Syntax { near: "SHOW".into() }
+    Command::Syntax {
+        near: "SHOW".into(),
+    }
 }
 
 fn rows(table: &'static str, order: &'static str) -> Command {
@@ -162,12 +183,16 @@ fn tables(cursor: &mut Cursor<'_>) -> Command {
             _ => return syntax(),
         }
     }
-    filter(cursor).map_or_else(syntax, |filter| show(ShowCommand::Tables { schema, filter }))
+    filter(cursor).map_or_else(syntax, |filter| {
+        show(ShowCommand::Tables { schema, filter })
+    })
 }
 
 fn variables(cursor: &mut Cursor<'_>, skip: usize, prefix: &'static str) -> Command {
     cursor.at += skip;
-    filter(cursor).map_or_else(syntax, |filter| show(ShowCommand::Variables { prefix, filter }))
+    filter(cursor).map_or_else(syntax, |filter| {
+        show(ShowCommand::Variables { prefix, filter })
+    })
 }
 
 fn status(cursor: &mut Cursor<'_>, skip: usize, table: &'static str) -> Command {
@@ -183,7 +208,10 @@ fn filter(cursor: &mut Cursor<'_>) -> Option<ShowFilter> {
         let pattern = cursor.next()?.unquoted();
         return cursor.at_end().then_some(ShowFilter::Like(pattern));
     }
-    cursor.accept("WHERE").then(|| ShowFilter::Where(cursor.rest().to_owned())).filter(|filter| *filter != ShowFilter::Where(String::new()))
+    cursor
+        .accept("WHERE")
+        .then(|| ShowFilter::Where(cursor.rest().to_owned()))
+        .filter(|filter| *filter != ShowFilter::Where(String::new()))
 }
 
 #[cfg(test)]
@@ -195,27 +223,71 @@ mod tests {
     fn forms_of_show() {
         let variables = |prefix, filter| ShowCommand::Variables { prefix, filter };
         for (sql, expected) in [
-            ("SHOW TABLES", ShowCommand::Tables { schema: "main".into(), filter: ShowFilter::None }),
+            (
+                "SHOW TABLES",
+                ShowCommand::Tables {
+                    schema: "main".into(),
+                    filter: ShowFilter::None,
+                },
+            ),
             (
                 "show tables from `stats` like 'stats%'",
-                ShowCommand::Tables { schema: "stats".into(), filter: ShowFilter::Like("stats%".into()) },
+                ShowCommand::Tables {
+                    schema: "stats".into(),
+                    filter: ShowFilter::Like("stats%".into()),
+                },
             ),
-            ("SHOW CREATE TABLE disk.`mysql_users`", ShowCommand::CreateTable { schema: Some("disk".into()), table: "mysql_users".into() }),
+            (
+                "SHOW CREATE TABLE disk.`mysql_users`",
+                ShowCommand::CreateTable {
+                    schema: Some("disk".into()),
+                    table: "mysql_users".into(),
+                },
+            ),
             ("SHOW DATABASES", ShowCommand::Databases),
             ("SHOW VARIABLES", variables("", ShowFilter::None)),
-            ("SHOW GLOBAL VARIABLES LIKE 'mysql-m%'", variables("", ShowFilter::Like("mysql-m%".into()))),
-            ("SHOW ADMIN VARIABLES", variables("admin-", ShowFilter::None)),
-            ("SHOW VARIABLES WHERE Variable_name in ('a', 'b')", variables("", ShowFilter::Where("Variable_name in ('a', 'b')".into()))),
-            ("SHOW MYSQL SERVERS", ShowCommand::Rows { table: "mysql_servers", order: "hostgroup_id, hostname, port" }),
-            ("SHOW FULL COLUMNS FROM `mysql_users`", ShowCommand::Fields("mysql_users".into())),
-            ("DESC mysql_users", ShowCommand::Fields("mysql_users".into())),
+            (
+                "SHOW GLOBAL VARIABLES LIKE 'mysql-m%'",
+                variables("", ShowFilter::Like("mysql-m%".into())),
+            ),
+            (
+                "SHOW ADMIN VARIABLES",
+                variables("admin-", ShowFilter::None),
+            ),
+            (
+                "SHOW VARIABLES WHERE Variable_name in ('a', 'b')",
+                variables("", ShowFilter::Where("Variable_name in ('a', 'b')".into())),
+            ),
+            (
+                "SHOW MYSQL SERVERS",
+                ShowCommand::Rows {
+                    table: "mysql_servers",
+                    order: "hostgroup_id, hostname, port",
+                },
+            ),
+            (
+                "SHOW FULL COLUMNS FROM `mysql_users`",
+                ShowCommand::Fields("mysql_users".into()),
+            ),
+            (
+                "DESC mysql_users",
+                ShowCommand::Fields("mysql_users".into()),
+            ),
             ("SHOW COUNT(*) WARNINGS", ShowCommand::WarningCount),
-            ("SHOW server_version", ShowCommand::Parameter("server_version".into())),
+            (
+                "SHOW server_version",
+                ShowCommand::Parameter("server_version".into()),
+            ),
             ("SHOW WARNINGS LIMIT 5", ShowCommand::Warnings),
         ] {
             assert_eq!(parse(sql), Command::Show(expected), "{sql}");
         }
         assert!(matches!(parse("SHOW TSDB STATUS"), Command::Refused(_)));
-        assert_eq!(parse("SHOW ME THE MONEY"), Command::Syntax { near: "SHOW".into() });
+        assert_eq!(
+            parse("SHOW ME THE MONEY"),
+            Command::Syntax {
+                near: "SHOW".into()
+            }
+        );
     }
 }

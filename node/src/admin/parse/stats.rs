@@ -24,22 +24,36 @@ pub(super) fn parse(verb: &str, found: &[Token<'_>]) -> Option<Command> {
     if !matches!(verb, "KILL" | "TRUNCATE" | "PURGE" | "SAVE" | "SHOW") {
         return None;
     }
-    let words: Vec<_> = found[1..].iter().filter(|token| !token.is_sign(';')).map(|token| token.unquoted().to_ascii_uppercase()).collect();
+    let words: Vec<_> = found[1..]
+        .iter()
+        .filter(|token| !token.is_sign(';'))
+        .map(|token| token.unquoted().to_ascii_uppercase())
+        .collect();
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     let select = |sql| Command::Show(ShowCommand::Processes(sql));
     Some(match (verb, words.as_slice()) {
-        ("KILL", ["PGSQL", rest @ ..] | rest) => kill(rest).unwrap_or_else(|| refused("expected KILL [CONNECTION | QUERY] SessionID")),
-        ("TRUNCATE" | "PURGE", ["TABLE", rest @ ..] | rest) => forget_digests(verb, rest.strip_prefix(&["STATS", "."]).unwrap_or(rest)),
-        ("SAVE", ["MYSQL", "DIGEST", "TO", "DISK"]) => Command::Stats(StatsCommand::SaveDigests(Protocol::Mysql)),
-        ("SAVE", ["PGSQL", "DIGEST", "TO", "DISK"]) => Command::Stats(StatsCommand::SaveDigests(Protocol::Pgsql)),
-        ("SHOW", ["PROCESSLIST"]) => {
-            select("SELECT SessionID, user, db, hostgroup, command, time_ms, substr(info, 1, 100) info FROM stats_mysql_processlist")
+        ("KILL", ["PGSQL", rest @ ..] | rest) => {
+            kill(rest).unwrap_or_else(|| refused("expected KILL [CONNECTION | QUERY] SessionID"))
         }
-        ("SHOW", ["PGSQL", "PROCESSLIST"]) => {
-            select("SELECT SessionID, user, database, hostgroup, command, time_ms, substr(info, 1, 100) info FROM stats_pgsql_processlist")
+        ("TRUNCATE" | "PURGE", ["TABLE", rest @ ..] | rest) => {
+            forget_digests(verb, rest.strip_prefix(&["STATS", "."]).unwrap_or(rest))
         }
+        ("SAVE", ["MYSQL", "DIGEST", "TO", "DISK"]) => {
+            Command::Stats(StatsCommand::SaveDigests(Protocol::Mysql))
+        }
+        ("SAVE", ["PGSQL", "DIGEST", "TO", "DISK"]) => {
+            Command::Stats(StatsCommand::SaveDigests(Protocol::Pgsql))
+        }
+        ("SHOW", ["PROCESSLIST"]) => select(
+            "SELECT SessionID, user, db, hostgroup, command, time_ms, substr(info, 1, 100) info FROM stats_mysql_processlist",
+        ),
+        ("SHOW", ["PGSQL", "PROCESSLIST"]) => select(
+            "SELECT SessionID, user, database, hostgroup, command, time_ms, substr(info, 1, 100) info FROM stats_pgsql_processlist",
+        ),
         ("SHOW", ["FULL", "PROCESSLIST"]) => select("SELECT * FROM stats_mysql_processlist"),
-        ("SHOW", ["FULL", "PGSQL", "PROCESSLIST"]) => select("SELECT * FROM stats_pgsql_processlist"),
+        ("SHOW", ["FULL", "PGSQL", "PROCESSLIST"]) => {
+            select("SELECT * FROM stats_pgsql_processlist")
+        }
         ("SHOW", ["PROMETHEUS", "METRICS"]) => Command::Show(ShowCommand::Metrics),
         _ => return None,
     })
@@ -58,12 +72,22 @@ fn forget_digests(verb: &str, words: &[&str]) -> Command {
     let protocol = match words.first().map(|name| name.trim_end_matches("_RESET")) {
         Some("STATS_MYSQL_QUERY_DIGEST") => Protocol::Mysql,
         Some("STATS_PGSQL_QUERY_DIGEST") => Protocol::Pgsql,
-        _ => return refused(&format!("{verb} is available for stats_mysql_query_digest and stats_pgsql_query_digest")),
+        _ => {
+            return refused(&format!(
+                "{verb} is available for stats_mysql_query_digest and stats_pgsql_query_digest"
+            ));
+        }
     };
-    match (verb, &words[1..], words.last().and_then(|time| time.parse().ok())) {
+    match (
+        verb,
+        &words[1..],
+        words.last().and_then(|time| time.parse().ok()),
+    ) {
         ("TRUNCATE", [], _) => Command::Stats(StatsCommand::ClearDigests(protocol)),
         ("TRUNCATE", ..) => refused("TRUNCATE takes one table"),
-        (_, ["TO", _], Some(time @ 1..)) => Command::Stats(StatsCommand::PurgeDigests(protocol, time)),
+        (_, ["TO", _], Some(time @ 1..)) => {
+            Command::Stats(StatsCommand::PurgeDigests(protocol, time))
+        }
         _ => refused("Invalid timestamp: expected PURGE table TO unix_seconds"),
     }
 }

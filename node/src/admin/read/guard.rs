@@ -27,13 +27,25 @@ struct Noted {
 
 impl ReadGuard {
     /// Which tables `sql` reads.
-    pub(super) fn check(&self, connection: &mut Connection, sql: &str) -> Result<Vec<String>, EngineError> {
-        let prepare = |connection: &Connection| Ok(connection.prepare(sql).map(|found| (found.readonly(), found.is_explain() > 0))?);
+    pub(super) fn check(
+        &self,
+        connection: &mut Connection,
+        sql: &str,
+    ) -> Result<Vec<String>, EngineError> {
+        let prepare = |connection: &Connection| {
+            Ok(connection
+                .prepare(sql)
+                .map(|found| (found.readonly(), found.is_explain() > 0))?)
+        };
         let ((only_reads, is_explain), mut noted) = self.noting(connection, prepare)?;
         if !only_reads {
             return Err(EngineError::Sql(READ_ONLY.into()));
         }
-        for (schema, table) in if is_explain { Vec::new() } else { opened_tables(connection, sql)? } {
+        for (schema, table) in if is_explain {
+            Vec::new()
+        } else {
+            opened_tables(connection, sql)?
+        } {
             if !noted.may_read(&schema, &table, &self.hidden) {
                 return Err(EngineError::Sql(format!("no such table: {table}")));
             }
@@ -57,7 +69,9 @@ impl ReadGuard {
     ) -> Result<(T, Noted), EngineError> {
         let noted = Arc::new(Mutex::new(Noted::default()));
         let (hidden, shared) = (Arc::clone(&self.hidden), Arc::clone(&noted));
-        connection.authorizer(Some(move |context: AuthContext<'_>| shared.lock().judge(&context, &hidden)))?;
+        connection.authorizer(Some(move |context: AuthContext<'_>| {
+            shared.lock().judge(&context, &hidden)
+        }))?;
         let result = work(connection);
         connection.authorizer(None::<fn(AuthContext<'_>) -> Authorization>)?;
         let noted = std::mem::take(&mut *noted.lock());
@@ -72,22 +86,33 @@ impl Noted {
     fn judge(&mut self, context: &AuthContext<'_>, hidden: &[String]) -> Authorization {
         let is_allowed = match context.action {
             AuthAction::Select | AuthAction::Function { .. } | AuthAction::Recursive => true,
-            AuthAction::Read { table_name, .. } => self.may_read(context.database_name.unwrap_or("main"), table_name, hidden),
-            AuthAction::Pragma { pragma_name: "table_info" | "table_xinfo", .. } => true,
+            AuthAction::Read { table_name, .. } => {
+                self.may_read(context.database_name.unwrap_or("main"), table_name, hidden)
+            }
+            AuthAction::Pragma {
+                pragma_name: "table_info" | "table_xinfo",
+                ..
+            } => true,
             _ => {
                 self.denied.get_or_insert_with(|| READ_ONLY.into());
                 false
             }
         };
-        if is_allowed { Authorization::Allow } else { Authorization::Deny }
+        if is_allowed {
+            Authorization::Allow
+        } else {
+            Authorization::Deny
+        }
     }
 
     fn may_read(&mut self, schema: &str, table: &str, hidden: &[String]) -> bool {
         let name = table.to_ascii_lowercase();
         let internal = name.starts_with("sqlite_")
-            || (name.starts_with("pragma_") && !matches!(name.as_str(), "pragma_table_info" | "pragma_table_xinfo"));
+            || (name.starts_with("pragma_")
+                && !matches!(name.as_str(), "pragma_table_info" | "pragma_table_xinfo"));
         if internal || (schema.eq_ignore_ascii_case("main") && hidden.contains(&name)) {
-            self.denied.get_or_insert_with(|| format!("no such table: {table}"));
+            self.denied
+                .get_or_insert_with(|| format!("no such table: {table}"));
             return false;
         }
         if !self.tables.contains(&name) {

@@ -5,7 +5,10 @@
 use rusqlite::Connection;
 
 /// Schema and name of each table whose rows or index `sql` reads.
-pub(crate) fn opened_tables(connection: &Connection, sql: &str) -> rusqlite::Result<Vec<(String, String)>> {
+pub(crate) fn opened_tables(
+    connection: &Connection,
+    sql: &str,
+) -> rusqlite::Result<Vec<(String, String)>> {
     let mut program = connection.prepare(&format!("EXPLAIN {sql}"))?;
     let (mut steps, mut tables) = (program.raw_query(), Vec::new());
     while let Some(step) = steps.next()? {
@@ -13,9 +16,18 @@ pub(crate) fn opened_tables(connection: &Connection, sql: &str) -> rusqlite::Res
             continue;
         }
         let (root_page, schema): (i64, i64) = (step.get("p2")?, step.get("p3")?);
-        let schema: String = connection.query_row("SELECT name FROM pragma_database_list WHERE seq = ?1", [schema], |row| row.get(0))?;
-        let owner = format!("SELECT coalesce(max(tbl_name), 'sqlite_master') FROM {schema}.sqlite_master WHERE rootpage = ?1");
-        tables.push((schema, connection.query_row(&owner, [root_page], |row| row.get(0))?));
+        let schema: String = connection.query_row(
+            "SELECT name FROM pragma_database_list WHERE seq = ?1",
+            [schema],
+            |row| row.get(0),
+        )?;
+        let owner = format!(
+            "SELECT coalesce(max(tbl_name), 'sqlite_master') FROM {schema}.sqlite_master WHERE rootpage = ?1"
+        );
+        tables.push((
+            schema,
+            connection.query_row(&owner, [root_page], |row| row.get(0))?,
+        ));
     }
     Ok(tables)
 }

@@ -61,15 +61,31 @@ enum Cell {
 }
 
 /// Runs `query`. `connection` is the one of `prepared`.
-pub(super) fn execute(context: &Context, connection: &Connection, query: &Query, prepared: &PreparedRead) -> Result<Rows, EngineError> {
-    let mut sandbox = Sandbox::start(&Job { params: Some(cells(query.params.clone())), ..Job::new(context, query, prepared) })?;
+pub(super) fn execute(
+    context: &Context,
+    connection: &Connection,
+    query: &Query,
+    prepared: &PreparedRead,
+) -> Result<Rows, EngineError> {
+    let mut sandbox = Sandbox::start(&Job {
+        params: Some(cells(query.params.clone())),
+        ..Job::new(context, query, prepared)
+    })?;
     let (touched, mut notices): (Vec<String>, _) = (sandbox.receive(connection)?, Vec::new());
-    for table in prepared.made.iter().filter(|table| touched.contains(&table.name)) {
+    for table in prepared
+        .made
+        .iter()
+        .filter(|table| touched.contains(&table.name))
+    {
         let rows = table.statistics(context, connection, &mut notices)?;
         sandbox.send(&rows.into_iter().map(cells).collect::<Vec<_>>())?;
     }
     let (names, rows): (Vec<String>, Vec<_>) = sandbox.receive(connection)?;
-    Ok(Rows { columns: names.into_iter().map(Column::text).collect(), rows: rows.into_iter().map(values).collect(), notices })
+    Ok(Rows {
+        columns: names.into_iter().map(Column::text).collect(),
+        rows: rows.into_iter().map(values).collect(),
+        notices,
+    })
 }
 
 /// Columns and parameters of `query`.
@@ -79,8 +95,12 @@ pub(super) fn describe_query(
     query: &Query,
     prepared: &PreparedRead,
 ) -> Result<Description, EngineError> {
-    let (parameters, names): (usize, Option<Vec<String>>) = Sandbox::start(&Job::new(context, query, prepared))?.receive(connection)?;
-    Ok(Description { parameters, columns: names.map(|names| names.into_iter().map(Column::text).collect()) })
+    let (parameters, names): (usize, Option<Vec<String>>) =
+        Sandbox::start(&Job::new(context, query, prepared))?.receive(connection)?;
+    Ok(Description {
+        parameters,
+        columns: names.map(|names| names.into_iter().map(Column::text).collect()),
+    })
 }
 
 impl Job {
@@ -109,10 +129,19 @@ impl Sandbox {
             let (ours, theirs) = UnixStream::pair()?;
             ours.set_read_timeout(Some(LOOK))?;
             let (input, output) = (OwnedFd::from(theirs.try_clone()?), OwnedFd::from(theirs));
-            let child = process::own_program("stats-query").stdin(input).stdout(output).stderr(Stdio::null()).spawn()?;
-            Ok(Self { child, socket: BufReader::new(ours) })
+            let child = process::own_program("stats-query")
+                .stdin(input)
+                .stdout(output)
+                .stderr(Stdio::null())
+                .spawn()?;
+            Ok(Self {
+                child,
+                socket: BufReader::new(ours),
+            })
         };
-        let sandbox = spawn().map_err(|error: io::Error| EngineError::Sql(format!("no process for the statement: {error}")))?;
+        let sandbox = spawn().map_err(|error: io::Error| {
+            EngineError::Sql(format!("no process for the statement: {error}"))
+        })?;
         sandbox.send(job).map(|()| sandbox)
     }
 
@@ -123,11 +152,16 @@ impl Sandbox {
     /// Waits until the deadline of `connection`, or until that is interrupted.
     fn receive<T: DeserializeOwned>(&mut self, connection: &Connection) -> Result<T, EngineError> {
         let (mut line, mut limited) = (Vec::new(), (&mut self.socket).take(MAX_ANSWER_MIB << 20));
-        while limited.read_until(b'\n', &mut line).is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock) {
+        while limited
+            .read_until(b'\n', &mut line)
+            .is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
+        {
             check_interrupt(connection)?;
         }
         if limited.limit() == 0 {
-            return Err(EngineError::Sql(format!("the result is larger than {MAX_ANSWER_MIB} MiB; use LIMIT")));
+            return Err(EngineError::Sql(format!(
+                "the result is larger than {MAX_ANSWER_MIB} MiB; use LIMIT"
+            )));
         }
         match serde_json::from_slice::<Result<T, String>>(&line) {
             Ok(Err(message)) if message != "out of memory" => Err(EngineError::Sql(message)),
@@ -145,7 +179,9 @@ impl Drop for Sandbox {
 }
 
 fn out_of_memory() -> EngineError {
-    EngineError::Sql(format!("out of memory: a statement of a stats account can use {MAX_MEMORY_MIB} MiB"))
+    EngineError::Sql(format!(
+        "out of memory: a statement of a stats account can use {MAX_MEMORY_MIB} MiB"
+    ))
 }
 
 /// `quorumsql stats-query`: the process itself.
@@ -158,24 +194,58 @@ pub(crate) fn serve() -> anyhow::Result<()> {
     }
 }
 
-fn answer(Job { sql, rewritten, params, face, client, schema_version, history }: Job) -> anyhow::Result<()> {
+fn answer(
+    Job {
+        sql,
+        rewritten,
+        params,
+        face,
+        client,
+        schema_version,
+        history,
+    }: Job,
+) -> anyhow::Result<()> {
     let (mut connection, guard) = (Connection::open_in_memory()?, ReadGuard::default());
     // Temporary files would have no limit, and may share a disk with the Raft log.
     connection.pragma_update(None, "temp_store", "MEMORY")?;
-    let query = Query { sql, params: Vec::new(), audience: Audience::Stats, secrets: super::Secrets::Shown, face, client };
-    let made = make_tables(&connection, Schema::at(schema_version), &query, || Ok(history.as_path()))?;
-    let names = |columns: Vec<Column>| columns.into_iter().map(|column| column.name).collect::<Vec<_>>();
+    let query = Query {
+        sql,
+        params: Vec::new(),
+        audience: Audience::Stats,
+        secrets: super::Secrets::Shown,
+        face,
+        client,
+    };
+    let made = make_tables(&connection, Schema::at(schema_version), &query, || {
+        Ok(history.as_path())
+    })?;
+    let names = |columns: Vec<Column>| {
+        columns
+            .into_iter()
+            .map(|column| column.name)
+            .collect::<Vec<_>>()
+    };
     let Some(params) = params.map(values) else {
-        let found = guard.run(&mut connection, |connection| describe(connection, &rewritten, ColumnTypes::Text))?;
+        let found = guard.run(&mut connection, |connection| {
+            describe(connection, &rewritten, ColumnTypes::Text)
+        })?;
         return reply(&(found.parameters, found.columns.map(names)));
     };
     let touched = guard.check(&mut connection, &rewritten)?;
     reply(&touched)?;
     for table in made.iter().filter(|table| touched.contains(&table.name)) {
-        table.insert(&connection, read_line::<Vec<_>>()?.into_iter().map(values).collect())?;
+        table.insert(
+            &connection,
+            read_line::<Vec<_>>()?.into_iter().map(values).collect(),
+        )?;
     }
-    let found = guard.run(&mut connection, |connection| query_rows(connection, &rewritten, &params))?;
-    reply(&(names(found.columns), found.rows.into_iter().map(cells).collect::<Vec<_>>()))
+    let found = guard.run(&mut connection, |connection| {
+        query_rows(connection, &rewritten, &params)
+    })?;
+    reply(&(
+        names(found.columns),
+        found.rows.into_iter().map(cells).collect::<Vec<_>>(),
+    ))
 }
 
 fn reply(message: &impl Serialize) -> anyhow::Result<()> {

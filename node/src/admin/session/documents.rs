@@ -59,10 +59,21 @@ impl AdminSession {
     ) -> Result<T, ConfigError> {
         // What is read here is the base of a change, so it may wait as long as a change.
         let time = milliseconds(&*self.context.variables().await?, "admin-write_timeout_ms");
-        if let Some(warning) = self.context.consensus.barrier(level, time).await.map_err(rejection)?.warning {
+        if let Some(warning) = self
+            .context
+            .consensus
+            .barrier(level, time)
+            .await
+            .map_err(rejection)?
+            .warning
+        {
             self.warn(warning);
         }
-        self.context.read(self.owner(), |_, connection| Ok(work(&*connection.transaction()?))).await?
+        self.context
+            .read(self.owner(), |_, connection| {
+                Ok(work(&*connection.transaction()?))
+            })
+            .await?
     }
 
     /// Plans on this node and commits on the leader, which refuses if the modules have changed in between.
@@ -74,35 +85,78 @@ impl AdminSession {
         options: ChangeSet,
     ) -> Result<CommitReport, ConfigError> {
         let planning = self.read_config(ReadLevel::Linearizable, move |connection| {
-            let plan = DocumentPlan::new(Schema::of(connection)?, &document, goal, |table, layer| stored::rows(connection, table, layer))?;
-            let index: i64 = connection.query_row("SELECT last_index FROM main.raft_meta", [], |row| row.get(0))?;
+            let plan =
+                DocumentPlan::new(Schema::of(connection)?, &document, goal, |table, layer| {
+                    stored::rows(connection, table, layer)
+                })?;
+            let index: i64 =
+                connection.query_row("SELECT last_index FROM main.raft_meta", [], |row| {
+                    row.get(0)
+                })?;
             Ok((plan, revisions::current(connection)?, index.unsigned_abs()))
         });
-        let (DocumentPlan { modules, changes, discarded, statements, without_password }, revision, index) = planning.await?;
+        let (
+            DocumentPlan {
+                modules,
+                changes,
+                discarded,
+                statements,
+                without_password,
+            },
+            revision,
+            index,
+        ) = planning.await?;
         check_revision(options.if_revision, revision)?;
         if let Some(RowDiff { table, key, .. }) = discarded.first() {
-            let edits = format!("MEMORY has edits that are not loaded ({} in all, first {table} {key})", discarded.len());
+            let edits = format!(
+                "MEMORY has edits that are not loaded ({} in all, first {table} {key})",
+                discarded.len()
+            );
             match staged {
                 StagedEdits::Discard => self.warn(format!("{edits}: applying discards them")),
-                StagedEdits::Refuse => return Err(conflict(format!("{edits}: load them, undo them, or use `ctl apply --discard-staged`"))),
+                StagedEdits::Refuse => {
+                    return Err(conflict(format!(
+                        "{edits}: load them, undo them, or use `ctl apply --discard-staged`"
+                    )));
+                }
             }
         }
         if let [first, others @ ..] = &without_password[..] {
-            let others = if others.is_empty() { String::new() } else { format!(" (and {} more)", others.len()) };
+            let others = if others.is_empty() {
+                String::new()
+            } else {
+                format!(" (and {} more)", others.len())
+            };
             self.warn(format!(
                 "new user without a password, as whom anybody can log in: {first}{others}; `password: \"\"` says that it is meant"
             ));
         }
         if changes.is_empty() && statements.is_empty() {
-            return Ok(CommitReport { changes, revision, committed: false });
+            return Ok(CommitReport {
+                changes,
+                revision,
+                committed: false,
+            });
         }
         let (load, dry_run) = (goal == Goal::Apply, options.dry_run);
         if !dry_run {
             self.check_writable().await?;
         }
-        let done = self.commit_changes(ChangeSet { statements, modules, load, unchanged_since: load.then_some(index), ..options }).await?;
+        let done = self
+            .commit_changes(ChangeSet {
+                statements,
+                modules,
+                load,
+                unchanged_since: load.then_some(index),
+                ..options
+            })
+            .await?;
         let made = done.revision.filter(|_| !dry_run);
-        Ok(CommitReport { changes, revision: made.unwrap_or(revision), committed: made.is_some() })
+        Ok(CommitReport {
+            changes,
+            revision: made.unwrap_or(revision),
+            committed: made.is_some(),
+        })
     }
 
     /// `ROLLBACK CONFIG TO revision`, answered like a document.
@@ -117,11 +171,27 @@ impl AdminSession {
             Ok(revisions::current(connection)?)
         });
         let revision = checking.await?;
-        let ChangeSet { if_revision, dry_run, force, comment, .. } = options;
-        let load = CopyCommand { if_revision, dry_run, force, comment, ..CopyCommand::load(module.into_iter().collect()) };
+        let ChangeSet {
+            if_revision,
+            dry_run,
+            force,
+            comment,
+            ..
+        } = options;
+        let load = CopyCommand {
+            if_revision,
+            dry_run,
+            force,
+            comment,
+            ..CopyCommand::load(module.into_iter().collect())
+        };
         let (done, changes) = self.roll_back(to, load).await?;
         let made = done.revision.filter(|_| !dry_run);
-        Ok(CommitReport { changes, revision: made.unwrap_or(revision), committed: made.is_some() })
+        Ok(CommitReport {
+            changes,
+            revision: made.unwrap_or(revision),
+            committed: made.is_some(),
+        })
     }
 
     /// The warnings since the session began or its last statement did.
@@ -132,9 +202,9 @@ impl AdminSession {
 
 fn check_revision(expected: Option<u64>, revision: u64) -> Result<(), ConfigError> {
     match expected {
-        Some(expected) if expected != revision => {
-            Err(conflict(format!("revision conflict: the cluster is at {revision}, expected {expected}")))
-        }
+        Some(expected) if expected != revision => Err(conflict(format!(
+            "revision conflict: the cluster is at {revision}, expected {expected}"
+        ))),
         _ => Ok(()),
     }
 }

@@ -35,7 +35,14 @@ impl AdminSession {
             connection_id: self.login.connection_id,
             last_insert_id: self.last_insert_id,
         };
-        Query { sql: sql.into(), params: params.to_vec(), audience: self.audience, secrets: self.secrets(), face: self.login.face, client }
+        Query {
+            sql: sql.into(),
+            params: params.to_vec(),
+            audience: self.audience,
+            secrets: self.secrets(),
+            face: self.login.face,
+            client,
+        }
     }
 
     /// Who can interrupt what this connection runs.
@@ -47,9 +54,15 @@ impl AdminSession {
     pub(super) async fn barrier(&mut self, level: ReadLevel) -> Result<(), SqlError> {
         let values = self.context.variables().await?;
         let time = milliseconds(&values, "admin-read_timeout_ms");
-        let mark = self.context.consensus.barrier(level, time).await.map_err(rejection)?;
+        let mark = self
+            .context
+            .consensus
+            .barrier(level, time)
+            .await
+            .map_err(rejection)?;
         if mark.applied_index < self.read_after {
-            self.wait_for_apply(milliseconds(&values, "admin-write_timeout_ms")).await?;
+            self.wait_for_apply(milliseconds(&values, "admin-write_timeout_ms"))
+                .await?;
         }
         if let Some(warning) = mark.warning {
             self.warn(warning);
@@ -63,7 +76,10 @@ impl AdminSession {
         let mut watch = self.context.consensus.watch();
         match tokio::time::timeout(time, watch.wait_for(|applied| applied.index >= index)).await {
             Ok(Ok(_)) => Ok(()),
-            _ => Err(handler_error(format!("this node has not applied index {index} within {} ms", time.as_millis()))),
+            _ => Err(handler_error(format!(
+                "this node has not applied index {index} within {} ms",
+                time.as_millis()
+            ))),
         }
     }
 
@@ -74,10 +90,16 @@ impl AdminSession {
             self.barrier(level).await?;
         }
         let query = self.query(sql, params);
-        let shown = self.read_tables(move |context, connection| execute(context, connection, &query)).await?;
+        let shown = self
+            .read_tables(move |context, connection| execute(context, connection, &query))
+            .await?;
         self.note_seen(shown.seen);
         self.note_reads(shown.reads);
-        shown.rows.notices.iter().for_each(|note| self.warn(note.clone()));
+        shown
+            .rows
+            .notices
+            .iter()
+            .for_each(|note| self.warn(note.clone()));
         Ok(shown.rows)
     }
 
@@ -86,25 +108,36 @@ impl AdminSession {
         &self,
         work: impl FnOnce(&Context, &mut Connection) -> Result<T, EngineError> + Send + 'static,
     ) -> Result<T, SqlError> {
-        self.context.read_in(self.transaction.reader().await?, self.owner(), work).await
+        self.context
+            .read_in(self.transaction.reader().await?, self.owner(), work)
+            .await
     }
 
     pub(super) async fn show_config(&mut self, command: ShowConfig) -> Result<Rows, SqlError> {
         if command != ShowConfig::Progress {
             self.barrier(self.read_level).await?;
         }
-        self.read_tables(move |context, connection| show_config::show(context, connection, &command)).await
+        self.read_tables(move |context, connection| {
+            show_config::show(context, connection, &command)
+        })
+        .await
     }
 
     fn note_reads(&mut self, reads: Vec<(&'static str, TableRead)>) {
         for (table, read) in reads {
             let known = self.reads.entry(table).or_default();
-            *known = TableRead { index: read.index, shown_index: read.shown_index.max(known.shown_index) };
+            *known = TableRead {
+                index: read.index,
+                shown_index: read.shown_index.max(known.shown_index),
+            };
         }
     }
 
     pub(super) fn note_seen(&mut self, seen: Vec<(String, u64)>) {
-        self.seen.extend(seen.into_iter().map(|(module, index)| (module_key(&module), index)));
+        self.seen.extend(
+            seen.into_iter()
+                .map(|(module, index)| (module_key(&module), index)),
+        );
     }
 
     /// As [`Self::read`]; `SELECT @@name` that finds no variable looks among the global counters.
@@ -123,21 +156,40 @@ impl AdminSession {
     pub(super) async fn show(&mut self, command: ShowCommand) -> Result<Rows, SqlError> {
         match command {
             ShowCommand::Warnings => {
-                let rows = self
-                    .warnings
-                    .iter()
-                    .map(|warning| vec![Value::Text("Warning".into()), Value::Text("1105".into()), Value::Text(warning.clone())]);
+                let rows = self.warnings.iter().map(|warning| {
+                    vec![
+                        Value::Text("Warning".into()),
+                        Value::Text("1105".into()),
+                        Value::Text(warning.clone()),
+                    ]
+                });
                 Ok(Rows::text(&["Level", "Code", "Message"], rows.collect()))
             }
-            ShowCommand::WarningCount => {
-                Ok(Rows::text(&["@@session.warning_count"], vec![vec![Value::Text(self.warnings.len().to_string())]]))
+            ShowCommand::WarningCount => Ok(Rows::text(
+                &["@@session.warning_count"],
+                vec![vec![Value::Text(self.warnings.len().to_string())]],
+            )),
+            ShowCommand::Rows { table, order } => {
+                self.read(&format!("SELECT * FROM {table} ORDER BY {order}"), &[])
+                    .await
             }
-            ShowCommand::Rows { table, order } => self.read(&format!("SELECT * FROM {table} ORDER BY {order}"), &[]).await,
             command => {
-                let is_observed = matches!(command, ShowCommand::Processes(_) | ShowCommand::Metrics | ShowCommand::Status { .. });
-                self.barrier(if is_observed { ReadLevel::Local } else { self.read_level }).await?;
+                let is_observed = matches!(
+                    command,
+                    ShowCommand::Processes(_) | ShowCommand::Metrics | ShowCommand::Status { .. }
+                );
+                self.barrier(if is_observed {
+                    ReadLevel::Local
+                } else {
+                    self.read_level
+                })
+                .await?;
                 let template = self.query("", &[]);
-                let rows = self.read_tables(move |context, connection| show(context, connection, &command, &template)).await?;
+                let rows = self
+                    .read_tables(move |context, connection| {
+                        show(context, connection, &command, &template)
+                    })
+                    .await?;
                 rows.notices.iter().for_each(|note| self.warn(note.clone()));
                 Ok(rows)
             }

@@ -18,7 +18,11 @@ impl AdminSession {
                     "auto" => ReadLevel::Auto,
                     "local" => ReadLevel::Local,
                     "linearizable" => ReadLevel::Linearizable,
-                    _ => return Err(handler_error("read_level is 'auto', 'local' or 'linearizable'")),
+                    _ => {
+                        return Err(handler_error(
+                            "read_level is 'auto', 'local' or 'linearizable'",
+                        ));
+                    }
                 };
                 return Ok(done(Done::default()));
             }
@@ -27,11 +31,21 @@ impl AdminSession {
                 return Ok(done(Done::default()));
             }
             SetCommand::Unknown(name) => (name, 0),
-            SetCommand::Node { node_id, name, value } => return self.set_override(node_id, name, value).await,
-            SetCommand::Variable { name, value } if name == "admin-version" && value != quorumsql_raft::tables::ADMIN_VERSION => {
-                return Err(handler_error("admin-version is the version of the binary and cannot be set"));
+            SetCommand::Node {
+                node_id,
+                name,
+                value,
+            } => return self.set_override(node_id, name, value).await,
+            SetCommand::Variable { name, value }
+                if name == "admin-version" && value != quorumsql_raft::tables::ADMIN_VERSION =>
+            {
+                return Err(handler_error(
+                    "admin-version is the version of the binary and cannot be set",
+                ));
             }
-            SetCommand::Variable { name, value } if matches!(name.as_str(), "mysql-interfaces" | "pgsql-interfaces") => {
+            SetCommand::Variable { name, value }
+                if matches!(name.as_str(), "mysql-interfaces" | "pgsql-interfaces") =>
+            {
                 let node_id = self.context.consensus.identity().node_id;
                 return self.set_override(node_id, name, Some(value)).await;
             }
@@ -50,9 +64,20 @@ impl AdminSession {
                 let text = text.to_owned();
                 // A name that is not known may be a misspelt one of a secret.
                 let is_secret = is_secret_variable(&name) || schema.variable(&name).is_none();
-                let masked = if is_secret { format!("SET {name}='***'") } else { format!("SET {name}='{value}'") };
+                let masked = if is_secret {
+                    format!("SET {name}='***'")
+                } else {
+                    format!("SET {name}='{value}'")
+                };
                 let params = vec![RaftValue::Text(value), RaftValue::Text(name.clone())];
-                let affected = self.submit(Op::Sql { text, params, masked }).await?.affected;
+                let affected = self
+                    .submit(Op::Sql {
+                        text,
+                        params,
+                        masked,
+                    })
+                    .await?
+                    .affected;
                 (name, affected)
             }
         };
@@ -60,36 +85,77 @@ impl AdminSession {
             if let Some(note) = decided_by_the_bootstrap_file(&name) {
                 self.warn(note);
             }
-            return Ok(done(Done { affected, ..Done::default() }));
+            return Ok(done(Done {
+                affected,
+                ..Done::default()
+            }));
         }
         let info = format!("ERROR: Unknown global variable: '{name}'.");
         self.warn(info.clone());
-        Ok(done(Done { info, ..Done::default() }))
+        Ok(done(Done {
+            info,
+            ..Done::default()
+        }))
     }
 
-    async fn set_override(&mut self, node_id: u64, name: String, value: Option<String>) -> Result<StatementResult, SqlError> {
-        if !self.context.consensus.status().members.iter().any(|member| member.node_id == node_id) {
-            return Err(handler_error(format!("no member of the cluster has node id {node_id}; stats_cluster_nodes lists them")));
+    async fn set_override(
+        &mut self,
+        node_id: u64,
+        name: String,
+        value: Option<String>,
+    ) -> Result<StatementResult, SqlError> {
+        if !self
+            .context
+            .consensus
+            .status()
+            .members
+            .iter()
+            .any(|member| member.node_id == node_id)
+        {
+            return Err(handler_error(format!(
+                "no member of the cluster has node id {node_id}; stats_cluster_nodes lists them"
+            )));
         }
         if name == "admin-version" || decided_by_the_bootstrap_file(&name).is_some() {
-            return Err(handler_error(format!("{name} is decided by the node itself and cannot be overridden")));
+            return Err(handler_error(format!(
+                "{name} is decided by the node itself and cannot be overridden"
+            )));
         }
         let schema = self.context.consensus.schema();
         match &value {
             Some(value) => check_override(schema, &name, value).map_err(handler_error)?,
-            None if schema.variable(&name).is_none() => return Err(handler_error(format!("unknown variable {name}"))),
+            None if schema.variable(&name).is_none() => {
+                return Err(handler_error(format!("unknown variable {name}")));
+            }
             None => {}
         }
-        let at_start = schema.variable(&name).is_some_and(|variable| variable.restart);
-        let is_unbuilt = value.is_some() && schema.variable(&name).is_some_and(|variable| !variable.effective);
-        self.submit(Op::NodeOverride { node_id, name: name.clone(), value }).await?;
+        let at_start = schema
+            .variable(&name)
+            .is_some_and(|variable| variable.restart);
+        let is_unbuilt = value.is_some()
+            && schema
+                .variable(&name)
+                .is_some_and(|variable| !variable.effective);
+        self.submit(Op::NodeOverride {
+            node_id,
+            name: name.clone(),
+            value,
+        })
+        .await?;
         if is_unbuilt {
-            self.warn(format!("stored, and without effect in this version: {name}"));
+            self.warn(format!(
+                "stored, and without effect in this version: {name}"
+            ));
         }
         if at_start {
-            self.warn(format!("{name} takes effect at the next start of node {node_id}"));
+            self.warn(format!(
+                "{name} takes effect at the next start of node {node_id}"
+            ));
         }
-        Ok(done(Done { affected: 1, ..Done::default() }))
+        Ok(done(Done {
+            affected: 1,
+            ..Done::default()
+        }))
     }
 }
 
@@ -99,6 +165,9 @@ fn check_override(schema: &Schema, name: &str, value: &str) -> Result<(), String
     validate::global_variables(&TableRows {
         table: "global_variables".into(),
         columns: vec!["variable_name".into(), "variable_value".into()],
-        rows: vec![vec![RaftValue::Text(name.into()), RaftValue::Text(value.into())]],
+        rows: vec![vec![
+            RaftValue::Text(name.into()),
+            RaftValue::Text(value.into()),
+        ]],
     })
 }

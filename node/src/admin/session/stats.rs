@@ -19,15 +19,37 @@ impl AdminSession {
             }
             StatsCommand::PurgeDigests(protocol, until) => {
                 // The whole of that second is meant.
-                let age = UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(Duration::from_secs(until.saturating_add(1)));
-                ("PURGE", self.context.dataplane.purge_digests(protocol, age).await)
+                let age = UNIX_EPOCH
+                    .elapsed()
+                    .unwrap_or_default()
+                    .saturating_sub(Duration::from_secs(until.saturating_add(1)));
+                (
+                    "PURGE",
+                    self.context.dataplane.purge_digests(protocol, age).await,
+                )
             }
             StatsCommand::SaveDigests(protocol) => {
-                let saved = self.context.read(None, move |context, _| Ok(save_digests(context.facts.statistics(), protocol))).await?;
-                ("SAVE", saved.map_err(|error| handler_error(format!("stats.db: {error}; the digests are kept for the next SAVE")))?)
+                let saved = self
+                    .context
+                    .read(None, move |context, _| {
+                        Ok(save_digests(context.facts.statistics(), protocol))
+                    })
+                    .await?;
+                (
+                    "SAVE",
+                    saved.map_err(|error| {
+                        handler_error(format!(
+                            "stats.db: {error}; the digests are kept for the next SAVE"
+                        ))
+                    })?,
+                )
             }
         };
-        Ok(Done { tag: tag.into(), affected: affected as u64, ..Done::default() })
+        Ok(Done {
+            tag: tag.into(),
+            affected: affected as u64,
+            ..Done::default()
+        })
     }
 
     async fn kill(&mut self, id: u32, scope: KillScope) -> Result<(), SqlError> {
@@ -36,8 +58,17 @@ impl AdminSession {
             return Ok(());
         }
         let found = self.context.facts.statistics().kill(id, scope).await;
-        if !found.map_err(|silent| handler_error(format!("{silent}: it is unknown whether the KILL has reached session {id}")))? {
-            return Err(SqlError::new(1094, "HY000", "22023", format!("Unknown thread id: {id}")));
+        if !found.map_err(|silent| {
+            handler_error(format!(
+                "{silent}: it is unknown whether the KILL has reached session {id}"
+            ))
+        })? {
+            return Err(SqlError::new(
+                1094,
+                "HY000",
+                "22023",
+                format!("Unknown thread id: {id}"),
+            ));
         }
         Ok(())
     }

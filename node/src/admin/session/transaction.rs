@@ -46,9 +46,13 @@ impl Transaction {
 
     /// Refuses what cannot run in this state.
     pub(super) fn admit(&self, command: &Command) -> Result<(), SqlError> {
-        let ends = matches!(command, Command::Transaction(TransactionCommand::Commit | TransactionCommand::Rollback));
+        let ends = matches!(
+            command,
+            Command::Transaction(TransactionCommand::Commit | TransactionCommand::Rollback)
+        );
         if matches!(self, Self::Failed) && !ends {
-            let text = "current transaction is aborted, commands ignored until end of transaction block";
+            let text =
+                "current transaction is aborted, commands ignored until end of transaction block";
             return Err(SqlError::new(1105, "HY000", "25P02", text));
         }
         Ok(())
@@ -63,17 +67,25 @@ impl Transaction {
 
     /// Where its connection reads; `None` = in the committed tables.
     pub(super) async fn reader(&self) -> Result<Option<DraftReader>, SqlError> {
-        let Self::Writing(draft, _) = self else { return Ok(None) };
+        let Self::Writing(draft, _) = self else {
+            return Ok(None);
+        };
         draft.run(|draft| Ok(Some(draft.reader()))).await
     }
 }
 
 impl AdminSession {
-    pub(super) async fn control_transaction(&mut self, command: TransactionCommand) -> Result<StatementResult, SqlError> {
+    pub(super) async fn control_transaction(
+        &mut self,
+        command: TransactionCommand,
+    ) -> Result<StatementResult, SqlError> {
         let is_available = self.context.consensus.schema().version >= Draft::LEVEL;
         if !is_available && command != TransactionCommand::Commit {
             // Not an error: tools that send these must go on working during a rolling upgrade.
-            self.warn(format!("each statement is committed at once, and ROLLBACK undoes nothing: {}", needs_upgrade("BEGIN")));
+            self.warn(format!(
+                "each statement is committed at once, and ROLLBACK undoes nothing: {}",
+                needs_upgrade("BEGIN")
+            ));
         }
         let (tag, info) = match command {
             TransactionCommand::Begin => {
@@ -85,7 +97,9 @@ impl AdminSession {
                 ("BEGIN", String::new())
             }
             TransactionCommand::Commit if !matches!(self.transaction, Transaction::Failed) => {
-                self.check_still_writable().await.inspect_err(|_| self.transaction = Transaction::Closed)?;
+                self.check_still_writable()
+                    .await
+                    .inspect_err(|_| self.transaction = Transaction::Closed)?;
                 ("COMMIT", self.commit(self.reads.clone()).await?.info)
             }
             TransactionCommand::Commit | TransactionCommand::Rollback => {
@@ -93,13 +107,21 @@ impl AdminSession {
                 ("ROLLBACK", String::new())
             }
         };
-        Ok(done(Done { tag: tag.into(), info, ..Done::default() }))
+        Ok(done(Done {
+            tag: tag.into(),
+            info,
+            ..Done::default()
+        }))
     }
 
     /// `PROXYSQL READONLY` also stops the changes of transactions that were open before it.
     async fn check_still_writable(&self) -> Result<(), SqlError> {
         match &self.transaction {
-            Transaction::Writing(draft, _) if draft.run(|draft| Ok(draft.changes_rows())).await? => self.check_writable().await,
+            Transaction::Writing(draft, _)
+                if draft.run(|draft| Ok(draft.changes_rows())).await? =>
+            {
+                self.check_writable().await
+            }
             _ => Ok(()),
         }
     }
@@ -110,7 +132,11 @@ impl AdminSession {
             return Ok(draft.clone());
         }
         let timeout = milliseconds(&*self.context.variables().await?, "admin-write_timeout_ms");
-        self.context.consensus.barrier(ReadLevel::Linearizable, timeout).await.map_err(rejection)?;
+        self.context
+            .consensus
+            .barrier(ReadLevel::Linearizable, timeout)
+            .await
+            .map_err(rejection)?;
         let draft = self.context.drafts.open(&self.context.consensus).await?;
         self.transaction = Transaction::Writing(draft.clone(), AfterCommit::default());
         Ok(draft)
@@ -118,14 +144,26 @@ impl AdminSession {
 
     /// Makes a write part of the open transaction.
     pub(super) async fn add_to_transaction(&mut self, op: Op) -> Result<Committed, SqlError> {
-        let result = self.draft().await?.run(move |draft| draft.execute(&op)).await?;
-        result.warnings.iter().for_each(|warning| self.warn(warning.clone()));
+        let result = self
+            .draft()
+            .await?
+            .run(move |draft| draft.execute(&op))
+            .await?;
+        result
+            .warnings
+            .iter()
+            .for_each(|warning| self.warn(warning.clone()));
         Ok(result)
     }
 
     /// Ends the transaction, whether or not the leader accepts it. `reads` are the earlier reads on which it relies.
-    pub(super) async fn commit(&mut self, reads: BTreeMap<&'static str, TableRead>) -> Result<Committed, SqlError> {
-        let Transaction::Writing(draft, after) = std::mem::replace(&mut self.transaction, Transaction::Closed) else {
+    pub(super) async fn commit(
+        &mut self,
+        reads: BTreeMap<&'static str, TableRead>,
+    ) -> Result<Committed, SqlError> {
+        let Transaction::Writing(draft, after) =
+            std::mem::replace(&mut self.transaction, Transaction::Closed)
+        else {
             return Ok(Committed::default());
         };
         let op = draft.finish(move |draft| draft.into_commit(&reads)).await?;

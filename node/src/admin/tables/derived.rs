@@ -28,7 +28,10 @@ const COLLATIONS: DerivedTable = DerivedTable {
 
 pub(super) static TABLES: [DerivedTable; 6] = [
     COLLATIONS,
-    DerivedTable { place: TableSchema::Disk, ..COLLATIONS },
+    DerivedTable {
+        place: TableSchema::Disk,
+        ..COLLATIONS
+    },
     DerivedTable {
         place: TableSchema::Disk,
         name: "global_settings",
@@ -45,13 +48,23 @@ pub(super) static TABLES: [DerivedTable; 6] = [
         place: TableSchema::Temp,
         name: "node_overrides",
         columns: "node_id INT NOT NULL , variable_name VARCHAR NOT NULL , variable_value VARCHAR NOT NULL , PRIMARY KEY (node_id, variable_name)",
-        rows: |_, connection| select(connection, "SELECT node_id, name, value FROM main.node_overrides"),
+        rows: |_, connection| {
+            select(
+                connection,
+                "SELECT node_id, name, value FROM main.node_overrides",
+            )
+        },
     },
     DerivedTable {
         place: TableSchema::Temp,
         name: "local_overrides",
         columns: "name VARCHAR NOT NULL , value VARCHAR NOT NULL , author VARCHAR NOT NULL , seconds_left INT NOT NULL",
-        rows: |context, _| Ok(context.facts.effective("local_overrides").unwrap_or_default()),
+        rows: |context, _| {
+            Ok(context
+                .facts
+                .effective("local_overrides")
+                .unwrap_or_default())
+        },
     },
 ];
 
@@ -59,13 +72,32 @@ pub(super) static TABLES: [DerivedTable; 6] = [
 pub(crate) fn collations() -> Vec<Vec<Value>> {
     let row = |id| {
         let (set, name) = charset::collation(id)?;
-        let default = if charset::default_collation_id(set) == Some(id) { "Yes" } else { "" };
-        Some(vec![integer(id.into()), text(name), text(set), text(default)])
+        let default = if charset::default_collation_id(set) == Some(id) {
+            "Yes"
+        } else {
+            ""
+        };
+        Some(vec![
+            integer(id.into()),
+            text(name),
+            text(set),
+            text(default),
+        ])
     };
     (0..=u16::MAX).filter_map(row).collect()
 }
 
 fn checksums(_: &Context, connection: &Connection) -> RowsResult {
-    let row = |module: ModuleChecksum| vec![text(module.name), module.version.into(), module.epoch.into(), text(module.checksum)];
-    Ok(ModuleChecksum::all(connection)?.into_iter().map(row).collect())
+    let row = |module: ModuleChecksum| {
+        vec![
+            text(module.name),
+            module.version.into(),
+            module.epoch.into(),
+            text(module.checksum),
+        ]
+    };
+    Ok(ModuleChecksum::all(connection)?
+        .into_iter()
+        .map(row)
+        .collect())
 }

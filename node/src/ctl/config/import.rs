@@ -34,30 +34,64 @@ struct ImportReport<'a> {
 pub(super) async fn run(connection: &GrpcArgs, source: &ImportSource) -> anyhow::Result<()> {
     let (mut import, args, name) = match source {
         ImportSource::PxcHandler { file } => return write(&pxc_handler::import(file)?),
-        ImportSource::ProxysqlConfig { file, import } => {
-            (proxysql::migrate(proxysql::file::read(file, FileScope::Anywhere)?), import, file.display().to_string())
-        }
-        ImportSource::ProxysqlDb { file, import } => {
-            (proxysql::migrate(proxysql::database::read(file)?), import, file.display().to_string())
-        }
-        ImportSource::Pgbouncer { file, userlist, import } => {
-            (pgbouncer::read(file, userlist.as_deref(), FileScope::Anywhere)?, import, file.display().to_string())
-        }
-        ImportSource::ProxysqlLive { address: (host, port), source_user, source_password_file, layer, import } => {
+        ImportSource::ProxysqlConfig { file, import } => (
+            proxysql::migrate(proxysql::file::read(file, FileScope::Anywhere)?),
+            import,
+            file.display().to_string(),
+        ),
+        ImportSource::ProxysqlDb { file, import } => (
+            proxysql::migrate(proxysql::database::read(file)?),
+            import,
+            file.display().to_string(),
+        ),
+        ImportSource::Pgbouncer {
+            file,
+            userlist,
+            import,
+        } => (
+            pgbouncer::read(file, userlist.as_deref(), FileScope::Anywhere)?,
+            import,
+            file.display().to_string(),
+        ),
+        ImportSource::ProxysqlLive {
+            address: (host, port),
+            source_user,
+            source_password_file,
+            layer,
+            import,
+        } => {
             let password = match source_password_file {
                 Some(file) => admin_password::read(file)?,
-                None => std::env::var("QUORUMSQL_SOURCE_PASSWORD").unwrap_or_else(|_| "admin".into()),
+                None => {
+                    std::env::var("QUORUMSQL_SOURCE_PASSWORD").unwrap_or_else(|_| "admin".into())
+                }
             };
-            let login = OptsBuilder::default().ip_or_hostname(host).tcp_port(*port).user(Some(source_user)).pass(Some(password));
-            (read_live(login, *layer).await?, import, format!("{host}:{port}"))
+            let login = OptsBuilder::default()
+                .ip_or_hostname(host)
+                .tcp_port(*port)
+                .user(Some(source_user))
+                .pass(Some(password));
+            (
+                read_live(login, *layer).await?,
+                import,
+                format!("{host}:{port}"),
+            )
         }
     };
     for name in &args.skip {
-        anyhow::ensure!(import.skip(name), "--skip {name}: the source has no such table or variable");
+        anyhow::ensure!(
+            import.skip(name),
+            "--skip {name}: the source has no such table or variable"
+        );
     }
     if let Some(path) = &args.write {
-        let file = File::options().write(true).create_new(true).mode(0o600).open(path);
-        let written = file.and_then(|mut file| file.write_all(yaml::write(&import.document).as_bytes()));
+        let file = File::options()
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(path);
+        let written =
+            file.and_then(|mut file| file.write_all(yaml::write(&import.document).as_bytes()));
         written.with_context(|| format!("cannot write {}", path.display()))?;
         return report(&import, None, args);
     }
@@ -71,23 +105,59 @@ async fn read_live(login: OptsBuilder, layer: SourceLayer) -> anyhow::Result<Imp
         SourceLayer::Disk => Layer::Disk,
     };
     let read = tokio::time::timeout(READ_TIME, proxysql::live::read(login, layer)).await;
-    Ok(proxysql::migrate(read.context("the source's admin port did not answer in time")??))
+    Ok(proxysql::migrate(read.context(
+        "the source's admin port did not answer in time",
+    )??))
 }
 
-async fn submit(connection: &GrpcArgs, import: &Import, args: &ImportArgs, source: &str) -> anyhow::Result<()> {
+async fn submit(
+    connection: &GrpcArgs,
+    import: &Import,
+    args: &ImportArgs,
+    source: &str,
+) -> anyhow::Result<()> {
     let stopped = args.apply && import.needs_consent() && !args.accept_findings;
-    let comment = args.commit.comment.clone().unwrap_or_else(|| format!("import of {source}"));
-    let options = Some(CommitOptions { dry_run: !args.apply || stopped, comment, ..options(&args.commit) });
-    let request = ApplyRequest { document: yaml::write(&import.document), options, discard_staged: false };
+    let comment = args
+        .commit
+        .comment
+        .clone()
+        .unwrap_or_else(|| format!("import of {source}"));
+    let options = Some(CommitOptions {
+        dry_run: !args.apply || stopped,
+        comment,
+        ..options(&args.commit)
+    });
+    let request = ApplyRequest {
+        document: yaml::write(&import.document),
+        options,
+        discard_staged: false,
+    };
     let done = answer(client(connection).await?.apply(request).await);
     report(import, done.as_ref().ok(), args)?;
     warn(&done?.warnings);
-    anyhow::ensure!(!stopped, ExitError::differences("not applied: read the findings, then use --skip or --accept-findings"));
+    anyhow::ensure!(
+        !stopped,
+        ExitError::differences(
+            "not applied: read the findings, then use --skip or --accept-findings"
+        )
+    );
     Ok(())
 }
 
 fn report(import: &Import, plan: Option<&CommitResponse>, args: &ImportArgs) -> anyhow::Result<()> {
-    print(args.output.format, &ImportReport { findings: &import.findings, plan }, |report| {
-        report.findings.iter().map(|finding| format!("{finding}\n")).chain(report.plan.map(text::commit)).collect()
-    })
+    print(
+        args.output.format,
+        &ImportReport {
+            findings: &import.findings,
+            plan,
+        },
+        |report| {
+            report
+                .findings
+                .iter()
+                .map(|finding| format!("{finding}\n"))
+                .chain(report.plan.map(text::commit))
+                .collect()
+        },
+    )
 }

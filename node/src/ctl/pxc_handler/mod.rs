@@ -11,13 +11,24 @@ use anyhow::Context as _;
 use self::settings::HandlerSettings;
 
 /// Columns of `mysql_servers` that the handler copies from its configuration hostgroups.
-const ATTRIBUTES: [&str; 8] =
-    ["gtid_port", "weight", "compression", "max_connections", "max_replication_lag", "use_ssl", "max_latency_ms", "comment"];
+const ATTRIBUTES: [&str; 8] = [
+    "gtid_port",
+    "weight",
+    "compression",
+    "max_connections",
+    "max_replication_lag",
+    "use_ssl",
+    "max_latency_ms",
+    "comment",
+];
 
 /// The statements, with comments on all that differs from the handler.
 pub(super) fn import(file: &Path) -> anyhow::Result<String> {
-    let text = std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
-    Ok(script(&HandlerSettings::parse(&text).with_context(|| file.display().to_string())?))
+    let text =
+        std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
+    Ok(script(
+        &HandlerSettings::parse(&text).with_context(|| file.display().to_string())?,
+    ))
 }
 
 fn script(settings: &HandlerSettings) -> String {
@@ -26,8 +37,17 @@ fn script(settings: &HandlerSettings) -> String {
 LOAD MYSQL VARIABLES TO RUNTIME; LOAD FAILOVER TO RUNTIME; LOAD MYSQL SERVERS TO RUNTIME;
 SAVE MYSQL VARIABLES TO DISK; SAVE FAILOVER TO DISK; SAVE MYSQL SERVERS TO DISK;
 ";
-    [head, &domain(settings), &policy(settings), &candidates(settings), &servers(settings), &monitor(settings), load, &unused(settings)]
-        .join("\n")
+    [
+        head,
+        &domain(settings),
+        &policy(settings),
+        &candidates(settings),
+        &servers(settings),
+        &monitor(settings),
+        load,
+        &unused(settings),
+    ]
+    .join("\n")
 }
 
 /// The writer and the reader hostgroup in `range`, for `IN (…)`.
@@ -36,7 +56,13 @@ fn pair(settings: &HandlerSettings, range: u32) -> String {
 }
 
 fn domain(settings: &HandlerSettings) -> String {
-    let HandlerSettings { writer, reader, maintenance_range, max_writers, .. } = settings;
+    let HandlerSettings {
+        writer,
+        reader,
+        maintenance_range,
+        max_writers,
+        ..
+    } = settings;
     let (backup, offline) = (maintenance_range + writer, maintenance_range + reader);
     // 2: the backup writers read, the writer does not.
     let also_reader = if settings.writer_is_also_reader { 1 } else { 2 };
@@ -50,7 +76,11 @@ REPLACE INTO mysql_galera_hostgroups
 }
 
 fn policy(settings: &HandlerSettings) -> String {
-    let HandlerSettings { writer, main_segment, .. } = settings;
+    let HandlerSettings {
+        writer,
+        main_segment,
+        ..
+    } = settings;
     let (retry_down, retry_up) = (settings.retry_down.max(1), settings.retry_up.max(1));
     // The handler never fails back while it persists the primary's settings.
     let fail_back = u8::from(settings.fail_back && settings.persist_primary_settings == 0);
@@ -59,7 +89,11 @@ fn policy(settings: &HandlerSettings) -> String {
         1 => "writer",
         _ => "both",
     };
-    let segments = if settings.active_failover == 1 { "require" } else { "prefer" };
+    let segments = if settings.active_failover == 1 {
+        "require"
+    } else {
+        "prefer"
+    };
     format!(
         "-- Changed: retry_down delays soft reasons only (desync, long queue); a server that refuses queries leaves at once.
 REPLACE INTO failover_domains (protocol, writer_hostgroup, retry_down, retry_up, fail_back, role_attributes, segment, segment_policy)
@@ -70,7 +104,11 @@ REPLACE INTO failover_domains (protocol, writer_hostgroup, retry_down, retry_up,
 
 /// The condition on a row whose server may write, and why.
 fn may_write(settings: &HandlerSettings) -> (String, String) {
-    let HandlerSettings { writer, config_range, .. } = settings;
+    let HandlerSettings {
+        writer,
+        config_range,
+        ..
+    } = settings;
     let listed = config_range + writer;
     match settings.active_failover {
         0 => (
@@ -86,7 +124,9 @@ fn may_write(settings: &HandlerSettings) -> (String, String) {
 
 fn candidates(settings: &HandlerSettings) -> String {
     let (allowed, why) = may_write(settings);
-    let all = [0, settings.config_range, settings.maintenance_range].map(|range| pair(settings, range)).join(", ");
+    let all = [0, settings.config_range, settings.maintenance_range]
+        .map(|range| pair(settings, range))
+        .join(", ");
     format!(
         "-- {why}.
 REPLACE INTO failover_servers (protocol, hostname, port, promotion_rule, comment)
@@ -97,10 +137,17 @@ REPLACE INTO failover_servers (protocol, hostname, port, promotion_rule, comment
 }
 
 fn servers(settings: &HandlerSettings) -> String {
-    let HandlerSettings { config_range, maintenance_range, .. } = *settings;
-    let [live, listed, parked] = [0, config_range, maintenance_range].map(|range| pair(settings, range));
+    let HandlerSettings {
+        config_range,
+        maintenance_range,
+        ..
+    } = *settings;
+    let [live, listed, parked] =
+        [0, config_range, maintenance_range].map(|range| pair(settings, range));
     let columns = ATTRIBUTES.join(", ");
-    let new_values = ATTRIBUTES.map(|column| format!("excluded.{column}")).join(", ");
+    let new_values = ATTRIBUTES
+        .map(|column| format!("excluded.{column}"))
+        .join(", ");
     let offline_soft = if settings.respect_manual_offline_soft {
         "-- To decide: rows that are OFFLINE_SOFT stay so. Set those ONLINE that the handler has set, not you.".to_owned()
     } else {
@@ -125,18 +172,36 @@ INSERT INTO mysql_servers (hostgroup_id, hostname, port, status, {columns})
 }
 
 fn monitor(settings: &HandlerSettings) -> String {
-    let given = [("interval", settings.interval_ms), ("timeout", settings.check_timeout_ms)].into_iter().filter(|(_, ms)| *ms > 0);
-    given.map(|(name, ms)| format!("SET mysql-monitor_galera_healthcheck_{name} = {}; -- for all Galera domains\n", ms.max(50))).collect()
+    let given = [
+        ("interval", settings.interval_ms),
+        ("timeout", settings.check_timeout_ms),
+    ]
+    .into_iter()
+    .filter(|(_, ms)| *ms > 0);
+    given
+        .map(|(name, ms)| {
+            format!(
+                "SET mysql-monitor_galera_healthcheck_{name} = {}; -- for all Galera domains\n",
+                ms.max(50)
+            )
+        })
+        .collect()
 }
 
 fn unused(settings: &HandlerSettings) -> String {
     let line = |key: &String| {
         let name = key.to_lowercase();
         let why = match name.split_once('.').unwrap_or_default() {
-            (_, key) if key.starts_with("ssl") => "set mysql-ssl_p2s_ca, mysql-ssl_p2s_cert and mysql-ssl_p2s_key if the servers need TLS",
-            (_, key) if key.starts_with("lock") || key.starts_with("cluster") => "the leader holds the lock",
+            (_, key) if key.starts_with("ssl") => {
+                "set mysql-ssl_p2s_ca, mysql-ssl_p2s_cert and mysql-ssl_p2s_key if the servers need TLS"
+            }
+            (_, key) if key.starts_with("lock") || key.starts_with("cluster") => {
+                "the leader holds the lock"
+            }
             (_, "pingtimeout") => "every check has its own timeout",
-            ("proxysql", "host" | "port" | "user" | "password") | ("global", _) => "it concerns the program itself",
+            ("proxysql", "host" | "port" | "user" | "password") | ("global", _) => {
+                "it concerns the program itself"
+            }
             _ => "UNKNOWN or obsolete: is it misspelt?",
         };
         format!("-- Not imported: {}: {why}\n", key.escape_debug())
@@ -151,21 +216,60 @@ mod tests {
     #[test]
     fn each_setting_reaches_its_column() {
         for (keys, expected) in [
-            ("activeFailover = 1\nmainSegment = 2\nretryDown = 3", "VALUES ('mysql', 100, 3, 1, 0, 'own', 2, 'require')"),
-            ("activeFailover = 2\nfailBack = true\nretryUp = 12", "VALUES ('mysql', 100, 1, 12, 1, 'own', 0, 'prefer')"),
-            ("singlePrimary = true\nfailBack = true\npersistPrimarySettings = 2", "1, 1, 0, 'both',"),
+            (
+                "activeFailover = 1\nmainSegment = 2\nretryDown = 3",
+                "VALUES ('mysql', 100, 3, 1, 0, 'own', 2, 'require')",
+            ),
+            (
+                "activeFailover = 2\nfailBack = true\nretryUp = 12",
+                "VALUES ('mysql', 100, 1, 12, 1, 'own', 0, 'prefer')",
+            ),
+            (
+                "singlePrimary = true\nfailBack = true\npersistPrimarySettings = 2",
+                "1, 1, 0, 'both',",
+            ),
             ("singlePrimary = false\npersistPrimarySettings = 1", "'own'"),
-            ("activeFailover = 0", "HAVING NOT max(hostgroup_id = 100 AND status = 'ONLINE')"),
-            ("activeFailover = 1\nconfigHgRange = 88000", "HAVING NOT max(hostgroup_id IN (100, 88100))"),
-            ("writerIsAlsoReader = 1\nmaxNumWriters = 2", "VALUES (100, 9100, 101, 9101, 2, 1,"),
-            ("writerIsAlsoReader = 0", "VALUES (100, 9100, 101, 9101, 1, 2,"),
-            ("[Global]\ndaemonInterval = 2000", "SET mysql-monitor_galera_healthcheck_interval = 2000;"),
-            ("[proxysql]\nrespectManualOfflineSoft = true", "OFFLINE_SOFT stay so"),
-            ("[proxysql]\npassword = 'secret'", "Not imported: proxysql.password"),
-            ("\"x\\nDELETE\" = 1", "Not imported: pxccluster.x\\nDELETE: UNKNOWN"),
+            (
+                "activeFailover = 0",
+                "HAVING NOT max(hostgroup_id = 100 AND status = 'ONLINE')",
+            ),
+            (
+                "activeFailover = 1\nconfigHgRange = 88000",
+                "HAVING NOT max(hostgroup_id IN (100, 88100))",
+            ),
+            (
+                "writerIsAlsoReader = 1\nmaxNumWriters = 2",
+                "VALUES (100, 9100, 101, 9101, 2, 1,",
+            ),
+            (
+                "writerIsAlsoReader = 0",
+                "VALUES (100, 9100, 101, 9101, 1, 2,",
+            ),
+            (
+                "[Global]\ndaemonInterval = 2000",
+                "SET mysql-monitor_galera_healthcheck_interval = 2000;",
+            ),
+            (
+                "[proxysql]\nrespectManualOfflineSoft = true",
+                "OFFLINE_SOFT stay so",
+            ),
+            (
+                "[proxysql]\npassword = 'secret'",
+                "Not imported: proxysql.password",
+            ),
+            (
+                "\"x\\nDELETE\" = 1",
+                "Not imported: pxccluster.x\\nDELETE: UNKNOWN",
+            ),
         ] {
-            let script = script(&HandlerSettings::parse(&format!("[pxccluster]\nhgW = 100\nhgR = 101\n{keys}")).unwrap());
-            assert!(script.contains(expected) && !script.contains("secret"), "{keys}:\n{script}");
+            let script = script(
+                &HandlerSettings::parse(&format!("[pxccluster]\nhgW = 100\nhgR = 101\n{keys}"))
+                    .unwrap(),
+            );
+            assert!(
+                script.contains(expected) && !script.contains("secret"),
+                "{keys}:\n{script}"
+            );
         }
     }
 }

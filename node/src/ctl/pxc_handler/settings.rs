@@ -34,33 +34,59 @@ impl HandlerSettings {
     /// The line or key that is wrong. No error quotes the file, which holds a password.
     pub(super) fn parse(text: &str) -> anyhow::Result<Self> {
         let mut keys = Keys::parse(text)?;
-        let mut hostgroup = |key| keys.number(key, MAX_HOSTGROUP)?.with_context(|| format!("{key} is missing"));
+        let mut hostgroup = |key| {
+            keys.number(key, MAX_HOSTGROUP)?
+                .with_context(|| format!("{key} is missing"))
+        };
         let (writer, reader) = (hostgroup("pxccluster.hgW")?, hostgroup("pxccluster.hgR")?);
         let single_primary = keys.flag("pxccluster.singlePrimary")?;
         let settings = Self {
             writer,
             reader,
-            config_range: keys.number("pxccluster.configHgRange", MAX_HOSTGROUP)?.unwrap_or(8000),
-            maintenance_range: keys.number("pxccluster.maintenanceHgRange", MAX_HOSTGROUP)?.unwrap_or(9000),
+            config_range: keys
+                .number("pxccluster.configHgRange", MAX_HOSTGROUP)?
+                .unwrap_or(8000),
+            maintenance_range: keys
+                .number("pxccluster.maintenanceHgRange", MAX_HOSTGROUP)?
+                .unwrap_or(9000),
             active_failover: keys.number("pxccluster.activeFailover", 1000)?.unwrap_or(0),
             fail_back: keys.flag("pxccluster.failBack")?,
             main_segment: keys.number("pxccluster.mainSegment", 255)?.unwrap_or(0),
-            max_writers: keys.number("pxccluster.maxNumWriters", 1000)?.unwrap_or(0).max(1),
+            max_writers: keys
+                .number("pxccluster.maxNumWriters", 1000)?
+                .unwrap_or(0)
+                .max(1),
             writer_is_also_reader: keys.number("pxccluster.writerIsAlsoReader", 1)? == Some(1),
             retry_up: keys.number("pxccluster.retryUp", 1000)?.unwrap_or(0),
             retry_down: keys.number("pxccluster.retryDown", 1000)?.unwrap_or(0),
-            persist_primary_settings: keys.number("pxccluster.persistPrimarySettings", 2)?.filter(|_| single_primary).unwrap_or(0),
+            persist_primary_settings: keys
+                .number("pxccluster.persistPrimarySettings", 2)?
+                .filter(|_| single_primary)
+                .unwrap_or(0),
             respect_manual_offline_soft: keys.flag("proxysql.respectManualOfflineSoft")?,
-            check_timeout_ms: keys.number("pxccluster.checkTimeOut", 600_000)?.unwrap_or(0),
-            interval_ms: keys.number("global.daemonInterval", 604_800_000)?.unwrap_or(0),
+            check_timeout_ms: keys
+                .number("pxccluster.checkTimeOut", 600_000)?
+                .unwrap_or(0),
+            interval_ms: keys
+                .number("global.daemonInterval", 604_800_000)?
+                .unwrap_or(0),
             unused: keys.0.into_values().map(|(name, _)| name).collect(),
         };
-        ensure!(!single_primary || settings.max_writers == 1, "singlePrimary = true contradicts maxNumWriters = {}", settings.max_writers);
+        ensure!(
+            !single_primary || settings.max_writers == 1,
+            "singlePrimary = true contradicts maxNumWriters = {}",
+            settings.max_writers
+        );
         ensure!(reader > 0, "hgR must not be 0");
-        let mut hostgroups = [0, settings.config_range, settings.maintenance_range].map(|range| [range + writer, range + reader]).concat();
+        let mut hostgroups = [0, settings.config_range, settings.maintenance_range]
+            .map(|range| [range + writer, range + reader])
+            .concat();
         hostgroups.sort_unstable();
         hostgroups.dedup();
-        ensure!(hostgroups.len() == 6, "hgW, hgR, configHgRange and maintenanceHgRange must give six different hostgroups");
+        ensure!(
+            hostgroups.len() == 6,
+            "hgW, hgR, configHgRange and maintenanceHgRange must give six different hostgroups"
+        );
         Ok(settings)
     }
 }
@@ -75,11 +101,18 @@ impl Keys {
     fn parse(text: &str) -> anyhow::Result<Self> {
         let sections: Table = toml::from_str(text).map_err(|error| {
             let before = text.bytes().take(error.span().map_or(0, |span| span.start));
-            anyhow!("line {} is not TOML: {}", before.filter(|byte| *byte == b'\n').count() + 1, error.message())
+            anyhow!(
+                "line {} is not TOML: {}",
+                before.filter(|byte| *byte == b'\n').count() + 1,
+                error.message()
+            )
         })?;
         let mut keys = BTreeMap::new();
         for (section, table) in &sections {
-            for (key, value) in table.as_table().with_context(|| format!("{section} stands outside a section"))? {
+            for (key, value) in table
+                .as_table()
+                .with_context(|| format!("{section} stands outside a section"))?
+            {
                 let name = format!("{section}.{key}");
                 keys.insert(name.to_lowercase(), (name, value.clone()));
             }
@@ -92,12 +125,22 @@ impl Keys {
     }
 
     fn number(&mut self, key: &str, max: u32) -> anyhow::Result<Option<u32>> {
-        let within = |value: Value| u32::try_from(value.as_integer()?).ok().filter(|number| *number <= max);
-        self.take(key).map(|value| within(value).with_context(|| format!("{key} must be a number from 0 to {max}"))).transpose()
+        let within = |value: Value| {
+            u32::try_from(value.as_integer()?)
+                .ok()
+                .filter(|number| *number <= max)
+        };
+        self.take(key)
+            .map(|value| {
+                within(value).with_context(|| format!("{key} must be a number from 0 to {max}"))
+            })
+            .transpose()
     }
 
     fn flag(&mut self, key: &str) -> anyhow::Result<bool> {
-        self.take(key).map_or(Some(false), |value| value.as_bool()).with_context(|| format!("{key} must be true or false"))
+        self.take(key)
+            .map_or(Some(false), |value| value.as_bool())
+            .with_context(|| format!("{key} must be true or false"))
     }
 }
 
@@ -112,13 +155,28 @@ mod tests {
             ("hgW = '1'", "pxccluster.hgW must be a number"),
             ("hgW = 1\nhgR = 1", "six different hostgroups"),
             ("hgW = 1\nhgR = 1001", "six different hostgroups"),
-            ("hgW = 1\nhgR = 2\nretryUp = -1", "pxccluster.retryUp must be a number from 0 to 1000"),
-            ("hgW = 1\nhgR = 2\nfailBack = 1", "pxccluster.failBack must be true or false"),
-            ("HGW = 1\nhgr = 2\nsinglePrimary = true\nmaxNumWriters = 2", "contradicts"),
+            (
+                "hgW = 1\nhgR = 2\nretryUp = -1",
+                "pxccluster.retryUp must be a number from 0 to 1000",
+            ),
+            (
+                "hgW = 1\nhgR = 2\nfailBack = 1",
+                "pxccluster.failBack must be true or false",
+            ),
+            (
+                "HGW = 1\nhgr = 2\nsinglePrimary = true\nmaxNumWriters = 2",
+                "contradicts",
+            ),
             ("hgW = 1\npassword = \"secret", "line 3 is not TOML"),
         ] {
-            let error = format!("{:#}", HandlerSettings::parse(&format!("[pxccluster]\n{keys}")).unwrap_err());
-            assert!(error.contains(expected) && !error.contains("secret"), "{keys}: {error}");
+            let error = format!(
+                "{:#}",
+                HandlerSettings::parse(&format!("[pxccluster]\n{keys}")).unwrap_err()
+            );
+            assert!(
+                error.contains(expected) && !error.contains("secret"),
+                "{keys}: {error}"
+            );
         }
     }
 }

@@ -14,7 +14,12 @@ pub(super) fn read_only(face: Face, verb: &str) -> SqlError {
 
 /// Anything in a PostgreSQL transaction that has failed.
 pub(super) fn failed_transaction() -> SqlError {
-    SqlError::new(1105, "HY000", "25P02", "current transaction is aborted, commands ignored until end of transaction block")
+    SqlError::new(
+        1105,
+        "HY000",
+        "25P02",
+        "current transaction is aborted, commands ignored until end of transaction block",
+    )
 }
 
 /// The engine's errors.
@@ -36,7 +41,11 @@ pub(super) fn from_engine(face: Face, error: &EngineError) -> SqlError {
             1317,
             "70100",
             "57014",
-            by_face(face, "Query execution was interrupted", "canceling statement due to user request"),
+            by_face(
+                face,
+                "Query execution was interrupted",
+                "canceling statement due to user request",
+            ),
         ),
         EngineError::TooLarge => SqlError::new(1105, "HY000", "54000", error.to_string()),
         EngineError::Parameters { .. } => SqlError::new(1210, "HY000", "08P01", error.to_string()),
@@ -57,7 +66,11 @@ fn from_text(face: Face, message: &str) -> SqlError {
             1146,
             "42S02",
             "42P01",
-            by_face(face, &format!("Table 'demo.{bare}' doesn't exist"), &format!("relation \"{table}\" does not exist")),
+            by_face(
+                face,
+                &format!("Table 'demo.{bare}' doesn't exist"),
+                &format!("relation \"{table}\" does not exist"),
+            ),
         );
     }
     if let Some(rest) = message.strip_prefix("no such column: ") {
@@ -67,7 +80,11 @@ fn from_text(face: Face, message: &str) -> SqlError {
             1054,
             "42S22",
             "42703",
-            by_face(face, &format!("Unknown column '{column}' in 'field list'"), &format!("column \"{column}\" does not exist")),
+            by_face(
+                face,
+                &format!("Unknown column '{column}' in 'field list'"),
+                &format!("column \"{column}\" does not exist"),
+            ),
         );
     }
     if let Some(rest) = message.strip_prefix("no such function: ") {
@@ -75,25 +92,43 @@ fn from_text(face: Face, message: &str) -> SqlError {
             1305,
             "42000",
             "42883",
-            by_face(face, &format!("FUNCTION demo.{rest} does not exist"), &format!("function {rest}() does not exist")),
+            by_face(
+                face,
+                &format!("FUNCTION demo.{rest} does not exist"),
+                &format!("function {rest}() does not exist"),
+            ),
         );
     }
-    if let Some((name, _)) = message.strip_prefix("table ").and_then(|rest| rest.split_once(" already exists")) {
+    if let Some((name, _)) = message
+        .strip_prefix("table ")
+        .and_then(|rest| rest.split_once(" already exists"))
+    {
         let name = name.trim_matches(['"', '`']);
         return SqlError::new(
             1050,
             "42S01",
             "42P07",
-            by_face(face, &format!("Table '{name}' already exists"), &format!("relation \"{name}\" already exists")),
+            by_face(
+                face,
+                &format!("Table '{name}' already exists"),
+                &format!("relation \"{name}\" already exists"),
+            ),
         );
     }
-    if let Some((near, _)) = message.strip_prefix("near \"").and_then(|rest| rest.split_once("\": ")) {
+    if let Some((near, _)) = message
+        .strip_prefix("near \"")
+        .and_then(|rest| rest.split_once("\": "))
+    {
         let pgsql = format!("syntax error at or near \"{near}\"");
         return SqlError::new(
             1064,
             "42000",
             "42601",
-            by_face(face, &format!("You have an error in your SQL syntax near '{near}'"), &pgsql),
+            by_face(
+                face,
+                &format!("You have an error in your SQL syntax near '{near}'"),
+                &pgsql,
+            ),
         );
     }
     if message == "incomplete input" {
@@ -101,7 +136,11 @@ fn from_text(face: Face, message: &str) -> SqlError {
             1064,
             "42000",
             "42601",
-            by_face(face, "You have an error in your SQL syntax near ''", "syntax error at end of input"),
+            by_face(
+                face,
+                "You have an error in your SQL syntax near ''",
+                "syntax error at end of input",
+            ),
         );
     }
     SqlError::new(1105, "HY000", "XX000", message)
@@ -109,7 +148,9 @@ fn from_text(face: Face, message: &str) -> SqlError {
 
 /// Extended codes of SQLITE_CONSTRAINT (sqlite3.h).
 fn constraint(face: Face, message: &str, extended: i32) -> SqlError {
-    let subject = message.split_once("failed: ").map_or(message, |(_, subject)| subject);
+    let subject = message
+        .split_once("failed: ")
+        .map_or(message, |(_, subject)| subject);
     match extended {
         // PRIMARYKEY, UNIQUE, ROWID
         1555 | 2067 | 2579 => SqlError::new(

@@ -54,27 +54,56 @@ impl Embedded {
         let directory = TempDir::with_prefix("quorumsql-demo-database-")?;
         let file = directory.path().join("demo.db");
         prepare(&file)?;
-        let mut known = vec![("demo".to_owned(), "demo".to_owned()), ("monitor".to_owned(), "monitor".to_owned())];
+        let mut known = vec![
+            ("demo".to_owned(), "demo".to_owned()),
+            ("monitor".to_owned(), "monitor".to_owned()),
+        ];
         known.extend_from_slice(accounts);
-        let known: Arc<Vec<DemoUser>> =
-            Arc::new(known.into_iter().map(|(name, password)| DemoUser::new(name, password)).collect::<Result<_, _>>()?);
+        let known: Arc<Vec<DemoUser>> = Arc::new(
+            known
+                .into_iter()
+                .map(|(name, password)| DemoUser::new(name, password))
+                .collect::<Result<_, _>>()?,
+        );
         let (mut listeners, mut mysql, mut pgsql) = (Vec::new(), Vec::new(), Vec::new());
         for _ in 0..SERVERS {
-            let faces = [TcpListener::bind("127.0.0.1:0").await?, TcpListener::bind("127.0.0.1:0").await?];
+            let faces = [
+                TcpListener::bind("127.0.0.1:0").await?,
+                TcpListener::bind("127.0.0.1:0").await?,
+            ];
             mysql.push(faces[0].local_addr()?);
             pgsql.push(faces[1].local_addr()?);
             listeners.push(faces);
         }
-        let ports: Vec<_> = mysql.iter().zip(&pgsql).map(|(mysql, pgsql)| (mysql.port(), pgsql.port())).collect();
-        let databases = Server::all(&ports, &file).into_iter().map(|server| Arc::new(EmbeddedDatabase { server, accounts: known.clone() }));
-        let tasks = databases.zip(listeners).map(|(database, faces)| serve(database, faces)).collect();
-        Ok(Self { mysql, pgsql, _tasks: tasks, _directory: directory })
+        let ports: Vec<_> = mysql
+            .iter()
+            .zip(&pgsql)
+            .map(|(mysql, pgsql)| (mysql.port(), pgsql.port()))
+            .collect();
+        let databases = Server::all(&ports, &file).into_iter().map(|server| {
+            Arc::new(EmbeddedDatabase {
+                server,
+                accounts: known.clone(),
+            })
+        });
+        let tasks = databases
+            .zip(listeners)
+            .map(|(database, faces)| serve(database, faces))
+            .collect();
+        Ok(Self {
+            mysql,
+            pgsql,
+            _tasks: tasks,
+            _directory: directory,
+        })
     }
 }
 
 /// Serves both faces of one server until its `SHUTDOWN`.
 async fn serve(database: Arc<EmbeddedDatabase>, [mysql, pgsql]: [TcpListener; 2]) {
-    let Server { id, replication, .. } = &*database.server;
+    let Server {
+        id, replication, ..
+    } = &*database.server;
     let shutdown = async {
         replication.wait_for_shutdown(*id).await;
         tokio::time::sleep(LAST_ANSWER).await;
@@ -85,7 +114,9 @@ async fn serve(database: Arc<EmbeddedDatabase>, [mysql, pgsql]: [TcpListener; 2]
         () = shutdown => {}
     }
     match replication.replace(*id).await {
-        Some(next) => println!("demo-server-{id} has shut down; demo-server-{next} has cleared read_only, as a failover manager would"),
+        Some(next) => println!(
+            "demo-server-{id} has shut down; demo-server-{next} has cleared read_only, as a failover manager would"
+        ),
         None => println!("demo-server-{id} has shut down"),
     }
 }
@@ -104,8 +135,13 @@ impl Server {
     /// One for each pair of a MySQL and a PostgreSQL port.
     fn all(ports: &[(u16, u16)], file: &Path) -> Vec<Arc<Self>> {
         let replication = Arc::new(Replication::new(ports));
-        let server =
-            |(id, &(mysql_port, pgsql_port))| Self { id, mysql_port, pgsql_port, replication: replication.clone(), file: file.into() };
+        let server = |(id, &(mysql_port, pgsql_port))| Self {
+            id,
+            mysql_port,
+            pgsql_port,
+            replication: replication.clone(),
+            file: file.into(),
+        };
         (1..).zip(ports).map(server).map(Arc::new).collect()
     }
 
@@ -136,7 +172,11 @@ impl DemoUser {
         let mut salt = [0_u8; 16];
         getrandom::fill(&mut salt)?;
         let verifier = Verifier::derive(password.as_bytes(), &salt, DEFAULT_ITERATIONS).to_stored();
-        Ok(Self { name, password, verifier })
+        Ok(Self {
+            name,
+            password,
+            verifier,
+        })
     }
 }
 
@@ -146,9 +186,11 @@ impl Database for EmbeddedDatabase {
     async fn parameters(&self, face: Face) -> Parameters {
         let on = |on: bool| if on { "on" } else { "off" };
         match face {
-            Face::Mysql => {
-                Parameters { server_version: MYSQL_VERSION.into(), default_plugin: "mysql_native_password".into(), ..Parameters::default() }
-            }
+            Face::Mysql => Parameters {
+                server_version: MYSQL_VERSION.into(),
+                default_plugin: "mysql_native_password".into(),
+                ..Parameters::default()
+            },
             Face::Pgsql => Parameters {
                 server_version: PGSQL_VERSION.into(),
                 default_plugin: String::new(),
@@ -177,13 +219,24 @@ impl Database for EmbeddedDatabase {
             Face::Pgsql => known.verifier.clone(),
         };
         let known = self.accounts.iter().find(|known| known.name == login.user);
-        let stand_in = || Account::stand_in(&self.accounts.first().map(secret).unwrap_or_default(), login);
+        let stand_in = || {
+            Account::stand_in(
+                &self.accounts.first().map(secret).unwrap_or_default(),
+                login,
+            )
+        };
         Ok(known.map_or_else(stand_in, |known| Account::of_user(secret(known))))
     }
 
     async fn open(&self, login: Login) -> Result<EmbeddedSession, SqlError> {
-        let connection = connect(&self.server.file)
-            .map_err(|error| SqlError::new(1105, "HY000", "58000", format!("the demo's database does not open: {error}")))?;
+        let connection = connect(&self.server.file).map_err(|error| {
+            SqlError::new(
+                1105,
+                "HY000",
+                "58000",
+                format!("the demo's database does not open: {error}"),
+            )
+        })?;
         EmbeddedSession::new(self.server.clone(), login, connection)
     }
 }
@@ -219,7 +272,13 @@ mod tests {
     }
 
     fn session(server: &Arc<Server>, face: Face) -> EmbeddedSession {
-        let login = Login { face, user: "demo".into(), database: "demo".into(), peer: [127, 0, 0, 1].into(), connection_id: 7 };
+        let login = Login {
+            face,
+            user: "demo".into(),
+            database: "demo".into(),
+            peer: [127, 0, 0, 1].into(),
+            connection_id: 7,
+        };
         EmbeddedSession::new(server.clone(), login, connect(&server.file).unwrap()).unwrap()
     }
 
@@ -233,11 +292,17 @@ mod tests {
             Value::Blob(_) => "BLOB".to_owned(),
         };
         match session.execute(sql, &[]).await {
-            Ok(StatementResult::Rows(rows)) => {
-                rows.rows.iter().map(|row| row.iter().map(cell).collect::<Vec<_>>().join("|")).collect::<Vec<_>>().join(" / ")
-            }
+            Ok(StatementResult::Rows(rows)) => rows
+                .rows
+                .iter()
+                .map(|row| row.iter().map(cell).collect::<Vec<_>>().join("|"))
+                .collect::<Vec<_>>()
+                .join(" / "),
             Ok(StatementResult::Done(_)) => "ok".into(),
-            Err(error) => format!("{}/{} {}", error.mysql_code, error.pgsql_state, error.message),
+            Err(error) => format!(
+                "{}/{} {}",
+                error.mysql_code, error.pgsql_state, error.message
+            ),
         }
     }
 
@@ -246,22 +311,72 @@ mod tests {
         let directory = TempDir::new().unwrap();
         let [writer, reader] = servers(&directory);
         for (server, face, sql, expected) in [
-            (&writer, Face::Mysql, "CREATE TABLE IF NOT EXISTS t (id INT PRIMARY KEY, v TEXT) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4", "ok"),
-            (&writer, Face::Mysql, "REPLACE INTO t VALUES (1, 'one')", "ok"),
+            (
+                &writer,
+                Face::Mysql,
+                "CREATE TABLE IF NOT EXISTS t (id INT PRIMARY KEY, v TEXT) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4",
+                "ok",
+            ),
+            (
+                &writer,
+                Face::Mysql,
+                "REPLACE INTO t VALUES (1, 'one')",
+                "ok",
+            ),
             (&reader, Face::Pgsql, "SELECT * FROM t FOR UPDATE", "1|one"),
-            (&reader, Face::Mysql, "SELECT v FROM `t` LOCK IN SHARE MODE", "one"),
-            (&writer, Face::Mysql, "SELECT @@server_id, @@global.read_only, @@hostname", "1|0|demo-server-1"),
-            (&reader, Face::Mysql, "SELECT @@global.read_only read_only", "1"),
+            (
+                &reader,
+                Face::Mysql,
+                "SELECT v FROM `t` LOCK IN SHARE MODE",
+                "one",
+            ),
+            (
+                &writer,
+                Face::Mysql,
+                "SELECT @@server_id, @@global.read_only, @@hostname",
+                "1|0|demo-server-1",
+            ),
+            (
+                &reader,
+                Face::Mysql,
+                "SELECT @@global.read_only read_only",
+                "1",
+            ),
             (&reader, Face::Pgsql, "SELECT pg_is_in_recovery()", "t"),
-            (&writer, Face::Pgsql, "SELECT pg_catalog.pg_is_in_recovery()", "f"),
+            (
+                &writer,
+                Face::Pgsql,
+                "SELECT pg_catalog.pg_is_in_recovery()",
+                "f",
+            ),
             (&writer, Face::Pgsql, "SELECT 40 + '2'::int4", "42"),
-            (&writer, Face::Pgsql, "SELECT current_setting('server_version')", "15.0"),
+            (
+                &writer,
+                Face::Pgsql,
+                "SELECT current_setting('server_version')",
+                "15.0",
+            ),
             (&writer, Face::Pgsql, "SHOW transaction_read_only", "off"),
             (&reader, Face::Pgsql, "SHOW transaction_read_only", "on"),
-            (&writer, Face::Mysql, "SHOW VARIABLES LIKE 'read_only'", "read_only|OFF"),
+            (
+                &writer,
+                Face::Mysql,
+                "SHOW VARIABLES LIKE 'read_only'",
+                "read_only|OFF",
+            ),
             (&writer, Face::Mysql, "SELECT DATABASE()", "demo"),
-            (&writer, Face::Mysql, "CREATE TABLE a (id INT AUTO_INCREMENT PRIMARY KEY, v VARCHAR(20))", "ok"),
-            (&writer, Face::Pgsql, "CREATE TABLE s (id SERIAL PRIMARY KEY, v TEXT)", "ok"),
+            (
+                &writer,
+                Face::Mysql,
+                "CREATE TABLE a (id INT AUTO_INCREMENT PRIMARY KEY, v VARCHAR(20))",
+                "ok",
+            ),
+            (
+                &writer,
+                Face::Pgsql,
+                "CREATE TABLE s (id SERIAL PRIMARY KEY, v TEXT)",
+                "ok",
+            ),
             (&writer, Face::Mysql, "SET NAMES utf8mb4", "ok"),
             (&writer, Face::Mysql, "SHOW TABLES", "a / greetings / s / t"),
             (&writer, Face::Mysql, "COMMIT", "ok"),
@@ -271,14 +386,48 @@ mod tests {
                 "DELETE FROM t",
                 "1290/25006 The MySQL server is running with the --read-only option so it cannot execute this statement",
             ),
-            (&reader, Face::Pgsql, "DELETE FROM t", "1290/25006 cannot execute DELETE in a read-only transaction"),
-            (&writer, Face::Mysql, "SELECT x FROM t", "1054/42703 Unknown column 'x' in 'field list'"),
-            (&writer, Face::Pgsql, "SELECT x FROM t", "1054/42703 column \"x\" does not exist"),
-            (&writer, Face::Mysql, "SELECT * FROM nowhere", "1146/42P01 Table 'demo.nowhere' doesn't exist"),
-            (&writer, Face::Mysql, "INSERT INTO t VALUES (1, 'again')", "1062/23505 Duplicate entry for key 't.id'"),
-            (&writer, Face::Pgsql, "SELEKT 1", "1064/42601 syntax error at or near \"SELEKT\""),
+            (
+                &reader,
+                Face::Pgsql,
+                "DELETE FROM t",
+                "1290/25006 cannot execute DELETE in a read-only transaction",
+            ),
+            (
+                &writer,
+                Face::Mysql,
+                "SELECT x FROM t",
+                "1054/42703 Unknown column 'x' in 'field list'",
+            ),
+            (
+                &writer,
+                Face::Pgsql,
+                "SELECT x FROM t",
+                "1054/42703 column \"x\" does not exist",
+            ),
+            (
+                &writer,
+                Face::Mysql,
+                "SELECT * FROM nowhere",
+                "1146/42P01 Table 'demo.nowhere' doesn't exist",
+            ),
+            (
+                &writer,
+                Face::Mysql,
+                "INSERT INTO t VALUES (1, 'again')",
+                "1062/23505 Duplicate entry for key 't.id'",
+            ),
+            (
+                &writer,
+                Face::Pgsql,
+                "SELEKT 1",
+                "1064/42601 syntax error at or near \"SELEKT\"",
+            ),
         ] {
-            assert_eq!(ask(&mut session(server, face), sql).await, expected, "{sql}");
+            assert_eq!(
+                ask(&mut session(server, face), sql).await,
+                expected,
+                "{sql}"
+            );
         }
     }
 
@@ -291,7 +440,11 @@ mod tests {
         assert_eq!(ask(&mut pgsql, "SELECT pg_is_in_recovery()").await, "t");
         assert_eq!(ask(&mut pgsql, "SET GLOBAL read_only = OFF").await, "ok");
         assert_eq!(ask(&mut mysql, "SELECT @@read_only").await, "0");
-        assert!(ask(&mut mysql, "SET GLOBAL read_only = maybe").await.starts_with("1231/22023"));
+        assert!(
+            ask(&mut mysql, "SET GLOBAL read_only = maybe")
+                .await
+                .starts_with("1231/22023")
+        );
     }
 
     #[tokio::test]
@@ -300,7 +453,10 @@ mod tests {
         let [writer, reader] = servers(&directory);
         let (mut one, mut other) = (session(&writer, Face::Mysql), session(&reader, Face::Pgsql));
         assert_eq!(ask(&mut one, "START TRANSACTION").await, "ok");
-        assert_eq!(ask(&mut one, "INSERT INTO greetings VALUES (4, 'soon')").await, "ok");
+        assert_eq!(
+            ask(&mut one, "INSERT INTO greetings VALUES (4, 'soon')").await,
+            "ok"
+        );
         assert!(one.status().in_transaction);
         assert_eq!(ask(&mut other, "SELECT count(*) FROM greetings").await, "3");
         assert_eq!(ask(&mut one, "COMMIT").await, "ok");

@@ -30,9 +30,18 @@ struct Member {
 impl Replication {
     /// Servers with these MySQL and PostgreSQL ports; the first one writes.
     pub(super) fn new(ports: &[(u16, u16)]) -> Self {
-        let member =
-            |(id, &(mysql_port, pgsql_port))| Member { id, mysql_port, pgsql_port, running: true, read_only: id != 1, timeline: 1 };
-        Self { members: watch::Sender::new((1..).zip(ports).map(member).collect()), started: Instant::now() }
+        let member = |(id, &(mysql_port, pgsql_port))| Member {
+            id,
+            mysql_port,
+            pgsql_port,
+            running: true,
+            read_only: id != 1,
+            timeline: 1,
+        };
+        Self {
+            members: watch::Sender::new((1..).zip(ports).map(member).collect()),
+            started: Instant::now(),
+        }
     }
 
     pub(super) fn is_read_only(&self, id: u8) -> bool {
@@ -41,7 +50,11 @@ impl Replication {
 
     pub(super) fn set_read_only(&self, id: u8, read_only: bool) {
         self.members.send_modify(|members| {
-            let newest = members.iter().map(|member| member.timeline).max().unwrap_or(1);
+            let newest = members
+                .iter()
+                .map(|member| member.timeline)
+                .max()
+                .unwrap_or(1);
             let member = &mut members[place(id)];
             if member.read_only && !read_only {
                 member.timeline = newest + 1;
@@ -52,11 +65,16 @@ impl Replication {
 
     /// `SHUTDOWN`.
     pub(super) fn shut_down(&self, id: u8) {
-        self.members.send_modify(|members| members[place(id)].running = false);
+        self.members
+            .send_modify(|members| members[place(id)].running = false);
     }
 
     pub(super) async fn wait_for_shutdown(&self, id: u8) {
-        self.members.subscribe().wait_for(|members| !members[place(id)].running).await.expect("self has the sender");
+        self.members
+            .subscribe()
+            .wait_for(|members| !members[place(id)].running)
+            .await
+            .expect("self has the sender");
     }
 
     /// What an outside manager does after server `ended` is gone: if no writer is left, it promotes the next server, whose id it gives.
@@ -65,7 +83,13 @@ impl Replication {
         if self.writer().is_some() {
             return None;
         }
-        let next = self.members.borrow().iter().filter(|member| member.running).map(|member| member.id).min_by_key(|id| *id < ended)?;
+        let next = self
+            .members
+            .borrow()
+            .iter()
+            .filter(|member| member.running)
+            .map(|member| member.id)
+            .min_by_key(|id| *id < ended)?;
         self.set_read_only(next, false);
         Some(next)
     }
@@ -80,9 +104,25 @@ impl Replication {
         let source = self.source(id);
         let mut status = one_row(&[
             ("Source_Host", Some("127.0.0.1".into())),
-            ("Source_Port", source.map(|source| source.mysql_port.to_string())),
-            ("Source_Server_Id", source.map(|source| source.id.to_string())),
-            ("Replica_IO_Running", Some(if source.is_some() { "Yes" } else { "Connecting" }.into())),
+            (
+                "Source_Port",
+                source.map(|source| source.mysql_port.to_string()),
+            ),
+            (
+                "Source_Server_Id",
+                source.map(|source| source.id.to_string()),
+            ),
+            (
+                "Replica_IO_Running",
+                Some(
+                    if source.is_some() {
+                        "Yes"
+                    } else {
+                        "Connecting"
+                    }
+                    .into(),
+                ),
+            ),
             ("Replica_SQL_Running", Some("Yes".into())),
             ("Seconds_Behind_Source", source.map(|_| "0".into())),
         ]);
@@ -95,16 +135,28 @@ impl Replication {
         let (own, source) = (self.member(id), self.source(id));
         let lsn = format!("0/{:X}", self.position());
         one_row(&[
-            ("in_recovery", Some(if own.read_only { "t" } else { "f" }.into())),
+            (
+                "in_recovery",
+                Some(if own.read_only { "t" } else { "f" }.into()),
+            ),
             ("system_identifier", Some("1".into())),
-            ("wal_file", (!own.read_only).then(|| format!("{:08X}{:016X}", own.timeline, 1))),
+            (
+                "wal_file",
+                (!own.read_only).then(|| format!("{:08X}{:016X}", own.timeline, 1)),
+            ),
             ("replayed", own.read_only.then(|| lsn.clone())),
             ("lsn", Some(lsn)),
             ("pid", source.map(|_| "1".into())),
             ("status", source.map(|_| "streaming".into())),
-            ("received_tli", source.map(|source| source.timeline.to_string())),
+            (
+                "received_tli",
+                source.map(|source| source.timeline.to_string()),
+            ),
             ("sender_host", source.map(|_| "127.0.0.1".into())),
-            ("sender_port", source.map(|source| source.pgsql_port.to_string())),
+            (
+                "sender_port",
+                source.map(|source| source.pgsql_port.to_string()),
+            ),
         ])
     }
 
@@ -119,7 +171,12 @@ impl Replication {
 
     /// Of several writable servers, replicas stay with the one that was promoted first.
     fn writer(&self) -> Option<Member> {
-        self.members.borrow().iter().filter(|member| member.running && !member.read_only).min_by_key(|member| member.timeline).copied()
+        self.members
+            .borrow()
+            .iter()
+            .filter(|member| member.running && !member.read_only)
+            .min_by_key(|member| member.timeline)
+            .copied()
     }
 
     fn source(&self, id: u8) -> Option<Member> {
@@ -132,6 +189,9 @@ fn place(id: u8) -> usize {
 }
 
 fn one_row(cells: &[(&str, Option<String>)]) -> Rows {
-    let (names, values): (Vec<_>, _) = cells.iter().map(|(name, value)| (*name, Value::from(value.clone()))).unzip();
+    let (names, values): (Vec<_>, _) = cells
+        .iter()
+        .map(|(name, value)| (*name, Value::from(value.clone())))
+        .unzip();
     Rows::text(&names, vec![values])
 }

@@ -11,7 +11,10 @@ use super::chatter::{self, Chatter, SessionFacts};
 use super::{Server, dialect, errors};
 use crate::sql_server::engine::{self, Cancel, ColumnTypes, EngineError};
 use crate::sql_server::functions::{self, ClientFacts};
-use crate::sql_server::{Column, ColumnKind, Description, Done, Face, Login, Session, SqlError, StatementResult, Status, Value};
+use crate::sql_server::{
+    Column, ColumnKind, Description, Done, Face, Login, Session, SqlError, StatementResult, Status,
+    Value,
+};
 
 /// Longest run of a statement.
 const STATEMENT_TIME: Duration = Duration::from_secs(60);
@@ -29,11 +32,24 @@ pub(super) struct EmbeddedSession {
 }
 
 impl EmbeddedSession {
-    pub(super) fn new(server: Arc<Server>, login: Login, connection: Connection) -> Result<Self, SqlError> {
-        register(&connection, &server, &login, 0).map_err(|error| SqlError::new(1105, "HY000", "XX000", error.to_string()))?;
+    pub(super) fn new(
+        server: Arc<Server>,
+        login: Login,
+        connection: Connection,
+    ) -> Result<Self, SqlError> {
+        register(&connection, &server, &login, 0)
+            .map_err(|error| SqlError::new(1105, "HY000", "XX000", error.to_string()))?;
         let database = login.database.clone();
         let connection = Arc::new(Mutex::new(connection));
-        Ok(Self { server, login, database, autocommit: true, failed: false, in_transaction: false, connection })
+        Ok(Self {
+            server,
+            login,
+            database,
+            autocommit: true,
+            failed: false,
+            in_transaction: false,
+            connection,
+        })
     }
 
     fn facts(&self) -> SessionFacts<'_> {
@@ -47,10 +63,17 @@ impl EmbeddedSession {
     }
 
     async fn chat(&mut self, chatter: Chatter) -> Result<StatementResult, SqlError> {
-        let done = |tag: &str| Ok(StatementResult::Done(Done { tag: tag.into(), ..Done::default() }));
+        let done = |tag: &str| {
+            Ok(StatementResult::Done(Done {
+                tag: tag.into(),
+                ..Done::default()
+            }))
+        };
         match chatter {
             Chatter::ReadOnly(read_only) => {
-                self.server.replication.set_read_only(self.server.id, read_only);
+                self.server
+                    .replication
+                    .set_read_only(self.server.id, read_only);
                 tracing::info!(server = self.server.id, read_only, "embedded server");
                 done("SET")
             }
@@ -60,7 +83,11 @@ impl EmbeddedSession {
             }
             Chatter::Autocommit(autocommit) => {
                 self.autocommit = autocommit;
-                if autocommit { self.end("COMMIT").await } else { done("SET") }
+                if autocommit {
+                    self.end("COMMIT").await
+                } else {
+                    done("SET")
+                }
             }
             Chatter::Ignored => done(""),
             Chatter::Use(name) => self.use_database(&name).and_then(|()| done("")),
@@ -91,7 +118,10 @@ impl EmbeddedSession {
             self.run("ROLLBACK", &[]).await?;
             return Err(error);
         }
-        Ok(StatementResult::Done(Done { tag: verb.into(), ..Done::default() }))
+        Ok(StatementResult::Done(Done {
+            tag: verb.into(),
+            ..Done::default()
+        }))
     }
 
     async fn query(&mut self, sql: &str, params: &[Value]) -> Result<StatementResult, SqlError> {
@@ -100,7 +130,12 @@ impl EmbeddedSession {
         }
         let text = dialect::rewrite(sql, &|name| chatter::variable(name, &self.facts()));
         if let Some(name) = unknown_variable(&text) {
-            return Err(SqlError::new(1193, "HY000", "42601", format!("Unknown system variable '{}'", name.trim_start_matches('@'))));
+            return Err(SqlError::new(
+                1193,
+                "HY000",
+                "42601",
+                format!("Unknown system variable '{}'", name.trim_start_matches('@')),
+            ));
         }
         let answer = self.run(&text, params).await?;
         Ok(match answer {
@@ -117,10 +152,16 @@ impl EmbeddedSession {
         let (face, server) = (self.login.face, self.server.clone());
         let (sql, params) = (sql.to_owned(), params.to_vec());
         self.blocking(move |connection| {
-            if server.is_read_only() && !connection.prepare(&sql).map_err(|error| errors::from_engine(face, &error.into()))?.readonly() {
+            if server.is_read_only()
+                && !connection
+                    .prepare(&sql)
+                    .map_err(|error| errors::from_engine(face, &error.into()))?
+                    .readonly()
+            {
                 return Err(errors::read_only(face, &dialect::verb(&sql)));
             }
-            engine::run(connection, &sql, &params, ColumnTypes::Declared).map_err(|error| errors::from_engine(face, &error))
+            engine::run(connection, &sql, &params, ColumnTypes::Declared)
+                .map_err(|error| errors::from_engine(face, &error))
         })
         .await
     }
@@ -162,9 +203,14 @@ impl Session for EmbeddedSession {
         if let Ok(StatementResult::Done(done)) = &answer
             && done.last_insert_id > 0
         {
-            let (server, login, id) = (self.server.clone(), self.login.clone(), i64::try_from(done.last_insert_id).unwrap_or(0));
+            let (server, login, id) = (
+                self.server.clone(),
+                self.login.clone(),
+                i64::try_from(done.last_insert_id).unwrap_or(0),
+            );
             self.blocking(move |connection| {
-                register(connection, &server, &login, id).map_err(|error| errors::from_engine(login.face, &EngineError::from(error)))
+                register(connection, &server, &login, id)
+                    .map_err(|error| errors::from_engine(login.face, &EngineError::from(error)))
             })
             .await?;
         }
@@ -173,7 +219,12 @@ impl Session for EmbeddedSession {
 
     async fn describe(&mut self, sql: &str) -> Result<Description, SqlError> {
         match chatter::recognise(sql, &self.facts())? {
-            Some(Chatter::StatementResult(rows)) => return Ok(Description { parameters: 0, columns: Some(rows.columns) }),
+            Some(Chatter::StatementResult(rows)) => {
+                return Ok(Description {
+                    parameters: 0,
+                    columns: Some(rows.columns),
+                });
+            }
             Some(Chatter::Catalogue(_)) | None => {}
             Some(_) => return Ok(Description::default()),
         }
@@ -181,10 +232,17 @@ impl Session for EmbeddedSession {
         let text = dialect::rewrite(sql, &|name| chatter::variable(name, &self.facts()));
         let casts = dialect::casts(sql);
         let numbers = casts.numbers.clone();
-        let sample = move |number: usize| if numbers.contains(&number) { Value::Integer(0) } else { Value::Null };
+        let sample = move |number: usize| {
+            if numbers.contains(&number) {
+                Value::Integer(0)
+            } else {
+                Value::Null
+            }
+        };
         let mut description = self
             .blocking(move |connection| {
-                engine::describe_by_running(connection, &text, sample).map_err(|error| errors::from_engine(face, &error))
+                engine::describe_by_running(connection, &text, sample)
+                    .map_err(|error| errors::from_engine(face, &error))
             })
             .await?;
         if let (Face::Pgsql, Some(columns)) = (face, &mut description.columns) {
@@ -197,7 +255,8 @@ impl Session for EmbeddedSession {
         self.database = name.to_owned();
         let (mut login, server) = (self.login.clone(), self.server.clone());
         login.database = name.to_owned();
-        register(&self.connection.lock(), &server, &login, 0).map_err(|error| errors::from_engine(login.face, &error.into()))?;
+        register(&self.connection.lock(), &server, &login, 0)
+            .map_err(|error| errors::from_engine(login.face, &error.into()))?;
         self.login = login;
         Ok(())
     }
@@ -205,7 +264,9 @@ impl Session for EmbeddedSession {
     fn reset(&mut self) -> Result<(), SqlError> {
         let connection = self.connection.lock();
         if !connection.is_autocommit() {
-            connection.execute_batch("ROLLBACK").map_err(|error| errors::from_engine(self.login.face, &error.into()))?;
+            connection
+                .execute_batch("ROLLBACK")
+                .map_err(|error| errors::from_engine(self.login.face, &error.into()))?;
         }
         drop(connection);
         (self.autocommit, self.failed, self.in_transaction) = (true, false, false);
@@ -213,13 +274,21 @@ impl Session for EmbeddedSession {
     }
 
     fn status(&self) -> Status {
-        Status { in_transaction: self.in_transaction, failed: self.failed, autocommit: self.autocommit, warnings: 0 }
+        Status {
+            in_transaction: self.in_transaction,
+            failed: self.failed,
+            autocommit: self.autocommit,
+            warnings: 0,
+        }
     }
 }
 
 /// Integers of an int4 expression are int4.
 fn narrow(columns: &mut [Column], casts: &dialect::Casts) {
-    for column in columns.iter_mut().filter(|column| casts.int4 && column.kind == ColumnKind::Integer) {
+    for column in columns
+        .iter_mut()
+        .filter(|column| casts.int4 && column.kind == ColumnKind::Integer)
+    {
         column.kind = ColumnKind::Int4;
     }
 }
@@ -227,14 +296,25 @@ fn narrow(columns: &mut [Column], casts: &dialect::Casts) {
 /// What is left of `@@…` after rewriting is a variable that nobody knows.
 fn unknown_variable(sql: &str) -> Option<&str> {
     use crate::sql_server::lexer::{Kind, tokens};
-    tokens(sql).into_iter().find(|token| token.kind == Kind::SystemVariable).map(|token| token.text)
+    tokens(sql)
+        .into_iter()
+        .find(|token| token.kind == Kind::SystemVariable)
+        .map(|token| token.text)
 }
 
 /// Functions that tell of the connection and the server.
-fn register(connection: &Connection, server: &Arc<Server>, login: &Login, last_insert_id: i64) -> rusqlite::Result<()> {
+fn register(
+    connection: &Connection,
+    server: &Arc<Server>,
+    login: &Login,
+    last_insert_id: i64,
+) -> rusqlite::Result<()> {
     let version = match login.face {
         Face::Mysql => super::MYSQL_VERSION.to_owned(),
-        Face::Pgsql => format!("PostgreSQL {} (embedded backend of the quorumsql demo)", super::PGSQL_VERSION),
+        Face::Pgsql => format!(
+            "PostgreSQL {} (embedded backend of the quorumsql demo)",
+            super::PGSQL_VERSION
+        ),
     };
     let facts = ClientFacts {
         database: login.database.clone(),
@@ -247,12 +327,16 @@ fn register(connection: &Connection, server: &Arc<Server>, login: &Login, last_i
     functions::register(connection, &facts)?;
     let flags = FunctionFlags::SQLITE_UTF8;
     let recovery = server.clone();
-    connection.create_scalar_function("pg_is_in_recovery", 0, flags, move |_| Ok(if recovery.is_read_only() { "t" } else { "f" }))?;
+    connection.create_scalar_function("pg_is_in_recovery", 0, flags, move |_| {
+        Ok(if recovery.is_read_only() { "t" } else { "f" })
+    })?;
     for arguments in [1, 2] {
         let server = server.clone();
         connection.create_scalar_function("current_setting", arguments, flags, move |context| {
             Ok(chatter::setting(&context.get::<String>(0)?, &server))
         })?;
     }
-    connection.create_scalar_function("set_config", 3, flags, |context| context.get::<Option<String>>(1))
+    connection.create_scalar_function("set_config", 3, flags, |context| {
+        context.get::<Option<String>>(1)
+    })
 }

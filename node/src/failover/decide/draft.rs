@@ -10,7 +10,9 @@ use super::memory::{RoundMemory, Streak, Topic};
 use super::plan::{Alert, AlertKind};
 use super::server::DraftServer;
 use crate::failover::verdict::{Survey, Verdict};
-use crate::topology::{self, Assignment, Domain, DomainState, PromotionRule, Reason, Role, SegmentPolicy, ServerFacts};
+use crate::topology::{
+    self, Assignment, Domain, DomainState, PromotionRule, Reason, Role, SegmentPolicy, ServerFacts,
+};
 
 /// How long the first decision waits for servers on which there is no verdict, so that the best one is chosen and not the fastest.
 const FIRST_VERDICTS: Duration = Duration::from_secs(5);
@@ -38,21 +40,44 @@ pub(super) struct Draft<'a> {
 }
 
 impl<'a> Draft<'a> {
-    pub(super) fn new(domain: &'a Domain, state: &'a DomainState, survey: &'a Survey, memory: &'a mut RoundMemory) -> Self {
+    pub(super) fn new(
+        domain: &'a Domain,
+        state: &'a DomainState,
+        survey: &'a Survey,
+        memory: &'a mut RoundMemory,
+    ) -> Self {
         let first = !state.is_decided(domain);
-        let mut servers: Vec<DraftServer<'a>> =
-            domain.members.iter().map(|member| DraftServer::new(member, domain, state, survey)).collect();
+        let mut servers: Vec<DraftServer<'a>> = domain
+            .members
+            .iter()
+            .map(|member| DraftServer::new(member, domain, state, survey))
+            .collect();
         servers.sort_by_cached_key(|server| server.rank(domain, first));
         memory.begin(state, &servers, survey.at);
         let (identity, highest_timeline) = state.lineage(domain);
-        let identity = identity.or_else(|| usual_identity(&servers).filter(|_| !domain.has_independent_writers()));
+        let identity = identity
+            .or_else(|| usual_identity(&servers).filter(|_| !domain.has_independent_writers()));
         let (alerts, probe) = Default::default();
-        Self { domain, state, memory, servers, first, identity, highest_timeline, reason: None, hold: None, alerts, probe }
+        Self {
+            domain,
+            state,
+            memory,
+            servers,
+            first,
+            identity,
+            highest_timeline,
+            reason: None,
+            hold: None,
+            alerts,
+            probe,
+        }
     }
 
     /// The servers that pass `test`, best first.
     pub(super) fn select(&self, test: impl Fn(&DraftServer<'a>) -> bool) -> Vec<usize> {
-        (0..self.servers.len()).filter(|at| test(&self.servers[*at])).collect()
+        (0..self.servers.len())
+            .filter(|at| test(&self.servers[*at]))
+            .collect()
     }
 
     /// The best writer after the changes so far.
@@ -62,8 +87,15 @@ impl<'a> Draft<'a> {
 
     /// `a:3306, b:3306`, in an order that does not depend on observations.
     pub(super) fn names(&self, servers: &[usize]) -> String {
-        let sorted: BTreeSet<_> = servers.iter().map(|at| self.servers[*at].address()).collect();
-        sorted.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+        let sorted: BTreeSet<_> = servers
+            .iter()
+            .map(|at| self.servers[*at].address())
+            .collect();
+        sorted
+            .iter()
+            .map(ToString::to_string)
+            .collect::<Vec<_>>()
+            .join(", ")
     }
 
     pub(super) fn set(&mut self, at: usize, role: Role, reason: Reason) {
@@ -73,7 +105,11 @@ impl<'a> Draft<'a> {
     /// Quarantines a server. A latch that it has stays.
     pub(super) fn quarantine(&mut self, at: usize, reason: Reason, latch: bool) {
         let after = &mut self.servers[at].after;
-        *after = Assignment { role: Role::Quarantined, reason, latched: latch || after.latched };
+        *after = Assignment {
+            role: Role::Quarantined,
+            reason,
+            latched: latch || after.latched,
+        };
     }
 
     /// Drops all changes.
@@ -88,7 +124,11 @@ impl<'a> Draft<'a> {
     }
 
     pub(super) fn alert(&mut self, kind: AlertKind, at: Option<usize>, text: String) {
-        self.alerts.push(Alert { kind, server: at.map(|at| self.servers[at].address().clone()), text });
+        self.alerts.push(Alert {
+            kind,
+            server: at.map(|at| self.servers[at].address().clone()),
+            text,
+        });
     }
 
     /// Leaves the writer role as it is until an operator acts or the servers change.
@@ -121,13 +161,21 @@ impl<'a> Draft<'a> {
 
     /// The safety condition that the server's newest answer breaks.
     pub(super) fn fault(&self, at: usize) -> Option<Reason> {
-        topology::fault(self.servers[at].facts?, self.identity, self.highest_timeline)
+        topology::fault(
+            self.servers[at].facts?,
+            self.identity,
+            self.highest_timeline,
+        )
     }
 
     /// The same, once a second observer has found a fault too.
     pub(super) fn confirmed_fault(&mut self, at: usize) -> Option<Reason> {
         let (identity, timeline) = (self.identity, self.highest_timeline);
-        self.fault(at).filter(|_| self.confirmed(at, |facts| topology::fault(facts, identity, timeline).is_some()))
+        self.fault(at).filter(|_| {
+            self.confirmed(at, |facts| {
+                topology::fault(facts, identity, timeline).is_some()
+            })
+        })
     }
 
     /// Whether the first decision has to wait for more verdicts.
@@ -135,7 +183,10 @@ impl<'a> Draft<'a> {
         let mut awaited = self.select(|server| self.first && !server.is_judged());
         awaited.retain(|at| self.note(*at, Topic::Unjudged).duration < FIRST_VERDICTS);
         if !awaited.is_empty() {
-            self.hold = Some(format!("waiting for the first verdict on {}", self.names(&awaited)));
+            self.hold = Some(format!(
+                "waiting for the first verdict on {}",
+                self.names(&awaited)
+            ));
         }
         !awaited.is_empty()
     }
@@ -145,12 +196,21 @@ impl<'a> Draft<'a> {
         let server = &self.servers[at];
         Some(match self.fault(at) {
             Some(reason) => (reason, reason.explanation()),
-            None if server.member.disabled => (Reason::Configured, "its row is OFFLINE_SOFT or OFFLINE_HARD"),
-            None if server.member.rule == PromotionRule::MustNot => (Reason::Configured, "its promotion_rule is must_not"),
+            None if server.member.disabled => (
+                Reason::Configured,
+                "its row is OFFLINE_SOFT or OFFLINE_HARD",
+            ),
+            None if server.member.rule == PromotionRule::MustNot => {
+                (Reason::Configured, "its promotion_rule is must_not")
+            }
             None if server.in_downtime => (Reason::Downtime, Reason::Downtime.explanation()),
-            None if server.verdict != Verdict::Healthy => (Reason::Down, "no majority of the nodes reaches it"),
+            None if server.verdict != Verdict::Healthy => {
+                (Reason::Down, "no majority of the nodes reaches it")
+            }
             None if server.is_read_only() => (Reason::WriterReadOnly, "it is read-only"),
-            None if !server.is_writable() => (Reason::Starting, "the monitor cannot read its state"),
+            None if !server.is_writable() => {
+                (Reason::Starting, "the monitor cannot read its state")
+            }
             None => return None,
         })
     }
@@ -161,7 +221,11 @@ impl<'a> Draft<'a> {
         let why = match self.obstacle(at) {
             Some((_, text)) => text,
             None if server.after.latched => "it is latched",
-            None if policy.segment_policy == SegmentPolicy::Require && !server.in_main_segment(policy) => "it is outside the main segment",
+            None if policy.segment_policy == SegmentPolicy::Require
+                && !server.in_main_segment(policy) =>
+            {
+                "it is outside the main segment"
+            }
             None if self.state.blocked && self.is_new_writer(at) => "the opening budget is used up",
             None => return true,
         };
@@ -172,7 +236,11 @@ impl<'a> Draft<'a> {
     /// Whether opening the server would give the role to another one than had it last.
     pub(super) fn is_new_writer(&self, at: usize) -> bool {
         let server = &self.servers[at];
-        let same = if self.memory.writers.is_empty() { server.wrote_last() } else { self.memory.writers.contains(server.address()) };
+        let same = if self.memory.writers.is_empty() {
+            server.wrote_last()
+        } else {
+            self.memory.writers.contains(server.address())
+        };
         !self.first && !same
     }
 }
@@ -180,7 +248,14 @@ impl<'a> Draft<'a> {
 /// The cluster identity of the writer; without one, that of the writable server with which most others agree.
 fn usual_identity<'a>(servers: &[DraftServer<'a>]) -> Option<&'a str> {
     let identity = |server: &DraftServer<'a>| server.facts?.cluster_identity();
-    let sharing = |server: &DraftServer<'a>| servers.iter().filter(|other| identity(other) == identity(server)).count();
-    let known = servers.iter().filter(|server| server.was_writer() || server.is_writable() && identity(server).is_some());
+    let sharing = |server: &DraftServer<'a>| {
+        servers
+            .iter()
+            .filter(|other| identity(other) == identity(server))
+            .count()
+    };
+    let known = servers
+        .iter()
+        .filter(|server| server.was_writer() || server.is_writable() && identity(server).is_some());
     identity(known.min_by_key(|server| (!server.was_writer(), Reverse(sharing(server))))?)
 }

@@ -90,8 +90,14 @@ impl RoundMemory {
                 self.standbys.insert(server.address().clone());
             }
         }
-        self.standbys.retain(|address| state.roles.contains_key(address));
-        self.were_writable.retain(|address| state.roles.get(address).is_some_and(|assignment| assignment.role == Role::Reader));
+        self.standbys
+            .retain(|address| state.roles.contains_key(address));
+        self.were_writable.retain(|address| {
+            state
+                .roles
+                .get(address)
+                .is_some_and(|assignment| assignment.role == Role::Reader)
+        });
     }
 
     /// A writer that answers is believed. Of a lost one the furthest position counts: nodes that restart take their answers with them.
@@ -102,24 +108,42 @@ impl RoundMemory {
         }
         let known = self.written.as_ref().or(state.last_position.as_ref());
         let seen = writer.and_then(|writer| writer.ballot.last_facts()?.position());
-        self.written = seen.filter(|seen| known.is_none_or(|known| !known.contains(seen))).or(known).cloned();
+        self.written = seen
+            .filter(|seen| known.is_none_or(|known| !known.contains(seen)))
+            .or(known)
+            .cloned();
     }
 
     /// Notes that the condition holds now.
     pub(super) fn note(&mut self, server: &DraftServer<'_>, topic: Topic) -> Streak {
         let now = server.ballot.at;
-        let onset = self.current.entry((server.address().clone(), topic)).or_insert_with_key(|key| {
-            self.previous.remove(key).unwrap_or_else(|| Onset { at: now, rounds: BTreeMap::new(), position: server.applied().cloned() })
-        });
+        let onset = self
+            .current
+            .entry((server.address().clone(), topic))
+            .or_insert_with_key(|key| {
+                self.previous.remove(key).unwrap_or_else(|| Onset {
+                    at: now,
+                    rounds: BTreeMap::new(),
+                    position: server.applied().cloned(),
+                })
+            });
         let mut elapsed = Vec::new();
-        for (node, observation) in server.ballot.observations.iter().filter(|(_, observation)| observation.vote == Vote::Up) {
+        for (node, observation) in server
+            .ballot
+            .observations
+            .iter()
+            .filter(|(_, observation)| observation.vote == Vote::Up)
+        {
             let first = onset.rounds.entry(*node).or_insert(observation.round);
             // A node that was restarted counts from 0 again.
             *first = observation.round.min(*first);
             elapsed.push(observation.round - *first);
         }
         elapsed.sort_unstable();
-        let median = elapsed.get(elapsed.len().saturating_sub(1) / 2).copied().unwrap_or(0);
+        let median = elapsed
+            .get(elapsed.len().saturating_sub(1) / 2)
+            .copied()
+            .unwrap_or(0);
         Streak {
             since: onset.at,
             duration: now.duration_since(onset.at),

@@ -29,11 +29,18 @@ use super::verdict::Survey;
 use crate::topology::{Domain, DomainKind, DomainState};
 
 /// What should change in `domain` now. Calling it more often changes nothing: `memory` counts the monitor's rounds, not calls.
-pub(crate) fn decide(domain: &Domain, state: &DomainState, survey: &Survey, memory: &mut RoundMemory) -> Plan {
+pub(crate) fn decide(
+    domain: &Domain,
+    state: &DomainState,
+    survey: &Survey,
+    memory: &mut RoundMemory,
+) -> Plan {
     let mut draft = Draft::new(domain, state, survey, memory);
     match domain.kind {
         DomainKind::Pair(_) => pair::assign(&mut draft),
-        DomainKind::Galera(settings) | DomainKind::GroupReplication(settings) => group::assign(&mut draft, settings),
+        DomainKind::Galera(settings) | DomainKind::GroupReplication(settings) => {
+            group::assign(&mut draft, settings)
+        }
     }
     outcome::automatic(draft)
 }

@@ -29,7 +29,9 @@ pub(super) fn assign(draft: &mut Draft<'_>) {
     quarantine_faulty(draft);
     for at in draft.select(|server| !server.is_writer() && !server.is_exempt()) {
         let server = draft.servers[at];
-        if server.is_writable() || matches!(server.facts, Some(ServerFacts::Pgsql(facts)) if !facts.in_recovery) {
+        if server.is_writable()
+            || matches!(server.facts, Some(ServerFacts::Pgsql(facts)) if !facts.in_recovery)
+        {
             draft.memory.were_writable.insert(server.address().clone());
         }
         if server.verdict != Verdict::Healthy || draft.fault(at).is_some() {
@@ -52,12 +54,24 @@ fn assign_writable(draft: &mut Draft<'_>, at: usize) {
         }
         return;
     }
-    let Some(writer) = draft.writer().filter(|writer| draft.servers[*writer].verdict == Verdict::Healthy) else { return };
+    let Some(writer) = draft
+        .writer()
+        .filter(|writer| draft.servers[*writer].verdict == Verdict::Healthy)
+    else {
+        return;
+    };
     // An older answer of the writer proves nothing: this may be the second half of a switchover.
     let just_opened = !draft.servers[writer].was_writer();
-    if draft.servers[writer].is_writable() && (just_opened || draft.probed_since(writer, since)) && draft.confirmed(at, writable) {
-        let (streak, promoted) = (draft.note(at, Topic::SecondWriter), draft.servers[at].timeline() > draft.servers[writer].timeline());
-        let latch = streak.rounds > ROUNDS_TO_LATCH && (!promoted || streak.duration >= TIME_TO_FOLLOW);
+    if draft.servers[writer].is_writable()
+        && (just_opened || draft.probed_since(writer, since))
+        && draft.confirmed(at, writable)
+    {
+        let (streak, promoted) = (
+            draft.note(at, Topic::SecondWriter),
+            draft.servers[at].timeline() > draft.servers[writer].timeline(),
+        );
+        let latch =
+            streak.rounds > ROUNDS_TO_LATCH && (!promoted || streak.duration >= TIME_TO_FOLLOW);
         draft.quarantine(at, Reason::TwoWritable, latch);
     }
 }
@@ -67,8 +81,8 @@ fn assign_read_only(draft: &mut Draft<'_>, at: usize) {
     if follows_second_primary(draft, &server) {
         return draft.quarantine(at, Reason::Diverged, false);
     }
-    let may_differ =
-        matches!(server.after.role, Role::Offline | Role::Quarantined) || draft.memory.were_writable.contains(server.address());
+    let may_differ = matches!(server.after.role, Role::Offline | Role::Quarantined)
+        || draft.memory.were_writable.contains(server.address());
     if may_differ {
         let Some(writer) = draft.writer() else { return };
         if !has_rejoined(draft, at, writer) {
@@ -83,8 +97,12 @@ fn assign_read_only(draft: &mut Draft<'_>, at: usize) {
 
 /// Whether it takes its changes from a latched primary instead of the writer. It shows no lag, yet never gets the writer's rows.
 fn follows_second_primary(draft: &Draft<'_>, server: &DraftServer<'_>) -> bool {
-    draft.writer().is_some_and(|writer| !follows(draft, server, &draft.servers[writer]))
-        && draft.servers.iter().any(|source| source.after.latched && source.is_writable() && follows(draft, server, source))
+    draft
+        .writer()
+        .is_some_and(|writer| !follows(draft, server, &draft.servers[writer]))
+        && draft.servers.iter().any(|source| {
+            source.after.latched && source.is_writable() && follows(draft, server, source)
+        })
 }
 
 /// Whether a server that was writable has shown that it shares the writer's history.
@@ -94,64 +112,114 @@ fn has_rejoined(draft: &mut Draft<'_>, at: usize, writer: usize) -> bool {
     let Some(position) = server.applied() else {
         // Without GTIDs replication is all that can be seen. Where not even that can (shared storage, a monitor without the privilege),
         // only a latch keeps the server out.
-        let visible =
-            draft.servers.iter().any(|other| other.facts.and_then(ServerFacts::sources).is_some_and(|sources| !sources.is_empty()));
+        let visible = draft.servers.iter().any(|other| {
+            other
+                .facts
+                .and_then(ServerFacts::sources)
+                .is_some_and(|sources| !sources.is_empty())
+        });
         let accepted = replicating == Some(true) || !visible && !server.after.latched;
-        return accepted && draft.note(at, Topic::Replicating).rounds >= draft.domain.policy.retry_up;
+        return accepted
+            && draft.note(at, Topic::Replicating).rounds >= draft.domain.policy.retry_up;
     };
     if replicating == Some(false) {
         return false;
     }
     let streak = draft.note(at, Topic::Replicating);
-    let Some(target) = writer.applied() else { return false };
-    let advanced = streak.position.as_ref().is_some_and(|start| position.progress() > start.progress() && target.contains(start));
+    let Some(target) = writer.applied() else {
+        return false;
+    };
+    let advanced = streak
+        .position
+        .as_ref()
+        .is_some_and(|start| position.progress() > start.progress() && target.contains(start));
     // Equal GTIDs are the same history. Equal LSNs of two servers that both wrote are not.
-    let level = position == target && !(server.after.latched && (replicating.is_none() || matches!(position, Position::Lsn(_))));
+    let level = position == target
+        && !(server.after.latched
+            && (replicating.is_none() || matches!(position, Position::Lsn(_))));
     (advanced || level) && streak.rounds >= draft.domain.policy.retry_up
 }
 
 /// Whether it applies changes from the writer, directly or through a reader; `None` = the monitor may not see that.
-fn replicates(draft: &Draft<'_>, server: &DraftServer<'_>, writer: &DraftServer<'_>) -> Option<bool> {
-    let running = server.facts?.sources()?.iter().any(|source| source.receiving && source.applying);
-    let from_reader = draft.servers.iter().any(|source| source.after.role == Role::Reader && server.replicates_from(source));
+fn replicates(
+    draft: &Draft<'_>,
+    server: &DraftServer<'_>,
+    writer: &DraftServer<'_>,
+) -> Option<bool> {
+    let running = server
+        .facts?
+        .sources()?
+        .iter()
+        .any(|source| source.receiving && source.applying);
+    let from_reader = draft
+        .servers
+        .iter()
+        .any(|source| source.after.role == Role::Reader && server.replicates_from(source));
     Some(running && (from_reader || follows(draft, server, writer)))
 }
 
 /// Whether any server receives changes from this one.
 pub(super) fn has_replica(draft: &Draft<'_>, at: usize) -> bool {
-    draft.servers.iter().any(|server| follows(draft, server, &draft.servers[at]))
+    draft
+        .servers
+        .iter()
+        .any(|server| follows(draft, server, &draft.servers[at]))
 }
 
 /// A standby may know its primary by another address than the proxy does; then cluster and timeline tell which one it is.
 fn follows(draft: &Draft<'_>, server: &DraftServer<'_>, source: &DraftServer<'_>) -> bool {
     let by_timeline = || {
-        let (Some(ServerFacts::Pgsql(own)), Some(ServerFacts::Pgsql(theirs))) = (server.facts, source.ballot.last_facts()) else {
+        let (Some(ServerFacts::Pgsql(own)), Some(ServerFacts::Pgsql(theirs))) =
+            (server.facts, source.ballot.last_facts())
+        else {
             return false;
         };
         own.sources.iter().flatten().any(|source| source.receiving)
             && own.timeline.is_some()
-            && (own.timeline, &own.system_identifier) == (theirs.timeline, &theirs.system_identifier)
-            && !draft.servers.iter().any(|other| server.replicates_from(other))
+            && (own.timeline, &own.system_identifier)
+                == (theirs.timeline, &theirs.system_identifier)
+            && !draft
+                .servers
+                .iter()
+                .any(|other| server.replicates_from(other))
     };
     server.replicates_from(source) || by_timeline()
 }
 
 /// Whether no server takes writes, and this reader has all that the other readers have: the one to promote.
 pub(super) fn is_most_advanced(draft: &Draft<'_>, at: usize) -> bool {
-    let position = |at: usize| draft.servers[at].facts?.position().filter(|_| draft.servers[at].after.role == Role::Reader);
+    let position = |at: usize| {
+        draft.servers[at]
+            .facts?
+            .position()
+            .filter(|_| draft.servers[at].after.role == Role::Reader)
+    };
     draft.domain.kind.group().is_none()
-        && !draft.servers.iter().any(|server| server.is_writer() && server.is_writable())
-        && position(at).is_some_and(|own| (0..draft.servers.len()).filter_map(position).all(|other| own.contains(other)))
+        && !draft
+            .servers
+            .iter()
+            .any(|server| server.is_writer() && server.is_writable())
+        && position(at).is_some_and(|own| {
+            (0..draft.servers.len())
+                .filter_map(position)
+                .all(|other| own.contains(other))
+        })
 }
 
 /// What a replica can tell about a writer that the nodes have lost.
 pub(super) fn witness(draft: &mut Draft<'_>, at: usize) -> Option<Witness> {
     let server = draft.servers[at];
     server.facts?.sources()?;
-    let lost = |writer: &&DraftServer<'_>| writer.was_writer() && writer.verdict != Verdict::Healthy && !server.was_writer();
+    let lost = |writer: &&DraftServer<'_>| {
+        writer.was_writer() && writer.verdict != Verdict::Healthy && !server.was_writer()
+    };
     if !follows(draft, &server, draft.servers.iter().find(lost)?) {
         return Some(Witness::Lost);
     }
     let start = draft.note(at, Topic::WriterLost).position;
-    Some(if start.as_ref() == server.applied() { Witness::NoOpinion } else { Witness::Sees })
+    Some(if start.as_ref() == server.applied() {
+        Witness::NoOpinion
+    } else {
+        Witness::Sees
+    })
 }

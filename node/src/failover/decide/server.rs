@@ -6,7 +6,8 @@ use quorumsql_dataplane::config::ServerAddress;
 
 use crate::failover::verdict::{Ballot, Survey, Verdict};
 use crate::topology::{
-    Assignment, Domain, DomainMember, DomainState, PartialVisibility, Policy, Position, Reason, Role, SegmentPolicy, ServerFacts, Vote,
+    Assignment, Domain, DomainMember, DomainState, PartialVisibility, Policy, Position, Reason,
+    Role, SegmentPolicy, ServerFacts, Vote,
 };
 
 /// A member of the domain that is being judged.
@@ -25,11 +26,25 @@ pub(super) struct DraftServer<'a> {
 }
 
 impl<'a> DraftServer<'a> {
-    pub(super) fn new(member: &'a DomainMember, domain: &Domain, state: &DomainState, survey: &'a Survey) -> Self {
+    pub(super) fn new(
+        member: &'a DomainMember,
+        domain: &Domain,
+        state: &DomainState,
+        survey: &'a Survey,
+    ) -> Self {
         let address = &member.address;
         let (ballot, before) = (survey.ballot(address), state.assignment(domain, member));
         let in_downtime = state.downtimes.contains(address);
-        Self { member, ballot, verdict: survey.verdict(address), facts: ballot.facts(), in_downtime, before, after: before, why: None }
+        Self {
+            member,
+            ballot,
+            verdict: survey.verdict(address),
+            facts: ballot.facts(),
+            in_downtime,
+            before,
+            after: before,
+            why: None,
+        }
     }
 
     pub(super) fn address(&self) -> &'a ServerAddress {
@@ -46,7 +61,12 @@ impl<'a> DraftServer<'a> {
 
     /// Whether it is the writer, or was closed and has no successor yet.
     pub(super) fn wrote_last(&self) -> bool {
-        self.was_writer() || !self.before.latched && matches!(self.before.reason, Reason::WriterDown | Reason::WriterReadOnly)
+        self.was_writer()
+            || !self.before.latched
+                && matches!(
+                    self.before.reason,
+                    Reason::WriterDown | Reason::WriterReadOnly
+                )
     }
 
     /// Whether an operator has taken it out of automatic decisions.
@@ -80,7 +100,8 @@ impl<'a> DraftServer<'a> {
 
     /// Whether the cluster knows either what it says or that it does not serve.
     pub(super) fn is_judged(&self) -> bool {
-        let answers = self.verdict == Verdict::Healthy && self.facts.and_then(ServerFacts::read_only).is_some();
+        let answers = self.verdict == Verdict::Healthy
+            && self.facts.and_then(ServerFacts::read_only).is_some();
         answers || self.verdict == Verdict::Down || self.member.disabled || self.is_exempt()
     }
 
@@ -101,8 +122,11 @@ impl<'a> DraftServer<'a> {
 
     /// Whether it is known to receive changes from `source`.
     pub(super) fn replicates_from(&self, source: &Self) -> bool {
-        let (Some(own), Some(theirs)) = (self.facts, source.ballot.last_facts()) else { return false };
-        self.address() != source.address() && own.replicates_from(source.address(), theirs) == Some(true)
+        let (Some(own), Some(theirs)) = (self.facts, source.ballot.last_facts()) else {
+            return false;
+        };
+        self.address() != source.address()
+            && own.replicates_from(source.address(), theirs) == Some(true)
     }
 
     pub(super) fn in_main_segment(&self, policy: &Policy) -> bool {
@@ -110,18 +134,31 @@ impl<'a> DraftServer<'a> {
             Some(ServerFacts::Galera(facts)) => facts.segment,
             _ => 0,
         };
-        policy.segment_policy == SegmentPolicy::Ignore || self.member.segment.unwrap_or(reported) == policy.segment
+        policy.segment_policy == SegmentPolicy::Ignore
+            || self.member.segment.unwrap_or(reported) == policy.segment
     }
 
     /// Its place among candidates, best first. `first`: nothing has been decided yet, so a pair's configured writer is the incumbent.
     pub(super) fn rank(&self, domain: &Domain, first: bool) -> impl Ord + use<'a> {
         let pair = domain.kind.group().is_none();
-        let incumbent = self.was_writer() || first && pair && self.member.hostgroup == domain.id.writer;
+        let incumbent =
+            self.was_writer() || first && pair && self.member.hostgroup == domain.id.writer;
         let named_by_operator = matches!(self.before.reason, Reason::Operator | Reason::Switchover);
         let stays = self.was_writer() && (!domain.policy.fail_back || named_by_operator);
         // The members of a group differ only by the moment at which they were asked.
-        let progress = self.facts.filter(|_| pair).and_then(ServerFacts::position).map(Position::progress);
-        let merit = (first && incumbent, self.in_main_segment(&domain.policy), self.member.weight, incumbent, progress, self.address());
+        let progress = self
+            .facts
+            .filter(|_| pair)
+            .and_then(ServerFacts::position)
+            .map(Position::progress);
+        let merit = (
+            first && incumbent,
+            self.in_main_segment(&domain.policy),
+            self.member.weight,
+            incumbent,
+            progress,
+            self.address(),
+        );
         (!stays, self.member.rule, Reverse(merit))
     }
 }

@@ -16,11 +16,26 @@ struct GroupView {
 
 /// The members that report a view which the group has left. `None`: it is not clear which view counts, and nothing may change.
 pub(super) fn outdated(draft: &mut Draft<'_>) -> Option<Vec<usize>> {
-    let ours = |at: &usize| draft.servers[*at].facts.is_some_and(|facts| facts.cluster_identity() == draft.identity);
-    let members = draft.select(|server| !server.is_exempt()).into_iter().filter(ours);
-    let views: Vec<(usize, GroupView)> = members.filter_map(|at| Some((at, view(draft.servers[at].facts?)?))).collect();
-    let Some(newest) = views.iter().map(|(_, view)| *view).max() else { return Some(Vec::new()) };
-    let others: Vec<(usize, GroupView)> = views.iter().copied().filter(|(_, view)| *view != newest).collect();
+    let ours = |at: &usize| {
+        draft.servers[*at]
+            .facts
+            .is_some_and(|facts| facts.cluster_identity() == draft.identity)
+    };
+    let members = draft
+        .select(|server| !server.is_exempt())
+        .into_iter()
+        .filter(ours);
+    let views: Vec<(usize, GroupView)> = members
+        .filter_map(|at| Some((at, view(draft.servers[at].facts?)?)))
+        .collect();
+    let Some(newest) = views.iter().map(|(_, view)| *view).max() else {
+        return Some(Vec::new());
+    };
+    let others: Vec<(usize, GroupView)> = views
+        .iter()
+        .copied()
+        .filter(|(_, view)| *view != newest)
+        .collect();
     let reporting = views.len() - others.len();
     // `pc.bootstrap` makes a primary component with a higher number out of a minority.
     let galera = matches!(draft.domain.kind, DomainKind::Galera(_));
@@ -35,7 +50,12 @@ pub(super) fn outdated(draft: &mut Draft<'_>) -> Option<Vec<usize>> {
     }
     let all: Vec<usize> = views.into_iter().map(|(at, _)| at).collect();
     // Counted, not `all`: each member has to be noted.
-    if all.iter().filter(|at| disagreement_persists(draft, **at)).count() == all.len() {
+    if all
+        .iter()
+        .filter(|at| disagreement_persists(draft, **at))
+        .count()
+        == all.len()
+    {
         let text = format!(
             "{} form more than one primary component; roles stay as they are. Stop the wrong one, or take it out with FAILOVER QUARANTINE",
             draft.names(&all)
@@ -59,7 +79,8 @@ pub(super) fn disagreement_persists(draft: &mut Draft<'_>, at: usize) -> bool {
 /// Whether the other members were asked after this one answered again. Earlier answers may be from before they expelled it.
 pub(super) fn others_probed_since_return(draft: &mut Draft<'_>, at: usize) -> bool {
     let since = draft.note(at, Topic::Returned).since;
-    let mut awaited = draft.select(|server| !server.is_exempt() && server.facts.and_then(view).is_some());
+    let mut awaited =
+        draft.select(|server| !server.is_exempt() && server.facts.and_then(view).is_some());
     awaited.retain(|other| *other != at && !draft.probed_since(*other, since));
     awaited.is_empty()
 }
@@ -67,11 +88,17 @@ pub(super) fn others_probed_since_return(draft: &mut Draft<'_>, at: usize) -> bo
 /// The view of a member that claims to be part of a majority.
 fn view(facts: &ServerFacts) -> Option<GroupView> {
     match facts {
-        ServerFacts::Galera(node) if node.primary => {
-            Some(GroupView { incarnation: 0, number: node.conf_id?, size: node.cluster_size as usize })
-        }
+        ServerFacts::Galera(node) if node.primary => Some(GroupView {
+            incarnation: 0,
+            number: node.conf_id?,
+            size: node.cluster_size as usize,
+        }),
         ServerFacts::Group(member) if member.is_viable() => {
-            member.view.map(|(incarnation, number)| GroupView { incarnation, number, size: member.members.len() })
+            member.view.map(|(incarnation, number)| GroupView {
+                incarnation,
+                number,
+                size: member.members.len(),
+            })
         }
         _ => None,
     }

@@ -29,10 +29,17 @@ struct PoolDefaults {
 
 pub(super) fn convert(import: &mut Import, ini: &mut Ini, users: usize) {
     let defaults = PoolDefaults {
-        mode: ini.pgbouncer.remove("pool_mode").unwrap_or_else(|| "session".into()),
+        mode: ini
+            .pgbouncer
+            .remove("pool_mode")
+            .unwrap_or_else(|| "session".into()),
         size: number(&mut ini.pgbouncer, "default_pool_size").unwrap_or(20),
         database_limit: number(&mut ini.pgbouncer, "max_db_connections").unwrap_or(0),
-        client_limit: ini.pgbouncer.get("max_client_conn").and_then(|limit| limit.parse().ok()).unwrap_or(100),
+        client_limit: ini
+            .pgbouncer
+            .get("max_client_conn")
+            .and_then(|limit| limit.parse().ok())
+            .unwrap_or(100),
     };
     let mut hostgroups: Vec<(Destination, u64)> = Vec::new();
     let mut rules = Vec::new();
@@ -40,25 +47,45 @@ pub(super) fn convert(import: &mut Import, ini: &mut Ini, users: usize) {
         let destination = match destination(import, name, settings, &defaults) {
             Ok(destination) => destination,
             Err(why) => {
-                import.report(NeedsDecision, &format!("[databases] {name}"), format!("left out: {why}"));
+                import.report(
+                    NeedsDecision,
+                    &format!("[databases] {name}"),
+                    format!("left out: {why}"),
+                );
                 settings.clear();
                 rules.push((name.as_str(), None));
                 continue;
             }
         };
-        let id = hostgroups.iter().position(|(other, _)| *other == destination).unwrap_or_else(|| {
-            hostgroups.push((destination, 0));
-            hostgroups.len() - 1
-        });
+        let id = hostgroups
+            .iter()
+            .position(|(other, _)| *other == destination)
+            .unwrap_or_else(|| {
+                hostgroups.push((destination, 0));
+                hostgroups.len() - 1
+            });
         hostgroups[id].1 += connections(settings, &defaults, users);
         rules.push((name.as_str(), Some(id)));
     }
     add_rules(import, rules);
-    let tls = ini.pgbouncer.remove("server_tls_sslmode").unwrap_or_else(|| "prefer".into());
-    import.set("pgsql-ssl_p2s_mode", tls.replace("allow", "prefer").replace('-', "_"));
+    let tls = ini
+        .pgbouncer
+        .remove("server_tls_sslmode")
+        .unwrap_or_else(|| "prefer".into());
+    import.set(
+        "pgsql-ssl_p2s_mode",
+        tls.replace("allow", "prefer").replace('-', "_"),
+    );
     for (id, (destination, connections)) in hostgroups.iter().enumerate() {
-        add_hostgroup(import, &id.to_string(), destination, defaults.client_limit.min(*connections));
-        if (&destination.hosts, &destination.port) != (&hostgroups[0].0.hosts, &hostgroups[0].0.port) {
+        add_hostgroup(
+            import,
+            &id.to_string(),
+            destination,
+            defaults.client_limit.min(*connections),
+        );
+        if (&destination.hosts, &destination.port)
+            != (&hostgroups[0].0.hosts, &hostgroups[0].0.port)
+        {
             let text = "a login needs its database in the user's default_hostgroup, which is 0; change it for the users of these servers";
             import.report(NeedsDecision, &format!("hostgroup {id}"), text);
         }
@@ -66,23 +93,49 @@ pub(super) fn convert(import: &mut Import, ini: &mut Ini, users: usize) {
 }
 
 /// Where an entry leads, or why it cannot be imported.
-fn destination(import: &mut Import, name: &str, settings: &mut Settings, defaults: &PoolDefaults) -> Result<Destination, String> {
+fn destination(
+    import: &mut Import,
+    name: &str,
+    settings: &mut Settings,
+    defaults: &PoolDefaults,
+) -> Result<Destination, String> {
     if let Some(real) = settings.remove("dbname").filter(|real| real != name) {
-        return Err(format!("it is another name for {real}, and clients must use a database's own name"));
+        return Err(format!(
+            "it is another name for {real}, and clients must use a database's own name"
+        ));
     }
     let hosts = settings.remove("host").unwrap_or_default();
-    let hosts: BTreeSet<_> = hosts.split(',').map(|host| host.trim().to_owned()).collect();
-    if hosts.iter().any(|host| host.is_empty() || host.starts_with(['/', '@'])) {
+    let hosts: BTreeSet<_> = hosts
+        .split(',')
+        .map(|host| host.trim().to_owned())
+        .collect();
+    if hosts
+        .iter()
+        .any(|host| host.is_empty() || host.starts_with(['/', '@']))
+    {
         return Err("it is reached by a Unix socket; give a host that all nodes reach".into());
     }
     settings.remove("password");
     if let Some(user) = settings.remove("user") {
-        import.report(NeedsDecision, &format!("[databases] {name}"), format!("clients reach the server as themselves, not as {user}"));
+        import.report(
+            NeedsDecision,
+            &format!("[databases] {name}"),
+            format!("clients reach the server as themselves, not as {user}"),
+        );
     }
-    settings.retain(|key, value| (key.as_str(), value.as_str()) != ("load_balance_hosts", "round-robin"));
-    let mode = settings.remove("pool_mode").unwrap_or_else(|| defaults.mode.clone()).to_ascii_lowercase();
+    settings.retain(|key, value| {
+        (key.as_str(), value.as_str()) != ("load_balance_hosts", "round-robin")
+    });
+    let mode = settings
+        .remove("pool_mode")
+        .unwrap_or_else(|| defaults.mode.clone())
+        .to_ascii_lowercase();
     if mode == "statement" {
-        import.report(Changed, "pool_mode", "statement becomes transaction: transactions of several statements are allowed");
+        import.report(
+            Changed,
+            "pool_mode",
+            "statement becomes transaction: transactions of several statements are allowed",
+        );
     }
     Ok(Destination {
         hosts,
@@ -94,9 +147,14 @@ fn destination(import: &mut Import, name: &str, settings: &mut Settings, default
 
 /// The most that PgBouncer opens for an entry: it has a pool for each user. A limit of 0 is none.
 fn connections(settings: &mut Settings, defaults: &PoolDefaults, users: usize) -> u64 {
-    let pools = number(settings, "pool_size").unwrap_or(defaults.size).saturating_mul(users.max(1) as u64);
+    let pools = number(settings, "pool_size")
+        .unwrap_or(defaults.size)
+        .saturating_mul(users.max(1) as u64);
     let limit = number(settings, "max_db_connections").unwrap_or(defaults.database_limit);
-    [pools, limit].into_iter().filter(|limit| *limit > 0).fold(defaults.client_limit, u64::min)
+    [pools, limit]
+        .into_iter()
+        .filter(|limit| *limit > 0)
+        .fold(defaults.client_limit, u64::min)
 }
 
 /// Takes a setting if it is a number; another value stays and is reported.
@@ -111,25 +169,56 @@ fn add_rules(import: &mut Import, mut rules: Vec<(&str, Option<usize>)>) {
     if rules.is_empty() {
         return;
     }
-    let fallback = rules.iter().position(|(name, _)| *name == FALLBACK).map_or((FALLBACK, None), |at| rules.remove(at));
+    let fallback = rules
+        .iter()
+        .position(|(name, _)| *name == FALLBACK)
+        .map_or((FALLBACK, None), |at| rules.remove(at));
     for ((database, hostgroup), number) in rules.into_iter().chain([fallback]).zip(1..) {
-        let (id, hostgroup) = ((number * 10).to_string(), hostgroup.map(|id| id.to_string()));
+        let (id, hostgroup) = (
+            (number * 10).to_string(),
+            hostgroup.map(|id| id.to_string()),
+        );
         let mut columns = vec![("rule_id", id.as_str()), ("active", "1"), ("apply", "1")];
         columns.extend((database != FALLBACK).then_some(("database", database)));
-        columns.push(hostgroup.as_deref().map_or(("error_msg", "no such database"), |id| ("destination_hostgroup", id)));
+        columns.push(
+            hostgroup
+                .as_deref()
+                .map_or(("error_msg", "no such database"), |id| {
+                    ("destination_hostgroup", id)
+                }),
+        );
         add_row(import, "pgsql_query_rules", &columns);
     }
 }
 
 fn add_hostgroup(import: &mut Import, id: &str, destination: &Destination, connections: u64) {
-    let Destination { hosts, port, connect_query, multiplex } = destination;
+    let Destination {
+        hosts,
+        port,
+        connect_query,
+        multiplex,
+    } = destination;
     let limit = connections.to_string();
     for host in hosts {
-        let columns = [("hostgroup_id", id), ("hostname", host), ("port", port), ("max_connections", &limit), ("use_ssl", "1")];
+        let columns = [
+            ("hostgroup_id", id),
+            ("hostname", host),
+            ("port", port),
+            ("max_connections", &limit),
+            ("use_ssl", "1"),
+        ];
         add_row(import, "pgsql_servers", &columns);
     }
     let multiplex = u8::from(*multiplex).to_string();
-    add_row(import, "pgsql_hostgroup_attributes", &[("hostgroup_id", id), ("init_connect", connect_query), ("multiplex", &multiplex)]);
+    add_row(
+        import,
+        "pgsql_hostgroup_attributes",
+        &[
+            ("hostgroup_id", id),
+            ("init_connect", connect_query),
+            ("multiplex", &multiplex),
+        ],
+    );
     import.report(
         Changed,
         &format!("hostgroup {id}"),

@@ -9,7 +9,10 @@ use crate::import::Import;
 const TIMES: [(&str, &str); 7] = [
     ("client_idle_timeout", "pgsql-wait_timeout"),
     ("client_login_timeout", "pgsql-connect_timeout_client"),
-    ("idle_transaction_timeout", "pgsql-max_transaction_idle_time"),
+    (
+        "idle_transaction_timeout",
+        "pgsql-max_transaction_idle_time",
+    ),
     ("query_timeout", "pgsql-default_query_timeout"),
     ("query_wait_timeout", "pgsql-connect_timeout_server_max"),
     ("server_connect_timeout", "pgsql-connect_timeout_server"),
@@ -27,15 +30,51 @@ const VALUES: [(&str, &str); 5] = [
 
 /// Beginnings of the names of settings that are not needed, and why.
 const NOT_NEEDED: [(&[&str], &str); 5] = [
-    (&["listen_", "unix_socket_", "client_tls_", "log", "syslog", "verbose", "pidfile", "user"], "see each node's bootstrap file"),
-    (&["admin_users", "stats_"], "the admin ports have their own accounts and statistics"),
-    (&["tcp_", "pkt_buf", "sbuf_", "so_reuseport", "peer_id", "dns_", "max_packet_size"], "it tunes PgBouncer's own networking"),
-    (&["server_check_", "server_idle_timeout"], "idle connections are checked, and closed beyond pgsql-free_connections_pct"),
-    (&["max_prepared_statements", "track_extra_", "ignore_startup_"], "prepared statements and parameters always follow their client"),
+    (
+        &[
+            "listen_",
+            "unix_socket_",
+            "client_tls_",
+            "log",
+            "syslog",
+            "verbose",
+            "pidfile",
+            "user",
+        ],
+        "see each node's bootstrap file",
+    ),
+    (
+        &["admin_users", "stats_"],
+        "the admin ports have their own accounts and statistics",
+    ),
+    (
+        &[
+            "tcp_",
+            "pkt_buf",
+            "sbuf_",
+            "so_reuseport",
+            "peer_id",
+            "dns_",
+            "max_packet_size",
+        ],
+        "it tunes PgBouncer's own networking",
+    ),
+    (
+        &["server_check_", "server_idle_timeout"],
+        "idle connections are checked, and closed beyond pgsql-free_connections_pct",
+    ),
+    (
+        &["max_prepared_statements", "track_extra_", "ignore_startup_"],
+        "prepared statements and parameters always follow their client",
+    ),
 ];
 
 pub(super) fn convert(import: &mut Import, name: &str, value: &str) {
-    let counterpart = |list: &[(&str, &'static str)]| list.iter().find(|(theirs, _)| *theirs == name).map(|(_, ours)| *ours);
+    let counterpart = |list: &[(&str, &'static str)]| {
+        list.iter()
+            .find(|(theirs, _)| *theirs == name)
+            .map(|(_, ours)| *ours)
+    };
     if let Some(variable) = counterpart(&TIMES) {
         return convert_time(import, name, variable, value);
     }
@@ -46,13 +85,27 @@ pub(super) fn convert(import: &mut Import, name: &str, value: &str) {
         return import.set(variable, value.to_owned());
     }
     match (name, value.to_ascii_lowercase().trim_end_matches(';')) {
-        ("auth_type", "md5" | "scram-sha-256" | "plain") | ("server_reset_query", "" | "discard all") => {}
-        ("auth_type", _) => {
-            import.report(NeedsDecision, name, format!("{value} is not imported: users log in by password, from any address"))
-        }
-        ("auth_query" | "auth_user", _) => import.report(NotSupported, name, "only the users in pgsql_users can log in"),
-        ("server_reset_query", _) => import.report(NeedsDecision, name, "it is not run: the nodes reset connections in their own way"),
-        _ => match NOT_NEEDED.iter().find(|(starts, _)| starts.iter().any(|start| name.starts_with(start))) {
+        ("auth_type", "md5" | "scram-sha-256" | "plain")
+        | ("server_reset_query", "" | "discard all") => {}
+        ("auth_type", _) => import.report(
+            NeedsDecision,
+            name,
+            format!("{value} is not imported: users log in by password, from any address"),
+        ),
+        ("auth_query" | "auth_user", _) => import.report(
+            NotSupported,
+            name,
+            "only the users in pgsql_users can log in",
+        ),
+        ("server_reset_query", _) => import.report(
+            NeedsDecision,
+            name,
+            "it is not run: the nodes reset connections in their own way",
+        ),
+        _ => match NOT_NEEDED
+            .iter()
+            .find(|(starts, _)| starts.iter().any(|start| name.starts_with(start)))
+        {
             Some((_, why)) => import.report(Ignored, name, *why),
             None if value == "0" => import.report(Ignored, name, "it is switched off"),
             None => import.report(NotSupported, name, "no such setting here"),
@@ -61,10 +114,19 @@ pub(super) fn convert(import: &mut Import, name: &str, value: &str) {
 }
 
 fn convert_time(import: &mut Import, name: &str, variable: &str, value: &str) {
-    let (Ok(seconds), Some(description)) = (value.parse::<f64>(), Schema::newest().variable(variable)) else {
-        return import.report(NeedsDecision, name, "left out: expected a number of seconds");
+    let (Ok(seconds), Some(description)) =
+        (value.parse::<f64>(), Schema::newest().variable(variable))
+    else {
+        return import.report(
+            NeedsDecision,
+            name,
+            "left out: expected a number of seconds",
+        );
     };
-    let (min, max) = (description.min.unwrap_or(0), description.max_or_allowed.parse().unwrap_or(i64::MAX));
+    let (min, max) = (
+        description.min.unwrap_or(0),
+        description.max_or_allowed.parse().unwrap_or(i64::MAX),
+    );
     let given = (seconds * 1000.0).round() as i64;
     let taken = match given {
         // Here 0 means "use a connection once"; in the other settings it means "no limit".
@@ -73,7 +135,11 @@ fn convert_time(import: &mut Import, name: &str, variable: &str, value: &str) {
         _ => given.clamp(min, max),
     };
     if taken != given {
-        import.report(Changed, name, format!("{variable} = {taken} ms is the nearest value"));
+        import.report(
+            Changed,
+            name,
+            format!("{variable} = {taken} ms is the nearest value"),
+        );
     }
     import.set(variable, taken.to_string());
 }

@@ -45,25 +45,65 @@ changed: monitoring
 changed: query_wait_timeout
 ignored: listen_port
 "#;
-    assert_eq!(summary(text, "\"ann\" \"a\"\"b\"\n;x\n\"bob\" \"c\" \"\""), expected);
+    assert_eq!(
+        summary(text, "\"ann\" \"a\"\"b\"\n;x\n\"bob\" \"c\" \"\""),
+        expected
+    );
 }
 
 #[test]
 fn what_clients_would_notice_is_reported() {
     for (text, expected) in [
         ("", "needs decision: user open"),
-        ("[pgbouncer]\nauth_type = trust", "needs decision: auth_type"),
-        ("[pgbouncer]\nauth_hba_file = x", "not supported: auth_hba_file"),
-        ("[databases]\na = host=h user=u password=hunter2", "needs decision: [databases] a"),
-        ("[databases]\na = host=h\nb = host=i", "needs decision: hostgroup 1"),
-        ("[databases]\na = host=h timezone=UTC", "not supported: [databases] a"),
-        ("[databases]\na = host=h", r#"{rule_id: 20, active: 1, error_msg: "no such database""#),
-        ("[databases]\n* = host=h\na = host=h dbname=b", r#"database: "a", error_msg"#),
+        (
+            "[pgbouncer]\nauth_type = trust",
+            "needs decision: auth_type",
+        ),
+        (
+            "[pgbouncer]\nauth_hba_file = x",
+            "not supported: auth_hba_file",
+        ),
+        (
+            "[databases]\na = host=h user=u password=hunter2",
+            "needs decision: [databases] a",
+        ),
+        (
+            "[databases]\na = host=h\nb = host=i",
+            "needs decision: hostgroup 1",
+        ),
+        (
+            "[databases]\na = host=h timezone=UTC",
+            "not supported: [databases] a",
+        ),
+        (
+            "[databases]\na = host=h",
+            r#"{rule_id: 20, active: 1, error_msg: "no such database""#,
+        ),
+        (
+            "[databases]\n* = host=h\na = host=h dbname=b",
+            r#"database: "a", error_msg"#,
+        ),
     ] {
         let found = summary(text, r#""open" """#);
-        assert!(found.contains(expected) && !found.contains("pgsql_users") && !found.contains("hunter2"), "{text}: {found}");
+        assert!(
+            found.contains(expected)
+                && !found.contains("pgsql_users")
+                && !found.contains("hunter2"),
+            "{text}: {found}"
+        );
     }
-    for text in ["a = 1", "[databases]\na", "[databases]\na = password='hunter2", "[databases]\na = password=x hunter2 host=h"] {
-        assert!(!ini::parse(text).unwrap_err().to_string().contains("hunter2"), "{text}");
+    for text in [
+        "a = 1",
+        "[databases]\na",
+        "[databases]\na = password='hunter2",
+        "[databases]\na = password=x hunter2 host=h",
+    ] {
+        assert!(
+            !ini::parse(text)
+                .unwrap_err()
+                .to_string()
+                .contains("hunter2"),
+            "{text}"
+        );
     }
 }

@@ -12,7 +12,9 @@ use crate::import::{FindingClass, Import, ImportError};
 pub(crate) fn read(path: &Path, scope: FileScope<'_>) -> Result<Import, ImportError> {
     let source = SourceText::read(path, "@include", scope)?;
     let settings = libconfig::parse(&source.text).map_err(|error| source.locate(error))?;
-    let (sections, scalars): (Vec<_>, Vec<_>) = settings.into_iter().partition(|(_, tree)| matches!(tree, Tree::List(_) | Tree::Group(_)));
+    let (sections, scalars): (Vec<_>, Vec<_>) = settings
+        .into_iter()
+        .partition(|(_, tree)| matches!(tree, Tree::List(_) | Tree::Group(_)));
     let mut document = Document::from_sections(sections).map_err(|error| source.locate(error))?;
     rename_table(&mut document, "restapi", "restapi_routes");
     for (table, rows) in &mut document.tables {
@@ -24,9 +26,16 @@ pub(crate) fn read(path: &Path, scope: FileScope<'_>) -> Result<Import, ImportEr
             }
         }
     }
-    let mut import = Import { document, findings: Vec::new() };
+    let mut import = Import {
+        document,
+        findings: Vec::new(),
+    };
     for (name, _) in scalars {
-        import.report(FindingClass::Ignored, &name, "settings of the process are in each node's bootstrap file");
+        import.report(
+            FindingClass::Ignored,
+            &name,
+            "settings of the process are in each node's bootstrap file",
+        );
     }
     Ok(import)
 }

@@ -32,20 +32,29 @@ ignored: datadir
 ignored: mysql-threads
 ignored: proxysql_servers
 "#;
-    assert_eq!(migrate(file::read(source.path(), crate::import::FileScope::Anywhere).unwrap()).summary(), expected);
+    assert_eq!(
+        migrate(file::read(source.path(), crate::import::FileScope::Anywhere).unwrap()).summary(),
+        expected
+    );
 }
 
 #[test]
 fn t077_a_database_is_read_by_column_names() {
     let source = tempfile::NamedTempFile::new().unwrap();
-    assert!(matches!(database::read(source.path()), Err(ImportError::NotProxysql)));
+    assert!(matches!(
+        database::read(source.path()),
+        Err(ImportError::NotProxysql)
+    ));
     let sql = "CREATE TABLE mysql_servers AS SELECT 'db1' hostname, 7 future, NULL comment, 10 hostgroup_id;
         CREATE TABLE mysql_servers_v144 AS SELECT 'old' hostname;
         CREATE TABLE future_users AS SELECT 'ann' username;
         CREATE TABLE global_variables AS SELECT 'mysql-init_connect' variable_name, '(null)' variable_value;
         CREATE TABLE mysql_users (username, password, frontend, backend);
         INSERT INTO mysql_users VALUES ('ann', x'244101', 1, 0), ('ann', x'244101', 0, 1), ('bob', 'a', 1, 0), ('bob', 'b', 0, 1)";
-    rusqlite::Connection::open(&source).unwrap().execute_batch(sql).unwrap();
+    rusqlite::Connection::open(&source)
+        .unwrap()
+        .execute_batch(sql)
+        .unwrap();
     let expected = r#"mysql_variables:
   init_connect: ""
 mysql_servers:
@@ -57,15 +66,22 @@ mysql_users:
 not supported: future_users
 not supported: mysql_servers.future
 "#;
-    assert_eq!(migrate(database::read(source.path()).unwrap()).summary(), expected);
+    assert_eq!(
+        migrate(database::read(source.path()).unwrap()).summary(),
+        expected
+    );
 }
 
 #[test]
 fn t078_what_the_monitor_did_is_not_taken_silently() {
-    let memory = yaml::parse("s: [{hostgroup_id: 1, hostname: a}, {hostgroup_id: 1, hostname: b}]").unwrap();
+    let memory =
+        yaml::parse("s: [{hostgroup_id: 1, hostname: a}, {hostgroup_id: 1, hostname: b}]").unwrap();
     let runtime = "mysql_servers: [{hostgroup_id: 1, hostname: a, status: SHUNNED}, \
                    {hostgroup_id: 1, hostname: b, status: OFFLINE_HARD}, {hostgroup_id: 2, hostname: b}]";
-    let mut import = Import { document: yaml::parse(runtime).unwrap(), findings: Vec::new() };
+    let mut import = Import {
+        document: yaml::parse(runtime).unwrap(),
+        findings: Vec::new(),
+    };
     live::compare_placement(&mut import, "mysql_servers", &memory.tables["s"]);
     let expected = r#"mysql_servers:
   - {hostgroup_id: 1, hostname: "a", status: "ONLINE"}

@@ -46,10 +46,20 @@ impl LocalOverrides {
     /// Those that were in force when the node ended, and have not expired.
     pub(crate) fn load(data_dir: &Path) -> anyhow::Result<Self> {
         let file = data_dir.join("local-overrides.json");
-        let read = || anyhow::Ok(if file.exists() { serde_json::from_slice(&fs::read(&file)?)? } else { Vec::new() });
-        let mut list: Vec<LocalOverride> = read().with_context(|| format!("{}: remove it to start without overrides", file.display()))?;
+        let read = || {
+            anyhow::Ok(if file.exists() {
+                serde_json::from_slice(&fs::read(&file)?)?
+            } else {
+                Vec::new()
+            })
+        };
+        let mut list: Vec<LocalOverride> = read()
+            .with_context(|| format!("{}: remove it to start without overrides", file.display()))?;
         list.retain(|one| one.expires > SystemTime::now());
-        Ok(Self { file: Mutex::new(file), list: watch::Sender::new(list) })
+        Ok(Self {
+            file: Mutex::new(file),
+            list: watch::Sender::new(list),
+        })
     }
 
     pub(crate) fn list(&self) -> Vec<LocalOverride> {
@@ -62,9 +72,16 @@ impl LocalOverrides {
         list.retain(|old| old.change.subject() != new.change.subject());
         list.push(new.clone());
         if serde_json::to_vec(&list).map_or(true, |bytes| bytes.len() > MAX_BYTES) {
-            return Err(format!("the overrides of a node may have {} KiB together", MAX_BYTES / 1024));
+            return Err(format!(
+                "the overrides of a node may have {} KiB together",
+                MAX_BYTES / 1024
+            ));
         }
-        tracing::error!(author = new.author, "LOCAL OVERRIDE {}: this node now differs from the cluster", new.change);
+        tracing::error!(
+            author = new.author,
+            "LOCAL OVERRIDE {}: this node now differs from the cluster",
+            new.change
+        );
         Ok(self.replace(&file, list))
     }
 
@@ -92,7 +109,12 @@ impl LocalOverrides {
     fn replace(&self, file: &Path, list: Vec<LocalOverride>) -> Option<String> {
         let unsaved = tokio::task::block_in_place(|| save(file, &list)).err();
         self.list.send_replace(list);
-        let warning = unsaved.map(|error| format!("{}: {error}: a restart would undo this change of the overrides", file.display()));
+        let warning = unsaved.map(|error| {
+            format!(
+                "{}: {error}: a restart would undo this change of the overrides",
+                file.display()
+            )
+        });
         warning.inspect(|warning| tracing::error!("{warning}"))
     }
 
@@ -102,11 +124,22 @@ impl LocalOverrides {
         while list.wait_for(|list| !list.is_empty()).await.is_ok() {
             if reminded.is_none_or(|at| at.elapsed() >= REMIND_AFTER) {
                 reminded = Some(Instant::now());
-                self.list().iter().for_each(|one| tracing::warn!(author = one.author, "LOCAL OVERRIDE {} is in force", one.change));
+                self.list().iter().for_each(|one| {
+                    tracing::warn!(
+                        author = one.author,
+                        "LOCAL OVERRIDE {} is in force",
+                        one.change
+                    )
+                });
             }
             self.remove("its time is over", |one| one.expires <= SystemTime::now());
             // After the barrier this node knows all that the others have decided meanwhile.
-            if consensus.status().read_only_reason.is_none() && consensus.barrier(ReadLevel::Linearizable, BARRIER_LIMIT).await.is_ok() {
+            if consensus.status().read_only_reason.is_none()
+                && consensus
+                    .barrier(ReadLevel::Linearizable, BARRIER_LIMIT)
+                    .await
+                    .is_ok()
+            {
                 self.remove("the quorum is back", |_| true);
             }
             tokio::time::sleep(INTERVAL).await;

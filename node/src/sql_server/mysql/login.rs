@@ -3,7 +3,9 @@
 use std::io;
 
 use quorumsql_wire::mysql::auth::StoredPassword;
-use quorumsql_wire::mysql::handshake::{Greeting, HandshakeResponse, MAX_LOGIN_PACKET, NATIVE, Scramble, SslRequest, new_scramble};
+use quorumsql_wire::mysql::handshake::{
+    Greeting, HandshakeResponse, MAX_LOGIN_PACKET, NATIVE, Scramble, SslRequest, new_scramble,
+};
 use quorumsql_wire::mysql::response::OkPacket;
 use quorumsql_wire::mysql::server_auth::{AuthStep, Denial, FirstReply, ServerAuth};
 use quorumsql_wire::mysql::{Capabilities, PacketWriter};
@@ -11,7 +13,9 @@ use quorumsql_wire::mysql::{Capabilities, PacketWriter};
 use tokio::time::Instant;
 
 use super::{err_packet, flags, read_packet};
-use crate::sql_server::database::{Account, Database, Face, Login, Parameters, Session as _, SqlError, Status};
+use crate::sql_server::database::{
+    Account, Database, Face, Login, Parameters, Session as _, SqlError, Status,
+};
 use crate::sql_server::listener::{Client, REFUSAL_TIME, ServeOptions};
 use crate::sql_server::socket::Socket;
 
@@ -29,14 +33,25 @@ pub(super) async fn login<D: Database>(
 ) -> io::Result<Option<LoggedIn<D>>> {
     let parameters = database.parameters(Face::Mysql).await;
     let shown = options.shown(&parameters);
-    let mut dialogue = Dialogue { socket, client, parameters, scramble: scramble()?, out: Vec::new(), sequence: 0 };
+    let mut dialogue = Dialogue {
+        socket,
+        client,
+        parameters,
+        scramble: scramble()?,
+        out: Vec::new(),
+        sequence: 0,
+    };
     dialogue.greet(shown.is_some()).await?;
     let mut payload = dialogue.read().await?;
     if let (Some(shown), Some(_)) = (&shown, SslRequest::decode(&payload)) {
-        dialogue.socket = dialogue.socket.upgrade(shown.mysql.config().clone()).await?;
+        dialogue.socket = dialogue
+            .socket
+            .upgrade(shown.mysql.config().clone())
+            .await?;
         payload = dialogue.read().await?;
     }
-    let response = HandshakeResponse::decode(&payload).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error.to_string()))?;
+    let response = HandshakeResponse::decode(&payload)
+        .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error.to_string()))?;
     match dialogue.authenticate(&response, database, options).await? {
         Ok((session, capabilities)) => Ok(Some((dialogue.socket, capabilities, session))),
         Err(error) => {
@@ -57,15 +72,26 @@ struct Dialogue {
 
 impl Dialogue {
     async fn greet(&mut self, tls: bool) -> io::Result<()> {
-        let plugin = if self.parameters.default_plugin.is_empty() { NATIVE.to_owned() } else { self.parameters.default_plugin.clone() };
-        let capabilities = if tls { Capabilities::SERVER_DEFAULT.with(Capabilities::SSL) } else { Capabilities::SERVER_DEFAULT };
+        let plugin = if self.parameters.default_plugin.is_empty() {
+            NATIVE.to_owned()
+        } else {
+            self.parameters.default_plugin.clone()
+        };
+        let capabilities = if tls {
+            Capabilities::SERVER_DEFAULT.with(Capabilities::SSL)
+        } else {
+            Capabilities::SERVER_DEFAULT
+        };
         let greeting = Greeting {
             server_version: self.parameters.server_version.clone(),
             connection_id: self.client.connection_id,
             scramble: self.scramble,
             capabilities,
             charset: CHARSET,
-            status: flags(Status { autocommit: true, ..Status::default() }),
+            status: flags(Status {
+                autocommit: true,
+                ..Status::default()
+            }),
             plugin,
         };
         self.parameters.default_plugin.clone_from(&greeting.plugin);
@@ -103,7 +129,11 @@ impl Dialogue {
             peer: self.client.peer,
             connection_id: self.client.connection_id,
         };
-        let account = match database.account(&login).await.inspect_err(|refusal| database.refused(&login, &refusal.message)) {
+        let account = match database
+            .account(&login)
+            .await
+            .inspect_err(|refusal| database.refused(&login, &refusal.message))
+        {
             Ok(account) => account,
             Err(refusal) => return Ok(Err(refusal)),
         };
@@ -114,12 +144,19 @@ impl Dialogue {
         }
         let schema = login.database.clone();
         let opened = database.open(login).await.and_then(|mut session| {
-            let used = if schema.is_empty() { Ok(()) } else { session.use_database(&schema) };
+            let used = if schema.is_empty() {
+                Ok(())
+            } else {
+                session.use_database(&schema)
+            };
             used.map(|()| session)
         });
         match opened {
             Ok(session) => {
-                let ok = OkPacket { status: flags(session.status()), ..OkPacket::default() };
+                let ok = OkPacket {
+                    status: flags(session.status()),
+                    ..OkPacket::default()
+                };
                 self.send(|out| ok.encode(0, out)).await?;
                 Ok(Ok((session, response.capabilities)))
             }
@@ -127,7 +164,11 @@ impl Dialogue {
         }
     }
 
-    async fn prove(&mut self, account: &Account, response: &HandshakeResponse<'_>) -> io::Result<Result<(), Denial>> {
+    async fn prove(
+        &mut self,
+        account: &Account,
+        response: &HandshakeResponse<'_>,
+    ) -> io::Result<Result<(), Denial>> {
         let offered = self.parameters.default_plugin.clone();
         let first = FirstReply {
             offered: &offered,
@@ -137,7 +178,11 @@ impl Dialogue {
             fresh_scramble: scramble()?,
             secure: self.socket.secure,
         };
-        let (mut auth, asked) = ServerAuth::begin(vec![StoredPassword::parse(account.secret.as_bytes())], None, &first);
+        let (mut auth, asked) = ServerAuth::begin(
+            vec![StoredPassword::parse(account.secret.as_bytes())],
+            None,
+            &first,
+        );
         let mut reply = match asked {
             None => response.auth.to_vec(),
             Some(payload) => self.ask(&payload).await?,
@@ -161,7 +206,11 @@ impl Dialogue {
                 }
                 AuthStep::Accepted { .. } | AuthStep::Denied(_) => {
                     tokio::time::sleep_until(heard + REFUSAL_TIME).await;
-                    return Ok(Err(if let AuthStep::Denied(denial) = step { denial } else { Denial::WrongPassword }));
+                    return Ok(Err(if let AuthStep::Denied(denial) = step {
+                        denial
+                    } else {
+                        Denial::WrongPassword
+                    }));
                 }
             }
         }
@@ -177,8 +226,10 @@ impl Dialogue {
         let error = match denial {
             Denial::WrongPassword => {
                 let using = if with_password { "YES" } else { "NO" };
-                let text =
-                    format!("{}Access denied for user '{user}'@'{peer}' (using password: {using})", self.parameters.access_denied_prefix);
+                let text = format!(
+                    "{}Access denied for user '{user}'@'{peer}' (using password: {using})",
+                    self.parameters.access_denied_prefix
+                );
                 SqlError::new(1045, "28000", "28P01", text)
             }
             Denial::NeedsSecureChannel => {
@@ -188,7 +239,10 @@ impl Dialogue {
                 SqlError::new(2061, "HY000", "28000", text)
             }
         };
-        self.client.logins.refusals.log(&peer.to_string(), &error.message);
+        self.client
+            .logins
+            .refusals
+            .log(&peer.to_string(), &error.message);
         error
     }
 }

@@ -2,7 +2,10 @@
 
 use std::io;
 
-use quorumsql_wire::mysql::column::{Column as WireColumn, End, kind, write_binary_row, write_columns, write_definitions, write_text_row};
+use quorumsql_wire::mysql::column::{
+    Column as WireColumn, End, kind, write_binary_row, write_columns, write_definitions,
+    write_text_row,
+};
 use quorumsql_wire::mysql::params::Value as WireValue;
 use quorumsql_wire::mysql::response::PrepareOk;
 use quorumsql_wire::mysql::{Capabilities, PacketWriter, Status as Flags};
@@ -43,8 +46,17 @@ pub(super) async fn send_rows(
     Ok(packets.sequence())
 }
 
-fn binary_row(kinds: &[Column], columns: &[WireColumn], row: &[Value], packets: &mut PacketWriter<'_>) {
-    let fitting: Vec<_> = row.iter().zip(kinds).map(|(value, column)| as_kind(value, column.kind)).collect();
+fn binary_row(
+    kinds: &[Column],
+    columns: &[WireColumn],
+    row: &[Value],
+    packets: &mut PacketWriter<'_>,
+) {
+    let fitting: Vec<_> = row
+        .iter()
+        .zip(kinds)
+        .map(|(value, column)| as_kind(value, column.kind))
+        .collect();
     let values: Vec<WireValue<'_>> = fitting
         .iter()
         .map(|value| match value.as_ref() {
@@ -59,10 +71,20 @@ fn binary_row(kinds: &[Column], columns: &[WireColumn], row: &[Value], packets: 
 }
 
 /// The answer to COM_STMT_PREPARE.
-pub(super) fn write_prepare_ok(prepared: &PreparedStatement, capabilities: Capabilities, status: Flags, packets: &mut PacketWriter<'_>) {
+pub(super) fn write_prepare_ok(
+    prepared: &PreparedStatement,
+    capabilities: Capabilities,
+    status: Flags,
+    packets: &mut PacketWriter<'_>,
+) {
     let columns: Vec<WireColumn> = prepared.columns.iter().map(column).collect();
     let count = u16::try_from(columns.len()).unwrap_or(u16::MAX);
-    let ok = PrepareOk { statement: prepared.id, columns: count, parameters: prepared.parameters, warnings: 0 };
+    let ok = PrepareOk {
+        statement: prepared.id,
+        columns: count,
+        parameters: prepared.parameters,
+        warnings: 0,
+    };
     packets.packet(|out| ok.encode(out));
     let parameters = vec![WireColumn::text("?"); usize::from(prepared.parameters)];
     write_definitions(&parameters, capabilities, status, packets);

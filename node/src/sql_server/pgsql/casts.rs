@@ -8,11 +8,18 @@ use crate::sql_server::lexer::{Kind, tokens};
 pub(super) fn parameter_types(sql: &str) -> Vec<(usize, u32)> {
     let tokens = tokens(sql);
     let cast = |window: &[crate::sql_server::lexer::Token<'_>]| {
-        let [parameter, first, second, name] = window else { return None };
+        let [parameter, first, second, name] = window else {
+            return None;
+        };
         if parameter.kind != Kind::Parameter || !first.is_sign(':') || !second.is_sign(':') {
             return None;
         }
-        let number = parameter.text.strip_prefix('$')?.parse().ok().filter(|number| *number > 0)?;
+        let number = parameter
+            .text
+            .strip_prefix('$')?
+            .parse()
+            .ok()
+            .filter(|number| *number > 0)?;
         Some((number, type_oid(&name.unquoted())?))
     };
     tokens.windows(4).filter_map(cast).collect()
@@ -40,7 +47,10 @@ mod tests {
     fn casts_name_the_types_of_parameters() {
         for (sql, expected) in [
             ("SELECT 40 + $1::int4", vec![(1, oid::INT4)]),
-            ("SELECT $2::bigint, $1 :: text, '$3::int4', $4::point", vec![(2, oid::INT8), (1, oid::TEXT)]),
+            (
+                "SELECT $2::bigint, $1 :: text, '$3::int4', $4::point",
+                vec![(2, oid::INT8), (1, oid::TEXT)],
+            ),
             ("SELECT 1::int4, $1", vec![]),
             ("SELECT $0::int4", vec![]),
         ] {

@@ -80,9 +80,15 @@ impl Extended {
         match message {
             FrontendMessage::Parse(parse) => self.parse(parse, session, out).await?,
             FrontendMessage::Bind(bind) => self.bind(bind, out)?,
-            FrontendMessage::Describe(Target::Statement, name) => self.describe_statement(name, out)?,
-            FrontendMessage::Describe(Target::Portal, name) => self.describe_portal(name, session, out).await?,
-            FrontendMessage::Execute { portal, max_rows } => return self.execute(portal, max_rows as usize, session, out).await,
+            FrontendMessage::Describe(Target::Statement, name) => {
+                self.describe_statement(name, out)?
+            }
+            FrontendMessage::Describe(Target::Portal, name) => {
+                self.describe_portal(name, session, out).await?
+            }
+            FrontendMessage::Execute { portal, max_rows } => {
+                return self.execute(portal, max_rows as usize, session, out).await;
+            }
             FrontendMessage::Close(target, name) => {
                 match target {
                     Target::Statement => drop(self.statements.remove(name)),
@@ -95,19 +101,36 @@ impl Extended {
         Ok(true)
     }
 
-    async fn parse<S: Session>(&mut self, parse: Parse<'_>, session: &mut S, out: &mut Vec<u8>) -> Result<(), SqlError> {
+    async fn parse<S: Session>(
+        &mut self,
+        parse: Parse<'_>,
+        session: &mut S,
+        out: &mut Vec<u8>,
+    ) -> Result<(), SqlError> {
         let sql = std::str::from_utf8(parse.sql).map_err(|_| super::message::not_utf8())?;
         let pieces = statements(sql);
         if pieces.len() > 1 {
-            return Err(SqlError::new(1064, "42000", "42601", "cannot insert multiple commands into a prepared statement"));
+            return Err(SqlError::new(
+                1064,
+                "42000",
+                "42601",
+                "cannot insert multiple commands into a prepared statement",
+            ));
         }
         if !parse.name.is_empty() && self.statements.contains_key(parse.name) {
-            let text = format!("prepared statement \"{}\" already exists", String::from_utf8_lossy(parse.name));
+            let text = format!(
+                "prepared statement \"{}\" already exists",
+                String::from_utf8_lossy(parse.name)
+            );
             return Err(SqlError::new(1461, "42000", "42P05", text));
         }
         full(self.statements.len())?;
         let sql = pieces.first().copied().unwrap_or("");
-        let described = if sql.is_empty() { Description::default() } else { session.describe(sql).await? };
+        let described = if sql.is_empty() {
+            Description::default()
+        } else {
+            session.describe(sql).await?
+        };
         let mut types: Vec<u32> = parse.oids().take(described.parameters).collect();
         types.resize(described.parameters, 0);
         for (number, oid) in super::casts::parameter_types(sql) {
@@ -115,8 +138,19 @@ impl Extended {
                 *unspecified = oid;
             }
         }
-        types.iter_mut().filter(|oid| **oid == 0).for_each(|oid| *oid = oid::TEXT);
-        self.statements.insert(parse.name.to_vec(), NamedStatement { sql: sql.into(), types, columns: described.columns, told: false });
+        types
+            .iter_mut()
+            .filter(|oid| **oid == 0)
+            .for_each(|oid| *oid = oid::TEXT);
+        self.statements.insert(
+            parse.name.to_vec(),
+            NamedStatement {
+                sql: sql.into(),
+                types,
+                columns: described.columns,
+                told: false,
+            },
+        );
         backend::parse_complete(out);
         Ok(())
     }
@@ -126,7 +160,10 @@ impl Extended {
             let text = if name.is_empty() {
                 "unnamed prepared statement does not exist".to_owned()
             } else {
-                format!("prepared statement \"{}\" does not exist", String::from_utf8_lossy(name))
+                format!(
+                    "prepared statement \"{}\" does not exist",
+                    String::from_utf8_lossy(name)
+                )
             };
             SqlError::new(1243, "HY000", "26000", text)
         };
@@ -136,7 +173,9 @@ impl Extended {
     fn bind(&mut self, bind: Bind<'_>, out: &mut Vec<u8>) -> Result<(), SqlError> {
         full(self.portals.len())?;
         let statement = self.statement(bind.statement)?.clone();
-        let arguments = bind.arguments().map_err(|_| SqlError::new(1835, "HY000", "08P01", "invalid Bind message"))?;
+        let arguments = bind
+            .arguments()
+            .map_err(|_| SqlError::new(1835, "HY000", "08P01", "invalid Bind message"))?;
         if arguments.values.len() != statement.types.len() {
             let text = format!(
                 "bind message supplies {} parameters, but the prepared statement requires {}",
@@ -178,14 +217,40 @@ impl Extended {
     }
 
     fn portal(&mut self, name: &[u8]) -> Result<&mut Portal, SqlError> {
-        if self.portals.iter().filter(|(other, portal)| *other != name && portal.holds_rows()).count() >= MAX_OPEN_RESULTS {
-            return Err(SqlError::new(1461, "42000", "53400", format!("{MAX_OPEN_RESULTS} portals are not read to their end; close one")));
+        if self
+            .portals
+            .iter()
+            .filter(|(other, portal)| *other != name && portal.holds_rows())
+            .count()
+            >= MAX_OPEN_RESULTS
+        {
+            return Err(SqlError::new(
+                1461,
+                "42000",
+                "53400",
+                format!("{MAX_OPEN_RESULTS} portals are not read to their end; close one"),
+            ));
         }
-        let unknown = || SqlError::new(1243, "HY000", "34000", format!("portal \"{}\" does not exist", String::from_utf8_lossy(name)));
+        let unknown = || {
+            SqlError::new(
+                1243,
+                "HY000",
+                "34000",
+                format!(
+                    "portal \"{}\" does not exist",
+                    String::from_utf8_lossy(name)
+                ),
+            )
+        };
         self.portals.get_mut(name).ok_or_else(unknown)
     }
 
-    async fn describe_portal<S: Session>(&mut self, name: &[u8], session: &mut S, out: &mut Vec<u8>) -> Result<(), SqlError> {
+    async fn describe_portal<S: Session>(
+        &mut self,
+        name: &[u8],
+        session: &mut S,
+        out: &mut Vec<u8>,
+    ) -> Result<(), SqlError> {
         let portal = self.portal(name)?;
         if !portal.has_rows {
             backend::no_data(out);
@@ -199,7 +264,13 @@ impl Extended {
         Ok(())
     }
 
-    async fn execute<S: Session>(&mut self, name: &[u8], max_rows: usize, session: &mut S, out: &mut Vec<u8>) -> Result<bool, SqlError> {
+    async fn execute<S: Session>(
+        &mut self,
+        name: &[u8],
+        max_rows: usize,
+        session: &mut S,
+        out: &mut Vec<u8>,
+    ) -> Result<bool, SqlError> {
         let portal = self.portal(name)?;
         if portal.sql.is_empty() {
             backend::empty_query(out);
@@ -226,9 +297,12 @@ impl Portal {
     /// The columns that the client knows, else those of the result.
     fn columns(&self) -> Option<&[Column]> {
         match &self.answer {
-            Some(StatementResult::Rows(rows)) => {
-                Some(self.told.as_deref().filter(|told| told.len() == rows.columns.len()).unwrap_or(&rows.columns))
-            }
+            Some(StatementResult::Rows(rows)) => Some(
+                self.told
+                    .as_deref()
+                    .filter(|told| told.len() == rows.columns.len())
+                    .unwrap_or(&rows.columns),
+            ),
             _ => None,
         }
     }
@@ -249,7 +323,11 @@ impl Portal {
                 }
                 let columns = self.columns().unwrap_or_default();
                 let rest = rows.rows.get(self.sent..).unwrap_or_default();
-                let count = if max_rows == 0 { rest.len() } else { rest.len().min(max_rows) };
+                let count = if max_rows == 0 {
+                    rest.len()
+                } else {
+                    rest.len().min(max_rows)
+                };
                 for row in &rest[..count] {
                     write_row(out, columns, row, |at| self.format(at));
                 }
@@ -288,7 +366,9 @@ fn full(count: usize) -> Result<(), SqlError> {
 
 fn formats(given: &Formats<'_>) -> Result<Vec<Format>, SqlError> {
     let unknown = || SqlError::new(1835, "HY000", "08P01", "unsupported format code");
-    (0..given.count()).map(|at| given.of(at).ok_or_else(unknown)).collect()
+    (0..given.count())
+        .map(|at| given.of(at).ok_or_else(unknown))
+        .collect()
 }
 
 /// Types whose binary form is text.
@@ -299,7 +379,14 @@ const FLOAT4: u32 = 700;
 
 /// A parameter as SQLite stores it.
 fn parameter(bytes: &[u8], type_oid: u32, format: Option<Format>) -> Result<Value, SqlError> {
-    let invalid = || SqlError::new(1210, "HY000", "22P02", format!("invalid value for a parameter of type {type_oid}"));
+    let invalid = || {
+        SqlError::new(
+            1210,
+            "HY000",
+            "22P02",
+            format!("invalid value for a parameter of type {type_oid}"),
+        )
+    };
     match format {
         Some(Format::Text) => {
             let text = std::str::from_utf8(bytes).map_err(|_| super::message::not_utf8())?;
@@ -307,16 +394,24 @@ fn parameter(bytes: &[u8], type_oid: u32, format: Option<Format>) -> Result<Valu
         }
         Some(Format::Binary) if TEXT_TYPES.contains(&type_oid) => Ok(from_bytes(bytes)),
         Some(Format::Binary) => binary_parameter(bytes, type_oid).ok_or_else(invalid),
-        None => Err(SqlError::new(1835, "HY000", "08P01", "unsupported format code")),
+        None => Err(SqlError::new(
+            1835,
+            "HY000",
+            "08P01",
+            "unsupported format code",
+        )),
     }
 }
 
 fn text_parameter(text: &str, type_oid: u32) -> Option<Value> {
     match type_oid {
         INT2 | oid::INT4 | oid::INT8 | OID => text.trim().parse().ok().map(Value::Integer),
-        FLOAT4 | oid::FLOAT8 | oid::NUMERIC => {
-            text.trim().parse().ok().map(Value::Integer).or_else(|| text.trim().parse().ok().map(Value::Real))
-        }
+        FLOAT4 | oid::FLOAT8 | oid::NUMERIC => text
+            .trim()
+            .parse()
+            .ok()
+            .map(Value::Integer)
+            .or_else(|| text.trim().parse().ok().map(Value::Real)),
         oid::BOOL => match text.trim().to_ascii_lowercase().as_str() {
             "t" | "true" | "on" | "yes" | "y" | "1" => Some(Value::Integer(1)),
             "f" | "false" | "off" | "no" | "n" | "0" => Some(Value::Integer(0)),
@@ -324,8 +419,11 @@ fn text_parameter(text: &str, type_oid: u32) -> Option<Value> {
         },
         oid::BYTEA => {
             let digits = text.strip_prefix("\\x")?;
-            let pairs =
-                digits.as_bytes().chunks(2).map(|pair| std::str::from_utf8(pair).ok().and_then(|pair| u8::from_str_radix(pair, 16).ok()));
+            let pairs = digits.as_bytes().chunks(2).map(|pair| {
+                std::str::from_utf8(pair)
+                    .ok()
+                    .and_then(|pair| u8::from_str_radix(pair, 16).ok())
+            });
             pairs.collect::<Option<Vec<u8>>>().map(Value::Blob)
         }
         _ => Some(Value::Text(text.into())),
@@ -334,12 +432,30 @@ fn text_parameter(text: &str, type_oid: u32) -> Option<Value> {
 
 fn binary_parameter(bytes: &[u8], type_oid: u32) -> Option<Value> {
     match type_oid {
-        INT2 => bytes.try_into().ok().map(|bytes| Value::Integer(i16::from_be_bytes(bytes).into())),
-        oid::INT4 => bytes.try_into().ok().map(|bytes| Value::Integer(i32::from_be_bytes(bytes).into())),
-        OID => bytes.try_into().ok().map(|bytes| Value::Integer(u32::from_be_bytes(bytes).into())),
-        oid::INT8 => bytes.try_into().ok().map(|bytes| Value::Integer(i64::from_be_bytes(bytes))),
-        FLOAT4 => bytes.try_into().ok().map(|bytes| Value::Real(f32::from_be_bytes(bytes).into())),
-        oid::FLOAT8 => bytes.try_into().ok().map(|bytes| Value::Real(f64::from_be_bytes(bytes))),
+        INT2 => bytes
+            .try_into()
+            .ok()
+            .map(|bytes| Value::Integer(i16::from_be_bytes(bytes).into())),
+        oid::INT4 => bytes
+            .try_into()
+            .ok()
+            .map(|bytes| Value::Integer(i32::from_be_bytes(bytes).into())),
+        OID => bytes
+            .try_into()
+            .ok()
+            .map(|bytes| Value::Integer(u32::from_be_bytes(bytes).into())),
+        oid::INT8 => bytes
+            .try_into()
+            .ok()
+            .map(|bytes| Value::Integer(i64::from_be_bytes(bytes))),
+        FLOAT4 => bytes
+            .try_into()
+            .ok()
+            .map(|bytes| Value::Real(f32::from_be_bytes(bytes).into())),
+        oid::FLOAT8 => bytes
+            .try_into()
+            .ok()
+            .map(|bytes| Value::Real(f64::from_be_bytes(bytes))),
         oid::BOOL => bytes.first().map(|byte| Value::Integer((*byte).into())),
         oid::BYTEA => Some(Value::Blob(bytes.to_vec())),
         _ => None,
@@ -353,18 +469,42 @@ mod tests {
     #[test]
     fn parameters_become_values_of_their_type() {
         for (bytes, type_oid, format, expected) in [
-            (&b"42"[..], oid::INT4, Format::Text, Some(Value::Integer(42))),
+            (
+                &b"42"[..],
+                oid::INT4,
+                Format::Text,
+                Some(Value::Integer(42)),
+            ),
             (b"\0\x2a", INT2, Format::Binary, Some(Value::Integer(42))),
-            (b"\0\0\0\0\0\0\0\x2a", oid::INT8, Format::Binary, Some(Value::Integer(42))),
+            (
+                b"\0\0\0\0\0\0\0\x2a",
+                oid::INT8,
+                Format::Binary,
+                Some(Value::Integer(42)),
+            ),
             (b"1.5", oid::NUMERIC, Format::Text, Some(Value::Real(1.5))),
             (b"t", oid::BOOL, Format::Text, Some(Value::Integer(1))),
-            (b"\\x00ff", oid::BYTEA, Format::Text, Some(Value::Blob(vec![0, 255]))),
-            (b"x", oid::TEXT, Format::Binary, Some(Value::Text("x".into()))),
+            (
+                b"\\x00ff",
+                oid::BYTEA,
+                Format::Text,
+                Some(Value::Blob(vec![0, 255])),
+            ),
+            (
+                b"x",
+                oid::TEXT,
+                Format::Binary,
+                Some(Value::Text("x".into())),
+            ),
             (b"x", oid::INT4, Format::Text, None),
             (b"\0", oid::INT8, Format::Binary, None),
             (b"\0\x01", oid::NUMERIC, Format::Binary, None),
         ] {
-            assert_eq!(parameter(bytes, type_oid, Some(format)).ok(), expected, "{bytes:?} {type_oid}");
+            assert_eq!(
+                parameter(bytes, type_oid, Some(format)).ok(),
+                expected,
+                "{bytes:?} {type_oid}"
+            );
         }
     }
 }

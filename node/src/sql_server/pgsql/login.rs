@@ -6,10 +6,15 @@ use std::io;
 use std::sync::{Arc, LazyLock};
 
 use quorumsql_dataplane::tls::ClientTls;
-use quorumsql_wire::pgsql::auth::{MESSAGE_CAP, Method, Secrets, ServerAuth, ServerStep, password_failed};
+use quorumsql_wire::pgsql::auth::{
+    MESSAGE_CAP, Method, Secrets, ServerAuth, ServerStep, password_failed,
+};
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
-use quorumsql_wire::pgsql::startup::{ACCEPT_TLS, FirstPacket, REFUSE_ENCRYPTION, StartupPacket, StartupParameters, decode_first_packet};
+use quorumsql_wire::pgsql::startup::{
+    ACCEPT_TLS, FirstPacket, REFUSE_ENCRYPTION, StartupPacket, StartupParameters,
+    decode_first_packet,
+};
 use quorumsql_wire::pgsql::{frame, scram};
 
 use tokio::time::Instant;
@@ -31,7 +36,9 @@ pub(super) async fn login<D: Database>(
 ) -> io::Result<Option<(Socket, D::Session)>> {
     // One for the whole login, whatever is reloaded meanwhile.
     let parameters = database.parameters(Face::Pgsql).await;
-    let shown = options.shown(&parameters).map(|shown| Arc::clone(&shown.pgsql));
+    let shown = options
+        .shown(&parameters)
+        .map(|shown| Arc::clone(&shown.pgsql));
     let (mut socket, packet) = match first(socket, shown.as_deref()).await? {
         First::Start(socket, packet) => (socket, packet),
         First::Cancel { pid, key } => {
@@ -41,7 +48,16 @@ pub(super) async fn login<D: Database>(
             return Ok(None);
         }
     };
-    match start(&mut socket, &packet, &client, database, options, shown.as_deref()).await? {
+    match start(
+        &mut socket,
+        &packet,
+        &client,
+        database,
+        options,
+        shown.as_deref(),
+    )
+    .await?
+    {
         Ok(session) => Ok(Some((socket, session))),
         Err(error) => {
             let mut out = Vec::new();
@@ -76,32 +92,53 @@ async fn first(mut socket: Socket, tls: Option<&ClientTls>) -> io::Result<First>
         match (packet, tls) {
             (FirstPacket::Startup(packet), _) => return Ok(First::Start(socket, packet)),
             (FirstPacket::Cancel { pid, key }, _) => return Ok(First::Cancel { pid, key }),
-            _ if socket.secure => return Err(io::Error::new(io::ErrorKind::InvalidData, "a request for encryption inside TLS")),
+            _ if socket.secure => {
+                return Err(io::Error::new(
+                    io::ErrorKind::InvalidData,
+                    "a request for encryption inside TLS",
+                ));
+            }
             (FirstPacket::SslRequest, Some(tls)) => {
                 // A client waits for the answer; bytes that came along were put there by somebody else (CVE-2021-23222).
                 if !socket.arrived.is_empty() {
-                    return Err(io::Error::new(io::ErrorKind::InvalidData, "plain bytes after a request for TLS"));
+                    return Err(io::Error::new(
+                        io::ErrorKind::InvalidData,
+                        "plain bytes after a request for TLS",
+                    ));
                 }
                 socket.send(&mut vec![ACCEPT_TLS]).await?;
                 socket = socket.upgrade(Arc::clone(tls.config())).await?;
             }
-            (FirstPacket::SslRequest | FirstPacket::GssEncRequest, _) => socket.send(&mut vec![REFUSE_ENCRYPTION]).await?,
+            (FirstPacket::SslRequest | FirstPacket::GssEncRequest, _) => {
+                socket.send(&mut vec![REFUSE_ENCRYPTION]).await?
+            }
             (FirstPacket::DirectTls, Some(tls)) => {
                 socket = socket.upgrade(Arc::clone(tls.config())).await?;
                 if !socket.named {
-                    return Err(io::Error::new(io::ErrorKind::InvalidData, "direct TLS without the ALPN name `postgresql`"));
+                    return Err(io::Error::new(
+                        io::ErrorKind::InvalidData,
+                        "direct TLS without the ALPN name `postgresql`",
+                    ));
                 }
             }
-            (FirstPacket::DirectTls, None) => return Err(io::Error::new(io::ErrorKind::InvalidData, "TLS that is not offered")),
+            (FirstPacket::DirectTls, None) => {
+                return Err(io::Error::new(
+                    io::ErrorKind::InvalidData,
+                    "TLS that is not offered",
+                ));
+            }
         }
     }
-    Err(io::Error::new(io::ErrorKind::InvalidData, "too many requests for encryption"))
+    Err(io::Error::new(
+        io::ErrorKind::InvalidData,
+        "too many requests for encryption",
+    ))
 }
 
 async fn read_first(socket: &mut Socket) -> io::Result<FirstPacket> {
     loop {
-        let decoded =
-            decode_first_packet(&socket.arrived).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error.to_string()))?;
+        let decoded = decode_first_packet(&socket.arrived)
+            .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error.to_string()))?;
         if let Some((packet, size)) = decoded {
             bytes::Buf::advance(&mut socket.arrived, size);
             return Ok(packet);
@@ -119,12 +156,18 @@ async fn start<D: Database>(
     options: &ServeOptions,
     tls: Option<&ClientTls>,
 ) -> io::Result<Result<D::Session, ErrorFields>> {
-    let parameters = match packet.parameters().and_then(|parameters| parameters.refuse_replication().map(|()| parameters)) {
+    let parameters = match packet
+        .parameters()
+        .and_then(|parameters| parameters.refuse_replication().map(|()| parameters))
+    {
         Ok(parameters) => parameters,
         Err(error) => return Ok(Err(error.error_fields())),
     };
     if options.require_tls && !socket.secure {
-        let text = format!("no encryption for host \"{}\": use TLS (sslmode=require)", client.peer);
+        let text = format!(
+            "no encryption for host \"{}\": use TLS (sslmode=require)",
+            client.peer
+        );
         return Ok(Err(ErrorFields::fatal("28000", text)));
     }
     let mut out = Vec::new();
@@ -138,14 +181,30 @@ async fn start<D: Database>(
         peer: client.peer,
         connection_id: client.connection_id,
     };
-    let account = match database.account(&login).await.inspect_err(|refusal| database.refused(&login, &refusal.message)) {
+    let account = match database
+        .account(&login)
+        .await
+        .inspect_err(|refusal| database.refused(&login, &refusal.message))
+    {
         Ok(account) => account,
         Err(refusal) => return Ok(Err(error_fields(&refusal, true))),
     };
     let secure = socket.secure;
-    if let Err(error) = prove(socket, client, &login.user, &account, tls.filter(|_| secure), out).await? {
+    if let Err(error) = prove(
+        socket,
+        client,
+        &login.user,
+        &account,
+        tls.filter(|_| secure),
+        out,
+    )
+    .await?
+    {
         database.refused(&login, &error.message);
-        client.logins.refusals.log(&login.peer.to_string(), &error.message);
+        client
+            .logins
+            .refusals
+            .log(&login.peer.to_string(), &error.message);
         return Ok(Err(error));
     }
     match database.open(login).await {
@@ -169,7 +228,14 @@ async fn prove(
     let mut random = [0; scram::NONCE_BYTES];
     getrandom::fill(&mut random).map_err(|error| io::Error::other(error.to_string()))?;
     let secrets = Arc::new(Secrets::new(&account.secret, None, &Account::salt(user)));
-    let mut auth = ServerAuth::start(user, secrets, Method::default(), tls.and_then(ClientTls::end_point), random, &mut out);
+    let mut auth = ServerAuth::start(
+        user,
+        secrets,
+        Method::default(),
+        tls.and_then(ClientTls::end_point),
+        random,
+        &mut out,
+    );
     loop {
         socket.send(&mut out).await?;
         let body = read_password(socket).await?;
@@ -191,7 +257,11 @@ async fn prove(
             }
             ServerStep::Done | ServerStep::Failed(_) => {
                 tokio::time::sleep_until(heard + REFUSAL_TIME).await;
-                return Ok(Err(if let ServerStep::Failed(error) = step { error } else { password_failed(user) }));
+                return Ok(Err(if let ServerStep::Failed(error) = step {
+                    error
+                } else {
+                    password_failed(user)
+                }));
             }
         }
     }
@@ -199,11 +269,14 @@ async fn prove(
 
 async fn read_password(socket: &mut Socket) -> io::Result<Vec<u8>> {
     loop {
-        let decoded =
-            frame::decode(&socket.arrived, MESSAGE_CAP).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error.to_string()))?;
+        let decoded = frame::decode(&socket.arrived, MESSAGE_CAP)
+            .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error.to_string()))?;
         if let Some(found) = decoded {
             if found.tag != b'p' {
-                return Err(io::Error::new(io::ErrorKind::InvalidData, "a password was expected"));
+                return Err(io::Error::new(
+                    io::ErrorKind::InvalidData,
+                    "a password was expected",
+                ));
             }
             let (body, size) = (found.body.to_vec(), found.size());
             bytes::Buf::advance(&mut socket.arrived, size);
@@ -220,12 +293,22 @@ async fn welcome(
     facts: crate::sql_server::Parameters,
 ) -> io::Result<()> {
     let mut out = Vec::new();
-    let asked = |name: &str| parameters.settings.iter().rev().find(|(known, _)| known == name).map(|(_, value)| value.clone());
+    let asked = |name: &str| {
+        parameters
+            .settings
+            .iter()
+            .rev()
+            .find(|(known, _)| known == name)
+            .map(|(_, value)| value.clone())
+    };
     let fixed = [
         ("server_version", facts.server_version),
         ("server_encoding", "UTF8".to_owned()),
         ("client_encoding", "UTF8".to_owned()),
-        ("application_name", asked("application_name").unwrap_or_default()),
+        (
+            "application_name",
+            asked("application_name").unwrap_or_default(),
+        ),
         ("DateStyle", "ISO, MDY".to_owned()),
         ("IntervalStyle", "postgres".to_owned()),
         ("TimeZone", "UTC".to_owned()),
@@ -233,12 +316,19 @@ async fn welcome(
         ("standard_conforming_strings", "on".to_owned()),
         ("session_authorization", parameters.user.clone()),
     ];
-    for (name, value) in
-        fixed.iter().map(|(name, value)| (*name, value)).chain(facts.pgsql.iter().map(|(name, value)| (name.as_str(), value)))
-    {
+    for (name, value) in fixed.iter().map(|(name, value)| (*name, value)).chain(
+        facts
+            .pgsql
+            .iter()
+            .map(|(name, value)| (name.as_str(), value)),
+    ) {
         backend::parameter_status(&mut out, name.as_bytes(), value.as_bytes());
     }
-    backend::backend_key_data(&mut out, client.connection_id, &cancel_key(client.connection_id));
+    backend::backend_key_data(
+        &mut out,
+        client.connection_id,
+        &cancel_key(client.connection_id),
+    );
     backend::ready_for_query(&mut out, TransactionStatus::Idle);
     socket.send(&mut out).await
 }

@@ -9,11 +9,20 @@ use crate::sql_server::lexer::{Kind, tokens};
 use crate::sql_server::value::{as_kind, text};
 
 pub(super) fn not_utf8() -> SqlError {
-    SqlError::new(1300, "HY000", "22021", "invalid byte sequence for encoding \"UTF8\"")
+    SqlError::new(
+        1300,
+        "HY000",
+        "22021",
+        "invalid byte sequence for encoding \"UTF8\"",
+    )
 }
 
 pub(super) fn error_fields(error: &SqlError, fatal: bool) -> ErrorFields {
-    if fatal { ErrorFields::fatal(&error.pgsql_state, &*error.message) } else { ErrorFields::error(&error.pgsql_state, &*error.message) }
+    if fatal {
+        ErrorFields::fatal(&error.pgsql_state, &*error.message)
+    } else {
+        ErrorFields::error(&error.pgsql_state, &*error.message)
+    }
 }
 
 pub(super) fn write_error(out: &mut Vec<u8>, error: &SqlError) {
@@ -26,7 +35,11 @@ pub(super) fn write_notices(out: &mut Vec<u8>, notices: &[String]) {
     }
 }
 
-pub(super) fn write_columns(out: &mut Vec<u8>, columns: &[Column], format: impl Fn(usize) -> Option<Format>) {
+pub(super) fn write_columns(
+    out: &mut Vec<u8>,
+    columns: &[Column],
+    format: impl Fn(usize) -> Option<Format>,
+) {
     let columns: Vec<WireColumn> = columns
         .iter()
         .enumerate()
@@ -48,7 +61,12 @@ const fn type_oid(kind: ColumnKind) -> u32 {
     }
 }
 
-pub(super) fn write_row(out: &mut Vec<u8>, columns: &[Column], row: &[Value], format: impl Fn(usize) -> Option<Format>) {
+pub(super) fn write_row(
+    out: &mut Vec<u8>,
+    columns: &[Column],
+    row: &[Value],
+    format: impl Fn(usize) -> Option<Format>,
+) {
     let values: Vec<Option<Vec<u8>>> = row
         .iter()
         .zip(columns)
@@ -78,7 +96,8 @@ fn binary(value: &Value, kind: ColumnKind) -> Option<Vec<u8>> {
     match as_kind(value, kind).as_ref() {
         Value::Null => None,
         Value::Integer(number) if kind == ColumnKind::Int4 => {
-            let nearest = i32::try_from(*number).unwrap_or(if *number < 0 { i32::MIN } else { i32::MAX });
+            let nearest =
+                i32::try_from(*number).unwrap_or(if *number < 0 { i32::MIN } else { i32::MAX });
             Some(nearest.to_be_bytes().to_vec())
         }
         Value::Integer(number) => Some(number.to_be_bytes().to_vec()),
@@ -93,15 +112,22 @@ pub(super) fn tag(done: &Done, sql: &str) -> String {
     if !done.tag.is_empty() {
         return done.tag.clone();
     }
-    let first = tokens(sql).iter().find(|token| token.kind == Kind::Word).map_or(String::new(), |token| token.text.to_ascii_uppercase());
+    let first = tokens(sql)
+        .iter()
+        .find(|token| token.kind == Kind::Word)
+        .map_or(String::new(), |token| token.text.to_ascii_uppercase());
     match first.as_str() {
         "INSERT" | "REPLACE" => format!("INSERT 0 {}", done.affected),
         "UPDATE" | "DELETE" => format!("{first} {}", done.affected),
         // A CTE in front of a write: the kind of write is not worth a parse.
         "WITH" => format!("UPDATE {}", done.affected),
         "CREATE" | "DROP" | "ALTER" => {
-            let words: Vec<String> =
-                tokens(sql).iter().filter(|token| token.kind == Kind::Word).take(2).map(|token| token.text.to_ascii_uppercase()).collect();
+            let words: Vec<String> = tokens(sql)
+                .iter()
+                .filter(|token| token.kind == Kind::Word)
+                .take(2)
+                .map(|token| token.text.to_ascii_uppercase())
+                .collect();
             words.join(" ")
         }
         _ => first,
@@ -114,7 +140,10 @@ mod tests {
 
     #[test]
     fn tags_are_the_words_of_the_statement() {
-        let done = Done { affected: 3, ..Done::default() };
+        let done = Done {
+            affected: 3,
+            ..Done::default()
+        };
         for (sql, expected) in [
             ("insert into t values (1)", "INSERT 0 3"),
             ("REPLACE INTO t VALUES (1)", "INSERT 0 3"),
@@ -130,9 +159,18 @@ mod tests {
     fn values_have_a_text_and_a_binary_form() {
         let blob = Value::Blob(vec![0, 255]);
         assert_eq!(plain(&blob, ColumnKind::Blob), Some(b"\\x00ff".to_vec()));
-        assert_eq!(binary(&Value::Text("7".into()), ColumnKind::Integer), Some(7_i64.to_be_bytes().to_vec()));
-        assert_eq!(plain(&Value::Integer(7), ColumnKind::Text), Some(b"7".to_vec()));
-        assert_eq!(binary(&Value::Integer(7), ColumnKind::Int4), Some(7_i32.to_be_bytes().to_vec()));
+        assert_eq!(
+            binary(&Value::Text("7".into()), ColumnKind::Integer),
+            Some(7_i64.to_be_bytes().to_vec())
+        );
+        assert_eq!(
+            plain(&Value::Integer(7), ColumnKind::Text),
+            Some(b"7".to_vec())
+        );
+        assert_eq!(
+            binary(&Value::Integer(7), ColumnKind::Int4),
+            Some(7_i32.to_be_bytes().to_vec())
+        );
         assert_eq!(binary(&Value::Null, ColumnKind::Text), None);
     }
 }

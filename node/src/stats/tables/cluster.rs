@@ -73,13 +73,24 @@ fn nodes(read: &mut TableReading<'_>) -> RowsResult {
             member.feature_level
         ]
     };
-    Ok(read.of.consensus.status().members.into_iter().map(row).collect())
+    Ok(read
+        .of
+        .consensus
+        .status()
+        .members
+        .into_iter()
+        .map(row)
+        .collect())
 }
 
 /// This node's configuration as of the statement's state, the others' as they answer now.
 fn configurations(read: &TableReading<'_>) -> rusqlite::Result<Vec<NodeConfig>> {
     let status = read.of.consensus.status();
-    let applied_index: i64 = read.state.query_row("SELECT last_index FROM main.raft_meta", [], |row| row.get(0))?;
+    let applied_index: i64 =
+        read.state
+            .query_row("SELECT last_index FROM main.raft_meta", [], |row| {
+                row.get(0)
+            })?;
     let mut nodes = read.of.consensus.config_of_peers(PEERS_TIMEOUT);
     nodes.push(NodeConfig {
         node_id: status.node_id,
@@ -94,21 +105,61 @@ fn configurations(read: &TableReading<'_>) -> rusqlite::Result<Vec<NodeConfig>> 
 /// One row per module, layer and node. The hash is that of the module's tables in the layer, so rows of two nodes are comparable where
 /// `applied_index` is equal.
 fn config(read: &mut TableReading<'_>) -> RowsResult {
-    let rows = |NodeConfig { node_id, applied_index, contact_ms, layers }| {
-        layers.into_iter().map(move |of| row![node_id, of.module, of.layer, of.revision, of.log_index, of.hash, applied_index, contact_ms])
+    let rows = |NodeConfig {
+                    node_id,
+                    applied_index,
+                    contact_ms,
+                    layers,
+                }| {
+        layers.into_iter().map(move |of| {
+            row![
+                node_id,
+                of.module,
+                of.layer,
+                of.revision,
+                of.log_index,
+                of.hash,
+                applied_index,
+                contact_ms
+            ]
+        })
     };
     Ok(configurations(read)?.into_iter().flat_map(rows).collect())
 }
 
 /// `diff_check` is 1 where a member differs from this node.
 fn checksums(read: &mut TableReading<'_>) -> RowsResult {
-    let (ports, own, now) = (admin_ports(read.state)?, ModuleChecksum::all(read.state)?, unix_seconds(SystemTime::now()));
+    let (ports, own, now) = (
+        admin_ports(read.state)?,
+        ModuleChecksum::all(read.state)?,
+        unix_seconds(SystemTime::now()),
+    );
     let mut rows = Vec::new();
     for (member, modules, _) in read.ask_members::<Vec<_>>(StatsRequest::Checksums) {
-        let Some(admin) = ports.iter().find(|admin| admin.node_id == member.node_id) else { continue };
-        for ModuleChecksum { name, version, epoch, checksum } in modules {
-            let differs = !own.iter().any(|own| own.name == name && own.checksum == checksum);
-            rows.push(row![&*admin.host, admin.port, name, version, epoch, checksum, epoch, now, differs]);
+        let Some(admin) = ports.iter().find(|admin| admin.node_id == member.node_id) else {
+            continue;
+        };
+        for ModuleChecksum {
+            name,
+            version,
+            epoch,
+            checksum,
+        } in modules
+        {
+            let differs = !own
+                .iter()
+                .any(|own| own.name == name && own.checksum == checksum);
+            rows.push(row![
+                &*admin.host,
+                admin.port,
+                name,
+                version,
+                epoch,
+                checksum,
+                epoch,
+                now,
+                differs
+            ]);
         }
     }
     Ok(rows)
@@ -117,18 +168,54 @@ fn checksums(read: &mut TableReading<'_>) -> RowsResult {
 /// The members are asked now, so `last_check_ms` is 0.
 fn metrics(read: &mut TableReading<'_>) -> RowsResult {
     let (ports, mut rows) = (admin_ports(read.state)?, Vec::new());
-    for (member, NodeTotals { uptime, queries, connected, created }, took) in read.ask_members(StatsRequest::Totals) {
-        let Some(admin) = ports.iter().find(|admin| admin.node_id == member.node_id) else { continue };
-        let (weight, comment) = weight_and_comment(read, &admin.host, admin.port)?.unwrap_or_default();
-        rows.push(row![&*admin.host, admin.port, weight, comment, took.as_millis(), uptime, 0, queries, connected, created]);
+    for (
+        member,
+        NodeTotals {
+            uptime,
+            queries,
+            connected,
+            created,
+        },
+        took,
+    ) in read.ask_members(StatsRequest::Totals)
+    {
+        let Some(admin) = ports.iter().find(|admin| admin.node_id == member.node_id) else {
+            continue;
+        };
+        let (weight, comment) =
+            weight_and_comment(read, &admin.host, admin.port)?.unwrap_or_default();
+        rows.push(row![
+            &*admin.host,
+            admin.port,
+            weight,
+            comment,
+            took.as_millis(),
+            uptime,
+            0,
+            queries,
+            connected,
+            created
+        ]);
     }
     Ok(rows)
 }
 
-fn weight_and_comment(read: &TableReading<'_>, host: &str, port: u16) -> rusqlite::Result<Option<(i64, String)>> {
-    if read.of.consensus.schema().table("proxysql_servers").is_none() {
+fn weight_and_comment(
+    read: &TableReading<'_>,
+    host: &str,
+    port: u16,
+) -> rusqlite::Result<Option<(i64, String)>> {
+    if read
+        .of
+        .consensus
+        .schema()
+        .table("proxysql_servers")
+        .is_none()
+    {
         return Ok(None);
     }
     let sql = "SELECT weight, comment FROM main.base_runtime_proxysql_servers WHERE hostname = ?1 AND port = ?2";
-    read.state.query_row(sql, (host, port), |row| Ok((row.get(0)?, row.get(1)?))).optional()
+    read.state
+        .query_row(sql, (host, port), |row| Ok((row.get(0)?, row.get(1)?)))
+        .optional()
 }

@@ -40,24 +40,42 @@ struct TableTemplate {
 }
 
 impl TableTemplate {
-    const fn new(name: &'static str, rows: fn(&mut TableReading<'_>) -> RowsResult, columns: &'static str) -> Self {
-        Self { name, rows, columns, has_twin: false }
+    const fn new(
+        name: &'static str,
+        rows: fn(&mut TableReading<'_>) -> RowsResult,
+        columns: &'static str,
+    ) -> Self {
+        Self {
+            name,
+            rows,
+            columns,
+            has_twin: false,
+        }
     }
 
     const fn with_twin(self) -> Self {
-        Self { has_twin: true, ..self }
+        Self {
+            has_twin: true,
+            ..self
+        }
     }
 
     /// A twin stands behind its table, so a statement that names both sees the counts before the reset in both.
     fn spelled(&self) -> impl Iterator<Item = StatsTable> {
-        PROTOCOLS.into_iter().take(1 + usize::from(self.name.contains('|'))).flat_map(move |protocol| {
-            ["", "_reset"].into_iter().take(1 + usize::from(self.has_twin)).map(move |suffix| StatsTable {
-                name: spell(self.name, protocol) + suffix,
-                columns: spell(self.columns, protocol),
-                protocol,
-                rows: self.rows,
+        PROTOCOLS
+            .into_iter()
+            .take(1 + usize::from(self.name.contains('|')))
+            .flat_map(move |protocol| {
+                ["", "_reset"]
+                    .into_iter()
+                    .take(1 + usize::from(self.has_twin))
+                    .map(move |suffix| StatsTable {
+                        name: spell(self.name, protocol) + suffix,
+                        columns: spell(self.columns, protocol),
+                        protocol,
+                        rows: self.rows,
+                    })
             })
-        })
     }
 }
 
@@ -73,25 +91,49 @@ pub(crate) struct StatsTable {
 
 /// The schema `stats`; `global_variables` is the first.
 pub(crate) static STATS: LazyLock<Vec<StatsTable>> = LazyLock::new(|| {
-    let all = [counters::TABLES, cluster::TABLES, servers::TABLES, sessions::TABLES, statements::TABLES];
-    all.into_iter().flatten().flat_map(TableTemplate::spelled).collect()
+    let all = [
+        counters::TABLES,
+        cluster::TABLES,
+        servers::TABLES,
+        sessions::TABLES,
+        statements::TABLES,
+    ];
+    all.into_iter()
+        .flatten()
+        .flat_map(TableTemplate::spelled)
+        .collect()
 });
 
 /// The schema `monitor`.
-pub(crate) static MONITOR: LazyLock<Vec<StatsTable>> = LazyLock::new(|| monitor::TABLES.iter().flat_map(TableTemplate::spelled).collect());
+pub(crate) static MONITOR: LazyLock<Vec<StatsTable>> = LazyLock::new(|| {
+    monitor::TABLES
+        .iter()
+        .flat_map(TableTemplate::spelled)
+        .collect()
+});
 
 /// The schema `stats_history`.
 pub(crate) fn history_tables() -> &'static [HistoryTable] {
     static TABLES: LazyLock<Vec<HistoryTable>> = LazyLock::new(|| {
-        let [pool, digests] = [servers::POOL_COLUMNS, statements::DIGEST_COLUMNS].map(|columns| spell(columns, Protocol::Mysql));
-        history::describe(&pool, digests.split(" , PRIMARY KEY").next().unwrap_or_default(), statements::EVENT_COLUMNS)
+        let [pool, digests] = [servers::POOL_COLUMNS, statements::DIGEST_COLUMNS]
+            .map(|columns| spell(columns, Protocol::Mysql));
+        history::describe(
+            &pool,
+            digests.split(" , PRIMARY KEY").next().unwrap_or_default(),
+            statements::EVENT_COLUMNS,
+        )
     });
     &TABLES
 }
 
 impl StatsTable {
     /// Its rows now. `state` is the statement's view of the replicated tables. Blocks.
-    pub(crate) fn rows(&self, of: &Statistics, state: &Connection, warnings: &mut Vec<String>) -> RowsResult {
+    pub(crate) fn rows(
+        &self,
+        of: &Statistics,
+        state: &Connection,
+        warnings: &mut Vec<String>,
+    ) -> RowsResult {
         (self.rows)(&mut TableReading {
             of,
             state,
@@ -125,7 +167,8 @@ impl TableReading<'_> {
 
     /// No rows, and a warning that says why.
     fn always_empty(&mut self, why: &str) -> RowsResult {
-        self.warnings.push(format!("{} is always empty: {why}", self.name));
+        self.warnings
+            .push(format!("{} is always empty: {why}", self.name));
         Ok(Vec::new())
     }
 }

@@ -36,28 +36,59 @@ pub(super) static TABLES: &[TableTemplate] = &[
 ];
 
 fn processes(read: &mut TableReading<'_>) -> RowsResult {
-    Ok(of_all_members(read, [StatsRequest::MysqlProcesses, StatsRequest::PgsqlProcesses][read.protocol.index()]))
+    Ok(of_all_members(
+        read,
+        [StatsRequest::MysqlProcesses, StatsRequest::PgsqlProcesses][read.protocol.index()],
+    ))
 }
 
 /// The PostgreSQL process list under the names of `pg_stat_activity`, where the database stands before id and user.
 fn activity(read: &mut TableReading<'_>) -> RowsResult {
     let mut rows = of_all_members(read, StatsRequest::PgsqlProcesses);
-    rows.iter_mut().filter_map(|row| row.get_mut(1..4)).for_each(|columns| columns.rotate_right(1));
+    rows.iter_mut()
+        .filter_map(|row| row.get_mut(1..4))
+        .for_each(|columns| columns.rotate_right(1));
     Ok(rows)
 }
 
 fn of_all_members(read: &mut TableReading<'_>, request: StatsRequest) -> Vec<Vec<Value>> {
-    let cell = |cell| if let serde_json::Value::String(text) = cell { text.value() } else { cell.as_i64().value() };
+    let cell = |cell| {
+        if let serde_json::Value::String(text) = cell {
+            text.value()
+        } else {
+            cell.as_i64().value()
+        }
+    };
     let mut rows = Vec::new();
-    for (member, list) in read.of.lists::<Vec<serde_json::Value>>(request, read.warnings) {
-        rows.extend(list.into_iter().map(|row| row.into_iter().map(cell).chain([member.name.as_str().value()]).collect::<Vec<_>>()));
+    for (member, list) in read
+        .of
+        .lists::<Vec<serde_json::Value>>(request, read.warnings)
+    {
+        rows.extend(list.into_iter().map(|row| {
+            row.into_iter()
+                .map(cell)
+                .chain([member.name.as_str().value()])
+                .collect::<Vec<_>>()
+        }));
     }
     rows
 }
 
 fn users(read: &mut TableReading<'_>) -> RowsResult {
-    let (config, clients) = (read.of.dataplane.config(), read.of.dataplane.clients_by_user(read.protocol));
+    let (config, clients) = (
+        read.of.dataplane.config(),
+        read.of.dataplane.clients_by_user(read.protocol),
+    );
     let mut users: Vec<_> = config.side(read.protocol).users.values().collect();
     users.sort_unstable_by_key(|user| &user.name);
-    Ok(users.iter().map(|user| row![user.name.as_str(), clients.get(&user.name).copied().unwrap_or(0), user.max_connections]).collect())
+    Ok(users
+        .iter()
+        .map(|user| {
+            row![
+                user.name.as_str(),
+                clients.get(&user.name).copied().unwrap_or(0),
+                user.max_connections
+            ]
+        })
+        .collect())
 }

@@ -32,7 +32,11 @@ pub(super) static TABLES: &[TableTemplate] = &[
         cnt_100ms INT NOT NULL , cnt_500ms INT NOT NULL , cnt_1s INT NOT NULL , cnt_5s INT NOT NULL , cnt_10s INT NOT NULL \
         , cnt_INFs , PRIMARY KEY (Command)",
     ),
-    TableTemplate::new("stats_{mysql|pgsql}_query_rules", rules, "rule_id INTEGER PRIMARY KEY , hits INT NOT NULL , guarded INT NOT NULL"),
+    TableTemplate::new(
+        "stats_{mysql|pgsql}_query_rules",
+        rules,
+        "rule_id INTEGER PRIMARY KEY , hits INT NOT NULL , guarded INT NOT NULL",
+    ),
     TableTemplate::new(
         "stats_{mysql|pgsql}_prepared_statements_info",
         prepared,
@@ -40,23 +44,57 @@ pub(super) static TABLES: &[TableTemplate] = &[
         ref_count_client INT NOT NULL , ref_count_server INT NOT NULL , {num_columns INT NOT NULL , \
         num_params|num_param_types} INT NOT NULL , query VARCHAR NOT NULL",
     ),
-    TableTemplate::new("stats_{mysql|pgsql}_query_events", |read| read.always_empty("this version has no event log"), EVENT_COLUMNS),
+    TableTemplate::new(
+        "stats_{mysql|pgsql}_query_events",
+        |read| read.always_empty("this version has no event log"),
+        EVENT_COLUMNS,
+    ),
 ];
 
 fn digests(read: &mut TableReading<'_>) -> RowsResult {
-    Ok(digest_rows(read.wait(read.of.dataplane.digests(read.protocol, read.resets))))
+    Ok(digest_rows(read.wait(
+        read.of.dataplane.digests(read.protocol, read.resets),
+    )))
 }
 
 /// In the columns of `stats_*_query_digest`.
 pub(in crate::stats) fn digest_rows(digests: Vec<DigestRow>) -> Vec<Vec<Value>> {
     let now = unix_seconds(SystemTime::now());
     let row = |row: DigestRow| {
-        let (hostgroup, text) = (row.hostgroup.map_or(-1, |hostgroup| i64::from(hostgroup.0)), String::from_utf8_lossy(&row.text));
-        let mut values = row![hostgroup, row.schema, row.user, row.client, hexadecimal(row.digest), &*text, row.count];
-        values.extend([row.first_seen_ago, row.last_seen_ago].map(|ago| now.saturating_sub(ago).value()));
-        values.extend([row.sum_time, row.min_time, row.max_time, row.rows_affected, row.rows_sent].map(IntoValue::value));
+        let (hostgroup, text) = (
+            row.hostgroup.map_or(-1, |hostgroup| i64::from(hostgroup.0)),
+            String::from_utf8_lossy(&row.text),
+        );
+        let mut values = row![
+            hostgroup,
+            row.schema,
+            row.user,
+            row.client,
+            hexadecimal(row.digest),
+            &*text,
+            row.count
+        ];
+        values.extend(
+            [row.first_seen_ago, row.last_seen_ago].map(|ago| now.saturating_sub(ago).value()),
+        );
+        values.extend(
+            [
+                row.sum_time,
+                row.min_time,
+                row.max_time,
+                row.rows_affected,
+                row.rows_sent,
+            ]
+            .map(IntoValue::value),
+        );
         // A cell's middle may lie outside of what was measured.
-        values.extend([500, 950, 990].map(|per_mille| row.percentiles.get(per_mille).max(row.min_time).min(row.max_time).value()));
+        values.extend([500, 950, 990].map(|per_mille| {
+            row.percentiles
+                .get(per_mille)
+                .max(row.min_time)
+                .min(row.max_time)
+                .value()
+        }));
         values
     };
     digests.into_iter().map(row).collect()
@@ -67,28 +105,86 @@ fn hexadecimal(digest: u64) -> String {
 }
 
 fn commands(read: &mut TableReading<'_>) -> RowsResult {
-    if !read.of.dataplane.config().side(read.protocol).variables.query_digests {
-        read.warnings.push("statements are not timed or counted here while query_digests is false".into());
+    if !read
+        .of
+        .dataplane
+        .config()
+        .side(read.protocol)
+        .variables
+        .query_digests
+    {
+        read.warnings
+            .push("statements are not timed or counted here while query_digests is false".into());
     }
-    let row =
-        |row: CommandRow| [row![row.name, row.micros, row.buckets.iter().sum::<u64>()], row.buckets.map(IntoValue::value).into()].concat();
-    Ok(read.of.dataplane.commands(read.protocol).into_iter().map(row).collect())
+    let row = |row: CommandRow| {
+        [
+            row![row.name, row.micros, row.buckets.iter().sum::<u64>()],
+            row.buckets.map(IntoValue::value).into(),
+        ]
+        .concat()
+    };
+    Ok(read
+        .of
+        .dataplane
+        .commands(read.protocol)
+        .into_iter()
+        .map(row)
+        .collect())
 }
 
 fn rules(read: &mut TableReading<'_>) -> RowsResult {
-    Ok(read.of.dataplane.stats().rules(read.protocol).iter().map(|rule| row![rule.rule_id.0, rule.hits, rule.guarded]).collect())
+    Ok(read
+        .of
+        .dataplane
+        .stats()
+        .rules(read.protocol)
+        .iter()
+        .map(|rule| row![rule.rule_id.0, rule.hits, rule.guarded])
+        .collect())
 }
 
 /// One row for all statements of a digest. Workers share no ids, so there is no `global_stmt_id`.
 fn prepared(read: &mut TableReading<'_>) -> RowsResult {
     let mut handles = BTreeMap::<_, (u64, u64)>::new();
     for row in read.wait(read.of.dataplane.prepared_statements(read.protocol)) {
-        let sum = handles.entry((row.schema, row.user, row.digest, row.columns, row.parameters, row.text)).or_default();
+        let sum = handles
+            .entry((
+                row.schema,
+                row.user,
+                row.digest,
+                row.columns,
+                row.parameters,
+                row.text,
+            ))
+            .or_default();
         *sum = (sum.0 + row.clients, sum.1 + row.servers);
     }
-    let rows = handles.into_iter().map(|((schema, user, digest, columns, parameters, text), (clients, servers))| match read.protocol {
-        Protocol::Mysql => row![NULL, schema, user, hexadecimal(digest), clients, servers, columns, parameters, text],
-        Protocol::Pgsql => row![NULL, schema, user, hexadecimal(digest), clients, servers, parameters, text],
-    });
+    let rows = handles.into_iter().map(
+        |((schema, user, digest, columns, parameters, text), (clients, servers))| match read
+            .protocol
+        {
+            Protocol::Mysql => row![
+                NULL,
+                schema,
+                user,
+                hexadecimal(digest),
+                clients,
+                servers,
+                columns,
+                parameters,
+                text
+            ],
+            Protocol::Pgsql => row![
+                NULL,
+                schema,
+                user,
+                hexadecimal(digest),
+                clients,
+                servers,
+                parameters,
+                text
+            ],
+        },
+    );
     Ok(rows.collect())
 }

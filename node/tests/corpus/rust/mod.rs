@@ -35,7 +35,11 @@ pub(crate) fn run<C: Client>(target: &Target, cases: &[Case]) -> anyhow::Result<
     for case in cases {
         for (name, slot) in &mut clients {
             let Some(client) = slot else { continue };
-            let steps: Vec<Vec<Value>> = case.steps.iter().map(|step| results(client, step)).collect();
+            let steps: Vec<Vec<Value>> = case
+                .steps
+                .iter()
+                .map(|step| results(client, step))
+                .collect();
             lines.push(json!({ "case": case.name, "client": name, "steps": steps }));
             if case.pins {
                 slot.take().into_iter().for_each(C::close);
@@ -43,7 +47,10 @@ pub(crate) fn run<C: Client>(target: &Target, cases: &[Case]) -> anyhow::Result<
             }
         }
     }
-    clients.into_iter().filter_map(|(_, client)| client).for_each(C::close);
+    clients
+        .into_iter()
+        .filter_map(|(_, client)| client)
+        .for_each(C::close);
     Ok(lines)
 }
 
@@ -81,6 +88,8 @@ fn hex(bytes: &[u8]) -> String {
 
 /// The bytes of a text in hex, as cases write them.
 fn unhex(text: &str) -> Vec<u8> {
-    let digit = |at: usize| u8::from_str_radix(text.get(at..at + 2).unwrap_or_default(), 16).expect("hex in a case");
+    let digit = |at: usize| {
+        u8::from_str_radix(text.get(at..at + 2).unwrap_or_default(), 16).expect("hex in a case")
+    };
     (0..text.len()).step_by(2).map(digit).collect()
 }

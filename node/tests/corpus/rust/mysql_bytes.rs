@@ -15,7 +15,9 @@ use quorumsql_wire::mysql::reader::Reader;
 use quorumsql_wire::mysql::response::PrepareOk;
 use quorumsql_wire::mysql::server_auth::Proof;
 use quorumsql_wire::mysql::writer::Put as _;
-use quorumsql_wire::mysql::{Capabilities, EofPacket, OkPacket, PacketWriter, Status, decode_packet};
+use quorumsql_wire::mysql::{
+    Capabilities, EofPacket, OkPacket, PacketWriter, Status, decode_packet,
+};
 use serde_json::{Value, json};
 
 use super::hex;
@@ -24,8 +26,20 @@ use crate::cases::{Parameter, Step};
 use crate::node::Target;
 
 /// Kinds of step that it knows.
-pub(crate) const KINDS: &[&str] =
-    &["query", "prepare", "fetch", "long_data", "ping", "reset", "keep", "run", "forget", "init_db", "field_list", "set_option"];
+pub(crate) const KINDS: &[&str] = &[
+    "query",
+    "prepare",
+    "fetch",
+    "long_data",
+    "ping",
+    "reset",
+    "keep",
+    "run",
+    "forget",
+    "init_db",
+    "field_list",
+    "set_option",
+];
 
 /// Packets longer than any of the corpus are an error.
 const LONGEST: usize = 64 << 20;
@@ -76,8 +90,19 @@ impl<const HEARS_STATE: bool> super::Client for Client<HEARS_STATE> {
     fn connect(target: &Target) -> anyhow::Result<(Self, Value)> {
         let stream = TcpStream::connect((target.host.as_str(), target.port))?;
         stream.set_nodelay(true)?;
-        let wanted = if HEARS_STATE { BASIC.with(Capabilities::DEPRECATE_EOF).with(Capabilities::SESSION_TRACK) } else { BASIC };
-        let mut connection = Self { stream, buffer: Vec::new(), capabilities: wanted, kept: HashMap::new() };
+        let wanted = if HEARS_STATE {
+            BASIC
+                .with(Capabilities::DEPRECATE_EOF)
+                .with(Capabilities::SESSION_TRACK)
+        } else {
+            BASIC
+        };
+        let mut connection = Self {
+            stream,
+            buffer: Vec::new(),
+            capabilities: wanted,
+            kept: HashMap::new(),
+        };
         let greeting = Greeting::decode(&connection.packet()?.payload)?;
         let facts = json!({
             "server_version": greeting.server_version, "connection_id": greeting.connection_id, "server_charset": greeting.charset,
@@ -111,8 +136,11 @@ impl<const HEARS_STATE: bool> super::Client for Client<HEARS_STATE> {
             },
             _ => {
                 let prepared = self.prepare(text, results)?;
-                let done =
-                    if step.kind == "fetch" { self.fetch(prepared, step.size, results) } else { self.execute(prepared, step, results) };
+                let done = if step.kind == "fetch" {
+                    self.fetch(prepared, step.size, results)
+                } else {
+                    self.execute(prepared, step, results)
+                };
                 self.forget(prepared)?;
                 done
             }
@@ -145,7 +173,10 @@ impl<const HEARS_STATE: bool> Client<HEARS_STATE> {
         loop {
             let packet = self.packet()?;
             match auth.on_packet(&packet.payload)? {
-                ClientStep::Send(answer) | ClientStep::Reveal { payload: answer, .. } => {
+                ClientStep::Send(answer)
+                | ClientStep::Reveal {
+                    payload: answer, ..
+                } => {
                     self.send(&answer, packet.sequence.wrapping_add(1))?;
                 }
                 ClientStep::Wait => {}
@@ -156,7 +187,12 @@ impl<const HEARS_STATE: bool> Client<HEARS_STATE> {
     }
 
     /// A command and all its results.
-    fn command(&mut self, command: u8, body: &[u8], results: &mut Vec<Value>) -> anyhow::Result<()> {
+    fn command(
+        &mut self,
+        command: u8,
+        body: &[u8],
+        results: &mut Vec<Value>,
+    ) -> anyhow::Result<()> {
         self.send(&[&[command], body].concat(), 0)?;
         while self.result(results)?.contains(Status::MORE_RESULTS) {}
         Ok(())
@@ -224,7 +260,11 @@ impl<const HEARS_STATE: bool> Client<HEARS_STATE> {
         }
         let eof = EofPacket::decode(&packet.payload)?;
         let mut rest = Vec::new();
-        EofPacket { status: eof.status.without(Status::SESSION_STATE_CHANGED), ..eof }.encode(&mut rest);
+        EofPacket {
+            status: eof.status.without(Status::SESSION_STATE_CHANGED),
+            ..eof
+        }
+        .encode(&mut rest);
         let changed = eof.status.contains(Status::SESSION_STATE_CHANGED);
         results.push(json!({ "end": [packet.sequence, hex(&rest), { "session_state": changed }] }));
         Ok(eof.status)
@@ -241,7 +281,10 @@ impl<const HEARS_STATE: bool> Client<HEARS_STATE> {
             rest.clear();
             OkPacket { state: &[], ..ok }.encode(packet.payload[0], &mut rest);
         }
-        Ok((json!([packet.sequence, hex(&rest), { "session_state": hex(ok.state) }]), ok.status))
+        Ok((
+            json!([packet.sequence, hex(&rest), { "session_state": hex(ok.state) }]),
+            ok.status,
+        ))
     }
 
     fn prepare(&mut self, sql: &[u8], results: &mut Vec<Value>) -> anyhow::Result<PrepareOk> {
@@ -251,7 +294,9 @@ impl<const HEARS_STATE: bool> Client<HEARS_STATE> {
             bail!("{}", first.shown());
         }
         let prepared = PrepareOk::decode(&first.payload)?;
-        let mut packets = vec![json!([first.sequence, hex(&first.payload[5..]), { "statement_id": prepared.statement }])];
+        let mut packets = vec![
+            json!([first.sequence, hex(&first.payload[5..]), { "statement_id": prepared.statement }]),
+        ];
         for count in [prepared.parameters, prepared.columns] {
             let ends = u16::from(count > 0 && !HEARS_STATE);
             for _ in 0..count + ends {
@@ -263,14 +308,20 @@ impl<const HEARS_STATE: bool> Client<HEARS_STATE> {
     }
 
     /// Runs a statement with each set. Types are sent once and again when they change, as clients do.
-    fn execute(&mut self, prepared: PrepareOk, step: &Step, results: &mut Vec<Value>) -> anyhow::Result<()> {
+    fn execute(
+        &mut self,
+        prepared: PrepareOk,
+        step: &Step,
+        results: &mut Vec<Value>,
+    ) -> anyhow::Result<()> {
         let mut told = Vec::new();
         for set in &step.sets {
             if step.kind == "long_data" {
                 self.long_data(prepared, set, step.size as usize)?;
             }
             let is_long = |parameter: &Parameter| step.kind == "long_data" && is_text(parameter);
-            let (mut nulls, mut types, mut values) = (vec![0; set.len().div_ceil(8)], Vec::new(), Vec::new());
+            let (mut nulls, mut types, mut values) =
+                (vec![0; set.len().div_ceil(8)], Vec::new(), Vec::new());
             for (at, parameter) in set.iter().enumerate() {
                 if parameter.0 == "null" {
                     nulls[at / 8] |= 1 << (at % 8);
@@ -294,8 +345,17 @@ impl<const HEARS_STATE: bool> Client<HEARS_STATE> {
     }
 
     /// Sends texts and bytes in pieces of `size`.
-    fn long_data(&mut self, prepared: PrepareOk, set: &[Parameter], size: usize) -> anyhow::Result<()> {
-        for (at, parameter) in set.iter().enumerate().filter(|(_, parameter)| is_text(parameter)) {
+    fn long_data(
+        &mut self,
+        prepared: PrepareOk,
+        set: &[Parameter],
+        size: usize,
+    ) -> anyhow::Result<()> {
+        for (at, parameter) in set
+            .iter()
+            .enumerate()
+            .filter(|(_, parameter)| is_text(parameter))
+        {
             for piece in bytes_of(parameter)?.chunks(size) {
                 let mut body = vec![byte::STMT_SEND_LONG_DATA];
                 body.u32(prepared.statement);
@@ -308,7 +368,12 @@ impl<const HEARS_STATE: bool> Client<HEARS_STATE> {
     }
 
     /// Rows through a cursor.
-    fn fetch(&mut self, prepared: PrepareOk, size: u32, results: &mut Vec<Value>) -> anyhow::Result<()> {
+    fn fetch(
+        &mut self,
+        prepared: PrepareOk,
+        size: u32,
+        results: &mut Vec<Value>,
+    ) -> anyhow::Result<()> {
         self.send(&[vec![byte::STMT_EXECUTE], head(prepared, 1)].concat(), 0)?;
         let mut status = self.result(results)?;
         while status.contains(Status::CURSOR_EXISTS) && !status.contains(Status::LAST_ROW_SENT) {
@@ -341,7 +406,11 @@ impl<const HEARS_STATE: bool> Client<HEARS_STATE> {
     fn packet(&mut self) -> anyhow::Result<Packet> {
         loop {
             if let Some(packet) = decode_packet(&self.buffer, LONGEST)? {
-                let (consumed, sequence, payload) = (packet.consumed, packet.sequence, packet.payload.into_owned());
+                let (consumed, sequence, payload) = (
+                    packet.consumed,
+                    packet.sequence,
+                    packet.payload.into_owned(),
+                );
                 self.buffer.drain(..consumed);
                 return Ok(Packet { sequence, payload });
             }

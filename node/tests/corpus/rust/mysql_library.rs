@@ -13,7 +13,16 @@ use crate::cases::{Parameter, Step};
 use crate::node::Target;
 
 /// Kinds of step that it knows.
-pub(crate) const KINDS: &[&str] = &["query", "prepare", "ping", "reset", "change_user", "keep", "run", "forget"];
+pub(crate) const KINDS: &[&str] = &[
+    "query",
+    "prepare",
+    "ping",
+    "reset",
+    "change_user",
+    "keep",
+    "run",
+    "forget",
+];
 
 /// One connection and the statements that it keeps.
 pub(crate) struct Client {
@@ -24,18 +33,37 @@ pub(crate) struct Client {
 
 impl super::Client for Client {
     fn connect(target: &Target) -> anyhow::Result<(Self, Value)> {
-        let options = OptsBuilder::default().ip_or_hostname(&target.host).tcp_port(target.port).prefer_socket(false).stmt_cache_size(0);
-        let options = options.user(Some("demo")).pass(Some("demo")).db_name(Some("demo")).max_allowed_packet(Some(64 << 20));
+        let options = OptsBuilder::default()
+            .ip_or_hostname(&target.host)
+            .tcp_port(target.port)
+            .prefer_socket(false)
+            .stmt_cache_size(0);
+        let options = options
+            .user(Some("demo"))
+            .pass(Some("demo"))
+            .db_name(Some("demo"))
+            .max_allowed_packet(Some(64 << 20));
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let conn = runtime.block_on(Conn::new(options))?;
         let facts = json!({ "version": conn.server_version(), "connection_id": conn.id() });
-        Ok((Self { runtime, conn, kept: HashMap::new() }, facts))
+        Ok((
+            Self {
+                runtime,
+                conn,
+                kept: HashMap::new(),
+            },
+            facts,
+        ))
     }
 
     fn step(&mut self, step: &Step, results: &mut Vec<Value>) -> anyhow::Result<()> {
-        let done = self.runtime.block_on(take(&mut self.conn, &mut self.kept, step, results));
+        let done = self
+            .runtime
+            .block_on(take(&mut self.conn, &mut self.kept, step, results));
         done.map_err(|error| match error {
-            Error::Server(error) => anyhow::anyhow!("{} {} {}", error.code, error.state, error.message),
+            Error::Server(error) => {
+                anyhow::anyhow!("{} {} {}", error.code, error.state, error.message)
+            }
             other => other.into(),
         })
     }
@@ -47,7 +75,12 @@ impl super::Client for Client {
 
 type Kept = HashMap<String, Statement>;
 
-async fn take(conn: &mut Conn, kept: &mut Kept, step: &Step, results: &mut Vec<Value>) -> Result<(), Error> {
+async fn take(
+    conn: &mut Conn,
+    kept: &mut Kept,
+    step: &Step,
+    results: &mut Vec<Value>,
+) -> Result<(), Error> {
     match step.kind.as_str() {
         "query" => read(conn.query_iter(&step.sql).await?, results).await?,
         "prepare" => {
@@ -84,36 +117,74 @@ async fn prepare(conn: &mut Conn, sql: &str, results: &mut Vec<Value>) -> Result
     Ok(statement)
 }
 
-async fn execute(conn: &mut Conn, statement: &Statement, step: &Step, results: &mut Vec<Value>) -> Result<(), Error> {
+async fn execute(
+    conn: &mut Conn,
+    statement: &Statement,
+    step: &Step,
+    results: &mut Vec<Value>,
+) -> Result<(), Error> {
     for set in &step.sets {
-        let values = set.iter().map(value).collect::<anyhow::Result<Vec<_>>>().expect("parameters of a case");
-        let values = if values.is_empty() { Params::Empty } else { Params::Positional(values) };
+        let values = set
+            .iter()
+            .map(value)
+            .collect::<anyhow::Result<Vec<_>>>()
+            .expect("parameters of a case");
+        let values = if values.is_empty() {
+            Params::Empty
+        } else {
+            Params::Positional(values)
+        };
         read(conn.exec_iter(statement, values).await?, results).await?;
     }
     Ok(())
 }
 
-async fn read<P: Protocol>(mut found: QueryResult<'_, '_, P>, results: &mut Vec<Value>) -> Result<(), Error> {
+async fn read<P: Protocol>(
+    mut found: QueryResult<'_, '_, P>,
+    results: &mut Vec<Value>,
+) -> Result<(), Error> {
     while let Some(columns) = found.columns() {
         // With rows, what it tells before them is of an answer before.
         let before = columns.is_empty().then(|| facts(&found));
         let rows: Vec<Row> = found.collect().await?;
-        let rows: Vec<Vec<String>> = rows.into_iter().map(|row| row.unwrap_raw().into_iter().map(cell).collect()).collect();
+        let rows: Vec<Vec<String>> = rows
+            .into_iter()
+            .map(|row| row.unwrap_raw().into_iter().map(cell).collect())
+            .collect();
         let columns: Vec<Value> = columns.iter().map(column).collect();
-        results.push(json!({ "before": before, "columns": columns, "rows": rows, "after": facts(&found) }));
+        results.push(
+            json!({ "before": before, "columns": columns, "rows": rows, "after": facts(&found) }),
+        );
     }
     // An error behind the last result is told only by this.
     found.drop_result().await
 }
 
 fn facts<P: Protocol>(found: &QueryResult<'_, '_, P>) -> Value {
-    json!([found.affected_rows(), found.last_insert_id(), found.warnings(), found.info()])
+    json!([
+        found.affected_rows(),
+        found.last_insert_id(),
+        found.warnings(),
+        found.info()
+    ])
 }
 
 fn column(column: &mysql_async::Column) -> Value {
-    let names = [column.name_str(), column.org_name_str(), column.table_str(), column.org_table_str(), column.schema_str()];
+    let names = [
+        column.name_str(),
+        column.org_name_str(),
+        column.table_str(),
+        column.org_table_str(),
+        column.schema_str(),
+    ];
     let kind = format!("{:?} {:?}", column.column_type(), column.flags());
-    json!([names, kind, column.character_set(), column.column_length(), column.decimals()])
+    json!([
+        names,
+        kind,
+        column.character_set(),
+        column.column_length(),
+        column.decimals()
+    ])
 }
 
 fn cell(value: Option<mysql_async::Value>) -> String {
@@ -129,13 +200,26 @@ fn value(parameter: &Parameter) -> anyhow::Result<mysql_async::Value> {
     let text = || value.as_str().context("a text");
     Ok(match kind.as_str() {
         "null" => Sql::NULL,
-        "bool" | "int" => Sql::Int(value.as_i64().or(value.as_bool().map(i64::from)).context("a number")?),
+        "bool" | "int" => Sql::Int(
+            value
+                .as_i64()
+                .or(value.as_bool().map(i64::from))
+                .context("a number")?,
+        ),
         "bigint" => Sql::Int(text()?.parse()?),
         "float" => Sql::Double(value.as_f64().context("a number")?),
         "bytes" => Sql::Bytes(unhex(text()?)),
         "date" | "timestamp" => {
             let [year, month, day, hour, minute, second, micros] = parameter.date_time()?;
-            Sql::Date(year as u16, month as u8, day as u8, hour as u8, minute as u8, second as u8, micros)
+            Sql::Date(
+                year as u16,
+                month as u8,
+                day as u8,
+                hour as u8,
+                minute as u8,
+                second as u8,
+                micros,
+            )
         }
         "time" => {
             let [hour, minute, second, micros] = parameter.time()?;

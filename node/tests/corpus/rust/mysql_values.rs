@@ -15,7 +15,11 @@ pub(super) fn is_text(parameter: &Parameter) -> bool {
 /// The bytes of a text, or of bytes in hex.
 pub(super) fn bytes_of(Parameter(kind, value): &Parameter) -> anyhow::Result<Vec<u8>> {
     let text = value.as_str().context("a text")?;
-    Ok(if kind == "bytes" { unhex(text) } else { text.as_bytes().to_vec() })
+    Ok(if kind == "bytes" {
+        unhex(text)
+    } else {
+        text.as_bytes().to_vec()
+    })
 }
 
 /// Appends a value unless it is NULL or was sent as long data; its type.

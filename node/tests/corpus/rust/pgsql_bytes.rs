@@ -18,8 +18,10 @@ use crate::cases::{Parameter, Step};
 use crate::node::Target;
 
 /// Kinds of step that it knows.
-pub(crate) const KINDS: &[&str] =
-    &["query", "prepare", "fetch", "copy_in", "copy_out", "pipeline", "keep", "run", "forget", "flush", "partial"];
+pub(crate) const KINDS: &[&str] = &[
+    "query", "prepare", "fetch", "copy_in", "copy_out", "pipeline", "keep", "run", "forget",
+    "flush", "partial",
+];
 
 /// Messages longer than any of the corpus are an error.
 const LONGEST: usize = 64 << 20;
@@ -38,9 +40,19 @@ impl<const FORMAT: u16> super::Client for Client<FORMAT> {
     fn connect(target: &Target) -> anyhow::Result<(Self, Value)> {
         let stream = TcpStream::connect((target.host.as_str(), target.port))?;
         stream.set_nodelay(true)?;
-        let mut connection = Self { stream, buffer: Vec::new() };
+        let mut connection = Self {
+            stream,
+            buffer: Vec::new(),
+        };
         let mut bytes = Vec::new();
-        startup::startup_message(&mut bytes, [("user", "demo"), ("database", "demo"), ("application_name", "bytes")]);
+        startup::startup_message(
+            &mut bytes,
+            [
+                ("user", "demo"),
+                ("database", "demo"),
+                ("application_name", "bytes"),
+            ],
+        );
         connection.send(&bytes)?;
         let mut auth = ClientAuth::new("demo", "demo", CleartextPolicy::Allow);
         loop {
@@ -58,7 +70,9 @@ impl<const FORMAT: u16> super::Client for Client<FORMAT> {
         loop {
             let (kind, body) = connection.message()?;
             facts.push(match kind {
-                tag::BACKEND_KEY_DATA => json!({ "backend_pid": decode_backend_key_data(&body)?.0 }),
+                tag::BACKEND_KEY_DATA => {
+                    json!({ "backend_pid": decode_backend_key_data(&body)?.0 })
+                }
                 tag::PARAMETER_STATUS => {
                     let (name, value) = decode_parameter_status(&body)?;
                     json!([short(name), short(value)])
@@ -131,7 +145,12 @@ impl<const FORMAT: u16> super::Client for Client<FORMAT> {
 
 impl<const FORMAT: u16> Client<FORMAT> {
     /// Bind with describe and execute, in the client's format.
-    fn put_run(out: &mut Vec<u8>, statement: &[u8], set: &[Parameter], rows: u32) -> anyhow::Result<()> {
+    fn put_run(
+        out: &mut Vec<u8>,
+        statement: &[u8],
+        set: &[Parameter],
+        rows: u32,
+    ) -> anyhow::Result<()> {
         Self::put_bind(out, statement, set)?;
         frontend::describe(out, Object::Portal, b"");
         frontend::execute(out, b"", rows);
@@ -165,7 +184,12 @@ impl<const FORMAT: u16> Client<FORMAT> {
         loop {
             out.extend([b'H', 0, 0, 0, 4]);
             self.send(&out)?;
-            let end = self.until(results, |kind| matches!(kind, tag::PORTAL_SUSPENDED | tag::COMMAND_COMPLETE | tag::ERROR))?;
+            let end = self.until(results, |kind| {
+                matches!(
+                    kind,
+                    tag::PORTAL_SUSPENDED | tag::COMMAND_COMPLETE | tag::ERROR
+                )
+            })?;
             out.clear();
             if end != tag::PORTAL_SUSPENDED {
                 frontend::sync(&mut out);
@@ -186,7 +210,9 @@ impl<const FORMAT: u16> Client<FORMAT> {
             Self::put_run(&mut out, b"", parameters, 0)?;
             out.extend([b'H', 0, 0, 0, 4]);
             self.send(&out)?;
-            failed = self.until(results, |kind| matches!(kind, tag::COMMAND_COMPLETE | tag::EMPTY_QUERY | tag::ERROR))? == tag::ERROR;
+            failed = self.until(results, |kind| {
+                matches!(kind, tag::COMMAND_COMPLETE | tag::EMPTY_QUERY | tag::ERROR)
+            })? == tag::ERROR;
             if failed {
                 break;
             }
@@ -219,7 +245,9 @@ impl<const FORMAT: u16> Client<FORMAT> {
     fn answer(&mut self, step: &Step, results: &mut Vec<Value>) -> anyhow::Result<bool> {
         let mut failed = false;
         loop {
-            let end = self.until(results, |kind| matches!(kind, tag::READY | tag::ERROR | tag::COPY_IN))?;
+            let end = self.until(results, |kind| {
+                matches!(kind, tag::READY | tag::ERROR | tag::COPY_IN)
+            })?;
             match end {
                 tag::READY => return Ok(failed),
                 tag::ERROR => failed = true,
@@ -289,7 +317,9 @@ fn shown(kind: u8, body: &[u8]) -> anyhow::Result<Value> {
     let name = char::from(kind).to_string();
     Ok(match kind {
         tag::ROW_DESCRIPTION => json!([name, columns(body)]),
-        tag::PARAMETER_DESCRIPTION => json!([name, body[2..].chunks(4).map(oid).collect::<Vec<_>>()]),
+        tag::PARAMETER_DESCRIPTION => {
+            json!([name, body[2..].chunks(4).map(oid).collect::<Vec<_>>()])
+        }
         tag::NOTIFICATION => json!([name, { "backend_pid": hex(&body[..4]) }, short(&body[4..])]),
         tag::ERROR | tag::NOTICE => json!([name, fields(body)]),
         _ => json!([name, hex(body)]),
@@ -298,8 +328,9 @@ fn shown(kind: u8, body: &[u8]) -> anyhow::Result<Value> {
 
 /// The fields of an error or a notice; those that name a place in a program's source apart.
 fn fields(body: &[u8]) -> Value {
-    let (source, told): (Vec<_>, Vec<_>) =
-        body.split(|byte| *byte == 0).partition(|field| matches!(field.first(), Some(b'F' | b'L' | b'R')));
+    let (source, told): (Vec<_>, Vec<_>) = body
+        .split(|byte| *byte == 0)
+        .partition(|field| matches!(field.first(), Some(b'F' | b'L' | b'R')));
     let texts = |list: Vec<&[u8]>| list.into_iter().map(short).collect::<Vec<_>>();
     json!([texts(told), { "source": texts(source) }])
 }
@@ -319,8 +350,14 @@ fn columns(mut body: &[u8]) -> Vec<Value> {
 
 /// A type's object id, if it is the same in every run.
 fn oid(bytes: &[u8]) -> u32 {
-    let oid = bytes.iter().fold(0, |sum, byte| sum << 8 | u32::from(*byte));
-    if oid < FIRST_OWN_OID { oid } else { FIRST_OWN_OID }
+    let oid = bytes
+        .iter()
+        .fold(0, |sum, byte| sum << 8 | u32::from(*byte));
+    if oid < FIRST_OWN_OID {
+        oid
+    } else {
+        FIRST_OWN_OID
+    }
 }
 
 /// A parameter as text; `None` = NULL.
@@ -332,6 +369,11 @@ fn text(Parameter(kind, value): &Parameter) -> Option<Vec<u8>> {
             let list = value.to_string();
             Some(format!("{{{}}}", &list[1..list.len() - 1]).into_bytes())
         }
-        _ => Some(value.as_str().map_or_else(|| value.to_string(), str::to_owned).into_bytes()),
+        _ => Some(
+            value
+                .as_str()
+                .map_or_else(|| value.to_string(), str::to_owned)
+                .into_bytes(),
+        ),
     }
 }

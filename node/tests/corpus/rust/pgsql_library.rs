@@ -9,14 +9,18 @@ use futures::{SinkExt as _, StreamExt as _, TryStreamExt as _, future};
 use serde_json::{Value, json};
 use tokio::runtime::{Builder, Runtime};
 use tokio_postgres::types::{Format, FromSql, IsNull, ToSql, Type};
-use tokio_postgres::{AsyncMessage, Config, Error, NoTls, Row, SimpleQueryMessage, Statement, Transaction};
+use tokio_postgres::{
+    AsyncMessage, Config, Error, NoTls, Row, SimpleQueryMessage, Statement, Transaction,
+};
 
 use super::{short, unhex};
 use crate::cases::{Parameter, Step};
 use crate::node::Target;
 
 /// Kinds of step that it knows.
-pub(crate) const KINDS: &[&str] = &["query", "prepare", "fetch", "copy_in", "copy_out", "pipeline", "keep", "run", "forget"];
+pub(crate) const KINDS: &[&str] = &[
+    "query", "prepare", "fetch", "copy_in", "copy_out", "pipeline", "keep", "run", "forget",
+];
 
 /// One connection, the statements that it keeps, and what has come unasked.
 pub(crate) struct Client {
@@ -29,7 +33,12 @@ pub(crate) struct Client {
 impl super::Client for Client {
     fn connect(target: &Target) -> anyhow::Result<(Self, Value)> {
         let mut config = Config::new();
-        config.host(&target.host).port(target.port).user("demo").password("demo").dbname("demo");
+        config
+            .host(&target.host)
+            .port(target.port)
+            .user("demo")
+            .password("demo")
+            .dbname("demo");
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let unasked = Arc::new(Mutex::new(Vec::new()));
         let heard = Arc::clone(&unasked);
@@ -40,7 +49,9 @@ impl super::Client for Client {
                 while let Some(Ok(message)) = messages.next().await {
                     let told = match message {
                         AsyncMessage::Notice(notice) => json!({ "notice": details(&notice) }),
-                        AsyncMessage::Notification(note) => json!({ "notification": [note.channel(), note.payload()] }),
+                        AsyncMessage::Notification(note) => {
+                            json!({ "notification": [note.channel(), note.payload()] })
+                        }
                         _ => continue,
                     };
                     heard.lock().expect("no panic while it is held").push(told);
@@ -48,11 +59,21 @@ impl super::Client for Client {
             });
             Ok::<_, Error>(client)
         })?;
-        Ok((Self { runtime, client, kept: HashMap::new(), unasked }, Value::Null))
+        Ok((
+            Self {
+                runtime,
+                client,
+                kept: HashMap::new(),
+                unasked,
+            },
+            Value::Null,
+        ))
     }
 
     fn step(&mut self, step: &Step, results: &mut Vec<Value>) -> anyhow::Result<()> {
-        let done = self.runtime.block_on(take(&mut self.client, &mut self.kept, step, results));
+        let done = self
+            .runtime
+            .block_on(take(&mut self.client, &mut self.kept, step, results));
         results.append(&mut self.unasked.lock().expect("no panic while it is held"));
         done.map_err(|error| anyhow::anyhow!(failure(&error)))
     }
@@ -64,7 +85,12 @@ impl super::Client for Client {
 
 type Kept = HashMap<String, Statement>;
 
-async fn take(client: &mut tokio_postgres::Client, kept: &mut Kept, step: &Step, results: &mut Vec<Value>) -> Result<(), Error> {
+async fn take(
+    client: &mut tokio_postgres::Client,
+    kept: &mut Kept,
+    step: &Step,
+    results: &mut Vec<Value>,
+) -> Result<(), Error> {
     match step.kind.as_str() {
         "query" => results.extend(client.simple_query(&step.sql).await?.iter().map(simple)),
         "prepare" => {
@@ -96,13 +122,22 @@ async fn take(client: &mut tokio_postgres::Client, kept: &mut Kept, step: &Step,
     Ok(())
 }
 
-async fn prepare(client: &tokio_postgres::Client, sql: &str, results: &mut Vec<Value>) -> Result<Statement, Error> {
+async fn prepare(
+    client: &tokio_postgres::Client,
+    sql: &str,
+    results: &mut Vec<Value>,
+) -> Result<Statement, Error> {
     let statement = client.prepare(sql).await?;
     results.push(describe(&statement));
     Ok(statement)
 }
 
-async fn execute(client: &tokio_postgres::Client, statement: &Statement, step: &Step, results: &mut Vec<Value>) -> Result<(), Error> {
+async fn execute(
+    client: &tokio_postgres::Client,
+    statement: &Statement,
+    step: &Step,
+    results: &mut Vec<Value>,
+) -> Result<(), Error> {
     for set in &step.sets {
         let mut stream = Box::pin(client.query_raw(statement, set.iter().map(Sent)).await?);
         let mut rows = Vec::new();
@@ -115,19 +150,29 @@ async fn execute(client: &tokio_postgres::Client, statement: &Statement, step: &
 }
 
 /// Rows of a portal, which lives as long as its transaction.
-async fn fetch(client: &mut tokio_postgres::Client, step: &Step, results: &mut Vec<Value>) -> Result<(), Error> {
+async fn fetch(
+    client: &mut tokio_postgres::Client,
+    step: &Step,
+    results: &mut Vec<Value>,
+) -> Result<(), Error> {
     let transaction = client.transaction().await?;
     let done = portal(&transaction, step, results).await;
     transaction.rollback().await?;
     done
 }
 
-async fn portal(transaction: &Transaction<'_>, step: &Step, results: &mut Vec<Value>) -> Result<(), Error> {
+async fn portal(
+    transaction: &Transaction<'_>,
+    step: &Step,
+    results: &mut Vec<Value>,
+) -> Result<(), Error> {
     let statement = transaction.prepare(&step.sql).await?;
     results.push(describe(&statement));
     let portal = transaction.bind(&statement, &[]).await?;
     loop {
-        let rows = transaction.query_portal(&portal, i32::try_from(step.size).unwrap_or_default()).await?;
+        let rows = transaction
+            .query_portal(&portal, i32::try_from(step.size).unwrap_or_default())
+            .await?;
         results.push(json!(rows.iter().map(row).collect::<Vec<_>>()));
         if rows.len() < step.size as usize {
             return Ok(());
@@ -138,11 +183,19 @@ async fn portal(transaction: &Transaction<'_>, step: &Step, results: &mut Vec<Va
 /// All statements at once: each is its own batch, whose messages are sent before the answers to the ones before have come.
 async fn pipeline(client: &tokio_postgres::Client, step: &Step, results: &mut Vec<Value>) {
     let each = step.pipeline.iter().map(|(sql, parameters)| async move {
-        let stream = client.query_raw(sql.as_str(), parameters.iter().map(Sent)).await?;
-        stream.map_ok(|found| row(&found)).try_collect::<Vec<_>>().await
+        let stream = client
+            .query_raw(sql.as_str(), parameters.iter().map(Sent))
+            .await?;
+        stream
+            .map_ok(|found| row(&found))
+            .try_collect::<Vec<_>>()
+            .await
     });
     for done in future::join_all(each).await {
-        results.push(done.map_or_else(|error| json!({ "error": failure(&error) }), |rows| json!(rows)));
+        results.push(done.map_or_else(
+            |error| json!({ "error": failure(&error) }),
+            |rows| json!(rows),
+        ));
     }
 }
 
@@ -150,7 +203,14 @@ fn describe(statement: &Statement) -> Value {
     let columns: Vec<_> = statement
         .columns()
         .iter()
-        .map(|column| json!([column.name(), column.type_().name(), column.column_id(), column.type_modifier()]))
+        .map(|column| {
+            json!([
+                column.name(),
+                column.type_().name(),
+                column.column_id(),
+                column.type_modifier()
+            ])
+        })
         .collect();
     let parameters: Vec<_> = statement.params().iter().map(Type::name).collect();
     json!({ "columns": columns, "parameters": parameters })
@@ -158,15 +218,25 @@ fn describe(statement: &Statement) -> Value {
 
 fn simple(message: &SimpleQueryMessage) -> Value {
     match message {
-        SimpleQueryMessage::Row(row) => json!((0..row.len()).map(|at| row.get(at).map(|text| short(text.as_bytes()))).collect::<Vec<_>>()),
+        SimpleQueryMessage::Row(row) => json!(
+            (0..row.len())
+                .map(|at| row.get(at).map(|text| short(text.as_bytes())))
+                .collect::<Vec<_>>()
+        ),
         SimpleQueryMessage::CommandComplete(count) => json!({ "complete": count }),
-        SimpleQueryMessage::RowDescription(columns) => json!({ "columns": columns.iter().map(|column| column.name()).collect::<Vec<_>>() }),
+        SimpleQueryMessage::RowDescription(columns) => {
+            json!({ "columns": columns.iter().map(|column| column.name()).collect::<Vec<_>>() })
+        }
         _ => Value::Null,
     }
 }
 
 fn row(row: &Row) -> Value {
-    json!((0..row.len()).map(|at| row.get::<_, Option<Raw>>(at).map(|value| value.0)).collect::<Vec<_>>())
+    json!(
+        (0..row.len())
+            .map(|at| row.get::<_, Option<Raw>>(at).map(|value| value.0))
+            .collect::<Vec<_>>()
+    )
 }
 
 fn failure(error: &Error) -> String {
@@ -203,13 +273,19 @@ impl FromSql<'_> for Raw {
 struct Sent<'a>(&'a Parameter);
 
 impl ToSql for Sent<'_> {
-    fn to_sql(&self, wanted: &Type, out: &mut BytesMut) -> Result<IsNull, Box<dyn std::error::Error + Sync + Send>> {
+    fn to_sql(
+        &self,
+        wanted: &Type,
+        out: &mut BytesMut,
+    ) -> Result<IsNull, Box<dyn std::error::Error + Sync + Send>> {
         let Parameter(kind, value) = self.0;
         let text = value.as_str().unwrap_or_default();
         match (kind.as_str(), wanted) {
             ("null", _) => Ok(IsNull::Yes),
             ("bool", &Type::BOOL) => value.as_bool().to_sql(wanted, out),
-            ("int", &Type::INT4) => i32::try_from(value.as_i64().unwrap_or_default())?.to_sql(wanted, out),
+            ("int", &Type::INT4) => {
+                i32::try_from(value.as_i64().unwrap_or_default())?.to_sql(wanted, out)
+            }
             ("bigint", &Type::INT8) => text.parse::<i64>()?.to_sql(wanted, out),
             ("float", &Type::FLOAT8) => value.as_f64().to_sql(wanted, out),
             ("bytes", &Type::BYTEA) => unhex(text).to_sql(wanted, out),
@@ -219,7 +295,9 @@ impl ToSql for Sent<'_> {
                 Ok(IsNull::No)
             }
             _ => {
-                let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+                let text = value
+                    .as_str()
+                    .map_or_else(|| value.to_string(), str::to_owned);
                 out.extend_from_slice(text.as_bytes());
                 Ok(IsNull::No)
             }
@@ -232,14 +310,20 @@ impl ToSql for Sent<'_> {
 
     fn encode_format(&self, wanted: &Type) -> Format {
         match (self.0.0.as_str(), wanted) {
-            ("bool", &Type::BOOL) | ("int", &Type::INT4) | ("bigint", &Type::INT8) | ("float", &Type::FLOAT8) | ("bytes", &Type::BYTEA) => {
-                Format::Binary
-            }
+            ("bool", &Type::BOOL)
+            | ("int", &Type::INT4)
+            | ("bigint", &Type::INT8)
+            | ("float", &Type::FLOAT8)
+            | ("bytes", &Type::BYTEA) => Format::Binary,
             _ => Format::Text,
         }
     }
 
-    fn to_sql_checked(&self, wanted: &Type, out: &mut BytesMut) -> Result<IsNull, Box<dyn std::error::Error + Sync + Send>> {
+    fn to_sql_checked(
+        &self,
+        wanted: &Type,
+        out: &mut BytesMut,
+    ) -> Result<IsNull, Box<dyn std::error::Error + Sync + Send>> {
         self.to_sql(wanted, out)
     }
 }

@@ -35,25 +35,40 @@ async fn t055_an_isolated_writer_is_replaced_from_the_majority(site: &Site) {
 
 async fn t054_a_writer_that_was_frozen_gets_nothing_while_it_has_its_old_view(site: &Site) {
     site.configure("writer_is_also_reader = 1").await;
-    let (ledger, old_view) = (site.start_writes().await, site.galera.status(A, "cluster_conf_id"));
+    let (ledger, old_view) = (
+        site.start_writes().await,
+        site.galera.status(A, "cluster_conf_id"),
+    );
     site.galera.servers[A].process.signal(Signal::STOP);
     site.wait_writer(B).await;
-    let closed = format!("SELECT reason FROM failover_roles WHERE protocol = 'mysql' AND port = {}", site.ports[A]);
+    let closed = format!(
+        "SELECT reason FROM failover_roles WHERE protocol = 'mysql' AND port = {}",
+        site.ports[A]
+    );
     assert!(["writer_down", "stale_view"].contains(&site.cluster.ask(&closed).await.as_str()));
     ledger.wait_acknowledged(&site.cluster.nodes).await;
     site.galera.servers[A].process.signal(Signal::CONT);
     // While the zombie rejoins, Galera itself may lose its primary component for seconds: statements may fail, and any member may write.
     let view = "SELECT @@port, variable_value FROM information_schema.global_status WHERE variable_name = 'wsrep_cluster_conf_id'";
-    let read =
-        async || try_mysql(&site.cluster.demo.host(1), MYSQL, "demo", "demo", None).await?.query_first::<(u16, String), _>(view).await;
+    let read = async || {
+        try_mysql(&site.cluster.demo.host(1), MYSQL, "demo", "demo", None)
+            .await?
+            .query_first::<(u16, String), _>(view)
+            .await
+    };
     eventually("a read from the old writer", LIMIT, async || {
-        let Ok(Some((port, view))) = read().await else { return false };
+        let Ok(Some((port, view))) = read().await else {
+            return false;
+        };
         assert_ne!(view, old_view, "port {port} answered");
         port == site.ports[A]
     })
     .await;
     ledger.wait_acknowledged(&site.cluster.nodes).await;
-    assert!(site.writers_in_turn(&ledger.finish().await).starts_with(&site.ports[..2]));
+    assert!(
+        site.writers_in_turn(&ledger.finish().await)
+            .starts_with(&site.ports[..2])
+    );
     site.restore().await;
 }
 
@@ -65,24 +80,51 @@ async fn t053_a_killed_writer_is_replaced(site: &mut Site) {
 }
 
 async fn t062_a_writer_that_becomes_a_donor_stays(site: &mut Site) {
-    let (last, since) =
-        (site.last_move("seq").await, site.cluster.ask("SELECT MAX(time_start_us) FROM monitor.mysql_server_galera_log").await);
-    site.cluster.set(&["monitor_galera_healthcheck_interval = 100"]).await;
+    let (last, since) = (
+        site.last_move("seq").await,
+        site.cluster
+            .ask("SELECT MAX(time_start_us) FROM monitor.mysql_server_galera_log")
+            .await,
+    );
+    site.cluster
+        .set(&["monitor_galera_healthcheck_interval = 100"])
+        .await;
     site.galera.forget_state(A);
     site.galera.rejoin_with(A, &["--wsrep-sst-donor=n2"]);
     site.wait_role(A, "backup").await;
-    let as_donor = format!("port = {} AND wsrep_local_state = 2 AND time_start_us > {since}", site.ports[B]);
-    site.cluster.wait(&format!("SELECT COUNT(*) > 0 FROM monitor.mysql_server_galera_log WHERE {as_donor}"), "1").await;
-    assert_eq!(site.last_move("seq").await, last, "{}", site.cluster.report().await);
-    site.cluster.set(&["monitor_galera_healthcheck_interval = 500"]).await;
+    let as_donor = format!(
+        "port = {} AND wsrep_local_state = 2 AND time_start_us > {since}",
+        site.ports[B]
+    );
+    site.cluster
+        .wait(
+            &format!("SELECT COUNT(*) > 0 FROM monitor.mysql_server_galera_log WHERE {as_donor}"),
+            "1",
+        )
+        .await;
+    assert_eq!(
+        site.last_move("seq").await,
+        last,
+        "{}",
+        site.cluster.report().await
+    );
+    site.cluster
+        .set(&["monitor_galera_healthcheck_interval = 500"])
+        .await;
     site.restore().await;
 }
 
 /// The reader hostgroup with `writer_is_also_reader` 0, 1 and 2.
 async fn t064_readers(site: &Site, expected: [&[usize]; 3]) {
     for (value, readers) in expected.into_iter().enumerate() {
-        site.configure(&format!("writer_is_also_reader = {value}")).await;
-        site.cluster.wait("SELECT writer_is_also_reader FROM runtime_mysql_galera_hostgroups", &value.to_string()).await;
+        site.configure(&format!("writer_is_also_reader = {value}"))
+            .await;
+        site.cluster
+            .wait(
+                "SELECT writer_is_also_reader FROM runtime_mysql_galera_hostgroups",
+                &value.to_string(),
+            )
+            .await;
         site.wait_online(20, readers).await;
     }
 }
@@ -94,13 +136,23 @@ async fn t052_t148_a_stopped_writer_is_replaced_with_evidence(site: &mut Site) {
     let columns = "action, result, writers_before, writers_after, role_version_after - role_version_before, actor LIKE 'auto:%', \
                    token > 0 AND \"index\" > token AND proposed_at_unix_ms > 0 AND decision_id <> '' AND reason <> ''";
     let [old, new] = [A, B].map(|member| format!("[\"127.0.0.1:{}\"]", site.ports[member]));
-    assert_eq!(site.last_move(columns).await, format!("move committed {old} {new} 1 1 1"));
+    assert_eq!(
+        site.last_move(columns).await,
+        format!("move committed {old} {new} 1 1 1")
+    );
     let evidence = site.last_move("evidence").await;
     let parsed: serde_json::Value = serde_json::from_str(&evidence).expect("evidence is JSON");
     for server in [A, B, C].map(|at| &parsed["servers"][at]) {
         let observers = server["observers"].as_array().expect("a list");
-        let complete = observers.iter().filter(|one| ["node", "vote", "age_ms", "facts"].iter().all(|key| !one[key].is_null()));
-        assert!(complete.count() >= 2 && server["why"].is_string(), "{evidence}");
+        let complete = observers.iter().filter(|one| {
+            ["node", "vote", "age_ms", "facts"]
+                .iter()
+                .all(|key| !one[key].is_null())
+        });
+        assert!(
+            complete.count() >= 2 && server["why"].is_string(),
+            "{evidence}"
+        );
     }
 }
 
@@ -124,10 +176,25 @@ async fn t066_a_member_of_another_cluster_is_quarantined(site: &mut Site) {
     site.galera.bootstrap(A, &["--wsrep-cluster-name=other"]);
     site.wait_role(A, "quarantined wrong_cluster").await;
     site.cluster
-        .wait(&format!("SELECT hostgroup_id, status FROM runtime_mysql_servers WHERE port = {}", site.ports[A]), "40 OFFLINE_HARD")
+        .wait(
+            &format!(
+                "SELECT hostgroup_id, status FROM runtime_mysql_servers WHERE port = {}",
+                site.ports[A]
+            ),
+            "40 OFFLINE_HARD",
+        )
         .await;
     site.cluster.wait_alert("ACCEPT IDENTITY").await;
-    let refusal = site.cluster.ask(&format!("FAILOVER PROMOTE '127.0.0.1:{}' IN HOSTGROUP 10 FORCE", site.ports[A])).await;
-    assert!(refusal.contains("ERROR") && refusal.contains("wrong_cluster"), "{refusal}");
+    let refusal = site
+        .cluster
+        .ask(&format!(
+            "FAILOVER PROMOTE '127.0.0.1:{}' IN HOSTGROUP 10 FORCE",
+            site.ports[A]
+        ))
+        .await;
+    assert!(
+        refusal.contains("ERROR") && refusal.contains("wrong_cluster"),
+        "{refusal}"
+    );
     site.wait_writer(B).await;
 }

@@ -8,7 +8,9 @@ use crate::ledger::assert_no_errors;
 use crate::support::{FENCING, SERVING, execute, mysql, one};
 
 pub(super) async fn all(site: &mut Site) {
-    site.cluster.set_policy(&format!("{FENCING}, drain_ms = 600000")).await;
+    site.cluster
+        .set_policy(&format!("{FENCING}, drain_ms = 600000"))
+        .await;
     s17_members_that_lock_the_monitor_out_keep_their_roles(site).await;
     s06_behind_a_fence_nothing_commits_on_the_old_writer(site).await;
     s09_s18_neither_load_nor_a_failover_opens_a_desynced_backup(site).await;
@@ -20,9 +22,16 @@ async fn s17_members_that_lock_the_monitor_out_keep_their_roles(site: &Site) {
     let (ledger, last) = (site.start_writes().await, site.last_move("seq").await);
     site.root(A, "ALTER USER monitor IDENTIFIED BY 'rotated'");
     for member in [A, B, C] {
-        site.root(member, "SET wsrep_sync_wait = 1; SELECT COUNT(*) FROM demo.ledger; KILL USER monitor");
+        site.root(
+            member,
+            "SET wsrep_sync_wait = 1; SELECT COUNT(*) FROM demo.ledger; KILL USER monitor",
+        );
     }
-    site.cluster.wait_node(1, "SHOW FAILOVER VERDICTS", "nine votes", |votes| votes.matches("=up_unknown").count() == 9).await;
+    site.cluster
+        .wait_node(1, "SHOW FAILOVER VERDICTS", "nine votes", |votes| {
+            votes.matches("=up_unknown").count() == 9
+        })
+        .await;
     site.cluster.wait_alert("up_unknown").await;
     site.wait_online(30, &[B, C]).await;
     ledger.wait_acknowledged(&site.cluster.nodes).await;
@@ -33,16 +42,34 @@ async fn s17_members_that_lock_the_monitor_out_keep_their_roles(site: &Site) {
 }
 
 async fn s06_behind_a_fence_nothing_commits_on_the_old_writer(site: &Site) {
-    let (mut open, mut pinned) = (mysql(&site.cluster.demo.host(1)).await, mysql(&site.cluster.demo.host(2)).await);
-    execute(&mut open, &["BEGIN", "INSERT INTO ledger VALUES (-10, @@port)"]).await;
+    let (mut open, mut pinned) = (
+        mysql(&site.cluster.demo.host(1)).await,
+        mysql(&site.cluster.demo.host(2)).await,
+    );
+    execute(
+        &mut open,
+        &["BEGIN", "INSERT INTO ledger VALUES (-10, @@port)"],
+    )
+    .await;
     execute(&mut pinned, &["SET @mine = -11"]).await;
     let ledger = site.start_writes().await;
     site.set_global(&[A], "wsrep_desync = ON");
     site.wait_writer(B).await;
-    open.query_drop("COMMIT").await.expect_err("another writer is open");
-    pinned.query_drop("INSERT INTO ledger VALUES (@mine, @@port)").await.expect_err("another writer is open");
-    assert_eq!(site.root(A, "SELECT id FROM demo.ledger WHERE id IN (-10, -11)"), "");
-    assert_eq!(site.writers_in_turn(&site.finish_on_b(ledger).await), site.ports[..2]);
+    open.query_drop("COMMIT")
+        .await
+        .expect_err("another writer is open");
+    pinned
+        .query_drop("INSERT INTO ledger VALUES (@mine, @@port)")
+        .await
+        .expect_err("another writer is open");
+    assert_eq!(
+        site.root(A, "SELECT id FROM demo.ledger WHERE id IN (-10, -11)"),
+        ""
+    );
+    assert_eq!(
+        site.writers_in_turn(&site.finish_on_b(ledger).await),
+        site.ports[..2]
+    );
     site.set_global(&[A], "wsrep_desync = OFF");
     site.restore().await;
 }
@@ -54,15 +81,27 @@ async fn s09_s18_neither_load_nor_a_failover_opens_a_desynced_backup(site: &Site
     site.set_global(&[B], "wsrep_desync = ON");
     site.set_global(&[A], "wsrep_reject_queries = ALL");
     for round in 0..5 {
-        cluster.execute(&[&format!("UPDATE mysql_servers SET comment = '{round}'"), LOAD]).await;
+        cluster
+            .execute(&[
+                &format!("UPDATE mysql_servers SET comment = '{round}'"),
+                LOAD,
+            ])
+            .await;
     }
-    cluster.wait_node(1, "SHOW FAILOVER VERDICTS", "a desynced member", |facts| facts.contains(r#""desync":true"#)).await;
+    cluster
+        .wait_node(1, "SHOW FAILOVER VERDICTS", "a desynced member", |facts| {
+            facts.contains(r#""desync":true"#)
+        })
+        .await;
     cluster.execute(&["FAILOVER UNFREEZE HOSTGROUP 10"]).await;
     site.wait_writer(C).await;
     ledger.wait_acknowledged(&cluster.nodes).await;
     site.set_global(&[B], "wsrep_desync = OFF");
     site.set_global(&[A], "wsrep_reject_queries = NONE");
-    assert_eq!(site.writers_in_turn(&ledger.finish().await), [site.ports[A], site.ports[C]]);
+    assert_eq!(
+        site.writers_in_turn(&ledger.finish().await),
+        [site.ports[A], site.ports[C]]
+    );
     site.restore().await;
 }
 
@@ -73,20 +112,36 @@ async fn s12_s13_a_node_that_is_cut_off_with_the_writer_stops_using_it(site: &mu
     let network = Network::of(&mut site.cluster.demo, 3);
     site.restore().await;
     site.wait_online(20, &[A, B, C]).await;
-    let (ledger, mut reader) = (site.start_writes().await, mysql(&site.cluster.demo.host(3)).await);
+    let (ledger, mut reader) = (
+        site.start_writes().await,
+        mysql(&site.cluster.demo.host(3)).await,
+    );
     network.isolate(&[3]);
     site.cluster.nodes.pop();
     site.set_global(&[A], "wsrep_provider_options = 'gmcast.isolate=1'");
     site.wait_writer(B).await;
     ledger.wait_acknowledged(&[1, 2]).await;
     let in_use = "SELECT hostgroup_id, weight FROM runtime_mysql_servers WHERE hostgroup_id <= 20 AND status = 'ONLINE' ORDER BY 1, 2";
-    site.cluster.wait_node(3, in_use, "no writer, and the readers C and B", |rows| rows == "20 1; 20 2").await;
+    site.cluster
+        .wait_node(3, in_use, "no writer, and the readers C and B", |rows| {
+            rows == "20 1; 20 2"
+        })
+        .await;
     for _ in 0..10 {
-        assert_ne!(one(&mut reader, "SELECT @@port FROM ledger LIMIT 1").await, site.ports[A].to_string());
+        assert_ne!(
+            one(&mut reader, "SELECT @@port FROM ledger LIMIT 1").await,
+            site.ports[A].to_string()
+        );
     }
     network.heal();
     site.cluster.nodes.push(3);
-    assert_eq!(site.writers_in_turn(&site.finish_on_b(ledger).await), site.ports[..2]);
-    site.set_global(&[A], "wsrep_dirty_reads = OFF, GLOBAL wsrep_provider_options = 'gmcast.isolate=0'");
+    assert_eq!(
+        site.writers_in_turn(&site.finish_on_b(ledger).await),
+        site.ports[..2]
+    );
+    site.set_global(
+        &[A],
+        "wsrep_dirty_reads = OFF, GLOBAL wsrep_provider_options = 'gmcast.isolate=0'",
+    );
     site.restore().await;
 }

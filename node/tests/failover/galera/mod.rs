@@ -41,23 +41,55 @@ struct Site {
 impl Site {
     async fn start() -> Self {
         let galera = Galera::start();
-        let site = Self { cluster: Cluster::without_servers(3, "mysql").await, ports: [A, B, C].map(|at| galera.servers[at].port), galera };
+        let site = Self {
+            cluster: Cluster::without_servers(3, "mysql").await,
+            ports: [A, B, C].map(|at| galera.servers[at].port),
+            galera,
+        };
         site.root(A, &format!("USE demo; {CREATE_LEDGER}"));
-        site.cluster.set(&["monitor_galera_healthcheck_interval = 500"]).await;
-        site.cluster.execute(&["SET failover-openings_max = 1000", "LOAD FAILOVER VARIABLES TO RUNTIME"]).await;
+        site.cluster
+            .set(&["monitor_galera_healthcheck_interval = 500"])
+            .await;
+        site.cluster
+            .execute(&[
+                "SET failover-openings_max = 1000",
+                "LOAD FAILOVER VARIABLES TO RUNTIME",
+            ])
+            .await;
         site
     }
 
     /// Deletes the domain, and with it its state, and creates it with these weights.
     async fn create_domain(&self, weights: [u32; 3]) {
-        self.cluster.execute(&["DELETE FROM mysql_galera_hostgroups", "DELETE FROM mysql_servers", LOAD]).await;
-        let rows = [A, B, C].map(|at| format!("(10, '127.0.0.1', {}, {})", self.ports[at], weights[at])).join(", ");
-        let servers = format!("INSERT INTO mysql_servers (hostgroup_id, hostname, port, weight) VALUES {rows}");
-        self.cluster.execute(&[&servers, "INSERT INTO mysql_galera_hostgroups VALUES (10, 30, 20, 40, 1, 1, 2, 0, '')", LOAD]).await;
+        self.cluster
+            .execute(&[
+                "DELETE FROM mysql_galera_hostgroups",
+                "DELETE FROM mysql_servers",
+                LOAD,
+            ])
+            .await;
+        let rows = [A, B, C]
+            .map(|at| format!("(10, '127.0.0.1', {}, {})", self.ports[at], weights[at]))
+            .join(", ");
+        let servers = format!(
+            "INSERT INTO mysql_servers (hostgroup_id, hostname, port, weight) VALUES {rows}"
+        );
+        self.cluster
+            .execute(&[
+                &servers,
+                "INSERT INTO mysql_galera_hostgroups VALUES (10, 30, 20, 40, 1, 1, 2, 0, '')",
+                LOAD,
+            ])
+            .await;
     }
 
     async fn configure(&self, assignment: &str) {
-        self.cluster.execute(&[&format!("UPDATE mysql_galera_hostgroups SET {assignment}"), LOAD]).await;
+        self.cluster
+            .execute(&[
+                &format!("UPDATE mysql_galera_hostgroups SET {assignment}"),
+                LOAD,
+            ])
+            .await;
     }
 
     fn root(&self, member: usize, sql: &str) -> String {
@@ -79,18 +111,38 @@ impl Site {
     }
 
     async fn wait_online(&self, hostgroup: u32, members: &[usize]) {
-        self.cluster.wait_online(hostgroup, &members.iter().map(|at| self.ports[*at]).collect::<Vec<_>>()).await;
+        self.cluster
+            .wait_online(
+                hostgroup,
+                &members.iter().map(|at| self.ports[*at]).collect::<Vec<_>>(),
+            )
+            .await;
     }
 
     async fn switch_over(&self, member: usize) {
-        self.cluster.execute(&[&format!("FAILOVER SWITCHOVER HOSTGROUP 10 TO '127.0.0.1:{}'", self.ports[member])]).await;
+        self.cluster
+            .execute(&[&format!(
+                "FAILOVER SWITCHOVER HOSTGROUP 10 TO '127.0.0.1:{}'",
+                self.ports[member]
+            )])
+            .await;
         self.wait_writer(member).await;
     }
 
     /// Waits until all members are well, and makes A the writer.
     async fn restore(&self) {
-        let well = |answer: &str| answer.matches("it could write, but comes after").count() == 2 && answer.contains("can go on");
-        self.cluster.wait_node(1, "FAILOVER EVALUATE HOSTGROUP 10", "a writer and two candidates", well).await;
+        let well = |answer: &str| {
+            answer.matches("it could write, but comes after").count() == 2
+                && answer.contains("can go on")
+        };
+        self.cluster
+            .wait_node(
+                1,
+                "FAILOVER EVALUATE HOSTGROUP 10",
+                "a writer and two candidates",
+                well,
+            )
+            .await;
         self.switch_over(A).await;
         self.wait_online(30, &[B, C]).await;
     }
@@ -104,7 +156,13 @@ impl Site {
 
     /// The ports of the members that acknowledged `writes`, none of which may be lost.
     fn writers_in_turn(&self, writes: &[Write]) -> Vec<u16> {
-        writers_in_turn(writes, &self.root(B, "SET wsrep_sync_wait = 1; SELECT id, port FROM demo.ledger"))
+        writers_in_turn(
+            writes,
+            &self.root(
+                B,
+                "SET wsrep_sync_wait = 1; SELECT id, port FROM demo.ledger",
+            ),
+        )
     }
 
     /// Ends the writes once B takes them.
@@ -114,7 +172,9 @@ impl Site {
         let writes = ledger.finish().await;
         let turns = self.writers_in_turn(&writes);
         assert!(
-            turns.first() == Some(&self.ports[A]) && turns.last() == Some(&self.ports[B]) && !turns.contains(&self.ports[C]),
+            turns.first() == Some(&self.ports[A])
+                && turns.last() == Some(&self.ports[B])
+                && !turns.contains(&self.ports[C]),
             "{turns:?}"
         );
         writes
@@ -122,7 +182,12 @@ impl Site {
 
     /// `columns` of the last decision that changed the writer.
     async fn last_move(&self, columns: &str) -> String {
-        let moves = "FROM failover_decisions WHERE protocol = 'mysql' AND writers_before <> writers_after";
-        self.cluster.ask(&format!("SELECT {columns} {moves} ORDER BY seq DESC LIMIT 1")).await
+        let moves =
+            "FROM failover_decisions WHERE protocol = 'mysql' AND writers_before <> writers_after";
+        self.cluster
+            .ask(&format!(
+                "SELECT {columns} {moves} ORDER BY seq DESC LIMIT 1"
+            ))
+            .await
     }
 }

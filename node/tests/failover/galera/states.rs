@@ -19,14 +19,24 @@ pub(super) async fn all(site: &Site) {
 async fn t051_equal_weights_are_ordered_by_address(site: &Site) {
     // Frozen before its servers come, so that the time until the first decision can be looked at: nobody writes, and all read.
     let domain = "INSERT INTO mysql_galera_hostgroups VALUES (10, 30, 20, 40, 1, 1, 2, 0, '')";
-    let rows = site.ports.map(|port| format!("(10, '127.0.0.1', {port})")).join(", ");
+    let rows = site
+        .ports
+        .map(|port| format!("(10, '127.0.0.1', {port})"))
+        .join(", ");
     let servers = format!("INSERT INTO mysql_servers (hostgroup_id, hostname, port) VALUES {rows}");
-    site.cluster.execute(&[domain, LOAD, "FAILOVER FREEZE HOSTGROUP 10", &servers, LOAD]).await;
+    site.cluster
+        .execute(&[domain, LOAD, "FAILOVER FREEZE HOSTGROUP 10", &servers, LOAD])
+        .await;
     site.wait_online(20, &[A, B, C]).await;
     site.wait_online(10, &[]).await;
 
-    let (ledger, last) = (Ledger::start(&site.cluster), site.ports.into_iter().max().expect("there are three"));
-    site.cluster.execute(&["FAILOVER UNFREEZE HOSTGROUP 10"]).await;
+    let (ledger, last) = (
+        Ledger::start(&site.cluster),
+        site.ports.into_iter().max().expect("there are three"),
+    );
+    site.cluster
+        .execute(&["FAILOVER UNFREEZE HOSTGROUP 10"])
+        .await;
     site.cluster.wait_writer(last).await;
     ledger.wait_acknowledged(&site.cluster.nodes).await;
     assert_eq!(site.writers_in_turn(&ledger.finish().await), [last]);
@@ -65,7 +75,10 @@ async fn t060_t061_a_read_only_writer_reads_and_returns_only_with_fail_back(site
     site.cluster.set_policy("fail_back = 1").await;
     site.wait_writer(A).await;
     site.cluster.wait_rounds("galera", site.ports[A], 2).await;
-    assert_eq!(site.last_move("reason, role_version_before").await, format!("fail_back {version}"));
+    assert_eq!(
+        site.last_move("reason, role_version_before").await,
+        format!("fail_back {version}")
+    );
     site.cluster.set_policy("fail_back = 0").await;
 }
 
@@ -86,29 +99,52 @@ async fn t056_t057_desynced_members_leave_but_for_the_last(site: &Site) {
 
 async fn t058_t059_members_that_reject_queries_all_leave(site: &Site) {
     // Without rounds: the first 1047 that a client gets has to move the writer.
-    site.cluster.set(&["monitor_galera_healthcheck_interval = 600000"]).await;
+    site.cluster
+        .set(&["monitor_galera_healthcheck_interval = 600000"])
+        .await;
     let ledger = site.start_writes().await;
     site.set_global(&[A], "wsrep_reject_queries = ALL");
     let writes = site.finish_on_b(ledger).await;
-    let errors: Vec<_> = writes.iter().filter_map(|write| write.error.as_ref()).collect();
-    assert!(errors.iter().all(|error| error.contains("1047")), "{errors:?}");
-    assert_eq!(site.last_move("action, reason").await, "move rejects_queries");
+    let errors: Vec<_> = writes
+        .iter()
+        .filter_map(|write| write.error.as_ref())
+        .collect();
+    assert!(
+        errors.iter().all(|error| error.contains("1047")),
+        "{errors:?}"
+    );
+    assert_eq!(
+        site.last_move("action, reason").await,
+        "move rejects_queries"
+    );
 
     let mut client = mysql(&site.cluster.demo.host(1)).await;
-    site.cluster.set(&["monitor_galera_healthcheck_interval = 500", "connect_timeout_server_max = 500"]).await;
+    site.cluster
+        .set(&[
+            "monitor_galera_healthcheck_interval = 500",
+            "connect_timeout_server_max = 500",
+        ])
+        .await;
     site.set_global(&[C, B], "wsrep_reject_queries = ALL");
     site.wait_online(40, &[A, B, C]).await;
     site.wait_online(10, &[]).await;
-    let error = client.query_drop("DELETE FROM ledger").await.expect_err("there is no writer");
+    let error = client
+        .query_drop("DELETE FROM ledger")
+        .await
+        .expect_err("there is no writer");
     assert!(error.to_string().contains("9001"), "{error}");
-    site.cluster.set(&["connect_timeout_server_max = 30000"]).await;
+    site.cluster
+        .set(&["connect_timeout_server_max = 30000"])
+        .await;
     site.set_global(&[A, B, C], "wsrep_reject_queries = NONE");
     site.restore().await;
 }
 
 async fn t063_a_long_queue_takes_a_writable_backup_out(site: &Site) {
     site.configure("max_transactions_behind = 5").await;
-    let mut backup = try_mysql("127.0.0.1", site.ports[C], "demo", "demo", None).await.expect("a direct login");
+    let mut backup = try_mysql("127.0.0.1", site.ports[C], "demo", "demo", None)
+        .await
+        .expect("a direct login");
     execute(&mut backup, &["FLUSH TABLES WITH READ LOCK"]).await;
     let ledger = site.start_writes().await;
     site.wait_role(C, "offline queue_too_long").await;

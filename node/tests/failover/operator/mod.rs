@@ -22,19 +22,32 @@ fn assert_has(text: &str, part: &str) {
 /// What `quorumsql ctl` prints against a node, or its error.
 fn ctl(cluster: &Cluster, node: usize, arguments: &str) -> Result<String, String> {
     let endpoint = format!("{}:6034", cluster.demo.host(node));
-    let output = Command::new(binary()).arg("ctl").args(arguments.split(' ')).args(["--endpoint", &endpoint]).output().expect("ctl runs");
+    let output = Command::new(binary())
+        .arg("ctl")
+        .args(arguments.split(' '))
+        .args(["--endpoint", &endpoint])
+        .output()
+        .expect("ctl runs");
     let text = |bytes| String::from_utf8(bytes).expect("UTF-8");
-    if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
+    if output.status.success() {
+        Ok(text(output.stdout))
+    } else {
+        Err(text(output.stderr))
+    }
 }
 
 async fn grpc(cluster: &Cluster, node: usize) -> FailoverClient<Channel> {
-    FailoverClient::connect(format!("http://{}:6034", cluster.demo.host(node))).await.expect("the gRPC port")
+    FailoverClient::connect(format!("http://{}:6034", cluster.demo.host(node)))
+        .await
+        .expect("the gRPC port")
 }
 
 /// A call by an account whose password is its name.
 fn by<T>(user: &str, message: T) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);
     let header = format!("Basic {}", STANDARD.encode(format!("{user}:{user}")));
-    request.metadata_mut().insert("authorization", header.parse().expect("ASCII"));
+    request
+        .metadata_mut()
+        .insert("authorization", header.parse().expect("ASCII"));
     request
 }

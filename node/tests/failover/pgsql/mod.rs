@@ -29,8 +29,15 @@ impl Lab {
 }
 
 fn primary() -> Postgres {
-    let server = Postgres::start(&["wal_retrieve_retry_interval=500ms", "wal_keep_size=128MB", "autovacuum=off"]);
-    sql(&server, &format!("{CREATE_LEDGER}; CREATE TABLE notes (note text)"));
+    let server = Postgres::start(&[
+        "wal_retrieve_retry_interval=500ms",
+        "wal_keep_size=128MB",
+        "autovacuum=off",
+    ]);
+    sql(
+        &server,
+        &format!("{CREATE_LEDGER}; CREATE TABLE notes (note text)"),
+    );
     server
 }
 
@@ -53,7 +60,10 @@ async fn assert_unused(cluster: &Cluster, other: &Postgres, writer: &Postgres) {
     let read = async {
         loop {
             for reader in &readers {
-                assert_ne!(pg_one(reader, "SELECT inet_server_port()").await, other.port.to_string());
+                assert_ne!(
+                    pg_one(reader, "SELECT inet_server_port()").await,
+                    other.port.to_string()
+                );
             }
             ledger.wait_acknowledged(&cluster.nodes).await;
         }
@@ -64,10 +74,15 @@ async fn assert_unused(cluster: &Cluster, other: &Postgres, writer: &Postgres) {
     }
     let writes = ledger.finish().await;
     assert_no_errors(&writes);
-    assert_eq!(writers_in_turn(&writes, &ledger_rows(writer)), [writer.port]);
+    assert_eq!(
+        writers_in_turn(&writes, &ledger_rows(writer)),
+        [writer.port]
+    );
 }
 
 /// Lets reads go on where no standby is left.
 async fn read_from_writer_too(cluster: &Cluster) {
-    cluster.set(&["monitor_writer_is_also_reader = 'true'"]).await;
+    cluster
+        .set(&["monitor_writer_is_also_reader = 'true'"])
+        .await;
 }

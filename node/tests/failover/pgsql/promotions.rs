@@ -37,17 +37,36 @@ async fn d02_a_restarted_standby_is_still_ahead(Lab { cluster, a, b, c }: &mut L
     b.shut_down(Signal::INT);
     b.restart();
     // What it calls received is the start of a segment now.
-    b.wait_true(&format!("SELECT pg_last_wal_receive_lsn() < '{}'", sql(c, "SELECT pg_last_wal_receive_lsn()")));
+    b.wait_true(&format!(
+        "SELECT pg_last_wal_receive_lsn() < '{}'",
+        sql(c, "SELECT pg_last_wal_receive_lsn()")
+    ));
     cluster.wait_online(20, &[b.port, c.port]).await;
     cluster.wait_rounds("read_only", b.port, 2).await;
-    let is_ahead = |answer: &str| answer.split("; pgsql").any(|row| row.contains(&b.address()) && row.contains("most advanced"));
-    cluster.wait_node(1, "FAILOVER EVALUATE PGSQL HOSTGROUP 10", "b is the most advanced", is_ahead).await;
+    let is_ahead = |answer: &str| {
+        answer
+            .split("; pgsql")
+            .any(|row| row.contains(&b.address()) && row.contains("most advanced"))
+    };
+    cluster
+        .wait_node(
+            1,
+            "FAILOVER EVALUATE PGSQL HOSTGROUP 10",
+            "b is the most advanced",
+            is_ahead,
+        )
+        .await;
 }
 
 async fn t094_a_leader_in_recovery_is_not_opened(Lab { cluster, b, c, .. }: &Lab) {
     c.follow(b);
     cluster.wait_rounds("read_only", c.port, 4).await;
-    let answer = cluster.ask(&format!("FAILOVER PROMOTE '{}' IN PGSQL HOSTGROUP 10 FORCE", b.address())).await;
+    let answer = cluster
+        .ask(&format!(
+            "FAILOVER PROMOTE '{}' IN PGSQL HOSTGROUP 10 FORCE",
+            b.address()
+        ))
+        .await;
     assert!(answer.contains("ERROR"), "{answer}");
     cluster.wait_role(b.port, "reader").await;
     cluster.wait_online(10, &[]).await;
@@ -55,7 +74,12 @@ async fn t094_a_leader_in_recovery_is_not_opened(Lab { cluster, b, c, .. }: &Lab
 
 async fn t090_d01_a_promoted_standby_becomes_the_writer(Lab { cluster, b, c, .. }: &Lab) {
     // A checkpoint cannot end while its process stands still.
-    let checkpointer = sql(b, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'").parse().expect("a process id");
+    let checkpointer = sql(
+        b,
+        "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'",
+    )
+    .parse()
+    .expect("a process id");
     signal_pid(checkpointer, Signal::STOP);
     let ledger = Ledger::start(cluster);
     b.promote();
@@ -64,35 +88,64 @@ async fn t090_d01_a_promoted_standby_becomes_the_writer(Lab { cluster, b, c, .. 
     let timeline = sql(b, "SELECT timeline_id FROM pg_control_checkpoint()");
     signal_pid(checkpointer, Signal::CONT);
     assert_eq!(timeline, "1");
-    assert_eq!(writers_in_turn(&ledger.finish().await, &ledger_rows(b)), [b.port]);
-    assert_eq!(cluster.ask("SELECT COUNT(*) FROM failover_decisions WHERE action = 'quarantine'").await, "0");
+    assert_eq!(
+        writers_in_turn(&ledger.finish().await, &ledger_rows(b)),
+        [b.port]
+    );
+    assert_eq!(
+        cluster
+            .ask("SELECT COUNT(*) FROM failover_decisions WHERE action = 'quarantine'")
+            .await,
+        "0"
+    );
     cluster.wait_online(20, &[b.port, c.port]).await;
 }
 
 async fn t148_the_decision_has_its_evidence(cluster: &Cluster, writer: u16) {
-    let opening = format!("FROM failover_decisions WHERE writers_after <> writers_before AND writers_after LIKE '%:{writer}%'");
+    let opening = format!(
+        "FROM failover_decisions WHERE writers_after <> writers_before AND writers_after LIKE '%:{writer}%'"
+    );
     let row = cluster.ask(&format!("SELECT * {opening}")).await;
     assert!(!row.contains("NULL") && row.contains("auto:"), "{row}");
     let evidence = cluster.ask(&format!("SELECT evidence {opening}")).await;
-    let of_writer = evidence.split("\"observers\":").find(|entry| entry.contains("\"role\":\"writer\"")).expect("the writer's entry");
-    assert!(of_writer.matches("\"age_ms\":").count() >= 2 && of_writer.contains("\"timeline\":2"), "{evidence}");
+    let of_writer = evidence
+        .split("\"observers\":")
+        .find(|entry| entry.contains("\"role\":\"writer\""))
+        .expect("the writer's entry");
+    assert!(
+        of_writer.matches("\"age_ms\":").count() >= 2 && of_writer.contains("\"timeline\":2"),
+        "{evidence}"
+    );
 }
 
 async fn t091_the_old_primary_is_quarantined(Lab { cluster, a, b, .. }: &mut Lab) {
     a.restart();
     assert_unused(cluster, a, b).await;
-    cluster.wait_role(a.port, "quarantined stale_timeline 1").await;
-    assert_eq!(sql(a, "SELECT count(*) FROM pg_stat_activity WHERE usename = 'demo'"), "0");
+    cluster
+        .wait_role(a.port, "quarantined stale_timeline 1")
+        .await;
+    assert_eq!(
+        sql(
+            a,
+            "SELECT count(*) FROM pg_stat_activity WHERE usename = 'demo'"
+        ),
+        "0"
+    );
 }
 
-async fn s56_an_old_timeline_does_not_lead_when_the_writer_is_away(Lab { cluster, a, b, .. }: &mut Lab) {
+async fn s56_an_old_timeline_does_not_lead_when_the_writer_is_away(
+    Lab { cluster, a, b, .. }: &mut Lab,
+) {
     b.shut_down(Signal::INT);
     let ledger = Ledger::start(cluster);
     cluster.wait_alert("no_writable_server").await;
     cluster.wait_rounds("read_only", a.port, 3).await;
     b.restart();
     ledger.wait_acknowledged(&cluster.nodes).await;
-    assert_eq!(writers_in_turn(&ledger.finish().await, &ledger_rows(b)), [b.port]);
+    assert_eq!(
+        writers_in_turn(&ledger.finish().await, &ledger_rows(b)),
+        [b.port]
+    );
 }
 
 async fn d04_a_diverged_standby_serves_no_reads(Lab { cluster, a, b, .. }: &mut Lab) {
@@ -110,25 +163,63 @@ async fn d04_a_diverged_standby_serves_no_reads(Lab { cluster, a, b, .. }: &mut 
 async fn t099_clients_of_a_frozen_primary_are_told(Lab { cluster, b, c, .. }: &Lab) {
     let [open, writing, pinned] = [1, 2, 3].map(|node| cluster.demo.host(node));
     let (open, writing, pinned) = tokio::join!(pgsql(&open), pgsql(&writing), pgsql(&pinned));
-    open.batch_execute("BEGIN; LOCK notes IN SHARE MODE").await.expect("a transaction");
-    pinned.batch_execute("CREATE TEMP TABLE mine ()").await.expect("a temporary table");
-    let writing = tokio::spawn(async move { writing.batch_execute("INSERT INTO notes VALUES ('unknown')").await });
+    open.batch_execute("BEGIN; LOCK notes IN SHARE MODE")
+        .await
+        .expect("a transaction");
+    pinned
+        .batch_execute("CREATE TEMP TABLE mine ()")
+        .await
+        .expect("a temporary table");
+    let writing = tokio::spawn(async move {
+        writing
+            .batch_execute("INSERT INTO notes VALUES ('unknown')")
+            .await
+    });
     let pinned = tokio::spawn(async move { pinned.batch_execute("SELECT pg_sleep(600)").await });
-    b.wait_true("SELECT count(*) = 2 FROM pg_stat_activity WHERE wait_event IN ('relation', 'PgSleep')");
+    b.wait_true(
+        "SELECT count(*) = 2 FROM pg_stat_activity WHERE wait_event IN ('relation', 'PgSleep')",
+    );
     c.catch_up(b);
     b.signal_all(Signal::STOP);
     c.promote();
     cluster.wait_writer(c.port).await;
-    let told = tokio::time::timeout(LIMIT, async { (writing.await, pinned.await, open.batch_execute("COMMIT").await) }).await;
+    let told = tokio::time::timeout(LIMIT, async {
+        (
+            writing.await,
+            pinned.await,
+            open.batch_execute("COMMIT").await,
+        )
+    })
+    .await;
     b.signal_all(Signal::CONT);
     let (writing, pinned, commit) = told.expect("nobody waits for the frozen server");
-    let code = |result: Result<(), tokio_postgres::Error>| result.expect_err("its server is gone").code().cloned();
-    assert_eq!(code(writing.expect("no panic")), Some(SqlState::TRANSACTION_RESOLUTION_UNKNOWN));
-    assert_eq!(code(pinned.expect("no panic")), Some(SqlState::ADMIN_SHUTDOWN));
+    let code = |result: Result<(), tokio_postgres::Error>| {
+        result.expect_err("its server is gone").code().cloned()
+    };
+    assert_eq!(
+        code(writing.expect("no panic")),
+        Some(SqlState::TRANSACTION_RESOLUTION_UNKNOWN)
+    );
+    assert_eq!(
+        code(pinned.expect("no panic")),
+        Some(SqlState::ADMIN_SHUTDOWN)
+    );
     assert_eq!(code(commit), Some(SqlState::T_R_SERIALIZATION_FAILURE));
-    assert_eq!(pg_one(&open, "INSERT INTO notes VALUES ('next') RETURNING inet_server_port()").await, c.port.to_string());
-    cluster.wait_role(b.port, "quarantined stale_timeline 1").await;
-    sql(b, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE wait_event = 'PgSleep'");
+    assert_eq!(
+        pg_one(
+            &open,
+            "INSERT INTO notes VALUES ('next') RETURNING inet_server_port()"
+        )
+        .await,
+        c.port.to_string()
+    );
+    cluster
+        .wait_role(b.port, "quarantined stale_timeline 1")
+        .await;
+    sql(
+        b,
+        "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE wait_event = 'PgSleep'",
+    );
 }
 
 #[test]
@@ -143,10 +234,16 @@ fn d03_two_standbys_promoted_from_one_point() {
         cluster.wait_rounds("read_only", c.port, 2).await;
         b.kill_all();
         c.promote();
-        assert_eq!(sql(c, "SELECT left(pg_walfile_name(pg_current_wal_lsn()), 8)"), "00000002");
+        assert_eq!(
+            sql(c, "SELECT left(pg_walfile_name(pg_current_wal_lsn()), 8)"),
+            "00000002"
+        );
         cluster.wait_writer(c.port).await;
         // Once `c` has written further than `b`, `b` streams from it for moments.
-        sql(c, "INSERT INTO notes SELECT 'on c' FROM generate_series(1, 5000)");
+        sql(
+            c,
+            "INSERT INTO notes SELECT 'on c' FROM generate_series(1, 5000)",
+        );
         b.restart_as_standby_of(c);
         assert_eq!(sql(b, "SELECT note FROM notes"), "on b only");
         assert_unused(cluster, b, c).await;

@@ -13,12 +13,21 @@ const LOAD: &str = "LOAD PGSQL SERVERS TO RUNTIME";
 fn t019_t020_t098_t093_t092_standbys_of_a_living_primary() {
     run(async {
         let lab = Lab::start().await;
-        lab.cluster.set(&["monitor_replication_lag_interval = 500", "monitor_replication_lag_timeout = 2000"]).await;
-        lab.cluster.execute(&["UPDATE pgsql_servers SET max_replication_lag = 2", LOAD]).await;
+        lab.cluster
+            .set(&[
+                "monitor_replication_lag_interval = 500",
+                "monitor_replication_lag_timeout = 2000",
+            ])
+            .await;
+        lab.cluster
+            .execute(&["UPDATE pgsql_servers SET max_replication_lag = 2", LOAD])
+            .await;
         t019_an_idle_primary_is_no_lag(&lab).await;
         t020_paused_replay_excludes_a_standby(&lab).await;
         t098_a_monitor_without_pg_monitor_works(&lab).await;
-        lab.cluster.execute(&["UPDATE pgsql_servers SET max_replication_lag = 0", LOAD]).await;
+        lab.cluster
+            .execute(&["UPDATE pgsql_servers SET max_replication_lag = 0", LOAD])
+            .await;
         t093_a_standby_of_another_cluster_is_quarantined(&lab).await;
         t092_a_standby_that_nobody_follows_is_quarantined(&lab).await;
     });
@@ -33,8 +42,16 @@ async fn t019_an_idle_primary_is_no_lag(Lab { cluster, a, b, c }: &Lab) {
         cluster.wait_rounds("replication_lag", b.port, 1).await;
     }
     cluster.wait_rounds("replication_lag", b.port, 1).await;
-    let log = format!("monitor.pgsql_server_replication_lag_log WHERE port = {}", b.port);
-    cluster.wait(&format!("SELECT repl_lag = 0 FROM {log} ORDER BY time_start_us DESC LIMIT 1"), "1").await;
+    let log = format!(
+        "monitor.pgsql_server_replication_lag_log WHERE port = {}",
+        b.port
+    );
+    cluster
+        .wait(
+            &format!("SELECT repl_lag = 0 FROM {log} ORDER BY time_start_us DESC LIMIT 1"),
+            "1",
+        )
+        .await;
     cluster.wait_online(20, &[b.port, c.port]).await;
 }
 
@@ -70,7 +87,12 @@ async fn t093_a_standby_of_another_cluster_is_quarantined(Lab { cluster, a, .. }
     assert_unused(cluster, &stranger, a).await;
     cluster.wait_role(port, "quarantined wrong_cluster").await;
     cluster.wait_alert("wrong_cluster").await;
-    cluster.execute(&[&format!("DELETE FROM pgsql_servers WHERE port = {port}"), LOAD]).await;
+    cluster
+        .execute(&[
+            &format!("DELETE FROM pgsql_servers WHERE port = {port}"),
+            LOAD,
+        ])
+        .await;
     stranger.kill_all();
 }
 
@@ -99,8 +121,13 @@ fn t092_a_standby_that_the_other_follows_becomes_the_writer() {
         c.follow(b);
         cluster.wait_writer(b.port).await;
         ledger.wait_acknowledged(&cluster.nodes).await;
-        assert_eq!(writers_in_turn(&ledger.finish().await, &[a, b].map(ledger_rows).join("\n")), [a.port, b.port]);
-        cluster.wait_role(a.port, "quarantined stale_timeline 1").await;
+        assert_eq!(
+            writers_in_turn(&ledger.finish().await, &[a, b].map(ledger_rows).join("\n")),
+            [a.port, b.port]
+        );
+        cluster
+            .wait_role(a.port, "quarantined stale_timeline 1")
+            .await;
         cluster.wait_alert("split_brain_database").await;
         assert_unused(cluster, a, b).await;
         s50_a_standby_of_the_quarantined_primary_serves_no_reads(cluster, a, b).await;
@@ -108,12 +135,21 @@ fn t092_a_standby_that_the_other_follows_becomes_the_writer() {
     });
 }
 
-async fn s50_a_standby_of_the_quarantined_primary_serves_no_reads(cluster: &Cluster, old: &Postgres, writer: &Postgres) {
+async fn s50_a_standby_of_the_quarantined_primary_serves_no_reads(
+    cluster: &Cluster,
+    old: &Postgres,
+    writer: &Postgres,
+) {
     let mut standby = old.standby();
     let port = standby.port;
     cluster.execute(&[&format!("INSERT INTO pgsql_servers (hostgroup_id, hostname, port) VALUES (20, '127.0.0.1', {port})"), LOAD]).await;
     cluster.wait_role(port, "quarantined diverged").await;
-    cluster.wait(&format!("SELECT status FROM runtime_pgsql_servers WHERE port = {port}"), "SHUNNED").await;
+    cluster
+        .wait(
+            &format!("SELECT status FROM runtime_pgsql_servers WHERE port = {port}"),
+            "SHUNNED",
+        )
+        .await;
     assert_unused(cluster, &standby, writer).await;
     standby.kill_all();
 }

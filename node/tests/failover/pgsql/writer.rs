@@ -41,20 +41,40 @@ async fn t096_a_server_that_starts_is_waited_for(cluster: &Cluster, server: &mut
     server.shut_down(Signal::INT);
     server.restart_unready();
     let ledger = Ledger::start(cluster);
-    cluster.wait_node(1, "SHOW FAILOVER VERDICTS PGSQL HOSTGROUP 10", "3 votes", |answer| answer.matches("=starting").count() == 3).await;
+    cluster
+        .wait_node(
+            1,
+            "SHOW FAILOVER VERDICTS PGSQL HOSTGROUP 10",
+            "3 votes",
+            |answer| answer.matches("=starting").count() == 3,
+        )
+        .await;
     cluster.wait_rounds("ping", server.port, 4).await;
     server.promote();
     ledger.wait_acknowledged(&cluster.nodes).await;
     assert_no_errors(&ledger.finish().await);
     for &node in &cluster.nodes {
-        assert!(!cluster.demo.logs(node).contains("errors/sec"), "node {node} has shunned it for failed logins");
+        assert!(
+            !cluster.demo.logs(node).contains("errors/sec"),
+            "node {node} has shunned it for failed logins"
+        );
     }
 }
 
-async fn s55_a_hung_postmaster_is_down_although_old_connections_answer(cluster: &Cluster, server: &Postgres) {
+async fn s55_a_hung_postmaster_is_down_although_old_connections_answer(
+    cluster: &Cluster,
+    server: &Postgres,
+) {
     server.process.signal(Signal::STOP);
     let all_silent = |answer: &str| answer.matches("=down_silent").count() == 3;
-    cluster.wait_node(1, "SHOW FAILOVER VERDICTS PGSQL HOSTGROUP 10", "3 votes", all_silent).await;
+    cluster
+        .wait_node(
+            1,
+            "SHOW FAILOVER VERDICTS PGSQL HOSTGROUP 10",
+            "3 votes",
+            all_silent,
+        )
+        .await;
     server.process.signal(Signal::CONT);
     cluster.wait_writer(server.port).await;
 }
@@ -63,10 +83,19 @@ async fn s55_a_hung_postmaster_is_down_although_old_connections_answer(cluster: 
 async fn d10_a_full_disk_is_an_alert_and_no_failover(cluster: &Cluster, server: &Postgres) {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let _disk = SmallDisk::mount(directory.path().to_owned(), 1);
-    let (path, ballast) = (directory.path().display().to_string(), directory.path().join("ballast"));
+    let (path, ballast) = (
+        directory.path().display().to_string(),
+        directory.path().join("ballast"),
+    );
     let _owned = process::run(&["chown", "postgres", &path]);
-    sql(server, &format!("CREATE TABLESPACE small LOCATION '{path}'"));
-    sql(server, "TRUNCATE ledger; ALTER TABLE ledger SET TABLESPACE small");
+    sql(
+        server,
+        &format!("CREATE TABLESPACE small LOCATION '{path}'"),
+    );
+    sql(
+        server,
+        "TRUNCATE ledger; ALTER TABLE ledger SET TABLESPACE small",
+    );
     fs::write(&ballast, vec![1; 2 << 20]).expect_err("it does not fit");
 
     let version = cluster.role_version().await;
@@ -75,7 +104,11 @@ async fn d10_a_full_disk_is_an_alert_and_no_failover(cluster: &Cluster, server: 
     cluster.wait_alert("storage_full").await;
     fs::remove_file(ballast).expect("it is there");
     ledger.wait_acknowledged(&cluster.nodes).await;
-    cluster.wait_node(1, "SHOW FAILOVER STATUS", "no alert", |answer| answer.contains("pgsql") && !answer.contains("storage_full")).await;
+    cluster
+        .wait_node(1, "SHOW FAILOVER STATUS", "no alert", |answer| {
+            answer.contains("pgsql") && !answer.contains("storage_full")
+        })
+        .await;
     ledger.finish().await;
     assert_eq!(cluster.role_version().await, version);
     sql(server, "DROP TABLE ledger");

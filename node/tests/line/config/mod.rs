@@ -20,14 +20,27 @@ const SECRET: &str = "hunter2";
 fn configuration_is_applied_imported_and_exported() {
     run(async {
         let server = Postgres::start(&[]);
-        let no_elections = [("QUORUMSQL_RAFT__ELECTION_MIN", "1500ms"), ("QUORUMSQL_RAFT__ELECTION_MAX", "3s")];
-        let mut cluster = Cluster { demo: Demo::start_with(3, &[], &no_elections), files: tempfile::tempdir().expect("a directory") };
+        let no_elections = [
+            ("QUORUMSQL_RAFT__ELECTION_MIN", "1500ms"),
+            ("QUORUMSQL_RAFT__ELECTION_MAX", "3s"),
+        ];
+        let mut cluster = Cluster {
+            demo: Demo::start_with(3, &[], &no_elections),
+            files: tempfile::tempdir().expect("a directory"),
+        };
         // On a loaded machine, reads would otherwise give up on the leader and answer with old rows.
-        let patience = ["SET admin-read_timeout_ms=5000", "SET admin-write_timeout_ms=60000", "LOAD ADMIN VARIABLES TO RUNTIME"];
+        let patience = [
+            "SET admin-read_timeout_ms=5000",
+            "SET admin-write_timeout_ms=60000",
+            "LOAD ADMIN VARIABLES TO RUNTIME",
+        ];
         execute(&mut admin(&cluster.demo.host(1)).await, &patience).await;
 
         let build = env!("QUORUMSQL_BUILD");
-        assert_eq!(cluster.ctl(2, "version"), format!("ctl: quorumsql {build}\nnode2: quorumsql {build}\n"));
+        assert_eq!(
+            cluster.ctl(2, "version"),
+            format!("ctl: quorumsql {build}\nnode2: quorumsql {build}\n")
+        );
         apply::t083_a_document_is_one_revision_and_can_be_undone(&cluster);
         apply::t030_one_of_two_editors_wins(&cluster);
         apply::guards_refuse_the_whole_document(&cluster);
@@ -42,7 +55,12 @@ fn configuration_is_applied_imported_and_exported() {
         import::an_admin_port_is_read(&cluster);
         import::t081_users_of_pgbouncer_reach_their_database(&cluster, &server).await;
         apply::t086_nothing_is_applied_without_a_quorum(&mut cluster).await;
-        (1..=3).for_each(|node| assert!(!cluster.demo.logs(node).contains(SECRET), "a password in the log of node {node}"));
+        (1..=3).for_each(|node| {
+            assert!(
+                !cluster.demo.logs(node).contains(SECRET),
+                "a password in the log of node {node}"
+            )
+        });
     });
 }
 
@@ -60,7 +78,14 @@ impl Cluster {
     /// `ctl` with `words` as its arguments.
     fn command(&self, node: usize, words: &str) -> Command {
         let mut command = Command::new(binary());
-        command.current_dir(&self.files).args(["ctl", "--endpoint", &format!("{}:6034", self.demo.host(node))]).args(words.split(' '));
+        command
+            .current_dir(&self.files)
+            .args([
+                "ctl",
+                "--endpoint",
+                &format!("{}:6034", self.demo.host(node)),
+            ])
+            .args(words.split(' '));
         command
     }
 
@@ -76,7 +101,8 @@ impl Cluster {
 
     #[track_caller]
     fn json(&self, node: usize, words: &str) -> Value {
-        serde_json::from_str(&self.ctl(node, &format!("{words} -o json"))).expect("nothing but JSON")
+        serde_json::from_str(&self.ctl(node, &format!("{words} -o json")))
+            .expect("nothing but JSON")
     }
 
     #[track_caller]
@@ -85,7 +111,9 @@ impl Cluster {
     }
 
     fn revision(&self) -> u64 {
-        self.json(1, "config diff")["revision"].as_u64().expect("a revision")
+        self.json(1, "config diff")["revision"]
+            .as_u64()
+            .expect("a revision")
     }
 }
 
@@ -95,7 +123,11 @@ fn output(command: &mut Command, exit_code: i32) -> String {
     let output = command.output().expect("the program runs");
     let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
     let both = format!("{stdout}{}", String::from_utf8_lossy(&output.stderr));
-    assert!(output.status.code() == Some(exit_code) && !both.contains(SECRET), "{command:?}: {}\n{both}", output.status);
+    assert!(
+        output.status.code() == Some(exit_code) && !both.contains(SECRET),
+        "{command:?}: {}\n{both}",
+        output.status
+    );
     if exit_code == 0 { stdout } else { both }
 }
 

@@ -16,8 +16,11 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Three nodes on which a busy machine causes neither an election nor a timeout: these tools do not repeat a statement.
 fn patient_cluster(environment: &[(&str, &str)]) -> Demo {
-    let timings =
-        [("QUORUMSQL_RAFT__ELECTION_MIN", "2s"), ("QUORUMSQL_RAFT__ELECTION_MAX", "3s"), ("QUORUMSQL_RAFT__STORAGE_TIMEOUT", "30s")];
+    let timings = [
+        ("QUORUMSQL_RAFT__ELECTION_MIN", "2s"),
+        ("QUORUMSQL_RAFT__ELECTION_MAX", "3s"),
+        ("QUORUMSQL_RAFT__STORAGE_TIMEOUT", "30s"),
+    ];
     let demo = Demo::start_with(3, &[], &[&timings[..], environment].concat());
     let settings = [
         "SET admin-force_empty_load = 'admin'",
@@ -35,7 +38,10 @@ fn tools_configure_one_node_and_the_others_follow() {
     run(async {
         shells::psql(&demo.host(2));
         shells::mysql_9(&demo.host(3));
-        python(include_str!("ansible_modules.py"), &[&demo.host(2), &demo.host(3)]);
+        python(
+            include_str!("ansible_modules.py"),
+            &[&demo.host(2), &demo.host(3)],
+        );
         proxysql_admin(&demo).await;
         pxc_handler::one_of_three_takes_the_lock(&demo).await;
         pxc_handler::moves_a_writer(&demo).await;
@@ -45,8 +51,17 @@ fn tools_configure_one_node_and_the_others_follow() {
 
 /// What a client prints that succeeds.
 fn output(argv: &[&str]) -> String {
-    let output = Command::new(argv[0]).args(&argv[1..]).envs([("PGPASSWORD", "admin"), ("MYSQL_PWD", "admin")]).output().expect("it runs");
-    assert!(output.status.success(), "{:?}: {}", argv.last(), String::from_utf8_lossy(&output.stderr));
+    let output = Command::new(argv[0])
+        .args(&argv[1..])
+        .envs([("PGPASSWORD", "admin"), ("MYSQL_PWD", "admin")])
+        .output()
+        .expect("it runs");
+    assert!(
+        output.status.success(),
+        "{:?}: {}",
+        argv.last(),
+        String::from_utf8_lossy(&output.stderr)
+    );
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
@@ -56,38 +71,92 @@ fn python(script: &str, arguments: &[&str]) {
 }
 
 async fn shows(conn: &mut Conn, sql: &str, expected: &str) {
-    eventually(&format!("{sql} to give {expected}"), PATIENCE, async || one(conn, sql).await == expected).await;
+    eventually(&format!("{sql} to give {expected}"), PATIENCE, async || {
+        one(conn, sql).await == expected
+    })
+    .await;
 }
 
 /// The kinds of statements of `--enable`, `--syncusers`, `--is-enabled` and `--disable`, each on a new connection as the script sends them.
 async fn proxysql_admin(demo: &Demo) {
     let (host, mut other) = (demo.host(3), admin(&demo.host(1)).await);
-    let send = |sql: &str| output(&["mariadb", "--no-defaults", "-h", &host, "-P6032", "-uadmin", "-BN", "-e", sql]);
+    let send = |sql: &str| {
+        output(&[
+            "mariadb",
+            "--no-defaults",
+            "-h",
+            &host,
+            "-P6032",
+            "-uadmin",
+            "-BN",
+            "-e",
+            sql,
+        ])
+    };
     let change = |module: &str, statements: &[&str]| {
         send(&format!("SAVE {module} FROM RUNTIME"));
         statements.iter().for_each(|sql| drop(send(sql)));
         send(&format!("LOAD {module} TO RUNTIME"));
         send(&format!("SAVE {module} TO DISK;"));
     };
-    assert_eq!(send("SELECT COUNT(*) FROM runtime_scheduler WHERE active=1 AND filename LIKE '%pxc_scheduler_handler'"), "0\n");
-    change("ADMIN VARIABLES", &["SET admin-checksum_mysql_servers = 'false'", "SET admin-cluster_username = '';"]);
-    change("MYSQL VARIABLES", &["SET mysql-monitor_galera_healthcheck_interval = 3000"]);
+    assert_eq!(
+        send(
+            "SELECT COUNT(*) FROM runtime_scheduler WHERE active=1 AND filename LIKE '%pxc_scheduler_handler'"
+        ),
+        "0\n"
+    );
+    change(
+        "ADMIN VARIABLES",
+        &[
+            "SET admin-checksum_mysql_servers = 'false'",
+            "SET admin-cluster_username = '';",
+        ],
+    );
+    change(
+        "MYSQL VARIABLES",
+        &["SET mysql-monitor_galera_healthcheck_interval = 3000"],
+    );
     change(
         "MYSQL USERS",
-        &["INSERT INTO mysql_users (username, password, active, default_hostgroup) VALUES ('pxc', UNHEX('2A41'), 1, 50)"],
+        &[
+            "INSERT INTO mysql_users (username, password, active, default_hostgroup) VALUES ('pxc', UNHEX('2A41'), 1, 50)",
+        ],
     );
-    change("MYSQL QUERY RULES", &["INSERT INTO mysql_query_rules (username,destination_hostgroup,active,apply) VALUES ('pxc',50,1,1)"]);
+    change(
+        "MYSQL QUERY RULES",
+        &[
+            "INSERT INTO mysql_query_rules (username,destination_hostgroup,active,apply) VALUES ('pxc',50,1,1)",
+        ],
+    );
     let server = "INSERT INTO mysql_servers (hostname,hostgroup_id,port,weight) VALUES ('127.0.0.1',50,1,1000);";
-    change("MYSQL SERVERS", &[server, "INSERT INTO mysql_galera_hostgroups VALUES (50, 52, 51, 53, 1, 1, 2, 100, NULL)"]);
+    change(
+        "MYSQL SERVERS",
+        &[
+            server,
+            "INSERT INTO mysql_galera_hostgroups VALUES (50, 52, 51, 53, 1, 1, 2, 100, NULL)",
+        ],
+    );
     let enabled = "SELECT active FROM runtime_mysql_galera_hostgroups WHERE writer_hostgroup = 50";
-    let password = "SELECT HEX(password) FROM runtime_mysql_users WHERE password!='' AND default_hostgroup=50";
+    let password =
+        "SELECT HEX(password) FROM runtime_mysql_users WHERE password!='' AND default_hostgroup=50";
     shows(&mut other, enabled, "1").await;
     shows(&mut other, password, "2A41").await;
 
-    change("MYSQL USERS", &["DELETE FROM mysql_users WHERE default_hostgroup in (50,51,52,53);"]);
-    let rules = ["", "_fast_routing"].map(|end| format!("DELETE FROM mysql_query_rules{end} WHERE destination_hostgroup in (50,51)"));
+    change(
+        "MYSQL USERS",
+        &["DELETE FROM mysql_users WHERE default_hostgroup in (50,51,52,53);"],
+    );
+    let rules = ["", "_fast_routing"].map(|end| {
+        format!("DELETE FROM mysql_query_rules{end} WHERE destination_hostgroup in (50,51)")
+    });
     change("MYSQL QUERY RULES", &[&rules[0], &rules[1]]);
-    change("MYSQL SERVERS", &["DELETE FROM mysql_servers WHERE hostgroup_id in (50,51,52,53)", "DELETE FROM mysql_galera_hostgroups"]);
+    change(
+        "MYSQL SERVERS",
+        &[
+            "DELETE FROM mysql_servers WHERE hostgroup_id in (50,51,52,53)",
+            "DELETE FROM mysql_galera_hostgroups",
+        ],
+    );
     shows(&mut other, enabled, "").await;
     shows(&mut other, password, "").await;
 }
@@ -96,15 +165,37 @@ async fn proxysql_admin(demo: &Demo) {
 async fn t047_fast_routes_are_in_force(demo: &Demo) {
     let (mut conn, mut other) = (admin(&demo.host(1)).await, admin(&demo.host(2)).await);
     for protocol in ["mysql", "pgsql"] {
-        let route = format!("INSERT INTO {protocol}_query_rules_fast_routing VALUES ('demo', 'demo', 0, 20, '')");
+        let route = format!(
+            "INSERT INTO {protocol}_query_rules_fast_routing VALUES ('demo', 'demo', 0, 20, '')"
+        );
         let load = format!("LOAD {protocol} QUERY RULES TO RUNTIME WAIT ALL 60000");
-        execute(&mut conn, &[&format!("DELETE FROM {protocol}_query_rules"), &route, &load]).await;
+        execute(
+            &mut conn,
+            &[
+                &format!("DELETE FROM {protocol}_query_rules"),
+                &route,
+                &load,
+            ],
+        )
+        .await;
     }
-    assert_eq!(one(&mut mysql(&demo.host(2)).await, "SELECT 47 AS routed").await, "47");
-    assert_eq!(pg_one(&pgsql(&demo.host(2)).await, "SELECT 47 AS routed").await, "47");
+    assert_eq!(
+        one(&mut mysql(&demo.host(2)).await, "SELECT 47 AS routed").await,
+        "47"
+    );
+    assert_eq!(
+        pg_one(&pgsql(&demo.host(2)).await, "SELECT 47 AS routed").await,
+        "47"
+    );
     for protocol in ["mysql", "pgsql"] {
         shows(&mut other, &format!("SELECT hostgroup FROM stats_{protocol}_query_digest WHERE digest_text LIKE '%routed'"), "20").await;
     }
-    let steps = text(&mut other, "EXPLAIN RULES 'SELECT 1' USER 'demo' SCHEMA 'demo'").await.concat().join("|");
+    let steps = text(
+        &mut other,
+        "EXPLAIN RULES 'SELECT 1' USER 'demo' SCHEMA 'demo'",
+    )
+    .await
+    .concat()
+    .join("|");
     assert!(steps.contains("fast_routing|NULL|applied|user 'demo', schema 'demo', flagIN 0|destination_hostgroup=20"), "{steps}");
 }

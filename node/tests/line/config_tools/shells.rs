@@ -23,21 +23,77 @@ pub(super) fn psql(host: &str) {
         let found = ask(command);
         assert!(found.contains(expected), "{command}: {found}");
     }
-    assert_eq!(ask(r"\dt global_variables"), "main|global_variables|table|admin\n");
+    assert_eq!(
+        ask(r"\dt global_variables"),
+        "main|global_variables|table|admin\n"
+    );
     // Every table answers under the schema with which it is listed.
-    let select = |line: &str| format!("SELECT 1 FROM {} LIMIT 0;", line.split('|').take(2).collect::<Vec<_>>().join("."));
+    let select = |line: &str| {
+        format!(
+            "SELECT 1 FROM {} LIMIT 0;",
+            line.split('|').take(2).collect::<Vec<_>>().join(".")
+        )
+    };
     ask(&ask(r"\dt *.*").lines().map(select).collect::<String>());
-    let cases =
-        ["=# ", "SELECT * FROM runtime_sch=eduler", r"\d monitor.mysql_server_pi=ng_log", "UPDATE scheduler SET inte=rval_ms", "--"];
+    let cases = [
+        "=# ",
+        "SELECT * FROM runtime_sch=eduler",
+        r"\d monitor.mysql_server_pi=ng_log",
+        "UPDATE scheduler SET inte=rval_ms",
+        "--",
+    ];
     python(COMPLETION, &[&cases[..], &psql].concat());
 }
 
 pub(super) fn mysql_9(host: &str) {
     let root = Mysql9::chroot().display().to_string();
-    let client = |program| ["chroot", &root, program, "--no-defaults", "-h", host, "-P6032", "-uadmin", "main"];
-    let status = output(&[&client("mysql")[..], &["--commands", "-N", "-e", "\\s\nSELECT version()"]].concat());
-    assert!(status.contains("(ProxySQL Admin Module) quorumsql ") && status.ends_with("3.0.10-quorumsql\n"), "{status}");
-    let dump = output(&[&client("mysqldump")[..], &["--no-tablespaces", "--skip-triggers", "-t", "proxysql_servers"]].concat());
-    assert!(dump.contains(&format!("('{host}','6032','0','')")), "{dump}");
-    python(COMPLETION, &[&["mysql> ", "SELECT * FROM runtime_sch=eduler", "--"][..], &client("mysql")].concat());
+    let client = |program| {
+        [
+            "chroot",
+            &root,
+            program,
+            "--no-defaults",
+            "-h",
+            host,
+            "-P6032",
+            "-uadmin",
+            "main",
+        ]
+    };
+    let status = output(
+        &[
+            &client("mysql")[..],
+            &["--commands", "-N", "-e", "\\s\nSELECT version()"],
+        ]
+        .concat(),
+    );
+    assert!(
+        status.contains("(ProxySQL Admin Module) quorumsql ")
+            && status.ends_with("3.0.10-quorumsql\n"),
+        "{status}"
+    );
+    let dump = output(
+        &[
+            &client("mysqldump")[..],
+            &[
+                "--no-tablespaces",
+                "--skip-triggers",
+                "-t",
+                "proxysql_servers",
+            ],
+        ]
+        .concat(),
+    );
+    assert!(
+        dump.contains(&format!("('{host}','6032','0','')")),
+        "{dump}"
+    );
+    python(
+        COMPLETION,
+        &[
+            &["mysql> ", "SELECT * FROM runtime_sch=eduler", "--"][..],
+            &client("mysql"),
+        ]
+        .concat(),
+    );
 }

@@ -21,18 +21,36 @@ struct Node {
 impl Node {
     /// With the server in hostgroup 30, too, where all clients share one connection.
     async fn start(protocol: &'static str, server: &str) -> Self {
-        let demo = Demo::start_with(1, &[&format!("--{protocol}"), server], &[("QUORUMSQL_NODE__THREADS", "1")]);
-        let mut node = Self { admin: admin(&demo.host(1)).await, demo, protocol };
+        let demo = Demo::start_with(
+            1,
+            &[&format!("--{protocol}"), server],
+            &[("QUORUMSQL_NODE__THREADS", "1")],
+        );
+        let mut node = Self {
+            admin: admin(&demo.host(1)).await,
+            demo,
+            protocol,
+        };
         node.add_hostgroup(30, 1).await;
         node
     }
 
     async fn load(&mut self, module: &str, change: &str) {
-        execute(&mut self.admin, &[change, &format!("LOAD {} {module} TO RUNTIME", self.protocol)]).await;
+        execute(
+            &mut self.admin,
+            &[
+                change,
+                &format!("LOAD {} {module} TO RUNTIME", self.protocol),
+            ],
+        )
+        .await;
     }
 
     async fn add_hostgroup(&mut self, hostgroup: u32, connections: u32) {
-        let (table, columns) = (format!("{}_servers", self.protocol), "hostgroup_id, hostname, port, max_connections");
+        let (table, columns) = (
+            format!("{}_servers", self.protocol),
+            "hostgroup_id, hostname, port, max_connections",
+        );
         self.load(
             "SERVERS",
             &format!(
@@ -44,8 +62,15 @@ impl Node {
 
     /// Gives a hostgroup these attributes and no others.
     async fn set(&mut self, hostgroup: u32, attributes: &[(&str, &str)]) {
-        let (columns, values): (String, String) =
-            attributes.iter().map(|(column, value)| (format!(", {column}"), format!(", '{}'", value.replace('\'', "''")))).unzip();
+        let (columns, values): (String, String) = attributes
+            .iter()
+            .map(|(column, value)| {
+                (
+                    format!(", {column}"),
+                    format!(", '{}'", value.replace('\'', "''")),
+                )
+            })
+            .unzip();
         self.load(
             "SERVERS",
             &format!("REPLACE INTO {}_hostgroup_attributes (hostgroup_id{columns}) VALUES ({hostgroup}{values})", self.protocol),
@@ -55,9 +80,16 @@ impl Node {
 
     /// Waits for a counter of a hostgroup's pool.
     async fn wait_for(&mut self, hostgroup: u32, counter: &str, value: u32) {
-        let sql = format!("SELECT {counter} FROM stats_{}_connection_pool WHERE hostgroup = {hostgroup}", self.protocol);
-        eventually(&format!("{value} of {sql}"), Duration::from_secs(30), async || one(&mut self.admin, &sql).await == value.to_string())
-            .await;
+        let sql = format!(
+            "SELECT {counter} FROM stats_{}_connection_pool WHERE hostgroup = {hostgroup}",
+            self.protocol
+        );
+        eventually(
+            &format!("{value} of {sql}"),
+            Duration::from_secs(30),
+            async || one(&mut self.admin, &sql).await == value.to_string(),
+        )
+        .await;
     }
 
     /// `send` runs a statement; its digest tells where. The demo's rules send SELECT to 20.
@@ -65,22 +97,57 @@ impl Node {
         let protocol = self.protocol;
         let cases = [
             (2, "", "/* hostgroup=30 */ SELECT 1 AS marked", "30"),
-            (3, "", "SELECT /* ;hostgroup=10;cache_ttl=5 */ 1 AS marked", "10"),
-            (2, "", "/* hostgroup=20;cache_ttl=6 */ CREATE TABLE marked (a INT)", "10"),
+            (
+                3,
+                "",
+                "SELECT /* ;hostgroup=10;cache_ttl=5 */ 1 AS marked",
+                "10",
+            ),
+            (
+                2,
+                "",
+                "/* hostgroup=20;cache_ttl=6 */ CREATE TABLE marked (a INT)",
+                "10",
+            ),
             (1, "", "/* hostgroup=30 */ SELECT 1 AS marked", "20"),
             (1, "", "/* hostgroup=30 */ DELETE FROM marked", "30"),
             (0, "", "/* hostgroup=30 */ DELETE FROM marked", "10"),
-            (2, r#"{"hints": false}"#, "/* hostgroup=30 */ DELETE FROM marked", "10"),
+            (
+                2,
+                r#"{"hints": false}"#,
+                "/* hostgroup=30 */ DELETE FROM marked",
+                "10",
+            ),
             (2, "", "SELECT '/* hostgroup=30 */' AS marked", "20"),
         ];
         for (parsing, attributes, sql, hostgroup) in cases {
-            self.load("VARIABLES", &format!("SET {protocol}-query_processor_first_comment_parsing = {parsing}")).await;
-            self.load("USERS", &format!("UPDATE {protocol}_users SET attributes = '{attributes}'")).await;
+            self.load(
+                "VARIABLES",
+                &format!("SET {protocol}-query_processor_first_comment_parsing = {parsing}"),
+            )
+            .await;
+            self.load(
+                "USERS",
+                &format!("UPDATE {protocol}_users SET attributes = '{attributes}'"),
+            )
+            .await;
             send(sql).await;
-            let ran = format!("SELECT hostgroup FROM stats_{protocol}_query_digest_reset WHERE digest_text LIKE '%marked%'");
-            assert_eq!(one(&mut self.admin, &ran).await, hostgroup, "{parsing} {attributes} {sql}");
+            let ran = format!(
+                "SELECT hostgroup FROM stats_{protocol}_query_digest_reset WHERE digest_text LIKE '%marked%'"
+            );
+            assert_eq!(
+                one(&mut self.admin, &ran).await,
+                hostgroup,
+                "{parsing} {attributes} {sql}"
+            );
         }
-        assert_eq!(self.demo.logs(1).matches("comment hint `cache_ttl` is ignored").count(), 1);
+        assert_eq!(
+            self.demo
+                .logs(1)
+                .matches("comment hint `cache_ttl` is ignored")
+                .count(),
+            1
+        );
     }
 }
 

@@ -18,7 +18,8 @@ fn hints_and_attributes_are_in_force_on_mariadb() {
     run(async {
         let mut node = Node::start("mysql", &server.address()).await;
         let mut client = mysql(&node.demo.host(1)).await;
-        node.hints_choose_the_hostgroup(async |sql| execute(&mut client, &[sql]).await).await;
+        node.hints_choose_the_hostgroup(async |sql| execute(&mut client, &[sql]).await)
+            .await;
         init_connect_holds_for_every_connection(&mut node).await;
         ignored_variables_stay_with_their_session(&mut node).await;
         settings_of_the_hostgroup(&mut node).await;
@@ -40,7 +41,10 @@ fn connections_are_set_up_on_mysql_9() {
 }
 
 async fn clients(node: &Node) -> (Conn, Conn) {
-    (mysql(&node.demo.host(1)).await, mysql(&node.demo.host(1)).await)
+    (
+        mysql(&node.demo.host(1)).await,
+        mysql(&node.demo.host(1)).await,
+    )
 }
 
 async fn fails(client: &mut Conn, sql: &str, part: &str) {
@@ -50,25 +54,66 @@ async fn fails(client: &mut Conn, sql: &str, part: &str) {
 
 async fn init_connect_holds_for_every_connection(node: &mut Node) {
     let (mut a, mut b) = clients(node).await;
-    execute(&mut a, &["CREATE TABLE ids (id SERIAL)", &on(30, "INSERT INTO ids VALUES ()")]).await;
+    execute(
+        &mut a,
+        &[
+            "CREATE TABLE ids (id SERIAL)",
+            &on(30, "INSERT INTO ids VALUES ()"),
+        ],
+    )
+    .await;
     assert_eq!(one(&mut b, &on(10, VALUE)).await, "100");
-    node.set(30, &[("init_connect", "SET NAMES latin1; SET lock_wait_timeout = 7; SELECT 1")]).await;
-    assert_eq!(one(&mut a, &on(30, VALUE)).await, "7", "neither the one that it has kept, nor the idle one of hostgroup 10");
-    assert_eq!(one(&mut a, &on(30, "SELECT @@character_set_client")).await, "utf8mb4");
+    node.set(
+        30,
+        &[(
+            "init_connect",
+            "SET NAMES latin1; SET lock_wait_timeout = 7; SELECT 1",
+        )],
+    )
+    .await;
+    assert_eq!(
+        one(&mut a, &on(30, VALUE)).await,
+        "7",
+        "neither the one that it has kept, nor the idle one of hostgroup 10"
+    );
+    assert_eq!(
+        one(&mut a, &on(30, "SELECT @@character_set_client")).await,
+        "utf8mb4"
+    );
     assert_eq!(one(&mut a, &on(10, VALUE)).await, "100");
     execute(&mut a, &["SET lock_wait_timeout = 8"]).await;
     for _ in 0..2 {
-        assert_eq!([one(&mut a, &on(30, VALUE)).await, one(&mut b, &on(30, VALUE)).await], ["8", "7"]);
+        assert_eq!(
+            [
+                one(&mut a, &on(30, VALUE)).await,
+                one(&mut b, &on(30, VALUE)).await
+            ],
+            ["8", "7"]
+        );
     }
     execute(&mut a, &[&on(30, "SET lock_wait_timeout = DEFAULT")]).await;
     assert_eq!(one(&mut b, &on(30, VALUE)).await, "7");
     execute(&mut a, &[&on(30, "SET @x = 1, lock_wait_timeout = 9")]).await;
     a.reset().await.expect("a reset");
-    assert_eq!([one(&mut a, &on(30, VALUE)).await, one(&mut b, &on(30, VALUE)).await], ["7", "7"]);
-    node.set(30, &[("init_connect", "SET session_track_state_change = OFF")]).await;
+    assert_eq!(
+        [
+            one(&mut a, &on(30, VALUE)).await,
+            one(&mut b, &on(30, VALUE)).await
+        ],
+        ["7", "7"]
+    );
+    node.set(
+        30,
+        &[("init_connect", "SET session_track_state_change = OFF")],
+    )
+    .await;
     for occasion in ["login", "reset"] {
         assert_eq!(
-            one(&mut a, &on(30, "SELECT @@session_track_state_change + 0, @ties")).await,
+            one(
+                &mut a,
+                &on(30, "SELECT @@session_track_state_change + 0, @ties")
+            )
+            .await,
             "1",
             "we must hear of changes after a {occasion}"
         );
@@ -76,28 +121,56 @@ async fn init_connect_holds_for_every_connection(node: &mut Node) {
     }
     for (wrong, reason) in [
         ("SET nonsense = 1", "Unknown system variable"),
-        ("SET sql_mode = CONCAT('NO_BACKSLASH', '_ESCAPES')", "it changes NO_BACKSLASH_ESCAPES"),
+        (
+            "SET sql_mode = CONCAT('NO_BACKSLASH', '_ESCAPES')",
+            "it changes NO_BACKSLASH_ESCAPES",
+        ),
         ("BEGIN", "it leaves a transaction"),
         ("USE demo", "it changes the schema"),
     ] {
         node.set(30, &[("init_connect", wrong)]).await;
-        fails(&mut b, &on(30, VALUE), &format!("init_connect fails: {reason}")).await;
+        fails(
+            &mut b,
+            &on(30, VALUE),
+            &format!("init_connect fails: {reason}"),
+        )
+        .await;
     }
     node.set(30, &[]).await;
     for (sql, value) in [("SET lock_wait_timeout = 6", "6"), ("", "100")] {
         node.load("VARIABLES", &format!("UPDATE global_variables SET variable_value = '{sql}' WHERE variable_name = 'mysql-init_connect'"))
             .await;
-        assert_eq!([one(&mut b, &on(30, VALUE)).await, one(&mut b, &on(10, VALUE)).await], [value; 2]);
+        assert_eq!(
+            [
+                one(&mut b, &on(30, VALUE)).await,
+                one(&mut b, &on(10, VALUE)).await
+            ],
+            [value; 2]
+        );
     }
 }
 
 async fn ignored_variables_stay_with_their_session(node: &mut Node) {
     let (mut a, mut b) = clients(node).await;
-    node.set(30, &[("ignore_session_variables", r#"["LOCK_wait_timeout"]"#)]).await;
+    node.set(
+        30,
+        &[("ignore_session_variables", r#"["LOCK_wait_timeout"]"#)],
+    )
+    .await;
     execute(&mut a, &[&on(30, "SET lock_wait_timeout = 8")]).await;
-    assert_eq!([one(&mut a, &on(30, VALUE)).await, one(&mut a, &on(10, VALUE)).await], ["100", "8"]);
+    assert_eq!(
+        [
+            one(&mut a, &on(30, VALUE)).await,
+            one(&mut a, &on(10, VALUE)).await
+        ],
+        ["100", "8"]
+    );
     execute(&mut a, &["SET time_zone = '+01:00'"]).await;
-    execute(&mut b, &[&on(30, "SET lock_wait_timeout = 9, time_zone = '+01:00'")]).await;
+    execute(
+        &mut b,
+        &[&on(30, "SET lock_wait_timeout = 9, time_zone = '+01:00'")],
+    )
+    .await;
     assert_eq!(one(&mut a, &on(30, VALUE)).await, "100", "not the other's");
 }
 
@@ -106,23 +179,36 @@ async fn settings_of_the_hostgroup(node: &mut Node) {
     for (settings, warnings) in [("{}", 1), (r#"{"handle_warnings": 0}"#, 0)] {
         node.set(30, &[("hostgroup_settings", settings)]).await;
         execute(&mut a, &[&on(30, "SELECT 1 / 0")]).await;
-        assert_eq!(text(&mut a, "SHOW WARNINGS").await.len(), warnings, "{settings}");
+        assert_eq!(
+            text(&mut a, "SHOW WARNINGS").await.len(),
+            warnings,
+            "{settings}"
+        );
     }
-    node.set(30, &[("hostgroup_settings", r#"{"default_query_timeout": 1000}"#)]).await;
+    node.set(
+        30,
+        &[("hostgroup_settings", r#"{"default_query_timeout": 1000}"#)],
+    )
+    .await;
     fails(&mut a, &on(30, "SELECT SLEEP(60)"), "interrupted").await;
 }
 
 async fn without_multiplexing_each_has_its_own(node: &mut Node) {
     node.add_hostgroup(31, 2).await;
     node.set(31, &[("multiplex", "0")]).await;
-    let here = async |client: &mut Conn, hostgroup| one(client, &on(hostgroup, "SELECT id FROM here")).await;
+    let here = async |client: &mut Conn, hostgroup| {
+        one(client, &on(hostgroup, "SELECT id FROM here")).await
+    };
     let (mut a, mut b) = clients(node).await;
     let own = [here(&mut a, 31).await, here(&mut b, 31).await];
     assert!(own[0] != own[1] && !own.contains(&here(&mut a, 10).await));
     assert_eq!([here(&mut a, 31).await, here(&mut b, 31).await], own);
     node.wait_for(31, "ConnUsed", 2).await;
     a.disconnect().await.expect("a goodbye");
-    assert!(!own.contains(&here(&mut clients(node).await.0, 31).await), "it has ended with its session");
+    assert!(
+        !own.contains(&here(&mut clients(node).await.0, 31).await),
+        "it has ended with its session"
+    );
     node.set(31, &[]).await;
     node.wait_for(31, "ConnUsed", 0).await;
 }
@@ -131,43 +217,102 @@ async fn pools_are_warmed_and_throttled(node: &mut Node) {
     let (mut a, _) = clients(node).await;
     node.add_hostgroup(32, 10).await;
     // With an `init_connect` of its own it takes no connections of other hostgroups.
-    node.set(32, &[("init_connect", "DO 32"), ("connection_warming", "1"), ("free_connections_pct", "40")]).await;
+    node.set(
+        32,
+        &[
+            ("init_connect", "DO 32"),
+            ("connection_warming", "1"),
+            ("free_connections_pct", "40"),
+        ],
+    )
+    .await;
     execute(&mut a, &[on(32, "DO 1").as_str(); 8]).await;
     node.wait_for(32, "ConnOK", 4).await;
-    node.set(32, &[("init_connect", "DO 32"), ("free_connections_pct", "20")]).await;
+    node.set(
+        32,
+        &[("init_connect", "DO 32"), ("free_connections_pct", "20")],
+    )
+    .await;
     node.wait_for(32, "ConnFree", 2).await;
 
-    node.set(32, &[("multiplex", "0"), ("throttle_connections_per_sec", "1")]).await;
-    node.load("VARIABLES", "SET mysql-connect_timeout_server_max = 1000").await;
+    node.set(
+        32,
+        &[("multiplex", "0"), ("throttle_connections_per_sec", "1")],
+    )
+    .await;
+    node.load("VARIABLES", "SET mysql-connect_timeout_server_max = 1000")
+        .await;
     let mut crowd = tokio::task::JoinSet::new();
     for host in vec![node.demo.host(1); 8] {
-        crowd.spawn(async move { mysql(&host).await.query_drop(on(32, "DO 1")).await.map_err(|error| error.to_string()) });
+        crowd.spawn(async move {
+            mysql(&host)
+                .await
+                .query_drop(on(32, "DO 1"))
+                .await
+                .map_err(|error| error.to_string())
+        });
     }
     let outcomes = crowd.join_all().await;
-    assert!(outcomes.iter().any(|one| one.as_ref().is_err_and(|error| error.contains("throttled to 1 a second"))), "{outcomes:?}");
+    assert!(
+        outcomes.iter().any(|one| one
+            .as_ref()
+            .is_err_and(|error| error.contains("throttled to 1 a second"))),
+        "{outcomes:?}"
+    );
 }
 
 async fn servers_are_counted_and_get_defaults(node: &mut Node) {
     let (mut a, _) = clients(node).await;
     node.set(30, &[("max_num_online_servers", "0")]).await;
     fails(&mut a, &on(30, "DO 1"), "max_num_online_servers is 0").await;
-    assert!(node.demo.logs(1).contains("mysql hostgroup 30 takes no statements"));
-    node.load("VARIABLES", "SET mysql-connect_timeout_server_max = 10000").await;
+    assert!(
+        node.demo
+            .logs(1)
+            .contains("mysql hostgroup 30 takes no statements")
+    );
+    node.load("VARIABLES", "SET mysql-connect_timeout_server_max = 10000")
+        .await;
     node.set(30, &[("max_num_online_servers", "1")]).await;
     execute(&mut a, &[&on(30, "DO 1")]).await;
     for (hostgroup, expected) in [(10, "1 1000"), (20, "5 6")] {
-        node.set(hostgroup, &[("servers_defaults", r#"{"weight": 5, "max_connections": 6}"#)]).await;
-        let sql = format!("SELECT weight || ' ' || max_connections FROM runtime_mysql_servers WHERE hostgroup_id = {hostgroup}");
-        assert_eq!(one(&mut node.admin, &sql).await, expected, "only in 20 it has no row");
+        node.set(
+            hostgroup,
+            &[("servers_defaults", r#"{"weight": 5, "max_connections": 6}"#)],
+        )
+        .await;
+        let sql = format!(
+            "SELECT weight || ' ' || max_connections FROM runtime_mysql_servers WHERE hostgroup_id = {hostgroup}"
+        );
+        assert_eq!(
+            one(&mut node.admin, &sql).await,
+            expected,
+            "only in 20 it has no row"
+        );
     }
 }
 
 async fn an_unknown_lag_counts_as_the_hostgroup_says(node: &mut Node, server: &MariaDb) {
     let _stopped_replica =
         server.root("GRANT SLAVE MONITOR ON *.* TO monitor; CHANGE MASTER TO MASTER_HOST = '127.0.0.1', MASTER_PORT = 1");
-    node.load("VARIABLES", "SET mysql-monitor_replication_lag_interval = 200").await;
-    node.set(30, &[("hostgroup_settings", r#"{"monitor_slave_lag_when_null": 5}"#)]).await;
-    node.load("SERVERS", "UPDATE mysql_servers SET max_replication_lag = 10 WHERE hostgroup_id IN (30, 31)").await;
-    node.wait_for(31, "status = 'SHUNNED_REPLICATION_LAG'", 1).await;
+    node.load(
+        "VARIABLES",
+        "SET mysql-monitor_replication_lag_interval = 200",
+    )
+    .await;
+    node.set(
+        30,
+        &[(
+            "hostgroup_settings",
+            r#"{"monitor_slave_lag_when_null": 5}"#,
+        )],
+    )
+    .await;
+    node.load(
+        "SERVERS",
+        "UPDATE mysql_servers SET max_replication_lag = 10 WHERE hostgroup_id IN (30, 31)",
+    )
+    .await;
+    node.wait_for(31, "status = 'SHUNNED_REPLICATION_LAG'", 1)
+        .await;
     node.wait_for(30, "status = 'ONLINE'", 1).await;
 }

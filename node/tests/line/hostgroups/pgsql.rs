@@ -9,23 +9,40 @@ use crate::support::{PGSQL, pg_one, pgsql, run, try_pgsql};
 #[test]
 fn hints_and_attributes_are_in_force_on_postgresql() {
     let server = Postgres::start(&[]);
-    let _quiet = server.root("demo", "CREATE VIEW here AS SELECT pg_backend_pid() AS id; GRANT SELECT ON here TO demo");
+    let _quiet = server.root(
+        "demo",
+        "CREATE VIEW here AS SELECT pg_backend_pid() AS id; GRANT SELECT ON here TO demo",
+    );
     run(async {
         let mut node = Node::start("pgsql", &server.address()).await;
-        let (a, b) = (pgsql(&node.demo.host(1)).await, pgsql(&node.demo.host(1)).await);
-        node.hints_choose_the_hostgroup(async |sql| drop(a.query(sql, &[]).await.expect(sql))).await;
+        let (a, b) = (
+            pgsql(&node.demo.host(1)).await,
+            pgsql(&node.demo.host(1)).await,
+        );
+        node.hints_choose_the_hostgroup(async |sql| drop(a.query(sql, &[]).await.expect(sql)))
+            .await;
         init_connect_holds_for_every_connection(&mut node, &a, &b).await;
 
-        node.set(30, &[("ignore_session_variables", r#"["work_mem"]"#)]).await;
+        node.set(30, &[("ignore_session_variables", r#"["work_mem"]"#)])
+            .await;
         pg_one(&a, "SET work_mem = '8MB'").await;
         pg_one(&b, &on(30, "SET work_mem = '9MB'")).await;
         assert_eq!([value(&a, 30).await, value(&a, 10).await], ["4MB", "8MB"]);
 
-        node.set(30, &[("hostgroup_settings", r#"{"default_query_timeout": 1000}"#)]).await;
+        node.set(
+            30,
+            &[("hostgroup_settings", r#"{"default_query_timeout": 1000}"#)],
+        )
+        .await;
         fails(&a, &on(30, "SELECT pg_sleep(60)"), "query_timeout exceeded").await;
 
         node.set(20, &[("multiplex", "0")]).await;
-        let here = async || [pg_one(&a, "SELECT id FROM here").await, pg_one(&b, "SELECT id FROM here").await];
+        let here = async || {
+            [
+                pg_one(&a, "SELECT id FROM here").await,
+                pg_one(&b, "SELECT id FROM here").await,
+            ]
+        };
         let own = here().await;
         pg_one(&a, "DELETE FROM marked").await;
         assert!(own[0] != own[1] && here().await == own, "{own:?}");
@@ -43,19 +60,45 @@ async fn fails(client: &Client, sql: &str, part: &str) {
 
 async fn init_connect_holds_for_every_connection(node: &mut Node, a: &Client, b: &Client) {
     assert_eq!(value(a, 30).await, "4MB");
-    for init in ["SET work_mem = '7MB'; SET search_path = a, public", "SELECT set_config('work_mem', '7MB', false); SELECT 1"] {
+    for init in [
+        "SET work_mem = '7MB'; SET search_path = a, public",
+        "SELECT set_config('work_mem', '7MB', false); SELECT 1",
+    ] {
         node.set(30, &[("init_connect", init)]).await;
-        assert_eq!([value(a, 30).await, value(a, 10).await], ["7MB", "4MB"], "{init}");
+        assert_eq!(
+            [value(a, 30).await, value(a, 10).await],
+            ["7MB", "4MB"],
+            "{init}"
+        );
         for occasion in ["login", "reset"] {
-            let tenant = try_pgsql(&node.demo.host(1), PGSQL, "demo", "demo options='-c work_mem=5MB'").await.expect("a login");
-            assert_eq!(value(&tenant, 30).await, "5MB", "start-up parameters win after a {occasion}: {init}");
+            let tenant = try_pgsql(
+                &node.demo.host(1),
+                PGSQL,
+                "demo",
+                "demo options='-c work_mem=5MB'",
+            )
+            .await
+            .expect("a login");
+            assert_eq!(
+                value(&tenant, 30).await,
+                "5MB",
+                "start-up parameters win after a {occasion}: {init}"
+            );
             pg_one(&tenant, &on(30, "BEGIN")).await;
         }
         for undo in ["RESET work_mem", "RESET ALL", "DISCARD ALL"] {
             pg_one(a, "SET work_mem = '8MB'").await;
-            assert_eq!([value(a, 30).await, value(b, 30).await], ["8MB", "7MB"], "{init}");
+            assert_eq!(
+                [value(a, 30).await, value(b, 30).await],
+                ["8MB", "7MB"],
+                "{init}"
+            );
             pg_one(a, &on(30, undo)).await;
-            assert_eq!([value(a, 30).await, value(b, 30).await], ["7MB", "7MB"], "{init}: {undo}");
+            assert_eq!(
+                [value(a, 30).await, value(b, 30).await],
+                ["7MB", "7MB"],
+                "{init}: {undo}"
+            );
         }
     }
     pg_one(a, "CREATE FUNCTION set_up() RETURNS text LANGUAGE sql AS $$ SELECT set_config('work_mem', '6MB', false) $$").await;
@@ -65,5 +108,10 @@ async fn init_connect_holds_for_every_connection(node: &mut Node, a: &Client, b:
         assert_eq!(value(b, 30).await, "6MB", "{last_words}");
     }
     node.set(30, &[("init_connect", "SELECT 1 / 0")]).await;
-    fails(a, &on(30, "SELECT 1"), "init_connect fails: division by zero").await;
+    fails(
+        a,
+        &on(30, "SELECT 1"),
+        "init_connect fails: division by zero",
+    )
+    .await;
 }

@@ -9,7 +9,10 @@ use quorumsql_chaos::process::Signal;
 use rcgen::{CertificateParams, Issuer, KeyPair, date_time_ymd};
 
 use super::traffic::{Statements, Traffic};
-use super::{LIMIT, SLOW_TIMINGS, allow_for_a_busy_machine, ctl, grpc, logged, printed, ready, refused, voters};
+use super::{
+    LIMIT, SLOW_TIMINGS, allow_for_a_busy_machine, ctl, grpc, logged, printed, ready, refused,
+    voters,
+};
 use crate::support::{admin, eventually, execute, one, run};
 
 fn read(tls: &Path, name: &str) -> String {
@@ -23,10 +26,18 @@ fn write(tls: &Path, name: &str, text: &str) {
 /// Gives the key of `port` (`peer` or `server`) a certificate of `authority` that ends in `year`.
 fn certify(tls: &Path, port: &str, authority: &str, year: i32) {
     let key = |name| KeyPair::from_pem(&read(tls, &format!("{name}-key"))).expect("a key");
-    let issuer = Issuer::from_ca_cert_pem(&read(tls, authority), key(authority)).expect("an authority");
+    let issuer =
+        Issuer::from_ca_cert_pem(&read(tls, authority), key(authority)).expect("an authority");
     let mut params = CertificateParams::default();
     params.not_after = date_time_ymd(year, 1, 1);
-    write(tls, &format!("{port}-cert"), &params.signed_by(&key(port), &issuer).expect("a certificate").pem());
+    write(
+        tls,
+        &format!("{port}-cert"),
+        &params
+            .signed_by(&key(port), &issuer)
+            .expect("a certificate")
+            .pem(),
+    );
 }
 
 #[test]
@@ -48,14 +59,24 @@ fn t90_certificates_and_keys_change_without_a_restart() {
 
         // The former key opens nothing, and nobody rotates while a member is cut off.
         let key = read(&tls, "peer-key");
-        former.iter().for_each(|(name, text)| write(&tls, name, text));
+        former
+            .iter()
+            .for_each(|(name, text)| write(&tls, name, text));
         demo.signal(3, Signal::HUP);
-        logged(&demo, 3, "is not the key by which the members know this node").await;
+        logged(
+            &demo,
+            3,
+            "is not the key by which the members know this node",
+        )
+        .await;
         demo.kill(3);
         demo.restart_with(3, SLOW_TIMINGS);
         logged(&demo, 1, "the key is not that of node").await;
         let refusal = refused(&ctl(&grpc(&demo, 1), &["rotate-peer-key"]));
-        assert!(refusal.contains("does not confirm the new one"), "{refusal}");
+        assert!(
+            refusal.contains("does not confirm the new one"),
+            "{refusal}"
+        );
 
         // A node with an expired certificate serves, and a reload brings it back into the cluster. It starts as if it had been killed
         // in the middle of replacing its files.
@@ -73,7 +94,10 @@ fn t90_certificates_and_keys_change_without_a_restart() {
         voters(&demo, 3, &[1, 2, 3]).await;
         let mut conn = admin(&demo.host(3)).await;
         execute(&mut conn, &["UPDATE mysql_servers SET comment = 'back'"]).await;
-        eventually("node 3 to follow", LIMIT, async || one(&mut conn, "SELECT comment FROM mysql_servers").await == "back").await;
+        eventually("node 3 to follow", LIMIT, async || {
+            one(&mut conn, "SELECT comment FROM mysql_servers").await == "back"
+        })
+        .await;
     });
 }
 
@@ -81,12 +105,26 @@ async fn unusable_files_are_not_loaded(demo: &Demo, tls: &Path) {
     let mut conn = admin(&demo.host(3)).await;
     for (port, authority, year, reason) in [
         ("peer", "ca", 2002, "it expired on Jan  1 00:00:00 2002"),
-        ("peer", "client-ca", 2100, "no authority in tls/ca.pem has signed it"),
-        ("server", "client-ca", 2002, "server-cert.pem expired on Jan  1 00:00:00 2002"),
+        (
+            "peer",
+            "client-ca",
+            2100,
+            "no authority in tls/ca.pem has signed it",
+        ),
+        (
+            "server",
+            "client-ca",
+            2002,
+            "server-cert.pem expired on Jan  1 00:00:00 2002",
+        ),
     ] {
         let good = read(tls, &format!("{port}-cert"));
         certify(tls, port, authority, year);
-        let refusal = conn.query_drop("PROXYSQL RELOAD TLS").await.expect_err(reason).to_string();
+        let refusal = conn
+            .query_drop("PROXYSQL RELOAD TLS")
+            .await
+            .expect_err(reason)
+            .to_string();
         assert!(refusal.contains(reason), "{refusal}");
         voters(demo, 3, &[1, 2, 3]).await;
         write(tls, &format!("{port}-cert"), &good);

@@ -12,8 +12,14 @@ use crate::support::{admin, eventually, execute, mysql, one, run, text};
 async fn token(demo: &Demo, node: usize) -> u64 {
     let mut conn = admin(&demo.host(node)).await;
     let held = "SELECT min(holder IN (SELECT node_id FROM stats_cluster_nodes WHERE role = 'leader')) FROM failover_locks";
-    eventually("the leader to hold the locks", LIMIT, async || one(&mut conn, held).await == "1").await;
-    one(&mut conn, "SELECT max(token) FROM failover_locks").await.parse().expect("a number")
+    eventually("the leader to hold the locks", LIMIT, async || {
+        one(&mut conn, held).await == "1"
+    })
+    .await;
+    one(&mut conn, "SELECT max(token) FROM failover_locks")
+        .await
+        .parse()
+        .expect("a number")
 }
 
 /// Of all modules in all layers, but for the list of members.
@@ -32,17 +38,42 @@ fn wipe(demo: &mut Demo, node: usize) {
 fn t56_t57_a_backup_becomes_a_new_cluster_and_a_damaged_one_is_refused() {
     let mut demo = Demo::start(1, &[]);
     run(async {
-        let [file, damaged] = ["backup", "damaged"].map(|name| demo.node_dir(1).join(name).display().to_string());
+        let [file, damaged] =
+            ["backup", "damaged"].map(|name| demo.node_dir(1).join(name).display().to_string());
         let (first, config) = (grpc(&demo, 1), config(&demo, 1));
-        execute(&mut admin(&demo.host(1)).await, &["UPDATE mysql_servers SET comment = 'not loaded'"]).await;
+        execute(
+            &mut admin(&demo.host(1)).await,
+            &["UPDATE mysql_servers SET comment = 'not loaded'"],
+        )
+        .await;
         let (tables, mut highest) = (hashes(&demo, 1).await, token(&demo, 1).await);
         fs::write(&damaged, "stats").expect("a password file");
         assert!(
-            refused(&ctl(&first, &["backup", "create", &file, "--user", "stats", "--password-file", &damaged])).contains("may only read")
+            refused(&ctl(
+                &first,
+                &[
+                    "backup",
+                    "create",
+                    &file,
+                    "--user",
+                    "stats",
+                    "--password-file",
+                    &damaged
+                ]
+            ))
+            .contains("may only read")
         );
-        assert_eq!(printed(&ctl(&first, &["backup", "create", &file])), printed(&["ctl", "backup", "verify", &file]));
-        assert_eq!(fs::metadata(&file).expect("a backup").permissions().mode() & 0o777, 0o600);
-        assert!(refused(&["restore", &file, "--config", &config]).contains("already belongs to node 1"));
+        assert_eq!(
+            printed(&ctl(&first, &["backup", "create", &file])),
+            printed(&["ctl", "backup", "verify", &file])
+        );
+        assert_eq!(
+            fs::metadata(&file).expect("a backup").permissions().mode() & 0o777,
+            0o600
+        );
+        assert!(
+            refused(&["restore", &file, "--config", &config]).contains("already belongs to node 1")
+        );
 
         // The second restore knows nothing of the first.
         for _ in 0..2 {
@@ -61,19 +92,40 @@ fn t56_t57_a_backup_becomes_a_new_cluster_and_a_damaged_one_is_refused() {
         for node in 1..=3 {
             ready(&demo, node).await;
             assert_eq!(hashes(&demo, node).await, tables);
-            assert_eq!(one(&mut mysql(&demo.host(node)).await, "SELECT @@server_id FOR UPDATE").await, "1");
+            assert_eq!(
+                one(
+                    &mut mysql(&demo.host(node)).await,
+                    "SELECT @@server_id FOR UPDATE"
+                )
+                .await,
+                "1"
+            );
         }
-        execute(&mut admin(&demo.host(3)).await, &["LOAD MYSQL SERVERS TO RUNTIME"]).await;
+        execute(
+            &mut admin(&demo.host(3)).await,
+            &["LOAD MYSQL SERVERS TO RUNTIME"],
+        )
+        .await;
     });
 }
 
 fn refuse_damaged(backup: &[u8], file: &str, config: &str) {
     let mut changed = backup.to_vec();
     changed[backup.len() / 2] ^= 1;
-    for (content, reason) in [(&changed[..], "is damaged"), (&backup[..backup.len() - 1], "its end is missing"), (&[], "no backup")] {
+    for (content, reason) in [
+        (&changed[..], "is damaged"),
+        (&backup[..backup.len() - 1], "its end is missing"),
+        (&[], "no backup"),
+    ] {
         fs::write(file, content).expect("a file");
-        for arguments in [["ctl", "backup", "verify", file], ["restore", file, "--config", config]] {
-            assert!(refused(&arguments).contains(reason), "{arguments:?}: {reason}");
+        for arguments in [
+            ["ctl", "backup", "verify", file],
+            ["restore", file, "--config", config],
+        ] {
+            assert!(
+                refused(&arguments).contains(reason),
+                "{arguments:?}: {reason}"
+            );
         }
     }
 }
@@ -82,17 +134,28 @@ fn refuse_damaged(backup: &[u8], file: &str, config: &str) {
 fn t59_the_survivor_becomes_a_new_cluster_that_old_members_never_mix_with() {
     let mut demo = Demo::start(3, &[]);
     run(async {
-        let (own, comment) = (config(&demo, 1), "SELECT DISTINCT comment FROM mysql_servers");
+        let (own, comment) = (
+            config(&demo, 1),
+            "SELECT DISTINCT comment FROM mysql_servers",
+        );
         let force = ["force-new-cluster", "--config", &own, "--yes-i-understand"];
-        let [backup, client_ca] = ["backup", "data/tls/client-ca.pem"].map(|name| demo.node_dir(1).join(name).display().to_string());
+        let [backup, client_ca] = ["backup", "data/tls/client-ca.pem"]
+            .map(|name| demo.node_dir(1).join(name).display().to_string());
         let trusted = fs::read(&client_ca).expect("an authority");
         assert!(refused(&force).contains("the node is running"));
         printed(&ctl(&grpc(&demo, 1), &["backup", "create", &backup]));
-        execute(&mut admin(&demo.host(1)).await, &["UPDATE mysql_servers SET comment = 'acknowledged'"]).await;
+        execute(
+            &mut admin(&demo.host(1)).await,
+            &["UPDATE mysql_servers SET comment = 'acknowledged'"],
+        )
+        .await;
         (2..=3).for_each(|node| demo.kill(node));
         let later = format!("{backup}.later");
         assert!(refused(&ctl(&grpc(&demo, 1), &["backup", "create", &later])).contains("--local"));
-        printed(&ctl(&grpc(&demo, 1), &["backup", "create", &later, "--local"]));
+        printed(&ctl(
+            &grpc(&demo, 1),
+            &["backup", "create", &later, "--local"],
+        ));
 
         // As after a loss of power, the last change is in the survivor's log and not in its tables.
         demo.kill(1);
@@ -109,18 +172,38 @@ fn t59_the_survivor_becomes_a_new_cluster_that_old_members_never_mix_with() {
         }
         assert!(token(&demo, 1).await > token(&demo, 2).await);
         let (mut new, mut old) = (admin(&demo.host(1)).await, admin(&demo.host(2)).await);
-        execute(&mut new, &["UPDATE mysql_servers SET comment = comment || ', new'"]).await;
-        execute(&mut old, &["UPDATE mysql_servers SET comment = comment || ', old'"]).await;
+        execute(
+            &mut new,
+            &["UPDATE mysql_servers SET comment = comment || ', new'"],
+        )
+        .await;
+        execute(
+            &mut old,
+            &["UPDATE mysql_servers SET comment = comment || ', old'"],
+        )
+        .await;
         logged(&demo, 2, "a node of another cluster").await;
         logged(&demo, 1, "a node of another cluster").await;
-        assert_eq!([one(&mut new, comment).await, one(&mut old, comment).await], ["acknowledged, new", "acknowledged, old"]);
-        assert!(text(&mut new, "SHOW CONFIG HISTORY").await.concat().iter().any(|cell| cell.starts_with("force-new-cluster from cluster")));
+        assert_eq!(
+            [one(&mut new, comment).await, one(&mut old, comment).await],
+            ["acknowledged, new", "acknowledged, old"]
+        );
+        assert!(
+            text(&mut new, "SHOW CONFIG HISTORY")
+                .await
+                .concat()
+                .iter()
+                .any(|cell| cell.starts_with("force-new-cluster from cluster"))
+        );
 
         wipe(&mut demo, 2);
         demo.add_member(2, "voter", 1, &[]);
         voters(&demo, 1, &[1, 2]).await;
         ready(&demo, 2).await;
-        assert_eq!(one(&mut admin(&demo.host(2)).await, comment).await, "acknowledged, new");
+        assert_eq!(
+            one(&mut admin(&demo.host(2)).await, comment).await,
+            "acknowledged, new"
+        );
         wiped_node_is_told_to_join(&mut demo, 2).await;
     });
 }
@@ -130,9 +213,12 @@ async fn wiped_node_is_told_to_join(demo: &mut Demo, node: usize) {
     let (id, data) = (id(demo, 1, node).await, demo.node_dir(node).join("data"));
     demo.kill(node);
     for (lost, named) in [("raft", id.as_str()), ("identity", "ID"), ("", "ID")] {
-        fs::remove_dir_all(data.join(lost)).or_else(|_| fs::remove_file(data.join(lost))).expect(lost);
+        fs::remove_dir_all(data.join(lost))
+            .or_else(|_| fs::remove_file(data.join(lost)))
+            .expect(lost);
         let output = command(&["run", "--config", &config(demo, node)]);
-        let advised = String::from_utf8_lossy(&output.stderr).contains(&format!("quorumsql join --replace {named}"));
+        let advised = String::from_utf8_lossy(&output.stderr)
+            .contains(&format!("quorumsql join --replace {named}"));
         assert!(advised && output.status.code() == Some(78), "{output:?}");
     }
 }

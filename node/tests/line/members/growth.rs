@@ -6,7 +6,10 @@ use quorumsql_chaos::cluster::Demo;
 
 use super::sandbox::sandboxed;
 use super::traffic::{Statements, Traffic};
-use super::{LIMIT, SLOW_TIMINGS, allow_for_a_busy_machine, config, ctl, grpc, logged, printed, ready, refused, voters};
+use super::{
+    LIMIT, SLOW_TIMINGS, allow_for_a_busy_machine, config, ctl, grpc, logged, printed, ready,
+    refused, voters,
+};
 use crate::support::{admin, eventually, execute, fingerprint, mysql, one, pg_one, pgsql, run};
 
 #[test]
@@ -54,7 +57,10 @@ fn one_three_five_three_nodes_fail_no_statement() {
             clients.finish().await;
         }
         for node in [2, 4] {
-            eventually("equal tables", LIMIT, async || fingerprint(&demo.host(node)).await == fingerprint(&demo.host(1)).await).await;
+            eventually("equal tables", LIMIT, async || {
+                fingerprint(&demo.host(node)).await == fingerprint(&demo.host(1)).await
+            })
+            .await;
         }
     });
 }
@@ -66,26 +72,51 @@ fn twenty_learners_follow_and_serve_without_a_vote() {
     run(async {
         allow_for_a_busy_machine(&demo).await;
         let mut conn = admin(&demo.host(1)).await;
-        learners.clone().for_each(|node| demo.join_member(node, "learner", 1));
+        learners
+            .clone()
+            .for_each(|node| demo.join_member(node, "learner", 1));
         // The learners inherit this thread's priority: they must not starve the clusters of other tests.
         rustix::process::setpriority_process(None, 10).expect("root may do this");
-        learners.clone().for_each(|node| demo.restart_with(node, SLOW_TIMINGS));
+        learners
+            .clone()
+            .for_each(|node| demo.restart_with(node, SLOW_TIMINGS));
         for node in learners.clone() {
             ready(&demo, node).await;
             // At the first attempt: a node is not ready while it replays configurations from before the user existed.
-            assert_eq!(pg_one(&pgsql(&demo.host(node)).await, "SELECT 42").await, "42");
+            assert_eq!(
+                pg_one(&pgsql(&demo.host(node)).await, "SELECT 42").await,
+                "42"
+            );
         }
-        assert_eq!(one(&mut conn, "SELECT count(*) || ' ' || sum(voter) FROM stats_cluster_nodes").await, "21 1");
+        assert_eq!(
+            one(
+                &mut conn,
+                "SELECT count(*) || ' ' || sum(voter) FROM stats_cluster_nodes"
+            )
+            .await,
+            "21 1"
+        );
 
         let rule = "INSERT INTO mysql_query_rules (rule_id, active, match_digest, destination_hostgroup, apply) VALUES (0, 1, '.', 10, 1)";
-        execute(&mut admin(&demo.host(21)).await, &[rule, "LOAD MYSQL QUERY RULES TO RUNTIME"]).await;
+        execute(
+            &mut admin(&demo.host(21)).await,
+            &[rule, "LOAD MYSQL QUERY RULES TO RUNTIME"],
+        )
+        .await;
         for node in learners.clone() {
             let mut client = mysql(&demo.host(node)).await;
-            eventually("a learner to send reads to the writer", LIMIT, async || one(&mut client, "SELECT @@server_id").await == "1").await;
+            eventually("a learner to send reads to the writer", LIMIT, async || {
+                one(&mut client, "SELECT @@server_id").await == "1"
+            })
+            .await;
         }
 
         learners.for_each(|node| demo.kill(node));
-        execute(&mut conn, &["DELETE FROM mysql_query_rules WHERE rule_id = 0"]).await;
+        execute(
+            &mut conn,
+            &["DELETE FROM mysql_query_rules WHERE rule_id = 0"],
+        )
+        .await;
     });
 }
 
@@ -94,26 +125,59 @@ fn u07_a_member_is_found_by_its_name_at_a_new_address() {
     sandboxed(|| {
         let mut demo = Demo::start(1, &[]);
         let hosts = demo.node_dir(1).join("hosts").display().to_string();
-        let point_to = |address: String| fs::write(&hosts, format!("{address} moving.test\n")).expect("a hosts file");
+        let point_to = |address: String| {
+            fs::write(&hosts, format!("{address} moving.test\n")).expect("a hosts file")
+        };
         point_to(demo.host(2));
         let _mounted = quorumsql_chaos::process::run(&["mount", "--bind", &hosts, "/etc/hosts"]);
 
         let file = demo.configure(2).expect("a bootstrap file");
-        let mut settings: toml::Table = fs::read_to_string(&file).expect("it is there").parse().expect("TOML");
-        settings.insert("cluster".into(), toml::toml! { advertise = "moving.test:6035" }.into());
+        let mut settings: toml::Table = fs::read_to_string(&file)
+            .expect("it is there")
+            .parse()
+            .expect("TOML");
+        settings.insert(
+            "cluster".into(),
+            toml::toml! { advertise = "moving.test:6035" }.into(),
+        );
         fs::write(file, settings.to_string()).expect("a bootstrap file");
-        let token = printed(&["token", "create", "--endpoint", &grpc(&demo, 1), "--role", "learner"]);
-        printed(&["join", "--config", &config(&demo, 2), "--peer", &format!("{}:6035", demo.host(1)), "--token", &token]);
+        let token = printed(&[
+            "token",
+            "create",
+            "--endpoint",
+            &grpc(&demo, 1),
+            "--role",
+            "learner",
+        ]);
+        printed(&[
+            "join",
+            "--config",
+            &config(&demo, 2),
+            "--peer",
+            &format!("{}:6035", demo.host(1)),
+            "--token",
+            &token,
+        ]);
         demo.restart(2);
         run(async {
             ready(&demo, 2).await;
             demo.kill(2);
-            execute(&mut admin(&demo.host(1)).await, &["UPDATE mysql_servers SET comment = 'moved'"]).await;
+            execute(
+                &mut admin(&demo.host(1)).await,
+                &["UPDATE mysql_servers SET comment = 'moved'"],
+            )
+            .await;
             point_to(demo.host(9));
-            demo.restart_with(2, &[("QUORUMSQL_LISTEN__PEER", &format!("{}:6035", demo.host(9)))]);
+            demo.restart_with(
+                2,
+                &[("QUORUMSQL_LISTEN__PEER", &format!("{}:6035", demo.host(9)))],
+            );
             ready(&demo, 2).await;
             let mut conn = admin(&demo.host(2)).await;
-            eventually("the leader to find it", LIMIT, async || one(&mut conn, "SELECT comment FROM mysql_servers").await == "moved").await;
+            eventually("the leader to find it", LIMIT, async || {
+                one(&mut conn, "SELECT comment FROM mysql_servers").await == "moved"
+            })
+            .await;
         });
     });
 }

@@ -13,8 +13,17 @@ use super::SLOW_TIMINGS;
 use super::sandbox::sandboxed;
 
 const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
-const CHAPTERS: [&str; 3] = ["Put three nodes in front of your own servers\n", "Members\n", "Upgrade\n"];
-const MANUALS: [&str; 4] = ["docs/members.md", "docs/certificates.md", "docs/backup.md", "docs/force-new-cluster.md"];
+const CHAPTERS: [&str; 3] = [
+    "Put three nodes in front of your own servers\n",
+    "Members\n",
+    "Upgrade\n",
+];
+const MANUALS: [&str; 4] = [
+    "docs/members.md",
+    "docs/certificates.md",
+    "docs/backup.md",
+    "docs/force-new-cluster.md",
+];
 
 /// The binary is built already, data goes to memory, and no balancer needs time to notice a drain.
 const BEFORE: &str = r#"cd "$(dirname "$0")"; PATH=$PWD:$PATH; cargo() { :; }; install() { :; }
@@ -27,7 +36,11 @@ const AFTER: &str = r#"ready 127.0.0.3
 "#;
 
 fn commands(text: &str) -> String {
-    let blocks: String = text.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next()).collect();
+    let blocks: String = text
+        .split("```sh\n")
+        .skip(1)
+        .filter_map(|rest| rest.split("```").next())
+        .collect();
     assert!(blocks.contains("quorumsql "), "no commands in {text}");
     blocks
 }
@@ -35,9 +48,26 @@ fn commands(text: &str) -> String {
 fn script() -> String {
     let read = |file| fs::read_to_string(Path::new(REPOSITORY).join(file)).expect(file);
     let readme = read("README.md");
-    let chapters = CHAPTERS.map(|title| commands(readme.split("\n## ").find(|chapter| chapter.starts_with(title)).expect(title)));
-    let timings: String = SLOW_TIMINGS.iter().map(|(name, value)| format!("export {name}={value}\n")).collect();
-    [BEFORE, &timings, &chapters.concat(), &MANUALS.map(|file| commands(&read(file))).concat(), AFTER].concat()
+    let chapters = CHAPTERS.map(|title| {
+        commands(
+            readme
+                .split("\n## ")
+                .find(|chapter| chapter.starts_with(title))
+                .expect(title),
+        )
+    });
+    let timings: String = SLOW_TIMINGS
+        .iter()
+        .map(|(name, value)| format!("export {name}={value}\n"))
+        .collect();
+    [
+        BEFORE,
+        &timings,
+        &chapters.concat(),
+        &MANUALS.map(|file| commands(&read(file))).concat(),
+        AFTER,
+    ]
+    .concat()
 }
 
 #[test]
@@ -53,15 +83,37 @@ fn the_cluster_chapters_and_manuals_work_as_printed() {
         let path = |name: &str| directory.path().join(name).display().to_string();
         let _copied = run(&["cp", "-r", &format!("{REPOSITORY}/deploy"), &path("deploy")]);
         // "Put your servers there before you load them."
-        let ports = format!("s/13306/{}/; s/13307/{}/; s/15432/{}/; s/15433/{}/", source.port, replica.port, primary.port, standby.port);
+        let ports = format!(
+            "s/13306/{}/; s/13307/{}/; s/15432/{}/; s/15433/{}/",
+            source.port, replica.port, primary.port, standby.port
+        );
         for file in ["first-config.sql", "first-config-pgsql.sql"] {
-            let _edited = run(&["sed", "-i", &ports, &path(&format!("deploy/three-nodes/{file}"))]);
+            let _edited = run(&[
+                "sed",
+                "-i",
+                &ports,
+                &path(&format!("deploy/three-nodes/{file}")),
+            ]);
         }
         symlink(binary(), path("quorumsql")).expect("a link");
-        symlink(std::env::var("QUORUMSQL_GRPCURL").expect("deploy/test sets it"), path("grpcurl")).expect("a link");
+        symlink(
+            std::env::var("QUORUMSQL_GRPCURL").expect("deploy/test sets it"),
+            path("grpcurl"),
+        )
+        .expect("a link");
         fs::write(path("script"), script()).expect("a script");
 
-        let mut shell = Process::start("the manuals", None, &["bash".into(), "-ex".into(), path("script")], path("log").as_ref());
-        assert_eq!(shell.wait_exit(Duration::from_secs(400)), Some(0), "{}", shell.output());
+        let mut shell = Process::start(
+            "the manuals",
+            None,
+            &["bash".into(), "-ex".into(), path("script")],
+            path("log").as_ref(),
+        );
+        assert_eq!(
+            shell.wait_exit(Duration::from_secs(400)),
+            Some(0),
+            "{}",
+            shell.output()
+        );
     });
 }

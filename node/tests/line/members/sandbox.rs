@@ -10,12 +10,29 @@ pub(super) fn sandboxed(body: impl FnOnce()) {
         return body();
     }
     let output = Command::new("unshare")
-        .args(["--net", "--pid", "--kill-child", "--mount-proc", "sh", "-ec", r#"ip link set lo up; "$@"; exit"#, "sh"])
+        .args([
+            "--net",
+            "--pid",
+            "--kill-child",
+            "--mount-proc",
+            "sh",
+            "-ec",
+            r#"ip link set lo up; "$@"; exit"#,
+            "sh",
+        ])
         .arg(std::env::current_exe().expect("the test binary"))
-        .args(["--exact", std::thread::current().name().expect("a test's thread has its name")])
+        .args([
+            "--exact",
+            std::thread::current()
+                .name()
+                .expect("a test's thread has its name"),
+        ])
         .env(INSIDE, "1")
         .output()
         .expect("unshare is installed");
     let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success() && said.contains(" 1 passed"), "{said}");
+    assert!(
+        output.status.success() && said.contains(" 1 passed"),
+        "{said}"
+    );
 }

@@ -32,7 +32,10 @@ impl Traffic {
         execute(&mut my, &[&format!("CREATE TABLE rounds{node} (n INT)")]).await;
         let (stop, mut stopped) = oneshot::channel();
         let task = tokio::spawn(async move {
-            let (insert, count) = (format!("INSERT INTO rounds{node} VALUES (1)"), format!("SELECT count(*) FROM rounds{node} FOR UPDATE"));
+            let (insert, count) = (
+                format!("INSERT INTO rounds{node} VALUES (1)"),
+                format!("SELECT count(*) FROM rounds{node} FOR UPDATE"),
+            );
             for round in 1.. {
                 let last = stopped.try_recv().is_ok();
                 execute(&mut my, &[&insert]).await;
@@ -41,8 +44,18 @@ impl Traffic {
                     assert_eq!(counted, (2 * round).to_string());
                 }
                 if statements == Statements::QueriesAndChanges {
-                    execute(&mut admin, &[&format!("INSERT INTO mysql_query_rules (comment) VALUES ('{host}')")]).await;
-                    let stored = one(&mut admin, &format!("SELECT count(*) FROM mysql_query_rules WHERE comment = '{host}'")).await;
+                    execute(
+                        &mut admin,
+                        &[&format!(
+                            "INSERT INTO mysql_query_rules (comment) VALUES ('{host}')"
+                        )],
+                    )
+                    .await;
+                    let stored = one(
+                        &mut admin,
+                        &format!("SELECT count(*) FROM mysql_query_rules WHERE comment = '{host}'"),
+                    )
+                    .await;
                     assert_eq!(stored, round.to_string());
                 }
                 if last {

@@ -21,7 +21,16 @@ fn statistics_tell_what_clients_did() {
     run(async {
         let (mariadb, postgres) = (MariaDb::start(1, &["--log-bin"]), Postgres::start(&[]));
         // Each arena of the C library would add 64 MiB to the core file.
-        let mut demo = Demo::start_with(3, &["--mysql", &mariadb.address(), "--pgsql", &postgres.address()], &[("MALLOC_ARENA_MAX", "1")]);
+        let mut demo = Demo::start_with(
+            3,
+            &[
+                "--mysql",
+                &mariadb.address(),
+                "--pgsql",
+                &postgres.address(),
+            ],
+            &[("MALLOC_ARENA_MAX", "1")],
+        );
         counters::of_mysql(&demo).await;
         counters::of_pgsql(&demo).await;
         counters::resets_leave_metrics_alone(&demo).await;
@@ -46,11 +55,19 @@ fn statistics_tell_what_clients_did() {
 async fn shows(conn: &mut Conn, sql: &str, expected: &str) {
     let end = Instant::now() + PATIENCE;
     loop {
-        let found = text(conn, sql).await.iter().map(|row| row.join(" ")).collect::<Vec<_>>().join("; ");
+        let found = text(conn, sql)
+            .await
+            .iter()
+            .map(|row| row.join(" "))
+            .collect::<Vec<_>>()
+            .join("; ");
         if found == expected {
             return;
         }
-        assert!(Instant::now() < end, "{sql}\nexpected: {expected}\n   found: {found}");
+        assert!(
+            Instant::now() < end,
+            "{sql}\nexpected: {expected}\n   found: {found}"
+        );
         tokio::time::sleep(Duration::from_millis(50)).await; // the pause between two looks
     }
 }

@@ -12,20 +12,37 @@ use crate::support::{ADMIN_MYSQL, MYSQL, admin, mysql, one, text, try_mysql};
 
 pub(super) async fn dolphie(demo: &Demo) {
     let (mut near, mut far) = (mysql(&demo.host(1)).await, mysql(&demo.host(3)).await);
-    near.query_drop("SELECT * FROM missing").await.expect_err("an error for its panel");
+    near.query_drop("SELECT * FROM missing")
+        .await
+        .expect_err("an error for its panel");
     // deploy/install.sh puts its environment beside that of the client libraries.
     let clients = std::env::var("QUORUMSQL_PYTHON").expect("./deploy/test sets it");
     let python = Path::new(&clients).with_file_name("../../dolphie/bin/python");
-    let _printed = run(&[&python.to_string_lossy(), "-c", include_str!("dolphie_queries.py"), &demo.host(1), &far.id().to_string()]);
-    shows(&mut admin(&demo.host(3)).await, "SELECT sum(frontend_connections) FROM stats_mysql_users", "0").await;
+    let _printed = run(&[
+        &python.to_string_lossy(),
+        "-c",
+        include_str!("dolphie_queries.py"),
+        &demo.host(1),
+        &far.id().to_string(),
+    ]);
+    shows(
+        &mut admin(&demo.host(3)).await,
+        "SELECT sum(frontend_connections) FROM stats_mysql_users",
+        "0",
+    )
+    .await;
     far.ping().await.expect_err("dolphie has killed it");
 }
 
 /// Datadog's check and the Prometheus exporters log in with a stats account, and fail on NULL.
 pub(super) async fn collectors(demo: &Demo) {
-    let _without_schema = try_mysql(&demo.host(2), MYSQL, "demo", "demo", None).await.expect("a login");
+    let _without_schema = try_mysql(&demo.host(2), MYSQL, "demo", "demo", None)
+        .await
+        .expect("a login");
     let _before_login = std::net::TcpStream::connect((demo.host(3), MYSQL)).expect("it listens");
-    let mut stats = try_mysql(&demo.host(2), ADMIN_MYSQL, "stats", "stats", None).await.expect("a login");
+    let mut stats = try_mysql(&demo.host(2), ADMIN_MYSQL, "stats", "stats", None)
+        .await
+        .expect("a login");
     for sql in [
         "SELECT * FROM stats.stats_mysql_global",
         "SELECT * FROM main.stats_mysql_global",
@@ -44,32 +61,66 @@ pub(super) async fn collectors(demo: &Demo) {
         "select variable_value from global_variables where variable_name = 'admin-version'",
     ] {
         let values = text(&mut stats, sql).await.concat();
-        assert!(!values.is_empty() && !values.contains(&"NULL".to_owned()), "{sql}: {values:?}");
+        assert!(
+            !values.is_empty() && !values.contains(&"NULL".to_owned()),
+            "{sql}: {values:?}"
+        );
     }
 }
 
 /// It prints every table by the command-line client, under its bare name.
 pub(super) fn proxysql_status(demo: &Demo) {
     let host = demo.host(3);
-    let client =
-        |schema, sql: &str| run(&["mariadb", "--no-defaults", "-BN", "-uadmin", "-padmin", "-P6032", "-h", &host, "-D", schema, "-e", sql]);
+    let client = |schema, sql: &str| {
+        run(&[
+            "mariadb",
+            "--no-defaults",
+            "-BN",
+            "-uadmin",
+            "-padmin",
+            "-P6032",
+            "-h",
+            &host,
+            "-D",
+            schema,
+            "-e",
+            sql,
+        ])
+    };
     for (schema, list, expected) in [
         ("main", "SHOW TABLES ", "admin-version"),
         ("main", "SHOW TABLES  LIKE 'runtime_%'", "ONLINE"),
         ("stats", "SHOW TABLES FROM stats", "ProxySQL_Uptime"),
         ("monitor", "SHOW TABLES FROM monitor", "127."),
     ] {
-        let selects: Vec<_> = client(schema, list).lines().map(|table| format!("SELECT * FROM {table};")).collect();
-        assert!(client(schema, &selects.concat()).contains(expected), "{list}");
+        let selects: Vec<_> = client(schema, list)
+            .lines()
+            .map(|table| format!("SELECT * FROM {table};"))
+            .collect();
+        assert!(
+            client(schema, &selects.concat()).contains(expected),
+            "{list}"
+        );
     }
 }
 
 /// observability-and-operations.md 1.2.
 pub(super) async fn dashboards(demo: &Demo) {
     let stats = &mut admin(&demo.host(2)).await;
-    let questions = one(stats, "SELECT Variable_Value FROM stats_mysql_global WHERE Variable_Name = 'Questions'").await;
-    let version = one(stats, "SELECT version FROM runtime_checksums_values WHERE name = 'mysql_servers'").await;
-    for page in [demo.http(2, "/metrics").expect("an answer").1, one(stats, "SHOW PROMETHEUS METRICS").await] {
+    let questions = one(
+        stats,
+        "SELECT Variable_Value FROM stats_mysql_global WHERE Variable_Name = 'Questions'",
+    )
+    .await;
+    let version = one(
+        stats,
+        "SELECT version FROM runtime_checksums_values WHERE name = 'mysql_servers'",
+    )
+    .await;
+    for page in [
+        demo.http(2, "/metrics").expect("an answer").1,
+        one(stats, "SHOW PROMETHEUS METRICS").await,
+    ] {
         let mut seen = BTreeSet::new();
         for (series, _) in page.lines().filter_map(|line| line.rsplit_once(' ')) {
             assert!(seen.insert(series), "Prometheus refuses {series} twice");
@@ -94,11 +145,20 @@ pub(super) async fn dashboards(demo: &Demo) {
             "mysql_killed_backend_queries_total{protocol='mysql'} 1",
             "mysql_monitor_read_only_check_total{protocol='mysql',status='ok'} ",
             "mysql_monitor_history_timeout_seconds{protocol='mysql'} 7200\n",
-            &format!("servers_metrics_queries_total{{hostname='{}',port='6032'}} ", demo.host(2)),
-            &format!("servers_checksums_version_total{{hostname='{}',port='6032',name='mysql_servers'}} {version}\n", demo.host(2)),
+            &format!(
+                "servers_metrics_queries_total{{hostname='{}',port='6032'}} ",
+                demo.host(2)
+            ),
+            &format!(
+                "servers_checksums_version_total{{hostname='{}',port='6032',name='mysql_servers'}} {version}\n",
+                demo.host(2)
+            ),
             &format!("servers_table_version_total {version}\n"),
         ] {
-            assert!(page.contains(&format!("\nproxysql_{}", series.replace('\'', "\""))), "{series} in\n{page}");
+            assert!(
+                page.contains(&format!("\nproxysql_{}", series.replace('\'', "\""))),
+                "{series} in\n{page}"
+            );
         }
     }
 }

@@ -14,8 +14,17 @@ impl Generator {
 
     /// One of few values, so that keys collide, or a literal of the column's own CHECK and DEFAULT.
     fn value(&mut self, column: &ColumnDescription) -> String {
-        let texts = column.clause.split('\'').skip(1).step_by(2).map(|text| format!("'{text}'"));
-        let numbers = column.clause.split(|c: char| !c.is_ascii_digit()).filter(|digits| !digits.is_empty()).map(String::from);
+        let texts = column
+            .clause
+            .split('\'')
+            .skip(1)
+            .step_by(2)
+            .map(|text| format!("'{text}'"));
+        let numbers = column
+            .clause
+            .split(|c: char| !c.is_ascii_digit())
+            .filter(|digits| !digits.is_empty())
+            .map(String::from);
         let literals: Vec<String> = texts.chain(numbers).collect();
         match self.below(3) {
             0 if !literals.is_empty() => self.pick(&literals).clone(),
@@ -25,14 +34,33 @@ impl Generator {
     }
 
     fn insert(&mut self, layer: &str, table: &TableDescription) -> String {
-        let required = |column: &ColumnDescription| column.clause.contains("NOT NULL") && !column.clause.contains("DEFAULT");
-        let columns: Vec<_> = table.columns.iter().filter(|column| required(column) || self.below(8) == 0).collect();
-        let (names, values): (Vec<_>, Vec<_>) = columns.into_iter().map(|column| (column.name, self.value(column))).unzip();
-        format!("{} INTO {layer}{} ({}) VALUES ({})", self.0.of(&["INSERT", "REPLACE"]), table.name, names.join(", "), values.join(", "))
+        let required = |column: &ColumnDescription| {
+            column.clause.contains("NOT NULL") && !column.clause.contains("DEFAULT")
+        };
+        let columns: Vec<_> = table
+            .columns
+            .iter()
+            .filter(|column| required(column) || self.below(8) == 0)
+            .collect();
+        let (names, values): (Vec<_>, Vec<_>) = columns
+            .into_iter()
+            .map(|column| (column.name, self.value(column)))
+            .unzip();
+        format!(
+            "{} INTO {layer}{} ({}) VALUES ({})",
+            self.0.of(&["INSERT", "REPLACE"]),
+            table.name,
+            names.join(", "),
+            values.join(", ")
+        )
     }
 
     fn change(&mut self, table: &TableDescription) -> String {
-        let (name, layer, column) = (table.name, self.0.of(&["", "", "", "disk."]), self.pick(table.columns));
+        let (name, layer, column) = (
+            table.name,
+            self.0.of(&["", "", "", "disk."]),
+            self.pick(table.columns),
+        );
         if name == "global_variables" {
             return format!(
                 "REPLACE INTO {layer}{name} VALUES ('{}-max_connections', {})",
@@ -41,15 +69,27 @@ impl Generator {
             );
         }
         match self.below(4) {
-            0 => format!("DELETE FROM {layer}{name} WHERE {} > {}", column.name, self.value(column)),
-            1 => format!("UPDATE OR REPLACE {layer}{name} SET {} = {}", column.name, self.value(column)),
+            0 => format!(
+                "DELETE FROM {layer}{name} WHERE {} > {}",
+                column.name,
+                self.value(column)
+            ),
+            1 => format!(
+                "UPDATE OR REPLACE {layer}{name} SET {} = {}",
+                column.name,
+                self.value(column)
+            ),
             _ => self.insert(layer, table),
         }
     }
 }
 
 fn sql(text: String) -> Op {
-    Op::Sql { masked: text.clone(), text, params: Vec::new() }
+    Op::Sql {
+        masked: text.clone(),
+        text,
+        params: Vec::new(),
+    }
 }
 
 fn load(modules: Vec<String>) -> Op {
@@ -70,7 +110,10 @@ fn load(modules: Vec<String>) -> Op {
 
 /// The rows of all tables whose physical names begin with `prefix`.
 fn rows(connection: &Connection, prefix: &str) -> Vec<String> {
-    tables(connection).into_iter().filter(|line| line.starts_with(prefix) && line.contains(": ")).collect()
+    tables(connection)
+        .into_iter()
+        .filter(|line| line.starts_with(prefix) && line.contains(": "))
+        .collect()
 }
 
 struct Run {
@@ -82,7 +125,11 @@ struct Run {
 
 impl Run {
     /// Commits what `write` does through a random node. Returns the revision after it.
-    async fn transaction(&mut self, nodes: &[Node], write: impl FnOnce(&mut Generator, &mut Draft)) -> u64 {
+    async fn transaction(
+        &mut self,
+        nodes: &[Node],
+        write: impl FnOnce(&mut Generator, &mut Draft),
+    ) -> u64 {
         let node = self.dice.pick(nodes).on();
         let begin = Instant::now();
         while let Err(refusal) = node.barrier(ReadLevel::Linearizable, PATIENCE).await {
@@ -95,7 +142,14 @@ impl Run {
         write(&mut self.dice, &mut draft);
         let seen = rows(&draft.reader().connect().unwrap(), "");
         let request = self.asked.request(draft.into_commit(&[].into()).unwrap());
-        let request = Request { origin: Origin { channel: Channel::Mysql, ..origin() }, timeout: PATIENCE, ..request };
+        let request = Request {
+            origin: Origin {
+                channel: Channel::Mysql,
+                ..origin()
+            },
+            timeout: PATIENCE,
+            ..request
+        };
         loop {
             match node.submit(request.clone()).await {
                 Outcome::Committed(_) => break,
@@ -104,10 +158,19 @@ impl Run {
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
-        assert!(rows(&reader, "") == seen, "the transaction saw other rows than it committed");
-        let (after, runtime) = (revisions::current(&reader).unwrap(), rows(&reader, "base_runtime_"));
+        assert!(
+            rows(&reader, "") == seen,
+            "the transaction saw other rows than it committed"
+        );
+        let (after, runtime) = (
+            revisions::current(&reader).unwrap(),
+            rows(&reader, "base_runtime_"),
+        );
         assert!(after <= before + 1, "revision {after} follows {before}");
-        assert!(*self.revisions.entry(after).or_insert(runtime.clone()) == runtime, "RUNTIME changed without a revision");
+        assert!(
+            *self.revisions.entry(after).or_insert(runtime.clone()) == runtime,
+            "RUNTIME changed without a revision"
+        );
         after
     }
 
@@ -124,10 +187,15 @@ impl Run {
             })
             .await;
             let table = self.dice.pick(&Schema::newest().tables);
-            let request = Request { timeout: PATIENCE, ..self.asked.request(sql(self.dice.change(table))) };
+            let request = Request {
+                timeout: PATIENCE,
+                ..self.asked.request(sql(self.dice.change(table)))
+            };
             self.dice.pick(nodes).on().submit(request).await;
         }
-        let target = *self.dice.pick(&self.revisions.keys().copied().collect::<Vec<_>>());
+        let target = *self
+            .dice
+            .pick(&self.revisions.keys().copied().collect::<Vec<_>>());
         self.roll_back(nodes, target).await;
     }
 
@@ -137,30 +205,64 @@ impl Run {
             draft.execute(&load(modules)).unwrap();
         };
         let now = self.transaction(nodes, restore).await;
-        assert!(self.revisions[&now] == self.revisions[&target], "revision {now} is not equal to {target}");
+        assert!(
+            self.revisions[&now] == self.revisions[&target],
+            "revision {now} is not equal to {target}"
+        );
     }
 }
 
 /// Loads rows into every table that takes them. The others have theirs from the start.
 fn fill(dice: &mut Generator, draft: &mut Draft) {
     let schema = Schema::newest();
-    for table in schema.tables.iter().filter(|table| !["global_variables", "proxysql_servers"].contains(&table.name)) {
-        let inserted = (0..5_000).filter(|_| draft.execute(&sql(dice.insert("", table))).is_ok()).take(2).count();
+    for table in schema
+        .tables
+        .iter()
+        .filter(|table| !["global_variables", "proxysql_servers"].contains(&table.name))
+    {
+        let inserted = (0..5_000)
+            .filter(|_| draft.execute(&sql(dice.insert("", table))).is_ok())
+            .take(2)
+            .count();
         assert_eq!(inserted, 2, "no valid rows were found for {}", table.name);
     }
-    draft.execute(&sql("UPDATE proxysql_servers SET weight = 7".into())).unwrap();
-    draft.execute(&load(schema.modules.iter().map(|module| module.name.to_owned()).collect())).unwrap();
+    draft
+        .execute(&sql("UPDATE proxysql_servers SET weight = 7".into()))
+        .unwrap();
+    draft
+        .execute(&load(
+            schema
+                .modules
+                .iter()
+                .map(|module| module.name.to_owned())
+                .collect(),
+        ))
+        .unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn random_transactions_and_rollbacks_over_all_tables() {
-    let seed = std::env::var(SEED).ok().and_then(|seed| seed.parse().ok()).unwrap_or_else(|| std::process::id().into());
+    let seed = std::env::var(SEED)
+        .ok()
+        .and_then(|seed| seed.parse().ok())
+        .unwrap_or_else(|| std::process::id().into());
     println!("{SEED}={seed}");
-    let mut run = Run { dice: Generator(SeededRandom(seed)), asked: Asked::default(), revisions: BTreeMap::new() };
+    let mut run = Run {
+        dice: Generator(SeededRandom(seed)),
+        asked: Asked::default(),
+        revisions: BTreeMap::new(),
+    };
     let mut nodes = cluster(3, LogStoreKind::Sqlite).await;
     // This gives proxysql_servers a row.
-    let port = Op::NodeOverride { node_id: 1, name: "admin-mysql_ifaces".into(), value: Some("127.0.0.1:6032".into()) };
-    assert!(matches!(nodes[0].on().submit(run.asked.request(port)).await, Outcome::Committed(_)));
+    let port = Op::NodeOverride {
+        node_id: 1,
+        name: "admin-mysql_ifaces".into(),
+        value: Some("127.0.0.1:6032".into()),
+    };
+    assert!(matches!(
+        nodes[0].on().submit(run.asked.request(port)).await,
+        Outcome::Committed(_)
+    ));
     let empty = run.transaction(&nodes, |_, _| {}).await;
     let filled = run.transaction(&nodes, fill).await;
     run.round(&nodes).await;

@@ -23,7 +23,15 @@ impl Lab {
 
     /// Past the proposer, as the entry of another leader comes.
     fn acquire(&self, node_id: u64, expected_token: u64) -> ApplyResult {
-        self.log.append(vec![payload(LogOp::LockAcquire(pb::LockAcquire { node_id, expected_token }), 0)]).remove(0)
+        self.log
+            .append(vec![payload(
+                LogOp::LockAcquire(pb::LockAcquire {
+                    node_id,
+                    expected_token,
+                }),
+                0,
+            )])
+            .remove(0)
     }
 
     fn domain(&self) -> DomainRecord {
@@ -46,8 +54,18 @@ impl Lab {
 
     async fn propose(&self, decision: pb::Decision) -> DecisionResult {
         let id = decision.id.clone();
-        self.proposer.command(self.next_id(), Self::origin(), LogOp::Decision(decision), Duration::from_secs(30)).await;
-        failover::receipt(&self.reader(), &id).unwrap().expect("an audit row").result
+        self.proposer
+            .command(
+                self.next_id(),
+                Self::origin(),
+                LogOp::Decision(decision),
+                Duration::from_secs(30),
+            )
+            .await;
+        failover::receipt(&self.reader(), &id)
+            .unwrap()
+            .expect("an audit row")
+            .result
     }
 
     async fn decide(&self, effect: Effect) -> DecisionResult {
@@ -55,29 +73,66 @@ impl Lab {
     }
 
     async fn command(&self, effect: Effect) {
-        assert_eq!(self.propose(pb::Decision { by_operator: true, ..self.decision(effect) }).await, Committed);
+        assert_eq!(
+            self.propose(pb::Decision {
+                by_operator: true,
+                ..self.decision(effect)
+            })
+            .await,
+            Committed
+        );
     }
 }
 
 fn payload(op: LogOp, proposed_at_ms: u64) -> Payload {
-    Payload::Data(pb::LogEntry { format: 1, proposed_at_ms, op: Some(op), ..pb::LogEntry::default() }.encode_to_vec().into())
+    Payload::Data(
+        pb::LogEntry {
+            format: 1,
+            proposed_at_ms,
+            op: Some(op),
+            ..pb::LogEntry::default()
+        }
+        .encode_to_vec()
+        .into(),
+    )
 }
 
 /// Of the servers `a`, `b` and `c`, this one is the writer.
 fn writer(chosen: Option<&str>) -> Effect {
     let roles = ["a", "b", "c"].map(|host| {
-        let role = if chosen == Some(host) { "writer" } else { "reader" };
-        pb::ServerRole { hostname: host.into(), port: 1, role: role.into(), ..pb::ServerRole::default() }
+        let role = if chosen == Some(host) {
+            "writer"
+        } else {
+            "reader"
+        };
+        pb::ServerRole {
+            hostname: host.into(),
+            port: 1,
+            role: role.into(),
+            ..pb::ServerRole::default()
+        }
     });
-    Effect::Roles(pb::RoleChange { roles: roles.into(), counts_as_opening: chosen.is_some(), ..pb::RoleChange::default() })
+    Effect::Roles(pb::RoleChange {
+        roles: roles.into(),
+        counts_as_opening: chosen.is_some(),
+        ..pb::RoleChange::default()
+    })
 }
 
 fn freeze() -> Effect {
-    Effect::Freeze(pb::Freeze { reason: "backup".into(), duration_s: Some(1) })
+    Effect::Freeze(pb::Freeze {
+        reason: "backup".into(),
+        duration_s: Some(1),
+    })
 }
 
 fn downtime() -> Effect {
-    Effect::Downtime(pb::Downtime { hostname: "c".into(), port: 1, duration_s: 1, reason: "disk".into() })
+    Effect::Downtime(pb::Downtime {
+        hostname: "c".into(),
+        port: 1,
+        duration_s: 1,
+        reason: "disk".into(),
+    })
 }
 
 #[tokio::test]
@@ -85,8 +140,14 @@ async fn t110_t121_one_entry_takes_all_locks_and_tokens_follow_the_log_even_with
     let lab = Lab::with_domains().await;
     let first = lab.domain().lock.unwrap().token;
     let (winner, loser) = (lab.acquire(2, first), lab.acquire(3, first));
-    assert_eq!((winner.outcome, loser.outcome), (ApplyOutcome::Ok, ApplyOutcome::Conflict));
-    assert_eq!(lab.rows("SELECT holder, token FROM failover_locks"), vec![format!("2|{}", winner.index); 2]);
+    assert_eq!(
+        (winner.outcome, loser.outcome),
+        (ApplyOutcome::Ok, ApplyOutcome::Conflict)
+    );
+    assert_eq!(
+        lab.rows("SELECT holder, token FROM failover_locks"),
+        vec![format!("2|{}", winner.index); 2]
+    );
     lab.acquire(3, winner.index);
     let last = lab.domain().lock.unwrap();
     assert!(last.holder == 3 && first < winner.index && winner.index < last.token);
@@ -100,27 +161,65 @@ async fn t111_a_decision_with_an_old_token_or_of_a_past_term_is_fenced_and_audit
     let before = lab.domain();
     assert_eq!(lab.propose(stale).await, Fenced);
     let late = payload(LogOp::Decision(lab.decision(writer(Some("a")))), 0);
-    lab.state.apply(vec![ApplyEntry { term: TERM + 1, index: lab.state.applied().index + 1, payload: late }]).unwrap();
+    lab.state
+        .apply(vec![ApplyEntry {
+            term: TERM + 1,
+            index: lab.state.applied().index + 1,
+            payload: late,
+        }])
+        .unwrap();
     assert_eq!(lab.domain(), before);
-    assert_eq!(lab.rows("SELECT result, role_version_after, writers_after FROM failover_decisions"), ["fenced|0|[]"; 2]);
+    assert_eq!(
+        lab.rows("SELECT result, role_version_after, writers_after FROM failover_decisions"),
+        ["fenced|0|[]"; 2]
+    );
 }
 
 #[tokio::test]
 async fn t112_t131_a_version_is_made_once_and_a_decision_is_audited_once() {
     let lab = Lab::with_domains().await;
-    let (first, second) = (lab.decision(writer(Some("a"))), lab.decision(writer(Some("b"))));
+    let (first, second) = (
+        lab.decision(writer(Some("a"))),
+        lab.decision(writer(Some("b"))),
+    );
     assert_eq!(lab.propose(first.clone()).await, Committed);
     assert_eq!(lab.propose(second).await, VersionConflict);
-    assert_eq!(lab.propose(pb::Decision { expected_role_version: 1, ..first }).await, Committed);
+    assert_eq!(
+        lab.propose(pb::Decision {
+            expected_role_version: 1,
+            ..first
+        })
+        .await,
+        Committed
+    );
     let audit = lab.rows("SELECT result, role_version_before, role_version_after, writers_before, writers_after FROM failover_decisions");
-    assert_eq!(audit, [r#"committed|0|1|[]|["a:1"]"#, r#"version_conflict|1|1|["a:1"]|["a:1"]"#]);
-    assert_eq!((lab.domain().role_version, lab.domain().closed_index), (1, 0));
+    assert_eq!(
+        audit,
+        [
+            r#"committed|0|1|[]|["a:1"]"#,
+            r#"version_conflict|1|1|["a:1"]|["a:1"]"#
+        ]
+    );
+    assert_eq!(
+        (lab.domain().role_version, lab.domain().closed_index),
+        (1, 0)
+    );
 
     let before = *lab.state.watch().borrow();
     lab.decide(writer(Some("b"))).await;
     let after = *lab.state.watch().borrow();
-    assert_eq!((lab.domain().closed_index, after.failover_index, after.runtime_index), (after.index, after.index, before.runtime_index));
-    assert_eq!(lab.rows("SELECT hostname, role, since_version FROM failover_roles"), ["a|reader|2", "b|writer|2", "c|reader|1"]);
+    assert_eq!(
+        (
+            lab.domain().closed_index,
+            after.failover_index,
+            after.runtime_index
+        ),
+        (after.index, after.index, before.runtime_index)
+    );
+    assert_eq!(
+        lab.rows("SELECT hostname, role, since_version FROM failover_roles"),
+        ["a|reader|2", "b|writer|2", "c|reader|1"]
+    );
 }
 
 #[tokio::test]
@@ -128,10 +227,17 @@ async fn t114_t149_state_and_bounded_audit_are_equal_after_replay_and_snapshot()
     let lab = Lab::with_domains().await;
     lab.ok("UPDATE global_variables SET variable_value = '100' WHERE variable_name = 'failover-history_max_rows'").await;
     lab.copy(load("FAILOVER VARIABLES")).await;
-    for effect in [writer(Some("a")), freeze(), downtime(), writer(Some("b"))].into_iter().cycle().take(104) {
+    for effect in [writer(Some("a")), freeze(), downtime(), writer(Some("b"))]
+        .into_iter()
+        .cycle()
+        .take(104)
+    {
         lab.command(effect).await;
     }
-    assert_eq!(lab.rows("SELECT count(*), min(seq), max(seq) FROM failover_decisions"), ["100|5|104"]);
+    assert_eq!(
+        lab.rows("SELECT count(*), min(seq), max(seq) FROM failover_decisions"),
+        ["100|5|104"]
+    );
     replay::assert_equal_elsewhere(&lab);
 }
 
@@ -143,15 +249,31 @@ async fn t118_no_step_of_a_wall_clock_ends_a_lock_a_freeze_or_a_downtime() {
     lab.command(downtime()).await;
     let (before, decision) = (lab.domain(), lab.decision(writer(Some("a"))));
     let stepped = |step: u64| {
-        payload(LogOp::Decision(pb::Decision { id: format!("s{step}"), ..decision.clone() }), step * 7919 % 1000 * 1000 * HOUR_MS)
+        payload(
+            LogOp::Decision(pb::Decision {
+                id: format!("s{step}"),
+                ..decision.clone()
+            }),
+            step * 7919 % 1000 * 1000 * HOUR_MS,
+        )
     };
     lab.log.append((0..1000).map(stepped).collect());
-    assert_eq!(lab.rows("SELECT count(*) FROM failover_decisions WHERE result = 'frozen'"), ["1000"]);
+    assert_eq!(
+        lab.rows("SELECT count(*) FROM failover_decisions WHERE result = 'frozen'"),
+        ["1000"]
+    );
     assert_eq!(lab.domain(), before);
 
     lab.decide(Effect::Unfreeze(pb::Unfreeze {})).await;
-    lab.decide(Effect::EndDowntime(pb::Server { hostname: "c".into(), port: 1 })).await;
-    assert_eq!((lab.propose(decision).await, lab.domain().downtimes.len()), (Committed, 0));
+    lab.decide(Effect::EndDowntime(pb::Server {
+        hostname: "c".into(),
+        port: 1,
+    }))
+    .await;
+    assert_eq!(
+        (lab.propose(decision).await, lab.domain().downtimes.len()),
+        (Committed, 0)
+    );
 }
 
 #[tokio::test]
@@ -162,12 +284,27 @@ async fn t143_the_sixth_opening_is_blocked_until_an_operator_acknowledges() {
         assert_eq!(lab.decide(writer(Some(host))).await, Committed);
     }
     assert_eq!(lab.decide(writer(Some("c"))).await, Blocked);
-    assert_eq!(lab.rows("SELECT blocked, writers FROM failover_state WHERE protocol = 'mysql'"), [r#"1|["b:1"]"#]);
-    assert_eq!(lab.decide(writer(None)).await, Committed, "closing still works");
+    assert_eq!(
+        lab.rows("SELECT blocked, writers FROM failover_state WHERE protocol = 'mysql'"),
+        [r#"1|["b:1"]"#]
+    );
+    assert_eq!(
+        lab.decide(writer(None)).await,
+        Committed,
+        "closing still works"
+    );
     lab.decide(reset()).await;
-    assert_eq!(lab.decide(writer(Some("c"))).await, Blocked, "the end of the window does not unblock");
+    assert_eq!(
+        lab.decide(writer(Some("c"))).await,
+        Blocked,
+        "the end of the window does not unblock"
+    );
     lab.command(writer(Some("a"))).await;
-    assert_eq!(lab.domain().openings_in_window, 0, "an operator's opening is not counted");
+    assert_eq!(
+        lab.domain().openings_in_window,
+        0,
+        "an operator's opening is not counted"
+    );
     lab.command(reset()).await;
     assert_eq!(lab.decide(writer(Some("c"))).await, Committed);
 }
@@ -177,7 +314,11 @@ async fn a_domain_whose_kind_changes_starts_anew_and_a_deleted_one_loses_its_sta
     let lab = Lab::with_domains().await;
     let publish = async |sql| {
         lab.ok(sql).await;
-        lab.copy(LayerCopy { force: true, ..load("MYSQL SERVERS") }).await;
+        lab.copy(LayerCopy {
+            force: true,
+            ..load("MYSQL SERVERS")
+        })
+        .await;
     };
     for effect in [writer(Some("a")), freeze(), downtime()] {
         lab.command(effect).await;
@@ -188,24 +329,44 @@ async fn a_domain_whose_kind_changes_starts_anew_and_a_deleted_one_loses_its_sta
 
     lab.ok("DELETE FROM mysql_replication_hostgroups").await;
     publish("INSERT INTO mysql_galera_hostgroups VALUES (10, 11, 20, 30, 1, 1, 0, 0, '')").await;
-    assert_eq!(lab.domain(), DomainRecord { kind: "galera".into(), phase: "closed".into(), ..DomainRecord::default() });
+    assert_eq!(
+        lab.domain(),
+        DomainRecord {
+            kind: "galera".into(),
+            phase: "closed".into(),
+            ..DomainRecord::default()
+        }
+    );
     let token = lab.acquire(1, late.token).index;
-    assert_eq!(lab.rows("SELECT protocol, token FROM failover_locks"), [format!("mysql|{token}"), format!("pgsql|{}", late.token)]);
+    assert_eq!(
+        lab.rows("SELECT protocol, token FROM failover_locks"),
+        [format!("mysql|{token}"), format!("pgsql|{}", late.token)]
+    );
     assert_eq!(lab.propose(late).await, Fenced);
 
     lab.decide(writer(Some("a"))).await;
     publish("DELETE FROM mysql_galera_hostgroups").await;
     assert_eq!(lab.domain(), DomainRecord::default());
-    assert_eq!(lab.rows("SELECT count(*) FROM failover_decisions"), ["5"], "the audit stays");
+    assert_eq!(
+        lab.rows("SELECT count(*) FROM failover_decisions"),
+        ["5"],
+        "the audit stays"
+    );
 }
 
 #[tokio::test]
 async fn statements_cannot_write_the_state() {
     let lab = Lab::with_domains().await;
     for table in failover::TABLES {
-        for sql in [format!("DELETE FROM {table}"), format!("UPDATE main.{table} SET writer_hostgroup = 1")] {
+        for sql in [
+            format!("DELETE FROM {table}"),
+            format!("UPDATE main.{table} SET writer_hostgroup = 1"),
+        ] {
             let message = lab.refused_sql(&sql).await;
-            assert!(message.contains("written by decisions only"), "{sql}: {message}");
+            assert!(
+                message.contains("written by decisions only"),
+                "{sql}: {message}"
+            );
         }
     }
 }
@@ -219,10 +380,29 @@ async fn the_state_is_in_the_running_hashes() {
         lab.command(effect).await;
         assert!(root() != before && lab.state.hashes_hold());
     }
-    let snapshot = lab.state.build_snapshot(&lab.directory.path().join("snapshots")).unwrap();
-    Connection::open(&snapshot.path).unwrap().execute("UPDATE failover_roles SET role = 'writer'", []).unwrap();
-    let refusal = lab.state.install_snapshot(&snapshot.path, snapshot.term, snapshot.index, snapshot.membership).unwrap_err();
-    assert!(refusal.to_string().contains("decided failover_roles: 3 rows"), "{refusal}");
+    let snapshot = lab
+        .state
+        .build_snapshot(&lab.directory.path().join("snapshots"))
+        .unwrap();
+    Connection::open(&snapshot.path)
+        .unwrap()
+        .execute("UPDATE failover_roles SET role = 'writer'", [])
+        .unwrap();
+    let refusal = lab
+        .state
+        .install_snapshot(
+            &snapshot.path,
+            snapshot.term,
+            snapshot.index,
+            snapshot.membership,
+        )
+        .unwrap_err();
+    assert!(
+        refusal
+            .to_string()
+            .contains("decided failover_roles: 3 rows"),
+        "{refusal}"
+    );
 }
 
 #[tokio::test]
@@ -230,9 +410,18 @@ async fn a_lost_writers_position_passes_a_freeze_and_is_kept_until_an_opening() 
     let lab = Lab::with_domains().await;
     lab.decide(writer(Some("a"))).await;
     lab.command(freeze()).await;
-    assert_eq!(lab.decide(Effect::LastPosition("7".into())).await, Committed);
+    assert_eq!(
+        lab.decide(Effect::LastPosition("7".into())).await,
+        Committed
+    );
     lab.command(writer(None)).await;
-    assert_eq!((lab.domain().last_position.as_deref(), lab.domain().role_version), (Some("7"), 2));
+    assert_eq!(
+        (
+            lab.domain().last_position.as_deref(),
+            lab.domain().role_version
+        ),
+        (Some("7"), 2)
+    );
     lab.command(writer(Some("b"))).await;
     assert_eq!(lab.domain().last_position, None);
 }

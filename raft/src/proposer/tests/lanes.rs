@@ -31,11 +31,24 @@ async fn an_endless_statement_holds_up_neither_decisions_nor_the_log_nor_others(
     for n in 0..100 {
         lab.ok(&insert(&format!("h{n}"))).await;
     }
-    let tables = ["mysql_servers"; 12].iter().enumerate().map(|(n, table)| format!("{table} t{n}")).collect::<Vec<_>>().join(", ");
+    let tables = ["mysql_servers"; 12]
+        .iter()
+        .enumerate()
+        .map(|(n, table)| format!("{table} t{n}"))
+        .collect::<Vec<_>>()
+        .join(", ");
     let (recursion, product) = (Hold::new("recursion"), Hold::new("product"));
     for (hold, sql) in [
-        (&recursion, format!("UPDATE mysql_servers SET weight = {}", recursion.one())),
-        (&product, format!("UPDATE mysql_servers SET weight = (SELECT count(*) FROM {tables} WHERE NOT released('product'))")),
+        (
+            &recursion,
+            format!("UPDATE mysql_servers SET weight = {}", recursion.one()),
+        ),
+        (
+            &product,
+            format!(
+                "UPDATE mysql_servers SET weight = (SELECT count(*) FROM {tables} WHERE NOT released('product'))"
+            ),
+        ),
     ] {
         let mut endless = pin!(lab.submit(lab.next_id_of_another(), Lab::sql_op(&sql)));
         assert!(poll!(&mut endless).is_pending());
@@ -52,7 +65,10 @@ async fn an_endless_statement_holds_up_neither_decisions_nor_the_log_nor_others(
         advance(Duration::from_secs(27)).await;
         assert_eq!(rejection(endless.await), Rejection::interrupted());
     }
-    assert_eq!(lab.rows("SELECT count(*), sum(weight) FROM mysql_servers"), ["102|102"]);
+    assert_eq!(
+        lab.rows("SELECT count(*), sum(weight) FROM mysql_servers"),
+        ["102|102"]
+    );
     replay::assert_equal_elsewhere(&lab);
 }
 
@@ -85,7 +101,13 @@ async fn a_long_statement_takes_effect_once_on_the_rows_that_others_have_left() 
 
     hold.release();
     let answer = long.await;
-    assert!(matches!(&answer, ProposerAnswer::Outcome(Outcome::Committed(Committed { affected: 2, .. }))), "{answer:?}");
+    assert!(
+        matches!(
+            &answer,
+            ProposerAnswer::Outcome(Outcome::Committed(Committed { affected: 2, .. }))
+        ),
+        "{answer:?}"
+    );
     other.await;
     assert_eq!(lab.rows(WEIGHTS), ["a|2", "b|2", "c|1"]);
     replay::assert_equal_elsewhere(&lab);
@@ -96,7 +118,9 @@ async fn long_statements_take_turns_on_few_copies() {
     let lab = Lab::new().await;
     lab.ok(&insert("a")).await;
     let holds = ["first", "second", "third"].map(Hold::new);
-    let statements = holds.each_ref().map(|hold| format!("UPDATE mysql_servers SET weight = weight + {}", hold.one()));
+    let statements = holds
+        .each_ref()
+        .map(|hold| format!("UPDATE mysql_servers SET weight = weight + {}", hold.one()));
     let mut answers = Vec::new();
     for (hold, sql) in holds.iter().zip(&statements) {
         let mut answer = Box::pin(lab.submit(lab.next_id_of_another(), Lab::sql_op(sql)));
@@ -111,9 +135,14 @@ async fn long_statements_take_turns_on_few_copies() {
     assert_eq!(third.calls.borrow()[Place::Copy as usize], 0);
 
     // Whoever comes second to its end is computed again.
-    holds.iter().for_each(|hold| (0..3).for_each(|_| hold.release()));
+    holds
+        .iter()
+        .for_each(|hold| (0..3).for_each(|_| hold.release()));
     for answer in futures::future::join_all(answers).await {
-        assert!(matches!(answer, ProposerAnswer::Outcome(Outcome::Committed(_))), "{answer:?}");
+        assert!(
+            matches!(answer, ProposerAnswer::Outcome(Outcome::Committed(_))),
+            "{answer:?}"
+        );
     }
     assert_eq!(lab.rows(WEIGHTS), ["a|4"]);
     replay::assert_equal_elsewhere(&lab);

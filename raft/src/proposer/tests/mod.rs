@@ -27,7 +27,8 @@ use tokio::sync::oneshot;
 
 use super::{CommandAnswer, Log, ProposeError, Proposer, ProposerAnswer};
 use crate::command::{
-    Channel, Committed, EditConflicts, Layer, LayerCopy, Op, Origin, Outcome, Rejection, Request, RequestId, TableRows, Validator, Value,
+    Channel, Committed, EditConflicts, Layer, LayerCopy, Op, Origin, Outcome, Rejection, Request,
+    RequestId, TableRows, Validator, Value,
 };
 use crate::state_machine::{ApplyEntry, ApplyResult, Payload, StateMachine};
 use crate::tables::Schema;
@@ -53,15 +54,26 @@ impl MemoryLog {
     fn append(&self, payloads: Vec<Payload>) -> Vec<ApplyResult> {
         let mut inner = self.inner.lock();
         let first = inner.entries.last().map_or(1, |entry| entry.index + 1);
-        let batch: Vec<ApplyEntry> =
-            payloads.into_iter().zip(first..).map(|(payload, index)| ApplyEntry { term: TERM, index, payload }).collect();
+        let batch: Vec<ApplyEntry> = payloads
+            .into_iter()
+            .zip(first..)
+            .map(|(payload, index)| ApplyEntry {
+                term: TERM,
+                index,
+                payload,
+            })
+            .collect();
         inner.entries.extend(batch.iter().cloned());
         self.state.apply(batch).expect("applies")
     }
 }
 
 impl Log for MemoryLog {
-    async fn propose(&self, term: u64, entries: Vec<Bytes>) -> Vec<Result<ApplyResult, ProposeError>> {
+    async fn propose(
+        &self,
+        term: u64,
+        entries: Vec<Bytes>,
+    ) -> Vec<Result<ApplyResult, ProposeError>> {
         assert_eq!(term, TERM);
         let (intruders, error) = {
             let mut inner = self.inner.lock();
@@ -71,7 +83,11 @@ impl Log for MemoryLog {
             return entries.iter().map(|_| Err(error.clone())).collect();
         }
         let skipped = intruders.len();
-        let all = intruders.into_iter().chain(entries).map(Payload::Data).collect();
+        let all = intruders
+            .into_iter()
+            .chain(entries)
+            .map(Payload::Data)
+            .collect();
         self.append(all).into_iter().skip(skipped).map(Ok).collect()
     }
 }
@@ -115,21 +131,44 @@ impl Lab {
     /// A cluster of one node with the variables that have an effect, led by it.
     async fn new() -> Self {
         let directory = tempfile::tempdir().expect("directory");
-        let state = Arc::new(StateMachine::open(&directory.path().join("state.db")).expect("opens"));
-        let log = Arc::new(MemoryLog { state: state.clone(), inner: Mutex::default() });
+        let state =
+            Arc::new(StateMachine::open(&directory.path().join("state.db")).expect("opens"));
+        let log = Arc::new(MemoryLog {
+            state: state.clone(),
+            inner: Mutex::default(),
+        });
         let validator = Arc::new(TestValidator::default());
-        log.append(vec![Payload::Blank, Payload::Membership(vec![1, 2, 3]), Payload::Data(bootstrap().encode_to_vec().into())]);
+        log.append(vec![
+            Payload::Blank,
+            Payload::Membership(vec![1, 2, 3]),
+            Payload::Data(bootstrap().encode_to_vec().into()),
+        ]);
         let proposer = Proposer::start(state.clone(), log.clone(), validator.clone());
         proposer.lead(Some(TERM));
-        Self { directory, state, log, validator, proposer, sequence: AtomicU64::new(0) }
+        Self {
+            directory,
+            state,
+            log,
+            validator,
+            proposer,
+            sequence: AtomicU64::new(0),
+        }
     }
 
     fn origin() -> Origin {
-        Origin { actor: "admin".into(), channel: Channel::Mysql, node: 2, client_addr: "10.0.0.7".into() }
+        Origin {
+            actor: "admin".into(),
+            channel: Channel::Mysql,
+            node: 2,
+            client_addr: "10.0.0.7".into(),
+        }
     }
 
     fn next_id(&self) -> RequestId {
-        RequestId { client: [7; 16], seq: self.sequence.fetch_add(1, Ordering::Relaxed) + 1 }
+        RequestId {
+            client: [7; 16],
+            seq: self.sequence.fetch_add(1, Ordering::Relaxed) + 1,
+        }
     }
 
     /// As from a client that has sent nothing before.
@@ -140,11 +179,22 @@ impl Lab {
     }
 
     fn sql_op(text: &str) -> Op {
-        Op::Sql { text: text.into(), params: Vec::new(), masked: text.into() }
+        Op::Sql {
+            text: text.into(),
+            params: Vec::new(),
+            masked: text.into(),
+        }
     }
 
     async fn submit(&self, id: RequestId, op: Op) -> ProposerAnswer {
-        self.proposer.execute(Request { id, origin: Self::origin(), op, timeout: Duration::from_secs(30) }).await
+        self.proposer
+            .execute(Request {
+                id,
+                origin: Self::origin(),
+                op,
+                timeout: Duration::from_secs(30),
+            })
+            .await
     }
 
     async fn outcome(&self, op: Op) -> Outcome {
@@ -171,7 +221,11 @@ impl Lab {
     async fn refused_sql(&self, sql: &str) -> String {
         let rejection = self.refused(Self::sql_op(sql)).await;
         assert_eq!(
-            (rejection.mysql_code, rejection.mysql_state.as_str(), rejection.pgsql_state.as_str()),
+            (
+                rejection.mysql_code,
+                rejection.mysql_state.as_str(),
+                rejection.pgsql_state.as_str()
+            ),
             (1045, "28000", "28000"),
             "{sql}"
         );
@@ -191,7 +245,11 @@ impl Lab {
     }
 
     fn reader(&self) -> Connection {
-        Connection::open_with_flags(self.state.path(), rusqlite::OpenFlags::SQLITE_OPEN_READ_ONLY).expect("opens")
+        Connection::open_with_flags(
+            self.state.path(),
+            rusqlite::OpenFlags::SQLITE_OPEN_READ_ONLY,
+        )
+        .expect("opens")
     }
 
     /// Rows as text, columns joined by `|`.
@@ -221,22 +279,44 @@ fn load(module: &str) -> LayerCopy {
 
 /// The first entry: variables with their defaults, one node.
 fn bootstrap() -> pb::LogEntry {
-    let text = |text: &str| pb::Value { kind: Some(pb::value::Kind::Text(text.into())) };
+    let text = |text: &str| pb::Value {
+        kind: Some(pb::value::Kind::Text(text.into())),
+    };
     let rows = Schema::first()
         .variables
         .iter()
         .filter(|variable| variable.effective)
-        .map(|variable| pb::RowChange { old: vec![], new: vec![text(variable.name), text(variable.default)] });
+        .map(|variable| pb::RowChange {
+            old: vec![],
+            new: vec![text(variable.name), text(variable.default)],
+        });
     let table = pb::TableChange {
         table: "global_variables".into(),
         columns: vec!["variable_name".into(), "variable_value".into()],
         rows: rows.collect(),
         ..pb::TableChange::default()
     };
-    let node = pb::NodeAlloc { name: "node1".into(), raft_addr: "127.0.0.1:6035".into(), voter: true, ..pb::NodeAlloc::default() };
-    let op = pb::Bootstrap { cluster_id: "c1".into(), node_id: 1, node: Some(node), tables: vec![table], level: 0 };
+    let node = pb::NodeAlloc {
+        name: "node1".into(),
+        raft_addr: "127.0.0.1:6035".into(),
+        voter: true,
+        ..pb::NodeAlloc::default()
+    };
+    let op = pb::Bootstrap {
+        cluster_id: "c1".into(),
+        node_id: 1,
+        node: Some(node),
+        tables: vec![table],
+        level: 0,
+    };
     let proposed_at_ms = u64::MAX >> 1;
-    pb::LogEntry { format: 1, required_level: 1, proposed_at_ms, op: Some(pb::log_entry::Op::Bootstrap(op)), ..pb::LogEntry::default() }
+    pb::LogEntry {
+        format: 1,
+        required_level: 1,
+        proposed_at_ms,
+        op: Some(pb::log_entry::Op::Bootstrap(op)),
+        ..pb::LogEntry::default()
+    }
 }
 
 fn rows(connection: &Connection, sql: &str) -> Vec<String> {
@@ -251,14 +331,21 @@ fn rows(connection: &Connection, sql: &str) -> Vec<String> {
         };
         Ok((0..width).map(cell).collect::<Vec<_>>().join("|"))
     };
-    statement.query_map([], row).expect(sql).map(|row| row.expect(sql)).collect()
+    statement
+        .query_map([], row)
+        .expect(sql)
+        .map(|row| row.expect(sql))
+        .collect()
 }
 
 /// All tables of `state.db` with all their rows, sorted.
 fn dump(path: &Path) -> Vec<String> {
     let connection = Connection::open(path).expect("opens");
     let mut lines = Vec::new();
-    for table in rows(&connection, "SELECT name FROM sqlite_schema WHERE type = 'table' ORDER BY name") {
+    for table in rows(
+        &connection,
+        "SELECT name FROM sqlite_schema WHERE type = 'table' ORDER BY name",
+    ) {
         let mut found = rows(&connection, &format!("SELECT * FROM {table}"));
         found.sort();
         lines.extend(found.into_iter().map(|row| format!("{table}: {row}")));

@@ -4,7 +4,8 @@ use super::*;
 use crate::state_machine::ApplyOutcome;
 
 /// Servers, and parts that wait.
-const COUNTS: &str = "SELECT (SELECT count(*) FROM mysql_servers), (SELECT count(*) FROM pending_parts)";
+const COUNTS: &str =
+    "SELECT (SELECT count(*) FROM mysql_servers), (SELECT count(*) FROM pending_parts)";
 
 fn servers(count: usize, bytes: usize) -> String {
     format!(
@@ -27,9 +28,14 @@ async fn after_a_large_insert() -> (Lab, StateMachine, Vec<ApplyEntry>) {
 }
 
 fn is_part(entry: &ApplyEntry) -> bool {
-    let Payload::Data(bytes) = &entry.payload else { return false };
+    let Payload::Data(bytes) = &entry.payload else {
+        return false;
+    };
     assert!(bytes.len() <= 64 << 10, "an entry of {} bytes", bytes.len());
-    matches!(pb::LogEntry::decode(bytes.clone()).expect("decodes").op, Some(pb::log_entry::Op::Part(_)))
+    matches!(
+        pb::LogEntry::decode(bytes.clone()).expect("decodes").op,
+        Some(pb::log_entry::Op::Part(_))
+    )
 }
 
 fn counts(machine: &StateMachine) -> String {
@@ -54,17 +60,36 @@ async fn a_change_that_lacks_a_part_has_no_effect() {
     let (_lab, follower, mut entries) = after_a_large_insert().await;
     entries[0].payload = Payload::Blank;
     let results = follower.apply(entries).expect("applies");
-    assert_eq!((results.last().expect("results").outcome, counts(&follower).as_str()), (ApplyOutcome::Retry, "0|0"));
+    assert_eq!(
+        (
+            results.last().expect("results").outcome,
+            counts(&follower).as_str()
+        ),
+        (ApplyOutcome::Retry, "0|0")
+    );
 }
 
 #[tokio::test]
 async fn the_parts_of_a_lost_leader_are_dropped() {
     let (_lab, follower, entries) = after_a_large_insert().await;
     follower.apply(entries[..1].to_vec()).expect("applies");
-    let tick = pb::LogEntry { format: 1, op: Some(pb::log_entry::Op::Tick(pb::Tick {})), ..pb::LogEntry::default() };
+    let tick = pb::LogEntry {
+        format: 1,
+        op: Some(pb::log_entry::Op::Tick(pb::Tick {})),
+        ..pb::LogEntry::default()
+    };
     for (term, expected) in [(TERM, "0|1"), (TERM + 1, "0|0")] {
-        let (index, payload) = (follower.applied().index + 1, Payload::Data(tick.encode_to_vec().into()));
-        follower.apply(vec![ApplyEntry { term, index, payload }]).expect("applies");
+        let (index, payload) = (
+            follower.applied().index + 1,
+            Payload::Data(tick.encode_to_vec().into()),
+        );
+        follower
+            .apply(vec![ApplyEntry {
+                term,
+                index,
+                payload,
+            }])
+            .expect("applies");
         assert_eq!(counts(&follower), expected);
     }
 }
@@ -74,5 +99,8 @@ async fn a_change_above_64_mib_is_refused() {
     let lab = Lab::new().await;
     upgrade::finalize(&lab).await;
     let rejection = lab.refused(Lab::sql_op(&servers(65, 1 << 20))).await;
-    assert!(rejection.mysql_code == 1153 && rejection.message.ends_with(" bytes exceeds 67108864"), "{rejection:?}");
+    assert!(
+        rejection.mysql_code == 1153 && rejection.message.ends_with(" bytes exceeds 67108864"),
+        "{rejection:?}"
+    );
 }

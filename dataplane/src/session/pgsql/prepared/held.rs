@@ -50,7 +50,10 @@ impl HeldStatements {
 
     /// By which key it holds the statement with this number.
     pub(crate) fn key_of(&self, number: u64) -> Option<u64> {
-        self.held.iter().find(|(_, held)| **held == number).map(|(key, _)| *key)
+        self.held
+            .iter()
+            .find(|(_, held)| **held == number)
+            .map(|(key, _)| *key)
     }
 
     /// Everything is gone (DISCARD ALL, DEALLOCATE ALL).
@@ -62,9 +65,14 @@ impl HeldStatements {
     /// The numbers of the statements that are to be closed now.
     pub(crate) fn take_old(&mut self) -> Vec<u64> {
         if self.held.len() > LIMIT {
-            self.replaced.extend(self.held.drain().map(|(_, number)| number));
+            self.replaced
+                .extend(self.held.drain().map(|(_, number)| number));
         }
-        if self.replaced.len() > FEW { std::mem::take(&mut self.replaced) } else { Vec::new() }
+        if self.replaced.len() > FEW {
+            std::mem::take(&mut self.replaced)
+        } else {
+            Vec::new()
+        }
     }
 }
 
@@ -81,13 +89,19 @@ mod tests {
         }
         assert_eq!(prepared.find(1), Some(1001));
         prepared.add(LIMIT as u64, 1);
-        assert_eq!((prepared.take_old().len(), prepared.find(1)), (LIMIT + 1, None));
+        assert_eq!(
+            (prepared.take_old().len(), prepared.find(1)),
+            (LIMIT + 1, None)
+        );
         for number in 0..=FEW as u64 {
             assert!(prepared.take_old().is_empty());
             prepared.add(7, number);
         }
         prepared.add(7, 1000);
-        assert_eq!((prepared.take_old().len(), prepared.find(7)), (FEW + 1, Some(1000)));
+        assert_eq!(
+            (prepared.take_old().len(), prepared.find(7)),
+            (FEW + 1, Some(1000))
+        );
     }
 
     #[test]
@@ -96,8 +110,19 @@ mod tests {
         prepared.add(1, 1);
         prepared.add(2, 2);
         prepared.settle(2, 1);
-        assert_eq!((prepared.find(1), prepared.find(2), prepared.key_of(2), prepared.key_of(1)), (Some(2), None, Some(1), None));
+        assert_eq!(
+            (
+                prepared.find(1),
+                prepared.find(2),
+                prepared.key_of(2),
+                prepared.key_of(1)
+            ),
+            (Some(2), None, Some(1), None)
+        );
         prepared.retire(1);
-        assert_eq!((prepared.find(1), prepared.replaced.as_slice()), (None, &[1, 2][..]));
+        assert_eq!(
+            (prepared.find(1), prepared.replaced.as_slice()),
+            (None, &[1, 2][..])
+        );
     }
 }

@@ -55,10 +55,17 @@ impl StatementText {
         const MOMENTS: [&[u8]; 4] = [b"now", b"today", b"tomorrow", b"yesterday"];
         let is_call = |rest: &[u8]| rest.trim_ascii_start().starts_with(b"(");
         let begins = |rest: &[u8]| {
-            let named = |moment: &&&[u8]| rest.get(..moment.len()).is_some_and(|word| word.eq_ignore_ascii_case(moment));
-            MOMENTS.iter().find(named).is_some_and(|moment| !is_call(&rest[moment.len()..]))
+            let named = |moment: &&&[u8]| {
+                rest.get(..moment.len())
+                    .is_some_and(|word| word.eq_ignore_ascii_case(moment))
+            };
+            MOMENTS
+                .iter()
+                .find(named)
+                .is_some_and(|moment| !is_call(&rest[moment.len()..]))
         };
-        self.sql.iter().any(|byte| matches!(byte, b'\'' | b'$')) && (0..self.sql.len()).any(|at| begins(&self.sql[at..]))
+        self.sql.iter().any(|byte| matches!(byte, b'\'' | b'$'))
+            && (0..self.sql.len()).any(|at| begins(&self.sql[at..]))
     }
 }
 
@@ -90,7 +97,11 @@ pub(crate) struct PreparedStatement {
 impl PreparedStatement {
     /// One that a server is to parse.
     pub(crate) fn new(text: Rc<StatementText>) -> Self {
-        Self { id: next_id(), text, parsed: None }
+        Self {
+            id: next_id(),
+            text,
+            parsed: None,
+        }
     }
 
     /// By which a connection knows that it holds the statement.
@@ -130,12 +141,19 @@ mod tests {
     #[test]
     fn the_shape_of_rows_is_names_and_types() {
         let row = |name: &str, table: u8, kind: u8, format: u8| {
-            let field = [0, 0, 0, table, 0, 1, 0, 0, 0, kind, 0, 4, 0xff, 0xff, 0xff, 0xff, 0, format];
+            let field = [
+                0, 0, 0, table, 0, 1, 0, 0, 0, kind, 0, 4, 0xff, 0xff, 0xff, 0xff, 0, format,
+            ];
             [&b"\0\x01"[..], name.as_bytes(), b"\0", &field].concat()
         };
         let a = shape(&row("a", 1, 23, 0));
         assert_eq!(a, shape(&row("a", 2, 23, 1)));
-        for other in [row("b", 1, 23, 0), row("a", 1, 25, 0), [&row("a", 1, 23, 0)[..], &row("b", 1, 23, 0)[2..]].concat(), Vec::new()] {
+        for other in [
+            row("b", 1, 23, 0),
+            row("a", 1, 25, 0),
+            [&row("a", 1, 23, 0)[..], &row("b", 1, 23, 0)[2..]].concat(),
+            Vec::new(),
+        ] {
             assert_ne!(a, shape(&other));
         }
     }
@@ -150,7 +168,15 @@ mod tests {
             ("SELECT now FROM t", false),
             ("SELECT 'x'", false),
         ] {
-            assert_eq!(StatementText { sql: sql.as_bytes().into(), ..StatementText::default() }.may_name_a_moment(), expected, "{sql}");
+            assert_eq!(
+                StatementText {
+                    sql: sql.as_bytes().into(),
+                    ..StatementText::default()
+                }
+                .may_name_a_moment(),
+                expected,
+                "{sql}"
+            );
         }
     }
 }

@@ -17,7 +17,10 @@ impl ServerName {
 
     /// The name with this number.
     pub(crate) fn of(number: u64) -> Self {
-        let mut name = Self { length: PREFIX.len(), ..Self::default() };
+        let mut name = Self {
+            length: PREFIX.len(),
+            ..Self::default()
+        };
         name.text[..PREFIX.len()].copy_from_slice(PREFIX);
         let digits = (u64::BITS - (number | 1).leading_zeros()).div_ceil(4);
         for digit in (0..digits).rev() {
@@ -43,10 +46,18 @@ pub(crate) fn is_ours(name: &[u8]) -> bool {
 
 /// An ErrorResponse that names a statement as the server knows it, with the client's name, which `name_of` knows by the number; `None` = it names
 /// none.
-pub(crate) fn renamed<'n>(message: &[u8], name_of: impl FnOnce(u64) -> Option<&'n [u8]>) -> Option<Vec<u8>> {
-    let start = message.windows(PREFIX.len()).position(|window| window == PREFIX)?;
+pub(crate) fn renamed<'n>(
+    message: &[u8],
+    name_of: impl FnOnce(u64) -> Option<&'n [u8]>,
+) -> Option<Vec<u8>> {
+    let start = message
+        .windows(PREFIX.len())
+        .position(|window| window == PREFIX)?;
     let rest = &message[start + PREFIX.len()..];
-    let length = rest.iter().take_while(|byte| byte.is_ascii_hexdigit()).count();
+    let length = rest
+        .iter()
+        .take_while(|byte| byte.is_ascii_hexdigit())
+        .count();
     let number = u64::from_str_radix(std::str::from_utf8(&rest[..length]).ok()?, 16).ok()?;
     let mut out = [&message[..start], name_of(number)?, &rest[length..]].concat();
     let body = u32::try_from(out.len() - 1).ok()?;
@@ -60,19 +71,38 @@ mod tests {
 
     #[test]
     fn names_on_servers_are_hexadecimal() {
-        for (number, name) in
-            [(0, "__qsql_0"), (9, "__qsql_9"), (0x10, "__qsql_10"), (0xabc, "__qsql_abc"), (u64::MAX, "__qsql_ffffffffffffffff")]
-        {
+        for (number, name) in [
+            (0, "__qsql_0"),
+            (9, "__qsql_9"),
+            (0x10, "__qsql_10"),
+            (0xabc, "__qsql_abc"),
+            (u64::MAX, "__qsql_ffffffffffffffff"),
+        ] {
             assert_eq!(&*ServerName::of(number), name.as_bytes());
         }
     }
 
     #[test]
     fn errors_name_a_statement_as_its_client_does() {
-        let message = |text: &str| [&b"E"[..], &u32::try_from(text.len() + 4).unwrap().to_be_bytes(), text.as_bytes()].concat();
+        let message = |text: &str| {
+            [
+                &b"E"[..],
+                &u32::try_from(text.len() + 4).unwrap().to_be_bytes(),
+                text.as_bytes(),
+            ]
+            .concat()
+        };
         let name_of = |number| (number == 0xab).then_some(&b"mine"[..]);
-        assert_eq!(renamed(&message("Mstatement \"__qsql_ab\" x\0\0"), name_of), Some(message("Mstatement \"mine\" x\0\0")));
-        for other in ["M\"__qsql_ac\"\0\0", "M__qsql_\0\0", "Mx\0\0", "M__qsql_ffffffffffffffffff\0\0"] {
+        assert_eq!(
+            renamed(&message("Mstatement \"__qsql_ab\" x\0\0"), name_of),
+            Some(message("Mstatement \"mine\" x\0\0"))
+        );
+        for other in [
+            "M\"__qsql_ac\"\0\0",
+            "M__qsql_\0\0",
+            "Mx\0\0",
+            "M__qsql_ffffffffffffffffff\0\0",
+        ] {
             assert_eq!(renamed(&message(other), name_of), None);
         }
     }

@@ -33,7 +33,9 @@ impl Registry {
             return Rc::new(make());
         }
         let hash = hash(sql, types, 0);
-        let is_meant = |known: &StatementText| *known.sql == *sql && *known.types == *types && known.encoding.as_deref() == encoding;
+        let is_meant = |known: &StatementText| {
+            *known.sql == *sql && *known.types == *types && known.encoding.as_deref() == encoding
+        };
         if let Some(known) = self.texts.find(hash, is_meant) {
             return known;
         }
@@ -48,15 +50,30 @@ impl Registry {
 
     /// What a server has made of a statement, as all have it who got the same.
     pub(crate) fn settle(&mut self, parsed: ParsedStatement) -> Rc<ParsedStatement> {
-        let is_private = parsed.is_private || parsed.text.sql.len() > SHARED_TEXT || parsed.text.may_name_a_moment();
-        if is_private { Rc::new(parsed) } else { self.shared(parsed) }
+        let is_private = parsed.is_private
+            || parsed.text.sql.len() > SHARED_TEXT
+            || parsed.text.may_name_a_moment();
+        if is_private {
+            Rc::new(parsed)
+        } else {
+            self.shared(parsed)
+        }
     }
 
     /// A statement of which no server needs to say what it means.
     pub(crate) fn plain(&mut self, text: Rc<StatementText>) -> PreparedStatement {
         let types = text.types.clone();
-        let parsed = ParsedStatement { id: next_id(), text: Rc::clone(&text), types, rows: shape(&[]), ..ParsedStatement::default() };
-        PreparedStatement { parsed: Some(self.settle(parsed)), ..PreparedStatement::new(text) }
+        let parsed = ParsedStatement {
+            id: next_id(),
+            text: Rc::clone(&text),
+            types,
+            rows: shape(&[]),
+            ..ParsedStatement::default()
+        };
+        PreparedStatement {
+            parsed: Some(self.settle(parsed)),
+            ..PreparedStatement::new(text)
+        }
     }
 
     /// The one that equals this; itself if there is none yet.
@@ -77,7 +94,10 @@ impl Registry {
 impl ParsedStatement {
     fn equals(&self, other: &Self) -> bool {
         let has_settings = self.settings == other.settings;
-        has_settings && self.rows == other.rows && self.types == other.types && self.text.sql == other.text.sql
+        has_settings
+            && self.rows == other.rows
+            && self.types == other.types
+            && self.text.sql == other.text.sql
     }
 }
 
@@ -90,13 +110,20 @@ struct Shared<T> {
 
 impl<T> Default for Shared<T> {
     fn default() -> Self {
-        Self { by_hash: HashedMap::default(), count: 0 }
+        Self {
+            by_hash: HashedMap::default(),
+            count: 0,
+        }
     }
 }
 
 impl<T> Shared<T> {
     fn find(&self, hash: u64, is_meant: impl Fn(&T) -> bool) -> Option<Rc<T>> {
-        self.by_hash.get(&hash)?.iter().find(|known| is_meant(known)).map(Rc::clone)
+        self.by_hash
+            .get(&hash)?
+            .iter()
+            .find(|known| is_meant(known))
+            .map(Rc::clone)
     }
 
     fn is_full(&self) -> bool {
@@ -116,7 +143,12 @@ impl<T> Shared<T> {
             bucket.retain(|known| Rc::strong_count(known) > 1);
             !bucket.is_empty()
         });
-        self.count = self.by_hash.values().flatten().map(|known| places(known)).sum();
+        self.count = self
+            .by_hash
+            .values()
+            .flatten()
+            .map(|known| places(known))
+            .sum();
     }
 }
 
@@ -136,7 +168,12 @@ mod tests {
     use super::super::super::settings::Settings;
     use super::*;
 
-    fn text(registry: &mut Registry, sql: &str, encoding: Option<&str>, types: &[u8]) -> Rc<StatementText> {
+    fn text(
+        registry: &mut Registry,
+        sql: &str,
+        encoding: Option<&str>,
+        types: &[u8],
+    ) -> Rc<StatementText> {
         let make = || StatementText {
             id: next_id(),
             sql: sql.as_bytes().into(),
@@ -148,11 +185,27 @@ mod tests {
     }
 
     /// By which connections know a statement that was parsed under these settings, and turned out to have these types and rows.
-    fn key(registry: &mut Registry, sql: &str, zone: &str, types: &[u8], rows: u64, is_private: bool) -> u64 {
+    fn key(
+        registry: &mut Registry,
+        sql: &str,
+        zone: &str,
+        types: &[u8],
+        rows: u64,
+        is_private: bool,
+    ) -> u64 {
         let text = text(registry, sql, None, b"");
         let settings = Settings::from_startup(vec![("timezone".into(), zone.into())]);
         let settings = settings.of_texts();
-        registry.settle(ParsedStatement { id: next_id(), text, settings, types: types.into(), rows, is_private }).id
+        registry
+            .settle(ParsedStatement {
+                id: next_id(),
+                text,
+                settings,
+                types: types.into(),
+                rows,
+                is_private,
+            })
+            .id
     }
 
     #[test]
@@ -160,14 +213,22 @@ mod tests {
         let mut registry = Registry::default();
         let first = text(&mut registry, "SELECT 1", None, b"").id;
         assert_eq!(text(&mut registry, "SELECT 1", None, b"").id, first);
-        assert_ne!(text(&mut registry, "SELECT 1", None, b"\0\0\0\x17").id, first);
-        assert_ne!(text(&mut registry, "SELECT 1", Some("LATIN1"), b"").id, first);
+        assert_ne!(
+            text(&mut registry, "SELECT 1", None, b"\0\0\0\x17").id,
+            first
+        );
+        assert_ne!(
+            text(&mut registry, "SELECT 1", Some("LATIN1"), b"").id,
+            first
+        );
     }
 
     #[test]
     fn only_who_got_the_same_shares_it() {
         let mut registry = Registry::default();
-        let mut key = |sql, zone, types: &[u8], rows, is_private| key(&mut registry, sql, zone, types, rows, is_private);
+        let mut key = |sql, zone, types: &[u8], rows, is_private| {
+            key(&mut registry, sql, zone, types, rows, is_private)
+        };
         let first = key("TABLE t", "UTC", b"", 1, false);
         assert_eq!(key("TABLE t", "UTC", b"", 1, false), first);
         for other in [
@@ -179,7 +240,10 @@ mod tests {
         ] {
             assert_ne!(other, first);
         }
-        assert_ne!(key("SELECT 'now'::time", "UTC", b"", 1, false), key("SELECT 'now'::time", "UTC", b"", 1, false));
+        assert_ne!(
+            key("SELECT 'now'::time", "UTC", b"", 1, false),
+            key("SELECT 'now'::time", "UTC", b"", 1, false)
+        );
     }
 
     #[test]
@@ -194,7 +258,13 @@ mod tests {
         for number in 0..LIMIT / 4 {
             text(&mut registry, &format!("{number:0$}", 4 * PLACE), None, b"");
         }
-        let bytes: usize = registry.texts.by_hash.values().flatten().map(|known| known.sql.len()).sum();
+        let bytes: usize = registry
+            .texts
+            .by_hash
+            .values()
+            .flatten()
+            .map(|known| known.sql.len())
+            .sum();
         assert!(bytes <= (LIMIT + 4) * PLACE, "{bytes}");
     }
 }

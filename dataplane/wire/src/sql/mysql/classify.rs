@@ -45,7 +45,10 @@ pub(super) fn classify(sql: &[u8], options: &ScanOptions, scan: &mut StatementFa
     if scan.effects.contains(Effects::AMBIGUOUS) {
         // What a server may skip ends nothing and sets nothing, and it may hide where a statement ends.
         (scan.class, scan.selects) = (StatementClass::Other, false);
-        scan.effects = scan.effects.without(Effects::UNLOCK_TABLES | Effects::RELEASE_LOCKS).with(Effects::MULTI);
+        scan.effects = scan
+            .effects
+            .without(Effects::UNLOCK_TABLES | Effects::RELEASE_LOCKS)
+            .with(Effects::MULTI);
     }
 }
 
@@ -157,7 +160,9 @@ impl<'a> Statement<'a> {
             Token::Quoted(name) => self.quoted = Some(Keyword::find(name)),
             Token::Symbol(b'(') if quoted.is_some() => {
                 self.previous = quoted;
-                quoted.into_iter().for_each(|function| self.effect(function));
+                quoted
+                    .into_iter()
+                    .for_each(|function| self.effect(function));
                 self.open();
             }
             Token::Word(word, text) => {
@@ -167,14 +172,22 @@ impl<'a> Statement<'a> {
                     Some(Keyword::Show) => text.eq_ignore_ascii_case(b"grants"),
                     Some(Keyword::Set) => text.eq_ignore_ascii_case(b"password"),
                     // Before a view, or a body that is not run now.
-                    Some(_) if self.class == StatementClass::Ddl && word == Keyword::Unknown && text.eq_ignore_ascii_case(b"definer") => {
+                    Some(_)
+                        if self.class == StatementClass::Ddl
+                            && word == Keyword::Unknown
+                            && text.eq_ignore_ascii_case(b"definer") =>
+                    {
                         true
                     }
-                    Some(Keyword::Create | Keyword::Alter | Keyword::Drop | Keyword::Rename) => text.eq_ignore_ascii_case(b"user"),
+                    Some(Keyword::Create | Keyword::Alter | Keyword::Drop | Keyword::Rename) => {
+                        text.eq_ignore_ascii_case(b"user")
+                    }
                     Some(_) => false,
                 };
                 self.effect(word);
-                if word == Keyword::Value && (self.is_after(Keyword::Next) || self.is_after(Keyword::Previous)) {
+                if word == Keyword::Value
+                    && (self.is_after(Keyword::Next) || self.is_after(Keyword::Previous))
+                {
                     self.effects |= Effects::NEXTVAL;
                 }
                 self.on_word(word);
@@ -182,11 +195,17 @@ impl<'a> Statement<'a> {
                     self.effects |= Effects::CALLS_UNKNOWN;
                 }
                 // FLUSH TABLES t FOR EXPORT.
-                if self.lead == Lead::Lock && self.is_after(Keyword::For) && text.eq_ignore_ascii_case(b"export") {
+                if self.lead == Lead::Lock
+                    && self.is_after(Keyword::For)
+                    && text.eq_ignore_ascii_case(b"export")
+                {
                     self.effects |= Effects::LOCK_TABLES;
                 }
                 // GET DIAGNOSTICS, which begins like anything unknown.
-                if word == Keyword::Unknown && self.class == StatementClass::Other && text.eq_ignore_ascii_case(b"diagnostics") {
+                if word == Keyword::Unknown
+                    && self.class == StatementClass::Other
+                    && text.eq_ignore_ascii_case(b"diagnostics")
+                {
                     self.effects |= Effects::SHOW_WARNINGS;
                 }
             }
@@ -200,8 +219,13 @@ impl<'a> Statement<'a> {
             Token::SystemVariable(_, name) => self.system_variable(name),
             _ => {}
         }
-        if let (Lead::Set, Token::Word(_, name) | Token::Quoted(name) | Token::SystemVariable(_, name)) = (self.lead, token)
-            && RECORDERS.iter().any(|recorder| name.eq_ignore_ascii_case(recorder))
+        if let (
+            Lead::Set,
+            Token::Word(_, name) | Token::Quoted(name) | Token::SystemVariable(_, name),
+        ) = (self.lead, token)
+            && RECORDERS
+                .iter()
+                .any(|recorder| name.eq_ignore_ascii_case(recorder))
         {
             self.effects |= Effects::CONNECTION_ID;
         }
@@ -228,7 +252,9 @@ impl<'a> Statement<'a> {
                 return;
             }
             _ => {
-                if token == Token::Symbol(b'(') && self.name.is_some_and(|name| self.calls_unknown(name)) {
+                if token == Token::Symbol(b'(')
+                    && self.name.is_some_and(|name| self.calls_unknown(name))
+                {
                     self.effects |= Effects::CALLS_UNKNOWN;
                 }
                 (self.name, self.dotted) = (None, false);
@@ -239,7 +265,11 @@ impl<'a> Statement<'a> {
             Some(schema) if self.dotted => schema.before,
             _ => self.previous,
         };
-        self.name = Some(Name { text, explicit: quoted || self.dotted, before });
+        self.name = Some(Name {
+            text,
+            explicit: quoted || self.dotted,
+            before,
+        });
         self.dotted = false;
     }
 
@@ -267,7 +297,9 @@ impl<'a> Statement<'a> {
         if self.is_after(Keyword::ConnectionId) {
             self.effects |= Effects::CONNECTION_ID;
         }
-        if (self.is_after(Keyword::FoundRows) || self.is_after(Keyword::RowCount)) && !self.defines_routine() {
+        if (self.is_after(Keyword::FoundRows) || self.is_after(Keyword::RowCount))
+            && !self.defines_routine()
+        {
             self.needs_select |= self.is_after(Keyword::FoundRows);
             self.effects |= Effects::FOUND_ROWS;
         }
@@ -276,7 +308,10 @@ impl<'a> Statement<'a> {
             self.depth = MAX_DEPTH;
         }
         // MariaDB's Oracle-compatible sequence functions.
-        if [Keyword::Nextval, Keyword::Setval, Keyword::Lastval].into_iter().any(|function| self.is_after(function)) {
+        if [Keyword::Nextval, Keyword::Setval, Keyword::Lastval]
+            .into_iter()
+            .any(|function| self.is_after(function))
+        {
             self.raise(StatementClass::Write);
             self.effects |= Effects::NEXTVAL;
         }
@@ -286,9 +321,13 @@ impl<'a> Statement<'a> {
         match Keyword::find(name) {
             Keyword::Identity | Keyword::LastInsertId => self.effects |= Effects::LAST_INSERT_ID,
             Keyword::WarningCount => self.effects |= Effects::SHOW_WARNINGS,
-            _ if name.eq_ignore_ascii_case(b"error_count") => self.effects |= Effects::SHOW_WARNINGS,
+            _ if name.eq_ignore_ascii_case(b"error_count") => {
+                self.effects |= Effects::SHOW_WARNINGS
+            }
             _ if name.eq_ignore_ascii_case(b"last_gtid") => self.effects |= Effects::FOUND_ROWS,
-            _ if name.eq_ignore_ascii_case(b"pseudo_thread_id") => self.effects |= Effects::CONNECTION_ID,
+            _ if name.eq_ignore_ascii_case(b"pseudo_thread_id") => {
+                self.effects |= Effects::CONNECTION_ID
+            }
             _ => {}
         }
     }
@@ -312,46 +351,73 @@ impl<'a> Statement<'a> {
 
     /// A read turns out to be more; a write stays one.
     fn raise(&mut self, class: StatementClass) {
-        if self.class == StatementClass::Read || (self.class == StatementClass::LockingRead && class == StatementClass::Write) {
+        if self.class == StatementClass::Read
+            || (self.class == StatementClass::LockingRead && class == StatementClass::Write)
+        {
             self.class = class;
         }
     }
 
     fn on_word(&mut self, word: Keyword) {
         let previous = self.previous;
-        let ends_columns = matches!(word, Keyword::Values | Keyword::Value | Keyword::Set) && self.class == StatementClass::Write;
+        let ends_columns = matches!(word, Keyword::Values | Keyword::Value | Keyword::Set)
+            && self.class == StatementClass::Write;
         self.defines &= !(word == Keyword::Select || ends_columns);
         match self.lead {
             Lead::Start => self.begin(word),
             // `COMMIT RELEASE`, but not `NO RELEASE`: the server closes the connection behind its answer.
-            Lead::Rest | Lead::Rollback if word == Keyword::Release && self.ends_transaction() && previous != Some(Keyword::No) => {
+            Lead::Rest | Lead::Rollback
+                if word == Keyword::Release
+                    && self.ends_transaction()
+                    && previous != Some(Keyword::No) =>
+            {
                 self.effects |= Effects::HIDDEN;
             }
             Lead::Rest | Lead::Body => {}
             Lead::Query => match word {
-                Keyword::Update | Keyword::Share if self.is_after(Keyword::For) => self.raise(StatementClass::LockingRead),
-                Keyword::Share if self.is_after(Keyword::In) => self.raise(StatementClass::LockingRead),
-                Keyword::Outfile | Keyword::Dumpfile if self.is_after(Keyword::Into) => self.raise(StatementClass::Write),
+                Keyword::Update | Keyword::Share if self.is_after(Keyword::For) => {
+                    self.raise(StatementClass::LockingRead)
+                }
+                Keyword::Share if self.is_after(Keyword::In) => {
+                    self.raise(StatementClass::LockingRead)
+                }
+                Keyword::Outfile | Keyword::Dumpfile if self.is_after(Keyword::Into) => {
+                    self.raise(StatementClass::Write)
+                }
                 Keyword::Value if self.is_after(Keyword::Next) => self.raise(StatementClass::Write),
                 _ => {}
             },
             Lead::With => match word {
                 Keyword::Select | Keyword::Values | Keyword::Table if self.depth == self.base => {
                     let locks = self.class == StatementClass::LockingRead;
-                    self.decide(if locks { StatementClass::LockingRead } else { StatementClass::Read }, Lead::Query);
+                    self.decide(
+                        if locks {
+                            StatementClass::LockingRead
+                        } else {
+                            StatementClass::Read
+                        },
+                        Lead::Query,
+                    );
                 }
-                Keyword::Insert | Keyword::Update | Keyword::Delete | Keyword::Replace if self.depth == self.base => {
+                Keyword::Insert | Keyword::Update | Keyword::Delete | Keyword::Replace
+                    if self.depth == self.base =>
+                {
                     self.decide(StatementClass::Write, Lead::Rest);
                 }
                 // A locking clause in a common table expression locks as well.
-                Keyword::Update | Keyword::Share if self.is_after(Keyword::For) => self.class = StatementClass::LockingRead,
+                Keyword::Update | Keyword::Share if self.is_after(Keyword::For) => {
+                    self.class = StatementClass::LockingRead
+                }
                 _ => {}
             },
             Lead::Explain(analyze) => self.explain(word, analyze),
             Lead::Analyze => match word {
-                Keyword::Select | Keyword::With | Keyword::Insert | Keyword::Update | Keyword::Delete | Keyword::Replace => {
-                    self.begin(word)
-                }
+                Keyword::Select
+                | Keyword::With
+                | Keyword::Insert
+                | Keyword::Update
+                | Keyword::Delete
+                | Keyword::Replace => self.begin(word),
                 Keyword::Table => self.lead = Lead::Rest,
                 _ => {}
             },
@@ -366,25 +432,44 @@ impl<'a> Statement<'a> {
             Lead::Start2 if word == Keyword::Transaction => self.lead = Lead::StartTransaction,
             Lead::Start2 => self.decide(StatementClass::Other, Lead::Rest),
             Lead::StartTransaction => match (previous, word) {
-                (Some(Keyword::Read), Keyword::Only) => self.class = StatementClass::Transaction(Transaction::Begin { read_only: true }),
-                (Some(Keyword::Read), Keyword::Write) => self.class = StatementClass::Transaction(Transaction::Begin { read_only: false }),
+                (Some(Keyword::Read), Keyword::Only) => {
+                    self.class = StatementClass::Transaction(Transaction::Begin { read_only: true })
+                }
+                (Some(Keyword::Read), Keyword::Write) => {
+                    self.class =
+                        StatementClass::Transaction(Transaction::Begin { read_only: false })
+                }
                 _ => {}
             },
-            Lead::Rollback if word == Keyword::To => self.decide(StatementClass::Transaction(Transaction::Savepoint), Lead::Rest),
+            Lead::Rollback if word == Keyword::To => self.decide(
+                StatementClass::Transaction(Transaction::Savepoint),
+                Lead::Rest,
+            ),
             Lead::Rollback => {}
             Lead::Set => self.set(word),
-            Lead::SetStatement if word == Keyword::For && self.depth == self.base => self.lead = Lead::Start,
+            Lead::SetStatement if word == Keyword::For && self.depth == self.base => {
+                self.lead = Lead::Start
+            }
             Lead::SetStatement => {}
-            Lead::Show if matches!(word, Keyword::Warnings | Keyword::Errors) => self.effects |= Effects::SHOW_WARNINGS,
+            Lead::Show if matches!(word, Keyword::Warnings | Keyword::Errors) => {
+                self.effects |= Effects::SHOW_WARNINGS
+            }
             Lead::Show => {}
             Lead::Handler if word == Keyword::Open => self.effects |= Effects::HANDLER,
             Lead::Handler => {}
-            Lead::Lock if matches!(word, Keyword::Lock | Keyword::Table | Keyword::Tables | Keyword::Instance) => {
+            Lead::Lock
+                if matches!(
+                    word,
+                    Keyword::Lock | Keyword::Table | Keyword::Tables | Keyword::Instance
+                ) =>
+            {
                 self.lock(word);
             }
             Lead::Lock => {}
             // Not UNLOCK INSTANCE, which leaves them.
-            Lead::Unlock if matches!(word, Keyword::Table | Keyword::Tables) => self.effects |= Effects::UNLOCK_TABLES,
+            Lead::Unlock if matches!(word, Keyword::Table | Keyword::Tables) => {
+                self.effects |= Effects::UNLOCK_TABLES
+            }
             Lead::Unlock => {}
             Lead::Load if word == Keyword::Infile && self.is_after(Keyword::Local) => {
                 self.effects |= Effects::READS_CLIENT;
@@ -406,10 +491,14 @@ impl<'a> Statement<'a> {
                 self.base = self.depth;
                 self.decide(StatementClass::Other, Lead::With);
             }
-            Keyword::Explain | Keyword::Describe | Keyword::Desc => self.decide(StatementClass::Read, Lead::Explain(false)),
-            Keyword::Insert | Keyword::Replace | Keyword::Update | Keyword::Delete | Keyword::Merge => {
-                self.decide(StatementClass::Write, Lead::Rest)
+            Keyword::Explain | Keyword::Describe | Keyword::Desc => {
+                self.decide(StatementClass::Read, Lead::Explain(false))
             }
+            Keyword::Insert
+            | Keyword::Replace
+            | Keyword::Update
+            | Keyword::Delete
+            | Keyword::Merge => self.decide(StatementClass::Write, Lead::Rest),
             Keyword::Load => self.decide(StatementClass::Write, Lead::Load),
             Keyword::Create => self.decide(StatementClass::Ddl, Lead::Create),
             Keyword::Analyze => self.decide(StatementClass::Ddl, Lead::Analyze),
@@ -428,11 +517,19 @@ impl<'a> Statement<'a> {
             | Keyword::Purge
             | Keyword::Reset
             | Keyword::Change => self.decide(StatementClass::Ddl, Lead::Rest),
-            Keyword::Begin => self.decide(transaction(Transaction::Begin { read_only: false }), Lead::Begin),
-            Keyword::Start => self.decide(transaction(Transaction::Begin { read_only: false }), Lead::Start2),
+            Keyword::Begin => self.decide(
+                transaction(Transaction::Begin { read_only: false }),
+                Lead::Begin,
+            ),
+            Keyword::Start => self.decide(
+                transaction(Transaction::Begin { read_only: false }),
+                Lead::Start2,
+            ),
             Keyword::Commit => self.decide(transaction(Transaction::Commit), Lead::Rest),
             Keyword::Rollback => self.decide(transaction(Transaction::Rollback), Lead::Rollback),
-            Keyword::Savepoint | Keyword::Release => self.decide(transaction(Transaction::Savepoint), Lead::Rest),
+            Keyword::Savepoint | Keyword::Release => {
+                self.decide(transaction(Transaction::Savepoint), Lead::Rest)
+            }
             Keyword::Xa => self.decide_with(transaction(Transaction::TwoPhase), Effects::XA),
             Keyword::Set => self.decide(StatementClass::Set, Lead::Set),
             Keyword::Show => self.decide(StatementClass::Neutral, Lead::Show),
@@ -448,7 +545,8 @@ impl<'a> Statement<'a> {
             Keyword::Deallocate => self.decide_with(StatementClass::Other, Effects::MAY_UNPIN),
             _ => self.decide(StatementClass::Other, Lead::Rest),
         }
-        self.defines = self.class == StatementClass::Ddl || matches!(word, Keyword::Insert | Keyword::Replace | Keyword::Load);
+        self.defines = self.class == StatementClass::Ddl
+            || matches!(word, Keyword::Insert | Keyword::Replace | Keyword::Load);
     }
 
     fn decide_with(&mut self, class: StatementClass, effects: Effects) {
@@ -461,19 +559,34 @@ impl<'a> Statement<'a> {
             Keyword::Analyze => self.lead = Lead::Explain(true),
             // EXPLAIN FOR CONNECTION needs the server of that connection.
             Keyword::For => self.decide(StatementClass::Other, Lead::Rest),
-            Keyword::Select | Keyword::With | Keyword::Table | Keyword::Values if analyze => self.begin(word),
-            Keyword::Insert | Keyword::Update | Keyword::Delete | Keyword::Replace if analyze => self.begin(word),
-            Keyword::Select | Keyword::With | Keyword::Insert | Keyword::Update | Keyword::Delete | Keyword::Replace => {
-                self.lead = Lead::Rest
+            Keyword::Select | Keyword::With | Keyword::Table | Keyword::Values if analyze => {
+                self.begin(word)
             }
+            Keyword::Insert | Keyword::Update | Keyword::Delete | Keyword::Replace if analyze => {
+                self.begin(word)
+            }
+            Keyword::Select
+            | Keyword::With
+            | Keyword::Insert
+            | Keyword::Update
+            | Keyword::Delete
+            | Keyword::Replace => self.lead = Lead::Rest,
             _ => {}
         }
     }
 
     fn create(&mut self, word: Keyword) {
         match word {
-            Keyword::Temporary if matches!(self.previous, Some(Keyword::Create | Keyword::Replace)) => self.effects |= Effects::TEMP_TABLE,
-            Keyword::Procedure | Keyword::Function | Keyword::Trigger | Keyword::Event | Keyword::Package => self.lead = Lead::Body,
+            Keyword::Temporary
+                if matches!(self.previous, Some(Keyword::Create | Keyword::Replace)) =>
+            {
+                self.effects |= Effects::TEMP_TABLE
+            }
+            Keyword::Procedure
+            | Keyword::Function
+            | Keyword::Trigger
+            | Keyword::Event
+            | Keyword::Package => self.lead = Lead::Body,
             Keyword::Table | Keyword::View | Keyword::Sequence => self.lead = Lead::Rest,
             _ => {}
         }
@@ -495,7 +608,10 @@ impl<'a> Statement<'a> {
     }
 
     fn ends_transaction(&self) -> bool {
-        matches!(self.class, StatementClass::Transaction(Transaction::Commit | Transaction::Rollback))
+        matches!(
+            self.class,
+            StatementClass::Transaction(Transaction::Commit | Transaction::Rollback)
+        )
     }
 
     /// LOCK TABLES, LOCK INSTANCE; FLUSH … WITH READ LOCK.
@@ -505,7 +621,11 @@ impl<'a> Statement<'a> {
             _ => self.is_after(Keyword::Lock),
         };
         if takes {
-            self.effects |= if word == Keyword::Instance { Effects::INSTANCE_LOCK } else { Effects::LOCK_TABLES };
+            self.effects |= if word == Keyword::Instance {
+                Effects::INSTANCE_LOCK
+            } else {
+                Effects::LOCK_TABLES
+            };
         }
     }
 

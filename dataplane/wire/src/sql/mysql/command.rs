@@ -71,26 +71,48 @@ pub enum SessionValue {
 }
 
 /// Finds it; `facts` are those of the text.
-pub(super) fn read(sql: &[u8], options: &ScanOptions, facts: &StatementFacts) -> Option<MysqlCommand> {
+pub(super) fn read(
+    sql: &[u8],
+    options: &ScanOptions,
+    facts: &StatementFacts,
+) -> Option<MysqlCommand> {
     if facts.statements != 1 && facts.first != StatementClass::Kill {
         return None;
     }
     let mut parser = Parser::new(sql, options.backslash_escapes);
     match facts.class {
-        _ if facts.first == StatementClass::Kill => parser.kill().filter(|_| !facts.effects.contains(Effects::AMBIGUOUS)),
+        _ if facts.first == StatementClass::Kill => parser
+            .kill()
+            .filter(|_| !facts.effects.contains(Effects::AMBIGUOUS)),
         StatementClass::Set => Some(MysqlCommand::Set(set::read(sql, options.backslash_escapes))),
-        StatementClass::Read if facts.effects.intersects(Effects::CONNECTION_ID | Effects::FOUND_ROWS) => parser.select(),
-        StatementClass::Read if sql == b"select @@version_comment limit 1" => {
-            Some(MysqlCommand::Select(SessionValue::VersionComment, "@@version_comment".to_owned()))
+        StatementClass::Read
+            if facts
+                .effects
+                .intersects(Effects::CONNECTION_ID | Effects::FOUND_ROWS) =>
+        {
+            parser.select()
         }
+        StatementClass::Read if sql == b"select @@version_comment limit 1" => Some(
+            MysqlCommand::Select(SessionValue::VersionComment, "@@version_comment".to_owned()),
+        ),
         StatementClass::Use => parser.schema(),
         StatementClass::Transaction(Transaction::Commit | Transaction::Rollback) => {
             parser.advance();
             parser.at_end().then_some(MysqlCommand::EndTransaction)
         }
-        StatementClass::Neutral if facts.hints.as_ref().is_none_or(|hints| hints.hostgroup.is_none()) => parser.show(),
+        StatementClass::Neutral
+            if facts
+                .hints
+                .as_ref()
+                .is_none_or(|hints| hints.hostgroup.is_none()) =>
+        {
+            parser.show()
+        }
         StatementClass::Other => {
-            let is_it = parser.word(b"proxysql") && parser.word(b"internal") && parser.word(b"session") && parser.at_end();
+            let is_it = parser.word(b"proxysql")
+                && parser.word(b"internal")
+                && parser.word(b"session")
+                && parser.at_end();
             is_it.then_some(MysqlCommand::InternalSession)
         }
         _ => None,
@@ -117,7 +139,9 @@ impl<'a> Parser<'a> {
     }
 
     pub(super) fn keyword(&mut self, wanted: Keyword) -> Option<()> {
-        let Token::Word(word, _) = self.token else { return None };
+        let Token::Word(word, _) = self.token else {
+            return None;
+        };
         (word == wanted).then(|| self.advance())
     }
 
@@ -157,7 +181,9 @@ impl<'a> Parser<'a> {
 
     /// A name, or a string without escapes.
     fn alias(&mut self) -> Option<String> {
-        let Token::String(name) = self.token else { return self.name() };
+        let Token::String(name) = self.token else {
+            return self.name();
+        };
         self.advance();
         text(name).filter(|name| !name.contains(['\\', '\'', '"']))
     }
@@ -175,12 +201,19 @@ impl<'a> Parser<'a> {
         if !query_only {
             let _said = self.keyword(Keyword::Connection);
         }
-        let Token::Number(id) = self.token else { return None };
+        let Token::Number(id) = self.token else {
+            return None;
+        };
         let id = text(id)?.parse().ok()?;
         self.advance();
-        let next = (self.token == Token::Symbol(b';') && !self.lexer.in_executable_comment()).then(|| self.lexer.span().end);
+        let next = (self.token == Token::Symbol(b';') && !self.lexer.in_executable_comment())
+            .then(|| self.lexer.span().end);
         let rest = if self.at_end() { None } else { Some(next?) };
-        Some(MysqlCommand::Kill { id, query_only, rest })
+        Some(MysqlCommand::Kill {
+            id,
+            query_only,
+            rest,
+        })
     }
 
     fn show(&mut self) -> Option<MysqlCommand> {
@@ -191,11 +224,16 @@ impl<'a> Parser<'a> {
         }
         let _scope = self.word(b"session") || self.word(b"local");
         (!full && self.word(b"status")).then_some(())?;
-        (self.word(b"like") || self.word(b"where") && self.word(b"variable_name") && self.symbol(b'=')).then_some(())?;
-        let Token::String(name) = self.token else { return None };
+        (self.word(b"like")
+            || self.word(b"where") && self.word(b"variable_name") && self.symbol(b'='))
+        .then_some(())?;
+        let Token::String(name) = self.token else {
+            return None;
+        };
         self.advance();
-        let variable =
-            [TlsVariable::Cipher, TlsVariable::Version].into_iter().find(|one| name.eq_ignore_ascii_case(one.name().as_bytes()))?;
+        let variable = [TlsVariable::Cipher, TlsVariable::Version]
+            .into_iter()
+            .find(|one| name.eq_ignore_ascii_case(one.name().as_bytes()))?;
         self.at_end().then_some(MysqlCommand::TlsStatus(variable))
     }
 
@@ -213,10 +251,16 @@ impl<'a> Parser<'a> {
         let end = self.lexer.span().end;
         self.advance();
         let is_name = match self.token {
-            Token::Word(_, word) => !word.eq_ignore_ascii_case(b"limit") && !word.eq_ignore_ascii_case(b"from"),
+            Token::Word(_, word) => {
+                !word.eq_ignore_ascii_case(b"limit") && !word.eq_ignore_ascii_case(b"from")
+            }
             token => matches!(token, Token::Quoted(_) | Token::String(_)),
         };
-        let name = if self.keyword(Keyword::As).is_some() || is_name { self.alias()? } else { text(&self.sql[start..end])? };
+        let name = if self.keyword(Keyword::As).is_some() || is_name {
+            self.alias()?
+        } else {
+            text(&self.sql[start..end])?
+        };
         (!self.word(b"from") || self.word(b"dual")).then_some(())?;
         if self.word(b"limit") {
             (self.token == Token::Number(b"1")).then(|| self.advance())?;
@@ -252,7 +296,11 @@ mod tests {
             ("USE ``", None),
             ("USE 'db'", None),
         ] {
-            assert_eq!(of(sql), want.map(|name| MysqlCommand::Use(name.into())), "{sql}");
+            assert_eq!(
+                of(sql),
+                want.map(|name| MysqlCommand::Use(name.into())),
+                "{sql}"
+            );
         }
     }
 
@@ -261,7 +309,12 @@ mod tests {
         for sql in ["commit", "COMMIT", "Rollback;", " COMMIT /* x */"] {
             assert_eq!(of(sql), Some(MysqlCommand::EndTransaction), "{sql}");
         }
-        for sql in ["COMMIT AND CHAIN", "COMMIT WORK", "ROLLBACK TO a", "commit; select 1"] {
+        for sql in [
+            "COMMIT AND CHAIN",
+            "COMMIT WORK",
+            "ROLLBACK TO a",
+            "commit; select 1",
+        ] {
             assert_eq!(of(sql), None, "{sql}");
         }
     }
@@ -269,15 +322,47 @@ mod tests {
     #[test]
     fn values_of_the_session() {
         for (sql, value, name) in [
-            ("select connection_id()", SessionValue::ConnectionId, "connection_id()"),
-            ("SELECT  CONNECTION_ID ( ) AS `x`;", SessionValue::ConnectionId, "x"),
-            ("SELECT CONNECTION_ID() AS 'x'", SessionValue::ConnectionId, "x"),
-            ("SELECT CONNECTION_ID() FROM dual", SessionValue::ConnectionId, "CONNECTION_ID()"),
-            ("SELECT FOUND_ROWS() total", SessionValue::FoundRows, "total"),
-            ("SELECT row_count() LIMIT 1", SessionValue::RowCount, "row_count()"),
-            ("select @@version_comment limit 1", SessionValue::VersionComment, "@@version_comment"),
+            (
+                "select connection_id()",
+                SessionValue::ConnectionId,
+                "connection_id()",
+            ),
+            (
+                "SELECT  CONNECTION_ID ( ) AS `x`;",
+                SessionValue::ConnectionId,
+                "x",
+            ),
+            (
+                "SELECT CONNECTION_ID() AS 'x'",
+                SessionValue::ConnectionId,
+                "x",
+            ),
+            (
+                "SELECT CONNECTION_ID() FROM dual",
+                SessionValue::ConnectionId,
+                "CONNECTION_ID()",
+            ),
+            (
+                "SELECT FOUND_ROWS() total",
+                SessionValue::FoundRows,
+                "total",
+            ),
+            (
+                "SELECT row_count() LIMIT 1",
+                SessionValue::RowCount,
+                "row_count()",
+            ),
+            (
+                "select @@version_comment limit 1",
+                SessionValue::VersionComment,
+                "@@version_comment",
+            ),
         ] {
-            assert_eq!(of(sql), Some(MysqlCommand::Select(value, name.to_owned())), "{sql}");
+            assert_eq!(
+                of(sql),
+                Some(MysqlCommand::Select(value, name.to_owned())),
+                "{sql}"
+            );
         }
         for sql in [
             "SELECT CONNECTION_ID(), 1",
@@ -296,23 +381,63 @@ mod tests {
     #[test]
     fn the_rest() {
         for (sql, want) in [
-            ("proxysql internal session", Some(MysqlCommand::InternalSession)),
+            (
+                "proxysql internal session",
+                Some(MysqlCommand::InternalSession),
+            ),
             ("PROXYSQL INTERNAL nonsense", None),
             ("SHOW WARNINGS", None),
-            ("KILL 7", Some(MysqlCommand::Kill { id: 7, query_only: false, rest: None })),
-            ("kill query 7", Some(MysqlCommand::Kill { id: 7, query_only: true, rest: None })),
-            ("KILL HARD CONNECTION 7;", Some(MysqlCommand::Kill { id: 7, query_only: false, rest: None })),
+            (
+                "KILL 7",
+                Some(MysqlCommand::Kill {
+                    id: 7,
+                    query_only: false,
+                    rest: None,
+                }),
+            ),
+            (
+                "kill query 7",
+                Some(MysqlCommand::Kill {
+                    id: 7,
+                    query_only: true,
+                    rest: None,
+                }),
+            ),
+            (
+                "KILL HARD CONNECTION 7;",
+                Some(MysqlCommand::Kill {
+                    id: 7,
+                    query_only: false,
+                    rest: None,
+                }),
+            ),
             ("KILL USER demo", None),
-            ("KILL 7; SELECT 1", Some(MysqlCommand::Kill { id: 7, query_only: false, rest: Some(7) })),
+            (
+                "KILL 7; SELECT 1",
+                Some(MysqlCommand::Kill {
+                    id: 7,
+                    query_only: false,
+                    rest: Some(7),
+                }),
+            ),
             ("KILL 7 + 1; SELECT 1", None),
             ("KILL 7 /*!; SELECT */ 1", None),
             ("/*!80000 KILL 7 */", None),
             ("KILL /*!99999 QUERY */ 7", None),
             ("SELECT 1; KILL 7", None),
-            ("show full processlist;", Some(MysqlCommand::ProcessList { full: true })),
+            (
+                "show full processlist;",
+                Some(MysqlCommand::ProcessList { full: true }),
+            ),
             ("/* hostgroup=1 */ SHOW PROCESSLIST", None),
-            ("SHOW STATUS LIKE 'ssl_cipher'", Some(MysqlCommand::TlsStatus(TlsVariable::Cipher))),
-            ("SHOW SESSION STATUS WHERE Variable_name = 'Ssl_version'", Some(MysqlCommand::TlsStatus(TlsVariable::Version))),
+            (
+                "SHOW STATUS LIKE 'ssl_cipher'",
+                Some(MysqlCommand::TlsStatus(TlsVariable::Cipher)),
+            ),
+            (
+                "SHOW SESSION STATUS WHERE Variable_name = 'Ssl_version'",
+                Some(MysqlCommand::TlsStatus(TlsVariable::Version)),
+            ),
             ("SHOW STATUS LIKE 'Ssl%'", None),
             ("KILL CONNECTION_ID()", None),
         ] {

@@ -9,7 +9,13 @@ use crate::sql::output::Output;
 
 /// Fills `text` with the digest text of `sql`.
 pub(super) fn normalize(sql: &[u8], options: &ScanOptions, text: &mut Vec<u8>) {
-    let mut pass = Pass { sql, at: 0, previous: 0, options, out: Output::new(text, options, false) };
+    let mut pass = Pass {
+        sql,
+        at: 0,
+        previous: 0,
+        options,
+        out: Output::new(text, options, false),
+    };
     while pass.at < sql.len() && !pass.out.is_full() {
         pass.step();
     }
@@ -42,7 +48,12 @@ impl Pass<'_> {
             }
             b'/' if self.peek(1) == b'*' => self.comment(),
             b'#' => self.line_comment(),
-            b'-' if self.peek(1) == b'-' && self.previous != b'-' && bytes::is(self.peek(2), SPACE) => self.line_comment(),
+            b'-' if self.peek(1) == b'-'
+                && self.previous != b'-'
+                && bytes::is(self.peek(2), SPACE) =>
+            {
+                self.line_comment()
+            }
             b'\'' | b'"' => self.string(),
             _ => {
                 self.out.byte(byte);
@@ -74,7 +85,8 @@ impl Pass<'_> {
     fn number(&mut self) {
         let mut end = self.at;
         while let Some(&byte) = self.sql.get(end) {
-            let signed_exponent = matches!(byte, b'+' | b'-') && matches!(self.sql[end - 1], b'e' | b'E');
+            let signed_exponent =
+                matches!(byte, b'+' | b'-') && matches!(self.sql[end - 1], b'e' | b'E');
             let point = byte == b'.' && end + 1 < self.sql.len();
             if !bytes::is(byte, WORD) && !point && !signed_exponent {
                 break;
@@ -104,7 +116,10 @@ impl Pass<'_> {
 
     fn line_comment(&mut self) {
         let rest = &self.sql[self.at..];
-        let length = rest.iter().position(|byte| matches!(byte, b'\n' | b'\r')).unwrap_or(rest.len());
+        let length = rest
+            .iter()
+            .position(|byte| matches!(byte, b'\n' | b'\r'))
+            .unwrap_or(rest.len());
         self.advance(length, b' ');
     }
 
@@ -118,7 +133,10 @@ impl Pass<'_> {
                 self.out.copy(b"*/");
             } else if let [b'!', body @ ..] | [b'M', b'!', body @ ..] = body {
                 // MariaDB executes `/*M!`. The reference drops it, so that no `match_digest` sees what is in it.
-                let start = body.iter().position(|byte| !matches!(byte, b'/' | b'*' | b'!' | b' ' | b'0'..=b'9')).unwrap_or(body.len());
+                let start = body
+                    .iter()
+                    .position(|byte| !matches!(byte, b'/' | b'*' | b'!' | b' ' | b'0'..=b'9'))
+                    .unwrap_or(body.len());
                 self.out.copy(&body[start..]);
             }
             self.out.blank();

@@ -67,7 +67,9 @@ pub(super) fn is_known(name: &[u8]) -> bool {
     let lower = &mut lower[..name.len()];
     lower.copy_from_slice(name);
     lower.make_ascii_lowercase();
-    KNOWN.binary_search_by(|known| known.as_bytes().cmp(lower)).is_ok()
+    KNOWN
+        .binary_search_by(|known| known.as_bytes().cmp(lower))
+        .is_ok()
 }
 
 #[cfg(test)]

@@ -106,7 +106,11 @@ impl<'a> Lexer<'a> {
                 }
                 (Some(b'#'), _) => self.line_comment(),
                 // The server asks for a space or control character after the dashes; the end of the text is one.
-                (Some(b'-'), Some(b'-')) if self.peek(2).is_none_or(|byte| byte <= b' ' || byte == 0x7f) => self.line_comment(),
+                (Some(b'-'), Some(b'-'))
+                    if self.peek(2).is_none_or(|byte| byte <= b' ' || byte == 0x7f) =>
+                {
+                    self.line_comment()
+                }
                 _ => return,
             }
         }
@@ -121,9 +125,13 @@ impl<'a> Lexer<'a> {
                 self.ambiguous |= self.executable;
                 let body = self.at + 2;
                 self.at = bytes::comment_end(self.text, body).0;
-                self.first_comment.get_or_insert(&self.text[body - 2..self.at]);
+                self.first_comment
+                    .get_or_insert(&self.text[body - 2..self.at]);
                 let is_hint = self.text.get(body) == Some(&b'+');
-                self.sets_variables |= is_hint && self.text[body..self.at].windows(7).any(|word| word.eq_ignore_ascii_case(b"set_var"));
+                self.sets_variables |= is_hint
+                    && self.text[body..self.at]
+                        .windows(7)
+                        .any(|word| word.eq_ignore_ascii_case(b"set_var"));
                 return;
             }
         };
@@ -133,7 +141,8 @@ impl<'a> Lexer<'a> {
         let version = &self.text[self.at..bytes::skip(self.text, self.at, DIGIT).min(self.at + 6)];
         self.at += version.len();
         // Which server will get the text is not known here, and one that skips the comment may read another statement altogether.
-        let is_for_all = bang == 3 && (version.is_empty() || version.len() == 5 && version < FIRST_SKIPPED);
+        let is_for_all =
+            bang == 3 && (version.is_empty() || version.len() == 5 && version < FIRST_SKIPPED);
         self.ambiguous |= !is_for_all;
     }
 
@@ -148,7 +157,8 @@ impl<'a> Lexer<'a> {
     /// At a quote: what is between it and its end, or the rest of the text.
     fn quoted(&mut self, backslash: bool) -> &'a [u8] {
         let start = self.at;
-        let (close, end) = bytes::quoted_end(self.text, start, backslash).unwrap_or((self.text.len(), self.text.len()));
+        let (close, end) = bytes::quoted_end(self.text, start, backslash)
+            .unwrap_or((self.text.len(), self.text.len()));
         self.at = end;
         let inner = &self.text[(start + 1).min(close)..close];
         // A server that skips the executable comment would end it inside this string.
@@ -168,7 +178,8 @@ impl<'a> Lexer<'a> {
         let start = self.at;
         let is_fraction = start > 0 && self.text[start - 1] == b'.';
         self.at = bytes::skip(self.text, start, DIGIT);
-        let has_fraction = self.peek(0) == Some(b'.') && self.peek(1).is_none_or(|byte| bytes::is(byte, DIGIT));
+        let has_fraction =
+            self.peek(0) == Some(b'.') && self.peek(1).is_none_or(|byte| bytes::is(byte, DIGIT));
         if has_fraction && !is_fraction {
             self.at = bytes::skip(self.text, self.at + 1, DIGIT);
         }
@@ -182,7 +193,10 @@ impl<'a> Lexer<'a> {
     /// The exponent of a number, if it is whole.
     fn exponent(&mut self) -> bool {
         let sign = usize::from(matches!(self.peek(1), Some(b'+' | b'-')));
-        let is_exponent = matches!(self.peek(0), Some(b'e' | b'E')) && self.peek(1 + sign).is_some_and(|byte| bytes::is(byte, DIGIT));
+        let is_exponent = matches!(self.peek(0), Some(b'e' | b'E'))
+            && self
+                .peek(1 + sign)
+                .is_some_and(|byte| bytes::is(byte, DIGIT));
         if is_exponent {
             self.at = bytes::skip(self.text, self.at + 1 + sign, DIGIT);
         }
@@ -213,7 +227,11 @@ impl<'a> Lexer<'a> {
                 self.at += 1;
             },
         }
-        if account { Token::Symbol(b'@') } else { Token::UserVariable }
+        if account {
+            Token::Symbol(b'@')
+        } else {
+            Token::UserVariable
+        }
     }
 
     /// Behind `@@`.
@@ -229,6 +247,10 @@ impl<'a> Lexer<'a> {
     }
 
     fn variable_part(&mut self) -> &'a [u8] {
-        if self.peek(0) == Some(b'`') { self.quoted(false) } else { self.word() }
+        if self.peek(0) == Some(b'`') {
+            self.quoted(false)
+        } else {
+            self.word()
+        }
     }
 }

@@ -8,7 +8,9 @@ mod lexer;
 mod set;
 
 pub use command::{MysqlCommand, SessionValue, TlsVariable};
-pub use set::{ACCESS_MODE, ISOLATION, MysqlSet, NAMES, NAMES_COLLATE, SettingChanges, optional_setting};
+pub use set::{
+    ACCESS_MODE, ISOLATION, MysqlSet, NAMES, NAMES_COLLATE, SettingChanges, optional_setting,
+};
 
 use super::{ScanOptions, StatementFacts};
 
@@ -27,18 +29,29 @@ mod tests {
 
     #[test]
     fn digest_text_and_hash_equal_the_reference() {
-        assert_eq!(vectors::check(include_str!("vectors.tsv"), ScanOptions::MYSQL, scan_mysql), 142);
+        assert_eq!(
+            vectors::check(include_str!("vectors.tsv"), ScanOptions::MYSQL, scan_mysql),
+            142
+        );
     }
 
     #[test]
     fn what_only_mariadb_executes_is_in_digest_and_class() {
         let mut scan = crate::sql::StatementFacts::new();
-        for (sql, digest) in
-            [("/*M! DELETE FROM t */", "DELETE FROM t"), ("SELECT a FROM t /*M!100100 FOR UPDATE */", "SELECT a FROM t FOR UPDATE")]
-        {
+        for (sql, digest) in [
+            ("/*M! DELETE FROM t */", "DELETE FROM t"),
+            (
+                "SELECT a FROM t /*M!100100 FOR UPDATE */",
+                "SELECT a FROM t FOR UPDATE",
+            ),
+        ] {
             scan_mysql(sql.as_bytes(), &ScanOptions::MYSQL, &mut scan);
             assert_eq!(String::from_utf8_lossy(&scan.digest_text), digest);
-            assert!(!scan.class.is_plain_read() && !scan.class.is_neutral(), "{sql}: {:?}", scan.class);
+            assert!(
+                !scan.class.is_plain_read() && !scan.class.is_neutral(),
+                "{sql}: {:?}",
+                scan.class
+            );
         }
     }
 
@@ -48,11 +61,28 @@ mod tests {
         let list = |count: usize| vec!["12345"; count].join(",");
         let tuples = vec![format!("({})", list(9)); 500].join(",");
         let mut scan = crate::sql::StatementFacts::new();
-        let options = ScanOptions { max_query_length: 300, ..ScanOptions::MYSQL };
-        scan_mysql(format!("SELECT * FROM t WHERE id IN ({}) LIMIT 1", list(5000)).as_bytes(), &options, &mut scan);
-        assert_eq!(scan.digest_text, b"SELECT * FROM t WHERE id IN (?,?,?,...) LIMIT ?");
-        scan_mysql(format!("INSERT INTO t VALUES {tuples} ON DUPLICATE KEY UPDATE a=1").as_bytes(), &options, &mut scan);
-        let want = format!("INSERT INTO t VALUES {},... ON DUPLICATE KEY UPDATE a=?", ["(?,?,?,...)"; 10].join(","));
+        let options = ScanOptions {
+            max_query_length: 300,
+            ..ScanOptions::MYSQL
+        };
+        scan_mysql(
+            format!("SELECT * FROM t WHERE id IN ({}) LIMIT 1", list(5000)).as_bytes(),
+            &options,
+            &mut scan,
+        );
+        assert_eq!(
+            scan.digest_text,
+            b"SELECT * FROM t WHERE id IN (?,?,?,...) LIMIT ?"
+        );
+        scan_mysql(
+            format!("INSERT INTO t VALUES {tuples} ON DUPLICATE KEY UPDATE a=1").as_bytes(),
+            &options,
+            &mut scan,
+        );
+        let want = format!(
+            "INSERT INTO t VALUES {},... ON DUPLICATE KEY UPDATE a=?",
+            ["(?,?,?,...)"; 10].join(",")
+        );
         assert_eq!(String::from_utf8_lossy(&scan.digest_text), want);
     }
 }

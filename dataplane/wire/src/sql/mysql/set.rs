@@ -94,7 +94,10 @@ const TRACKED: &[(Kind, &[&str])] = &[
 /// The name under which [`SettingChanges`] has a variable (in lower case); `None` = sessions do not remember it, or texts are read by it.
 #[must_use]
 pub fn optional_setting(variable: &str) -> Option<&'static str> {
-    match TRACKED.iter().find_map(|(kind, names)| Some((kind, *names.iter().find(|name| **name == variable)?)))? {
+    match TRACKED
+        .iter()
+        .find_map(|(kind, names)| Some((kind, *names.iter().find(|name| **name == variable)?)))?
+    {
         (Kind::Charset, _) => None,
         (Kind::Isolation, _) => Some(ISOLATION),
         (Kind::ReadOnly, _) => Some(ACCESS_MODE),
@@ -144,8 +147,15 @@ enum Item {
 
 /// Reads one SET statement. What is not understood is for the connection alone.
 pub(super) fn read(sql: &[u8], backslash_escapes: bool) -> MysqlSet {
-    let mut reader = Reader { parser: Parser::new(sql, backslash_escapes), changes: SettingChanges::default() };
-    let set = if is_conditional(sql) { None } else { reader.statement() };
+    let mut reader = Reader {
+        parser: Parser::new(sql, backslash_escapes),
+        changes: SettingChanges::default(),
+    };
+    let set = if is_conditional(sql) {
+        None
+    } else {
+        reader.statement()
+    };
     set.unwrap_or(MysqlSet::Untracked)
 }
 
@@ -153,8 +163,18 @@ pub(super) fn read(sql: &[u8], backslash_escapes: bool) -> MysqlSet {
 fn is_conditional(sql: &[u8]) -> bool {
     /// MariaDB skips comments for versions from 5.7 on; nobody runs what is older than this.
     const FOR_ALL: u32 = 50_600;
-    let Some(at) = sql.windows(3).position(|bytes| bytes == b"/*!" || bytes == b"/*M") else { return false };
-    let digits: String = sql[at + 3..].iter().take(6).take_while(|byte| byte.is_ascii_digit()).map(|byte| char::from(*byte)).collect();
+    let Some(at) = sql
+        .windows(3)
+        .position(|bytes| bytes == b"/*!" || bytes == b"/*M")
+    else {
+        return false;
+    };
+    let digits: String = sql[at + 3..]
+        .iter()
+        .take(6)
+        .take_while(|byte| byte.is_ascii_digit())
+        .map(|byte| char::from(*byte))
+        .collect();
     let for_all = digits.parse().is_ok_and(|version: u32| version <= FOR_ALL);
     !(for_all && sql[at + 2] == b'!' && sql[..at].iter().all(u8::is_ascii_whitespace))
 }
@@ -203,7 +223,9 @@ impl Reader<'_> {
     }
 
     fn scope(&mut self) -> Option<Scope> {
-        let Token::Word(word, _) = self.parser.token else { return None };
+        let Token::Word(word, _) = self.parser.token else {
+            return None;
+        };
         let scope = scope_of(word)?;
         self.parser.advance();
         Some(scope)
@@ -219,10 +241,19 @@ impl Reader<'_> {
             }
             Token::SystemVariable(prefix, name) if scope.is_none() => {
                 // `@@tx_isolation` without a scope is for the next transaction only.
-                if prefix.is_empty() && matches!(optional_setting(&text(name)?.to_ascii_lowercase()), Some(ISOLATION | ACCESS_MODE)) {
+                if prefix.is_empty()
+                    && matches!(
+                        optional_setting(&text(name)?.to_ascii_lowercase()),
+                        Some(ISOLATION | ACCESS_MODE)
+                    )
+                {
                     return None;
                 }
-                let scope = if prefix.is_empty() { Scope::Session } else { scope_of(Keyword::find(prefix))? };
+                let scope = if prefix.is_empty() {
+                    Scope::Session
+                } else {
+                    scope_of(Keyword::find(prefix))?
+                };
                 self.variable(scope, name)
             }
             Token::Word(Keyword::Names, _) if scope.is_none() => {
@@ -237,8 +268,14 @@ impl Reader<'_> {
                 self.changes.asks = true;
                 Some(Item::Setting)
             }
-            Token::Word(Keyword::Role | Keyword::Resource | Keyword::Statement, _) if scope.is_none() => None,
-            Token::Word(_, name) | Token::Quoted(name) => self.variable(scope.unwrap_or(Scope::Session), name),
+            Token::Word(Keyword::Role | Keyword::Resource | Keyword::Statement, _)
+                if scope.is_none() =>
+            {
+                None
+            }
+            Token::Word(_, name) | Token::Quoted(name) => {
+                self.variable(scope.unwrap_or(Scope::Session), name)
+            }
             _ => None,
         }
     }
@@ -248,7 +285,9 @@ impl Reader<'_> {
         self.parser.advance();
         let value = self.assigned()?;
         Some(match scope {
-            Scope::Global if matches!(&value, Value::Expression(text) if text.contains('@')) => Item::Untracked,
+            Scope::Global if matches!(&value, Value::Expression(text) if text.contains('@')) => {
+                Item::Untracked
+            }
             Scope::Global => Item::Global,
             Scope::Session => self.setting(&name, &value).unwrap_or(Item::Untracked),
         })
@@ -268,7 +307,9 @@ impl Reader<'_> {
             }
             _ if IGNORED.contains(&name) => self.changes.has_ignored = true,
             _ => {
-                let tracked = |(kind, names): &(Kind, &[&'static str])| Some((*kind, *names.iter().find(|known| **known == name)?));
+                let tracked = |(kind, names): &(Kind, &[&'static str])| {
+                    Some((*kind, *names.iter().find(|known| **known == name)?))
+                };
                 let (kind, name) = TRACKED.iter().find_map(tracked)?;
                 self.changes.asks |= kind != Kind::Switch;
                 self.changes.variables.push(kind.literal(name, value)?);
@@ -279,7 +320,10 @@ impl Reader<'_> {
 
     /// Name of a character set or collation.
     fn charset(&mut self) -> Option<String> {
-        let (Token::Word(_, name) | Token::Quoted(name) | Token::String(name)) = self.parser.token else { return None };
+        let (Token::Word(_, name) | Token::Quoted(name) | Token::String(name)) = self.parser.token
+        else {
+            return None;
+        };
         let name = charset(text(name)?).filter(|name| !matches!(&**name, "default" | "null"))?;
         self.parser.advance();
         Some(name)
@@ -306,7 +350,9 @@ impl Reader<'_> {
         Some(match (tokens, first) {
             (0, _) => return None,
             (1, Token::Word(Keyword::Default, _)) => Value::Default,
-            (1, Token::Word(_, word) | Token::Quoted(word) | Token::String(word)) => Value::Word(text(word)?),
+            (1, Token::Word(_, word) | Token::Quoted(word) | Token::String(word)) => {
+                Value::Word(text(word)?)
+            }
             (1, Token::Number(number)) => Value::Number(text(number)?),
             _ if depth > 0 => return None,
             _ => Value::Expression(text(&self.parser.sql[start..end])?),
@@ -314,7 +360,10 @@ impl Reader<'_> {
     }
 
     fn transaction(&mut self, scope: Option<Scope>) -> Option<MysqlSet> {
-        self.changes = SettingChanges { asks: true, ..SettingChanges::default() };
+        self.changes = SettingChanges {
+            asks: true,
+            ..SettingChanges::default()
+        };
         loop {
             let change = if self.parser.keyword(Keyword::Isolation).is_some() {
                 self.parser.keyword(Keyword::Level)?;
@@ -325,7 +374,14 @@ impl Reader<'_> {
                 if !is_read_only {
                     self.parser.keyword(Keyword::Write)?;
                 }
-                (ACCESS_MODE, if is_read_only { "READ ONLY" } else { "READ WRITE" })
+                (
+                    ACCESS_MODE,
+                    if is_read_only {
+                        "READ ONLY"
+                    } else {
+                        "READ WRITE"
+                    },
+                )
             };
             self.changes.variables.push((change.0, change.1.to_owned()));
             if !self.parser.symbol(b',') {
@@ -371,7 +427,11 @@ impl Kind {
         let literal = match self {
             Self::Isolation => return Some((ISOLATION, isolation(value)?)),
             Self::ReadOnly => {
-                let mode = if boolean(value)? == "ON" { "READ ONLY" } else { "READ WRITE" };
+                let mode = if boolean(value)? == "ON" {
+                    "READ ONLY"
+                } else {
+                    "READ WRITE"
+                };
                 return Some((ACCESS_MODE, mode.to_owned()));
             }
             // That is the server's, not that of the session's SET NAMES.
@@ -381,7 +441,9 @@ impl Kind {
             Self::Boolean | Self::Switch => boolean(value)?.to_owned(),
             Self::Text => quoted(value)?,
             Self::Charset => charset(word(value)?)?,
-            Self::Off => boolean(value).filter(|literal| *literal == "OFF")?.to_owned(),
+            Self::Off => boolean(value)
+                .filter(|literal| *literal == "OFF")?
+                .to_owned(),
         };
         (literal.len() <= MAX_LITERAL).then_some((name, literal))
     }
@@ -389,37 +451,63 @@ impl Kind {
 
 /// In lower case, as it may stand without quotes.
 fn charset(name: String) -> Option<String> {
-    let is_plain = !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+    let is_plain = !name.is_empty()
+        && name
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
     is_plain.then(|| name.to_ascii_lowercase())
 }
 
 fn word(value: &Value) -> Option<String> {
-    let Value::Word(word) = value else { return None };
+    let Value::Word(word) = value else {
+        return None;
+    };
     Some(word.to_ascii_lowercase())
 }
 
 fn number(value: &Value) -> Option<String> {
-    let Value::Number(number) = value else { return None };
-    number.chars().all(|c| c.is_ascii_digit() || c == '.').then(|| number.clone())
+    let Value::Number(number) = value else {
+        return None;
+    };
+    number
+        .chars()
+        .all(|c| c.is_ascii_digit() || c == '.')
+        .then(|| number.clone())
 }
 
 fn boolean(value: &Value) -> Option<&'static str> {
-    let (Value::Word(word) | Value::Number(word)) = value else { return None };
+    let (Value::Word(word) | Value::Number(word)) = value else {
+        return None;
+    };
     let is = |words: [&str; 3]| words.iter().any(|known| known.eq_ignore_ascii_case(word));
-    is(["1", "ON", "TRUE"]).then_some("ON").or_else(|| is(["0", "OFF", "FALSE"]).then_some("OFF"))
+    is(["1", "ON", "TRUE"])
+        .then_some("ON")
+        .or_else(|| is(["0", "OFF", "FALSE"]).then_some("OFF"))
 }
 
 /// In quotes, unless it is a number, which chooses a value by its place.
 fn quoted(value: &Value) -> Option<String> {
-    let Value::Word(text) = value else { return number(value) };
-    let plain = text.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '+' | '-' | '/' | ':' | ',' | '=' | '.'));
+    let Value::Word(text) = value else {
+        return number(value);
+    };
+    let plain = text.chars().all(|c| {
+        c.is_ascii_alphanumeric() || matches!(c, '_' | '+' | '-' | '/' | ':' | ',' | '=' | '.')
+    });
     (plain && !text.is_empty() && !text.eq_ignore_ascii_case("NULL")).then(|| format!("'{text}'"))
 }
 
 fn isolation(value: &Value) -> Option<String> {
-    const LEVELS: [&str; 4] = ["READ UNCOMMITTED", "READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"];
+    const LEVELS: [&str; 4] = [
+        "READ UNCOMMITTED",
+        "READ COMMITTED",
+        "REPEATABLE READ",
+        "SERIALIZABLE",
+    ];
     let level = word(value)?.replace('-', " ");
-    LEVELS.iter().find(|known| known.eq_ignore_ascii_case(&level)).map(|known| (*known).to_owned())
+    LEVELS
+        .iter()
+        .find(|known| known.eq_ignore_ascii_case(&level))
+        .map(|known| (*known).to_owned())
 }
 
 #[cfg(test)]

@@ -14,7 +14,9 @@ fn settings(sql: &str) -> SettingChanges {
 }
 
 fn variables(list: &[(&'static str, &str)]) -> Vec<(&'static str, String)> {
-    list.iter().map(|(name, literal)| (*name, (*literal).to_owned())).collect()
+    list.iter()
+        .map(|(name, literal)| (*name, (*literal).to_owned()))
+        .collect()
 }
 
 #[test]
@@ -30,7 +32,14 @@ fn autocommit_in_all_its_spellings() {
         ("/* x */ SET autocommit=0 ;", false),
         ("/*!40101 SET autocommit=0 */", false),
     ] {
-        assert_eq!(settings(text), SettingChanges { autocommit: Some(on), ..SettingChanges::default() }, "{text}");
+        assert_eq!(
+            settings(text),
+            SettingChanges {
+                autocommit: Some(on),
+                ..SettingChanges::default()
+            },
+            "{text}"
+        );
     }
 }
 
@@ -38,34 +47,82 @@ fn autocommit_in_all_its_spellings() {
 fn names_of_character_sets() {
     for (sql, wanted) in [
         ("SET NAMES utf8mb4", &[(NAMES, "utf8mb4")][..]),
-        ("SET NAMES 'Latin1' COLLATE 'latin1_bin'", &[(NAMES, "latin1"), (NAMES_COLLATE, "latin1 COLLATE latin1_bin")]),
-        ("SET character_set_results=NULL", &[("character_set_results", "null")]),
-        ("SET character_set_client=latin1", &[("character_set_client", "latin1")]),
-        ("SET NAMES latin1, collation_connection=latin1_bin", &[(NAMES, "latin1"), ("collation_connection", "latin1_bin")]),
+        (
+            "SET NAMES 'Latin1' COLLATE 'latin1_bin'",
+            &[
+                (NAMES, "latin1"),
+                (NAMES_COLLATE, "latin1 COLLATE latin1_bin"),
+            ],
+        ),
+        (
+            "SET character_set_results=NULL",
+            &[("character_set_results", "null")],
+        ),
+        (
+            "SET character_set_client=latin1",
+            &[("character_set_client", "latin1")],
+        ),
+        (
+            "SET NAMES latin1, collation_connection=latin1_bin",
+            &[(NAMES, "latin1"), ("collation_connection", "latin1_bin")],
+        ),
     ] {
-        assert_eq!(settings(sql), SettingChanges { variables: variables(wanted), asks: true, ..SettingChanges::default() }, "{sql}");
+        assert_eq!(
+            settings(sql),
+            SettingChanges {
+                variables: variables(wanted),
+                asks: true,
+                ..SettingChanges::default()
+            },
+            "{sql}"
+        );
     }
 }
 
 #[test]
 fn tracked_variables() {
-    let list = settings("SET @@SESSION.time_zone = 'UTC', long_query_time=0.5, net_read_timeout=100, unique_checks = DEFAULT;");
-    assert_eq!(list.variables, variables(&[("time_zone", "'UTC'"), ("long_query_time", "0.5"), ("unique_checks", "DEFAULT")]));
+    let list = settings(
+        "SET @@SESSION.time_zone = 'UTC', long_query_time=0.5, net_read_timeout=100, unique_checks = DEFAULT;",
+    );
+    assert_eq!(
+        list.variables,
+        variables(&[
+            ("time_zone", "'UTC'"),
+            ("long_query_time", "0.5"),
+            ("unique_checks", "DEFAULT")
+        ])
+    );
     assert!(list.asks && !list.sql_mode);
     let told = settings("SET SESSION sql_mode=CONCAT(@@sql_mode, ',STRICT_TRANS_TABLES')");
-    assert_eq!(told, SettingChanges { sql_mode: true, asks: true, ..SettingChanges::default() });
+    assert_eq!(
+        told,
+        SettingChanges {
+            sql_mode: true,
+            asks: true,
+            ..SettingChanges::default()
+        }
+    );
     let both = settings("SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED, READ ONLY");
-    assert_eq!(both.variables, variables(&[(ISOLATION, "READ COMMITTED"), (ACCESS_MODE, "READ ONLY")]));
+    assert_eq!(
+        both.variables,
+        variables(&[(ISOLATION, "READ COMMITTED"), (ACCESS_MODE, "READ ONLY")])
+    );
 }
 
 #[test]
 fn literals_by_kind() {
     for (set, want) in [
         ("time_zone='+03:00'", Some(("time_zone", "'+03:00'"))),
-        ("time_zone='America/Port-au-Prince'", Some(("time_zone", "'America/Port-au-Prince'"))),
+        (
+            "time_zone='America/Port-au-Prince'",
+            Some(("time_zone", "'America/Port-au-Prince'")),
+        ),
         ("time_zone='a\\'b'", None),
         (&format!("long_query_time=1.{}", "0".repeat(5000)), None),
-        ("foreign_key_checks=off", Some(("foreign_key_checks", "OFF"))),
+        (
+            "foreign_key_checks=off",
+            Some(("foreign_key_checks", "OFF")),
+        ),
         ("foreign_key_checks=2", None),
         ("long_query_time=0.5", Some(("long_query_time", "0.5"))),
         ("group_concat_max_len=-1", None),
@@ -74,7 +131,10 @@ fn literals_by_kind() {
         ("optimizer_switch='mrr=on'", None),
         ("collation_connection='a b'", None),
         ("query_cache_type=2", Some(("query_cache_type", "2"))),
-        ("tx_isolation='read-committed'", Some((ISOLATION, "READ COMMITTED"))),
+        (
+            "tx_isolation='read-committed'",
+            Some((ISOLATION, "READ COMMITTED")),
+        ),
         ("transaction_isolation='chaos'", None),
         ("tx_read_only=1", Some((ACCESS_MODE, "READ ONLY"))),
         ("wait_timeout=9", Some(("wait_timeout", "9"))),

@@ -24,7 +24,9 @@ pub(super) fn classify(sql: &[u8], backslash: bool, scan: &mut StatementFacts) {
     loop {
         let token = lexer.next();
         // Semicolons in parentheses separate the actions of CREATE RULE.
-        let is_over = token == Token::Symbol(b';') && statement.depth == 0 && (statement.lead != Lead::Body || statement.body.is_over());
+        let is_over = token == Token::Symbol(b';')
+            && statement.depth == 0
+            && (statement.lead != Lead::Body || statement.body.is_over());
         if !is_over && token != Token::End {
             statement.on_token(token);
             continue;
@@ -39,7 +41,13 @@ pub(super) fn classify(sql: &[u8], backslash: bool, scan: &mut StatementFacts) {
         }
         (statement, start) = (Statement::default(), lexer.position());
     }
-    if has_transaction_control && scan.statements > 1 && !scan.changes.iter().all(|change| matches!(change, SessionChange::Local(_))) {
+    if has_transaction_control
+        && scan.statements > 1
+        && !scan
+            .changes
+            .iter()
+            .all(|change| matches!(change, SessionChange::Local(_)))
+    {
         // Which of them a rollback undoes shows only on the server.
         scan.changes = vec![SessionChange::Unfollowed];
     }
@@ -141,9 +149,15 @@ impl Recovery {
     fn next(self, token: Token<'_>) -> Self {
         match (self, token) {
             (Self::Nothing, Token::Word(Keyword::Select, _)) => Self::Select,
-            (Self::Select, Token::Word(_, name)) if name.eq_ignore_ascii_case(b"pg_catalog") => Self::Schema,
+            (Self::Select, Token::Word(_, name)) if name.eq_ignore_ascii_case(b"pg_catalog") => {
+                Self::Schema
+            }
             (Self::Schema, Token::Symbol(b'.')) => Self::Dot,
-            (Self::Select | Self::Dot, Token::Word(_, name)) if name.eq_ignore_ascii_case(b"pg_is_in_recovery") => Self::Name,
+            (Self::Select | Self::Dot, Token::Word(_, name))
+                if name.eq_ignore_ascii_case(b"pg_is_in_recovery") =>
+            {
+                Self::Name
+            }
             (Self::Name, Token::Symbol(b'(')) => Self::Open,
             (Self::Open, Token::Symbol(b')')) => Self::All,
             _ => Self::Other,
@@ -172,7 +186,11 @@ impl<'a> Statement<'a> {
                     self.lead = Lead::Explain(true);
                 }
                 // No function or schema of the server's own is spelled with capitals.
-                name = Some(if text.iter().any(u8::is_ascii_uppercase) { FOREIGN_NAME } else { text });
+                name = Some(if text.iter().any(u8::is_ascii_uppercase) {
+                    FOREIGN_NAME
+                } else {
+                    text
+                });
                 self.quoted = text;
                 self.before = None;
                 self.on_name();
@@ -214,13 +232,16 @@ impl<'a> Statement<'a> {
         const SCHEMA: &[u8] = b"pg_temp";
         let names_it = match token {
             Token::Word(_, text) | Token::Quoted(text) => text.eq_ignore_ascii_case(SCHEMA),
-            Token::String(body) if self.lead == Lead::Set => body.windows(SCHEMA.len()).any(|part| part.eq_ignore_ascii_case(SCHEMA)),
+            Token::String(body) if self.lead == Lead::Set => body
+                .windows(SCHEMA.len())
+                .any(|part| part.eq_ignore_ascii_case(SCHEMA)),
             _ => false,
         };
         if names_it {
             self.effects |= Effects::TEMP_TABLE;
         }
-        if matches!(token, Token::Word(_, text) | Token::Quoted(text) if text.first() == Some(&b'_') && is_reserved(text)) {
+        if matches!(token, Token::Word(_, text) | Token::Quoted(text) if text.first() == Some(&b'_') && is_reserved(text))
+        {
             self.effects |= Effects::RESERVED_NAME;
         }
     }
@@ -230,20 +251,40 @@ impl<'a> Statement<'a> {
         let is_qualified = self.qualifier.is_some() && self.name.is_none();
         if !is_qualified {
             self.qualifier = None;
-            self.is_relation =
-                matches!(self.previous, Some(Keyword::Into | Keyword::As | Keyword::With | Keyword::Prepare | Keyword::Execute))
-                    || self.name.is_some_and(|name| name.eq_ignore_ascii_case(b"recursive"));
+            self.is_relation = matches!(
+                self.previous,
+                Some(
+                    Keyword::Into
+                        | Keyword::As
+                        | Keyword::With
+                        | Keyword::Prepare
+                        | Keyword::Execute
+                )
+            ) || self
+                .name
+                .is_some_and(|name| name.eq_ignore_ascii_case(b"recursive"));
         }
     }
 
     /// Parentheses open behind a name that is none of those whose effects are known.
     fn on_unknown_call(&mut self, name: &'a [u8]) {
         let is_call = !self.is_relation
-            && !matches!(self.lead, Lead::Create | Lead::CreateTemp | Lead::CreateRoutine | Lead::Body)
+            && !matches!(
+                self.lead,
+                Lead::Create | Lead::CreateTemp | Lead::CreateRoutine | Lead::Body
+            )
             && (self.lead != Lead::Copy || self.depth > 1);
-        let is_own = self.qualifier.is_none_or(|schema| schema.eq_ignore_ascii_case(b"pg_catalog"));
-        let is_grammar = || self.before.is_some_and(|before| functions::is_grammar(name, before));
-        if is_call && (self.class == StatementClass::Call || !(is_own && functions::is_harmless(name))) && !is_grammar() {
+        let is_own = self
+            .qualifier
+            .is_none_or(|schema| schema.eq_ignore_ascii_case(b"pg_catalog"));
+        let is_grammar = || {
+            self.before
+                .is_some_and(|before| functions::is_grammar(name, before))
+        };
+        if is_call
+            && (self.class == StatementClass::Call || !(is_own && functions::is_harmless(name)))
+            && !is_grammar()
+        {
             self.calls_unknown(name);
         }
     }
@@ -251,7 +292,11 @@ impl<'a> Statement<'a> {
     fn calls_unknown(&mut self, name: &'a [u8]) {
         self.effects |= Effects::CALLS_UNKNOWN;
         if self.calls.len() < CALLS {
-            self.calls.push(if name == FOREIGN_NAME { self.quoted } else { name });
+            self.calls.push(if name == FOREIGN_NAME {
+                self.quoted
+            } else {
+                name
+            });
         } else {
             self.calls[0] = b"";
         }
@@ -265,10 +310,15 @@ impl<'a> Statement<'a> {
         }
         let Some(name) = self.name else { return };
         // `COPY lo_items (a, b) FROM`: columns of a table.
-        if self.lead == Lead::Copy && self.depth == 1 && !self.effects.contains(Effects::READS_CLIENT) {
+        if self.lead == Lead::Copy
+            && self.depth == 1
+            && !self.effects.contains(Effects::READS_CLIENT)
+        {
             return;
         }
-        let Some(call) = functions::lookup(name) else { return self.on_unknown_call(name) };
+        let Some(call) = functions::lookup(name) else {
+            return self.on_unknown_call(name);
+        };
         if !call.writes && self.is_compared && self.class == StatementClass::Read {
             return;
         }
@@ -289,22 +339,41 @@ impl<'a> Statement<'a> {
 
     /// The body of a DO block, which runs at once. Not parsed: a word that may leave session state behind is enough.
     fn hidden(&mut self, body: &'a [u8]) {
-        const WORDS: [&[u8]; 7] = [b"set", b"execute", b"listen", b"load", b"prepare", b"temp", b"advisory"];
-        let names = |word: &[u8]| body.windows(word.len()).any(|window| window.eq_ignore_ascii_case(word));
+        const WORDS: [&[u8]; 7] = [
+            b"set",
+            b"execute",
+            b"listen",
+            b"load",
+            b"prepare",
+            b"temp",
+            b"advisory",
+        ];
+        let names = |word: &[u8]| {
+            body.windows(word.len())
+                .any(|window| window.eq_ignore_ascii_case(word))
+        };
         if WORDS.iter().any(|word| names(word)) {
             self.effects |= Effects::HIDDEN;
         }
-        if [&b"function"[..], b"procedure", b"routine", b"extension"].into_iter().any(names) {
+        if [&b"function"[..], b"procedure", b"routine", b"extension"]
+            .into_iter()
+            .any(names)
+        {
             self.effects |= Effects::DEFINES_FUNCTION;
         }
         let (mut lexer, mut name) = (Lexer::new(body, false), None);
         loop {
             match (lexer.next(), name) {
                 (Token::End, _) => return,
-                (Token::Word(_, text), before) => name = (!functions::is_grammar(text, before.unwrap_or_default())).then_some(text),
+                (Token::Word(_, text), before) => {
+                    name =
+                        (!functions::is_grammar(text, before.unwrap_or_default())).then_some(text)
+                }
                 (Token::Quoted(text), _) => name = Some(text),
                 (Token::Symbol(b'.'), _) => name = Some(b"."),
-                (Token::Symbol(b'('), Some(called)) if !functions::is_harmless(called) => self.calls_unknown(called),
+                (Token::Symbol(b'('), Some(called)) if !functions::is_harmless(called) => {
+                    self.calls_unknown(called)
+                }
                 _ => name = None,
             }
         }
@@ -324,7 +393,9 @@ impl<'a> Statement<'a> {
     /// A read turns out to be more; what writes already stays so.
     fn raise(&mut self, class: StatementClass) {
         self.writes |= class == StatementClass::Write;
-        if self.class == StatementClass::Read || (self.class == StatementClass::LockingRead && class == StatementClass::Write) {
+        if self.class == StatementClass::Read
+            || (self.class == StatementClass::LockingRead && class == StatementClass::Write)
+        {
             self.class = class;
         }
     }
@@ -333,9 +404,14 @@ impl<'a> Statement<'a> {
         let previous = self.previous;
         match self.lead {
             Lead::Start => self.begin(word),
-            Lead::Rest if word == Keyword::Execute && previous == Some(Keyword::As) => self.effects |= Effects::EXECUTE_TEXT,
+            Lead::Rest if word == Keyword::Execute && previous == Some(Keyword::As) => {
+                self.effects |= Effects::EXECUTE_TEXT
+            }
             // `UPDATE pg_settings` is SET in another form.
-            Lead::Rest if self.class == StatementClass::Write && text.eq_ignore_ascii_case(b"pg_settings") => {
+            Lead::Rest
+                if self.class == StatementClass::Write
+                    && text.eq_ignore_ascii_case(b"pg_settings") =>
+            {
                 self.effects |= Effects::SET_CONFIG;
             }
             Lead::Rest => {}
@@ -343,7 +419,9 @@ impl<'a> Statement<'a> {
             Lead::Query => self.query(word),
             Lead::Explain(analyze) => match word {
                 Keyword::Analyze | Keyword::Analyse => self.lead = Lead::Explain(true),
-                Keyword::Off | Keyword::False if matches!(previous, Some(Keyword::Analyze | Keyword::Analyse)) => {
+                Keyword::Off | Keyword::False
+                    if matches!(previous, Some(Keyword::Analyze | Keyword::Analyse)) =>
+                {
                     self.lead = Lead::Explain(false);
                 }
                 _ if !starts_explainable(word, self.depth > 0) => {}
@@ -357,23 +435,39 @@ impl<'a> Statement<'a> {
             }
             Lead::CreateTemp if word == Keyword::As && self.depth == 0 => self.lead = Lead::Rest,
             Lead::CreateTemp => {}
-            Lead::CreateRoutine if word == Keyword::Atomic && previous == Some(Keyword::Begin) => self.lead = Lead::Body,
+            Lead::CreateRoutine if word == Keyword::Atomic && previous == Some(Keyword::Begin) => {
+                self.lead = Lead::Body
+            }
             Lead::CreateRoutine => {}
             Lead::Begin => self.transaction_mode(word),
             Lead::Start2 if word == Keyword::Transaction => self.lead = Lead::Begin,
             Lead::Start2 => self.decide(StatementClass::Other, Lead::Rest),
-            Lead::Commit if word == Keyword::Prepared => self.decide(StatementClass::Transaction(Transaction::TwoPhase), Lead::Rest),
-            Lead::Commit | Lead::Rollback if text.eq_ignore_ascii_case(b"chain") && previous != Some(Keyword::No) => {
+            Lead::Commit if word == Keyword::Prepared => self.decide(
+                StatementClass::Transaction(Transaction::TwoPhase),
+                Lead::Rest,
+            ),
+            Lead::Commit | Lead::Rollback
+                if text.eq_ignore_ascii_case(b"chain") && previous != Some(Keyword::No) =>
+            {
                 self.effects |= Effects::CHAIN;
             }
             Lead::Commit => {}
             Lead::Rollback => match word {
-                Keyword::Prepared => self.decide(StatementClass::Transaction(Transaction::TwoPhase), Lead::Rest),
-                Keyword::To => self.decide(StatementClass::Transaction(Transaction::Savepoint), Lead::Rest),
+                Keyword::Prepared => self.decide(
+                    StatementClass::Transaction(Transaction::TwoPhase),
+                    Lead::Rest,
+                ),
+                Keyword::To => self.decide(
+                    StatementClass::Transaction(Transaction::Savepoint),
+                    Lead::Rest,
+                ),
                 _ => {}
             },
             Lead::Prepare if previous == Some(Keyword::Prepare) && word == Keyword::Transaction => {
-                self.decide(StatementClass::Transaction(Transaction::TwoPhase), Lead::Rest);
+                self.decide(
+                    StatementClass::Transaction(Transaction::TwoPhase),
+                    Lead::Rest,
+                );
                 self.effects = Effects::NONE;
             }
             Lead::Prepare if previous == Some(Keyword::As) => self.begin(word),
@@ -399,22 +493,41 @@ impl<'a> Statement<'a> {
     fn begin(&mut self, word: Keyword) {
         self.writes |= matches!(
             word,
-            Keyword::Create | Keyword::Drop | Keyword::Truncate | Keyword::Grant | Keyword::Revoke | Keyword::Comment | Keyword::Refresh
+            Keyword::Create
+                | Keyword::Drop
+                | Keyword::Truncate
+                | Keyword::Grant
+                | Keyword::Revoke
+                | Keyword::Comment
+                | Keyword::Refresh
         );
         let begin = StatementClass::Transaction(Transaction::Begin { read_only: false });
         match word {
-            Keyword::Select | Keyword::Values | Keyword::Table | Keyword::With => self.decide(StatementClass::Read, Lead::Query),
+            Keyword::Select | Keyword::Values | Keyword::Table | Keyword::With => {
+                self.decide(StatementClass::Read, Lead::Query)
+            }
             Keyword::Explain => self.decide(StatementClass::Read, Lead::Explain(false)),
             // `INSERT … SELECT nextval()` and `RETURNING`: the class is decided, function calls still count.
-            Keyword::Insert | Keyword::Update | Keyword::Delete | Keyword::Merge => self.decide(StatementClass::Write, Lead::Rest),
+            Keyword::Insert | Keyword::Update | Keyword::Delete | Keyword::Merge => {
+                self.decide(StatementClass::Write, Lead::Rest)
+            }
             Keyword::Create => self.decide(StatementClass::Ddl, Lead::Create),
             Keyword::Copy => self.decide(StatementClass::Write, Lead::Copy),
             Keyword::Show => self.decide(StatementClass::Neutral, Lead::Rest),
             Keyword::Begin => self.decide(begin, Lead::Begin),
             Keyword::Start => self.decide(begin, Lead::Start2),
-            Keyword::Commit | Keyword::End => self.decide(StatementClass::Transaction(Transaction::Commit), Lead::Commit),
-            Keyword::Rollback | Keyword::Abort => self.decide(StatementClass::Transaction(Transaction::Rollback), Lead::Rollback),
-            Keyword::Savepoint | Keyword::Release => self.decide(StatementClass::Transaction(Transaction::Savepoint), Lead::Rest),
+            Keyword::Commit | Keyword::End => self.decide(
+                StatementClass::Transaction(Transaction::Commit),
+                Lead::Commit,
+            ),
+            Keyword::Rollback | Keyword::Abort => self.decide(
+                StatementClass::Transaction(Transaction::Rollback),
+                Lead::Rollback,
+            ),
+            Keyword::Savepoint | Keyword::Release => self.decide(
+                StatementClass::Transaction(Transaction::Savepoint),
+                Lead::Rest,
+            ),
             Keyword::Prepare => {
                 self.decide_with(StatementClass::Other, Effects::PREPARE_TEXT);
                 self.lead = Lead::Prepare;
@@ -459,11 +572,18 @@ impl<'a> Statement<'a> {
     fn query(&mut self, word: Keyword) {
         match (self.previous, word) {
             // FOR UPDATE, FOR SHARE, FOR NO KEY UPDATE, FOR KEY SHARE.
-            (Some(Keyword::For | Keyword::Key), Keyword::Update | Keyword::Share) => self.raise(StatementClass::LockingRead),
+            (Some(Keyword::For | Keyword::Key), Keyword::Update | Keyword::Share) => {
+                self.raise(StatementClass::LockingRead)
+            }
             // A data-modifying WITH, wherever it stands: `AS (INSERT …` or, with the verb first in parentheses, the main one.
-            (_, Keyword::Insert | Keyword::Update | Keyword::Delete | Keyword::Merge) => self.raise(StatementClass::Write),
+            (_, Keyword::Insert | Keyword::Update | Keyword::Delete | Keyword::Merge) => {
+                self.raise(StatementClass::Write)
+            }
             (_, Keyword::Into) => self.raise(StatementClass::Write),
-            (Some(Keyword::Into | Keyword::Local | Keyword::Global), Keyword::Temp | Keyword::Temporary) => {
+            (
+                Some(Keyword::Into | Keyword::Local | Keyword::Global),
+                Keyword::Temp | Keyword::Temporary,
+            ) => {
                 self.effects |= Effects::TEMP_TABLE;
             }
             _ => {}
@@ -474,7 +594,10 @@ impl<'a> Statement<'a> {
         let previous = self.previous;
         match word {
             Keyword::Temp | Keyword::Temporary
-                if matches!(previous, Some(Keyword::Create | Keyword::Replace | Keyword::Local | Keyword::Global)) =>
+                if matches!(
+                    previous,
+                    Some(Keyword::Create | Keyword::Replace | Keyword::Local | Keyword::Global)
+                ) =>
             {
                 self.temporary = true;
                 self.lead = Lead::CreateTemp;
@@ -495,7 +618,9 @@ impl<'a> Statement<'a> {
             (Some(Keyword::Read), Keyword::Only) if self.effects.is_empty() => {
                 self.class = StatementClass::Transaction(Transaction::Begin { read_only: true });
             }
-            (Some(Keyword::Read), Keyword::Write) => self.class = StatementClass::Transaction(Transaction::Begin { read_only: false }),
+            (Some(Keyword::Read), Keyword::Write) => {
+                self.class = StatementClass::Transaction(Transaction::Begin { read_only: false })
+            }
             (Some(Keyword::Level), Keyword::Serializable) => {
                 // A standby refuses it, read-only or not; the mark keeps a later READ ONLY from undoing this.
                 self.class = StatementClass::Transaction(Transaction::Begin { read_only: false });
@@ -508,7 +633,14 @@ impl<'a> Statement<'a> {
     fn copy(&mut self, word: Keyword) {
         if self.depth > 0 {
             // `COPY (query) TO`: what makes a query more than a read does so here.
-            if matches!(word, Keyword::Insert | Keyword::Update | Keyword::Delete | Keyword::Merge | Keyword::Share) {
+            if matches!(
+                word,
+                Keyword::Insert
+                    | Keyword::Update
+                    | Keyword::Delete
+                    | Keyword::Merge
+                    | Keyword::Share
+            ) {
                 self.decide(StatementClass::Write, Lead::Rest);
             }
         } else if word == Keyword::Stdout && self.previous == Some(Keyword::To) {
@@ -520,7 +652,10 @@ impl<'a> Statement<'a> {
     }
 
     fn set(&mut self, word: Keyword) {
-        if !matches!(self.previous, Some(Keyword::Set | Keyword::Reset | Keyword::Session | Keyword::Local)) {
+        if !matches!(
+            self.previous,
+            Some(Keyword::Set | Keyword::Reset | Keyword::Session | Keyword::Local)
+        ) {
             return;
         }
         match word {
@@ -533,7 +668,9 @@ impl<'a> Statement<'a> {
 
     fn changes_session(&self) -> bool {
         self.class == StatementClass::Set
-            || self.effects.intersects(Effects::SET_CONFIG | Effects::DISCARD_ALL)
+            || self
+                .effects
+                .intersects(Effects::SET_CONFIG | Effects::DISCARD_ALL)
             || self.lead == Lead::Deallocate
     }
 
@@ -551,7 +688,8 @@ impl<'a> Statement<'a> {
         if self.temporary {
             self.effects |= Effects::TEMP_TABLE;
         }
-        if self.class == StatementClass::Set && !self.effects.contains(Effects::TRANSACTION_SETTING) {
+        if self.class == StatementClass::Set && !self.effects.contains(Effects::TRANSACTION_SETTING)
+        {
             self.effects |= Effects::SESSION_SETTING;
         }
         // `COPY … TO STDOUT` shows late that it reads.
@@ -571,12 +709,16 @@ impl<'a> Statement<'a> {
 pub const RESERVED_PREFIX: &[u8] = b"__qsql_";
 
 fn is_reserved(name: &[u8]) -> bool {
-    name.get(..RESERVED_PREFIX.len()).is_some_and(|start| start.eq_ignore_ascii_case(RESERVED_PREFIX))
+    name.get(..RESERVED_PREFIX.len())
+        .is_some_and(|start| start.eq_ignore_ascii_case(RESERVED_PREFIX))
 }
 
 /// Statements that EXPLAIN takes; in parentheses only queries, and options, whose values may be any word.
 fn starts_explainable(word: Keyword, in_parentheses: bool) -> bool {
-    if matches!(word, Keyword::Select | Keyword::Values | Keyword::Table | Keyword::With) {
+    if matches!(
+        word,
+        Keyword::Select | Keyword::Values | Keyword::Table | Keyword::With
+    ) {
         return true;
     }
     !in_parentheses

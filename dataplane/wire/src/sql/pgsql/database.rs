@@ -10,18 +10,30 @@ const LONGEST_NAME: usize = 63;
 #[must_use]
 pub fn exclusive_database(sql: &[u8]) -> Option<String> {
     let mut lexer = Lexer::new(sql, false);
-    let tokens = std::iter::from_fn(|| Some(lexer.next()).filter(|token| !matches!(token, Token::End | Token::Symbol(b';'))));
+    let tokens = std::iter::from_fn(|| {
+        Some(lexer.next()).filter(|token| !matches!(token, Token::End | Token::Symbol(b';')))
+    });
     let mut tokens = tokens.filter(|token| *token != Token::Symbol(b'='));
     let (verb, object, first) = (tokens.next()?, tokens.next()?, tokens.next()?);
     if !is(object, "database") {
         None
     } else if is(verb, "drop") {
-        name(if is(first, "if") { tokens.nth(1)? } else { first })
+        name(if is(first, "if") {
+            tokens.nth(1)?
+        } else {
+            first
+        })
     } else if is(verb, "alter") {
-        name(first).filter(|_| tokens.take(2).any(|token| is(token, "rename") || is(token, "tablespace")))
+        name(first).filter(|_| {
+            tokens
+                .take(2)
+                .any(|token| is(token, "rename") || is(token, "tablespace"))
+        })
     } else if is(verb, "create") {
         let template = tokens.skip_while(|token| !is(*token, "template")).nth(1);
-        template.filter(|token| !is(*token, "default")).map_or(Some("template1".into()), name)
+        template
+            .filter(|token| !is(*token, "default"))
+            .map_or(Some("template1".into()), name)
     } else {
         None
     }
@@ -49,10 +61,16 @@ mod tests {
     fn which_database_must_be_unused() {
         for (sql, expected) in [
             ("DROP DATABASE Shop", Some("shop")),
-            ("/* x */ drop database if exists \"Te\"\"st\" with (force);", Some("Te\"st")),
+            (
+                "/* x */ drop database if exists \"Te\"\"st\" with (force);",
+                Some("Te\"st"),
+            ),
             ("CREATE DATABASE a", Some("template1")),
             ("CREATE DATABASE a TEMPLATE DEFAULT", Some("template1")),
-            ("CREATE DATABASE a WITH OWNER = me TEMPLATE = 'B'", Some("B")),
+            (
+                "CREATE DATABASE a WITH OWNER = me TEMPLATE = 'B'",
+                Some("B"),
+            ),
             ("CREATE DATABASE template TEMPLATE \"b\"", Some("b")),
             ("ALTER DATABASE a RENAME TO b", Some("a")),
             ("ALTER DATABASE a SET TABLESPACE fast", Some("a")),
@@ -60,7 +78,11 @@ mod tests {
             ("DROP TABLE database", None),
             ("DROP DATABASE", None),
         ] {
-            assert_eq!(exclusive_database(sql.as_bytes()).as_deref(), expected, "{sql}");
+            assert_eq!(
+                exclusive_database(sql.as_bytes()).as_deref(),
+                expected,
+                "{sql}"
+            );
         }
     }
 }

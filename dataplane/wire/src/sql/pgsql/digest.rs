@@ -7,7 +7,14 @@ use crate::sql::output::Output;
 
 /// Fills `text` with the digest text of `sql`.
 pub(super) fn normalize(sql: &[u8], options: &ScanOptions, text: &mut Vec<u8>) {
-    let mut pass = Pass { sql, at: 0, previous: 0, array_tried: 0, options, out: Output::new(text, options, true) };
+    let mut pass = Pass {
+        sql,
+        at: 0,
+        previous: 0,
+        array_tried: 0,
+        options,
+        out: Output::new(text, options, true),
+    };
     while pass.at < sql.len() && !pass.out.is_full() {
         pass.step();
     }
@@ -47,11 +54,14 @@ impl Pass<'_> {
                 self.out.blank();
                 self.goto(self.at + 1, b' ');
             }
-            b'-' if self.peek(1) == b'-' => self.goto(literal::line_comment_end(self.sql, self.at), b' '),
+            b'-' if self.peek(1) == b'-' => {
+                self.goto(literal::line_comment_end(self.sql, self.at), b' ')
+            }
             b'/' if self.peek(1) == b'*' => self.comment(),
             b'\'' => self.string(self.at, self.options.backslash_escapes),
             b'"' => {
-                let end = bytes::quoted_end(self.sql, self.at, false).map_or(self.sql.len(), |(_, end)| end);
+                let end = bytes::quoted_end(self.sql, self.at, false)
+                    .map_or(self.sql.len(), |(_, end)| end);
                 self.out.copy_exact(&self.sql[self.at..end]);
                 self.goto(end, b'"');
             }
@@ -64,7 +74,9 @@ impl Pass<'_> {
 
     /// A point that begins a number: `.5`, but not that of `t.5`.
     fn starts_fraction(&self) -> bool {
-        bytes::is(self.peek(1), DIGIT) && !bytes::is(self.previous, IDENTIFIER) && !matches!(self.previous, b')' | b'"' | b']' | b'.')
+        bytes::is(self.peek(1), DIGIT)
+            && !bytes::is(self.previous, IDENTIFIER)
+            && !matches!(self.previous, b')' | b'"' | b']' | b'.')
     }
 
     fn comment(&mut self) {
@@ -163,7 +175,11 @@ impl Pass<'_> {
         if cast {
             // The reference drops the blank with the cast; before a word it would glue.
             let next = bytes::skip(self.sql, at, SPACE);
-            if self.sql.get(next).is_some_and(|byte| !bytes::is(*byte, IDENTIFIER) && !matches!(byte, b'"' | b'\'')) {
+            if self
+                .sql
+                .get(next)
+                .is_some_and(|byte| !bytes::is(*byte, IDENTIFIER) && !matches!(byte, b'"' | b'\''))
+            {
                 at = next;
             }
         }
@@ -194,7 +210,8 @@ impl Pass<'_> {
 fn number_end(sql: &[u8], at: usize) -> usize {
     let mut end = at;
     while let Some(&byte) = sql.get(end) {
-        let signed_exponent = end > at && matches!(byte, b'+' | b'-') && matches!(sql[end - 1], b'e' | b'E');
+        let signed_exponent =
+            end > at && matches!(byte, b'+' | b'-') && matches!(sql[end - 1], b'e' | b'E');
         if !bytes::is(byte, IDENTIFIER) && byte != b'.' && !signed_exponent {
             break;
         }
@@ -206,7 +223,10 @@ fn number_end(sql: &[u8], at: usize) -> usize {
 /// Decimal with points, exponent and underscores, or `0x`, `0o`, `0b` and digits.
 fn is_number(text: &[u8]) -> bool {
     if let [b'0', b'x' | b'X' | b'o' | b'O' | b'b' | b'B', digits @ ..] = text {
-        return !digits.is_empty() && digits.iter().all(|byte| byte.is_ascii_hexdigit() || *byte == b'_');
+        return !digits.is_empty()
+            && digits
+                .iter()
+                .all(|byte| byte.is_ascii_hexdigit() || *byte == b'_');
     }
     let mut previous = 0;
     text.iter().all(|&byte| {
@@ -228,7 +248,11 @@ fn cast_end(sql: &[u8], at: usize) -> Option<usize> {
     }
     let mut end = type_name_end(sql, bytes::skip(sql, colons + 2, SPACE))?;
     if sql.get(end) == Some(&b'(') {
-        let close = end + 1 + sql[end + 1..].iter().position(|byte| !matches!(byte, b'0'..=b'9' | b',' | b' ' | b'-'))?;
+        let close = end
+            + 1
+            + sql[end + 1..]
+                .iter()
+                .position(|byte| !matches!(byte, b'0'..=b'9' | b',' | b' ' | b'-'))?;
         if sql[close] != b')' {
             return Some(end);
         }
@@ -271,21 +295,35 @@ fn type_name_end(sql: &[u8], start: usize) -> Option<usize> {
 
 /// `with time zone`, `without time zone`.
 fn zone_end(sql: &[u8], at: usize) -> usize {
-    let zone = |with: &[u8]| word_behind(sql, word_behind(sql, word_behind(sql, at, with)?, b"time")?, b"zone");
+    let zone = |with: &[u8]| {
+        word_behind(
+            sql,
+            word_behind(sql, word_behind(sql, at, with)?, b"time")?,
+            b"zone",
+        )
+    };
     zone(b"with").or_else(|| zone(b"without")).unwrap_or(at)
 }
 
 /// Index behind `word`, if blanks and it come next.
 fn word_behind(sql: &[u8], at: usize, word: &[u8]) -> Option<usize> {
     let start = bytes::skip(sql, at, SPACE);
-    if start > at { word_at(sql, start, word) } else { None }
+    if start > at {
+        word_at(sql, start, word)
+    } else {
+        None
+    }
 }
 
 /// Index behind `word`, if it is at `start`. Looks no further than that: this is asked behind every literal.
 fn word_at(sql: &[u8], start: usize, word: &[u8]) -> Option<usize> {
     let end = start + word.len();
     let found = sql.get(start..end)?.eq_ignore_ascii_case(word);
-    (found && sql.get(end).is_none_or(|byte| !bytes::is(*byte, IDENTIFIER))).then_some(end)
+    (found
+        && sql
+            .get(end)
+            .is_none_or(|byte| !bytes::is(*byte, IDENTIFIER)))
+    .then_some(end)
 }
 
 /// At the word ARRAY: `Ok(end)` if it is `ARRAY[…]` of constants, nested or not; else `Err` with the index where that was found.
@@ -304,7 +342,11 @@ fn constant_array(sql: &[u8], at: usize, options: &ScanOptions) -> Result<usize,
                 depth -= 1;
                 at += 1;
             }
-            b'\'' => at = literal::string_end(sql, at, options.backslash_escapes).ok_or(at)?.1,
+            b'\'' => {
+                at = literal::string_end(sql, at, options.backslash_escapes)
+                    .ok_or(at)?
+                    .1
+            }
             b',' | b' ' | b'\t' | b'\n' | b'\r' | b'-' | b'+' => {
                 if depth == 0 && byte != b' ' {
                     return Err(at);
@@ -321,12 +363,17 @@ fn constant_array(sql: &[u8], at: usize, options: &ScanOptions) -> Result<usize,
             _ => {
                 let end = bytes::skip(sql, at, IDENTIFIER);
                 let word = &sql[at..end];
-                let constant = [b"array".as_slice(), b"true", b"false", b"null"].iter().any(|name| word.eq_ignore_ascii_case(name));
+                let constant = [b"array".as_slice(), b"true", b"false", b"null"]
+                    .iter()
+                    .any(|name| word.eq_ignore_ascii_case(name));
                 let escape = literal::prefix(sql, at, end);
                 if constant {
                     at = end;
-                } else if let Some(prefix @ (Prefix::Escape | Prefix::Plain | Prefix::Bits)) = escape {
-                    let backslash = prefix == Prefix::Escape || (prefix == Prefix::Plain && options.backslash_escapes);
+                } else if let Some(prefix @ (Prefix::Escape | Prefix::Plain | Prefix::Bits)) =
+                    escape
+                {
+                    let backslash = prefix == Prefix::Escape
+                        || (prefix == Prefix::Plain && options.backslash_escapes);
                     at = literal::string_end(sql, end, backslash).ok_or(end)?.1;
                 } else {
                     return Err(end.max(at + 1));

@@ -14,7 +14,10 @@ pub(super) struct Call {
 }
 
 const fn writes(effects: Effects) -> Call {
-    Call { writes: true, effects }
+    Call {
+        writes: true,
+        effects,
+    }
 }
 
 /// Names that are exact.
@@ -39,7 +42,13 @@ const EXACT: &[(&str, Call)] = &[
     ("pg_terminate_backend", writes(Effects::NONE)),
     ("pg_cancel_backend", writes(Effects::NONE)),
     // Whoever is told the id may use it as long as the session lives.
-    ("pg_backend_pid", Call { writes: false, effects: Effects::HIDDEN }),
+    (
+        "pg_backend_pid",
+        Call {
+            writes: false,
+            effects: Effects::HIDDEN,
+        },
+    ),
 ];
 
 /// Beginnings of names; the first that fits counts.
@@ -68,7 +77,8 @@ const PREFIXES: &[(&str, Call)] = &[
 
 /// Functions and types that leave nothing in the session: those of PostgreSQL 15 (`pg_proc` and `pg_type` of its `postgres.bki`) and what 16 to 18
 /// added. A name that is missing here costs a question to the server now and then.
-static HARMLESS: LazyLock<Vec<&str>> = LazyLock::new(|| include_str!("harmless.txt").lines().collect());
+static HARMLESS: LazyLock<Vec<&str>> =
+    LazyLock::new(|| include_str!("harmless.txt").lines().collect());
 /// Longest name that PostgreSQL tells apart.
 const LONGEST: usize = 63;
 
@@ -162,10 +172,14 @@ const CLAUSES: &[(&str, &[&str])] = &[
 
 fn find(words: &[&str], name: &[u8]) -> bool {
     let mut folded = [0; LONGEST];
-    let Some(folded) = folded.get_mut(..name.len()) else { return false };
+    let Some(folded) = folded.get_mut(..name.len()) else {
+        return false;
+    };
     folded.copy_from_slice(name);
     folded.make_ascii_lowercase();
-    words.binary_search_by(|known| known.as_bytes().cmp(folded)).is_ok()
+    words
+        .binary_search_by(|known| known.as_bytes().cmp(folded))
+        .is_ok()
 }
 
 /// Whether a call of `name` surely leaves nothing in the session.
@@ -179,24 +193,42 @@ pub(super) fn is_grammar(word: &[u8], before: &[u8]) -> bool {
         return false;
     }
     let is_it = |known: &&str| known.as_bytes().eq_ignore_ascii_case(before);
-    find(RESERVED, word) || CLAUSES.iter().any(|(clause, behind)| clause.as_bytes().eq_ignore_ascii_case(word) && behind.iter().any(is_it))
+    find(RESERVED, word)
+        || CLAUSES.iter().any(|(clause, behind)| {
+            clause.as_bytes().eq_ignore_ascii_case(word) && behind.iter().any(is_it)
+        })
 }
 
 /// What calling `name` does; `None` for all the harmless ones.
 pub(super) fn lookup(name: &[u8]) -> Option<Call> {
-    if !matches!(name.first().map(u8::to_ascii_lowercase), Some(b'c' | b'd' | b'l' | b'n' | b'p' | b'q' | b's' | b't')) {
+    if !matches!(
+        name.first().map(u8::to_ascii_lowercase),
+        Some(b'c' | b'd' | b'l' | b'n' | b'p' | b'q' | b's' | b't')
+    ) {
         return None;
     }
-    let exact = EXACT.iter().find(|(known, _)| known.as_bytes().eq_ignore_ascii_case(name));
-    let prefix =
-        || PREFIXES.iter().find(|(known, _)| name.get(..known.len()).is_some_and(|start| start.eq_ignore_ascii_case(known.as_bytes())));
+    let exact = EXACT
+        .iter()
+        .find(|(known, _)| known.as_bytes().eq_ignore_ascii_case(name));
+    let prefix = || {
+        PREFIXES.iter().find(|(known, _)| {
+            name.get(..known.len())
+                .is_some_and(|start| start.eq_ignore_ascii_case(known.as_bytes()))
+        })
+    };
     exact.or_else(prefix).map(|(_, call)| *call)
 }
 
 /// A regular expression for the names of the server's own functions that cannot run on a standby, or must not.
 #[must_use]
 pub fn writing_functions() -> String {
-    let names = |list: &[(&str, Call)]| list.iter().filter(|(_, call)| call.writes).map(|(name, _)| *name).collect::<Vec<_>>().join("|");
+    let names = |list: &[(&str, Call)]| {
+        list.iter()
+            .filter(|(_, call)| call.writes)
+            .map(|(name, _)| *name)
+            .collect::<Vec<_>>()
+            .join("|")
+    };
     format!("^(({})$|{})", names(EXACT), names(PREFIXES))
 }
 
@@ -210,7 +242,17 @@ mod tests {
         for name in ["count", "LOWER", "jsonb_agg", "varchar", "row_number"] {
             assert!(is_harmless(name.as_bytes()), "{name}");
         }
-        for name in ["", "mine", "sets", "check", "set_config", "ts_stat", "query_to_xml", "nextval", &"x".repeat(100)] {
+        for name in [
+            "",
+            "mine",
+            "sets",
+            "check",
+            "set_config",
+            "ts_stat",
+            "query_to_xml",
+            "nextval",
+            &"x".repeat(100),
+        ] {
             assert!(!is_harmless(name.as_bytes()), "{name}");
         }
     }

@@ -18,7 +18,13 @@ pub(crate) struct Lexer<'a> {
 impl<'a> Lexer<'a> {
     /// `backslash`: backslash escapes in plain strings (`standard_conforming_strings=off`).
     pub(crate) fn new(text: &'a [u8], backslash: bool) -> Self {
-        Self { text, at: 0, backslash, has_escaped_names: false, first_comment: None }
+        Self {
+            text,
+            at: 0,
+            backslash,
+            has_escaped_names: false,
+            first_comment: None,
+        }
     }
 
     /// A name with Unicode escapes has come: which one it is, nobody has looked.
@@ -40,7 +46,9 @@ impl<'a> Lexer<'a> {
     pub(crate) fn next(&mut self) -> Token<'a> {
         self.skip_blank();
         let start = self.at;
-        let Some(&byte) = self.text.get(start) else { return Token::End };
+        let Some(&byte) = self.text.get(start) else {
+            return Token::End;
+        };
         match byte {
             b'\'' => Token::String(self.string(start, self.backslash)),
             b'"' => Token::Quoted(self.name(start)),
@@ -64,7 +72,11 @@ impl<'a> Lexer<'a> {
             self.at = bytes::skip(self.text, self.at + 1, DIGIT);
         }
         let sign = usize::from(matches!(self.peek(1), Some(b'+' | b'-')));
-        if matches!(self.peek(0), Some(b'e' | b'E')) && self.peek(1 + sign).is_some_and(|byte| bytes::is(byte, DIGIT)) {
+        if matches!(self.peek(0), Some(b'e' | b'E'))
+            && self
+                .peek(1 + sign)
+                .is_some_and(|byte| bytes::is(byte, DIGIT))
+        {
             self.at = bytes::skip(self.text, self.at + 1 + sign, DIGIT);
         }
     }
@@ -106,7 +118,8 @@ impl<'a> Lexer<'a> {
     fn dollar(&mut self) -> Token<'a> {
         let start = self.at;
         if let Some(inner) = literal::dollar_quote_start(self.text, start) {
-            let (close, end) = literal::dollar_quote_end(self.text, start, inner).unwrap_or((self.text.len(), self.text.len()));
+            let (close, end) = literal::dollar_quote_end(self.text, start, inner)
+                .unwrap_or((self.text.len(), self.text.len()));
             self.at = end;
             return Token::String(&self.text[inner..close]);
         }

@@ -7,7 +7,10 @@ pub(super) const IDENTIFIER: u8 = WORD | HIGH;
 
 /// At `--`: index of the line's end.
 pub(super) fn line_comment_end(sql: &[u8], at: usize) -> usize {
-    sql[at..].iter().position(|byte| matches!(byte, b'\n' | b'\r')).map_or(sql.len(), |offset| at + offset)
+    sql[at..]
+        .iter()
+        .position(|byte| matches!(byte, b'\n' | b'\r'))
+        .map_or(sql.len(), |offset| at + offset)
 }
 
 /// At `/*`: index behind the matching `*/`, or the end. Comments nest.
@@ -39,7 +42,10 @@ pub(super) fn dollar_quote_start(sql: &[u8], at: usize) -> Option<usize> {
     if sql.get(tag).is_some_and(|byte| bytes::is(*byte, DIGIT)) {
         return None;
     }
-    let length = sql.get(tag..)?.iter().position(|byte| *byte == b'$' || !bytes::is(*byte, IDENTIFIER))?;
+    let length = sql
+        .get(tag..)?
+        .iter()
+        .position(|byte| *byte == b'$' || !bytes::is(*byte, IDENTIFIER))?;
     (sql[tag + length] == b'$').then_some(tag + length + 1)
 }
 

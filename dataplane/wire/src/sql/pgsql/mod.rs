@@ -34,6 +34,9 @@ mod tests {
 
     #[test]
     fn digest_texts_equal_the_specification() {
-        assert_eq!(vectors::check(include_str!("vectors.tsv"), ScanOptions::PGSQL, scan_pgsql), 72);
+        assert_eq!(
+            vectors::check(include_str!("vectors.tsv"), ScanOptions::PGSQL, scan_pgsql),
+            72
+        );
     }
 }

@@ -42,7 +42,11 @@ pub enum SettingValue {
 impl SessionChange {
     /// Reads one statement that may change the session, and appends its changes.
     pub(super) fn read(sql: &[u8], backslash_escapes: bool, changes: &mut Vec<Self>) {
-        let mut parser = Parser { sql, lexer: Lexer::new(sql, backslash_escapes), token: Token::End };
+        let mut parser = Parser {
+            sql,
+            lexer: Lexer::new(sql, backslash_escapes),
+            token: Token::End,
+        };
         let known = changes.len();
         parser.advance();
         let is_read = parser.statement(changes).is_some();
@@ -56,10 +60,16 @@ impl SessionChange {
     /// The change with the values of a Bind, which are texts in both formats.
     #[must_use]
     pub fn bind(&self, values: &[Option<&[u8]>]) -> Self {
-        let Self::Set(name, SettingValue::Bound(number)) = self else { return self.clone() };
-        let value = usize::from(*number).checked_sub(1).and_then(|index| *values.get(index)?);
+        let Self::Set(name, SettingValue::Bound(number)) = self else {
+            return self.clone();
+        };
+        let value = usize::from(*number)
+            .checked_sub(1)
+            .and_then(|index| *values.get(index)?);
         let text = value.and_then(|value| std::str::from_utf8(value).ok());
-        text.map_or(Self::Unfollowed, |text| Self::set(name.clone(), text.to_owned()))
+        text.map_or(Self::Unfollowed, |text| {
+            Self::set(name.clone(), text.to_owned())
+        })
     }
 
     /// A parameter gets a value: whether another connection can simply be given it.
@@ -67,17 +77,27 @@ impl SessionChange {
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.');
         let is_followed = match name.as_str() {
             // How strings are read here anyway.
-            "standard_conforming_strings" => ["on", "true", "yes", "1"].iter().any(|on| on.eq_ignore_ascii_case(&value)),
+            "standard_conforming_strings" => ["on", "true", "yes", "1"]
+                .iter()
+                .any(|on| on.eq_ignore_ascii_case(&value)),
             // Another one would end the connection while it is nobody's, or another's.
             "idle_session_timeout" => value == "0",
             // What is made from now on may be temporary though no statement says so.
             "search_path" => !value.to_ascii_lowercase().contains("pg_temp"),
-            "backslash_quote" | "local_preload_libraries" | "seed" | "session_authorization" | "session_preload_libraries" => false,
+            "backslash_quote"
+            | "local_preload_libraries"
+            | "seed"
+            | "session_authorization"
+            | "session_preload_libraries" => false,
             // No connection takes it that has ever had a temporary table.
             "temp_buffers" => false,
             _ => name.len() <= LONGEST_NAME && name.bytes().all(is_plain),
         };
-        if is_followed && value.len() <= LONGEST_VALUE { Self::Set(name, SettingValue::Text(value)) } else { Self::Unfollowed }
+        if is_followed && value.len() <= LONGEST_VALUE {
+            Self::Set(name, SettingValue::Text(value))
+        } else {
+            Self::Unfollowed
+        }
     }
 }
 
@@ -92,7 +112,9 @@ impl Parser<'_> {
     fn advance(&mut self) {
         self.token = match self.lexer.next() {
             // `local.tenant` is a name.
-            Token::Word(_, word) if self.sql.get(self.lexer.position()) == Some(&b'.') => Token::Word(Keyword::Unknown, word),
+            Token::Word(_, word) if self.sql.get(self.lexer.position()) == Some(&b'.') => {
+                Token::Word(Keyword::Unknown, word)
+            }
             token => token,
         };
     }
@@ -146,9 +168,15 @@ impl Parser<'_> {
 
     fn set(&mut self, changes: &mut Vec<SessionChange>) -> Option<()> {
         // Of the transaction, as SET CONSTRAINTS is.
-        if self.is(Keyword::Transaction) || matches!(self.token, Token::Word(_, word) if word.eq_ignore_ascii_case(b"constraints")) {
+        if self.is(Keyword::Transaction)
+            || matches!(self.token, Token::Word(_, word) if word.eq_ignore_ascii_case(b"constraints"))
+        {
             self.advance();
-            return if self.symbol(b'.') { None } else { self.skip_rest() };
+            return if self.symbol(b'.') {
+                None
+            } else {
+                self.skip_rest()
+            };
         }
         if self.keyword(Keyword::Local) {
             local(&self.parameter().unwrap_or_default(), changes);
@@ -210,7 +238,9 @@ impl Parser<'_> {
 
     fn deallocate(&mut self, changes: &mut Vec<SessionChange>) -> Option<()> {
         // A statement may have the name "prepare".
-        if self.keyword(Keyword::Prepare) && !matches!(self.token, Token::Word(..) | Token::Quoted(_)) {
+        if self.keyword(Keyword::Prepare)
+            && !matches!(self.token, Token::Word(..) | Token::Quoted(_))
+        {
             changes.push(SessionChange::Deallocate("prepare".into()));
         } else if self.keyword(Keyword::All) {
             changes.push(SessionChange::DeallocateAll);
@@ -251,11 +281,20 @@ impl Parser<'_> {
         let value = self.argument()?;
         self.expect(b',')?;
         if self.keyword(Keyword::True) {
-            local(if let SettingValue::Text(name) = &name { name } else { "" }, changes);
+            local(
+                if let SettingValue::Text(name) = &name {
+                    name
+                } else {
+                    ""
+                },
+                changes,
+            );
             return Some(());
         }
         self.keyword(Keyword::False).then_some(())?;
-        let SettingValue::Text(name) = name else { return None };
+        let SettingValue::Text(name) = name else {
+            return None;
+        };
         let name = name.to_ascii_lowercase();
         match value {
             _ if is_of_transaction(&name) => {}
@@ -313,8 +352,10 @@ impl Parser<'_> {
             }
             if !self.symbol(b',') {
                 // An offset's sign and fraction are read by SET in its own way.
-                let is_offset = name == "timezone" && !all.starts_with(|first: char| first.is_ascii_alphabetic());
-                return (!is_offset && (count == 0 || is_list_of_names || name == "datestyle")).then_some(all);
+                let is_offset = name == "timezone"
+                    && !all.starts_with(|first: char| first.is_ascii_alphabetic());
+                return (!is_offset && (count == 0 || is_list_of_names || name == "datestyle"))
+                    .then_some(all);
             }
             all.push_str(", ");
         }
@@ -327,7 +368,11 @@ impl Parser<'_> {
         let value = match self.token {
             // A server keeps the value, not the spelling: 007 is 7.
             Token::Number([b'0', next, ..]) if *next != b'.' => return None,
-            Token::Number(number) => format!("{}{}", if is_negative { "-" } else { "" }, std::str::from_utf8(number).ok()?),
+            Token::Number(number) => format!(
+                "{}{}",
+                if is_negative { "-" } else { "" },
+                std::str::from_utf8(number).ok()?
+            ),
             _ if has_sign => return None,
             Token::String(inner) => plain_string(self.sql, inner)?,
             _ => return self.identifier(),
@@ -343,15 +388,32 @@ impl Parser<'_> {
             let (mode, value) = if self.keyword(Keyword::Isolation) {
                 self.keyword(Keyword::Level).then_some(())?;
                 let level = self.identifier()?;
-                ("isolation", if level == "serializable" { level } else { format!("{level} {}", self.identifier()?) })
+                (
+                    "isolation",
+                    if level == "serializable" {
+                        level
+                    } else {
+                        format!("{level} {}", self.identifier()?)
+                    },
+                )
             } else if self.keyword(Keyword::Read) {
-                ("read_only", if self.identifier()? == "only" { "on".into() } else { "off".into() })
+                (
+                    "read_only",
+                    if self.identifier()? == "only" {
+                        "on".into()
+                    } else {
+                        "off".into()
+                    },
+                )
             } else {
                 let is_on = !self.keyword(Keyword::Not);
                 self.keyword(Keyword::Deferrable).then_some(())?;
                 ("deferrable", if is_on { "on".into() } else { "off".into() })
             };
-            changes.push(SessionChange::set(format!("default_transaction_{mode}"), value));
+            changes.push(SessionChange::set(
+                format!("default_transaction_{mode}"),
+                value,
+            ));
             if !self.symbol(b',') && !matches!(self.token, Token::Word(..)) {
                 return Some(());
             }
@@ -367,7 +429,10 @@ fn local(name: &str, changes: &mut Vec<SessionChange>) {
 }
 
 fn is_of_transaction(name: &str) -> bool {
-    matches!(name, "transaction_isolation" | "transaction_read_only" | "transaction_deferrable")
+    matches!(
+        name,
+        "transaction_isolation" | "transaction_read_only" | "transaction_deferrable"
+    )
 }
 
 /// A parameter goes back to its start; those of the transaction end with it.
@@ -382,9 +447,15 @@ fn reset(name: String, changes: &mut Vec<SessionChange>) -> Option<()> {
 
 /// As PostgreSQL writes a name into a list, only that a keyword needs no quotes here.
 fn quoted(name: &str) -> String {
-    let is_plain = name.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_')
+    let is_plain = name
+        .bytes()
+        .all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_')
         && name.starts_with(|first: char| first.is_ascii_lowercase() || first == '_');
-    if is_plain { name.to_owned() } else { format!("\"{}\"", name.replace('"', "\"\"")) }
+    if is_plain {
+        name.to_owned()
+    } else {
+        format!("\"{}\"", name.replace('"', "\"\""))
+    }
 }
 
 /// The value of a string literal whose inside is the part `inner` of `sql`; `None` = it has escapes, which are not evaluated here.
@@ -398,7 +469,9 @@ fn plain_string(sql: &[u8], inner: &[u8]) -> Option<String> {
         b'\'' if !text.contains('\\') => Some(text.replace("''", "'")),
         b'\'' => {
             let before = start.checked_sub(2).map_or(b' ', |at| sql[at]);
-            let has_prefix = before.is_ascii_alphanumeric() || matches!(before, b'&' | b'_' | b'$') || before >= 0x80;
+            let has_prefix = before.is_ascii_alphanumeric()
+                || matches!(before, b'&' | b'_' | b'$')
+                || before >= 0x80;
             (!has_prefix).then(|| text.replace("''", "'"))
         }
         b'$' => Some(text.to_owned()),
@@ -427,24 +500,48 @@ mod tests {
         for (sql, expected) in [
             ("SET work_mem = '8MB'", vec![set("work_mem", "8MB")]),
             ("set session Work_Mem to 64;", vec![set("work_mem", "64")]),
-            ("SET search_path = mine, \"Odd\", 'x y'", vec![set("search_path", "mine, \"Odd\", \"x y\"")]),
+            (
+                "SET search_path = mine, \"Odd\", 'x y'",
+                vec![set("search_path", "mine, \"Odd\", \"x y\"")],
+            ),
             ("SET search_path TO ''", vec![set("search_path", "\"\"")]),
             ("SET SCHEMA 'x'", vec![set("search_path", "x")]),
-            ("SET DateStyle = ISO, DMY", vec![set("datestyle", "iso, dmy")]),
+            (
+                "SET DateStyle = ISO, DMY",
+                vec![set("datestyle", "iso, dmy")],
+            ),
             ("SET app.tenant = 'it''s'", vec![set("app.tenant", "it's")]),
-            ("SET statement_timeout = -1", vec![set("statement_timeout", "-1")]),
-            ("SET synchronous_commit = local", vec![set("synchronous_commit", "local")]),
-            ("SET TIME ZONE 'Asia/Tokyo'", vec![set("timezone", "Asia/Tokyo")]),
+            (
+                "SET statement_timeout = -1",
+                vec![set("statement_timeout", "-1")],
+            ),
+            (
+                "SET synchronous_commit = local",
+                vec![set("synchronous_commit", "local")],
+            ),
+            (
+                "SET TIME ZONE 'Asia/Tokyo'",
+                vec![set("timezone", "Asia/Tokyo")],
+            ),
             ("SET TIME ZONE LOCAL", vec![Reset("timezone".into())]),
             ("SET TIME ZONE -7", vec![Unfollowed]),
             ("SET NAMES 'utf8'", vec![set("client_encoding", "utf8")]),
             ("SET NAMES", vec![Reset("client_encoding".into())]),
             ("SET work_mem = DEFAULT", vec![Reset("work_mem".into())]),
             ("RESET TIME ZONE", vec![Reset("timezone".into())]),
-            ("SET LOCAL work_mem = 64", vec![SessionChange::Local("work_mem".into())]),
-            ("SET LOCAL TIME ZONE 'UTC'", vec![SessionChange::Local("timezone".into())]),
+            (
+                "SET LOCAL work_mem = 64",
+                vec![SessionChange::Local("work_mem".into())],
+            ),
+            (
+                "SET LOCAL TIME ZONE 'UTC'",
+                vec![SessionChange::Local("timezone".into())],
+            ),
             ("SET LOCAL app.x = E'\\n'", vec![]),
-            ("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY", vec![]),
+            (
+                "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY",
+                vec![],
+            ),
             ("SET CONSTRAINTS ALL DEFERRED", vec![]),
             ("SET ROLE x", vec![set("role", "x")]),
             ("SET role = none", vec![set("role", "none")]),
@@ -452,22 +549,34 @@ mod tests {
             ("SET ROLE TO DEFAULT", vec![Reset("role".into())]),
             ("SET idle_session_timeout = 5", vec![Unfollowed]),
             ("SET temp_buffers = '64MB'", vec![Unfollowed]),
-            ("SET idle_session_timeout = 0", vec![set("idle_session_timeout", "0")]),
+            (
+                "SET idle_session_timeout = 0",
+                vec![set("idle_session_timeout", "0")],
+            ),
             ("SET SESSION AUTHORIZATION bob", vec![Unfollowed]),
             ("RESET SESSION AUTHORIZATION", vec![Unfollowed]),
             ("SET transaction_read_only = on", vec![]),
             ("SET standard_conforming_strings = off", vec![Unfollowed]),
-            ("SET standard_conforming_strings = On", vec![set("standard_conforming_strings", "on")]),
+            (
+                "SET standard_conforming_strings = On",
+                vec![set("standard_conforming_strings", "on")],
+            ),
             ("SET search_path = public, pg_temp", vec![Unfollowed]),
             ("RESET ALL", vec![ResetAll]),
             ("SET a = 1, 2", vec![Unfollowed]),
             ("SET a = E'x\\n'", vec![Unfollowed]),
             ("SET a", vec![Unfollowed]),
             ("SET app.\"\u{fc}\" = 1", vec![Unfollowed]),
-            ("SET SESSION CHARACTERISTICS AS TRANSACTION READ ONLY", vec![set("default_transaction_read_only", "on")]),
+            (
+                "SET SESSION CHARACTERISTICS AS TRANSACTION READ ONLY",
+                vec![set("default_transaction_read_only", "on")],
+            ),
             (
                 "SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL READ COMMITTED, NOT DEFERRABLE",
-                vec![set("default_transaction_isolation", "read committed"), set("default_transaction_deferrable", "off")],
+                vec![
+                    set("default_transaction_isolation", "read committed"),
+                    set("default_transaction_deferrable", "off"),
+                ],
             ),
         ] {
             assert_eq!(changes(sql), expected, "{sql}");
@@ -478,16 +587,40 @@ mod tests {
     fn calls_of_set_config() {
         let bound = SessionChange::Set("jit".into(), SettingValue::Bound(1));
         for (sql, expected) in [
-            ("SELECT set_config('app.x', 'it''s', false)", vec![set("app.x", "it's")]),
-            ("SELECT pg_catalog.set_config('App.X', '', true), set_config('b', 'c', false) AS \"New\";", vec![set("b", "c")]),
-            ("SELECT current_setting('jit') AS cur, set_config('jit', $1, false) AS new", vec![bound.clone()]),
-            ("SELECT set_config($1, $2, true)", vec![SessionChange::Local(String::new())]),
+            (
+                "SELECT set_config('app.x', 'it''s', false)",
+                vec![set("app.x", "it's")],
+            ),
+            (
+                "SELECT pg_catalog.set_config('App.X', '', true), set_config('b', 'c', false) AS \"New\";",
+                vec![set("b", "c")],
+            ),
+            (
+                "SELECT current_setting('jit') AS cur, set_config('jit', $1, false) AS new",
+                vec![bound.clone()],
+            ),
+            (
+                "SELECT set_config($1, $2, true)",
+                vec![SessionChange::Local(String::new())],
+            ),
             ("SELECT set_config($1, $2, false)", vec![Unfollowed]),
-            ("SELECT set_config('a', 'b' || 'c', false)", vec![Unfollowed]),
+            (
+                "SELECT set_config('a', 'b' || 'c', false)",
+                vec![Unfollowed],
+            ),
             ("SELECT set_config('a', $65536, false)", vec![Unfollowed]),
-            ("SELECT set_config('a', 'b', false) FROM t", vec![Unfollowed]),
-            ("SELECT set_config('role', 'x', false)", vec![set("role", "x")]),
-            ("PREPARE p AS SELECT set_config('a', 'b', false)", vec![Unfollowed]),
+            (
+                "SELECT set_config('a', 'b', false) FROM t",
+                vec![Unfollowed],
+            ),
+            (
+                "SELECT set_config('role', 'x', false)",
+                vec![set("role", "x")],
+            ),
+            (
+                "PREPARE p AS SELECT set_config('a', 'b', false)",
+                vec![Unfollowed],
+            ),
             ("UPDATE pg_settings SET setting = 'b'", vec![Unfollowed]),
             ("SELECT lower('a')", vec![]),
         ] {
@@ -502,14 +635,23 @@ mod tests {
     #[test]
     fn changes_of_several_statements() {
         for (sql, expected) in [
-            ("SELECT 1;SET a = 1 ; RESET b", vec![set("a", "1"), Reset("b".into())]),
+            (
+                "SELECT 1;SET a = 1 ; RESET b",
+                vec![set("a", "1"), Reset("b".into())],
+            ),
             ("SELECT ';'; SET a = ';'", vec![set("a", ";")]),
-            ("CREATE FUNCTION f() RETURNS int BEGIN ATOMIC SELECT 1; SELECT 2; END; SET a = 1", vec![set("a", "1")]),
+            (
+                "CREATE FUNCTION f() RETURNS int BEGIN ATOMIC SELECT 1; SELECT 2; END; SET a = 1",
+                vec![set("a", "1")],
+            ),
             // When it is undone is not told by the end of the text.
             ("BEGIN; SET a = 1; COMMIT", vec![Unfollowed]),
             ("SET a = 1; ROLLBACK TO s", vec![Unfollowed]),
             ("BEGIN; SELECT 1; COMMIT", vec![]),
-            ("BEGIN; SET LOCAL jit = on; COMMIT", vec![SessionChange::Local("jit".into())]),
+            (
+                "BEGIN; SET LOCAL jit = on; COMMIT",
+                vec![SessionChange::Local("jit".into())],
+            ),
         ] {
             assert_eq!(changes(sql), expected, "{sql}");
         }

@@ -211,13 +211,25 @@ fn t140_every_candidate_has_its_reason() {
     let mut stage = Stage::open(Flavour::Galera);
     stage.change("a rejects, b downtime");
     let why = ["a", "b", "c"].map(|name| stage.candidate(name).why);
-    assert_eq!(why, ["it rejects queries", "it is in a downtime", "it is chosen: its own state fits the role"]);
+    assert_eq!(
+        why,
+        [
+            "it rejects queries",
+            "it is in a downtime",
+            "it is chosen: its own state fits the role"
+        ]
+    );
 }
 
 #[test]
 fn only_another_writer_counts_against_the_budget() {
     let mut stage = Stage::open(Flavour::Galera);
-    for (given, openings) in [("abc rejects", 0), ("abc rejects=0", 0), ("a rejects", 1), ("SWITCHOVER c", 1)] {
+    for (given, openings) in [
+        ("abc rejects", 0),
+        ("abc rejects=0", 0),
+        ("a rejects", 1),
+        ("SWITCHOVER c", 1),
+    ] {
         stage.step(given);
         assert_eq!(stage.openings, openings, "{given}");
     }

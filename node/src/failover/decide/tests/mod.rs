@@ -17,7 +17,9 @@ use quorumsql_dataplane::config::{HostgroupId, Protocol, ServerAddress};
 
 use self::observed::Observed;
 use super::*;
-use crate::topology::{CheckType, DomainId, DomainMember, Group, Phase, Policy, PromotionRule, Readers};
+use crate::topology::{
+    CheckType, DomainId, DomainMember, Group, Phase, Policy, PromotionRule, Readers,
+};
 
 #[derive(Clone, Copy, PartialEq, Debug)]
 enum Flavour {
@@ -41,27 +43,73 @@ struct Stage {
 }
 
 fn address(name: &str) -> ServerAddress {
-    ServerAddress { host: name.into(), port: 1 }
+    ServerAddress {
+        host: name.into(),
+        port: 1,
+    }
 }
 
 impl Stage {
     /// Healthy servers, of which a is the primary, about which nothing is decided.
     fn new(flavour: Flavour) -> Self {
-        let group =
-            Group { backup: HostgroupId(30), offline: HostgroupId(40), max_writers: 1, readers: Readers::All, max_transactions_behind: 10 };
+        let group = Group {
+            backup: HostgroupId(30),
+            offline: HostgroupId(40),
+            max_writers: 1,
+            readers: Readers::All,
+            max_transactions_behind: 10,
+        };
         let kind = match flavour {
             Flavour::Mysql | Flavour::Pgsql => DomainKind::Pair(CheckType::ReadOnly),
             Flavour::Galera => DomainKind::Galera(group),
             Flavour::Group => DomainKind::GroupReplication(group),
         };
-        let members = [("a", 10, 3), ("b", 20, 2), ("c", 20, 1)].map(|(name, hostgroup, weight)| {
-            let (address, hostgroup, rule) = (address(name), HostgroupId(hostgroup), PromotionRule::Neutral);
-            DomainMember { address, hostgroup, disabled: false, rule, weight, segment: None, max_lag: 0 }
-        });
-        let id = DomainId { protocol: if flavour == Flavour::Pgsql { Protocol::Pgsql } else { Protocol::Mysql }, writer: HostgroupId(10) };
-        let domain = Domain { id, reader: HostgroupId(20), kind, policy: Policy::default(), members: members.into() };
-        let (servers, (state, memory)) = (["a", "b", "c"].map(|name| Observed::new(flavour, name)), Default::default());
-        Self { domain, state, memory, servers, observers: 3, now: Instant::now(), round: 0, openings: 0 }
+        let members =
+            [("a", 10, 3), ("b", 20, 2), ("c", 20, 1)].map(|(name, hostgroup, weight)| {
+                let (address, hostgroup, rule) = (
+                    address(name),
+                    HostgroupId(hostgroup),
+                    PromotionRule::Neutral,
+                );
+                DomainMember {
+                    address,
+                    hostgroup,
+                    disabled: false,
+                    rule,
+                    weight,
+                    segment: None,
+                    max_lag: 0,
+                }
+            });
+        let id = DomainId {
+            protocol: if flavour == Flavour::Pgsql {
+                Protocol::Pgsql
+            } else {
+                Protocol::Mysql
+            },
+            writer: HostgroupId(10),
+        };
+        let domain = Domain {
+            id,
+            reader: HostgroupId(20),
+            kind,
+            policy: Policy::default(),
+            members: members.into(),
+        };
+        let (servers, (state, memory)) = (
+            ["a", "b", "c"].map(|name| Observed::new(flavour, name)),
+            Default::default(),
+        );
+        Self {
+            domain,
+            state,
+            memory,
+            servers,
+            observers: 3,
+            now: Instant::now(),
+            round: 0,
+            openings: 0,
+        }
     }
 
     /// The same after a has been opened.
@@ -75,7 +123,13 @@ impl Stage {
     fn play(mut self, script: &str) -> Self {
         for (number, line) in script.lines().enumerate() {
             let (given, expected) = line.split_once("=>").unwrap();
-            assert_eq!(self.step(given.trim()), expected.trim(), "line {} of\n{script}\n{}", number + 1, self.plan().summary);
+            assert_eq!(
+                self.step(given.trim()),
+                expected.trim(),
+                "line {} of\n{script}\n{}",
+                number + 1,
+                self.plan().summary
+            );
         }
         self
     }
@@ -90,11 +144,21 @@ impl Stage {
         for _ in 0..4 {
             self.now += Duration::from_millis(10);
             let planned = match &command {
-                Some(command) => request(&self.domain, &self.state, &self.survey(), &self.memory, command),
+                Some(command) => request(
+                    &self.domain,
+                    &self.state,
+                    &self.survey(),
+                    &self.memory,
+                    command,
+                ),
                 None => Ok(self.plan()),
             };
             match planned {
-                Ok(Plan { decision: None, last_position: Some(position), .. }) if command.is_none() => {
+                Ok(Plan {
+                    decision: None,
+                    last_position: Some(position),
+                    ..
+                }) if command.is_none() => {
                     decisions.push(format!("note {position}"));
                     self.state.last_position = Some(position);
                 }
@@ -102,18 +166,33 @@ impl Stage {
                 Err(refusal) => return format!("refused {}", refusal.reason),
             }
         }
-        let alerts = self.plan().alerts.into_iter().map(|alert| format!("!{}", alert.kind));
-        [decisions.join(" | ")].into_iter().chain(alerts).collect::<Vec<_>>().join(" ").trim().to_owned()
+        let alerts = self
+            .plan()
+            .alerts
+            .into_iter()
+            .map(|alert| format!("!{}", alert.kind));
+        [decisions.join(" | ")]
+            .into_iter()
+            .chain(alerts)
+            .collect::<Vec<_>>()
+            .join(" ")
+            .trim()
+            .to_owned()
     }
 
     /// Starts the next round with changed servers and settings.
     fn change(&mut self, given: &str) {
         (self.now, self.round) = (self.now + Duration::from_secs(1), self.round + 1);
         for (names, words) in given.split(", ").filter_map(|part| part.split_once(' ')) {
-            for (key, value) in words.split(' ').map(|word| word.split_once('=').unwrap_or((word, ""))) {
+            for (key, value) in words
+                .split(' ')
+                .map(|word| word.split_once('=').unwrap_or((word, "")))
+            {
                 match names {
                     "set" => self.set(key, value),
-                    _ => names.bytes().for_each(|name| self.set_server(usize::from(name - b'a'), key, value)),
+                    _ => names
+                        .bytes()
+                        .for_each(|name| self.set_server(usize::from(name - b'a'), key, value)),
                 }
             }
         }
@@ -130,14 +209,21 @@ impl Stage {
             ("retry_down", _) => policy.retry_down = value.parse().unwrap(),
             ("retry_up", _) => policy.retry_up = value.parse().unwrap(),
             ("fail_back", _) => policy.fail_back = value == "1",
-            ("max_writers", DomainKind::Galera(group) | DomainKind::GroupReplication(group)) => group.max_writers = value.parse().unwrap(),
-            ("writer_is_also_reader", DomainKind::Galera(group)) => group.readers = value.parse().unwrap(),
+            ("max_writers", DomainKind::Galera(group) | DomainKind::GroupReplication(group)) => {
+                group.max_writers = value.parse().unwrap()
+            }
+            ("writer_is_also_reader", DomainKind::Galera(group)) => {
+                group.readers = value.parse().unwrap()
+            }
             ("frozen", _) => self.state.frozen = value == "1",
             ("blocked", _) => self.state.blocked = value == "1",
             ("new_holder", _) => self.memory = RoundMemory::default(),
             ("nodes", _) => self.observers = value.parse().unwrap(),
             ("later", _) => self.now += Duration::from_secs(value.parse().unwrap()),
-            ("delete", _) => self.domain.members.retain(|member| *member.address.host != *value),
+            ("delete", _) => self
+                .domain
+                .members
+                .retain(|member| *member.address.host != *value),
             _ => panic!("no setting {key}"),
         }
     }
@@ -148,14 +234,26 @@ impl Stage {
             "rule" => self.domain.members[at].rule = value.parse().unwrap(),
             "max_lag" => self.domain.members[at].max_lag = value.parse().unwrap(),
             "offline_soft" => self.domain.members[at].disabled = true,
-            "downtime" => self.state.downtimes.extend([self.domain.members[at].address.clone()]),
+            "downtime" => self
+                .state
+                .downtimes
+                .extend([self.domain.members[at].address.clone()]),
             _ => self.servers[at].set(key, value),
         }
     }
 
     fn survey(&self) -> Survey {
-        let servers = self.servers.iter().map(|server| (address(server.name), server.observations(self.observers, self.round)));
-        Survey { observers: self.observers, at: self.now, servers: servers.collect() }
+        let servers = self.servers.iter().map(|server| {
+            (
+                address(server.name),
+                server.observations(self.observers, self.round),
+            )
+        });
+        Survey {
+            observers: self.observers,
+            at: self.now,
+            servers: servers.collect(),
+        }
     }
 
     fn plan(&mut self) -> Plan {
@@ -165,30 +263,59 @@ impl Stage {
 
     /// What the plan says about one server.
     fn candidate(&mut self, name: &str) -> WriterCandidate {
-        self.plan().candidates.into_iter().find(|candidate| *candidate.server.host == *name).unwrap()
+        self.plan()
+            .candidates
+            .into_iter()
+            .find(|candidate| *candidate.server.host == *name)
+            .unwrap()
     }
 
     fn commit(&mut self, decision: Decision) -> String {
-        assert!(decision.phase != Phase::Moving || decision.action == Action::Close, "{decision:?}");
+        assert!(
+            decision.phase != Phase::Moving || decision.action == Action::Close,
+            "{decision:?}"
+        );
         let state = &mut self.state;
-        (state.phase, state.identity, state.highest_timeline) = (decision.phase, decision.identity, decision.highest_timeline);
-        state.last_position.take_if(|_| matches!(decision.action, Action::Open | Action::Move));
+        (state.phase, state.identity, state.highest_timeline) =
+            (decision.phase, decision.identity, decision.highest_timeline);
+        state
+            .last_position
+            .take_if(|_| matches!(decision.action, Action::Open | Action::Move));
         self.openings += usize::from(decision.counts_as_opening);
         let changes = decision.changes.into_iter().map(|(server, assignment)| {
             state.roles.remove(&server);
-            state.roles.extend(assignment.map(|new| (server.clone(), new)));
-            let role = assignment.map(|new| format!("{} {}{}", new.role, new.reason, if new.latched { "*" } else { "" }));
+            state
+                .roles
+                .extend(assignment.map(|new| (server.clone(), new)));
+            let role = assignment.map(|new| {
+                format!(
+                    "{} {}{}",
+                    new.role,
+                    new.reason,
+                    if new.latched { "*" } else { "" }
+                )
+            });
             format!("{} {}", server.host, role.as_deref().unwrap_or("deleted"))
         });
         let fence = if decision.after_fence { "fence " } else { "" };
-        format!("{fence}{} {}: {}", decision.action, decision.reason, changes.collect::<Vec<_>>().join(", "))
+        format!(
+            "{fence}{} {}: {}",
+            decision.action,
+            decision.reason,
+            changes.collect::<Vec<_>>().join(", ")
+        )
     }
 }
 
 fn command(given: &str) -> Option<RoleRequest> {
-    let (verb, server) = given.split_once(' ').map(|(verb, name)| (verb, address(name)))?;
+    let (verb, server) = given
+        .split_once(' ')
+        .map(|(verb, name)| (verb, address(name)))?;
     Some(match verb {
-        "PROMOTE" | "FORCE" => RoleRequest::Promote { server, force: verb == "FORCE" },
+        "PROMOTE" | "FORCE" => RoleRequest::Promote {
+            server,
+            force: verb == "FORCE",
+        },
         "SWITCHOVER" => RoleRequest::Switchover { server },
         "QUARANTINE" => RoleRequest::Quarantine { server },
         "RELEASE" => RoleRequest::Release { server },

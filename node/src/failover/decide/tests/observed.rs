@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use super::Flavour;
 use crate::topology::{
-    GaleraFacts, GroupFacts, GroupMember, MemberState, MysqlFacts, Observation, PgsqlFacts, Position, ReplicationSource, ServerFacts, Vote,
+    GaleraFacts, GroupFacts, GroupMember, MemberState, MysqlFacts, Observation, PgsqlFacts,
+    Position, ReplicationSource, ServerFacts, Vote,
 };
 
 /// All settings with their defaults. `votes` has a letter for each node: `u`p, `d`own, `s`tarting, `l`ocked out, `?` for suspect.
@@ -21,22 +22,38 @@ pub(super) struct Observed {
 
 impl Observed {
     pub(super) fn new(flavour: Flavour, name: &'static str) -> Self {
-        let settings =
-            SETTINGS.split(' ').filter_map(|setting| setting.split_once('=')).map(|(key, value)| (key, value.to_owned())).collect();
-        let mut server = Self { name, flavour, settings };
+        let settings = SETTINGS
+            .split(' ')
+            .filter_map(|setting| setting.split_once('='))
+            .map(|(key, value)| (key, value.to_owned()))
+            .collect();
+        let mut server = Self {
+            name,
+            flavour,
+            settings,
+        };
         if name != "a" && flavour != Flavour::Galera {
-            [("ro", "1"), ("from", "a"), ("primary", "0")].into_iter().for_each(|(key, value)| server.set(key, value));
+            [("ro", "1"), ("from", "a"), ("primary", "0")]
+                .into_iter()
+                .for_each(|(key, value)| server.set(key, value));
         }
         server
     }
 
     pub(super) fn set(&mut self, key: &str, value: &str) {
         match (key, value) {
-            ("rw", _) => [("ro", "0"), ("from", "-"), ("primary", "1")].into_iter().for_each(|(key, value)| self.set(key, value)),
+            ("rw", _) => [("ro", "0"), ("from", "-"), ("primary", "1")]
+                .into_iter()
+                .for_each(|(key, value)| self.set(key, value)),
             ("up", _) => self.set("votes", "uuu"),
             ("down", _) => self.set("votes", "ddd"),
             (_, "") => self.set(key, "1"),
-            _ => *self.settings.get_mut(key).unwrap_or_else(|| panic!("no setting {key}")) = value.to_owned(),
+            _ => {
+                *self
+                    .settings
+                    .get_mut(key)
+                    .unwrap_or_else(|| panic!("no setting {key}")) = value.to_owned()
+            }
         }
     }
 
@@ -49,10 +66,29 @@ impl Observed {
                 'l' => (Vote::UpUnknown, Some("Access denied".to_owned())),
                 _ => (Vote::Suspect, None),
             };
-            let (facts, age_ms, confirmed) = (Some(self.facts().into()), self.number("age").unwrap(), self.flag("confirmed"));
-            Observation { vote, facts, age_ms, round, confirmed, error, ..Observation::default() }
+            let (facts, age_ms, confirmed) = (
+                Some(self.facts().into()),
+                self.number("age").unwrap(),
+                self.flag("confirmed"),
+            );
+            Observation {
+                vote,
+                facts,
+                age_ms,
+                round,
+                confirmed,
+                error,
+                ..Observation::default()
+            }
         };
-        (1..).zip(self.settings["votes"].chars().take(observers).map(observation)).collect()
+        (1..)
+            .zip(
+                self.settings["votes"]
+                    .chars()
+                    .take(observers)
+                    .map(observation),
+            )
+            .collect()
     }
 
     fn number<N: std::str::FromStr>(&self, key: &str) -> Option<N> {
@@ -78,9 +114,13 @@ impl Observed {
         match self.flavour {
             Flavour::Mysql => ServerFacts::Mysql(MysqlFacts {
                 read_only: self.number("ro").map(|flag: u8| flag == 1),
-                position: self.number("at").map(|at: u64| Position::GtidList(format!("0-1-{at}"))),
+                position: self
+                    .number("at")
+                    .map(|at: u64| Position::GtidList(format!("0-1-{at}"))),
                 sources,
-                replicated: self.number("replicated").map(|at: u64| Position::GtidList(format!("0-1-{at}"))),
+                replicated: self
+                    .number("replicated")
+                    .map(|at: u64| Position::GtidList(format!("0-1-{at}"))),
                 server_id: self.number("id").unwrap(),
             }),
             Flavour::Pgsql => ServerFacts::Pgsql(PgsqlFacts {
@@ -102,7 +142,11 @@ impl Observed {
             cluster_uuid: Some(self.settings["cluster"].clone()),
             primary: self.flag("primary"),
             ready: self.flag("ready"),
-            local_state: if self.flag("desync") { 2 } else { self.number("state").unwrap() },
+            local_state: if self.flag("desync") {
+                2
+            } else {
+                self.number("state").unwrap()
+            },
             conf_id: self.number("view"),
             cluster_size: self.number("size").unwrap(),
             read_only: self.flag("ro"),
@@ -118,10 +162,22 @@ impl Observed {
     }
 
     fn group(&self) -> GroupFacts {
-        let members = ["a", "b", "c", "d"].into_iter().take(self.number("size").unwrap()).enumerate().map(|(at, name)| {
-            let state = if at < self.number("unreachable").unwrap() { MemberState::Unreachable } else { MemberState::Online };
-            GroupMember { id: name.into(), state, ..GroupMember::default() }
-        });
+        let members = ["a", "b", "c", "d"]
+            .into_iter()
+            .take(self.number("size").unwrap())
+            .enumerate()
+            .map(|(at, name)| {
+                let state = if at < self.number("unreachable").unwrap() {
+                    MemberState::Unreachable
+                } else {
+                    MemberState::Online
+                };
+                GroupMember {
+                    id: name.into(),
+                    state,
+                    ..GroupMember::default()
+                }
+            });
         GroupFacts {
             group_name: Some(self.settings["cluster"].clone()),
             state: serde_json::from_value(self.settings["member"].clone().into()).unwrap(),

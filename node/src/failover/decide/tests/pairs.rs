@@ -232,22 +232,41 @@ fn operators_accept_another_history() {
 
 #[test]
 fn an_old_answer_of_the_writer_quarantines_nobody() {
-    assert_eq!(Stage::open(Flavour::Mysql).play("a age=500, b rw =>").plan().probe, [address("a")]);
+    assert_eq!(
+        Stage::open(Flavour::Mysql)
+            .play("a age=500, b rw =>")
+            .plan()
+            .probe,
+        [address("a")]
+    );
 }
 
 #[test]
 fn replicas_of_a_lost_writer_say_what_they_know() {
     let mut stage = Stage::open(Flavour::Pgsql).play("a down, b from=- => !no_writable_server");
-    assert_eq!(["a", "b", "c"].map(|name| stage.candidate(name).witness), [None, Some(Witness::Lost), Some(Witness::NoOpinion)]);
+    assert_eq!(
+        ["a", "b", "c"].map(|name| stage.candidate(name).witness),
+        [None, Some(Witness::Lost), Some(Witness::NoOpinion)]
+    );
     stage.change("c at=6");
     assert_eq!(stage.candidate("c").witness, Some(Witness::Sees));
-    assert_eq!(["b", "c"].map(|name| stage.candidate(name).why), ["it is read-only", "it is read-only; it is the most advanced replica"]);
+    assert_eq!(
+        ["b", "c"].map(|name| stage.candidate(name).why),
+        [
+            "it is read-only",
+            "it is read-only; it is the most advanced replica"
+        ]
+    );
 }
 
 #[test]
 fn new_names_for_all_servers_do_not_bring_the_old_primary_back() {
     let mut stage = Stage::open(Flavour::Mysql);
     stage.step("a down, b rw");
-    stage.state.roles = ["x", "y", "z"].map(address).into_iter().zip(stage.state.roles.values().copied()).collect();
+    stage.state.roles = ["x", "y", "z"]
+        .map(address)
+        .into_iter()
+        .zip(stage.state.roles.values().copied())
+        .collect();
     stage.play("a up => !ambiguous_writer");
 }
