@@ -7,7 +7,7 @@ pub(crate) async fn run<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {
     #[cfg(test)]
-    if let Some(pause) = crate::sim::blocking_pause() {
+    if let Some(pause) = crate::tests::sim::blocking_pause() {
         // The simulation has one thread and its own clock.
         tokio::time::sleep(pause).await;
         return Ok(work());

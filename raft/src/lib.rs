@@ -26,12 +26,8 @@
 
 mod blocking;
 mod busy;
-#[cfg(test)]
-mod cluster_test;
 pub mod command;
 mod core;
-#[cfg(test)]
-mod crash;
 mod divergence;
 pub mod error;
 pub mod failover;
@@ -39,23 +35,19 @@ pub mod handle;
 mod identity;
 mod log_store;
 mod machine;
-#[cfg(test)]
-mod machine_test;
 pub mod membership;
 mod network;
 mod proposer;
 pub mod recovery;
 pub mod revisions;
 mod sha256_crypt;
-#[cfg(test)]
-mod sim;
 mod snapshots;
 pub mod sqlfn;
 pub mod sqlname;
 mod state_machine;
-#[cfg(test)]
-mod storage_test;
 pub mod tables;
+#[cfg(test)]
+mod tests;
 mod type_config;
 
 pub use self::core::{FailoverHandler, KillHandler, Leadership, StatsHandler, VacateHandler};

@@ -23,7 +23,7 @@ openraft::declare_raft_types!(
 type Runtime = openraft::TokioRuntime;
 /// Tokio too, but the simulation seeds its random numbers and kills its tasks.
 #[cfg(test)]
-type Runtime = crate::sim::runtime::Runtime;
+type Runtime = crate::tests::sim::runtime::Runtime;
 
 pub(crate) type Raft = openraft::Raft<TypeConfig, Machine>;
 pub(crate) type LogId = alias::LogIdOf<TypeConfig>;

@@ -213,8 +213,4 @@ impl CurrentMinute {
 }
 
 #[cfg(test)]
-#[path = "cost_test.rs"]
 mod tests;
-
-#[cfg(test)]
-mod logins_test;

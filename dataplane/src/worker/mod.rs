@@ -20,7 +20,6 @@ mod runtime;
 pub mod session;
 mod sessions;
 #[cfg(test)]
-#[path = "testing_test.rs"]
 pub(crate) mod testing;
 pub mod vacate;
 

@@ -14,8 +14,6 @@ mod database;
 mod drafts;
 mod error;
 mod explain;
-#[cfg(test)]
-mod faces_test;
 mod failover;
 mod freshness;
 pub(crate) mod local;
@@ -28,8 +26,6 @@ mod read;
 mod readers;
 mod rewrite;
 mod running;
-#[cfg(test)]
-mod script_test;
 mod secrets;
 mod session;
 mod show;
@@ -101,3 +97,6 @@ impl AdminServer {
         serve(Face::Pgsql, listener, Arc::clone(&self.database), options).await;
     }
 }
+
+#[cfg(test)]
+mod tests;

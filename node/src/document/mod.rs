@@ -10,8 +10,6 @@
 mod error;
 pub(crate) mod libconfig;
 pub(crate) mod plan;
-#[cfg(test)]
-mod plan_test;
 pub(crate) mod stored;
 pub(crate) mod tree;
 pub(crate) mod yaml;

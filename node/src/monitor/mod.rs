@@ -168,8 +168,4 @@ async fn supervise(
 }
 
 #[cfg(test)]
-mod hostile_test;
-#[cfg(test)]
-mod live_test;
-#[cfg(test)]
-mod scripted_test;
+mod tests;

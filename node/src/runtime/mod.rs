@@ -17,8 +17,6 @@ mod jobs;
 mod narrowing;
 mod overrides;
 mod placement;
-#[cfg(test)]
-mod placement_test;
 mod rows;
 pub(crate) mod secrets;
 mod servers;

@@ -9,14 +9,14 @@
 
 pub(crate) mod database;
 pub(crate) mod engine;
-#[cfg(test)]
-mod faces_test;
 pub(crate) mod functions;
 pub(crate) mod lexer;
 pub(crate) mod listener;
 pub(crate) mod mysql;
 pub(crate) mod pgsql;
 pub(crate) mod socket;
+#[cfg(test)]
+mod tests;
 pub(crate) mod value;
 
 #[allow(

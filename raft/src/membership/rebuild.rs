@@ -121,8 +121,8 @@ mod tests {
     use super::*;
     use crate::{
         LogStoreKind,
-        cluster_test::{Node, PATIENCE, cluster},
         command::Outcome,
+        tests::cluster::{Node, PATIENCE, cluster},
     };
 
     async fn insert(node: &mut Node, host: &str) {

@@ -6,12 +6,12 @@ mod data_plane;
 mod linearizable;
 mod one_holder;
 mod one_leader;
-#[cfg(test)]
-mod planted_test;
 mod prefixes;
 mod recovery;
 pub(super) mod resources;
 mod revisions;
+#[cfg(test)]
+mod tests;
 
 use super::history::History;
 

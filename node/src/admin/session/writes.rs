@@ -312,7 +312,7 @@ fn to_raft(value: &Value) -> RaftValue {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::script_test::single_node;
+    use crate::admin::tests::script::single_node;
     use crate::sql_server::Face;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

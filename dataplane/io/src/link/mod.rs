@@ -1,0 +1,396 @@
+//! One socket, as those above see it: whole chunks in, whole chunks out.
+//!
+//! A waiting `recv` owns no buffer: it takes one from the worker's pool inside the poll, reads, and puts it back when
+//! nothing has arrived (one receive per message and no EAGAIN, hot-path.md section 3). What is sent belongs to the link from then on.
+//! So a driver may own every buffer while the kernel works on it: what arrives is handed over, and nothing of a caller's is lent to it for
+//! a wait. Futures borrow the link, are a word big, and can be dropped at any time.
+//!
+//! A link starts plain and may become TLS once (`start_tls`); nothing above can tell the two apart.
+
+use std::fmt;
+use std::future::poll_fn;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::os::fd::{AsFd as _, AsRawFd as _, OwnedFd};
+use std::pin::Pin;
+use std::task::{Context, Poll, Waker, ready};
+
+use rustix::net::{SocketAddrAny, getpeername, getsockname};
+use rustls::CommonState;
+
+use super::chunk::{Chunk, ChunkPool, SMALL};
+use super::driver::Driven;
+use super::tls::{TlsRole, TlsSession};
+
+/// A connected socket of this worker.
+pub struct Link {
+    socket: Driven,
+    tls: Option<Box<TlsSession>>,
+    chunks: ChunkPool,
+    /// Bytes that arrived early and wait for the next `recv`. In a box, because there are hardly ever any.
+    early: Option<Box<Chunk>>,
+    /// What the socket has not taken yet, or what went wrong when nobody waited. In a box, because there is hardly ever any.
+    unsent: Option<Box<io::Result<Chunk>>>,
+    /// Reads in a row that filled their buffer; two switch to large ones.
+    fills: u8,
+    /// In a box, because nobody asks for them once a session has begun.
+    ends: Box<Ends>,
+}
+
+struct Ends {
+    peer: Endpoint,
+    local: Endpoint,
+}
+
+/// One end of a connection: its address if it is TCP, `None` for a Unix socket.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Endpoint(Option<SocketAddr>);
+
+impl Endpoint {
+    fn of(address: Option<SocketAddrAny>) -> Self {
+        Self(address.and_then(|address| SocketAddr::try_from(address).ok()))
+    }
+
+    /// The address, if it is TCP; an IPv4 address that is mapped into IPv6 comes back as IPv4.
+    #[must_use]
+    pub fn ip(&self) -> Option<IpAddr> {
+        self.0.map(|address| address.ip().to_canonical())
+    }
+
+    /// The port, if it is TCP.
+    #[must_use]
+    pub fn port(&self) -> Option<u16> {
+        self.0.map(|address| address.port())
+    }
+
+    /// What `client_addr`, `proxy_addr` and messages show: the address without port, or `localhost`.
+    #[must_use]
+    pub fn host(&self) -> String {
+        self.ip()
+            .map_or_else(|| "localhost".to_owned(), |ip| ip.to_string())
+    }
+}
+
+impl fmt::Display for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.0 {
+            Some(address) => address.fmt(f),
+            None => f.write_str("localhost"),
+        }
+    }
+}
+
+/// Ready when the socket has taken all that was sent, or has failed. It is sent even if nobody awaits this.
+#[derive(Debug)]
+pub struct Sent<'a>(&'a mut Link);
+
+impl Future for Sent<'_> {
+    type Output = io::Result<()>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        self.0.poll_sent(cx)
+    }
+}
+
+/// What `Link::check_idle` found on a connection that should be silent.
+#[derive(Debug)]
+pub enum IdleCheck {
+    /// Nothing arrived.
+    Quiet,
+    /// The peer said something.
+    Bytes(Chunk),
+    /// The peer closed, or the socket broke.
+    Closed,
+}
+
+impl Link {
+    /// The number of its file descriptor.
+    #[must_use]
+    pub fn descriptor(&self) -> i32 {
+        self.socket.as_fd().as_raw_fd()
+    }
+
+    /// Wraps a connected socket, which must not block, on a thread with a driver.
+    pub fn new(socket: impl Into<OwnedFd>, chunks: ChunkPool) -> io::Result<Self> {
+        Self::over(Driven::new(socket.into())?, chunks)
+    }
+
+    pub(super) fn over(socket: Driven, chunks: ChunkPool) -> io::Result<Self> {
+        let ends = Ends {
+            peer: Endpoint::of(getpeername(&socket)?),
+            local: Endpoint::of(Some(getsockname(&socket)?)),
+        };
+        Ok(Self {
+            socket,
+            tls: None,
+            chunks,
+            early: None,
+            unsent: None,
+            fills: 0,
+            ends: Box::new(ends),
+        })
+    }
+
+    /// The other side's address.
+    #[must_use]
+    pub fn peer_addr(&self) -> &Endpoint {
+        &self.ends.peer
+    }
+
+    /// Takes `client` for the other side from now on, as a balancer has announced it.
+    pub fn set_peer_addr(&mut self, client: SocketAddr) {
+        self.ends.peer = Endpoint(Some(client));
+    }
+
+    /// This side's address.
+    #[must_use]
+    pub fn local_addr(&self) -> &Endpoint {
+        &self.ends.local
+    }
+
+    /// The worker's buffers, to build answers in.
+    #[must_use]
+    pub fn chunks(&self) -> &ChunkPool {
+        &self.chunks
+    }
+
+    /// Waits for bytes without owning a buffer; an empty chunk means that the peer closed. Cancel-safe.
+    pub fn recv(&mut self) -> impl Future<Output = io::Result<Chunk>> + Unpin {
+        poll_fn(|cx| self.poll_recv(cx))
+    }
+
+    /// Waits for more bytes and appends them to `chunk`, which grows if it must: cap the length of a message before asking for more of it.
+    /// 0 means that the peer closed. Cancel-safe.
+    pub async fn recv_more(&mut self, chunk: &mut Chunk) -> io::Result<usize> {
+        let more = self.recv().await?;
+        chunk.extend_from_slice(&more);
+        Ok(more.len())
+    }
+
+    /// Takes `chunk` over and sends it behind what was sent before, at once if the socket takes it: one write, and the buffer goes back
+    /// to the pool. Who must not run ahead of the peer, or wants to know of errors, awaits the result.
+    #[inline]
+    pub fn send(&mut self, chunk: Chunk) -> Sent<'_> {
+        self.send_bytes(&chunk)
+    }
+
+    /// As `send`. What the socket does not take at once is copied.
+    pub fn send_bytes(&mut self, mut bytes: &[u8]) -> Sent<'_> {
+        if let Some(Ok(unsent)) = self.unsent.as_deref_mut() {
+            unsent.extend_from_slice(bytes);
+        }
+        while !bytes.is_empty() && self.unsent.is_none() {
+            match self.poll_write(None, bytes) {
+                Poll::Ready(Ok(count)) => bytes = &bytes[count..],
+                Poll::Ready(Err(error)) => self.unsent = Some(Box::new(Err(error))),
+                Poll::Pending => self.unsent = Some(Box::new(Ok(self.chunks.copy_of(bytes)))),
+            }
+        }
+        Sent(self)
+    }
+
+    /// Bytes that were sent and that the socket has not taken yet.
+    #[must_use]
+    pub fn unsent(&self) -> usize {
+        if let Some(Ok(unsent)) = self.unsent.as_deref() {
+            unsent.len()
+        } else {
+            0
+        }
+    }
+
+    /// Gives bytes back, so that the next `recv` returns them (before any others).
+    pub fn unread(&mut self, chunk: Chunk) {
+        if chunk.is_empty() {
+            return;
+        }
+        let mut first = Box::new(chunk);
+        if let Some(later) = self.early.take() {
+            first.extend_from_slice(&later);
+        }
+        self.early = Some(first);
+    }
+
+    /// Looks, without waiting, whether a connection that should be silent has closed or said something. Asks the socket only
+    /// if the driver has seen it become readable; so it costs no system call in the usual case.
+    pub fn check_idle(&mut self) -> IdleCheck {
+        if let Some(early) = self.early.take() {
+            return IdleCheck::Bytes(*early);
+        }
+        if self.is_quiet(None) {
+            return IdleCheck::Quiet;
+        }
+        let mut chunk = self.chunks.take();
+        match self.poll_read(None, &mut chunk) {
+            Poll::Ready(Ok(count)) if count > 0 => IdleCheck::Bytes(chunk),
+            Poll::Ready(_) => IdleCheck::Closed,
+            Poll::Pending => IdleCheck::Quiet,
+        }
+    }
+
+    /// As `recv`, for hand-written futures.
+    #[inline(always)]
+    pub fn poll_recv(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Chunk>> {
+        if let Some(early) = self.early.take() {
+            return Poll::Ready(Ok(*early));
+        }
+        if self.is_quiet(Some(cx.waker())) {
+            return Poll::Pending;
+        }
+        let mut chunk = if self.fills >= 2 {
+            self.chunks.take_large()
+        } else {
+            self.chunks.take()
+        };
+        let count = ready!(self.poll_read(Some(cx.waker()), &mut chunk))?;
+        // A large buffer that came back half empty was not needed.
+        self.fills = if chunk.spare() == 0 {
+            (self.fills + 1).min(2)
+        } else {
+            2 * u8::from(self.fills >= 2 && count > SMALL)
+        };
+        Poll::Ready(Ok(chunk))
+    }
+
+    /// Puts what has arrived behind the bytes that are `kept`, and says how much; 0 means that the peer closed.
+    #[inline]
+    pub fn poll_recv_more(
+        &mut self,
+        cx: &mut Context<'_>,
+        kept: &mut Option<Chunk>,
+    ) -> Poll<io::Result<usize>> {
+        if self.early.is_none() && self.is_quiet(Some(cx.waker())) {
+            Poll::Pending
+        } else {
+            self.poll_append(cx, kept)
+        }
+    }
+
+    #[inline(never)]
+    fn poll_append(
+        &mut self,
+        cx: &mut Context<'_>,
+        kept: &mut Option<Chunk>,
+    ) -> Poll<io::Result<usize>> {
+        // Nearly every read of a long answer ends within a row. Reading into the same buffer spares a copy of all that follows.
+        if let Some(chunk) = kept
+            .as_mut()
+            .filter(|chunk| chunk.spare() >= SMALL / 2 && self.early.is_none())
+        {
+            return self.poll_read(Some(cx.waker()), chunk);
+        }
+        let chunk = ready!(self.poll_recv(cx))?;
+        let count = chunk.len();
+        match kept {
+            Some(all) => all.extend_from_slice(&chunk),
+            none => *none = (count > 0).then_some(chunk),
+        }
+        Poll::Ready(Ok(count))
+    }
+
+    /// Ready when the socket has taken all that was sent, or has failed.
+    pub fn poll_sent(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let Some(unsent) = self.unsent.take() else {
+            return Poll::Ready(Ok(()));
+        };
+        let mut unsent = (*unsent)?;
+        while !unsent.is_empty() {
+            let Poll::Ready(count) = self.poll_write(Some(cx.waker()), &unsent) else {
+                self.unsent = Some(Box::new(Ok(unsent)));
+                return Poll::Pending;
+            };
+            unsent.advance(count?);
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// Ready when the peer has closed; bytes that come instead are kept for `recv`, and end the watch until then.
+    #[inline]
+    pub fn poll_closed(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        if self.early.is_some() || self.is_quiet(Some(cx.waker())) {
+            return Poll::Pending;
+        }
+        match self.poll_recv(cx) {
+            Poll::Ready(Ok(chunk)) if !chunk.is_empty() => {
+                self.unread(chunk);
+                Poll::Pending
+            }
+            Poll::Ready(_) => Poll::Ready(()),
+            Poll::Pending => Poll::Pending,
+        }
+    }
+
+    /// TLS from now on, with a peer that expects it. What a client has sent already belongs to the handshake. Not cancel-safe, and no
+    /// plain byte passes afterwards: drop the link when it fails. An error of TLS itself is a [`rustls::Error`] within.
+    pub async fn start_tls(&mut self, role: TlsRole<'_>) -> io::Result<()> {
+        if self.tls.is_some() {
+            return Err(io::Error::other("TLS has been started already"));
+        }
+        let (socket, tls) = (
+            &self.socket,
+            self.tls.insert(Box::new(TlsSession::new(role)?)),
+        );
+        let mut plain = self.chunks.take();
+        if let Some(early) = self.early.take() {
+            tls.open(socket, &early, &mut plain)?;
+        }
+        poll_fn(|cx| tls.poll_handshake(socket, cx, &mut plain, &self.chunks)).await?;
+        self.unread(plain);
+        Ok(())
+    }
+
+    /// What TLS has agreed on; `None` on a plain link.
+    #[must_use]
+    pub fn tls(&self) -> Option<&CommonState> {
+        self.tls.as_ref().map(|tls| tls.facts())
+    }
+
+    /// Whether a password may travel as it is: TLS, or a socket that does not leave the machine's kernel.
+    #[must_use]
+    pub fn is_secure(&self) -> bool {
+        self.tls.is_some() || self.ends.peer.ip().is_none()
+    }
+
+    #[inline(always)]
+    fn poll_read(&mut self, waiting: Option<&Waker>, chunk: &mut Chunk) -> Poll<io::Result<usize>> {
+        if let Some(tls) = &mut self.tls {
+            return tls.poll_read(&self.socket, waiting, chunk, &self.chunks);
+        }
+        let count = ready!(self.socket.poll_read(waiting, chunk.spare_mut()))?;
+        chunk.filled(count);
+        Poll::Ready(Ok(count))
+    }
+
+    fn poll_write(&mut self, waiting: Option<&Waker>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        match &mut self.tls {
+            None => self.socket.poll_write(waiting, bytes),
+            Some(tls) => tls.poll_write(&self.socket, waiting, bytes),
+        }
+    }
+
+    /// Whether there is nothing to read as far as the driver knows. `waiting` is woken when there is.
+    #[inline]
+    fn is_quiet(&self, waiting: Option<&Waker>) -> bool {
+        !self.tls.as_ref().is_some_and(|tls| tls.has_ended()) && self.socket.is_quiet(waiting)
+    }
+}
+
+impl Drop for Link {
+    fn drop(&mut self) {
+        if let Some(tls) = &mut self.tls {
+            tls.close(&self.socket);
+        }
+    }
+}
+
+impl fmt::Debug for Link {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Link")
+            .field("peer", &self.ends.peer)
+            .field("local", &self.ends.local)
+            .finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

@@ -1,0 +1,231 @@
+//! TLS over a socket: rustls between the ciphertext that comes and goes, and the chunks of those above.
+//!
+//! Between two calls rustls holds at most the beginning of a record, and `sealed` what the socket has not taken yet: an idle session owns
+//! its keys and the four kilobytes that rustls reads into.
+
+use std::error::Error;
+use std::io::{self, Read as _, Write as _};
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker, ready};
+
+use rustls::pki_types::ServerName;
+use rustls::{
+    ClientConfig, ClientConnection, CommonState, Connection, ServerConfig, ServerConnection,
+};
+
+use super::chunk::{Chunk, ChunkPool, SMALL};
+use super::driver::Driven;
+
+/// Plain bytes that are sealed at a time: three records.
+const SEALED_AT_ONCE: usize = 3 * 16 * 1024;
+/// Most that a client of which nothing is known may send before the handshake is over. (A hello takes one or two thousand bytes, and clients
+/// are asked for no certificates.)
+const MAX_HELLO: usize = 16 * 1024;
+
+/// Which side of TLS a link is, with the settings for it.
+#[derive(Clone, Debug)]
+pub enum TlsRole<'a> {
+    /// Towards a client.
+    Server(&'a Arc<ServerConfig>),
+    /// Towards a server, which shows a certificate for this name.
+    Client(&'a Arc<ClientConfig>, ServerName<'static>),
+}
+
+/// One side of TLS, without its socket.
+pub(super) struct TlsSession {
+    session: Connection,
+    /// Records that the socket has not taken yet.
+    sealed: Vec<u8>,
+    /// Plain bytes that they stand for and whose writer has not been told.
+    owed: usize,
+    /// Bytes that came before the end of the handshake.
+    greeted: usize,
+    /// The peer sends nothing more.
+    has_ended: bool,
+    /// Nothing can be sent any more, and no plain text must follow.
+    has_failed: bool,
+}
+
+impl TlsSession {
+    pub(super) fn new(role: TlsRole<'_>) -> io::Result<Self> {
+        let session = match role {
+            TlsRole::Server(config) => {
+                ServerConnection::new(Arc::clone(config)).map(Connection::from)
+            }
+            TlsRole::Client(config, name) => {
+                ClientConnection::new(Arc::clone(config), name).map(Connection::from)
+            }
+        };
+        let session = session.map_err(io::Error::other)?;
+        Ok(Self {
+            session,
+            sealed: Vec::new(),
+            owed: 0,
+            greeted: 0,
+            has_ended: false,
+            has_failed: false,
+        })
+    }
+
+    /// What was agreed on.
+    pub(super) fn facts(&self) -> &CommonState {
+        &self.session
+    }
+
+    /// Whether the peer sends nothing more.
+    pub(super) fn has_ended(&self) -> bool {
+        self.has_ended
+    }
+
+    /// Drives the handshake to its end; what the peer sent right behind it is appended to `plain`.
+    ///
+    /// # Errors
+    /// The peer has been sent an alert where TLS has one for it; the socket is of no use any more.
+    pub(super) fn poll_handshake(
+        &mut self,
+        socket: &Driven,
+        cx: &mut Context<'_>,
+        plain: &mut Chunk,
+        chunks: &ChunkPool,
+    ) -> Poll<io::Result<()>> {
+        loop {
+            ready!(self.poll_flush(socket, Some(cx.waker())))?;
+            if !self.session.is_handshaking() {
+                return Poll::Ready(Ok(()));
+            }
+            if self.has_ended {
+                self.has_failed = true;
+                return Poll::Ready(Err(io::Error::new(
+                    io::ErrorKind::UnexpectedEof,
+                    "the peer closed during the TLS handshake",
+                )));
+            }
+            ready!(self.receive(socket, Some(cx.waker()), plain, chunks))?;
+        }
+    }
+
+    /// Appends the plain text of at least one record to `plain`, which grows if it must; 0 = the peer closed. `waiting` as for a socket.
+    #[inline(never)]
+    pub(super) fn poll_read(
+        &mut self,
+        socket: &Driven,
+        waiting: Option<&Waker>,
+        plain: &mut Chunk,
+        chunks: &ChunkPool,
+    ) -> Poll<io::Result<usize>> {
+        let before = plain.len();
+        while plain.len() == before && !self.has_ended {
+            ready!(self.receive(socket, waiting, plain, chunks))?;
+            // An answer to a request for new keys. What the socket does not take goes with the next write.
+            let _ = self.poll_flush(socket, waiting)?;
+        }
+        Poll::Ready(Ok(plain.len() - before))
+    }
+
+    /// Sends bytes from the front of `bytes` and says how many. Until then, the same bytes must be given again.
+    #[inline(never)]
+    pub(super) fn poll_write(
+        &mut self,
+        socket: &Driven,
+        waiting: Option<&Waker>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        if self.has_failed {
+            return Poll::Ready(Err(io::ErrorKind::NotConnected.into()));
+        }
+        if self.owed == 0 {
+            self.owed = self
+                .session
+                .writer()
+                .write(&bytes[..bytes.len().min(SEALED_AT_ONCE)])?;
+        }
+        ready!(self.poll_flush(socket, waiting))?;
+        Poll::Ready(Ok(std::mem::take(&mut self.owed)))
+    }
+
+    /// Says good-bye, as far as the socket takes it at once: a peer must be able to tell the end from a cut.
+    pub(super) fn close(&mut self, socket: &Driven) {
+        if self.sealed.is_empty() && !self.has_failed && !self.session.is_handshaking() {
+            self.session.send_close_notify();
+            // The connection is given up whatever the result is.
+            let _ = self.poll_flush(socket, None);
+        }
+    }
+
+    /// Reads ciphertext once, and opens it.
+    fn receive(
+        &mut self,
+        socket: &Driven,
+        waiting: Option<&Waker>,
+        plain: &mut Chunk,
+        chunks: &ChunkPool,
+    ) -> Poll<io::Result<()>> {
+        let mut sealed = if plain.capacity() > SMALL {
+            chunks.take_large()
+        } else {
+            chunks.take()
+        };
+        let count = ready!(socket.poll_read(waiting, sealed.spare_mut()))?;
+        sealed.filled(count);
+        self.has_ended |= count == 0;
+        if self.session.is_handshaking() && matches!(self.session, Connection::Server(_)) {
+            self.greeted += count;
+            if self.greeted > MAX_HELLO {
+                return Poll::Ready(Err(self.fail(socket, "a TLS handshake of more than 16 KiB")));
+            }
+        }
+        Poll::Ready(self.open(socket, &sealed, plain))
+    }
+
+    /// Opens records, and appends their plain text.
+    pub(super) fn open(
+        &mut self,
+        socket: &Driven,
+        mut sealed: &[u8],
+        plain: &mut Chunk,
+    ) -> io::Result<()> {
+        while !sealed.is_empty() && !self.has_ended {
+            self.session
+                .read_tls(&mut sealed)
+                .map_err(|error| self.fail(socket, error))?;
+            let state = self
+                .session
+                .process_new_packets()
+                .map_err(|error| self.fail(socket, error))?;
+            let count = state.plaintext_bytes_to_read();
+            plain.reserve(count);
+            self.session
+                .reader()
+                .read_exact(&mut plain.spare_mut()[..count])?;
+            plain.filled(count);
+            self.has_ended = state.peer_has_closed();
+        }
+        Ok(())
+    }
+
+    /// Tells the peer why, as far as the socket takes it at once.
+    fn fail(
+        &mut self,
+        socket: &Driven,
+        error: impl Into<Box<dyn Error + Send + Sync>>,
+    ) -> io::Error {
+        let _ = self.poll_flush(socket, None);
+        (self.has_ended, self.has_failed) = (true, true);
+        io::Error::new(io::ErrorKind::InvalidData, error)
+    }
+
+    fn poll_flush(&mut self, socket: &Driven, waiting: Option<&Waker>) -> Poll<io::Result<()>> {
+        while self.session.wants_write() {
+            self.session.write_tls(&mut self.sealed)?;
+        }
+        while !self.sealed.is_empty() {
+            let count = ready!(socket.poll_write(waiting, &self.sealed))?;
+            self.sealed.drain(..count);
+        }
+        self.sealed = Vec::new();
+        Poll::Ready(Ok(()))
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,352 @@
+//! The handle of the data plane: start, listen, swap, count, drain.
+
+mod statistics;
+
+use std::fmt;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use quorumsql_io::Acceptor;
+use tokio::sync::broadcast;
+
+use crate::config::{Placement, Protocol, RuntimeConfig, RuntimeState, ServerAddress};
+use crate::explain::{self, ExplainQuery, ExplainStep};
+use crate::fence::Fence;
+use crate::logins::ServerVersions;
+use crate::pool::WriteStall;
+use crate::probe::Prober;
+use crate::stats::Stats;
+use crate::worker::kill::{KillOutcome, KillRequest, RemoteKill};
+use crate::worker::session::Signal;
+use crate::worker::vacate::RemoteVacate;
+use crate::worker::{self, Handlers, Message, SharedState, WorkerContext};
+
+/// Time between two log lines about clients that cannot be accepted.
+const TELL_AGAIN: Duration = Duration::from_secs(10);
+
+/// Facts that do not change while the process runs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct DataPlaneOptions {
+    /// Number of workers; 0 counts as 1.
+    pub threads: usize,
+    /// This member's slot, 1…127: the upper byte of connection ids.
+    pub slot: u8,
+}
+
+/// The running data plane. Cheap to clone; [`DataPlane::shutdown`] ends it.
+#[derive(Clone)]
+pub struct DataPlane {
+    plane: Arc<Plane>,
+}
+
+struct Plane {
+    shared: Arc<SharedState>,
+    acceptors: Mutex<Vec<Acceptor>>,
+    threads: Mutex<Vec<JoinHandle<()>>>,
+    /// Held while another state is put in force.
+    swaps: Mutex<()>,
+}
+
+impl DataPlane {
+    /// Starts the workers; nothing is listened on yet.
+    pub fn start(options: DataPlaneOptions, state: RuntimeState) -> io::Result<Self> {
+        Self::start_with(
+            options,
+            state,
+            [crate::frontend::mysql::spawn, crate::frontend::pgsql::spawn],
+        )
+    }
+
+    pub(crate) fn start_with(
+        options: DataPlaneOptions,
+        state: RuntimeState,
+        handlers: Handlers,
+    ) -> io::Result<Self> {
+        let (shared, inboxes) =
+            SharedState::new(options.threads.max(1), options.slot, state, handlers);
+        let plane = Plane {
+            shared: Arc::clone(&shared),
+            acceptors: Mutex::default(),
+            threads: Mutex::default(),
+            swaps: Mutex::default(),
+        };
+        let plane = Self {
+            plane: Arc::new(plane),
+        };
+        plane.configure_names();
+        for (seat, inbox) in shared.seats.iter().zip(inboxes) {
+            let thread = worker::start(Arc::clone(&shared), Arc::clone(seat), inbox)?;
+            plane.plane.threads.lock().push(thread);
+        }
+        Ok(plane)
+    }
+
+    /// What users look like to clients that do not exist is made from `secret`: the same on all nodes, and after a restart. Without it, or
+    /// once a client has come, it is random.
+    pub fn hide_users_with(&self, secret: [u8; 32]) {
+        self.plane.shared.logins.secret.keep(secret);
+    }
+
+    /// Listens on `address` (`ip:port`, port 0 = any free one; or `/path` of a Unix socket) and returns the address in use.
+    pub fn listen(&self, protocol: Protocol, address: &str) -> io::Result<String> {
+        self.listen_with(protocol, address, None)
+    }
+
+    /// As `listen`, with the socket of another process if there is an `inherited` one.
+    pub fn listen_with(
+        &self,
+        protocol: Protocol,
+        address: &str,
+        inherited: Option<OwnedFd>,
+    ) -> io::Result<String> {
+        if self.plane.shared.drain().is_some() {
+            return Err(io::Error::other("the data plane is draining"));
+        }
+        let (shared, mut told) = (Arc::clone(&self.plane.shared), None::<Instant>);
+        let acceptor = Acceptor::start(address, inherited, move |accepted| match accepted {
+            Ok(socket) => shared.hand_out(protocol, socket),
+            Err(_) if told.is_some_and(|told| told.elapsed() < TELL_AGAIN) => {}
+            Err(error) => {
+                told = Some(Instant::now());
+                tracing::warn!(%error, "cannot accept a client");
+            }
+        })?;
+        let bound = acceptor.bound()?;
+        self.plane.acceptors.lock().push(acceptor);
+        Ok(bound)
+    }
+
+    /// The listening sockets with their addresses, for another process.
+    pub fn listeners(&self) -> io::Result<Vec<(String, OwnedFd)>> {
+        self.plane
+            .acceptors
+            .lock()
+            .iter()
+            .map(Acceptor::share)
+            .collect()
+    }
+
+    /// Closes all listeners; sessions go on.
+    pub fn stop_listening(&self) {
+        self.plane.acceptors.lock().clear();
+    }
+
+    /// Puts `state` in force: every statement that starts after the return sees its configuration, running ones keep theirs; who looks
+    /// for a server sees its placement, and nothing more is sent to a writer that it deposes.
+    pub fn swap(&self, state: RuntimeState) {
+        let _turn = self.plane.swaps.lock();
+        self.plane.shared.rows.apply(&state);
+        self.plane.shared.state.store(Arc::new(state));
+        self.configure_names();
+        self.plane.shared.rows.wake_workers();
+    }
+
+    /// Replaces the route leases of all domains. A domain that is not named is never fenced.
+    pub fn set_fences(&self, fences: Vec<Fence>) {
+        self.plane.shared.rows.fences.store(Arc::new(fences));
+    }
+
+    /// The route leases in force.
+    #[must_use]
+    pub fn fences(&self) -> Arc<Vec<Fence>> {
+        self.plane.shared.rows.fences.load_full()
+    }
+
+    /// Passive signals: servers that should be probed now, because traffic saw them fail or change their role.
+    #[must_use]
+    pub fn suspects(&self) -> broadcast::Receiver<(Protocol, ServerAddress)> {
+        self.plane.shared.rows.suspects.subscribe()
+    }
+
+    /// The writers on which no write has succeeded for `limit`. Each call is a sample: call it several times within `limit`.
+    #[must_use]
+    pub fn write_stalls(&self, limit: Duration) -> Vec<WriteStall> {
+        let shared = &self.plane.shared;
+        let (stalls, unexplained) = shared.rows.write_stalls(&shared.state.load(), limit);
+        for seat in shared.seats.iter().filter(|_| !unexplained.is_empty()) {
+            let rows = unexplained.clone();
+            let tell = move |ctx: &Rc<WorkerContext>| {
+                ctx.sessions().signal_all(Signal::Stalled, |entry| {
+                    rows.contains(&entry.holder().get())
+                })
+            };
+            // A worker that is busy is asked again with the next sample.
+            let _ = seat.inbox.try_send(Message::Run(Box::new(tell)));
+        }
+        stalls
+    }
+
+    fn configure_names(&self) {
+        for protocol in [Protocol::Mysql, Protocol::Pgsql] {
+            self.plane.shared.logins.names[protocol.index()]
+                .configure(&self.config().side(protocol).variables);
+        }
+    }
+
+    /// Keeps in `file` which keys and certificates of servers may read passwords; without it they are forgotten with the process.
+    ///
+    /// # Errors
+    /// It cannot be read.
+    pub fn keep_known_servers(&self, file: PathBuf) -> io::Result<()> {
+        self.plane.shared.logins.known_servers.keep_in(file)
+    }
+
+    /// Starts the thread of a monitor's connections; they log in as those of clients do.
+    ///
+    /// # Errors
+    /// The system has no thread or no descriptors left, or the caller is not in a tokio runtime.
+    pub fn start_prober(&self) -> io::Result<Prober> {
+        Prober::start(Arc::clone(&self.plane.shared.logins))
+    }
+
+    /// Gives the data plane its way to the sessions of other nodes, for KILL and cancel requests that reach this one. The first call counts.
+    pub fn kill_elsewhere_by(&self, remote: RemoteKill) {
+        // A second way would be another cluster's.
+        let _ = self.plane.shared.other_nodes.kill.set(remote);
+    }
+
+    /// Carries out a request that another node has passed on. It goes no further: a session that is not here does not exist.
+    pub async fn kill(&self, request: KillRequest) -> KillOutcome {
+        self.plane.shared.kill_here(request).await
+    }
+
+    /// Gives the data plane its way to the pools of other nodes, for `DROP DATABASE` and the like. The first call counts.
+    pub fn vacate_elsewhere_by(&self, remote: RemoteVacate) {
+        let _ = self.plane.shared.other_pools.vacate.set(remote);
+    }
+
+    /// Closes idle connections to a PostgreSQL database, as another node asks.
+    pub async fn vacate(&self, database: String) {
+        self.plane.shared.vacate_here(database, None).await;
+    }
+
+    /// How MySQL servers have greeted this node.
+    #[must_use]
+    pub fn server_versions(&self) -> &ServerVersions {
+        &self.plane.shared.logins.versions
+    }
+
+    /// The configuration in force.
+    #[must_use]
+    pub fn config(&self) -> Arc<RuntimeConfig> {
+        Arc::clone(&self.plane.shared.state.load().config)
+    }
+
+    /// Where servers stand now.
+    #[must_use]
+    pub fn placement(&self) -> Arc<Placement> {
+        Arc::clone(&self.plane.shared.state.load().placement)
+    }
+
+    /// All counters, summed over the workers.
+    #[must_use]
+    pub fn stats(&self) -> Stats {
+        let shared = &self.plane.shared;
+        let config = self.config();
+        let mut sum = Stats::default();
+        for seat in &shared.seats {
+            sum.add_worker(&seat.cells);
+            sum.workers.push(seat.sessions());
+        }
+        [sum.pool, sum.former_pool] = shared.rows.all_stats();
+        sum.rules =
+            [Protocol::Mysql, Protocol::Pgsql].map(|protocol| config.side(protocol).rules.hits());
+        sum
+    }
+
+    /// What would become of a statement now.
+    #[must_use]
+    pub fn explain(&self, question: &ExplainQuery) -> Vec<ExplainStep> {
+        explain::explain(
+            &self.plane.shared.state.load(),
+            &self.plane.shared.rows.stats(),
+            question,
+        )
+    }
+
+    /// Stops accepting. Idle sessions close, busy ones finish their statement or transaction first; see `drained`.
+    /// Blocks until the listeners are closed.
+    pub fn begin_drain(&self) {
+        self.begin_drain_over(Duration::ZERO);
+    }
+
+    /// As `begin_drain`, with the sessions told evenly over `spread`, so that their clients do not all reconnect at once.
+    pub fn begin_drain_over(&self, spread: Duration) {
+        self.plane.shared.begin_drain(spread);
+        self.stop_listening();
+    }
+
+    /// Tells every session that is left to close at once: what runs for it on a server is aborted. The last step of a drain;
+    /// wait with `drained` for their ends.
+    pub async fn kill_sessions(&self) {
+        // They end in their own time.
+        drop(
+            self.plane
+                .shared
+                .ask(|ctx| ctx.sessions().signal_all(Signal::Kill, |_| true))
+                .await,
+        );
+    }
+
+    /// Waits until no session is left or `deadline` has passed; returns how many are left. Runs on any tokio runtime.
+    pub async fn drained(&self, deadline: Duration) -> usize {
+        let left = || {
+            self.plane
+                .shared
+                .seats
+                .iter()
+                .map(|seat| seat.sessions())
+                .sum::<usize>()
+        };
+        let none_left = async {
+            loop {
+                let ended = self.plane.shared.ended.notified();
+                tokio::pin!(ended);
+                // Registered before the count is read, so that no end is missed.
+                ended.as_mut().enable();
+                if left() == 0 {
+                    return;
+                }
+                ended.await;
+            }
+        };
+        // On expiry the number says it.
+        let _ = tokio::time::timeout(deadline, none_left).await;
+        left()
+    }
+
+    /// Stops listeners and workers and waits for their threads; sessions that are left are cut.
+    pub fn shutdown(&self) {
+        self.begin_drain();
+        for seat in &self.plane.shared.seats {
+            let mut stop = Message::Stop;
+            while let Err(tokio::sync::mpsc::error::TrySendError::Full(again)) =
+                seat.inbox.try_send(stop)
+            {
+                stop = again;
+                std::thread::yield_now();
+            }
+        }
+        for thread in self.plane.threads.lock().drain(..) {
+            // A panic of the thread has been reported by the panic hook.
+            let _ = thread.join();
+        }
+    }
+}
+
+impl fmt::Debug for DataPlane {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("DataPlane")
+            .field("slot", &self.plane.shared.slot)
+            .finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests;

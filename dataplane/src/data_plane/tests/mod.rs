@@ -1,0 +1,4 @@
+//! Tests of the data plane as a whole, without a database.
+
+mod handle;
+mod relay;

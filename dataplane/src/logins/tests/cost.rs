@@ -1,0 +1,413 @@
+//! The table of the module, counted: what strangers make a traffic port spend.
+
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::Poll;
+
+use quorumsql_io::Link;
+use quorumsql_wire::mysql::auth::{Sha2Hash, native_reply, native_stage1, sha2_reply};
+use quorumsql_wire::mysql::handshake::{
+    CLEAR, Greeting, HandshakeResponse, MAX_LOGIN_PACKET, NATIVE,
+};
+use quorumsql_wire::mysql::{Capabilities, PacketWriter, decode_packet};
+
+use crate::config::{
+    HostgroupId, Protocol, ProtocolConfig, RuntimeConfig, RuntimeState, User, Variables,
+};
+use crate::logins::*;
+use crate::worker::WorkerContext;
+use crate::worker::session::{SessionEntry, Signal};
+use crate::worker::testing::{Workers, block_on, client, next_turn, poll_once};
+
+const USER: &str = "alice";
+
+/// Two workers; `alice` has this password, and there is one place for clients.
+fn workers(password: &str) -> Workers {
+    let user = User {
+        name: USER.into(),
+        password: password.into(),
+        additional_password: None,
+        require_tls: false,
+        default_hostgroup: HostgroupId(1),
+        default_schema: None,
+        transaction_persistent: true,
+        hints: true,
+        max_connections: 1,
+    };
+    let side = Arc::new(ProtocolConfig {
+        users: HashMap::from([(user.name.clone(), Arc::new(user))]),
+        variables: Arc::new(Variables {
+            max_connections: 1,
+            ..Variables::default()
+        }),
+        ..ProtocolConfig::default()
+    });
+    let config = Arc::new(RuntimeConfig {
+        index: 1,
+        revision: 1,
+        mysql: Arc::clone(&side),
+        pgsql: side,
+    });
+    Workers::new(
+        2,
+        RuntimeState {
+            config,
+            ..RuntimeState::default()
+        },
+    )
+}
+
+/// A stranger with what serves it.
+struct Stranger {
+    far: Link,
+    session: Rc<SessionEntry>,
+    login: Pin<Box<dyn Future<Output = bool>>>,
+    ctx: Rc<WorkerContext>,
+}
+
+impl Stranger {
+    async fn new(workers: &Workers, protocol: Protocol) -> Self {
+        let ctx = Rc::clone(&workers.contexts[0]);
+        let (far, front, guard) = client(&ctx, protocol);
+        let session = guard.entry();
+        let login: Pin<Box<dyn Future<Output = bool>>> = match protocol {
+            Protocol::Mysql => Box::pin(crate::frontend::mysql::logs_in(
+                front,
+                guard,
+                Rc::clone(&ctx),
+            )),
+            Protocol::Pgsql => Box::pin(crate::frontend::pgsql::logs_in(
+                front,
+                guard,
+                Rc::clone(&ctx),
+            )),
+        };
+        let mut stranger = Self {
+            far,
+            session,
+            login,
+            ctx,
+        };
+        assert_eq!(stranger.run(), None);
+        next_turn().await;
+        stranger
+    }
+
+    /// Lets the worker go on; whether the client was let in, once that is known.
+    fn run(&mut self) -> Option<bool> {
+        match poll_once(self.login.as_mut()) {
+            Poll::Ready(done) => Some(done),
+            Poll::Pending => None,
+        }
+    }
+
+    async fn says(&mut self, bytes: &[u8]) -> Option<bool> {
+        self.far.send_bytes(bytes);
+        next_turn().await;
+        self.run()
+    }
+
+    /// What it has been told since it was last asked.
+    async fn hears(&mut self) -> Vec<u8> {
+        next_turn().await;
+        match poll_once(Pin::new(&mut self.far.recv())) {
+            Poll::Ready(Ok(bytes)) => bytes.to_vec(),
+            _ => Vec::new(),
+        }
+    }
+
+    /// Has it a place under `max_connections`, and how many buffers do all strangers hold?
+    fn spends(&self, protocol: Protocol) -> (bool, usize) {
+        let place = self.ctx.shared().limits.client(protocol, 1);
+        (place.is_none(), self.ctx.chunks().lent())
+    }
+}
+
+/// A MySQL client's answer to its greeting.
+fn response(greeting: &[u8], user: &str, plugin: &str, password: &[u8]) -> Vec<u8> {
+    let greeting = Greeting::decode(
+        &decode_packet(greeting, MAX_LOGIN_PACKET)
+            .unwrap()
+            .unwrap()
+            .payload,
+    )
+    .unwrap();
+    let native = native_reply(&native_stage1(password), &greeting.scramble);
+    let response = HandshakeResponse {
+        capabilities: Capabilities::SERVER_DEFAULT,
+        max_packet: 1 << 24,
+        charset: 45,
+        user: user.as_bytes(),
+        auth: if plugin == NATIVE { &native } else { password },
+        schema: None,
+        plugin: Some(plugin.as_bytes()),
+        attributes: &[],
+    };
+    let mut bytes = Vec::new();
+    PacketWriter::new(&mut bytes, 1).packet(|out| response.encode(out));
+    bytes
+}
+
+fn startup(user: &str) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    quorumsql_wire::pgsql::startup::startup_message(&mut bytes, [("user", user)]);
+    bytes
+}
+
+#[test]
+fn strangers_hold_a_buffer_each_and_no_place() {
+    block_on(async {
+        for protocol in [Protocol::Mysql, Protocol::Pgsql] {
+            let workers = workers("secret");
+            let mut strangers = Vec::new();
+            for _ in 0..6 {
+                strangers.push(Stranger::new(&workers, protocol).await);
+            }
+            assert_eq!(
+                strangers[0].spends(protocol),
+                (false, 0),
+                "{protocol:?}: who is silent holds nothing"
+            );
+            for stranger in &mut strangers {
+                assert_eq!(stranger.says(&[0]).await, None);
+            }
+            let (place, buffers) = strangers[0].spends(protocol);
+            assert!(
+                !place && buffers <= strangers.len(),
+                "{protocol:?}: who goes silent after one byte: {buffers}"
+            );
+            // The deadline is that of the whole login.
+            workers.advance(102);
+            for stranger in &mut strangers {
+                assert_eq!(stranger.run(), Some(false), "{protocol:?}");
+            }
+            assert_eq!(strangers[0].spends(protocol), (false, 0), "{protocol:?}");
+        }
+    });
+}
+
+#[test]
+fn who_has_to_make_room_goes() {
+    block_on(async {
+        for protocol in [Protocol::Mysql, Protocol::Pgsql] {
+            let mut stranger = Stranger::new(&workers("secret"), protocol).await;
+            stranger.session.signal(Signal::Kill);
+            assert_eq!(stranger.run(), Some(false), "{protocol:?}");
+        }
+    });
+}
+
+#[test]
+fn places_are_taken_when_the_password_is_right() {
+    block_on(async {
+        let workers = workers("secret");
+        // They have said who they are, and then nothing more.
+        let mut postgres = Vec::new();
+        for _ in 0..6 {
+            postgres.push(Stranger::new(&workers, Protocol::Pgsql).await);
+        }
+        for stranger in &mut postgres {
+            assert_eq!(stranger.says(&startup(USER)).await, None);
+            assert_eq!(
+                stranger.hears().await.first(),
+                Some(&b'R'),
+                "asked for the password, not told that there are too many"
+            );
+        }
+        let mut user = Stranger::new(&workers, Protocol::Mysql).await;
+        let greeting = user.hears().await;
+        assert_eq!(
+            user.says(&response(&greeting, USER, NATIVE, b"secret"))
+                .await,
+            Some(true)
+        );
+        let mut second = Stranger::new(&workers, Protocol::Mysql).await;
+        let greeting = second.hears().await;
+        assert_eq!(
+            second
+                .says(&response(&greeting, USER, NATIVE, b"secret"))
+                .await,
+            Some(true),
+            "the first has gone"
+        );
+    });
+}
+
+#[test]
+fn a_login_packet_is_short() {
+    block_on(async {
+        let workers = workers("secret");
+        for length in [MAX_LOGIN_PACKET + 1, 130_000, 0xff_ffff] {
+            let mut stranger = Stranger::new(&workers, Protocol::Mysql).await;
+            assert_eq!(
+                stranger
+                    .says(&[length as u8, (length >> 8) as u8, (length >> 16) as u8, 1])
+                    .await,
+                Some(false),
+                "{length}"
+            );
+        }
+        for length in [10_001_u32, u32::MAX] {
+            let mut stranger = Stranger::new(&workers, Protocol::Pgsql).await;
+            assert_eq!(
+                stranger.says(&length.to_be_bytes()).await,
+                Some(false),
+                "{length}"
+            );
+        }
+        let mut stranger = Stranger::new(&workers, Protocol::Pgsql).await;
+        assert_eq!(stranger.says(&startup(USER)).await, None);
+        assert_eq!(
+            stranger.says(b"p\0\0\x04\x05").await,
+            Some(false),
+            "an answer of 1025 bytes"
+        );
+    });
+}
+
+/// A client that has logged in, and is served.
+async fn served(ctx: &Rc<WorkerContext>) -> Link {
+    let (mut far, front, session) = client(ctx, Protocol::Mysql);
+    crate::frontend::mysql::spawn(front, session, Rc::clone(ctx));
+    let greeting = far.recv().await.unwrap();
+    far.send_bytes(&response(&greeting, USER, NATIVE, b"secret"));
+    assert_eq!(far.recv().await.unwrap()[4], 0);
+    far
+}
+
+/// As drivers do that take a connection out of their pool, with a user whose only place that is.
+#[test]
+fn who_logs_in_anew_keeps_its_place() {
+    block_on(async {
+        let workers = workers("secret");
+        let mut far = served(&workers.contexts[0]).await;
+        let mut change = Vec::new();
+        PacketWriter::new(&mut change, 0).payload(b"\x11alice\0\0\0\x2d\0mysql_native_password\0");
+        far.send_bytes(&change);
+        let switch = far.recv().await.unwrap();
+        let scramble = switch[5..]
+            .strip_prefix(b"mysql_native_password\0")
+            .unwrap()[..20]
+            .try_into()
+            .unwrap();
+        far.send_bytes(
+            &[
+                &[20, 0, 0, 2],
+                &native_reply(&native_stage1(b"secret"), &scramble)[..],
+            ]
+            .concat(),
+        );
+        let answer = far.recv().await.unwrap();
+        assert_eq!(answer[4], 0, "{}", String::from_utf8_lossy(&answer));
+    });
+}
+
+/// It has logged in, asks much at once, and does not read what it is told.
+#[test]
+fn answers_do_not_pile_up() {
+    const QUESTIONS: u64 = 30_000;
+    block_on(async {
+        let workers = workers("secret");
+        let ctx = Rc::clone(&workers.contexts[0]);
+        let mut far = served(&ctx).await;
+        let mut question = Vec::new();
+        PacketWriter::new(&mut question, 0).payload(b"\x03PROXYSQL INTERNAL SESSION");
+        far.send_bytes(&question.repeat(QUESTIONS as usize));
+        let answered = || ctx.stats(Protocol::Mysql).queries.get();
+        while answered() == 0 {
+            next_turn().await;
+        }
+        assert!(answered() < QUESTIONS, "{} answers wait for it", answered());
+        while answered() < QUESTIONS {
+            assert!(!far.recv().await.unwrap().is_empty());
+        }
+    });
+}
+
+#[test]
+fn a_refusal_comes_at_its_time_whoever_it_is_for() {
+    block_on(async {
+        let workers = workers("secret");
+        for user in [USER, "nobody"] {
+            let mut stranger = Stranger::new(&workers, Protocol::Mysql).await;
+            let greeting = stranger.hears().await;
+            assert_eq!(
+                stranger
+                    .says(&response(&greeting, user, NATIVE, b"wrong"))
+                    .await,
+                None
+            );
+            workers.advance(REFUSAL_TICKS - 1);
+            assert_eq!(
+                (stranger.run(), stranger.hears().await),
+                (None, Vec::new()),
+                "{user}"
+            );
+            workers.advance(1);
+            assert_eq!(stranger.run(), Some(false));
+            let told = String::from_utf8_lossy(&stranger.hears().await[13..]).replace(user, "USER");
+            assert_eq!(
+                told,
+                "ProxySQL Error: Access denied for user 'USER'@'127.0.0.1' (using password: YES)"
+            );
+        }
+    });
+}
+
+#[test]
+fn hashes_are_not_computed_by_workers() {
+    let hash =
+        String::from_utf8(Sha2Hash::new(b"secret", *b"0123456789abcdefghij").text()).unwrap();
+    block_on(async {
+        let workers = workers(&hash);
+        let ctx = Rc::clone(&workers.contexts[0]);
+        // A Unix socket, on which a password may travel in clear.
+        let (far, near) = std::os::unix::net::UnixStream::pair().unwrap();
+        far.set_nonblocking(true).unwrap();
+        near.set_nonblocking(true).unwrap();
+        let (mut far, near) = (
+            Link::new(far, ctx.chunks().clone()).unwrap(),
+            Link::new(near, ctx.chunks().clone()).unwrap(),
+        );
+        let (_far, _front, session) = client(&ctx, Protocol::Mysql);
+        let mut login = Box::pin(crate::frontend::mysql::logs_in(
+            near,
+            session,
+            Rc::clone(&ctx),
+        ));
+        assert!(futures::poll!(&mut login).is_pending());
+        let greeting = far.recv().await.unwrap().to_vec();
+        far.send_bytes(&response(&greeting, USER, CLEAR, b"secret\0"))
+            .await
+            .unwrap();
+        next_turn().await;
+        assert!(
+            futures::poll!(&mut login).is_pending(),
+            "it waits for the thread that hashes"
+        );
+        assert!(login.await);
+        // Nobody waits for it again, nor needs a channel on which it may travel: on whatever worker.
+        for ctx in &workers.contexts {
+            let (mut far, front, session) = client(ctx, Protocol::Mysql);
+            let mut login = Box::pin(crate::frontend::mysql::logs_in(
+                front,
+                session,
+                Rc::clone(ctx),
+            ));
+            assert!(futures::poll!(&mut login).is_pending());
+            let greeting = far.recv().await.unwrap().to_vec();
+            far.send_bytes(&response(&greeting, USER, NATIVE, b"secret"));
+            next_turn().await;
+            assert!(futures::poll!(&mut login).is_pending());
+            let switch = far.recv().await.unwrap().to_vec();
+            let scramble = switch[5..]
+                .strip_prefix(b"caching_sha2_password\0")
+                .unwrap()[..20]
+                .try_into()
+                .unwrap();
+            far.send_bytes(&[&[32, 0, 0, 3], &sha2_reply(b"secret", &scramble)[..]].concat());
+            assert!(login.await);
+        }
+    });
+}

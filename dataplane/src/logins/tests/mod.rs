@@ -1,0 +1,4 @@
+//! Tests of the limits on unauthenticated clients.
+
+mod cost;
+mod limits;

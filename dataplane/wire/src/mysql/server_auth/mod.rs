@@ -1,0 +1,341 @@
+//! Our side as a server: which plugin to ask of a client, and whether its replies prove the password.
+//!
+//! ```text
+//! begin ─┬─ (the first reply is for the right plugin) ──► on_reply ─► Accepted | Denied | Continue(0x01 0x04) ─► on_reply ─► …
+//!        └─ AuthSwitchRequest ─► the client's next reply ──┘
+//! ```
+//! The caller frames these payloads as packets, continuing the sequence. `on_reply` takes milliseconds when [`ServerAuth::is_dear`]:
+//! then it is not called where others wait.
+//!
+//! Nothing here knows whether an account exists: who does not has a stored password too ([`StoredPassword::stand_in`]).
+
+use zeroize::Zeroizing;
+
+use super::auth::{
+    Stage1, StoredPassword, equal, native_stage1, native_stage2, native_verify, sha2_verify,
+};
+use super::handshake::{AuthSwitch, CACHING_SHA2, CLEAR, NATIVE, Scramble};
+
+/// What a login proved, and with what a server connection can therefore be opened.
+#[derive(Clone, PartialEq, Eq)]
+pub enum Proof {
+    /// The account has no password.
+    Empty,
+    /// The password itself is known.
+    Clear(Zeroizing<Vec<u8>>),
+    /// `SHA1(password)` is known: enough for `mysql_native_password`.
+    Stage1(Zeroizing<Stage1>),
+}
+
+impl std::fmt::Debug for Proof {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Self::Empty => "Empty",
+            Self::Clear(_) => "Clear(…)",
+            Self::Stage1(_) => "Stage1(…)",
+        })
+    }
+}
+
+/// Why a login fails.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Denial {
+    /// Wrong password, unknown user, or a reply that makes no sense: 1045, the same text for all.
+    WrongPassword,
+    /// Only the password in clear can be checked against the stored hash, and the connection is not encrypted.
+    NeedsSecureChannel,
+}
+
+/// What to do next.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum AuthStep {
+    /// Send this payload and pass the client's next payload to [`ServerAuth::on_reply`].
+    Continue(Vec<u8>),
+    /// The client is who it says. Send `before` (if not empty) as a packet of its own, then OK.
+    Accepted {
+        /// `0x01 0x03` of the fast path, or nothing.
+        before: Vec<u8>,
+        /// What was proved.
+        proof: Proof,
+        /// Index in `passwords` of the one that matched.
+        which: usize,
+    },
+    /// Send ERR and close.
+    Denied(Denial),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Plugin {
+    Native,
+    CachingSha2,
+    Clear,
+}
+
+impl Plugin {
+    fn named(name: &[u8]) -> Option<Self> {
+        if name == NATIVE.as_bytes() {
+            Some(Self::Native)
+        } else if name == CACHING_SHA2.as_bytes() {
+            Some(Self::CachingSha2)
+        } else if name == CLEAR.as_bytes() {
+            Some(Self::Clear)
+        } else {
+            None
+        }
+    }
+
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Native => NATIVE,
+            Self::CachingSha2 => CACHING_SHA2,
+            Self::Clear => CLEAR,
+        }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Expect {
+    /// The reply of the current plugin to the current scramble.
+    Reply,
+    /// The password in clear and a NUL, after `0x01 0x04`.
+    FullPassword,
+}
+
+/// One login, from the client's first reply to the end.
+#[derive(Debug)]
+#[must_use]
+pub struct ServerAuth {
+    passwords: Vec<StoredPassword>,
+    /// Password in clear of this account, learnt from an earlier full authentication.
+    known_clear: Option<Zeroizing<Vec<u8>>>,
+    secure: bool,
+    plugin: Plugin,
+    scramble: Scramble,
+    expect: Expect,
+}
+
+/// What the caller knows when a client's first reply has arrived.
+#[derive(Debug)]
+pub struct FirstReply<'a> {
+    /// Plugin named in our greeting.
+    pub offered: &'a str,
+    /// Scramble of our greeting.
+    pub scramble: Scramble,
+    /// Plugin that the client names.
+    pub client_plugin: Option<&'a [u8]>,
+    /// Its reply.
+    pub reply: &'a [u8],
+    /// A fresh scramble, used if the plugin must be switched.
+    pub fresh_scramble: Scramble,
+    /// `true` on TLS and Unix sockets: a password may travel in clear.
+    pub secure: bool,
+}
+
+impl ServerAuth {
+    /// Chooses the plugin. `passwords` are the account's, the primary first; `known_clear` the primary in clear if an earlier login
+    /// proved it. Returns the packet that asks for a reply; `None` = the first one is for the right plugin and is to be judged.
+    pub fn begin(
+        passwords: Vec<StoredPassword>,
+        known_clear: Option<Zeroizing<Vec<u8>>>,
+        first: &FirstReply<'_>,
+    ) -> (Self, Option<Vec<u8>>) {
+        let named = first.client_plugin.and_then(Plugin::named);
+        let offered = Plugin::named(first.offered.as_bytes());
+        let spoken = if first.client_plugin.is_some() {
+            named
+        } else {
+            Some(Plugin::Native)
+        };
+        let plugin = choose(&passwords, spoken, first.secure);
+        let replied_for_it =
+            spoken == Some(plugin) && (plugin == Plugin::Clear || offered == Some(plugin));
+        let without_plugins =
+            first.client_plugin.is_none() && plugin == Plugin::Native && !first.reply.is_empty();
+        let answers = replied_for_it || without_plugins;
+        let scramble = if answers {
+            first.scramble
+        } else {
+            first.fresh_scramble
+        };
+        let auth = Self {
+            passwords,
+            known_clear,
+            secure: first.secure,
+            plugin,
+            scramble,
+            expect: Expect::Reply,
+        };
+        let asked = (!answers).then(|| auth.switch_request());
+        (auth, asked)
+    }
+
+    /// COM_CHANGE_USER: always asks with a fresh scramble, whatever the packet's reply was.
+    pub fn change_user(
+        passwords: Vec<StoredPassword>,
+        known_clear: Option<Zeroizing<Vec<u8>>>,
+        first: &FirstReply<'_>,
+    ) -> (Self, Option<Vec<u8>>) {
+        let spoken = first.client_plugin.and_then(Plugin::named);
+        let plugin = choose(&passwords, spoken, first.secure);
+        let auth = Self {
+            passwords,
+            known_clear,
+            secure: first.secure,
+            plugin,
+            scramble: first.fresh_scramble,
+            expect: Expect::Reply,
+        };
+        let asked = auth.switch_request();
+        (auth, Some(asked))
+    }
+
+    /// Another login has proved the primary password meanwhile.
+    pub fn learn(&mut self, known_clear: Option<Zeroizing<Vec<u8>>>) {
+        self.known_clear = known_clear.or(self.known_clear.take());
+    }
+
+    /// Whether the next reply is checked by a hash that takes milliseconds.
+    #[must_use]
+    pub fn is_dear(&self) -> bool {
+        let in_clear = self.expect == Expect::FullPassword || self.plugin == Plugin::Clear;
+        let known = usize::from(self.known_clear.is_some());
+        in_clear
+            && self.secure
+            && self
+                .passwords
+                .iter()
+                .skip(known)
+                .any(|password| matches!(password, StoredPassword::Sha2(_)))
+    }
+
+    fn switch_request(&self) -> Vec<u8> {
+        let mut payload = Vec::new();
+        AuthSwitch {
+            plugin: self.plugin.name().as_bytes(),
+            data: &self.scramble,
+        }
+        .encode(&mut payload);
+        payload
+    }
+
+    /// Name of the plugin in use.
+    #[must_use]
+    pub const fn plugin(&self) -> &'static str {
+        self.plugin.name()
+    }
+
+    /// The client's next payload.
+    #[must_use]
+    pub fn on_reply(&mut self, payload: &[u8]) -> AuthStep {
+        match (self.expect, self.plugin) {
+            (Expect::FullPassword, _) | (_, Plugin::Clear) => self.full(payload),
+            (Expect::Reply, Plugin::Native) => self.native(payload),
+            (Expect::Reply, Plugin::CachingSha2) => self.fast(payload),
+        }
+    }
+
+    fn native(&self, reply: &[u8]) -> AuthStep {
+        for (which, password) in self.passwords.iter().enumerate() {
+            let proof = match password {
+                StoredPassword::Empty => reply.is_empty().then_some(Proof::Empty),
+                StoredPassword::Clear(clear) => {
+                    native_verify(&native_stage2(&native_stage1(clear)), &self.scramble, reply)
+                        .map(|_| Proof::Clear(clear.clone()))
+                }
+                StoredPassword::Native(stage2) => native_verify(stage2, &self.scramble, reply)
+                    .map(|stage1| Proof::Stage1(Zeroizing::new(stage1))),
+                StoredPassword::Sha2(_) => None,
+            };
+            if let Some(proof) = proof {
+                return AuthStep::Accepted {
+                    before: Vec::new(),
+                    proof,
+                    which,
+                };
+            }
+        }
+        AuthStep::Denied(Denial::WrongPassword)
+    }
+
+    fn fast(&mut self, reply: &[u8]) -> AuthStep {
+        // An empty password travels as an empty packet, or as a lone NUL after a switch.
+        if reply.is_empty() || reply == [0] {
+            return match self
+                .passwords
+                .iter()
+                .position(|password| *password == StoredPassword::Empty)
+            {
+                Some(which) => AuthStep::Accepted {
+                    before: Vec::new(),
+                    proof: Proof::Empty,
+                    which,
+                },
+                None => AuthStep::Denied(Denial::WrongPassword),
+            };
+        }
+        let mut only_full = false;
+        for (which, password) in self.passwords.iter().enumerate() {
+            let clear = match password {
+                StoredPassword::Clear(clear) => Some(clear),
+                StoredPassword::Native(_) | StoredPassword::Sha2(_) => {
+                    only_full = true;
+                    self.known_clear.as_ref()
+                }
+                StoredPassword::Empty => None,
+            };
+            if let Some(clear) = clear.filter(|clear| sha2_verify(clear, &self.scramble, reply)) {
+                return AuthStep::Accepted {
+                    before: vec![1, 3],
+                    proof: Proof::Clear(clear.clone()),
+                    which,
+                };
+            }
+        }
+        match (only_full, self.secure) {
+            (false, _) => AuthStep::Denied(Denial::WrongPassword),
+            (true, false) => AuthStep::Denied(Denial::NeedsSecureChannel),
+            (true, true) => {
+                self.expect = Expect::FullPassword;
+                AuthStep::Continue(vec![1, 4])
+            }
+        }
+    }
+
+    fn full(&self, payload: &[u8]) -> AuthStep {
+        let password = payload.strip_suffix(&[0]).unwrap_or(payload);
+        if !self.secure {
+            return AuthStep::Denied(Denial::NeedsSecureChannel);
+        }
+        let fits = |(which, stored): (usize, &StoredPassword)| match &self.known_clear {
+            Some(known) if which == 0 => equal(known, password),
+            _ => stored.verify_clear(password),
+        };
+        match self.passwords.iter().enumerate().position(fits) {
+            Some(which) if password.is_empty() => AuthStep::Accepted {
+                before: Vec::new(),
+                proof: Proof::Empty,
+                which,
+            },
+            Some(which) => AuthStep::Accepted {
+                before: Vec::new(),
+                proof: Proof::Clear(Zeroizing::new(password.to_vec())),
+                which,
+            },
+            None => AuthStep::Denied(Denial::WrongPassword),
+        }
+    }
+}
+
+/// The plugin that fits client and stored form (mysql-dataplane 1.5).
+fn choose(passwords: &[StoredPassword], spoken: Option<Plugin>, secure: bool) -> Plugin {
+    match (spoken, passwords.first()) {
+        (Some(Plugin::Clear), _) if secure => Plugin::Clear,
+        // A native hash can be checked against a caching_sha2 client only by full authentication.
+        (Some(Plugin::CachingSha2), Some(StoredPassword::Native(_))) if !secure => Plugin::Native,
+        (Some(Plugin::CachingSha2), _) | (_, Some(StoredPassword::Sha2(_))) => Plugin::CachingSha2,
+        _ => Plugin::Native,
+    }
+}
+
+#[cfg(test)]
+mod tests;

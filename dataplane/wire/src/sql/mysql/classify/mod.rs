@@ -1,0 +1,654 @@
+//! Class and effects of MySQL text.
+
+use super::functions;
+use super::lexer::Lexer;
+use crate::sql::keyword::Keyword;
+use crate::sql::token::Token;
+use crate::sql::{Effects, Hints, ScanOptions, StatementClass, StatementFacts, Transaction};
+
+/// First words of MariaDB's statements that run others.
+const BLOCKS: [&[u8]; 6] = [b"if", b"case", b"loop", b"while", b"repeat", b"for"];
+/// Variables that make a connection keep the texts of statements, even beyond a reset.
+const RECORDERS: [&[u8]; 2] = [b"profiling", b"optimizer_trace"];
+/// Deeper parentheses are not followed: such a statement is never a plain read.
+const MAX_DEPTH: u32 = 1000;
+
+/// Reads all of `sql` and fills class, effects and count of `scan`.
+pub(super) fn classify(sql: &[u8], options: &ScanOptions, scan: &mut StatementFacts) {
+    let mut lexer = Lexer::new(sql, options.backslash_escapes, options.ansi_quotes);
+    let (mut statement, mut has_set) = (Statement::default(), false);
+    loop {
+        match lexer.next() {
+            Token::End => break,
+            Token::Symbol(b';') if statement.lead != Lead::Body => {
+                statement.finish(scan);
+                statement = Statement::default();
+            }
+            token => {
+                scan.names_table |= matches!(token, Token::Word(Keyword::From | Keyword::Table, _));
+                statement.on_token(token);
+                has_set |= statement.class == StatementClass::Set;
+            }
+        }
+    }
+    statement.finish(scan);
+    scan.hints = lexer.first_comment().and_then(Hints::read);
+    if has_set && scan.statements > 1 {
+        scan.effects |= Effects::SESSION_SETTING;
+    }
+    if lexer.is_ambiguous() {
+        scan.effects |= Effects::AMBIGUOUS;
+    }
+    if lexer.sets_variables() {
+        scan.effects |= Effects::SETS_FOR_ITSELF;
+    }
+    if scan.effects.contains(Effects::AMBIGUOUS) {
+        // What a server may skip ends nothing and sets nothing, and it may hide where a statement ends.
+        (scan.class, scan.selects) = (StatementClass::Other, false);
+        scan.effects = scan
+            .effects
+            .without(Effects::UNLOCK_TABLES | Effects::RELEASE_LOCKS)
+            .with(Effects::MULTI);
+    }
+}
+
+/// Which words matter next.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum Lead {
+    /// Nothing read yet.
+    #[default]
+    Start,
+    /// The class is decided; only effects can be added.
+    Rest,
+    /// In a query expression: locking clauses, INTO OUTFILE, sequences.
+    Query,
+    /// Behind WITH: the main verb decides.
+    With,
+    /// Behind EXPLAIN, DESCRIBE; `true`: ANALYZE was said.
+    Explain(bool),
+    /// Behind ANALYZE: a table, or in MariaDB a statement that is run.
+    Analyze,
+    /// Behind CREATE, before the kind of object.
+    Create,
+    /// In a stored program: semicolons belong to it.
+    Body,
+    Begin,
+    Start2,
+    StartTransaction,
+    Rollback,
+    Set,
+    /// MariaDB's `SET STATEMENT … FOR statement`.
+    SetStatement,
+    Show,
+    Handler,
+    Lock,
+    Unlock,
+    Load,
+}
+
+/// A name that a parenthesis may follow.
+#[derive(Clone, Copy, Debug)]
+struct Name<'a> {
+    text: &'a [u8],
+    /// In quotes, or behind its schema's: never a function of the server itself.
+    explicit: bool,
+    /// What stands before it.
+    before: Option<Keyword>,
+}
+
+/// One statement of the text.
+#[derive(Debug, Default)]
+struct Statement<'a> {
+    class: StatementClass,
+    effects: Effects,
+    lead: Lead,
+    /// Keyword of the token before, `Unknown` for all but words.
+    previous: Option<Keyword>,
+    /// What was the token before, in quotes: before a parenthesis it is a function's name as well.
+    quoted: Option<Keyword>,
+    depth: u32,
+    /// Depth at which the statement began.
+    base: u32,
+    /// It names accounts, whose `@` begins no user variable.
+    accounts: bool,
+    /// How much of `SELECT RELEASE_ALL_LOCKS()` it is so far.
+    release: Release,
+    /// It calls `FOUND_ROWS()`.
+    needs_select: bool,
+    /// The token before was the parenthesis of a call of LAST_INSERT_ID.
+    calls_last_insert_id: bool,
+    /// The token before, if it is a name; kept at a dot behind it.
+    name: Option<Name<'a>>,
+    /// The token before was a dot.
+    dotted: bool,
+    /// Parentheses hold columns so far, and what stands before them is a table, an index or a type.
+    defines: bool,
+}
+
+/// `SELECT RELEASE_ALL_LOCKS()` or `DO RELEASE_ALL_LOCKS()`: as a part of more it may stand there without being called.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum Release {
+    #[default]
+    Nothing,
+    Verb,
+    Name,
+    Open,
+    All,
+    Other,
+}
+
+impl Release {
+    fn next(self, token: Token<'_>) -> Self {
+        match (self, token) {
+            (Self::Nothing, Token::Word(Keyword::Select | Keyword::Do, _)) => Self::Verb,
+            (Self::Verb, Token::Word(Keyword::ReleaseAllLocks, _)) => Self::Name,
+            (Self::Name, Token::Symbol(b'(')) => Self::Open,
+            (Self::Open, Token::Symbol(b')')) => Self::All,
+            _ => Self::Other,
+        }
+    }
+}
+
+impl<'a> Statement<'a> {
+    fn on_token(&mut self, token: Token<'a>) {
+        self.release = self.release.next(token);
+        self.note_name(token);
+        let mut keyword = Keyword::Unknown;
+        let starting = self.lead == Lead::Start;
+        let quoted = self.quoted.take();
+        match token {
+            Token::Quoted(name) => self.quoted = Some(Keyword::find(name)),
+            Token::Symbol(b'(') if quoted.is_some() => {
+                self.previous = quoted;
+                quoted
+                    .into_iter()
+                    .for_each(|function| self.effect(function));
+                self.open();
+            }
+            Token::Word(word, text) => {
+                keyword = word;
+                self.accounts |= match self.previous {
+                    None => matches!(word, Keyword::Grant | Keyword::Revoke),
+                    Some(Keyword::Show) => text.eq_ignore_ascii_case(b"grants"),
+                    Some(Keyword::Set) => text.eq_ignore_ascii_case(b"password"),
+                    // Before a view, or a body that is not run now.
+                    Some(_)
+                        if self.class == StatementClass::Ddl
+                            && word == Keyword::Unknown
+                            && text.eq_ignore_ascii_case(b"definer") =>
+                    {
+                        true
+                    }
+                    Some(Keyword::Create | Keyword::Alter | Keyword::Drop | Keyword::Rename) => {
+                        text.eq_ignore_ascii_case(b"user")
+                    }
+                    Some(_) => false,
+                };
+                self.effect(word);
+                if word == Keyword::Value
+                    && (self.is_after(Keyword::Next) || self.is_after(Keyword::Previous))
+                {
+                    self.effects |= Effects::NEXTVAL;
+                }
+                self.on_word(word);
+                if starting && BLOCKS.iter().any(|block| text.eq_ignore_ascii_case(block)) {
+                    self.effects |= Effects::CALLS_UNKNOWN;
+                }
+                // FLUSH TABLES t FOR EXPORT.
+                if self.lead == Lead::Lock
+                    && self.is_after(Keyword::For)
+                    && text.eq_ignore_ascii_case(b"export")
+                {
+                    self.effects |= Effects::LOCK_TABLES;
+                }
+                // GET DIAGNOSTICS, which begins like anything unknown.
+                if word == Keyword::Unknown
+                    && self.class == StatementClass::Other
+                    && text.eq_ignore_ascii_case(b"diagnostics")
+                {
+                    self.effects |= Effects::SHOW_WARNINGS;
+                }
+            }
+            Token::Symbol(b'(') => self.open(),
+            Token::Symbol(b')') => {
+                self.depth = self.depth.saturating_sub(1);
+                self.calls_last_insert_id = false;
+            }
+            Token::UserVariable if self.accounts => {}
+            Token::UserVariable => self.effects |= Effects::USER_VARIABLE,
+            Token::SystemVariable(_, name) => self.system_variable(name),
+            _ => {}
+        }
+        if let (
+            Lead::Set,
+            Token::Word(_, name) | Token::Quoted(name) | Token::SystemVariable(_, name),
+        ) = (self.lead, token)
+            && RECORDERS
+                .iter()
+                .any(|recorder| name.eq_ignore_ascii_case(recorder))
+        {
+            self.effects |= Effects::CONNECTION_ID;
+        }
+        if self.calls_last_insert_id && token != Token::Symbol(b'(') {
+            // With an argument it sets the value, which only an answer without rows tells.
+            self.calls_last_insert_id = false;
+            if self.class != StatementClass::Write {
+                self.effects |= Effects::HIDDEN;
+            }
+        }
+        if starting && self.lead == Lead::Start && !matches!(token, Token::Symbol(b'(')) {
+            self.decide(StatementClass::Other, Lead::Rest);
+        }
+        self.previous = Some(keyword);
+    }
+
+    /// Finds calls of functions that are none of the servers' own.
+    fn note_name(&mut self, token: Token<'a>) {
+        let (text, quoted) = match token {
+            Token::Word(_, text) => (text, false),
+            Token::Quoted(text) => (text, true),
+            Token::Symbol(b'.') if self.name.is_some() => {
+                self.dotted = true;
+                return;
+            }
+            _ => {
+                if token == Token::Symbol(b'(')
+                    && self.name.is_some_and(|name| self.calls_unknown(name))
+                {
+                    self.effects |= Effects::CALLS_UNKNOWN;
+                }
+                (self.name, self.dotted) = (None, false);
+                return;
+            }
+        };
+        let before = match self.name {
+            Some(schema) if self.dotted => schema.before,
+            _ => self.previous,
+        };
+        self.name = Some(Name {
+            text,
+            explicit: quoted || self.dotted,
+            before,
+        });
+        self.dotted = false;
+    }
+
+    fn calls_unknown(&self, name: Name<'_>) -> bool {
+        let defined = self.defines
+            || matches!(name.before, Some(Keyword::As | Keyword::With))
+            || self.lead == Lead::With && self.depth == self.base
+            || self.defines_routine();
+        !defined && (name.explicit || !functions::is_known(name.text))
+    }
+
+    /// In a body that is not run now.
+    fn defines_routine(&self) -> bool {
+        self.lead == Lead::Body && self.class == StatementClass::Ddl
+    }
+
+    /// Whether the token before was this word.
+    fn is_after(&self, word: Keyword) -> bool {
+        self.previous == Some(word)
+    }
+
+    fn open(&mut self) {
+        self.depth += 1;
+        self.calls_last_insert_id |= self.is_after(Keyword::LastInsertId);
+        if self.is_after(Keyword::ConnectionId) {
+            self.effects |= Effects::CONNECTION_ID;
+        }
+        if (self.is_after(Keyword::FoundRows) || self.is_after(Keyword::RowCount))
+            && !self.defines_routine()
+        {
+            self.needs_select |= self.is_after(Keyword::FoundRows);
+            self.effects |= Effects::FOUND_ROWS;
+        }
+        if self.depth > MAX_DEPTH {
+            self.effects |= Effects::AMBIGUOUS;
+            self.depth = MAX_DEPTH;
+        }
+        // MariaDB's Oracle-compatible sequence functions.
+        if [Keyword::Nextval, Keyword::Setval, Keyword::Lastval]
+            .into_iter()
+            .any(|function| self.is_after(function))
+        {
+            self.raise(StatementClass::Write);
+            self.effects |= Effects::NEXTVAL;
+        }
+    }
+
+    fn system_variable(&mut self, name: &[u8]) {
+        match Keyword::find(name) {
+            Keyword::Identity | Keyword::LastInsertId => self.effects |= Effects::LAST_INSERT_ID,
+            Keyword::WarningCount => self.effects |= Effects::SHOW_WARNINGS,
+            _ if name.eq_ignore_ascii_case(b"error_count") => {
+                self.effects |= Effects::SHOW_WARNINGS
+            }
+            _ if name.eq_ignore_ascii_case(b"last_gtid") => self.effects |= Effects::FOUND_ROWS,
+            _ if name.eq_ignore_ascii_case(b"pseudo_thread_id") => {
+                self.effects |= Effects::CONNECTION_ID
+            }
+            _ => {}
+        }
+    }
+
+    /// Effects that a word has wherever it stands.
+    fn effect(&mut self, word: Keyword) {
+        match word {
+            Keyword::GetLock => self.effects |= Effects::LOCK,
+            Keyword::ReleaseLock => self.effects |= Effects::MAY_UNPIN,
+            Keyword::ReleaseAllLocks => self.effects |= Effects::RELEASE_LOCKS,
+            Keyword::LastInsertId => self.effects |= Effects::LAST_INSERT_ID,
+            Keyword::SqlCalcFoundRows => self.effects |= Effects::CALC_FOUND_ROWS,
+            _ => {}
+        }
+    }
+
+    fn decide(&mut self, class: StatementClass, lead: Lead) {
+        self.class = class;
+        self.lead = lead;
+    }
+
+    /// A read turns out to be more; a write stays one.
+    fn raise(&mut self, class: StatementClass) {
+        if self.class == StatementClass::Read
+            || (self.class == StatementClass::LockingRead && class == StatementClass::Write)
+        {
+            self.class = class;
+        }
+    }
+
+    fn on_word(&mut self, word: Keyword) {
+        let previous = self.previous;
+        let ends_columns = matches!(word, Keyword::Values | Keyword::Value | Keyword::Set)
+            && self.class == StatementClass::Write;
+        self.defines &= !(word == Keyword::Select || ends_columns);
+        match self.lead {
+            Lead::Start => self.begin(word),
+            // `COMMIT RELEASE`, but not `NO RELEASE`: the server closes the connection behind its answer.
+            Lead::Rest | Lead::Rollback
+                if word == Keyword::Release
+                    && self.ends_transaction()
+                    && previous != Some(Keyword::No) =>
+            {
+                self.effects |= Effects::HIDDEN;
+            }
+            Lead::Rest | Lead::Body => {}
+            Lead::Query => match word {
+                Keyword::Update | Keyword::Share if self.is_after(Keyword::For) => {
+                    self.raise(StatementClass::LockingRead)
+                }
+                Keyword::Share if self.is_after(Keyword::In) => {
+                    self.raise(StatementClass::LockingRead)
+                }
+                Keyword::Outfile | Keyword::Dumpfile if self.is_after(Keyword::Into) => {
+                    self.raise(StatementClass::Write)
+                }
+                Keyword::Value if self.is_after(Keyword::Next) => self.raise(StatementClass::Write),
+                _ => {}
+            },
+            Lead::With => match word {
+                Keyword::Select | Keyword::Values | Keyword::Table if self.depth == self.base => {
+                    let locks = self.class == StatementClass::LockingRead;
+                    self.decide(
+                        if locks {
+                            StatementClass::LockingRead
+                        } else {
+                            StatementClass::Read
+                        },
+                        Lead::Query,
+                    );
+                }
+                Keyword::Insert | Keyword::Update | Keyword::Delete | Keyword::Replace
+                    if self.depth == self.base =>
+                {
+                    self.decide(StatementClass::Write, Lead::Rest);
+                }
+                // A locking clause in a common table expression locks as well.
+                Keyword::Update | Keyword::Share if self.is_after(Keyword::For) => {
+                    self.class = StatementClass::LockingRead
+                }
+                _ => {}
+            },
+            Lead::Explain(analyze) => self.explain(word, analyze),
+            Lead::Analyze => match word {
+                Keyword::Select
+                | Keyword::With
+                | Keyword::Insert
+                | Keyword::Update
+                | Keyword::Delete
+                | Keyword::Replace => self.begin(word),
+                Keyword::Table => self.lead = Lead::Rest,
+                _ => {}
+            },
+            Lead::Create => self.create(word),
+            Lead::Begin if word == Keyword::Work => {}
+            // MariaDB's block of statements.
+            Lead::Begin if word == Keyword::Not => {
+                self.decide(StatementClass::Other, Lead::Body);
+                self.effects |= Effects::CALLS_UNKNOWN;
+            }
+            Lead::Begin => self.decide(StatementClass::Other, Lead::Rest),
+            Lead::Start2 if word == Keyword::Transaction => self.lead = Lead::StartTransaction,
+            Lead::Start2 => self.decide(StatementClass::Other, Lead::Rest),
+            Lead::StartTransaction => match (previous, word) {
+                (Some(Keyword::Read), Keyword::Only) => {
+                    self.class = StatementClass::Transaction(Transaction::Begin { read_only: true })
+                }
+                (Some(Keyword::Read), Keyword::Write) => {
+                    self.class =
+                        StatementClass::Transaction(Transaction::Begin { read_only: false })
+                }
+                _ => {}
+            },
+            Lead::Rollback if word == Keyword::To => self.decide(
+                StatementClass::Transaction(Transaction::Savepoint),
+                Lead::Rest,
+            ),
+            Lead::Rollback => {}
+            Lead::Set => self.set(word),
+            Lead::SetStatement if word == Keyword::For && self.depth == self.base => {
+                self.lead = Lead::Start
+            }
+            Lead::SetStatement => {}
+            Lead::Show if matches!(word, Keyword::Warnings | Keyword::Errors) => {
+                self.effects |= Effects::SHOW_WARNINGS
+            }
+            Lead::Show => {}
+            Lead::Handler if word == Keyword::Open => self.effects |= Effects::HANDLER,
+            Lead::Handler => {}
+            Lead::Lock
+                if matches!(
+                    word,
+                    Keyword::Lock | Keyword::Table | Keyword::Tables | Keyword::Instance
+                ) =>
+            {
+                self.lock(word);
+            }
+            Lead::Lock => {}
+            // Not UNLOCK INSTANCE, which leaves them.
+            Lead::Unlock if matches!(word, Keyword::Table | Keyword::Tables) => {
+                self.effects |= Effects::UNLOCK_TABLES
+            }
+            Lead::Unlock => {}
+            Lead::Load if word == Keyword::Infile && self.is_after(Keyword::Local) => {
+                self.effects |= Effects::READS_CLIENT;
+                self.lead = Lead::Rest;
+            }
+            Lead::Load if word == Keyword::Infile => self.effects |= Effects::LAST_INSERT_ID,
+            Lead::Load => {}
+        }
+    }
+
+    /// First word of a statement.
+    fn begin(&mut self, word: Keyword) {
+        let transaction = StatementClass::Transaction;
+        match word {
+            Keyword::Select | Keyword::Values | Keyword::Table => {
+                self.decide(StatementClass::Read, Lead::Query);
+            }
+            Keyword::With => {
+                self.base = self.depth;
+                self.decide(StatementClass::Other, Lead::With);
+            }
+            Keyword::Explain | Keyword::Describe | Keyword::Desc => {
+                self.decide(StatementClass::Read, Lead::Explain(false))
+            }
+            Keyword::Insert
+            | Keyword::Replace
+            | Keyword::Update
+            | Keyword::Delete
+            | Keyword::Merge => self.decide(StatementClass::Write, Lead::Rest),
+            Keyword::Load => self.decide(StatementClass::Write, Lead::Load),
+            Keyword::Create => self.decide(StatementClass::Ddl, Lead::Create),
+            Keyword::Analyze => self.decide(StatementClass::Ddl, Lead::Analyze),
+            Keyword::Flush | Keyword::Lock => self.decide(StatementClass::Ddl, Lead::Lock),
+            Keyword::Alter
+            | Keyword::Drop
+            | Keyword::Rename
+            | Keyword::Truncate
+            | Keyword::Grant
+            | Keyword::Revoke
+            | Keyword::Optimize
+            | Keyword::Repair
+            | Keyword::Import
+            | Keyword::Install
+            | Keyword::Uninstall
+            | Keyword::Purge
+            | Keyword::Reset
+            | Keyword::Change => self.decide(StatementClass::Ddl, Lead::Rest),
+            Keyword::Begin => self.decide(
+                transaction(Transaction::Begin { read_only: false }),
+                Lead::Begin,
+            ),
+            Keyword::Start => self.decide(
+                transaction(Transaction::Begin { read_only: false }),
+                Lead::Start2,
+            ),
+            Keyword::Commit => self.decide(transaction(Transaction::Commit), Lead::Rest),
+            Keyword::Rollback => self.decide(transaction(Transaction::Rollback), Lead::Rollback),
+            Keyword::Savepoint | Keyword::Release => {
+                self.decide(transaction(Transaction::Savepoint), Lead::Rest)
+            }
+            Keyword::Xa => self.decide_with(transaction(Transaction::TwoPhase), Effects::XA),
+            Keyword::Set => self.decide(StatementClass::Set, Lead::Set),
+            Keyword::Show => self.decide(StatementClass::Neutral, Lead::Show),
+            Keyword::Help => self.decide(StatementClass::Neutral, Lead::Rest),
+            Keyword::Unlock => self.decide(StatementClass::Neutral, Lead::Unlock),
+            Keyword::Use => self.decide(StatementClass::Use, Lead::Rest),
+            Keyword::Call => self.decide_with(StatementClass::Call, Effects::CALLS_UNKNOWN),
+            Keyword::Kill => self.decide_with(StatementClass::Kill, Effects::KILLS),
+            Keyword::Handler => self.decide(StatementClass::Other, Lead::Handler),
+            Keyword::Backup => self.decide_with(StatementClass::Other, Effects::INSTANCE_LOCK),
+            Keyword::Prepare => self.decide_with(StatementClass::Other, Effects::PREPARE_TEXT),
+            Keyword::Execute => self.decide_with(StatementClass::Other, Effects::EXECUTE_TEXT),
+            Keyword::Deallocate => self.decide_with(StatementClass::Other, Effects::MAY_UNPIN),
+            _ => self.decide(StatementClass::Other, Lead::Rest),
+        }
+        self.defines = self.class == StatementClass::Ddl
+            || matches!(word, Keyword::Insert | Keyword::Replace | Keyword::Load);
+    }
+
+    fn decide_with(&mut self, class: StatementClass, effects: Effects) {
+        self.decide(class, Lead::Rest);
+        self.effects |= effects;
+    }
+
+    fn explain(&mut self, word: Keyword, analyze: bool) {
+        match word {
+            Keyword::Analyze => self.lead = Lead::Explain(true),
+            // EXPLAIN FOR CONNECTION needs the server of that connection.
+            Keyword::For => self.decide(StatementClass::Other, Lead::Rest),
+            Keyword::Select | Keyword::With | Keyword::Table | Keyword::Values if analyze => {
+                self.begin(word)
+            }
+            Keyword::Insert | Keyword::Update | Keyword::Delete | Keyword::Replace if analyze => {
+                self.begin(word)
+            }
+            Keyword::Select
+            | Keyword::With
+            | Keyword::Insert
+            | Keyword::Update
+            | Keyword::Delete
+            | Keyword::Replace => self.lead = Lead::Rest,
+            _ => {}
+        }
+    }
+
+    fn create(&mut self, word: Keyword) {
+        match word {
+            Keyword::Temporary
+                if matches!(self.previous, Some(Keyword::Create | Keyword::Replace)) =>
+            {
+                self.effects |= Effects::TEMP_TABLE
+            }
+            Keyword::Procedure
+            | Keyword::Function
+            | Keyword::Trigger
+            | Keyword::Event
+            | Keyword::Package => self.lead = Lead::Body,
+            Keyword::Table | Keyword::View | Keyword::Sequence => self.lead = Lead::Rest,
+            _ => {}
+        }
+    }
+
+    fn set(&mut self, word: Keyword) {
+        if self.previous != Some(Keyword::Set) {
+            return;
+        }
+        match word {
+            Keyword::Statement => {
+                self.decide(StatementClass::Other, Lead::SetStatement);
+                self.effects |= Effects::SETS_FOR_ITSELF;
+            }
+            Keyword::Role | Keyword::Resource => self.effects |= Effects::ROLE,
+            Keyword::Transaction => self.effects |= Effects::TRANSACTION_SETTING,
+            _ => {}
+        }
+    }
+
+    fn ends_transaction(&self) -> bool {
+        matches!(
+            self.class,
+            StatementClass::Transaction(Transaction::Commit | Transaction::Rollback)
+        )
+    }
+
+    /// LOCK TABLES, LOCK INSTANCE; FLUSH … WITH READ LOCK.
+    fn lock(&mut self, word: Keyword) {
+        let takes = match word {
+            Keyword::Lock => self.is_after(Keyword::Read),
+            _ => self.is_after(Keyword::Lock),
+        };
+        if takes {
+            self.effects |= if word == Keyword::Instance {
+                Effects::INSTANCE_LOCK
+            } else {
+                Effects::LOCK_TABLES
+            };
+        }
+    }
+
+    /// Adds the statement to what is known of the text.
+    fn finish(mut self, scan: &mut StatementFacts) {
+        if self.lead == Lead::Start && self.previous.is_none() {
+            return;
+        }
+        if self.lead == Lead::Start {
+            self.class = StatementClass::Other;
+        }
+        if self.release != Release::All {
+            self.effects = self.effects.without(Effects::RELEASE_LOCKS);
+        }
+        scan.needs_select |= self.needs_select && !scan.selects;
+        scan.selects |= self.lead == Lead::Query || self.effects.contains(Effects::CALC_FOUND_ROWS);
+        if scan.statements > 0 && !scan.needs_select {
+            // The counts that it asks for are those of a statement before it in this text.
+            self.effects = self.effects.without(Effects::FOUND_ROWS);
+        }
+        scan.add(self.class, self.effects);
+    }
+}
+
+#[cfg(test)]
+mod tests;
