@@ -35,7 +35,7 @@ pub struct RuntimeState {
 pub struct RuntimeConfig {
     /// Log index of the last entry that is part of this configuration.
     pub index: u64,
-    /// Number of the last change of RUNTIME (design.md section 2.2).
+    /// Number of the last change of RUNTIME.
     pub revision: u64,
     /// The MySQL side.
     pub mysql: Arc<ProtocolConfig>,
@@ -96,7 +96,7 @@ impl ProtocolConfig {
     }
 }
 
-/// A pair of hostgroups whose reader side the routing guard protects (design.md section 6).
+/// A pair of hostgroups whose reader side the routing guard protects.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ReplicationPair {
     /// `writer_hostgroup`.

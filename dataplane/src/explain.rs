@@ -1,4 +1,4 @@
-//! EXPLAIN RULES: the way of a statement, told step by step (observability-and-operations.md 6.3).
+//! EXPLAIN RULES: the way of a statement, told step by step.
 //!
 //! Lexer, rules and `route()` are the data plane's own functions. No hit is counted and no server is touched.
 

@@ -1,4 +1,4 @@
-//! What a node refuses when it has lost contact with the cluster, which may have chosen another writer (monitoring-and-failover.md E7).
+//! What a node refuses when it has lost contact with the cluster, which may have chosen another writer.
 
 use std::time::Duration;
 

@@ -93,7 +93,7 @@ impl ServerStatus {
     }
 }
 
-/// The five ways in which connections to servers can be protected (design.md section 8).
+/// The five ways in which connections to servers can be protected.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum TlsMode {
     /// Plain text.

@@ -1,4 +1,4 @@
-//! Signals, and the orderly end (observability-and-operations.md 11.1, 11.2).
+//! Signals, and the orderly end.
 
 use std::time::Duration;
 

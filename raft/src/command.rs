@@ -46,7 +46,7 @@ pub struct RequestId {
     pub seq: u64,
 }
 
-/// The three layers of a module (design.md section 3).
+/// The three layers of a module.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
 pub enum Layer {
     /// `main.t`: the cluster's staging area.
@@ -291,7 +291,7 @@ pub struct Committed {
     pub memory: Vec<(String, u64)>,
 }
 
-/// A refusal in both dialects (raft-and-storage.md 4.7).
+/// A refusal in both dialects.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Rejection {
     /// MySQL error number.
@@ -304,7 +304,7 @@ pub struct Rejection {
     pub message: String,
 }
 
-/// How fresh a read of configuration must be (raft-and-storage.md 6.2).
+/// How fresh a read of configuration must be.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ReadLevel {
     /// Linearizable while a leader confirms, else local with a warning.

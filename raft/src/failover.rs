@@ -1,4 +1,4 @@
-//! The replicated state of failover as rows (monitoring-and-failover.md E2.2). Only log entries write it; what the words in it mean is
+//! The replicated state of failover as rows. Only log entries write it; what the words in it mean is
 //! `node`'s business.
 
 use std::collections::BTreeMap;

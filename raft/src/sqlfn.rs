@@ -1,4 +1,4 @@
-//! SQL functions that the admin surface adds to SQLite's (admin-commands.md section 14).
+//! SQL functions that the admin surface adds to SQLite's.
 
 use rusqlite::functions::{Context, FunctionFlags};
 use rusqlite::types::{Value, ValueRef};

@@ -1,4 +1,4 @@
-//! Statements that may commit: how they are stopped, and when their success is not passed on (failover-durability.md 4.6).
+//! Statements that may commit: how they are stopped, and when their success is not passed on.
 //!
 //! A server that is interrupted while a commit waits for its synchronous replica reports success, though no replica has the data. So it
 //! is asked first. If the commit waits, it is left alone, and the client is told that the outcome is unknown. If it may begin to wait before

@@ -20,7 +20,7 @@ pub struct ServerError {
     pub raw: Vec<u8>,
 }
 
-/// Whose fault a server's refusal is; the dialect judges by the code (mysql-dataplane 9.4).
+/// Whose fault a server's refusal is; the dialect judges by the code.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fault {
     /// The server's (shutting down, broken): tried again, counts for shunning.

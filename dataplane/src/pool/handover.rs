@@ -1,4 +1,4 @@
-//! Where a row of a writer hostgroup stands in a change of the writer (monitoring-and-failover.md E8.4).
+//! Where a row of a writer hostgroup stands in a change of the writer.
 
 use std::time::{Duration, Instant};
 

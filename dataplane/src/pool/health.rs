@@ -1,5 +1,5 @@
 //! A server that fails to connect too often within a second is dialled less and less often, and shunned if its hostgroup has another
-//! one (mysql-dataplane.md 9.4, monitoring-and-failover.md E3).
+//! one.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn t046_the_last_server_is_dialled_at_least_once_a_second_and_never_shunned() {
+    fn the_last_server_is_dialled_at_least_once_a_second_and_never_shunned() {
         let (health, start, variables) = (Health::default(), Instant::now(), Variables::default());
         let fails =
             |now| health.may_dial(now) && health.on_failure(now, &variables, true).is_none();

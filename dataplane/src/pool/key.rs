@@ -7,7 +7,7 @@ use std::sync::Arc;
 use crate::caches::Interner;
 
 /// Everything but the server itself that connections of one list have in common. Schema and variables of a session
-/// are aligned before a statement and are no part of it (design.md section 5).
+/// are aligned before a statement and are no part of it.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct KeyParts {
     /// User.

@@ -106,7 +106,7 @@ pub trait Dialect: Sized + 'static {
     fn goodbye() -> &'static [u8];
 }
 
-/// What a dialect knows of a connection that a session is done with (design.md 13.4). Every field must be filled in: there is no default.
+/// What a dialect knows of a connection that a session is done with. Every field must be filled in: there is no default.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Evidence {
     /// The server still owes an answer, or has begun one.

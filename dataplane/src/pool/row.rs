@@ -89,7 +89,7 @@ impl ServerRow {
         self.is_online() && !self.health.is_shunned()
     }
 
-    /// Whether running work is to be cut (mysql-dataplane 9.5): OFFLINE_HARD, unreachable, removed, or a former writer.
+    /// Whether running work is to be cut: OFFLINE_HARD, unreachable, removed, or a former writer.
     pub(crate) fn is_cut(&self) -> bool {
         self.is_out_of_service() || self.is_closed.load(Ordering::Relaxed)
     }

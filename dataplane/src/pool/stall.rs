@@ -1,4 +1,4 @@
-//! A writer that answers probes but no writes (failover-durability.md 4.7). Workers only count; the counts are compared from time to time.
+//! A writer that answers probes but no writes. Workers only count; the counts are compared from time to time.
 
 use std::fmt;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! `*_query_rules_fast_routing`: a hostgroup by user, schema and flag, looked up when no rule applied (mysql-dataplane.md 7.4).
+//! `*_query_rules_fast_routing`: a hostgroup by user, schema and flag, looked up when no rule applied.
 
 use std::collections::{HashMap, HashSet};
 

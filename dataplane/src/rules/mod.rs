@@ -1,4 +1,4 @@
-//! Query rules: rows, compiled form, evaluation (mysql-dataplane.md 7.3, pgsql-dataplane.md 5.2).
+//! Query rules: rows, compiled form, evaluation.
 //!
 //! [`RuleSet::compile`] turns rows into matchers once per configuration; `RuleSet::evaluate` runs a statement through
 //! them. What is decided by the digest, the user, the schema and the listener alone is decided once per combination and

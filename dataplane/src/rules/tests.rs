@@ -419,7 +419,7 @@ fn cached_and_uncached_evaluation_agree() {
 }
 
 #[test]
-fn t047_fast_routes_follow_the_rules_unless_one_applied() {
+fn fast_routes_follow_the_rules_unless_one_applied() {
     let rows = [
         ("app", "shop", 0, 5),
         ("", "shop", 0, 6),

@@ -1,4 +1,4 @@
-//! Statements by command class: `stats_*_commands_counters` (admin-tables.md 7). A digest is classified once, by its first words.
+//! Statements by command class: `stats_*_commands_counters`. A digest is classified once, by its first words.
 
 use std::sync::LazyLock;
 

@@ -1,4 +1,4 @@
-//! Statements by digest: `stats_mysql_query_digest` and its twin (admin-tables.md 7, observability-and-operations.md 6.1).
+//! Statements by digest: `stats_mysql_query_digest` and its twin.
 //!
 //! Each worker has a map of its own and counts without a lock; a reader asks every worker for its entries, which are shared
 //! pointers to cells with one writer, and adds them up. Taking the map away (`…_reset`, TRUNCATE) happens on the worker's

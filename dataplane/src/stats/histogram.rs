@@ -1,5 +1,4 @@
-//! Durations in log-linear cells: four per power of two, so that a percentile is off by at most an eighth
-//! (observability-and-operations.md 1.4). One writing thread, as for every counter of a worker.
+//! Durations in log-linear cells: four per power of two, so that a percentile is off by at most an eighth. One writing thread, as for every counter of a worker.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 

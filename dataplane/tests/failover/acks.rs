@@ -1,4 +1,4 @@
-//! Statements that do not end: timeouts, cancels and stalls (failover-durability.md 4.6, 4.7).
+//! Statements that do not end: timeouts, cancels and stalls.
 
 use std::time::Duration;
 
@@ -75,9 +75,7 @@ pub(crate) async fn stalls_are_told_with_their_cause(server: &Database) {
     }
 }
 
-pub(crate) async fn d08_d09_a_commit_that_waits_for_its_replica_is_not_cancelled(
-    server: &Database,
-) {
+pub(crate) async fn a_commit_that_waits_for_its_replica_is_not_cancelled(server: &Database) {
     let hides_warnings = server.pick("DO 0", "SET client_min_messages = error");
     let cases: [(&[&str], &str); 4] = [
         (&[], "INSERT INTO t VALUES (220)"),

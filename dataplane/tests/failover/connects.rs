@@ -1,4 +1,4 @@
-//! Servers that cannot be connected to (monitoring-and-failover.md E3).
+//! Servers that cannot be connected to.
 
 use quorumsql_chaos::process::free_port;
 use quorumsql_chaos::servers::Toxiproxy;
@@ -8,7 +8,7 @@ use crate::client::{answered, until};
 use crate::database::Database;
 use crate::proxy::Proxy;
 
-pub(crate) async fn t013_connect_errors_shun_a_server_on_this_node_only(server: &Database) {
+pub(crate) async fn connect_errors_shun_a_server_on_this_node_only(server: &Database) {
     let (nodes, dead) = ([Proxy::start(server), Proxy::start(server)], free_port());
     nodes
         .iter()
@@ -29,7 +29,7 @@ pub(crate) async fn t013_connect_errors_shun_a_server_on_this_node_only(server: 
     assert_eq!(suspects.try_recv().map(|(_, server)| server.port), Ok(dead));
 }
 
-pub(crate) async fn t046_the_only_server_is_never_shunned(server: &Database) {
+pub(crate) async fn the_only_server_is_never_shunned(server: &Database) {
     let (proxy, link) = (
         Proxy::start(server),
         Toxiproxy::start(&format!("127.0.0.1:{}", server.port())),

@@ -1,4 +1,4 @@
-//! The node has no route lease (monitoring-and-failover.md E7).
+//! The node has no route lease.
 
 use std::pin::pin;
 use std::time::Duration;

@@ -14,10 +14,10 @@ use database::{Database, Flavour};
 
 async fn all_cases(flavour: Flavour) {
     let (mut old, new) = (Database::start(flavour), Database::start(flavour));
-    moves::t024_a_refused_write_asks_for_a_probe_and_runs_on_the_next_writer(&old, &new).await;
-    moves::t042_a_pinned_connection_ends_with_its_writer(&old, &new).await;
+    moves::a_refused_write_asks_for_a_probe_and_runs_on_the_next_writer(&old, &new).await;
+    moves::a_pinned_connection_ends_with_its_writer(&old, &new).await;
     moves::a_planned_switchover_drains(&old, &new).await;
-    moves::t099_what_hangs_on_a_frozen_writer_ends_at_the_decision(&old, &new).await;
+    moves::what_hangs_on_a_frozen_writer_ends_at_the_decision(&old, &new).await;
     moves::settings_do_not_wait_for_a_writer(&old, &new).await;
     fences::fence_writes_refuses_all_but_reads(&old).await;
     fences::a_lease_that_ends_during_the_wait_for_a_connection_counts(&old).await;
@@ -30,13 +30,13 @@ async fn all_cases(flavour: Flavour) {
         moves::a_transaction_on_a_read_only_writer_is_rolled_back(&old).await;
     }
     if flavour != Flavour::Mysql9 {
-        moves::d07_statements_that_were_not_sent_wait_for_the_next_writer(&old, &new).await;
-        connects::t013_connect_errors_shun_a_server_on_this_node_only(&new).await;
-        connects::t046_the_only_server_is_never_shunned(&new).await;
+        moves::statements_that_were_not_sent_wait_for_the_next_writer(&old, &new).await;
+        connects::connect_errors_shun_a_server_on_this_node_only(&new).await;
+        connects::the_only_server_is_never_shunned(&new).await;
     }
     acks::stalls_are_told_with_their_cause(&old).await;
-    acks::d08_d09_a_commit_that_waits_for_its_replica_is_not_cancelled(&old).await;
-    moves::d05_d06_transactions_on_a_killed_writer(&mut old, &new).await;
+    acks::a_commit_that_waits_for_its_replica_is_not_cancelled(&old).await;
+    moves::transactions_on_a_killed_writer(&mut old, &new).await;
 }
 
 #[tokio::test]

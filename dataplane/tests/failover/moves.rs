@@ -1,4 +1,4 @@
-//! The writer moves (failover-durability.md 4.6, monitoring-and-failover.md E8.4).
+//! The writer moves.
 
 use std::time::{Duration, Instant};
 
@@ -25,7 +25,7 @@ fn pin(server: &Database) -> &'static str {
     server.pick("SET @mine = 1", "CREATE TEMP TABLE mine ()")
 }
 
-pub(crate) async fn t024_a_refused_write_asks_for_a_probe_and_runs_on_the_next_writer(
+pub(crate) async fn a_refused_write_asks_for_a_probe_and_runs_on_the_next_writer(
     old: &Database,
     new: &Database,
 ) {
@@ -69,7 +69,7 @@ pub(crate) async fn t024_a_refused_write_asks_for_a_probe_and_runs_on_the_next_w
     assert_eq!([old.ids(10), new.ids(10)], ["", "10 11"]);
 }
 
-pub(crate) async fn t042_a_pinned_connection_ends_with_its_writer(old: &Database, new: &Database) {
+pub(crate) async fn a_pinned_connection_ends_with_its_writer(old: &Database, new: &Database) {
     let (proxy, _lock) = (Proxy::start(old), old.lock(21).await);
     let mut idle = proxy.client(&[pin(old)]).await;
     let busy = proxy
@@ -145,7 +145,7 @@ pub(crate) async fn a_planned_switchover_drains(old: &Database, new: &Database) 
     .await;
 }
 
-pub(crate) async fn t099_what_hangs_on_a_frozen_writer_ends_at_the_decision(
+pub(crate) async fn what_hangs_on_a_frozen_writer_ends_at_the_decision(
     old: &Database,
     new: &Database,
 ) {
@@ -197,7 +197,7 @@ pub(crate) async fn a_transaction_on_a_read_only_writer_is_rolled_back(server: &
     assert_eq!(server.ids(50), "");
 }
 
-pub(crate) async fn d07_statements_that_were_not_sent_wait_for_the_next_writer(
+pub(crate) async fn statements_that_were_not_sent_wait_for_the_next_writer(
     old: &Database,
     new: &Database,
 ) {
@@ -238,7 +238,7 @@ pub(crate) async fn d07_statements_that_were_not_sent_wait_for_the_next_writer(
     );
 }
 
-pub(crate) async fn d05_d06_transactions_on_a_killed_writer(old: &mut Database, new: &Database) {
+pub(crate) async fn transactions_on_a_killed_writer(old: &mut Database, new: &Database) {
     let proxy = Proxy::start(old);
     old.require_acks(true);
     let (mut open, unsent) = (

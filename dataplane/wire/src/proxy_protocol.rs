@@ -1,4 +1,4 @@
-//! HAProxy's PROXY protocol, versions 1 and 2: a balancer names the client in front of the client's first bytes (mysql-dataplane.md 1.2).
+//! HAProxy's PROXY protocol, versions 1 and 2: a balancer names the client in front of the client's first bytes.
 
 use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;

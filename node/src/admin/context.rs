@@ -21,7 +21,7 @@ use super::variables::{Layered, effective};
 use crate::sql_server::engine::{EngineError, limit};
 use crate::sql_server::{Face, Login, SqlError};
 
-/// Longest run of a reading statement (raft-and-storage.md 4.1).
+/// Longest run of a reading statement.
 const READ_TIME: std::time::Duration = std::time::Duration::from_secs(60);
 
 /// Variables of RUNTIME as they are in force here, and the runtime index of which they are.

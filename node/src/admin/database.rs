@@ -1,4 +1,4 @@
-//! Who may log in on the admin ports (admin-commands.md 1), and with which session.
+//! Who may log in on the admin ports, and with which session.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

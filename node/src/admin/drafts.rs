@@ -10,7 +10,7 @@ use quorumsql_raft::{Consensus, Draft};
 use super::error::{handler_error, rejection};
 use crate::sql_server::SqlError;
 
-/// Transactions that have written something (raft-and-storage.md 4.4).
+/// Transactions that have written something.
 const MAX_DRAFTS: usize = 8;
 /// A transaction that was idle for this long is rolled back when another one needs its place.
 const IDLE_TIME: Duration = Duration::from_secs(60);

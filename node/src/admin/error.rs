@@ -1,4 +1,4 @@
-//! Errors of the admin interface in both dialects (admin-commands.md 12 and 13, raft-and-storage.md 4.7).
+//! Errors of the admin interface in both dialects.
 
 use quorumsql_raft::command::Rejection;
 

@@ -1,4 +1,4 @@
-//! EXPLAIN RULES: what would become of a statement on this node (observability-and-operations.md 6.3).
+//! EXPLAIN RULES: what would become of a statement on this node.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

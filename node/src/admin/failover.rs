@@ -81,7 +81,7 @@ fn plan_rows(plans: &[Plan]) -> Rows {
     }
 }
 
-/// The codes are those of other writes on the admin ports (raft-and-storage.md 4.7).
+/// The codes are those of other writes on the admin ports.
 fn sql_error(error: CommandError) -> SqlError {
     match error {
         CommandError::Invalid(_) | CommandError::NotFound(_) | CommandError::Refused { .. } => {

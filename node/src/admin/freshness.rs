@@ -1,4 +1,4 @@
-//! How fresh the tables must be that a statement reads (raft-and-storage.md 6.2).
+//! How fresh the tables must be that a statement reads.
 
 use quorumsql_raft::command::ReadLevel;
 

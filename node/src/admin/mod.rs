@@ -1,4 +1,4 @@
-//! The admin interface: SQL over the replicated tables, commands, this node's statistics (admin-commands.md).
+//! The admin interface: SQL over the replicated tables, commands, this node's statistics.
 //!
 //! ```text
 //! sql_server face ─► session ─► parse ─► write, LOAD, SAVE, SET ─► Consensus::submit ─► leader, log, quorum, applied here

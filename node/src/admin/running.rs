@@ -10,7 +10,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::sql_server::Face;
 use crate::sql_server::engine::Cancel;
 
-/// Statements that read at the same time (raft-and-storage.md 4.1).
+/// Statements that read at the same time.
 const READERS: usize = 16;
 /// While others wait for a place, the one that has run longest is interrupted if it has run this long.
 const PATIENCE: Duration = Duration::from_secs(1);

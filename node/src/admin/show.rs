@@ -1,4 +1,4 @@
-//! SHOW (admin-commands.md 6).
+//! SHOW.
 
 use std::collections::BTreeMap;
 

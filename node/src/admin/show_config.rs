@@ -1,4 +1,4 @@
-//! The answers to `SHOW CONFIG …` (raft-and-storage.md 5.5).
+//! The answers to `SHOW CONFIG …`.
 
 use quorumsql_raft::command::Value as RaftValue;
 use quorumsql_raft::revisions::{self, Baseline, Revision, RevisionError, RowDiff};

@@ -130,7 +130,7 @@ pub(crate) fn credentials(list: &str) -> impl Iterator<Item = (&str, &str)> {
         .filter_map(|pair| pair.trim().split_once(':'))
 }
 
-/// Session variables of MySQL and MariaDB that drivers ask for (admin-commands.md 11), and what is answered.
+/// Session variables of MySQL and MariaDB that drivers ask for, and what is answered.
 const CLIENT_VARIABLES: [(&str, &str); 50] = [
     ("auto_increment_increment", "1"),
     ("autocommit", "1"),

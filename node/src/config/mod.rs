@@ -1,4 +1,4 @@
-//! Bootstrap facts of one node: file and environment (design.md section 12). Read by `wiring`, changed by a restart.
+//! Bootstrap facts of one node: file and environment. Read by `wiring`, changed by a restart.
 //!
 //! Everything that may differ between nodes and must be known before there is a log is here; everything else is a
 //! replicated variable. Unknown keys are errors, in the file and in the environment.
@@ -97,7 +97,7 @@ pub(crate) enum LogStore {
     Sqlite,
 }
 
-/// `[raft]`: must be equal on all nodes (raft-and-storage.md 1.5).
+/// `[raft]`: must be equal on all nodes.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct RaftSection {
@@ -154,7 +154,7 @@ pub(crate) struct OtelSection {
     pub(crate) endpoint: String,
 }
 
-/// `[drain]` (observability-and-operations.md 11.2)
+/// `[drain]`
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct DrainSection {

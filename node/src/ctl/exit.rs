@@ -1,4 +1,4 @@
-//! Exit codes by which scripts tell failures apart (observability-and-operations.md 10).
+//! Exit codes by which scripts tell failures apart.
 
 use tonic::{Code, Status};
 

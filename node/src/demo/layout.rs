@@ -10,7 +10,7 @@ use crate::config::{
     ClusterSection, DrainSection, ListenSection, LogSection, NodeConfig, NodeSection, Span,
 };
 
-/// Standard ports (design.md section 9).
+/// Standard ports.
 pub(super) const MYSQL: u16 = 6033;
 pub(super) const PGSQL: u16 = 6133;
 pub(super) const ADMIN_MYSQL: u16 = 6032;
@@ -79,7 +79,7 @@ impl Layout {
         self.directory(node).join("log")
     }
 
-    /// The admin account is admin/admin here, on loopback (design.md section 13.9).
+    /// The admin account is admin/admin here, on loopback.
     pub(super) fn admin_password_file(&self) -> PathBuf {
         self.root.join("admin-password")
     }

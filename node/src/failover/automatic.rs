@@ -14,7 +14,7 @@ use super::turn::CommitError;
 use super::view::DomainView;
 use crate::topology::DomainId;
 
-/// Changes that touch no writer and no quarantine make one entry in this time (monitoring-and-failover.md E9).
+/// Changes that touch no writer and no quarantine make one entry in this time.
 const PLACEMENT_INTERVAL: Duration = Duration::from_secs(1);
 /// After a step that failed.
 const BACK_OFF: Duration = Duration::from_millis(200);

@@ -1,4 +1,4 @@
-//! When the holder asks all nodes to probe a server at once (monitoring-and-failover.md E3).
+//! When the holder asks all nodes to probe a server at once.
 //!
 //! A request that comes too soon after the last burst is put off, not dropped: it may be about a newer change.
 
@@ -53,7 +53,7 @@ mod tests {
     use crate::failover::message::ReportedServer;
 
     #[test]
-    fn t023_a_change_starts_a_burst_at_once_and_at_most_five_a_second() {
+    fn a_change_starts_a_burst_at_once_and_at_most_five_a_second() {
         let (mut bursts, start, burst_min) = (
             Bursts::default(),
             Instant::now(),

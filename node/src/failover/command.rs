@@ -1,4 +1,4 @@
-//! What operators ask of the holder (monitoring-and-failover.md E10). Requests and replies travel between nodes as JSON.
+//! What operators ask of the holder. Requests and replies travel between nodes as JSON.
 
 use quorumsql_proto::admin::{Alert, Plan, ServerVerdict};
 use serde::{Deserialize, Serialize};

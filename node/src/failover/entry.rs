@@ -1,4 +1,4 @@
-//! A decision as a log entry, with its evidence (monitoring-and-failover.md E8).
+//! A decision as a log entry, with its evidence.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
 //! Route leases: how long a node may send writes without hearing from the holder, and how long the holder must therefore wait between
-//! closing a writer and opening another (monitoring-and-failover.md E7.2, E7.3).
+//! closing a writer and opening another.
 //!
 //! A node counts its lease from before it sent its request, the holder from when it answered, plus a margin. So the node's lease ends
 //! first, whatever their clocks show. One renewal covers all domains; each has its own length.
@@ -125,7 +125,7 @@ mod tests {
     const CLOSE: u64 = 40;
 
     #[test]
-    fn t119_a_lease_ends_first_on_a_node_whose_clock_is_four_percent_slower() {
+    fn a_lease_ends_first_on_a_node_whose_clock_is_four_percent_slower() {
         let (mut grants, now) = (Grants(BTreeMap::new()), Instant::now());
         // The worst case: the request took no time.
         assert!(grants.renew(1, CLOSE - 1, CLOSE - 1, now));
@@ -140,8 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn t128_a_new_holder_waits_for_a_silent_node_from_its_election_and_not_at_all_if_all_acknowledge()
-     {
+    fn a_new_holder_waits_for_a_silent_node_from_its_election_and_not_at_all_if_all_acknowledge() {
         let elected = Instant::now();
         let at = |ms| elected + Duration::from_millis(ms);
         let mut grants = Grants::new(&[1, 2, 3], elected);

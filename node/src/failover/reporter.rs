@@ -1,5 +1,4 @@
-//! Every node's task: it sends its observations to the holder, and turns the answers into the data plane's fences
-//! (monitoring-and-failover.md E4.2, E7.2).
+//! Every node's task: it sends its observations to the holder, and turns the answers into the data plane's fences.
 //!
 //! One report is under way at a time. The next goes at once when the monitor has news, a decision has come into force or another node
 //! leads; otherwise when observations or the lease are due.

@@ -1,4 +1,4 @@
-//! The holder's copy of every node's observations (monitoring-and-failover.md E4.2).
+//! The holder's copy of every node's observations.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};

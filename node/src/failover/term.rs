@@ -1,4 +1,4 @@
-//! The leader is the holder (monitoring-and-failover.md E6.3, E6.4).
+//! The leader is the holder.
 //!
 //! ```text
 //! elected ─► catch up ─► take reports, grant leases ─► hear the voters ─► take all locks ─► a task for each domain

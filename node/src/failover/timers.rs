@@ -1,4 +1,4 @@
-//! What ends by time: a freeze, a downtime, the window of the opening budget (monitoring-and-failover.md E6.3).
+//! What ends by time: a freeze, a downtime, the window of the opening budget.
 //!
 //! The log measures no time. The holder does, and ends each with an entry; a new holder starts the full duration again.
 

@@ -1,4 +1,4 @@
-//! The exclusive right to decide about one domain, and the one way in which decisions are committed (monitoring-and-failover.md E8.2).
+//! The exclusive right to decide about one domain, and the one way in which decisions are committed.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! From the votes of all nodes to the cluster's verdict on a server (monitoring-and-failover.md E4.3). Pure.
+//! From the votes of all nodes to the cluster's verdict on a server. Pure.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn t009_every_combination_of_votes_gives_the_verdict_of_the_table() {
+    fn every_combination_of_votes_gives_the_verdict_of_the_table() {
         // Three that reach, two that find it down, two that abstain; the eighth choice is a missing node.
         const VOTES: [Vote; 7] = [
             Vote::Up,

@@ -1,4 +1,4 @@
-//! `google.rpc.ErrorInfo`: the reason word of a refusal, for programs (raft-and-storage.md 4.7).
+//! `google.rpc.ErrorInfo`: the reason word of a refusal, for programs.
 
 use prost::Message;
 use quorumsql_raft::command::Rejection;

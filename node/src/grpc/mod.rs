@@ -1,4 +1,4 @@
-//! Admin gRPC on port 6034: ClusterAdmin, Config, Sql, Failover, health, reflection (raft-and-storage.md section 9).
+//! Admin gRPC on port 6034: ClusterAdmin, Config, Sql, Failover, health, reflection.
 //!
 //! On loopback, status, health and reflection answer without credentials; everything that changes something needs an
 //! admin account. Off loopback there is TLS or an explicit `listen.allow_insecure`, and nothing is anonymous.
@@ -159,7 +159,7 @@ pub(crate) fn is_local(address: Option<SocketAddr>) -> bool {
     address.is_some_and(|address| is_loopback(address.ip()))
 }
 
-/// All of 127.0.0.0/8 and `::1` (design.md section 12).
+/// All of 127.0.0.0/8 and `::1`.
 pub(crate) fn is_loopback(address: IpAddr) -> bool {
     address.to_canonical().is_loopback()
 }

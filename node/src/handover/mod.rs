@@ -1,4 +1,4 @@
-//! Restart of the binary without a refused connection (observability-and-operations.md 11.3).
+//! Restart of the binary without a refused connection.
 //!
 //! ```text
 //! old process (`successor`)                        new process (`predecessor`)

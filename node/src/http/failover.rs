@@ -1,4 +1,4 @@
-//! The metrics of failover (monitoring-and-failover.md E13). Every node counts every decision; only the holder knows alerts.
+//! The metrics of failover. Every node counts every decision; only the holder knows alerts.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -197,7 +197,7 @@ async fn show_metrics(
 }
 
 /// Whether load balancers should send traffic here. Never depends on the quorum, nor on whether something newer can be put in force: without
-/// them the node serves on with the configuration that it has (design.md section 2.3).
+/// them the node serves on with the configuration that it has.
 fn readiness(
     stage: Stage,
     unready: Option<String>,

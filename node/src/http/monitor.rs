@@ -1,4 +1,4 @@
-//! The monitor's part of `/metrics` (monitoring-and-failover.md E13).
+//! The monitor's part of `/metrics`.
 
 use std::collections::BTreeMap;
 

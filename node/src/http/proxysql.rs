@@ -1,4 +1,4 @@
-//! The series of `/metrics` that have ProxySQL's names (admin-tables.md 12.6). [`crate::stats::figures`] describes the counters.
+//! The series of `/metrics` that have ProxySQL's names. [`crate::stats::figures`] describes the counters.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;

@@ -1,4 +1,4 @@
-//! The monitor's one connection to a server (failover-durability.md 4.7), opened again whenever it is needed.
+//! The monitor's one connection to a server, opened again whenever it is needed.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The role check of Galera nodes (monitoring-and-failover.md A3, D1).
+//! The role check of Galera nodes.
 //!
 //! SHOW works alike on MariaDB and Percona XtraDB Cluster, needs no privilege, is answered outside a primary component, and leaves out
 //! what a product does not have.
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn t068_missing_or_null_values_give_no_facts_and_count_as_an_answer() {
+    fn missing_or_null_values_give_no_facts_and_count_as_an_answer() {
         assert!(read(REQUIRED).is_ok());
         for pair in REQUIRED.split_whitespace() {
             let name = pair.split('=').next().unwrap();

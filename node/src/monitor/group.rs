@@ -1,4 +1,4 @@
-//! The role check of Group Replication members (monitoring-and-failover.md D2, E3). Columns are found by name, so the server's version
+//! The role check of Group Replication members. Columns are found by name, so the server's version
 //! does not matter.
 
 use quorumsql_dataplane::probe::QueryRows;

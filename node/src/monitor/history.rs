@@ -1,4 +1,4 @@
-//! The recent probes of one server: rows of the `monitor.*_log` tables (admin-tables.md 9), and a log line when a check starts or stops
+//! The recent probes of one server: rows of the `monitor.*_log` tables, and a log line when a check starts or stops
 //! failing.
 
 use std::collections::{BTreeMap, VecDeque};

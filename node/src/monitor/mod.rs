@@ -1,4 +1,4 @@
-//! What this node sees of the databases (monitoring-and-failover.md E3, E4.1).
+//! What this node sees of the databases.
 //!
 //! ```text
 //! runtime::Targets ─► one task per server (rounds) ─► connection ─► mysql, galera, group, pgsql

@@ -1,4 +1,4 @@
-//! Role and lag of MySQL and MariaDB servers with asynchronous replication (monitoring-and-failover.md A3, E3).
+//! Role and lag of MySQL and MariaDB servers with asynchronous replication.
 
 use quorumsql_dataplane::probe::QueryRows;
 use tokio::time::{Instant, timeout};
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn t003_every_check_type_with_every_combination_of_flags() {
+    fn every_check_type_with_every_combination_of_flags() {
         // One digit for each combination; bit 0 of its number is read_only, bit 1 innodb_read_only, bit 2 super_read_only.
         for (check, expected) in [
             (CheckType::ReadOnly, "01010101"),
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn t004_null_or_text_is_no_read_only_fact() {
+    fn null_or_text_is_no_read_only_fact() {
         for (value, expected) in [
             ("off", Some(false)),
             ("ON", Some(true)),

@@ -1,4 +1,4 @@
-//! Role and lag of PostgreSQL servers (monitoring-and-failover.md E3; failover-durability.md M4, M5).
+//! Role and lag of PostgreSQL servers.
 
 use quorumsql_dataplane::pool::ConnectError;
 use tokio::time::Instant;

@@ -1,7 +1,7 @@
 //! Runs the monitor's statements, but none while the server is still busy with an earlier copy of it.
 //!
 //! A probe that times out closes its connection, but MySQL and PostgreSQL go on running a statement that waits for a lock. Asking again
-//! in every round would use up the server's connections (failover-durability.md 4.7).
+//! in every round would use up the server's connections.
 
 use std::time::Duration;
 

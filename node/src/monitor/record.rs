@@ -1,4 +1,4 @@
-//! What follows from the probes of one server: this node's vote (monitoring-and-failover.md E4.1), and whether it shuns the server.
+//! What follows from the probes of one server: this node's vote, and whether it shuns the server.
 //! Reads no clock.
 
 use std::collections::VecDeque;

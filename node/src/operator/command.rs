@@ -1,4 +1,4 @@
-//! What an operator can have changed (monitoring-and-failover.md E10). SQL and gRPC both give a verb and its arguments; they are checked
+//! What an operator can have changed. SQL and gRPC both give a verb and its arguments; they are checked
 //! here. Pure.
 
 use std::mem::take;

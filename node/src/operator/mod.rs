@@ -1,4 +1,4 @@
-//! What operators ask about failover, on the node that they talk to (monitoring-and-failover.md E10).
+//! What operators ask about failover, on the node that they talk to.
 //!
 //! ```text
 //! admin SQL ───┐                          ┌─► this node's tables: status, locks, history

@@ -1,4 +1,4 @@
-//! `FAILOVER SAVE PLACEMENT`: the hostgroups that roles give become rows of the servers table in MEMORY (monitoring-and-failover.md E2.3).
+//! `FAILOVER SAVE PLACEMENT`: the hostgroups that roles give become rows of the servers table in MEMORY.
 
 use quorumsql_proto::admin::Plan;
 use quorumsql_raft::command::{

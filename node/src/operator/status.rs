@@ -130,7 +130,7 @@ impl Operator {
     }
 }
 
-/// What following the databases cannot prevent (failover-durability.md 4.8; monitoring-and-failover.md S37).
+/// What following the databases cannot prevent.
 fn risks(domain: &Domain) -> Vec<String> {
     let (loss, cut_off) = match domain.kind {
         DomainKind::Pair(_) => (

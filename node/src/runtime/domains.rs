@@ -1,4 +1,4 @@
-//! From the rows of the tables of hostgroups, `failover_domains` and `failover_servers` to domains (monitoring-and-failover.md E2.1).
+//! From the rows of the tables of hostgroups, `failover_domains` and `failover_servers` to domains.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What takes a server out of use on this node alone, whatever its role is (monitoring-and-failover.md I2). It needs no decision, so it
+//! What takes a server out of use on this node alone, whatever its role is. It needs no decision, so it
 //! also works in a frozen domain and without a quorum. Pure.
 
 use quorumsql_dataplane::config::{HostgroupId, ServerStatus};

@@ -225,7 +225,7 @@ pub(crate) fn dataplane(from: &Prefixed<'_>, protocol: Protocol) -> Variables {
     }
 }
 
-/// How digests are made (mysql-dataplane.md 7.1).
+/// How digests are made.
 fn digest_options(from: &Prefixed<'_>, protocol: Protocol) -> ScanOptions {
     let d = match protocol {
         Protocol::Mysql => ScanOptions::MYSQL,
@@ -266,7 +266,7 @@ pub(crate) fn server_files(from: &Prefixed<'_>) -> ServerFiles {
     }
 }
 
-/// Without a mode, an authority means `verify_ca` and none `require` (design.md section 12).
+/// Without a mode, an authority means `verify_ca` and none `require`.
 fn server_mode(from: &Prefixed<'_>) -> TlsMode {
     match from.text("ssl_p2s_mode") {
         Some("disable") => TlsMode::Disable,

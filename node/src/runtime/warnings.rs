@@ -8,7 +8,7 @@ use super::states::States;
 use super::variables::{Prefixed, prefix};
 use crate::topology::{Domain, DomainKind, DomainState, MinorityPolicy};
 
-/// How long the databases themselves take to go on without a killed writer, with their default settings (monitoring-and-failover.md D).
+/// How long the databases themselves take to go on without a killed writer, with their default settings.
 const GALERA_VIEW_CHANGE: Duration = Duration::from_millis(6_200);
 const GROUP_ELECTION: Duration = Duration::from_secs(22);
 

@@ -1,4 +1,4 @@
-//! SQL functions that clients expect and SQLite lacks (admin-commands.md 11 and 14).
+//! SQL functions that clients expect and SQLite lacks.
 
 use quorumsql_raft::sqlfn;
 use regex::Regex;

@@ -1,4 +1,4 @@
-//! One SQL-over-SQLite server with a MySQL and a PostgreSQL face (design.md section 12).
+//! One SQL-over-SQLite server with a MySQL and a PostgreSQL face.
 //!
 //! A [`Database`] says who may log in and opens a [`Session`] per connection; a session executes one statement at a
 //! time. The faces (`mysql`, `pgsql`) do the dialogues, split packets with several statements, keep prepared

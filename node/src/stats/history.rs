@@ -1,4 +1,4 @@
-//! The schema `stats_history`: the file `stats.db` of this node (admin-tables.md 10). Nothing else depends on it; if it cannot be
+//! The schema `stats_history`: the file `stats.db` of this node. Nothing else depends on it; if it cannot be
 //! written, the node goes on.
 
 use std::collections::BTreeMap;

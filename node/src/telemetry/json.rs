@@ -1,4 +1,4 @@
-//! Log lines as JSON objects (observability-and-operations.md section 3): `ts`, `level`, `target`, `msg`, then the fields.
+//! Log lines as JSON objects: `ts`, `level`, `target`, `msg`, then the fields.
 
 use std::fmt;
 

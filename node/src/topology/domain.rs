@@ -1,4 +1,4 @@
-//! A domain: the hostgroups and servers among which one writer role moves, and the policy for it (monitoring-and-failover.md E2.1).
+//! A domain: the hostgroups and servers among which one writer role moves, and the policy for it.
 
 use std::fmt;
 use std::time::Duration;

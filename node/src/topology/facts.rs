@@ -1,4 +1,4 @@
-//! What a server says of itself when its role is checked (monitoring-and-failover.md E3). The same JSON is evidence in the log.
+//! What a server says of itself when its role is checked. The same JSON is evidence in the log.
 
 use quorumsql_dataplane::config::ServerAddress;
 use serde::{Deserialize, Serialize};

@@ -130,7 +130,7 @@ impl Role {
 }
 
 words! {
-    /// Why a server has its role, or why a decision was made (monitoring-and-failover.md E5.7).
+    /// Why a server has its role, or why a decision was made.
     Reason {
         Configured = "configured",
         FollowDatabase = "follow_database",

@@ -1,4 +1,4 @@
-//! What one node makes of its probes of a server (monitoring-and-failover.md E4.1). Never replicated, saved or hashed, except as the
+//! What one node makes of its probes of a server. Never replicated, saved or hashed, except as the
 //! evidence of a decision.
 
 use std::collections::HashMap;

@@ -1,4 +1,4 @@
-# Statements by digest (admin-tables.md 7): what they hold is tested with real servers in dataplane/tests.
+# Statements by digest: what they hold is tested with real servers in dataplane/tests.
 
 SELECT * FROM stats_mysql_query_digest
 ----

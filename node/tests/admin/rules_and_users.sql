@@ -77,7 +77,7 @@ LOAD MYSQL SERVERS TO RUNTIME
 ----
 error 1045 28000: ProxySQL Admin Error: LOAD MYSQL SERVERS TO RUNTIME refused: …hostgroup 20…
 
-# EXPLAIN RULES (observability-and-operations.md 6.3). The data plane of this test has no configuration.
+# EXPLAIN RULES. The data plane of this test has no configuration.
 
 EXPLAIN MYSQL RULES 'SELECT 1' USER 'app'
 ----

@@ -1,4 +1,4 @@
-# What an account of admin-stats_credentials may do (admin-commands.md 15).
+# What an account of admin-stats_credentials may do.
 
 @stats SHOW DATABASES
 ----

@@ -1,4 +1,4 @@
-# The schema stats_history before its first sample (admin-tables.md 10).
+# The schema stats_history before its first sample.
 
 SHOW TABLES FROM stats_history
 ----

@@ -8,7 +8,7 @@ const BUDGET: &str =
     "SELECT openings_in_window, blocked FROM failover_state WHERE protocol = 'mysql'";
 
 #[test]
-fn t023_t143_bursts_spread_a_change_and_the_budget_stops_flapping() {
+fn bursts_spread_a_change_and_the_budget_stops_flapping() {
     let cluster = Cluster {
         demo: Demo::start(3, &[]),
         protocol: "mysql",
@@ -23,8 +23,8 @@ fn t023_t143_bursts_spread_a_change_and_the_budget_stops_flapping() {
             .map(|port| port.parse().expect("a port"))
             .collect();
         cluster.wait_writer(ports[0]).await;
-        t143_the_opening_beyond_the_budget_waits_for_an_operator(&cluster, &ports).await;
-        t023_nodes_that_never_probe_by_themselves_see_the_change(&cluster, &ports).await;
+        the_opening_beyond_the_budget_waits_for_an_operator(&cluster, &ports).await;
+        nodes_that_never_probe_by_themselves_see_the_change(&cluster, &ports).await;
         state_tables_are_shown_and_cannot_be_written(&cluster).await;
     });
 }
@@ -44,10 +44,7 @@ async fn switch_over(from: u16, to: u16) {
     }
 }
 
-async fn t143_the_opening_beyond_the_budget_waits_for_an_operator(
-    cluster: &Cluster,
-    ports: &[u16],
-) {
+async fn the_opening_beyond_the_budget_waits_for_an_operator(cluster: &Cluster, ports: &[u16]) {
     cluster
         .execute(&[
             "SET failover-openings_max = 1",
@@ -79,10 +76,7 @@ async fn t143_the_opening_beyond_the_budget_waits_for_an_operator(
     assert_eq!(cluster.ask("SELECT count(*) FROM failover_decisions WHERE protocol = 'mysql' AND result = 'blocked'").await, "1");
 }
 
-async fn t023_nodes_that_never_probe_by_themselves_see_the_change(
-    cluster: &Cluster,
-    ports: &[u16],
-) {
+async fn nodes_that_never_probe_by_themselves_see_the_change(cluster: &Cluster, ports: &[u16]) {
     let (name, week) = ("mysql-monitor_read_only_interval", "604800000");
     for node in [2, 3] {
         let id = cluster

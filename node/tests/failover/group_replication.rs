@@ -1,4 +1,4 @@
-//! Three nodes in front of a single-primary group of three MySQL 9 servers (monitoring-and-failover.md H4).
+//! Three nodes in front of a single-primary group of three MySQL 9 servers.
 
 use quorumsql_chaos::process::Signal;
 use quorumsql_chaos::servers::GroupReplication;
@@ -24,15 +24,15 @@ fn the_writer_is_the_primary_that_the_group_elects() {
             cluster: Cluster::without_servers(3, "mysql").await,
             group,
         };
-        t080_the_primary_is_the_writer_and_the_others_read(&setup).await;
-        t081_the_writer_follows_set_as_primary(&setup).await;
-        t088_a_member_in_offline_mode_is_not_used(&setup).await;
-        s49_long_applier_queues_leave_the_writer(&setup).await;
-        t082_a_killed_primary_is_replaced_once(&mut setup).await;
+        the_primary_is_the_writer_and_the_others_read(&setup).await;
+        the_writer_follows_set_as_primary(&setup).await;
+        a_member_in_offline_mode_is_not_used(&setup).await;
+        long_applier_queues_leave_the_writer(&setup).await;
+        a_killed_primary_is_replaced_once(&mut setup).await;
         setup.cluster.set_policy(FENCING).await;
-        t084_a_writable_server_outside_the_group_gets_nothing(&mut setup).await;
-        t083_a_primary_that_wakes_up_with_an_old_view_gets_nothing(&setup).await;
-        t085_a_primary_without_a_majority_is_closed(&mut setup).await;
+        a_writable_server_outside_the_group_gets_nothing(&mut setup).await;
+        a_primary_that_wakes_up_with_an_old_view_gets_nothing(&setup).await;
+        a_primary_without_a_majority_is_closed(&mut setup).await;
         assert_one_history(&setup.cluster).await;
     });
 }
@@ -88,7 +88,7 @@ impl Setup {
     }
 }
 
-async fn t080_the_primary_is_the_writer_and_the_others_read(setup: &Setup) {
+async fn the_primary_is_the_writer_and_the_others_read(setup: &Setup) {
     let (cluster, [a, b, c]) = (&setup.cluster, setup.ports());
     cluster
         .set(&[
@@ -121,7 +121,7 @@ async fn t080_the_primary_is_the_writer_and_the_others_read(setup: &Setup) {
     }
 }
 
-async fn t081_the_writer_follows_set_as_primary(setup: &Setup) {
+async fn the_writer_follows_set_as_primary(setup: &Setup) {
     let [a, b, c] = setup.ports();
     // No round is due: only the clients' errors can start the probes that find the new primary.
     setup
@@ -142,7 +142,7 @@ async fn t081_the_writer_follows_set_as_primary(setup: &Setup) {
 }
 
 /// The server refuses the monitor's login, too. ERROR and RECOVERING are cases of the decision's table.
-async fn t088_a_member_in_offline_mode_is_not_used(setup: &Setup) {
+async fn a_member_in_offline_mode_is_not_used(setup: &Setup) {
     let [a, _, c] = setup.ports();
     let _on = setup.group.servers[2].root("SET GLOBAL offline_mode = ON");
     setup.cluster.wait_role(c, "offline").await;
@@ -152,7 +152,7 @@ async fn t088_a_member_in_offline_mode_is_not_used(setup: &Setup) {
 }
 
 /// Only secondaries have a queue in a single-primary group; the writer's is a case of the placement's table.
-async fn s49_long_applier_queues_leave_the_writer(setup: &Setup) {
+async fn long_applier_queues_leave_the_writer(setup: &Setup) {
     let (cluster, [a, b, c]) = (&setup.cluster, setup.ports());
     let limit = |queue| {
         format!("UPDATE mysql_group_replication_hostgroups SET max_transactions_behind = {queue}")
@@ -180,7 +180,7 @@ async fn s49_long_applier_queues_leave_the_writer(setup: &Setup) {
         .await;
 }
 
-async fn t082_a_killed_primary_is_replaced_once(setup: &mut Setup) {
+async fn a_killed_primary_is_replaced_once(setup: &mut Setup) {
     let [_, b, c] = setup.ports();
     setup.prefer(2, 60);
     let ledger = setup.write().await;
@@ -199,7 +199,7 @@ async fn t082_a_killed_primary_is_replaced_once(setup: &mut Setup) {
         .await;
 }
 
-async fn t084_a_writable_server_outside_the_group_gets_nothing(setup: &mut Setup) {
+async fn a_writable_server_outside_the_group_gets_nothing(setup: &mut Setup) {
     let [a, b, c] = setup.ports();
     let ledger = setup.write().await;
     setup.group.servers[1].restart();
@@ -218,7 +218,7 @@ async fn t084_a_writable_server_outside_the_group_gets_nothing(setup: &mut Setup
     assert_eq!(setup.finish_on(2, ledger).await, [c]);
 }
 
-async fn t083_a_primary_that_wakes_up_with_an_old_view_gets_nothing(setup: &Setup) {
+async fn a_primary_that_wakes_up_with_an_old_view_gets_nothing(setup: &Setup) {
     let ([a, _, c], zombie) = (setup.ports(), &setup.group.servers[2]);
     setup.prefer(0, 70);
     let _stays_out = zombie.root("SET GLOBAL group_replication_autorejoin_tries = 0");
@@ -246,7 +246,7 @@ async fn t083_a_primary_that_wakes_up_with_an_old_view_gets_nothing(setup: &Setu
     assert_eq!(setup.inserts(2), inserts);
 }
 
-async fn t085_a_primary_without_a_majority_is_closed(setup: &mut Setup) {
+async fn a_primary_without_a_majority_is_closed(setup: &mut Setup) {
     setup
         .cluster
         .set(&["connect_timeout_server_max = 1000"])

@@ -14,18 +14,18 @@ use crate::mariadb::Pair;
 use crate::support::{Cluster, LIMIT, SeededRandom, eventually, full_length, run, seed};
 
 #[test]
-fn t115_t116_t117_a_decision_is_made_once_whatever_happens_to_the_leader() {
+fn a_decision_is_made_once_whatever_happens_to_the_leader() {
     run(async {
         let mut pair = Pair::start(3).await;
-        t117_new_leaders_change_no_role(&pair).await;
+        new_leaders_change_no_role(&pair).await;
         for signal in [Signal::KILL, Signal::STOP] {
-            t115_t116_the_leader_is_lost_at_a_promotion(&mut pair, signal).await;
+            the_leader_is_lost_at_a_promotion(&mut pair, signal).await;
         }
         assert_one_history(&pair.cluster).await;
     });
 }
 
-async fn t117_new_leaders_change_no_role(Pair { cluster, .. }: &Pair) {
+async fn new_leaders_change_no_role(Pair { cluster, .. }: &Pair) {
     let (ledger, version) = (Ledger::start(cluster), cluster.role_version().await);
     let goes_on = full_length(60);
     for _ in (0..).take_while(|round| *round < 10 || goes_on()) {
@@ -53,7 +53,7 @@ async fn t117_new_leaders_change_no_role(Pair { cluster, .. }: &Pair) {
     assert_eq!(cluster.role_version().await, version);
 }
 
-async fn t115_t116_the_leader_is_lost_at_a_promotion(pair: &mut Pair, signal: Signal) {
+async fn the_leader_is_lost_at_a_promotion(pair: &mut Pair, signal: Signal) {
     let (leader, openings) = (pair.cluster.leader().await, pair.openings().await);
     // Writes that wait make all nodes probe at once, so the signal comes while the decision is under way.
     let ledger = Ledger::start(&pair.cluster);
@@ -96,7 +96,7 @@ enum DatabaseFault {
 
 /// Two minutes; `QUORUMSQL_MINUTES=30` is the spec's full length.
 #[test]
-fn t132_random_faults_never_give_two_writers() {
+fn random_faults_never_give_two_writers() {
     run(async {
         let minutes: u64 = std::env::var("QUORUMSQL_MINUTES")
             .map_or(2, |minutes| minutes.parse().expect("a number of minutes"));

@@ -162,38 +162,38 @@ impl Pair {
 pub(crate) const LOAD: &str = "LOAD MYSQL SERVERS TO RUNTIME";
 
 #[test]
-fn t001_t030_t031_t039_t040_t041_t045_t048_t129_t148_switchovers_are_followed() {
+fn switchovers_are_followed() {
     run(async {
         let mut pair = Pair::start(3).await;
-        t001_t030_a_switchover_opens_one_writer_and_no_client_notices(&mut pair).await;
-        t148_the_audit_row_has_the_evidence(&pair).await;
-        t040_t048_load_and_save_move_no_writer(&pair).await;
-        t031_t129_a_newcomer_waits_until_the_writer_is_read_only(&mut pair).await;
-        t039_the_writer_reads_only_if_the_variable_says_so(&pair).await;
-        t041_an_offline_server_is_not_opened(&mut pair).await;
-        t045_unknown_lag_removes_no_writer(&pair).await;
+        a_switchover_opens_one_writer_and_no_client_notices(&mut pair).await;
+        the_audit_row_has_the_evidence(&pair).await;
+        load_and_save_move_no_writer(&pair).await;
+        a_newcomer_waits_until_the_writer_is_read_only(&mut pair).await;
+        the_writer_reads_only_if_the_variable_says_so(&pair).await;
+        an_offline_server_is_not_opened(&mut pair).await;
+        unknown_lag_removes_no_writer(&pair).await;
         assert_one_history(&pair.cluster).await;
     });
 }
 
 #[test]
-fn t010_t011_t032_to_t038_writers_die_and_come_back() {
+fn to_t038_writers_die_and_come_back() {
     run(async {
         let mut pair = Pair::start(3).await;
-        t010_t011_t035_a_writer_that_comes_back_costs_no_decision(&mut pair).await;
+        a_writer_that_comes_back_costs_no_decision(&mut pair).await;
         pair.cluster.set_policy(FENCING).await;
-        t032_an_old_primary_that_returns_writable_gets_nothing(&mut pair).await;
-        t033_a_latched_server_is_not_promoted(&mut pair).await;
-        t034_it_reads_again_when_it_replicates(&pair).await;
+        an_old_primary_that_returns_writable_gets_nothing(&mut pair).await;
+        a_latched_server_is_not_promoted(&mut pair).await;
+        it_reads_again_when_it_replicates(&pair).await;
         mistakes::all(&mut pair).await;
         assert_one_history(&pair.cluster).await;
-        t036_many_writers_if_the_operator_wants_them(&pair).await;
-        t037_t038_the_first_writer_among_two_writable_servers(&pair).await;
+        many_writers_if_the_operator_wants_them(&pair).await;
+        the_first_writer_among_two_writable_servers(&pair).await;
         mistakes::new_names_for_two_writable_servers_open_neither(&pair).await;
     });
 }
 
-async fn t001_t030_a_switchover_opens_one_writer_and_no_client_notices(pair: &mut Pair) {
+async fn a_switchover_opens_one_writer_and_no_client_notices(pair: &mut Pair) {
     let (ledger, openings) = (Ledger::start(&pair.cluster), pair.openings().await);
     ledger.wait_acknowledged(&pair.cluster.nodes).await;
     pair.switch_over();
@@ -210,7 +210,7 @@ async fn t001_t030_a_switchover_opens_one_writer_and_no_client_notices(pair: &mu
 
 const LAST_OPENING: &str = "FROM failover_decisions WHERE protocol = 'mysql' AND writers_after <> writers_before ORDER BY \"index\" DESC LIMIT 1";
 
-async fn t148_the_audit_row_has_the_evidence(pair: &Pair) {
+async fn the_audit_row_has_the_evidence(pair: &Pair) {
     let row = pair.cluster.ask(&format!("SELECT * {LAST_OPENING}")).await;
     assert!(!row.contains("NULL") && row.contains("auto:"), "{row}");
     let ages = format!(
@@ -219,7 +219,7 @@ async fn t148_the_audit_row_has_the_evidence(pair: &Pair) {
     assert_eq!(pair.cluster.ask(&ages).await, "1", "{row}");
 }
 
-async fn t040_t048_load_and_save_move_no_writer(pair: &Pair) {
+async fn load_and_save_move_no_writer(pair: &Pair) {
     let cluster = &pair.cluster;
     let (ledger, version) = (Ledger::start(cluster), cluster.role_version().await);
     cluster.execute(&["SAVE MYSQL SERVERS FROM RUNTIME"]).await;
@@ -243,7 +243,7 @@ async fn t040_t048_load_and_save_move_no_writer(pair: &Pair) {
     assert_eq!(cluster.role_version().await, version);
 }
 
-async fn t031_t129_a_newcomer_waits_until_the_writer_is_read_only(pair: &mut Pair) {
+async fn a_newcomer_waits_until_the_writer_is_read_only(pair: &mut Pair) {
     // Three rounds latch a quarantine: they must outlast the test's next steps.
     pair.cluster
         .set(&["monitor_read_only_interval = 3000"])
@@ -273,7 +273,7 @@ async fn t031_t129_a_newcomer_waits_until_the_writer_is_read_only(pair: &mut Pai
     pair.wait_settled().await;
 }
 
-async fn t039_the_writer_reads_only_if_the_variable_says_so(
+async fn the_writer_reads_only_if_the_variable_says_so(
     Pair {
         cluster,
         writer,
@@ -301,7 +301,7 @@ async fn t039_the_writer_reads_only_if_the_variable_says_so(
     }
 }
 
-async fn t041_an_offline_server_is_not_opened(pair: &mut Pair) {
+async fn an_offline_server_is_not_opened(pair: &mut Pair) {
     pair.cluster
         .execute(&[
             &format!(
@@ -325,7 +325,7 @@ async fn t041_an_offline_server_is_not_opened(pair: &mut Pair) {
     pair.wait_settled().await;
 }
 
-async fn t045_unknown_lag_removes_no_writer(
+async fn unknown_lag_removes_no_writer(
     Pair {
         cluster,
         writer,
@@ -346,7 +346,7 @@ async fn t045_unknown_lag_removes_no_writer(
     cluster.wait_writer(writer.port).await;
 }
 
-async fn t010_t011_t035_a_writer_that_comes_back_costs_no_decision(pair: &mut Pair) {
+async fn a_writer_that_comes_back_costs_no_decision(pair: &mut Pair) {
     // No ping comes in time to find it.
     pair.cluster.set(&["monitor_ping_interval = 600000"]).await;
     let (version, port) = (pair.cluster.role_version().await, pair.writer.port);
@@ -365,7 +365,7 @@ async fn t010_t011_t035_a_writer_that_comes_back_costs_no_decision(pair: &mut Pa
     pair.wait_settled().await;
 }
 
-async fn t032_an_old_primary_that_returns_writable_gets_nothing(pair: &mut Pair) {
+async fn an_old_primary_that_returns_writable_gets_nothing(pair: &mut Pair) {
     pair.writer.process.kill();
     pair.replica.promote();
     pair.swap();
@@ -394,7 +394,7 @@ async fn t032_an_old_primary_that_returns_writable_gets_nothing(pair: &mut Pair)
     );
 }
 
-async fn t033_a_latched_server_is_not_promoted(pair: &mut Pair) {
+async fn a_latched_server_is_not_promoted(pair: &mut Pair) {
     let openings = pair.openings().await;
     pair.writer.process.kill();
     pair.cluster.wait_alert("no_writable_server").await;
@@ -406,12 +406,12 @@ async fn t033_a_latched_server_is_not_promoted(pair: &mut Pair) {
     pair.writer.restart();
 }
 
-async fn t034_it_reads_again_when_it_replicates(pair: &Pair) {
+async fn it_reads_again_when_it_replicates(pair: &Pair) {
     pair.replica.follow(&pair.writer);
     pair.wait_settled().await;
 }
 
-async fn t036_many_writers_if_the_operator_wants_them(
+async fn many_writers_if_the_operator_wants_them(
     Pair {
         cluster,
         writer,
@@ -424,7 +424,7 @@ async fn t036_many_writers_if_the_operator_wants_them(
     cluster.set_policy("writers = 'single'").await;
 }
 
-async fn t037_t038_the_first_writer_among_two_writable_servers(pair: &Pair) {
+async fn the_first_writer_among_two_writable_servers(pair: &Pair) {
     let Pair {
         cluster,
         writer,

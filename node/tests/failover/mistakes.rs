@@ -1,4 +1,4 @@
-//! What operators and failover managers get wrong in a MariaDB pair (monitoring-and-failover.md G2). The domain fences.
+//! What operators and failover managers get wrong in a MariaDB pair. The domain fences.
 
 use quorumsql_chaos::process::Signal;
 
@@ -7,10 +7,10 @@ use crate::ledger::{Ledger, assert_no_errors, writers_in_turn};
 use crate::mariadb::{LOAD, Pair};
 
 pub(crate) async fn all(pair: &mut Pair) {
-    s31_s32_a_writer_that_refuses_the_monitor_stays(pair).await;
-    s22_s42_a_replica_that_restarts_writable_gets_no_write(pair).await;
-    s33_s38_t044_a_replica_that_lacks_transactions_waits_for_force(pair).await;
-    s39_s40_an_old_primary_that_cannot_replicate_serves_no_reads(pair).await;
+    a_writer_that_refuses_the_monitor_stays(pair).await;
+    a_replica_that_restarts_writable_gets_no_write(pair).await;
+    a_replica_that_lacks_transactions_waits_for_force(pair).await;
+    an_old_primary_that_cannot_replicate_serves_no_reads(pair).await;
 }
 
 /// Ends the writes: the writer has taken all of them, without an error.
@@ -21,7 +21,7 @@ async fn assert_undisturbed(pair: &Pair, ledger: Ledger) {
     assert_eq!(writers_in_turn(&writes, &pair.rows()), [pair.writer.port]);
 }
 
-async fn s31_s32_a_writer_that_refuses_the_monitor_stays(pair: &Pair) {
+async fn a_writer_that_refuses_the_monitor_stays(pair: &Pair) {
     let Pair {
         cluster, writer, ..
     } = pair;
@@ -46,7 +46,7 @@ async fn s31_s32_a_writer_that_refuses_the_monitor_stays(pair: &Pair) {
     assert_eq!(cluster.role_version().await, version);
 }
 
-async fn s22_s42_a_replica_that_restarts_writable_gets_no_write(pair: &mut Pair) {
+async fn a_replica_that_restarts_writable_gets_no_write(pair: &mut Pair) {
     pair.replica.catch_up(&pair.writer);
     pair.replica.process.stop();
     let ledger = Ledger::start(&pair.cluster);
@@ -60,7 +60,7 @@ async fn s22_s42_a_replica_that_restarts_writable_gets_no_write(pair: &mut Pair)
 }
 
 /// Leaves the old writer writable, with transactions of its own, and quarantined by an operator.
-async fn s33_s38_t044_a_replica_that_lacks_transactions_waits_for_force(pair: &mut Pair) {
+async fn a_replica_that_lacks_transactions_waits_for_force(pair: &mut Pair) {
     let _stopped = pair.replica.root("STOP SLAVE");
     let ledger = Ledger::start(&pair.cluster);
     ledger.wait_acknowledged(&pair.cluster.nodes).await;
@@ -119,7 +119,7 @@ async fn s33_s38_t044_a_replica_that_lacks_transactions_waits_for_force(pair: &m
     );
 }
 
-async fn s39_s40_an_old_primary_that_cannot_replicate_serves_no_reads(pair: &Pair) {
+async fn an_old_primary_that_cannot_replicate_serves_no_reads(pair: &Pair) {
     let Pair {
         cluster,
         writer,

@@ -1,4 +1,4 @@
-//! What the monitor finds and shows, on real servers (monitoring-and-failover.md H1).
+//! What the monitor finds and shows, on real servers.
 
 use std::time::{Duration, Instant};
 
@@ -14,18 +14,16 @@ fn checks_of_a_mariadb_pair() {
     run(async {
         cluster.wait_writer(writer.port).await;
         cluster.wait_role(replica.port, "reader").await;
-        t025_values_out_of_range_are_refused(&cluster).await;
-        t002_the_log_has_a_row_for_each_check_and_forgets_old_ones(&cluster, &writer, &replica)
-            .await;
+        values_out_of_range_are_refused(&cluster).await;
+        the_log_has_a_row_for_each_check_and_forgets_old_ones(&cluster, &writer, &replica).await;
         limit_lag(&cluster).await;
-        t014_a_stopped_sql_thread_counts_as_lag(&cluster, &writer, &replica).await;
-        t018_a_monitor_without_privileges_raises_an_alert_and_changes_nothing(&cluster, &replica)
-            .await;
-        t015_lag_is_read_from_a_heartbeat_table(&cluster, &writer, &replica).await;
-        t047_lag_that_flaps_makes_no_log_entry(&cluster, &writer, &replica).await;
-        s29_all_rows_of_a_server_agree_on_its_lag(&cluster, &writer, &replica).await;
-        t026_a_server_slower_than_the_timeout_is_down(&cluster, &writer).await;
-        t012_an_idle_server_returns_without_traffic(&cluster, &mut replica).await;
+        a_stopped_sql_thread_counts_as_lag(&cluster, &writer, &replica).await;
+        a_monitor_without_privileges_raises_an_alert_and_changes_nothing(&cluster, &replica).await;
+        lag_is_read_from_a_heartbeat_table(&cluster, &writer, &replica).await;
+        lag_that_flaps_makes_no_log_entry(&cluster, &writer, &replica).await;
+        all_rows_of_a_server_agree_on_its_lag(&cluster, &writer, &replica).await;
+        a_server_slower_than_the_timeout_is_down(&cluster, &writer).await;
+        an_idle_server_returns_without_traffic(&cluster, &mut replica).await;
     });
 }
 
@@ -46,9 +44,8 @@ fn checks_of_a_mysql_9_pair() {
     run(async {
         cluster.wait_writer(writer.port).await;
         limit_lag(&cluster).await;
-        t017_lag_is_read_with_show_replica_status(&cluster, &replica).await;
-        d11_a_writer_whose_commits_hang_has_one_monitor_connection(&cluster, &writer, &replica)
-            .await;
+        lag_is_read_with_show_replica_status(&cluster, &replica).await;
+        a_writer_whose_commits_hang_has_one_monitor_connection(&cluster, &writer, &replica).await;
     });
 }
 
@@ -75,8 +72,8 @@ async fn wait_status(cluster: &Cluster, port: u16, status: &str) {
     cluster.wait(&format!("SELECT status FROM stats_mysql_connection_pool WHERE hostgroup = 20 AND srv_port = {port}"), status).await;
 }
 
-/// SET changes MEMORY only; values are checked when they are loaded (design.md 12).
-async fn t025_values_out_of_range_are_refused(cluster: &Cluster) {
+/// SET changes MEMORY only; values are checked when they are loaded.
+async fn values_out_of_range_are_refused(cluster: &Cluster) {
     for (name, values) in [
         ("history", ["999", "604800001"]),
         ("connect_timeout", ["99", "600001"]),
@@ -111,7 +108,7 @@ async fn t025_values_out_of_range_are_refused(cluster: &Cluster) {
     }
 }
 
-async fn t002_the_log_has_a_row_for_each_check_and_forgets_old_ones(
+async fn the_log_has_a_row_for_each_check_and_forgets_old_ones(
     cluster: &Cluster,
     writer: &MariaDb,
     replica: &MariaDb,
@@ -158,7 +155,7 @@ async fn t002_the_log_has_a_row_for_each_check_and_forgets_old_ones(
     eventually("the monitor's metrics", LIMIT, are_shown).await;
 }
 
-async fn t014_a_stopped_sql_thread_counts_as_lag(
+async fn a_stopped_sql_thread_counts_as_lag(
     cluster: &Cluster,
     writer: &MariaDb,
     replica: &MariaDb,
@@ -201,7 +198,7 @@ async fn t014_a_stopped_sql_thread_counts_as_lag(
     wait_status(cluster, replica.port, "ONLINE").await;
 }
 
-async fn t018_a_monitor_without_privileges_raises_an_alert_and_changes_nothing(
+async fn a_monitor_without_privileges_raises_an_alert_and_changes_nothing(
     cluster: &Cluster,
     replica: &MariaDb,
 ) {
@@ -233,7 +230,7 @@ fn beat(writer: &MariaDb, seconds_ago: i32) {
     ));
 }
 
-async fn t015_lag_is_read_from_a_heartbeat_table(
+async fn lag_is_read_from_a_heartbeat_table(
     cluster: &Cluster,
     writer: &MariaDb,
     replica: &MariaDb,
@@ -252,11 +249,7 @@ async fn t015_lag_is_read_from_a_heartbeat_table(
     wait_status(cluster, replica.port, "ONLINE").await;
 }
 
-async fn t047_lag_that_flaps_makes_no_log_entry(
-    cluster: &Cluster,
-    writer: &MariaDb,
-    replica: &MariaDb,
-) {
+async fn lag_that_flaps_makes_no_log_entry(cluster: &Cluster, writer: &MariaDb, replica: &MariaDb) {
     // The log's index moves without any change, too: the leader adds empty entries. Every entry of failover leaves a decision.
     let entries = "SELECT COUNT(*) FROM failover_decisions";
     let mut conn = admin(&cluster.demo.host(1)).await;
@@ -272,7 +265,7 @@ async fn t047_lag_that_flaps_makes_no_log_entry(
     assert_eq!(cluster.role_version().await, version);
 }
 
-async fn s29_all_rows_of_a_server_agree_on_its_lag(
+async fn all_rows_of_a_server_agree_on_its_lag(
     cluster: &Cluster,
     writer: &MariaDb,
     replica: &MariaDb,
@@ -295,7 +288,7 @@ async fn s29_all_rows_of_a_server_agree_on_its_lag(
     }
 }
 
-async fn t026_a_server_slower_than_the_timeout_is_down(cluster: &Cluster, writer: &MariaDb) {
+async fn a_server_slower_than_the_timeout_is_down(cluster: &Cluster, writer: &MariaDb) {
     let proxy = Toxiproxy::start(&writer.address());
     cluster.remove_servers().await;
     cluster
@@ -341,7 +334,7 @@ async fn t026_a_server_slower_than_the_timeout_is_down(cluster: &Cluster, writer
     cluster.wait_writer(proxy.port).await;
 }
 
-async fn t012_an_idle_server_returns_without_traffic(cluster: &Cluster, server: &mut MariaDb) {
+async fn an_idle_server_returns_without_traffic(cluster: &Cluster, server: &mut MariaDb) {
     cluster.remove_servers().await;
     cluster
         .set(&["monitor_ping_interval = 200", "shun_recovery_time_sec = 2"])
@@ -362,7 +355,7 @@ async fn t012_an_idle_server_returns_without_traffic(cluster: &Cluster, server: 
     cluster.wait_online(20, &[server.port]).await;
 }
 
-async fn t017_lag_is_read_with_show_replica_status(cluster: &Cluster, replica: &Mysql9) {
+async fn lag_is_read_with_show_replica_status(cluster: &Cluster, replica: &Mysql9) {
     cluster
         .wait(
             &newest("repl_lag, error IS NULL", "replication_lag", replica.port),
@@ -385,7 +378,7 @@ async fn t017_lag_is_read_with_show_replica_status(cluster: &Cluster, replica: &
 }
 
 /// For one minute; `QUORUMSQL_D11_MINUTES=10` is the whole statement.
-async fn d11_a_writer_whose_commits_hang_has_one_monitor_connection(
+async fn a_writer_whose_commits_hang_has_one_monitor_connection(
     cluster: &Cluster,
     writer: &Mysql9,
     replica: &Mysql9,

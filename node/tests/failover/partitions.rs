@@ -19,7 +19,7 @@ async fn start(nodes: usize) -> (Pair, Network) {
 }
 
 #[test]
-fn t122_a_minority_that_sees_no_database_decides_nothing() {
+fn a_minority_that_sees_no_database_decides_nothing() {
     run(async {
         let (mut pair, network) = start(5).await;
         let version = pair.cluster.role_version().await;
@@ -39,7 +39,7 @@ fn t122_a_minority_that_sees_no_database_decides_nothing() {
 }
 
 #[test]
-fn t123_t124_a_writer_that_only_some_nodes_reach() {
+fn a_writer_that_only_some_nodes_reach() {
     run(async {
         let (mut pair, network) = start(3).await;
         let (version, old) = (pair.cluster.role_version().await, pair.writer.port);
@@ -82,7 +82,7 @@ fn t123_t124_a_writer_that_only_some_nodes_reach() {
 }
 
 #[test]
-fn t125_t126_without_a_quorum_the_minority_policy_holds() {
+fn without_a_quorum_the_minority_policy_holds() {
     const INSERT: &str = "INSERT INTO fenced VALUES (1)";
     run(async {
         let (pair, network) = start(3).await;
@@ -153,7 +153,7 @@ fn t125_t126_without_a_quorum_the_minority_policy_holds() {
 }
 
 #[test]
-fn t127_t130_a_node_that_is_cut_off_with_the_old_writer_stops_before_the_new_one_opens() {
+fn a_node_that_is_cut_off_with_the_old_writer_stops_before_the_new_one_opens() {
     run(async {
         let (mut pair, network) = start(3).await;
         pair.cluster.set_policy(FENCE_WRITES).await;

@@ -6,7 +6,7 @@ use crate::mariadb::Pair;
 use crate::support::{execute, mysql, one, run};
 
 #[test]
-fn t024_t042_traffic_raises_alerts_and_starts_probes() {
+fn traffic_raises_alerts_and_starts_probes() {
     run(async {
         let mut pair = Pair::start(3).await;
         commits_that_wait_on_one_node_raise_acks_missing(&pair).await;
@@ -14,8 +14,8 @@ fn t024_t042_traffic_raises_alerts_and_starts_probes() {
         pair.cluster
             .set(&["monitor_read_only_interval = 600000"])
             .await;
-        t024_a_refusal_starts_a_probe_and_is_no_vote(&pair).await;
-        t024_t042_a_refused_write_finds_the_new_writer(&mut pair).await;
+        a_refusal_starts_a_probe_and_is_no_vote(&pair).await;
+        a_refused_write_finds_the_new_writer(&mut pair).await;
     });
 }
 
@@ -48,7 +48,7 @@ async fn commits_that_wait_on_one_node_raise_acks_missing(
     assert_eq!(cluster.role_version().await, version);
 }
 
-async fn t024_a_refusal_starts_a_probe_and_is_no_vote(
+async fn a_refusal_starts_a_probe_and_is_no_vote(
     Pair {
         cluster, writer, ..
     }: &Pair,
@@ -85,7 +85,7 @@ async fn t024_a_refusal_starts_a_probe_and_is_no_vote(
     assert_eq!(cluster.role_version().await, version);
 }
 
-async fn t024_t042_a_refused_write_finds_the_new_writer(pair: &mut Pair) {
+async fn a_refused_write_finds_the_new_writer(pair: &mut Pair) {
     let (mut client, mut pinned) = (
         mysql(&pair.cluster.demo.host(1)).await,
         mysql(&pair.cluster.demo.host(2)).await,

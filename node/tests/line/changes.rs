@@ -26,7 +26,7 @@ fn transactions_rollback_and_audit_hold_on_all_nodes() {
         execute(&mut admin(&demo.host(1)).await, &patient).await;
         one_of_three_takes_the_lock(&demo).await;
         an_error_aborts_a_postgresql_transaction(&demo).await;
-        o29_a_rollback_is_a_new_revision_with_the_old_hash(&demo).await;
+        a_rollback_is_a_new_revision_with_the_old_hash(&demo).await;
         logins_are_audited(&demo).await;
         a_large_transaction_is_whole_although_the_leader_dies(&mut demo).await;
     });
@@ -136,7 +136,7 @@ async fn an_error_aborts_a_postgresql_transaction(demo: &Demo) {
     );
 }
 
-async fn o29_a_rollback_is_a_new_revision_with_the_old_hash(demo: &Demo) {
+async fn a_rollback_is_a_new_revision_with_the_old_hash(demo: &Demo) {
     let mut first = connect(demo, 1).await;
     let good = one(&mut first, "SHOW CONFIG HISTORY LIMIT 1").await;
     execute(

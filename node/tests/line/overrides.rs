@@ -21,7 +21,7 @@ async fn refusal(conn: &mut Conn, sql: &str) -> String {
 }
 
 #[test]
-fn u04_overrides_hold_on_a_node_without_quorum_until_it_returns() {
+fn overrides_hold_on_a_node_without_quorum_until_it_returns() {
     let mut demo = Demo::start(3, &[]);
     let backends: serde_json::Value = serde_json::from_slice(
         &std::fs::read(demo.node_dir(1).with_file_name("backends.json")).expect("a file"),

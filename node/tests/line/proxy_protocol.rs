@@ -32,7 +32,7 @@ fn answers(host: &str, [mysql, pgsql]: [u16; 2], password: &str) -> [String; 2] 
 }
 
 #[test]
-fn m12_a_header_counts_only_from_listed_networks() {
+fn a_header_counts_only_from_listed_networks() {
     let demo = Demo::start(1, &[]);
     let host = demo.host(1);
     let balancers = ["send-proxy", "send-proxy-v2", ""].map(|option| {

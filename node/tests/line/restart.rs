@@ -34,7 +34,7 @@ async fn writes_to(conn: &mut Conn, server: u32) {
 }
 
 #[test]
-fn o49_a_restart_refuses_nobody_and_the_old_process_follows_the_cluster() {
+fn a_restart_refuses_nobody_and_the_old_process_follows_the_cluster() {
     let mut demo = Demo::start_with(3, &[], &[SLOW_DRAIN]);
     run(async {
         let node = leader(&demo, &[1]).await.expect("a leader");
@@ -105,7 +105,7 @@ fn install(program: &Path, script: &str) {
 }
 
 #[test]
-fn o50_a_new_binary_that_fails_costs_no_session() {
+fn a_new_binary_that_fails_costs_no_session() {
     let mut demo = Demo::start(1, &[]);
     demo.kill(1);
     let directory = demo.node_dir(1);

@@ -1,4 +1,4 @@
-//! Reads of configuration: as fresh as their level demands (raft-and-storage.md 6.2).
+//! Reads of configuration: as fresh as their level demands.
 
 use std::time::{Duration, Instant};
 

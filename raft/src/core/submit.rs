@@ -1,4 +1,4 @@
-//! Writes from any node: here if this node leads, else at the leader, one hop away (raft-and-storage.md 6.1, 6.3).
+//! Writes from any node: here if this node leads, else at the leader, one hop away.
 //!
 //! *Not leader* and a lost lease are tried again until the deadline. After a broken connection, a lost leader or an unknown outcome
 //! the leader is asked what became of the request; only what it does not know is sent again, with the same request id: the

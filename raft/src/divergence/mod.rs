@@ -1,4 +1,4 @@
-//! Two nodes whose tables differ at the same index: noticed, judged by the majority, ended (raft-and-storage.md 4.8).
+//! Two nodes whose tables differ at the same index: noticed, judged by the majority, ended.
 //!
 //! ```text
 //!  apply: `expect` or a row contradicts ─┐

@@ -17,7 +17,7 @@ impl Consensus {
     }
 
     /// How long ago a quorum confirmed this node as the leader of `term`. `None` = it must not act as leader: it is none, it is handing
-    /// over, or the confirmation is older than 0.8 of the leader lease (monitoring-and-failover.md E6.3).
+    /// over, or the confirmation is older than 0.8 of the leader lease.
     pub fn confirmed_leader(&self, term: u64) -> Option<Duration> {
         self.inner.core.confirmed_leader(term)
     }

@@ -43,7 +43,7 @@ pub enum LogStoreKind {
     Sqlite,
 }
 
-/// Timings that must agree in a cluster (raft-and-storage.md 1.5).
+/// Timings that must agree in a cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Timings {
     /// Interval of the leader's heartbeats, and the time that their answers may take. openraft wakes five times in it.

@@ -288,7 +288,7 @@ pub(crate) fn removed_text(cluster_id: &str, id: u64, index: u64) -> String {
     )
 }
 
-/// What a node is told that has the identity of a member and another data directory (raft-and-storage.md 7.2).
+/// What a node is told that has the identity of a member and another data directory.
 pub(crate) fn incarnation_text(cluster_id: &str, id: u64, incarnation: &str) -> String {
     let remedy = replacement(id);
     format!(

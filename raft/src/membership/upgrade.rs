@@ -1,4 +1,4 @@
-//! `upgrade finalize`: the cluster goes on to what the build of its members knows. No way leads back (raft-and-storage.md 4.9).
+//! `upgrade finalize`: the cluster goes on to what the build of its members knows. No way leads back.
 
 use std::time::Instant;
 

@@ -1,4 +1,4 @@
-//! An open transaction (raft-and-storage.md 4.4). Its statements run on a private copy of the tables, on the node of its client, and
+//! An open transaction. Its statements run on a private copy of the tables, on the node of its client, and
 //! hold no lock. What they change is collected as steps, which go to the leader at COMMIT.
 
 use std::collections::BTreeMap;

@@ -1,5 +1,5 @@
-//! The leader turns requests into entries (raft-and-storage.md 4.4), in two lanes: what the cluster decides never waits behind an
-//! operator's SQL (design.md 13.6). Each lane is a task of the same kind with its own queue.
+//! The leader turns requests into entries, in two lanes: what the cluster decides never waits behind an
+//! operator's SQL. Each lane is a task of the same kind with its own queue.
 
 mod authorizer;
 mod batch;

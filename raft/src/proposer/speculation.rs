@@ -1,5 +1,4 @@
-//! A connection that runs statements in a transaction that is always rolled back, and captures the rows that they change
-//! (raft-and-storage.md 4.3, 4.4): the leader's second one to `state.db`, or one to a private copy of it.
+//! A connection that runs statements in a transaction that is always rolled back, and captures the rows that they change: the leader's second one to `state.db`, or one to a private copy of it.
 //!
 //! TEMP triggers put old and new values of each changed row into one TEMP table; `recursive_triggers` makes REPLACE show
 //! the rows that it deletes. Statements of users are prepared under an authorizer.
@@ -26,7 +25,7 @@ use crate::tables::{Schema, TableDescription};
 /// The progress handler looks at the clock once in so many instructions of SQLite's machine (about 20 µs).
 const INSTRUCTIONS_PER_CHECK: i32 = 2_000;
 
-/// No value, row or statement is larger (raft-and-storage.md 6.4).
+/// No value, row or statement is larger.
 const MAX_VALUE_BYTES: i32 = 16 << 20;
 
 /// Rows that one statement may touch: bounds the memory of the captured rows.

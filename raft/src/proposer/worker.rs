@@ -28,7 +28,7 @@ use crate::blocking;
 use crate::command::{Applied, Rejection, Validator};
 use crate::state_machine::{ApplyOutcome, ApplyResult, StateMachine, StorageError};
 
-/// Requests in a batch (raft-and-storage.md 4.4).
+/// Requests in a batch.
 const BATCH_TASKS: usize = 64;
 /// A request whose entry met other rows is computed again this often.
 const MAX_RETRIES: u32 = 3;

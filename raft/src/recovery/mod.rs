@@ -1,4 +1,4 @@
-//! The way back from a disaster: backups, and new clusters made of them (raft-and-storage.md 7.6, observability-and-operations.md 12).
+//! The way back from a disaster: backups, and new clusters made of them.
 //!
 //! ```text
 //! running node ── ctl backup create ──► backup ── restore ──► new cluster of one

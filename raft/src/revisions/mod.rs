@@ -1,4 +1,4 @@
-//! Reading the history of RUNTIME, and what differs between layers and revisions (raft-and-storage.md 5.5).
+//! Reading the history of RUNTIME, and what differs between layers and revisions.
 //!
 //! The functions read several tables: call them inside one transaction. Where they take `modules`, an empty list means all. Their cost
 //! is that of the changes, not of the tables.

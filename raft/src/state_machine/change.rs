@@ -1,4 +1,4 @@
-//! `Change`: rows computed by the leader, applied strictly (raft-and-storage.md 4.3).
+//! `Change`: rows computed by the leader, applied strictly.
 
 use quorumsql_proto::log as pb;
 

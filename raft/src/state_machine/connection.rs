@@ -1,4 +1,4 @@
-//! How `state.db` is opened (raft-and-storage.md 4.1).
+//! How `state.db` is opened.
 
 use std::path::Path;
 

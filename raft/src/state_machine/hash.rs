@@ -1,4 +1,4 @@
-//! Running hashes of the tables (raft-and-storage.md 4.8): equal applied index, equal hashes.
+//! Running hashes of the tables: equal applied index, equal hashes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hasher;

@@ -10,7 +10,7 @@ use super::changes::{Revision, RuntimeChange};
 use super::schema::signed;
 use super::{StorageError, hash, row};
 
-/// Revisions and bytes that are kept (raft-and-storage.md 5.5). Their age does not count: a proposer whose clock is wrong would make
+/// Revisions and bytes that are kept. Their age does not count: a proposer whose clock is wrong would make
 /// all nodes forget what a rollback needs.
 const KEPT_REVISIONS: u64 = 1000;
 const KEPT_BYTES: i64 = 64 << 20;

@@ -1,4 +1,4 @@
-//! `LayerCopy`: LOAD and SAVE of whole modules (raft-and-storage.md 5.2, 5.3).
+//! `LayerCopy`: LOAD and SAVE of whole modules.
 //!
 //! Only the keys in `dirty` are looked at, so the cost is that of the change, not of the table.
 

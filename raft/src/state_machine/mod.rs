@@ -1,4 +1,4 @@
-//! The replicated state: one SQLite file, changed only by applied entries (raft-and-storage.md section 4).
+//! The replicated state: one SQLite file, changed only by applied entries.
 //!
 //! Pure with respect to consensus: no openraft, no clock, no randomness. Equal entries in equal order give equal rows,
 //! hashes and results on every node. `apply` is the only writer that commits; the proposer speculates on its own

@@ -1,4 +1,4 @@
-//! Members, their overrides and tokens, and the first entry of a cluster (raft-and-storage.md section 7).
+//! Members, their overrides and tokens, and the first entry of a cluster.
 
 use quorumsql_proto::log as pb;
 use rusqlite::OptionalExtension;
@@ -276,7 +276,7 @@ fn member_changed(
     ))
 }
 
-/// `node_overrides`: acts at once and has no layers (design.md section 12).
+/// `node_overrides`: acts at once and has no layers.
 pub(crate) fn set_override(
     context: &mut Context<'_>,
     op: &pb::NodeOverride,

@@ -1,4 +1,4 @@
-//! `Part`: a large entry travels in pieces, so that heartbeats and failover decisions can pass between them (raft-and-storage.md 6.4).
+//! `Part`: a large entry travels in pieces, so that heartbeats and failover decisions can pass between them.
 //!
 //! The pieces wait in `pending_parts` and have no effect until the last one arrives. A leader sends one large entry at a time, so a
 //! first piece, or any entry of a later term, means that the waiting pieces were abandoned.

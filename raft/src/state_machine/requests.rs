@@ -1,4 +1,4 @@
-//! `request_ids`: forwarded writes take effect exactly once (raft-and-storage.md 6.3).
+//! `request_ids`: forwarded writes take effect exactly once.
 
 use quorumsql_proto::log as pb;
 use rusqlite::{Connection, OptionalExtension};

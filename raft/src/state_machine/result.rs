@@ -10,7 +10,7 @@ use crate::command::{Committed, Rejection};
 /// Largest encoded result: it is kept in `request_ids` and travels back to the client.
 pub(crate) const MAX_RESULT_BYTES: usize = 1024;
 
-/// The logical outcome of an entry (raft-and-storage.md 4.7).
+/// The logical outcome of an entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) enum ApplyOutcome {
     /// It has its effect.

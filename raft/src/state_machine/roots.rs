@@ -1,5 +1,4 @@
-//! The running hashes as they were at each recent index: what `expect` in entries and reports of peers are compared with
-//! (raft-and-storage.md 4.8).
+//! The running hashes as they were at each recent index: what `expect` in entries and reports of peers are compared with.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,4 @@
-//! Snapshots: the whole state as one SQLite file (raft-and-storage.md 4.5).
+//! Snapshots: the whole state as one SQLite file.
 
 use std::fs::{self, File};
 use std::io::Read;

@@ -1,4 +1,4 @@
-//! `FeatureLevel` and `Migrate`: a cluster goes on to what its newest build knows (raft-and-storage.md 4.9).
+//! `FeatureLevel` and `Migrate`: a cluster goes on to what its newest build knows.
 
 use quorumsql_proto::log as pb;
 

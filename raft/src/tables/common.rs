@@ -1,4 +1,4 @@
-//! Tables that belong to neither protocol (admin-tables.md 5).
+//! Tables that belong to neither protocol.
 
 use super::description::{TableDescription, column};
 

@@ -1,4 +1,4 @@
-//! `failover_domains`, `failover_servers`: how the writer of a domain is chosen (monitoring-and-failover.md E2.1).
+//! `failover_domains`, `failover_servers`: how the writer of a domain is chosen.
 
 use super::description::{ColumnDescription, TableDescription, column};
 

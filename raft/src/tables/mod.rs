@@ -1,7 +1,7 @@
 //! What the replicated admin tables are: descriptions only, no behaviour of their own.
 //!
 //! Everything else (DML, LOAD and SAVE, hashes, history, snapshots, upgrades) is one generic path over the [`Schema`] that a cluster
-//! has: a new module is a new description here (admin-tables.md sections 2 to 5).
+//! has: a new module is a new description here.
 //!
 //! **To add** a table, a column, a value or a variable, describe it with `since` = `LEVEL` + 1 and raise `LEVEL`; if a commit with
 //! the raised level has not landed yet, use that. What has landed never changes: clusters have it.

@@ -1,4 +1,4 @@
-//! Which tables, columns, values, variables and modules a cluster has: those that its schema version knows (raft-and-storage.md 4.9).
+//! Which tables, columns, values, variables and modules a cluster has: those that its schema version knows.
 //!
 //! Each description says which version brought it (`since`), and every older layout follows from that. A column or variable that is
 //! described once more with a later version replaces its earlier description from there on: so it gets new values.

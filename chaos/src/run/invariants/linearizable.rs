@@ -1,6 +1,6 @@
 //! Every acknowledged admin write is there once, in an order that real time allows.
 //!
-//! Checks a history of answers by witness order (raft-and-storage.md 10): every answer carries its place in the one order of
+//! Checks a history of answers by witness order: every answer carries its place in the one order of
 //! changes, so nothing has to be searched for.
 //!
 //! Rows are only ever inserted, with AUTOINCREMENT keys: the key is the place of a write, the largest key that it saw is the place of

@@ -1,4 +1,4 @@
-//! Bringing a connection to a session's settings before a statement (mysql-dataplane 5.7). On the usual path nothing differs and nothing is
+//! Bringing a connection to a session's settings before a statement. On the usual path nothing differs and nothing is
 //! sent; what differs goes in one piece, and the answers are read behind it.
 
 use std::sync::Arc;
@@ -100,7 +100,7 @@ impl Backend {
     }
 }
 
-/// 1064, 1193, 1651, 1210 of `sql_generate_invisible_primary_key` (mysql-dataplane 5.7), and 1273 of a collation.
+/// 1064, 1193, 1651, 1210 of `sql_generate_invisible_primary_key`, and 1273 of a collation.
 fn is_unknown_variable(payload: &[u8]) -> bool {
     ErrPacket::decode(payload).is_ok_and(|err| matches!(err.code, 1064 | 1193 | 1210 | 1273 | 1651))
 }

@@ -325,7 +325,7 @@ pub(crate) fn refuse(payload: &[u8]) -> Result<(), ConnectError> {
     })
 }
 
-/// Errors that are the user's or the schema's fault and never shun a server (mysql-dataplane 9.4).
+/// Errors that are the user's or the schema's fault and never shun a server.
 fn fault(code: u16) -> Fault {
     match code {
         1007

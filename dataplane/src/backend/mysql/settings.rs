@@ -1,4 +1,4 @@
-//! Settings of a session that follow it from connection to connection (mysql-dataplane 4.2, 4.7).
+//! Settings of a session that follow it from connection to connection.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! Cancelling what a server runs (pgsql-dataplane.md 4.10).
+//! Cancelling what a server runs.
 
 use std::rc::Rc;
 

@@ -1,4 +1,4 @@
-//! Why a session keeps its server connection between statements (mysql-dataplane 6.1).
+//! Why a session keeps its server connection between statements.
 
 use quorumsql_wire::sql::{
     Effects, MysqlCommand, MysqlSet, StatementClass, StatementFacts, Transaction,

@@ -1,4 +1,4 @@
-//! One command of a client: which is answered here, and which goes to a server (mysql-dataplane 3.1).
+//! One command of a client: which is answered here, and which goes to a server.
 
 use std::rc::Rc;
 

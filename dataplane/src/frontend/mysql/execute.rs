@@ -1,5 +1,4 @@
-//! Prepared statements: ids of the client and of servers, and preparing on another connection what a client has prepared before
-//! (mysql-dataplane 8.1).
+//! Prepared statements: ids of the client and of servers, and preparing on another connection what a client has prepared before.
 
 use std::rc::Rc;
 use std::sync::Arc;

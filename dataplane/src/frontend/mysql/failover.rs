@@ -1,4 +1,4 @@
-//! What a session sees when the writer moves or the node is fenced (failover-durability.md 4.6, monitoring-and-failover.md E7, E8.4).
+//! What a session sees when the writer moves or the node is fenced.
 
 use quorumsql_wire::mysql::{ErrPacket, error_code};
 use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet, StatementClass, Transaction};

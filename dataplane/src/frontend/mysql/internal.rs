@@ -1,4 +1,4 @@
-//! `PROXYSQL INTERNAL SESSION`: the session as JSON, with the keys that tools read (mysql-dataplane 3.6). No passwords.
+//! `PROXYSQL INTERNAL SESSION`: the session as JSON, with the keys that tools read. No passwords.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! KILL, from a client and towards a server (mysql-dataplane 3.5).
+//! KILL, from a client and towards a server.
 
 use std::rc::Rc;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The login of a client (mysql-dataplane 1.3 to 1.8).
+//! The login of a client.
 
 use std::rc::Rc;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Commands without a connection, and connections that were lost under one (mysql-dataplane 9).
+//! Commands without a connection, and connections that were lost under one.
 
 use quorumsql_wire::mysql::{ResponseScanner, WireError, error_code};
 use quorumsql_wire::sql::{Effects, MysqlCommand, StatementClass, Transaction};

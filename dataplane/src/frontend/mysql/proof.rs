@@ -1,4 +1,4 @@
-//! How a client proves who it is, at login and with COM_CHANGE_USER (mysql-dataplane 1.5 to 1.8).
+//! How a client proves who it is, at login and with COM_CHANGE_USER.
 
 use std::sync::Arc;
 
@@ -188,7 +188,7 @@ async fn judge(
     }
 }
 
-/// The text of 1045 (mysql-dataplane 1.8).
+/// The text of 1045.
 fn denied(user: &str, link: &Link, with_password: bool, denial: Denial) -> String {
     let (client, using) = (
         link.peer_addr().host(),

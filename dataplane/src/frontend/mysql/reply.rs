@@ -155,7 +155,7 @@ impl MysqlSession {
         })
     }
 
-    /// Answers what needs no server (mysql-dataplane 3.2, 3.3); `None` = a server must.
+    /// Answers what needs no server; `None` = a server must.
     #[cold]
     pub(super) fn answer_here(
         &mut self,

@@ -1,4 +1,4 @@
-//! COM_CHANGE_USER and COM_RESET_CONNECTION (mysql-dataplane 1.12).
+//! COM_CHANGE_USER and COM_RESET_CONNECTION.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! What a session sees when the writer moves, stalls, or the node is fenced (failover-durability.md 4.6, 4.7, monitoring-and-failover.md E7).
+//! What a session sees when the writer moves, stalls, or the node is fenced.
 
 use std::rc::Rc;
 use std::sync::Arc;

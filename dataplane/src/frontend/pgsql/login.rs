@@ -1,4 +1,4 @@
-//! From the first byte to the first ReadyForQuery (pgsql-dataplane.md section 2).
+//! From the first byte to the first ReadyForQuery.
 
 use std::io;
 use std::pin::pin;

@@ -1,4 +1,4 @@
-//! The server connection is gone while the session holds it (pgsql-dataplane.md section 8). Nothing that may have written is run again.
+//! The server connection is gone while the session holds it. Nothing that may have written is run again.
 //!
 //! A transaction that was open reads as failed until the client ends it. A COMMIT is always an error: drivers take the tag ROLLBACK, by which a server
 //! answers it in a failed transaction, for success.

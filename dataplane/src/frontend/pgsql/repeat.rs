@@ -1,4 +1,4 @@
-//! Units that run once more on another connection (design.md 13.7): a plain read or a BEGIN whose server is lost, and a single write that a
+//! Units that run once more on another connection: a plain read or a BEGIN whose server is lost, and a single write that a
 //! server has refused because it is read-only. Both only outside a transaction, and only while the client has read nothing of the answer.
 //!
 //! The client's messages are copied as they are sent, and put back in front of its input. A server keeps what precedes an error (ParseComplete,

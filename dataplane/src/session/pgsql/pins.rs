@@ -1,4 +1,4 @@
-//! What ties a session to its server connection beyond a transaction (pgsql-dataplane.md 3.9).
+//! What ties a session to its server connection beyond a transaction.
 
 use quorumsql_wire::sql::Effects;
 

@@ -1,4 +1,4 @@
-//! Settings of sessions and of server connections (pgsql-dataplane.md 2.4, 3.2, 3.7).
+//! Settings of sessions and of server connections.
 //!
 //! What a client gives at start-up, its server connections are opened with, and it is part of the pool key: so the server itself knows what RESET
 //! leads to. What the client sets later is aligned: before it uses a connection, that is given the difference between what it has and what the

@@ -60,7 +60,7 @@ impl Capabilities {
     pub const NONE: Self = Self(0);
 
     /// What a server of this project offers without TLS and compression: mysql-dataplane 1.3 with PLUGIN_AUTH_LENENC and
-    /// CONNECT_ATTRS, without IGNORE_SPACE, QUERY_ATTRIBUTES and OPTIONAL_RESULTSET_METADATA (design.md section 12).
+    /// CONNECT_ATTRS, without IGNORE_SPACE, QUERY_ATTRIBUTES and OPTIONAL_RESULTSET_METADATA.
     pub const SERVER_DEFAULT: Self = Self(
         Self::LONG_PASSWORD.0
             | Self::FOUND_ROWS.0

@@ -1,6 +1,6 @@
 //! Error numbers that this project originates, with the SQLSTATE that goes with each.
 //!
-//! Source of the numbers below 9000: MySQL 9 "Server Error Message Reference"; of 9001 and up: ProxySQL (mysql-dataplane 9.7).
+//! Source of the numbers below 9000: MySQL 9 "Server Error Message Reference"; of 9001 and up: ProxySQL.
 
 /// Number and SQLSTATE of an ERR packet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

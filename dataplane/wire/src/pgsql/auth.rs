@@ -1,4 +1,4 @@
-//! Authentication dialogues of both sides, without I/O (pgsql-dataplane.md 2.6, 2.7).
+//! Authentication dialogues of both sides, without I/O.
 //!
 //! Server side: [`Secrets`] are made once per stored password, then each login runs a [`ServerAuth`]. Client side, towards servers:
 //! [`ClientAuth`]. Both have steps that take milliseconds, and say so before (`is_dear`): such a step is not taken where others wait.

@@ -1,4 +1,4 @@
-//! Passwords as they are stored and compared (pgsql-dataplane.md 2.6).
+//! Passwords as they are stored and compared.
 
 use md5::{Digest, Md5};
 use subtle::ConstantTimeEq;

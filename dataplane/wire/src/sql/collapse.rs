@@ -1,4 +1,4 @@
-//! The second to fourth pass of digest normalisation (mysql-dataplane.md 7.1), in place on the text that a dialect's
+//! The second to fourth pass of digest normalisation, in place on the text that a dialect's
 //! lexical pass has made. All four are linear in the text.
 
 use super::ScanOptions;

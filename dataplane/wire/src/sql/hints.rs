@@ -1,4 +1,4 @@
-//! Hints in the first comment of a statement: `/* hostgroup=1 */ SELECT …` (mysql-dataplane.md 7.5, pgsql-dataplane.md 5.5).
+//! Hints in the first comment of a statement: `/* hostgroup=1 */ SELECT …`.
 
 /// A longer comment has no hints.
 const MAX_COMMENT: usize = 1023;

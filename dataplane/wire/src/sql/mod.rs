@@ -2,7 +2,7 @@
 //!
 //! [`scan_mysql`] and [`scan_pgsql`] look at the bytes of a statement and fill a [`StatementFacts`] that the session reuses, so that
 //! a statement costs no allocation. Two readings of the text happen in one call, because they differ on purpose:
-//! the *digest* follows the reference's normalisation with its quirks (mysql-dataplane.md 7.1, pgsql-dataplane.md 5.8),
+//! the *digest* follows the reference's normalisation with its quirks,
 //! since users store its hashes; the *class and effects* come from a lexer that reads the text as the server does,
 //! since a wrong route is worse than an error.
 //!

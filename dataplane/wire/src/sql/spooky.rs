@@ -1,5 +1,4 @@
-//! SpookyHash V2, 64-bit form with seed 0 (Bob Jenkins, public domain): the reference's digest hash
-//! (mysql-dataplane.md 7.2). Not for hash tables that an attacker can fill: it is not keyed.
+//! SpookyHash V2, 64-bit form with seed 0 (Bob Jenkins, public domain): the reference's digest hash. Not for hash tables that an attacker can fill: it is not keyed.
 
 const SC: u64 = 0xdead_beef_dead_beef;
 /// Words of a block of the long form.

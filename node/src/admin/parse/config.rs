@@ -1,4 +1,4 @@
-//! `SHOW CONFIG …` and `ROLLBACK CONFIG` (design.md section 3).
+//! `SHOW CONFIG …` and `ROLLBACK CONFIG`.
 
 use quorumsql_raft::revisions::Baseline;
 use quorumsql_raft::tables::Schema;

@@ -1,4 +1,4 @@
-//! `FAILOVER …` and `SHOW FAILOVER …` (monitoring-and-failover.md E10). Behind the verb, clauses come in any order.
+//! `FAILOVER …` and `SHOW FAILOVER …`. Behind the verb, clauses come in any order.
 
 use std::str::FromStr;
 

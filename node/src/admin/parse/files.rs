@@ -1,4 +1,4 @@
-//! Commands about configuration files (admin-commands.md 4 and 10, observability-and-operations.md 15.5).
+//! Commands about configuration files.
 
 use quorumsql_raft::tables::{ModuleDescription, Schema};
 

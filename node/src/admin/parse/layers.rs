@@ -1,4 +1,4 @@
-//! LOAD and SAVE (admin-commands.md 4) with the options of design.md section 3.
+//! LOAD and SAVE with the options of design.md section 3.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Statement text → [`Command`] (admin-commands.md 2 to 9, design.md section 3). Pure.
+//! Statement text → [`Command`]. Pure.
 //!
 //! What is recognised here is a command; everything else is SQL, of which only the kind is decided.
 

@@ -1,4 +1,4 @@
-//! SET (admin-commands.md 5 and 11).
+//! SET.
 
 use super::{Command, Cursor, refused};
 use crate::sql_server::lexer::{Kind, Token};

@@ -1,4 +1,4 @@
-//! SHOW and DESCRIBE (admin-commands.md 6 and 11).
+//! SHOW and DESCRIBE.
 
 use super::{Command, Cursor, failover, refused};
 

@@ -1,4 +1,4 @@
-//! Commands about statistics and sessions (admin-commands.md 4, 6, 8 and 9).
+//! Commands about statistics and sessions.
 
 use quorumsql_dataplane::config::Protocol;
 

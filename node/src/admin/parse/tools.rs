@@ -1,4 +1,4 @@
-//! CHECKSUM, and the smaller commands that scripts written for ProxySQL send (admin-commands.md 7 to 9).
+//! CHECKSUM, and the smaller commands that scripts written for ProxySQL send.
 
 use std::time::Duration;
 

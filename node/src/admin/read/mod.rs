@@ -34,7 +34,7 @@ use crate::sql_server::functions::{ClientFacts, register};
 use crate::sql_server::lexer::{Kind, tokens};
 use crate::sql_server::{Description, Face, Rows};
 
-/// `@@quorumsql_applied_index`: the index of the state that a statement reads (raft-and-storage.md 6.2).
+/// `@@quorumsql_applied_index`: the index of the state that a statement reads.
 const APPLIED_INDEX: &str = "quorumsql_applied_index";
 
 /// What a connection may read.

@@ -404,7 +404,7 @@ fn module_key(name: &str) -> String {
     name.to_ascii_lowercase().replace(' ', "_")
 }
 
-/// What an account of admin-stats_credentials may not do, in the words that such an account gets (admin-commands.md 15).
+/// What an account of admin-stats_credentials may not do, in the words that such an account gets.
 fn refuse_stats_user(command: &Command, sql: &str) -> Result<(), SqlError> {
     let first = || {
         tokens(sql)

@@ -1,4 +1,4 @@
-//! Read-only tables of `main` and `disk` whose rows are computed (admin-tables.md 3, 5, 6).
+//! Read-only tables of `main` and `disk` whose rows are computed.
 
 use quorumsql_wire::mysql::charset;
 use rusqlite::Connection;

@@ -1,4 +1,4 @@
-//! Tables that are not stored under the name that users see: made and filled per statement (design.md section 12).
+//! Tables that are not stored under the name that users see: made and filled per statement.
 //!
 //! `main.t` is stored; `runtime_t`, `disk.t`, `stats.*` and `node_overrides` are made in the TEMP or an attached
 //! in-memory schema of the reading connection, filled only if the statement names them.

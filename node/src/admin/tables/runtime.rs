@@ -1,4 +1,4 @@
-//! The mirrors `runtime_*`: runtime intent combined with this node's roles and observations (admin-tables.md 6).
+//! The mirrors `runtime_*`: runtime intent combined with this node's roles and observations.
 
 use quorumsql_dataplane::config::{Protocol, ServerStatus};
 use quorumsql_dataplane::stats::PoolRow;

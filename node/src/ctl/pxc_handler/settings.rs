@@ -1,4 +1,4 @@
-//! The configuration file of pxc_scheduler_handler (monitoring-and-failover.md B1).
+//! The configuration file of pxc_scheduler_handler.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! What one member of a Galera cluster or a replication group is fit for (monitoring-and-failover.md E5.2, E5.3, B3).
+//! What one member of a Galera cluster or a replication group is fit for.
 
 use super::draft::Draft;
 use super::memory::Topic;

@@ -1,4 +1,4 @@
-//! Roles in a Galera cluster or a replication group, from the conditions of its members (monitoring-and-failover.md E5.2, E5.3).
+//! Roles in a Galera cluster or a replication group, from the conditions of its members.
 
 use super::condition::{Condition, conditions};
 use super::draft::Draft;

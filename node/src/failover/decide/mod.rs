@@ -1,4 +1,4 @@
-//! Which server gets which role (monitoring-and-failover.md E5). Pure: the holder supplies observations and time, and commits the result.
+//! Which server gets which role. Pure: the holder supplies observations and time, and commits the result.
 //!
 //! ```text
 //! Domain + DomainState + Survey ─► Draft ─► pair, replicas (asynchronous replication)          ─► outcome ─► Plan

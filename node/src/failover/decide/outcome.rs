@@ -1,4 +1,4 @@
-//! From the roles of a draft to a plan: what may be committed now (monitoring-and-failover.md E7.3, E9), and how it is explained.
+//! From the roles of a draft to a plan: what may be committed now, and how it is explained.
 
 use std::collections::BTreeMap;
 

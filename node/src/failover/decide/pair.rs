@@ -1,4 +1,4 @@
-//! The writer of an asynchronous pair: MySQL and MariaDB (monitoring-and-failover.md E5.1), PostgreSQL (E5.4).
+//! The writer of an asynchronous pair: MySQL and MariaDB, PostgreSQL (E5.4).
 
 use super::draft::Draft;
 use super::memory::Topic;

@@ -1,4 +1,4 @@
-//! The checks behind the operator's commands that change roles (monitoring-and-failover.md E10). None of them changes a database.
+//! The checks behind the operator's commands that change roles. None of them changes a database.
 
 use quorumsql_dataplane::config::ServerAddress;
 

@@ -1,4 +1,4 @@
-//! `pgbouncer.ini` and its user list as PostgreSQL servers, rules, users and variables (observability-and-operations.md 15.5).
+//! `pgbouncer.ini` and its user list as PostgreSQL servers, rules, users and variables.
 
 mod databases;
 mod ini;

@@ -5,7 +5,7 @@ fn summary(text: &str, users: &str) -> String {
 }
 
 #[test]
-fn t082_databases_become_hostgroups_and_rules() {
+fn databases_become_hostgroups_and_rules() {
     let text = "[databases]
         shop = host=db1 pool_size=5
         \"my blog\" = host = db1  port=5432 max_db_connections=3

@@ -1,4 +1,4 @@
-//! `proxysql.cnf`, in both directions. Its lists differ from the tables in a few names and defaults (admin-commands.md 16).
+//! `proxysql.cnf`, in both directions. Its lists differ from the tables in a few names and defaults.
 
 use std::path::Path;
 

@@ -1,5 +1,5 @@
 //! ProxySQL has our tables under the same names. [`mod@file`], [`database`] and [`live`] read them as they are; this file decides what of
-//! them is taken (observability-and-operations.md 15.4).
+//! them is taken.
 
 pub(crate) mod database;
 pub(crate) mod file;

@@ -2,7 +2,7 @@ use super::*;
 use crate::document::yaml;
 
 #[test]
-fn t076_a_configuration_file_gives_a_document_and_a_report() {
+fn a_configuration_file_gives_a_document_and_a_report() {
     let source = tempfile::NamedTempFile::new().unwrap();
     let text = r#"datadir="/var/lib/proxysql"
         admin_variables={ admin_credentials="admin:admin" cluster_password="hunter2" }
@@ -39,7 +39,7 @@ ignored: proxysql_servers
 }
 
 #[test]
-fn t077_a_database_is_read_by_column_names() {
+fn a_database_is_read_by_column_names() {
     let source = tempfile::NamedTempFile::new().unwrap();
     assert!(matches!(
         database::read(source.path()),
@@ -73,7 +73,7 @@ not supported: mysql_servers.future
 }
 
 #[test]
-fn t078_what_the_monitor_did_is_not_taken_silently() {
+fn what_the_monitor_did_is_not_taken_silently() {
     let memory =
         yaml::parse("s: [{hostgroup_id: 1, hostname: a}, {hostgroup_id: 1, hostname: b}]").unwrap();
     let runtime = "mysql_servers: [{hostgroup_id: 1, hostname: a, status: SHUNNED}, \

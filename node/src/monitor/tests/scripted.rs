@@ -188,7 +188,7 @@ impl Node {
 }
 
 #[tokio::test(start_paused = true)]
-async fn t004_t005_t006_votes_follow_from_the_last_probes() {
+async fn votes_follow_from_the_last_probes() {
     use Vote::*;
     let refused = || socket(ErrorKind::ConnectionRefused);
     let denials = [
@@ -272,7 +272,7 @@ async fn read_only_max_timeout_count_says_when_a_silent_server_is_down() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn t007_a_node_that_runs_late_abstains_until_it_has_probed_again() {
+async fn a_node_that_runs_late_abstains_until_it_has_probed_again() {
     let hour = "3600000";
     let node = Node::start(
         &["a"],
@@ -295,7 +295,7 @@ async fn t007_a_node_that_runs_late_abstains_until_it_has_probed_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn t008_a_node_that_reaches_no_host_abstains_for_all() {
+async fn a_node_that_reaches_no_host_abstains_for_all() {
     let node = Node::start(&["a", "a", "b", "c"], &[]).await;
     let votes = || [0, 1, 2, 3].map(|server| node.sees(server).vote);
     (0..4).for_each(|server| node.script(server, [Reply::Silence]));
@@ -322,7 +322,7 @@ async fn t008_a_node_that_reaches_no_host_abstains_for_all() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn t016_lag_counts_when_so_many_readings_in_a_row_are_over_the_limit() {
+async fn lag_counts_when_so_many_readings_in_a_row_are_over_the_limit() {
     let node = Node::start(&["a"], &[("replication_lag_count", "3")]).await;
     // The reading before the last is a failed check.
     for (lag, lags) in [5, 5, 1, 5, 5]
@@ -337,7 +337,7 @@ async fn t016_lag_counts_when_so_many_readings_in_a_row_are_over_the_limit() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn t022_the_first_of_three_nodes_sees_a_change_within_a_third_of_the_interval() {
+async fn the_first_of_three_nodes_sees_a_change_within_a_third_of_the_interval() {
     let start = || Node::start(&["a", "b"], &[]);
     let nodes: [Node; 3] = tokio::join!(start(), start(), start()).into();
     nodes

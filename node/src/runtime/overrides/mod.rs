@@ -1,4 +1,4 @@
-//! `SET LOCAL OVERRIDE`: what an operator puts in force on one node that has no quorum (design.md 2.3).
+//! `SET LOCAL OVERRIDE`: what an operator puts in force on one node that has no quorum.
 //!
 //! Overrides are in a file, so that a restart does not bring back what the operator has taken away. They end when the quorum returns.
 

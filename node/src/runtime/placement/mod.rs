@@ -1,4 +1,4 @@
-//! Which server is in which hostgroup now: configured rows moved by committed roles (monitoring-and-failover.md E2.3, E5.6). Pure.
+//! Which server is in which hostgroup now: configured rows moved by committed roles. Pure.
 //! What this node observes can only take a server out of use: see `narrowing`.
 
 use std::collections::{BTreeMap, HashMap, HashSet};

@@ -1,4 +1,4 @@
-//! The MySQL face: login, commands, prepared statements (admin-commands.md 1, 12).
+//! The MySQL face: login, commands, prepared statements.
 
 mod login;
 mod prepared;

@@ -1,4 +1,4 @@
-//! The PostgreSQL face: login, simple and extended protocol (admin-commands.md 13, pgsql-dataplane.md 2).
+//! The PostgreSQL face: login, simple and extended protocol.
 
 mod casts;
 mod extended;

@@ -1,4 +1,4 @@
-//! The members of the cluster (design.md section 12), also under the names that ProxySQL has for its peers.
+//! The members of the cluster, also under the names that ProxySQL has for its peers.
 
 use std::time::{Duration, SystemTime};
 

@@ -1,4 +1,4 @@
-//! `monitor.*`: results of the checks of this node's monitor (admin-tables.md 9).
+//! `monitor.*`: results of the checks of this node's monitor.
 
 use super::{RowsResult, TableReading, TableTemplate};
 

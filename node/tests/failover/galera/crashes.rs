@@ -8,22 +8,22 @@ use crate::support::{FENCING, LIMIT, MYSQL, SERVING, eventually, try_mysql};
 
 pub(super) async fn all(site: &mut Site) {
     site.cluster.set_policy(FENCING).await;
-    t055_an_isolated_writer_is_replaced_from_the_majority(site).await;
-    t054_a_writer_that_was_frozen_gets_nothing_while_it_has_its_old_view(site).await;
+    an_isolated_writer_is_replaced_from_the_majority(site).await;
+    a_writer_that_was_frozen_gets_nothing_while_it_has_its_old_view(site).await;
     site.cluster.set_policy(SERVING).await;
-    t053_a_killed_writer_is_replaced(site).await;
-    t062_a_writer_that_becomes_a_donor_stays(site).await;
-    t064_readers(site, [&[A], &[A, B, C], &[B, C]]).await;
-    t052_t148_a_stopped_writer_is_replaced_with_evidence(site).await;
-    t064_readers(site, [&[B], &[B, C], &[C]]).await;
+    a_killed_writer_is_replaced(site).await;
+    a_writer_that_becomes_a_donor_stays(site).await;
+    readers(site, [&[A], &[A, B, C], &[B, C]]).await;
+    a_stopped_writer_is_replaced_with_evidence(site).await;
+    readers(site, [&[B], &[B, C], &[C]]).await;
     site.galera.servers[C].process.stop();
-    t064_readers(site, [&[B], &[B], &[B]]).await;
+    readers(site, [&[B], &[B], &[B]]).await;
     site.cluster.wait_alert("readers_empty").await;
-    t067_a_cluster_that_is_bootstrapped_again_has_no_stale_view(site).await;
-    t066_a_member_of_another_cluster_is_quarantined(site).await;
+    a_cluster_that_is_bootstrapped_again_has_no_stale_view(site).await;
+    a_member_of_another_cluster_is_quarantined(site).await;
 }
 
-async fn t055_an_isolated_writer_is_replaced_from_the_majority(site: &Site) {
+async fn an_isolated_writer_is_replaced_from_the_majority(site: &Site) {
     let ledger = site.start_writes().await;
     site.set_global(&[A], "wsrep_provider_options = 'gmcast.isolate=1'");
     site.wait_role(A, "offline not_primary_component").await;
@@ -33,7 +33,7 @@ async fn t055_an_isolated_writer_is_replaced_from_the_majority(site: &Site) {
     site.restore().await;
 }
 
-async fn t054_a_writer_that_was_frozen_gets_nothing_while_it_has_its_old_view(site: &Site) {
+async fn a_writer_that_was_frozen_gets_nothing_while_it_has_its_old_view(site: &Site) {
     site.configure("writer_is_also_reader = 1").await;
     let (ledger, old_view) = (
         site.start_writes().await,
@@ -72,14 +72,14 @@ async fn t054_a_writer_that_was_frozen_gets_nothing_while_it_has_its_old_view(si
     site.restore().await;
 }
 
-async fn t053_a_killed_writer_is_replaced(site: &mut Site) {
+async fn a_killed_writer_is_replaced(site: &mut Site) {
     let ledger = site.start_writes().await;
     site.galera.servers[A].process.kill();
     site.finish_on_b(ledger).await;
     assert_eq!(site.last_move("action, reason").await, "move writer_down");
 }
 
-async fn t062_a_writer_that_becomes_a_donor_stays(site: &mut Site) {
+async fn a_writer_that_becomes_a_donor_stays(site: &mut Site) {
     let (last, since) = (
         site.last_move("seq").await,
         site.cluster
@@ -115,7 +115,7 @@ async fn t062_a_writer_that_becomes_a_donor_stays(site: &mut Site) {
 }
 
 /// The reader hostgroup with `writer_is_also_reader` 0, 1 and 2.
-async fn t064_readers(site: &Site, expected: [&[usize]; 3]) {
+async fn readers(site: &Site, expected: [&[usize]; 3]) {
     for (value, readers) in expected.into_iter().enumerate() {
         site.configure(&format!("writer_is_also_reader = {value}"))
             .await;
@@ -129,7 +129,7 @@ async fn t064_readers(site: &Site, expected: [&[usize]; 3]) {
     }
 }
 
-async fn t052_t148_a_stopped_writer_is_replaced_with_evidence(site: &mut Site) {
+async fn a_stopped_writer_is_replaced_with_evidence(site: &mut Site) {
     let ledger = site.start_writes().await;
     site.galera.servers[A].process.stop();
     site.finish_on_b(ledger).await;
@@ -156,7 +156,7 @@ async fn t052_t148_a_stopped_writer_is_replaced_with_evidence(site: &mut Site) {
     }
 }
 
-async fn t067_a_cluster_that_is_bootstrapped_again_has_no_stale_view(site: &mut Site) {
+async fn a_cluster_that_is_bootstrapped_again_has_no_stale_view(site: &mut Site) {
     site.galera.servers[B].process.stop();
     site.wait_role(B, "offline").await;
     let since = site.last_move("seq").await;
@@ -171,7 +171,7 @@ async fn t067_a_cluster_that_is_bootstrapped_again_has_no_stale_view(site: &mut 
     );
 }
 
-async fn t066_a_member_of_another_cluster_is_quarantined(site: &mut Site) {
+async fn a_member_of_another_cluster_is_quarantined(site: &mut Site) {
     site.galera.forget_state(A);
     site.galera.bootstrap(A, &["--wsrep-cluster-name=other"]);
     site.wait_role(A, "quarantined wrong_cluster").await;

@@ -1,4 +1,4 @@
-//! Several things go wrong at once (monitoring-and-failover.md G1).
+//! Several things go wrong at once.
 
 use mysql_async::prelude::Queryable as _;
 use quorumsql_chaos::network::Network;
@@ -11,14 +11,14 @@ pub(super) async fn all(site: &mut Site) {
     site.cluster
         .set_policy(&format!("{FENCING}, drain_ms = 600000"))
         .await;
-    s17_members_that_lock_the_monitor_out_keep_their_roles(site).await;
-    s06_behind_a_fence_nothing_commits_on_the_old_writer(site).await;
-    s09_s18_neither_load_nor_a_failover_opens_a_desynced_backup(site).await;
+    members_that_lock_the_monitor_out_keep_their_roles(site).await;
+    behind_a_fence_nothing_commits_on_the_old_writer(site).await;
+    neither_load_nor_a_failover_opens_a_desynced_backup(site).await;
     site.cluster.set_policy(SERVING).await;
-    s12_s13_a_node_that_is_cut_off_with_the_writer_stops_using_it(site).await;
+    a_node_that_is_cut_off_with_the_writer_stops_using_it(site).await;
 }
 
-async fn s17_members_that_lock_the_monitor_out_keep_their_roles(site: &Site) {
+async fn members_that_lock_the_monitor_out_keep_their_roles(site: &Site) {
     let (ledger, last) = (site.start_writes().await, site.last_move("seq").await);
     site.root(A, "ALTER USER monitor IDENTIFIED BY 'rotated'");
     for member in [A, B, C] {
@@ -41,7 +41,7 @@ async fn s17_members_that_lock_the_monitor_out_keep_their_roles(site: &Site) {
     site.restore().await;
 }
 
-async fn s06_behind_a_fence_nothing_commits_on_the_old_writer(site: &Site) {
+async fn behind_a_fence_nothing_commits_on_the_old_writer(site: &Site) {
     let (mut open, mut pinned) = (
         mysql(&site.cluster.demo.host(1)).await,
         mysql(&site.cluster.demo.host(2)).await,
@@ -75,7 +75,7 @@ async fn s06_behind_a_fence_nothing_commits_on_the_old_writer(site: &Site) {
 }
 
 /// The freeze makes the holder find both faults in one judgement.
-async fn s09_s18_neither_load_nor_a_failover_opens_a_desynced_backup(site: &Site) {
+async fn neither_load_nor_a_failover_opens_a_desynced_backup(site: &Site) {
     let (cluster, ledger) = (&site.cluster, site.start_writes().await);
     cluster.execute(&["FAILOVER FREEZE HOSTGROUP 10"]).await;
     site.set_global(&[B], "wsrep_desync = ON");
@@ -106,7 +106,7 @@ async fn s09_s18_neither_load_nor_a_failover_opens_a_desynced_backup(site: &Site
 }
 
 /// With the default policy: no decision reaches node 3, and nothing fences it.
-async fn s12_s13_a_node_that_is_cut_off_with_the_writer_stops_using_it(site: &mut Site) {
+async fn a_node_that_is_cut_off_with_the_writer_stops_using_it(site: &mut Site) {
     site.configure("writer_is_also_reader = 1").await;
     site.set_global(&[A], "wsrep_dirty_reads = ON");
     let network = Network::of(&mut site.cluster.demo, 3);

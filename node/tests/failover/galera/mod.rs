@@ -1,4 +1,4 @@
-//! Three MariaDB Galera members behind three nodes (monitoring-and-failover.md H3).
+//! Three MariaDB Galera members behind three nodes.
 //!
 //! Hostgroups: 10 writer, 30 backup, 20 reader, 40 offline. Each case starts with A as the writer and B and C as backups.
 

@@ -7,16 +7,16 @@ use crate::ledger::{Ledger, assert_no_errors};
 use crate::support::{execute, mysql, try_mysql};
 
 pub(super) async fn all(site: &Site) {
-    t051_equal_weights_are_ordered_by_address(site).await;
-    t050_the_heaviest_member_writes(site).await;
+    equal_weights_are_ordered_by_address(site).await;
+    the_heaviest_member_writes(site).await;
     sync_wait_works_behind_a_client_that_left_state(site).await;
-    t060_t061_a_read_only_writer_reads_and_returns_only_with_fail_back(site).await;
-    t056_t057_desynced_members_leave_but_for_the_last(site).await;
-    t058_t059_members_that_reject_queries_all_leave(site).await;
-    t063_a_long_queue_takes_a_writable_backup_out(site).await;
+    a_read_only_writer_reads_and_returns_only_with_fail_back(site).await;
+    desynced_members_leave_but_for_the_last(site).await;
+    members_that_reject_queries_all_leave(site).await;
+    a_long_queue_takes_a_writable_backup_out(site).await;
 }
 
-async fn t051_equal_weights_are_ordered_by_address(site: &Site) {
+async fn equal_weights_are_ordered_by_address(site: &Site) {
     // Frozen before its servers come, so that the time until the first decision can be looked at: nobody writes, and all read.
     let domain = "INSERT INTO mysql_galera_hostgroups VALUES (10, 30, 20, 40, 1, 1, 2, 0, '')";
     let rows = site
@@ -42,7 +42,7 @@ async fn t051_equal_weights_are_ordered_by_address(site: &Site) {
     assert_eq!(site.writers_in_turn(&ledger.finish().await), [last]);
 }
 
-async fn t050_the_heaviest_member_writes(site: &Site) {
+async fn the_heaviest_member_writes(site: &Site) {
     site.create_domain([3, 2, 1]).await;
     let placement = "SELECT hostgroup_id, weight, status FROM runtime_mysql_servers ORDER BY hostgroup_id, weight DESC";
     site.cluster.wait(placement, "10 3 ONLINE; 10 2 SHUNNED; 10 1 SHUNNED; 20 2 ONLINE; 20 1 ONLINE; 30 2 ONLINE; 30 1 ONLINE").await;
@@ -60,7 +60,7 @@ async fn sync_wait_works_behind_a_client_that_left_state(site: &Site) {
     }
 }
 
-async fn t060_t061_a_read_only_writer_reads_and_returns_only_with_fail_back(site: &Site) {
+async fn a_read_only_writer_reads_and_returns_only_with_fail_back(site: &Site) {
     let ledger = site.start_writes().await;
     site.set_global(&[A], "read_only = 1");
     assert_no_errors(&site.finish_on_b(ledger).await);
@@ -82,7 +82,7 @@ async fn t060_t061_a_read_only_writer_reads_and_returns_only_with_fail_back(site
     site.cluster.set_policy("fail_back = 0").await;
 }
 
-async fn t056_t057_desynced_members_leave_but_for_the_last(site: &Site) {
+async fn desynced_members_leave_but_for_the_last(site: &Site) {
     let ledger = site.start_writes().await;
     site.set_global(&[A], "wsrep_desync = ON");
     site.wait_role(A, "offline desynced").await;
@@ -97,7 +97,7 @@ async fn t056_t057_desynced_members_leave_but_for_the_last(site: &Site) {
     site.restore().await;
 }
 
-async fn t058_t059_members_that_reject_queries_all_leave(site: &Site) {
+async fn members_that_reject_queries_all_leave(site: &Site) {
     // Without rounds: the first 1047 that a client gets has to move the writer.
     site.cluster
         .set(&["monitor_galera_healthcheck_interval = 600000"])
@@ -140,7 +140,7 @@ async fn t058_t059_members_that_reject_queries_all_leave(site: &Site) {
     site.restore().await;
 }
 
-async fn t063_a_long_queue_takes_a_writable_backup_out(site: &Site) {
+async fn a_long_queue_takes_a_writable_backup_out(site: &Site) {
     site.configure("max_transactions_behind = 5").await;
     let mut backup = try_mysql("127.0.0.1", site.ports[C], "demo", "demo", None)
         .await

@@ -7,15 +7,15 @@ use crate::ledger::assert_no_errors;
 use crate::support::{LIMIT, eventually, execute, mysql};
 
 pub(super) async fn all(site: &Site) {
-    t043_t146_a_transaction_may_end_within_the_drain_and_no_write_fails(site).await;
+    a_transaction_may_end_within_the_drain_and_no_write_fails(site).await;
     site.cluster.set_policy("drain_ms = 500").await;
-    t043_a_transaction_that_outlasts_the_drain_is_rolled_back(site).await;
-    t069_a_client_that_holds_table_locks_loses_its_connection(site).await;
+    a_transaction_that_outlasts_the_drain_is_rolled_back(site).await;
+    a_client_that_holds_table_locks_loses_its_connection(site).await;
     site.cluster.set_policy("drain_ms = 5000").await;
     site.restore().await;
 }
 
-async fn t043_t146_a_transaction_may_end_within_the_drain_and_no_write_fails(site: &Site) {
+async fn a_transaction_may_end_within_the_drain_and_no_write_fails(site: &Site) {
     site.cluster.set_policy("drain_ms = 600000").await;
     let (ledger, mut client) = (
         site.start_writes().await,
@@ -47,7 +47,7 @@ async fn t043_t146_a_transaction_may_end_within_the_drain_and_no_write_fails(sit
     );
 }
 
-async fn t043_a_transaction_that_outlasts_the_drain_is_rolled_back(site: &Site) {
+async fn a_transaction_that_outlasts_the_drain_is_rolled_back(site: &Site) {
     let mut client = mysql(&site.cluster.demo.host(3)).await;
     execute(
         &mut client,
@@ -69,7 +69,7 @@ async fn t043_a_transaction_that_outlasts_the_drain_is_rolled_back(site: &Site) 
     assert_eq!(writers_of(site, "-4, -5"), [site.ports[A]]);
 }
 
-async fn t069_a_client_that_holds_table_locks_loses_its_connection(site: &Site) {
+async fn a_client_that_holds_table_locks_loses_its_connection(site: &Site) {
     let mut client = mysql(&site.cluster.demo.host(1)).await;
     let locked = || {
         !site

@@ -31,7 +31,7 @@ fn the_demo_fails_over_and_answers_operators() {
             .await;
         shutdown_of_the_writer_is_decided_with_evidence(&cluster).await;
         save_placement_keeps_observations_out(&cluster).await;
-        t151_a_stats_account_reads_and_does_not_act(&cluster).await;
+        a_stats_account_reads_and_does_not_act(&cluster).await;
         wrong_input_is_told_what_exists(&cluster).await;
         a_prepared_command_runs_once_in_the_domain_of_its_port(&cluster).await;
         a_node_without_a_leader_says_so(&mut cluster).await;
@@ -189,7 +189,7 @@ async fn save_placement_keeps_observations_out(cluster: &Cluster) {
     );
 }
 
-async fn t151_a_stats_account_reads_and_does_not_act(cluster: &Cluster) {
+async fn a_stats_account_reads_and_does_not_act(cluster: &Cluster) {
     let mut by_mysql = try_mysql(&cluster.demo.host(2), ADMIN_MYSQL, "stats", "stats", None)
         .await
         .expect("a login");

@@ -25,8 +25,8 @@ fn operators_choose_among_galera_writers() {
     run(async {
         let cluster = Cluster::without_servers(1, "mysql").await;
         the_handlers_file_and_rows_become_a_domain(&cluster, ports).await;
-        t145_a_dry_run_writes_nothing_and_has_the_plan_of_the_command(&cluster, ports).await;
-        t155_a_candidate_in_downtime_is_passed_over(&cluster, &galera, ports).await;
+        a_dry_run_writes_nothing_and_has_the_plan_of_the_command(&cluster, ports).await;
+        a_candidate_in_downtime_is_passed_over(&cluster, &galera, ports).await;
     });
 }
 
@@ -82,7 +82,7 @@ async fn the_handlers_file_and_rows_become_a_domain(cluster: &Cluster, [a, b, c]
     cluster.wait_role(c, "backup").await;
 }
 
-async fn t145_a_dry_run_writes_nothing_and_has_the_plan_of_the_command(
+async fn a_dry_run_writes_nothing_and_has_the_plan_of_the_command(
     cluster: &Cluster,
     [a, b, c]: [u16; 3],
 ) {
@@ -133,7 +133,7 @@ async fn t145_a_dry_run_writes_nothing_and_has_the_plan_of_the_command(
     cluster.wait_role(c, "backup").await;
 }
 
-async fn t155_a_candidate_in_downtime_is_passed_over(
+async fn a_candidate_in_downtime_is_passed_over(
     cluster: &Cluster,
     galera: &Galera,
     [_, b, c]: [u16; 3],

@@ -14,10 +14,10 @@ fn operators_overrule_a_pair() {
     run(async {
         cluster.wait_writer(first.port).await;
         cluster.wait_role(second.port, "reader").await;
-        t144_no_role_changes_until_unfreeze(&cluster, &first, &second).await;
-        t147_a_lagging_or_latched_server_needs_force(&cluster, &second, &first).await;
-        t150_a_repeated_call_is_carried_out_once(&cluster, &first).await;
-        t147_force_does_not_promote_a_server_of_another_cluster(Cluster {
+        no_role_changes_until_unfreeze(&cluster, &first, &second).await;
+        a_lagging_or_latched_server_needs_force(&cluster, &second, &first).await;
+        a_repeated_call_is_carried_out_once(&cluster, &first).await;
+        force_does_not_promote_a_server_of_another_cluster(Cluster {
             protocol: "pgsql",
             ..cluster
         })
@@ -25,11 +25,7 @@ fn operators_overrule_a_pair() {
     });
 }
 
-async fn t144_no_role_changes_until_unfreeze(
-    cluster: &Cluster,
-    writer: &MariaDb,
-    replica: &MariaDb,
-) {
+async fn no_role_changes_until_unfreeze(cluster: &Cluster, writer: &MariaDb, replica: &MariaDb) {
     assert_has(
         &cluster
             .ask_node(2, "FAILOVER FREEZE REASON 'new switches'")
@@ -67,7 +63,7 @@ async fn t144_no_role_changes_until_unfreeze(
 }
 
 /// Leaves `replica` writable, behind and quarantined, and the domain without a writer.
-async fn t147_a_lagging_or_latched_server_needs_force(
+async fn a_lagging_or_latched_server_needs_force(
     cluster: &Cluster,
     writer: &MariaDb,
     replica: &MariaDb,
@@ -105,7 +101,7 @@ async fn t147_a_lagging_or_latched_server_needs_force(
     cluster.wait_online(10, &[]).await;
 }
 
-async fn t150_a_repeated_call_is_carried_out_once(cluster: &Cluster, server: &MariaDb) {
+async fn a_repeated_call_is_carried_out_once(cluster: &Cluster, server: &MariaDb) {
     let (follower, version) = (cluster.leader().await % 3 + 1, cluster.role_version().await);
     let call = ChangeRequest {
         protocol: "mysql".into(),
@@ -172,7 +168,7 @@ async fn t150_a_repeated_call_is_carried_out_once(cluster: &Cluster, server: &Ma
 }
 
 /// The domain is that of the demo's embedded servers.
-async fn t147_force_does_not_promote_a_server_of_another_cluster(cluster: Cluster) {
+async fn force_does_not_promote_a_server_of_another_cluster(cluster: Cluster) {
     let stranger = Postgres::start(&[]);
     let (port, load) = (stranger.port, "LOAD PGSQL SERVERS TO RUNTIME");
     cluster.execute(&[&format!("INSERT INTO pgsql_servers (hostgroup_id, hostname, port) VALUES (20, '127.0.0.1', {port})"), load]).await;

@@ -1,4 +1,4 @@
-//! PostgreSQL with streaming replication (monitoring-and-failover.md H5, failover-durability.md 7).
+//! PostgreSQL with streaming replication.
 
 mod promotions;
 mod standbys;

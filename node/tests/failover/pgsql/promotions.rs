@@ -9,24 +9,24 @@ use crate::ledger::{Ledger, writers_in_turn};
 use crate::support::{Cluster, FENCING, LIMIT, full_length, pg_one, pgsql, run};
 
 #[test]
-fn d02_t094_t090_d01_t148_t091_d04_t099_two_failovers() {
+fn two_failovers() {
     run(async {
         let mut lab = Lab::start().await;
         read_from_writer_too(&lab.cluster).await;
-        d02_a_restarted_standby_is_still_ahead(&mut lab).await;
-        t094_a_leader_in_recovery_is_not_opened(&lab).await;
-        t090_d01_a_promoted_standby_becomes_the_writer(&lab).await;
-        t148_the_decision_has_its_evidence(&lab.cluster, lab.b.port).await;
+        a_restarted_standby_is_still_ahead(&mut lab).await;
+        a_leader_in_recovery_is_not_opened(&lab).await;
+        a_promoted_standby_becomes_the_writer(&lab).await;
+        the_decision_has_its_evidence(&lab.cluster, lab.b.port).await;
         lab.cluster.set_policy(FENCING).await;
-        t091_the_old_primary_is_quarantined(&mut lab).await;
-        s56_an_old_timeline_does_not_lead_when_the_writer_is_away(&mut lab).await;
-        d04_a_diverged_standby_serves_no_reads(&mut lab).await;
-        t099_clients_of_a_frozen_primary_are_told(&lab).await;
+        the_old_primary_is_quarantined(&mut lab).await;
+        an_old_timeline_does_not_lead_when_the_writer_is_away(&mut lab).await;
+        a_diverged_standby_serves_no_reads(&mut lab).await;
+        clients_of_a_frozen_primary_are_told(&lab).await;
         assert_one_history(&lab.cluster).await;
     });
 }
 
-async fn d02_a_restarted_standby_is_still_ahead(Lab { cluster, a, b, c }: &mut Lab) {
+async fn a_restarted_standby_is_still_ahead(Lab { cluster, a, b, c }: &mut Lab) {
     sql(a, "INSERT INTO notes VALUES ('on both')");
     c.catch_up(a);
     c.set("primary_conninfo", "");
@@ -58,7 +58,7 @@ async fn d02_a_restarted_standby_is_still_ahead(Lab { cluster, a, b, c }: &mut L
         .await;
 }
 
-async fn t094_a_leader_in_recovery_is_not_opened(Lab { cluster, b, c, .. }: &Lab) {
+async fn a_leader_in_recovery_is_not_opened(Lab { cluster, b, c, .. }: &Lab) {
     c.follow(b);
     cluster.wait_rounds("read_only", c.port, 4).await;
     let answer = cluster
@@ -72,7 +72,7 @@ async fn t094_a_leader_in_recovery_is_not_opened(Lab { cluster, b, c, .. }: &Lab
     cluster.wait_online(10, &[]).await;
 }
 
-async fn t090_d01_a_promoted_standby_becomes_the_writer(Lab { cluster, b, c, .. }: &Lab) {
+async fn a_promoted_standby_becomes_the_writer(Lab { cluster, b, c, .. }: &Lab) {
     // A checkpoint cannot end while its process stands still.
     let checkpointer = sql(
         b,
@@ -101,7 +101,7 @@ async fn t090_d01_a_promoted_standby_becomes_the_writer(Lab { cluster, b, c, .. 
     cluster.wait_online(20, &[b.port, c.port]).await;
 }
 
-async fn t148_the_decision_has_its_evidence(cluster: &Cluster, writer: u16) {
+async fn the_decision_has_its_evidence(cluster: &Cluster, writer: u16) {
     let opening = format!(
         "FROM failover_decisions WHERE writers_after <> writers_before AND writers_after LIKE '%:{writer}%'"
     );
@@ -118,7 +118,7 @@ async fn t148_the_decision_has_its_evidence(cluster: &Cluster, writer: u16) {
     );
 }
 
-async fn t091_the_old_primary_is_quarantined(Lab { cluster, a, b, .. }: &mut Lab) {
+async fn the_old_primary_is_quarantined(Lab { cluster, a, b, .. }: &mut Lab) {
     a.restart();
     assert_unused(cluster, a, b).await;
     cluster
@@ -133,7 +133,7 @@ async fn t091_the_old_primary_is_quarantined(Lab { cluster, a, b, .. }: &mut Lab
     );
 }
 
-async fn s56_an_old_timeline_does_not_lead_when_the_writer_is_away(
+async fn an_old_timeline_does_not_lead_when_the_writer_is_away(
     Lab { cluster, a, b, .. }: &mut Lab,
 ) {
     b.shut_down(Signal::INT);
@@ -148,7 +148,7 @@ async fn s56_an_old_timeline_does_not_lead_when_the_writer_is_away(
     );
 }
 
-async fn d04_a_diverged_standby_serves_no_reads(Lab { cluster, a, b, .. }: &mut Lab) {
+async fn a_diverged_standby_serves_no_reads(Lab { cluster, a, b, .. }: &mut Lab) {
     sql(a, "INSERT INTO notes VALUES ('never replicated')");
     a.shut_down(Signal::INT);
     a.restart_as_standby_of(b);
@@ -160,7 +160,7 @@ async fn d04_a_diverged_standby_serves_no_reads(Lab { cluster, a, b, .. }: &mut 
     cluster.wait_role(a.port, "quarantined").await;
 }
 
-async fn t099_clients_of_a_frozen_primary_are_told(Lab { cluster, b, c, .. }: &Lab) {
+async fn clients_of_a_frozen_primary_are_told(Lab { cluster, b, c, .. }: &Lab) {
     let [open, writing, pinned] = [1, 2, 3].map(|node| cluster.demo.host(node));
     let (open, writing, pinned) = tokio::join!(pgsql(&open), pgsql(&writing), pgsql(&pinned));
     open.batch_execute("BEGIN; LOCK notes IN SHARE MODE")
@@ -223,7 +223,7 @@ async fn t099_clients_of_a_frozen_primary_are_told(Lab { cluster, b, c, .. }: &L
 }
 
 #[test]
-fn d03_two_standbys_promoted_from_one_point() {
+fn two_standbys_promoted_from_one_point() {
     run(async {
         let Lab { cluster, a, b, c } = &mut Lab::start().await;
         read_from_writer_too(cluster).await;

@@ -10,7 +10,7 @@ use crate::support::{Cluster, FENCING, full_length, run};
 const LOAD: &str = "LOAD PGSQL SERVERS TO RUNTIME";
 
 #[test]
-fn t019_t020_t098_t093_t092_standbys_of_a_living_primary() {
+fn standbys_of_a_living_primary() {
     run(async {
         let lab = Lab::start().await;
         lab.cluster
@@ -22,18 +22,18 @@ fn t019_t020_t098_t093_t092_standbys_of_a_living_primary() {
         lab.cluster
             .execute(&["UPDATE pgsql_servers SET max_replication_lag = 2", LOAD])
             .await;
-        t019_an_idle_primary_is_no_lag(&lab).await;
-        t020_paused_replay_excludes_a_standby(&lab).await;
-        t098_a_monitor_without_pg_monitor_works(&lab).await;
+        an_idle_primary_is_no_lag(&lab).await;
+        paused_replay_excludes_a_standby(&lab).await;
+        a_monitor_without_pg_monitor_works(&lab).await;
         lab.cluster
             .execute(&["UPDATE pgsql_servers SET max_replication_lag = 0", LOAD])
             .await;
-        t093_a_standby_of_another_cluster_is_quarantined(&lab).await;
-        t092_a_standby_that_nobody_follows_is_quarantined(&lab).await;
+        a_standby_of_another_cluster_is_quarantined(&lab).await;
+        a_standby_that_nobody_follows_is_quarantined(&lab).await;
     });
 }
 
-async fn t019_an_idle_primary_is_no_lag(Lab { cluster, a, b, c }: &Lab) {
+async fn an_idle_primary_is_no_lag(Lab { cluster, a, b, c }: &Lab) {
     sql(a, "INSERT INTO notes VALUES ('the last one')");
     b.catch_up(a);
     b.wait_true("SELECT now() - pg_last_xact_replay_timestamp() > '3 s'");
@@ -55,7 +55,7 @@ async fn t019_an_idle_primary_is_no_lag(Lab { cluster, a, b, c }: &Lab) {
     cluster.wait_online(20, &[b.port, c.port]).await;
 }
 
-async fn t020_paused_replay_excludes_a_standby(Lab { cluster, b, c, .. }: &Lab) {
+async fn paused_replay_excludes_a_standby(Lab { cluster, b, c, .. }: &Lab) {
     let version = cluster.role_version().await;
     let ledger = Ledger::start(cluster);
     sql(b, "SELECT pg_wal_replay_pause()");
@@ -66,19 +66,19 @@ async fn t020_paused_replay_excludes_a_standby(Lab { cluster, b, c, .. }: &Lab) 
     assert_eq!(cluster.role_version().await, version, "lag is no role");
 }
 
-async fn t098_a_monitor_without_pg_monitor_works(lab: &Lab) {
+async fn a_monitor_without_pg_monitor_works(lab: &Lab) {
     let Lab { cluster, a, b, c } = lab;
     sql(a, "REVOKE pg_monitor FROM monitor");
     c.catch_up(a);
-    t019_an_idle_primary_is_no_lag(lab).await;
-    t020_paused_replay_excludes_a_standby(lab).await;
+    an_idle_primary_is_no_lag(lab).await;
+    paused_replay_excludes_a_standby(lab).await;
     cluster.wait_writer(a.port).await;
     sql(a, "GRANT pg_monitor TO monitor");
     b.catch_up(a);
     c.catch_up(a);
 }
 
-async fn t093_a_standby_of_another_cluster_is_quarantined(Lab { cluster, a, .. }: &Lab) {
+async fn a_standby_of_another_cluster_is_quarantined(Lab { cluster, a, .. }: &Lab) {
     let mut stranger = Postgres::start_unrelated();
     stranger.process.stop();
     stranger.restart_as_standby_of(a);
@@ -96,7 +96,7 @@ async fn t093_a_standby_of_another_cluster_is_quarantined(Lab { cluster, a, .. }
     stranger.kill_all();
 }
 
-async fn t092_a_standby_that_nobody_follows_is_quarantined(Lab { cluster, a, b, .. }: &Lab) {
+async fn a_standby_that_nobody_follows_is_quarantined(Lab { cluster, a, b, .. }: &Lab) {
     b.promote();
     cluster.wait_role(b.port, "quarantined two_writable").await;
     cluster.wait_alert("split_brain_database").await;
@@ -105,7 +105,7 @@ async fn t092_a_standby_that_nobody_follows_is_quarantined(Lab { cluster, a, b, 
 
 /// No manager promotes one standby and re-points the other in the same instant: the nodes see the first step alone.
 #[test]
-fn t092_a_standby_that_the_other_follows_becomes_the_writer() {
+fn a_standby_that_the_other_follows_becomes_the_writer() {
     run(async {
         let Lab { cluster, a, b, c } = &Lab::start().await;
         read_from_writer_too(cluster).await;
@@ -130,12 +130,12 @@ fn t092_a_standby_that_the_other_follows_becomes_the_writer() {
             .await;
         cluster.wait_alert("split_brain_database").await;
         assert_unused(cluster, a, b).await;
-        s50_a_standby_of_the_quarantined_primary_serves_no_reads(cluster, a, b).await;
+        a_standby_of_the_quarantined_primary_serves_no_reads(cluster, a, b).await;
         assert_one_history(cluster).await;
     });
 }
 
-async fn s50_a_standby_of_the_quarantined_primary_serves_no_reads(
+async fn a_standby_of_the_quarantined_primary_serves_no_reads(
     cluster: &Cluster,
     old: &Postgres,
     writer: &Postgres,

@@ -11,21 +11,21 @@ use crate::ledger::{Ledger, assert_no_errors};
 use crate::support::{Cluster, run};
 
 #[test]
-fn t095_t096_d10_a_primary_that_cannot_write() {
+fn a_primary_that_cannot_write() {
     run(async {
         let mut server = primary();
         let cluster = Cluster::start(3, "pgsql", &[server.port]);
         cluster.set(&["connect_timeout_server_max = 60000"]).await;
         cluster.wait_writer(server.port).await;
-        t095_read_only_by_default_is_no_writer(&cluster, &server).await;
-        t096_a_server_that_starts_is_waited_for(&cluster, &mut server).await;
-        s55_a_hung_postmaster_is_down_although_old_connections_answer(&cluster, &server).await;
-        d10_a_full_disk_is_an_alert_and_no_failover(&cluster, &server).await;
+        read_only_by_default_is_no_writer(&cluster, &server).await;
+        a_server_that_starts_is_waited_for(&cluster, &mut server).await;
+        a_hung_postmaster_is_down_although_old_connections_answer(&cluster, &server).await;
+        a_full_disk_is_an_alert_and_no_failover(&cluster, &server).await;
     });
 }
 
 /// Writes that it refuses wait until there is a writer again.
-async fn t095_read_only_by_default_is_no_writer(cluster: &Cluster, server: &Postgres) {
+async fn read_only_by_default_is_no_writer(cluster: &Cluster, server: &Postgres) {
     let ledger = Ledger::start(cluster);
     ledger.wait_acknowledged(&cluster.nodes).await;
     server.set("default_transaction_read_only", "on");
@@ -37,7 +37,7 @@ async fn t095_read_only_by_default_is_no_writer(cluster: &Cluster, server: &Post
     assert_no_errors(&ledger.finish().await);
 }
 
-async fn t096_a_server_that_starts_is_waited_for(cluster: &Cluster, server: &mut Postgres) {
+async fn a_server_that_starts_is_waited_for(cluster: &Cluster, server: &mut Postgres) {
     server.shut_down(Signal::INT);
     server.restart_unready();
     let ledger = Ledger::start(cluster);
@@ -61,7 +61,7 @@ async fn t096_a_server_that_starts_is_waited_for(cluster: &Cluster, server: &mut
     }
 }
 
-async fn s55_a_hung_postmaster_is_down_although_old_connections_answer(
+async fn a_hung_postmaster_is_down_although_old_connections_answer(
     cluster: &Cluster,
     server: &Postgres,
 ) {
@@ -80,7 +80,7 @@ async fn s55_a_hung_postmaster_is_down_although_old_connections_answer(
 }
 
 /// Only the table is on the full disk: a server that cannot write its WAL ends, which is a failure like any other.
-async fn d10_a_full_disk_is_an_alert_and_no_failover(cluster: &Cluster, server: &Postgres) {
+async fn a_full_disk_is_an_alert_and_no_failover(cluster: &Cluster, server: &Postgres) {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let _disk = SmallDisk::mount(directory.path().to_owned(), 1);
     let (path, ballast) = (

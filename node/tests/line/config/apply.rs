@@ -17,7 +17,7 @@ mysql_hostgroup_attributes:
   - {hostgroup_id: 30, multiplex: false}
 ";
 
-pub(super) fn t083_a_document_is_one_revision_and_can_be_undone(cluster: &Cluster) {
+pub(super) fn a_document_is_one_revision_and_can_be_undone(cluster: &Cluster) {
     let (before, original) = (cluster.revision(), cluster.json(1, "config get"));
     let after = before + 1;
     cluster.write("a.yaml", DOCUMENT);
@@ -82,7 +82,7 @@ pub(super) fn t083_a_document_is_one_revision_and_can_be_undone(cluster: &Cluste
     assert_eq!(cluster.json(1, "config get"), original);
 }
 
-pub(super) fn t030_one_of_two_editors_wins(cluster: &Cluster) {
+pub(super) fn one_of_two_editors_wins(cluster: &Cluster) {
     let before = cluster.revision();
     let editors = [(2, "mysql"), (3, "pgsql")].map(|(node, name)| {
         cluster.write(name, &format!("{name}_variables: {{max_connections: 600}}"));
@@ -185,7 +185,7 @@ pub(super) fn a_large_document_is_one_revision(cluster: &Cluster) {
     );
 }
 
-pub(super) async fn t086_nothing_is_applied_without_a_quorum(cluster: &mut Cluster) {
+pub(super) async fn nothing_is_applied_without_a_quorum(cluster: &mut Cluster) {
     cluster.demo.kill(2);
     cluster.demo.kill(3);
     eventually("node 1 to notice", Duration::from_secs(60), async || {

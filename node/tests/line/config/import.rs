@@ -8,7 +8,7 @@ use quorumsql_chaos::servers::Postgres;
 use super::{Cluster, assert_has, output};
 use crate::support::{MYSQL, PGSQL, admin, eventually, one, pg_one, pgsql, try_pgsql};
 
-pub(super) async fn t080_imported_hashes_let_users_in(cluster: &Cluster) {
+pub(super) async fn imported_hashes_let_users_in(cluster: &Cluster) {
     let before = cluster.revision();
     let users = r#"mysql_users=({username="native" password="*2470C0C06DEE42FD1618BB99005ADCA2EC9D1E19" default_hostgroup=10})"#;
     cluster.write(
@@ -85,10 +85,7 @@ pub(super) fn an_admin_port_is_read(cluster: &Cluster) {
     );
 }
 
-pub(super) async fn t081_users_of_pgbouncer_reach_their_database(
-    cluster: &Cluster,
-    server: &Postgres,
-) {
+pub(super) async fn users_of_pgbouncer_reach_their_database(cluster: &Cluster, server: &Postgres) {
     let address = server.address();
     let (host, port) = address.split_once(':').expect("host and port");
     let verifier = server.root(

@@ -41,20 +41,20 @@ fn configuration_is_applied_imported_and_exported() {
             cluster.ctl(2, "version"),
             format!("ctl: quorumsql {build}\nnode2: quorumsql {build}\n")
         );
-        apply::t083_a_document_is_one_revision_and_can_be_undone(&cluster);
-        apply::t030_one_of_two_editors_wins(&cluster);
+        apply::a_document_is_one_revision_and_can_be_undone(&cluster);
+        apply::one_of_two_editors_wins(&cluster);
         apply::guards_refuse_the_whole_document(&cluster);
         apply::hashed_and_masked_passwords_are_no_difference(&cluster);
         apply::a_large_document_is_one_revision(&cluster);
         services::grpcurl_calls_every_method(&cluster);
         services::watch_tells_past_and_new_revisions(&cluster);
         services::sql_has_transactions_and_rights(&cluster);
-        services::t089_no_statement_shows_a_password(&cluster);
+        services::no_statement_shows_a_password(&cluster);
         files::an_export_can_be_loaded_again(&cluster).await;
-        import::t080_imported_hashes_let_users_in(&cluster).await;
+        import::imported_hashes_let_users_in(&cluster).await;
         import::an_admin_port_is_read(&cluster);
-        import::t081_users_of_pgbouncer_reach_their_database(&cluster, &server).await;
-        apply::t086_nothing_is_applied_without_a_quorum(&mut cluster).await;
+        import::users_of_pgbouncer_reach_their_database(&cluster, &server).await;
+        apply::nothing_is_applied_without_a_quorum(&mut cluster).await;
         (1..=3).for_each(|node| {
             assert!(
                 !cluster.demo.logs(node).contains(SECRET),

@@ -163,7 +163,7 @@ pub(super) fn sql_has_transactions_and_rights(cluster: &Cluster) {
     }
 }
 
-pub(super) fn t089_no_statement_shows_a_password(cluster: &Cluster) {
+pub(super) fn no_statement_shows_a_password(cluster: &Cluster) {
     cluster.sql(1, "SAVE MYSQL USERS TO DISK; SAVE PGSQL VARIABLES TO DISK; SET NODE 1 pgsql-monitor_password='hunter2'");
     for sql in [
         "SELECT username || ':' || password FROM mysql_users",

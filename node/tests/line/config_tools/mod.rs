@@ -45,7 +45,7 @@ fn tools_configure_one_node_and_the_others_follow() {
         proxysql_admin(&demo).await;
         pxc_handler::one_of_three_takes_the_lock(&demo).await;
         pxc_handler::moves_a_writer(&demo).await;
-        t047_fast_routes_are_in_force(&demo).await;
+        fast_routes_are_in_force(&demo).await;
     });
 }
 
@@ -162,7 +162,7 @@ async fn proxysql_admin(demo: &Demo) {
 }
 
 /// Without rules, the user's statements would go to hostgroup 10.
-async fn t047_fast_routes_are_in_force(demo: &Demo) {
+async fn fast_routes_are_in_force(demo: &Demo) {
     let (mut conn, mut other) = (admin(&demo.host(1)).await, admin(&demo.host(2)).await);
     for protocol in ["mysql", "pgsql"] {
         let route = format!(

@@ -1,4 +1,4 @@
-//! The statements of `pxc_scheduler_handler`, in its order (admin-tables.md 12.5).
+//! The statements of `pxc_scheduler_handler`, in its order.
 
 use futures::future::join_all;
 use mysql_async::Conn;

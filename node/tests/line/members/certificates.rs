@@ -41,7 +41,7 @@ fn certify(tls: &Path, port: &str, authority: &str, year: i32) {
 }
 
 #[test]
-fn t90_certificates_and_keys_change_without_a_restart() {
+fn certificates_and_keys_change_without_a_restart() {
     let mut demo = Demo::start_with(3, &[], SLOW_TIMINGS);
     run(async {
         allow_for_a_busy_machine(&demo).await;

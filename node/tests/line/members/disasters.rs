@@ -1,4 +1,4 @@
-//! Lost disks, a lost majority, a lost cluster (observability-and-operations.md 17: 56, 57, 59).
+//! Lost disks, a lost majority, a lost cluster.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -35,7 +35,7 @@ fn wipe(demo: &mut Demo, node: usize) {
 }
 
 #[test]
-fn t56_t57_a_backup_becomes_a_new_cluster_and_a_damaged_one_is_refused() {
+fn a_backup_becomes_a_new_cluster_and_a_damaged_one_is_refused() {
     let mut demo = Demo::start(1, &[]);
     run(async {
         let [file, damaged] =
@@ -131,7 +131,7 @@ fn refuse_damaged(backup: &[u8], file: &str, config: &str) {
 }
 
 #[test]
-fn t59_the_survivor_becomes_a_new_cluster_that_old_members_never_mix_with() {
+fn the_survivor_becomes_a_new_cluster_that_old_members_never_mix_with() {
     let mut demo = Demo::start(3, &[]);
     run(async {
         let (own, comment) = (

@@ -121,7 +121,7 @@ fn twenty_learners_follow_and_serve_without_a_vote() {
 }
 
 #[test]
-fn u07_a_member_is_found_by_its_name_at_a_new_address() {
+fn a_member_is_found_by_its_name_at_a_new_address() {
     sandboxed(|| {
         let mut demo = Demo::start(1, &[]);
         let hosts = demo.node_dir(1).join("hosts").display().to_string();

@@ -1,4 +1,4 @@
-//! What monitoring tools send, and what they need of the answers (admin-tables.md 12).
+//! What monitoring tools send, and what they need of the answers.
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Locks and decisions in the state machine (monitoring-and-failover.md H6, H7).
+//! Locks and decisions in the state machine.
 
 use pb::decision::Effect;
 use pb::log_entry::Op as LogOp;
@@ -136,7 +136,7 @@ fn downtime() -> Effect {
 }
 
 #[tokio::test]
-async fn t110_t121_one_entry_takes_all_locks_and_tokens_follow_the_log_even_within_a_term() {
+async fn one_entry_takes_all_locks_and_tokens_follow_the_log_even_within_a_term() {
     let lab = Lab::with_domains().await;
     let first = lab.domain().lock.unwrap().token;
     let (winner, loser) = (lab.acquire(2, first), lab.acquire(3, first));
@@ -154,7 +154,7 @@ async fn t110_t121_one_entry_takes_all_locks_and_tokens_follow_the_log_even_with
 }
 
 #[tokio::test]
-async fn t111_a_decision_with_an_old_token_or_of_a_past_term_is_fenced_and_audited() {
+async fn a_decision_with_an_old_token_or_of_a_past_term_is_fenced_and_audited() {
     let lab = Lab::with_domains().await;
     let stale = lab.decision(writer(Some("a")));
     lab.acquire(2, stale.token);
@@ -176,7 +176,7 @@ async fn t111_a_decision_with_an_old_token_or_of_a_past_term_is_fenced_and_audit
 }
 
 #[tokio::test]
-async fn t112_t131_a_version_is_made_once_and_a_decision_is_audited_once() {
+async fn a_version_is_made_once_and_a_decision_is_audited_once() {
     let lab = Lab::with_domains().await;
     let (first, second) = (
         lab.decision(writer(Some("a"))),
@@ -223,7 +223,7 @@ async fn t112_t131_a_version_is_made_once_and_a_decision_is_audited_once() {
 }
 
 #[tokio::test]
-async fn t114_t149_state_and_bounded_audit_are_equal_after_replay_and_snapshot() {
+async fn state_and_bounded_audit_are_equal_after_replay_and_snapshot() {
     let lab = Lab::with_domains().await;
     lab.ok("UPDATE global_variables SET variable_value = '100' WHERE variable_name = 'failover-history_max_rows'").await;
     lab.copy(load("FAILOVER VARIABLES")).await;
@@ -242,7 +242,7 @@ async fn t114_t149_state_and_bounded_audit_are_equal_after_replay_and_snapshot()
 }
 
 #[tokio::test]
-async fn t118_no_step_of_a_wall_clock_ends_a_lock_a_freeze_or_a_downtime() {
+async fn no_step_of_a_wall_clock_ends_a_lock_a_freeze_or_a_downtime() {
     const HOUR_MS: u64 = 3_600_000;
     let lab = Lab::with_domains().await;
     lab.command(freeze()).await;
@@ -277,7 +277,7 @@ async fn t118_no_step_of_a_wall_clock_ends_a_lock_a_freeze_or_a_downtime() {
 }
 
 #[tokio::test]
-async fn t143_the_sixth_opening_is_blocked_until_an_operator_acknowledges() {
+async fn the_sixth_opening_is_blocked_until_an_operator_acknowledges() {
     let lab = Lab::with_domains().await;
     let reset = || Effect::ResetOpenings(pb::ResetOpenings {});
     for host in ["a", "b", "c", "a", "b"] {

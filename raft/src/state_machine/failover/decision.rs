@@ -1,4 +1,4 @@
-//! `Decision`: compare-and-set on one domain, and its row in the audit (monitoring-and-failover.md E8, E9).
+//! `Decision`: compare-and-set on one domain, and its row in the audit.
 //!
 //! A rejected decision is an entry that was applied: it changes no role, and the audit says why.
 

@@ -1,4 +1,4 @@
-//! Which failover domains have a state, and who holds their locks (monitoring-and-failover.md E6). Decisions are in [`decision`].
+//! Which failover domains have a state, and who holds their locks. Decisions are in [`decision`].
 
 pub(super) mod decision;
 

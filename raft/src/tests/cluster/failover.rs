@@ -4,7 +4,7 @@ use super::*;
 use crate::failover::ProposalError;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn t134_a_leader_is_not_confirmed_once_it_begins_to_hand_over() {
+async fn a_leader_is_not_confirmed_once_it_begins_to_hand_over() {
     let mut nodes = cluster(3, LogStoreKind::Sqlite).await;
     let leader = nodes[0]
         .until("led", |status| status.leader_id.is_some())

@@ -1,5 +1,4 @@
-//! Crashes that no process sees coming: kill -9 and loss of power, over both log stores and a whole node (raft-and-storage.md 10.2,
-//! 10.3).
+//! Crashes that no process sees coming: kill -9 and loss of power, over both log stores and a whole node.
 //!
 //! A child process (this test binary again) works on a directory and writes to the file `acks` in it how many of its operations
 //! have been acknowledged. What it does follows from a seed, so that the parent knows what must be found afterwards.

@@ -1,4 +1,4 @@
-//! A cluster of five on a simulated clock (raft-and-storage.md 10.1): the real openraft, configuration, log store, machine, `state.db`
+//! A cluster of five on a simulated clock: the real openraft, configuration, log store, machine, `state.db`
 //! and proposer, over a network and disks that fail as a seed says.
 //!
 //! ```text

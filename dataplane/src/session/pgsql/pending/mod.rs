@@ -1,4 +1,4 @@
-//! What a server owes, in order (pgsql-dataplane.md 4.1): the one place that knows what is outstanding on a connection.
+//! What a server owes, in order: the one place that knows what is outstanding on a connection.
 //!
 //! One entry per message that was sent. What a message does to the session waits in its entry, and happens with its success: an entry that is
 //! skipped or fails takes it along, so that nothing is ever undone. Whatever does not fit the head of the queue is a protocol error; nothing is

@@ -1,4 +1,4 @@
-//! Prepared statements (pgsql-dataplane.md 4.6).
+//! Prepared statements.
 //!
 //! A [`StatementText`] is what the lexer said of what a client wrote, a [`PreparedStatement`] what one client has prepared, and its [`ParsedStatement`]
 //! what a server made of that: which types its parameters have and which rows it yields. Clients whose statements mean the same share them on server

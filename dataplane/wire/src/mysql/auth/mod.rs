@@ -154,7 +154,7 @@ const MAX_ROUNDS: u32 = 100_000;
 /// password is long, and who sends it need not be anybody.
 pub const MAX_HASHED_PASSWORD: usize = 256;
 
-/// A stored password, by its form (mysql-dataplane 1.6).
+/// A stored password, by its form.
 #[derive(Clone, PartialEq, Eq)]
 pub enum StoredPassword {
     /// No password.

@@ -326,7 +326,7 @@ impl ServerAuth {
     }
 }
 
-/// The plugin that fits client and stored form (mysql-dataplane 1.5).
+/// The plugin that fits client and stored form.
 fn choose(passwords: &[StoredPassword], spoken: Option<Plugin>, secure: bool) -> Plugin {
     match (spoken, passwords.first()) {
         (Some(Plugin::Clear), _) if secure => Plugin::Clear,

@@ -1,4 +1,4 @@
-//! Statements that a session can answer, or must follow, by itself (mysql-dataplane.md 3.2).
+//! Statements that a session can answer, or must follow, by itself.
 
 use super::lexer::Lexer;
 use super::set::{self, MysqlSet};

@@ -1,4 +1,4 @@
-//! First pass of the PostgreSQL digest (pgsql-dataplane.md 5.8).
+//! First pass of the PostgreSQL digest.
 
 use super::literal::{self, IDENTIFIER, Prefix};
 use crate::sql::ScanOptions;

@@ -1,4 +1,4 @@
-//! What a statement does to its session beside its result: SET, RESET, `set_config()`, DEALLOCATE (pgsql-dataplane.md 3.7, 3.8).
+//! What a statement does to its session beside its result: SET, RESET, `set_config()`, DEALLOCATE.
 
 use super::lexer::Lexer;
 use crate::sql::keyword::Keyword;

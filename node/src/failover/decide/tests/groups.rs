@@ -3,7 +3,7 @@
 use super::{Flavour, Stage};
 
 #[test]
-fn t140_the_first_writer_of_galera() {
+fn the_first_writer_of_galera() {
     for script in [
         // Equal weights: by address, not by who was asked last
         "abc weight=1, a at=9 => open follow_database: a backup surplus_writer, b backup surplus_writer, c writer follow_database",
@@ -16,7 +16,7 @@ fn t140_the_first_writer_of_galera() {
 }
 
 #[test]
-fn t140_galera() {
+fn galera() {
     for script in [
         // GA1
         "a cluster=y => move wrong_cluster: a quarantined wrong_cluster, b writer follow_database !wrong_cluster
@@ -84,7 +84,7 @@ fn t140_galera() {
 }
 
 #[test]
-fn t065_scripted_pxc_maintenance_drains_at_once() {
+fn scripted_pxc_maintenance_drains_at_once() {
     // GA8
     Stage::open(Flavour::Galera).play(
         "set retry_down=5, a maintenance => move maintenance: a offline maintenance, b writer follow_database
@@ -93,7 +93,7 @@ fn t065_scripted_pxc_maintenance_drains_at_once() {
 }
 
 #[test]
-fn t068_members_that_give_no_facts_keep_their_roles() {
+fn members_that_give_no_facts_keep_their_roles() {
     // S17
     Stage::open(Flavour::Galera).play(
         "abc votes=lll => !up_unknown !up_unknown !up_unknown
@@ -102,7 +102,7 @@ fn t068_members_that_give_no_facts_keep_their_roles() {
 }
 
 #[test]
-fn t142_soft_faults_count_in_consecutive_rounds() {
+fn soft_faults_count_in_consecutive_rounds() {
     for script in [
         // A fault that comes and goes, one that stays, and the way back
         "set retry_down=3 retry_up=2, a desync =>
@@ -162,7 +162,7 @@ fn operators_name_the_writer_of_galera() {
 }
 
 #[test]
-fn t140_group_replication() {
+fn group_replication() {
     for script in [
         // GR1: writable outside the group
         "c rw member=offline => place not_viable: c offline not_viable",
@@ -197,7 +197,7 @@ fn t140_group_replication() {
 }
 
 #[test]
-fn t088_members_that_are_not_online_are_offline() {
+fn members_that_are_not_online_are_offline() {
     // GR10, GR1
     Stage::open(Flavour::Group).play(
         "c rejects => place rejects_queries: c offline rejects_queries
@@ -207,7 +207,7 @@ fn t088_members_that_are_not_online_are_offline() {
 }
 
 #[test]
-fn t140_every_candidate_has_its_reason() {
+fn every_candidate_has_its_reason() {
     let mut stage = Stage::open(Flavour::Galera);
     stage.change("a rejects, b downtime");
     let why = ["a", "b", "c"].map(|name| stage.candidate(name).why);

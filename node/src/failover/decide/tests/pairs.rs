@@ -1,9 +1,9 @@
-//! Asynchronous pairs (monitoring-and-failover.md E5.1, E5.4, E7.3, E9, E10; failover-durability.md 4.8).
+//! Asynchronous pairs.
 
 use super::{Flavour, Stage, Witness, address};
 
 #[test]
-fn t140_the_first_writer_of_a_pair() {
+fn the_first_writer_of_a_pair() {
     for script in [
         // W8
         "a ro, b rw => open follow_database: a reader follow_database, b writer follow_database, c reader configured",
@@ -25,7 +25,7 @@ fn t140_the_first_writer_of_a_pair() {
 }
 
 #[test]
-fn t140_mysql_pairs() {
+fn mysql_pairs() {
     for script in [
         // W1, W2, 4.8
         "=>
@@ -104,7 +104,7 @@ fn t140_mysql_pairs() {
 }
 
 #[test]
-fn t140_postgresql() {
+fn postgresql() {
     for script in [
         // PG2
         "c cluster=y => quarantine wrong_cluster: c quarantined wrong_cluster !wrong_cluster

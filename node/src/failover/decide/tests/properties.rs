@@ -16,7 +16,7 @@ const ORDERS: [[usize; 3]; 6] = [
 ];
 
 #[test]
-fn t141_candidates_come_in_the_same_order_in_all_permutations() {
+fn candidates_come_in_the_same_order_in_all_permutations() {
     for (flavour, best_first) in [
         (
             Flavour::Galera,

@@ -1,4 +1,4 @@
-//! SET of MySQL, read into what a session can remember of it (mysql-dataplane.md 4.1 to 4.8).
+//! SET of MySQL, read into what a session can remember of it.
 
 use super::command::{Parser, text};
 use crate::sql::keyword::Keyword;
@@ -105,7 +105,7 @@ pub fn optional_setting(variable: &str) -> Option<&'static str> {
     }
 }
 
-/// Accepted and not remembered (mysql-dataplane.md 4.3). What servers tell of changes of a session, this side must know.
+/// Accepted and not remembered. What servers tell of changes of a session, this side must know.
 const IGNORED: &[&str] = &[
     "interactive_timeout",
     "net_buffer_length",

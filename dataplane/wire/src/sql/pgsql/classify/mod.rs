@@ -1,4 +1,4 @@
-//! Class and effects of PostgreSQL text (pgsql-dataplane.md 5.3, 3.8, 3.9).
+//! Class and effects of PostgreSQL text.
 
 use super::body::Body;
 use super::functions;
