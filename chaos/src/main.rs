@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Parser, Subcommand};
-use quorumsql_chaos::servers::{MariaDb, Mysql9, Postgres};
+use quorumsql_harness::servers::{MariaDb, Mysql9, Postgres};
 
 #[derive(Parser)]
 #[command(

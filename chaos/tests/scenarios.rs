@@ -6,8 +6,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use quorumsql_chaos::cluster::binary;
-use quorumsql_chaos::process::{Process, Signal, run, wait_for};
+use quorumsql_harness::cluster::binary;
+use quorumsql_harness::process::{Process, Signal, run, wait_for};
 use tempfile::TempDir;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_quorumsql-chaos");

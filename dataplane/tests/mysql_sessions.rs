@@ -9,7 +9,7 @@ use std::time::Duration;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Value};
 use mysql_support::{Proxy, Setup, block_on, error, run, text};
-use quorumsql_chaos::servers::{MariaDb, Mysql9};
+use quorumsql_harness::servers::{MariaDb, Mysql9};
 
 #[test]
 fn clients_of_mariadb_share_a_connection_and_nothing_else() {

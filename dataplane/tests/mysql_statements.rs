@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 use mysql_support::{READER, Setup, WRITER, block_on, error, rule, run, text};
-use quorumsql_chaos::process::wait_for;
-use quorumsql_chaos::servers::{MariaDb, Mysql9};
 use quorumsql_dataplane::config::Protocol;
 use quorumsql_dataplane::rules::RuleRow;
+use quorumsql_harness::process::wait_for;
+use quorumsql_harness::servers::{MariaDb, Mysql9};
 use quorumsql_wire::mysql::command::byte;
 use raw::{PLAIN, Raw};
 

@@ -75,7 +75,7 @@ pub(crate) fn own_program(verb: &str) -> Command {
     #[cfg(not(test))]
     let mut command = Command::new("/proc/self/exe");
     #[cfg(test)]
-    let mut command = Command::new(quorumsql_chaos::cluster::binary());
+    let mut command = Command::new(quorumsql_harness::cluster::binary());
     command.arg0("quorumsql").arg(verb);
     command
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
-use quorumsql_chaos::cluster::Demo;
+use quorumsql_harness::cluster::Demo;
 use tokio::task::JoinSet;
 
 use super::Extent;

@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use mysql_async::prelude::Queryable as _;
-use quorumsql_chaos::cluster::{Demo, gone};
-use quorumsql_chaos::process::Signal;
+use quorumsql_harness::cluster::{Demo, gone};
+use quorumsql_harness::process::Signal;
 
 use super::clients::admin;
 use super::consensus::{insert, leader, millis};

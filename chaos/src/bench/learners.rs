@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use quorumsql_chaos::cluster::Demo;
-use quorumsql_chaos::process::wait_for;
+use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::process::wait_for;
 
 use super::consensus::{leader, writers};
 use super::report::{Table, fine, median};

@@ -21,7 +21,7 @@ use std::time::Instant;
 
 use anyhow::{Context as _, ensure};
 use clap::{Args, ValueEnum};
-use quorumsql_chaos::cluster::binary;
+use quorumsql_harness::cluster::binary;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::runtime::Runtime;
 

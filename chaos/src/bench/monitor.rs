@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use mysql_async::prelude::Queryable as _;
-use quorumsql_chaos::cluster::Demo;
-use quorumsql_chaos::servers::MariaDb;
+use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::servers::MariaDb;
 
 use super::clients::{admin, execute};
 use super::report::{Table, figure};

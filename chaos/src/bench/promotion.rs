@@ -5,9 +5,9 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use anyhow::{Context as _, ensure};
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
-use quorumsql_chaos::cluster::Demo;
-use quorumsql_chaos::process::{Signal, wait_for};
-use quorumsql_chaos::servers::{Galera, MariaDb, Postgres};
+use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::process::{Signal, wait_for};
+use quorumsql_harness::servers::{Galera, MariaDb, Postgres};
 use tokio::task::JoinSet;
 
 use super::clients::{Client, admin, execute};

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use quorumsql_chaos::cluster::{Demo, binary};
-use quorumsql_chaos::servers::{HaProxy, MariaDb, PgBouncer, Postgres};
+use quorumsql_harness::cluster::{Demo, binary};
+use quorumsql_harness::servers::{HaProxy, MariaDb, PgBouncer, Postgres};
 
 use super::load;
 

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use mysql_async::Row;
 use mysql_async::prelude::Queryable as _;
-use quorumsql_chaos::cluster::{Demo, binary};
+use quorumsql_harness::cluster::{Demo, binary};
 use tokio::task::JoinSet;
 
 use super::clients::{admin, execute};

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use anyhow::ensure;
 use mysql_async::Row;
-use quorumsql_chaos::cluster::own_net;
-use quorumsql_chaos::servers::{MariaDb, Postgres};
+use quorumsql_harness::cluster::own_net;
+use quorumsql_harness::servers::{MariaDb, Postgres};
 use quorumsql_proto::admin::TransferLeadershipRequest;
 use quorumsql_proto::admin::create_join_token_request::Role;
 

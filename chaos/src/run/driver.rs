@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use quorumsql_chaos::process::Signal;
+use quorumsql_harness::process::Signal;
 
 use super::cluster::Cluster;
 use super::control::{status, until};

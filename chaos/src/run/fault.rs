@@ -4,7 +4,7 @@ use std::time::UNIX_EPOCH;
 use std::{fmt, fs};
 
 use anyhow::ensure;
-use quorumsql_chaos::process::Signal;
+use quorumsql_harness::process::Signal;
 
 use super::cluster::Cluster;
 use super::control::{query, status, until};

@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use quorumsql_chaos::servers::ToxiproxyServer;
+use quorumsql_harness::servers::ToxiproxyServer;
 use serde_json::{Value, json};
 
 use crate::bench::rig::Protocol;

@@ -5,8 +5,8 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
-use quorumsql_chaos::cluster::{SmallDisk, binary};
-use quorumsql_chaos::process::{Process, Signal, run};
+use quorumsql_harness::cluster::{SmallDisk, binary};
+use quorumsql_harness::process::{Process, Signal, run};
 use quorumsql_proto::admin::CreateJoinTokenRequest;
 use quorumsql_proto::admin::create_join_token_request::Role;
 use tempfile::TempDir;

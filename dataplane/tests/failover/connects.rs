@@ -1,8 +1,8 @@
 //! Servers that cannot be connected to.
 
-use quorumsql_chaos::process::free_port;
-use quorumsql_chaos::servers::Toxiproxy;
 use quorumsql_dataplane::config::ServerStatus;
+use quorumsql_harness::process::free_port;
+use quorumsql_harness::servers::Toxiproxy;
 
 use crate::client::{answered, until};
 use crate::database::Database;

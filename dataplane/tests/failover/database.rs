@@ -1,8 +1,8 @@
 //! A server of any kind, with a table `t` of ids.
 
-use quorumsql_chaos::process::{Signal, signal_pid, wait_for};
-use quorumsql_chaos::servers::{MariaDb, Mysql9, Postgres};
 use quorumsql_dataplane::config::Protocol;
+use quorumsql_harness::process::{Signal, signal_pid, wait_for};
+use quorumsql_harness::servers::{MariaDb, Mysql9, Postgres};
 
 use crate::client::{Client, LIMIT, until};
 

@@ -1,6 +1,6 @@
 //! What both grammars need to write steps at random.
 
-use quorumsql_chaos::random::SeededRandom;
+use quorumsql_harness::random::SeededRandom;
 
 use crate::checks::marker;
 use crate::script::Step;

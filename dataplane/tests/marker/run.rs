@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use futures::future::select_all;
 use tokio::time::timeout;
 
-use quorumsql_chaos::random::SeededRandom;
+use quorumsql_harness::random::SeededRandom;
 
 use crate::checks::{self, CLIENTS, Found, Stored};
 use crate::client::{Client, Dialogue, Trouble};

@@ -9,7 +9,7 @@
 
 use std::fmt;
 
-use quorumsql_chaos::random::SeededRandom;
+use quorumsql_harness::random::SeededRandom;
 
 /// One write of a client, or something else that it does.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -16,7 +16,7 @@ mod turns;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder, Row};
 use mysql_support::{Proxy, Setup, block_on, run};
-use quorumsql_chaos::servers::{MariaDb, Mysql9};
+use quorumsql_harness::servers::{MariaDb, Mysql9};
 use states::Kept::{self, Pinned, Shared};
 use states::STATES;
 

@@ -15,8 +15,8 @@ use std::net::Shutdown;
 use std::time::Duration;
 
 use mysql_support::{Setup, block_on, error, run, text};
-use quorumsql_chaos::servers::{MariaDb, Mysql9};
 use quorumsql_dataplane::config::Variables;
+use quorumsql_harness::servers::{MariaDb, Mysql9};
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::handshake::NATIVE;
 use quorumsql_wire::mysql::{Capabilities, OkPacket, PacketWriter};

@@ -1,6 +1,6 @@
 //! What MariaDB's drivers do when the greeting says MariaDB.
 
-use quorumsql_chaos::servers::MariaDb;
+use quorumsql_harness::servers::MariaDb;
 use quorumsql_wire::mysql::Capabilities;
 use quorumsql_wire::mysql::command::byte;
 

@@ -2,7 +2,7 @@
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
-use quorumsql_chaos::servers::MariaDb;
+use quorumsql_harness::servers::MariaDb;
 
 use crate::mysql_support::{Setup, block_on, error, run, text};
 

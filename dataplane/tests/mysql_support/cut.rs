@@ -9,7 +9,7 @@ use std::thread;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error};
 use parking_lot::Mutex;
-use quorumsql_chaos::servers::MariaDb;
+use quorumsql_harness::servers::MariaDb;
 
 use crate::mysql_support::{block_on, run};
 use crate::{client_of, setup};

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use quorumsql_chaos::process::signal_pid;
-use quorumsql_chaos::servers::Postgres;
 use quorumsql_dataplane::config::Variables;
+use quorumsql_harness::process::signal_pid;
+use quorumsql_harness::servers::Postgres;
 use quorumsql_wire::pgsql::frame;
 use quorumsql_wire::pgsql::frontend;
 use rustix::process::Signal;

@@ -1,6 +1,6 @@
 //! Who is let in, and how it reads when one is not.
 
-use quorumsql_chaos::servers::Postgres;
+use quorumsql_harness::servers::Postgres;
 use quorumsql_wire::pgsql::scram::Verifier;
 
 use crate::support::{Setup, connect, in_front_of_server, one, told};

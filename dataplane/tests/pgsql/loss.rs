@@ -1,9 +1,9 @@
 //! The server goes away.
 
-use quorumsql_chaos::process::signal_pid;
-use quorumsql_chaos::servers::Postgres;
 use quorumsql_dataplane::config::ServerStatus;
 use quorumsql_dataplane::rules::RuleRow;
+use quorumsql_harness::process::signal_pid;
+use quorumsql_harness::servers::Postgres;
 use quorumsql_wire::pgsql::frontend;
 use rustix::process::Signal;
 use tokio_postgres::Client;

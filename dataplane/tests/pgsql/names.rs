@@ -1,6 +1,6 @@
 //! Names of prepared statements in text and protocol: DEALLOCATE, which drivers send, and that nobody reaches another session's.
 
-use quorumsql_chaos::servers::Postgres;
+use quorumsql_harness::servers::Postgres;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frontend::{self, Target};
 

@@ -4,8 +4,8 @@
     reason = "a step that fails is the test's failure"
 )]
 
-use quorumsql_chaos::servers::Postgres;
 use quorumsql_dataplane::rules::RuleRow;
+use quorumsql_harness::servers::Postgres;
 use quorumsql_wire::pgsql::frontend::{self, Target};
 
 use crate::bytes::Raw;

@@ -7,8 +7,8 @@
 
 use std::time::Duration;
 
-use quorumsql_chaos::random::SeededRandom;
-use quorumsql_chaos::servers::Postgres;
+use quorumsql_harness::random::SeededRandom;
+use quorumsql_harness::servers::Postgres;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame;
 use quorumsql_wire::pgsql::frontend::{self, Target};

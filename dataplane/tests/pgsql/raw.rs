@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-use quorumsql_chaos::servers::Postgres;
 use quorumsql_dataplane::config::Variables;
+use quorumsql_harness::servers::Postgres;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frontend::{self, Target};
 use quorumsql_wire::pgsql::{frame, startup};

@@ -1,6 +1,6 @@
 //! What a client leaves on a server connection that no reset ends, or that goes on working there: it meets no other client.
 
-use quorumsql_chaos::servers::Postgres;
+use quorumsql_harness::servers::Postgres;
 
 use crate::support::{Setup, config_at, connect, in_front_of_server, one, told, until};
 

@@ -1,7 +1,7 @@
 //! What runs once more on another connection: a plain read whose connection is lost, a single write that was refused as read-only.
 
-use quorumsql_chaos::process::{Signal, signal_pid};
-use quorumsql_chaos::servers::Postgres;
+use quorumsql_harness::process::{Signal, signal_pid};
+use quorumsql_harness::servers::Postgres;
 use quorumsql_wire::pgsql::frontend::{self, Target};
 
 use crate::bytes::Raw;

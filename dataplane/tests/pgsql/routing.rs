@@ -1,8 +1,8 @@
 //! Rules, guard, limits.
 
-use quorumsql_chaos::servers::Postgres;
 use quorumsql_dataplane::config::Protocol;
 use quorumsql_dataplane::rules::RuleRow;
+use quorumsql_harness::servers::Postgres;
 use quorumsql_wire::pgsql::frontend::Target;
 use quorumsql_wire::pgsql::{frame, frontend};
 

@@ -1,7 +1,7 @@
 //! Every kind of state that a PostgreSQL session has, made by one of two clients that share one server connection, in both orders: the other never
 //! sees it, neither while its maker is there nor when it has left, and the maker sees it as on a connection of its own.
 
-use quorumsql_chaos::servers::Postgres;
+use quorumsql_harness::servers::Postgres;
 use tokio_postgres::Client;
 
 use crate::support::{Plane, Setup, in_front_of_server, one, told, until};

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorumsql_chaos::servers::Postgres;
 use quorumsql_dataplane::config::{
     HostgroupId, Placement, Protocol, ProtocolConfig, ReplicationPair, RuntimeConfig, RuntimeState,
     Server, ServerAddress, ServerStatus, User, Variables,
 };
 use quorumsql_dataplane::rules::{CompileOptions, RuleRow, RuleSet};
 use quorumsql_dataplane::{DataPlane, DataPlaneOptions};
+use quorumsql_harness::servers::Postgres;
 use tokio_postgres::{Client, Config, NoTls};
 
 /// Writer and reader hostgroups.

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorumsql_chaos::servers::Postgres;
 use quorumsql_dataplane::config::{HostgroupAttributes, Server, Variables};
+use quorumsql_harness::servers::Postgres;
 use quorumsql_wire::pgsql::frontend;
 
 use crate::bytes::Raw;

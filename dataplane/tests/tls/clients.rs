@@ -3,10 +3,10 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
-use quorumsql_chaos::certificates::{Authority, Certified, Files, Validity};
-use quorumsql_chaos::servers::{MariaDb, Mysql9, Postgres};
 use quorumsql_dataplane::config::Protocol;
 use quorumsql_dataplane::tls::ServerTls;
+use quorumsql_harness::certificates::{Authority, Certified, Files, Validity};
+use quorumsql_harness::servers::{MariaDb, Mysql9, Postgres};
 use quorumsql_wire::mysql::auth::Sha2Hash;
 
 use super::support::{Plane, program, python, shown, start, start_with};

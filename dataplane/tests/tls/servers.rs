@@ -2,10 +2,10 @@
 
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, OptsBuilder, SslOpts};
-use quorumsql_chaos::certificates::{Authority, Files, Validity};
-use quorumsql_chaos::servers::{MariaDb, Mysql9, Postgres};
 use quorumsql_dataplane::config::{Protocol, TlsMode};
 use quorumsql_dataplane::tls::ServerTls;
+use quorumsql_harness::certificates::{Authority, Files, Validity};
+use quorumsql_harness::servers::{MariaDb, Mysql9, Postgres};
 use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;

@@ -5,13 +5,13 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorumsql_chaos::certificates::Certified;
 use quorumsql_dataplane::config::{
     HostgroupId, Placement, Protocol, ProtocolConfig, RuntimeConfig, RuntimeState, Server,
     ServerAddress, TlsMode, User, Variables,
 };
 use quorumsql_dataplane::tls::{ClientTls, Connector, ServerTls, TlsIdentity, Trust};
 use quorumsql_dataplane::{DataPlane, DataPlaneOptions};
+use quorumsql_harness::certificates::Certified;
 use rustls::NoKeyLog;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer};

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
 use mysql_async::prelude::Queryable as _;
-use quorumsql_chaos::certificates::{Authority, Files, Validity};
+use quorumsql_harness::certificates::{Authority, Files, Validity};
 use rusqlite::Connection;
 use rustls::pki_types::pem::PemObject as _;
 use tokio::net::TcpListener;

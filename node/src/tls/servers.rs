@@ -122,7 +122,7 @@ fn read(path: &Path) -> anyhow::Result<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
-    use quorumsql_chaos::certificates::{Authority, Files, Validity};
+    use quorumsql_harness::certificates::{Authority, Files, Validity};
 
     use super::*;
 

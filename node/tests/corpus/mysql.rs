@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use quorumsql_chaos::servers::{MariaDb, Mysql9};
+use quorumsql_harness::servers::{MariaDb, Mysql9};
 
 use crate::driver::{self, Driver, Ends, here};
 use crate::node::{Node, Target};

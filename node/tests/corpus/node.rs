@@ -2,7 +2,7 @@
 
 use mysql_async::OptsBuilder;
 use mysql_async::prelude::Queryable;
-use quorumsql_chaos::cluster::Demo;
+use quorumsql_harness::cluster::Demo;
 
 /// Where a driver connects to, as `demo`/`demo`, database `demo`.
 #[derive(Clone, Debug)]

@@ -7,7 +7,7 @@ use std::process::Command;
 use std::thread;
 use std::time::Instant;
 
-use quorumsql_chaos::servers::{MariaDb, Mysql9, Postgres};
+use quorumsql_harness::servers::{MariaDb, Mysql9, Postgres};
 
 use crate::node::{Node, Target};
 use crate::programs::go_tests;

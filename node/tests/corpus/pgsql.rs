@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use quorumsql_chaos::servers::Postgres;
+use quorumsql_harness::servers::Postgres;
 
 use crate::driver::{self, Driver, Ends, here};
 use crate::node::{Node, Target};

@@ -1,6 +1,6 @@
 //! Bursts and the opening budget through whole nodes. The servers are the demo's: these cases are about the cluster, not the databases.
 
-use quorumsql_chaos::cluster::Demo;
+use quorumsql_harness::cluster::Demo;
 
 use crate::support::{Cluster, execute, run, try_mysql};
 

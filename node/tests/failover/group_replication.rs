@@ -1,7 +1,7 @@
 //! Three nodes in front of a single-primary group of three MySQL 9 servers.
 
-use quorumsql_chaos::process::Signal;
-use quorumsql_chaos::servers::GroupReplication;
+use quorumsql_harness::process::Signal;
+use quorumsql_harness::servers::GroupReplication;
 
 use crate::history::assert_one_history;
 use crate::ledger::{CREATE_LEDGER, Ledger, writers_in_turn};

@@ -4,9 +4,9 @@ use std::fs;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use quorumsql_chaos::cluster::binary;
-use quorumsql_chaos::network::Network;
-use quorumsql_chaos::process::Signal;
+use quorumsql_harness::cluster::binary;
+use quorumsql_harness::network::Network;
+use quorumsql_harness::process::Signal;
 
 use crate::history::assert_one_history;
 use crate::ledger::{Ledger, assert_no_errors, writers_in_turn};

@@ -1,6 +1,6 @@
 //! What LOAD says about domains, and what it does to their roles. One node in front of the demo's embedded servers.
 
-use quorumsql_chaos::cluster::Demo;
+use quorumsql_harness::cluster::Demo;
 
 use crate::support::{Cluster, admin, execute, run, text};
 

@@ -1,7 +1,7 @@
 //! Roles in a pair of asynchronously replicating MariaDB servers (H2).
 
-use quorumsql_chaos::process::Signal;
-use quorumsql_chaos::servers::MariaDb;
+use quorumsql_harness::process::Signal;
+use quorumsql_harness::servers::MariaDb;
 
 use crate::history::assert_one_history;
 use crate::ledger::{CREATE_LEDGER, Ledger, assert_no_errors, writers_in_turn};

@@ -1,6 +1,6 @@
 //! What operators and failover managers get wrong in a MariaDB pair. The domain fences.
 
-use quorumsql_chaos::process::Signal;
+use quorumsql_harness::process::Signal;
 
 use crate::holders::rebuild_replica;
 use crate::ledger::{Ledger, assert_no_errors, writers_in_turn};

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use mysql_async::prelude::Queryable as _;
-use quorumsql_chaos::servers::{MariaDb, Mysql9, Toxiproxy};
+use quorumsql_harness::servers::{MariaDb, Mysql9, Toxiproxy};
 
 use crate::support::*;
 

@@ -1,7 +1,7 @@
 //! Links are cut between nodes, and between nodes and servers: who may decide, and who may still write (H6).
 
 use mysql_async::prelude::Queryable as _;
-use quorumsql_chaos::network::Network;
+use quorumsql_harness::network::Network;
 
 use crate::history::assert_one_history;
 use crate::ledger::{Ledger, writers_in_turn};

@@ -5,7 +5,7 @@
 use std::time::{Duration, Instant};
 
 use mysql_async::prelude::Queryable as _;
-use quorumsql_chaos::cluster::Demo;
+use quorumsql_harness::cluster::Demo;
 
 pub(crate) use crate::clients::*;
 

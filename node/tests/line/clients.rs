@@ -5,8 +5,8 @@ use std::io::Write;
 use std::process::{Command, Stdio};
 
 use mysql_async::prelude::Queryable;
-use quorumsql_chaos::cluster::Demo;
-use quorumsql_chaos::servers::{MariaDb, Mysql9, Postgres};
+use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::servers::{MariaDb, Mysql9, Postgres};
 
 use super::support::{MYSQL, PGSQL, mysql, pgsql, run};
 

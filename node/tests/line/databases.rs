@@ -1,7 +1,7 @@
 //! Statements that need a PostgreSQL database to themselves, while every node has pooled connections to it.
 
-use quorumsql_chaos::cluster::Demo;
-use quorumsql_chaos::servers::Postgres;
+use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::servers::Postgres;
 use tokio_postgres::error::SqlState;
 
 use super::support::{PGSQL, pgsql, run, try_pgsql};

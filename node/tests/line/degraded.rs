@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorumsql_chaos::cluster::Demo;
+use quorumsql_harness::cluster::Demo;
 
 use super::support::{admin, eventually, execute, mysql, one, run};
 

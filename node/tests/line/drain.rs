@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
-use quorumsql_chaos::cluster::{Demo, gone};
-use quorumsql_chaos::servers::{HaProxy, MariaDb};
+use quorumsql_harness::cluster::{Demo, gone};
+use quorumsql_harness::servers::{HaProxy, MariaDb};
 use rustix::process::Signal;
 
 use super::support::{MYSQL, eventually, one, run, try_mysql};

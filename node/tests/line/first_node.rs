@@ -6,8 +6,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use quorumsql_chaos::cluster::{binary, own_net};
-use quorumsql_chaos::process::{Process, connects};
+use quorumsql_harness::cluster::{binary, own_net};
+use quorumsql_harness::process::{Process, connects};
 
 use crate::support::{ADMIN_MYSQL, ADMIN_PGSQL, MYSQL, execute, one, run, try_mysql};
 

@@ -3,8 +3,8 @@
 use std::process::Command;
 use std::time::Duration;
 
-use quorumsql_chaos::cluster::Demo;
-use quorumsql_chaos::servers::{MariaDb, Mysql9};
+use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::servers::{MariaDb, Mysql9};
 use quorumsql_wire::mysql::Capabilities;
 use quorumsql_wire::mysql::handshake::Greeting;
 use tokio::io::AsyncReadExt;

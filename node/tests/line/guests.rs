@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use quorumsql_chaos::cluster::Demo;
+use quorumsql_harness::cluster::Demo;
 use rustls::pki_types::{CertificateDer, ServerName, pem::PemObject};
 use rustls::{ClientConfig, RootCertStore};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 use parking_lot::Mutex;
-use quorumsql_chaos::cluster::Demo;
-use quorumsql_chaos::servers::{MariaDb, Postgres};
+use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::servers::{MariaDb, Postgres};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
-use quorumsql_chaos::cluster::Demo;
+use quorumsql_harness::cluster::Demo;
 
 use super::support::{
     ADMIN_PGSQL, admin, eventually, execute, mysql, one, pgsql, run, text, try_pgsql,

@@ -5,8 +5,8 @@ use std::net::TcpStream;
 use std::process::Command;
 
 use mysql_async::prelude::Queryable as _;
-use quorumsql_chaos::cluster::Demo;
-use quorumsql_chaos::servers::HaProxy;
+use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::servers::HaProxy;
 
 use super::support::{MYSQL, PGSQL, admin, execute, run};
 

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use quorumsql_chaos::cluster::Demo;
-use quorumsql_chaos::servers::{MariaDb, Postgres};
+use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::servers::{MariaDb, Postgres};
 
 use super::support::{admin, execute, mysql, one, percentile, pg_one, pgsql, run};
 

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
-use quorumsql_chaos::cluster::{Demo, binary, gone};
-use quorumsql_chaos::process::{Process, Signal, connects};
+use quorumsql_harness::cluster::{Demo, binary, gone};
+use quorumsql_harness::process::{Process, Signal, connects};
 
 use super::support::{admin, eventually, execute, leader, mysql, one, pg_one, pgsql, run};
 

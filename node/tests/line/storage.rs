@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
-use quorumsql_chaos::cluster::Demo;
+use quorumsql_harness::cluster::Demo;
 
 use super::support::{
     ADMIN_MYSQL, admin, eventually, fingerprint, leader, mysql, one, pg_one, pgsql, run, text,

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder};
-use quorumsql_chaos::cluster::Demo;
-pub(crate) use quorumsql_chaos::random::SeededRandom;
+use quorumsql_harness::cluster::Demo;
+pub(crate) use quorumsql_harness::random::SeededRandom;
 
 pub(crate) const MYSQL: u16 = 6033;
 pub(crate) const PGSQL: u16 = 6133;

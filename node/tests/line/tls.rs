@@ -6,10 +6,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
-use quorumsql_chaos::certificates::{Authority, Files, Validity};
-use quorumsql_chaos::cluster::Demo;
-use quorumsql_chaos::process::free_port;
-use quorumsql_chaos::servers::Mysql9;
+use quorumsql_harness::certificates::{Authority, Files, Validity};
+use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::process::free_port;
+use quorumsql_harness::servers::Mysql9;
 use rustix::process::Signal;
 
 use super::support::{
@@ -233,7 +233,7 @@ fn clients_verify_the_certificate_of_a_new_cluster() {
         .join("quorumsql.toml")
         .display()
         .to_string();
-    let binary = quorumsql_chaos::cluster::binary().display().to_string();
+    let binary = quorumsql_harness::cluster::binary().display().to_string();
     ask(&[
         &binary,
         "client-certificate",

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
-use quorumsql_chaos::cluster::{Demo, binary, own_net};
-use quorumsql_chaos::process::{Process, connects};
+use quorumsql_harness::cluster::{Demo, binary, own_net};
+use quorumsql_harness::process::{Process, connects};
 use quorumsql_raft::command::Layer;
 use quorumsql_raft::tables::{Schema, newest_level};
 use rusqlite::Connection;

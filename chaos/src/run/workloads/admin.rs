@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Error};
-use quorumsql_chaos::random::SeededRandom;
+use quorumsql_harness::random::SeededRandom;
 
 use super::WorkloadContext;
 use crate::bench::clients::admin;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorumsql_chaos::random::SeededRandom;
+use quorumsql_harness::random::SeededRandom;
 
 use super::WorkloadContext;
 use crate::bench::clients::{admin, execute};

@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use quorumsql_chaos::random::SeededRandom;
+use quorumsql_harness::random::SeededRandom;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 

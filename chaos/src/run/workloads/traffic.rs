@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use mysql_async::prelude::Queryable as _;
-use quorumsql_chaos::random::SeededRandom;
+use quorumsql_harness::random::SeededRandom;
 
 use super::WorkloadContext;
 use crate::bench::clients::Client;

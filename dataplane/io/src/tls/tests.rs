@@ -4,7 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::pin::Pin;
 use std::sync::{Arc, LazyLock};
 
-use quorumsql_chaos::certificates::{Authority, Validity};
+use quorumsql_harness::certificates::{Authority, Validity};
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};

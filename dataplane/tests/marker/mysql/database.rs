@@ -2,8 +2,8 @@
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder, Row};
-use quorumsql_chaos::random::SeededRandom;
-use quorumsql_chaos::servers::{MariaDb, Mysql9};
+use quorumsql_harness::random::SeededRandom;
+use quorumsql_harness::servers::{MariaDb, Mysql9};
 
 use super::dialogue::MysqlDialogue;
 use super::grammar;

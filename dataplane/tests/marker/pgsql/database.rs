@@ -1,7 +1,7 @@
 //! PostgreSQL as direct connections see it.
 
-use quorumsql_chaos::random::SeededRandom;
-use quorumsql_chaos::servers::Postgres;
+use quorumsql_harness::random::SeededRandom;
+use quorumsql_harness::servers::Postgres;
 use tokio_postgres::{Client, SimpleQueryMessage};
 
 use super::dialogue::PgsqlDialogue;

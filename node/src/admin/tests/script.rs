@@ -11,9 +11,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorumsql_chaos::process::free_port;
 use quorumsql_dataplane::config::RuntimeState;
 use quorumsql_dataplane::{DataPlane, DataPlaneOptions};
+use quorumsql_harness::process::free_port;
 use quorumsql_raft::membership::init;
 use quorumsql_raft::{Consensus, LogStoreKind, RaftOptions, Timings};
 

@@ -9,10 +9,10 @@ use std::thread;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorumsql_chaos::certificates::{Authority, Validity};
 use quorumsql_dataplane::config::{Protocol, RuntimeState, ServerAddress, TlsMode};
 use quorumsql_dataplane::tls::{ClientTls, Connector, Fingerprint, ServerTls, TlsIdentity, Trust};
 use quorumsql_dataplane::{DataPlane, DataPlaneOptions};
+use quorumsql_harness::certificates::{Authority, Validity};
 use quorumsql_wire::mysql::error_code::ACCESS_DENIED;
 use quorumsql_wire::mysql::handshake::{AuthSwitch, CACHING_SHA2, Greeting, new_scramble};
 use quorumsql_wire::mysql::{Capabilities, ErrPacket, PacketWriter, Status};

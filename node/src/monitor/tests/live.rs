@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorumsql_chaos::process::{Signal, wait_for};
-use quorumsql_chaos::servers::{MariaDb, Postgres};
 use quorumsql_dataplane::config::{Protocol, RuntimeState, ServerAddress};
 use quorumsql_dataplane::{DataPlane, DataPlaneOptions};
+use quorumsql_harness::process::{Signal, wait_for};
+use quorumsql_harness::servers::{MariaDb, Postgres};
 use tokio::sync::watch;
 
 use super::scripted::targets;

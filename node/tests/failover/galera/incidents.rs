@@ -1,7 +1,7 @@
 //! Several things go wrong at once.
 
 use mysql_async::prelude::Queryable as _;
-use quorumsql_chaos::network::Network;
+use quorumsql_harness::network::Network;
 
 use super::{A, B, C, LOAD, Site};
 use crate::ledger::assert_no_errors;

@@ -7,7 +7,7 @@ mod incidents;
 mod states;
 mod switchovers;
 
-use quorumsql_chaos::servers::Galera;
+use quorumsql_harness::servers::Galera;
 
 use crate::history::assert_one_history;
 use crate::ledger::{CREATE_LEDGER, Ledger, Write, writers_in_turn};

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use mysql_async::prelude::Queryable as _;
-use quorumsql_chaos::cluster::Demo;
+use quorumsql_harness::cluster::Demo;
 use quorumsql_proto::admin::{
     ChangeRequest, DomainFilter, ListDecisionsRequest, WatchDecisionsRequest,
 };

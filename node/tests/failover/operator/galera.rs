@@ -1,6 +1,6 @@
 //! A Galera domain that is imported from pxc_scheduler_handler, and the commands that choose among its writers.
 
-use quorumsql_chaos::servers::Galera;
+use quorumsql_harness::servers::Galera;
 
 use super::{assert_has, ctl};
 use crate::support::{Cluster, admin, run, text};

@@ -8,7 +8,7 @@ use std::process::Command;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use quorumsql_chaos::cluster::binary;
+use quorumsql_harness::cluster::binary;
 use quorumsql_proto::admin::failover_client::FailoverClient;
 use tonic::transport::Channel;
 

@@ -1,6 +1,6 @@
 //! FREEZE and PROMOTE on a pair of MariaDB servers, and on a PostgreSQL server of another cluster.
 
-use quorumsql_chaos::servers::{MariaDb, Postgres};
+use quorumsql_harness::servers::{MariaDb, Postgres};
 use quorumsql_proto::admin::ChangeRequest;
 use tonic::Code;
 

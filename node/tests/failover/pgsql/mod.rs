@@ -4,7 +4,7 @@ mod promotions;
 mod standbys;
 mod writer;
 
-use quorumsql_chaos::servers::Postgres;
+use quorumsql_harness::servers::Postgres;
 
 use crate::ledger::{CREATE_LEDGER, Ledger, assert_no_errors, writers_in_turn};
 use crate::support::{Cluster, pg_one, pgsql};

@@ -1,6 +1,6 @@
 //! The primary ends or hangs, somebody else promotes a standby, and the old primary comes back.
 
-use quorumsql_chaos::process::{Signal, signal_pid};
+use quorumsql_harness::process::{Signal, signal_pid};
 use tokio_postgres::error::SqlState;
 
 use super::{Lab, assert_unused, ledger_rows, read_from_writer_too, sql};

@@ -1,6 +1,6 @@
 //! Standbys that lag, belong elsewhere, or are promoted while their primary lives.
 
-use quorumsql_chaos::servers::Postgres;
+use quorumsql_harness::servers::Postgres;
 
 use super::{Lab, assert_unused, ledger_rows, read_from_writer_too, sql};
 use crate::history::assert_one_history;

@@ -2,9 +2,9 @@
 
 use std::fs;
 
-use quorumsql_chaos::cluster::SmallDisk;
-use quorumsql_chaos::process::{self, Signal};
-use quorumsql_chaos::servers::Postgres;
+use quorumsql_harness::cluster::SmallDisk;
+use quorumsql_harness::process::{self, Signal};
+use quorumsql_harness::servers::Postgres;
 
 use super::{primary, sql};
 use crate::ledger::{Ledger, assert_no_errors};

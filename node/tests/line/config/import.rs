@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use mysql_async::{Conn, OptsBuilder};
-use quorumsql_chaos::servers::Postgres;
+use quorumsql_harness::servers::Postgres;
 
 use super::{Cluster, assert_has, output};
 use crate::support::{MYSQL, PGSQL, admin, eventually, one, pg_one, pgsql, try_pgsql};

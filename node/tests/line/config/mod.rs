@@ -7,8 +7,8 @@ mod services;
 
 use std::process::Command;
 
-use quorumsql_chaos::cluster::{Demo, binary};
-use quorumsql_chaos::servers::Postgres;
+use quorumsql_harness::cluster::{Demo, binary};
+use quorumsql_harness::servers::Postgres;
 use serde_json::Value;
 
 use super::support::{admin, execute, run};

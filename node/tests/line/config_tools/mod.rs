@@ -8,7 +8,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use mysql_async::Conn;
-use quorumsql_chaos::cluster::Demo;
+use quorumsql_harness::cluster::Demo;
 
 use super::support::{admin, eventually, execute, mysql, one, pg_one, pgsql, run, text};
 

@@ -3,7 +3,7 @@
 use futures::future::join_all;
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
-use quorumsql_chaos::cluster::Demo;
+use quorumsql_harness::cluster::Demo;
 
 use super::shows;
 use crate::support::{admin, execute, text};

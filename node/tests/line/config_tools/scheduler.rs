@@ -5,7 +5,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
-use quorumsql_chaos::cluster::{binary, gone};
+use quorumsql_harness::cluster::{binary, gone};
 
 use super::{PATIENCE, patient_cluster};
 use crate::support::{admin, eventually, execute, leader, one, run, text};

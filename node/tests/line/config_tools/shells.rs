@@ -1,6 +1,6 @@
 //! The interactive clients on the admin ports.
 
-use quorumsql_chaos::servers::Mysql9;
+use quorumsql_harness::servers::Mysql9;
 
 use super::{output, python};
 

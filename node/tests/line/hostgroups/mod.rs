@@ -7,7 +7,7 @@ mod pgsql;
 use std::time::Duration;
 
 use mysql_async::Conn;
-use quorumsql_chaos::cluster::Demo;
+use quorumsql_harness::cluster::Demo;
 
 use super::support::{admin, eventually, execute, one};
 

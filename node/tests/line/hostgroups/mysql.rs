@@ -2,7 +2,7 @@
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
-use quorumsql_chaos::servers::{MariaDb, Mysql9};
+use quorumsql_harness::servers::{MariaDb, Mysql9};
 
 use super::{Node, on};
 use crate::support::{execute, mysql, one, run, text};

@@ -1,6 +1,6 @@
 //! PostgreSQL.
 
-use quorumsql_chaos::servers::Postgres;
+use quorumsql_harness::servers::Postgres;
 use tokio_postgres::Client;
 
 use super::{Node, on};

@@ -4,8 +4,8 @@ use std::fs;
 use std::path::Path;
 
 use mysql_async::prelude::Queryable as _;
-use quorumsql_chaos::cluster::Demo;
-use quorumsql_chaos::process::Signal;
+use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::process::Signal;
 use rcgen::{CertificateParams, Issuer, KeyPair, date_time_ymd};
 
 use super::traffic::{Statements, Traffic};

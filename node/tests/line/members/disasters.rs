@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
-use quorumsql_chaos::cluster::Demo;
+use quorumsql_harness::cluster::Demo;
 
 use super::{LIMIT, command, config, ctl, grpc, id, logged, printed, ready, refused, voters};
 use crate::support::{admin, eventually, execute, mysql, one, run, text};

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use quorumsql_chaos::cluster::Demo;
+use quorumsql_harness::cluster::Demo;
 
 use super::sandbox::sandboxed;
 use super::traffic::{Statements, Traffic};
@@ -129,7 +129,7 @@ fn a_member_is_found_by_its_name_at_a_new_address() {
             fs::write(&hosts, format!("{address} moving.test\n")).expect("a hosts file")
         };
         point_to(demo.host(2));
-        let _mounted = quorumsql_chaos::process::run(&["mount", "--bind", &hosts, "/etc/hosts"]);
+        let _mounted = quorumsql_harness::process::run(&["mount", "--bind", &hosts, "/etc/hosts"]);
 
         let file = demo.configure(2).expect("a bootstrap file");
         let mut settings: toml::Table = fs::read_to_string(&file)

@@ -5,9 +5,9 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::time::Duration;
 
-use quorumsql_chaos::cluster::binary;
-use quorumsql_chaos::process::{Process, run};
-use quorumsql_chaos::servers::{MariaDb, Postgres};
+use quorumsql_harness::cluster::binary;
+use quorumsql_harness::process::{Process, run};
+use quorumsql_harness::servers::{MariaDb, Postgres};
 
 use super::SLOW_TIMINGS;
 use super::sandbox::sandboxed;

@@ -11,8 +11,8 @@ use std::process::{Command, Output};
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
-use quorumsql_chaos::cluster::{Demo, binary, gone};
-use quorumsql_chaos::process::wait_for;
+use quorumsql_harness::cluster::{Demo, binary, gone};
+use quorumsql_harness::process::wait_for;
 use quorumsql_proto::admin::RemoveRequest;
 use quorumsql_proto::admin::cluster_admin_client::ClusterAdminClient;
 

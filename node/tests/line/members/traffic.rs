@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorumsql_chaos::cluster::Demo;
+use quorumsql_harness::cluster::Demo;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 

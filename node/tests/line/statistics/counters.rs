@@ -2,7 +2,7 @@
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
-use quorumsql_chaos::cluster::Demo;
+use quorumsql_harness::cluster::Demo;
 
 use super::{PATIENCE, configure, shows};
 use crate::support::{

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
-use quorumsql_chaos::cluster::{Demo, SmallDisk};
-use quorumsql_chaos::process::run;
+use quorumsql_harness::cluster::{Demo, SmallDisk};
+use quorumsql_harness::process::run;
 
 use crate::support::{admin, execute, mysql, one};
 

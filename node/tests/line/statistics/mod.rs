@@ -9,8 +9,8 @@ mod tools;
 use std::time::{Duration, Instant};
 
 use mysql_async::Conn;
-use quorumsql_chaos::cluster::Demo;
-use quorumsql_chaos::servers::{MariaDb, Postgres};
+use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::servers::{MariaDb, Postgres};
 
 use super::support::{admin, execute, run, text};
 

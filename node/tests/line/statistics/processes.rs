@@ -1,7 +1,7 @@
 //! Sessions of node 2, listed and ended on the admin ports of the others.
 
 use mysql_async::prelude::Queryable;
-use quorumsql_chaos::cluster::Demo;
+use quorumsql_harness::cluster::Demo;
 use rustix::process::Signal;
 use tokio_postgres::error::SqlState;
 

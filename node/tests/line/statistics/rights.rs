@@ -1,7 +1,7 @@
 //! Accounts of the admin ports, and where their passwords must never show.
 
 use mysql_async::prelude::Queryable;
-use quorumsql_chaos::cluster::Demo;
+use quorumsql_harness::cluster::Demo;
 
 use super::PATIENCE;
 use crate::support::{

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use mysql_async::prelude::Queryable;
-use quorumsql_chaos::cluster::Demo;
-use quorumsql_chaos::process::run;
+use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::process::run;
 
 use super::shows;
 use crate::support::{ADMIN_MYSQL, MYSQL, admin, mysql, one, text, try_mysql};

@@ -1,6 +1,6 @@
 //! The same log gives the same state: applied entry by entry, in batches, and through a snapshot.
 
-use quorumsql_chaos::random::SeededRandom;
+use quorumsql_harness::random::SeededRandom;
 
 use super::*;
 use crate::state_machine::{StorageError, root_hash};

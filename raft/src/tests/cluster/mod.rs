@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorumsql_chaos::process::free_port;
+use quorumsql_harness::process::free_port;
 use quorumsql_proto::peer as pb;
 use tempfile::TempDir;
 use tonic::{Code, Request as Call, transport::ClientTlsConfig};

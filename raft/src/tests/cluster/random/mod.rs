@@ -5,7 +5,7 @@ mod all_tables;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use quorumsql_chaos::random::SeededRandom;
+use quorumsql_harness::random::SeededRandom;
 use rusqlite::Connection;
 
 use super::*;

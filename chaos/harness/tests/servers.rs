@@ -1,7 +1,7 @@
 //! The harness itself: every server that the tests rely on starts, answers, and is gone when its handle is dropped.
 
-use quorumsql_chaos::process::connects;
-use quorumsql_chaos::servers::{HaProxy, MariaDb, Mysql9, Postgres};
+use quorumsql_harness::process::connects;
+use quorumsql_harness::servers::{HaProxy, MariaDb, Mysql9, Postgres};
 
 #[test]
 fn mariadb_starts_answers_and_restarts() {

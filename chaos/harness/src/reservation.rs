@@ -4,12 +4,13 @@
 
 use std::hash::{BuildHasher, RandomState};
 use std::io::ErrorKind;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::ops::Range;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
-use tokio::net::TcpSocket;
+use rustix::net::sockopt::set_socket_reuseaddr;
+use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with};
 
 /// Reserves one of `numbers` that is `usable`, until this process ends.
 pub(crate) fn reserve(
@@ -39,13 +40,17 @@ pub(crate) fn reserve(
 
 /// Whether a server could listen there. It only binds: a child that another thread is starting would keep a listener open.
 pub(crate) fn can_listen(host: Ipv4Addr, port: u16) -> bool {
-    TcpSocket::new_v4()
-        .and_then(|socket| {
-            socket
-                .set_reuseaddr(true)
-                .and_then(|()| socket.bind((host, port).into()))
-        })
-        .is_ok()
+    socket_with(
+        AddressFamily::INET,
+        SocketType::STREAM,
+        SocketFlags::CLOEXEC,
+        None,
+    )
+    .and_then(|socket| {
+        set_socket_reuseaddr(&socket, true)?;
+        bind(&socket, &SocketAddrV4::new(host, port))
+    })
+    .is_ok()
 }
 
 #[cfg(test)]
