@@ -24,7 +24,7 @@ struct Arguments {
 enum Command {
     /// Starts one MariaDB writer, two MariaDB readers and one PostgreSQL (with --mysql9 also MySQL 9) and waits for Ctrl-C.
     Lab {
-        /// Also start MySQL 9 from the chroot.
+        /// Also start MySQL 9: that of the prefix `QUORUMSQL_MYSQL9`, or else of the chroot.
         #[arg(long)]
         mysql9: bool,
     },

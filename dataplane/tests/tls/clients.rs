@@ -89,7 +89,6 @@ fn mysql_clients_verify_our_certificate() {
             "-N",
         ];
         let ask = ["-e", "SELECT 41 + 1"];
-        let root = Mysql9::chroot().display().to_string();
         let mariadb = program(
             &[
                 &["mariadb"],
@@ -101,7 +100,7 @@ fn mysql_clients_verify_our_certificate() {
         );
         let mysql = program(
             &[
-                &["chroot", &*root, "mysql"],
+                &Mysql9::program("mysql")[..],
                 &common[..],
                 &[&inside, "--ssl-mode=VERIFY_IDENTITY"],
                 &ask,
@@ -139,7 +138,7 @@ fn mysql_clients_verify_our_certificate() {
         );
         let refused = program(
             &[
-                &["chroot", &*root, "mysql"],
+                &Mysql9::program("mysql")[..],
                 &common[..],
                 &["--ssl-mode=DISABLED"],
                 &ask,
@@ -187,14 +186,8 @@ fn without_a_certificate_clients_are_not_offered_tls() {
         ("127.0.0.1", server.port),
         ServerTls::DISABLE,
     );
-    let (port, root) = (
-        plane.port.to_string(),
-        Mysql9::chroot().display().to_string(),
-    );
-    let common = [
-        "chroot",
-        &*root,
-        "mysql",
+    let port = plane.port.to_string();
+    let options = [
         "--no-defaults",
         "-h127.0.0.1",
         "-P",
@@ -205,6 +198,7 @@ fn without_a_certificate_clients_are_not_offered_tls() {
         "-e",
         "SELECT 42",
     ];
+    let common = [&Mysql9::program("mysql")[..], &options].concat();
     let refused = program(&[&common[..], &["--ssl-mode=REQUIRED"]].concat()).unwrap_err();
     assert!(refused.contains("2026"), "{refused}");
     assert_eq!(

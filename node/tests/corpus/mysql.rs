@@ -35,7 +35,7 @@ fn drivers() -> Vec<Driver> {
         Driver {
             name: "mysql",
             kinds: &["query"],
-            program: command_line("mysql", &Mysql9::chroot()),
+            program: command_line(Mysql9::program("mysql")[2], &Mysql9::chroot()),
         },
         Driver {
             name: "PyMySQL",

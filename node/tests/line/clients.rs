@@ -26,10 +26,7 @@ fn mysql_clients(server: &str) {
     let demo = Demo::start(1, &["--mysql", server]);
     let host = demo.host(1);
     run(mysql_async_works(&host));
-    for client in [
-        vec!["mariadb"],
-        vec!["chroot", &Mysql9::chroot().display().to_string(), "mysql"],
-    ] {
+    for client in [vec!["mariadb"], Mysql9::program("mysql").to_vec()] {
         command_line_works(&client, &host);
     }
     let script = include_str!("clients_pymysql.py");

@@ -83,7 +83,6 @@ fn mysql_clients(
         "-N",
     ];
     let (file, inside) = (format!("--ssl-ca={}", ca.0), format!("--ssl-ca={}", ca.1));
-    let root = Mysql9::chroot().display().to_string();
     let mode = if look == Look::Name {
         "--ssl-mode=VERIFY_IDENTITY"
     } else {
@@ -95,7 +94,7 @@ fn mysql_clients(
         (
             "mysql",
             ask(&[
-                &["chroot", &root, "mysql"],
+                &Mysql9::program("mysql")[..],
                 &common[..],
                 &[&inside, mode, "-e", "SELECT 42"],
             ]
@@ -398,7 +397,6 @@ fn grpc_trusts(listen: &str, authorities: &Authorities, ca: &str, trusted: bool)
 fn variables_switch_tls_off_and_write_its_secrets() {
     let demo = Demo::start(1, &[]);
     let host = demo.host(1);
-    let root = Mysql9::chroot().display().to_string();
     // Through MySQL 9's client in this mode, and psql in that.
     let told = |mysql_mode: &str, psql_mode: &str| {
         let ports = [(MYSQL, PGSQL, "demo"), (ADMIN_MYSQL, ADMIN_PGSQL, "admin")];
@@ -408,10 +406,7 @@ fn variables_switch_tls_off_and_write_its_secrets() {
                 format!("-u{user}"),
                 format!("-p{user}"),
             );
-            let mysql = [
-                "chroot",
-                &root,
-                "mysql",
+            let options = [
                 "--no-defaults",
                 "-h",
                 &host,
@@ -427,7 +422,7 @@ fn variables_switch_tls_off_and_write_its_secrets() {
                 "host={host} port={pgsql_port} user={user} password={user} dbname=demo sslmode={psql_mode}"
             );
             [
-                ask(&[&mysql[..], &[mysql_mode]].concat()),
+                ask(&[&Mysql9::program("mysql")[..], &options, &[mysql_mode]].concat()),
                 ask(&["psql", "-XAt", &where_to, "-c", "SELECT 42"]),
             ]
         };

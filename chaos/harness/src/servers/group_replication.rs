@@ -27,7 +27,7 @@ impl GroupReplication {
         let servers = std::array::from_fn(|index| {
             let options = [
                 "--performance-schema=ON",
-                "--plugin-dir=/usr/lib/mysql/plugin",
+                &Mysql9::plugin_dir(),
                 "--plugin-load-add=group_replication.so",
                 "--report-host=127.0.0.1",
                 "--group-replication-group-name=aaaaaaaa-bbbb-cccc-dddd-eeeeeeeeeeee",

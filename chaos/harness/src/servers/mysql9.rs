@@ -1,8 +1,9 @@
-//! MySQL 9 of Debian sid, in the chroot that `deploy/test` makes.
+//! MySQL 9 as `deploy/test` installs it: from conda-forge in the prefix `QUORUMSQL_MYSQL9`, or else
+//! from Debian sid in the chroot `QUORUMSQL_SID` (by default `sid` in the temporary directory).
 
-use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
+use std::{env, fs};
 
 use tempfile::TempDir;
 
@@ -22,29 +23,47 @@ pub struct Mysql9 {
 }
 
 impl Mysql9 {
-    /// Where the chroot is: `QUORUMSQL_SID`, default `sid` in the temporary directory.
+    /// The root directory that MySQL's programs see: the chroot, or `/` if they need none.
     #[must_use]
     pub fn chroot() -> PathBuf {
-        std::env::var_os("QUORUMSQL_SID")
-            .map_or_else(|| std::env::temp_dir().join("sid"), PathBuf::from)
+        if prefix().is_some() {
+            return "/".into();
+        }
+        env::var_os("QUORUMSQL_SID").map_or_else(|| env::temp_dir().join("sid"), PathBuf::from)
+    }
+
+    /// The command that starts `mysql`, `mysqldump` or another program of MySQL 9: `chroot`, the
+    /// root directory and the program.
+    #[must_use]
+    pub fn program(name: &str) -> [&'static str; 3] {
+        let program = prefix().map_or(name.into(), |prefix| prefix.join("bin").join(name));
+        // Leaked, so that tests can join these words with literals.
+        let [root, program] =
+            [Self::chroot(), program].map(|path| &*path.display().to_string().leak());
+        ["chroot", root, program]
+    }
+
+    /// The option that names the directory of plugins.
+    pub(super) fn plugin_dir() -> String {
+        let directory = prefix().map_or("/usr/lib/mysql/plugin".into(), |prefix| {
+            prefix.join("lib/plugin")
+        });
+        format!("--plugin-dir={}", directory.display())
     }
 
     /// Starts a server; `extra` are further options.
     ///
     /// # Panics
-    /// When it does not start: the chroot is missing.
+    /// When it does not start: MySQL 9 is not installed.
     #[must_use]
     pub fn start(server_id: u32, extra: &[&str]) -> Self {
-        let root = Self::chroot();
-        let program = root.join("usr/sbin/mysqld");
-        assert!(
-            program.exists(),
-            "no MySQL 9 in {}; deploy/test installs it",
-            root.display()
+        let program = prefix().map_or_else(
+            || Self::chroot().join("usr/sbin/mysqld"),
+            |prefix| prefix.join("bin/mysqld"),
         );
         let dir = Self::directory();
         copy_data(
-            &root.join("tmp"),
+            &temporary(),
             &program,
             &[MYSQL_ACCOUNTS],
             &dir.path().join("data"),
@@ -54,8 +73,13 @@ impl Mysql9 {
     }
 
     fn directory() -> TempDir {
-        TempDir::with_prefix_in("quorumsql-mysql-", Self::chroot().join("tmp"))
-            .expect("a directory in the chroot")
+        let parent = temporary();
+        TempDir::with_prefix_in("quorumsql-mysql-", &parent).unwrap_or_else(|error| {
+            panic!(
+                "{}: {error}; deploy/test installs MySQL 9",
+                parent.display()
+            )
+        })
     }
 
     /// A directory with the data of a server that has accounts and databases.
@@ -78,11 +102,13 @@ impl Mysql9 {
 
     /// The program with what every call of it says.
     fn command(dir: &TempDir) -> Vec<String> {
-        let (root, inside) = (Self::chroot().display().to_string(), inside(dir));
-        let mut argv = words(&["chroot", &root, "mysqld", "--no-defaults", "--user=root"]);
+        let inside = inside(dir);
+        let mut argv = words(&Self::program("mysqld"));
+        argv.extend(words(&["--no-defaults", "--user=root"]));
         argv.extend([
             format!("--datadir={inside}/data"),
             format!("--log-error={inside}/error.log"),
+            format!("--tmpdir={inside}"),
         ]);
         argv
     }
@@ -142,34 +168,29 @@ impl Mysql9 {
     /// Runs statements as root through the Unix socket and returns what the client prints.
     #[must_use]
     pub fn root(&self, sql: &str) -> String {
-        let (root, socket) = (
-            Self::chroot().display().to_string(),
-            format!("{}/s", inside(&self.dir)),
-        );
-        run(&[
-            "chroot",
-            &root,
-            "mysql",
-            "--no-defaults",
-            "-uroot",
-            "-S",
-            &socket,
-            "-N",
-            "-e",
-            sql,
-        ])
+        let socket = format!("{}/s", inside(&self.dir));
+        let options = ["--no-defaults", "-uroot", "-S", &socket, "-N", "-e", sql];
+        run(&[&Self::program("mysql")[..], &options].concat())
     }
 }
 
-/// The path of a directory as the server in the chroot sees it.
+/// Where conda-forge's MySQL is installed, if it is.
+fn prefix() -> Option<PathBuf> {
+    env::var_os("QUORUMSQL_MYSQL9").map(PathBuf::from)
+}
+
+/// A temporary directory that the server can reach.
+fn temporary() -> PathBuf {
+    prefix().map_or_else(|| Mysql9::chroot().join("tmp"), |_| env::temp_dir())
+}
+
+/// The path of a directory as the server sees it.
 fn inside(dir: &TempDir) -> String {
-    format!(
-        "/tmp/{}",
-        dir.path()
-            .file_name()
-            .expect("a temporary directory has a name")
-            .to_string_lossy()
-    )
+    let relative = dir
+        .path()
+        .strip_prefix(Mysql9::chroot())
+        .expect("the directory is in the chroot");
+    format!("/{}", relative.display())
 }
 
 fn spawn(argv: &[String], dir: &TempDir) -> Process {

@@ -46,20 +46,8 @@ pub(super) fn psql(host: &str) {
 }
 
 pub(super) fn mysql_9(host: &str) {
-    let root = Mysql9::chroot().display().to_string();
-    let client = |program| {
-        [
-            "chroot",
-            &root,
-            program,
-            "--no-defaults",
-            "-h",
-            host,
-            "-P6032",
-            "-uadmin",
-            "main",
-        ]
-    };
+    let options = ["--no-defaults", "-h", host, "-P6032", "-uadmin", "main"];
+    let client = |program| [&Mysql9::program(program)[..], &options].concat();
     let status = output(
         &[
             &client("mysql")[..],

@@ -45,7 +45,7 @@ CLIENTS = {
 class Client:
     def __init__(self, host, port, user, password, database):
         arguments, self.end = CLIENTS[NAME]
-        argv = ["chroot", ROOT, "stdbuf", "-oL", NAME, *arguments(host, port, user, password, database)]
+        argv = ["chroot", ROOT, "stdbuf", "-oL", PROGRAM, *arguments(host, port, user, password, database)]
         environment = {**os.environ, "PGPASSWORD": password}
         self.data = tempfile.NamedTemporaryFile()
         self.process = subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, env=environment)
@@ -86,5 +86,6 @@ class Client:
 
 
 if __name__ == "__main__":
-    NAME, ROOT = sys.argv.pop(1), sys.argv.pop(1)
+    PROGRAM, ROOT = sys.argv.pop(1), sys.argv.pop(1)
+    NAME = os.path.basename(PROGRAM)
     corpus.run(Client)
