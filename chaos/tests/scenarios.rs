@@ -23,7 +23,8 @@ const ON_THREE_NODES: &str = "kill-all latency jitter bandwidth slicer reset sil
     restart pause pause-in-fsync clock-jump full-disk slow-fsync cpu transfers mixed";
 const ON_FIVE_NODES: &str = "split bridge kill-majority";
 
-/// One run at a time: two clusters of debug builds would take the CPU from each other.
+/// One run at a time: two clusters of debug builds would take the CPU from each other. This is for
+/// `cargo test`; nextest gives each test a process and has the group `chaos` instead.
 static TURN: Mutex<()> = Mutex::new(());
 
 struct Run {

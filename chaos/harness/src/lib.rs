@@ -8,8 +8,11 @@
 
 pub mod certificates;
 pub mod cluster;
+mod depth;
 pub mod network;
 pub mod process;
 pub mod random;
 mod reservation;
 pub mod servers;
+
+pub use depth::depth;

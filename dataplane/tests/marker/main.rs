@@ -6,7 +6,7 @@
 //! grammar ─► script::Step ─► run (whose turn) ─► client (bytes) ─► proxy ─► server
 //!                                                  └─► dialogue: what an answer means ─► ledger ─► checks against the tables
 //! ```
-//! By hand: `QUORUMSQL_MARKER_SECONDS=3600 QUORUMSQL_MARKER_SEED=7 cargo test -p quorumsql-dataplane --test marker mariadb`.
+//! By hand: `QUORUMSQL_MARKER_SECONDS=3600 QUORUMSQL_MARKER_SEED=7 ./deploy/test --long quick clients_of_mariadb`.
 //! `QUORUMSQL_MARKER_ALL=1` goes on behind a failure.
 //! `QUORUMSQL_MARKER_DIRECT=1` connects the clients to the server itself, where nothing may be found.
 //! A failure prints a script; `QUORUMSQL_MARKER_SCRIPT=FILE` plays it, with the same checks.
@@ -33,6 +33,7 @@ use std::time::{Duration, Instant};
 use checks::CLIENTS;
 use mysql::{InMariaDb, InMysql9, MysqlFamily};
 use pgsql::InPostgres;
+use quorumsql_harness::depth;
 use run::{Database, Run};
 use script::Line;
 
@@ -86,7 +87,7 @@ async fn hunt<D: Database>(mut database: D) {
     }
     let number =
         |name: &str, otherwise: u64| variable(name).map_or(otherwise, |text| text.parse().unwrap());
-    let end = Instant::now() + Duration::from_secs(number("SECONDS", 12));
+    let end = Instant::now() + Duration::from_secs(number("SECONDS", depth(4, 12)));
     let (first, mut seed) = (number("SEED", 1), number("SEED", 1));
     while Instant::now() < end {
         let connections = 1 + script::dice(seed).below(3) as u32;

@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use quorumsql_harness::depth;
 use quorumsql_harness::random::SeededRandom;
 use quorumsql_harness::servers::Postgres;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
@@ -18,8 +19,10 @@ use tokio::time::timeout;
 use crate::bytes::Raw;
 use crate::support::Setup;
 
-/// Dialogues of one run; `QUORUMSQL_DIALOGUES=FIRST..LAST` runs others.
-const DIALOGUES: std::ops::Range<u64> = 400..460;
+/// Seeds of the dialogues of one run; `QUORUMSQL_DIALOGUES=FIRST..LAST` runs others.
+fn default_seeds() -> std::ops::Range<u64> {
+    400..depth(420, 460)
+}
 /// What ends each, as far as the client reads it.
 const MARK: &str = "the end";
 /// What another client sees when the dialogue is over: the data, and nothing of the session.
@@ -325,7 +328,7 @@ async fn a_client_reads_what_it_would_read_directly() {
         looks.push(Raw::login_at(port).await);
     }
     let mut failed = Vec::new();
-    for seed in range.unwrap_or(DIALOGUES) {
+    for seed in range.unwrap_or_else(default_seeds) {
         let steps = dialogue(seed);
         let mut direct = Raw::login_at(ports[0]).await;
         let (expected, counts) = play(&mut direct, &steps, None, &mut SeededRandom(seed)).await;

@@ -5,13 +5,14 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use quorumsql_harness::cluster::binary;
+use quorumsql_harness::depth;
 use quorumsql_harness::network::Network;
 use quorumsql_harness::process::Signal;
 
 use crate::history::assert_one_history;
 use crate::ledger::{Ledger, assert_no_errors, writers_in_turn};
 use crate::mariadb::Pair;
-use crate::support::{Cluster, LIMIT, SeededRandom, eventually, full_length, run, seed};
+use crate::support::{Cluster, LIMIT, SeededRandom, eventually, full_length, minutes, run, seed};
 
 #[test]
 fn a_decision_is_made_once_whatever_happens_to_the_leader() {
@@ -94,16 +95,12 @@ enum DatabaseFault {
     Failover,
 }
 
-/// Two minutes; `QUORUMSQL_MINUTES=30` is the spec's full length.
+/// `QUORUMSQL_MINUTES=30` makes it a soak test.
 #[test]
 fn random_faults_never_give_two_writers() {
     run(async {
-        let minutes: u64 = std::env::var("QUORUMSQL_MINUTES")
-            .map_or(2, |minutes| minutes.parse().expect("a number of minutes"));
-        let (mut dice, end) = (
-            SeededRandom(seed()),
-            Instant::now() + Duration::from_secs(60 * minutes),
-        );
+        let length = minutes("QUORUMSQL_MINUTES").unwrap_or(Duration::from_secs(depth(30, 120)));
+        let (mut dice, end) = (SeededRandom(seed()), Instant::now() + length);
         let mut pair = Pair::start(3).await;
         let network = Network::of(&mut pair.cluster.demo, 3);
         (1..=3).for_each(|node| restart_with_own_clock(&mut pair.cluster, node));
@@ -111,7 +108,8 @@ fn random_faults_never_give_two_writers() {
         pair.cluster
             .set_policy("minority_policy = 'fence_writes'")
             .await;
-        while Instant::now() < end {
+        // On a slow machine the start takes all the time.
+        for _ in (0..).take_while(|round| *round < 2 || Instant::now() < end) {
             let node = 1 + dice.below(3);
             let fault = [
                 NodeFault::Killed,

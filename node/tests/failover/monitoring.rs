@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use mysql_async::prelude::Queryable as _;
+use quorumsql_harness::depth;
 use quorumsql_harness::servers::{MariaDb, Mysql9, Toxiproxy};
 
 use crate::support::*;
@@ -411,9 +412,8 @@ async fn a_writer_whose_commits_hang_has_one_monitor_connection(
         )
         .await;
 
-    let minutes = std::env::var("QUORUMSQL_D11_MINUTES")
-        .map_or(1, |minutes| minutes.parse().expect("a number"));
-    let end = Instant::now() + Duration::from_secs(60 * minutes);
+    let length = minutes("QUORUMSQL_HANG_MINUTES").unwrap_or(Duration::from_secs(depth(10, 60)));
+    let end = Instant::now() + length;
     while Instant::now() < end {
         cluster.wait_rounds("read_only", writer.port, 4).await;
         // The server lists a connection until it has noticed that it was closed.

@@ -17,7 +17,17 @@ pub(crate) const FENCING: &str = "minority_policy = 'fence_writes', route_lease_
 /// The default policy.
 pub(crate) const SERVING: &str = "minority_policy = 'serve_last_known'";
 
-/// Whether a case that the spec gives so many seconds has to go on. It runs short unless `QUORUMSQL_FULL_LENGTH` is set.
+/// The time that an environment variable gives in minutes.
+pub(crate) fn minutes(variable: &str) -> Option<Duration> {
+    let minutes: u64 = std::env::var(variable)
+        .ok()?
+        .parse()
+        .expect("a number of minutes");
+    Some(Duration::from_secs(60 * minutes))
+}
+
+/// Whether a case has to go on beyond its fixed rounds: for `seconds` if `QUORUMSQL_FULL_LENGTH` is
+/// set, otherwise not at all.
 pub(crate) fn full_length(seconds: u64) -> impl Fn() -> bool {
     let end = std::env::var_os("QUORUMSQL_FULL_LENGTH")
         .map(|_| Instant::now() + Duration::from_secs(seconds));

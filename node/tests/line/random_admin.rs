@@ -5,11 +5,9 @@ use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 use quorumsql_harness::cluster::Demo;
+use quorumsql_harness::depth;
 
 use super::support::{SeededRandom, admin, eventually, fingerprint, run, seed, text};
-
-/// Statements of one run.
-const STATEMENTS: usize = 120;
 
 fn statement(random: &mut SeededRandom) -> String {
     let (n, m) = (random.below(6), random.below(6));
@@ -89,7 +87,7 @@ async fn decide(demo: &Demo, node: usize, sql: &str) -> Result<(), String> {
 
 #[test]
 fn random_statements_through_random_nodes_leave_equal_tables() {
-    let seed = seed();
+    let (seed, count) = (seed(), depth(60, 120));
     let mut cluster = Demo::start(3, &[]);
     let single = Demo::start(1, &[]);
     run(async {
@@ -98,15 +96,15 @@ fn random_statements_through_random_nodes_leave_equal_tables() {
         let (mut down, mut accepted) = (None, 0);
         let statements = EMPTY.into_iter().chain(EMPTY_DISK).map(str::to_owned);
         let statements: Vec<String> = statements
-            .chain((0..STATEMENTS).map(|_| statement(&mut dice)))
+            .chain((0..count).map(|_| statement(&mut dice)))
             .collect();
         for (position, sql) in statements.iter().enumerate() {
-            if position == STATEMENTS / 3 {
+            if position == count / 3 {
                 let node = nodes.remove(dice.below(3));
                 cluster.kill(node);
                 down = Some(node);
             }
-            if position == 2 * STATEMENTS / 3
+            if position == 2 * count / 3
                 && let Some(node) = down
             {
                 cluster.restart(node);
@@ -128,7 +126,7 @@ fn random_statements_through_random_nodes_leave_equal_tables() {
             accepted += usize::from(together.is_ok());
         }
         assert!(
-            accepted > STATEMENTS / 2,
+            accepted > count / 2,
             "seed {seed}: only {accepted} statements were accepted"
         );
         assert_equal_tables(&cluster).await;

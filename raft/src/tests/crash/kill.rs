@@ -5,14 +5,14 @@ use std::{
     time::{Duration, Instant},
 };
 
+use quorumsql_harness::depth;
+
 use super::{
     Acks, Orders, SeededRandom,
     log::{Model, check},
 };
 use crate::LogStoreKind;
 
-/// How long the rounds go on, unless `QUORUMSQL_KILL_ROUNDS` says how many there are.
-const TIME: Duration = Duration::from_secs(12);
 /// A child whose parent is gone ends by itself.
 const OPERATIONS: u64 = 20_000;
 
@@ -23,9 +23,11 @@ async fn kill_again_and_again(store: LogStoreKind) {
     let wanted: Option<u64> = std::env::var("QUORUMSQL_KILL_ROUNDS")
         .ok()
         .and_then(|rounds| rounds.parse().ok());
+    // How long the rounds go on, unless their number is given.
+    let time = Duration::from_secs(depth(3, 12));
     let (begin, mut dice, mut model) = (Instant::now(), SeededRandom(1), Model::default());
     let (mut rounds, mut operations) = (0, 0);
-    while wanted.map_or(begin.elapsed() < TIME || rounds < 3, |wanted| {
+    while wanted.map_or(begin.elapsed() < time || rounds < 3, |wanted| {
         rounds < wanted
     }) {
         let _absent = fs::remove_file(root.join("acks"));

@@ -12,6 +12,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use quorumsql_harness::depth;
 use tokio::time::Instant;
 
 use super::{
@@ -24,9 +25,8 @@ use super::{
 /// Simulated time of faults, a seed.
 const FAULTS_MS: u64 = 12_000;
 const CLIENTS: u64 = 4;
-/// Seeds of a run; `QUORUMSQL_SIM_SEEDS` takes another number of them, `QUORUMSQL_SIM_SEED` one.
-const SEEDS: u64 = 24;
 
+/// `QUORUMSQL_SIM_SEEDS` takes another number of seeds, `QUORUMSQL_SIM_SEED` one.
 #[test]
 fn nothing_acknowledged_is_lost_under_random_faults() {
     let number = |name: &str| {
@@ -36,7 +36,7 @@ fn nothing_acknowledged_is_lost_under_random_faults() {
     };
     let seeds = match number("QUORUMSQL_SIM_SEED") {
         Some(seed) => seed..seed + 1,
-        None => 1..number("QUORUMSQL_SIM_SEEDS").unwrap_or(SEEDS) + 1,
+        None => 1..number("QUORUMSQL_SIM_SEEDS").unwrap_or(depth(4, 24)) + 1,
     };
     let (next, last) = (AtomicU64::new(seeds.start), seeds.end);
     let (total, failed) = (Mutex::new(Counts::default()), Mutex::new(BTreeSet::new()));
