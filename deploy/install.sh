@@ -6,20 +6,25 @@ die() { printf 'error: %s\n' "$*" >&2; exit 1; }
 
 [ "$(id -u)" = 0 ] || die "run as root: packages are installed and databases are started under their own accounts"
 
-# Packages of the distribution. A policy-rc.d keeps their services from being started: tests start their own.
+# Packages of the distribution.
 packages() {
     local missing=() package
     for package in "$@"; do dpkg -s "$package" >/dev/null 2>&1 || missing+=("$package"); done
     [ ${#missing[@]} -eq 0 ] && return
-    say "installing ${missing[*]}"
+    apt-get update -qq || die "apt-get update failed"
+    apt_install "${missing[@]}"
+}
+
+# A policy-rc.d keeps the packages' services from being started: tests start their own.
+apt_install() {
+    say "installing $*"
     local ours=
     if [ ! -e /usr/sbin/policy-rc.d ]; then
         printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d
         chmod 755 /usr/sbin/policy-rc.d
         ours=yes
     fi
-    apt-get update -qq || die "apt-get update failed"
-    DEBIAN_FRONTEND=noninteractive apt-get install -y -qq "${missing[@]}" >/tmp/quorumsql-apt.log 2>&1
+    DEBIAN_FRONTEND=noninteractive apt-get install -y -qq -o Dpkg::Options::=--force-confold "$@" >/tmp/quorumsql-apt.log 2>&1
     local installed=$?
     [ -z "$ours" ] || rm -f /usr/sbin/policy-rc.d
     [ "$installed" = 0 ] || die "apt-get install failed: $(tail -3 /tmp/quorumsql-apt.log)"
@@ -40,7 +45,6 @@ rust() {
 
 # MySQL 9 exists in Debian sid only: a chroot keeps it away from the host. `testing` on a day when sid cannot be installed.
 mysql9() {
-    export QUORUMSQL_SID="${QUORUMSQL_SID:-${TMPDIR:-/tmp}/sid}"
     [ -x "$QUORUMSQL_SID/usr/sbin/mysqld" ] && return
     packages debootstrap
     local suite
@@ -55,7 +59,6 @@ mysql9() {
 
 # Python client libraries, in a virtual environment under target/.
 python_clients() {
-    export QUORUMSQL_PYTHON="$PWD/target/deploy/venv/bin/python"
     "$QUORUMSQL_PYTHON" -c 'import pymysql, psycopg, cryptography, mysql.connector, asyncpg' 2>/dev/null && return
     packages python3 python3-venv
     say "installing PyMySQL, mysql-connector-python, psycopg 3 and asyncpg"
@@ -96,7 +99,6 @@ golang() {
 
 # grpcurl, built by Go.
 grpcurl() {
-    export QUORUMSQL_GRPCURL="$PWD/target/deploy/bin/grpcurl"
     [ -x "$QUORUMSQL_GRPCURL" ] && return
     golang
     say "building grpcurl 1.9.4"
@@ -105,7 +107,6 @@ grpcurl() {
 
 # toxiproxy's server, built by Go.
 toxiproxy() {
-    export QUORUMSQL_TOXIPROXY="$PWD/target/deploy/toxiproxy/server"
     [ -x "$QUORUMSQL_TOXIPROXY" ] && return
     golang
     say "building toxiproxy 2.12.0"
@@ -114,7 +115,6 @@ toxiproxy() {
 
 # Go drivers of the corpus, and the tests that they bring along; Go itself sees what has changed.
 go_clients() {
-    export QUORUMSQL_CORPUS_GO="$PWD/target/deploy/bin/corpus"
     golang
     go build -C node/tests/corpus/drivers/go -o "$QUORUMSQL_CORPUS_GO" . || die "go build of the corpus drivers failed"
     local pgx=github.com/jackc/pgx/v5
@@ -125,7 +125,6 @@ go_clients() {
 # Node.js drivers of the corpus, in the versions of their lock file.
 node_clients() {
     local lock=node/tests/corpus/drivers/node/package-lock.json own=target/deploy/node
-    export QUORUMSQL_NODE_MODULES="$PWD/$own/node_modules"
     [ -d "$QUORUMSQL_NODE_MODULES" ] && cmp -s "$lock" "$own/package-lock.json" && return
     command -v npm >/dev/null || packages nodejs npm
     say "installing mysql2 and node-postgres"
@@ -136,7 +135,6 @@ node_clients() {
 # JDBC drivers of the corpus and its program.
 java_clients() {
     local source=node/tests/corpus/drivers/java own=target/deploy/java
-    export QUORUMSQL_CORPUS_JAVA="$PWD/$own:$PWD/$own/*"
     cmp -s "$source/pom.xml" "$own/pom.xml" && cmp -s "$source/Corpus.java" "$own/Corpus.java" && return
     command -v javac >/dev/null || packages default-jdk-headless
     command -v mvn >/dev/null || packages maven
@@ -144,18 +142,4 @@ java_clients() {
     rm -rf "$own" && mkdir -p "$own" &&
         mvn -q -B -f "$source/pom.xml" dependency:copy-dependencies "-DoutputDirectory=$PWD/$own" &&
         javac -cp "$own/*" -d "$own" "$source/Corpus.java" && cp "$source/pom.xml" "$source/Corpus.java" "$own/" || die "mvn or javac failed"
-}
-
-# cargo-deny checks licences, sources and banned crates (deny.toml).
-cargo_deny() {
-    export PATH="$PATH:$PWD/target/deploy/conda/bin"
-    command -v cargo-deny >/dev/null && return
-    # Building it takes minutes.
-    if command -v micromamba >/dev/null; then
-        say "installing cargo-deny from conda-forge"
-        micromamba create -q -y -p "$PWD/target/deploy/conda" -c conda-forge cargo-deny=0.19.0 && return
-    fi
-    say "building cargo-deny (licence check)"
-    CARGO_TARGET_DIR=target/deploy/cargo-deny cargo install --quiet --locked cargo-deny --version 0.19.0 || die "cargo install cargo-deny failed"
-    rm -rf target/deploy/cargo-deny
 }

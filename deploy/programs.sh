@@ -1,0 +1,126 @@
+# shellcheck shell=bash
+# Sourced by deploy/test after deploy/install.sh: where the programs of the tests are, and the
+# installers of those that conda-forge has. Without micromamba they take longer ways.
+
+programs=$PWD/target/deploy
+
+# Tells the tests where an earlier run has installed their programs. Installs nothing.
+locate_programs() {
+    export PATH="$programs/bin:$HOME/.cargo/bin:$PATH"
+    export QUORUMSQL_BIN="$PWD/target/debug/quorumsql"
+    export QUORUMSQL_PYTHON="$programs/venv/bin/python"
+    export QUORUMSQL_GRPCURL="$programs/bin/grpcurl"
+    export QUORUMSQL_TOXIPROXY="$programs/toxiproxy/server"
+    export QUORUMSQL_CORPUS_GO="$programs/bin/corpus"
+    export QUORUMSQL_CORPUS_JAVA="$programs/java:$programs/java/*"
+    export QUORUMSQL_NODE_MODULES="$programs/node/node_modules"
+    export QUORUMSQL_SID="${QUORUMSQL_SID:-${TMPDIR:-/tmp}/sid}"
+    if [ -x "$programs/mysql/bin/mysqld" ]; then
+        export QUORUMSQL_MYSQL9="$programs/mysql"
+    fi
+    export QUORUMSQL_PSQL_DIRS=/usr/lib/postgresql/15/bin
+    local directory
+    for directory in "$programs"/psql-*/bin; do
+        if [ -x "$directory/psql" ]; then QUORUMSQL_PSQL_DIRS+=":$directory"; fi
+    done
+}
+
+has_micromamba() { command -v micromamba >/dev/null; }
+
+# conda_forge NAME PACKAGE=VERSION...: installs the packages into target/deploy/NAME.
+conda_forge() {
+    local prefix=$programs/$1
+    shift
+    [ "$(cat "$prefix/installed" 2>/dev/null)" = "$*" ] && return
+    say "installing $* from conda-forge"
+    rm -rf "$prefix"
+    micromamba create -q -y -p "$prefix" --override-channels -c conda-forge "$@" >/dev/null ||
+        die "micromamba cannot install $*"
+    echo "$*" >"$prefix/installed"
+}
+
+# conda_program NAME VERSION: links the program into target/deploy/bin. The prefix itself stays off
+# the PATH, where its python and openssl would hide those of the system.
+conda_program() {
+    conda_forge "$1" "$1=$2"
+    mkdir -p "$programs/bin"
+    ln -sfn "../$1/bin/$1" "$programs/bin/$1"
+}
+
+# cargo_program NAME VERSION: a program written in Rust. Building one takes minutes.
+cargo_program() {
+    if has_micromamba; then
+        conda_program "$1" "$2"
+    elif [ ! -x "$programs/bin/$1" ]; then
+        say "building $1 $2"
+        # cargo-nextest and cargo-deny spend their time waiting; an optimised build gains nothing.
+        env -u CARGO_TARGET_DIR cargo install --quiet --locked --debug --root "$programs" \
+            "$1" --version "$2" || die "cargo install $1 failed"
+    fi
+}
+
+install_nextest() { cargo_program cargo-nextest 0.9.100; }
+
+# Checks licences, sources and banned crates (deny.toml).
+install_cargo_deny() { cargo_program cargo-deny 0.19.0; }
+
+install_grpcurl() {
+    if has_micromamba; then conda_program grpcurl 1.9.3; else grpcurl; fi
+}
+
+install_mysql9() {
+    if has_micromamba; then conda_forge mysql mysql-server=9.6.0 mysql-client=9.6.0; else mysql9; fi
+}
+
+# Each version of psql has its own queries behind the meta-commands. Debian 12 has only 15.
+install_newer_psql() {
+    has_micromamba || return 0
+    local version
+    for version in 16.14 17.10 18.6; do
+        conda_forge "psql-${version%.*}" "postgresql=$version"
+    done
+}
+
+install_linters() {
+    local ruff=0.16.9
+    if has_micromamba; then
+        conda_program shellcheck 0.11.0
+        conda_program ruff "$ruff"
+        return
+    fi
+    packages shellcheck python3 python3-venv
+    [ -x "$programs/bin/ruff" ] && return
+    say "installing ruff $ruff"
+    python3 -m venv "$programs/ruff" || die "python3 -m venv failed"
+    "$programs/ruff/bin/pip" -q install "ruff==$ruff" || die "pip failed"
+    mkdir -p "$programs/bin"
+    ln -sfn ../ruff/bin/ruff "$programs/bin/ruff"
+}
+
+# Installs Debian packages, or upgrades them if they are there. An old client would hide what the
+# tests find on a machine that is up to date.
+newest_packages() {
+    apt-get update -qq || die "apt-get update failed"
+    local plan
+    plan=$(apt-get install --simulate "$@") || die "apt-get cannot install $*"
+    if grep -q '^Inst ' <<<"$plan"; then apt_install "$@"; fi
+}
+
+install_test_programs() {
+    # The versioned packages are named too: an upgrade of `postgresql-client` leaves psql as it is.
+    newest_packages mariadb-server mariadb-client galera-4 \
+        postgresql-15 postgresql-client postgresql-client-15 libpq5 \
+        haproxy sysbench curl ca-certificates iproute2 util-linux rsync lsof nftables \
+        libfaketime openssl gdb
+    install_nextest
+    install_mysql9
+    install_newer_psql
+    install_grpcurl
+    toxiproxy
+    python_clients
+    ansible_modules
+    dolphie
+    go_clients
+    node_clients
+    java_clients
+}
