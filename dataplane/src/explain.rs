@@ -12,10 +12,11 @@ use crate::config::{
     GuardMode, HostgroupId, Placement, Protocol, ProtocolConfig, RuleId, RuntimeState, Server,
     ServerStatus, User,
 };
-use crate::frontend::mysql::affinity::is_vouched;
 use crate::origin::Origin;
-use crate::routing::{self, Destination, Route, RouteError, RouteInput, route};
+use crate::pipeline::hints;
+use crate::pipeline::route::{Destination, Route, RouteError, RouteInput, route};
 use crate::rules::{RuleInput, RuleOutcome, Tried};
+use crate::session::mysql::affinity::is_vouched;
 use crate::stats::PoolRow;
 
 /// What is asked. The session that is imagined has just logged in: no transaction, no pin.
@@ -225,17 +226,15 @@ fn hint(
     decision: &mut RuleOutcome,
 ) -> Option<ExplainStep> {
     let hostgroup = scan.hints.as_ref()?.hostgroup?;
-    Some(
-        match routing::hints::apply(hostgroup, side, user, decision) {
-            Ok(()) => ExplainStep::new(
-                "hint",
-                "applied",
-                "the first comment names a hostgroup",
-                format!("hostgroup {hostgroup}"),
-            ),
-            Err(reason) => ExplainStep::new("hint", "skipped", reason, ""),
-        },
-    )
+    Some(match hints::apply(hostgroup, side, user, decision) {
+        Ok(()) => ExplainStep::new(
+            "hint",
+            "applied",
+            "the first comment names a hostgroup",
+            format!("hostgroup {hostgroup}"),
+        ),
+        Err(reason) => ExplainStep::new("hint", "skipped", reason, ""),
+    })
 }
 
 /// What the session answers without a server.

@@ -6,7 +6,7 @@
 //!        chunks, links, ticker, counters      └── relay, chunk by chunk ◄─────┘
 //! ```
 //! Reading order: [`worker`] (what a session runs on, with a sketch of one), [`pool`] (server connections, with a sketch
-//! of their use), [`rules`] and [`routing`] (where a statement goes), `frontend` and `backend` (the dialogues of the two
+//! of their use), [`rules`] and `pipeline` (where a statement goes), `frontend` and `backend` (the dialogues of the two
 //! protocols), [`probe`] (what the monitor asks), [`DataPlane`] (the handle). `ARCHITECTURE.md` tells the life of a query.
 //!
 //! What holds everywhere:
@@ -22,21 +22,21 @@
 
 pub(crate) mod attributes;
 mod backend;
-pub(crate) mod caches;
+pub mod client_limits;
 pub mod config;
 mod data_plane;
+pub(crate) mod dns;
 pub mod explain;
 pub mod fence;
 pub(crate) mod frontend;
 pub mod ids;
-pub mod limits;
+pub(crate) mod intern;
 pub mod logins;
-pub(crate) mod names;
 mod notifiers;
 pub mod origin;
+pub(crate) mod pipeline;
 pub mod pool;
 pub mod probe;
-pub mod routing;
 pub mod rules;
 pub(crate) mod session;
 pub mod stats;

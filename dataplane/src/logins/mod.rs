@@ -31,7 +31,7 @@ use zeroize::Zeroizing;
 pub(crate) use accounts::{Account, Secret};
 pub use versions::ServerVersions;
 
-use crate::names::NameCache;
+use crate::dns::NameCache;
 use crate::tls::KnownServers;
 
 /// Ticks from a client's last word to its refusal. A tick is longer than any check takes, and one more because the first is not whole.

@@ -11,12 +11,12 @@ use super::connection::{NearWaiter, PooledConnection, ServerConnection};
 use super::error::{AcquireError, ConnectError, Fault};
 use super::failover::Avoid;
 use super::key::PoolKey;
+use super::pick::pick;
 use super::row::ServerRow;
 use super::slots::Slot;
 use super::snapshot::{Candidate, Snapshot};
 use super::{Dialect, Pool};
 use crate::config::{HostgroupId, Server, ServerStatus};
-use crate::routing;
 
 /// Who wants a connection, and of what kind.
 pub struct ConnectionRequest<'a, D: Dialect> {
@@ -232,8 +232,8 @@ impl<D: Dialect> Pool<D> {
             } else {
                 0
             };
-            let picked = routing::pick(candidates.len(), others, random)
-                .or_else(|| routing::pick(candidates.len(), weight, random));
+            let picked = pick(candidates.len(), others, random)
+                .or_else(|| pick(candidates.len(), weight, random));
             let Some(index) = picked else { break };
             // Only the first attempt of a statement warms the pool: if that fails, an idle connection will do.
             if candidates[index].server.attributes.warming

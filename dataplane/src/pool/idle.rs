@@ -10,8 +10,8 @@ use super::key::PoolKey;
 use super::row::ServerRow;
 use super::snapshot::Snapshot;
 use super::{Dialect, Pool};
-use crate::caches::HashedMap;
 use crate::config::Protocol;
+use crate::intern::HashedMap;
 use crate::stats::inventory::{ConnectionEnds, IdleRow};
 use crate::tls::ServerTls;
 

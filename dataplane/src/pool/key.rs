@@ -4,7 +4,7 @@ use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
-use crate::caches::Interner;
+use crate::intern::Interner;
 
 /// Everything but the server itself that connections of one list have in common. Schema and variables of a session
 /// are aligned before a statement and are no part of it.

@@ -31,6 +31,7 @@ mod health;
 mod idle;
 mod key;
 mod open;
+mod pick;
 mod reserved;
 mod resources;
 mod row;
@@ -61,8 +62,8 @@ pub use row::ServerRow;
 pub use rows::ServerRows;
 pub use stall::{StallCause, WriteStall};
 
-use crate::caches::Interner;
 use crate::config::{Protocol, Server};
+use crate::intern::Interner;
 use connection::{NearWaiter, ServerConnection};
 use idle::IdleLists;
 use key::HashedParts;

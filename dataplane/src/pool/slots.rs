@@ -15,7 +15,7 @@ use quorumsql_io::TICK;
 use tokio::sync::oneshot;
 
 use super::row::ServerRow;
-use crate::limits::Gauge;
+use crate::client_limits::Gauge;
 
 /// How many slots a row has, and who waits for one.
 #[derive(Debug, Default)]

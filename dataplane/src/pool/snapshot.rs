@@ -6,11 +6,11 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Instant;
 
+use super::pick::is_candidate;
 use super::{ServerRow, ServerRows};
 use crate::config::{HostgroupId, Placement, Protocol, RuntimeConfig, Server, Variables};
 use crate::logins::accounts::StandIns;
 use crate::logins::{Account, Secret};
-use crate::routing;
 
 /// A configuration as this worker uses it; derefs to it. Held behind an `Rc`, so that no reference count is shared among
 /// workers per statement.
@@ -54,7 +54,7 @@ impl Candidates {
             let candidate = |server: &Arc<Server>| Candidate {
                 server: Arc::clone(server),
                 row: rows.row(protocol, server),
-                open: routing::is_candidate(server),
+                open: is_candidate(server),
             };
             placement.servers(protocol).iter().map(candidate).collect()
         }))

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::evaluate::RuleInput;
-use crate::caches::Recent;
+use crate::intern::Recent;
 use crate::origin::Origin;
 
 /// Combinations that are surely remembered, unless they take more than [`MAX_BYTES`].

@@ -12,8 +12,8 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::Counter;
 use super::histogram::{Histogram, Percentiles};
-use crate::caches::HashedMap;
 use crate::ids::HostgroupId;
+use crate::intern::HashedMap;
 use crate::origin::Origin;
 
 /// Most entries of a node, per protocol.

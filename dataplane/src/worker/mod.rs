@@ -34,14 +34,14 @@ use quorumsql_io::{Link, ticker};
 
 pub(crate) use runtime::{Handlers, Message, SharedState, WorkerSeat, start};
 
-use crate::caches::Interner;
 use crate::config::{HintOrder, HostgroupId, Protocol};
+use crate::intern::Interner;
 use crate::origin::Origin;
+use crate::pipeline::hints::{self, IgnoredKeys};
+use crate::pipeline::route::{Destination, Route, RouteError, RouteInput, log_guarded, route};
+use crate::pipeline::scan::{KnownStatement, StatementCache};
 use crate::pool::snapshot::Snapshot;
 use crate::pool::{Dialect, Pool, Sweep, WorkerResources};
-use crate::routing::hints::{self, IgnoredKeys};
-use crate::routing::statement_cache::{KnownStatement, StatementCache};
-use crate::routing::{Destination, Route, RouteError, RouteInput, log_guarded, route};
 use crate::rules::{RuleCache, RuleInput, RuleOutcome};
 use crate::stats::commands::classify;
 use crate::stats::digests::{DigestEntry, DigestKey, Digests, RowCounts};

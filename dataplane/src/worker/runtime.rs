@@ -19,12 +19,12 @@ use super::session::{SessionGuard, Signal};
 use super::sessions::SessionIds;
 use super::vacate::OtherPools;
 use super::{WorkerContext, random_u64};
+use crate::client_limits::ClientLimits;
 use crate::config::{Protocol, RuntimeState};
-use crate::limits::ClientLimits;
 use crate::logins::Logins;
 use crate::notifiers::Notifiers;
+use crate::pipeline::hints::IgnoredKeys;
 use crate::pool::ServerRows;
-use crate::routing::hints::IgnoredKeys;
 use crate::stats::WorkerCells;
 
 /// Accepted clients that may wait for a busy worker before its acceptors wait, too.

@@ -16,8 +16,8 @@ use super::runtime::SessionPlace;
 use super::sessions::Sessions;
 use crate::config::Protocol;
 use crate::origin::Origin;
+use crate::pipeline::scan::KnownStatement;
 use crate::pool::AcquireError;
-use crate::routing::statement_cache::KnownStatement;
 
 /// What a session is told from outside. `Kill` and `Drain` stay set; `KillQuery` is taken by who sees it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -8,7 +8,7 @@ use quorumsql_wire::mysql::charset;
 use quorumsql_wire::sql::{ACCESS_MODE, Encoding, ISOLATION, NAMES, NAMES_COLLATE, SettingChanges};
 
 use super::Product;
-use crate::caches::Interner;
+use crate::intern::Interner;
 
 /// Variables that a session has set, with the literal to set them by, by the words before it: a name in lower case, [`NAMES`],
 /// [`NAMES_COLLATE`], [`ISOLATION`] or [`ACCESS_MODE`]. What is not in it has the server's default.

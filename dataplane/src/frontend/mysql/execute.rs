@@ -14,7 +14,6 @@ use quorumsql_wire::sql::StatementFacts;
 use super::MysqlSession;
 use super::packet::Request;
 use super::run::ServerCommand;
-use super::statements::{ClientStatement, LongData};
 use crate::backend::mysql::Backend;
 use crate::backend::mysql::align::AlignError;
 use crate::backend::mysql::call::BrokenBackend;
@@ -23,6 +22,7 @@ use crate::backend::mysql::settings::Settings;
 use crate::config::Protocol;
 use crate::frontend::drive::Next;
 use crate::pool::snapshot::Snapshot;
+use crate::session::mysql::statements::{ClientStatement, LongData};
 
 /// `ER_STMT_HAS_NO_OPEN_CURSOR`.
 const NO_OPEN_CURSOR: ErrorCode = ErrorCode {

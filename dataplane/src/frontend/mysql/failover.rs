@@ -6,7 +6,6 @@ use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet, StatementClass, Trans
 use super::lost::{LOST, LossCause};
 use super::relay::RunningCommand;
 use super::run::PendingCommand;
-use super::state::SessionState;
 use super::{MysqlSession, Phase, Task};
 use crate::backend::mysql::Mysql;
 use crate::config::Protocol;
@@ -14,6 +13,7 @@ use crate::fence;
 use crate::frontend::commit::doubt;
 use crate::frontend::drive::Next;
 use crate::pool::{Avoid, PooledConnection};
+use crate::session::mysql::state::SessionState;
 
 /// What an error says of the server, and not of the statement.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

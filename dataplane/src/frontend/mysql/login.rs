@@ -15,14 +15,14 @@ use super::greeting::{ServerProfile, profile};
 use super::packet::CommandReader;
 use super::proof::{AuthOccasion, LoginWire};
 use super::reply::send_packets;
-use super::state::SessionState;
 use super::{MysqlIdentity, MysqlSession, Phase};
 use crate::backend::mysql::{KEY_CAPABILITIES, Mysql, ServerLogin};
 use crate::config::{Protocol, User, Variables};
 use crate::frontend::{accept_tls, let_in, read_proxy_header};
 use crate::pool::snapshot::Snapshot;
 use crate::pool::{KeyParts, Pool, PoolKey};
-use crate::routing::DefaultHostgroup;
+use crate::session::DefaultHostgroup;
+use crate::session::mysql::state::SessionState;
 use crate::worker::WorkerContext;
 use crate::worker::session::SessionGuard;
 

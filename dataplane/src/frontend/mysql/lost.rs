@@ -3,7 +3,6 @@
 use quorumsql_wire::mysql::{ResponseScanner, WireError, error_code};
 use quorumsql_wire::sql::{Effects, MysqlCommand, StatementClass, Transaction};
 
-use super::affinity::ConnectionAffinity;
 use super::kill::KillTarget;
 use super::relay::RunningCommand;
 use super::run::{PendingCommand, ServerCommand};
@@ -13,6 +12,7 @@ use crate::config::Protocol;
 use crate::frontend::commit::CommitWatch;
 use crate::frontend::drive::Next;
 use crate::pool::{AcquireError, PooledConnection, ROLLED_BACK};
+use crate::session::mysql::affinity::ConnectionAffinity;
 use crate::stats::digests::RowCounts;
 use crate::worker::session::{Interruption, NoConnection, Signal};
 

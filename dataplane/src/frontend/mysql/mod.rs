@@ -9,7 +9,6 @@
 //! One command at a time: what a client sends behind it stays unread. [`Phase`] owns what belongs to each step; what takes several waits in a
 //! row is a [`Task`].
 
-pub(crate) mod affinity;
 mod commands;
 mod execute;
 mod failover;
@@ -26,9 +25,7 @@ mod reply;
 mod run;
 mod settle;
 mod show;
-mod state;
 mod statement;
-mod statements;
 mod users;
 
 use std::cell::RefCell;
@@ -43,19 +40,19 @@ use quorumsql_wire::mysql::{Capabilities, error_code};
 
 use crate::backend::mysql::prepared::StatementText;
 use crate::backend::mysql::{Mysql, ServerLogin, SessionChanges};
-use crate::caches::Interner;
+use crate::client_limits::Permit;
 use crate::config::{Protocol, User};
 use crate::frontend::drive::{Input, Needs, Next, Session, SessionEvent, drive};
-use crate::limits::Permit;
+use crate::intern::Interner;
 use crate::pool::{Pool, PoolKey, PooledConnection};
-use crate::routing::DefaultHostgroup;
+use crate::session::DefaultHostgroup;
+use crate::session::mysql::state::SessionState;
 use crate::worker::WorkerContext;
 use crate::worker::session::{SessionGuard, Signal};
 use lost::LossCause;
 use packet::CommandReader;
 use relay::RunningCommand;
 use run::PendingCommand;
-use state::SessionState;
 
 /// How long a question of our own, or the reset of a connection, may take.
 const RESET_LIMIT: Duration = Duration::from_secs(1);

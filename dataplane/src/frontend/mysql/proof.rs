@@ -11,8 +11,8 @@ use quorumsql_wire::mysql::packet::decode_packet;
 use quorumsql_wire::mysql::server_auth::{AuthStep, Denial, FirstReply, Proof, ServerAuth};
 
 use super::reply::send_packets;
+use crate::client_limits::Permit;
 use crate::config::{Protocol, User};
-use crate::limits::Permit;
 use crate::logins::{Account, REFUSAL_TICKS};
 use crate::worker::WorkerContext;
 

@@ -10,12 +10,10 @@ use quorumsql_wire::mysql::error_code;
 use quorumsql_wire::mysql::scanner::{ResponseKind, ResponseScanner};
 use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet, SettingChanges};
 
-use super::affinity::StatementTraits;
 use super::execute::{prepare_again, send_execute};
 use super::lost::{LOST, LossCause};
 use super::packet::Request;
 use super::relay::RunningCommand;
-use super::state::SessionState;
 use super::{MysqlSession, Phase, Task};
 use crate::backend::mysql::align::AlignError;
 use crate::backend::mysql::call::BrokenBackend;
@@ -23,9 +21,11 @@ use crate::backend::mysql::prepared::{BoundStatement, StatementText};
 use crate::backend::mysql::{Backend, Mysql, Traces};
 use crate::config::{HostgroupId, Protocol};
 use crate::frontend::drive::Next;
+use crate::pipeline::scan::KnownStatement;
 use crate::pool::snapshot::Snapshot;
 use crate::pool::{self, PooledConnection};
-use crate::routing::statement_cache::KnownStatement;
+use crate::session::mysql::affinity::StatementTraits;
+use crate::session::mysql::state::SessionState;
 use crate::stats::digests::RowCounts;
 use crate::worker::session::{Interruption, NoConnection, Signal};
 

@@ -12,10 +12,8 @@ use quorumsql_wire::sql::{
     ACCESS_MODE, Effects, ISOLATION, SettingChanges, StatementClass, Transaction,
 };
 
-use super::affinity::{Failed, StatementTraits};
 use super::relay::RunningCommand;
 use super::run::{PendingCommand, ServerCommand};
-use super::statements::ClientStatement;
 use super::{MysqlSession, RESET_LIMIT, Task};
 use crate::backend::STOP_LIMIT;
 use crate::backend::mysql::call::query;
@@ -24,6 +22,8 @@ use crate::backend::mysql::{BackendState, Mysql, Product, SessionChanges, Traces
 use crate::config::{ConnectionSetup, Protocol};
 use crate::frontend::drive::Next;
 use crate::pool::PooledConnection;
+use crate::session::mysql::affinity::{Failed, StatementTraits};
+use crate::session::mysql::statements::ClientStatement;
 use crate::stats::digests::RowCounts;
 use crate::worker::session::Signal;
 

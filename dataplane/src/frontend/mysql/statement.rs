@@ -10,15 +10,17 @@ use quorumsql_wire::sql::{
 };
 
 use super::MysqlSession;
-use super::affinity::StatementTraits;
 use super::packet::Request;
 use super::run::{PendingCommand, ServerCommand};
 use crate::config::{HostgroupId, Protocol};
 use crate::frontend::drive::Next;
+use crate::pipeline::route::{
+    Affinity, Destination, HeldConnection, Route, RouteError, RouteInput,
+};
+use crate::pipeline::scan::KnownStatement;
 use crate::pool::snapshot::Snapshot;
-use crate::routing::statement_cache::KnownStatement;
-use crate::routing::{Affinity, Destination, HeldConnection, Route, RouteError, RouteInput};
 use crate::rules::{RuleInput, RuleOutcome};
+use crate::session::mysql::affinity::StatementTraits;
 use crate::stats::digests::RowCounts;
 
 impl MysqlSession {

@@ -10,11 +10,11 @@ use super::MysqlSession;
 use super::login::{first_schema, pool_key};
 use super::packet::Request;
 use super::proof::{AuthOccasion, LoginWire};
-use super::state::SessionState;
 use crate::backend::mysql::ServerLogin;
 use crate::config::{Protocol, User};
 use crate::frontend::drive::Next;
-use crate::routing::DefaultHostgroup;
+use crate::session::DefaultHostgroup;
+use crate::session::mysql::state::SessionState;
 
 impl MysqlSession {
     /// Everything but user and schema returns to the state after login; the connection is reset or given back.

@@ -9,12 +9,12 @@ use quorumsql_wire::pgsql::frontend::{FrontendMessage, Target};
 use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::StatementClass;
 
-use super::local::{LocalBatch, empty_tag};
 use super::messages::{LONGEST, MessageStep, Passing, decode, drop_message};
 use super::repeat::RepeatOn;
-use super::unit::{Unit, destination};
+use super::reply::{LocalBatch, empty_tag};
+use super::run::{Unit, destination};
 use super::{PgsqlSession, Phase, SMALL_MESSAGE};
-use crate::routing::Route;
+use crate::pipeline::route::Route;
 use crate::session::pgsql::prepared::{PreparedStatement, StatementText, next_id};
 
 /// What stands in the input up to the end of the batch.

@@ -13,7 +13,7 @@ use quorumsql_wire::sql::{Effects, exclusive_database};
 
 use super::deadline::CANCELLED;
 use super::messages::{LONGEST, MessageStep};
-use super::unit::Unit;
+use super::run::Unit;
 use super::{
     AttachedServer, End, Exchange, PgsqlIdentity, PgsqlSession, Phase, TransactionChanges, shutdown,
 };

@@ -14,7 +14,7 @@ use quorumsql_wire::sql::{SessionChange, StatementClass, StatementFacts, Transac
 use super::lost::{failed_context, outcome_unknown};
 use super::messages::{MessageStep, Passing};
 use super::repeat::RepeatOn;
-use super::unit::Unit;
+use super::run::Unit;
 use super::{AttachedServer, End, PgsqlSession, Phase};
 use crate::backend::AckWait;
 use crate::backend::pgsql::{CancelKey, Credentials, ack_wait, send_cancel};

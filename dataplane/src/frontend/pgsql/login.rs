@@ -23,7 +23,7 @@ use crate::config::{HostgroupId, Protocol, User};
 use crate::frontend::{accept_tls, let_in, read_proxy_header};
 use crate::logins::REFUSAL_TICKS;
 use crate::pool::{AcquireError, ConnectionRequest, KeyParts};
-use crate::routing::DefaultHostgroup;
+use crate::session::DefaultHostgroup;
 use crate::session::pgsql::settings::{APPLICATION_NAME, Settings};
 use crate::stats::Counter;
 use crate::tls::{ALPN_POSTGRESQL, ClientTls};

@@ -10,9 +10,9 @@ use quorumsql_wire::pgsql::frontend::FrontendMessage;
 use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::{Effects, StatementClass, Transaction};
 
-use super::local::LocalBatch;
 use super::messages::{MessageStep, decode, drop_message};
-use super::unit::Unit;
+use super::reply::LocalBatch;
+use super::run::Unit;
 use super::{End, PgsqlSession, Phase};
 use crate::config::Protocol;
 use crate::fence::UNSEEN_WRITES;

@@ -8,24 +8,24 @@
 //! A session decides and never waits: [`drive`] waits for it. What changes in a session changes with the server's answers
 //! ([`PendingResponses`](crate::session::pgsql::pending::PendingResponses)); [`worker`] is what all sessions of a worker share.
 
-mod answers;
 mod batch;
 mod connection;
 mod deadline;
+mod execute;
 mod failover;
 mod inspect;
 mod kill;
-mod local;
 mod login;
 mod lost;
 mod messages;
 mod notifications;
-mod outcome;
 mod query;
+mod relay;
 mod repeat;
+mod reply;
+mod run;
 mod sequences;
-mod statements;
-mod unit;
+mod settle;
 mod worker;
 
 use std::cell::RefCell;
@@ -41,12 +41,12 @@ use quorumsql_wire::sql::SessionChange;
 use super::commit::CommitWatch;
 use super::drive::{Input, Needs, Next, Session, SessionEvent, drive};
 use crate::backend::pgsql::{Login, Pgsql};
+use crate::client_limits::Permit;
 use crate::config::Protocol;
-use crate::limits::Permit;
 use crate::notifiers::ListenStart;
 use crate::origin::Origin;
 use crate::pool::{Dialect as _, Pool, PoolKey, PooledConnection};
-use crate::routing::DefaultHostgroup;
+use crate::session::DefaultHostgroup;
 use crate::session::pgsql::pending::{Expects, OnSuccess, PendingResponse};
 use crate::session::pgsql::pins::PinSet;
 use crate::session::pgsql::prepared::{Names, StatementText};
@@ -55,12 +55,12 @@ use crate::worker::WorkerContext;
 use crate::worker::session::SessionGuard;
 use crate::worker::vacate::Vacating;
 use deadline::Deadline;
-use local::LocalBatch;
 use lost::LostTransaction;
 use messages::ClientInput;
 use repeat::Replay;
+use reply::LocalBatch;
+use run::Unit;
 use sequences::Sequences;
-use unit::Unit;
 use worker::PgWorker;
 
 /// Longest message but for statements, their values and data; a batch is looked at twice so far ahead.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use quorumsql_wire::pgsql::frame::HEADER_LENGTH;
 use quorumsql_wire::sql::{Effects, StatementClass};
 
-use super::unit::Unit;
+use super::run::Unit;
 use super::{AttachedServer, PgsqlSession};
 use crate::notifiers::Notifiers;
 

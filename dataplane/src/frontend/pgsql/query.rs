@@ -10,13 +10,13 @@ use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::{Effects, SessionChange, StatementClass};
 
 use super::PgsqlSession;
-use super::local::{empty_tag, reserved_name};
 use super::messages::{MessageStep, decode, drop_message, forward, violation};
 use super::repeat::RepeatOn;
-use super::unit::{Unit, destination};
+use super::reply::{empty_tag, reserved_name};
+use super::run::{Unit, destination};
 use crate::config::Protocol;
-use crate::routing::Route;
-use crate::routing::statement_cache::KnownStatement;
+use crate::pipeline::route::Route;
+use crate::pipeline::scan::KnownStatement;
 use crate::rules::RuleOutcome;
 use crate::session::pgsql::pending::{Expects, PendingResponse};
 use crate::session::pgsql::pins::Pin;

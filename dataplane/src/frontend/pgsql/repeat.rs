@@ -9,7 +9,7 @@ use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::sql::{Effects, StatementClass, Transaction};
 
 use super::messages::Passing;
-use super::unit::Unit;
+use super::run::Unit;
 use super::{AttachedServer, Exchange, PgsqlSession, Phase};
 
 /// Bytes of the longest unit that is kept.

@@ -9,7 +9,7 @@ use quorumsql_wire::pgsql::frontend;
 use quorumsql_wire::sql::{Effects, StatementClass};
 
 use super::PgsqlSession;
-use super::unit::Unit;
+use super::run::Unit;
 use crate::config::Protocol;
 use crate::session::pgsql::pending::OnSuccess;
 use crate::session::pgsql::pins::Pin;

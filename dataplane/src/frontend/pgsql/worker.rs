@@ -8,8 +8,8 @@ use std::sync::Arc;
 use quorumsql_wire::pgsql::auth::Secrets;
 use quorumsql_wire::pgsql::scram::Verifier;
 
-use crate::caches::Interner;
 use crate::config::{HostgroupId, Protocol, User};
+use crate::intern::Interner;
 use crate::logins::{Account, Secret};
 use crate::session::pgsql::functions::KnownFunctions;
 use crate::session::pgsql::prepared::Registry;

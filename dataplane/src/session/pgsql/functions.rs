@@ -8,8 +8,8 @@ use std::hash::{BuildHasher as _, RandomState};
 
 use quorumsql_wire::sql::writing_functions;
 
-use crate::caches::HashedMap;
 use crate::config::HostgroupId;
+use crate::intern::HashedMap;
 
 /// Time for which an answer holds, in microseconds: functions are replaced by other ways, too.
 const AGE_US: u64 = 600_000_000;

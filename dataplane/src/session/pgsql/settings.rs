@@ -9,7 +9,7 @@ use std::sync::Arc;
 use quorumsql_wire::pgsql::frontend;
 use quorumsql_wire::sql::{SessionChange, SettingValue};
 
-use crate::caches::Interner;
+use crate::intern::Interner;
 
 /// The parameter that tells clients of one application apart: they make it up of host and process, and it means nothing to a statement. So it is
 /// aligned, though it comes at start-up, and apart from all others.

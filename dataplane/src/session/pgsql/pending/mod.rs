@@ -16,7 +16,7 @@ use quorumsql_wire::sql::SessionChange;
 use super::pins::PinSet;
 use super::prepared::PreparedStatement;
 use super::settings::Settings;
-use crate::routing::statement_cache::KnownStatement;
+use crate::pipeline::scan::KnownStatement;
 use crate::stats::digests::RowCounts;
 
 /// Places for responses that an idle connection keeps.

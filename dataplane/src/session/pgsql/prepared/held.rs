@@ -1,6 +1,6 @@
 //! What one server connection has prepared.
 
-use crate::caches::HashedMap;
+use crate::intern::HashedMap;
 
 /// Statements that a connection holds when a unit begins; if there are more, all are parsed anew when they are needed.
 const LIMIT: usize = 200;

@@ -17,7 +17,7 @@ use quorumsql_wire::sql::StatementClass;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::settings::Parameters;
-use crate::routing::statement_cache::KnownStatement;
+use crate::pipeline::scan::KnownStatement;
 
 pub(crate) use held::HeldStatements;
 pub(crate) use name::{ServerName, is_ours, renamed};

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{ParsedStatement, PreparedStatement, StatementText, next_id, shape};
-use crate::caches::HashedMap;
+use crate::intern::HashedMap;
 
 /// Texts that a worker keeps though no client refers to them, and as many of what servers made of them.
 const LIMIT: usize = 10_000;

@@ -9,8 +9,8 @@ use quorumsql_wire::sql::{
 };
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::caches::Recent;
 use crate::config::Protocol;
+use crate::intern::Recent;
 use crate::origin::OriginCache;
 use crate::rules::CandidateRules;
 use crate::stats::digests::DigestEntry;

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use quorumsql_wire::sql::{Effects, StatementClass};
+use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts};
 
 use crate::config::{GuardMode, HostgroupId, ReplicationPair};
 use crate::rules::RuleOutcome;
@@ -233,6 +233,27 @@ impl RouteInput<'_> {
             StatementClass::Set => "a SET that is not tracked",
             _ => "a statement that is not known to be a plain read",
         })
+    }
+}
+
+/// Logs what becomes of a statement that the routing guard has moved or refused.
+pub(crate) fn log_guarded(facts: &StatementFacts, route: &Route) {
+    const SHOWN: usize = 200;
+    let text = String::from_utf8_lossy(&facts.digest_text[..facts.digest_text.len().min(SHOWN)]);
+    let digest = format!("digest 0x{:016X} {text}", facts.digest);
+    match route {
+        Route::Server(Destination {
+            hostgroup,
+            guarded: Some(reason),
+            ..
+        }) => {
+            tracing::warn!(
+                "routing guard: the rules send {reason} to a reader, and it goes to writer hostgroup {}: {digest}",
+                hostgroup.0
+            )
+        }
+        Route::Refuse(refusal) => tracing::warn!("{refusal}: {digest}"),
+        _ => {}
     }
 }
 

@@ -13,7 +13,7 @@ use quorumsql_wire::sql::Effects;
 use super::messages::{MessageStep, decode, drop_message};
 use super::{PgsqlSession, Phase};
 use crate::config::Protocol;
-use crate::routing::statement_cache::KnownStatement;
+use crate::pipeline::scan::KnownStatement;
 use crate::session::pgsql::pending::StatementTimer;
 use crate::session::pgsql::prepared::StatementText;
 use crate::stats::digests::RowCounts;

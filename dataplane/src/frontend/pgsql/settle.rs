@@ -9,11 +9,11 @@ use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::{Effects, SessionChange, SettingValue, StatementClass, Transaction};
 
-use super::answers::Replacement;
-use super::unit::writer_of;
+use super::relay::Replacement;
+use super::run::writer_of;
 use super::{Exchange, PgsqlSession, TransactionChanges};
 use crate::notifiers::Notifier;
-use crate::routing::statement_cache::KnownStatement;
+use crate::pipeline::scan::KnownStatement;
 use crate::session::pgsql::functions::CallTrace;
 use crate::session::pgsql::pending::{Expects, OnSuccess, PendingResponse, TextEffects};
 use crate::session::pgsql::pins::{Pin, PinSet};

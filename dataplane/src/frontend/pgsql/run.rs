@@ -14,10 +14,12 @@ use super::messages::MessageStep;
 use super::repeat::RepeatOn;
 use super::{AttachedServer, Exchange, PgsqlSession, Phase};
 use crate::config::{HostgroupId, Protocol};
+use crate::pipeline::route::{
+    Affinity, Destination, HeldConnection, Route, RouteError, RouteInput,
+};
+use crate::pipeline::scan::KnownStatement;
 use crate::pool::Avoid;
 use crate::pool::snapshot::Snapshot;
-use crate::routing::statement_cache::KnownStatement;
-use crate::routing::{Affinity, Destination, HeldConnection, Route, RouteError, RouteInput};
 use crate::rules::{RuleInput, RuleOutcome};
 use crate::session::pgsql::functions::{CallTrace, question};
 use crate::session::pgsql::pending::OnSuccess;

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use crate::backend::mysql::prepared::{BoundStatement, StatementText};
-use crate::routing::statement_cache::KnownStatement;
+use crate::pipeline::scan::KnownStatement;
 
 /// Most prepared statements of one session; the server's own default limit for all is 16382.
 pub(crate) const MAX_STATEMENTS: usize = 16_382;

@@ -10,9 +10,9 @@ use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::{Effects, SessionChange, SettingValue, StatementClass};
 
 use super::batch::unknown_statement;
-use super::local::reserved_name;
 use super::messages::{MessageStep, Passing, decode, drop_message, forward, violation};
-use super::unit::destination;
+use super::reply::reserved_name;
+use super::run::destination;
 use super::{Exchange, PgsqlSession, Portal};
 use crate::rules::RuleOutcome;
 use crate::session::pgsql::pending::{Expects, OnSuccess, PendingResponse};

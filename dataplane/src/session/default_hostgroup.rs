@@ -1,0 +1,90 @@
+//! Where statements go for which no rule names a hostgroup.
+
+use std::cell::Cell;
+
+use crate::config::{HostgroupId, Protocol, RuntimeConfig, User};
+
+/// The default hostgroup of a session: that of its user's row in force. A session whose user is gone keeps the last one.
+#[derive(Debug)]
+pub(crate) struct DefaultHostgroup {
+    hostgroup: Cell<HostgroupId>,
+    /// Log index of the configuration in which it was looked up.
+    index: Cell<u64>,
+}
+
+impl DefaultHostgroup {
+    /// Of a user that logs in.
+    pub(crate) fn new(user: &User) -> Self {
+        Self {
+            hostgroup: Cell::new(user.default_hostgroup),
+            index: Cell::new(0),
+        }
+    }
+
+    /// As `config` has it for the user called `name`.
+    #[inline]
+    pub(crate) fn under(
+        &self,
+        config: &RuntimeConfig,
+        protocol: Protocol,
+        name: &str,
+    ) -> HostgroupId {
+        if self.index.replace(config.index) != config.index
+            && let Some(user) = config.side(protocol).users.get(name)
+        {
+            self.hostgroup.set(user.default_hostgroup);
+        }
+        self.hostgroup.get()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::config::ProtocolConfig;
+
+    fn user(default_hostgroup: u32) -> User {
+        User {
+            name: "app".into(),
+            password: String::new(),
+            additional_password: None,
+            require_tls: false,
+            default_hostgroup: HostgroupId(default_hostgroup),
+            default_schema: None,
+            transaction_persistent: true,
+            hints: true,
+            max_connections: 1,
+        }
+    }
+
+    #[test]
+    fn the_default_hostgroup_is_that_of_the_row_in_force() {
+        let sessions = [Protocol::Mysql, Protocol::Pgsql]
+            .map(|protocol| (protocol, DefaultHostgroup::new(&user(10))));
+        for (index, row, want) in [(2, Some(20), 20), (3, None, 20), (4, Some(30), 30)] {
+            let users = row
+                .map(|hostgroup| ("app".to_owned(), Arc::new(user(hostgroup))))
+                .into_iter()
+                .collect();
+            let side = Arc::new(ProtocolConfig {
+                users,
+                ..ProtocolConfig::default()
+            });
+            let config = RuntimeConfig {
+                index,
+                revision: index,
+                mysql: Arc::clone(&side),
+                pgsql: side,
+            };
+            for (protocol, session) in &sessions {
+                assert_eq!(
+                    session.under(&config, *protocol, "app"),
+                    HostgroupId(want),
+                    "{protocol:?} {index}"
+                );
+            }
+        }
+    }
+}
