@@ -1,21 +1,25 @@
 //! EXPLAIN RULES: the way of a statement, told step by step.
 //!
-//! Lexer, rules and `route()` are the data plane's own functions. No hit is counted and no server is touched.
+//! It observes `pipeline::plan` for a session that has just logged in. No hit is counted and no
+//! server is touched.
 
+use std::cell::{RefCell, RefMut};
 use std::sync::Arc;
 
 use quorumsql_wire::sql::{
-    Effects, MysqlCommand, MysqlSet, StatementClass, StatementFacts, scan_mysql, scan_pgsql,
+    Effects, Encoding, MysqlCommand, MysqlSet, ScanOptions, StatementClass, StatementFacts,
 };
 
 use crate::config::{
-    GuardMode, HostgroupId, Placement, Protocol, ProtocolConfig, RuleId, RuntimeState, Server,
-    ServerStatus, User,
+    GuardMode, HostgroupId, Placement, Protocol, ProtocolConfig, RuleId, RuntimeConfig,
+    RuntimeState, Server, ServerStatus, User,
 };
 use crate::origin::Origin;
-use crate::pipeline::hints;
+use crate::pipeline::hints::HintResult;
 use crate::pipeline::route::{Destination, Route, RouteError, RouteInput, route};
-use crate::rules::{RuleInput, RuleOutcome, Tried};
+use crate::pipeline::scan::{KnownStatement, StatementCache};
+use crate::pipeline::{self, Action, Context, Plan, SessionFacts, Text};
+use crate::rules::{Multiplex, RuleInput, RuleOutcome, Tried};
 use crate::session::mysql::affinity::is_vouched;
 use crate::stats::PoolRow;
 
@@ -74,111 +78,171 @@ pub(crate) fn explain(
     pool: &[PoolRow],
     question: &ExplainQuery,
 ) -> Vec<ExplainStep> {
-    let side = state.config.side(question.protocol);
-    let scan = scan(side, question);
-    let mut steps = vec![parsed(&scan)];
-    let user = side.users.get(question.user.as_str());
-    let schema = question
-        .schema
-        .clone()
-        .or_else(|| user?.default_schema.clone());
-    let schema = schema.as_deref().unwrap_or(match question.protocol {
-        Protocol::Mysql => &side.variables.default_schema,
-        Protocol::Pgsql => &question.user,
-    });
-    let (proxy_addr, proxy_port) = &question.proxy;
-    let origin = Arc::new(Origin {
-        user: question.user.as_str().into(),
-        schema: schema.into(),
-        client_addr: question.client.as_str().into(),
-        proxy_addr: proxy_addr.as_str().into(),
-        proxy_port: *proxy_port,
-    });
-    let (tried, mut decision) = side.rules.explain(&RuleInput {
-        origin: &origin,
-        digest: scan.digest,
-        digest_text: &scan.digest_text,
-        sql: question.sql.as_bytes(),
-    });
-    steps.extend(tried.into_iter().map(rule));
-    steps.extend(hint(&scan, side, &question.user, &mut decision));
-    if !decision.is_answer() {
-        if let Some(answer) = answered(&scan) {
-            steps.push(answer);
-            return steps;
-        }
-        if decision.destination.is_none() {
-            steps.push(default(user, question));
-            if user.is_none() {
-                return steps;
-            }
-        }
-    }
-    // What a PostgreSQL session has learned of functions is its worker's.
-    let is_vouched = question.protocol == Protocol::Mysql && is_vouched(decision.multiplex);
-    let input = RouteInput {
-        rules: &decision,
-        default_hostgroup: user.map_or(HostgroupId(0), |user| user.default_hostgroup),
-        held: None,
-        class: scan.class,
-        effects: scan.effects,
-        writes: scan.writes,
-        set_is_tracked: question.protocol == Protocol::Pgsql
-            && scan.class == StatementClass::Set
-            && scan.effects == Effects::SESSION_SETTING,
-        read_opens_transaction: false,
-        functions_may_write: scan.effects.contains(Effects::CALLS_UNKNOWN) && !is_vouched,
-        pairs: &side.pairs,
-        guard: side.variables.routing_guard,
+    let session = NewSession::new(state.config.side(question.protocol), question);
+    let recorder = Recorder {
+        session: &session,
+        statements: RefCell::new(StatementCache::new(question.protocol)),
+        steps: RefCell::default(),
     };
-    match route(&input) {
-        Route::Answer(text) => steps.push(ExplainStep::new(
-            "answer",
-            "applied",
-            "OK_msg of a rule",
-            format!("OK: {text}"),
-        )),
-        Route::Refuse(RouteError::Rule(text)) => steps.push(ExplainStep::new(
-            "answer",
-            "refused",
-            "error_msg of a rule",
-            format!("error: {text}"),
-        )),
-        Route::Refuse(refusal) => {
-            let reason = if let RouteError::Guard { reason, .. } = refusal {
-                reason
-            } else {
-                ""
-            };
+    let text = Text {
+        sql: question.sql.as_bytes(),
+        scanned: None,
+    };
+    let Plan { facts, action } = pipeline::plan(&recorder, &state.config, &session, text);
+    let mut steps = vec![parsed(&facts)];
+    steps.append(&mut recorder.steps.borrow_mut());
+    match action {
+        Action::Local(step) => steps.push(step),
+        Action::Answer(text) => {
+            let effect = format!("OK: {text}");
             steps.push(ExplainStep::new(
-                "guard",
-                "refused",
-                reason,
-                format!("error: {refusal}"),
+                "answer",
+                "applied",
+                "OK_msg of a rule",
+                effect,
             ));
         }
-        Route::Server(destination) => {
-            steps.push(guard(&input, destination));
-            steps.extend(pins(&scan, &decision));
+        Action::Refuse(refusal) => steps.push(refused(&refusal)),
+        Action::Run(run) => {
+            let hostgroup = run.destination.hostgroup;
+            steps.extend(pins(&facts, run.multiplex));
             steps.extend(servers(
                 &state.placement,
                 pool,
                 question.protocol,
-                destination.hostgroup,
+                hostgroup,
             ));
         }
     }
     steps
 }
 
-fn scan(side: &ProtocolConfig, question: &ExplainQuery) -> StatementFacts {
-    let mut scan = StatementFacts::new();
-    let options = side.variables.digest_options;
-    match question.protocol {
-        Protocol::Mysql => scan_mysql(question.sql.as_bytes(), &options, &mut scan),
-        Protocol::Pgsql => scan_pgsql(question.sql.as_bytes(), &options, &mut scan),
+/// The session that is imagined: it has just logged in.
+struct NewSession<'a> {
+    question: &'a ExplainQuery,
+    user: Option<&'a Arc<User>>,
+    origin: Arc<Origin>,
+}
+
+impl<'a> NewSession<'a> {
+    fn new(side: &'a ProtocolConfig, question: &'a ExplainQuery) -> Self {
+        let user = side.users.get(question.user.as_str());
+        let schema = question
+            .schema
+            .as_deref()
+            .or_else(|| user?.default_schema.as_deref());
+        let schema = schema.unwrap_or(match question.protocol {
+            Protocol::Mysql => &side.variables.default_schema,
+            Protocol::Pgsql => &question.user,
+        });
+        let (proxy_addr, proxy_port) = &question.proxy;
+        let origin = Arc::new(Origin {
+            user: question.user.as_str().into(),
+            schema: schema.into(),
+            client_addr: question.client.as_str().into(),
+            proxy_addr: proxy_addr.as_str().into(),
+            proxy_port: *proxy_port,
+        });
+        Self {
+            question,
+            user,
+            origin,
+        }
     }
-    scan
+}
+
+impl SessionFacts for NewSession<'_> {
+    /// The last step.
+    type Local = ExplainStep;
+
+    fn protocol(&self) -> Protocol {
+        self.question.protocol
+    }
+
+    fn text_mode(&self, _sql: &[u8], _options: &mut ScanOptions) -> Encoding {
+        Encoding::Plain
+    }
+
+    fn origin(&self) -> &Arc<Origin> {
+        &self.origin
+    }
+
+    fn answer_after_rules(
+        &self,
+        _sql: &[u8],
+        facts: &KnownStatement,
+        rules: &RuleOutcome,
+    ) -> Option<ExplainStep> {
+        let has_no_hostgroup = rules.destination.is_none() && self.user.is_none();
+        answered(facts).or_else(|| has_no_hostgroup.then(|| default(None, self.question)))
+    }
+
+    fn route_input<'a>(
+        &self,
+        config: &'a RuntimeConfig,
+        facts: &KnownStatement,
+        rules: &'a RuleOutcome,
+    ) -> RouteInput<'a> {
+        let protocol = self.protocol();
+        let default_hostgroup = self
+            .user
+            .map_or(HostgroupId(0), |user| user.default_hostgroup);
+        // What a PostgreSQL session has learned of functions is its worker's.
+        let is_vouched = protocol == Protocol::Mysql && is_vouched(rules.multiplex);
+        RouteInput {
+            set_is_tracked: protocol == Protocol::Pgsql
+                && facts.class == StatementClass::Set
+                && facts.effects == Effects::SESSION_SETTING,
+            functions_may_write: facts.effects.contains(Effects::CALLS_UNKNOWN) && !is_vouched,
+            ..RouteInput::new(config.side(protocol), facts, rules, default_hostgroup)
+        }
+    }
+}
+
+/// Writes down the steps that the pipeline takes.
+struct Recorder<'a> {
+    session: &'a NewSession<'a>,
+    statements: RefCell<StatementCache>,
+    steps: RefCell<Vec<ExplainStep>>,
+}
+
+impl Context for Recorder<'_> {
+    fn statements(&self, _protocol: Protocol) -> RefMut<'_, StatementCache> {
+        self.statements.borrow_mut()
+    }
+
+    fn evaluate(
+        &self,
+        _protocol: Protocol,
+        side: &ProtocolConfig,
+        input: &RuleInput<'_>,
+        _facts: &KnownStatement,
+    ) -> RuleOutcome {
+        let (tried, outcome) = side.rules.explain(input);
+        self.steps.borrow_mut().extend(tried.into_iter().map(rule));
+        outcome
+    }
+
+    fn on_hints(&self, _side: &ProtocolConfig, _user: &str, result: &HintResult<'_>) {
+        self.steps.borrow_mut().extend(result.hostgroup.map(hint));
+    }
+
+    fn on_route(
+        &self,
+        _protocol: Protocol,
+        _side: &ProtocolConfig,
+        input: &RouteInput<'_>,
+        _facts: &KnownStatement,
+        route: &Route,
+    ) {
+        let mut steps = self.steps.borrow_mut();
+        if !input.rules.is_answer() && input.rules.destination.is_none() {
+            steps.push(default(self.session.user, self.session.question));
+        }
+        if let Route::Server(destination) = route {
+            steps.push(guard(input, *destination));
+        }
+    }
 }
 
 fn parsed(scan: &StatementFacts) -> ExplainStep {
@@ -219,22 +283,25 @@ fn rule(
     }
 }
 
-fn hint(
-    scan: &StatementFacts,
-    side: &ProtocolConfig,
-    user: &str,
-    decision: &mut RuleOutcome,
-) -> Option<ExplainStep> {
-    let hostgroup = scan.hints.as_ref()?.hostgroup?;
-    Some(match hints::apply(hostgroup, side, user, decision) {
-        Ok(()) => ExplainStep::new(
+fn hint(result: Result<u32, &'static str>) -> ExplainStep {
+    match result {
+        Ok(hostgroup) => ExplainStep::new(
             "hint",
             "applied",
             "the first comment names a hostgroup",
             format!("hostgroup {hostgroup}"),
         ),
         Err(reason) => ExplainStep::new("hint", "skipped", reason, ""),
-    })
+    }
+}
+
+fn refused(refusal: &RouteError) -> ExplainStep {
+    let (kind, detail) = match refusal {
+        RouteError::Rule(_) => ("answer", "error_msg of a rule"),
+        RouteError::Guard { reason, .. } => ("guard", *reason),
+        RouteError::ReadOnlyTransaction | RouteError::Locked { .. } => ("guard", ""),
+    };
+    ExplainStep::new(kind, "refused", detail, format!("error: {refusal}"))
 }
 
 /// What the session answers without a server.
@@ -317,8 +384,8 @@ fn guard(input: &RouteInput<'_>, destination: Destination) -> ExplainStep {
     ExplainStep::new("guard", result, detail + off, format!("hostgroup {}", to.0))
 }
 
-fn pins(scan: &StatementFacts, decision: &RuleOutcome) -> Option<ExplainStep> {
-    if decision.multiplex == Some(2) {
+fn pins(scan: &StatementFacts, multiplex: Option<Multiplex>) -> Option<ExplainStep> {
+    if multiplex == Some(Multiplex::AssumeStateless) {
         return Some(ExplainStep::new(
             "pin",
             "not matched",
@@ -326,7 +393,7 @@ fn pins(scan: &StatementFacts, decision: &RuleOutcome) -> Option<ExplainStep> {
             "the connection is not kept",
         ));
     }
-    if decision.multiplex == Some(0) {
+    if multiplex == Some(Multiplex::Pin) {
         return Some(ExplainStep::new(
             "pin",
             "applied",

@@ -1,18 +1,48 @@
-//! What comment hints change of the rules' outcome. The routing guard comes after both.
+//! The hints step: what comment hints change of the rules' outcome.
 
 use std::cell::RefCell;
 use std::collections::HashSet;
 
 use parking_lot::Mutex;
 
+use super::Context;
+use super::scan::KnownStatement;
 use crate::config::{HintOrder, HostgroupId, ProtocolConfig};
+use crate::origin::Origin;
 use crate::rules::RuleOutcome;
 
 /// Most keys that the log names.
 const MAX_KEYS: usize = 100;
 
+/// What came of the hints of a statement.
+pub(crate) struct HintResult<'a> {
+    /// The hostgroup that a hint has made the destination, or why that hint does not count.
+    pub(crate) hostgroup: Option<Result<u32, &'static str>>,
+    /// Keys that have no effect.
+    pub(crate) ignored: &'a [Box<str>],
+}
+
+/// Lets the first comment of a statement name its hostgroup.
+#[inline]
+pub(super) fn apply(
+    context: &impl Context,
+    side: &ProtocolConfig,
+    origin: &Origin,
+    facts: &KnownStatement,
+    rules: &mut RuleOutcome,
+) {
+    let Some(hints) = &facts.hints else { return };
+    let follow =
+        |hostgroup| set_hostgroup(hostgroup, side, &origin.user, rules).map(|()| hostgroup);
+    let result = HintResult {
+        hostgroup: hints.hostgroup.map(follow),
+        ignored: &hints.ignored,
+    };
+    context.on_hints(side, &origin.user, &result);
+}
+
 /// Makes `hostgroup` the destination, or says why the hint does not count.
-pub(crate) fn apply(
+fn set_hostgroup(
     hostgroup: u32,
     side: &ProtocolConfig,
     user: &str,

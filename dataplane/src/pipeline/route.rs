@@ -1,11 +1,11 @@
-//! The decision itself. Its test is a table of cases.
+//! The route step: a rule's own answer, the connection in hand, a hostgroup, or its writer.
 
 use std::fmt;
 use std::sync::Arc;
 
 use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts};
 
-use crate::config::{GuardMode, HostgroupId, ReplicationPair};
+use crate::config::{GuardMode, HostgroupId, ProtocolConfig, ReplicationPair};
 use crate::rules::RuleOutcome;
 
 /// All that decides where a statement goes.
@@ -156,7 +156,30 @@ pub(crate) fn route(input: &RouteInput<'_>) -> Route {
     }
 }
 
-impl RouteInput<'_> {
+impl<'a> RouteInput<'a> {
+    /// The input for a session that holds no connection and has no state.
+    #[inline]
+    pub(crate) fn new(
+        side: &'a ProtocolConfig,
+        facts: &StatementFacts,
+        rules: &'a RuleOutcome,
+        default_hostgroup: HostgroupId,
+    ) -> Self {
+        Self {
+            rules,
+            default_hostgroup,
+            held: None,
+            class: facts.class,
+            effects: facts.effects,
+            writes: facts.writes,
+            set_is_tracked: false,
+            read_opens_transaction: false,
+            functions_may_write: false,
+            pairs: &side.pairs,
+            guard: side.variables.routing_guard,
+        }
+    }
+
     /// The hostgroup of the rules, or else the user's.
     pub(crate) fn wanted(&self) -> HostgroupId {
         self.rules.destination.unwrap_or(self.default_hostgroup)
@@ -233,27 +256,6 @@ impl RouteInput<'_> {
             StatementClass::Set => "a SET that is not tracked",
             _ => "a statement that is not known to be a plain read",
         })
-    }
-}
-
-/// Logs what becomes of a statement that the routing guard has moved or refused.
-pub(crate) fn log_guarded(facts: &StatementFacts, route: &Route) {
-    const SHOWN: usize = 200;
-    let text = String::from_utf8_lossy(&facts.digest_text[..facts.digest_text.len().min(SHOWN)]);
-    let digest = format!("digest 0x{:016X} {text}", facts.digest);
-    match route {
-        Route::Server(Destination {
-            hostgroup,
-            guarded: Some(reason),
-            ..
-        }) => {
-            tracing::warn!(
-                "routing guard: the rules send {reason} to a reader, and it goes to writer hostgroup {}: {digest}",
-                hostgroup.0
-            )
-        }
-        Route::Refuse(refusal) => tracing::warn!("{refusal}: {digest}"),
-        _ => {}
     }
 }
 

@@ -1,4 +1,5 @@
-//! What one worker remembers of statement texts: a text that differs from an earlier one only in its literals is not read again.
+//! The scan step: digest, class and effects of a text. A worker remembers them, so that a text that
+//! differs from an earlier one only in its literals is not read again.
 
 use std::ops::Deref;
 use std::rc::Rc;
@@ -9,7 +10,8 @@ use quorumsql_wire::sql::{
 };
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::config::Protocol;
+use super::Context;
+use crate::config::{Protocol, ProtocolConfig};
 use crate::intern::Recent;
 use crate::origin::OriginCache;
 use crate::rules::CandidateRules;
@@ -18,6 +20,20 @@ use crate::stats::digests::DigestEntry;
 /// Texts that are surely remembered, unless they take more than [`MAX_BYTES`].
 const MAX_TEXTS: usize = 2048;
 const MAX_BYTES: usize = 2 << 20;
+
+/// Scans `sql`, or finds the scan of a text like it. `mode` tells how the session reads texts, and
+/// is called only where that matters.
+#[inline]
+pub(crate) fn scan(
+    context: &impl Context,
+    protocol: Protocol,
+    side: &ProtocolConfig,
+    sql: &[u8],
+    mode: impl FnOnce(&mut ScanOptions) -> Encoding,
+) -> Rc<KnownStatement> {
+    let options = &side.variables.digest_options;
+    context.statements(protocol).scan(sql, options, mode)
+}
 
 /// What is known of a statement text, and what came of it last. Derefs to the scan.
 #[derive(Debug, Default)]
@@ -88,7 +104,7 @@ impl StatementCache {
 
     /// Reads `sql` by the `options` of the configuration, or finds what the scan of another text of its skeleton gave. That is the same however
     /// a session reads texts, which `own` says when it matters.
-    pub(crate) fn scan(
+    fn scan(
         &mut self,
         sql: &[u8],
         options: &ScanOptions,

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use super::Multiplex;
 use super::RuleRow;
 use super::criterion::Criterion;
 use super::fast_routing::FastRoutes;
@@ -69,7 +70,7 @@ pub(super) struct Rule {
     pub(super) error_msg: Option<Arc<str>>,
     pub(super) ok_msg: Option<Arc<str>>,
     pub(super) timeout: Option<u32>,
-    pub(super) multiplex: Option<u8>,
+    pub(super) multiplex: Option<Multiplex>,
 }
 
 impl RuleSet {

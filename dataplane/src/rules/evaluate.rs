@@ -3,6 +3,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
+use super::Multiplex;
 use super::cache::{CandidateRules, MAX_TEXT, RuleCache};
 use super::compile::{Rule, RuleSet};
 use super::criterion::Criterion;
@@ -37,7 +38,7 @@ pub struct RuleOutcome {
     /// `timeout`, in milliseconds.
     pub timeout: Option<u32>,
     /// `multiplex`.
-    pub multiplex: Option<u8>,
+    pub multiplex: Option<Multiplex>,
 }
 
 impl RuleOutcome {
@@ -222,7 +223,7 @@ impl Rule {
             self.ok_msg.as_ref().map(|text| format!("OK_msg={text}")),
             self.timeout.map(|timeout| format!("timeout={timeout}")),
             self.multiplex
-                .map(|multiplex| format!("multiplex={multiplex}")),
+                .map(|multiplex| format!("multiplex={}", multiplex as u8)),
             self.flag_out.map(|flag| format!("flagOUT={flag}")),
         ];
         parts.into_iter().flatten().collect::<Vec<_>>().join(", ")

@@ -59,8 +59,33 @@ pub struct RuleRow {
     pub ok_msg: Option<String>,
     /// `timeout`, in milliseconds; 0 = the default.
     pub timeout: Option<u32>,
-    /// `multiplex`: 0, 1 or 2.
-    pub multiplex: Option<u8>,
+    /// `multiplex`.
+    pub multiplex: Option<Multiplex>,
+}
+
+/// What a rule's `multiplex` says about the server connection. The numbers are the column's values.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Multiplex {
+    /// The session keeps its connection from this statement on.
+    Pin = 0,
+    /// The pin of an earlier rule ends.
+    Unpin = 1,
+    /// The statement leaves nothing on its connection, whatever its text suggests.
+    AssumeStateless = 2,
+}
+
+impl TryFrom<i64> for Multiplex {
+    /// The number, which is none of the column's values.
+    type Error = i64;
+
+    fn try_from(number: i64) -> Result<Self, i64> {
+        match number {
+            0 => Ok(Self::Pin),
+            1 => Ok(Self::Unpin),
+            2 => Ok(Self::AssumeStateless),
+            _ => Err(number),
+        }
+    }
 }
 
 impl RuleSet {

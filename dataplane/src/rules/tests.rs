@@ -187,7 +187,7 @@ fn later_rules_overwrite_earlier_ones_column_by_column() {
     let rules = compile(vec![
         RuleRow {
             destination_hostgroup: Some(HostgroupId(1)),
-            multiplex: Some(0),
+            multiplex: Some(Multiplex::Pin),
             ..rule(1)
         },
         RuleRow {
@@ -214,7 +214,7 @@ fn later_rules_overwrite_earlier_ones_column_by_column() {
             decision.error_msg.as_deref(),
             decision.ok_msg.as_deref()
         ),
-        (Some(0), Some("no"), Some("yes"))
+        (Some(Multiplex::Pin), Some("no"), Some("yes"))
     );
     assert_eq!(hits, [0, 1, 2]);
 }
@@ -243,7 +243,7 @@ fn flags_chain_forwards_only() {
             ..rule(4)
         },
         RuleRow {
-            multiplex: Some(1),
+            multiplex: Some(Multiplex::Unpin),
             ..rule(5)
         },
     ]);
@@ -370,7 +370,9 @@ fn random_rule(rule_id: i64, seed: &[u8; 12]) -> RuleRow {
         apply: seed[11].is_multiple_of(4),
         error_msg: seed[11].is_multiple_of(7).then(|| format!("e{rule_id}")),
         ok_msg: None,
-        multiplex: seed[11].is_multiple_of(5).then_some(seed[11] % 3),
+        multiplex: Multiplex::try_from(i64::from(seed[11] % 3))
+            .ok()
+            .filter(|_| seed[11].is_multiple_of(5)),
         timeout: seed[11].is_multiple_of(7).then_some(seed[11].into()),
     }
 }

@@ -6,9 +6,7 @@
 //! A worker starts a session by its protocol's `spawn`; the loop under it is `frontend::drive`. What a session finds here:
 //! ```text
 //! let config = ctx.config();                            // one atomic load; a statement keeps this snapshot to its end
-//! let known = ctx.statements(protocol).scan(sql, …);     // the text, read once
-//! let outcome = ctx.evaluate(&config, protocol, &input, &known);
-//! let route = ctx.route(&config, protocol, &input, &known);
+//! let plan = pipeline::plan(ctx, &config, …);           // what becomes of the statement
 //! session.timer.arm(limit);                             // one deadline per session, armed anew per wait
 //! session.watch(&mut client, work).await?;              // unless the client goes or a signal comes
 //! ctx.ticker().guard(limit, Box::pin(future)).await     // deadlines that are not per query
@@ -16,6 +14,7 @@
 
 pub(crate) mod inspect;
 pub mod kill;
+mod planning;
 mod runtime;
 pub mod session;
 mod sessions;
@@ -24,7 +23,7 @@ pub(crate) mod testing;
 pub mod vacate;
 
 use std::any::{Any, TypeId};
-use std::cell::{Cell, RefCell, RefMut};
+use std::cell::{Cell, RefCell};
 use std::collections::{HashMap, HashSet};
 use std::ops::Deref;
 use std::rc::Rc;
@@ -34,21 +33,17 @@ use quorumsql_io::{Link, ticker};
 
 pub(crate) use runtime::{Handlers, Message, SharedState, WorkerSeat, start};
 
-use crate::config::{HintOrder, HostgroupId, Protocol};
+use crate::config::{HostgroupId, Protocol};
 use crate::intern::Interner;
 use crate::origin::Origin;
-use crate::pipeline::hints::{self, IgnoredKeys};
-use crate::pipeline::route::{Destination, Route, RouteError, RouteInput, log_guarded, route};
+use crate::pipeline::hints::IgnoredKeys;
 use crate::pipeline::scan::{KnownStatement, StatementCache};
 use crate::pool::snapshot::Snapshot;
 use crate::pool::{Dialect, Pool, Sweep, WorkerResources};
-use crate::rules::{RuleCache, RuleInput, RuleOutcome};
+use crate::rules::RuleCache;
 use crate::stats::commands::classify;
 use crate::stats::digests::{DigestEntry, DigestKey, Digests, RowCounts};
 use sessions::Sessions;
-
-/// Digests that are told of; further ones are only counted.
-const MAX_TOLD: usize = 4096;
 
 /// Everything that the sessions of one worker share. Derefs to what its pools share with them.
 pub struct WorkerContext {
@@ -109,94 +104,11 @@ impl WorkerContext {
         })
     }
 
-    /// What this worker remembers of statements' texts: digests, classes and effects.
-    pub(crate) fn statements(&self, protocol: Protocol) -> RefMut<'_, StatementCache> {
-        self.statements[protocol.index()].borrow_mut()
-    }
-
-    /// Runs a statement through the rules of `config` with this worker's memory of rules and its hit counters, and applies its
-    /// comment hints. `scanned` is what its text scanned to.
-    pub(crate) fn evaluate(
-        &self,
-        config: &Snapshot,
-        protocol: Protocol,
-        input: &RuleInput<'_>,
-        scanned: &KnownStatement,
-    ) -> RuleOutcome {
-        let side = config.side(protocol);
-        let rules = &side.rules;
-        let cells = rules.cells(self.index, self.shared.seats.len());
-        let mut known = self.rules[protocol.index()].borrow_mut();
-        let mut outcome = rules.evaluate(input, &scanned.rules, &mut known, |position| {
-            cells[position][0].add(1)
-        });
-        if let Some(hints) = scanned
-            .hints
-            .as_ref()
-            .filter(|_| side.variables.hint_order != HintOrder::Never)
-        {
-            hints::warn_once(
-                &hints.ignored,
-                &input.origin.user,
-                &self.ignored_hints,
-                &self.shared.ignored_hints,
-            );
-            // EXPLAIN RULES tells why a hint does not count.
-            let _applied = hints
-                .hostgroup
-                .map(|hostgroup| hints::apply(hostgroup, side, &input.origin.user, &mut outcome));
-        }
-        outcome
-    }
-
-    /// Routes a statement; what the guard has moved or refused is counted and logged. `scanned` is what its text scanned to.
-    pub(crate) fn route(
-        &self,
-        config: &Snapshot,
-        protocol: Protocol,
-        input: &RouteInput<'_>,
-        scanned: &KnownStatement,
-    ) -> Route {
-        let route = route(input);
-        if let Route::Server(Destination {
-            guarded: Some(_), ..
-        })
-        | Route::Refuse(RouteError::Guard { .. }) = route
-        {
-            self.note_guarded(config, protocol, input, scanned, &route);
-        } else if let Route::Refuse(RouteError::Locked { .. }) = route {
-            self.stats(protocol).locked.add(1);
-        }
-        route
-    }
-
-    #[cold]
-    fn note_guarded(
-        &self,
-        config: &Snapshot,
-        protocol: Protocol,
-        input: &RouteInput<'_>,
-        scanned: &KnownStatement,
-        route: &Route,
-    ) {
-        self.stats(protocol).guarded.add(1);
-        if let Some(position) = input.rules.destination_rule {
-            config
-                .side(protocol)
-                .rules
-                .cells(self.index, self.shared.seats.len())[position][1]
-                .add(1);
-        }
-        let mut told = self.told_guarded.borrow_mut();
-        if told.len() < MAX_TOLD && told.insert(scanned.digest) {
-            log_guarded(scanned, route);
-        }
-    }
-
     /// Counts a statement that began at `started` (of [`ticker::micros`]) and ends now. It ran on `hostgroup`; `None` = it was answered here.
     /// `scanned` is what its text scanned to.
     pub(crate) fn count(
         &self,
+        config: &Snapshot,
         protocol: Protocol,
         origin: &Arc<Origin>,
         hostgroup: Option<HostgroupId>,
@@ -204,11 +116,8 @@ impl WorkerContext {
         started: u64,
         rows: RowCounts,
     ) {
-        let (config, tick, taken) = (
-            self.config(),
-            self.ticker().now(),
-            ticker::micros().saturating_sub(started),
-        );
+        let tick = self.ticker().now();
+        let taken = ticker::micros().saturating_sub(started);
         let variables = config.variables(protocol);
         let by_client = variables.query_digests_track_hostname;
         let entry = || {

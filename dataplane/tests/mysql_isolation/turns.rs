@@ -273,7 +273,7 @@ pub(crate) async fn all(server: u16) {
     let trigger = "CREATE TRIGGER refuses BEFORE INSERT ON multiplex_0 FOR EACH ROW BEGIN SET @who = 'A'; SIGNAL SQLSTATE '45000'; END";
     run(&mut admin, &["CREATE TABLE multiplex_0 (a INT)", trigger]).await;
     let multiplex = |value: u8| RuleRow {
-        multiplex: Some(value),
+        multiplex: Some(i64::from(value).try_into().unwrap()),
         ..rule(value.into(), &format!("multiplex_{value}"), WRITER)
     };
     let mut wrong = Vec::new();

@@ -1,7 +1,7 @@
 //! The server goes away.
 
 use quorumsql_dataplane::config::ServerStatus;
-use quorumsql_dataplane::rules::RuleRow;
+use quorumsql_dataplane::rules::{Multiplex, RuleRow};
 use quorumsql_harness::process::signal_pid;
 use quorumsql_harness::servers::Postgres;
 use quorumsql_wire::pgsql::frontend;
@@ -219,7 +219,7 @@ async fn a_session_that_a_rule_pins_ends_with_its_connection() {
     let plane = Setup::writer(&server, 1)
         .rule(RuleRow {
             rule_id: 1,
-            multiplex: Some(0),
+            multiplex: Some(Multiplex::Pin),
             ..RuleRow::default()
         })
         .start();

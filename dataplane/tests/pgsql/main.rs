@@ -24,6 +24,7 @@ mod repeat;
 mod routing;
 mod settings;
 mod simple;
+mod snapshots;
 mod state;
 mod support;
 mod tenants;

@@ -4,7 +4,7 @@
     reason = "a step that fails is the test's failure"
 )]
 
-use quorumsql_dataplane::rules::RuleRow;
+use quorumsql_dataplane::rules::{Multiplex, RuleRow};
 use quorumsql_harness::servers::Postgres;
 use quorumsql_wire::pgsql::frontend::{self, Target};
 
@@ -98,8 +98,8 @@ async fn a_rule_speaks_for_its_own_statement_of_a_batch() {
         ..RuleRow::default()
     };
     let plane = Setup::writer(&server, 3)
-        .rule(rule(1, "harmless", 2))
-        .rule(rule(2, "triggers", 0))
+        .rule(rule(1, "harmless", Multiplex::AssumeStateless))
+        .rule(rule(2, "triggers", Multiplex::Pin))
         .start();
     for (first, second) in [
         // What the first one does not leave, the second one may.

@@ -60,7 +60,7 @@ impl MysqlSession {
             );
         };
         match command {
-            Command::Query(_) => self.query(request, config),
+            Command::Query(_) => self.on_query(request, config),
             Command::Execute { statement, .. } => {
                 self.execute(request, self.state.statements.resolve(statement), config)
             }

@@ -43,14 +43,19 @@ impl MysqlSession {
             let text = "Can't create more than max_prepared_stmt_count statements in this session";
             return self.send_error(request.sequence, error_code::MAX_PREPARED, text);
         };
-        let facts = self.facts(&config, sql);
+        let facts = self.scan(&config, sql);
         let settings = &self.state.settings;
         let text = self.texts.borrow_mut().intern(StatementText::new(
             sql,
             &settings.schema,
             &settings.variables,
         ));
-        self.statement(request, ServerCommand::Prepare { id, text }, facts, config)
+        self.statement(
+            request,
+            ServerCommand::Prepare { id, text },
+            Some(facts),
+            config,
+        )
     }
 
     /// COM_STMT_EXECUTE: routed anew each time.
@@ -74,7 +79,7 @@ impl MysqlSession {
             Ok(types_follow) => self.statement(
                 request,
                 ServerCommand::Execute { id, types_follow },
-                facts,
+                Some(facts),
                 config,
             ),
             Err((code, text)) => self.send_error(request.sequence, code, text),

@@ -7,7 +7,7 @@ use quorumsql_wire::mysql::column::{
 use quorumsql_wire::mysql::error_code::ErrorCode;
 use quorumsql_wire::mysql::params::Value;
 use quorumsql_wire::mysql::{ErrPacket, OkPacket, PacketWriter, Status};
-use quorumsql_wire::sql::{MysqlCommand, MysqlSet, SessionValue};
+use quorumsql_wire::sql::{Encoding, MysqlCommand, MysqlSet, SessionValue, StatementFacts};
 
 use super::packet::Request;
 use super::run::ServerCommand;
@@ -155,98 +155,108 @@ impl MysqlSession {
         })
     }
 
-    /// Answers what needs no server; `None` = a server must.
+    /// Whether the session can answer a statement without a server.
     #[cold]
-    pub(super) fn answer_here(
-        &mut self,
+    pub(super) fn can_answer(
+        &self,
         command: &MysqlCommand,
         sent_as: &ServerCommand,
         sql: &[u8],
-        sequence: u8,
-    ) -> Option<Next> {
-        let format = match (sent_as, command) {
-            (ServerCommand::Query, _) => RowFormat::Text,
-            (
-                ServerCommand::Execute { .. },
-                MysqlCommand::TlsStatus(_) | MysqlCommand::Select(SessionValue::ConnectionId, _),
-            ) => RowFormat::Binary,
-            _ => return None,
+    ) -> bool {
+        let has_format = match sent_as {
+            ServerCommand::Query => true,
+            ServerCommand::Execute { .. } => matches!(
+                command,
+                MysqlCommand::TlsStatus(_) | MysqlCommand::Select(SessionValue::ConnectionId, _)
+            ),
+            _ => false,
         };
-        let next = match command {
-            MysqlCommand::Set(MysqlSet::Settings(changes))
-                if !changes.asks && self.held.is_none() =>
-            {
-                self.state.apply(changes);
-                self.send_ok(sequence, "")
-            }
-            MysqlCommand::EndTransaction if !self.state.affinity.hard() => {
-                self.send_ok(sequence, "")
-            }
+        if !has_format || self.state.settings.encoding(sql) != Encoding::Plain {
+            return false;
+        }
+        match command {
+            MysqlCommand::Set(MysqlSet::Settings(changes)) => !changes.asks && self.held.is_none(),
+            MysqlCommand::Use(_) | MysqlCommand::Set(_) => false,
+            MysqlCommand::EndTransaction => !self.state.affinity.hard(),
             // The connection in hand knows of the last statement.
-            MysqlCommand::Select(SessionValue::RowCount, _) if self.held.is_some() => return None,
-            MysqlCommand::Select(SessionValue::FoundRows, _)
-                if self.held.is_some() && self.state.affinity.has_selected =>
-            {
-                return None;
+            MysqlCommand::Select(SessionValue::RowCount, _) => self.held.is_none(),
+            MysqlCommand::Select(SessionValue::FoundRows, _) => {
+                let server_knows = self.held.is_some() && self.state.affinity.has_selected;
+                !server_knows && self.state.found_rows.is_some()
             }
-            MysqlCommand::Select(value, name) => {
+            MysqlCommand::Kill { rest: Some(_), .. } => {
+                self.state.settings.multi_statements && sql.len() <= MAX_KILL_TEXT
+            }
+            MysqlCommand::Select(..)
+            | MysqlCommand::InternalSession
+            | MysqlCommand::TlsStatus(_)
+            | MysqlCommand::ProcessList { .. }
+            | MysqlCommand::Kill { .. } => true,
+        }
+    }
+
+    /// Answers a statement for which [`Self::can_answer`] holds.
+    #[cold]
+    pub(super) fn answer_here(
+        &mut self,
+        facts: &StatementFacts,
+        sent_as: &ServerCommand,
+        request: &Request,
+    ) -> Next {
+        let sequence = request.sequence;
+        let format = match sent_as {
+            ServerCommand::Execute { .. } => RowFormat::Binary,
+            _ => RowFormat::Text,
+        };
+        let next = match facts.command.as_deref() {
+            Some(MysqlCommand::Select(value, name)) => {
                 let (column, value) = match value {
                     // KILL takes it.
                     SessionValue::ConnectionId => (number(name), self.session.id().to_string()),
-                    SessionValue::FoundRows => (number(name), self.state.found_rows?.to_string()),
+                    SessionValue::FoundRows => (
+                        number(name),
+                        self.state.found_rows.unwrap_or_default().to_string(),
+                    ),
                     SessionValue::RowCount => (number(name), self.state.row_count.to_string()),
                     SessionValue::VersionComment => (Column::text(name), "(ProxySQL)".to_owned()),
                 };
-                return Some(self.send_rows(sequence, format, &[column], &[[Some(value)]]));
+                return self.send_rows(sequence, format, &[column], &[[Some(value)]]);
             }
-            MysqlCommand::InternalSession => {
-                return Some(self.send_rows(
-                    sequence,
-                    format,
-                    &[Column::text("session_info")],
-                    &[[Some(self.internal_session())]],
-                ));
+            Some(MysqlCommand::InternalSession) => {
+                let row = [Some(self.internal_session())];
+                return self.send_rows(sequence, format, &[Column::text("session_info")], &[row]);
             }
-            MysqlCommand::TlsStatus(variable) => {
-                let row = [
-                    variable.name().to_owned(),
-                    tls_status(&self.link, *variable).unwrap_or_default(),
-                ]
-                .map(Some);
-                return Some(self.send_rows(
-                    sequence,
-                    format,
-                    &["Variable_name", "Value"].map(Column::text),
-                    &[row],
-                ));
+            Some(MysqlCommand::TlsStatus(variable)) => {
+                let value = tls_status(&self.link, *variable).unwrap_or_default();
+                let row = [variable.name().to_owned(), value].map(Some);
+                let columns = ["Variable_name", "Value"].map(Column::text);
+                return self.send_rows(sequence, format, &columns, &[row]);
             }
-            MysqlCommand::ProcessList { full } => self.begin(Task::ShowProcesses {
-                full: *full,
-                sequence,
-            }),
-            MysqlCommand::Kill { rest: Some(_), .. }
-                if !self.state.settings.multi_statements || sql.len() > MAX_KILL_TEXT =>
-            {
-                return None;
+            Some(&MysqlCommand::ProcessList { full }) => {
+                self.begin(Task::ShowProcesses { full, sequence })
             }
-            MysqlCommand::Kill {
+            Some(&MysqlCommand::Kill {
                 id,
                 query_only,
                 rest,
-            } => {
+            }) => {
+                let sql = &request.payload()[1..];
                 let rest = rest.map(|start| Request::rest(&sql[start..], sequence.wrapping_add(1)));
                 self.begin(Task::Kill {
-                    id: *id,
-                    query_only: *query_only,
+                    id,
+                    query_only,
                     sequence,
                     rest,
                 })
             }
-            MysqlCommand::Use(_) | MysqlCommand::Set(_) | MysqlCommand::EndTransaction => {
-                return None;
+            Some(MysqlCommand::Set(MysqlSet::Settings(changes))) => {
+                self.state.apply(changes);
+                self.send_ok(sequence, "")
             }
+            // COMMIT or ROLLBACK without a transaction.
+            _ => self.send_ok(sequence, ""),
         };
         self.state.note_counts(Some(0), None);
-        Some(next)
+        next
     }
 }

@@ -24,6 +24,7 @@ use crate::frontend::drive::Next;
 use crate::pipeline::scan::KnownStatement;
 use crate::pool::snapshot::Snapshot;
 use crate::pool::{self, PooledConnection};
+use crate::rules::Multiplex;
 use crate::session::mysql::affinity::StatementTraits;
 use crate::session::mysql::state::SessionState;
 use crate::stats::digests::RowCounts;
@@ -250,7 +251,7 @@ impl MysqlSession {
             unit.facts.command.as_deref(),
             Some(MysqlCommand::Set(MysqlSet::Settings(_)) | MysqlCommand::Use(_))
         );
-        if is_setting && at_hand.is_none() && unit.traits.multiplex != Some(0) {
+        if is_setting && at_hand.is_none() && unit.traits.multiplex != Some(Multiplex::Pin) {
             unit.hostgroup = self
                 .ctx
                 .stand_in(Protocol::Mysql, unit.hostgroup)

@@ -187,6 +187,7 @@ impl MysqlSession {
         }
         if let Some(started) = unit.started {
             self.ctx.count(
+                &unit.config,
                 Protocol::Mysql,
                 &self.state.origin,
                 Some(unit.hostgroup),

@@ -1,4 +1,4 @@
-//! Where a statement goes: rules, what needs no server, held connection, routing guard (design.md section 12 "Data plane").
+//! A statement through the pipeline: what the session tells it, and how the plan is carried out.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -6,100 +6,181 @@ use std::sync::Arc;
 use quorumsql_io::ticker::micros;
 use quorumsql_wire::mysql::error_code::{self, ErrorCode};
 use quorumsql_wire::sql::{
-    Effects, Encoding, MysqlCommand, MysqlSet, NAMES, StatementClass, StatementFacts, Transaction,
+    Effects, Encoding, MysqlCommand, MysqlSet, NAMES, ScanOptions, StatementClass, StatementFacts,
+    Transaction,
 };
 
 use super::MysqlSession;
 use super::packet::Request;
 use super::run::{PendingCommand, ServerCommand};
-use crate::config::{HostgroupId, Protocol};
+use crate::config::{HostgroupId, Protocol, RuntimeConfig};
 use crate::frontend::drive::Next;
-use crate::pipeline::route::{
-    Affinity, Destination, HeldConnection, Route, RouteError, RouteInput,
-};
-use crate::pipeline::scan::KnownStatement;
+use crate::origin::Origin;
+use crate::pipeline::route::{Affinity, HeldConnection, RouteError, RouteInput};
+use crate::pipeline::rules::destination_for;
+use crate::pipeline::scan::{KnownStatement, scan};
+use crate::pipeline::{self, Action, Plan, SessionFacts, Text};
 use crate::pool::snapshot::Snapshot;
-use crate::rules::{RuleInput, RuleOutcome};
+use crate::rules::RuleOutcome;
 use crate::session::mysql::affinity::StatementTraits;
 use crate::stats::digests::RowCounts;
 
+/// Effects of statements that no server may see, whatever their route is.
+const UNSUPPORTED: Effects = Effects::READS_CLIENT.with(Effects::KILLS);
+
+/// What a session answers from its own state.
+enum LocalAnswer {
+    /// The error for a transaction that was lost with its connection.
+    TransactionLost,
+    /// The result of the statement, by [`MysqlSession::answer_here`].
+    Result,
+}
+
+/// A session with the command that brings a statement.
+struct Sender<'a> {
+    session: &'a MysqlSession,
+    command: &'a ServerCommand,
+    origin: &'a Arc<Origin>,
+}
+
 impl MysqlSession {
     /// COM_QUERY.
-    pub(super) fn query(&mut self, request: Request, config: Rc<Snapshot>) -> Next {
-        let facts = self.facts(&config, &request.payload()[1..]);
-        self.statement(request, ServerCommand::Query, facts, config)
+    pub(super) fn on_query(&mut self, request: Request, config: Rc<Snapshot>) -> Next {
+        self.statement(request, ServerCommand::Query, None, config)
     }
 
-    /// What a statement's text says.
-    pub(super) fn facts(&self, config: &Snapshot, sql: &[u8]) -> Rc<KnownStatement> {
-        self.ctx.statements(Protocol::Mysql).scan(
-            sql,
-            &config.variables(Protocol::Mysql).digest_options,
-            |options| {
-                options.backslash_escapes = !self.state.no_backslash_escapes();
-                options.ansi_quotes = self.state.settings.ansi_quotes();
-                self.state.settings.encoding(sql)
-            },
-        )
+    /// Scans the text of a statement that is prepared.
+    pub(super) fn scan(&self, config: &Snapshot, sql: &[u8]) -> Rc<KnownStatement> {
+        scan(&*self.ctx, Protocol::Mysql, &config.mysql, sql, |options| {
+            self.text_mode(sql, options)
+        })
     }
 
-    /// Routes a statement, and answers it or runs it.
+    fn text_mode(&self, sql: &[u8], options: &mut ScanOptions) -> Encoding {
+        options.backslash_escapes = !self.state.no_backslash_escapes();
+        options.ansi_quotes = self.state.settings.ansi_quotes();
+        self.state.settings.encoding(sql)
+    }
+
+    /// Plans a statement, and answers it or runs it. `scanned` is the scan of a prepared one.
     pub(super) fn statement(
         &mut self,
         request: Request,
         command: ServerCommand,
-        facts: Rc<KnownStatement>,
+        scanned: Option<Rc<KnownStatement>>,
         config: Rc<Snapshot>,
     ) -> Next {
+        self.ctx.stats(Protocol::Mysql).queries.add(1);
         let variables = config.variables(Protocol::Mysql);
+        let started = (command.runs() && variables.query_digests).then(micros);
+        let Plan { facts, action } = self.plan(&config, &request, &command, scanned);
         self.session
             .activity
             .replace((self.ctx.ticker().now(), Some(Rc::clone(&facts))));
-        let started = (command.runs() && variables.query_digests).then(micros);
-        let prepared = command
-            .statement(&self.state)
-            .map(|statement| Arc::clone(&statement.text));
-        let sql = prepared
-            .as_ref()
-            .map_or_else(|| &request.payload()[1..], |text| &text.sql);
-        let routed = self.route(sql, &facts, &command, request.sequence, &config);
-        if command.runs() && (facts.command.is_some() || facts.class == StatementClass::LockingRead)
-        {
-            self.count_kind(&facts, routed.is_err());
-        }
-        match routed {
-            Ok((
-                traits,
-                Destination {
-                    hostgroup, on_held, ..
-                },
-                timeout,
-            )) => self.run(PendingCommand {
-                command,
-                request,
-                facts,
-                traits,
-                hostgroup,
-                on_held,
-                config,
-                started,
-                timeout,
-                is_repeated: false,
-                avoid: None,
-            }),
-            Err(next) => {
-                if let Some(started) = started {
-                    self.ctx.count(
-                        Protocol::Mysql,
-                        &self.state.origin,
-                        None,
-                        &facts,
-                        started,
-                        RowCounts::default(),
-                    );
+        let run = match action {
+            Action::Run(run) if !facts.effects.intersects(UNSUPPORTED) => run,
+            action => {
+                let next = self.answer(action, &facts, &request, &command);
+                if command.runs() {
+                    self.count_answered(&config, &facts, started);
                 }
-                next
+                return next;
             }
+        };
+        if command.runs() {
+            // Only a ROLLBACK comes this far in a lost transaction, and it has what it wants.
+            self.state.transaction_lost = None;
+            if facts.command.is_some() || facts.class == StatementClass::LockingRead {
+                self.count_kind(&facts, false);
+            }
+        }
+        self.run(PendingCommand {
+            command,
+            request,
+            traits: StatementTraits::new(&facts, run.multiplex),
+            facts,
+            hostgroup: run.destination.hostgroup,
+            on_held: run.destination.on_held,
+            config,
+            started,
+            timeout: run.timeout,
+            is_repeated: false,
+            avoid: None,
+        })
+    }
+
+    #[inline]
+    fn plan(
+        &self,
+        config: &Snapshot,
+        request: &Request,
+        command: &ServerCommand,
+        scanned: Option<Rc<KnownStatement>>,
+    ) -> Plan<LocalAnswer> {
+        let prepared = command.statement(&self.state).map(|bound| &*bound.text);
+        let sql = prepared.map_or_else(|| &request.payload()[1..], |text| &text.sql);
+        // A prepared statement means the tables of the schema in which it was prepared, so it
+        // belongs to that schema's servers.
+        let former = prepared
+            .filter(|text| *text.schema != self.state.settings.schema)
+            .map(|text| self.ctx.origin_in(&self.state.origin, &text.schema));
+        let sender = Sender {
+            session: self,
+            command,
+            origin: former.as_ref().unwrap_or(&self.state.origin),
+        };
+        pipeline::plan(&*self.ctx, config, &sender, Text { sql, scanned })
+    }
+
+    /// Carries out a plan by which no server sees the statement.
+    #[cold]
+    fn answer(
+        &mut self,
+        action: Action<LocalAnswer>,
+        facts: &KnownStatement,
+        request: &Request,
+        command: &ServerCommand,
+    ) -> Next {
+        let sequence = request.sequence;
+        let lost = self.state.transaction_lost.take_if(|_| command.runs());
+        let (code, text) = match action {
+            Action::Local(LocalAnswer::TransactionLost) => {
+                let text = String::from(lost.unwrap_or_default());
+                let next = self.send_error(sequence, error_code::DEADLOCK, text);
+                // What is sent behind a BEGIN or USE must not run without it.
+                return if facts.sets_context() {
+                    Next::End
+                } else {
+                    next
+                };
+            }
+            Action::Local(LocalAnswer::Result) => return self.answer_here(facts, command, request),
+            Action::Answer(text) => return self.send_ok(sequence, &text),
+            Action::Refuse(refusal) => (error_of(&refusal), refusal.to_string()),
+            Action::Run(_) if facts.effects.contains(Effects::READS_CLIENT) => (
+                error_code::UNSUPPORTED_LOCAL_INFILE,
+                "Unsupported 'LOAD DATA LOCAL INFILE' command".into(),
+            ),
+            // The ids of connections are ours.
+            Action::Run(_) => (
+                error_code::NOT_SUPPORTED,
+                "KILL needs a plain number, must be first in its text, and cannot be prepared"
+                    .into(),
+            ),
+        };
+        self.send_error(sequence, code, text)
+    }
+
+    /// Counts a statement that was answered here.
+    #[cold]
+    fn count_answered(&self, config: &Snapshot, facts: &KnownStatement, started: Option<u64>) {
+        if facts.command.is_some() || facts.class == StatementClass::LockingRead {
+            self.count_kind(facts, true);
+        }
+        if let Some(started) = started {
+            let (origin, rows) = (&self.state.origin, RowCounts::default());
+            self.ctx
+                .count(config, Protocol::Mysql, origin, None, facts, started, rows);
         }
     }
 
@@ -139,24 +220,6 @@ impl MysqlSession {
         }
     }
 
-    /// Where the rules send a change to `schema`: as if it were the session's already, for only its own servers may have it.
-    #[cold]
-    fn destination_in(
-        &self,
-        schema: &str,
-        facts: &StatementFacts,
-        sql: &[u8],
-        config: &Snapshot,
-    ) -> Option<HostgroupId> {
-        let origin = &self.ctx.origin_in(&self.state.origin, schema);
-        config.mysql.rules.destination(&RuleInput {
-            origin,
-            digest: facts.digest,
-            digest_text: &facts.digest_text,
-            sql,
-        })
-    }
-
     /// What is no statement goes to the held connection, or to the user's default hostgroup; a change of schema to that schema's.
     #[cold]
     pub(super) fn run_without_rules(
@@ -169,7 +232,8 @@ impl MysqlSession {
         let held = self.held.as_ref().map(|held| held.hostgroup());
         let hostgroup = match facts.command.as_deref() {
             Some(MysqlCommand::Use(schema)) if !self.state.affinity.hard() => {
-                self.destination_in(schema, &facts, b"", &config)
+                let origin = self.ctx.origin_in(&self.state.origin, schema);
+                destination_for(&config.mysql, &origin, b"", &facts)
             }
             _ => held,
         };
@@ -210,90 +274,73 @@ impl MysqlSession {
         self.run_without_rules(request, ServerCommand::Query, facts)
     }
 
-    /// Decides where a statement goes, and its rules' `timeout`; an error = it has its answer, or will have it.
-    fn route(
-        &mut self,
-        sql: &[u8],
-        facts: &KnownStatement,
-        command: &ServerCommand,
-        sequence: u8,
-        config: &Snapshot,
-    ) -> Result<(StatementTraits, Destination, Option<u32>), Next> {
-        self.ctx.stats(Protocol::Mysql).queries.add(1);
-        // A ROLLBACK has what it wants. A prepare is not told: Connector/J would swallow the error, and commit the other half.
-        if let Some(text) = self.state.transaction_lost.take_if(|_| command.runs())
-            && facts.class != StatementClass::Transaction(Transaction::Rollback)
-        {
-            let next = self.send_error(sequence, error_code::DEADLOCK, String::from(text));
-            // What is sent behind a BEGIN or USE must not run without it.
-            return Err(if facts.sets_context() {
-                Next::End
-            } else {
-                next
-            });
-        }
-        // A prepared statement means the tables of the schema in which it was prepared, so it belongs to that schema's servers.
-        let schema = command
-            .statement(&self.state)
-            .map(|statement| &*statement.text.schema);
-        let former = schema
-            .filter(|schema| *schema != self.state.settings.schema)
-            .map(|schema| self.ctx.origin_in(&self.state.origin, schema));
-        let origin = former.as_ref().unwrap_or(&self.state.origin);
-        let input = RuleInput {
-            origin,
-            digest: facts.digest,
-            digest_text: &facts.digest_text,
-            sql,
-        };
-        let mut rules = self.ctx.evaluate(config, Protocol::Mysql, &input, facts);
-        if let Some(own) = facts.command.as_deref().filter(|_| !rules.is_answer()) {
-            if let (MysqlCommand::Use(schema), None) = (own, &facts.hints) {
-                rules.destination = self.destination_in(schema, facts, sql, config);
-            } else if self.state.settings.encoding(sql) == Encoding::Plain
-                && let Some(next) = self.answer_here(own, command, sql, sequence)
-            {
-                return Err(next);
-            }
-        }
-        let traits = StatementTraits::new(facts, rules.multiplex);
-        let (code, text) = match self.find_route(facts, traits, &rules, config) {
-            Route::Answer(text) => return Err(self.send_ok(sequence, &text)),
-            Route::Server(_) if facts.effects.contains(Effects::READS_CLIENT) => (
-                error_code::UNSUPPORTED_LOCAL_INFILE,
-                "Unsupported 'LOAD DATA LOCAL INFILE' command".into(),
-            ),
-            // The ids of connections are ours.
-            Route::Server(_) if facts.effects.contains(Effects::KILLS) => (
-                error_code::NOT_SUPPORTED,
-                "KILL needs a plain number, must be first in its text, and cannot be prepared"
-                    .into(),
-            ),
-            Route::Server(destination) => return Ok((traits, destination, rules.timeout)),
-            Route::Refuse(refusal) => (error_of(&refusal), refusal.to_string()),
-        };
-        Err(self.send_error(sequence, code, text))
-    }
-
     /// The hostgroup for statements to which no rule gives one.
-    pub(super) fn default_hostgroup(&self, config: &Snapshot) -> HostgroupId {
+    pub(super) fn default_hostgroup(&self, config: &RuntimeConfig) -> HostgroupId {
         self.default_hostgroup
             .under(config, Protocol::Mysql, &self.identity.user.name)
     }
+}
 
-    fn find_route(
+impl SessionFacts for Sender<'_> {
+    type Local = LocalAnswer;
+
+    fn protocol(&self) -> Protocol {
+        Protocol::Mysql
+    }
+
+    fn text_mode(&self, sql: &[u8], options: &mut ScanOptions) -> Encoding {
+        self.session.text_mode(sql, options)
+    }
+
+    fn origin(&self) -> &Arc<Origin> {
+        self.origin
+    }
+
+    #[inline]
+    fn next_origin(&self, facts: &KnownStatement) -> Option<Arc<Origin>> {
+        match facts.command.as_deref()? {
+            MysqlCommand::Use(schema) => Some(self.session.ctx.origin_in(self.origin, schema)),
+            _ => None,
+        }
+    }
+
+    #[inline]
+    fn answer_before_rules(&self, facts: &KnownStatement) -> Option<LocalAnswer> {
+        // A ROLLBACK has what it wants. A prepare is not told: Connector/J would swallow the error,
+        // and commit the other half.
+        let must_tell = self.session.state.transaction_lost.is_some()
+            && self.command.runs()
+            && facts.class != StatementClass::Transaction(Transaction::Rollback);
+        must_tell.then_some(LocalAnswer::TransactionLost)
+    }
+
+    #[inline]
+    fn answer_after_rules(
         &self,
+        sql: &[u8],
         facts: &KnownStatement,
-        traits: StatementTraits,
-        rules: &RuleOutcome,
-        config: &Snapshot,
-    ) -> Route {
-        let side = config.side(Protocol::Mysql);
+        _rules: &RuleOutcome,
+    ) -> Option<LocalAnswer> {
+        let own = facts.command.as_deref()?;
+        self.session
+            .can_answer(own, self.command, sql)
+            .then_some(LocalAnswer::Result)
+    }
+
+    #[inline]
+    fn route_input<'a>(
+        &self,
+        config: &'a RuntimeConfig,
+        facts: &KnownStatement,
+        rules: &'a RuleOutcome,
+    ) -> RouteInput<'a> {
+        let (session, side) = (self.session, config.side(Protocol::Mysql));
+        let traits = StatementTraits::new(facts, rules.multiplex);
         let set = match facts.command.as_deref() {
             Some(MysqlCommand::Set(set)) if !traits.effects.contains(Effects::HIDDEN) => set,
             _ => &MysqlSet::Untracked,
         };
-        let ties = &self.state.affinity;
+        let ties = &session.state.affinity;
         let affinity = if ties.beyond_transaction() && !ties.transaction {
             Affinity::SessionState
         } else if ties.hard()
@@ -311,27 +358,21 @@ impl MysqlSession {
                     .effects
                     .intersects(Effects::SHOW_WARNINGS | Effects::FOUND_ROWS)
         };
-        let held = self.held.as_ref().filter(|held| {
+        let held = session.held.as_ref().filter(|held| {
             held.is_current() && held.state.setup == side.hostgroups.of(held.hostgroup()).setup
                 || must_stay()
         });
-        let input = RouteInput {
-            rules,
-            default_hostgroup: self.default_hostgroup(config),
+        RouteInput {
             held: held.map(|held| HeldConnection {
                 hostgroup: held.hostgroup(),
                 affinity,
             }),
-            class: facts.class,
-            effects: facts.effects,
             writes: facts.writes || *set == MysqlSet::Global,
             set_is_tracked: *set != MysqlSet::Untracked,
-            read_opens_transaction: !self.state.settings.autocommit,
+            read_opens_transaction: !session.state.settings.autocommit,
             functions_may_write: traits.is_opaque(),
-            pairs: &side.pairs,
-            guard: side.variables.routing_guard,
-        };
-        self.ctx.route(config, Protocol::Mysql, &input, facts)
+            ..RouteInput::new(side, facts, rules, session.default_hostgroup(config))
+        }
     }
 }
 

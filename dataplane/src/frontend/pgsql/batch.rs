@@ -12,9 +12,11 @@ use quorumsql_wire::sql::StatementClass;
 use super::messages::{LONGEST, MessageStep, Passing, decode, drop_message};
 use super::repeat::RepeatOn;
 use super::reply::{LocalBatch, empty_tag};
-use super::run::{Unit, destination};
+use super::run::Unit;
+use super::statement::run_or_error;
 use super::{PgsqlSession, Phase, SMALL_MESSAGE};
-use crate::pipeline::route::Route;
+use crate::pipeline::Action;
+use crate::pool::snapshot::Snapshot;
 use crate::session::pgsql::prepared::{PreparedStatement, StatementText, next_id};
 
 /// What stands in the input up to the end of the batch.
@@ -30,21 +32,29 @@ impl PgsqlSession {
     /// Parse, Bind, Describe, Execute and Close.
     pub(super) fn on_batch_message(
         &mut self,
+        config: &Rc<Snapshot>,
         header: Header,
         input: &[u8],
     ) -> Result<MessageStep, MessageStep> {
         if !self.is_in_batch() {
             if self.server.is_none() && matches!(header.tag, b'C' | b'P') {
-                self.answer_alone(header, input)?;
+                self.answer_alone(config, header, input)?;
             }
-            self.begin_unit(header, |session| session.decide_batch(header, input))?;
+            self.begin_unit(config, header, |session| {
+                session.decide_batch(config, header, input)
+            })?;
         }
-        self.send_message(header, input)
+        self.send_message(config, header, input)
     }
 
     /// What no server needs to see though it is the first of a batch: Close of a statement; and Parse of BEGIN, COMMIT and their like. A client that
     /// prepares them one by one on many connections (pgbench) would otherwise wait for connections that its own transactions hold.
-    fn answer_alone(&mut self, header: Header, input: &[u8]) -> Result<(), MessageStep> {
+    fn answer_alone(
+        &mut self,
+        config: &Snapshot,
+        header: Header,
+        input: &[u8],
+    ) -> Result<(), MessageStep> {
         match decode(header, input)? {
             FrontendMessage::Close(Target::Statement, name) => {
                 return Err(self.answer_close(Target::Statement, name, header));
@@ -54,7 +64,7 @@ impl PgsqlSession {
                     && !self.has_too_many_statements(parse.sql.len())
                     && !self.state.statements.contains_key(parse.name) =>
             {
-                let text = self.text(parse.sql, parse.parameter_types);
+                let text = self.text(config, parse.sql, parse.parameter_types);
                 if !text.says_all() {
                     return Ok(());
                 }
@@ -69,21 +79,27 @@ impl PgsqlSession {
     }
 
     /// Looks at the batch and routes it.
-    fn decide_batch(&mut self, header: Header, input: &[u8]) -> Result<Unit, MessageStep> {
+    fn decide_batch(
+        &mut self,
+        config: &Snapshot,
+        header: Header,
+        input: &[u8],
+    ) -> Result<Unit, MessageStep> {
         let BatchFacts {
             mut unit,
             first,
             others,
-        } = self.look_ahead(input)?;
+        } = self.look_ahead(config, input)?;
         // Nothing but portals, or statements that do not exist: the server says so in its own words.
         let Some(first) = first else {
             return Ok(Unit {
                 effects: unit.effects,
-                ..self.unknown_unit()
+                ..self.unknown_unit(config)
             });
         };
-        let (route, rules) = self.route(&first.sql, &first.scanned, unit.class, unit.effects);
-        if let (Route::Answer(text), true) = (&route, self.server.is_none() && others.is_empty()) {
+        let action = self.plan_prepared(config, &first, unit.class, unit.effects);
+        if let (Action::Answer(text), true) = (&action, self.server.is_none() && others.is_empty())
+        {
             let notice = Some(ErrorFields::notice(
                 sqlstate::SUCCESSFUL_COMPLETION,
                 &**text,
@@ -96,18 +112,20 @@ impl PgsqlSession {
             }));
             return Err(MessageStep::Pass(Passing::default()));
         }
-        unit.hostgroup =
-            destination(&route, &first.scanned).map_err(|fields| self.refuse(&fields, header))?;
+        let run =
+            run_or_error(action, &first.scanned).map_err(|fields| self.refuse(&fields, header))?;
+        unit.hostgroup = run.destination.hostgroup;
         unit.begins = first.scanned.begins();
         unit.sets_context = [&first]
             .into_iter()
             .chain(&others)
             .any(|text| text.scanned.sets_context());
-        (unit.multiplex, unit.timeout, unit.evaluated) = (rules.multiplex, rules.timeout, first.id);
+        (unit.multiplex, unit.timeout, unit.evaluated) = (run.multiplex, run.timeout, first.id);
         if others.is_empty() {
             self.place_set(&mut unit, &first.scanned);
         }
         self.judge_functions(
+            config,
             &mut unit,
             [&first]
                 .into_iter()
@@ -118,7 +136,7 @@ impl PgsqlSession {
     }
 
     /// Collects what the batch does.
-    fn look_ahead(&self, input: &[u8]) -> Result<BatchFacts, MessageStep> {
+    fn look_ahead(&self, config: &Snapshot, input: &[u8]) -> Result<BatchFacts, MessageStep> {
         let mut facts = BatchFacts::default();
         let mut parsed: Vec<(&[u8], Rc<StatementText>)> = Vec::new();
         let (mut at, mut has_bound) = (0, false);
@@ -137,7 +155,7 @@ impl PgsqlSession {
                 // Behind it may come what is not known yet, but for statements that are only parsed.
                 Ok(FrontendMessage::Flush) if !has_bound => return Ok(facts.complete(false)),
                 Ok(FrontendMessage::Parse(parse)) => {
-                    let text = self.text(parse.sql, parse.parameter_types);
+                    let text = self.text(config, parse.sql, parse.parameter_types);
                     facts.add(&text);
                     parsed.push((parse.name, text));
                     None
@@ -175,7 +193,7 @@ impl PgsqlSession {
     }
 
     /// This text with these types, read once.
-    pub(super) fn text(&self, sql: &[u8], types: &[u8]) -> Rc<StatementText> {
+    pub(super) fn text(&self, config: &Snapshot, sql: &[u8], types: &[u8]) -> Rc<StatementText> {
         // What is not ASCII is another text to a client of another encoding.
         let encoding = if sql.is_ascii() {
             None
@@ -187,7 +205,7 @@ impl PgsqlSession {
             sql: sql.into(),
             types: types.into(),
             encoding: encoding.map(Into::into),
-            scanned: self.scan(sql).kept(),
+            scanned: self.scan(config, sql).kept(),
         };
         self.identity
             .worker

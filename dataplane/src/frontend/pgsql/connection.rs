@@ -19,6 +19,7 @@ use super::{
 };
 use crate::backend::pgsql::Pgsql;
 use crate::config::Protocol;
+use crate::pool::snapshot::Snapshot;
 use crate::pool::{AcquireError, ConnectionRequest, Dialect as _, PooledConnection};
 use crate::session::pgsql::pending::OnSuccess;
 use crate::session::pgsql::pins::{Pin, PinSet};
@@ -46,11 +47,12 @@ impl PgsqlIdentity {
 
 impl PgsqlSession {
     /// Takes an idle connection, if there is one.
-    pub(super) fn take_idle_connection(&mut self, unit: &Unit) {
-        if let Some(conn) = self.identity.pool.acquire_now(
-            &self.ctx.config(),
-            &self.identity.request(&self.guard, unit),
-        ) {
+    pub(super) fn take_idle_connection(&mut self, config: &Snapshot, unit: &Unit) {
+        if let Some(conn) = self
+            .identity
+            .pool
+            .acquire_now(config, &self.identity.request(&self.guard, unit))
+        {
             self.attach(conn, unit.effects);
         }
     }
@@ -89,7 +91,7 @@ impl PgsqlSession {
         let Some(unit) = self.phase.waiting() else {
             return Ok(());
         };
-        let config = self.ctx.config();
+        let config = self.config();
         let acquire = self
             .identity
             .pool

@@ -58,7 +58,7 @@ impl PgsqlSession {
         if deadline == self.deadline {
             return;
         }
-        let config = self.ctx.config();
+        let config = self.config();
         let variables = config.variables(Protocol::Pgsql);
         let limit = match (deadline, &self.server) {
             (Deadline::Query, Some(server)) => config

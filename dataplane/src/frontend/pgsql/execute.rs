@@ -11,10 +11,10 @@ use quorumsql_wire::sql::{Effects, SessionChange, SettingValue, StatementClass};
 
 use super::batch::unknown_statement;
 use super::messages::{MessageStep, Passing, decode, drop_message, forward, violation};
-use super::reply::reserved_name;
-use super::run::destination;
+use super::reply::{has_reserved_name, reserved_name_error, timer};
+use super::statement::run_or_error;
 use super::{Exchange, PgsqlSession, Portal};
-use crate::rules::RuleOutcome;
+use crate::pool::snapshot::Snapshot;
 use crate::session::pgsql::pending::{Expects, OnSuccess, PendingResponse};
 use crate::session::pgsql::pins::Pin;
 use crate::session::pgsql::prepared::{
@@ -33,6 +33,7 @@ impl PgsqlSession {
     /// The message at the front goes to the server.
     pub(super) fn send_message(
         &mut self,
+        config: &Rc<Snapshot>,
         header: Header,
         input: &[u8],
     ) -> Result<MessageStep, MessageStep> {
@@ -44,10 +45,10 @@ impl PgsqlSession {
             return Err(MessageStep::Hold);
         }
         match decode(header, input)? {
-            FrontendMessage::Parse(parse) => return self.send_parse(parse, header, input),
-            FrontendMessage::Bind(bind) => return self.send_bind(bind, header, input),
+            FrontendMessage::Parse(parse) => return self.send_parse(config, parse, header, input),
+            FrontendMessage::Bind(bind) => return self.send_bind(config, bind, header, input),
             FrontendMessage::Describe(Target::Statement, name) => {
-                let (there, _) = self.find_on_server(name, header)?;
+                let (there, _) = self.find_on_server(config, name, header)?;
                 let on_success = OnSuccess::Describe {
                     name: name.into(),
                     types: Box::default(),
@@ -94,12 +95,13 @@ impl PgsqlSession {
     #[inline(never)]
     fn send_parse(
         &mut self,
+        config: &Rc<Snapshot>,
         parse: Parse<'_>,
         header: Header,
         input: &[u8],
     ) -> Result<MessageStep, MessageStep> {
-        let text = self.text(parse.sql, parse.parameter_types);
-        self.evaluate_in_batch(&text)
+        let text = self.text(config, parse.sql, parse.parameter_types);
+        self.evaluate_in_batch(config, &text)
             .map_err(|fields| self.refuse(&fields, header))?;
         let is_taken = !parse.name.is_empty() && self.statement(parse.name).is_some();
         if is_taken || self.has_too_many_statements(parse.sql.len()) {
@@ -176,11 +178,12 @@ impl PgsqlSession {
     /// Of a Bind only the names at its start are looked at; the rest is passed on as it comes.
     fn send_bind(
         &mut self,
+        config: &Rc<Snapshot>,
         bind: Bind<'_>,
         header: Header,
         input: &[u8],
     ) -> Result<MessageStep, MessageStep> {
-        let (there, text) = self.find_on_server(bind.statement, header)?;
+        let (there, text) = self.find_on_server(config, bind.statement, header)?;
         self.note_portal(text, &bind);
         self.server
             .iter_mut()
@@ -260,10 +263,9 @@ impl PgsqlSession {
         else {
             return self.expect(PendingResponse::new(Expects::Execute));
         };
-        let (timer, on_success) = (
-            self.timer(&text.scanned),
-            self.text_effects(&text.scanned, changes.clone(), *multiplex),
-        );
+        let config = self.config();
+        let timer = timer(&config, &text.scanned);
+        let on_success = self.text_effects(&config, &text.scanned, changes.clone(), *multiplex);
         let Some(server) = &mut self.server else {
             return;
         };
@@ -296,6 +298,7 @@ impl PgsqlSession {
     /// waits for that, or is refused.
     fn find_on_server(
         &mut self,
+        config: &Rc<Snapshot>,
         name: &[u8],
         header: Header,
     ) -> Result<(Option<ServerName>, Option<Rc<StatementText>>), MessageStep> {
@@ -307,7 +310,7 @@ impl PgsqlSession {
             return Err(self.refuse(&unknown_statement(name), header));
         };
         let text = Rc::clone(&statement.text);
-        self.evaluate_in_batch(&text)
+        self.evaluate_in_batch(config, &text)
             .map_err(|fields| self.refuse(&fields, header))?;
         let Some(server) = &self.server else {
             return Err(MessageStep::Hold);
@@ -438,9 +441,15 @@ impl PgsqlSession {
     }
 
     /// Rules for a statement of a batch, once per batch and statement, and what it does to the unit.
-    fn evaluate_in_batch(&mut self, text: &StatementText) -> Result<(), ErrorFields> {
+    fn evaluate_in_batch(
+        &mut self,
+        config: &Rc<Snapshot>,
+        text: &StatementText,
+    ) -> Result<(), ErrorFields> {
         let facts = &text.scanned;
-        reserved_name(facts)?;
+        if has_reserved_name(facts) {
+            return Err(reserved_name_error());
+        }
         let Some(server) = &mut self.server else {
             return Ok(());
         };
@@ -451,9 +460,10 @@ impl PgsqlSession {
         server.unit.class = server.unit.class.join(facts.class);
         server.unit.effects |= facts.effects;
         server.unit.ends |= facts.ends;
-        let (route, RuleOutcome { multiplex, .. }) =
-            self.route(&text.sql, facts, facts.class, facts.effects);
-        destination(&route, facts)?;
+        // A batch may stay open for ever, so each of its statements meets the rules of its own time.
+        server.unit.config = Some(Rc::clone(config));
+        let action = self.plan_prepared(config, text, facts.class, facts.effects);
+        let multiplex = run_or_error(action, facts)?.multiplex;
         if let Some(server) = &mut self.server {
             server.unit.multiplex = multiplex;
             server.pins.follow_rule(multiplex);

@@ -21,6 +21,7 @@ use crate::backend::pgsql::{CancelKey, Credentials, ack_wait, send_cancel};
 use crate::config::Protocol;
 use crate::fence;
 use crate::frontend::commit::{UNACKNOWLEDGED, doubt};
+use crate::rules::Multiplex;
 use crate::session::pgsql::pins::PinSet;
 
 /// Time for a server to say whether commits wait for a standby.
@@ -102,7 +103,7 @@ impl PgsqlSession {
         };
         if unit.class == StatementClass::Set
             && let Some(reader) = self.ctx.stand_in(Protocol::Pgsql, unit.hostgroup)
-            && unit.multiplex != Some(0)
+            && unit.multiplex != Some(Multiplex::Pin)
             && PinSet::of(unit.effects).is_empty()
             && facts
                 .changes

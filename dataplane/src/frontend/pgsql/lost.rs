@@ -16,6 +16,7 @@ use super::run::Unit;
 use super::{End, PgsqlSession, Phase};
 use crate::config::Protocol;
 use crate::fence::UNSEEN_WRITES;
+use crate::pool::snapshot::Snapshot;
 use crate::session::pgsql::pending::Unfinished;
 
 /// A transaction that is gone with its server.
@@ -140,12 +141,15 @@ impl PgsqlSession {
     #[cold]
     pub(super) fn on_lost_message(
         &mut self,
+        config: &Snapshot,
         header: Header,
         input: &[u8],
     ) -> Result<MessageStep, MessageStep> {
         let message = decode(header, input)?;
         let text = match message {
-            FrontendMessage::Parse(parse) => Some(self.text(parse.sql, parse.parameter_types)),
+            FrontendMessage::Parse(parse) => {
+                Some(self.text(config, parse.sql, parse.parameter_types))
+            }
             FrontendMessage::Bind(bind) => self
                 .statement(bind.statement)
                 .map(|statement| statement.text.clone()),
@@ -155,7 +159,7 @@ impl PgsqlSession {
             _ => None,
         };
         let facts = match message {
-            FrontendMessage::Query(sql) => Some(self.scan(sql)),
+            FrontendMessage::Query(sql) => Some(self.scan(config, sql)),
             _ => text.as_ref().map(|text| text.scanned.clone()),
         };
         let begins_another = facts
@@ -177,7 +181,7 @@ impl PgsqlSession {
                         notice: None,
                     }))
                 });
-                self.on_local_message(header, input)
+                self.on_local_message(config, header, input)
             }
             Some(StatementClass::Transaction(Transaction::Commit | Transaction::TwoPhase)) => {
                 let lost = self.lost.take().ok_or(MessageStep::Hold)?;

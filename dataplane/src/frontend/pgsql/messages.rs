@@ -65,6 +65,7 @@ impl PgsqlSession {
         self.detach_if_free();
         let step = self.read_messages()?;
         self.detach_if_free();
+        self.release_config();
         self.flush();
         let is_quiet =
             |server: &AttachedServer| server.conn.due.is_empty() && server.conn.link.unsent() == 0;
@@ -193,29 +194,32 @@ impl PgsqlSession {
             tag if is_copying => self.interrupt_copy(tag),
             // One unit at a time: what an answer belongs to, and where the next unit goes, is known then.
             _ if !is_in_batch && running.is_some() => Ok(MessageStep::Hold),
-            b'Q' | b'P' | b'F'
-                if header.body
-                    > self
-                        .ctx
-                        .config()
-                        .variables(Protocol::Pgsql)
-                        .max_allowed_packet as usize =>
-            {
-                self.ctx.stats(Protocol::Pgsql).queries.add(1);
-                let text = "Got a packet bigger than 'max_allowed_packet' bytes";
-                Ok(self.refuse(
-                    &ErrorFields::error(sqlstate::PROGRAM_LIMIT_EXCEEDED, text),
-                    header,
-                ))
-            }
-            tag => match &self.phase {
-                Phase::Ending(fields) => Err(MessageStep::End(failed_context(fields))),
-                Phase::Local(_) => self.on_local_message(header, input),
-                _ if self.lost.is_some() => self.on_lost_message(header, input),
-                _ if tag == b'Q' => self.on_query(header, input),
-                _ if tag == b'F' => self.on_function_call(header, input),
-                _ => self.on_batch_message(header, input),
-            },
+            _ => self.on_statement_message(header, input),
+        }
+    }
+
+    /// A message about a statement, whose turn it is. Everything that is decided about it is decided
+    /// under one configuration, however long it waits for a connection.
+    fn on_statement_message(
+        &mut self,
+        header: Header,
+        input: &[u8],
+    ) -> Result<MessageStep, MessageStep> {
+        let config = &self.config_of(self.phase.waiting());
+        let limit = config.variables(Protocol::Pgsql).max_allowed_packet as usize;
+        if header.body > limit && matches!(header.tag, b'Q' | b'P' | b'F') {
+            self.ctx.stats(Protocol::Pgsql).queries.add(1);
+            let text = "Got a packet bigger than 'max_allowed_packet' bytes";
+            let fields = ErrorFields::error(sqlstate::PROGRAM_LIMIT_EXCEEDED, text);
+            return Ok(self.refuse(&fields, header));
+        }
+        match &self.phase {
+            Phase::Ending(fields) => Err(MessageStep::End(failed_context(fields))),
+            Phase::Local(_) => self.on_local_message(config, header, input),
+            _ if self.lost.is_some() => self.on_lost_message(config, header, input),
+            _ if header.tag == b'Q' => self.on_query(config, header, input),
+            _ if header.tag == b'F' => self.on_function_call(config, header, input),
+            _ => self.on_batch_message(config, header, input),
         }
     }
 

@@ -13,6 +13,7 @@ mod connection;
 mod deadline;
 mod execute;
 mod failover;
+mod functions;
 mod inspect;
 mod kill;
 mod login;
@@ -26,6 +27,7 @@ mod reply;
 mod run;
 mod sequences;
 mod settle;
+mod statement;
 mod worker;
 
 use std::cell::RefCell;
@@ -46,6 +48,7 @@ use crate::config::Protocol;
 use crate::notifiers::ListenStart;
 use crate::origin::Origin;
 use crate::pool::{Dialect as _, Pool, PoolKey, PooledConnection};
+use crate::rules::Multiplex;
 use crate::session::DefaultHostgroup;
 use crate::session::pgsql::pending::{Expects, OnSuccess, PendingResponse};
 use crate::session::pgsql::pins::PinSet;
@@ -257,7 +260,7 @@ struct Portal {
     /// What it changes, with the values that were bound.
     changes: Option<Vec<SessionChange>>,
     /// What a rule says of its statement.
-    multiplex: Option<u8>,
+    multiplex: Option<Multiplex>,
 }
 
 /// How a session ends.

@@ -160,6 +160,7 @@ impl PgsqlSession {
     #[cold]
     fn on_error(&mut self, body: &[u8], raw: &[u8]) -> Replacement {
         let fields = ErrorFields::decode(body)?;
+        let config = self.config();
         let Some(server) = &mut self.server else {
             return Ok(None);
         };
@@ -174,7 +175,7 @@ impl PgsqlSession {
         }
         // Unless the session has asked for it, a writer that refuses to write may not be the writer any more.
         let is_refused = fields.code == sqlstate::READ_ONLY_SQL_TRANSACTION
-            && self.ctx.config().pgsql.is_writer(server.conn.hostgroup())
+            && config.pgsql.is_writer(server.conn.hostgroup())
             && self
                 .state
                 .settings
@@ -241,7 +242,9 @@ impl PgsqlSession {
             _ => {}
         }
         self.fail_exchange();
-        failed.timer.iter().for_each(|timer| self.stop(timer));
+        if let Some(timer) = &failed.timer {
+            self.count(&config, timer);
+        }
         self.undo_settings();
         // Of a very long one only the start is here.
         Ok(replacement.filter(|_| is_whole))

@@ -3,20 +3,38 @@
 use std::rc::Rc;
 
 use quorumsql_io::ticker::micros;
-use quorumsql_wire::pgsql::backend;
+use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::Header;
 use quorumsql_wire::pgsql::frontend::{FrontendMessage, Target};
 use quorumsql_wire::pgsql::sqlstate;
-use quorumsql_wire::sql::Effects;
+use quorumsql_wire::sql::{Effects, SessionChange};
 
 use super::messages::{MessageStep, decode, drop_message};
 use super::{PgsqlSession, Phase};
 use crate::config::Protocol;
 use crate::pipeline::scan::KnownStatement;
+use crate::pool::snapshot::Snapshot;
 use crate::session::pgsql::pending::StatementTimer;
 use crate::session::pgsql::prepared::StatementText;
 use crate::stats::digests::RowCounts;
+
+/// What a session answers to a Query from its own state.
+pub(super) enum LocalAnswer {
+    /// An error: see [`has_reserved_name`].
+    ReservedName,
+    Result(LocalResult),
+}
+
+/// A Query that succeeds without a server.
+#[derive(Clone, Copy)]
+pub(super) enum LocalResult {
+    Empty,
+    /// DEALLOCATE of a statement that was prepared by protocol.
+    Deallocate,
+    DeallocateAll,
+    DiscardAll,
+}
 
 /// A statement that no server sees, in a batch: every message gets what one without parameters and rows would get.
 #[derive(Debug)]
@@ -33,6 +51,7 @@ impl PgsqlSession {
     #[cold]
     pub(super) fn on_local_message(
         &mut self,
+        config: &Snapshot,
         header: Header,
         input: &[u8],
     ) -> Result<MessageStep, MessageStep> {
@@ -55,7 +74,7 @@ impl PgsqlSession {
         let mut out = Vec::with_capacity(64);
         match message {
             FrontendMessage::Parse(parse) => {
-                let text = self.text(parse.sql, parse.parameter_types);
+                let text = self.text(config, parse.sql, parse.parameter_types);
                 self.state
                     .statements
                     .insert(parse.name.into(), self.new_statement(text));
@@ -71,7 +90,7 @@ impl PgsqlSession {
             FrontendMessage::Execute { .. } => {
                 notice.iter().for_each(|notice| notice.encode(&mut out));
                 backend::command_complete(&mut out, tag);
-                self.count_answered(&text.scanned);
+                self.count_answered(config, &text.scanned);
                 self.lost = None;
             }
             FrontendMessage::Close(target, name) => {
@@ -97,28 +116,94 @@ impl PgsqlSession {
         drop_message(header)
     }
 
-    /// Times a statement that begins now; `None` = `pgsql-query_digests` is off.
-    pub(super) fn timer(&self, facts: &Rc<KnownStatement>) -> Option<StatementTimer> {
-        let is_on = self.ctx.config().variables(Protocol::Pgsql).query_digests;
-        is_on.then(|| StatementTimer {
-            facts: Rc::clone(facts),
-            started: micros(),
-            rows: RowCounts::default(),
-        })
+    /// What a Query does that needs no server, because all that it is about is in the session.
+    pub(super) fn local_result(&self, facts: &KnownStatement) -> Option<LocalResult> {
+        let is_free = self.server.is_none();
+        if facts.statements != 1 || self.status() == TransactionStatus::Failed {
+            return (facts.statements == 0 && is_free).then_some(LocalResult::Empty);
+        }
+        match &facts.changes[..] {
+            [SessionChange::Deallocate(name)] => self
+                .statement(name.as_bytes())
+                .map(|_| LocalResult::Deallocate),
+            [SessionChange::DeallocateAll] if is_free => {
+                if !facts.effects.contains(Effects::DISCARD_ALL) {
+                    return Some(LocalResult::DeallocateAll);
+                }
+                // A server reports the settings that it resets. A connection that is reserved for
+                // the session may hold anything.
+                let needs_server = self.state.settings != self.identity.start
+                    || self.identity.pool.has_reserved(self.guard.holder());
+                (!needs_server).then_some(LocalResult::DiscardAll)
+            }
+            _ => None,
+        }
+    }
+
+    /// Changes the session as such a Query does, and returns its command tag.
+    #[cold]
+    pub(super) fn apply_local(
+        &mut self,
+        result: LocalResult,
+        facts: &KnownStatement,
+    ) -> &'static str {
+        match result {
+            LocalResult::Empty => "",
+            LocalResult::Deallocate => {
+                if let [SessionChange::Deallocate(name)] = &facts.changes[..] {
+                    self.state.statements.remove(name.as_bytes());
+                }
+                "DEALLOCATE"
+            }
+            LocalResult::DeallocateAll => {
+                self.state.statements.clear();
+                "DEALLOCATE ALL"
+            }
+            LocalResult::DiscardAll => {
+                self.state.statements.clear();
+                self.state.sequences.discard();
+                "DISCARD ALL"
+            }
+        }
+    }
+
+    /// Answers a Query here.
+    #[cold]
+    pub(super) fn answer_here(
+        &mut self,
+        config: &Snapshot,
+        facts: &Rc<KnownStatement>,
+        notice: Option<&ErrorFields>,
+        tag: &str,
+        header: Header,
+    ) -> MessageStep {
+        self.state.statements.remove(&b""[..]);
+        notice
+            .iter()
+            .for_each(|notice| self.say(&notice.to_bytes()));
+        if tag.is_empty() {
+            self.say_with(backend::empty_query);
+        } else {
+            self.say_with(|out| backend::command_complete(out, tag));
+            self.count_answered(config, facts);
+        }
+        self.say_ready();
+        drop_message(header)
     }
 
     /// Counts a statement that was answered here.
     #[cold]
-    pub(super) fn count_answered(&self, facts: &Rc<KnownStatement>) {
-        self.timer(facts)
-            .into_iter()
-            .for_each(|timer| self.stop(&timer));
+    pub(super) fn count_answered(&self, config: &Snapshot, facts: &Rc<KnownStatement>) {
+        if let Some(timer) = timer(config, facts) {
+            self.count(config, &timer);
+        }
     }
 
-    /// A statement has ended.
-    pub(super) fn stop(&self, timer: &StatementTimer) {
+    /// Counts a statement that has ended.
+    pub(super) fn count(&self, config: &Snapshot, timer: &StatementTimer) {
         let hostgroup = self.server.as_ref().map(|server| server.conn.hostgroup());
         self.ctx.count(
+            config,
             Protocol::Pgsql,
             &self.identity.origin,
             hostgroup,
@@ -129,14 +214,26 @@ impl PgsqlSession {
     }
 }
 
-/// Refuses a text that names a prepared statement which may be another session's.
-pub(super) fn reserved_name(facts: &KnownStatement) -> Result<(), ErrorFields> {
+/// Times a statement that begins now; `None` = `pgsql-query_digests` is off.
+pub(super) fn timer(config: &Snapshot, facts: &Rc<KnownStatement>) -> Option<StatementTimer> {
+    let is_on = config.variables(Protocol::Pgsql).query_digests;
+    is_on.then(|| StatementTimer {
+        facts: Rc::clone(facts),
+        started: micros(),
+        rows: RowCounts::default(),
+    })
+}
+
+/// Whether a text names a prepared statement that may be another session's.
+pub(super) fn has_reserved_name(facts: &KnownStatement) -> bool {
     let names = Effects::PREPARE_TEXT | Effects::EXECUTE_TEXT | Effects::MAY_UNPIN;
-    if !facts.effects.contains(Effects::RESERVED_NAME) || !facts.effects.intersects(names) {
-        return Ok(());
-    }
+    facts.effects.contains(Effects::RESERVED_NAME) && facts.effects.intersects(names)
+}
+
+#[cold]
+pub(super) fn reserved_name_error() -> ErrorFields {
     let text = "names of prepared statements that begin with \"__qsql_\" are reserved";
-    Err(ErrorFields::error(sqlstate::FEATURE_NOT_SUPPORTED, text))
+    ErrorFields::error(sqlstate::FEATURE_NOT_SUPPORTED, text)
 }
 
 /// The tag of a statement that begins with this word and touched nothing.

@@ -11,6 +11,8 @@ use quorumsql_wire::sql::{Effects, StatementClass};
 use super::PgsqlSession;
 use super::run::Unit;
 use crate::config::Protocol;
+use crate::pool::snapshot::Snapshot;
+use crate::rules::Multiplex;
 use crate::session::pgsql::pending::OnSuccess;
 use crate::session::pgsql::pins::Pin;
 
@@ -47,7 +49,7 @@ impl Sequences {
 
 impl PgsqlSession {
     /// A unit begins: the connection forgets what is not the session's latest if it may look at that, and is stamped if it may take a number.
-    pub(super) fn begin_sequences(&mut self, unit: &Unit) {
+    pub(super) fn begin_sequences(&mut self, config: &Snapshot, unit: &Unit) {
         const LOOKS: Effects = Effects::CALLS_UNKNOWN
             .with(Effects::NEXTVAL)
             .with(Effects::LAST_INSERT_ID)
@@ -91,15 +93,16 @@ impl PgsqlSession {
         }
         self.state.sequences.latest += 1;
         server.conn.state.sequences = self.state.sequences.latest;
-        let delay = self
-            .ctx
-            .config()
+        let delay = config
             .variables(Protocol::Pgsql)
             .auto_increment_delay_multiplex;
         let is_asked_for = self.state.sequences.are_read && !reads;
         let is_named = unit.effects.contains(Effects::NEXTVAL)
             && server.conn.status == TransactionStatus::Idle;
-        if (is_asked_for || is_named) && delay > 0 && unit.multiplex != Some(2) {
+        if (is_asked_for || is_named)
+            && delay > 0
+            && unit.multiplex != Some(Multiplex::AssumeStateless)
+        {
             server.pins.add(Pin::Sequence);
             self.state.sequences.pinned_for = delay;
         }

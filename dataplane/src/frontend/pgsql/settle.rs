@@ -10,10 +10,11 @@ use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::{Effects, SessionChange, SettingValue, StatementClass, Transaction};
 
 use super::relay::Replacement;
-use super::run::writer_of;
 use super::{Exchange, PgsqlSession, TransactionChanges};
 use crate::notifiers::Notifier;
 use crate::pipeline::scan::KnownStatement;
+use crate::pool::snapshot::Snapshot;
+use crate::rules::Multiplex;
 use crate::session::pgsql::functions::CallTrace;
 use crate::session::pgsql::pending::{Expects, OnSuccess, PendingResponse, TextEffects};
 use crate::session::pgsql::pins::{Pin, PinSet};
@@ -31,20 +32,23 @@ impl PgsqlSession {
     /// What a text that is sent now leaves in its session; `bound` = its changes with values, `multiplex` = what a rule says of it.
     pub(super) fn text_effects(
         &self,
+        config: &Snapshot,
         text: &Rc<KnownStatement>,
         bound: Option<Vec<SessionChange>>,
-        multiplex: Option<u8>,
+        multiplex: Option<Multiplex>,
     ) -> OnSuccess {
         let Some(server) = &self.server else {
             return OnSuccess::Nothing;
         };
         let mut pins = PinSet::default();
-        if multiplex != Some(2) && !text.effects.is_empty() {
+        if multiplex != Some(Multiplex::AssumeStateless) && !text.effects.is_empty() {
             pins = PinSet::of(text.effects);
             if text.changes.contains(&SessionChange::Unfollowed) {
                 pins.add(Pin::Set);
             }
-            if self.trace(server.conn.hostgroup(), text, &mut Vec::new()) == CallTrace::State {
+            if self.trace(config, server.conn.hostgroup(), text, &mut Vec::new())
+                == CallTrace::State
+            {
                 pins.add(Pin::Hidden);
             }
         }
@@ -63,7 +67,9 @@ impl PgsqlSession {
 
     /// A response is complete, and no error.
     pub(super) fn on_success(&mut self, done: PendingResponse) {
-        done.timer.iter().for_each(|timer| self.stop(timer));
+        if let Some(timer) = &done.timer {
+            self.count(&self.config(), timer);
+        }
         let Some(server) = &mut self.server else {
             return;
         };
@@ -170,32 +176,6 @@ impl PgsqlSession {
             server.conn.state.settings = before.clone();
             self.state.settings = before;
         }
-    }
-
-    /// When functions were changed through this node last.
-    pub(super) fn functions_changed(&self) -> u64 {
-        self.ctx.logins.new_functions.load(Ordering::Relaxed)
-    }
-
-    /// The server has told what a call of a function leaves in the session.
-    #[cold]
-    pub(super) fn judge(&mut self, name: &str, asked: u64, trace: CallTrace) {
-        let Some(server) = &self.server else { return };
-        // A transaction that began before functions changed may still see the old ones.
-        if server.conn.status != TransactionStatus::Idle
-            && server.transaction.functions_changed != self.functions_changed()
-        {
-            return;
-        }
-        let database = (
-            writer_of(&self.ctx.config(), server.conn.hostgroup()),
-            &*self.identity.origin.schema,
-        );
-        self.identity
-            .worker
-            .functions
-            .borrow_mut()
-            .note(database, name, trace, asked);
     }
 
     /// The server describes a statement in two messages: the types of its parameters, then its rows.

@@ -5,6 +5,7 @@ use quorumsql_wire::sql::{
 };
 
 use crate::fence::UNSEEN_WRITES;
+use crate::rules::Multiplex;
 
 /// The reasons. *Hard* ones hold the connection whatever comes; *soft* ones give it up when time passes, or somebody waits for it.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -81,17 +82,20 @@ pub(crate) struct StatementTraits {
     /// Effects; a SET that cannot be followed is one that hides something.
     pub(crate) effects: Effects,
     /// `multiplex` of the matching rule.
-    pub(crate) multiplex: Option<u8>,
+    pub(crate) multiplex: Option<Multiplex>,
 }
 
 /// Whether a rule says that a statement leaves nothing on its connection.
-pub(crate) fn is_vouched(multiplex: Option<u8>) -> bool {
-    matches!(multiplex, Some(1 | 2))
+pub(crate) fn is_vouched(multiplex: Option<Multiplex>) -> bool {
+    matches!(
+        multiplex,
+        Some(Multiplex::Unpin | Multiplex::AssumeStateless)
+    )
 }
 
 impl StatementTraits {
     /// Of a text, and the rule that matches it.
-    pub(crate) fn new(facts: &StatementFacts, multiplex: Option<u8>) -> Self {
+    pub(crate) fn new(facts: &StatementFacts, multiplex: Option<Multiplex>) -> Self {
         let StatementFacts {
             class, mut effects, ..
         } = *facts;
@@ -171,7 +175,7 @@ impl StatementTraits {
         let sets_for_itself =
             self.class == StatementClass::Read && self.effects.contains(Effects::SETS_FOR_ITSELF);
         self.class == StatementClass::Set
-            || self.multiplex == Some(2)
+            || self.multiplex == Some(Multiplex::AssumeStateless)
             || sets_for_itself && !self.effects.contains(Effects::CALLS_UNKNOWN)
     }
 }
@@ -254,16 +258,18 @@ impl ConnectionAffinity {
         }
         self.routine |= sent.is_opaque();
         // The trigger for which the rule is there may have run before the error.
-        self.by_rule |= sent.multiplex == Some(0);
+        self.by_rule |= sent.multiplex == Some(Multiplex::Pin);
         if failed == Failed::Yes && !effects.contains(Effects::MULTI) {
             return;
         }
         // The server has stopped at the error, perhaps before the statement that gives something up.
         let gives_up = |effect| failed == Failed::No && effects.contains(effect);
-        self.by_rule &= sent.multiplex != Some(1);
+        self.by_rule &= sent.multiplex != Some(Multiplex::Unpin);
         self.state |= match sent.multiplex {
             // The operator vouches for user variables, SETs, sequences and ids of this statement.
-            Some(2) => class != StatementClass::Set && effects.without(VOUCHED).intersects(STATE),
+            Some(Multiplex::AssumeStateless) => {
+                class != StatementClass::Set && effects.without(VOUCHED).intersects(STATE)
+            }
             _ => effects.intersects(STATE),
         };
         self.is_read_only |=
@@ -427,11 +433,11 @@ mod tests {
     fn rules_decide_multiplexing() {
         let mut affinity = ConnectionAffinity::default();
         for (sql, multiplex, is_kept) in [
-            ("SET @a = 1", 2, false),
-            ("DO 1", 0, true),
-            ("DO 1", 1, false),
-            ("SET @a = 1", 1, true),
-            ("DO 1", 1, true),
+            ("SET @a = 1", Multiplex::AssumeStateless, false),
+            ("DO 1", Multiplex::Pin, true),
+            ("DO 1", Multiplex::Unpin, false),
+            ("SET @a = 1", Multiplex::Unpin, true),
+            ("DO 1", Multiplex::Unpin, true),
         ] {
             affinity.after(
                 StatementTraits {
@@ -441,7 +447,7 @@ mod tests {
                 Failed::No,
                 true,
             );
-            assert_eq!(affinity.hard(), is_kept, "{sql}: {multiplex}");
+            assert_eq!(affinity.hard(), is_kept, "{sql}: {multiplex:?}");
         }
     }
 

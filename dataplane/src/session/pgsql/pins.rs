@@ -2,6 +2,8 @@
 
 use quorumsql_wire::sql::Effects;
 
+use crate::rules::Multiplex;
+
 /// A reason for which a client keeps its connection until what made it is over, it disconnects or discards all.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Pin {
@@ -114,10 +116,10 @@ impl PinSet {
     }
 
     /// A rule for a statement says that the session is to keep its connection (`multiplex=0`), or not any more (1).
-    pub(crate) fn follow_rule(&mut self, multiplex: Option<u8>) {
+    pub(crate) fn follow_rule(&mut self, multiplex: Option<Multiplex>) {
         match multiplex {
-            Some(0) => self.add(Pin::Rule),
-            Some(1) => self.remove(Pin::Rule),
+            Some(Multiplex::Pin) => self.add(Pin::Rule),
+            Some(Multiplex::Unpin) => self.remove(Pin::Rule),
             _ => {}
         }
     }

@@ -1,0 +1,200 @@
+//! A statement through the pipeline: what the session tells it, and what a client reads of a refusal.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use quorumsql_wire::pgsql::backend::TransactionStatus;
+use quorumsql_wire::pgsql::error_fields::ErrorFields;
+use quorumsql_wire::pgsql::sqlstate;
+use quorumsql_wire::sql::{Effects, Encoding, ScanOptions, StatementClass};
+
+use super::PgsqlSession;
+use super::reply::{LocalAnswer, has_reserved_name, reserved_name_error};
+use crate::config::{HostgroupId, Protocol, RuntimeConfig};
+use crate::origin::Origin;
+use crate::pipeline::route::{Affinity, HeldConnection, RouteError, RouteInput};
+use crate::pipeline::scan::{KnownStatement, scan};
+use crate::pipeline::{self, Action, Plan, Run, SessionFacts, Text};
+use crate::pool::snapshot::Snapshot;
+use crate::rules::RuleOutcome;
+use crate::session::pgsql::prepared::StatementText;
+
+/// How a statement has come.
+#[derive(Clone, Copy)]
+pub(super) enum SentAs {
+    Query,
+    /// In the extended protocol, with the class and effects of all statements that go where it goes.
+    Batch(StatementClass, Effects),
+}
+
+/// A session with the message that brings a statement.
+struct Sender<'a> {
+    session: &'a PgsqlSession,
+    sent_as: SentAs,
+}
+
+impl PgsqlSession {
+    /// Scans a text that is prepared, or that is not going to be planned.
+    pub(super) fn scan(&self, config: &Snapshot, sql: &[u8]) -> Rc<KnownStatement> {
+        scan(&*self.ctx, Protocol::Pgsql, &config.pgsql, sql, |options| {
+            self.text_mode(sql, options)
+        })
+    }
+
+    fn text_mode(&self, sql: &[u8], options: &mut ScanOptions) -> Encoding {
+        // Only a session that keeps its connection can have turned `standard_conforming_strings` off.
+        options.backslash_escapes = self.server.as_ref().is_some_and(|server| {
+            server.conn.state.reported("standard_conforming_strings") == Some("off")
+        });
+        self.state
+            .settings
+            .get("client_encoding")
+            .filter(|_| !sql.is_ascii())
+            .map_or(Encoding::Plain, Encoding::of_pgsql)
+    }
+
+    /// Plans a statement, and counts it. If the session has a connection, the statement runs there
+    /// or is refused.
+    pub(super) fn plan(
+        &self,
+        config: &Snapshot,
+        text: Text<'_>,
+        sent_as: SentAs,
+    ) -> Plan<LocalAnswer> {
+        let sender = Sender {
+            session: self,
+            sent_as,
+        };
+        let plan = pipeline::plan(&*self.ctx, config, &sender, text);
+        if !matches!(plan.action, Action::Local(LocalAnswer::ReservedName)) {
+            self.ctx.stats(Protocol::Pgsql).queries.add(1);
+        }
+        plan
+    }
+
+    /// Plans a statement of a batch, by the class and effects of all that go where it goes.
+    pub(super) fn plan_prepared(
+        &self,
+        config: &Snapshot,
+        text: &StatementText,
+        class: StatementClass,
+        effects: Effects,
+    ) -> Action<LocalAnswer> {
+        let text = Text {
+            sql: &text.sql,
+            scanned: Some(Rc::clone(&text.scanned)),
+        };
+        self.plan(config, text, SentAs::Batch(class, effects))
+            .action
+    }
+
+    /// The hostgroup for statements to which no rule gives one.
+    pub(super) fn default_hostgroup(&self, config: &RuntimeConfig) -> HostgroupId {
+        self.identity
+            .default_hostgroup
+            .under(config, Protocol::Pgsql, &self.identity.origin.user)
+    }
+}
+
+impl SessionFacts for Sender<'_> {
+    type Local = LocalAnswer;
+
+    fn protocol(&self) -> Protocol {
+        Protocol::Pgsql
+    }
+
+    fn text_mode(&self, sql: &[u8], options: &mut ScanOptions) -> Encoding {
+        self.session.text_mode(sql, options)
+    }
+
+    fn origin(&self) -> &Arc<Origin> {
+        &self.session.identity.origin
+    }
+
+    #[inline]
+    fn answer_before_rules(&self, facts: &KnownStatement) -> Option<LocalAnswer> {
+        match self.sent_as {
+            // Its messages are judged one by one as they are sent.
+            SentAs::Batch(..) => None,
+            SentAs::Query if has_reserved_name(facts) => Some(LocalAnswer::ReservedName),
+            SentAs::Query if self.session.is_in_batch() => None,
+            SentAs::Query => self.session.local_result(facts).map(LocalAnswer::Result),
+        }
+    }
+
+    #[inline]
+    fn route_input<'a>(
+        &self,
+        config: &'a RuntimeConfig,
+        facts: &KnownStatement,
+        rules: &'a RuleOutcome,
+    ) -> RouteInput<'a> {
+        let session = self.session;
+        let (class, effects) = match self.sent_as {
+            SentAs::Query => (facts.class, facts.effects),
+            SentAs::Batch(class, effects) => (class, effects),
+        };
+        let held = session.server.as_ref().map(|server| HeldConnection {
+            hostgroup: server.conn.hostgroup(),
+            // Within a batch of which the server has a part already, there may be a BEGIN in it.
+            affinity: if server.pins.is_empty() || server.conn.status != TransactionStatus::Idle {
+                Affinity::Transaction
+            } else {
+                Affinity::SessionState
+            },
+        });
+        let input = RouteInput::new(
+            &config.pgsql,
+            facts,
+            rules,
+            session.default_hostgroup(config),
+        );
+        RouteInput {
+            held,
+            class,
+            effects,
+            writes: facts.writes && held.is_some(),
+            functions_may_write: held.is_none()
+                && session.functions_may_write(config, input.wanted(), facts, effects),
+            ..input
+        }
+    }
+}
+
+/// How a server is to run a statement that the session does not answer with success; else the
+/// client's error.
+#[inline]
+pub(super) fn run_or_error(
+    action: Action<LocalAnswer>,
+    facts: &KnownStatement,
+) -> Result<Run, ErrorFields> {
+    match action {
+        Action::Run(run) => Ok(run),
+        Action::Refuse(refusal) => Err(error_of(&refusal, facts)),
+        Action::Local(LocalAnswer::ReservedName) => Err(reserved_name_error()),
+        Action::Answer(_) | Action::Local(LocalAnswer::Result(_)) => {
+            let text = "a rule answers this statement itself, which is not possible inside a transaction or batch of the extended protocol";
+            Err(ErrorFields::error(sqlstate::FEATURE_NOT_SUPPORTED, text))
+        }
+    }
+}
+
+#[cold]
+fn error_of(refusal: &RouteError, facts: &KnownStatement) -> ErrorFields {
+    let code = match refusal {
+        RouteError::Rule(_) => sqlstate::INSUFFICIENT_PRIVILEGE,
+        RouteError::Guard { .. } => sqlstate::READ_ONLY_SQL_TRANSACTION,
+        RouteError::Locked { .. } => sqlstate::INVALID_TRANSACTION_STATE,
+        RouteError::ReadOnlyTransaction => {
+            let verb = if facts.statements > 1 {
+                "a statement that writes".into()
+            } else {
+                facts.verb()
+            };
+            let text = format!("cannot execute {verb} in a read-only transaction");
+            let fields = ErrorFields::error(sqlstate::READ_ONLY_SQL_TRANSACTION, text);
+            return fields.detail("the transaction has begun on a server that is for reading");
+        }
+    };
+    ErrorFields::error(code, refusal.to_string())
+}

@@ -1,0 +1,112 @@
+//! A worker's part in the statement pipeline: its caches, its counters and its log.
+
+use std::cell::RefMut;
+
+use quorumsql_wire::sql::StatementFacts;
+
+use super::WorkerContext;
+use crate::config::{HintOrder, Protocol, ProtocolConfig};
+use crate::pipeline::Context;
+use crate::pipeline::hints::{self, HintResult};
+use crate::pipeline::route::{Destination, Route, RouteError, RouteInput};
+use crate::pipeline::scan::{KnownStatement, StatementCache};
+use crate::rules::{RuleInput, RuleOutcome};
+
+/// Most digests for which the routing guard is logged; further ones are only counted.
+const MAX_TOLD: usize = 4096;
+
+impl Context for WorkerContext {
+    fn statements(&self, protocol: Protocol) -> RefMut<'_, StatementCache> {
+        self.statements[protocol.index()].borrow_mut()
+    }
+
+    fn evaluate(
+        &self,
+        protocol: Protocol,
+        side: &ProtocolConfig,
+        input: &RuleInput<'_>,
+        facts: &KnownStatement,
+    ) -> RuleOutcome {
+        let cells = side.rules.cells(self.index, self.shared.seats.len());
+        let mut known = self.rules[protocol.index()].borrow_mut();
+        let count_hit = |position: usize| cells[position][0].add(1);
+        side.rules
+            .evaluate(input, &facts.rules, &mut known, count_hit)
+    }
+
+    fn on_hints(&self, side: &ProtocolConfig, user: &str, result: &HintResult<'_>) {
+        if side.variables.hint_order != HintOrder::Never {
+            hints::warn_once(
+                result.ignored,
+                user,
+                &self.ignored_hints,
+                &self.shared.ignored_hints,
+            );
+        }
+    }
+
+    #[inline]
+    fn on_route(
+        &self,
+        protocol: Protocol,
+        side: &ProtocolConfig,
+        input: &RouteInput<'_>,
+        facts: &KnownStatement,
+        route: &Route,
+    ) {
+        match route {
+            Route::Server(Destination {
+                guarded: Some(_), ..
+            })
+            | Route::Refuse(RouteError::Guard { .. }) => {
+                self.note_guarded(protocol, side, input.rules.destination_rule, facts, route);
+            }
+            Route::Refuse(RouteError::Locked { .. }) => self.stats(protocol).locked.add(1),
+            _ => {}
+        }
+    }
+}
+
+impl WorkerContext {
+    /// Counts and logs a statement that the routing guard has moved or refused. `rule` is the
+    /// position of the rule that sent it to a reader.
+    #[cold]
+    fn note_guarded(
+        &self,
+        protocol: Protocol,
+        side: &ProtocolConfig,
+        rule: Option<usize>,
+        facts: &KnownStatement,
+        route: &Route,
+    ) {
+        self.stats(protocol).guarded.add(1);
+        if let Some(position) = rule {
+            side.rules.cells(self.index, self.shared.seats.len())[position][1].add(1);
+        }
+        let mut told = self.told_guarded.borrow_mut();
+        if told.len() < MAX_TOLD && told.insert(facts.digest) {
+            log_guarded(facts, route);
+        }
+    }
+}
+
+/// Logs what becomes of a statement that the routing guard has moved or refused.
+fn log_guarded(facts: &StatementFacts, route: &Route) {
+    const SHOWN: usize = 200;
+    let text = String::from_utf8_lossy(&facts.digest_text[..facts.digest_text.len().min(SHOWN)]);
+    let digest = format!("digest 0x{:016X} {text}", facts.digest);
+    match route {
+        Route::Server(Destination {
+            hostgroup,
+            guarded: Some(reason),
+            ..
+        }) => {
+            tracing::warn!(
+                "routing guard: the rules send {reason} to a reader, and it goes to writer hostgroup {}: {digest}",
+                hostgroup.0
+            )
+        }
+        Route::Refuse(refusal) => tracing::warn!("{refusal}: {digest}"),
+        _ => {}
+    }
+}
