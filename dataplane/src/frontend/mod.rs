@@ -17,7 +17,7 @@ use crate::worker::WorkerContext;
 use crate::worker::session::SessionEntry;
 
 /// Runs the login of the client at `address`: for as long as it may take, and unless its session is told to stop; `None` = it is not let in.
-async fn let_in<T>(
+async fn login_with_timeout<T>(
     ctx: &WorkerContext,
     session: &SessionEntry,
     address: &str,

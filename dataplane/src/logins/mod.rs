@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | places of strangers | 8192; the oldest goes for one more | `worker::sessions` |
 //! | places under `max_connections` | none: they are taken when the password is right | `limits` |
-//! | time of one | `connect_timeout_client`, from the first byte to the end of the login | `frontend::let_in` |
+//! | time of one | `connect_timeout_client`, from the first byte to the end of the login | `frontend::login_with_timeout` |
 //! | memory of one | a buffer of 16 KiB for what has arrived, one more within TLS | `MAX_LOGIN_PACKET`, `io/src/tls.rs` |
 //! | a worker's CPU | parsing, one TLS handshake, some SHA-256 | |
 //! | the hashing thread's CPU | one hash of 256 bytes and 100,000 rounds a login, in turns by address | [`Hashing`], `Sha2Hash::rounds_for` |

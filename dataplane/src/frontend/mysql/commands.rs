@@ -50,7 +50,12 @@ impl MysqlSession {
         let sequence = request.sequence;
         let Ok(command) = Command::decode(request.payload()) else {
             self.ctx.stats(Protocol::Mysql).unexpected_packets.add(1);
-            if request.payload().first().copied().is_some_and(is_silent) {
+            if request
+                .payload()
+                .first()
+                .copied()
+                .is_some_and(has_no_response)
+            {
                 return Next::Wait;
             }
             return self.send_error(
@@ -139,8 +144,8 @@ impl MysqlSession {
     }
 }
 
-/// Whether a command has no answer.
-const fn is_silent(command: u8) -> bool {
+/// Whether the protocol has no response to a command.
+const fn has_no_response(command: u8) -> bool {
     matches!(
         command,
         byte::QUIT | byte::STMT_SEND_LONG_DATA | byte::STMT_CLOSE

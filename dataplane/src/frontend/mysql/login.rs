@@ -18,7 +18,7 @@ use super::reply::send_packets;
 use super::{MysqlIdentity, MysqlSession, Phase};
 use crate::backend::mysql::{KEY_CAPABILITIES, Mysql, ServerLogin};
 use crate::config::{Protocol, User, Variables};
-use crate::frontend::{accept_tls, let_in, read_proxy_header};
+use crate::frontend::{accept_tls, login_with_timeout, read_proxy_header};
 use crate::pool::snapshot::Snapshot;
 use crate::pool::{KeyParts, Pool, PoolKey};
 use crate::session::DefaultHostgroup;
@@ -39,7 +39,7 @@ pub(super) async fn log_in(
         config: ctx.config(),
         ctx: Rc::clone(&ctx),
     };
-    let_in(&ctx, &entry, &address, login.run()).await
+    login_with_timeout(&ctx, &entry, &address, login.run()).await
 }
 
 struct ClientLogin {

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! login ─► Idle ── command ─► answered here (reply)
-//!           ▲  └─ statement ─► rules, guard (statement) ─► run: a connection that needs nothing is at hand, as usually ─► Running
+//!           ▲  └─ statement ─► the plan (statement) ─── ─► run: a connection that needs nothing is at hand, as usually ─► Running
 //!           │                                              └─ else Dialogue: acquire, align, prepare ─────────────────────┘   │
 //!           └── settle: keep the connection or give it back ◄── relay: the server's bytes, as they come ◄─────────────────────┘
 //! ```
@@ -171,7 +171,7 @@ impl Session for MysqlSession {
             SessionEvent::Server => self.on_server(),
             SessionEvent::ServerClosed(cause) => self.on_loss(LossCause::Server(cause)),
             SessionEvent::Client | SessionEvent::Sent => Next::Wait,
-            SessionEvent::Signal(Signal::KillQuery) => self.stop_statement(),
+            SessionEvent::Signal(Signal::KillQuery) => self.cancel_statement(),
             SessionEvent::Signal(Signal::ServerGone) => self.on_server_gone(),
             SessionEvent::Signal(Signal::Stalled) => return self.on_stall(),
             SessionEvent::Deadline if matches!(self.phase, Phase::Running(_)) => self.on_overdue(),

@@ -103,7 +103,7 @@ impl MysqlSession {
 
     /// KILL QUERY: the server is asked to end the statement, and its 1317 is relayed. Without a statement it means nothing.
     #[cold]
-    pub(super) fn stop_statement(&mut self) -> Next {
+    pub(super) fn cancel_statement(&mut self) -> Next {
         let Phase::Running(running) = &mut self.phase else {
             return Next::Wait;
         };
@@ -143,7 +143,7 @@ impl MysqlSession {
             ));
         }
         self.session.timer.arm(CANCEL_LIMIT);
-        self.stop_statement()
+        self.cancel_statement()
     }
 }
 

@@ -268,12 +268,12 @@ impl MysqlSession {
                     Err(reason) => return self.on_no_connection(unit, reason),
                 },
             };
-            // One that is of no use is closed, so that in the end there is a new one.
+            // Close connections that cannot take the session's settings; the pool then opens a new one.
             if unit.on_held || self.can_have(&mut server, &unit).await {
                 break server;
             }
         };
-        match self.take_steps(&mut server, &unit).await {
+        match self.align(&mut server, &unit).await {
             Ok(Ok(())) => self.send_to_server(server, unit),
             Ok(Err(AlignError::Refused(payload))) => {
                 self.fail_on(server, unit, |client, sequence| {
@@ -322,7 +322,7 @@ impl MysqlSession {
     }
 
     /// Everything that goes before a command on its connection.
-    async fn take_steps(
+    async fn align(
         &mut self,
         server: &mut PooledConnection<Mysql>,
         unit: &PendingCommand,

@@ -31,7 +31,11 @@ use crate::worker::session::Signal;
 const ROLLBACKS: [u16; 4] = [1020, 1205, 1206, 1213];
 
 /// Whether an answer leaves open what has changed: an error does, and MySQL's end of a result set to old clients.
-fn is_silent(state: &BackendState, sent: StatementTraits, answer: &ServerResponse) -> bool {
+fn needs_status_query(
+    state: &BackendState,
+    sent: StatementTraits,
+    answer: &ServerResponse,
+) -> bool {
     if let Some(error) = &answer.error {
         // DDL commits before it fails. Taken for open, the transaction would be told as rolled back with writes that have committed.
         let may_have_ended = state.in_transaction()
@@ -85,7 +89,7 @@ impl MysqlSession {
             ..
         } = &mut *running;
         let changed = server.state.on_answer(scanner.answer());
-        let must_ask = is_silent(&server.state, unit.traits, scanner.answer())
+        let must_ask = needs_status_query(&server.state, unit.traits, scanner.answer())
             || hides_sql_mode(unit, scanner.answer());
         if must_ask && !matches!(unit.command, ServerCommand::Prepare { .. }) {
             // If the connection is lost here, a transaction that may have begun is lost with it.

@@ -1,5 +1,6 @@
 //! The extended protocol: a batch is looked at as a whole, then routed as one.
 
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
 
 use quorumsql_wire::pgsql::backend;
@@ -9,7 +10,7 @@ use quorumsql_wire::pgsql::frontend::{FrontendMessage, Target};
 use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::StatementClass;
 
-use super::messages::{LONGEST, MessageStep, Passing, decode, drop_message};
+use super::messages::{Handled, LONGEST, MessageStep, Passing, decode, drop_message};
 use super::repeat::RepeatOn;
 use super::reply::{LocalBatch, empty_tag};
 use super::run::Unit;
@@ -35,12 +36,12 @@ impl PgsqlSession {
         config: &Rc<Snapshot>,
         header: Header,
         input: &[u8],
-    ) -> Result<MessageStep, MessageStep> {
+    ) -> Handled {
         if !self.is_in_batch() {
             if self.server.is_none() && matches!(header.tag, b'C' | b'P') {
                 self.answer_alone(config, header, input)?;
             }
-            self.begin_unit(config, header, |session| {
+            self.run(config, header, |session| {
                 session.decide_batch(config, header, input)
             })?;
         }
@@ -54,10 +55,10 @@ impl PgsqlSession {
         config: &Snapshot,
         header: Header,
         input: &[u8],
-    ) -> Result<(), MessageStep> {
+    ) -> ControlFlow<MessageStep, ()> {
         match decode(header, input)? {
             FrontendMessage::Close(Target::Statement, name) => {
-                return Err(self.answer_close(Target::Statement, name, header));
+                return Break(self.answer_close(Target::Statement, name, header));
             }
             FrontendMessage::Parse(parse)
                 if !parse.name.is_empty()
@@ -66,16 +67,16 @@ impl PgsqlSession {
             {
                 let text = self.text(config, parse.sql, parse.parameter_types);
                 if !text.says_all() {
-                    return Ok(());
+                    return Continue(());
                 }
                 self.state
                     .statements
                     .insert(parse.name.into(), self.new_statement(text));
-                self.say_with(backend::parse_complete);
+                self.encode_to_client(backend::parse_complete);
             }
-            _ => return Ok(()),
+            _ => return Continue(()),
         }
-        Err(drop_message(header))
+        Break(drop_message(header))
     }
 
     /// Looks at the batch and routes it.
@@ -84,7 +85,7 @@ impl PgsqlSession {
         config: &Snapshot,
         header: Header,
         input: &[u8],
-    ) -> Result<Unit, MessageStep> {
+    ) -> ControlFlow<MessageStep, Unit> {
         let BatchFacts {
             mut unit,
             first,
@@ -92,7 +93,7 @@ impl PgsqlSession {
         } = self.look_ahead(config, input)?;
         // Nothing but portals, or statements that do not exist: the server says so in its own words.
         let Some(first) = first else {
-            return Ok(Unit {
+            return Continue(Unit {
                 effects: unit.effects,
                 ..self.unknown_unit(config)
             });
@@ -110,10 +111,9 @@ impl PgsqlSession {
                 tag,
                 notice,
             }));
-            return Err(MessageStep::Pass(Passing::default()));
+            return Break(MessageStep::Pass(Passing::default()));
         }
-        let run =
-            run_or_error(action, &first.scanned).map_err(|fields| self.refuse(&fields, header))?;
+        let run = self.or_refuse(run_or_error(action, &first.scanned), header)?;
         unit.hostgroup = run.destination.hostgroup;
         unit.begins = first.scanned.begins();
         unit.sets_context = [&first]
@@ -132,40 +132,42 @@ impl PgsqlSession {
                 .chain(&others)
                 .map(|text| &*text.scanned),
         );
-        Ok(unit)
+        Continue(unit)
     }
 
     /// Collects what the batch does.
-    fn look_ahead(&self, config: &Snapshot, input: &[u8]) -> Result<BatchFacts, MessageStep> {
+    fn look_ahead(&self, config: &Snapshot, input: &[u8]) -> ControlFlow<MessageStep, BatchFacts> {
         let mut facts = BatchFacts::default();
         let mut parsed: Vec<(&[u8], Rc<StatementText>)> = Vec::new();
         let (mut at, mut has_bound) = (0, false);
         while let Ok(header) = Header::decode(&input[at..], LONGEST) {
             let tag = header.map_or(0, |header| header.tag);
-            let name = match header.map_or(Err(MessageStep::More(HEADER_LENGTH)), |header| {
+            let name = match header.map_or(Break(MessageStep::More(HEADER_LENGTH)), |header| {
                 decode(header, &input[at..])
             }) {
                 // Each part that comes is looked at from the start, so that only the first may be long.
-                Err(MessageStep::More(needed))
+                Break(MessageStep::More(needed))
                     if at == 0 && tag == b'P' || at + needed <= 2 * SMALL_MESSAGE =>
                 {
-                    return Err(MessageStep::More(at + needed));
+                    return Break(MessageStep::More(at + needed));
                 }
-                Ok(FrontendMessage::Sync) => return Ok(facts.complete(has_bound)),
+                Continue(FrontendMessage::Sync) => return Continue(facts.complete(has_bound)),
                 // Behind it may come what is not known yet, but for statements that are only parsed.
-                Ok(FrontendMessage::Flush) if !has_bound => return Ok(facts.complete(false)),
-                Ok(FrontendMessage::Parse(parse)) => {
+                Continue(FrontendMessage::Flush) if !has_bound => {
+                    return Continue(facts.complete(false));
+                }
+                Continue(FrontendMessage::Parse(parse)) => {
                     let text = self.text(config, parse.sql, parse.parameter_types);
                     facts.add(&text);
                     parsed.push((parse.name, text));
                     None
                 }
-                Ok(FrontendMessage::Bind(bind)) => {
+                Continue(FrontendMessage::Bind(bind)) => {
                     has_bound = true;
                     Some(bind.statement)
                 }
-                Ok(FrontendMessage::Describe(Target::Statement, name)) => Some(name),
-                Ok(
+                Continue(FrontendMessage::Describe(Target::Statement, name)) => Some(name),
+                Continue(
                     FrontendMessage::Describe(..)
                     | FrontendMessage::Execute { .. }
                     | FrontendMessage::Close(..),
@@ -189,7 +191,7 @@ impl PgsqlSession {
             }
         }
         facts.unit.class = facts.unit.class.join(StatementClass::Other);
-        Ok(facts)
+        Continue(facts)
     }
 
     /// This text with these types, read once.

@@ -81,7 +81,7 @@ impl PgsqlSession {
     }
 
     /// Gets a connection for the unit at the front, or waits until a cancel request cannot hit it any more. A failure is the unit's answer.
-    pub(super) async fn get_connection(&mut self) -> Result<(), End> {
+    pub(super) async fn acquire(&mut self) -> Result<(), End> {
         if let Some(server) = &mut self.server {
             if let Some(request) = server.conn.cancel.take() {
                 let _is_over = request.await;
@@ -154,7 +154,7 @@ impl PgsqlSession {
     }
 
     /// Gives the connection back if nothing ties the session to it.
-    pub(super) fn detach_if_free(&mut self) {
+    pub(super) fn keep_or_release(&mut self) {
         let (Some(server), None) = (&mut self.server, self.phase.waiting()) else {
             return;
         };
@@ -170,7 +170,7 @@ impl PgsqlSession {
             if std::mem::take(&mut server.is_doubtful)
                 && let Some(question) = server.pins.question()
             {
-                self.command(OnSuccess::Unpin, |out| {
+                self.send_internal_command(OnSuccess::Unpin, |out| {
                     frontend::query(out, question.as_bytes())
                 });
             }
@@ -184,9 +184,9 @@ impl PgsqlSession {
 
     /// Puts the connection away when the session ends: nobody sees what this client left on it.
     #[cold]
-    pub(super) fn leave(&mut self) {
+    pub(super) fn give_up_connection(&mut self) {
         // What runs is stopped: closing the socket alone lets it run on.
-        let _ends_anyway = self.cancel_running(CANCELLED);
+        let _ends_anyway = self.cancel_statement(CANCELLED);
         let Some(AttachedServer {
             mut conn,
             rest,

@@ -79,7 +79,7 @@ impl PgsqlSession {
             Deadline::Query => {
                 self.deadline = Deadline::Cancel;
                 self.guard.timer.arm(CANCEL_LIMIT);
-                return self.cancel_running(QUERY_TIMEOUT);
+                return self.cancel_statement(QUERY_TIMEOUT);
             }
             Deadline::Cancel => {
                 return self.lose("the server did not answer a cancel request".into());
@@ -108,7 +108,7 @@ impl PgsqlSession {
         match signal {
             Signal::Kill | Signal::Drain => return Err(End::Fatal(shutdown())),
             Signal::KillQuery if self.phase.waiting().is_none() => {
-                self.cancel_running(CANCELLED)?
+                self.cancel_statement(CANCELLED)?
             }
             // Only commands of our own run: the statement that waits for them is not sent.
             Signal::KillQuery => {

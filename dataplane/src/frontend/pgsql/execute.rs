@@ -1,5 +1,6 @@
 //! Messages of a batch that go to a server: names of statements are ours there, and each is parsed as its client had it parsed.
 
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
 
 use quorumsql_wire::pgsql::backend::TransactionStatus;
@@ -10,7 +11,7 @@ use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::{Effects, SessionChange, SettingValue, StatementClass};
 
 use super::batch::unknown_statement;
-use super::messages::{MessageStep, Passing, decode, drop_message, forward, violation};
+use super::messages::{Handled, MessageStep, Passing, decode, drop_message, forward, violation};
 use super::reply::{has_reserved_name, reserved_name_error, timer};
 use super::statement::run_or_error;
 use super::{Exchange, PgsqlSession, Portal};
@@ -36,13 +37,13 @@ impl PgsqlSession {
         config: &Rc<Snapshot>,
         header: Header,
         input: &[u8],
-    ) -> Result<MessageStep, MessageStep> {
+    ) -> Handled {
         if self
             .server
             .as_ref()
             .is_some_and(|server| server.conn.due.is_comparing())
         {
-            return Err(MessageStep::Hold);
+            return Break(MessageStep::Hold);
         }
         match decode(header, input)? {
             FrontendMessage::Parse(parse) => return self.send_parse(config, parse, header, input),
@@ -58,10 +59,10 @@ impl PgsqlSession {
                     ..PendingResponse::new(Expects::Describe)
                 });
                 let Some(there) = there else {
-                    return Ok(forward(header));
+                    return Break(forward(header));
                 };
-                self.ask(|out| frontend::describe(out, Target::Statement, &there));
-                return Ok(drop_message(header));
+                self.write_to_server(|out| frontend::describe(out, Target::Statement, &there));
+                return Break(drop_message(header));
             }
             FrontendMessage::Close(Target::Statement, name) => {
                 // By its clients' names a server knows only what was prepared as text. It closes what it does not know, too.
@@ -70,14 +71,14 @@ impl PgsqlSession {
                     on_success: OnSuccess::Forget(name.into()),
                     ..PendingResponse::new(Expects::Close)
                 });
-                self.ask(|out| {
+                self.write_to_server(|out| {
                     frontend::close(
                         out,
                         Target::Statement,
                         if is_text { name } else { ServerName::NONE },
                     )
                 });
-                return Ok(drop_message(header));
+                return Break(drop_message(header));
             }
             FrontendMessage::Execute { portal, .. } => self.expect_execute(portal),
             FrontendMessage::Describe(Target::Portal, _) => {
@@ -87,9 +88,9 @@ impl PgsqlSession {
                 self.state.portals.retain(|portal| *portal.name != *name);
                 self.expect(PendingResponse::new(Expects::Close));
             }
-            _ => return Err(violation("invalid message format")),
+            _ => return Break(violation("invalid message format")),
         }
-        Ok(forward(header))
+        Break(forward(header))
     }
 
     #[inline(never)]
@@ -99,10 +100,10 @@ impl PgsqlSession {
         parse: Parse<'_>,
         header: Header,
         input: &[u8],
-    ) -> Result<MessageStep, MessageStep> {
+    ) -> Handled {
         let text = self.text(config, parse.sql, parse.parameter_types);
-        self.evaluate_in_batch(config, &text)
-            .map_err(|fields| self.refuse(&fields, header))?;
+        let allowed = self.evaluate_in_batch(config, &text);
+        self.or_refuse(allowed, header)?;
         let is_taken = !parse.name.is_empty() && self.statement(parse.name).is_some();
         if is_taken || self.has_too_many_statements(parse.sql.len()) {
             // Whether the text can be parsed is told before.
@@ -119,7 +120,7 @@ impl PgsqlSession {
                     "the session has too many prepared statements".into(),
                 )
             };
-            return Err(self.refuse(&ErrorFields::error(code, text), header));
+            return Break(self.refuse(&ErrorFields::error(code, text), header));
         }
         let renamed = match &text.scanned.changes[..] {
             // What was prepared by protocol is forgotten by us; the server forgets another that is there for that.
@@ -144,13 +145,13 @@ impl PgsqlSession {
         // What it means is to be known where it is executed later: the client asks for that, or we do. An unnamed one that is bound at once is not.
         let is_described = says_all || is_followed_up(parse.name, &input[header.size()..]);
         if number == 0 && renamed.is_none() && is_described {
-            return Ok(forward(header));
+            return Break(forward(header));
         }
         let name = ServerName::of(number);
         let there = if number == 0 { b"" } else { &*name };
-        self.ask(|out| frontend::parse(out, there, sql, parse.parameter_types));
+        self.write_to_server(|out| frontend::parse(out, there, sql, parse.parameter_types));
         if !is_described {
-            self.ask(|out| frontend::describe(out, Target::Statement, there));
+            self.write_to_server(|out| frontend::describe(out, Target::Statement, there));
             self.expect(PendingResponse::own(
                 Expects::Describe,
                 OnSuccess::Describe {
@@ -159,7 +160,7 @@ impl PgsqlSession {
                 },
             ));
         }
-        Ok(drop_message(header))
+        Break(drop_message(header))
     }
 
     /// Whether there is no place for another one of this length.
@@ -182,7 +183,7 @@ impl PgsqlSession {
         bind: Bind<'_>,
         header: Header,
         input: &[u8],
-    ) -> Result<MessageStep, MessageStep> {
+    ) -> Handled {
         let (there, text) = self.find_on_server(config, bind.statement, header)?;
         self.note_portal(text, &bind);
         self.server
@@ -190,7 +191,7 @@ impl PgsqlSession {
             .for_each(|server| server.unit.has_bound = true);
         self.expect(PendingResponse::new(Expects::Bind));
         let Some(there) = there else {
-            return Ok(forward(header));
+            return Break(forward(header));
         };
         let length =
             u32::try_from(header.body - bind.statement.len() + there.len() + 4).unwrap_or(u32::MAX);
@@ -210,7 +211,7 @@ impl PgsqlSession {
             }
         }
         let start = input.len().min(header.size()) - bind.rest.len();
-        Ok(MessageStep::Pass(Passing {
+        Break(MessageStep::Pass(Passing {
             dropped: start,
             forwarded: header.size() - start,
         }))
@@ -294,30 +295,30 @@ impl PgsqlSession {
         }
     }
 
-    /// What the client means by the name of a statement, and by which name the server knows it; `None` = by the same. `Err` = the message at the front
+    /// What the client means by the name of a statement, and by which name the server knows it; `None` = by the same. `Break` = the message at the front
     /// waits for that, or is refused.
     fn find_on_server(
         &mut self,
         config: &Rc<Snapshot>,
         name: &[u8],
         header: Header,
-    ) -> Result<(Option<ServerName>, Option<Rc<StatementText>>), MessageStep> {
+    ) -> ControlFlow<MessageStep, (Option<ServerName>, Option<Rc<StatementText>>)> {
         let Some(statement) = self.statement(name).cloned() else {
             // PREPARE as text makes statements that only the server knows, and only its client meets them there.
             if !name.is_empty() && !is_ours(name) {
-                return Ok((None, None));
+                return Continue((None, None));
             }
-            return Err(self.refuse(&unknown_statement(name), header));
+            return Break(self.refuse(&unknown_statement(name), header));
         };
         let text = Rc::clone(&statement.text);
-        self.evaluate_in_batch(config, &text)
-            .map_err(|fields| self.refuse(&fields, header))?;
+        let allowed = self.evaluate_in_batch(config, &text);
+        self.or_refuse(allowed, header)?;
         let Some(server) = &self.server else {
-            return Err(MessageStep::Hold);
+            return Break(MessageStep::Hold);
         };
         let (due, held) = (&server.conn.due, &server.conn.state.prepared);
         if name.is_empty() && due.unnamed().unwrap_or(held.unnamed) == statement.id() {
-            return Ok((None, Some(text)));
+            return Continue((None, Some(text)));
         }
         let there = match due
             .number_of(statement.key())
@@ -326,7 +327,7 @@ impl PgsqlSession {
             Some(number) => ServerName::of(number),
             None => self.parse_again(&statement, header)?,
         };
-        Ok((Some(there), Some(text)))
+        Continue((Some(there), Some(text)))
     }
 
     /// Parses a statement that the server does not hold. The message at the front waits until the server has said that its rows are those that
@@ -336,13 +337,13 @@ impl PgsqlSession {
         &mut self,
         statement: &PreparedStatement,
         header: Header,
-    ) -> Result<ServerName, MessageStep> {
+    ) -> ControlFlow<MessageStep, ServerName> {
         let Some(server) = &self.server else {
-            return Err(MessageStep::Hold);
+            return Break(MessageStep::Hold);
         };
         // An unnamed one that was executed at once, and nobody has asked what it means.
         let Some(parsed) = &statement.parsed else {
-            return Err(self.refuse(&unknown_statement(b""), header));
+            return Break(self.refuse(&unknown_statement(b""), header));
         };
         let have = server.conn.state.settings.of_texts();
         let is_plain = statement.text.says_all();
@@ -357,8 +358,8 @@ impl PgsqlSession {
         let steps = want.align_literals(&have);
         if !steps.is_empty() && server.conn.due.may_change_session() {
             // What is to be restored is known when that has been answered.
-            self.ask(frontend::flush);
-            return Err(MessageStep::Hold);
+            self.write_to_server(frontend::flush);
+            return Break(MessageStep::Hold);
         }
         if steps.iter().any(|(name, _)| {
             server
@@ -369,7 +370,7 @@ impl PgsqlSession {
         }) {
             // To parse it as it was parsed before would end what SET LOCAL has begun.
             let text = "cannot use a statement that was prepared with another value of a parameter which SET LOCAL has set";
-            return Err(self.refuse(
+            return Break(self.refuse(
                 &ErrorFields::error(sqlstate::FEATURE_NOT_SUPPORTED, text),
                 header,
             ));
@@ -378,9 +379,9 @@ impl PgsqlSession {
         let there = self.parse(statement.key(), &statement.text.sql, &parsed.types);
         self.set_all(have.align_literals(want));
         if is_plain {
-            return Ok(there);
+            return Continue(there);
         }
-        self.ask(|out| {
+        self.write_to_server(|out| {
             frontend::describe(out, Target::Statement, &there);
             frontend::flush(out);
         });
@@ -389,14 +390,14 @@ impl PgsqlSession {
             Expects::Describe,
             OnSuccess::Compare { key: id, rows },
         ));
-        Err(MessageStep::Hold)
+        Break(MessageStep::Hold)
     }
 
     /// Sends Parse of a text and its types for the statement with this key, under a name of its own; 0 = it is used once.
     fn parse(&mut self, key: u64, sql: &[u8], types: &[u8]) -> ServerName {
         let number = next_id();
         let name = ServerName::of(number);
-        self.ask(|out| frontend::parse(out, &name, sql, types));
+        self.write_to_server(|out| frontend::parse(out, &name, sql, types));
         self.expect(PendingResponse::own(
             Expects::Parse,
             OnSuccess::Hold { key, number },
@@ -411,7 +412,7 @@ impl PgsqlSession {
         };
         let old = server.conn.state.prepared.take_old();
         if !old.is_empty() {
-            self.command(OnSuccess::Nothing, |out| {
+            self.send_internal_command(OnSuccess::Nothing, |out| {
                 old.iter().for_each(|number| {
                     frontend::close(out, Target::Statement, &ServerName::of(*number))
                 });
@@ -424,7 +425,7 @@ impl PgsqlSession {
     fn set_all(&mut self, steps: Vec<(&str, Option<&str>)>) {
         for step in steps {
             let name = ServerName::of(next_id());
-            self.ask(|out| {
+            self.write_to_server(|out| {
                 frontend::parse(out, &name, SET, b"");
                 encode_step(out, &name, step);
                 frontend::close(out, Target::Statement, &name);

@@ -1,5 +1,6 @@
 //! What a session sees when the writer moves, stalls, or the node is fenced.
 
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -120,7 +121,7 @@ impl PgsqlSession {
         &mut self,
         unit: &mut Unit,
         header: Header,
-    ) -> Result<(), MessageStep> {
+    ) -> ControlFlow<MessageStep, ()> {
         let open = self.server.as_ref().filter(|server| {
             server.conn.status != TransactionStatus::Idle || server.conn.due.awaits_sync()
         });
@@ -134,31 +135,33 @@ impl PgsqlSession {
             .as_ref()
             .map_or(unit.hostgroup, |server| server.conn.hostgroup());
         let Some(text) = self.ctx.fenced(Protocol::Pgsql, hostgroup, may_write) else {
-            return Ok(());
+            return Continue(());
         };
         let fields = ErrorFields::error(sqlstate::READ_ONLY_SQL_TRANSACTION, text.as_str());
         if open.is_none() {
-            return Err(if unit.sets_context {
+            return Break(if unit.sets_context {
                 MessageStep::End(failed_context(&fields))
             } else {
                 self.refuse(&fields, header)
             });
         }
         if self.is_in_batch() {
-            return Err(MessageStep::End(outcome_unknown(text)));
+            return Break(MessageStep::End(outcome_unknown(text)));
         }
-        self.lose(text).map_err(MessageStep::End)?;
+        if let Err(end) = self.lose(text) {
+            return Break(MessageStep::End(end));
+        }
         self.lost
             .iter_mut()
             .for_each(|lost| *lost.error = fields.clone());
         // The message is read again, now as one of a lost transaction.
-        Err(MessageStep::Pass(Passing::default()))
+        Break(MessageStep::Pass(Passing::default()))
     }
 
     /// Execute, Sync and CopyDone can commit long after their unit has passed the fence. The session ends if the lease has ended since.
-    pub(super) fn pass_fence_again(&self) -> Result<(), MessageStep> {
+    pub(super) fn pass_fence_again(&self) -> ControlFlow<MessageStep, ()> {
         let Some(server) = self.server.as_ref().filter(|server| server.unit.writes) else {
-            return Ok(());
+            return Continue(());
         };
         let rolls_back = server.unit.class == StatementClass::Transaction(Transaction::Rollback)
             || matches!(self.phase, Phase::SkipToSync);
@@ -166,12 +169,14 @@ impl PgsqlSession {
             .ctx
             .fenced(Protocol::Pgsql, server.conn.hostgroup(), true)
             .filter(|_| !rolls_back);
-        refusal.map_or(Ok(()), |text| Err(MessageStep::End(outcome_unknown(text))))
+        refusal.map_or(Continue(()), |text| {
+            Break(MessageStep::End(outcome_unknown(text)))
+        })
     }
 
     /// Cancels what the server runs for this session, if it runs anything; the client reads `reason`. Until the request has arrived nothing else is
     /// sent. A commit that waits for its standby is not cancelled ([`crate::frontend::commit`]).
-    pub(super) fn cancel_running(&mut self, reason: &'static str) -> Result<(), End> {
+    pub(super) fn cancel_statement(&mut self, reason: &'static str) -> Result<(), End> {
         let running = self
             .server
             .as_ref()

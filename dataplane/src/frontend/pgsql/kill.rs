@@ -83,12 +83,12 @@ impl PgsqlSession {
                 .server
                 .iter_mut()
                 .for_each(|server| server.exchange = Exchange::Killed),
-            KillOutcome::Denied | KillOutcome::NoSession => self.say(&warning),
+            KillOutcome::Denied | KillOutcome::NoSession => self.write_to_client(&warning),
         }
         // A session that has ended itself gets no row.
         self.guard
             .interrupt()
             .map_or(Ok(()), |signal| self.on_signal(signal))?;
-        self.on_server_bytes()
+        self.on_server()
     }
 }

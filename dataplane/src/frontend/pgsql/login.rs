@@ -16,11 +16,11 @@ use quorumsql_wire::pgsql::{WireError, sqlstate};
 
 use super::sequences::Sequences;
 use super::worker::{PgWorker, variables};
-use super::{Newcomer, PgsqlIdentity, PgsqlSession, SessionState, shutdown};
+use super::{PendingLogin, PgsqlIdentity, PgsqlSession, SessionState, shutdown};
 use crate::backend::pgsql::messages::MessageReader;
 use crate::backend::pgsql::{BackendError, Login, nonce};
 use crate::config::{HostgroupId, Protocol, User};
-use crate::frontend::{accept_tls, let_in, read_proxy_header};
+use crate::frontend::{accept_tls, login_with_timeout, read_proxy_header};
 use crate::logins::REFUSAL_TICKS;
 use crate::pool::{AcquireError, ConnectionRequest, KeyParts};
 use crate::session::DefaultHostgroup;
@@ -61,12 +61,12 @@ impl From<WireError> for Refused {
 }
 
 /// Logs a client in; `None` = it is not let in and has been told.
-pub(super) async fn run(newcomer: Box<Newcomer>) -> Option<Box<PgsqlSession>> {
-    let Newcomer {
+pub(super) async fn log_in(pending: Box<PendingLogin>) -> Option<Box<PgsqlSession>> {
+    let PendingLogin {
         mut link,
         session,
         ctx,
-    } = *newcomer;
+    } = *pending;
     let address = link.peer_addr().host();
     let login = async {
         read_proxy_header(&mut link, &ctx, Protocol::Pgsql).await?;
@@ -85,7 +85,7 @@ pub(super) async fn run(newcomer: Box<Newcomer>) -> Option<Box<PgsqlSession>> {
         }
         None
     };
-    let identity = let_in(&ctx, &session, &address, login).await??;
+    let identity = login_with_timeout(&ctx, &session, &address, login).await??;
     let state = SessionState {
         settings: identity.start.clone(),
         told_name: identity

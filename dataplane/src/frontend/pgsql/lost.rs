@@ -3,6 +3,8 @@
 //! A transaction that was open reads as failed until the client ends it. A COMMIT is always an error: drivers take the tag ROLLBACK, by which a server
 //! answers it in a failed transaction, for success.
 
+use std::ops::ControlFlow::Break;
+
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::{ErrorFields, Severity};
 use quorumsql_wire::pgsql::frame::Header;
@@ -10,7 +12,7 @@ use quorumsql_wire::pgsql::frontend::FrontendMessage;
 use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::{Effects, StatementClass, Transaction};
 
-use super::messages::{MessageStep, decode, drop_message};
+use super::messages::{Handled, MessageStep, decode, drop_message};
 use super::reply::LocalBatch;
 use super::run::Unit;
 use super::{End, PgsqlSession, Phase};
@@ -115,7 +117,7 @@ impl PgsqlSession {
             }
             Some(unfinished) => {
                 let is_open = unfinished == Unfinished::OpenBatch;
-                self.say_error(&fields, !is_open);
+                self.write_error(&fields, !is_open);
                 self.phase = if is_open {
                     Phase::SkipToSync
                 } else {
@@ -133,8 +135,8 @@ impl PgsqlSession {
     /// The transaction was to be rolled back, and is.
     fn answer_rollback(&mut self) {
         self.lost = None;
-        self.say_with(|out| backend::command_complete(out, "ROLLBACK"));
-        self.say_ready();
+        self.encode_to_client(|out| backend::command_complete(out, "ROLLBACK"));
+        self.write_ready();
     }
 
     /// A message of a session whose transaction is gone.
@@ -144,7 +146,7 @@ impl PgsqlSession {
         config: &Snapshot,
         header: Header,
         input: &[u8],
-    ) -> Result<MessageStep, MessageStep> {
+    ) -> Handled {
         let message = decode(header, input)?;
         let text = match message {
             FrontendMessage::Parse(parse) => {
@@ -154,7 +156,7 @@ impl PgsqlSession {
                 .statement(bind.statement)
                 .map(|statement| statement.text.clone()),
             FrontendMessage::Close(target, name) => {
-                return Ok(self.answer_close(target, name, header));
+                return Break(self.answer_close(target, name, header));
             }
             _ => None,
         };
@@ -170,7 +172,7 @@ impl PgsqlSession {
                 if !begins_another && header.tag == b'Q' =>
             {
                 self.answer_rollback();
-                Ok(drop_message(header))
+                Break(drop_message(header))
             }
             Some(StatementClass::Transaction(Transaction::Rollback)) if !begins_another => {
                 let tag = "ROLLBACK".into();
@@ -184,11 +186,15 @@ impl PgsqlSession {
                 self.on_local_message(config, header, input)
             }
             Some(StatementClass::Transaction(Transaction::Commit | Transaction::TwoPhase)) => {
-                let lost = self.lost.take().ok_or(MessageStep::Hold)?;
-                Ok(self.refuse(&lost.error, header))
+                let Some(lost) = self.lost.take() else {
+                    return Break(MessageStep::Hold);
+                };
+                Break(self.refuse(&lost.error, header))
             }
             _ => {
-                let lost = self.lost.as_mut().ok_or(MessageStep::Hold)?;
+                let Some(lost) = &mut self.lost else {
+                    return Break(MessageStep::Hold);
+                };
                 let was_told = std::mem::replace(&mut lost.is_told, true);
                 // PostgreSQL's words in a failed transaction.
                 let text = "current transaction is aborted, commands ignored until end of transaction block";
@@ -197,7 +203,7 @@ impl PgsqlSession {
                 } else {
                     (*lost.error).clone()
                 };
-                Ok(self.refuse(&fields, header))
+                Break(self.refuse(&fields, header))
             }
         }
     }

@@ -1,5 +1,8 @@
 //! Messages of the client: framing, caps, and who deals with each.
 
+use std::convert::Infallible;
+use std::ops::ControlFlow::{self, Break, Continue};
+
 use quorumsql_io::Chunk;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::{Frame, HEADER_LENGTH, Header};
@@ -15,7 +18,7 @@ use crate::session::pgsql::pending::{Audience, Expects, OnSuccess, PendingRespon
 /// Longest message that the protocol can express.
 pub(super) const LONGEST: usize = i32::MAX as usize;
 
-/// What becomes of the message at the front. Who deals with a message returns it as `Ok`, or leaves early with it as `Err`.
+/// What becomes of the message at the front.
 #[derive(Debug)]
 pub(super) enum MessageStep {
     /// It is dealt with but for this.
@@ -31,6 +34,10 @@ pub(super) enum MessageStep {
     /// The session ends.
     End(End),
 }
+
+/// The result of a message's handler. Each check on its way either continues, or breaks with the
+/// step for the message; the handler itself always ends with one.
+pub(super) type Handled = ControlFlow<MessageStep, Infallible>;
 
 /// What the client has sent that is not handled yet.
 #[derive(Default)]
@@ -62,9 +69,9 @@ impl PgsqlSession {
         {
             return Ok(Next::Dialogue);
         }
-        self.detach_if_free();
+        self.keep_or_release();
         let step = self.read_messages()?;
-        self.detach_if_free();
+        self.keep_or_release();
         self.release_config();
         self.flush();
         let is_quiet =
@@ -102,17 +109,17 @@ impl PgsqlSession {
                 .is_some_and(|server| server.conn.due.is_full())
             {
                 // The server may keep its answers until it is asked for them.
-                self.ask(frontend::flush);
+                self.write_to_server(frontend::flush);
                 self.input.bytes = Some(chunk);
                 return Ok(MessageStep::Hold);
             }
             // PostgreSQL closes without a word when a length is below its minimum.
             let header = Header::decode(&chunk, LONGEST).map_err(|_| End::Quiet)?;
-            let step = header.map_or(Ok(MessageStep::More(HEADER_LENGTH)), |header| {
+            let Break(step) = header.map_or(Break(MessageStep::More(HEADER_LENGTH)), |header| {
                 self.on_message(header, &chunk)
             });
             self.input.bytes = Some(chunk);
-            match step.unwrap_or_else(|step| step) {
+            match step {
                 // What was decided was about this message, which may have met another end.
                 MessageStep::Pass(passing) => {
                     self.phase.take_waiting();
@@ -152,11 +159,7 @@ impl PgsqlSession {
         self.input.bytes = (!chunk.is_empty()).then_some(chunk);
     }
 
-    pub(super) fn on_message(
-        &mut self,
-        header: Header,
-        input: &[u8],
-    ) -> Result<MessageStep, MessageStep> {
+    pub(super) fn on_message(&mut self, header: Header, input: &[u8]) -> Handled {
         let is_in_batch = self.is_in_batch();
         let is_copying = self
             .server
@@ -171,50 +174,47 @@ impl PgsqlSession {
             .filter(|server| !server.conn.due.is_empty());
         match header.tag {
             tag if !FrontendMessage::is_known(tag) => {
-                Err(violation(format!("invalid frontend message type {tag}")))
+                Break(violation(format!("invalid frontend message type {tag}")))
             }
             // A batch without its Sync, or half a COPY, is undone by closing its connection.
-            b'X' if is_in_batch || is_copying => Err(MessageStep::End(End::Quiet)),
-            b'X' => Ok(MessageStep::Leave),
+            b'X' if is_in_batch || is_copying => Break(MessageStep::End(End::Quiet)),
+            b'X' => Break(MessageStep::Leave),
             b'S' | b'H' if header.body > 0 => {
-                decode(header, input).and(Err(violation("invalid message format")))
+                decode(header, input)?;
+                Break(violation("invalid message format"))
             }
             // What it means is known when the server has said whether a COPY begins.
             _ if is_in_batch
                 && running
                     .is_some_and(|server| matches!(server.exchange, Exchange::CopyExpected)) =>
             {
-                self.ask(frontend::flush);
-                Ok(MessageStep::Hold)
+                self.write_to_server(frontend::flush);
+                Break(MessageStep::Hold)
             }
-            b'S' => Ok(self.on_sync(header)),
-            _ if matches!(self.phase, Phase::SkipToSync) => Ok(drop_message(header)),
-            b'd' | b'c' | b'f' => Ok(self.on_copy_data(header)),
-            b'H' => Ok(self.on_flush(header)),
+            b'S' => Break(self.on_sync(header)),
+            _ if matches!(self.phase, Phase::SkipToSync) => Break(drop_message(header)),
+            b'd' | b'c' | b'f' => Break(self.on_copy_data(header)),
+            b'H' => Break(self.on_flush(header)),
             tag if is_copying => self.interrupt_copy(tag),
             // One unit at a time: what an answer belongs to, and where the next unit goes, is known then.
-            _ if !is_in_batch && running.is_some() => Ok(MessageStep::Hold),
+            _ if !is_in_batch && running.is_some() => Break(MessageStep::Hold),
             _ => self.on_statement_message(header, input),
         }
     }
 
     /// A message about a statement, whose turn it is. Everything that is decided about it is decided
     /// under one configuration, however long it waits for a connection.
-    fn on_statement_message(
-        &mut self,
-        header: Header,
-        input: &[u8],
-    ) -> Result<MessageStep, MessageStep> {
+    fn on_statement_message(&mut self, header: Header, input: &[u8]) -> Handled {
         let config = &self.config_of(self.phase.waiting());
         let limit = config.variables(Protocol::Pgsql).max_allowed_packet as usize;
         if header.body > limit && matches!(header.tag, b'Q' | b'P' | b'F') {
             self.ctx.stats(Protocol::Pgsql).queries.add(1);
             let text = "Got a packet bigger than 'max_allowed_packet' bytes";
             let fields = ErrorFields::error(sqlstate::PROGRAM_LIMIT_EXCEEDED, text);
-            return Ok(self.refuse(&fields, header));
+            return Break(self.refuse(&fields, header));
         }
         match &self.phase {
-            Phase::Ending(fields) => Err(MessageStep::End(failed_context(fields))),
+            Phase::Ending(fields) => Break(MessageStep::End(failed_context(fields))),
             Phase::Local(_) => self.on_local_message(config, header, input),
             _ if self.lost.is_some() => self.on_lost_message(config, header, input),
             _ if header.tag == b'Q' => self.on_query(config, header, input),
@@ -239,7 +239,7 @@ impl PgsqlSession {
             }
             Some(server) if !server.conn.due.is_empty() => return MessageStep::Hold,
             _ => {
-                self.say_ready();
+                self.write_ready();
                 drop_message(header)
             }
         };
@@ -259,13 +259,13 @@ impl PgsqlSession {
         if server.unit.has_bound {
             return forward(header);
         }
-        self.ask(frontend::sync);
+        self.write_to_server(frontend::sync);
         self.expect(PendingResponse::own(Expects::Sync, OnSuccess::Nothing));
         drop_message(header)
     }
 
     /// A message that is not data makes the COPY fail, unless it has failed already, and waits for its end.
-    fn interrupt_copy(&mut self, tag: u8) -> Result<MessageStep, MessageStep> {
+    fn interrupt_copy(&mut self, tag: u8) -> Handled {
         let has_sync = matches!(
             self.server.as_deref(),
             Some(AttachedServer {
@@ -277,16 +277,16 @@ impl PgsqlSession {
         );
         // It would be thrown away with the rest of the batch, and never answered.
         if matches!(tag, b'Q' | b'F') && self.is_in_batch() && !has_sync {
-            return Err(violation("a batch must be ended by Sync behind COPY"));
+            return Break(violation("a batch must be ended by Sync behind COPY"));
         }
-        self.ask(|out| {
+        self.write_to_server(|out| {
             frontend::copy_fail(
                 out,
                 format!("unexpected message type 0x{tag:02X} during COPY from stdin").as_bytes(),
             )
         });
         self.fail_exchange();
-        Ok(MessageStep::Hold)
+        Break(MessageStep::Hold)
     }
 
     /// The unit in flight fails: a Sync that its COPY has kept back is sent.
@@ -299,7 +299,7 @@ impl PgsqlSession {
             .map(|server| std::mem::take(&mut server.exchange))
         {
             self.phase = Phase::Serving;
-            self.ask(frontend::sync);
+            self.write_to_server(frontend::sync);
             self.expect(PendingResponse::new(Expects::Sync));
         }
     }
@@ -326,6 +326,18 @@ impl PgsqlSession {
         }
     }
 
+    /// Continues with the value of `result`, or refuses the message at the front with its error.
+    pub(super) fn or_refuse<T>(
+        &mut self,
+        result: Result<T, ErrorFields>,
+        header: Header,
+    ) -> ControlFlow<MessageStep, T> {
+        match result {
+            Ok(value) => Continue(value),
+            Err(fields) => Break(self.refuse(&fields, header)),
+        }
+    }
+
     /// The message at the front is not sent: its error, and the way on from there. A server in a transaction or batch fails in its place, and with it
     /// that transaction.
     #[cold]
@@ -337,7 +349,7 @@ impl PgsqlSession {
         };
         if self.server.as_deref().is_some_and(must_fail) {
             // It fails where the client's message would have stood: such a statement never exists.
-            self.ask(|out| match ends_unit {
+            self.write_to_server(|out| match ends_unit {
                 true => frontend::query(out, b"EXECUTE __qsql_poison"),
                 false => frontend::describe(out, frontend::Target::Statement, b"__qsql_poison"),
             });
@@ -351,7 +363,7 @@ impl PgsqlSession {
                 ..PendingResponse::new(expects)
             });
         } else {
-            self.say_error(fields, ends_unit);
+            self.write_error(fields, ends_unit);
             if !ends_unit {
                 self.phase = Phase::SkipToSync;
             }
@@ -361,7 +373,10 @@ impl PgsqlSession {
 }
 
 /// The message at the front. Of a Bind, which may be long, the names are enough.
-pub(super) fn decode(header: Header, input: &[u8]) -> Result<FrontendMessage<'_>, MessageStep> {
+pub(super) fn decode(
+    header: Header,
+    input: &[u8],
+) -> ControlFlow<MessageStep, FrontendMessage<'_>> {
     let body = &input[HEADER_LENGTH..input.len().min(header.size())];
     if header.tag == b'B' {
         let cut = |text: &'_ [u8]| text.iter().position(|byte| *byte == 0);
@@ -373,7 +388,7 @@ pub(super) fn decode(header: Header, input: &[u8]) -> Result<FrontendMessage<'_>
                 &body[end + 1..][..length],
                 &body[end + length + 2..],
             );
-            return Ok(FrontendMessage::Bind(Bind {
+            return Continue(FrontendMessage::Bind(Bind {
                 portal,
                 statement,
                 rest,
@@ -387,10 +402,10 @@ pub(super) fn decode(header: Header, input: &[u8]) -> Result<FrontendMessage<'_>
     };
     // PostgreSQL closes without a word when a message is longer than one of its kind can be.
     if is_too_long {
-        return Err(MessageStep::End(End::Quiet));
+        return Break(MessageStep::End(End::Quiet));
     }
     if body.len() < header.body {
-        return Err(MessageStep::More(
+        return Break(MessageStep::More(
             HEADER_LENGTH
                 + if header.tag == b'B' {
                     header.body.min(SMALL_MESSAGE + 1)
@@ -399,11 +414,11 @@ pub(super) fn decode(header: Header, input: &[u8]) -> Result<FrontendMessage<'_>
                 },
         ));
     }
-    FrontendMessage::decode(Frame {
-        tag: header.tag,
-        body,
-    })
-    .map_err(|_| violation("invalid message format"))
+    let tag = header.tag;
+    match FrontendMessage::decode(Frame { tag, body }) {
+        Ok(message) => Continue(message),
+        Err(_) => Break(violation("invalid message format")),
+    }
 }
 
 /// Sends the message at the front on.

@@ -1,9 +1,9 @@
 //! Sessions of PostgreSQL clients.
 //!
 //! ```text
-//! login ─► drive ─► SessionEvent ─► messages: the client's, one after the other ─► query, batch ─► unit: where it goes, and whether that is ready
-//!                     │                                                                       └─► connection: getting one, giving it back
-//!                     └────► answers: the server's, each for what is due first ─► outcome: what has changed by it
+//! login ─► drive ─► messages: the client's, in order ─► query, batch ─► statement: the plan
+//!            │                                                 └─► run: connection, settings ─► execute
+//!            └────► relay: the server's, each for what is due first ─► settle: what has changed
 //! ```
 //! A session decides and never waits: [`drive`] waits for it. What changes in a session changes with the server's answers
 //! ([`PendingResponses`](crate::session::pgsql::pending::PendingResponses)); [`worker`] is what all sessions of a worker share.
@@ -72,20 +72,20 @@ const SMALL_MESSAGE: usize = 64 * 1024;
 /// Starts the task of a client.
 pub(crate) fn spawn(link: Link, session: SessionGuard, ctx: Rc<WorkerContext>) {
     session.view.client.set(*link.peer_addr());
-    driver::spawn(serve(Box::new(Newcomer { link, session, ctx })));
+    driver::spawn(serve(Box::new(PendingLogin { link, session, ctx })));
 }
 
 /// Whether a client is let in, for tests of logins.
 #[cfg(test)]
 pub(crate) async fn logs_in(link: Link, session: SessionGuard, ctx: Rc<WorkerContext>) -> bool {
-    login::run(Box::new(Newcomer { link, session, ctx }))
+    login::log_in(Box::new(PendingLogin { link, session, ctx }))
         .await
         .is_some()
 }
 
 /// Serves one client to its end.
-async fn serve(newcomer: Box<Newcomer>) {
-    if let Some(session) = Box::pin(login::run(newcomer))
+async fn serve(pending: Box<PendingLogin>) {
+    if let Some(session) = Box::pin(login::log_in(pending))
         .await
         .map(|session| Rc::new(RefCell::new(*session)))
     {
@@ -94,7 +94,7 @@ async fn serve(newcomer: Box<Newcomer>) {
 }
 
 /// A connection of which nothing is known yet.
-struct Newcomer {
+struct PendingLogin {
     link: Link,
     session: SessionGuard,
     ctx: Rc<WorkerContext>,
@@ -315,7 +315,7 @@ impl Session for PgsqlSession {
                 self.deadline = Deadline::New;
                 Ok(())
             }
-            SessionEvent::Server => self.on_server_bytes(),
+            SessionEvent::Server => self.on_server(),
             SessionEvent::Client | SessionEvent::Sent => Ok(()),
             // What stands before its good-bye is finished, whether the client waits for it or not.
             SessionEvent::ClientClosed if self.has_said_goodbye() => {
@@ -339,7 +339,7 @@ impl Session for PgsqlSession {
         {
             self.kill().await
         } else {
-            self.get_connection().await
+            self.acquire().await
         };
         self.go_on(outcome)
     }
@@ -361,11 +361,11 @@ impl PgsqlSession {
             .as_ref()
             .is_some_and(|server| server.conn.scanner.pending() > 0);
         if let (End::Fatal(fields), false) = (end, is_within) {
-            self.say_with(|out| fields.encode(out));
+            self.encode_to_client(|out| fields.encode(out));
             self.ctx.stats(Protocol::Pgsql).aborted.add(1);
         }
         self.flush();
-        self.leave();
+        self.give_up_connection();
         Next::End
     }
 
@@ -412,7 +412,7 @@ impl PgsqlSession {
     }
 
     /// Appends bytes for the client.
-    fn say(&mut self, bytes: &[u8]) {
+    fn write_to_client(&mut self, bytes: &[u8]) {
         self.output
             .get_or_insert_with(|| self.ctx.chunks().take())
             .extend_from_slice(bytes);
@@ -420,28 +420,28 @@ impl PgsqlSession {
 
     /// Appends messages for the client.
     #[cold]
-    fn say_with(&mut self, encode: impl FnOnce(&mut Vec<u8>)) {
+    fn encode_to_client(&mut self, encode: impl FnOnce(&mut Vec<u8>)) {
         let mut bytes = Vec::with_capacity(128);
         encode(&mut bytes);
-        self.say(&bytes);
+        self.write_to_client(&bytes);
     }
 
     /// Appends an error, and ReadyForQuery behind it where the protocol wants one now.
-    fn say_error(&mut self, fields: &ErrorFields, is_ready: bool) {
-        self.say_with(|out| fields.encode(out));
+    fn write_error(&mut self, fields: &ErrorFields, is_ready: bool) {
+        self.encode_to_client(|out| fields.encode(out));
         if is_ready {
-            self.say_ready();
+            self.write_ready();
         }
     }
 
     /// Appends a ReadyForQuery of ours.
-    fn say_ready(&mut self) {
+    fn write_ready(&mut self) {
         let status = self.status();
-        self.say_with(|out| backend::ready_for_query(out, status));
+        self.encode_to_client(|out| backend::ready_for_query(out, status));
     }
 
     /// Appends messages of our own for the server.
-    fn ask(&mut self, encode: impl FnOnce(&mut Vec<u8>)) {
+    fn write_to_server(&mut self, encode: impl FnOnce(&mut Vec<u8>)) {
         let mut bytes = Vec::with_capacity(128);
         encode(&mut bytes);
         if let Some(server) = &mut self.server {
@@ -461,8 +461,8 @@ impl PgsqlSession {
 
     /// Sends commands of our own, which yield one ReadyForQuery.
     #[cold]
-    fn command(&mut self, on_success: OnSuccess, encode: impl FnOnce(&mut Vec<u8>)) {
-        self.ask(encode);
+    fn send_internal_command(&mut self, on_success: OnSuccess, encode: impl FnOnce(&mut Vec<u8>)) {
+        self.write_to_server(encode);
         self.expect(PendingResponse::own(Expects::OwnCommands, on_success));
     }
 }
@@ -471,7 +471,7 @@ impl PgsqlSession {
 mod tests {
     use super::*;
 
-    fn size_of_future<F: Future>(_make: impl Fn(Box<Newcomer>) -> F) -> usize {
+    fn size_of_future<F: Future>(_make: impl Fn(Box<PendingLogin>) -> F) -> usize {
         size_of::<F>()
     }
 

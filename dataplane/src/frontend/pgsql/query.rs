@@ -1,5 +1,6 @@
 //! Simple queries and function calls.
 
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
 
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
@@ -9,7 +10,7 @@ use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::StatementClass;
 
 use super::PgsqlSession;
-use super::messages::{MessageStep, decode, forward, violation};
+use super::messages::{Handled, MessageStep, decode, forward, violation};
 use super::repeat::RepeatOn;
 use super::reply::{LocalAnswer, empty_tag, reserved_name_error, timer};
 use super::run::Unit;
@@ -30,11 +31,11 @@ impl PgsqlSession {
         config: &Rc<Snapshot>,
         header: Header,
         input: &[u8],
-    ) -> Result<MessageStep, MessageStep> {
+    ) -> Handled {
         let FrontendMessage::Query(sql) = decode(header, input)? else {
-            return Err(MessageStep::Hold);
+            return Break(MessageStep::Hold);
         };
-        self.begin_unit(config, header, |session| {
+        self.run(config, header, |session| {
             session.decide_query(config, sql, header)
         })?;
         let Some(text) = self
@@ -42,7 +43,7 @@ impl PgsqlSession {
             .as_ref()
             .and_then(|server| server.unit.text.clone())
         else {
-            return Ok(MessageStep::Hold);
+            return Break(MessageStep::Hold);
         };
         let multiplex = self
             .server
@@ -61,7 +62,7 @@ impl PgsqlSession {
             timer,
             ..PendingResponse::new(Expects::Query)
         });
-        Ok(forward(header))
+        Break(forward(header))
     }
 
     fn decide_query(
@@ -69,25 +70,26 @@ impl PgsqlSession {
         config: &Snapshot,
         sql: &[u8],
         header: Header,
-    ) -> Result<Unit, MessageStep> {
+    ) -> ControlFlow<MessageStep, Unit> {
         let Plan { facts, action } = self.plan(config, Text { sql, scanned: None }, SentAs::Query);
         let run = match action {
             Action::Local(LocalAnswer::ReservedName) => {
-                return Err(self.refuse(&reserved_name_error(), header));
+                return Break(self.refuse(&reserved_name_error(), header));
             }
             Action::Local(LocalAnswer::Result(result)) => {
                 let tag = self.apply_local(result, &facts);
-                return Err(self.answer_here(config, &facts, None, tag, header));
+                return Break(self.answer_here(config, &facts, None, tag, header));
             }
             Action::Answer(text) if !self.is_in_batch() => {
                 let notice = ErrorFields::notice(sqlstate::SUCCESSFUL_COMPLETION, &*text);
                 let tag = empty_tag(&facts.verb());
-                return Err(self.answer_here(config, &facts, Some(&notice), &tag, header));
+                return Break(self.answer_here(config, &facts, Some(&notice), &tag, header));
             }
-            action => run_or_error(action, &facts).map_err(|fields| {
-                self.count_answered(config, &facts);
-                self.refuse(&fields, header)
-            })?,
+            action => {
+                let run = run_or_error(action, &facts)
+                    .inspect_err(|_| self.count_answered(config, &facts));
+                self.or_refuse(run, header)?
+            }
         };
         let mut unit = Unit {
             hostgroup: run.destination.hostgroup,
@@ -103,7 +105,7 @@ impl PgsqlSession {
         self.place_set(&mut unit, &facts);
         self.judge_functions(config, &mut unit, [&*facts]);
         unit.text = Some(facts);
-        Ok(unit)
+        Continue(unit)
     }
 
     /// FunctionCall: it may do anything.
@@ -113,17 +115,19 @@ impl PgsqlSession {
         config: &Rc<Snapshot>,
         header: Header,
         input: &[u8],
-    ) -> Result<MessageStep, MessageStep> {
+    ) -> Handled {
         if header.body < 4 {
-            return Err(violation("invalid message format"));
+            return Break(violation("invalid message format"));
         }
         let Some(number) = input
             .get(HEADER_LENGTH..)
             .and_then(|body| body.first_chunk())
         else {
-            return Err(MessageStep::More(HEADER_LENGTH + 4));
+            return Break(MessageStep::More(HEADER_LENGTH + 4));
         };
-        self.begin_unit(config, header, |session| Ok(session.unknown_unit(config)))?;
+        self.run(config, header, |session| {
+            Continue(session.unknown_unit(config))
+        })?;
         if let Some(server) = self
             .server
             .as_mut()
@@ -132,6 +136,6 @@ impl PgsqlSession {
             server.pins.add(Pin::Hidden);
         }
         self.expect(PendingResponse::new(Expects::Query));
-        Ok(forward(header))
+        Break(forward(header))
     }
 }

@@ -25,7 +25,7 @@ struct ReadOnly;
 
 impl PgsqlSession {
     /// Takes bytes of the server (with what was left of the read before).
-    pub(super) fn on_server_bytes(&mut self) -> Result<(), End> {
+    pub(super) fn on_server(&mut self) -> Result<(), End> {
         let Some(mut chunk) = self.server.as_mut().and_then(|server| server.rest.take()) else {
             return Ok(());
         };
@@ -99,7 +99,7 @@ impl PgsqlSession {
         } else {
             edited.extend_from_slice(&chunk[done..at]);
             if !edited.is_empty() {
-                self.say(&edited);
+                self.write_to_client(&edited);
             }
         }
         lost.map_or(Ok(()), |cause| self.lose(cause.to_string()))
@@ -151,7 +151,7 @@ impl PgsqlSession {
             let ends_unit = message == tag::READY && done.expects != Expects::OwnCommands;
             self.on_success(done);
             if ends_unit {
-                self.on_ready();
+                self.settle();
             }
         }
         Ok(is_hidden.then(Vec::new))

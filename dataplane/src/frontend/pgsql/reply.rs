@@ -1,5 +1,6 @@
 //! Answers of our own.
 
+use std::ops::ControlFlow::Break;
 use std::rc::Rc;
 
 use quorumsql_io::ticker::micros;
@@ -10,7 +11,7 @@ use quorumsql_wire::pgsql::frontend::{FrontendMessage, Target};
 use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::{Effects, SessionChange};
 
-use super::messages::{MessageStep, decode, drop_message};
+use super::messages::{Handled, MessageStep, decode, drop_message};
 use super::{PgsqlSession, Phase};
 use crate::config::Protocol;
 use crate::pipeline::scan::KnownStatement;
@@ -54,10 +55,10 @@ impl PgsqlSession {
         config: &Snapshot,
         header: Header,
         input: &[u8],
-    ) -> Result<MessageStep, MessageStep> {
+    ) -> Handled {
         let message = decode(header, input)?;
         let Phase::Local(batch) = &self.phase else {
-            return Err(MessageStep::Hold);
+            return Break(MessageStep::Hold);
         };
         let LocalBatch { text, tag, notice } = &**batch;
         let is_another = match &message {
@@ -94,12 +95,12 @@ impl PgsqlSession {
                 self.lost = None;
             }
             FrontendMessage::Close(target, name) => {
-                return Ok(self.answer_close(target, name, header));
+                return Break(self.answer_close(target, name, header));
             }
             _ => {}
         }
-        self.say(&out);
-        Ok(drop_message(header))
+        self.write_to_client(&out);
+        Break(drop_message(header))
     }
 
     /// A Close that no server needs to see.
@@ -112,7 +113,7 @@ impl PgsqlSession {
         if target == Target::Statement {
             self.state.statements.remove(name);
         }
-        self.say_with(backend::close_complete);
+        self.encode_to_client(backend::close_complete);
         drop_message(header)
     }
 
@@ -180,14 +181,14 @@ impl PgsqlSession {
         self.state.statements.remove(&b""[..]);
         notice
             .iter()
-            .for_each(|notice| self.say(&notice.to_bytes()));
+            .for_each(|notice| self.write_to_client(&notice.to_bytes()));
         if tag.is_empty() {
-            self.say_with(backend::empty_query);
+            self.encode_to_client(backend::empty_query);
         } else {
-            self.say_with(|out| backend::command_complete(out, tag));
+            self.encode_to_client(|out| backend::command_complete(out, tag));
             self.count_answered(config, facts);
         }
-        self.say_ready();
+        self.write_ready();
         drop_message(header)
     }
 

@@ -1,6 +1,7 @@
 //! A unit of work, one Query or one batch, on its way to a server: a connection, the session's
 //! settings on it, and then the unit.
 
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
 
 use quorumsql_io::ticker::micros;
@@ -96,14 +97,14 @@ impl PgsqlSession {
             .is_some_and(|server| server.conn.due.awaits_sync())
     }
 
-    /// Begins the unit of the message at the front, on a connection that has the session's settings. `Err` = the message waits for that, or does not
+    /// Begins the unit of the message at the front, on a connection that has the session's settings. `Break` = the message waits for that, or does not
     /// begin one.
-    pub(super) fn begin_unit(
+    pub(super) fn run(
         &mut self,
         config: &Rc<Snapshot>,
         header: Header,
-        decide: impl FnOnce(&mut Self) -> Result<Unit, MessageStep>,
-    ) -> Result<(), MessageStep> {
+        decide: impl FnOnce(&mut Self) -> ControlFlow<MessageStep, Unit>,
+    ) -> ControlFlow<MessageStep, ()> {
         let mut unit = match self.phase.take_waiting() {
             Some(unit) => *unit,
             None => decide(self)?,
@@ -122,24 +123,24 @@ impl PgsqlSession {
             server.pins.follow_rule(unit.multiplex);
             server.awaits_write = unit.writes;
             server.unit = unit;
-            return Ok(());
+            return Continue(());
         }
         if self.server.is_none() {
             self.take_idle_connection(config, &unit);
         }
-        let is_ready = self
+        let has_connection = self
             .server
             .as_mut()
             .is_some_and(|server| server.conn.is_spared());
-        if is_ready {
-            if self.is_prepared(&unit) {
-                self.begin(config, unit);
-                return Ok(());
+        if has_connection {
+            if self.is_ready(&unit) {
+                self.send_to_server(config, unit);
+                return Continue(());
             }
-            self.prepare(&mut unit);
+            self.align(&mut unit);
         }
         self.phase = Phase::Waiting(Box::new(unit));
-        Err(if is_ready {
+        Break(if has_connection {
             MessageStep::Hold
         } else {
             MessageStep::Dialogue
@@ -147,7 +148,7 @@ impl PgsqlSession {
     }
 
     /// Whether a unit needs no commands of ours before it. A failed transaction takes none, and runs none of the client's.
-    fn is_prepared(&self, unit: &Unit) -> bool {
+    fn is_ready(&self, unit: &Unit) -> bool {
         self.server.as_ref().is_none_or(|server| {
             self.state.settings == server.conn.state.settings && unit.unknown_functions.is_empty()
                 || server.conn.status == TransactionStatus::Failed
@@ -156,7 +157,7 @@ impl PgsqlSession {
 
     /// Gives the connection the session's settings, and asks the server what the functions leave that the unit calls.
     #[cold]
-    fn prepare(&mut self, unit: &mut Unit) {
+    fn align(&mut self, unit: &mut Unit) {
         let Some(server) = &mut self.server else {
             return;
         };
@@ -167,12 +168,12 @@ impl PgsqlSession {
         if settings != server.conn.state.settings {
             let mut steps = Vec::with_capacity(256);
             encode(&mut steps, &server.conn.state.steps_to(&settings));
-            self.command(OnSuccess::Align(settings), |out| {
+            self.send_internal_command(OnSuccess::Align(settings), |out| {
                 out.extend_from_slice(&steps)
             });
         }
         for name in &functions {
-            self.command(
+            self.send_internal_command(
                 OnSuccess::Judge {
                     name: name.clone(),
                     asked: micros(),
@@ -182,8 +183,8 @@ impl PgsqlSession {
         }
     }
 
-    /// The unit is sent from now on.
-    fn begin(&mut self, config: &Snapshot, unit: Unit) {
+    /// Hands the unit to its server: its messages are forwarded from now on.
+    fn send_to_server(&mut self, config: &Snapshot, unit: Unit) {
         self.close_old_statements();
         self.begin_sequences(config, &unit);
         self.deadline = Deadline::New;

@@ -78,7 +78,7 @@ impl PgsqlSession {
             && !self.state.sequences.are_at(server.conn.state.sequences)
         {
             server.conn.state.sequences = 0;
-            self.command(OnSuccess::Nothing, |out| {
+            self.send_internal_command(OnSuccess::Nothing, |out| {
                 frontend::query(out, b"DISCARD SEQUENCES")
             });
         }

@@ -337,7 +337,7 @@ impl PgsqlSession {
     }
 
     /// The server is ready for the next unit.
-    pub(super) fn on_ready(&mut self) {
+    pub(super) fn settle(&mut self) {
         const ENDS: Effects = Effects::MAY_UNPIN
             .with(Effects::UNLISTEN)
             .with(Effects::DISCARD_TEMP);
