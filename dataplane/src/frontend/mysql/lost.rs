@@ -209,16 +209,9 @@ impl MysqlSession {
                     .stats(Protocol::Mysql)
                     .cut_off
                     .add((ran && server.is_cut()).into());
-                let only_begins = matches!(
-                    sent.class,
-                    StatementClass::Transaction(Transaction::Begin { .. })
-                );
-                let is_harmless = autocommit && sent.may_run_again()
-                    || only_begins
-                    || matches!(unit.command, ServerCommand::Prepare { .. });
                 // What was held back from a server that is out of service has not had its attempt.
                 let is_attempt = answer.is_some() || !server.is_cut();
-                let may_run = (answer.is_none() || told.is_none() && is_harmless)
+                let may_run = (answer.is_none() || told.is_none() && unit.is_harmless(autocommit))
                     && !(is_attempt && unit.is_repeated);
                 if may_run && !affinity.hard() && !affinity.untold_id {
                     (unit.is_repeated, unit.on_held, unit.avoid) = (
@@ -269,6 +262,19 @@ impl MysqlSession {
             }
         };
         if goes_on { next } else { Next::End }
+    }
+}
+
+impl PendingCommand {
+    /// Whether nothing comes of it if it runs twice: a plain read, a BEGIN or a prepare.
+    fn is_harmless(&self, autocommit: bool) -> bool {
+        let only_begins = matches!(
+            self.traits.class,
+            StatementClass::Transaction(Transaction::Begin { .. })
+        );
+        autocommit && self.traits.may_run_again()
+            || only_begins
+            || matches!(self.command, ServerCommand::Prepare { .. })
     }
 }
 

@@ -10,6 +10,7 @@
 //! row is a [`Task`].
 
 mod commands;
+mod connection;
 mod execute;
 mod failover;
 mod greeting;

@@ -1,41 +1,38 @@
 //! From the first byte to the first ReadyForQuery.
 
 use std::io;
-use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use quorumsql_io::{Chunk, Link};
 use quorumsql_wire::pgsql::auth::{MESSAGE_CAP, Method, ServerAuth, ServerStep, password_failed};
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
-use quorumsql_wire::pgsql::error_fields::{ErrorFields, Severity};
+use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::startup::{self, FirstPacket, StartupPacket, StartupParameters};
 use quorumsql_wire::pgsql::{WireError, sqlstate};
 
 use super::sequences::Sequences;
+use super::welcome::welcome;
 use super::worker::{PgWorker, variables};
 use super::{PendingLogin, PgsqlIdentity, PgsqlSession, SessionState, shutdown};
 use crate::backend::pgsql::messages::MessageReader;
-use crate::backend::pgsql::{BackendError, Login, nonce};
-use crate::config::{HostgroupId, Protocol, User};
+use crate::backend::pgsql::{Login, nonce};
+use crate::client_limits::Permit;
+use crate::config::{Protocol, User};
 use crate::frontend::{accept_tls, login_with_timeout, read_proxy_header};
 use crate::logins::REFUSAL_TICKS;
-use crate::pool::{AcquireError, ConnectionRequest, KeyParts};
+use crate::pool::KeyParts;
 use crate::session::DefaultHostgroup;
 use crate::session::pgsql::settings::{APPLICATION_NAME, Settings};
 use crate::stats::Counter;
 use crate::tls::{ALPN_POSTGRESQL, ClientTls};
 use crate::worker::WorkerContext;
 use crate::worker::kill::{KillAuthority, KillRequest};
-use crate::worker::session::{Interruption, NoConnection, SessionGuard, Signal};
-
-/// Longest wait for a server at login: after it the client is let in without one.
-const PROBE_LIMIT: Duration = Duration::from_secs(2);
+use crate::worker::session::{SessionGuard, Signal};
 
 /// Why a client is not let in.
-enum Refused {
+pub(super) enum Refused {
     /// Closed without a word: not a client, gone, or already answered.
     Quiet,
     /// The client is told.
@@ -146,27 +143,7 @@ async fn dialogue(
         return Err(ErrorFields::fatal(sqlstate::INVALID_AUTHORIZATION_SPECIFICATION, text).into());
     }
     // Not before the password is right: strangers would keep users out.
-    let (max, stats) = (variables(ctx).max_connections, ctx.stats(Protocol::Pgsql));
-    let place = ctx
-        .shared()
-        .limits
-        .client(Protocol::Pgsql, max)
-        .ok_or_else(|| {
-            too_many(
-                &stats.denied_limit,
-                "sorry, too many clients already".into(),
-            )
-        })?;
-    let user_place = ctx
-        .shared()
-        .limits
-        .user(Protocol::Pgsql, &user.name, user.max_connections);
-    let user_place = user_place.ok_or_else(|| {
-        too_many(
-            &stats.denied_user_limit,
-            format!("too many connections for role \"{}\"", user.name),
-        )
-    })?;
+    let places = take_places(ctx, &user)?;
 
     let StartupParameters {
         user: name,
@@ -195,7 +172,7 @@ async fn dialogue(
         origin,
         default_hostgroup: DefaultHostgroup::new(&user),
         start,
-        _places: (place, user_place),
+        _places: places,
     };
     backend::authentication_ok(&mut out);
     welcome(
@@ -213,6 +190,32 @@ async fn dialogue(
     session.set_origin(&identity.origin);
     link.send_bytes(&out).await?;
     Ok(Some(identity))
+}
+
+/// Counts the client against the limits of the node and of its user.
+fn take_places(ctx: &WorkerContext, user: &User) -> Result<(Permit, Permit), ErrorFields> {
+    let (max, stats) = (variables(ctx).max_connections, ctx.stats(Protocol::Pgsql));
+    let place = ctx
+        .shared()
+        .limits
+        .client(Protocol::Pgsql, max)
+        .ok_or_else(|| {
+            too_many(
+                &stats.denied_limit,
+                "sorry, too many clients already".into(),
+            )
+        })?;
+    let user_place = ctx
+        .shared()
+        .limits
+        .user(Protocol::Pgsql, &user.name, user.max_connections);
+    let user_place = user_place.ok_or_else(|| {
+        too_many(
+            &stats.denied_user_limit,
+            format!("too many connections for role \"{}\"", user.name),
+        )
+    })?;
+    Ok((place, user_place))
 }
 
 fn too_many(refusals: &Counter, text: String) -> ErrorFields {
@@ -372,126 +375,5 @@ async fn authenticate(
                 return Err(fields.into());
             }
         }
-    }
-}
-
-/// Appends the ParameterStatus messages: from memory, from a server of the user's hostgroup, or, if none can be had, made up.
-async fn welcome(
-    link: &mut Link,
-    session: &SessionGuard,
-    ctx: &Rc<WorkerContext>,
-    identity: &PgsqlIdentity,
-    hostgroup: HostgroupId,
-    out: &mut Vec<u8>,
-) -> Result<(), Refused> {
-    let (
-        config,
-        PgsqlIdentity {
-            worker,
-            pool,
-            key,
-            login,
-            origin,
-            start,
-            ..
-        },
-    ) = (ctx.config(), identity);
-    if let Some(text) = ctx.fenced(Protocol::Pgsql, hostgroup, false) {
-        return Err(ErrorFields::fatal(sqlstate::CANNOT_CONNECT_NOW, text).into());
-    }
-    let known_by = (
-        config.index,
-        hostgroup,
-        origin.user.to_string(),
-        origin.schema.to_string(),
-        start.clone(),
-        login.born,
-    );
-    if let Some(known) = worker.welcomes.borrow().get(&known_by) {
-        out.extend_from_slice(known);
-        return Ok(());
-    }
-    let probe = async {
-        loop {
-            let request = ConnectionRequest {
-                holder: session.holder(),
-                key,
-                login,
-                hostgroup,
-                avoid: None,
-            };
-            let mut server = session
-                .watch(link, pin!(pool.acquire(&config, request)))
-                .await??;
-            match server.align(start).await {
-                // What its last client has set there may be why.
-                Err(_) if server.state.settings != server.state.opened => {}
-                aligned => return Ok::<_, NoConnection>((server, aligned)),
-            }
-        }
-    };
-    let refusal = match ctx.ticker().guard(PROBE_LIMIT, Box::pin(probe)).await {
-        Ok(Ok((server, Ok(())))) => {
-            let mut messages = Vec::with_capacity(512);
-            server.state.welcome(&mut messages);
-            server.release();
-            out.extend_from_slice(&messages);
-            worker.keep_welcome(known_by, &messages);
-            return Ok(());
-        }
-        // The server's refusal of a parameter, or of the login, is the client's to read.
-        Ok(Ok((_, Err(BackendError::Server(fields))))) => *fields,
-        Ok(Err(NoConnection::Unavailable(AcquireError::Refused(error)))) => {
-            ErrorFields::decode(&error.raw)?
-        }
-        Ok(Err(NoConnection::Interrupted(Interruption::ClientGone))) => return Err(Refused::Quiet),
-        Ok(Err(NoConnection::Interrupted(Interruption::Signal(_)))) => {
-            return Err(shutdown().into());
-        }
-        failed => {
-            tracing::info!(
-                session.id = session.id(),
-                ?failed,
-                "client is let in without a server"
-            );
-            made_up_welcome(ctx, identity, out);
-            return Ok(());
-        }
-    };
-    Err(ErrorFields {
-        severity: Severity::Fatal,
-        ..refusal
-    }
-    .into())
-}
-
-/// What a PostgreSQL server would report, when none can be asked: an outage of the servers must not lock clients out.
-fn made_up_welcome(ctx: &WorkerContext, identity: &PgsqlIdentity, out: &mut Vec<u8>) {
-    let variables = variables(ctx);
-    let encoding = match variables.default_charset.as_str() {
-        "" | "utf8mb4" => "UTF8",
-        other => other,
-    };
-    let values = [
-        ("application_name", ""),
-        ("client_encoding", encoding),
-        ("DateStyle", "ISO, MDY"),
-        ("default_transaction_read_only", "off"),
-        ("in_hot_standby", "off"),
-        ("integer_datetimes", "on"),
-        ("IntervalStyle", "postgres"),
-        ("is_superuser", "off"),
-        ("server_encoding", "UTF8"),
-        ("server_version", &variables.server_version),
-        ("session_authorization", &identity.origin.user),
-        ("standard_conforming_strings", "on"),
-        ("TimeZone", "GMT"),
-    ];
-    for (name, otherwise) in values {
-        let value = identity
-            .start
-            .get(&name.to_ascii_lowercase())
-            .unwrap_or(otherwise);
-        backend::parameter_status(out, name.as_bytes(), value.as_bytes());
     }
 }

@@ -20,6 +20,7 @@ mod login;
 mod lost;
 mod messages;
 mod notifications;
+mod prepared;
 mod query;
 mod relay;
 mod repeat;
@@ -28,6 +29,7 @@ mod run;
 mod sequences;
 mod settle;
 mod statement;
+mod welcome;
 mod worker;
 
 use std::cell::RefCell;

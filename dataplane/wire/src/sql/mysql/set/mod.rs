@@ -1,8 +1,11 @@
 //! SET of MySQL, read into what a session can remember of it.
 
+mod literal;
+
 use super::command::{Parser, text};
 use crate::sql::keyword::Keyword;
 use crate::sql::token::Token;
+use literal::{boolean, charset};
 
 /// Most assignments of one SET.
 const MAX_ITEMS: usize = 256;
@@ -419,95 +422,6 @@ fn scope_of(word: Keyword) -> Option<Scope> {
         Keyword::Global | Keyword::Persist | Keyword::PersistOnly => Some(Scope::Global),
         _ => None,
     }
-}
-
-impl Kind {
-    /// The words before the value, and its literal. `None` = not a value of this kind.
-    fn literal(self, name: &'static str, value: &Value) -> Option<(&'static str, String)> {
-        let literal = match self {
-            Self::Isolation => return Some((ISOLATION, isolation(value)?)),
-            Self::ReadOnly => {
-                let mode = if boolean(value)? == "ON" {
-                    "READ ONLY"
-                } else {
-                    "READ WRITE"
-                };
-                return Some((ACCESS_MODE, mode.to_owned()));
-            }
-            // That is the server's, not that of the session's SET NAMES.
-            Self::Charset if *value == Value::Default => return None,
-            _ if *value == Value::Default => "DEFAULT".to_owned(),
-            Self::Number => number(value)?,
-            Self::Boolean | Self::Switch => boolean(value)?.to_owned(),
-            Self::Text => quoted(value)?,
-            Self::Charset => charset(word(value)?)?,
-            Self::Off => boolean(value)
-                .filter(|literal| *literal == "OFF")?
-                .to_owned(),
-        };
-        (literal.len() <= MAX_LITERAL).then_some((name, literal))
-    }
-}
-
-/// In lower case, as it may stand without quotes.
-fn charset(name: String) -> Option<String> {
-    let is_plain = !name.is_empty()
-        && name
-            .bytes()
-            .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
-    is_plain.then(|| name.to_ascii_lowercase())
-}
-
-fn word(value: &Value) -> Option<String> {
-    let Value::Word(word) = value else {
-        return None;
-    };
-    Some(word.to_ascii_lowercase())
-}
-
-fn number(value: &Value) -> Option<String> {
-    let Value::Number(number) = value else {
-        return None;
-    };
-    number
-        .chars()
-        .all(|c| c.is_ascii_digit() || c == '.')
-        .then(|| number.clone())
-}
-
-fn boolean(value: &Value) -> Option<&'static str> {
-    let (Value::Word(word) | Value::Number(word)) = value else {
-        return None;
-    };
-    let is = |words: [&str; 3]| words.iter().any(|known| known.eq_ignore_ascii_case(word));
-    is(["1", "ON", "TRUE"])
-        .then_some("ON")
-        .or_else(|| is(["0", "OFF", "FALSE"]).then_some("OFF"))
-}
-
-/// In quotes, unless it is a number, which chooses a value by its place.
-fn quoted(value: &Value) -> Option<String> {
-    let Value::Word(text) = value else {
-        return number(value);
-    };
-    let plain = text.chars().all(|c| {
-        c.is_ascii_alphanumeric() || matches!(c, '_' | '+' | '-' | '/' | ':' | ',' | '=' | '.')
-    });
-    (plain && !text.is_empty() && !text.eq_ignore_ascii_case("NULL")).then(|| format!("'{text}'"))
-}
-
-fn isolation(value: &Value) -> Option<String> {
-    const LEVELS: [&str; 4] = [
-        "READ UNCOMMITTED",
-        "READ COMMITTED",
-        "REPEATABLE READ",
-        "SERIALIZABLE",
-    ];
-    let level = word(value)?.replace('-', " ");
-    LEVELS
-        .iter()
-        .find(|known| known.eq_ignore_ascii_case(&level))
-        .map(|known| (*known).to_owned())
 }
 
 #[cfg(test)]

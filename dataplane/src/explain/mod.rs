@@ -1,0 +1,249 @@
+//! EXPLAIN RULES: the way of a statement, told step by step.
+//!
+//! It observes `pipeline::plan` for a session that has just logged in. No hit is counted and no
+//! server is touched.
+
+mod steps;
+
+use std::cell::{RefCell, RefMut};
+use std::sync::Arc;
+
+use quorumsql_wire::sql::{Effects, Encoding, ScanOptions, StatementClass};
+
+use crate::config::{
+    HostgroupId, Protocol, ProtocolConfig, RuleId, RuntimeConfig, RuntimeState, User,
+};
+use crate::origin::Origin;
+use crate::pipeline::hints::HintResult;
+use crate::pipeline::route::{Route, RouteInput};
+use crate::pipeline::scan::{KnownStatement, StatementCache};
+use crate::pipeline::{self, Action, Context, Plan, SessionFacts, Text};
+use crate::rules::{RuleInput, RuleOutcome};
+use crate::session::mysql::affinity::is_vouched;
+use crate::stats::PoolRow;
+use steps::{answered, default, guard, hint, parsed, pins, refused, rule, servers};
+
+/// What is asked. The session that is imagined has just logged in: no transaction, no pin.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ExplainQuery {
+    /// Which data plane.
+    pub protocol: Protocol,
+    /// The statement.
+    pub sql: String,
+    /// Its user; empty = nobody's.
+    pub user: String,
+    /// Its schema or database; `None` = the user's default.
+    pub schema: Option<String>,
+    /// Address of the client.
+    pub client: String,
+    /// Address and port of ours to which the client connected.
+    pub proxy: (String, u16),
+}
+
+/// One step.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ExplainStep {
+    /// `parse`, `rule`, `fast_routing`, `hint`, `default`, `answer`, `guard`, `pin`, `server`.
+    pub kind: &'static str,
+    /// The rule, where it is one.
+    pub rule_id: Option<RuleId>,
+    /// `matched`, `not matched`, `skipped`, `applied`, `kept`, `redirected`, `refused`, `eligible`, `not eligible`.
+    pub result: &'static str,
+    /// Why.
+    pub detail: String,
+    /// What follows.
+    pub effect: String,
+}
+
+impl ExplainStep {
+    fn new(
+        kind: &'static str,
+        result: &'static str,
+        detail: impl Into<String>,
+        effect: impl Into<String>,
+    ) -> Self {
+        Self {
+            kind,
+            rule_id: None,
+            result,
+            detail: detail.into(),
+            effect: effect.into(),
+        }
+    }
+}
+
+/// Tells what would become of the statement in this state; `pool` says how its servers are now.
+pub(crate) fn explain(
+    state: &RuntimeState,
+    pool: &[PoolRow],
+    question: &ExplainQuery,
+) -> Vec<ExplainStep> {
+    let session = NewSession::new(state.config.side(question.protocol), question);
+    let recorder = Recorder {
+        session: &session,
+        statements: RefCell::new(StatementCache::new(question.protocol)),
+        steps: RefCell::default(),
+    };
+    let text = Text {
+        sql: question.sql.as_bytes(),
+        scanned: None,
+    };
+    let Plan { facts, action } = pipeline::plan(&recorder, &state.config, &session, text);
+    let mut steps = vec![parsed(&facts)];
+    steps.append(&mut recorder.steps.borrow_mut());
+    match action {
+        Action::Local(step) => steps.push(step),
+        Action::Answer(text) => {
+            let effect = format!("OK: {text}");
+            steps.push(ExplainStep::new(
+                "answer",
+                "applied",
+                "OK_msg of a rule",
+                effect,
+            ));
+        }
+        Action::Refuse(refusal) => steps.push(refused(&refusal)),
+        Action::Run(run) => {
+            let hostgroup = run.destination.hostgroup;
+            steps.extend(pins(&facts, run.multiplex));
+            steps.extend(servers(
+                &state.placement,
+                pool,
+                question.protocol,
+                hostgroup,
+            ));
+        }
+    }
+    steps
+}
+
+/// The session that is imagined: it has just logged in.
+struct NewSession<'a> {
+    question: &'a ExplainQuery,
+    user: Option<&'a Arc<User>>,
+    origin: Arc<Origin>,
+}
+
+impl<'a> NewSession<'a> {
+    fn new(side: &'a ProtocolConfig, question: &'a ExplainQuery) -> Self {
+        let user = side.users.get(question.user.as_str());
+        let schema = question
+            .schema
+            .as_deref()
+            .or_else(|| user?.default_schema.as_deref());
+        let schema = schema.unwrap_or(match question.protocol {
+            Protocol::Mysql => &side.variables.default_schema,
+            Protocol::Pgsql => &question.user,
+        });
+        let (proxy_addr, proxy_port) = &question.proxy;
+        let origin = Arc::new(Origin {
+            user: question.user.as_str().into(),
+            schema: schema.into(),
+            client_addr: question.client.as_str().into(),
+            proxy_addr: proxy_addr.as_str().into(),
+            proxy_port: *proxy_port,
+        });
+        Self {
+            question,
+            user,
+            origin,
+        }
+    }
+}
+
+impl SessionFacts for NewSession<'_> {
+    /// The last step.
+    type Local = ExplainStep;
+
+    fn protocol(&self) -> Protocol {
+        self.question.protocol
+    }
+
+    fn text_mode(&self, _sql: &[u8], _options: &mut ScanOptions) -> Encoding {
+        Encoding::Plain
+    }
+
+    fn origin(&self) -> &Arc<Origin> {
+        &self.origin
+    }
+
+    fn answer_after_rules(
+        &self,
+        _sql: &[u8],
+        facts: &KnownStatement,
+        rules: &RuleOutcome,
+    ) -> Option<ExplainStep> {
+        let has_no_hostgroup = rules.destination.is_none() && self.user.is_none();
+        answered(facts).or_else(|| has_no_hostgroup.then(|| default(None, self.question)))
+    }
+
+    fn route_input<'a>(
+        &self,
+        config: &'a RuntimeConfig,
+        facts: &KnownStatement,
+        rules: &'a RuleOutcome,
+    ) -> RouteInput<'a> {
+        let protocol = self.protocol();
+        let default_hostgroup = self
+            .user
+            .map_or(HostgroupId(0), |user| user.default_hostgroup);
+        // What a PostgreSQL session has learned of functions is its worker's.
+        let is_vouched = protocol == Protocol::Mysql && is_vouched(rules.multiplex);
+        RouteInput {
+            set_is_tracked: protocol == Protocol::Pgsql
+                && facts.class == StatementClass::Set
+                && facts.effects == Effects::SESSION_SETTING,
+            functions_may_write: facts.effects.contains(Effects::CALLS_UNKNOWN) && !is_vouched,
+            ..RouteInput::new(config.side(protocol), facts, rules, default_hostgroup)
+        }
+    }
+}
+
+/// Writes down the steps that the pipeline takes.
+struct Recorder<'a> {
+    session: &'a NewSession<'a>,
+    statements: RefCell<StatementCache>,
+    steps: RefCell<Vec<ExplainStep>>,
+}
+
+impl Context for Recorder<'_> {
+    fn statements(&self, _protocol: Protocol) -> RefMut<'_, StatementCache> {
+        self.statements.borrow_mut()
+    }
+
+    fn evaluate(
+        &self,
+        _protocol: Protocol,
+        side: &ProtocolConfig,
+        input: &RuleInput<'_>,
+        _facts: &KnownStatement,
+    ) -> RuleOutcome {
+        let (tried, outcome) = side.rules.explain(input);
+        self.steps.borrow_mut().extend(tried.into_iter().map(rule));
+        outcome
+    }
+
+    fn on_hints(&self, _side: &ProtocolConfig, _user: &str, result: &HintResult<'_>) {
+        self.steps.borrow_mut().extend(result.hostgroup.map(hint));
+    }
+
+    fn on_route(
+        &self,
+        _protocol: Protocol,
+        _side: &ProtocolConfig,
+        input: &RouteInput<'_>,
+        _facts: &KnownStatement,
+        route: &Route,
+    ) {
+        let mut steps = self.steps.borrow_mut();
+        if !input.rules.is_answer() && input.rules.destination.is_none() {
+            steps.push(default(self.session.user, self.session.question));
+        }
+        if let Route::Server(destination) = route {
+            steps.push(guard(input, *destination));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

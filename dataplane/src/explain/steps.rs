@@ -1,0 +1,237 @@
+//! The words in which EXPLAIN RULES tells each step.
+
+use std::sync::Arc;
+
+use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet, StatementFacts};
+
+use super::{ExplainQuery, ExplainStep};
+use crate::config::{GuardMode, HostgroupId, Placement, Protocol, Server, ServerStatus, User};
+use crate::pipeline::route::{Destination, Route, RouteError, RouteInput, route};
+use crate::rules::{Multiplex, Tried};
+use crate::stats::PoolRow;
+
+pub(super) fn parsed(scan: &StatementFacts) -> ExplainStep {
+    let text = String::from_utf8_lossy(&scan.digest_text);
+    let effects = if scan.effects == Effects::NONE {
+        String::new()
+    } else {
+        format!(", effects {:?}", scan.effects)
+    };
+    ExplainStep::new(
+        "parse",
+        "",
+        format!("digest 0x{:016X}: {text}", scan.digest),
+        format!("{}{effects}", scan.class.name()),
+    )
+}
+
+pub(super) fn rule(
+    Tried {
+        rule_id,
+        result,
+        detail,
+        effect,
+    }: Tried,
+) -> ExplainStep {
+    ExplainStep {
+        rule_id,
+        ..ExplainStep::new(
+            if rule_id.is_some() {
+                "rule"
+            } else {
+                "fast_routing"
+            },
+            result,
+            detail,
+            effect,
+        )
+    }
+}
+
+pub(super) fn hint(result: Result<u32, &'static str>) -> ExplainStep {
+    match result {
+        Ok(hostgroup) => ExplainStep::new(
+            "hint",
+            "applied",
+            "the first comment names a hostgroup",
+            format!("hostgroup {hostgroup}"),
+        ),
+        Err(reason) => ExplainStep::new("hint", "skipped", reason, ""),
+    }
+}
+
+pub(super) fn refused(refusal: &RouteError) -> ExplainStep {
+    let (kind, detail) = match refusal {
+        RouteError::Rule(_) => ("answer", "error_msg of a rule"),
+        RouteError::Guard { reason, .. } => ("guard", *reason),
+        RouteError::ReadOnlyTransaction | RouteError::Locked { .. } => ("guard", ""),
+    };
+    ExplainStep::new(kind, "refused", detail, format!("error: {refusal}"))
+}
+
+/// What the session answers without a server.
+pub(super) fn answered(scan: &StatementFacts) -> Option<ExplainStep> {
+    let (detail, effect) = match &**scan.command.as_ref()? {
+        MysqlCommand::Set(MysqlSet::Settings(changes)) if !changes.asks => (
+            "a SET that is tracked",
+            "remembered by the session, sent before its next statement",
+        ),
+        MysqlCommand::Use(_) | MysqlCommand::Set(_) | MysqlCommand::Kill { .. } => return None,
+        MysqlCommand::EndTransaction => ("no transaction is open", "OK"),
+        MysqlCommand::Select(..) | MysqlCommand::TlsStatus(_) | MysqlCommand::InternalSession => {
+            ("known to the session", "one row")
+        }
+        MysqlCommand::ProcessList { .. } => ("known to the node", "the sessions of the user"),
+    };
+    Some(ExplainStep::new("answer", "applied", detail, effect))
+}
+
+/// The user's own hostgroup, for want of one of the rules.
+pub(super) fn default(user: Option<&Arc<User>>, question: &ExplainQuery) -> ExplainStep {
+    let no_rule = "no rule names a hostgroup";
+    if let Some(user) = user {
+        let detail = format!("{no_rule}: default_hostgroup of '{}'", user.name);
+        return ExplainStep::new(
+            "default",
+            "applied",
+            detail,
+            format!("hostgroup {}", user.default_hostgroup.0),
+        );
+    }
+    let who = if question.user.is_empty() {
+        "say USER '…'".to_owned()
+    } else {
+        format!("there is no active user '{}'", question.user)
+    };
+    ExplainStep::new(
+        "default",
+        "not matched",
+        format!("{no_rule}, and the default hostgroup is the user's: {who}"),
+        "no hostgroup",
+    )
+}
+
+/// What the guard has to say of a statement that runs.
+pub(super) fn guard(input: &RouteInput<'_>, destination: Destination) -> ExplainStep {
+    let to = destination.hostgroup;
+    // If it is off, what it would say.
+    let reason = match route(&RouteInput {
+        guard: GuardMode::Redirect,
+        ..*input
+    }) {
+        Route::Server(Destination { guarded, .. }) => guarded,
+        _ => None,
+    };
+    let detail = match (
+        reason,
+        input
+            .pairs
+            .iter()
+            .find(|pair| pair.reader == to && pair.writer != to),
+    ) {
+        (Some(reason), _) => reason.to_owned(),
+        (None, Some(pair)) => format!(
+            "may run on reader hostgroup {} of writer {}",
+            to.0, pair.writer.0
+        ),
+        (None, None) => format!("hostgroup {} is no reader of a pair", to.0),
+    };
+    let off = if input.guard == GuardMode::Off {
+        " (routing_guard is off)"
+    } else {
+        ""
+    };
+    let result = if destination.guarded.is_some() {
+        "redirected"
+    } else {
+        "kept"
+    };
+    ExplainStep::new("guard", result, detail + off, format!("hostgroup {}", to.0))
+}
+
+pub(super) fn pins(scan: &StatementFacts, multiplex: Option<Multiplex>) -> Option<ExplainStep> {
+    if multiplex == Some(Multiplex::AssumeStateless) {
+        return Some(ExplainStep::new(
+            "pin",
+            "not matched",
+            "multiplex=2 of a rule",
+            "the connection is not kept",
+        ));
+    }
+    if multiplex == Some(Multiplex::Pin) {
+        return Some(ExplainStep::new(
+            "pin",
+            "applied",
+            "multiplex=0 of a rule",
+            "the session keeps its connection",
+        ));
+    }
+    let keeps = scan.effects.intersects(Effects::PINS);
+    keeps.then(|| {
+        ExplainStep::new(
+            "pin",
+            "applied",
+            format!("{:?}", scan.effects),
+            "the session keeps its connection afterwards",
+        )
+    })
+}
+
+/// Candidates, and why the others are none.
+pub(super) fn servers(
+    placement: &Placement,
+    pool: &[PoolRow],
+    protocol: Protocol,
+    hostgroup: HostgroupId,
+) -> Vec<ExplainStep> {
+    let servers = placement
+        .servers(protocol)
+        .iter()
+        .filter(|server| server.hostgroup == hostgroup);
+    if servers.clone().next().is_none() {
+        return vec![ExplainStep::new(
+            "server",
+            "not eligible",
+            format!("hostgroup {} has no servers", hostgroup.0),
+            "the statement waits, then 9001",
+        )];
+    }
+    let row_of = |server: &Server| {
+        pool.iter().find(|row| {
+            row.protocol == protocol && row.hostgroup == hostgroup && row.address == server.address
+        })
+    };
+    servers
+        .map(|server| {
+            let row = row_of(server);
+            let status = row.map_or(server.status, |row| row.status);
+            let connections = row.map_or(0, |row| row.used + row.free);
+            let detail = format!(
+                "{} {} weight {}, connections {connections} of {}, latency {} us",
+                server.address,
+                status.as_str(),
+                server.weight,
+                server.max_connections,
+                server.latency_us
+            );
+            let (result, effect) = eligible(server, status, row.map_or(0, |row| row.used));
+            ExplainStep::new("server", result, detail, effect)
+        })
+        .collect()
+}
+
+fn eligible(server: &Server, status: ServerStatus, used: u64) -> (&'static str, &'static str) {
+    match status {
+        ServerStatus::Online if server.weight == 0 => ("not eligible", "weight 0: never chosen"),
+        ServerStatus::Online if used >= u64::from(server.max_connections) => (
+            "eligible",
+            "all connections are in use: the statement waits",
+        ),
+        ServerStatus::Online => ("eligible", "chosen by weight"),
+        ServerStatus::Lagging => ("not eligible", "replication lag"),
+        ServerStatus::Shunned | ServerStatus::Unreachable => ("not eligible", "shunned"),
+        ServerStatus::OfflineSoft | ServerStatus::OfflineHard => {
+            ("not eligible", "taken out of service")
+        }
+    }
+}

@@ -1,0 +1,152 @@
+//! How a session keeps its server connection between statements, and gives it back clean.
+
+use quorumsql_io::TICK;
+use quorumsql_wire::mysql::command::byte;
+use quorumsql_wire::mysql::scanner::ResponseKind;
+
+use super::{MysqlSession, RESET_LIMIT, Task};
+use crate::backend::STOP_LIMIT;
+use crate::backend::mysql::{Mysql, Traces};
+use crate::config::Protocol;
+use crate::frontend::drive::Next;
+use crate::pool::PooledConnection;
+use crate::worker::session::Signal;
+
+impl MysqlSession {
+    /// Keeps the connection while there is a reason, else gives it back.
+    pub(super) fn keep_or_release(&mut self, server: PooledConnection<Mysql>) -> Next {
+        if !server.state.kills.is_empty() {
+            return self.begin(Task::GiveBack(server));
+        }
+        if !self.state.affinity.any() {
+            return self.release(server);
+        }
+        let hold = self
+            .ctx
+            .config()
+            .variables(Protocol::Mysql)
+            .auto_increment_delay_multiplex_timeout;
+        let ticks = u64::try_from(hold.as_millis().div_ceil(TICK.as_millis())).unwrap_or(u64::MAX);
+        self.kept_until = if ticks == 0 {
+            u64::MAX
+        } else {
+            self.ctx.ticker().now().saturating_add(ticks)
+        };
+        self.held = Some(server);
+        Next::Wait
+    }
+
+    /// Gives a connection back that nothing holds any more.
+    pub(super) fn release(&mut self, server: PooledConnection<Mysql>) -> Next {
+        if server.state.traces != Traces::Nothing {
+            return self.begin(Task::GiveBack(server));
+        }
+        server.release();
+        Next::Wait
+    }
+
+    /// The same where something must be done before. A connection that does not answer is closed.
+    pub(super) async fn give_back(&mut self, mut server: PooledConnection<Mysql>) -> Next {
+        if !server.state.kills.is_empty() {
+            let affinity = &self.state.affinity;
+            if !((affinity.any() || affinity.untold_id) && self.outlives_kills(&mut server).await) {
+                // It is closed: the KILL would hit the next statement.
+                return self.lose_held();
+            }
+            return self.keep_or_release(server);
+        }
+        if self.take_traces(&mut server).await {
+            server.release();
+        } else if self.state.affinity.untold_id {
+            return Next::End;
+        }
+        Next::Wait
+    }
+
+    /// Waits until the KILL QUERYs for a statement of this connection are over, so that they hit nothing else.
+    async fn outlives_kills(&self, server: &mut PooledConnection<Mysql>) -> bool {
+        for over in std::mem::take(&mut server.state.kills) {
+            if !matches!(self.ctx.ticker().guard(STOP_LIMIT, over).await, Ok(Ok(()))) {
+                return false;
+            }
+        }
+        // If one came behind its statement, this is what it hits.
+        let ping = Box::pin(server.call(ResponseKind::Simple, &[byte::PING]));
+        matches!(self.ctx.ticker().guard(RESET_LIMIT, ping).await, Ok(Ok(_)))
+    }
+
+    /// Takes off a connection what others must not find. Its `LAST_INSERT_ID()` goes with the session, a lock cannot: who loses one must
+    /// not believe that it has it.
+    async fn take_traces(&mut self, server: &mut PooledConnection<Mysql>) -> bool {
+        // MariaDB forgets warnings and errors only for a statement that names a table.
+        const OF_STATEMENT: &str =
+            "SELECT LAST_INSERT_ID(), LAST_INSERT_ID(0) FROM (SELECT 1) AS t LIMIT 1";
+        const OF_SESSION: &str = "SELECT LAST_INSERT_ID(), RELEASE_ALL_LOCKS() LIMIT 1";
+        let needs_reset = server.state.traces == Traces::OfSession;
+        let taken = Box::pin(async {
+            let row = if needs_reset {
+                server.select_row(OF_SESSION).await?
+            } else {
+                Vec::new()
+            };
+            // MariaDB before 10.5.2 cannot say whether there are locks.
+            if row.is_empty() {
+                server.select_row(OF_STATEMENT).await
+            } else {
+                Ok(row)
+            }
+        });
+        let Ok(Ok(row)) = self.ctx.ticker().guard(RESET_LIMIT, taken).await else {
+            return false;
+        };
+        let [Some(id), locks] = &row[..] else {
+            return false;
+        };
+        // It was 0 before the session had the connection.
+        self.state.last_insert_id = id
+            .parse()
+            .ok()
+            .filter(|id| *id != 0)
+            .unwrap_or(self.state.last_insert_id);
+        (self.state.affinity.told_id, self.state.affinity.untold_id) = (0, false);
+        if needs_reset && locks.as_deref() != Some("0") {
+            tracing::warn!(
+                client = %self.link.peer_addr(),
+                "session ends: a routine has taken a lock, which was lost with the server connection; a rule with multiplex=0 for the \
+                 statement keeps the connection"
+            );
+            self.session.signal(Signal::Kill);
+        }
+        (server.state.traces, server.state.has_insert_id) = (Traces::Nothing, false);
+        !needs_reset || self.reset(server).await
+    }
+
+    /// Takes all session state off a connection; `false` = it is of no use any more.
+    pub(super) async fn reset(&self, server: &mut PooledConnection<Mysql>) -> bool {
+        self.ctx.stats(Protocol::Mysql).resets.add(1);
+        matches!(
+            self.ctx
+                .ticker()
+                .guard(RESET_LIMIT, Box::pin(server.reset()))
+                .await,
+            Ok(Ok(true))
+        )
+    }
+
+    /// At the end, and at COM_RESET_CONNECTION: the connection goes back clean, or is closed.
+    pub(super) async fn give_up_connection(&mut self) {
+        let Some(mut held) = self.held.take().filter(|held| held.is_current()) else {
+            return;
+        };
+        let affinity = std::mem::take(&mut self.state.affinity);
+        // A transaction has been rolled back when the client is answered; closing its connection makes it sure.
+        let is_clean = if affinity.hard() || held.state.traces == Traces::OfSession {
+            self.reset(&mut held).await && !affinity.transaction
+        } else {
+            held.state.traces == Traces::Nothing || self.take_traces(&mut held).await
+        };
+        if is_clean {
+            held.release();
+        }
+    }
+}

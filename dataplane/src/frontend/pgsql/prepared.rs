@@ -1,0 +1,170 @@
+//! A client's prepared statements on the connection in hand: found there, or parsed again as their
+//! client had them parsed.
+
+use std::ops::ControlFlow::{self, Break, Continue};
+use std::rc::Rc;
+
+use quorumsql_wire::pgsql::error_fields::ErrorFields;
+use quorumsql_wire::pgsql::frame::Header;
+use quorumsql_wire::pgsql::frontend::{self, Target};
+use quorumsql_wire::pgsql::sqlstate;
+use quorumsql_wire::sql::StatementClass;
+
+use super::PgsqlSession;
+use super::batch::unknown_statement;
+use super::messages::MessageStep;
+use crate::pool::snapshot::Snapshot;
+use crate::session::pgsql::pending::{Expects, OnSuccess, PendingResponse};
+use crate::session::pgsql::pins::Pin;
+use crate::session::pgsql::prepared::{
+    ParsedStatement, PreparedStatement, ServerName, StatementText, is_ours, next_id,
+};
+use crate::session::pgsql::settings::{SET, encode_step};
+
+impl PgsqlSession {
+    /// What the client means by the name of a statement, and by which name the server knows it; `None` = by the same. `Break` = the message at the front
+    /// waits for that, or is refused.
+    pub(super) fn find_on_server(
+        &mut self,
+        config: &Rc<Snapshot>,
+        name: &[u8],
+        header: Header,
+    ) -> ControlFlow<MessageStep, (Option<ServerName>, Option<Rc<StatementText>>)> {
+        let Some(statement) = self.statement(name).cloned() else {
+            // PREPARE as text makes statements that only the server knows, and only its client meets them there.
+            if !name.is_empty() && !is_ours(name) {
+                return Continue((None, None));
+            }
+            return Break(self.refuse(&unknown_statement(name), header));
+        };
+        let text = Rc::clone(&statement.text);
+        let allowed = self.evaluate_in_batch(config, &text);
+        self.or_refuse(allowed, header)?;
+        let Some(server) = &self.server else {
+            return Break(MessageStep::Hold);
+        };
+        let (due, held) = (&server.conn.due, &server.conn.state.prepared);
+        if name.is_empty() && due.unnamed().unwrap_or(held.unnamed) == statement.id() {
+            return Continue((None, Some(text)));
+        }
+        let there = match due
+            .number_of(statement.key())
+            .or_else(|| held.find(statement.key()))
+        {
+            Some(number) => ServerName::of(number),
+            None => self.parse_again(&statement, header)?,
+        };
+        Continue((Some(there), Some(text)))
+    }
+
+    /// Parses a statement that the server does not hold. The message at the front waits until the server has said that its rows are those that
+    /// the client knows.
+    #[cold]
+    fn parse_again(
+        &mut self,
+        statement: &PreparedStatement,
+        header: Header,
+    ) -> ControlFlow<MessageStep, ServerName> {
+        let Some(server) = &self.server else {
+            return Break(MessageStep::Hold);
+        };
+        // An unnamed one that was executed at once, and nobody has asked what it means.
+        let Some(parsed) = &statement.parsed else {
+            return Break(self.refuse(&unknown_statement(b""), header));
+        };
+        let have = server.conn.state.settings.of_texts();
+        let is_plain = statement.text.says_all();
+        // What was set out of sight could not be restored.
+        let is_unknown = server.pins.has(Pin::Set) || server.pins.has(Pin::Hidden);
+        let want = if is_plain || is_unknown || statement.text.scanned.class == StatementClass::Set
+        {
+            &have
+        } else {
+            &parsed.settings
+        };
+        let steps = want.align_literals(&have);
+        if !steps.is_empty() && server.conn.due.may_change_session() {
+            // What is to be restored is known when that has been answered.
+            self.write_to_server(frontend::flush);
+            return Break(MessageStep::Hold);
+        }
+        if steps.iter().any(|(name, _)| {
+            server
+                .transaction
+                .local
+                .iter()
+                .any(|local| local == name || local.is_empty())
+        }) {
+            // To parse it as it was parsed before would end what SET LOCAL has begun.
+            let text = "cannot use a statement that was prepared with another value of a parameter which SET LOCAL has set";
+            return Break(self.refuse(
+                &ErrorFields::error(sqlstate::FEATURE_NOT_SUPPORTED, text),
+                header,
+            ));
+        }
+        self.set_all(steps);
+        let there = self.parse(statement.key(), &statement.text.sql, &parsed.types);
+        self.set_all(have.align_literals(want));
+        if is_plain {
+            return Continue(there);
+        }
+        self.write_to_server(|out| {
+            frontend::describe(out, Target::Statement, &there);
+            frontend::flush(out);
+        });
+        let ParsedStatement { id, rows, .. } = **parsed;
+        self.expect(PendingResponse::own(
+            Expects::Describe,
+            OnSuccess::Compare { key: id, rows },
+        ));
+        Break(MessageStep::Hold)
+    }
+
+    /// Sends Parse of a text and its types for the statement with this key, under a name of its own; 0 = it is used once.
+    pub(super) fn parse(&mut self, key: u64, sql: &[u8], types: &[u8]) -> ServerName {
+        let number = next_id();
+        let name = ServerName::of(number);
+        self.write_to_server(|out| frontend::parse(out, &name, sql, types));
+        self.expect(PendingResponse::own(
+            Expects::Parse,
+            OnSuccess::Hold { key, number },
+        ));
+        name
+    }
+
+    /// Closes statements that nobody uses, so that their number is bounded.
+    pub(super) fn close_old_statements(&mut self) {
+        let Some(server) = &mut self.server else {
+            return;
+        };
+        let old = server.conn.state.prepared.take_old();
+        if !old.is_empty() {
+            self.send_internal_command(OnSuccess::Nothing, |out| {
+                old.iter().for_each(|number| {
+                    frontend::close(out, Target::Statement, &ServerName::of(*number))
+                });
+                frontend::sync(out);
+            });
+        }
+    }
+
+    /// Sets parameters as part of the client's batch, by names that nothing else has.
+    fn set_all(&mut self, steps: Vec<(&str, Option<&str>)>) {
+        for step in steps {
+            let name = ServerName::of(next_id());
+            self.write_to_server(|out| {
+                frontend::parse(out, &name, SET, b"");
+                encode_step(out, &name, step);
+                frontend::close(out, Target::Statement, &name);
+            });
+            for expects in [
+                Expects::Parse,
+                Expects::Bind,
+                Expects::Execute,
+                Expects::Close,
+            ] {
+                self.expect(PendingResponse::own(expects, OnSuccess::Nothing));
+            }
+        }
+    }
+}

@@ -1,0 +1,250 @@
+//! Connections that are open: when they are shared, checked and closed.
+
+use super::*;
+
+#[test]
+fn a_closed_idle_connection_is_not_given_out() {
+    block_on(async {
+        let workers = Workers::new(1, config(1, &[server(1, "a", 5)]));
+        let script: Rc<Script> = Rc::default();
+        let mut user = User::new(&workers, 0, "u", &script);
+        user.take(1).release();
+        script.opened.borrow_mut().clear();
+        // The runtime learns of the end when it looks at its sockets.
+        while counts(&workers, 0).1 == 1 {
+            next_turn().await;
+            workers.advance(10);
+        }
+        assert_eq!(counts(&workers, 0), (0, 0, 1));
+        drop(user.take(1));
+        assert_eq!(counts(&workers, 0), (0, 0, 2));
+    });
+}
+
+#[test]
+fn a_server_out_of_service_loses_its_connections() {
+    with_runtime(|| {
+        for status in [
+            ServerStatus::OfflineSoft,
+            ServerStatus::OfflineHard,
+            ServerStatus::Shunned,
+            ServerStatus::Unreachable,
+        ] {
+            let workers = Workers::new(1, config(1, &[server(1, "a", 5)]));
+            let script: Rc<Script> = Rc::default();
+            let mut users: Vec<User> = (0..3)
+                .map(|_| User::new(&workers, 0, "u", &script))
+                .collect();
+            let [one, two, three] = users.get_disjoint_mut([0, 1, 2]).unwrap();
+            let (held, returned) = (one.take(1), two.take(1));
+            returned.release();
+            let entry = one.session.entry();
+            // An observation: the log index stays.
+            workers.swap(config(
+                1,
+                &[Server {
+                    status,
+                    ..server(1, "a", 5)
+                }],
+            ));
+            assert!(!held.is_current());
+            let mut waiting = three.acquire(1);
+            waits(&mut waiting);
+            workers.advance(1);
+            assert_eq!(counts(&workers, 0), (1, 0, 2), "{status:?}");
+            let cut = matches!(
+                status,
+                ServerStatus::OfflineHard | ServerStatus::Unreachable
+            );
+            assert_eq!(
+                entry.take_signal(),
+                cut.then_some(Signal::ServerGone),
+                "{status:?}"
+            );
+            held.release();
+            assert_eq!(counts(&workers, 0), (0, 0, 2));
+            waits(&mut waiting);
+        }
+    });
+}
+
+#[test]
+fn a_removed_server_disappears_when_its_connections_have() {
+    with_runtime(|| {
+        let workers = Workers::new(1, config(1, &[server(1, "a", 5)]));
+        let script: Rc<Script> = Rc::default();
+        let mut user = User::new(&workers, 0, "u", &script);
+        let held = user.take(1);
+        workers.swap(config(2, &[]));
+        assert_eq!(row(&workers, 0).status, ServerStatus::OfflineHard);
+        held.release();
+        assert!(workers.contexts[0].shared().rows.stats().is_empty());
+    });
+}
+
+#[test]
+fn a_server_that_changes_sides_keeps_reads_running_but_not_writes() {
+    with_runtime(|| {
+        for (from, to, cut) in [(20, 10, false), (10, 20, true), (30, 20, false)] {
+            let workers = Workers::new(1, config(1, &[server(from, "a", 5)]));
+            let script: Rc<Script> = Rc::default();
+            let mut user = User::new(&workers, 0, "u", &script);
+            let held = user.take(from);
+            let entry = user.session.entry();
+            let mut moved = config(1, &[server(to, "a", 5)]);
+            let mysql = &mut Arc::make_mut(&mut moved.config).mysql;
+            Arc::make_mut(mysql).pairs.push(ReplicationPair {
+                writer: HostgroupId(10),
+                reader: HostgroupId(20),
+            });
+            workers.swap(moved);
+            workers.advance(1);
+            assert!(!held.is_current());
+            let signal = entry.take_signal();
+            assert_eq!(signal, cut.then_some(Signal::ServerGone), "{from} to {to}");
+        }
+    });
+}
+
+#[test]
+fn hostgroups_share_the_connections_of_a_server_and_keep_their_accounts() {
+    with_runtime(|| {
+        let workers = Workers::new(1, config(1, &[server(1, "a", 1), server(2, "a", 1)]));
+        let script: Rc<Script> = Rc::default();
+        let mut users: Vec<User> = (0..2)
+            .map(|_| User::new(&workers, 0, "u", &script))
+            .collect();
+        let [one, two] = users.get_disjoint_mut([0, 1]).unwrap();
+        one.take(1).release();
+        let held = one.take(2);
+        assert_eq!((held.number, held.hostgroup()), (0, HostgroupId(2)));
+        assert_eq!(
+            (counts(&workers, 0), counts(&workers, 1)),
+            ((0, 0, 1), (1, 0, 0))
+        );
+        assert_eq!(two.take(1).number, 1, "hostgroup 1 has its slot back");
+    });
+}
+
+#[test]
+fn surplus_and_old_idle_connections_are_closed() {
+    with_runtime(|| {
+        let workers = Workers::new(1, config(1, &[server(1, "a", 20)]));
+        let script: Rc<Script> = Rc::default();
+        let mut users: Vec<User> = (0..5)
+            .map(|_| User::new(&workers, 0, "u", &script))
+            .collect();
+        let held: Vec<_> = users.iter_mut().map(|user| user.take(1)).collect();
+        held.into_iter().for_each(PooledConnection::release);
+        workers.advance(10);
+        assert_eq!(counts(&workers, 0).1, 5, "all were in use a moment ago");
+        workers.advance(50);
+        assert_eq!(counts(&workers, 0).1, 2, "10 % of 20");
+    });
+}
+
+#[test]
+fn old_connections_end_one_by_one() {
+    with_runtime(|| {
+        let mut aging = config(1, &[server(1, "a", 1000)]);
+        let mysql = &mut Arc::make_mut(&mut aging.config).mysql;
+        Arc::make_mut(mysql).variables = Arc::default();
+        let workers = Workers::new(1, aging);
+        let script: Rc<Script> = Rc::default();
+        let mut users: Vec<User> = (0..40)
+            .map(|_| User::new(&workers, 0, "u", &script))
+            .collect();
+        let held: Vec<_> = users.iter_mut().map(|user| user.take(1)).collect();
+        held.into_iter().for_each(PooledConnection::release);
+        workers.advance(440);
+        assert_eq!(counts(&workers, 0).1, 40);
+        workers.advance(80);
+        assert!((1..40).contains(&counts(&workers, 0).1));
+        workers.advance(90);
+        assert_eq!(counts(&workers, 0).1, 0, "after a minute");
+    });
+}
+
+#[test]
+fn what_is_idle_for_long_must_answer_a_ping() {
+    block_on(async {
+        for (answer, kept) in [("pong", 1), ("what?", 0)] {
+            let workers = Workers::new(1, config(1, &[server(1, "a", 5)]));
+            let script: Rc<Script> = Rc::default();
+            let mut user = User::new(&workers, 0, "u", &script);
+            user.take(1).release();
+            workers.advance(1210);
+            assert_eq!(counts(&workers, 0), (1, 0, 1));
+            let mut server = script.opened.borrow_mut().pop().unwrap();
+            let mut ping = [0; 16];
+            while server.read(&mut ping).is_err() {
+                next_turn().await;
+            }
+            assert!(ping.starts_with(b"ping"));
+            server.write_all(answer.as_bytes()).unwrap();
+            while counts(&workers, 0).0 == 1 {
+                next_turn().await;
+            }
+            assert_eq!(counts(&workers, 0), (0, kept, 1));
+        }
+    });
+}
+
+#[test]
+fn a_worker_that_ends_leaves_no_slot_taken() {
+    with_runtime(|| {
+        let mut workers = Workers::new(2, config(1, &[server(1, "a", 1)]));
+        let script = Rc::default();
+        User::new(&workers, 0, "u", &script).take(1).release();
+        assert_eq!(counts(&workers, 0), (0, 1, 1));
+        drop(workers.contexts.remove(0));
+        assert_eq!(counts(&workers, 0), (0, 0, 1));
+        assert_eq!(User::new(&workers, 0, "u", &script).take(1).number, 1);
+    });
+}
+
+#[test]
+fn a_connection_that_nobody_uses_ends() {
+    with_runtime(|| {
+        let mut state = config(1, &[server(1, "a", 100)]);
+        let mysql = Arc::make_mut(&mut Arc::make_mut(&mut state.config).mysql);
+        Arc::make_mut(&mut mysql.variables).ping_interval_server = Duration::ZERO;
+        let workers = Workers::new(1, state);
+        let script: Rc<Script> = Rc::default();
+        let [mut anna, mut bert] =
+            ["anna", "bert"].map(|name| User::new(&workers, 0, name, &script));
+        for user in [&mut anna, &mut bert] {
+            user.take(1).release();
+        }
+        for _ in 0..2 {
+            assert_eq!(counts(&workers, 0), (0, 2, 2));
+            workers.advance(3000);
+            anna.take(1).release();
+        }
+        workers.advance(10);
+        assert_eq!(counts(&workers, 0), (0, 1, 2), "ten minutes later");
+        assert_eq!(anna.take(1).number, 0);
+    });
+}
+
+#[test]
+fn a_server_is_shown_to_be_back_though_nobody_has_asked_for_it() {
+    with_runtime(see_it_come_back);
+}
+
+fn see_it_come_back() {
+    let workers = Workers::new(1, config(1, &[server(1, "a", 5)]));
+    let _pool = User::new(&workers, 0, "u", &Rc::default()).pool;
+    let refuses = Variables {
+        connect_retries_on_failure: 0,
+        ..Variables::default()
+    };
+    let a_minute_ago = Instant::now() - Duration::from_secs(60);
+    workers.contexts[0].candidates().all(Protocol::Mysql)[0]
+        .row
+        .health
+        .on_failure(a_minute_ago, &refuses, false);
+    assert_eq!(row(&workers, 0).status, ServerStatus::Shunned);
+    workers.advance(10);
+    assert_eq!(row(&workers, 0).status, ServerStatus::Online);
+}

@@ -1,0 +1,349 @@
+//! The pool with a dialect that logs in by script, on workers whose clock the tests move.
+
+mod connects;
+mod idle;
+mod waits;
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::future::pending;
+use std::io;
+use std::io::{Read as _, Write as _};
+use std::os::unix::net::UnixStream;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::{Duration, Instant};
+
+use super::*;
+use crate::config::{HostgroupId, ReplicationPair, ServerStatus, Variables};
+use crate::stats::PoolRow;
+use crate::worker::WorkerContext;
+use crate::worker::session::{SessionGuard, Signal};
+use crate::worker::testing::{Workers, block_on, client, config, next_turn, poll_once, server};
+
+struct Fake;
+
+struct Backend {
+    link: Link,
+    number: u32,
+    host: String,
+}
+
+/// What the next logins do; empty = succeed.
+#[derive(Default)]
+struct Script {
+    answers: RefCell<VecDeque<Answer>>,
+    opened: RefCell<Vec<UnixStream>>,
+}
+
+enum Answer {
+    Refuse(Fault),
+    Fail,
+    Hang,
+}
+
+impl Dialect for Fake {
+    const PROTOCOL: Protocol = Protocol::Mysql;
+    type Backend = Backend;
+    type Login = Script;
+
+    async fn connect(
+        worker: &WorkerResources,
+        server: &Server,
+        _key: &PoolKey,
+        login: &Script,
+    ) -> Result<Backend, ConnectError> {
+        let answer = login.answers.borrow_mut().pop_front();
+        match answer {
+            None => {}
+            Some(Answer::Fail) => {
+                return Err(io::Error::from(io::ErrorKind::ConnectionRefused).into());
+            }
+            Some(Answer::Hang) => pending().await,
+            Some(Answer::Refuse(fault)) => {
+                let error = ServerError {
+                    code: 1045,
+                    sqlstate: *b"28000",
+                    message: "denied".into(),
+                    raw: vec![],
+                };
+                return Err(ConnectError::Server { error, fault });
+            }
+        }
+        let (ours, theirs) = UnixStream::pair()?;
+        ours.set_nonblocking(true)?;
+        theirs.set_nonblocking(true)?;
+        let number = u32::try_from(login.opened.borrow().len()).unwrap();
+        login.opened.borrow_mut().push(theirs);
+        Ok(Backend {
+            link: Link::new(ours, worker.chunks().clone())?,
+            number,
+            host: server.address.host.to_string(),
+        })
+    }
+
+    fn link(backend: &mut Backend) -> &mut Link {
+        &mut backend.link
+    }
+
+    fn evidence(_backend: &mut Backend) -> Evidence {
+        Evidence {
+            responses_due: false,
+            last_word: LastWord::Idle,
+            cancelled: false,
+            leftovers: false,
+            is_ones_own: false,
+        }
+    }
+
+    async fn ping(backend: &mut Backend) -> io::Result<()> {
+        backend.link.send_bytes(b"ping").await?;
+        match &backend.link.recv().await?[..] {
+            b"pong" => Ok(()),
+            _ => Err(io::ErrorKind::InvalidData.into()),
+        }
+    }
+
+    fn goodbye() -> &'static [u8] {
+        b"bye"
+    }
+}
+
+/// A client of one worker that wants connections.
+struct User {
+    ctx: Rc<WorkerContext>,
+    pool: Rc<Pool<Fake>>,
+    session: SessionGuard,
+    /// Its client, which says nothing.
+    _ends: [Link; 2],
+    key: PoolKey,
+    script: Rc<Script>,
+}
+
+type Acquired = Result<PooledConnection<Fake>, AcquireError>;
+type Acquiring<'a> = Pin<Box<dyn Future<Output = Acquired> + 'a>>;
+
+impl User {
+    fn new(workers: &Workers, worker: usize, name: &str, script: &Rc<Script>) -> Self {
+        let ctx = Rc::clone(&workers.contexts[worker]);
+        let (far, front, session) = client(&ctx, Protocol::Mysql);
+        let key = PoolKey::new(KeyParts {
+            user: name.into(),
+            ..KeyParts::default()
+        });
+        Self {
+            pool: ctx.pool(),
+            ctx,
+            session,
+            _ends: [far, front],
+            key,
+            script: Rc::clone(script),
+        }
+    }
+
+    fn acquire(&mut self, hostgroup: u32) -> Acquiring<'_> {
+        let config = self.ctx.config();
+        let Self {
+            pool,
+            session,
+            key,
+            script,
+            ..
+        } = self;
+        Box::pin(async move {
+            let hostgroup = HostgroupId(hostgroup);
+            pool.acquire(
+                &config,
+                ConnectionRequest {
+                    holder: session.holder(),
+                    key,
+                    login: script,
+                    hostgroup,
+                    avoid: None,
+                },
+            )
+            .await
+        })
+    }
+
+    /// A connection that is there without waiting.
+    fn take(&mut self, hostgroup: u32) -> PooledConnection<Fake> {
+        ready(&mut self.acquire(hostgroup)).unwrap()
+    }
+}
+
+fn ready(future: &mut Acquiring<'_>) -> Acquired {
+    match poll_once(future.as_mut()) {
+        Poll::Ready(result) => result,
+        Poll::Pending => panic!("not ready"),
+    }
+}
+
+fn waits(future: &mut Acquiring<'_>) {
+    assert!(poll_once(future.as_mut()).is_pending());
+}
+
+/// Runs a test where sockets can be made.
+fn with_runtime(test: impl FnOnce()) {
+    block_on(async { test() });
+}
+
+fn row(workers: &Workers, position: usize) -> PoolRow {
+    workers.contexts[0].shared().rows.stats()[position].clone()
+}
+
+/// used, free, opened.
+fn counts(workers: &Workers, position: usize) -> (u64, u64, u64) {
+    let row = row(workers, position);
+    (row.used, row.free, row.ok)
+}
+
+#[test]
+fn a_released_connection_is_used_again_and_a_dropped_one_is_not() {
+    with_runtime(|| {
+        let workers = Workers::new(1, config(1, &[server(1, "a", 10)]));
+        let script = Rc::default();
+        let mut user = User::new(&workers, 0, "u", &script);
+        let first = user.take(1);
+        assert_eq!((first.number, counts(&workers, 0)), (0, (1, 0, 1)));
+        assert_eq!(
+            (first.hostgroup(), first.host.as_str()),
+            (HostgroupId(1), "a")
+        );
+        first.release();
+        assert_eq!(counts(&workers, 0), (0, 1, 1));
+        let again = user.take(1);
+        assert_eq!(again.number, 0);
+        drop(again);
+        assert_eq!(counts(&workers, 0), (0, 0, 1));
+        assert_eq!(user.take(1).number, 1);
+    });
+}
+
+#[test]
+fn most_used_at_a_time_is_no_more_than_the_limit() {
+    with_runtime(|| {
+        let workers = Workers::new(2, config(1, &[server(1, "a", 1)]));
+        let script = Rc::default();
+        for worker in [0, 1] {
+            drop(User::new(&workers, worker, "u", &script).take(1));
+        }
+        assert_eq!(
+            row(&workers, 0).max_used,
+            1,
+            "one after the other on two workers"
+        );
+    });
+}
+
+#[test]
+fn idle_and_used_never_exceed_the_limit_and_nobody_is_forgotten() {
+    bolero::check!()
+        .with_type::<Vec<(u8, u8)>>()
+        .for_each(|steps| {
+            block_on(async {
+                const MAX: u32 = 2;
+                let mut workers = Workers::new(2, config(1, &[server(1, "a", MAX)]));
+                let script: Rc<Script> = Rc::default();
+                let mut users: Vec<User> = (0..6)
+                    .map(|n| User::new(&workers, n % 2, if n < 4 { "u" } else { "v" }, &script))
+                    .collect();
+                let row = Arc::clone(
+                    &workers.contexts[0]
+                        .candidates()
+                        .of(Protocol::Mysql, HostgroupId(1))[0]
+                        .row,
+                );
+                let mut states: Vec<(Option<Acquiring<'_>>, Option<PooledConnection<Fake>>)> =
+                    users
+                        .iter_mut()
+                        .map(|user| (Some(user.acquire(1)), None))
+                        .collect();
+                for (who, what) in steps {
+                    let (future, held) = &mut states[usize::from(*who) % 6];
+                    match what % 4 {
+                        0 | 1 => {
+                            if let Some(waiting) = future
+                                && let Poll::Ready(result) = poll_once(waiting.as_mut())
+                            {
+                                (*future, *held) = (None, Some(result.unwrap()));
+                            }
+                        }
+                        2 => held.take().into_iter().for_each(PooledConnection::release),
+                        _ if held.is_some() => *held = None,
+                        _ => *future = None,
+                    }
+                    workers.deliver();
+                    next_turn().await;
+                    let used = states.iter().filter(|(_, held)| held.is_some()).count();
+                    assert!(used <= MAX as usize && row.slots.held() <= MAX);
+                    assert_eq!(counts(&workers, 0).0, used as u64);
+                }
+                // Everybody who still waits is served in the end.
+                for round in 0.. {
+                    let mut waiting = 0;
+                    for (future, held) in &mut states {
+                        held.take().into_iter().for_each(PooledConnection::release);
+                        if let Some(acquiring) = future {
+                            waiting += 1;
+                            if let Poll::Ready(result) = poll_once(acquiring.as_mut()) {
+                                (*future, *held) = (None, Some(result.unwrap()));
+                            }
+                        }
+                    }
+                    workers.deliver();
+                    next_turn().await;
+                    if waiting == 0 {
+                        break;
+                    }
+                    assert!(round < 100, "somebody is forgotten");
+                }
+                assert_eq!(
+                    u64::from(row.slots.held()),
+                    counts(&workers, 0).0 + counts(&workers, 0).1
+                );
+            });
+        });
+}
+
+#[test]
+fn only_the_server_s_own_word_makes_a_connection_clean() {
+    let clean = Evidence {
+        responses_due: false,
+        last_word: LastWord::Idle,
+        cancelled: false,
+        leftovers: false,
+        is_ones_own: false,
+    };
+    assert_eq!(clean.judge(), Ok(()));
+    for unclean in [
+        Evidence {
+            last_word: LastWord::InTransaction,
+            ..clean
+        },
+        Evidence {
+            last_word: LastWord::Unknown,
+            ..clean
+        },
+        Evidence {
+            responses_due: true,
+            ..clean
+        },
+        Evidence {
+            cancelled: true,
+            ..clean
+        },
+        Evidence {
+            leftovers: true,
+            ..clean
+        },
+        Evidence {
+            is_ones_own: true,
+            ..clean
+        },
+    ] {
+        assert!(unclean.judge().is_err(), "{unclean:?}");
+    }
+}

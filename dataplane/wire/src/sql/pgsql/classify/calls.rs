@@ -1,0 +1,146 @@
+//! Calls of functions in a statement, and in the body of a DO block.
+
+use super::{FOREIGN_NAME, Lead, MAX_DEPTH, Statement};
+use crate::sql::keyword::Keyword;
+use crate::sql::pgsql::functions;
+use crate::sql::pgsql::lexer::Lexer;
+use crate::sql::token::Token;
+use crate::sql::{Effects, StatementClass};
+
+/// Functions whose names are told.
+const CALLS: usize = 16;
+
+impl<'a> Statement<'a> {
+    /// A name comes, which may be one that takes a list in parentheses without being called.
+    pub(super) fn on_name(&mut self) {
+        let is_qualified = self.qualifier.is_some() && self.name.is_none();
+        if !is_qualified {
+            self.qualifier = None;
+            self.is_relation = matches!(
+                self.previous,
+                Some(
+                    Keyword::Into
+                        | Keyword::As
+                        | Keyword::With
+                        | Keyword::Prepare
+                        | Keyword::Execute
+                )
+            ) || self
+                .name
+                .is_some_and(|name| name.eq_ignore_ascii_case(b"recursive"));
+        }
+    }
+
+    /// Parentheses open behind a name that is none of those whose effects are known.
+    fn on_unknown_call(&mut self, name: &'a [u8]) {
+        let is_call = !self.is_relation
+            && !matches!(
+                self.lead,
+                Lead::Create | Lead::CreateTemp | Lead::CreateRoutine | Lead::Body
+            )
+            && (self.lead != Lead::Copy || self.depth > 1);
+        let is_own = self
+            .qualifier
+            .is_none_or(|schema| schema.eq_ignore_ascii_case(b"pg_catalog"));
+        let is_grammar = || {
+            self.before
+                .is_some_and(|before| functions::is_grammar(name, before))
+        };
+        if is_call
+            && (self.class == StatementClass::Call || !(is_own && functions::is_harmless(name)))
+            && !is_grammar()
+        {
+            self.calls_unknown(name);
+        }
+    }
+
+    pub(super) fn calls_unknown(&mut self, name: &'a [u8]) {
+        self.effects |= Effects::CALLS_UNKNOWN;
+        if self.calls.len() < CALLS {
+            self.calls.push(if name == FOREIGN_NAME {
+                self.quoted
+            } else {
+                name
+            });
+        } else {
+            self.calls[0] = b"";
+        }
+    }
+
+    pub(super) fn open(&mut self) {
+        self.depth += 1;
+        if self.depth > MAX_DEPTH {
+            self.effects |= Effects::AMBIGUOUS;
+            self.depth = MAX_DEPTH;
+        }
+        let Some(name) = self.name else { return };
+        // `COPY lo_items (a, b) FROM`: columns of a table.
+        if self.lead == Lead::Copy
+            && self.depth == 1
+            && !self.effects.contains(Effects::READS_CLIENT)
+        {
+            return;
+        }
+        let Some(call) = functions::lookup(name) else {
+            return self.on_unknown_call(name);
+        };
+        if !call.writes && self.is_compared && self.class == StatementClass::Read {
+            return;
+        }
+        self.effects |= call.effects;
+        if call.effects.contains(Effects::CALLS_UNKNOWN) || self.class == StatementClass::Call {
+            self.calls_unknown(name);
+        }
+        if call.writes {
+            // A parameter can be set anywhere.
+            let writes = self.writes || !call.effects.contains(Effects::SET_CONFIG);
+            self.raise(StatementClass::Write);
+            self.writes = writes;
+            if self.lead == Lead::Copy {
+                self.lead = Lead::Rest;
+            }
+        }
+    }
+
+    /// The body of a DO block, which runs at once. Not parsed: a word that may leave session state behind is enough.
+    pub(super) fn hidden(&mut self, body: &'a [u8]) {
+        const WORDS: [&[u8]; 7] = [
+            b"set",
+            b"execute",
+            b"listen",
+            b"load",
+            b"prepare",
+            b"temp",
+            b"advisory",
+        ];
+        let names = |word: &[u8]| {
+            body.windows(word.len())
+                .any(|window| window.eq_ignore_ascii_case(word))
+        };
+        if WORDS.iter().any(|word| names(word)) {
+            self.effects |= Effects::HIDDEN;
+        }
+        if [&b"function"[..], b"procedure", b"routine", b"extension"]
+            .into_iter()
+            .any(names)
+        {
+            self.effects |= Effects::DEFINES_FUNCTION;
+        }
+        let (mut lexer, mut name) = (Lexer::new(body, false), None);
+        loop {
+            match (lexer.next(), name) {
+                (Token::End, _) => return,
+                (Token::Word(_, text), before) => {
+                    name =
+                        (!functions::is_grammar(text, before.unwrap_or_default())).then_some(text)
+                }
+                (Token::Quoted(text), _) => name = Some(text),
+                (Token::Symbol(b'.'), _) => name = Some(b"."),
+                (Token::Symbol(b'('), Some(called)) if !functions::is_harmless(called) => {
+                    self.calls_unknown(called)
+                }
+                _ => name = None,
+            }
+        }
+    }
+}
