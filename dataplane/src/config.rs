@@ -324,7 +324,7 @@ pub enum GuardMode {
     Redirect,
     /// It gets an error instead.
     Reject,
-    /// The reference's behaviour: it goes where the rules say.
+    /// ProxySQL's behaviour: it goes where the rules say.
     Off,
 }
 

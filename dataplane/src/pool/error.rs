@@ -98,7 +98,7 @@ impl ConnectError {
 /// A statement gets no connection. The client's session goes on.
 #[derive(Debug, thiserror::Error)]
 pub enum AcquireError {
-    /// `connect_timeout_server_max` passed (9001/HY000, 08001). The text is the reference's; `cause` is for logs.
+    /// `connect_timeout_server_max` passed (9001/HY000, 08001). The text is ProxySQL's; `cause` is for logs.
     #[error("Max connect timeout reached while reaching hostgroup {} after {}ms", hostgroup.0, waited.as_millis())]
     Timeout {
         /// The hostgroup.

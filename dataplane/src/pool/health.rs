@@ -123,7 +123,7 @@ impl Health {
     }
 }
 
-/// `shun_recovery_time_sec`, capped one second below `connect_timeout_server_max` as in the reference, at least one second; `None` = 0 = not
+/// `shun_recovery_time_sec`, capped one second below `connect_timeout_server_max` as in ProxySQL, at least one second; `None` = 0 = not
 /// by time.
 pub(crate) fn recovery_time(variables: &Variables) -> Option<Duration> {
     let second = Duration::from_secs(1);

@@ -97,7 +97,7 @@ impl ClientLogin {
             fresh_scramble: new_scramble().ok()?,
             secure: wire.link.is_secure(),
         };
-        // The checks are in the order of mysql-dataplane 1.8.
+        // ProxySQL's order of checks: password, the node's limit, the user's limit, TLS.
         let proof = wire.prove(&account, AuthOccasion::Login, &first).await?;
         let Some(place) = self
             .ctx

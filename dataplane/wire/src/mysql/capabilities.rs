@@ -59,8 +59,9 @@ impl Capabilities {
     /// Nothing.
     pub const NONE: Self = Self(0);
 
-    /// What a server of this project offers without TLS and compression: mysql-dataplane 1.3 with PLUGIN_AUTH_LENENC and
-    /// CONNECT_ATTRS, without IGNORE_SPACE, QUERY_ATTRIBUTES and OPTIONAL_RESULTSET_METADATA.
+    /// What a server of this project offers without TLS and compression. Some drivers skip features
+    /// without PLUGIN_AUTH_LENENC and CONNECT_ATTRS. IGNORE_SPACE, QUERY_ATTRIBUTES and
+    /// OPTIONAL_RESULTSET_METADATA are left out: they change how texts and packets are read.
     pub const SERVER_DEFAULT: Self = Self(
         Self::LONG_PASSWORD.0
             | Self::FOUND_ROWS.0

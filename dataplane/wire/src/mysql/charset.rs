@@ -447,7 +447,7 @@ pub fn is_charset(name: &str) -> bool {
 
 /// `utf8mb4_general_ci`: known to every server.
 pub const UTF8MB4_GENERAL_CI: u8 = 45;
-/// `utf8mb3_general_ci`: the greeting's character set in the reference.
+/// `utf8mb3_general_ci`: the greeting's character set in ProxySQL.
 pub const UTF8_GENERAL_CI: u8 = 33;
 /// `binary`.
 pub const BINARY: u8 = 63;

@@ -1,4 +1,4 @@
-//! The untyped packets that open a connection: start-up, encryption requests, cancel requests (pgsql-dataplane.md 2.1–2.5).
+//! The untyped packets that open a connection: start-up, encryption requests, cancel requests.
 
 use thiserror::Error;
 

@@ -1,14 +1,14 @@
 //! Byte classes, as tables.
 
-/// `A–Z a–z 0–9 _ $`: the reference's word characters.
+/// `A–Z a–z 0–9 _ $`: ProxySQL's word characters.
 pub(crate) const WORD: u8 = 1;
-/// Blank, tab, LF, CR: the reference's spaces.
+/// Blank, tab, LF, CR: ProxySQL's spaces.
 pub(crate) const SPACE: u8 = 2;
 /// `0–9`.
 pub(crate) const DIGIT: u8 = 4;
-/// Bytes from 0x80 on: parts of identifiers for the servers, not for the reference's digests.
+/// Bytes from 0x80 on: parts of identifiers for the servers, not for ProxySQL's digests.
 pub(crate) const HIGH: u8 = 8;
-/// Vertical tab and form feed: spaces for the servers, not for the reference's digests.
+/// Vertical tab and form feed: spaces for the servers, not for ProxySQL's digests.
 pub(crate) const RARE_SPACE: u8 = 16;
 /// Blank, `+`, `-`, `"`: what the second pass of a digest looks at.
 pub(crate) const BLANK_OR_SIGN: u8 = 32;

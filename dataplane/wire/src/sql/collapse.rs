@@ -27,7 +27,7 @@ impl Collapse<'_> {
         }
     }
 
-    /// Pass 2. The neighbours of a byte are read from the buffer that is being overwritten, as in the reference: once the
+    /// Pass 2. The neighbours of a byte are read from the buffer that is being overwritten, as in ProxySQL: once the
     /// text has shrunk, the ones before it may be output already, and digests depend on that.
     fn blanks_and_signs(&self, text: &mut Vec<u8>) {
         let special = BLANK_OR_SIGN | if self.options.no_digits { DIGIT } else { 0 };

@@ -108,7 +108,7 @@ impl Effects {
     pub const NONE: Self = Self(0);
 
     /// Effects that tie the session to its server connection, or need a connection that it is tied to: a statement with
-    /// one of them is not plain for the routing guard (design.md section 12 "Data plane").
+    /// one of them is not plain for the routing guard.
     pub const PINS: Self = Self(
         Self::USER_VARIABLE.0
             | Self::TEMP_TABLE.0

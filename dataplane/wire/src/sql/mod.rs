@@ -2,7 +2,7 @@
 //!
 //! [`scan_mysql`] and [`scan_pgsql`] look at the bytes of a statement and fill a [`StatementFacts`] that the session reuses, so that
 //! a statement costs no allocation. Two readings of the text happen in one call, because they differ on purpose:
-//! the *digest* follows the reference's normalisation with its quirks,
+//! the *digest* follows ProxySQL's normalisation with its quirks,
 //! since users store its hashes; the *class and effects* come from a lexer that reads the text as the server does,
 //! since a wrong route is worse than an error.
 //!
@@ -62,14 +62,14 @@ pub struct ScanOptions {
     /// `query_digests_max_digest_length`: most bytes of it that are hashed.
     pub max_digest_length: usize,
     /// Backslash escapes in plain strings: false under MySQL's NO_BACKSLASH_ESCAPES and PostgreSQL's
-    /// `standard_conforming_strings=on`. The MySQL digest ignores it, as the reference does.
+    /// `standard_conforming_strings=on`. The MySQL digest ignores it, as ProxySQL does.
     pub backslash_escapes: bool,
-    /// MySQL's `ANSI_QUOTES`: double quotes hold a name. The digest ignores it, as the reference does.
+    /// MySQL's `ANSI_QUOTES`: double quotes hold a name. The digest ignores it, as ProxySQL does.
     pub ansi_quotes: bool,
 }
 
 impl ScanOptions {
-    /// The reference's defaults for MySQL.
+    /// ProxySQL's defaults for MySQL.
     pub const MYSQL: Self = Self {
         lowercase: false,
         replace_null: false,
@@ -83,7 +83,7 @@ impl ScanOptions {
         ansi_quotes: false,
     };
 
-    /// The reference's defaults for PostgreSQL.
+    /// ProxySQL's defaults for PostgreSQL.
     pub const PGSQL: Self = Self {
         backslash_escapes: false,
         ..Self::MYSQL

@@ -5,7 +5,7 @@ use super::bytes::{DIGIT, is};
 use super::collapse::{Collapse, trim_end};
 
 /// Digest text under construction. It never grows beyond `max_query_length`: when full, the later passes fold what is
-/// there, and the lexical pass goes on if that made enough room (the reference's behaviour for long value lists).
+/// there, and the lexical pass goes on if that made enough room (ProxySQL's behaviour for long value lists).
 #[derive(Debug)]
 pub(crate) struct Output<'a> {
     text: &'a mut Vec<u8>,

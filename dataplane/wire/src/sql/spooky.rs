@@ -1,4 +1,4 @@
-//! SpookyHash V2, 64-bit form with seed 0 (Bob Jenkins, public domain): the reference's digest hash. Not for hash tables that an attacker can fill: it is not keyed.
+//! SpookyHash V2, 64-bit form with seed 0 (Bob Jenkins, public domain): ProxySQL's digest hash. Not for hash tables that an attacker can fill: it is not keyed.
 
 const SC: u64 = 0xdead_beef_dead_beef;
 /// Words of a block of the long form.
@@ -121,9 +121,9 @@ fn end_partial(h: &mut [u64; WORDS]) {
 mod tests {
     use super::*;
 
-    /// Vectors of mysql-dataplane.md 7.2.
+    /// Digests as ProxySQL shows them.
     #[test]
-    fn reference_vectors() {
+    fn hashes_equal_those_of_proxysql() {
         let select = |count: usize| [b"SELECT ".as_slice(), &vec![b'a'; count]].concat();
         let table = [
             (Vec::new(), 0x2327_06FC_6BF5_0919),

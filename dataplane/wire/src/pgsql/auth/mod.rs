@@ -3,7 +3,8 @@
 //! Server side: [`Secrets`] are made once per stored password, then each login runs a [`ServerAuth`]. Client side, towards servers:
 //! [`ClientAuth`]. Both have steps that take milliseconds, and say so before (`is_dear`): such a step is not taken where others wait.
 //!
-//! Nothing here knows whether a user exists: who does not has a stored password too ([`StoredPassword::stand_in`]).
+//! Nothing here knows whether a user exists: who does not has a stored password too
+//! ([`StoredPassword::stand_in`](super::password::StoredPassword::stand_in)).
 
 mod client;
 mod server;

@@ -1,6 +1,6 @@
-//! First pass of the MySQL digest: literals and comments out (mysql-dataplane.md 7.1, "Pass 1").
+//! First pass of the MySQL digest: literals and comments out.
 //!
-//! This is the reference's reading of the text, not the server's: backticks do not quote, `"` always does, backslashes
+//! This is ProxySQL's reading of the text, not the server's: backticks do not quote, `"` always does, backslashes
 //! always escape. Hashes that users have stored depend on it.
 
 use crate::sql::ScanOptions;
@@ -132,7 +132,7 @@ impl Pass<'_> {
                 self.out.copy(body.strip_prefix(b"!").unwrap_or(body));
                 self.out.copy(b"*/");
             } else if let [b'!', body @ ..] | [b'M', b'!', body @ ..] = body {
-                // MariaDB executes `/*M!`. The reference drops it, so that no `match_digest` sees what is in it.
+                // MariaDB executes `/*M!`. ProxySQL drops it, so that no `match_digest` sees what is in it.
                 let start = body
                     .iter()
                     .position(|byte| !matches!(byte, b'/' | b'*' | b'!' | b' ' | b'0'..=b'9'))

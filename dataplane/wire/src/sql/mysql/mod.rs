@@ -28,7 +28,7 @@ mod tests {
     use crate::sql::{ScanOptions, scan_mysql, vectors};
 
     #[test]
-    fn digest_text_and_hash_equal_the_reference() {
+    fn digest_text_and_hash_equal_those_of_proxysql() {
         assert_eq!(
             vectors::check(include_str!("vectors.tsv"), ScanOptions::MYSQL, scan_mysql),
             142

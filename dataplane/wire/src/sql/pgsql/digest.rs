@@ -173,7 +173,7 @@ impl Pass<'_> {
             cast = true;
         }
         if cast {
-            // The reference drops the blank with the cast; before a word it would glue.
+            // ProxySQL drops the blank with the cast; before a word it would glue.
             let next = bytes::skip(self.sql, at, SPACE);
             if self
                 .sql

@@ -1,4 +1,4 @@
-//! Functions that make a SELECT more than a read (pgsql-dataplane.md 5.3, "Write-function list").
+//! Functions that make a SELECT more than a read.
 
 use std::sync::LazyLock;
 

@@ -33,7 +33,7 @@ mod tests {
     use crate::sql::{ScanOptions, scan_pgsql, vectors};
 
     #[test]
-    fn digest_texts_equal_the_specification() {
+    fn digest_texts_equal_the_vectors() {
         assert_eq!(
             vectors::check(include_str!("vectors.tsv"), ScanOptions::PGSQL, scan_pgsql),
             72

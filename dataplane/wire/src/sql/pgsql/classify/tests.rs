@@ -12,7 +12,7 @@ const BEGIN_READ_ONLY: StatementClass =
 const TWO_PHASE: StatementClass = StatementClass::Transaction(Transaction::TwoPhase);
 
 #[test]
-fn classes_of_the_specification() {
+fn each_kind_of_statement_has_its_class() {
     let table = [
         ("", StatementClass::Empty),
         (";; -- x", StatementClass::Empty),
