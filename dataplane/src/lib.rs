@@ -1,7 +1,7 @@
 //! What a query passes through: sessions, rules, routing, pools and relay of both protocols.
 //!
 //! ```text
-//! client ─► acceptor ─► worker (thread): session ─► lexer, rules, guard ─► pool.acquire ─► server
+//! client ─► acceptor ─► worker (thread): session ─► pipeline::plan ──────► pool.acquire ─► server
 //!                          ▲                  ▲                               │
 //!        chunks, links, ticker, counters      └── relay, chunk by chunk ◄─────┘
 //! ```

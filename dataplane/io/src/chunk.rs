@@ -1,9 +1,9 @@
 //! Owned buffers of a worker: what `Link::recv` returns and `Link::send` consumes.
 //!
-//! A buffer belongs to its worker's [`ChunkPool`] and goes back there when the chunk is dropped. Two sizes are pooled:
-//! 16 KiB for requests and small answers and 64 KiB for answers that fill two of the former (larger ones, such as
-//! 256 KiB, fall out of the processor's cache). Buffers stay initialised, so that no byte is
-//! cleared per use.
+//! A buffer belongs to its worker's [`ChunkPool`] and goes back there when the chunk is dropped.
+//! Two sizes are pooled: 16 KiB for requests and small answers and 64 KiB for answers that fill two
+//! of the former (larger ones, such as 256 KiB, fall out of the processor's cache). Buffers stay
+//! initialised, so that no byte is cleared per use.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;

@@ -1,7 +1,8 @@
 //! One coarse clock per worker that drives all deadlines: sessions and queries never create a timer of the runtime.
 //!
-//! (A timer that is created while none is pending makes the runtime wake itself: one write and one wait more per query.)
-//! Arming a [`Timer`] is two stores; expiry is noticed up to one tick late, never early.
+//! (A timer that is created while none is pending makes the runtime wake itself: one write and one
+//! wait more per query.) Arming a [`Timer`] is two stores; expiry is noticed up to one tick late,
+//! never early.
 
 use std::cell::{Cell, RefCell};
 use std::future::{Future, poll_fn};

@@ -84,7 +84,7 @@ pub(crate) trait SessionFacts {
         None
     }
 
-    /// An answer in place of a server's. Not asked for if a rule answers.
+    /// An answer in place of a server's. A rule's own answer comes before it.
     fn answer_after_rules(
         &self,
         _sql: &[u8],
@@ -153,8 +153,8 @@ pub(crate) fn plan<S: SessionFacts>(
     }
     let mut rules = rules::apply(context, side, session, sql, &facts);
     hints::apply(context, side, session.origin(), &facts, &mut rules);
-    if !rules.is_answer()
-        && let Some(local) = session.answer_after_rules(sql, &facts, &rules)
+    if let Some(local) = session.answer_after_rules(sql, &facts, &rules)
+        && !rules.is_answer()
     {
         let action = Action::Local(local);
         return Plan { facts, action };

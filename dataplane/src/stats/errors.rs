@@ -1,4 +1,5 @@
-//! Errors with which servers have answered (`stats_*_errors`), and connections that failed without one.
+//! Errors with which servers have answered (`stats_*_errors`), and connections that failed without
+//! one.
 
 use std::collections::BTreeMap;
 use std::time::SystemTime;

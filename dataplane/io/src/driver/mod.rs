@@ -1,9 +1,9 @@
 //! What drives a worker's thread: tasks, and the sockets that wake them.
 //!
-//! A single thread needs little of what a general runtime does: no task moves, no socket has two readers, time comes from the
-//! ticker. On tokio's runtime, a sixth of a point select's instructions were the runtime's own.
-//! Futures and wakers are the standard ones, so that channels of other crates work here; the
-//! polling of sockets is `mio`'s.
+//! A single thread needs little of what a general runtime does: no task moves, no socket has two
+//! readers, time comes from the ticker. On tokio's runtime, a sixth of a point select's
+//! instructions were the runtime's own. Futures and wakers are the standard ones, so that channels
+//! of other crates work here; the polling of sockets is `mio`'s.
 //!
 //! ```text
 //! block_on ─► run what has been woken (at most a round) ─► turn: wait for sockets, or only look ─► …

@@ -1,9 +1,10 @@
 //! One socket, as those above see it: whole chunks in, whole chunks out.
 //!
-//! A waiting `recv` owns no buffer: it takes one from the worker's pool inside the poll, reads, and puts it back when
-//! nothing has arrived (one receive per message and no EAGAIN). What is sent belongs to the link from then on.
-//! So a driver may own every buffer while the kernel works on it: what arrives is handed over, and nothing of a caller's is lent to it for
-//! a wait. Futures borrow the link, are a word big, and can be dropped at any time.
+//! A waiting `recv` owns no buffer: it takes one from the worker's pool inside the poll, reads, and
+//! puts it back when nothing has arrived (one receive per message and no EAGAIN). What is sent
+//! belongs to the link from then on. So a driver may own every buffer while the kernel works on it:
+//! what arrives is handed over, and nothing of a caller's is lent to it for a wait. Futures borrow
+//! the link, are a word big, and can be dropped at any time.
 //!
 //! A link starts plain and may become TLS once (`start_tls`); nothing above can tell the two apart.
 

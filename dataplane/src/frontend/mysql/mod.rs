@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! login ─► Idle ── command ─► answered here (reply)
-//!           ▲  └─ statement ─► the plan (statement) ─── ─► run: a connection that needs nothing is at hand, as usually ─► Running
+//!           ▲  └─ statement ─► pipeline::plan ───────────► run: a connection that needs nothing is at hand, as usually ─► Running
 //!           │                                              └─ else Dialogue: acquire, align, prepare ─────────────────────┘   │
 //!           └── settle: keep the connection or give it back ◄── relay: the server's bytes, as they come ◄─────────────────────┘
 //! ```

@@ -268,7 +268,8 @@ impl MysqlSession {
                     Err(reason) => return self.on_no_connection(unit, reason),
                 },
             };
-            // Close connections that cannot take the session's settings; the pool then opens a new one.
+            // Close connections that cannot take the session's settings; the pool then opens a new
+            // one.
             if unit.on_held || self.can_have(&mut server, &unit).await {
                 break server;
             }

@@ -55,7 +55,7 @@ impl PgsqlSession {
         config: &Snapshot,
         header: Header,
         input: &[u8],
-    ) -> ControlFlow<MessageStep, ()> {
+    ) -> ControlFlow<MessageStep> {
         match decode(header, input)? {
             FrontendMessage::Close(Target::Statement, name) => {
                 return Break(self.answer_close(Target::Statement, name, header));
@@ -180,7 +180,7 @@ impl PgsqlSession {
                     .rfind(|(known, _)| *known == name)
                     .map(|(_, text)| text);
                 // Another is the server's, which may do anything, or nobody's.
-                match in_batch.or_else(|| Some(&self.statement(name)?.text)) {
+                match in_batch.or_else(|| Some(&self.prepared_statement(name)?.text)) {
                     Some(text) => facts.add(text),
                     None => facts.unit.class = StatementClass::Other,
                 }
@@ -226,7 +226,7 @@ impl PgsqlSession {
     }
 
     /// What the client means by the name of a statement, once all that it has sent is answered.
-    pub(super) fn statement(&self, name: &[u8]) -> Option<&PreparedStatement> {
+    pub(super) fn prepared_statement(&self, name: &[u8]) -> Option<&PreparedStatement> {
         let pending = self
             .server
             .as_ref()

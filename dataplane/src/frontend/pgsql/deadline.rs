@@ -12,7 +12,8 @@ use crate::frontend::commit::CANCEL_LIMIT;
 use crate::session::pgsql::pins::Pin;
 use crate::worker::session::Signal;
 
-/// Time for which a sequence's state keeps a connection (`auto_increment_delay_multiplex_timeout_ms` of ProxySQL, at its default).
+/// Time for which a sequence's state keeps a connection
+/// (`auto_increment_delay_multiplex_timeout_ms` of ProxySQL, at its default).
 const SEQUENCE_LIMIT: Duration = Duration::from_secs(10);
 /// What a client reads whose statement took too long.
 const QUERY_TIMEOUT: &str = "Query execution was interrupted, query_timeout exceeded";

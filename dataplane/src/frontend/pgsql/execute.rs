@@ -62,7 +62,8 @@ impl PgsqlSession {
             }
             FrontendMessage::Close(Target::Statement, name) => {
                 // By its clients' names a server knows only what was prepared as text. It closes what it does not know, too.
-                let is_text = self.statement(name).is_none() && !name.is_empty() && !is_ours(name);
+                let is_text =
+                    self.prepared_statement(name).is_none() && !name.is_empty() && !is_ours(name);
                 self.expect(PendingResponse {
                     on_success: OnSuccess::Forget(name.into()),
                     ..PendingResponse::new(Expects::Close)
@@ -100,7 +101,7 @@ impl PgsqlSession {
         let text = self.text(config, parse.sql, parse.parameter_types);
         let allowed = self.evaluate_in_batch(config, &text);
         self.or_refuse(allowed, header)?;
-        let is_taken = !parse.name.is_empty() && self.statement(parse.name).is_some();
+        let is_taken = !parse.name.is_empty() && self.prepared_statement(parse.name).is_some();
         if is_taken || self.has_too_many_statements(parse.sql.len()) {
             // Whether the text can be parsed is told before.
             self.parse(0, parse.sql, parse.parameter_types);
@@ -120,7 +121,9 @@ impl PgsqlSession {
         }
         let renamed = match &text.scanned.changes[..] {
             // What was prepared by protocol is forgotten by us; the server forgets another that is there for that.
-            [SessionChange::Deallocate(name)] if self.statement(name.as_bytes()).is_some() => {
+            [SessionChange::Deallocate(name)]
+                if self.prepared_statement(name.as_bytes()).is_some() =>
+            {
                 Some([b"DEALLOCATE ", &*self.parse(0, b"", b"")].concat())
             }
             _ => None,
@@ -311,7 +314,7 @@ impl PgsqlSession {
         server.unit.class = server.unit.class.join(facts.class);
         server.unit.effects |= facts.effects;
         server.unit.ends |= facts.ends;
-        // A batch may stay open for ever, so each of its statements meets the rules of its own time.
+        // A batch may stay open for ever, so each new statement is planned under the newest rules.
         server.unit.config = Some(Rc::clone(config));
         let action = self.plan_prepared(config, text, facts.class, facts.effects);
         let multiplex = run_or_error(action, facts)?.multiplex;

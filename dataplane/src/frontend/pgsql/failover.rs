@@ -121,7 +121,7 @@ impl PgsqlSession {
         &mut self,
         unit: &mut Unit,
         header: Header,
-    ) -> ControlFlow<MessageStep, ()> {
+    ) -> ControlFlow<MessageStep> {
         let open = self.server.as_ref().filter(|server| {
             server.conn.status != TransactionStatus::Idle || server.conn.due.awaits_sync()
         });
@@ -159,7 +159,7 @@ impl PgsqlSession {
     }
 
     /// Execute, Sync and CopyDone can commit long after their unit has passed the fence. The session ends if the lease has ended since.
-    pub(super) fn pass_fence_again(&self) -> ControlFlow<MessageStep, ()> {
+    pub(super) fn pass_fence_again(&self) -> ControlFlow<MessageStep> {
         let Some(server) = self.server.as_ref().filter(|server| server.unit.writes) else {
             return Continue(());
         };

@@ -153,7 +153,7 @@ impl PgsqlSession {
                 Some(self.text(config, parse.sql, parse.parameter_types))
             }
             FrontendMessage::Bind(bind) => self
-                .statement(bind.statement)
+                .prepared_statement(bind.statement)
                 .map(|statement| statement.text.clone()),
             FrontendMessage::Close(target, name) => {
                 return Break(self.answer_close(target, name, header));

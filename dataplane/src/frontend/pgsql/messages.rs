@@ -202,8 +202,8 @@ impl PgsqlSession {
         }
     }
 
-    /// A message about a statement, whose turn it is. Everything that is decided about it is decided
-    /// under one configuration, however long it waits for a connection.
+    /// A message about a statement, whose turn it is. Everything that is decided about it is
+    /// decided under one configuration, however long it waits for a connection.
     fn on_statement_message(&mut self, header: Header, input: &[u8]) -> Handled {
         let config = &self.config_of(self.phase.waiting());
         let limit = config.variables(Protocol::Pgsql).max_allowed_packet as usize;

@@ -22,15 +22,15 @@ use crate::session::pgsql::prepared::{
 use crate::session::pgsql::settings::{SET, encode_step};
 
 impl PgsqlSession {
-    /// What the client means by the name of a statement, and by which name the server knows it; `None` = by the same. `Break` = the message at the front
-    /// waits for that, or is refused.
+    /// What the client means by the name of a statement, and by which name the server knows it;
+    /// `None` = by the same. `Break` = the message at the front waits for that, or is refused.
     pub(super) fn find_on_server(
         &mut self,
         config: &Rc<Snapshot>,
         name: &[u8],
         header: Header,
     ) -> ControlFlow<MessageStep, (Option<ServerName>, Option<Rc<StatementText>>)> {
-        let Some(statement) = self.statement(name).cloned() else {
+        let Some(statement) = self.prepared_statement(name).cloned() else {
             // PREPARE as text makes statements that only the server knows, and only its client meets them there.
             if !name.is_empty() && !is_ours(name) {
                 return Continue((None, None));

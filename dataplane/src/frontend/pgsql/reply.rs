@@ -64,7 +64,7 @@ impl PgsqlSession {
         let is_another = match &message {
             FrontendMessage::Parse(parse) => *parse.sql != *text.sql,
             FrontendMessage::Bind(bind) => self
-                .statement(bind.statement)
+                .prepared_statement(bind.statement)
                 .is_none_or(|named| named.text.sql != text.sql),
             _ => matches!(header.tag, b'Q' | b'F'),
         };
@@ -125,7 +125,7 @@ impl PgsqlSession {
         }
         match &facts.changes[..] {
             [SessionChange::Deallocate(name)] => self
-                .statement(name.as_bytes())
+                .prepared_statement(name.as_bytes())
                 .map(|_| LocalResult::Deallocate),
             [SessionChange::DeallocateAll] if is_free => {
                 if !facts.effects.contains(Effects::DISCARD_ALL) {

@@ -97,14 +97,14 @@ impl PgsqlSession {
             .is_some_and(|server| server.conn.due.awaits_sync())
     }
 
-    /// Begins the unit of the message at the front, on a connection that has the session's settings. `Break` = the message waits for that, or does not
-    /// begin one.
+    /// Begins the unit of the message at the front, on a connection that has the session's
+    /// settings. `Break` = the message waits for that, or does not begin one.
     pub(super) fn run(
         &mut self,
         config: &Rc<Snapshot>,
         header: Header,
         decide: impl FnOnce(&mut Self) -> ControlFlow<MessageStep, Unit>,
-    ) -> ControlFlow<MessageStep, ()> {
+    ) -> ControlFlow<MessageStep> {
         let mut unit = match self.phase.take_waiting() {
             Some(unit) => *unit,
             None => decide(self)?,
@@ -128,11 +128,11 @@ impl PgsqlSession {
         if self.server.is_none() {
             self.take_idle_connection(config, &unit);
         }
-        let has_connection = self
+        let is_usable = self
             .server
             .as_mut()
             .is_some_and(|server| server.conn.is_spared());
-        if has_connection {
+        if is_usable {
             if self.is_ready(&unit) {
                 self.send_to_server(config, unit);
                 return Continue(());
@@ -140,7 +140,7 @@ impl PgsqlSession {
             self.align(&mut unit);
         }
         self.phase = Phase::Waiting(Box::new(unit));
-        Break(if has_connection {
+        Break(if is_usable {
             MessageStep::Hold
         } else {
             MessageStep::Dialogue

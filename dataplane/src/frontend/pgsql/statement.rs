@@ -1,4 +1,5 @@
-//! A statement through the pipeline: what the session tells it, and what a client reads of a refusal.
+//! A statement through the pipeline: what the session tells it, and what a client reads of a
+//! refusal.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -23,7 +24,8 @@ use crate::session::pgsql::prepared::StatementText;
 #[derive(Clone, Copy)]
 pub(super) enum SentAs {
     Query,
-    /// In the extended protocol, with the class and effects of all statements that go where it goes.
+    /// In the extended protocol, with the class and effects of all statements that go where it
+    /// goes.
     Batch(StatementClass, Effects),
 }
 

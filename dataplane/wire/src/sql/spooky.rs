@@ -1,4 +1,5 @@
-//! SpookyHash V2, 64-bit form with seed 0 (Bob Jenkins, public domain): ProxySQL's digest hash. Not for hash tables that an attacker can fill: it is not keyed.
+//! SpookyHash V2, 64-bit form with seed 0 (Bob Jenkins, public domain): ProxySQL's digest hash. Not
+//! for hash tables that an attacker can fill: it is not keyed.
 
 const SC: u64 = 0xdead_beef_dead_beef;
 /// Words of a block of the long form.
