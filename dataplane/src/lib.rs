@@ -29,7 +29,6 @@ pub(crate) mod dns;
 pub mod explain;
 pub mod fence;
 pub(crate) mod frontend;
-pub mod ids;
 pub(crate) mod intern;
 pub mod logins;
 mod notifiers;
@@ -44,4 +43,5 @@ pub mod tls;
 pub mod worker;
 
 pub use data_plane::{DataPlane, DataPlaneOptions};
+pub use quorumsql_types as ids;
 pub use stats::Stats;

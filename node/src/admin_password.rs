@@ -8,8 +8,6 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use quorumsql_raft::command::Value;
-use quorumsql_raft::membership::SeedRow;
 
 /// Bytes of randomness in a password that `init` makes.
 const RANDOM_BYTES: usize = 18;
@@ -58,18 +56,6 @@ pub(crate) fn choose(file: Option<&Path>) -> anyhow::Result<String> {
         file.display()
     );
     Ok(password)
-}
-
-/// What the first entry of a cluster says of it.
-pub(crate) fn seed(password: &str) -> SeedRow {
-    SeedRow {
-        table: "global_variables".into(),
-        columns: vec!["variable_name".into(), "variable_value".into()],
-        values: vec![
-            Value::Text("admin-admin_credentials".into()),
-            Value::Text(format!("admin:{password}")),
-        ],
-    }
 }
 
 /// Keeps it for `ctl --config` and `token --config`, readable by the node's user alone.

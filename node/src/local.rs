@@ -28,6 +28,10 @@ pub(crate) struct NodeFacts {
 }
 
 impl LocalTables for NodeFacts {
+    fn build(&self) -> &'static str {
+        crate::BUILD
+    }
+
     fn effective(&self, table: &str) -> Option<Vec<Vec<SqlValue>>> {
         let effective = self.health.runtime.effective();
         let [mysql, pgsql] = &effective.servers;

@@ -10,7 +10,6 @@ mod config;
 mod ctl;
 mod demo;
 mod document;
-mod doorway;
 mod dumps;
 mod failover;
 mod grpc;
@@ -24,6 +23,7 @@ mod local;
 mod modules;
 mod monitor;
 mod operator;
+mod preauth;
 mod process;
 mod programs;
 mod recovery;
@@ -42,14 +42,20 @@ use std::process::ExitCode;
 
 use anyhow::Context as _;
 use clap::Parser as _;
+use quorumsql_raft::command::Value;
 use quorumsql_raft::error::StartError;
-use quorumsql_raft::membership::{self, ClientAuthority};
+use quorumsql_raft::membership::{self, ClientAuthority, SeedRow};
 
 use crate::cli::{
     AcceptServerArgs, Cli, CliCommand, ClientCertificateArgs, ConfigArgs, InitArgs, JoinArgs,
-    RunArgs, TokenVerb,
+    RunArgs,
 };
 use crate::config::NodeConfig;
+use crate::ctl::args::TokenVerb;
+
+/// Version and commit of this binary. The other crates get it as a value, so that a new commit does
+/// not compile them again.
+const BUILD: &str = env!("QUORUMSQL_BUILD");
 
 fn main() -> ExitCode {
     match answer(Cli::parse().command) {
@@ -89,12 +95,12 @@ fn answer(command: CliCommand) -> anyhow::Result<()> {
         },
         CliCommand::AcceptServer(args) => accept_server(&args),
         CliCommand::ClientCertificate(args) => client_certificate(&args),
-        CliCommand::Ctl(args) => process::control_runtime()?.block_on(ctl::ctl(&args)),
+        CliCommand::Ctl(args) => process::control_runtime()?.block_on(ctl::ctl(&args, BUILD)),
         CliCommand::CheckConfig(args) => check_config(&args),
         CliCommand::StatsQuery => admin::sandbox::serve(),
         CliCommand::GuardProgram => programs::guard(),
         CliCommand::Version => {
-            println!("quorumsql {}", env!("QUORUMSQL_BUILD"));
+            println!("quorumsql {BUILD}");
             Ok(())
         }
     }
@@ -122,7 +128,7 @@ async fn init(args: &InitArgs) -> anyhow::Result<()> {
     let password = admin_password::choose(args.admin_password_file.as_deref())?;
     let report = membership::init(
         &wiring::raft_options(&config),
-        vec![admin_password::seed(&password)],
+        vec![admin_account(&password)],
     )
     .await?;
     admin_password::keep(&config.node.data_dir, &password)?;
@@ -144,6 +150,18 @@ async fn init(args: &InitArgs) -> anyhow::Result<()> {
     eprintln!("a token with which the second node can join as a voter:");
     println!("{}", report.first_token);
     Ok(())
+}
+
+/// The row of a cluster's first entry that makes the account `admin`.
+fn admin_account(password: &str) -> SeedRow {
+    SeedRow {
+        table: "global_variables".into(),
+        columns: vec!["variable_name".into(), "variable_value".into()],
+        values: vec![
+            Value::Text("admin-admin_credentials".into()),
+            Value::Text(format!("admin:{password}")),
+        ],
+    }
 }
 
 async fn join(args: &JoinArgs) -> anyhow::Result<()> {

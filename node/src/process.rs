@@ -4,6 +4,7 @@ use std::fs;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::OnceLock;
 
 use anyhow::Context as _;
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
@@ -70,12 +71,18 @@ pub(crate) fn memory_bytes(key: &str) -> Option<u64> {
     Some(kibibytes << 10)
 }
 
+static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
+
+/// Makes [`own_program`] start `binary`. It is for unit tests, whose own program has no hidden
+/// commands.
+pub(crate) fn set_own_program(binary: PathBuf) {
+    PROGRAM.get_or_init(|| binary);
+}
+
 /// Starts this program once more, even if its file has been replaced, for one of its hidden commands.
 pub(crate) fn own_program(verb: &str) -> Command {
-    #[cfg(not(test))]
-    let mut command = Command::new("/proc/self/exe");
-    #[cfg(test)]
-    let mut command = Command::new(quorumsql_harness::cluster::binary());
+    let own = Path::new("/proc/self/exe");
+    let mut command = Command::new(PROGRAM.get().map_or(own, PathBuf::as_path));
     command.arg0("quorumsql").arg(verb);
     command
 }

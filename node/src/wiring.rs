@@ -11,11 +11,12 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+use crate::BUILD;
 use crate::admin::AdminServer;
 use crate::admin_password;
 use crate::admin_port;
 use crate::cli::RunArgs;
-use crate::config::{ListenSection, LogStore, NodeConfig};
+use crate::config::{ListenSection, LogStore, NodeConfig, is_loopback};
 use crate::failover::Failover;
 use crate::grpc::credentials::Credentials;
 use crate::grpc::{self, Protection};
@@ -172,7 +173,7 @@ async fn start_consensus(
     }
     let identity = consensus.identity();
     tracing::info!(
-        version = env!("QUORUMSQL_BUILD"), cluster = identity.cluster_id, node = identity.node_id, slot = identity.slot, name = identity.name,
+        version = BUILD, cluster = identity.cluster_id, node = identity.node_id, slot = identity.slot, name = identity.name,
         data_dir = %config.node.data_dir.display(), "node starts"
     );
     Ok(consensus)
@@ -263,7 +264,7 @@ pub(crate) fn raft_options(config: &NodeConfig) -> RaftOptions {
         },
         peer_listen: config.listen.peer.clone(),
         advertise: config.advertise().to_owned(),
-        build: env!("QUORUMSQL_BUILD").to_owned(),
+        build: BUILD.to_owned(),
     }
 }
 
@@ -298,6 +299,7 @@ fn serve_http(
         .listen(&config.listen.http)
         .with_context(|| format!("listen.http = {}", config.listen.http))?;
     let seen = http::HealthFacts {
+        build: BUILD,
         life: life.clone(),
         consensus: operator.consensus.clone(),
         dataplane: operator.dataplane.clone(),
@@ -376,9 +378,14 @@ fn serve_admin(
             continue;
         }
         let (listener, require_tls) = bind(&config.listen, key, address, sockets)?;
+        let certificates = certificates.clone();
+        let current = move |face| match face {
+            Face::Mysql => certificates.current().mysql.clone(),
+            Face::Pgsql => certificates.current().pgsql.clone(),
+        };
         let options = ServeOptions {
             require_tls,
-            tls: Some(certificates.clone()),
+            tls: Some(Arc::new(current)),
         };
         let server = server.clone();
         tasks.spawn(async move {
@@ -416,7 +423,7 @@ fn bind(
         .listen(&parsed.to_string())
         .and_then(TcpListener::from_std)
         .with_context(|| format!("{key} = {address}"))?;
-    if listen.allow_insecure && !grpc::is_loopback(parsed.ip()) {
+    if listen.allow_insecure && !is_loopback(parsed.ip()) {
         tracing::warn!(
             listener = key,
             "listens off loopback without demanding TLS because listen.allow_insecure is set"

@@ -4,25 +4,43 @@
 //! - [`peer`]: what nodes say to each other on port 6035.
 //! - [`admin`]: what operators and tools call on port 6034.
 #![forbid(unsafe_code)]
-#![allow(
+
+pub mod limits;
+pub mod rows;
+pub mod unavailable;
+
+/// Package `quorumsql.log.v1`.
+#[allow(
     missing_docs,
     unreachable_pub,
     clippy::all,
     clippy::unwrap_used,
     reason = "generated code; the .proto files carry the documentation"
 )]
-
-/// Package `quorumsql.log.v1`.
 pub mod log {
     tonic::include_proto!("quorumsql.log.v1");
 }
 
 /// Package `quorumsql.peer.v1`.
+#[allow(
+    missing_docs,
+    unreachable_pub,
+    clippy::all,
+    clippy::unwrap_used,
+    reason = "generated code; the .proto files carry the documentation"
+)]
 pub mod peer {
     tonic::include_proto!("quorumsql.peer.v1");
 }
 
 /// Package `quorumsql.admin.v1`.
+#[allow(
+    missing_docs,
+    unreachable_pub,
+    clippy::all,
+    clippy::unwrap_used,
+    reason = "generated code; the .proto files carry the documentation"
+)]
 pub mod admin {
     tonic::include_proto!("quorumsql.admin.v1");
 

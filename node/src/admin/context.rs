@@ -10,7 +10,6 @@ use quorumsql_raft::command::{Channel, Origin};
 use quorumsql_raft::{Consensus, DraftReader};
 use rusqlite::Connection;
 
-use super::audit::Audit;
 use super::drafts::Drafts;
 use super::error::{engine_error, handler_error, sql_error};
 use super::local::LocalTables;
@@ -20,6 +19,7 @@ use super::running::{Owner, Running};
 use super::variables::{Layered, effective};
 use crate::sql_server::engine::{EngineError, limit};
 use crate::sql_server::{Face, Login, SqlError};
+use crate::stats::audit::Audit;
 
 /// Longest run of a reading statement.
 const READ_TIME: std::time::Duration = std::time::Duration::from_secs(60);

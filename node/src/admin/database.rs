@@ -7,13 +7,14 @@ use std::sync::Arc;
 use quorumsql_dataplane::config::FALLBACK_VERSION;
 use quorumsql_raft::command::random_id;
 
-use super::audit::AuditEvent;
 use super::context::Context;
 use super::error::handler_error;
 use super::read::Audience;
 use super::session::AdminSession;
-use super::variables::{credentials, value_or_default};
+use super::variables::value_or_default;
+use crate::runtime::validate_variables::credentials;
 use crate::sql_server::{Account, Database, Face, Login, Parameters, SqlError};
+use crate::stats::audit::AuditEvent;
 
 /// The admin interface as a database of the SQL server.
 pub(crate) struct AdminDatabase {

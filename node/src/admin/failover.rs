@@ -7,8 +7,9 @@ use quorumsql_raft::command::{Channel, Origin};
 use super::error::handler_error;
 use super::parse::{FailoverCommand, Subject};
 use crate::failover::command::CommandError;
-use crate::operator::{DisplayRow, Operator, PlanRow};
+use crate::operator::Operator;
 use crate::sql_server::{Rows, SqlError, Value};
+use quorumsql_proto::rows::{DisplayRow, PlanRow};
 
 /// The result set of `command` without rows.
 pub(super) fn describe(command: &FailoverCommand) -> Rows {

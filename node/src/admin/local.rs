@@ -25,6 +25,9 @@ pub(crate) trait LocalTables: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// Version of the binary.
+    fn build(&self) -> &'static str;
+
     /// The source of `stats`, `monitor` and `stats_history`.
     fn statistics(&self) -> &Statistics;
 

@@ -4,9 +4,9 @@
 //! sql_server face ─► session ─► parse ─► write, LOAD, SAVE, SET ─► Consensus::submit ─► leader, log, quorum, applied here
 //!                                  └───► SELECT, SHOW ─► Consensus::barrier ─► read (per-statement tables, authoriser)
 //! ```
-//! Reading order: [`parse`], [`session`], [`read`], [`tables`], [`show`], [`validate`].
+//! Reading order: [`parse`], [`session`], [`read`], [`tables`], [`show`].
 
-pub(crate) mod audit;
+mod audit;
 mod catalog;
 mod complexity;
 mod context;
@@ -31,7 +31,6 @@ mod session;
 mod show;
 mod show_config;
 mod tables;
-pub(crate) mod validate;
 mod variables;
 mod versions;
 
@@ -44,6 +43,7 @@ use quorumsql_raft::Consensus;
 use tokio::net::TcpListener;
 
 use crate::sql_server::{Face, ServeOptions, SqlError, serve};
+use crate::stats::audit::Audit;
 use context::Context;
 use database::AdminDatabase;
 
@@ -83,7 +83,7 @@ impl AdminServer {
     }
 
     /// Where logins are recorded.
-    pub(crate) fn audit(&self) -> audit::Audit {
+    pub(crate) fn audit(&self) -> Audit {
         self.database.context.audit.clone()
     }
 

@@ -304,7 +304,7 @@ fn variables(
                 .map(|(name, value)| texts(&[name, value])),
         );
     }
-    rows.extend(asked_by_clients(&all, filter));
+    rows.extend(asked_by_clients(context, &all, filter));
     let mut shown =
         Listing::of(&NAME_AND_VALUE, rows).filtered(context, connection, query, filter)?;
     if audience == Audience::Admin {
@@ -349,7 +349,11 @@ fn not_in_force(shown: &Rows, staged: &BTreeMap<String, String>) -> Vec<String> 
 }
 
 /// Variables of a MySQL server, listed only if the condition names them.
-fn asked_by_clients(values: &BTreeMap<String, String>, filter: &ShowFilter) -> Vec<Vec<Value>> {
+fn asked_by_clients(
+    context: &Context,
+    values: &BTreeMap<String, String>,
+    filter: &ShowFilter,
+) -> Vec<Vec<Value>> {
     let text = match filter {
         ShowFilter::None => return Vec::new(),
         ShowFilter::Like(text) | ShowFilter::Where(text) => {
@@ -365,7 +369,7 @@ fn asked_by_clients(values: &BTreeMap<String, String>, filter: &ShowFilter) -> V
     let value = |name: &str| match name {
         "read_only" => Some(if is_read_only(values) { "ON" } else { "OFF" }.to_owned()),
         "sql_mode" => Some("STRICT_TRANS_TABLES,NO_ENGINE_SUBSTITUTION".to_owned()),
-        other => client_variable(values, other),
+        other => client_variable(context, values, other),
     };
     client_variable_names()
         .filter(|name| named(name))

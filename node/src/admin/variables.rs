@@ -124,14 +124,8 @@ pub(crate) fn decided_by_the_bootstrap_file(name: &str) -> Option<String> {
     ))
 }
 
-/// `name:password;name:password`, with text or a stored hash as the password.
-pub(crate) fn credentials(list: &str) -> impl Iterator<Item = (&str, &str)> {
-    list.split(';')
-        .filter_map(|pair| pair.trim().split_once(':'))
-}
-
 /// Session variables of MySQL and MariaDB that drivers ask for, and what is answered.
-const CLIENT_VARIABLES: [(&str, &str); 50] = [
+const CLIENT_VARIABLES: [(&str, &str); 49] = [
     ("auto_increment_increment", "1"),
     ("autocommit", "1"),
     ("character_set_client", "utf8"),
@@ -179,13 +173,6 @@ const CLIENT_VARIABLES: [(&str, &str); 50] = [
     ("tx_isolation", "READ-COMMITTED"),
     ("tx_read_only", "0"),
     ("unique_checks", "1"),
-    (
-        "version_comment",
-        concat!(
-            "(ProxySQL Admin Module) quorumsql ",
-            env!("QUORUMSQL_BUILD")
-        ),
-    ),
     ("version_compile_os", "Linux"),
     ("wait_timeout", "28800"),
 ];
@@ -196,17 +183,26 @@ pub(crate) fn client_variable_names() -> impl Iterator<Item = &'static str> {
         "max_allowed_packet",
         "read_only",
         "version",
+        "version_comment",
     ])
 }
 
 /// The answer to `@@name` for names that no module has.
-pub(crate) fn client_variable(values: &BTreeMap<String, String>, name: &str) -> Option<String> {
+pub(crate) fn client_variable(
+    context: &Context,
+    values: &BTreeMap<String, String>,
+    name: &str,
+) -> Option<String> {
     match name {
         "max_allowed_packet" => {
             Some(value_or_default(values, "mysql-max_allowed_packet").to_owned())
         }
         "read_only" => Some(u8::from(is_read_only(values)).to_string()),
         "version" => Some(ADMIN_VERSION.to_owned()),
+        "version_comment" => Some(format!(
+            "(ProxySQL Admin Module) quorumsql {}",
+            context.facts.build()
+        )),
         _ => CLIENT_VARIABLES
             .iter()
             .find(|(known, _)| *known == name)

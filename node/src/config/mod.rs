@@ -185,7 +185,7 @@ impl ListenSection {
         !self.allow_insecure
             && address
                 .parse()
-                .is_ok_and(|address: std::net::SocketAddr| !crate::grpc::is_loopback(address.ip()))
+                .is_ok_and(|address: std::net::SocketAddr| !is_loopback(address.ip()))
     }
 }
 
@@ -410,6 +410,11 @@ impl NodeConfig {
             configured.to_owned()
         }
     }
+}
+
+/// All of 127.0.0.0/8 and `::1`.
+pub(crate) fn is_loopback(address: std::net::IpAddr) -> bool {
+    address.to_canonical().is_loopback()
 }
 
 #[cfg(test)]

@@ -10,8 +10,8 @@ use quorumsql_raft::recovery::{self, BackupManifest};
 use tempfile::NamedTempFile;
 
 use super::{CALL_TIME, cluster_admin, refused};
-use crate::cli::GrpcArgs;
-use crate::cli::members::BackupVerb;
+use crate::ctl::args::GrpcArgs;
+use crate::ctl::args::members::BackupVerb;
 
 pub(super) async fn run(connection: &GrpcArgs, verb: &BackupVerb) -> anyhow::Result<()> {
     let BackupManifest {

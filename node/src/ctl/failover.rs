@@ -12,10 +12,11 @@ use serde_json::{Map, Value};
 use tonic::Code;
 
 use super::{Connection, columns, connect, refused};
-use crate::cli::GrpcArgs;
-use crate::cli::failover::{ChangeArgs, ChangeVerb, FailoverArgs, FailoverVerb, ServerArgs};
 use crate::config::Span;
-use crate::operator::{DisplayRow, not_available};
+use crate::ctl::args::GrpcArgs;
+use crate::ctl::args::failover::{ChangeArgs, ChangeVerb, FailoverArgs, FailoverVerb, ServerArgs};
+use quorumsql_proto::rows::DisplayRow;
+use quorumsql_proto::unavailable::not_available;
 
 /// Makes the call and prints its answer.
 pub(super) async fn run(connection: &GrpcArgs, args: &FailoverArgs) -> anyhow::Result<()> {

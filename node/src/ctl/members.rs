@@ -7,8 +7,8 @@ use quorumsql_proto::admin::{
 };
 
 use super::{cluster_admin, refused};
-use crate::cli::GrpcArgs;
-use crate::cli::members::MemberVerb;
+use crate::ctl::args::GrpcArgs;
+use crate::ctl::args::members::MemberVerb;
 
 pub(super) async fn run(connection: &GrpcArgs, verb: &MemberVerb) -> anyhow::Result<()> {
     let mut client = cluster_admin(connection).await?;

@@ -1,5 +1,6 @@
 //! The gRPC client behind `ctl` and `token`.
 
+pub(crate) mod args;
 mod backup;
 mod config;
 pub(crate) mod exit;
@@ -24,8 +25,10 @@ use tonic::service::interceptor::{InterceptedService, Interceptor};
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint};
 
 use crate::admin_password;
-use crate::cli::{CtlArgs, CtlVerb, GrpcArgs, Role, TokenCreateArgs, UpgradeArgs, UpgradeVerb};
 use crate::config::NodeConfig;
+use crate::ctl::args::{
+    CtlArgs, CtlVerb, GrpcArgs, Role, TokenCreateArgs, UpgradeArgs, UpgradeVerb,
+};
 
 /// Time for the whole call.
 const CALL_TIME: Duration = Duration::from_secs(15);
@@ -48,11 +51,11 @@ impl Interceptor for Authorization {
     }
 }
 
-/// Answers `ctl …`.
-pub(crate) async fn ctl(args: &CtlArgs) -> anyhow::Result<()> {
+/// Answers `ctl …`; `build` is the version of this program.
+pub(crate) async fn ctl(args: &CtlArgs, build: &str) -> anyhow::Result<()> {
     match &args.verb {
         CtlVerb::Status => print!("{}", table(&status(&args.connection).await?)),
-        CtlVerb::Version => version(&args.connection).await?,
+        CtlVerb::Version => version(&args.connection, build).await?,
         CtlVerb::Member(verb) => members::run(&args.connection, verb).await?,
         CtlVerb::Backup(verb) => backup::run(&args.connection, verb).await?,
         CtlVerb::Upgrade(UpgradeArgs {
@@ -79,8 +82,8 @@ pub(crate) async fn ctl(args: &CtlArgs) -> anyhow::Result<()> {
 }
 
 /// Its own comes first, so that it is shown even if no node answers.
-async fn version(connection: &GrpcArgs) -> anyhow::Result<()> {
-    println!("ctl: quorumsql {}", env!("QUORUMSQL_BUILD"));
+async fn version(connection: &GrpcArgs, build: &str) -> anyhow::Result<()> {
+    println!("ctl: quorumsql {build}");
     let status = status(connection).await?;
     let node = status
         .members

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::layout::{self, Layout};
-use crate::cli::DemoArgs;
+use crate::demo::DemoArgs;
 
 /// Shown once, before `ready`.
 pub(super) fn text(program: &Path, layout: &Layout, args: &DemoArgs) -> String {

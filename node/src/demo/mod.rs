@@ -4,6 +4,7 @@
 //! real ones. This process starts them, loads the configuration through the admin port of node 1, and stops them.
 
 mod advice;
+mod args;
 mod embedded;
 mod layout;
 mod load;
@@ -17,10 +18,10 @@ use anyhow::Context as _;
 use tempfile::TempDir;
 use tokio::signal::unix::{SignalKind, signal};
 
+pub(crate) use self::args::DemoArgs;
 use self::embedded::Embedded;
 use self::layout::{Backends, Layout};
 use self::nodes::{Ended, Nodes};
-use crate::cli::DemoArgs;
 
 /// Runs until Ctrl-C or SIGTERM.
 pub(crate) async fn run(args: &DemoArgs) -> anyhow::Result<()> {

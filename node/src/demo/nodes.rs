@@ -14,8 +14,8 @@ use tokio::time::Instant;
 
 use super::STEP;
 use super::layout::{self, Layout};
-use crate::cli::GrpcArgs;
 use crate::ctl;
+use crate::ctl::args::GrpcArgs;
 
 /// Time for all nodes to end by themselves before they are killed.
 const STOP_TIME: Duration = Duration::from_secs(12);

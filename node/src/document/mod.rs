@@ -9,6 +9,7 @@
 
 mod error;
 pub(crate) mod libconfig;
+pub(crate) mod password_hashes;
 pub(crate) mod plan;
 pub(crate) mod stored;
 pub(crate) mod tree;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use quorumsql_dataplane::config::ServerAddress;
+use quorumsql_types::ServerAddress;
 
 use crate::topology::{Observation, ServerFacts, Vote, words};
 

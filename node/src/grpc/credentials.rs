@@ -10,7 +10,7 @@ use sha1::{Digest as _, Sha1};
 use tonic::{Request, Status};
 
 use super::is_local;
-use crate::admin::audit::{Audit, AuditEvent};
+use crate::stats::audit::{Audit, AuditEvent};
 
 /// Gives the value of a variable as it is in force now.
 type Source = Arc<dyn Fn(&str) -> String + Send + Sync>;

@@ -14,7 +14,7 @@ mod reflection;
 mod sessions;
 mod sql;
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +22,7 @@ use quorumsql_proto::admin::cluster_admin_server::ClusterAdminServer;
 use quorumsql_proto::admin::config_server::ConfigServer;
 use quorumsql_proto::admin::failover_server::FailoverServer;
 use quorumsql_proto::admin::sql_server::SqlServer;
+use quorumsql_proto::limits::{CALL_TIME, MAX_DOCUMENT_BYTES};
 use quorumsql_raft::{Consensus, GuestLimits};
 use tokio::net::TcpListener;
 use tonic::service::InterceptorLayer;
@@ -36,16 +37,13 @@ use self::failover::FailoverService;
 use self::sessions::Sessions;
 use self::sql::{MAX_SQL_BYTES, SqlService};
 use crate::admin::AdminServer;
-use crate::doorway::Doorway;
+use crate::config::is_loopback;
 use crate::operator::Operator;
+use crate::preauth::PreauthListener;
 use crate::tls::Certificates;
 
 /// Largest request: it is read before the account that makes it is checked.
 const MAX_MESSAGE_BYTES: usize = 16 * 1024;
-/// Largest request of the service Config, which checks the account first, and largest answer that `ctl` takes.
-pub(crate) const MAX_DOCUMENT_BYTES: usize = 64 << 20;
-/// Longest call: the largest document on a busy cluster.
-pub(crate) const CALL_TIME: Duration = Duration::from_secs(300);
 /// Bytes of requests that a connection may have under way; HTTP/2 knows no less.
 const WINDOW_BYTES: u32 = 65_535;
 /// Calls at once on a connection.
@@ -124,13 +122,13 @@ pub(crate) async fn serve(
         match protection {
             Protection::Plain => {
                 router
-                    .serve_with_incoming(Doorway::open(listener, GUESTS).into_stream())
+                    .serve_with_incoming(PreauthListener::open(listener, GUESTS).into_stream())
                     .await
             }
             Protection::Tls(certificates) => {
                 router
                     .serve_with_incoming(
-                        Doorway::open_tls(listener, GUESTS, certificates).into_stream(),
+                        PreauthListener::open_tls(listener, GUESTS, certificates).into_stream(),
                     )
                     .await
             }
@@ -157,9 +155,4 @@ fn anonymous_only_from_loopback(
 /// Whether a client is on this machine; an unknown address is not.
 pub(crate) fn is_local(address: Option<SocketAddr>) -> bool {
     address.is_some_and(|address| is_loopback(address.ip()))
-}
-
-/// All of 127.0.0.0/8 and `::1`.
-pub(crate) fn is_loopback(address: IpAddr) -> bool {
-    address.to_canonical().is_loopback()
 }

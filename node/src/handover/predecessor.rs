@@ -12,6 +12,7 @@ use tokio::time::error::Elapsed;
 
 use super::channel::{Channel, SILENCE};
 use super::{Hello, InForce, Inheritance, Sockets, Update};
+use crate::BUILD;
 use crate::operator::Operator;
 
 /// Between two updates if nothing is applied.
@@ -33,7 +34,7 @@ impl Predecessor {
         channel
             .send(
                 &Hello {
-                    build: env!("QUORUMSQL_BUILD").into(),
+                    build: BUILD.into(),
                     level: newest_level(),
                 },
                 &[],

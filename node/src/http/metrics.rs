@@ -12,7 +12,7 @@ use crate::telemetry;
 /// All families.
 pub(crate) async fn render(facts: &HealthFacts) -> String {
     let mut out = Exposition::default();
-    process(&mut out, &facts.life);
+    process(&mut out, &facts.life, facts.build);
     raft(&mut out, &facts.consensus.status());
     raft_log(&mut out, facts.consensus.log());
     let config = facts.dataplane.config();
@@ -48,13 +48,13 @@ pub(crate) async fn render(facts: &HealthFacts) -> String {
     out.finish() + &super::proxysql::render(facts, &stats.pool).await
 }
 
-fn process(out: &mut Exposition, life: &Lifecycle) {
+fn process(out: &mut Exposition, life: &Lifecycle, build: &str) {
     out.family(
         "quorumsql_build_info",
         MetricKind::Gauge,
         "Version of the binary",
     )
-    .sample(&[("version", env!("QUORUMSQL_BUILD"))], 1);
+    .sample(&[("version", build)], 1);
     out.single(
         "quorumsql_start_time_seconds",
         MetricKind::Gauge,

@@ -25,11 +25,11 @@ use quorumsql_raft::{Consensus, Guest, GuestLimits};
 use tokio::net::{TcpListener, TcpStream};
 
 pub(crate) use self::failover::DecisionTotals;
-use crate::doorway::Doorway;
+use crate::config::is_loopback;
 use crate::failover::Failover;
-use crate::grpc::is_loopback;
 use crate::lifecycle::{Lifecycle, Stage};
 use crate::monitor::Monitor;
+use crate::preauth::PreauthListener;
 use crate::runtime::Runtime;
 use crate::stats::Statistics;
 
@@ -44,6 +44,8 @@ const GUESTS: GuestLimits = GuestLimits {
 /// What the answers are made of.
 #[derive(Clone)]
 pub(crate) struct HealthFacts {
+    /// Version of the binary.
+    pub(crate) build: &'static str,
     pub(crate) life: Arc<Lifecycle>,
     pub(crate) consensus: Consensus,
     pub(crate) dataplane: DataPlane,
@@ -68,7 +70,7 @@ impl Connected<IncomingStream<'_, Door>> for Peer {
 
 /// The listener, behind which those wait who have not said anything.
 struct Door {
-    doorway: Doorway,
+    listener: PreauthListener,
     local: SocketAddr,
 }
 
@@ -76,7 +78,9 @@ impl Door {
     fn open(listener: TcpListener, life: Arc<Lifecycle>) -> io::Result<Self> {
         let local = listener.local_addr()?;
         Ok(Self {
-            doorway: Doorway::open_until(listener, GUESTS, async move { life.handed_over().await }),
+            listener: PreauthListener::open_until(listener, GUESTS, async move {
+                life.handed_over().await
+            }),
             local,
         })
     }
@@ -87,7 +91,7 @@ impl axum::serve::Listener for Door {
     type Addr = SocketAddr;
 
     async fn accept(&mut self) -> (Guest<TcpStream>, SocketAddr) {
-        match self.doorway.next().await {
+        match self.listener.next().await {
             Some(arrival) => arrival,
             // Another process accepts now.
             None => std::future::pending().await,

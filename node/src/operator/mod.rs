@@ -10,7 +10,6 @@
 mod command;
 mod history;
 mod placement;
-mod rows;
 mod selector;
 mod status;
 
@@ -25,8 +24,7 @@ use quorumsql_raft::tables::needs_upgrade;
 use rusqlite::Connection;
 
 use self::command::Effect;
-pub(crate) use self::command::{OperatorCommand, Verb, not_available};
-pub(crate) use self::rows::{DisplayRow, PlanRow};
+pub(crate) use self::command::{OperatorCommand, Verb};
 pub(crate) use self::selector::Selector;
 use self::selector::{listed, with_server};
 use crate::failover::Failover;

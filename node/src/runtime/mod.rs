@@ -18,13 +18,13 @@ mod narrowing;
 mod overrides;
 mod placement;
 mod rows;
-pub(crate) mod secrets;
 mod servers;
 mod source;
 mod states;
 mod targets;
 pub(crate) mod unbuilt;
 mod validate;
+pub(crate) mod validate_variables;
 mod variables;
 mod warnings;
 
@@ -56,7 +56,6 @@ pub(crate) use self::{
     targets::{RoleCheck, Schedule, Target, Targets},
 };
 
-#[cfg(test)]
 pub(crate) use self::targets::MonitorSettings;
 
 /// A configuration that could not be put in force is tried again with what changes next, but not more often than this.

@@ -6,7 +6,7 @@ use quorumsql_dataplane::config::{HostgroupId, Protocol, ServerAddress, ServerSt
 use quorumsql_dataplane::rules::{FastRoute, FastRoutes, RuleRow};
 use quorumsql_raft::command::{TableRows, Value};
 
-use super::secrets;
+use crate::document::password_hashes;
 
 /// One row of `*_servers` as the operator wrote it.
 #[derive(Clone, PartialEq, Debug)]
@@ -80,7 +80,7 @@ pub(crate) fn users(table: &TableRows) -> Result<Vec<User>, String> {
             additional_password: attributes
                 .get("additional_password")
                 .and_then(|value| value.as_str())
-                .map(secrets::additional_password),
+                .map(password_hashes::additional_password),
             require_tls: row.flag("use_ssl")?,
             default_hostgroup: HostgroupId(row.number("default_hostgroup")?),
             default_schema: if row.has("default_schema") {

@@ -151,7 +151,6 @@ impl Target {
 
 impl MonitorSettings {
     /// The defaults, but for `variables`, which are named without `*-monitor_`.
-    #[cfg(test)]
     pub(crate) fn with(variables: &[(&str, &str)]) -> Self {
         let rows = variables
             .iter()

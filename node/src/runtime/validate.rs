@@ -52,7 +52,7 @@ impl Validator for RowValidator {
                     warnings.extend(notes);
                 }
                 None if table.table == "global_variables" => {
-                    crate::admin::validate::global_variables(table)?;
+                    super::validate_variables::global_variables(table)?;
                     for (name, sql) in rows::variables(table)?
                         .iter()
                         .filter(|(name, _)| name.ends_with("sql-init_connect"))
@@ -72,7 +72,7 @@ impl Validator for RowValidator {
                         list.parse::<quorumsql_wire::proxy_protocol::Networks>()
                             .map_err(|why| format!("{name}: {why}"))?;
                     }
-                    warnings.extend(crate::admin::validate::without_effect(table));
+                    warnings.extend(super::validate_variables::without_effect(table));
                 }
                 _ => tracing::debug!(
                     module,
@@ -85,7 +85,7 @@ impl Validator for RowValidator {
     }
 
     fn stored_secret(&self, table: &str, column: &str, clear: &str) -> Option<String> {
-        super::secrets::stored(table, column, clear)
+        crate::document::password_hashes::stored(table, column, clear)
     }
 }
 

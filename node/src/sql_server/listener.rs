@@ -7,31 +7,40 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use quorumsql_dataplane::logins::{Hashing, RefusalLog};
+use quorumsql_dataplane::tls::ClientTls;
 use quorumsql_raft::{Newcomer, Newcomers};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use super::database::{Database, Face, Parameters};
-use crate::tls::{Certificates, Shown};
+
+/// Returns the TLS settings that are current for clients of a face, so that a reload needs no new
+/// listener.
+pub(crate) type CurrentTls = Arc<dyn Fn(Face) -> Arc<ClientTls> + Send + Sync>;
 
 /// How a listener serves.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub(crate) struct ServeOptions {
     /// Offered to clients; `None` = plain text only.
-    pub(crate) tls: Option<Arc<Certificates>>,
+    pub(crate) tls: Option<CurrentTls>,
     /// Clients that do not use TLS are refused.
     pub(crate) require_tls: bool,
 }
 
 impl ServeOptions {
-    /// What a client that comes now is shown, unless the database wants no TLS and the listener does not demand it.
-    pub(crate) fn shown(&self, parameters: &Parameters) -> Option<Arc<Shown>> {
+    /// The TLS settings for a new client, unless the database wants no TLS and the listener does
+    /// not demand it.
+    pub(crate) fn offered_tls(
+        &self,
+        face: Face,
+        parameters: &Parameters,
+    ) -> Option<Arc<ClientTls>> {
         let offered = self.require_tls || !parameters.plain;
         self.tls
             .as_ref()
             .filter(|_| offered)
-            .map(|certificates| certificates.current())
+            .map(|current| current(face))
     }
 }
 

@@ -4,7 +4,9 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
 use mysql_async::prelude::Queryable as _;
-use quorumsql_harness::certificates::{Authority, Files, Validity};
+use quorumsql_dataplane::config::Protocol;
+use quorumsql_dataplane::tls::{ClientTls, TlsIdentity};
+use quorumsql_harness::certificates::{Authority, Validity};
 use rusqlite::Connection;
 use rustls::pki_types::pem::PemObject as _;
 use tokio::net::TcpListener;
@@ -14,7 +16,6 @@ use super::{
     Account, Database, Description, Face, Login, Parameters, ServeOptions, Session, SqlError,
     StatementResult, Status, Value, serve,
 };
-use crate::tls::Certificates;
 
 /// One in-memory database; users `demo:demo` and `hashed` with a native hash of `secret`.
 struct Plain(Arc<Mutex<Connection>>);
@@ -341,17 +342,21 @@ async fn pgsql_logins_fail_as_at_a_postgresql_server() {
 
 /// Options that demand TLS, and the authority that clients must trust.
 fn demanding_tls() -> (ServeOptions, rustls::pki_types::CertificateDer<'static>) {
-    let (authority, files) = (Authority::new("test"), Files::default());
+    let authority = Authority::new("test");
     let server = authority.issue(&["localhost", "127.0.0.1"], Validity::Long);
-    let (chain, key) = (
-        files.write("cert.pem", &server.certificate),
-        files.write("key.pem", &server.key),
-    );
-    let certificates = Certificates::load(chain, key, std::env::temp_dir()).unwrap();
+    let identity =
+        TlsIdentity::from_pem(server.certificate.as_bytes(), server.key.as_bytes()).unwrap();
+    let current = move |face| {
+        let protocol = match face {
+            Face::Mysql => Protocol::Mysql,
+            Face::Pgsql => Protocol::Pgsql,
+        };
+        Arc::new(ClientTls::new(protocol, &identity, Arc::new(rustls::NoKeyLog)).unwrap())
+    };
     let root = rustls::pki_types::CertificateDer::from_pem_slice(authority.pem.as_bytes()).unwrap();
     (
         ServeOptions {
-            tls: Some(certificates),
+            tls: Some(Arc::new(current)),
             require_tls: true,
         },
         root,

@@ -14,7 +14,7 @@ use tonic::{Code, Status};
 use super::Statistics;
 use super::checksums::ModuleChecksum;
 use super::processes;
-use crate::admin::audit::AuditRecord;
+use crate::stats::audit::AuditRecord;
 
 /// How long another member may take to answer.
 const TIMEOUT: Duration = Duration::from_secs(2);

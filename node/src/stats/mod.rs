@@ -7,6 +7,7 @@
 //! ```
 //! Nothing here is replicated. What is not measured is absent or NULL.
 
+pub(crate) mod audit;
 pub(crate) mod checksums;
 pub(crate) mod figures;
 pub(crate) mod history;
@@ -28,10 +29,10 @@ use quorumsql_dataplane::stats::PoolRow;
 use quorumsql_raft::Consensus;
 use tokio::runtime::Handle;
 
-use crate::admin::audit::Audit;
 use crate::dumps::Dumps;
 use crate::lifecycle::Lifecycle;
 use crate::monitor::Monitor;
+use crate::stats::audit::Audit;
 use history::HistoryFile;
 
 /// Both, in the order of [`Protocol::index`].

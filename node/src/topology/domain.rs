@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use quorumsql_dataplane::config::{HostgroupId, Protocol, ServerAddress};
+use quorumsql_types::{HostgroupId, Protocol, ServerAddress};
 
 use super::{ServerId, words};
 

@@ -1,6 +1,6 @@
 //! What a server says of itself when its role is checked. The same JSON is evidence in the log.
 
-use quorumsql_dataplane::config::ServerAddress;
+use quorumsql_types::ServerAddress;
 use serde::{Deserialize, Serialize};
 
 use super::position::Position;

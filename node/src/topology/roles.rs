@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorumsql_dataplane::config::ServerAddress;
+use quorumsql_types::ServerAddress;
 
 use super::{Domain, DomainMember, Position, words};
 

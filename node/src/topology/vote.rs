@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use quorumsql_dataplane::config::{Protocol, ServerAddress};
+use quorumsql_types::{Protocol, ServerAddress};
 use serde::{Deserialize, Serialize};
 
 use super::facts::ServerFacts;

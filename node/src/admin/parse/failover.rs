@@ -5,8 +5,9 @@ use std::str::FromStr;
 use quorumsql_proto::admin::ChangeRequest;
 
 use super::{Command, Cursor};
-use crate::operator::{self, Selector, Verb, not_available};
+use crate::operator::{self, Selector, Verb};
 use crate::sql_server::lexer::Kind;
+use quorumsql_proto::unavailable::not_available;
 
 /// A statement about failover.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -381,8 +381,8 @@ fn variable(
                 .find(|(known, _)| known.eq_ignore_ascii_case(&name));
             found
                 .map(|(_, value)| value.clone())
-                .or_else(|| client_variable(values, &name))
+                .or_else(|| client_variable(context, values, &name))
         }
-        _ => client_variable(values, &name),
+        _ => client_variable(context, values, &name),
     }
 }

@@ -6,11 +6,11 @@ use quorumsql_raft::command::RequestId;
 use rusqlite::types::Value;
 
 use super::AdminSession;
-use crate::admin::audit::AuditEvent;
 use crate::admin::masking;
 use crate::admin::parse::{Command, FailoverCommand};
 use crate::admin::progress::RunningChange;
 use crate::sql_server::{SqlError, StatementResult};
+use crate::stats::audit::AuditEvent;
 
 /// What a statement can change.
 #[derive(Clone, Copy, PartialEq, Eq)]

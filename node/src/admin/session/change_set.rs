@@ -7,11 +7,11 @@ use quorumsql_raft::revisions::{self, Baseline, RowDiff};
 
 use super::transaction::Transaction;
 use super::{AdminSession, done};
-use crate::admin::audit::AuditEvent;
 use crate::admin::error::handler_error;
 use crate::admin::parse::CopyCommand;
 use crate::admin::show_config::{DIFF_COLUMNS, diff_lines};
 use crate::sql_server::{Done, Rows, SqlError, StatementResult};
+use crate::stats::audit::AuditEvent;
 
 /// Statements on MEMORY and a LOAD, to be committed as one.
 #[derive(Default)]

@@ -6,8 +6,8 @@ use quorumsql_raft::tables::{Schema, is_secret_variable, needs_upgrade};
 use super::{AdminSession, done};
 use crate::admin::error::handler_error;
 use crate::admin::parse::SetCommand;
-use crate::admin::validate;
 use crate::admin::variables::decided_by_the_bootstrap_file;
+use crate::runtime::validate_variables;
 use crate::sql_server::{Done, SqlError, StatementResult};
 
 impl AdminSession {
@@ -162,7 +162,7 @@ impl AdminSession {
 /// An override is in force without a LOAD, so it gets the checks that a LOAD makes of a single value.
 fn check_override(schema: &Schema, name: &str, value: &str) -> Result<(), String> {
     schema.check_variable(name, value)?;
-    validate::global_variables(&TableRows {
+    validate_variables::global_variables(&TableRows {
         table: "global_variables".into(),
         columns: vec!["variable_name".into(), "variable_value".into()],
         rows: vec![vec![

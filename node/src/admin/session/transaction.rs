@@ -8,12 +8,12 @@ use quorumsql_raft::tables::needs_upgrade;
 use quorumsql_raft::{Draft, DraftReader, TableRead};
 
 use super::{AdminSession, done};
-use crate::admin::audit::AuditEvent;
 use crate::admin::drafts::OpenDraft;
 use crate::admin::error::rejection;
 use crate::admin::parse::{Command, TransactionCommand};
 use crate::admin::variables::milliseconds;
 use crate::sql_server::{Done, Face, SqlError, StatementResult};
+use crate::stats::audit::AuditEvent;
 
 /// The transaction of a connection.
 ///

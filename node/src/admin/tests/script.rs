@@ -14,6 +14,7 @@ use std::time::Duration;
 use quorumsql_dataplane::config::RuntimeState;
 use quorumsql_dataplane::{DataPlane, DataPlaneOptions};
 use quorumsql_harness::process::free_port;
+use quorumsql_raft::command::{Channel, Op, Origin, Outcome, Request, RequestId, random_id};
 use quorumsql_raft::membership::init;
 use quorumsql_raft::{Consensus, LogStoreKind, RaftOptions, Timings};
 
@@ -31,6 +32,10 @@ use crate::stats::Statistics;
 struct NoFacts(Arc<Statistics>);
 
 impl LocalTables for NoFacts {
+    fn build(&self) -> &'static str {
+        "test"
+    }
+
     fn statistics(&self) -> &Statistics {
         &self.0
     }
@@ -52,6 +57,7 @@ pub(crate) struct SingleNode {
 }
 
 pub(crate) async fn single_node() -> SingleNode {
+    crate::process::set_own_program(quorumsql_harness::cluster::binary());
     let directory = tempfile::tempdir().unwrap();
     let address = format!("127.0.0.1:{}", free_port());
     let options = RaftOptions {
@@ -104,6 +110,31 @@ pub(crate) async fn single_node() -> SingleNode {
 }
 
 impl SingleNode {
+    /// Writes the row that a running node writes at its start.
+    async fn publish_admin_port(&self, address: &str) {
+        let node_id = self.consensus.identity().node_id;
+        let request = Request {
+            id: RequestId {
+                client: random_id().unwrap(),
+                seq: 1,
+            },
+            origin: Origin {
+                actor: "bootstrap".into(),
+                channel: Channel::Internal,
+                node: node_id,
+                client_addr: String::new(),
+            },
+            op: Op::NodeOverride {
+                node_id,
+                name: "admin-mysql_ifaces".into(),
+                value: Some(address.into()),
+            },
+            timeout: Duration::from_secs(60),
+        };
+        let outcome = self.consensus.submit(request).await;
+        assert!(matches!(outcome, Outcome::Committed(_)), "{outcome:?}");
+    }
+
     pub(crate) async fn session(&self, user: &str, face: Face) -> AdminSession {
         let login = Login {
             face,
@@ -129,7 +160,7 @@ async fn check(path: &Path) -> Vec<String> {
             .lines()
             .find_map(|line| line.strip_prefix("# admin port: "))
         {
-            crate::interfaces::seed(&node.consensus, "admin-mysql_ifaces", address).await;
+            node.publish_admin_port(address).await;
         }
         let lines: Vec<&str> = block
             .lines()

@@ -13,8 +13,8 @@ use serde::Serialize;
 
 use super::{answer, client, options, print, text, warn, write};
 use crate::admin_password;
-use crate::cli::GrpcArgs;
-use crate::cli::config::{ImportArgs, ImportSource, SourceLayer};
+use crate::ctl::args::GrpcArgs;
+use crate::ctl::args::config::{ImportArgs, ImportSource, SourceLayer};
 use crate::ctl::exit::ExitError;
 use crate::ctl::pxc_handler;
 use crate::document::yaml;

@@ -16,9 +16,9 @@ use serde::Serialize;
 
 use super::exit::ExitError;
 use super::{Connection, connect_for};
-use crate::cli::GrpcArgs;
-use crate::cli::config::{ApplyArgs, CommitArgs, ConfigCommand, ConfigVerb, Format};
-use crate::grpc::{CALL_TIME, MAX_DOCUMENT_BYTES};
+use crate::ctl::args::GrpcArgs;
+use crate::ctl::args::config::{ApplyArgs, CommitArgs, ConfigCommand, ConfigVerb, Format};
+use quorumsql_proto::limits::{CALL_TIME, MAX_DOCUMENT_BYTES};
 
 pub(super) async fn run(connection: &GrpcArgs, command: &ConfigCommand) -> anyhow::Result<()> {
     match command {

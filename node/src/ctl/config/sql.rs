@@ -5,10 +5,10 @@ use quorumsql_proto::admin::{ExecuteRequest, SqlResult};
 use serde_json::json;
 
 use super::{answer, warn, write};
-use crate::cli::GrpcArgs;
-use crate::cli::config::Format;
+use crate::ctl::args::GrpcArgs;
+use crate::ctl::args::config::Format;
 use crate::ctl::{columns, connect_for};
-use crate::grpc::{CALL_TIME, MAX_DOCUMENT_BYTES};
+use quorumsql_proto::limits::{CALL_TIME, MAX_DOCUMENT_BYTES};
 
 pub(super) async fn run(
     connection: &GrpcArgs,

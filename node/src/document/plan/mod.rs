@@ -10,7 +10,7 @@ use quorumsql_raft::tables::{
 
 use super::stored::{self, StoredRow};
 use super::{Document, DocumentError, MEMBERS, VARIABLES, is_loadable_variable, is_node_variable};
-use crate::runtime::secrets::is_hash_of;
+use crate::document::password_hashes::is_hash_of;
 
 /// Far below SQLite's limit of parameters for the widest table.
 const ROWS_PER_STATEMENT: usize = 200;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use quorumsql_dataplane::config::ServerAddress;
+use quorumsql_types::ServerAddress;
 
 use super::server::DraftServer;
 use crate::topology::{DomainState, Position, Role, ServerFacts, Vote};

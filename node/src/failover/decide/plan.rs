@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorumsql_dataplane::config::ServerAddress;
+use quorumsql_types::ServerAddress;
 
 use crate::failover::verdict::Verdict;
 use crate::topology::{Assignment, Phase, Position, Reason, words};

@@ -1,6 +1,6 @@
 //! The checks behind the operator's commands that change roles. None of them changes a database.
 
-use quorumsql_dataplane::config::ServerAddress;
+use quorumsql_types::ServerAddress;
 
 use super::condition::{Condition, conditions};
 use super::draft::{Draft, Obstacle};

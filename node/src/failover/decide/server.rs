@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use quorumsql_dataplane::config::ServerAddress;
+use quorumsql_types::ServerAddress;
 
 use crate::failover::verdict::{Ballot, Survey, Verdict};
 use crate::topology::{

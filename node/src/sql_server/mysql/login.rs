@@ -32,7 +32,7 @@ pub(super) async fn login<D: Database>(
     options: &ServeOptions,
 ) -> io::Result<Option<LoggedIn<D>>> {
     let parameters = database.parameters(Face::Mysql).await;
-    let shown = options.shown(&parameters);
+    let tls = options.offered_tls(Face::Mysql, &parameters);
     let mut dialogue = Dialogue {
         socket,
         client,
@@ -41,13 +41,10 @@ pub(super) async fn login<D: Database>(
         out: Vec::new(),
         sequence: 0,
     };
-    dialogue.greet(shown.is_some()).await?;
+    dialogue.greet(tls.is_some()).await?;
     let mut payload = dialogue.read().await?;
-    if let (Some(shown), Some(_)) = (&shown, SslRequest::decode(&payload)) {
-        dialogue.socket = dialogue
-            .socket
-            .upgrade(shown.mysql.config().clone())
-            .await?;
+    if let (Some(tls), Some(_)) = (&tls, SslRequest::decode(&payload)) {
+        dialogue.socket = dialogue.socket.upgrade(tls.config().clone()).await?;
         payload = dialogue.read().await?;
     }
     let response = HandshakeResponse::decode(&payload)

@@ -36,9 +36,7 @@ pub(super) async fn login<D: Database>(
 ) -> io::Result<Option<(Socket, D::Session)>> {
     // One for the whole login, whatever is reloaded meanwhile.
     let parameters = database.parameters(Face::Pgsql).await;
-    let shown = options
-        .shown(&parameters)
-        .map(|shown| Arc::clone(&shown.pgsql));
+    let shown = options.offered_tls(Face::Pgsql, &parameters);
     let (mut socket, packet) = match first(socket, shown.as_deref()).await? {
         First::Start(socket, packet) => (socket, packet),
         First::Cancel { pid, key } => {

@@ -13,7 +13,7 @@ mod properties;
 
 use std::time::{Duration, Instant};
 
-use quorumsql_dataplane::config::{HostgroupId, Protocol, ServerAddress};
+use quorumsql_types::{HostgroupId, Protocol, ServerAddress};
 
 use self::observed::Observed;
 use super::*;

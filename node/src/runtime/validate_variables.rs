@@ -1,5 +1,5 @@
 //! What a LOAD of variables must hold beyond type and range, which the state machine checks itself. Rows of servers, users
-//! and rules are checked by `runtime`, which must be able to use them.
+//! and rules are checked in `validate`.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,11 @@ use quorumsql_raft::command::{TableRows, Value};
 use quorumsql_raft::tables::Schema;
 use quorumsql_wire::mysql::charset;
 
-use super::variables::credentials;
+/// `name:password;name:password`, with text or a stored hash as the password.
+pub(crate) fn credentials(list: &str) -> impl Iterator<Item = (&str, &str)> {
+    list.split(';')
+        .filter_map(|pair| pair.trim().split_once(':'))
+}
 
 /// Checks the rows of `global_variables` of one module.
 ///

@@ -1,20 +1,17 @@
 //! The command line: what can be typed, and which function answers.
 
-pub(crate) mod config;
-pub(crate) mod failover;
-pub(crate) mod members;
-
-use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use clap::{Args, Parser, Subcommand, ValueEnum};
+use clap::{Args, Parser, Subcommand};
 use quorumsql_dataplane::tls::Fingerprint;
 
-use crate::config::Span;
+use crate::BUILD;
+use crate::ctl::args::{CtlArgs, TokenArgs};
+use crate::demo::DemoArgs;
 
 /// Proxy for MySQL and PostgreSQL whose nodes agree on their configuration.
 #[derive(Parser, Debug)]
-#[command(name = "quorumsql", version = env!("QUORUMSQL_BUILD"), about, disable_help_subcommand = true)]
+#[command(name = "quorumsql", version = BUILD, about, disable_help_subcommand = true)]
 pub(crate) struct Cli {
     /// What to do.
     #[command(subcommand)]
@@ -149,65 +146,6 @@ pub(crate) struct RunArgs {
     pub(crate) take_over: bool,
 }
 
-/// `demo`
-#[derive(Args, Debug)]
-pub(crate) struct DemoArgs {
-    /// Number of nodes: 1, 3 or 5.
-    #[arg(long, default_value_t = 3, value_parser = parse_node_count)]
-    pub(crate) nodes: u8,
-    /// Directory for configuration, data and logs; kept at the end [default: a temporary one, removed at the end].
-    #[arg(long, value_name = "DIR")]
-    pub(crate) data: Option<PathBuf>,
-    /// First three numbers of the nodes' addresses.
-    #[arg(long, default_value = "127.0.0", value_name = "127.A.B", value_parser = parse_net)]
-    pub(crate) net: [u8; 3],
-    /// Real MySQL or MariaDB servers, the first one is the writer at the start.
-    #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', value_parser = parse_backend)]
-    pub(crate) mysql: Vec<(String, u16)>,
-    /// Real PostgreSQL servers, the first one is the writer at the start.
-    #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', value_parser = parse_backend)]
-    pub(crate) pgsql: Vec<(String, u16)>,
-    /// User that clients and nodes log in with; must exist on real servers.
-    #[arg(long, value_name = "NAME:PASSWORD", default_value = "demo:demo", value_parser = parse_user)]
-    pub(crate) user: (String, String),
-}
-
-/// `token …`
-#[derive(Args, Debug)]
-pub(crate) struct TokenArgs {
-    #[command(subcommand)]
-    pub(crate) verb: TokenVerb,
-}
-
-/// What to do with tokens.
-#[derive(Subcommand, Debug)]
-pub(crate) enum TokenVerb {
-    /// Prints a new single-use token for `join`.
-    Create(TokenCreateArgs),
-}
-
-/// `token create`
-#[derive(Args, Debug)]
-pub(crate) struct TokenCreateArgs {
-    #[command(flatten)]
-    pub(crate) connection: GrpcArgs,
-    /// What the joiner may become.
-    #[arg(long, value_enum, default_value_t = Role::Voter)]
-    pub(crate) role: Role,
-    /// How long the token can be used.
-    #[arg(long, default_value = "1h")]
-    pub(crate) ttl: Span,
-}
-
-/// What a token's bearer may become.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
-pub(crate) enum Role {
-    /// Member with a vote, after it has caught up.
-    Voter,
-    /// Member without a vote.
-    Learner,
-}
-
 /// `join`
 #[derive(Args, Debug)]
 pub(crate) struct JoinArgs {
@@ -228,120 +166,6 @@ pub(crate) struct JoinArgs {
     /// Member whose place this node takes once it has caught up; it may have its name and address.
     #[arg(long, value_name = "NODE_ID")]
     pub(crate) replace: Option<u64>,
-}
-
-/// `ctl …`
-#[derive(Args, Debug)]
-pub(crate) struct CtlArgs {
-    #[command(flatten)]
-    pub(crate) connection: GrpcArgs,
-    #[command(subcommand)]
-    pub(crate) verb: CtlVerb,
-}
-
-/// What `ctl` can ask.
-#[derive(Subcommand, Debug)]
-pub(crate) enum CtlVerb {
-    /// The cluster as the asked node sees it.
-    Status,
-    /// The build of this program, and that of the asked node.
-    Version,
-    #[command(flatten)]
-    Member(members::MemberVerb),
-    /// The whole replicated state as a file (docs/backup.md).
-    #[command(subcommand)]
-    Backup(members::BackupVerb),
-    /// What a newer build brings once all members run it.
-    Upgrade(UpgradeArgs),
-    /// Which database server writes and why; freeze, switchover, quarantine (docs/failover.md).
-    Failover(Box<failover::FailoverArgs>),
-    #[command(flatten)]
-    Config(Box<config::ConfigCommand>),
-}
-
-/// `ctl upgrade …`
-#[derive(Args, Debug)]
-pub(crate) struct UpgradeArgs {
-    #[command(subcommand)]
-    pub(crate) verb: UpgradeVerb,
-}
-
-/// What to do about an upgrade.
-#[derive(Subcommand, Clone, Copy, Debug)]
-pub(crate) enum UpgradeVerb {
-    /// Which build each member runs, and whether the upgrade can be finalized.
-    Status,
-    /// Brings the new tables, columns, variables and commands; afterwards no earlier build can run.
-    Finalize,
-}
-
-/// How to reach a node's admin gRPC.
-#[derive(Args, Debug, Clone)]
-pub(crate) struct GrpcArgs {
-    /// Bootstrap file of the node to ask, instead of --endpoint.
-    #[arg(long, global = true, value_name = "FILE", conflicts_with = "endpoint")]
-    pub(crate) config: Option<PathBuf>,
-    /// Admin gRPC of a node [default: 127.0.0.1:6034].
-    #[arg(
-        long,
-        global = true,
-        env = "QUORUMSQL_ENDPOINT",
-        value_name = "HOST:PORT"
-    )]
-    pub(crate) endpoint: Option<String>,
-    /// Authority that clients trust (`tls/client-ca.pem`), for TLS; plain text without it.
-    #[arg(long, global = true, value_name = "FILE")]
-    pub(crate) ca: Option<PathBuf>,
-    /// Admin account.
-    #[arg(
-        long,
-        global = true,
-        env = "QUORUMSQL_ADMIN_USER",
-        default_value = "admin"
-    )]
-    pub(crate) user: String,
-    /// File with its password; else QUORUMSQL_ADMIN_PASSWORD, else what `init` has kept in the data directory of --config, else `admin`.
-    #[arg(long, global = true, value_name = "FILE")]
-    pub(crate) password_file: Option<PathBuf>,
-}
-
-fn parse_node_count(text: &str) -> Result<u8, String> {
-    match text {
-        "1" | "3" | "5" => Ok(text.as_bytes()[0] - b'0'),
-        _ => Err("1, 3 or 5".into()),
-    }
-}
-
-fn parse_net(text: &str) -> Result<[u8; 3], String> {
-    let parts: Vec<u8> = text
-        .split('.')
-        .map(str::parse)
-        .collect::<Result<_, _>>()
-        .map_err(|_| "three numbers, 127.A.B")?;
-    match parts[..] {
-        [127, a, b] => Ok([127, a, b]),
-        _ => Err("three numbers, 127.A.B".into()),
-    }
-}
-
-fn parse_backend(text: &str) -> Result<(String, u16), String> {
-    if let Ok(address) = text.parse::<SocketAddr>() {
-        return Ok((address.ip().to_string(), address.port()));
-    }
-    let (host, port) = text.rsplit_once(':').ok_or("HOST:PORT")?;
-    if host.is_empty() {
-        return Err("HOST:PORT".into());
-    }
-    Ok((host.to_owned(), port.parse().map_err(|_| "HOST:PORT")?))
-}
-
-fn parse_user(text: &str) -> Result<(String, String), String> {
-    let (name, password) = text.split_once(':').ok_or("NAME:PASSWORD")?;
-    if name.is_empty() {
-        Err("NAME:PASSWORD".into())
-    } else {
-        Ok((name.to_owned(), password.to_owned()))
-    }
 }
 
 #[cfg(test)]

@@ -24,12 +24,12 @@ const MAX_NEWCOMERS: usize = 512;
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Those who have spoken.
-pub(crate) struct Doorway<S = TcpStream> {
+pub(crate) struct PreauthListener<S = TcpStream> {
     arrivals: mpsc::Receiver<(Guest<S>, SocketAddr)>,
 }
 
-impl Doorway {
-    /// Accepts on `listener` until the doorway is dropped.
+impl PreauthListener {
+    /// Accepts on `listener` until the listener is dropped.
     pub(crate) fn open(listener: TcpListener, limits: GuestLimits) -> Self {
         Self::open_until(listener, limits, std::future::pending())
     }
@@ -44,8 +44,8 @@ impl Doorway {
     }
 }
 
-impl Doorway<TlsStream<TcpStream>> {
-    /// As [`Doorway::open`], for TLS with the certificate of the moment.
+impl PreauthListener<TlsStream<TcpStream>> {
+    /// As [`PreauthListener::open`], for TLS with the certificate of the moment.
     pub(crate) fn open_tls(
         listener: TcpListener,
         limits: GuestLimits,
@@ -64,7 +64,7 @@ impl Doorway<TlsStream<TcpStream>> {
     }
 }
 
-impl<S: Send + 'static> Doorway<S> {
+impl<S: Send + 'static> PreauthListener<S> {
     /// `greet` makes of a client that has spoken what the server is given; `None` = it goes.
     fn with<F: Future<Output = Option<S>> + Send + 'static>(
         listener: TcpListener,
@@ -91,11 +91,11 @@ impl<S: Send + 'static> Doorway<S> {
 
     /// As a stream for tonic.
     pub(crate) fn into_stream(self) -> impl futures::Stream<Item = io::Result<Guest<S>>> {
-        futures::stream::unfold(self, |mut doorway| async move {
-            doorway
+        futures::stream::unfold(self, |mut listener| async move {
+            listener
                 .next()
                 .await
-                .map(|(socket, _)| (Ok(socket), doorway))
+                .map(|(socket, _)| (Ok(socket), listener))
         })
     }
 }

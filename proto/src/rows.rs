@@ -1,9 +1,10 @@
 //! Answers as rows of text: the admin ports and `ctl` show the same columns.
 
-use quorumsql_proto::admin::{Decision, DomainLock, DomainStatus, Plan, ServerPlan, ServerVerdict};
+use crate::admin::{Decision, DomainLock, DomainStatus, Plan, ServerPlan, ServerVerdict};
 
 /// Something that is shown as one row.
-pub(crate) trait DisplayRow {
+pub trait DisplayRow {
+    /// Names of the columns.
     const COLUMNS: &[&str];
 
     /// One for each column.
@@ -88,10 +89,11 @@ row!(ServerPlan, |server| {
 });
 
 /// A plan has a row for the domain, whose `server` is empty, and one for each server.
-pub(crate) struct PlanRow<'a>(&'a Plan, ServerPlan);
+pub struct PlanRow<'a>(&'a Plan, ServerPlan);
 
 impl<'a> PlanRow<'a> {
-    pub(crate) fn all(plan: &'a Plan) -> impl Iterator<Item = Self> {
+    /// The rows of `plan`.
+    pub fn all(plan: &'a Plan) -> impl Iterator<Item = Self> {
         let summary = ServerPlan {
             explanation: plan.summary.clone(),
             ..ServerPlan::default()

@@ -8,7 +8,7 @@ use quorumsql_wire::pgsql::scram::Verifier;
 const SCRAM_ITERATIONS: u32 = 4096;
 
 /// The hash in place of a clear text in `column` of `table`; `None` = it stays as it is.
-pub(super) fn stored(table: &str, column: &str, value: &str) -> Option<String> {
+pub(crate) fn stored(table: &str, column: &str, value: &str) -> Option<String> {
     let hash = if table.starts_with("pgsql_") {
         scram
     } else {
@@ -28,7 +28,7 @@ pub(super) fn stored(table: &str, column: &str, value: &str) -> Option<String> {
 }
 
 /// ProxySQL has it as `HEX(password)`. What is not that stands for itself, as the hashes that [`stored`] makes do.
-pub(super) fn additional_password(written: &str) -> String {
+pub(crate) fn additional_password(written: &str) -> String {
     let digit = |byte: u8| char::from(byte).to_digit(16);
     let bytes = written
         .as_bytes()

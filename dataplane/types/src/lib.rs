@@ -1,4 +1,6 @@
-//! What protocols, hostgroups, rules and servers are told apart by, and how servers stand.
+//! Identifiers and statuses of protocols, hostgroups, rules and servers. They have a crate of their
+//! own so that pure decisions about failover build without the data plane.
+#![forbid(unsafe_code)]
 
 use std::fmt;
 use std::sync::Arc;
@@ -62,7 +64,7 @@ pub enum ServerStatus {
 
 impl ServerStatus {
     /// Each at the place of its number.
-    pub(crate) const ALL: [Self; 6] = [
+    pub const ALL: [Self; 6] = [
         Self::Online,
         Self::Shunned,
         Self::Lagging,
