@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use quorumsql_host::config::ListenSection;
 use quorumsql_raft::Consensus;
+use quorumsql_runtime::Runtime;
 
-use crate::config::ListenSection;
 use crate::interfaces;
-use crate::runtime::Runtime;
 
 /// Writes this node's rows of `node_overrides` where they differ from its bootstrap file.
 pub(crate) async fn report(listen: ListenSection, consensus: Consensus, runtime: Arc<Runtime>) {

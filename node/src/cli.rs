@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
+use quorumsql_ctl::args::{CtlArgs, TokenArgs};
 use quorumsql_dataplane::tls::Fingerprint;
+use quorumsql_demo::DemoArgs;
 
 use crate::BUILD;
-use crate::ctl::args::{CtlArgs, TokenArgs};
-use crate::demo::DemoArgs;
 
 /// Proxy for MySQL and PostgreSQL whose nodes agree on their configuration.
 #[derive(Parser, Debug)]

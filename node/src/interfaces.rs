@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorumsql_dataplane::config::Protocol;
+use quorumsql_failover::operator::Operator;
+use quorumsql_host::config::ListenSection;
+use quorumsql_host::lifecycle::{Lifecycle, Stage};
 use quorumsql_raft::Consensus;
 use quorumsql_raft::command::{Channel, Op, Origin, Outcome, Request, RequestId, random_id};
+use quorumsql_runtime::Runtime;
 
-use crate::config::ListenSection;
 use crate::handover::Sockets;
-use crate::lifecycle::{Lifecycle, Stage};
-use crate::operator::Operator;
-use crate::runtime::Runtime;
 
 /// Between two attempts to write the seed rows.
 const SEED_INTERVAL: Duration = Duration::from_secs(1);

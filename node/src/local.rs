@@ -2,19 +2,19 @@
 
 use std::sync::Arc;
 
+use quorumsql_admin::local::LocalTables;
+use quorumsql_api::http::{HealthFacts, metrics};
+use quorumsql_failover::operator::Operator;
+use quorumsql_host::lifecycle::Lifecycle;
+use quorumsql_host::programs::Programs;
+use quorumsql_host::telemetry::Telemetry;
 use quorumsql_raft::command::{TableRows, Value};
+use quorumsql_runtime::LocalOverride;
+use quorumsql_runtime::tls::Certificates;
+use quorumsql_stats::Statistics;
 use rusqlite::types::Value as SqlValue;
 
-use crate::admin::local::LocalTables;
-use crate::http::{HealthFacts, metrics};
-use crate::lifecycle::Lifecycle;
-use crate::operator::Operator;
-use crate::programs::Programs;
-use crate::runtime::LocalOverride;
 use crate::scheduler;
-use crate::stats::Statistics;
-use crate::telemetry::Telemetry;
-use crate::tls::Certificates;
 
 /// Facts of this node for SQL.
 pub(crate) struct NodeFacts {

@@ -1,47 +1,25 @@
 //! The quorumsql binary. `cli` says what can be typed, `wiring` is the table of contents of a running node.
 #![forbid(unsafe_code)]
 
-mod admin;
-mod admin_password;
 mod admin_port;
-mod allocator;
 mod cli;
-mod config;
-mod ctl;
-mod demo;
-mod document;
-mod dumps;
-mod failover;
-mod grpc;
 mod handover;
-mod http;
-mod import;
 mod interfaces;
 mod kill;
-mod lifecycle;
 mod local;
-mod modules;
-mod monitor;
-mod operator;
-mod preauth;
-mod process;
-mod programs;
 mod recovery;
-mod runtime;
 mod scheduler;
 mod service;
 mod shutdown;
-mod sql_server;
-mod stats;
-mod telemetry;
-mod tls;
-mod topology;
 mod wiring;
 
 use std::process::ExitCode;
 
 use anyhow::Context as _;
 use clap::Parser as _;
+use quorumsql_ctl::args::TokenVerb;
+use quorumsql_host::config::NodeConfig;
+use quorumsql_host::{admin_password, process, programs};
 use quorumsql_raft::command::Value;
 use quorumsql_raft::error::StartError;
 use quorumsql_raft::membership::{self, ClientAuthority, SeedRow};
@@ -50,8 +28,6 @@ use crate::cli::{
     AcceptServerArgs, Cli, CliCommand, ClientCertificateArgs, ConfigArgs, InitArgs, JoinArgs,
     RunArgs,
 };
-use crate::config::NodeConfig;
-use crate::ctl::args::TokenVerb;
 
 /// Version and commit of this binary. The other crates get it as a value, so that a new commit does
 /// not compile them again.
@@ -63,7 +39,7 @@ fn main() -> ExitCode {
         Err(error) => {
             eprintln!("error: {error:#}");
             let of_ctl = error
-                .downcast_ref::<ctl::exit::ExitError>()
+                .downcast_ref::<quorumsql_ctl::exit::ExitError>()
                 .map(|failure| failure.exit_code);
             error
                 .downcast_ref()
@@ -77,7 +53,7 @@ fn main() -> ExitCode {
 fn answer(command: CliCommand) -> anyhow::Result<()> {
     match command {
         CliCommand::Run(args) => run(&args),
-        CliCommand::Demo(args) => process::control_runtime()?.block_on(demo::run(&args)),
+        CliCommand::Demo(args) => process::control_runtime()?.block_on(quorumsql_demo::run(&args)),
         CliCommand::Init(args) => process::control_runtime()?.block_on(init(&args)),
         CliCommand::Join(args) => process::control_runtime()?.block_on(join(&args)),
         CliCommand::Recovery(command) => {
@@ -88,16 +64,18 @@ fn answer(command: CliCommand) -> anyhow::Result<()> {
             TokenVerb::Create(args) => {
                 println!(
                     "{}",
-                    process::control_runtime()?.block_on(ctl::create_token(&args))?
+                    process::control_runtime()?.block_on(quorumsql_ctl::create_token(&args))?
                 );
                 Ok(())
             }
         },
         CliCommand::AcceptServer(args) => accept_server(&args),
         CliCommand::ClientCertificate(args) => client_certificate(&args),
-        CliCommand::Ctl(args) => process::control_runtime()?.block_on(ctl::ctl(&args, BUILD)),
+        CliCommand::Ctl(args) => {
+            process::control_runtime()?.block_on(quorumsql_ctl::ctl(&args, BUILD))
+        }
         CliCommand::CheckConfig(args) => check_config(&args),
-        CliCommand::StatsQuery => admin::sandbox::serve(),
+        CliCommand::StatsQuery => quorumsql_admin::sandbox::serve(),
         CliCommand::GuardProgram => programs::guard(),
         CliCommand::Version => {
             println!("quorumsql {BUILD}");

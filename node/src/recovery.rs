@@ -1,9 +1,9 @@
 //! `restore`, `raft-inspect` and `force-new-cluster`: what they tell the operator.
 
+use quorumsql_host::config::NodeConfig;
 use quorumsql_raft::recovery::{self, NewCluster, SurvivorReport};
 
 use crate::cli::{ConfigArgs, RecoveryCommand};
-use crate::config::NodeConfig;
 use crate::wiring;
 
 pub(crate) async fn run(command: &RecoveryCommand) -> anyhow::Result<()> {

@@ -7,13 +7,12 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorumsql_host::programs::{ProgramError, Programs};
 use quorumsql_raft::Consensus;
+use quorumsql_runtime::{Job, Runtime};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
-
-use crate::programs::{ProgramError, Programs};
-use crate::runtime::{Job, Runtime};
 
 /// How often a job that is due or runs looks whether this node leads.
 const LOOK: Duration = Duration::from_millis(100);

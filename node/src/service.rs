@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use quorumsql_failover::operator::Operator;
+use quorumsql_host::config::NodeConfig;
+use quorumsql_host::lifecycle::{Lifecycle, ProcessCommand, Stage};
+use quorumsql_host::process::PidFile;
 use tokio::task::JoinSet;
 
-use crate::config::NodeConfig;
 use crate::handover::{Sockets, Successor};
-use crate::lifecycle::{Lifecycle, ProcessCommand, Stage};
-use crate::operator::Operator;
-use crate::process::PidFile;
 use crate::{interfaces, shutdown};
 
 /// Time for answers on the admin ports to leave before their sessions end.

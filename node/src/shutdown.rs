@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use quorumsql_dataplane::DataPlane;
+use quorumsql_host::config::DrainSection;
+use quorumsql_host::lifecycle::{Lifecycle, ProcessCommand, Stage};
+use quorumsql_host::telemetry::Telemetry;
+use quorumsql_runtime::tls::Certificates;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
-
-use crate::config::DrainSection;
-use crate::lifecycle::{Lifecycle, ProcessCommand, Stage};
-use crate::telemetry::Telemetry;
-use crate::tls::Certificates;
 
 /// SIGINT cuts every wait to this.
 const INTERRUPTED_WAIT: Duration = Duration::from_secs(5);

@@ -5,40 +5,40 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use quorumsql_admin::AdminServer;
+use quorumsql_api::grpc::credentials::Credentials;
+use quorumsql_api::grpc::{self, Protection};
+use quorumsql_api::http;
 use quorumsql_dataplane::{DataPlane, DataPlaneOptions};
+use quorumsql_failover::Failover;
+use quorumsql_failover::operator::Operator;
+use quorumsql_host::admin_password;
+use quorumsql_host::config::{ListenSection, LogStore, NodeConfig, is_loopback};
+use quorumsql_host::lifecycle::Lifecycle;
+use quorumsql_host::process::PidFile;
+use quorumsql_host::programs::Programs;
+use quorumsql_host::telemetry::Telemetry;
+use quorumsql_monitor::Monitor;
 use quorumsql_raft::{Consensus, LogStoreKind, RaftOptions, Timings};
+use quorumsql_runtime::tls::Certificates;
+use quorumsql_runtime::{LocalOverrides, RowValidator, Runtime};
+use quorumsql_sql::{Face, ServeOptions};
+use quorumsql_stats::Statistics;
+use quorumsql_topology::Observations;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::BUILD;
-use crate::admin::AdminServer;
-use crate::admin_password;
 use crate::admin_port;
 use crate::cli::RunArgs;
-use crate::config::{ListenSection, LogStore, NodeConfig, is_loopback};
-use crate::failover::Failover;
-use crate::grpc::credentials::Credentials;
-use crate::grpc::{self, Protection};
 use crate::handover::{Predecessor, Sockets};
-use crate::http;
 use crate::interfaces;
 use crate::kill;
-use crate::lifecycle::Lifecycle;
 use crate::local::NodeFacts;
-use crate::monitor::Monitor;
-use crate::operator::Operator;
-use crate::process::PidFile;
-use crate::programs::Programs;
-use crate::runtime::{LocalOverrides, RowValidator, Runtime};
 use crate::scheduler;
 use crate::service::Service;
 use crate::shutdown::Signals;
-use crate::sql_server::{Face, ServeOptions};
-use crate::stats::{self, Statistics};
-use crate::telemetry::Telemetry;
-use crate::tls::Certificates;
-use crate::topology::Observations;
 
 /// Runs a node until it is told to stop.
 pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()> {
@@ -96,7 +96,10 @@ pub(crate) async fn run(config: NodeConfig, args: &RunArgs) -> anyhow::Result<()
         life.clone(),
         &config.node.data_dir,
     );
-    tasks.spawn(stats::sampler::run(statistics.clone(), runtime.clone()));
+    tasks.spawn(quorumsql_stats::sampler::run(
+        statistics.clone(),
+        runtime.clone(),
+    ));
     let health = serve_http(
         &config,
         &life,

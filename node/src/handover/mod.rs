@@ -14,11 +14,11 @@ mod predecessor;
 mod sockets;
 mod successor;
 
+use quorumsql_failover::Renewal;
+use quorumsql_runtime::LocalOverride;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::{predecessor::Predecessor, sockets::Sockets, successor::Successor};
-use crate::failover::Renewal;
-use crate::runtime::LocalOverride;
 
 #[derive(Serialize, Deserialize)]
 struct Hello {

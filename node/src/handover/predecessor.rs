@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use quorumsql_failover::operator::Operator;
 use quorumsql_raft::command::{Applied, ReadLevel};
 use quorumsql_raft::tables::newest_level;
 use rustix::process::{Pid, Signal, getppid, kill_process};
@@ -13,7 +14,6 @@ use tokio::time::error::Elapsed;
 use super::channel::{Channel, SILENCE};
 use super::{Hello, InForce, Inheritance, Sockets, Update};
 use crate::BUILD;
-use crate::operator::Operator;
 
 /// Between two updates if nothing is applied.
 const INTERVAL: Duration = Duration::from_millis(20);

@@ -7,12 +7,11 @@ use std::os::unix::net::UnixDatagram;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use quorumsql_failover::operator::Operator;
 use tokio::process::{Child, Command};
 
 use super::channel::{Channel, SILENCE};
 use super::{Hello, InForce, Inheritance, Sockets, Update};
-use crate::failover;
-use crate::operator::Operator;
 
 /// Time that it has to open the data directory and to serve.
 const START_LIMIT: Duration = Duration::from_secs(60);
@@ -138,7 +137,7 @@ impl Successor {
             .applied_elsewhere(update.runtime_index, update.failover_index);
         node.runtime.overrides.adopt(update.overrides);
         let effective = node.runtime.effective();
-        node.dataplane.set_fences(failover::fences(
+        node.dataplane.set_fences(quorumsql_failover::fences(
             &effective,
             update.renewal.or_else(|| node.failover.renewal()),
         ));

@@ -1,0 +1,89 @@
+//! Keeps statements from SQLite that would overflow the stack, which ends the process.
+//!
+//! SQLite limits the depth of each expression as it is written. But it then merges subqueries into each other, and their depths add up.
+//! Every level needs a word or an operator, so the number of these bounds the sum.
+
+use quorumsql_sql::SqlError;
+use quorumsql_sql::lexer::{Kind, tokens};
+
+use super::error::handler_error;
+
+/// Words and operators of a statement with subqueries. A stack of 2 MiB holds this many levels, and overflows before 9,000.
+const MAX_TERMS: usize = 2000;
+
+/// Refuses a statement that could be too deep.
+pub(super) fn check(sql: &str) -> Result<(), SqlError> {
+    if sql.len() <= MAX_TERMS {
+        return Ok(());
+    }
+    let code = without_literals(sql);
+    let code = code.as_deref().unwrap_or(sql);
+    let words = || {
+        code.split(|c: char| !c.is_ascii_alphabetic() && c != '_')
+            .filter(|word| !word.is_empty())
+    };
+    let queries = words()
+        .filter(|word| word.eq_ignore_ascii_case("SELECT") || word.eq_ignore_ascii_case("VALUES"))
+        .count();
+    if queries > 1
+        && words().count()
+            + code
+                .bytes()
+                .filter(|byte| b"+-*/%&|~<>=".contains(byte))
+                .count()
+            > MAX_TERMS
+    {
+        return Err(handler_error(format!(
+            "a statement with subqueries can have at most {MAX_TERMS} words and operators"
+        )));
+    }
+    Ok(())
+}
+
+/// The text without strings and comments. `None` if SQLite may find them elsewhere: it reads `#a`, `$a(')` and `:::a(')` as parameters.
+fn without_literals(sql: &str) -> Option<String> {
+    let (mut code, mut end) = (String::new(), 0);
+    for token in tokens(sql) {
+        if token.kind == Kind::Parameter
+            || sql[end..token.start].contains('#')
+            || sql[token.start..].starts_with(":::")
+        {
+            return None;
+        }
+        code.push_str(match token.kind {
+            Kind::String => "",
+            Kind::DoubleQuoted | Kind::Name => "name",
+            _ => token.text,
+        });
+        code.push(' ');
+        end = token.end();
+    }
+    (!sql[end..].contains('#')).then_some(code)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn depths_that_add_up_are_refused_and_long_lists_are_not() {
+        let deep = format!("SELECT x{} x FROM (", "+1".repeat(900)).repeat(10) + "t))))))))))";
+        for start in [
+            "",
+            "SELECT #a UNION ",
+            "SELECT $a(') UNION ",
+            "SELECT :::a(') UNION ",
+        ] {
+            assert!(check(&format!("{start}{deep}")).is_err(), "{start}");
+        }
+        let rows = "(-1, NULL, '^SELECT #', \"^SELECT\"), ".repeat(MAX_TERMS);
+        assert!(check(&format!("INSERT INTO t VALUES {rows} (1, 2, 3, 4)")).is_ok());
+        let names = "'a-b', ".repeat(MAX_TERMS);
+        assert!(
+            check(&format!(
+                "SELECT * FROM (SELECT x FROM t WHERE x IN ({names} 'c'))"
+            ))
+            .is_ok()
+        );
+    }
+}

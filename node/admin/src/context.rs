@@ -1,0 +1,169 @@
+//! What all admin sessions of this process share.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use quorumsql_dataplane::DataPlane;
+use quorumsql_raft::command::{Channel, Origin};
+use quorumsql_raft::{Consensus, DraftReader};
+use quorumsql_sql::engine::{EngineError, limit};
+use quorumsql_sql::{Face, Login, SqlError};
+use quorumsql_stats::audit::Audit;
+use rusqlite::Connection;
+
+use super::drafts::Drafts;
+use super::error::{engine_error, handler_error, sql_error};
+use super::local::LocalTables;
+use super::progress::RunningChanges;
+use super::readers::IdleReaders;
+use super::running::{Owner, Running};
+use super::variables::{Layered, effective};
+
+/// Longest run of a reading statement.
+const READ_TIME: std::time::Duration = std::time::Duration::from_secs(60);
+
+/// Variables of RUNTIME as they are in force here, and the runtime index of which they are.
+#[derive(Debug, Default)]
+struct CachedVariables {
+    runtime_index: u64,
+    values: Arc<BTreeMap<String, String>>,
+}
+
+/// Handles of the rest of the node.
+pub struct Context {
+    /// Writes, barriers, connections to the tables.
+    pub consensus: Consensus,
+    /// Counters.
+    pub dataplane: DataPlane,
+    /// This node's facts.
+    pub facts: Arc<dyn LocalTables>,
+    /// `[node] import_dir`.
+    pub import_dir: PathBuf,
+    /// Statements that read now.
+    pub(crate) running: Running,
+    /// Open transactions.
+    pub(crate) drafts: Drafts,
+    /// Changes that are under way.
+    pub(crate) progress: RunningChanges,
+    /// Logins and commands on this node.
+    pub audit: Audit,
+    readers: IdleReaders,
+    variables: Mutex<Option<CachedVariables>>,
+}
+
+impl Context {
+    /// Nothing is read yet.
+    pub fn new(
+        consensus: Consensus,
+        dataplane: DataPlane,
+        facts: Arc<dyn LocalTables>,
+        import_dir: PathBuf,
+    ) -> Self {
+        Self {
+            consensus,
+            dataplane,
+            audit: facts.statistics().audit.clone(),
+            facts,
+            import_dir,
+            running: Running::default(),
+            drafts: Drafts::default(),
+            progress: RunningChanges::default(),
+            readers: IdleReaders::default(),
+            variables: Mutex::new(None),
+        }
+    }
+
+    /// Who a client is, for history and audit.
+    pub fn origin(&self, login: &Login) -> Origin {
+        let channel = match login.face {
+            Face::Mysql => Channel::Mysql,
+            Face::Pgsql => Channel::Pgsql,
+        };
+        Origin {
+            actor: login.user.clone(),
+            channel,
+            node: self.consensus.identity().node_id,
+            client_addr: login.peer.to_string(),
+        }
+    }
+
+    /// Runs `work` with a read-only connection on a blocking thread; interrupted when the future is dropped, and when
+    /// `owner` asks for it.
+    ///
+    /// # Errors
+    /// SQLite's, in the words of the admin interface.
+    pub async fn read<T: Send + 'static>(
+        self: &Arc<Self>,
+        owner: Option<Owner>,
+        work: impl FnOnce(&Self, &mut Connection) -> Result<T, EngineError> + Send + 'static,
+    ) -> Result<T, SqlError> {
+        self.read_in(None, owner, work).await
+    }
+
+    /// As [`Self::read`], on the tables of a transaction if there is one.
+    pub(crate) async fn read_in<T: Send + 'static>(
+        self: &Arc<Self>,
+        draft: Option<DraftReader>,
+        owner: Option<Owner>,
+        work: impl FnOnce(&Self, &mut Connection) -> Result<T, EngineError> + Send + 'static,
+    ) -> Result<T, SqlError> {
+        let mut place = self
+            .running
+            .enter(owner)
+            .await
+            .ok_or_else(|| handler_error("the server is shutting down"))?;
+        let (context, flag, permit) = (Arc::clone(self), place.flag(), place.take_permit());
+        let task = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            let mut connection = match &draft {
+                Some(draft) => draft.connect()?,
+                None => context
+                    .readers
+                    .take()
+                    .map_or_else(|| context.consensus.reader(), Ok)?,
+            };
+            limit(&mut connection, READ_TIME, flag)?;
+            let result = work(&context, &mut connection);
+            if result.is_ok() && draft.is_none() {
+                context.readers.release(connection);
+            }
+            result
+        });
+        match task.await {
+            Ok(result) => result.map_err(|error| {
+                let newer = self.consensus.schema().explain(&error.to_string());
+                newer.map_or_else(|| engine_error(&error), sql_error)
+            }),
+            Err(error) => {
+                tracing::error!(%error, "admin statement failed");
+                Err(handler_error("internal error, see the log of this node"))
+            }
+        }
+    }
+
+    /// Values in force on this node: RUNTIME, overrides of this node, its own facts. Read again when RUNTIME has changed.
+    pub async fn variables(self: &Arc<Self>) -> Result<Arc<BTreeMap<String, String>>, SqlError> {
+        let runtime_index = self.consensus.watch().borrow().runtime_index;
+        if let Some(cached) = self
+            .variables
+            .lock()
+            .as_ref()
+            .filter(|cached| cached.runtime_index == runtime_index)
+        {
+            return Ok(Arc::clone(&cached.values));
+        }
+        let values = Arc::new(
+            self.read(None, |context, connection| {
+                effective(context, connection, Layered::Runtime)
+            })
+            .await?,
+        );
+        *self.variables.lock() = Some(CachedVariables {
+            runtime_index,
+            values: Arc::clone(&values),
+        });
+        Ok(values)
+    }
+}

@@ -1,0 +1,95 @@
+//! Carries out `FAILOVER …` and `SHOW FAILOVER …`: the SQL face of [`quorumsql_failover::operator`].
+
+use quorumsql_dataplane::config::Protocol;
+use quorumsql_failover::command::CommandError;
+use quorumsql_failover::operator::Operator;
+use quorumsql_proto::admin::{Decision, DomainLock, DomainStatus, Plan, ServerVerdict};
+use quorumsql_proto::rows::{DisplayRow, PlanRow};
+use quorumsql_raft::command::{Channel, Origin};
+use quorumsql_sql::{Rows, SqlError, Value};
+
+use super::error::handler_error;
+use super::parse::{FailoverCommand, Subject};
+
+/// The result set of `command` without rows.
+pub(super) fn describe(command: &FailoverCommand) -> Rows {
+    match command {
+        FailoverCommand::Show(Subject::Status, _) => rows::<DomainStatus>([]),
+        FailoverCommand::Show(Subject::Verdicts, _) => rows::<ServerVerdict>([]),
+        FailoverCommand::Show(Subject::Locks, _) => rows::<DomainLock>([]),
+        FailoverCommand::Show(Subject::History { .. }, _) => rows::<Decision>([]),
+        FailoverCommand::Evaluate(_) | FailoverCommand::Change(_) => plan_rows(&[]),
+    }
+}
+
+/// The caller has checked the account's rights.
+pub(super) async fn carry_out(
+    operator: &Operator,
+    mut command: FailoverCommand,
+    origin: Origin,
+) -> Result<Rows, SqlError> {
+    let selector = match &mut command {
+        FailoverCommand::Show(_, selector) | FailoverCommand::Evaluate(selector) => selector,
+        FailoverCommand::Change(change) => &mut change.selector,
+    };
+    selector.port = Some(if origin.channel == Channel::Pgsql {
+        Protocol::Pgsql
+    } else {
+        Protocol::Mysql
+    });
+    let answer = match command {
+        FailoverCommand::Show(Subject::Status, selector) => {
+            operator.status(selector).await.map(rows)
+        }
+        FailoverCommand::Show(Subject::Verdicts, selector) => {
+            operator.verdicts(selector).await.map(rows)
+        }
+        FailoverCommand::Show(Subject::Locks, selector) => operator.locks(selector).await.map(rows),
+        FailoverCommand::Show(Subject::History { limit }, selector) => {
+            operator.history(selector, limit, None).await.map(rows)
+        }
+        FailoverCommand::Evaluate(selector) => operator
+            .evaluate(selector)
+            .await
+            .map(|plans| plan_rows(&plans)),
+        FailoverCommand::Change(change) => operator
+            .change(&change, origin)
+            .await
+            .map(|plans| plan_rows(&plans)),
+    };
+    answer.map_err(sql_error)
+}
+
+fn rows<R: DisplayRow>(rows: impl IntoIterator<Item = R>) -> Rows {
+    Rows::text(
+        R::COLUMNS,
+        rows.into_iter()
+            .map(|row| row.cells().into_iter().map(Value::Text).collect())
+            .collect(),
+    )
+}
+
+/// Alerts become warnings.
+fn plan_rows(plans: &[Plan]) -> Rows {
+    let notices = plans
+        .iter()
+        .flat_map(|plan| &plan.alerts)
+        .map(|alert| format!("{}: {}", alert.name, alert.message))
+        .collect();
+    Rows {
+        notices,
+        ..rows(plans.iter().flat_map(PlanRow::all))
+    }
+}
+
+/// The codes are those of other writes on the admin ports.
+fn sql_error(error: CommandError) -> SqlError {
+    match error {
+        CommandError::Invalid(_) | CommandError::NotFound(_) | CommandError::Refused { .. } => {
+            handler_error(error.to_string())
+        }
+        CommandError::Conflict(text) => SqlError::new(1213, "40001", "40001", text),
+        CommandError::Unavailable(text) => SqlError::new(1290, "HY000", "25006", text),
+        CommandError::Unknown(text) => SqlError::new(1105, "HY000", "08007", text),
+    }
+}

@@ -1,0 +1,103 @@
+//! The admin interface: SQL over the replicated tables, commands, this node's statistics.
+//!
+//! ```text
+//! sql_server face ─► session ─► parse ─► write, LOAD, SAVE, SET ─► Consensus::submit ─► leader, log, quorum, applied here
+//!                                  └───► SELECT, SHOW ─► Consensus::barrier ─► read (per-statement tables, authoriser)
+//! ```
+//! Reading order: [`parse`], [`session`], [`read`], [`tables`], [`show`].
+#![forbid(unsafe_code)]
+
+mod audit;
+mod catalog;
+mod complexity;
+mod context;
+mod database;
+mod drafts;
+mod error;
+mod explain;
+mod failover;
+mod freshness;
+pub mod local;
+mod masking;
+mod member_ports;
+mod mistakes;
+pub mod modules;
+mod parse;
+mod progress;
+mod read;
+mod readers;
+mod rewrite;
+mod running;
+mod secrets;
+mod session;
+mod show;
+mod show_config;
+mod tables;
+mod variables;
+mod versions;
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use quorumsql_dataplane::DataPlane;
+use quorumsql_raft::Consensus;
+use quorumsql_sql::{Face, ServeOptions, SqlError, serve};
+use quorumsql_stats::audit::Audit;
+use tokio::net::TcpListener;
+
+use context::Context;
+use database::AdminDatabase;
+pub use local::LocalTables;
+pub use read::{Audience, sandbox};
+pub use session::{AdminSession, ChangeSet, CommitReport, ConfigError, StagedEdits};
+
+/// The admin interface of this node. Cheap to clone; all clones are one.
+#[derive(Clone)]
+pub struct AdminServer {
+    database: Arc<AdminDatabase>,
+}
+
+impl AdminServer {
+    /// Nothing is served yet.
+    pub fn new(
+        consensus: Consensus,
+        dataplane: DataPlane,
+        facts: Arc<dyn LocalTables>,
+        import_dir: PathBuf,
+    ) -> Self {
+        Self {
+            database: Arc::new(AdminDatabase::new(Arc::new(Context::new(
+                consensus, dataplane, facts, import_dir,
+            )))),
+        }
+    }
+
+    /// The session of a gRPC call whose account has been checked.
+    pub fn grpc_session(
+        &self,
+        user: String,
+        audience: Audience,
+        peer: IpAddr,
+    ) -> Result<AdminSession, SqlError> {
+        self.database.open_grpc(user, audience, peer)
+    }
+
+    /// Where logins are recorded.
+    pub fn audit(&self) -> Audit {
+        self.database.context.audit.clone()
+    }
+
+    /// Serves the MySQL face until the future is dropped, which ends its sessions.
+    pub async fn serve_mysql(&self, listener: TcpListener, options: ServeOptions) {
+        serve(Face::Mysql, listener, Arc::clone(&self.database), options).await;
+    }
+
+    /// Serves the PostgreSQL face until the future is dropped, which ends its sessions.
+    pub async fn serve_pgsql(&self, listener: TcpListener, options: ServeOptions) {
+        serve(Face::Pgsql, listener, Arc::clone(&self.database), options).await;
+    }
+}
+
+#[cfg(test)]
+mod tests;

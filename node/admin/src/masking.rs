@@ -1,0 +1,154 @@
+//! Secrets do not enter history or logs.
+
+use quorumsql_raft::tables::Schema;
+use quorumsql_sql::lexer::{Kind, tokens};
+
+/// Names that say that a literal beside them may be a secret; so do the names of tables with secret columns.
+const SUSPECT: [&str; 5] = [
+    "password",
+    "credentials",
+    "_users",
+    "secret",
+    "global_variables",
+];
+/// History keeps no more of a statement.
+const MASKED_CHARS: usize = 4096;
+
+/// Whether the text names anything that holds secrets.
+pub(crate) fn is_suspect(sql: &str) -> bool {
+    let lower = sql.to_ascii_lowercase();
+    let tables = Schema::newest()
+        .tables
+        .iter()
+        .filter(|table| !table.secrets.is_empty())
+        .map(|table| table.name);
+    tables.chain(SUSPECT).any(|word| lower.contains(word))
+}
+
+/// A valid statement for history: if it names anything secret, it loses its literals and comments, because any may be one.
+pub(crate) fn masked(sql: &str) -> String {
+    let start = first_chars(sql, MASKED_CHARS);
+    if !is_suspect(sql) {
+        return start.to_owned();
+    }
+    let (mut out, mut end) = (String::new(), None);
+    for token in tokens(start) {
+        if end
+            .replace(token.end())
+            .is_some_and(|end| end < token.start)
+        {
+            out.push(' ');
+        }
+        out.push_str(
+            if matches!(token.kind, Kind::String | Kind::DoubleQuoted | Kind::Number) {
+                "'***'"
+            } else {
+                token.text
+            },
+        );
+    }
+    out
+}
+
+/// The first words of a statement, up to where values can begin. For one that may be wrong: a secret may lack its quotes there.
+pub(crate) fn outline(sql: &str) -> String {
+    let found = tokens(first_chars(sql, 256));
+    let mut out = String::new();
+    for token in &found {
+        let joins = token.is_sign('-') || token.is_sign('.');
+        if is_suspect(&out)
+            || !(joins || matches!(token.kind, Kind::Word | Kind::Number | Kind::Name))
+        {
+            return out + " ...";
+        }
+        if !(joins || out.is_empty() || out.ends_with(['-', '.'])) {
+            out.push(' ');
+        }
+        out.push_str(token.text);
+    }
+    out
+}
+
+/// SQLite's error for a wrong statement quotes a token of it. If the statement names anything secret, a value loses that quotation.
+pub(crate) fn masked_error(sql: &str, mut message: String) -> String {
+    if !is_suspect(sql)
+        || !["near \"", "unrecognized token: ", "no such column: "]
+            .iter()
+            .any(|form| message.contains(form))
+    {
+        return message;
+    }
+    let (mut in_values, mut is_assigned) = (false, false);
+    for token in tokens(sql) {
+        // A password may lack its quotes.
+        let is_bare_value =
+            (in_values || is_assigned) && token.text.chars().any(char::is_alphanumeric);
+        if is_bare_value || token.text.starts_with(['\'', '"']) {
+            message = message.replace(&format!("\"{}\"", token.text), "\"***\"");
+            if let Some(start) = message
+                .strip_suffix(&token.unquoted())
+                .filter(|start| start.ends_with("no such column: "))
+            {
+                message = format!("{start}***");
+            }
+        }
+        (in_values, is_assigned) = (in_values || token.is("VALUES"), token.is_sign('='));
+    }
+    message
+}
+
+fn first_chars(text: &str, count: usize) -> &str {
+    text.char_indices()
+        .nth(count)
+        .map_or(text, |(end, _)| &text[..end])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_outline_ends_before_the_values() {
+        for (sql, expected) in [
+            ("/* x */ KILL  QUERY 7", "KILL QUERY 7"),
+            (
+                "INSERT INTO disk.mysql_user VALUES (bob, hunter2)",
+                "INSERT INTO disk.mysql_user VALUES ...",
+            ),
+            (
+                "SET mysql-monitor_password TO hunter2",
+                "SET mysql-monitor_password ...",
+            ),
+        ] {
+            assert_eq!(outline(sql), expected);
+        }
+    }
+
+    #[test]
+    fn literals_of_suspect_statements_are_masked() {
+        for (sql, expected) in [
+            (
+                "INSERT INTO mysql_users (username, password) VALUES ('bob', \"pa'ss\")",
+                "INSERT INTO mysql_users (username, password) VALUES ('***', '***')",
+            ),
+            (
+                "UPDATE global_variables SET variable_value='x' WHERE variable_name='mysql-monitor_password'",
+                "UPDATE global_variables SET variable_value='***' WHERE variable_name='***'",
+            ),
+            (
+                "UPDATE mysql_users /* was abc */ SET password=123456",
+                "UPDATE mysql_users SET password='***'",
+            ),
+            (
+                "UPDATE global_variables SET variable_value='x' WHERE rowid=7",
+                "UPDATE global_variables SET variable_value='***' WHERE rowid='***'",
+            ),
+            (
+                "DELETE FROM mysql_servers WHERE hostname='db1'",
+                "DELETE FROM mysql_servers WHERE hostname='db1'",
+            ),
+        ] {
+            assert_eq!(masked(sql), expected);
+        }
+    }
+}

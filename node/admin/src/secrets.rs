@@ -1,0 +1,186 @@
+//! Statements that come through gRPC read copies of the tables in which secrets are masked, so that no expression can show one.
+//! Writes run on the stored tables, so they may not read secrets at all.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use quorumsql_raft::revisions::MASK;
+use quorumsql_raft::sqlname::{self, replicated_name, rewrite_qualified};
+use quorumsql_raft::tables::{Schema, is_secret_variable};
+use quorumsql_sql::engine::EngineError;
+use quorumsql_sql::lexer::tokens;
+use rusqlite::Connection;
+use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
+
+use super::read::opened_tables;
+
+/// What a session sees of passwords.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Secrets {
+    /// As they are stored: tools on the admin ports compare them.
+    Shown,
+    Masked,
+}
+
+impl Secrets {
+    /// `values` as the session may see them.
+    pub(super) fn of_variables(
+        self,
+        mut values: BTreeMap<String, String>,
+    ) -> BTreeMap<String, String> {
+        let hidden = values.iter_mut().filter(|(name, value)| {
+            self == Self::Masked && is_secret_variable(name) && !value.is_empty()
+        });
+        hidden.for_each(|(_, value)| MASK.clone_into(value));
+        values
+    }
+}
+
+/// Masks the `tables` that `sql` reads, once they are filled. A stored table gets a copy in TEMP, which the returned statement reads.
+pub(super) fn mask_tables(
+    connection: &Connection,
+    tables: &[String],
+    sql: &str,
+) -> Result<String, EngineError> {
+    for table in tables {
+        let Some(update) = masking_update(table) else {
+            continue;
+        };
+        if Schema::newest().table(table).is_some() {
+            connection.execute_batch(&format!(
+                "CREATE TEMP TABLE IF NOT EXISTS {table} AS SELECT * FROM main.{table}"
+            ))?;
+        }
+        for schema in ["temp", "disk"] {
+            if connection.table_exists(Some(schema), table.as_str())? {
+                connection.execute_batch(&format!("UPDATE {schema}.{table} SET {update}"))?;
+            }
+        }
+    }
+    let mut rewritten = sql.to_owned();
+    for name in tokens(sql).windows(3).rev() {
+        if name[1].is_sign('.')
+            && name[0].unquoted().eq_ignore_ascii_case("main")
+            && masking_update(&name[2].unquoted()).is_some()
+        {
+            rewritten.replace_range(name[0].start..name[0].end(), " temp");
+        }
+    }
+    // The compiled program decides: SQLite knows more ways to spell a name than the loop above.
+    let opened = if connection.prepare(&rewritten)?.is_explain() > 0 {
+        Vec::new()
+    } else {
+        opened_tables(connection, &rewritten)?
+    };
+    match opened
+        .into_iter()
+        .find(|(schema, table)| schema == "main" && masking_update(table).is_some())
+    {
+        Some((_, table)) => Err(EngineError::Sql(format!(
+            "write {table} without its schema: gRPC reads a copy with masked secrets"
+        ))),
+        None => Ok(rewritten),
+    }
+}
+
+/// Refuses a write that reads a secret: it could copy it to a column that is shown, or quote it in an error. Nothing is run here.
+pub(super) fn check_write(connection: &mut Connection, sql: &str) -> Result<(), EngineError> {
+    let refusal = |what: &str| {
+        EngineError::Sql(format!(
+            "a change through gRPC cannot {what}, which could reveal a secret; the admin ports can"
+        ))
+    };
+    let sql = rewrite_qualified(sql, replicated_name);
+    // SQLite does not tell the authoriser about the columns of these joins.
+    let is_join =
+        |word: &str| word.eq_ignore_ascii_case("USING") || word.eq_ignore_ascii_case("NATURAL");
+    if sqlname::tokens(&sql)
+        .into_iter()
+        .any(|token| is_join(sql[token.range].trim_start_matches('\u{feff}')))
+    {
+        return Err(refusal("join by USING or NATURAL"));
+    }
+    quorumsql_raft::sqlfn::register(connection)?;
+    for table in &Schema::of(connection)?.tables {
+        connection.execute_batch(&format!(
+            "CREATE TEMP TABLE {} ({})",
+            table.runtime_name(),
+            table.column_list()
+        ))?;
+    }
+    let denied = Arc::new(Mutex::new(None));
+    let noted = Arc::clone(&denied);
+    connection.authorizer(Some(move |context: AuthContext<'_>| {
+        let Some(what) = revealing(&context.action) else {
+            return Authorization::Allow;
+        };
+        noted.lock().get_or_insert(what);
+        Authorization::Deny
+    }))?;
+    let prepared = connection.prepare(&sql).map(drop);
+    let denied = denied.lock().take();
+    if let Some(what) = denied {
+        Err(refusal(&what))
+    } else {
+        Ok(prepared?)
+    }
+}
+
+/// What `action` does that could reveal a secret.
+fn revealing(action: &AuthAction<'_>) -> Option<String> {
+    match *action {
+        AuthAction::Read {
+            table_name,
+            column_name,
+        } => {
+            let base = table_name
+                .trim_start_matches("base_")
+                .trim_start_matches("runtime_")
+                .trim_start_matches("disk_");
+            let is_secret = Schema::newest()
+                .table(base)
+                .is_some_and(|table| table.secrets.contains(&column_name))
+                || (base, column_name) == ("global_variables", "variable_value");
+            is_secret.then(|| format!("read {base}.{column_name}"))
+        }
+        AuthAction::Update {
+            column_name: "variable_name",
+            ..
+        } => Some("rename a variable".into()),
+        // It would act while it is compiled.
+        AuthAction::Pragma { .. } => Some("use PRAGMA".into()),
+        _ => None,
+    }
+}
+
+/// What follows SET in the UPDATE that masks a table; `None` if it has no secrets.
+fn masking_update(table: &str) -> Option<String> {
+    let (table, schema) = (table.to_ascii_lowercase(), Schema::newest());
+    let masked = |column: &&str| format!("{column} = iif({column} <> '', '{MASK}', {column})");
+    match table.trim_start_matches("runtime_") {
+        "global_variables" | "node_overrides" => {
+            let names: Vec<_> = schema
+                .variables
+                .iter()
+                .map(|variable| variable.name)
+                .filter(|name| is_secret_variable(name))
+                .collect();
+            Some(format!(
+                "{} WHERE variable_name IN ('{}')",
+                masked(&"variable_value"),
+                names.join("', '")
+            ))
+        }
+        name => Some(
+            schema
+                .table(name)?
+                .secrets
+                .iter()
+                .map(masked)
+                .collect::<Vec<_>>()
+                .join(", "),
+        )
+        .filter(|update| !update.is_empty()),
+    }
+}

@@ -1,0 +1,102 @@
+//! Which statements the audit of this node and `SHOW CONFIG PROGRESS` get to see.
+
+use std::sync::Arc;
+
+use quorumsql_raft::command::RequestId;
+use quorumsql_sql::{SqlError, StatementResult};
+use quorumsql_stats::audit::AuditEvent;
+use rusqlite::types::Value;
+
+use super::AdminSession;
+use crate::masking;
+use crate::parse::{Command, FailoverCommand};
+use crate::progress::RunningChange;
+
+/// What a statement can change.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum StatementScope {
+    Nothing,
+    /// Replicated tables. If it does, its log entry writes the audit.
+    Tables,
+    /// Anything else; also every command that is not listed.
+    Node,
+}
+
+fn scope(command: &Command) -> StatementScope {
+    match command {
+        Command::Read
+        | Command::Show(_)
+        | Command::ShowConfig(_)
+        | Command::ExplainRules(_)
+        | Command::DollarProbe => StatementScope::Nothing,
+        Command::Empty
+        | Command::Ignored
+        | Command::Use
+        | Command::Syntax { .. }
+        | Command::Refused(_) => StatementScope::Nothing,
+        Command::Tool(command) if !command.columns().is_empty() => StatementScope::Nothing,
+        Command::Failover(command) if !matches!(command, FailoverCommand::Change(_)) => {
+            StatementScope::Nothing
+        }
+        Command::Write { .. }
+        | Command::Set(_)
+        | Command::Copy(_)
+        | Command::Transaction(_)
+        | Command::RollbackConfig(..) => StatementScope::Tables,
+        _ => StatementScope::Node,
+    }
+}
+
+impl AdminSession {
+    pub(super) async fn carry_out_audited(
+        &mut self,
+        command: Command,
+        sql: &str,
+        params: &[Value],
+    ) -> Result<StatementResult, SqlError> {
+        let scope = scope(&command);
+        if scope == StatementScope::Nothing {
+            return self.carry_out(command, sql, params).await;
+        }
+        // The error of a statement with values may quote one of them.
+        let has_values =
+            matches!(command, Command::Write { .. } | Command::Set(_)) || masking::is_suspect(sql);
+        let statement = masking::outline(sql);
+        let _progress = (scope == StatementScope::Tables).then(|| self.show_progress(&statement));
+        // Recorded first: the command may end the process, and its client may leave before it is done.
+        if scope == StatementScope::Node {
+            self.context
+                .audit
+                .record(AuditEvent::Command, &self.origin(), &statement, "");
+        }
+        let result = self.carry_out(command, sql, params).await;
+        if let Err(SqlError {
+            mysql_code,
+            message,
+            ..
+        }) = &result
+        {
+            let text = if has_values {
+                mysql_code.to_string()
+            } else {
+                format!("{mysql_code} {message}")
+            };
+            self.context
+                .audit
+                .record(AuditEvent::Error, &self.origin(), &statement, &text);
+        }
+        result
+    }
+
+    /// Lists this connection's next change as under way, for as long as the result is held.
+    pub(super) fn show_progress(&self, statement: &str) -> Arc<RunningChange> {
+        self.context.progress.start(
+            RequestId {
+                client: self.client,
+                seq: self.sequence + 1,
+            },
+            self.origin(),
+            statement.into(),
+        )
+    }
+}

@@ -1,0 +1,214 @@
+//! The one way from a document to the log: `ctl apply`, imports and `LOAD … FROM CONFIG` all end here.
+
+use quorumsql_documents::plan::{DocumentPlan, Goal};
+use quorumsql_documents::{Document, DocumentError, stored};
+use quorumsql_raft::command::ReadLevel;
+use quorumsql_raft::revisions::{self, RevisionError, RowDiff};
+use quorumsql_raft::tables::Schema;
+use quorumsql_sql::SqlError;
+use rusqlite::Connection;
+
+use super::{AdminSession, ChangeSet};
+use crate::error::{handler_error, rejection};
+use crate::parse::CopyCommand;
+use crate::variables::milliseconds;
+
+/// What becomes of rows that somebody has changed in MEMORY and not loaded, in the modules of a document.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum StagedEdits {
+    Refuse,
+    Discard,
+}
+
+/// What a commit has changed in RUNTIME, or would change.
+pub struct CommitReport {
+    pub changes: Vec<RowDiff>,
+    /// The new revision if `committed`, else the present one.
+    pub revision: u64,
+    pub committed: bool,
+}
+
+/// Why the configuration was not read or changed.
+#[derive(thiserror::Error, Debug)]
+pub enum ConfigError {
+    #[error(transparent)]
+    Document(#[from] DocumentError),
+    #[error(transparent)]
+    Revision(#[from] RevisionError),
+    #[error(transparent)]
+    Sqlite(#[from] rusqlite::Error),
+    #[error(transparent)]
+    Refused(#[from] SqlError),
+}
+
+impl From<ConfigError> for SqlError {
+    fn from(error: ConfigError) -> Self {
+        match error {
+            ConfigError::Refused(error) => error,
+            other => handler_error(other.to_string()),
+        }
+    }
+}
+
+impl AdminSession {
+    /// Runs `work` on one committed state of the stored tables.
+    pub async fn read_config<T: Send + 'static>(
+        &mut self,
+        level: ReadLevel,
+        work: impl FnOnce(&Connection) -> Result<T, ConfigError> + Send + 'static,
+    ) -> Result<T, ConfigError> {
+        // What is read here is the base of a change, so it may wait as long as a change.
+        let time = milliseconds(&*self.context.variables().await?, "admin-write_timeout_ms");
+        if let Some(warning) = self
+            .context
+            .consensus
+            .barrier(level, time)
+            .await
+            .map_err(rejection)?
+            .warning
+        {
+            self.warn(warning);
+        }
+        self.context
+            .read(self.owner(), |_, connection| {
+                Ok(work(&*connection.transaction()?))
+            })
+            .await?
+    }
+
+    /// Plans on this node and commits on the leader, which refuses if the modules have changed in between.
+    pub async fn commit_document(
+        &mut self,
+        document: Document,
+        goal: Goal,
+        staged: StagedEdits,
+        options: ChangeSet,
+    ) -> Result<CommitReport, ConfigError> {
+        let planning = self.read_config(ReadLevel::Linearizable, move |connection| {
+            let plan =
+                DocumentPlan::new(Schema::of(connection)?, &document, goal, |table, layer| {
+                    stored::rows(connection, table, layer)
+                })?;
+            let index: i64 =
+                connection.query_row("SELECT last_index FROM main.raft_meta", [], |row| {
+                    row.get(0)
+                })?;
+            Ok((plan, revisions::current(connection)?, index.unsigned_abs()))
+        });
+        let (
+            DocumentPlan {
+                modules,
+                changes,
+                discarded,
+                statements,
+                without_password,
+            },
+            revision,
+            index,
+        ) = planning.await?;
+        check_revision(options.if_revision, revision)?;
+        if let Some(RowDiff { table, key, .. }) = discarded.first() {
+            let edits = format!(
+                "MEMORY has edits that are not loaded ({} in all, first {table} {key})",
+                discarded.len()
+            );
+            match staged {
+                StagedEdits::Discard => self.warn(format!("{edits}: applying discards them")),
+                StagedEdits::Refuse => {
+                    return Err(conflict(format!(
+                        "{edits}: load them, undo them, or use `ctl apply --discard-staged`"
+                    )));
+                }
+            }
+        }
+        if let [first, others @ ..] = &without_password[..] {
+            let others = if others.is_empty() {
+                String::new()
+            } else {
+                format!(" (and {} more)", others.len())
+            };
+            self.warn(format!(
+                "new user without a password, as whom anybody can log in: {first}{others}; `password: \"\"` says that it is meant"
+            ));
+        }
+        if changes.is_empty() && statements.is_empty() {
+            return Ok(CommitReport {
+                changes,
+                revision,
+                committed: false,
+            });
+        }
+        let (load, dry_run) = (goal == Goal::Apply, options.dry_run);
+        if !dry_run {
+            self.check_writable().await?;
+        }
+        let done = self
+            .commit_changes(ChangeSet {
+                statements,
+                modules,
+                load,
+                unchanged_since: load.then_some(index),
+                ..options
+            })
+            .await?;
+        let made = done.revision.filter(|_| !dry_run);
+        Ok(CommitReport {
+            changes,
+            revision: made.unwrap_or(revision),
+            committed: made.is_some(),
+        })
+    }
+
+    /// `ROLLBACK CONFIG TO revision`, answered like a document.
+    pub async fn commit_rollback(
+        &mut self,
+        to: u64,
+        module: Option<&'static str>,
+        options: ChangeSet,
+    ) -> Result<CommitReport, ConfigError> {
+        let checking = self.read_config(ReadLevel::Linearizable, move |connection| {
+            revisions::check_known(connection, to)?;
+            Ok(revisions::current(connection)?)
+        });
+        let revision = checking.await?;
+        let ChangeSet {
+            if_revision,
+            dry_run,
+            force,
+            comment,
+            ..
+        } = options;
+        let load = CopyCommand {
+            if_revision,
+            dry_run,
+            force,
+            comment,
+            ..CopyCommand::load(module.into_iter().collect())
+        };
+        let (done, changes) = self.roll_back(to, load).await?;
+        let made = done.revision.filter(|_| !dry_run);
+        Ok(CommitReport {
+            changes,
+            revision: made.unwrap_or(revision),
+            committed: made.is_some(),
+        })
+    }
+
+    /// The warnings since the session began or its last statement did.
+    pub fn take_warnings(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.warnings)
+    }
+}
+
+fn check_revision(expected: Option<u64>, revision: u64) -> Result<(), ConfigError> {
+    match expected {
+        Some(expected) if expected != revision => Err(conflict(format!(
+            "revision conflict: the cluster is at {revision}, expected {expected}"
+        ))),
+        _ => Ok(()),
+    }
+}
+
+fn conflict(message: String) -> ConfigError {
+    SqlError::new(1213, "40001", "40001", message).into()
+}

@@ -1,0 +1,454 @@
+//! One admin connection: carries out [`Command`]s.
+
+mod audit;
+mod change_set;
+mod documents;
+mod files;
+mod node;
+mod partial;
+mod reads;
+mod set;
+mod stats;
+mod tools;
+mod transaction;
+mod writes;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use quorumsql_raft::TableRead;
+use quorumsql_raft::command::{Channel, ClientId, Origin, ReadLevel};
+use quorumsql_sql::database::MAX_MESSAGE_BYTES;
+use quorumsql_sql::lexer::{Kind, tokens};
+use quorumsql_sql::{
+    Description, Done, Login, Rows, Session, SqlError, StatementResult, Status, value,
+};
+use quorumsql_stats::tables::{MONITOR, STATS};
+use rusqlite::types::Value;
+
+use super::context::Context;
+use super::error::{handler_error, sql_error, syntax_error};
+use super::explain::{self, explain};
+use super::parse::{Command, CopyCommand, FailoverCommand, SetCommand, ShowCommand, parse};
+use super::read::{Audience, describe_query};
+use super::secrets::Secrets;
+use super::variables::value_or_default;
+use super::{complexity, failover, mistakes, rewrite, show_config};
+pub use change_set::ChangeSet;
+pub use documents::{CommitReport, ConfigError, StagedEdits};
+use transaction::Transaction;
+
+/// Warnings kept of one statement.
+const MAX_WARNINGS: usize = 64;
+/// Longest message of a stats account. A connection keeps up to 1,024 as prepared statements.
+const MAX_STATS_MESSAGE_BYTES: usize = 64 << 10;
+
+/// An admin connection.
+pub struct AdminSession {
+    context: Arc<Context>,
+    login: Login,
+    channel: Channel,
+    audience: Audience,
+    client: ClientId,
+    sequence: u64,
+    /// Per module (in the form of its key) the `memory_index` that this connection has seen.
+    seen: BTreeMap<String, u64>,
+    /// The last read of each configuration table, for conflicts at COMMIT.
+    reads: BTreeMap<&'static str, TableRead>,
+    transaction: Transaction,
+    read_level: ReadLevel,
+    read_after: u64,
+    warnings: Vec<String>,
+    last_insert_id: i64,
+}
+
+impl AdminSession {
+    /// A connection of a client that has logged in.
+    pub fn new(context: Arc<Context>, login: Login, audience: Audience, client: ClientId) -> Self {
+        Self {
+            channel: context.origin(&login).channel,
+            context,
+            login,
+            audience,
+            client,
+            sequence: 0,
+            seen: BTreeMap::new(),
+            reads: BTreeMap::new(),
+            transaction: Transaction::Closed,
+            read_level: ReadLevel::Auto,
+            read_after: 0,
+            warnings: Vec::new(),
+            last_insert_id: 0,
+        }
+    }
+
+    pub(super) fn through_grpc(mut self) -> Self {
+        self.channel = Channel::Grpc;
+        self
+    }
+
+    fn secrets(&self) -> Secrets {
+        if self.channel == Channel::Grpc {
+            Secrets::Masked
+        } else {
+            Secrets::Shown
+        }
+    }
+
+    fn warn(&mut self, text: impl Into<String>) {
+        let text = text.into();
+        if self.warnings.len() < MAX_WARNINGS && !self.warnings.contains(&text) {
+            self.warnings.push(text);
+        }
+    }
+
+    async fn carry_out(
+        &mut self,
+        command: Command,
+        sql: &str,
+        params: &[Value],
+    ) -> Result<StatementResult, SqlError> {
+        if self.audience == Audience::Stats {
+            refuse_stats_user(&command, sql)?;
+        }
+        complexity::check(sql)?;
+        self.check_read_only(&command).await?;
+        match command {
+            Command::Empty => Err(handler_error("Empty query")),
+            Command::Ignored | Command::Use => Ok(done(Done::default())),
+            Command::Read => self.select(sql, params).await.map(StatementResult::Rows),
+            Command::Write {
+                target: Some((Some(schema), _)),
+            } if schema == "stats_history" => Err(handler_error(
+                "stats_history is written by this node only; old rows expire by themselves",
+            )),
+            Command::Write {
+                target: Some((_, table)),
+            } if MONITOR.iter().any(|log| log.name == table) => Err(handler_error(format!(
+                "{table} is written by the monitor only; old rows expire after *-monitor_history"
+            ))),
+            // ProxySQL empties a copy that the next SELECT fills again.
+            Command::Write {
+                target: Some((_, table)),
+            } if deletes_statistics(sql, &table) => {
+                self.warn("nothing to do: statistics are collected when they are read; TRUNCATE or a _reset table empties them");
+                Ok(done(Done::default()))
+            }
+            Command::Write { target } => self.write(sql, params, target.as_ref()).await,
+            Command::Copy(copy) => self.copy(copy).await,
+            Command::File(command) => self.file(command, sql).await,
+            Command::Set(set) => self.set(set).await,
+            Command::Show(command) => self.show(command).await.map(StatementResult::Rows),
+            Command::Transaction(command) => self.control_transaction(command).await,
+            Command::ShowConfig(command) => {
+                self.show_config(command).await.map(StatementResult::Rows)
+            }
+            Command::RollbackConfig(revision, load) => self.roll_back_config(revision, load).await,
+            Command::Node(command) => self.act_on_node(command).await,
+            Command::ExplainRules(command) => {
+                let variables = self.context.variables().await?;
+                explain(
+                    &self.context.dataplane,
+                    *command,
+                    self.login.face,
+                    &variables,
+                )
+                .map(StatementResult::Rows)
+                .map_err(handler_error)
+            }
+            Command::Failover(command) => self.failover(command).await.map(StatementResult::Rows),
+            Command::Stats(command) => self.stats_command(command).await.map(done),
+            Command::Shutdown => {
+                tracing::warn!(user = %self.login.user, client = %self.login.peer, "shutdown asked for on the admin port");
+                self.context.facts.shut_down();
+                Ok(done(Done {
+                    close: true,
+                    ..Done::default()
+                }))
+            }
+            Command::ReloadTls => {
+                let context = self.context.clone();
+                let reloaded =
+                    tokio::task::spawn_blocking(move || context.facts.reload_tls()).await;
+                match reloaded.unwrap_or_else(|error| Err(error.to_string())) {
+                    Ok(()) => Ok(done(Done {
+                        tag: "RELOAD".into(),
+                        ..Done::default()
+                    })),
+                    Err(why) => Err(handler_error(format!("RELOAD TLS failed: {why}"))),
+                }
+            }
+            Command::FlushLogs => {
+                let context = self.context.clone();
+                let flushed =
+                    tokio::task::spawn_blocking(move || context.facts.reopen_logs()).await;
+                flushed.map_err(|error| handler_error(error.to_string()))?;
+                Ok(done(Done {
+                    tag: "FLUSH".into(),
+                    ..Done::default()
+                }))
+            }
+            Command::Tool(command) => self.tool(command).await,
+            Command::DollarProbe => Err(self.dollar_probe().await?),
+            Command::Refused(why) => Err(handler_error(why)),
+            Command::Syntax { near } => Err(syntax_error(&near)),
+        }
+    }
+
+    async fn dollar_probe(&self) -> Result<SqlError, SqlError> {
+        let values = self.context.variables().await?;
+        Ok(
+            if value_or_default(&values, "mysql-server_version").starts_with("8.1") {
+                let text = "You have an error in your SQL syntax; check the manual that corresponds to your MySQL server version for the right syntax to use near '$$' at line 1";
+                SqlError::new(1064, "28000", "42601", text)
+            } else {
+                SqlError::new(
+                    1054,
+                    "28000",
+                    "42703",
+                    "Unknown column '$$' in 'field list'",
+                )
+            },
+        )
+    }
+
+    async fn failover(&mut self, command: FailoverCommand) -> Result<Rows, SqlError> {
+        self.barrier(self.read_level).await?;
+        let operator = self
+            .context
+            .facts
+            .operator()
+            .ok_or_else(|| handler_error("failover does not run on this node"))?;
+        let rows = failover::carry_out(operator, command, self.origin()).await?;
+        rows.notices.iter().for_each(|note| self.warn(note.clone()));
+        Ok(rows)
+    }
+
+    /// Who asks, for history.
+    fn origin(&self) -> Origin {
+        Origin {
+            channel: self.channel,
+            ..self.context.origin(&self.login)
+        }
+    }
+
+    async fn describe_command(
+        &mut self,
+        command: Command,
+        sql: &str,
+    ) -> Result<Description, SqlError> {
+        if self.audience == Audience::Stats {
+            refuse_stats_user(&command, sql)?;
+        }
+        complexity::check(sql)?;
+        match command {
+            Command::Read => {
+                let query = self.query(sql, &[]);
+                self.context
+                    .read(self.owner(), move |context, connection| {
+                        describe_query(context, connection, &query)
+                    })
+                    .await
+            }
+            Command::Show(command) => self.show(command).await.map(|rows| Description {
+                parameters: 0,
+                columns: Some(rows.columns),
+            }),
+            Command::File(command) if !command.columns().is_empty() => {
+                Ok(text_columns(command.columns()))
+            }
+            Command::ExplainRules(_) => Ok(text_columns(&explain::COLUMNS)),
+            Command::Failover(command) => Ok(Description {
+                parameters: 0,
+                columns: Some(failover::describe(&command).columns),
+            }),
+            Command::Tool(command) if !command.columns().is_empty() => {
+                Ok(text_columns(command.columns()))
+            }
+            Command::ShowConfig(command) => Ok(text_columns(show_config::columns(&command))),
+            Command::Copy(CopyCommand { dry_run: true, .. })
+            | Command::RollbackConfig(_, CopyCommand { dry_run: true, .. }) => {
+                Ok(text_columns(&show_config::DIFF_COLUMNS))
+            }
+            Command::Write { .. } => Ok(Description {
+                parameters: parameter_count(sql),
+                columns: None,
+            }),
+            Command::Refused(why) => Err(handler_error(why)),
+            Command::Syntax { near } => Err(syntax_error(&near)),
+            _ => Ok(Description::default()),
+        }
+    }
+
+    /// To a stats account, commands that it may not use are syntax errors too: they are not suggested.
+    fn explained(&self, sql: &str, error: SqlError) -> SqlError {
+        let error = if self.audience == Audience::Admin {
+            mistakes::explained(sql, error)
+        } else {
+            error
+        };
+        // Masked first: that looks for a name at the end of the message.
+        let mut message = super::masking::masked_error(sql, error.message);
+        message.extend(
+            mistakes::position_of_name(sql, &message).filter(|_| self.audience == Audience::Admin),
+        );
+        SqlError { message, ..error }
+    }
+}
+
+impl Session for AdminSession {
+    async fn execute(&mut self, sql: &str, params: &[Value]) -> Result<StatementResult, SqlError> {
+        let value = |at| {
+            params
+                .get(at)
+                .and_then(value::text)
+                .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
+                .unwrap_or_default()
+        };
+        let command = if params.is_empty() {
+            parse(sql)
+        } else {
+            parse(&rewrite::with_parameters(sql, value))
+        };
+        let about_warnings = matches!(
+            command,
+            Command::Show(ShowCommand::Warnings | ShowCommand::WarningCount | ShowCommand::Errors)
+        );
+        if !about_warnings {
+            self.warnings.clear();
+        }
+        self.transaction.admit(&command)?;
+        let result = self
+            .carry_out_audited(command, sql, params)
+            .await
+            .inspect_err(|_| self.transaction.on_error(self.login.face));
+        let mut answer = result.map_err(|error| self.explained(sql, error))?;
+        if !about_warnings {
+            match &mut answer {
+                StatementResult::Rows(rows) => rows.notices.clone_from(&self.warnings),
+                StatementResult::Done(done) => done.notices.clone_from(&self.warnings),
+            }
+        }
+        Ok(answer)
+    }
+
+    async fn describe(&mut self, sql: &str) -> Result<Description, SqlError> {
+        let mut parameters = 0;
+        let command = parse(&rewrite::with_parameters(sql, |at| {
+            parameters = parameters.max(at + 1);
+            "1".into()
+        }));
+        let result = self
+            .describe_command(command, sql)
+            .await
+            .inspect_err(|_| self.transaction.on_error(self.login.face));
+        let described = result.map_err(|error| self.explained(sql, error))?;
+        Ok(Description {
+            parameters: described.parameters.max(parameters),
+            ..described
+        })
+    }
+
+    fn use_database(&mut self, _name: &str) -> Result<(), SqlError> {
+        Ok(())
+    }
+
+    fn reset(&mut self) -> Result<(), SqlError> {
+        let text =
+            "Received unsupported 'COM_RESET_CONNECTION' for session type 'PROXYSQL_SESSION_ADMIN'";
+        Err(SqlError::new(1047, "28000", "0A000", text))
+    }
+
+    fn status(&self) -> Status {
+        Status {
+            in_transaction: self.transaction.is_open(),
+            failed: matches!(self.transaction, Transaction::Failed),
+            autocommit: true,
+            warnings: u16::try_from(self.warnings.len()).unwrap_or(u16::MAX),
+        }
+    }
+
+    fn max_message_bytes(&self) -> usize {
+        if self.audience == Audience::Stats {
+            MAX_STATS_MESSAGE_BYTES
+        } else {
+            MAX_MESSAGE_BYTES
+        }
+    }
+}
+
+fn done(done: Done) -> StatementResult {
+    StatementResult::Done(done)
+}
+
+fn text_columns(names: &[&str]) -> Description {
+    Description {
+        parameters: 0,
+        columns: Some(Rows::text(names, Vec::new()).columns),
+    }
+}
+
+fn deletes_statistics(sql: &str, table: &str) -> bool {
+    // The schema `stats` also has a `global_variables`.
+    table.starts_with("stats_")
+        && STATS.iter().any(|stats| stats.name == table)
+        && tokens(sql).first().is_some_and(|verb| verb.is("DELETE"))
+}
+
+fn module_key(name: &str) -> String {
+    name.to_ascii_lowercase().replace(' ', "_")
+}
+
+/// What an account of admin-stats_credentials may not do, in the words that such an account gets.
+fn refuse_stats_user(command: &Command, sql: &str) -> Result<(), SqlError> {
+    let first = || {
+        tokens(sql)
+            .first()
+            .map_or(String::new(), |token| token.text.to_owned())
+    };
+    match command {
+        Command::Write { .. } => Err(sql_error("attempt to write a readonly database")),
+        Command::Set(SetCommand::Variable { .. } | SetCommand::Node { .. }) => {
+            Err(sql_error("attempt to write a readonly database"))
+        }
+        Command::Failover(FailoverCommand::Evaluate(_) | FailoverCommand::Change(_)) => {
+            Err(SqlError::new(
+                1227,
+                "42000",
+                "42501",
+                "Access denied: FAILOVER needs an admin account; this one may use SHOW FAILOVER",
+            ))
+        }
+        Command::Show(ShowCommand::Rows { table, .. }) => {
+            Err(sql_error(format!("no such table: {table}")))
+        }
+        Command::Read if first().eq_ignore_ascii_case("PRAGMA") => {
+            Err(handler_error("Command not allowed"))
+        }
+        Command::Read
+        | Command::Show(_)
+        | Command::Set(_)
+        | Command::Failover(_)
+        | Command::Transaction(_)
+        | Command::Use => Ok(()),
+        Command::Empty
+        | Command::Ignored
+        | Command::DollarProbe
+        | Command::Refused(_)
+        | Command::Syntax { .. } => Ok(()),
+        _ => Err(syntax_error(&first())),
+    }
+}
+
+fn parameter_count(sql: &str) -> usize {
+    let found = tokens(sql);
+    let mut count = 0;
+    for token in found.iter().filter(|token| token.kind == Kind::Parameter) {
+        count = token
+            .text
+            .get(1..)
+            .and_then(|digits| digits.parse().ok())
+            .map_or(count + 1, |number: usize| count.max(number));
+    }
+    count
+}

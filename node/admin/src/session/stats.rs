@@ -1,0 +1,76 @@
+//! KILL, and the commands that empty or save this node's digests.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use quorumsql_sql::{Done, SqlError};
+use quorumsql_stats::members::KillScope;
+use quorumsql_stats::sampler::save_digests;
+
+use super::AdminSession;
+use crate::error::handler_error;
+use crate::parse::StatsCommand;
+
+impl AdminSession {
+    pub(super) async fn stats_command(&mut self, command: StatsCommand) -> Result<Done, SqlError> {
+        let (tag, affected) = match command {
+            StatsCommand::Kill(id, scope) => self.kill(id, scope).await.map(|()| ("KILL", 0))?,
+            StatsCommand::ClearDigests(protocol) => {
+                self.context.dataplane.digests(protocol, true).await;
+                ("TRUNCATE", 0)
+            }
+            StatsCommand::PurgeDigests(protocol, until) => {
+                // The whole of that second is meant.
+                let age = UNIX_EPOCH
+                    .elapsed()
+                    .unwrap_or_default()
+                    .saturating_sub(Duration::from_secs(until.saturating_add(1)));
+                (
+                    "PURGE",
+                    self.context.dataplane.purge_digests(protocol, age).await,
+                )
+            }
+            StatsCommand::SaveDigests(protocol) => {
+                let saved = self
+                    .context
+                    .read(None, move |context, _| {
+                        Ok(save_digests(context.facts.statistics(), protocol))
+                    })
+                    .await?;
+                (
+                    "SAVE",
+                    saved.map_err(|error| {
+                        handler_error(format!(
+                            "stats.db: {error}; the digests are kept for the next SAVE"
+                        ))
+                    })?,
+                )
+            }
+        };
+        Ok(Done {
+            tag: tag.into(),
+            affected: affected as u64,
+            ..Done::default()
+        })
+    }
+
+    async fn kill(&mut self, id: u32, scope: KillScope) -> Result<(), SqlError> {
+        // The mysql client sends this for its own admin connection on Ctrl-C.
+        if scope == KillScope::Query && self.context.running.interrupt((self.login.face, id)) {
+            return Ok(());
+        }
+        let found = self.context.facts.statistics().kill(id, scope).await;
+        if !found.map_err(|silent| {
+            handler_error(format!(
+                "{silent}: it is unknown whether the KILL has reached session {id}"
+            ))
+        })? {
+            return Err(SqlError::new(
+                1094,
+                "HY000",
+                "22023",
+                format!("Unknown thread id: {id}"),
+            ));
+        }
+        Ok(())
+    }
+}

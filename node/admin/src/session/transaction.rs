@@ -1,0 +1,188 @@
+//! `BEGIN … COMMIT`: the statements run on a draft, which the leader gets as a whole.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use quorumsql_raft::command::{Committed, Op, ReadLevel};
+use quorumsql_raft::tables::needs_upgrade;
+use quorumsql_raft::{Draft, DraftReader, TableRead};
+use quorumsql_sql::{Done, Face, SqlError, StatementResult};
+use quorumsql_stats::audit::AuditEvent;
+
+use super::{AdminSession, done};
+use crate::drafts::OpenDraft;
+use crate::error::rejection;
+use crate::parse::{Command, TransactionCommand};
+use crate::variables::milliseconds;
+
+/// The transaction of a connection.
+///
+/// ```text
+/// Closed ─BEGIN─► Reading ─first write─► Writing      COMMIT and ROLLBACK lead from every state to Closed
+///                    └─── an error, on the PostgreSQL port ───┴─► Failed
+/// ```
+pub(super) enum Transaction {
+    Closed,
+    /// Reads see what is committed, and cost nothing more: drivers send BEGIN before every SELECT.
+    Reading,
+    Writing(OpenDraft, AfterCommit),
+    /// As on a PostgreSQL server, only its end is accepted.
+    Failed,
+}
+
+/// What LOADs leave to be done when they have taken effect.
+#[derive(Default)]
+pub(super) struct AfterCommit {
+    /// The loaded modules, for warnings about them.
+    pub(super) modules: Vec<String>,
+    /// `WAIT ALL`.
+    pub(super) wait_all: Option<Duration>,
+}
+
+impl Transaction {
+    pub(super) fn is_open(&self) -> bool {
+        !matches!(self, Self::Closed)
+    }
+
+    /// Refuses what cannot run in this state.
+    pub(super) fn admit(&self, command: &Command) -> Result<(), SqlError> {
+        let ends = matches!(
+            command,
+            Command::Transaction(TransactionCommand::Commit | TransactionCommand::Rollback)
+        );
+        if matches!(self, Self::Failed) && !ends {
+            let text =
+                "current transaction is aborted, commands ignored until end of transaction block";
+            return Err(SqlError::new(1105, "HY000", "25P02", text));
+        }
+        Ok(())
+    }
+
+    /// A statement has failed. For MySQL clients only that statement is undone.
+    pub(super) fn on_error(&mut self, face: Face) {
+        if face == Face::Pgsql && self.is_open() {
+            *self = Self::Failed;
+        }
+    }
+
+    /// Where its connection reads; `None` = in the committed tables.
+    pub(super) async fn reader(&self) -> Result<Option<DraftReader>, SqlError> {
+        let Self::Writing(draft, _) = self else {
+            return Ok(None);
+        };
+        draft.run(|draft| Ok(Some(draft.reader()))).await
+    }
+}
+
+impl AdminSession {
+    pub(super) async fn control_transaction(
+        &mut self,
+        command: TransactionCommand,
+    ) -> Result<StatementResult, SqlError> {
+        let is_available = self.context.consensus.schema().version >= Draft::LEVEL;
+        if !is_available && command != TransactionCommand::Commit {
+            // Not an error: tools that send these must go on working during a rolling upgrade.
+            self.warn(format!(
+                "each statement is committed at once, and ROLLBACK undoes nothing: {}",
+                needs_upgrade("BEGIN")
+            ));
+        }
+        let (tag, info) = match command {
+            TransactionCommand::Begin => {
+                if self.transaction.is_open() {
+                    self.warn("there is already a transaction in progress");
+                } else if is_available {
+                    self.transaction = Transaction::Reading;
+                }
+                ("BEGIN", String::new())
+            }
+            TransactionCommand::Commit if !matches!(self.transaction, Transaction::Failed) => {
+                self.check_still_writable()
+                    .await
+                    .inspect_err(|_| self.transaction = Transaction::Closed)?;
+                ("COMMIT", self.commit(self.reads.clone()).await?.info)
+            }
+            TransactionCommand::Commit | TransactionCommand::Rollback => {
+                self.transaction = Transaction::Closed;
+                ("ROLLBACK", String::new())
+            }
+        };
+        Ok(done(Done {
+            tag: tag.into(),
+            info,
+            ..Done::default()
+        }))
+    }
+
+    /// `PROXYSQL READONLY` also stops the changes of transactions that were open before it.
+    async fn check_still_writable(&self) -> Result<(), SqlError> {
+        match &self.transaction {
+            Transaction::Writing(draft, _)
+                if draft.run(|draft| Ok(draft.changes_rows())).await? =>
+            {
+                self.check_writable().await
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The draft of the open transaction; the first write makes it.
+    pub(super) async fn draft(&mut self) -> Result<OpenDraft, SqlError> {
+        if let Transaction::Writing(draft, _) = &self.transaction {
+            return Ok(draft.clone());
+        }
+        let timeout = milliseconds(&*self.context.variables().await?, "admin-write_timeout_ms");
+        self.context
+            .consensus
+            .barrier(ReadLevel::Linearizable, timeout)
+            .await
+            .map_err(rejection)?;
+        let draft = self.context.drafts.open(&self.context.consensus).await?;
+        self.transaction = Transaction::Writing(draft.clone(), AfterCommit::default());
+        Ok(draft)
+    }
+
+    /// Makes a write part of the open transaction.
+    pub(super) async fn add_to_transaction(&mut self, op: Op) -> Result<Committed, SqlError> {
+        let result = self
+            .draft()
+            .await?
+            .run(move |draft| draft.execute(&op))
+            .await?;
+        result
+            .warnings
+            .iter()
+            .for_each(|warning| self.warn(warning.clone()));
+        Ok(result)
+    }
+
+    /// Ends the transaction, whether or not the leader accepts it. `reads` are the earlier reads on which it relies.
+    pub(super) async fn commit(
+        &mut self,
+        reads: BTreeMap<&'static str, TableRead>,
+    ) -> Result<Committed, SqlError> {
+        let Transaction::Writing(draft, after) =
+            std::mem::replace(&mut self.transaction, Transaction::Closed)
+        else {
+            return Ok(Committed::default());
+        };
+        let op = draft.finish(move |draft| draft.into_commit(&reads)).await?;
+        let mut committed = self.submit(op).await?;
+        self.after_commit(after, &mut committed).await;
+        Ok(committed)
+    }
+}
+
+impl Drop for AdminSession {
+    /// ProxySQL ignores BEGIN, so a script written for it may lack its COMMIT.
+    fn drop(&mut self) {
+        if matches!(self.transaction, Transaction::Writing(..)) {
+            self.context.audit.record(
+                AuditEvent::Error,
+                &self.origin(),
+                "",
+                "the connection ended without COMMIT: its changes are discarded",
+            );
+        }
+    }
+}

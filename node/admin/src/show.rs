@@ -1,0 +1,487 @@
+//! SHOW.
+
+use std::collections::BTreeMap;
+
+use quorumsql_raft::tables::{Schema, is_secret_variable};
+use quorumsql_sql::engine::EngineError;
+use quorumsql_sql::{Face, Rows};
+use rusqlite::Connection;
+use rusqlite::types::Value;
+
+use super::context::Context;
+use super::parse::{ShowCommand, ShowFilter};
+use super::read::{Audience, Query, execute};
+use super::tables::{TableSchema, VirtualTable, collations, virtual_tables};
+use super::variables::{
+    Layered, client_variable, client_variable_names, effective, is_read_only, staged,
+    value_or_default,
+};
+
+/// Columns of SHOW VARIABLES and SHOW STATUS. A condition may call the second one `variable_value`, as ProxySQL does.
+const NAME_AND_VALUE: [&str; 2] = ["Variable_name", "Value"];
+
+/// Answers `command`; `template` says who asks. Warnings are not known here.
+///
+/// # Errors
+/// SQLite's words for what does not exist.
+pub(crate) fn show(
+    context: &Context,
+    connection: &mut Connection,
+    command: &ShowCommand,
+    template: &Query,
+) -> Result<Rows, EngineError> {
+    let audience = template.audience;
+    let stored = context.consensus.schema();
+    match command {
+        ShowCommand::Tables { schema, filter } => {
+            tables(stored, schema, audience).filtered(context, connection, template, filter)
+        }
+        ShowCommand::CreateTable { schema, table } => {
+            create_table(connection, stored, schema.as_deref(), table, audience)
+        }
+        ShowCommand::Processes(sql) => run(context, connection, template, (*sql).into()),
+        ShowCommand::Metrics => Ok(Rows::text(
+            &["Data"],
+            vec![vec![Value::Text(context.facts.metrics())]],
+        )),
+        ShowCommand::Databases => Ok(databases(audience)),
+        ShowCommand::Variables { prefix, filter } => {
+            variables(context, connection, prefix, filter, template)
+        }
+        ShowCommand::Status { table, filter } => {
+            let source = format!(
+                "SELECT Variable_Name, Variable_Value FROM stats.{table} ORDER BY Variable_Name"
+            );
+            Listing {
+                columns: &NAME_AND_VALUE,
+                source,
+                params: Vec::new(),
+            }
+            .filtered(context, connection, template, filter)
+        }
+        ShowCommand::Charset => Ok(charsets()),
+        ShowCommand::Collation => Ok(Rows::text(
+            &["Id", "Collation", "Charset", "Default"],
+            collations(),
+        )),
+        ShowCommand::Fields(table) => fields(context, connection, template, table),
+        ShowCommand::TableStatus(filter) => {
+            table_status(stored, audience).filtered(context, connection, template, filter)
+        }
+        ShowCommand::Nothing
+        | ShowCommand::Errors
+        | ShowCommand::Warnings
+        | ShowCommand::Rows { .. } => Ok(Rows::text(&["Level", "Code", "Message"], Vec::new())),
+        ShowCommand::WarningCount => Ok(Rows::text(
+            &["@@session.warning_count"],
+            vec![texts(&["0"])],
+        )),
+        ShowCommand::Parameter(name) => parameter(context, connection, name, template.face),
+    }
+}
+
+fn run(
+    context: &Context,
+    connection: &mut Connection,
+    template: &Query,
+    sql: String,
+) -> Result<Rows, EngineError> {
+    execute(
+        context,
+        connection,
+        &Query {
+            sql,
+            params: Vec::new(),
+            ..template.clone()
+        },
+    )
+    .map(|shown| shown.rows)
+}
+
+fn texts(values: &[&str]) -> Vec<Value> {
+    values
+        .iter()
+        .map(|value| Value::Text((*value).into()))
+        .collect()
+}
+
+/// Rows to which the LIKE or WHERE of a SHOW is applied. LIKE is about the first column.
+struct Listing<'a> {
+    columns: &'a [&'a str],
+    /// A SELECT that gives them.
+    source: String,
+    params: Vec<Value>,
+}
+
+impl<'a> Listing<'a> {
+    fn of(columns: &'a [&'a str], rows: Vec<Vec<Value>>) -> Self {
+        let marks = format!("({})", vec!["?"; columns.len()].join(", "));
+        let source = match rows.len() {
+            0 => format!("SELECT {} WHERE 0", vec!["NULL"; columns.len()].join(", ")),
+            count => format!("VALUES {}", vec![marks; count].join(", ")),
+        };
+        Self {
+            columns,
+            source,
+            params: rows.into_iter().flatten().collect(),
+        }
+    }
+
+    /// The condition is the client's SQL, so it runs as a statement of that client, within the same limits.
+    fn filtered(
+        self,
+        context: &Context,
+        connection: &mut Connection,
+        template: &Query,
+        filter: &ShowFilter,
+    ) -> Result<Rows, EngineError> {
+        let Self {
+            columns,
+            source,
+            params,
+        } = self;
+        let condition = match filter {
+            ShowFilter::None => String::new(),
+            ShowFilter::Like(pattern) => format!(
+                "WHERE \"{}\" LIKE '{}' ESCAPE '\\'",
+                columns[0],
+                pattern.replace('\'', "''")
+            ),
+            ShowFilter::Where(condition) => format!("WHERE {condition}"),
+        };
+        let list = columns
+            .iter()
+            .map(|name| format!("\"{name}\""))
+            .collect::<Vec<_>>()
+            .join(", ");
+        let alias = if columns == NAME_AND_VALUE {
+            ", Value AS variable_value"
+        } else {
+            ""
+        };
+        let sql = format!(
+            "WITH shown ({list}) AS ({source}) SELECT {list} FROM (SELECT *{alias} FROM shown) {condition}"
+        );
+        execute(
+            context,
+            connection,
+            &Query {
+                sql,
+                params,
+                ..template.clone()
+            },
+        )
+        .map(|shown| shown.rows)
+    }
+}
+
+/// Names of the tables of a schema, in order.
+fn table_names(stored: &'static Schema, schema: &str, audience: Audience) -> Vec<String> {
+    let made = |place: TableSchema| {
+        virtual_tables(stored)
+            .into_iter()
+            .filter(move |table| table.place == place)
+            .map(|table| table.name)
+    };
+    let mut names: Vec<String> = match (schema, audience) {
+        ("main" | "stats", Audience::Stats) | ("stats", Audience::Admin) => {
+            made(TableSchema::Stats).collect()
+        }
+        ("main" | "admin", Audience::Admin) => stored
+            .tables
+            .iter()
+            .map(|table| table.name)
+            .chain(stored.state_tables().iter().copied())
+            .map(String::from)
+            .chain(made(TableSchema::Temp))
+            .collect(),
+        ("disk", Audience::Admin) => made(TableSchema::Disk).collect(),
+        ("stats_history", _) => made(TableSchema::History).collect(),
+        ("monitor", _) => made(TableSchema::Monitor).collect(),
+        _ => Vec::new(),
+    };
+    names.sort();
+    names
+}
+
+fn tables(stored: &'static Schema, schema: &str, audience: Audience) -> Listing<'static> {
+    Listing::of(
+        &["tables"],
+        table_names(stored, schema, audience)
+            .iter()
+            .map(|name| texts(&[name]))
+            .collect(),
+    )
+}
+
+fn find_made(
+    stored: &'static Schema,
+    schema: Option<&str>,
+    table: &str,
+    audience: Audience,
+) -> Option<VirtualTable> {
+    let place = match schema {
+        None => None,
+        Some("disk") => Some(TableSchema::Disk),
+        Some("stats") => Some(TableSchema::Stats),
+        Some("stats_history") => Some(TableSchema::History),
+        Some("monitor") => Some(TableSchema::Monitor),
+        Some(_) => Some(TableSchema::Temp),
+    };
+    let fits = |found: &VirtualTable| {
+        let by_place = place.map_or(found.place != TableSchema::Disk, |place| {
+            found.place == place
+        });
+        found.name == table
+            && by_place
+            && (audience == Audience::Admin || found.place.is_for_stats())
+    };
+    virtual_tables(stored).into_iter().find(fits)
+}
+
+fn create_table(
+    connection: &Connection,
+    stored: &'static Schema,
+    schema: Option<&str>,
+    table: &str,
+    audience: Audience,
+) -> Result<Rows, EngineError> {
+    let is_main = matches!(schema, None | Some("main" | "admin")) && audience == Audience::Admin;
+    let text = match stored.table(table).filter(|_| is_main) {
+        Some(found) => Some(found.show_create(found.name)),
+        None if is_main && stored.state_tables().contains(&table) => Some(connection.query_row(
+            "SELECT sql FROM main.sqlite_schema WHERE name = ?1",
+            [table],
+            |row| row.get(0),
+        )?),
+        None => find_made(stored, schema, table, audience).map(|made| made.show_create()),
+    };
+    let text = text.ok_or_else(|| EngineError::Sql(format!("no such table: {table}")))?;
+    Ok(Rows::text(
+        &["table", "Create Table"],
+        vec![texts(&[table, &text])],
+    ))
+}
+
+fn databases(audience: Audience) -> Rows {
+    let names: &[(&str, &str)] = match audience {
+        Audience::Admin => &[
+            ("0", "main"),
+            ("2", "disk"),
+            ("3", "stats"),
+            ("4", "monitor"),
+            ("5", "stats_history"),
+        ],
+        Audience::Stats => &[("0", "main"), ("2", "monitor"), ("3", "stats_history")],
+    };
+    Rows::text(
+        &["seq", "name", "file"],
+        names
+            .iter()
+            .map(|(seq, name)| texts(&[seq, name, ""]))
+            .collect(),
+    )
+}
+
+fn variables(
+    context: &Context,
+    connection: &mut Connection,
+    prefix: &str,
+    filter: &ShowFilter,
+    query: &Query,
+) -> Result<Rows, EngineError> {
+    let (audience, all) = (
+        query.audience,
+        query
+            .secrets
+            .of_variables(effective(context, connection, Layered::Memory)?),
+    );
+    let mut rows: Vec<Vec<Value>> = Vec::new();
+    if audience == Audience::Admin {
+        rows.extend(
+            all.iter()
+                .filter(|(name, _)| name.starts_with(prefix))
+                .map(|(name, value)| texts(&[name, value])),
+        );
+    }
+    rows.extend(asked_by_clients(context, &all, filter));
+    let mut shown =
+        Listing::of(&NAME_AND_VALUE, rows).filtered(context, connection, query, filter)?;
+    if audience == Audience::Admin {
+        shown.notices = not_in_force(&shown, &staged(connection)?);
+    }
+    Ok(shown)
+}
+
+/// What is shown is what SET has written; a value that LOAD has not put in force yet is marked.
+fn not_in_force(shown: &Rows, staged: &BTreeMap<String, String>) -> Vec<String> {
+    let name = |row: &Vec<Value>| {
+        row.first().and_then(|name| {
+            if let Value::Text(name) = name {
+                Some(name.clone())
+            } else {
+                None
+            }
+        })
+    };
+    let marked = shown
+        .rows
+        .iter()
+        .filter_map(name)
+        .filter_map(|name| staged.get(&name).map(|value| (name, value)));
+    marked
+        .map(|(name, value)| {
+            let module = name
+                .split('-')
+                .next()
+                .unwrap_or_default()
+                .to_ascii_uppercase();
+            let value = if is_secret_variable(&name) {
+                "***"
+            } else {
+                value
+            };
+            format!(
+                "{name} is staged: '{value}' is in force until LOAD {module} VARIABLES TO RUNTIME"
+            )
+        })
+        .collect()
+}
+
+/// Variables of a MySQL server, listed only if the condition names them.
+fn asked_by_clients(
+    context: &Context,
+    values: &BTreeMap<String, String>,
+    filter: &ShowFilter,
+) -> Vec<Vec<Value>> {
+    let text = match filter {
+        ShowFilter::None => return Vec::new(),
+        ShowFilter::Like(text) | ShowFilter::Where(text) => {
+            text.to_ascii_lowercase().replace("\\_", "_")
+        }
+    };
+    let named = |name: &str| match filter {
+        ShowFilter::Like(_) => text == name,
+        _ => text
+            .split(|c: char| !c.is_alphanumeric() && c != '_')
+            .any(|word| word == name),
+    };
+    let value = |name: &str| match name {
+        "read_only" => Some(if is_read_only(values) { "ON" } else { "OFF" }.to_owned()),
+        "sql_mode" => Some("STRICT_TRANS_TABLES,NO_ENGINE_SUBSTITUTION".to_owned()),
+        other => client_variable(context, values, other),
+    };
+    client_variable_names()
+        .filter(|name| named(name))
+        .filter_map(|name| value(name).map(|value| texts(&[name, &value])))
+        .collect()
+}
+
+fn fields(
+    context: &Context,
+    connection: &mut Connection,
+    template: &Query,
+    table: &str,
+) -> Result<Rows, EngineError> {
+    let stored = context.consensus.schema();
+    let is_stored = (stored.table(table).is_some() || stored.state_tables().contains(&table))
+        && template.audience == Audience::Admin;
+    if !is_stored && find_made(stored, None, table, template.audience).is_none() {
+        return Err(EngineError::Sql("Table does not exist".into()));
+    }
+    let sql = format!(
+        "SELECT name, 'varchar(255)', iif(\"notnull\", 'NO', 'YES'), iif(pk, 'PRI', ''), dflt_value, '' FROM pragma_table_info('{}')",
+        table.replace('\'', "''")
+    );
+    let found = run(context, connection, template, sql)?;
+    Ok(Rows::text(
+        &["Field", "Type", "Null", "Key", "Default", "Extra"],
+        found.rows,
+    ))
+}
+
+const STATUS_COLUMNS: [&str; 18] = [
+    "Name",
+    "Engine",
+    "Version",
+    "Row_format",
+    "Rows",
+    "Avg_row_length",
+    "Data_length",
+    "Max_data_length",
+    "Index_length",
+    "Data_free",
+    "Auto_increment",
+    "Create_time",
+    "Update_time",
+    "Check_time",
+    "Collation",
+    "Checksum",
+    "Create_options",
+    "Comment",
+];
+
+fn table_status(stored: &'static Schema, audience: Audience) -> Listing<'static> {
+    let row = |name: &String| {
+        let mut row = texts(&[name, "SQLite", "10", "Dynamic"]);
+        row.push(Value::Null);
+        row.extend(texts(&["0", "0", "0", "0", "0"]));
+        row.extend([Value::Null, Value::Null, Value::Null, Value::Null]);
+        row.push(Value::Text("utf8_bin".into()));
+        row.push(Value::Null);
+        row.extend(texts(&["", ""]));
+        row
+    };
+    Listing::of(
+        &STATUS_COLUMNS,
+        table_names(stored, "main", audience)
+            .iter()
+            .map(row)
+            .collect(),
+    )
+}
+
+/// PostgreSQL's run-time parameters that drivers ask for.
+fn parameter(
+    context: &Context,
+    connection: &Connection,
+    name: &str,
+    face: Face,
+) -> Result<Rows, EngineError> {
+    let fixed = match name {
+        "transaction_isolation" | "default_transaction_isolation" => {
+            Some("read committed".to_owned())
+        }
+        "standard_conforming_strings" | "is_superuser" | "integer_datetimes" => {
+            Some("on".to_owned())
+        }
+        "client_encoding" | "server_encoding" => Some("UTF8".to_owned()),
+        "timezone" => Some("UTC".to_owned()),
+        "datestyle" => Some("ISO, MDY".to_owned()),
+        "search_path" => Some("main".to_owned()),
+        "server_version" => Some(
+            value_or_default(
+                &effective(context, connection, Layered::Runtime)?,
+                "pgsql-server_version",
+            )
+            .to_owned(),
+        ),
+        _ => None,
+    };
+    match fixed.filter(|_| face == Face::Pgsql) {
+        Some(value) => Ok(Rows::text(&[name], vec![texts(&[&value])])),
+        None => Err(EngineError::Sql("near \"SHOW\": syntax error".into())),
+    }
+}
+
+fn charsets() -> Rows {
+    let defaults = collations()
+        .into_iter()
+        .filter(|row| row[3] == Value::Text("Yes".into()));
+    Rows::text(
+        &["Charset", "Default collation"],
+        defaults
+            .map(|row| vec![row[2].clone(), row[1].clone()])
+            .collect(),
+    )
+}

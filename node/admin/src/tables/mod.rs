@@ -1,0 +1,276 @@
+//! Tables that are not stored under the name that users see: made and filled per statement.
+//!
+//! `main.t` is stored; `runtime_t`, `disk.t`, `stats.*` and `node_overrides` are made in the TEMP or an attached
+//! in-memory schema of the reading connection, filled only if the statement names them.
+
+mod derived;
+mod runtime;
+
+use quorumsql_raft::tables::{Schema, TableDescription};
+use quorumsql_sql::engine::EngineError;
+use quorumsql_stats::history::HistoryTable;
+use quorumsql_stats::tables::{MONITOR, STATS, StatsTable, history_tables};
+use rusqlite::Connection;
+use rusqlite::types::Value;
+
+use super::context::Context;
+pub(crate) use derived::collations;
+
+/// Schema in which a table is made.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum TableSchema {
+    /// Seen as `main.t` and as `t`.
+    Temp,
+    /// Seen as `disk.t`.
+    Disk,
+    /// Seen as `stats.t` and as `t`.
+    Stats,
+    /// Seen as `monitor.t` and as `t`.
+    Monitor,
+    /// Seen as `stats_history.t` and as `t`. These are stored, in a file of their own.
+    History,
+}
+
+impl TableSchema {
+    /// Whether accounts that are limited to statistics see it.
+    pub(crate) const fn is_for_stats(self) -> bool {
+        matches!(self, Self::Stats | Self::Monitor | Self::History)
+    }
+
+    /// SQLite's name of the schema.
+    pub(crate) const fn schema(self) -> &'static str {
+        match self {
+            Self::Temp => "temp",
+            Self::Disk => "disk",
+            Self::Stats => "stats",
+            Self::Monitor => "monitor",
+            Self::History => "stats_history",
+        }
+    }
+}
+
+/// What a table is filled from.
+#[derive(Clone, Copy, Debug)]
+enum Source {
+    Runtime(&'static TableDescription),
+    Disk(&'static TableDescription),
+    Stats(&'static StatsTable),
+    History(&'static HistoryTable),
+    Derived(&'static derived::DerivedTable),
+    Audit,
+}
+
+/// A table that is made when a statement names it.
+#[derive(Clone, Debug)]
+pub(crate) struct VirtualTable {
+    /// Where.
+    pub(crate) place: TableSchema,
+    /// Its visible name.
+    pub(crate) name: String,
+    source: Source,
+}
+
+/// All of them, in a cluster that stores the tables of `schema`.
+pub(crate) fn virtual_tables(schema: &'static Schema) -> Vec<VirtualTable> {
+    let runtime = schema.tables.iter().map(|table| VirtualTable {
+        place: TableSchema::Temp,
+        name: table.runtime_name(),
+        source: Source::Runtime(table),
+    });
+    let disk = schema.tables.iter().map(|table| VirtualTable {
+        place: TableSchema::Disk,
+        name: table.name.into(),
+        source: Source::Disk(table),
+    });
+    let counted = |place| {
+        move |table: &'static StatsTable| VirtualTable {
+            place,
+            name: table.name.clone(),
+            source: Source::Stats(table),
+        }
+    };
+    let history = |table: &'static HistoryTable| VirtualTable {
+        place: TableSchema::History,
+        name: table.name.clone(),
+        source: Source::History(table),
+    };
+    let stats = STATS
+        .iter()
+        .map(counted(TableSchema::Stats))
+        .chain(history_tables().iter().map(history));
+    let monitor = MONITOR.iter().map(counted(TableSchema::Monitor));
+    let audit = VirtualTable {
+        place: TableSchema::Temp,
+        name: "admin_audit".into(),
+        source: Source::Audit,
+    };
+    let derived = derived::TABLES.iter().map(|table| VirtualTable {
+        place: table.place,
+        name: table.name.into(),
+        source: Source::Derived(table),
+    });
+    runtime
+        .chain(disk)
+        .chain(stats)
+        .chain(monitor)
+        .chain(derived)
+        .chain([audit])
+        .collect()
+}
+
+/// `stats.global_variables` as those see it to whom `stats` is the first schema: under its bare name.
+pub(crate) fn variables_of_stats_users() -> VirtualTable {
+    let table = &STATS[0];
+    VirtualTable {
+        place: TableSchema::Temp,
+        name: table.name.clone(),
+        source: Source::Stats(table),
+    }
+}
+
+impl VirtualTable {
+    /// Makes it, empty. Checks and keys of the source are not repeated: its rows have passed them.
+    ///
+    /// # Errors
+    /// SQLite's.
+    pub(crate) fn create(&self, connection: &Connection) -> Result<(), EngineError> {
+        let columns = match self.source {
+            Source::Runtime(table) | Source::Disk(table) => table
+                .columns
+                .iter()
+                .map(|column| format!("{} {}", column.name, column.kind))
+                .collect::<Vec<_>>()
+                .join(", "),
+            Source::Stats(table) => table.columns.to_owned(),
+            Source::History(_) => return Ok(()),
+            Source::Derived(table) => table.columns.to_owned(),
+            Source::Audit => super::audit::COLUMNS.to_owned(),
+        };
+        connection.execute_batch(&format!(
+            "CREATE TABLE {}.{} ({columns})",
+            self.place.schema(),
+            self.name
+        ))?;
+        Ok(())
+    }
+
+    /// Fills it.
+    ///
+    /// # Errors
+    /// SQLite's.
+    pub(crate) fn fill(
+        &self,
+        context: &Context,
+        connection: &Connection,
+        warnings: &mut Vec<String>,
+    ) -> Result<(), EngineError> {
+        let target = format!("{}.{}", self.place.schema(), self.name);
+        match self.source {
+            Source::Runtime(table) => {
+                self.insert(connection, runtime::rows(context, connection, table)?)
+            }
+            Source::Disk(table) => Ok(connection.execute_batch(&format!(
+                "INSERT INTO {target} SELECT {} FROM main.disk_{}",
+                table.column_list(),
+                table.name
+            ))?),
+            Source::Stats(_) | Source::History(_) => {
+                self.insert(connection, self.statistics(context, connection, warnings)?)
+            }
+            Source::Derived(table) => self.insert(connection, (table.rows)(context, connection)?),
+            Source::Audit => Ok(super::audit::fill(
+                context.facts.statistics(),
+                connection,
+                &target,
+                warnings,
+            )?),
+        }
+    }
+
+    /// The rows of a table of `stats` or `monitor`. Those of `stats_history` are stored, so there are none to add.
+    pub(crate) fn statistics(
+        &self,
+        context: &Context,
+        connection: &Connection,
+        warnings: &mut Vec<String>,
+    ) -> rusqlite::Result<Vec<Vec<Value>>> {
+        let Source::Stats(table) = self.source else {
+            return Ok(Vec::new());
+        };
+        table.rows(context.facts.statistics(), connection, warnings)
+    }
+
+    /// Adds rows that have all its columns.
+    pub(crate) fn insert(
+        &self,
+        connection: &Connection,
+        rows: Vec<Vec<Value>>,
+    ) -> Result<(), EngineError> {
+        let Some(marks) = rows.first().map(|row| vec!["?"; row.len()].join(", ")) else {
+            return Ok(());
+        };
+        let mut statement = connection.prepare(&format!(
+            "INSERT INTO {}.{} VALUES ({marks})",
+            self.place.schema(),
+            self.name
+        ))?;
+        for row in rows {
+            statement.execute(rusqlite::params_from_iter(row))?;
+        }
+        Ok(())
+    }
+
+    /// What SHOW CREATE TABLE prints.
+    pub(crate) fn show_create(&self) -> String {
+        let lines = |columns: &str| {
+            format!(
+                "CREATE TABLE {} (\n    {})",
+                self.name,
+                columns.replace(" , ", ",\n    ")
+            )
+        };
+        match self.source {
+            Source::Runtime(table) | Source::Disk(table) => table.show_create(&self.name),
+            Source::Stats(table) => lines(&table.columns),
+            Source::History(table) => lines(&table.columns),
+            Source::Derived(table) => lines(table.columns),
+            Source::Audit => lines(super::audit::COLUMNS),
+        }
+    }
+}
+
+/// Rows of a query.
+fn select(connection: &Connection, sql: &str) -> Result<Vec<Vec<Value>>, EngineError> {
+    let mut statement = connection.prepare(sql)?;
+    let width = statement.column_count();
+    let rows = statement.query_map([], |row| {
+        (0..width)
+            .map(|at| row.get(at))
+            .collect::<rusqlite::Result<Vec<Value>>>()
+    })?;
+    Ok(rows.collect::<Result<_, _>>()?)
+}
+
+/// Every module's `memory_index`, for the connection's `seen`.
+pub(crate) fn memory_indexes(connection: &Connection) -> Result<Vec<(String, u64)>, EngineError> {
+    let rows = select(
+        connection,
+        "SELECT module, memory_index FROM main.module_state",
+    )?;
+    let pair = |row: Vec<Value>| match row.as_slice() {
+        [Value::Text(module), Value::Integer(index)] => {
+            Some((module.clone(), u64::try_from(*index).unwrap_or(0)))
+        }
+        _ => None,
+    };
+    Ok(rows.into_iter().filter_map(pair).collect())
+}
+
+fn text(text: impl Into<String>) -> Value {
+    Value::Text(text.into())
+}
+
+/// Counters as SQLite keeps them.
+fn integer(number: u64) -> Value {
+    Value::Integer(i64::try_from(number).unwrap_or(i64::MAX))
+}

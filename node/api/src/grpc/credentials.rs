@@ -1,0 +1,220 @@
+//! `authorization: Basic …` against the accounts of `admin-admin_credentials` and `admin-stats_credentials`.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use quorumsql_raft::command::{Channel, Origin};
+use quorumsql_stats::audit::{Audit, AuditEvent};
+use sha1::{Digest as _, Sha1};
+use tonic::{Request, Status};
+
+use super::is_local;
+
+/// Gives the value of a variable as it is in force now.
+type Source = Arc<dyn Fn(&str) -> String + Send + Sync>;
+
+/// What a call needs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Right {
+    /// A stats account or an admin account.
+    Read,
+    /// An admin account.
+    Change,
+}
+
+/// Checks accounts. Cheap to clone.
+#[derive(Clone)]
+pub struct Credentials {
+    source: Source,
+}
+
+impl Credentials {
+    pub fn new(source: impl Fn(&str) -> String + Send + Sync + 'static) -> Self {
+        Self {
+            source: Arc::new(source),
+        }
+    }
+
+    /// Records a call that names an account as a login on `node`.
+    pub(super) fn audit(&self, request: &Request<()>, audit: &Audit, node: u64) {
+        let Some((actor, _)) = account_of(request) else {
+            return;
+        };
+        let client_addr = request
+            .remote_addr()
+            .map(|peer| peer.ip().to_canonical().to_string())
+            .unwrap_or_default();
+        let origin = Origin {
+            actor,
+            channel: Channel::Grpc,
+            node,
+            client_addr,
+        };
+        match self.check(request, Right::Read) {
+            Ok(_) => audit.record(AuditEvent::Login, &origin, "", ""),
+            Err(refusal) => audit.record(AuditEvent::LoginRefused, &origin, "", refusal.message()),
+        }
+    }
+
+    /// The user in whose name `request` acts.
+    ///
+    /// # Errors
+    /// UNAUTHENTICATED, without saying which part was wrong; PERMISSION_DENIED for `admin` or `stats` from elsewhere, and
+    /// for an account without the right.
+    pub(crate) fn check<T>(&self, request: &Request<T>, right: Right) -> Result<String, Status> {
+        let (user, password) = account_of(request).ok_or_else(|| {
+            Status::unauthenticated("this call needs an admin account: send the header `authorization: Basic …` (grpcurl: -H 'authorization: Basic '$(printf admin:PASSWORD | base64); the password is in DATA/admin-password of the node that ran `quorumsql init`)")
+        })?;
+        let listed_in = |variable| {
+            decide(
+                &(self.source)(variable),
+                &user,
+                &password,
+                request.remote_addr(),
+            )
+        };
+        if listed_in("admin-admin_credentials").is_err() {
+            listed_in("admin-stats_credentials")?;
+            if right == Right::Change {
+                return Err(Status::permission_denied(format!(
+                    "User '{user}' may only read: this call needs an admin account"
+                )));
+            }
+        }
+        Ok(user)
+    }
+}
+
+fn decide(
+    accounts: &str,
+    user: &str,
+    password: &str,
+    from: Option<SocketAddr>,
+) -> Result<(), Status> {
+    // Before the password is looked at, so that no stranger learns whether it is right.
+    if matches!(user, "admin" | "stats") && !is_local(from) {
+        return Err(Status::permission_denied(format!(
+            "User '{user}' can only connect locally"
+        )));
+    }
+    let stored = accounts
+        .split(';')
+        .filter_map(|account| account.trim().split_once(':'))
+        .find(|(name, _)| *name == user);
+    if !stored.is_some_and(|(_, stored)| matches(stored, password)) {
+        return Err(Status::unauthenticated("wrong user or password"));
+    }
+    Ok(())
+}
+
+/// The user and password that a call gives.
+fn account_of<T>(request: &Request<T>) -> Option<(String, String)> {
+    parse_basic(request.metadata().get("authorization")?.to_str().ok()?)
+}
+
+fn parse_basic(header: &str) -> Option<(String, String)> {
+    let (scheme, encoded) = header.split_once(' ')?;
+    if !scheme.eq_ignore_ascii_case("basic") || encoded.len() > 1024 {
+        return None;
+    }
+    let decoded = String::from_utf8(STANDARD.decode(encoded.trim()).ok()?).ok()?;
+    let (user, password) = decoded.split_once(':')?;
+    Some((user.to_owned(), password.to_owned()))
+}
+
+/// Clear text, or `*` and 40 hex digits of SHA1(SHA1(password)). Takes the same time wherever the first difference is.
+fn matches(stored: &str, password: &str) -> bool {
+    let given = match stored.strip_prefix('*') {
+        Some(digits) if digits.len() == 40 && digits.bytes().all(|b| b.is_ascii_hexdigit()) => {
+            let twice = Sha1::digest(Sha1::digest(password.as_bytes()));
+            let hex: String = twice.iter().map(|byte| format!("{byte:02X}")).collect();
+            return equal(hex.as_bytes(), digits.to_ascii_uppercase().as_bytes());
+        }
+        _ => password,
+    };
+    equal(given.as_bytes(), stored.as_bytes())
+}
+
+fn equal(a: &[u8], b: &[u8]) -> bool {
+    a.len() == b.len()
+        && a.iter()
+            .zip(b)
+            .fold(0, |difference, (x, y)| difference | (x ^ y))
+            == 0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn accounts_are_checked() {
+        let local = Some("127.3.4.5:1".parse().unwrap());
+        let remote = Some("10.0.0.7:1".parse().unwrap());
+        let accounts = "admin:admin;ops:*2470C0C06DEE42FD1618BB99005ADCA2EC9D1E19";
+        for (user, password, from, expected) in [
+            ("admin", "admin", local, None),
+            (
+                "admin",
+                "admin",
+                remote,
+                Some("User 'admin' can only connect locally"),
+            ),
+            (
+                "admin",
+                "wrong",
+                remote,
+                Some("User 'admin' can only connect locally"),
+            ),
+            (
+                "admin",
+                "admin",
+                None,
+                Some("User 'admin' can only connect locally"),
+            ),
+            (
+                "stats",
+                "stats",
+                remote,
+                Some("User 'stats' can only connect locally"),
+            ),
+            ("ops", "password", remote, None),
+            (
+                "ops",
+                "*2470C0C06DEE42FD1618BB99005ADCA2EC9D1E19",
+                local,
+                Some("wrong user or password"),
+            ),
+            ("admin", "Admin", local, Some("wrong user or password")),
+            ("nobody", "", local, Some("wrong user or password")),
+        ] {
+            let answer = decide(accounts, user, password, from)
+                .err()
+                .map(|status| status.message().to_owned());
+            assert_eq!(answer.as_deref(), expected, "{user} {password}");
+        }
+    }
+
+    #[test]
+    fn the_header_is_parsed_and_its_absence_explained() {
+        assert_eq!(
+            parse_basic("Basic YWRtaW46YTpi"),
+            Some(("admin".into(), "a:b".into()))
+        );
+        for header in [
+            "Bearer YWRtaW46YWRtaW4=",
+            "Basic ???",
+            "Basic",
+            "Basic YWRtaW4=",
+        ] {
+            assert_eq!(parse_basic(header), None, "{header}");
+        }
+        let credentials = Credentials::new(|_| "admin:admin".into());
+        let error = credentials
+            .check(&Request::new(()), Right::Read)
+            .unwrap_err();
+        assert_eq!(error.code(), tonic::Code::Unauthenticated);
+    }
+}

@@ -1,0 +1,159 @@
+//! Admin gRPC on port 6034: ClusterAdmin, Config, Sql, Failover, health, reflection.
+//!
+//! On loopback, status, health and reflection answer without credentials; everything that changes something needs an
+//! admin account. Off loopback there is TLS or an explicit `listen.allow_insecure`, and nothing is anonymous.
+
+mod backup;
+mod cluster_admin;
+mod config;
+pub mod credentials;
+mod details;
+mod errors;
+mod failover;
+mod health;
+mod reflection;
+mod sessions;
+mod sql;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorumsql_admin::AdminServer;
+use quorumsql_failover::operator::Operator;
+use quorumsql_host::config::is_loopback;
+use quorumsql_proto::admin::cluster_admin_server::ClusterAdminServer;
+use quorumsql_proto::admin::config_server::ConfigServer;
+use quorumsql_proto::admin::failover_server::FailoverServer;
+use quorumsql_proto::admin::sql_server::SqlServer;
+use quorumsql_proto::limits::{CALL_TIME, MAX_DOCUMENT_BYTES};
+use quorumsql_raft::{Consensus, GuestLimits};
+use quorumsql_runtime::tls::Certificates;
+use tokio::net::TcpListener;
+use tonic::service::InterceptorLayer;
+use tonic::service::interceptor::InterceptedService;
+use tonic::transport::Server;
+use tonic::{Request, Status};
+
+use self::cluster_admin::ClusterAdminService;
+use self::config::ConfigService;
+use self::credentials::{Credentials, Right};
+use self::failover::FailoverService;
+use self::sessions::Sessions;
+use self::sql::{MAX_SQL_BYTES, SqlService};
+use crate::preauth::PreauthListener;
+
+/// Largest request: it is read before the account that makes it is checked.
+const MAX_MESSAGE_BYTES: usize = 16 * 1024;
+/// Bytes of requests that a connection may have under way; HTTP/2 knows no less.
+const WINDOW_BYTES: u32 = 65_535;
+/// Calls at once on a connection.
+const MAX_STREAMS: u32 = 64;
+/// Connections, with an account or without. One that lives answers a ping every 20 s.
+const GUESTS: GuestLimits = GuestLimits {
+    places: 512,
+    first: Duration::from_secs(10),
+    next: Some(Duration::from_secs(60)),
+    bytes: 1024 * 1024,
+};
+
+/// How the listener is protected.
+pub enum Protection {
+    /// Loopback, or `allow_insecure`.
+    Plain,
+    /// TLS with the certificate of the moment.
+    Tls(Arc<Certificates>),
+}
+
+/// Serves until the future is dropped.
+pub async fn serve(
+    listener: TcpListener,
+    protection: Protection,
+    consensus: Consensus,
+    operator: Operator,
+    admin: AdminServer,
+    credentials: Credentials,
+) -> anyhow::Result<()> {
+    let server = Server::builder()
+        .tcp_nodelay(true)
+        .http2_keepalive_interval(Some(Duration::from_secs(20)))
+        .initial_stream_window_size(WINDOW_BYTES)
+        .initial_connection_window_size(WINDOW_BYTES)
+        .max_concurrent_streams(MAX_STREAMS)
+        .timeout(CALL_TIME);
+    let (health, health_updates) = health::service(consensus.clone());
+    let failover = FailoverService {
+        consensus: consensus.clone(),
+        operator,
+        credentials: credentials.clone(),
+    };
+    let sessions = |right| Sessions {
+        admin: admin.clone(),
+        credentials: credentials.clone(),
+        right,
+    };
+    let config = ConfigServer::new(ConfigService {
+        consensus: consensus.clone(),
+        sessions: sessions(Right::Change),
+    });
+    let config = InterceptedService::new(
+        config.max_decoding_message_size(MAX_DOCUMENT_BYTES),
+        sessions(Right::Change),
+    );
+    let sql = SqlServer::new(SqlService(sessions(Right::Read)));
+    let sql = InterceptedService::new(
+        sql.max_decoding_message_size(MAX_SQL_BYTES),
+        sessions(Right::Read),
+    );
+    let (audit, node) = (admin.audit(), consensus.identity().node_id);
+    let service = ClusterAdminService::new(consensus, credentials.clone());
+    let router = server
+        .layer(InterceptorLayer::new(move |request: tonic::Request<()>| {
+            credentials.audit(&request, &audit, node);
+            anonymous_only_from_loopback(request, &credentials)
+        }))
+        .add_service(ClusterAdminServer::new(service).max_decoding_message_size(MAX_MESSAGE_BYTES))
+        .add_service(FailoverServer::new(failover).max_decoding_message_size(MAX_MESSAGE_BYTES))
+        .add_service(config)
+        .add_service(sql)
+        .add_service(health.max_decoding_message_size(MAX_MESSAGE_BYTES))
+        .add_service(reflection::v1()?.max_decoding_message_size(MAX_MESSAGE_BYTES))
+        .add_service(reflection::v1alpha()?.max_decoding_message_size(MAX_MESSAGE_BYTES));
+    let served = async {
+        match protection {
+            Protection::Plain => {
+                router
+                    .serve_with_incoming(PreauthListener::open(listener, GUESTS).into_stream())
+                    .await
+            }
+            Protection::Tls(certificates) => {
+                router
+                    .serve_with_incoming(
+                        PreauthListener::open_tls(listener, GUESTS, certificates).into_stream(),
+                    )
+                    .await
+            }
+        }
+    };
+    tokio::select! {
+        served = served => served?,
+        () = health_updates => {}
+    }
+    Ok(())
+}
+
+/// From elsewhere even a look needs an account.
+fn anonymous_only_from_loopback(
+    request: Request<()>,
+    credentials: &Credentials,
+) -> Result<Request<()>, Status> {
+    if !is_local(request.remote_addr()) {
+        credentials.check(&request, Right::Read)?;
+    }
+    Ok(request)
+}
+
+/// Whether a client is on this machine; an unknown address is not.
+pub(crate) fn is_local(address: Option<SocketAddr>) -> bool {
+    address.is_some_and(|address| is_loopback(address.ip()))
+}

@@ -1,0 +1,44 @@
+//! Each call of Config and Sql is an admin session, so that rights, guards and audit are those of the admin ports.
+
+use quorumsql_admin::{AdminServer, AdminSession, Audience};
+use tonic::service::Interceptor;
+use tonic::{Request, Status};
+
+use super::credentials::{Credentials, Right};
+use super::errors::IntoStatus;
+
+/// Opens the sessions of one service.
+#[derive(Clone)]
+pub(super) struct Sessions {
+    pub(super) admin: AdminServer,
+    pub(super) credentials: Credentials,
+    /// What all calls of the service need.
+    pub(super) right: Right,
+}
+
+impl Sessions {
+    pub(super) fn open<T>(&self, request: &Request<T>) -> Result<AdminSession, Status> {
+        let user = self.credentials.check(request, self.right)?;
+        let audience = if self.credentials.check(request, Right::Change).is_ok() {
+            Audience::Admin
+        } else {
+            Audience::Stats
+        };
+        let peer = request
+            .remote_addr()
+            .ok_or_else(|| Status::internal("the client has no address"))?;
+        Ok(self
+            .admin
+            .grpc_session(user, audience, peer.ip().to_canonical())
+            .map_err(IntoStatus::into_status)?)
+    }
+}
+
+/// Requests can be large, so the account is checked before they are read.
+impl Interceptor for Sessions {
+    fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
+        self.credentials
+            .check(&request, self.right)
+            .map(|_| request)
+    }
+}

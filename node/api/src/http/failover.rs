@@ -1,0 +1,206 @@
+//! The metrics of failover. Every node counts every decision; only the holder knows alerts.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::TryStreamExt as _;
+use parking_lot::Mutex;
+use quorumsql_failover::operator::{Operator, Selector};
+use quorumsql_failover::reply::alerts;
+use quorumsql_proto::admin::Decision;
+use quorumsql_topology::{DomainId, Phase};
+
+use super::HealthFacts;
+use super::exposition::{Exposition, MetricKind};
+
+/// Of the decisions that this node has applied since its start.
+#[derive(Debug, Default)]
+pub struct DecisionTotals {
+    /// By action, reason and result.
+    counts: BTreeMap<[String; 3], u64>,
+    /// Automatic decisions that changed the writers, and the sums of their times.
+    writer_changes: u64,
+    detect: Duration,
+    fence_wait: Duration,
+}
+
+impl DecisionTotals {
+    /// Adds decisions to `totals` for as long as it is polled.
+    pub async fn count(totals: Arc<Mutex<Self>>, operator: Operator) {
+        let mut applied = operator.consensus.watch();
+        let mut index = applied.borrow().index;
+        // Watching fails until the cluster is upgraded.
+        while applied.changed().await.is_ok() {
+            let Ok(decisions) = operator.watch(Selector::default(), Some(index)).await else {
+                continue;
+            };
+            let mut decisions = std::pin::pin!(decisions);
+            while let Ok(Some(decision)) = decisions.try_next().await {
+                index = decision.index;
+                totals.lock().add(decision);
+            }
+        }
+    }
+
+    fn add(&mut self, decision: Decision) {
+        if decision.writers_before != decision.writers_after && decision.actor.starts_with("auto:")
+        {
+            self.writer_changes += 1;
+            self.detect += Duration::from_millis(decision.detect_ms);
+            self.fence_wait += Duration::from_millis(decision.fence_wait_ms);
+        }
+        *self
+            .counts
+            .entry([decision.action, decision.reason, decision.result])
+            .or_default() += 1;
+    }
+}
+
+pub(super) fn render(out: &mut Exposition, facts: &HealthFacts) {
+    decisions(out, &facts.decisions.lock(), facts.failover.commits());
+    domains(out, facts);
+    leases(out, facts);
+}
+
+fn decisions(
+    out: &mut Exposition,
+    totals: &DecisionTotals,
+    (commits, commit_time): (u64, Duration),
+) {
+    let mut counts = out.family(
+        "quorumsql_failover_decisions_total",
+        MetricKind::Counter,
+        "Decisions of the cluster that this node has applied",
+    );
+    for ([action, reason, result], count) in &totals.counts {
+        counts.sample(
+            &[("action", action), ("reason", reason), ("result", result)],
+            count,
+        );
+    }
+    for (name, help, count, time) in [
+        (
+            "quorumsql_failover_detect_seconds",
+            "From the first report to a change of the writer",
+            totals.writer_changes,
+            totals.detect,
+        ),
+        (
+            "quorumsql_failover_fence_wait_seconds",
+            "Wait of such a change for route leases",
+            totals.writer_changes,
+            totals.fence_wait,
+        ),
+        (
+            "quorumsql_failover_commit_seconds",
+            "Commits of decisions by this node",
+            commits,
+            commit_time,
+        ),
+    ] {
+        out.family(name, MetricKind::Summary, help)
+            .summary(&[], count, time);
+    }
+}
+
+fn domains(out: &mut Exposition, facts: &HealthFacts) {
+    let (effective, holder) = (facts.runtime.effective(), facts.failover.holder());
+    let domains = effective.committed.domains.iter();
+    let records: Vec<_> = domains
+        .clone()
+        .filter_map(|domain| Some((label(domain.id), effective.states.record(domain.id)?)))
+        .collect();
+    let mut holds = out.family(
+        "quorumsql_failover_lock_holder",
+        MetricKind::Gauge,
+        "1 on the node that decides",
+    );
+    for (domain, _) in &records {
+        holds.sample(&[("domain", domain)], u8::from(holder.is_some()));
+    }
+    let mut tokens = out.family(
+        "quorumsql_failover_token",
+        MetricKind::Gauge,
+        "Fencing token of the lock",
+    );
+    for (domain, record) in &records {
+        tokens.sample(
+            &[("domain", domain)],
+            record.lock.map_or(0, |lock| lock.token),
+        );
+    }
+    let mut phases = out.family(
+        "quorumsql_failover_phase",
+        MetricKind::Gauge,
+        "1 for the phase that a domain is in; open = it has a writer",
+    );
+    for (domain, record) in &records {
+        for phase in [Phase::Open, Phase::Closed, Phase::Moving].map(Phase::as_str) {
+            phases.sample(
+                &[("domain", domain), ("phase", phase)],
+                u8::from(record.phase == phase),
+            );
+        }
+    }
+    let mut raised = out.family(
+        "quorumsql_failover_alerts",
+        MetricKind::Gauge,
+        "Alerts of SHOW FAILOVER STATUS, on the holder only",
+    );
+    for view in domains.filter_map(|domain| holder.as_ref()?.view(domain.id)) {
+        let mut names: Vec<_> = alerts(&view).into_iter().map(|alert| alert.name).collect();
+        names.sort();
+        for same in names.chunk_by(String::eq) {
+            raised.sample(
+                &[("domain", &label(view.domain.id)), ("alert", &same[0])],
+                same.len(),
+            );
+        }
+    }
+}
+
+fn leases(out: &mut Exposition, facts: &HealthFacts) {
+    let leases = remaining_leases(facts);
+    let mut remaining = out.family(
+        "quorumsql_route_lease_remaining_seconds",
+        MetricKind::Gauge,
+        "Route lease of a domain that fences",
+    );
+    for (domain, left) in &leases {
+        remaining.sample(&[("domain", &label(*domain))], left.as_secs_f64());
+    }
+    let mut fenced = out.family(
+        "quorumsql_route_fenced",
+        MetricKind::Gauge,
+        "1 while this node refuses writes for lack of a route lease",
+    );
+    for domain in facts.runtime.effective().committed.domains.iter() {
+        fenced.sample(
+            &[("domain", &label(domain.id))],
+            u8::from(leases.get(&domain.id).is_some_and(Duration::is_zero)),
+        );
+    }
+}
+
+/// Of the domains that fence; zero = fenced.
+pub(super) fn remaining_leases(facts: &HealthFacts) -> BTreeMap<DomainId, Duration> {
+    facts
+        .dataplane
+        .fences()
+        .iter()
+        .map(|fence| {
+            (
+                DomainId {
+                    protocol: fence.protocol,
+                    writer: fence.writer,
+                },
+                fence.remaining(),
+            )
+        })
+        .collect()
+}
+
+fn label(domain: DomainId) -> String {
+    format!("{}:{}", domain.protocol_name(), domain.writer.0)
+}

@@ -1,0 +1,270 @@
+//! Health and metrics on port 6070. Answers come from memory; the listener has its own thread and runtime, so that a
+//! busy control plane does not make a healthy node look dead.
+
+mod exposition;
+mod failover;
+pub mod metrics;
+mod monitor;
+mod proxysql;
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::connect_info::Connected;
+use axum::extract::{ConnectInfo, State};
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use axum::serve::IncomingStream;
+use parking_lot::Mutex;
+use quorumsql_dataplane::DataPlane;
+use quorumsql_failover::Failover;
+use quorumsql_host::config::is_loopback;
+use quorumsql_host::lifecycle::{Lifecycle, Stage};
+use quorumsql_monitor::Monitor;
+use quorumsql_raft::{Consensus, Guest, GuestLimits};
+use quorumsql_runtime::Runtime;
+use quorumsql_stats::Statistics;
+use tokio::net::{TcpListener, TcpStream};
+
+pub use self::failover::DecisionTotals;
+use crate::preauth::PreauthListener;
+
+/// Nobody says who he is here, and a request is a line and some headers.
+const GUESTS: GuestLimits = GuestLimits {
+    places: 512,
+    first: Duration::from_secs(10),
+    next: Some(Duration::from_secs(60)),
+    bytes: 16 * 1024,
+};
+
+/// What the answers are made of.
+#[derive(Clone)]
+pub struct HealthFacts {
+    /// Version of the binary.
+    pub build: &'static str,
+    pub life: Arc<Lifecycle>,
+    pub consensus: Consensus,
+    pub dataplane: DataPlane,
+    pub runtime: Arc<Runtime>,
+    pub monitor: Monitor,
+    pub statistics: Arc<Statistics>,
+    pub failover: Failover,
+    pub decisions: Arc<Mutex<DecisionTotals>>,
+    /// Metrics are shown to other machines too (`listen.allow_insecure`).
+    pub open: bool,
+}
+
+/// A client's address.
+#[derive(Clone, Copy, Debug)]
+struct Peer(SocketAddr);
+
+impl Connected<IncomingStream<'_, Door>> for Peer {
+    fn connect_info(stream: IncomingStream<'_, Door>) -> Self {
+        Self(*stream.remote_addr())
+    }
+}
+
+/// The listener, behind which those wait who have not said anything.
+struct Door {
+    listener: PreauthListener,
+    local: SocketAddr,
+}
+
+impl Door {
+    fn open(listener: TcpListener, life: Arc<Lifecycle>) -> io::Result<Self> {
+        let local = listener.local_addr()?;
+        Ok(Self {
+            listener: PreauthListener::open_until(listener, GUESTS, async move {
+                life.handed_over().await
+            }),
+            local,
+        })
+    }
+}
+
+impl axum::serve::Listener for Door {
+    type Io = Guest<TcpStream>;
+    type Addr = SocketAddr;
+
+    async fn accept(&mut self) -> (Guest<TcpStream>, SocketAddr) {
+        match self.listener.next().await {
+            Some(arrival) => arrival,
+            // Another process accepts now.
+            None => std::future::pending().await,
+        }
+    }
+
+    fn local_addr(&self) -> io::Result<SocketAddr> {
+        Ok(self.local)
+    }
+}
+
+/// Serves until the process ends.
+pub fn spawn(listener: std::net::TcpListener, facts: HealthFacts) -> anyhow::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    std::thread::Builder::new()
+        .name("http".into())
+        .spawn(move || {
+            runtime.block_on(async {
+                let served = match TcpListener::from_std(listener)
+                    .and_then(|listener| Door::open(listener, facts.life.clone()))
+                {
+                    Ok(door) => {
+                        axum::serve(
+                            door,
+                            router(facts).into_make_service_with_connect_info::<Peer>(),
+                        )
+                        .await
+                    }
+                    Err(error) => Err(error),
+                };
+                if let Err(error) = served {
+                    tracing::error!(%error, "the http listener ended");
+                }
+            });
+        })?;
+    Ok(())
+}
+
+fn router(facts: HealthFacts) -> Router {
+    Router::new()
+        .route("/livez", get(livez))
+        .route("/healthz", get(livez))
+        .route("/readyz", get(readyz))
+        .route("/readyz/writes", get(ready_for_writes))
+        .route("/ready", get(readyz))
+        .route("/metrics", get(show_metrics))
+        .with_state(facts)
+}
+
+/// 200 while the process answers at all: quorum, databases and load are other questions.
+async fn livez() -> &'static str {
+    "ok\n"
+}
+
+async fn readyz(State(facts): State<HealthFacts>) -> Response {
+    let stopped = facts
+        .consensus
+        .status()
+        .consensus_stopped
+        .map(|reason| format!("consensus stopped: {reason}"));
+    let overridden = (!facts.runtime.effective().overrides.is_empty())
+        .then(|| "local overrides are in force".into());
+    let degraded = overridden
+        .or(stopped)
+        .or_else(|| facts.runtime.trouble())
+        .or_else(|| fenced(&facts));
+    readiness(facts.life.stage(), facts.runtime.unready(), degraded).into_response()
+}
+
+/// For a balancer that should drop a fenced node. `/readyz` keeps it: without a quorum all nodes are fenced, and reads would end too.
+async fn ready_for_writes(State(facts): State<HealthFacts>) -> Response {
+    match fenced(&facts) {
+        Some(why) => (StatusCode::SERVICE_UNAVAILABLE, why + "\n").into_response(),
+        None => readyz(State(facts)).await,
+    }
+}
+
+fn fenced(facts: &HealthFacts) -> Option<String> {
+    failover::remaining_leases(facts)
+        .into_iter()
+        .find(|(_, left)| left.is_zero())
+        .map(|(domain, _)| format!("{domain} is fenced"))
+}
+
+/// Health is for balancers anywhere; metrics tell more and stay on this machine unless the operator opens them.
+async fn show_metrics(
+    State(facts): State<HealthFacts>,
+    ConnectInfo(client): ConnectInfo<Peer>,
+) -> Response {
+    if !(facts.open || is_loopback(client.0.ip())) {
+        return (
+            StatusCode::FORBIDDEN,
+            "metrics are for this machine only; listen.allow_insecure = true opens them\n",
+        )
+            .into_response();
+    }
+    (
+        [(
+            header::CONTENT_TYPE,
+            "text/plain; version=0.0.4; charset=utf-8",
+        )],
+        metrics::render(&facts).await,
+    )
+        .into_response()
+}
+
+/// Whether load balancers should send traffic here. Never depends on the quorum, nor on whether something newer can be put in force: without
+/// them the node serves on with the configuration that it has.
+fn readiness(
+    stage: Stage,
+    unready: Option<String>,
+    degraded: Option<String>,
+) -> (StatusCode, String) {
+    match (stage, unready, degraded) {
+        (Stage::Draining | Stage::Stopping, _, _) => {
+            (StatusCode::SERVICE_UNAVAILABLE, "draining\n".into())
+        }
+        (Stage::Paused, _, _) => (StatusCode::SERVICE_UNAVAILABLE, "paused\n".into()),
+        (Stage::Starting, reason, _) => {
+            let reason = reason
+                .map(|reason| format!(": {reason}"))
+                .unwrap_or_default();
+            (
+                StatusCode::SERVICE_UNAVAILABLE,
+                format!("starting{reason}\n"),
+            )
+        }
+        (Stage::Serving, _, Some(reason)) => (StatusCode::OK, format!("degraded: {reason}\n")),
+        (Stage::Serving, _, None) | (Stage::HandedOver, _, _) => (StatusCode::OK, "ok\n".into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn readiness_says_why() {
+        for (stage, unready, degraded, code, body) in [
+            (
+                Stage::Starting,
+                Some("mysql a:3306 has not been probed"),
+                None,
+                503,
+                "starting: mysql a:3306 has not been probed\n",
+            ),
+            (Stage::Starting, None, None, 503, "starting\n"),
+            (Stage::Serving, None, None, 200, "ok\n"),
+            // A server that is added later does not take the node out of service.
+            (
+                Stage::Serving,
+                Some("mysql b:3306 has not been probed"),
+                None,
+                200,
+                "ok\n",
+            ),
+            (
+                Stage::Serving,
+                None,
+                Some("disk full"),
+                200,
+                "degraded: disk full\n",
+            ),
+            (Stage::Draining, None, Some("disk full"), 503, "draining\n"),
+        ] {
+            let answer = readiness(
+                stage,
+                unready.map(str::to_owned),
+                degraded.map(str::to_owned),
+            );
+            assert_eq!((answer.0.as_u16(), answer.1.as_str()), (code, body));
+        }
+    }
+}

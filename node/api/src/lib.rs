@@ -1,0 +1,7 @@
+//! The two ports for programs: [`grpc`] for configuration and operation, [`http`] for health and
+//! metrics.
+#![forbid(unsafe_code)]
+
+pub mod grpc;
+pub mod http;
+mod preauth;

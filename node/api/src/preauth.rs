@@ -1,0 +1,136 @@
+//! Clients of the gRPC and HTTP ports are handed to their servers once they have said something, and remain guests there: the servers
+//! themselves would wait for a request for ever.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorumsql_raft::{Guest, GuestLimits, Guests, Newcomers};
+use quorumsql_runtime::tls::Certificates;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::mpsc;
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
+
+/// Time that a client has for its first byte.
+const FIRST_BYTE: Duration = Duration::from_secs(10);
+/// Time for a TLS handshake.
+const HANDSHAKE_TIME: Duration = Duration::from_secs(10);
+/// Clients that have not said anything, per listener.
+const MAX_NEWCOMERS: usize = 512;
+/// Pause after a failed accept (no descriptors left).
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// Those who have spoken.
+pub(crate) struct PreauthListener<S = TcpStream> {
+    arrivals: mpsc::Receiver<(Guest<S>, SocketAddr)>,
+}
+
+impl PreauthListener {
+    /// Accepts on `listener` until the listener is dropped.
+    pub(crate) fn open(listener: TcpListener, limits: GuestLimits) -> Self {
+        Self::open_until(listener, limits, std::future::pending())
+    }
+
+    /// Accepts until `end`; those who have come before are still let in.
+    pub(crate) fn open_until(
+        listener: TcpListener,
+        limits: GuestLimits,
+        end: impl Future<Output = ()> + Send + 'static,
+    ) -> Self {
+        Self::with(listener, limits, end, async |socket| Some(socket))
+    }
+}
+
+impl PreauthListener<TlsStream<TcpStream>> {
+    /// As [`PreauthListener::open`], for TLS with the certificate of the moment.
+    pub(crate) fn open_tls(
+        listener: TcpListener,
+        limits: GuestLimits,
+        certificates: Arc<Certificates>,
+    ) -> Self {
+        Self::with(listener, limits, std::future::pending(), move |socket| {
+            let handshake = TlsAcceptor::from(certificates.current().grpc.clone()).accept(socket);
+            async move {
+                let ended = tokio::time::timeout(HANDSHAKE_TIME, handshake).await;
+                let ended = ended.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+                ended
+                    .inspect_err(|error| tracing::debug!(%error, "TLS handshake failed"))
+                    .ok()
+            }
+        })
+    }
+}
+
+impl<S: Send + 'static> PreauthListener<S> {
+    /// `greet` makes of a client that has spoken what the server is given; `None` = it goes.
+    fn with<F: Future<Output = Option<S>> + Send + 'static>(
+        listener: TcpListener,
+        limits: GuestLimits,
+        end: impl Future<Output = ()> + Send + 'static,
+        greet: impl Fn(TcpStream) -> F + Clone + Send + Sync + 'static,
+    ) -> Self {
+        let (ready, arrivals) = mpsc::channel(16);
+        let guests = Guests::new(limits);
+        tokio::spawn(async move {
+            tokio::select! {
+                () = accept(&listener, &guests, &ready, &greet) => {}
+                () = ready.closed() => {}
+                () = end => {}
+            }
+        });
+        Self { arrivals }
+    }
+
+    /// The next one.
+    pub(crate) async fn next(&mut self) -> Option<(Guest<S>, SocketAddr)> {
+        self.arrivals.recv().await
+    }
+
+    /// As a stream for tonic.
+    pub(crate) fn into_stream(self) -> impl futures::Stream<Item = io::Result<Guest<S>>> {
+        futures::stream::unfold(self, |mut listener| async move {
+            listener
+                .next()
+                .await
+                .map(|(socket, _)| (Ok(socket), listener))
+        })
+    }
+}
+
+async fn accept<S: Send + 'static, F: Future<Output = Option<S>> + Send + 'static>(
+    listener: &TcpListener,
+    guests: &Guests,
+    ready: &mpsc::Sender<(Guest<S>, SocketAddr)>,
+    greet: &(impl Fn(TcpStream) -> F + Clone + Send + 'static),
+) {
+    let newcomers = Newcomers::new(MAX_NEWCOMERS);
+    loop {
+        let (socket, peer) = match listener.accept().await {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                tracing::warn!(%error, "cannot accept a client");
+                tokio::time::sleep(PAUSE).await;
+                continue;
+            }
+        };
+        let (guests, ready, greet) = (guests.clone(), ready.clone(), greet.clone());
+        newcomers.admit(|place| {
+            let task = async move {
+                let spoke = tokio::time::timeout(FIRST_BYTE, socket.peek(&mut [0])).await;
+                let greeted = if matches!(spoke, Ok(Ok(1..))) {
+                    greet(socket).await
+                } else {
+                    None
+                };
+                drop(place);
+                if let Some(stream) = greeted {
+                    // The server may have ended.
+                    let _ = ready.send((guests.seat(stream, peer), peer)).await;
+                }
+            };
+            tokio::spawn(task).abort_handle()
+        });
+    }
+}

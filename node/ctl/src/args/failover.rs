@@ -1,0 +1,130 @@
+//! `quorumsql ctl failover …`: what can be typed.
+
+use clap::{Args, Subcommand};
+use quorumsql_host::config::Span;
+
+/// `ctl failover …`
+#[derive(Args, Debug)]
+pub struct FailoverArgs {
+    /// The domain that has this hostgroup.
+    #[arg(long, global = true, value_name = "N")]
+    pub hostgroup: Option<u32>,
+    /// Needed where both protocols have the hostgroup.
+    #[arg(long, global = true, value_parser = ["mysql", "pgsql"])]
+    pub protocol: Option<String>,
+    #[command(subcommand)]
+    pub verb: FailoverVerb,
+}
+
+/// One for each FAILOVER statement of the admin ports.
+#[derive(Subcommand, Debug)]
+pub enum FailoverVerb {
+    /// Writers, alerts and risks of each domain.
+    Status,
+    /// What the nodes see of each server.
+    Verdicts,
+    /// Which node may decide.
+    Locks,
+    /// Decisions, the newest first.
+    History {
+        /// How many.
+        #[arg(long, default_value_t = 20)]
+        limit: u32,
+    },
+    /// One decision with its evidence.
+    Decision {
+        /// As `history` shows it [default: the newest].
+        id: Option<String>,
+    },
+    /// Prints decisions as they are made, until Ctrl-C.
+    Watch {
+        /// Begins behind this log index [default: with the next decision].
+        #[arg(long, value_name = "INDEX")]
+        after: Option<u64>,
+    },
+    /// What would be decided now, and why each server would or would not write.
+    Evaluate,
+    #[command(flatten)]
+    Change(ChangeVerb),
+    /// Verbs of a later version, and misspelt ones.
+    #[command(external_subcommand)]
+    Other(Vec<String>),
+}
+
+/// The verbs that change something.
+#[derive(Subcommand, Debug)]
+pub enum ChangeVerb {
+    /// Moves the writer role to a server that can write already; needs --hostgroup.
+    Switchover(ServerArgs),
+    /// Names the writer, and changes nothing on the database; needs --hostgroup.
+    Promote {
+        #[command(flatten)]
+        target: ServerArgs,
+        /// Also when the server lacks transactions, is quarantined, or is not the only writable one.
+        #[arg(long)]
+        force: bool,
+    },
+    /// Stops automatic role changes, in all domains unless --hostgroup is given.
+    Freeze {
+        /// For instance 30m [default: until `unfreeze`].
+        #[arg(long = "for")]
+        duration: Option<Span>,
+        #[command(flatten)]
+        change: ChangeArgs,
+    },
+    /// Ends a freeze, in all domains unless --hostgroup is given.
+    Unfreeze(ChangeArgs),
+    /// Lets a domain that is blocked for flapping open writers again; needs --hostgroup or --decision.
+    Ack {
+        /// A decision of the domain.
+        #[arg(long, value_name = "ID")]
+        decision: Option<String>,
+        #[command(flatten)]
+        change: ChangeArgs,
+    },
+    /// Takes a server out of use until `release`.
+    Quarantine(ServerArgs),
+    /// Ends a quarantine.
+    Release(ServerArgs),
+    /// For a while the server is no candidate and no reason for action; needs --reason.
+    Downtime {
+        #[command(flatten)]
+        target: ServerArgs,
+        /// For instance 30m.
+        #[arg(long = "for")]
+        duration: Span,
+    },
+    /// Ends a downtime early.
+    EndDowntime(ServerArgs),
+    /// Takes the identity that the servers report now, after the database was rebuilt; needs --hostgroup.
+    AcceptIdentity(ChangeArgs),
+    /// Writes the hostgroups that the roles give into the servers table (MEMORY); needs --hostgroup.
+    SavePlacement(ChangeArgs),
+}
+
+/// A change that concerns one server.
+#[derive(Args, Debug)]
+pub struct ServerArgs {
+    /// As in the servers table.
+    #[arg(value_name = "HOST:PORT")]
+    pub server: String,
+    #[command(flatten)]
+    pub change: ChangeArgs,
+}
+
+/// What every change takes.
+#[derive(Args, Debug)]
+pub struct ChangeArgs {
+    /// Free text for the history.
+    #[arg(long, value_name = "TEXT")]
+    pub reason: Option<String>,
+    /// Checks and answers, changes nothing.
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Refused unless the domain has this role version.
+    #[arg(long, value_name = "N")]
+    pub(crate) if_version: Option<u64>,
+    /// Any text: a command that is repeated with the same id is carried out once.
+    #[arg(long, value_name = "ID")]
+    pub(crate) request_id: Option<String>,
+}

@@ -1,0 +1,134 @@
+//! The arguments of `ctl` and `token`.
+
+pub(crate) mod config;
+pub(crate) mod failover;
+pub(crate) mod members;
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand, ValueEnum};
+use quorumsql_host::config::Span;
+
+/// `token …`
+#[derive(Args, Debug)]
+pub struct TokenArgs {
+    #[command(subcommand)]
+    pub verb: TokenVerb,
+}
+
+/// What to do with tokens.
+#[derive(Subcommand, Debug)]
+pub enum TokenVerb {
+    /// Prints a new single-use token for `join`.
+    Create(TokenCreateArgs),
+}
+
+/// `token create`
+#[derive(Args, Debug)]
+pub struct TokenCreateArgs {
+    #[command(flatten)]
+    pub connection: GrpcArgs,
+    /// What the joiner may become.
+    #[arg(long, value_enum, default_value_t = Role::Voter)]
+    pub(crate) role: Role,
+    /// How long the token can be used.
+    #[arg(long, default_value = "1h")]
+    pub(crate) ttl: Span,
+}
+
+/// What a token's bearer may become.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+pub(crate) enum Role {
+    /// Member with a vote, after it has caught up.
+    Voter,
+    /// Member without a vote.
+    Learner,
+}
+
+/// `ctl …`
+#[derive(Args, Debug)]
+pub struct CtlArgs {
+    #[command(flatten)]
+    pub connection: GrpcArgs,
+    #[command(subcommand)]
+    pub verb: CtlVerb,
+}
+
+/// What `ctl` can ask.
+#[derive(Subcommand, Debug)]
+pub enum CtlVerb {
+    /// The cluster as the asked node sees it.
+    Status,
+    /// The build of this program, and that of the asked node.
+    Version,
+    #[command(flatten)]
+    Member(members::MemberVerb),
+    /// The whole replicated state as a file (docs/backup.md).
+    #[command(subcommand)]
+    Backup(members::BackupVerb),
+    /// What a newer build brings once all members run it.
+    Upgrade(UpgradeArgs),
+    /// Which database server writes and why; freeze, switchover, quarantine (docs/failover.md).
+    Failover(Box<failover::FailoverArgs>),
+    #[command(flatten)]
+    Config(Box<config::ConfigCommand>),
+}
+
+/// `ctl upgrade …`
+#[derive(Args, Debug)]
+pub struct UpgradeArgs {
+    #[command(subcommand)]
+    pub verb: UpgradeVerb,
+}
+
+/// What to do about an upgrade.
+#[derive(Subcommand, Clone, Copy, Debug)]
+pub enum UpgradeVerb {
+    /// Which build each member runs, and whether the upgrade can be finalized.
+    Status,
+    /// Brings the new tables, columns, variables and commands; afterwards no earlier build can run.
+    Finalize,
+}
+
+/// How to reach a node's admin gRPC.
+#[derive(Args, Debug, Clone)]
+pub struct GrpcArgs {
+    /// Bootstrap file of the node to ask, instead of --endpoint.
+    #[arg(long, global = true, value_name = "FILE", conflicts_with = "endpoint")]
+    pub config: Option<PathBuf>,
+    /// Admin gRPC of a node [default: 127.0.0.1:6034].
+    #[arg(
+        long,
+        global = true,
+        env = "QUORUMSQL_ENDPOINT",
+        value_name = "HOST:PORT"
+    )]
+    pub endpoint: Option<String>,
+    /// Authority that clients trust (`tls/client-ca.pem`), for TLS; plain text without it.
+    #[arg(long, global = true, value_name = "FILE")]
+    pub ca: Option<PathBuf>,
+    /// Admin account.
+    #[arg(
+        long,
+        global = true,
+        env = "QUORUMSQL_ADMIN_USER",
+        default_value = "admin"
+    )]
+    pub user: String,
+    /// File with its password; else QUORUMSQL_ADMIN_PASSWORD, else what `init` has kept in the data directory of --config, else `admin`.
+    #[arg(long, global = true, value_name = "FILE")]
+    pub password_file: Option<PathBuf>,
+}
+
+/// Reads `HOST:PORT`; an IPv6 address stands in brackets.
+pub fn parse_backend(text: &str) -> Result<(String, u16), String> {
+    if let Ok(address) = text.parse::<SocketAddr>() {
+        return Ok((address.ip().to_string(), address.port()));
+    }
+    let (host, port) = text.rsplit_once(':').ok_or("HOST:PORT")?;
+    if host.is_empty() {
+        return Err("HOST:PORT".into());
+    }
+    Ok((host.to_owned(), port.parse().map_err(|_| "HOST:PORT")?))
+}

@@ -1,0 +1,163 @@
+//! `ctl import`: reads the source on this machine and sends the node a document, as `ctl apply` does.
+
+use std::fs::File;
+use std::io::Write as _;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use mysql_async::OptsBuilder;
+use quorumsql_documents::import::{FileScope, Finding, Import, pgbouncer, proxysql};
+use quorumsql_documents::yaml;
+use quorumsql_host::admin_password;
+use quorumsql_proto::admin::{ApplyRequest, CommitOptions, CommitResponse};
+use quorumsql_raft::command::Layer;
+use serde::Serialize;
+
+use super::{answer, client, options, print, text, warn, write};
+use crate::args::GrpcArgs;
+use crate::args::config::{ImportArgs, ImportSource, SourceLayer};
+use crate::exit::ExitError;
+use crate::pxc_handler;
+
+/// For reading a running ProxySQL.
+const READ_TIME: Duration = Duration::from_secs(120);
+
+/// What is printed.
+#[derive(Serialize)]
+struct ImportReport<'a> {
+    findings: &'a [Finding],
+    #[serde(flatten)]
+    plan: Option<&'a CommitResponse>,
+}
+
+pub(super) async fn run(connection: &GrpcArgs, source: &ImportSource) -> anyhow::Result<()> {
+    let (mut import, args, name) = match source {
+        ImportSource::PxcHandler { file } => return write(&pxc_handler::import(file)?),
+        ImportSource::ProxysqlConfig { file, import } => (
+            proxysql::migrate(proxysql::file::read(file, FileScope::Anywhere)?),
+            import,
+            file.display().to_string(),
+        ),
+        ImportSource::ProxysqlDb { file, import } => (
+            proxysql::migrate(proxysql::database::read(file)?),
+            import,
+            file.display().to_string(),
+        ),
+        ImportSource::Pgbouncer {
+            file,
+            userlist,
+            import,
+        } => (
+            pgbouncer::read(file, userlist.as_deref(), FileScope::Anywhere)?,
+            import,
+            file.display().to_string(),
+        ),
+        ImportSource::ProxysqlLive {
+            address: (host, port),
+            source_user,
+            source_password_file,
+            layer,
+            import,
+        } => {
+            let password = match source_password_file {
+                Some(file) => admin_password::read(file)?,
+                None => {
+                    std::env::var("QUORUMSQL_SOURCE_PASSWORD").unwrap_or_else(|_| "admin".into())
+                }
+            };
+            let login = OptsBuilder::default()
+                .ip_or_hostname(host)
+                .tcp_port(*port)
+                .user(Some(source_user))
+                .pass(Some(password));
+            (
+                read_live(login, *layer).await?,
+                import,
+                format!("{host}:{port}"),
+            )
+        }
+    };
+    for name in &args.skip {
+        anyhow::ensure!(
+            import.skip(name),
+            "--skip {name}: the source has no such table or variable"
+        );
+    }
+    if let Some(path) = &args.write {
+        let file = File::options()
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(path);
+        let written =
+            file.and_then(|mut file| file.write_all(yaml::write(&import.document).as_bytes()));
+        written.with_context(|| format!("cannot write {}", path.display()))?;
+        return report(&import, None, args);
+    }
+    submit(connection, &import, args, &name).await
+}
+
+async fn read_live(login: OptsBuilder, layer: SourceLayer) -> anyhow::Result<Import> {
+    let layer = match layer {
+        SourceLayer::Memory => Layer::Memory,
+        SourceLayer::Runtime => Layer::Runtime,
+        SourceLayer::Disk => Layer::Disk,
+    };
+    let read = tokio::time::timeout(READ_TIME, proxysql::live::read(login, layer)).await;
+    Ok(proxysql::migrate(read.context(
+        "the source's admin port did not answer in time",
+    )??))
+}
+
+async fn submit(
+    connection: &GrpcArgs,
+    import: &Import,
+    args: &ImportArgs,
+    source: &str,
+) -> anyhow::Result<()> {
+    let stopped = args.apply && import.needs_consent() && !args.accept_findings;
+    let comment = args
+        .commit
+        .comment
+        .clone()
+        .unwrap_or_else(|| format!("import of {source}"));
+    let options = Some(CommitOptions {
+        dry_run: !args.apply || stopped,
+        comment,
+        ..options(&args.commit)
+    });
+    let request = ApplyRequest {
+        document: yaml::write(&import.document),
+        options,
+        discard_staged: false,
+    };
+    let done = answer(client(connection).await?.apply(request).await);
+    report(import, done.as_ref().ok(), args)?;
+    warn(&done?.warnings);
+    anyhow::ensure!(
+        !stopped,
+        ExitError::differences(
+            "not applied: read the findings, then use --skip or --accept-findings"
+        )
+    );
+    Ok(())
+}
+
+fn report(import: &Import, plan: Option<&CommitResponse>, args: &ImportArgs) -> anyhow::Result<()> {
+    print(
+        args.output.format,
+        &ImportReport {
+            findings: &import.findings,
+            plan,
+        },
+        |report| {
+            report
+                .findings
+                .iter()
+                .map(|finding| format!("{finding}\n"))
+                .chain(report.plan.map(text::commit))
+                .collect()
+        },
+    )
+}

@@ -1,0 +1,219 @@
+//! The client of the services Config and Sql. Standard output has the answer and nothing else; warnings go to standard error.
+
+mod import;
+mod sql;
+mod text;
+
+use std::io::{self, Write as _};
+
+use anyhow::Context as _;
+use quorumsql_proto::admin::config_client::ConfigClient;
+use quorumsql_proto::admin::{
+    ApplyRequest, Changes, CommitOptions, CommitResponse, DiffRequest, GetConfigRequest,
+    HistoryRequest, RollbackRequest, WatchRequest,
+};
+use quorumsql_proto::limits::{CALL_TIME, MAX_DOCUMENT_BYTES};
+use serde::Serialize;
+
+use super::exit::ExitError;
+use super::{Connection, connect_for};
+use crate::args::GrpcArgs;
+use crate::args::config::{ApplyArgs, CommitArgs, ConfigCommand, ConfigVerb, Format};
+
+pub(super) async fn run(connection: &GrpcArgs, command: &ConfigCommand) -> anyhow::Result<()> {
+    match command {
+        ConfigCommand::Apply {
+            apply: args,
+            output,
+        } => apply(client(connection).await?, args, output.format).await,
+        ConfigCommand::Config { verb, output } => {
+            config(client(connection).await?, verb, output.format).await
+        }
+        ConfigCommand::Import(source) => import::run(connection, source).await,
+        ConfigCommand::Sql { execute, output } => {
+            sql::run(connection, execute.clone(), output.format).await
+        }
+    }
+}
+
+async fn client(connection: &GrpcArgs) -> anyhow::Result<ConfigClient<Connection>> {
+    Ok(ConfigClient::new(connect_for(connection, CALL_TIME).await?)
+        .max_decoding_message_size(MAX_DOCUMENT_BYTES))
+}
+
+async fn config(
+    mut client: ConfigClient<Connection>,
+    verb: &ConfigVerb,
+    format: Format,
+) -> anyhow::Result<()> {
+    match verb {
+        ConfigVerb::Apply(args) => apply(client, args, format).await,
+        ConfigVerb::Get {
+            modules,
+            from,
+            with_defaults,
+        } => {
+            let json = format == Format::Json;
+            let request = GetConfigRequest {
+                modules: modules.clone(),
+                from: from.clone(),
+                with_defaults: *with_defaults,
+                json,
+            };
+            let got = answer(client.get(request).await)?;
+            warn(&got.warnings);
+            write(&if json {
+                got.document
+            } else {
+                format!("# read at revision {}\n{}", got.revision, got.document)
+            })
+        }
+        ConfigVerb::Diff {
+            modules,
+            from,
+            to,
+            exit_code,
+        } => {
+            let diff = answer(
+                client
+                    .diff(DiffRequest {
+                        modules: modules.clone(),
+                        from: from.clone(),
+                        to: to.clone(),
+                    })
+                    .await,
+            )?;
+            warn(&diff.warnings);
+            print(format, &diff, |diff| text::changes(diff.changes.as_ref()))?;
+            if *exit_code {
+                expect_none(diff.changes.as_ref())
+            } else {
+                Ok(())
+            }
+        }
+        ConfigVerb::History { module, limit } => {
+            let history = answer(
+                client
+                    .history(HistoryRequest {
+                        module: module.clone().unwrap_or_default(),
+                        limit: *limit,
+                    })
+                    .await,
+            )?;
+            warn(&history.warnings);
+            print(format, &history, |history| {
+                text::history(&history.revisions)
+            })
+        }
+        ConfigVerb::Rollback {
+            to,
+            module,
+            dry_run,
+            commit,
+        } => {
+            let options = Some(CommitOptions {
+                dry_run: *dry_run,
+                ..options(commit)
+            });
+            let request = RollbackRequest {
+                to: Some(*to),
+                module: module.clone().unwrap_or_default(),
+                options,
+            };
+            print_commit(format, &answer(client.rollback(request).await)?)
+        }
+        ConfigVerb::Watch { module, after } => {
+            let request = WatchRequest {
+                module: module.clone().unwrap_or_default(),
+                after_revision: *after,
+            };
+            let mut revisions = answer(client.watch(request).await)?;
+            while let Some(revision) = revisions.message().await.map_err(ExitError::from)? {
+                print(format, &revision, text::revision)?;
+            }
+            Ok(())
+        }
+    }
+}
+
+async fn apply(
+    mut client: ConfigClient<Connection>,
+    args: &ApplyArgs,
+    format: Format,
+) -> anyhow::Result<()> {
+    let document = if args.file.as_os_str() == "-" {
+        io::read_to_string(io::stdin())
+    } else {
+        std::fs::read_to_string(&args.file)
+    };
+    let document = document.with_context(|| format!("cannot read {}", args.file.display()))?;
+    let options = Some(CommitOptions {
+        dry_run: args.dry_run,
+        ..options(&args.commit)
+    });
+    let done = answer(
+        client
+            .apply(ApplyRequest {
+                document,
+                options,
+                discard_staged: args.discard_staged,
+            })
+            .await,
+    )?;
+    print_commit(format, &done)?;
+    if args.exit_code {
+        expect_none(done.changes.as_ref())
+    } else {
+        Ok(())
+    }
+}
+
+fn options(args: &CommitArgs) -> CommitOptions {
+    let comment = args.comment.clone().unwrap_or_default();
+    CommitOptions {
+        dry_run: false,
+        expected_revision: args.expect_revision,
+        force: args.force,
+        comment,
+    }
+}
+
+fn answer<T>(response: tonic::Result<tonic::Response<T>>) -> Result<T, ExitError> {
+    Ok(response?.into_inner())
+}
+
+fn expect_none(changes: Option<&Changes>) -> anyhow::Result<()> {
+    anyhow::ensure!(
+        changes.is_none_or(|changes| changes.tables.is_empty()),
+        ExitError::differences("there are differences")
+    );
+    Ok(())
+}
+
+fn print_commit(format: Format, done: &CommitResponse) -> anyhow::Result<()> {
+    warn(&done.warnings);
+    print(format, done, text::commit)
+}
+
+/// JSON is one line for each answer.
+fn print<T: Serialize>(
+    format: Format,
+    answer: &T,
+    text: impl Fn(&T) -> String,
+) -> anyhow::Result<()> {
+    write(&match format {
+        Format::Text => text(answer),
+        Format::Json => serde_json::to_string(answer)? + "\n",
+    })
+}
+
+/// Unlike `print!`, this does not panic when the reader of a pipe has left.
+fn write(text: &str) -> anyhow::Result<()> {
+    Ok(io::stdout().write_all(text.as_bytes())?)
+}
+
+fn warn(warnings: &[String]) {
+    warnings
+        .iter()
+        .for_each(|warning| eprintln!("warning: {warning}"));
+}

@@ -1,0 +1,60 @@
+//! `ctl sql`
+
+use quorumsql_proto::admin::sql_client::SqlClient;
+use quorumsql_proto::admin::{ExecuteRequest, SqlResult};
+use quorumsql_proto::limits::{CALL_TIME, MAX_DOCUMENT_BYTES};
+use serde_json::json;
+
+use super::{answer, warn, write};
+use crate::args::GrpcArgs;
+use crate::args::config::Format;
+use crate::{columns, connect_for};
+
+pub(super) async fn run(
+    connection: &GrpcArgs,
+    sql: Option<String>,
+    format: Format,
+) -> anyhow::Result<()> {
+    let sql = sql.map_or_else(|| std::io::read_to_string(std::io::stdin()), Ok)?;
+    let mut client = SqlClient::new(connect_for(connection, CALL_TIME).await?)
+        .max_decoding_message_size(MAX_DOCUMENT_BYTES);
+    for result in answer(client.execute(ExecuteRequest { sql }).await)?.results {
+        warn(&result.warnings);
+        write(&render(result, format))?;
+    }
+    Ok(())
+}
+
+fn render(result: SqlResult, format: Format) -> String {
+    let SqlResult {
+        columns: names,
+        rows,
+        affected,
+        info,
+        warnings,
+    } = result;
+    let rows = rows
+        .into_iter()
+        .map(|row| row.values.into_iter().map(|value| value.text));
+    match format {
+        Format::Json => {
+            let rows: Vec<Vec<_>> = rows.map(Iterator::collect).collect();
+            format!(
+                "{}\n",
+                json!({ "columns": names, "rows": rows, "affected": affected, "info": info, "warnings": warnings })
+            )
+        }
+        Format::Text if !names.is_empty() => {
+            let names: Vec<_> = names.iter().map(String::as_str).collect();
+            columns(
+                &names,
+                rows.map(|row| {
+                    row.map(|text| text.unwrap_or_else(|| "NULL".into()))
+                        .collect()
+                }),
+            )
+        }
+        Format::Text if info.is_empty() => format!("OK, {affected} affected\n"),
+        Format::Text => format!("OK, {info}\n"),
+    }
+}

@@ -1,0 +1,39 @@
+//! Exit codes by which scripts tell failures apart.
+
+use tonic::{Code, Status};
+
+/// An error with its exit code.
+#[derive(thiserror::Error, Debug)]
+#[error("{message}")]
+pub struct ExitError {
+    pub exit_code: u8,
+    message: String,
+}
+
+impl ExitError {
+    /// The command worked, and found something that the caller wanted to be stopped by.
+    pub(super) fn differences(message: &str) -> Self {
+        Self {
+            exit_code: 8,
+            message: message.to_owned(),
+        }
+    }
+}
+
+impl From<Status> for ExitError {
+    fn from(status: Status) -> Self {
+        let exit_code = match status.code() {
+            Code::NotFound => 3,
+            Code::Aborted => 4,
+            Code::Unavailable => 5,
+            Code::Unauthenticated | Code::PermissionDenied => 6,
+            // A timeout or a lost connection: a change may have been committed.
+            Code::DeadlineExceeded | Code::Cancelled | Code::Unknown => 7,
+            _ => 1,
+        };
+        Self {
+            exit_code,
+            message: status.message().to_owned(),
+        }
+    }
+}

@@ -1,0 +1,341 @@
+//! `ctl failover …`: calls of `quorumsql.admin.v1.Failover`, and their answers for people.
+
+use std::io::{Write as _, stdout};
+
+use anyhow::Context as _;
+use quorumsql_host::config::Span;
+use quorumsql_proto::admin::failover_client::FailoverClient;
+use quorumsql_proto::admin::{
+    ChangeRequest, Decision, DomainFilter, DomainStatus, ListDecisionsRequest, PlanList,
+    WatchDecisionsRequest,
+};
+use quorumsql_proto::rows::DisplayRow;
+use quorumsql_proto::unavailable::not_available;
+use serde_json::{Map, Value};
+use tonic::Code;
+
+use super::{Connection, columns, connect, refused};
+use crate::args::GrpcArgs;
+use crate::args::failover::{ChangeArgs, ChangeVerb, FailoverArgs, FailoverVerb, ServerArgs};
+
+/// Makes the call and prints its answer.
+pub(super) async fn run(connection: &GrpcArgs, args: &FailoverArgs) -> anyhow::Result<()> {
+    let client = async || connect(connection).await.map(FailoverClient::new);
+    let (protocol, hostgroup) = (args.protocol.clone().unwrap_or_default(), args.hostgroup);
+    let filter = DomainFilter {
+        protocol: protocol.clone(),
+        hostgroup,
+    };
+    match &args.verb {
+        FailoverVerb::Status => {
+            let list = answer(client().await?.get_status(filter).await)?;
+            print(
+                &list
+                    .domains
+                    .iter()
+                    .map(status)
+                    .collect::<Vec<_>>()
+                    .join("\n"),
+                &list.warnings,
+            );
+        }
+        FailoverVerb::Verdicts => print(
+            &table(&answer(client().await?.list_verdicts(filter).await)?.servers),
+            &[],
+        ),
+        FailoverVerb::Locks => {
+            let list = answer(client().await?.list_locks(filter).await)?;
+            print(&table(&list.locks), &list.warnings);
+        }
+        FailoverVerb::History { limit } => {
+            let request = ListDecisionsRequest {
+                protocol,
+                hostgroup,
+                limit: *limit,
+                decision_id: String::new(),
+            };
+            let list = answer(client().await?.list_decisions(request).await)?;
+            print(&table(&list.decisions), &list.warnings);
+        }
+        FailoverVerb::Decision { id } => {
+            let request = ListDecisionsRequest {
+                protocol,
+                hostgroup,
+                limit: 1,
+                decision_id: id.clone().unwrap_or_default(),
+            };
+            let list = answer(client().await?.list_decisions(request).await)?;
+            print(
+                &decision(
+                    list.decisions
+                        .first()
+                        .context("the history has no such decision")?,
+                ),
+                &list.warnings,
+            );
+        }
+        FailoverVerb::Watch { after } => {
+            watch(
+                client().await?,
+                WatchDecisionsRequest {
+                    protocol,
+                    hostgroup,
+                    after_index: *after,
+                },
+            )
+            .await?
+        }
+        FailoverVerb::Evaluate => print_plans(&answer(client().await?.evaluate(filter).await)?),
+        FailoverVerb::Change(verb) => print_plans(&change(client().await?, &filter, verb).await?),
+        FailoverVerb::Other(words) => {
+            let verb = words.first().map_or("", String::as_str);
+            let later = verb.split('-').find_map(not_available);
+            anyhow::bail!(later.unwrap_or_else(|| format!(
+                "unknown verb {verb}; `quorumsql ctl failover --help` lists them"
+            )));
+        }
+    }
+    Ok(())
+}
+
+async fn change(
+    mut client: FailoverClient<Connection>,
+    filter: &DomainFilter,
+    verb: &ChangeVerb,
+) -> anyhow::Result<PlanList> {
+    let of_domain = |change: &ChangeArgs| ChangeRequest {
+        protocol: filter.protocol.clone(),
+        hostgroup: filter.hostgroup,
+        reason: change.reason.clone().unwrap_or_default(),
+        dry_run: change.dry_run,
+        expected_role_version: change.if_version,
+        request_id: change.request_id.clone().unwrap_or_default(),
+        ..ChangeRequest::default()
+    };
+    let of_server = |target: &ServerArgs| ChangeRequest {
+        server: target.server.clone(),
+        ..of_domain(&target.change)
+    };
+    let seconds = |span: Span| u32::try_from(span.as_secs()).unwrap_or(u32::MAX);
+    let result = match verb {
+        ChangeVerb::Switchover(target) => client.switchover(of_server(target)).await,
+        ChangeVerb::Promote { target, force } => {
+            client
+                .promote(ChangeRequest {
+                    force: *force,
+                    ..of_server(target)
+                })
+                .await
+        }
+        ChangeVerb::Freeze { duration, change } => {
+            client
+                .freeze(ChangeRequest {
+                    duration_s: duration.map(seconds),
+                    ..of_domain(change)
+                })
+                .await
+        }
+        ChangeVerb::Unfreeze(change) => client.unfreeze(of_domain(change)).await,
+        ChangeVerb::Ack { decision, change } => {
+            client
+                .acknowledge(ChangeRequest {
+                    decision_id: decision.clone().unwrap_or_default(),
+                    ..of_domain(change)
+                })
+                .await
+        }
+        ChangeVerb::Quarantine(target) => client.quarantine(of_server(target)).await,
+        ChangeVerb::Release(target) => client.release(of_server(target)).await,
+        ChangeVerb::Downtime { target, duration } => {
+            client
+                .set_downtime(ChangeRequest {
+                    duration_s: Some(seconds(*duration)),
+                    ..of_server(target)
+                })
+                .await
+        }
+        ChangeVerb::EndDowntime(target) => client.end_downtime(of_server(target)).await,
+        ChangeVerb::AcceptIdentity(change) => client.accept_identity(of_domain(change)).await,
+        ChangeVerb::SavePlacement(change) => client.save_placement(of_domain(change)).await,
+    };
+    // The service gives neither code: the time is over, or the connection was lost.
+    if result
+        .as_ref()
+        .is_err_and(|status| matches!(status.code(), Code::Cancelled | Code::Unknown))
+    {
+        return answer(result).context(
+            "no answer; the command may have been carried out, see `ctl failover history`",
+        );
+    }
+    answer(result)
+}
+
+async fn watch(
+    mut client: FailoverClient<Connection>,
+    request: WatchDecisionsRequest,
+) -> anyhow::Result<()> {
+    const ENDED: &str =
+        "the node has ended the stream; go on at any node with --after and the last index";
+    let mut decisions = answer(client.watch_decisions(request).await)?;
+    println!("{}", Decision::COLUMNS.join("\t"));
+    loop {
+        let decision = decisions
+            .message()
+            .await
+            .map_err(refused)
+            .context(ENDED)?
+            .context(ENDED)?;
+        writeln!(stdout(), "{}", decision.cells().join("\t"))?;
+    }
+}
+
+fn answer<T>(result: Result<tonic::Response<T>, tonic::Status>) -> anyhow::Result<T> {
+    result.map(tonic::Response::into_inner).map_err(refused)
+}
+
+fn print(text: &str, warnings: &[String]) {
+    print!(
+        "{}",
+        if text.is_empty() {
+            "no failover domain is loaded (docs/failover.md, Set it up)\n"
+        } else {
+            text
+        }
+    );
+    warnings
+        .iter()
+        .for_each(|warning| eprintln!("warning: {warning}"));
+}
+
+fn table<R: DisplayRow>(rows: &[R]) -> String {
+    columns(R::COLUMNS, rows.iter().map(DisplayRow::cells))
+}
+
+fn status(domain: &DomainStatus) -> String {
+    let DomainStatus {
+        protocol,
+        writer_hostgroup,
+        kind,
+        phase,
+        role_version,
+        holder,
+        minority_policy,
+        ..
+    } = domain;
+    let writers = if domain.writers.is_empty() {
+        "none".to_owned()
+    } else {
+        domain.writers.join(", ")
+    };
+    let flags = [(domain.frozen, ", frozen"), (domain.blocked, ", blocked")]
+        .map(|(set, word)| if set { word } else { "" })
+        .concat();
+    let mut lines = vec![
+        format!("{protocol} hostgroup {writer_hostgroup} ({kind}, {minority_policy})"),
+        format!("  writer  {writers}"),
+        format!(
+            "  state   {phase}{flags}, role version {role_version}, lock held by node id {holder}"
+        ),
+    ];
+    lines.extend(
+        domain
+            .alerts
+            .iter()
+            .map(|alert| format!("  ALERT   {}: {}", alert.name, alert.message)),
+    );
+    lines.extend(domain.risks.iter().map(|risk| format!("  risk    {risk}")));
+    lines.join("\n") + "\n"
+}
+
+/// The row, then the evidence: a line for each entry, and a paragraph for each server.
+fn decision(decision: &Decision) -> String {
+    let Decision {
+        token,
+        detect_ms,
+        decide_ms,
+        fence_wait_ms,
+        ..
+    } = decision;
+    let times =
+        format!("detect {detect_ms} ms, decide {decide_ms} ms, fence wait {fence_wait_ms} ms");
+    let mut evidence: Map<String, Value> =
+        serde_json::from_str(&decision.evidence).unwrap_or_default();
+    let servers = evidence.remove("servers").unwrap_or_default();
+    let row = Decision::COLUMNS
+        .iter()
+        .copied()
+        .zip(decision.cells())
+        .chain([("token", token.to_string()), ("took", times)]);
+    let entries = row.chain(
+        evidence
+            .iter()
+            .map(|(name, value)| (name.as_str(), plain(value))),
+    );
+    let lines = entries.map(|(name, value)| format!("{name:<17} {value}\n"));
+    lines
+        .chain(
+            servers
+                .as_array()
+                .into_iter()
+                .flatten()
+                .map(server_evidence),
+        )
+        .collect()
+}
+
+fn server_evidence(server: &Value) -> String {
+    let [name, verdict, role, reason, why] =
+        ["server", "verdict", "role", "reason", "why"].map(|key| plain(&server[key]));
+    let mut text = format!("\n{name} is {verdict}; role {role} ({reason}): {why}\n");
+    for observer in server["observers"].as_array().into_iter().flatten() {
+        let [node, vote, age_ms] = ["node", "vote", "age_ms"].map(|key| plain(&observer[key]));
+        let error = observer["error"]
+            .as_str()
+            .map(|error| format!(": {error}"))
+            .unwrap_or_default();
+        let facts = if observer["facts"].is_null() {
+            String::new()
+        } else {
+            format!("; {age_ms} ms before: {}", observer["facts"])
+        };
+        text += &format!("  node id {node} votes {vote}{error}{facts}\n");
+    }
+    text
+}
+
+/// A text without its quotes, anything else as JSON.
+fn plain(value: &Value) -> String {
+    value
+        .as_str()
+        .map_or_else(|| value.to_string(), str::to_owned)
+}
+
+fn print_plans(list: &PlanList) {
+    let texts = list.plans.iter().map(|plan| {
+        let mut text = format!(
+            "{} hostgroup {}: {}: {}",
+            plan.protocol, plan.writer_hostgroup, plan.result, plan.action
+        );
+        for (name, value) in [
+            ("reason", &plan.reason),
+            ("role version", &plan.role_version.to_string()),
+            ("decision", &plan.decision_id),
+        ] {
+            if !value.is_empty() {
+                text += &format!(", {name} {value}");
+            }
+        }
+        text += &format!("\n{}\n", plan.summary);
+        text.extend(
+            plan.alerts
+                .iter()
+                .map(|alert| format!("ALERT {}: {}\n", alert.name, alert.message)),
+        );
+        if plan.servers.is_empty() {
+            text
+        } else {
+            text + &table(&plan.servers)
+        }
+    });
+    print(&texts.collect::<Vec<_>>().join("\n"), &list.warnings);
+}

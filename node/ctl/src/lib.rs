@@ -1,0 +1,387 @@
+//! The gRPC client behind `ctl` and `token`.
+#![forbid(unsafe_code)]
+
+pub mod args;
+mod backup;
+mod config;
+pub mod exit;
+mod failover;
+mod members;
+mod pxc_handler;
+
+use std::fmt::Write as _;
+use std::fs;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use quorumsql_host::admin_password;
+use quorumsql_host::config::NodeConfig;
+use quorumsql_proto::admin::cluster_admin_client::ClusterAdminClient;
+use quorumsql_proto::admin::create_join_token_request::Role as WireRole;
+use quorumsql_proto::admin::{
+    CreateJoinTokenRequest, FinalizeUpgradeRequest, StatusRequest, StatusResponse,
+};
+use tonic::metadata::AsciiMetadataValue;
+use tonic::service::interceptor::{InterceptedService, Interceptor};
+use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint};
+
+use crate::args::{CtlArgs, CtlVerb, GrpcArgs, Role, TokenCreateArgs, UpgradeArgs, UpgradeVerb};
+
+/// Time for the whole call.
+const CALL_TIME: Duration = Duration::from_secs(15);
+
+/// To a node, in the name of an account.
+type Connection = InterceptedService<Channel, Authorization>;
+
+/// The header that names the account, added to every call.
+struct Authorization(AsciiMetadataValue);
+
+impl Interceptor for Authorization {
+    fn call(
+        &mut self,
+        mut request: tonic::Request<()>,
+    ) -> Result<tonic::Request<()>, tonic::Status> {
+        request
+            .metadata_mut()
+            .insert("authorization", self.0.clone());
+        Ok(request)
+    }
+}
+
+/// Answers `ctl …`; `build` is the version of this program.
+pub async fn ctl(args: &CtlArgs, build: &str) -> anyhow::Result<()> {
+    match &args.verb {
+        CtlVerb::Status => print!("{}", table(&status(&args.connection).await?)),
+        CtlVerb::Version => version(&args.connection, build).await?,
+        CtlVerb::Member(verb) => members::run(&args.connection, verb).await?,
+        CtlVerb::Backup(verb) => backup::run(&args.connection, verb).await?,
+        CtlVerb::Upgrade(UpgradeArgs {
+            verb: UpgradeVerb::Status,
+        }) => print!("{}", upgrade(&status(&args.connection).await?)),
+        CtlVerb::Upgrade(UpgradeArgs {
+            verb: UpgradeVerb::Finalize,
+        }) => {
+            let done = cluster_admin(&args.connection)
+                .await?
+                .finalize_upgrade(FinalizeUpgradeRequest {})
+                .await
+                .map_err(refused)?
+                .into_inner();
+            println!(
+                "the cluster has feature level {} since index {}",
+                done.feature_level, done.index
+            );
+        }
+        CtlVerb::Failover(failover) => failover::run(&args.connection, failover).await?,
+        CtlVerb::Config(command) => config::run(&args.connection, command).await?,
+    }
+    Ok(())
+}
+
+/// Its own comes first, so that it is shown even if no node answers.
+async fn version(connection: &GrpcArgs, build: &str) -> anyhow::Result<()> {
+    println!("ctl: quorumsql {build}");
+    let status = status(connection).await?;
+    let node = status
+        .members
+        .iter()
+        .find(|member| member.node_id == status.node_id)
+        .context("the node is no member")?;
+    println!("{}: quorumsql {}", node.name, node.build);
+    Ok(())
+}
+
+async fn cluster_admin(connection: &GrpcArgs) -> anyhow::Result<ClusterAdminClient<Connection>> {
+    connect(connection).await.map(ClusterAdminClient::new)
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "for map_err")]
+fn refused(status: tonic::Status) -> anyhow::Error {
+    anyhow::anyhow!("{}", status.message())
+}
+
+/// Answers `token create`.
+pub async fn create_token(args: &TokenCreateArgs) -> anyhow::Result<String> {
+    let role = match args.role {
+        Role::Voter => WireRole::Voter,
+        Role::Learner => WireRole::Learner,
+    };
+    let ttl_seconds = u32::try_from(args.ttl.as_secs()).context("--ttl is too long")?;
+    anyhow::ensure!(ttl_seconds > 0, "--ttl must be at least 1s");
+    Ok(cluster_admin(&args.connection)
+        .await?
+        .create_join_token(CreateJoinTokenRequest {
+            role: role.into(),
+            ttl_seconds,
+        })
+        .await
+        .map_err(refused)?
+        .into_inner()
+        .token)
+}
+
+/// Asks a node for its view of the cluster.
+pub async fn status(connection: &GrpcArgs) -> anyhow::Result<StatusResponse> {
+    Ok(cluster_admin(connection)
+        .await?
+        .status(StatusRequest {})
+        .await
+        .map_err(refused)?
+        .into_inner())
+}
+
+async fn connect(args: &GrpcArgs) -> anyhow::Result<Connection> {
+    connect_for(args, CALL_TIME).await
+}
+
+async fn connect_for(args: &GrpcArgs, call_time: Duration) -> anyhow::Result<Connection> {
+    let authorization = Authorization(authorization(args)?);
+    let config = config_of(args)?;
+    let address = match (&args.endpoint, &config) {
+        (Some(endpoint), _) => endpoint.clone(),
+        (None, Some(config)) => config.listen.grpc.clone(),
+        (None, None) => "127.0.0.1:6034".into(),
+    };
+    anyhow::ensure!(
+        !address.is_empty(),
+        "listen.grpc is empty: this node has no admin gRPC"
+    );
+    let scheme = if args.ca.is_some() { "https" } else { "http" };
+    let mut endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))?
+        .connect_timeout(Duration::from_secs(5))
+        .timeout(call_time)
+        .http2_keep_alive_interval(Duration::from_secs(20));
+    if let Some(ca) = &args.ca {
+        let pem = fs::read(ca).with_context(|| format!("cannot read {}", ca.display()))?;
+        endpoint = endpoint
+            .tls_config(ClientTlsConfig::new().ca_certificate(Certificate::from_pem(pem)))?;
+    }
+    let unreachable = || {
+        exit::ExitError::from(tonic::Status::unavailable(format!(
+            "no answer from {address}; is the node running?"
+        )))
+    };
+    let channel = endpoint.connect().await.with_context(unreachable)?;
+    Ok(InterceptedService::new(channel, authorization))
+}
+
+fn config_of(args: &GrpcArgs) -> anyhow::Result<Option<NodeConfig>> {
+    Ok(args
+        .config
+        .as_deref()
+        .map(|file| NodeConfig::load(Some(file)))
+        .transpose()?)
+}
+
+fn password(args: &GrpcArgs) -> anyhow::Result<String> {
+    if let Some(file) = &args.password_file {
+        return admin_password::read(file);
+    }
+    if let Ok(password) = std::env::var("QUORUMSQL_ADMIN_PASSWORD") {
+        return Ok(password);
+    }
+    let kept = config_of(args)?
+        .map(|config| admin_password::kept(&config.node.data_dir))
+        .transpose()?
+        .flatten();
+    Ok(kept.unwrap_or_else(|| "admin".into()))
+}
+
+fn authorization(args: &GrpcArgs) -> anyhow::Result<AsciiMetadataValue> {
+    let password = password(args)?;
+    Ok(format!(
+        "Basic {}",
+        STANDARD.encode(format!("{}:{password}", args.user))
+    )
+    .parse()?)
+}
+
+/// The status for people.
+fn table(status: &StatusResponse) -> String {
+    let mut text = String::new();
+    let mut line = |key: &str, value: &str| {
+        writeln!(text, "{key:<10} {value}").expect("writing to a String does not fail")
+    };
+    line("cluster", &status.cluster_id);
+    line(
+        "node",
+        &format!(
+            "{} (id {}, slot {})",
+            status.name, status.node_id, status.slot
+        ),
+    );
+    let leader = status
+        .members
+        .iter()
+        .find(|member| member.node_id == status.leader_id && status.leader_id != 0);
+    let leader = leader.map_or_else(
+        || "none".to_owned(),
+        |member| format!("{} (id {})", member.name, member.node_id),
+    );
+    line("leader", &format!("{leader}, term {}", status.term));
+    line(
+        "applied",
+        &format!(
+            "index {}, revision {}",
+            status.applied_index, status.revision
+        ),
+    );
+    if let Some(quorum) = &status.quorum {
+        line(
+            "quorum",
+            &format!(
+                "{} of {} voters reachable, {} needed",
+                quorum.reachable, quorum.voters, quorum.needed
+            ),
+        );
+    }
+    for (key, reason) in [
+        ("read-only", &status.read_only_reason),
+        ("stopped", &status.consensus_stopped),
+    ] {
+        if !reason.is_empty() {
+            line(key, reason);
+        }
+    }
+    let members = status.members.iter().map(|member| {
+        let contact = member
+            .contact_ms
+            .map_or_else(|| "self".to_owned(), |millis| format!("{millis} ms"));
+        let cells = [
+            member.node_id.to_string(),
+            member.slot.to_string(),
+            member.name.clone(),
+            member.role.clone(),
+            if member.voter { "yes" } else { "no" }.to_owned(),
+            member.raft_addr.clone(),
+            member.applied_index.to_string(),
+            member.lag_entries.to_string(),
+            contact,
+            member.build.clone(),
+        ];
+        cells.to_vec()
+    });
+    text.push('\n');
+    text.push_str(&columns(
+        &[
+            "id", "slot", "name", "role", "voter", "address", "applied", "lag", "contact", "build",
+        ],
+        members,
+    ));
+    let modules = status.modules.iter().map(|module| {
+        vec![
+            module.module.clone(),
+            module.revision.to_string(),
+            module.hash.clone(),
+        ]
+    });
+    text.push('\n');
+    text.push_str(&columns(&["module", "revision", "hash"], modules));
+    text
+}
+
+/// Who runs what, and what is to be done next.
+fn upgrade(status: &StatusResponse) -> String {
+    let StatusResponse {
+        feature_level,
+        known_level,
+        upgrade_obstacle,
+        ..
+    } = status;
+    let members = status.members.iter().map(|member| {
+        vec![
+            member.node_id.to_string(),
+            member.name.clone(),
+            member.role.clone(),
+            member.build.clone(),
+            member.feature_level.to_string(),
+        ]
+    });
+    let next = match upgrade_obstacle.as_str() {
+        _ if known_level == feature_level => "nothing to finalize".to_owned(),
+        "" => format!(
+            "`quorumsql ctl upgrade finalize` brings feature level {known_level}; until then earlier builds can run again"
+        ),
+        obstacle => format!("feature level {known_level} has to wait: {obstacle}"),
+    };
+    format!(
+        "the cluster has feature level {feature_level}\n{next}\n\n{}",
+        columns(&["id", "name", "role", "build", "knows"], members)
+    )
+}
+
+/// Columns as wide as their widest cell.
+fn columns(header: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
+    let mut lines: Vec<Vec<String>> = vec![header.iter().map(|name| (*name).to_owned()).collect()];
+    lines.extend(rows);
+    let width = |at: usize| {
+        lines
+            .iter()
+            .filter_map(|line| line.get(at))
+            .map(|cell| cell.chars().count())
+            .max()
+            .unwrap_or(0)
+    };
+    let widths: Vec<usize> = (0..header.len()).map(width).collect();
+    let mut text = String::new();
+    for line in &lines {
+        let cells: Vec<String> = line
+            .iter()
+            .zip(&widths)
+            .map(|(cell, width)| format!("{cell:<width$}"))
+            .collect();
+        text.push_str(cells.join("  ").trim_end());
+        text.push('\n');
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use quorumsql_proto::admin::{Member, Quorum};
+
+    use super::*;
+
+    #[test]
+    fn the_status_is_readable() {
+        let member = |node_id, name: &str, role: &str, contact_ms| Member {
+            node_id,
+            slot: 1,
+            name: name.into(),
+            role: role.into(),
+            voter: true,
+            contact_ms,
+            ..Member::default()
+        };
+        let status = StatusResponse {
+            cluster_id: "c".into(),
+            node_id: 1,
+            name: "node1".into(),
+            leader_id: 9,
+            term: 3,
+            members: vec![
+                member(1, "node1", "follower", None),
+                member(9, "node2", "leader", Some(12)),
+            ],
+            quorum: Some(Quorum {
+                voters: 2,
+                needed: 2,
+                reachable: 2,
+            }),
+            read_only_reason: "configuration is read-only: no quorum".into(),
+            ..StatusResponse::default()
+        };
+        let text = table(&status);
+        for expected in [
+            "leader     node2 (id 9), term 3\n",
+            "quorum     2 of 2 voters reachable, 2 needed\n",
+            "read-only  configuration is",
+            "self",
+            "12 ms",
+        ] {
+            assert!(text.contains(expected), "{expected:?} in {text}");
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! A running ProxySQL, through its admin port. It is sent nothing but SHOW TABLES and SELECT.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use mysql_async::prelude::Queryable as _;
+use mysql_async::{Conn, OptsBuilder, Value};
+use quorumsql_raft::command::Layer;
+
+use super::{from_tables, is_configuration, text};
+use crate::Row;
+use crate::import::{FindingClass, Import, ImportError};
+
+/// The admin port has no transactions, so all is read until two readings agree, at most so many more times.
+const REREADS: usize = 5;
+
+impl From<mysql_async::Error> for ImportError {
+    fn from(error: mysql_async::Error) -> Self {
+        Self::AdminPort(Box::new(error))
+    }
+}
+
+pub async fn read(login: OptsBuilder, layer: Layer) -> Result<Import, ImportError> {
+    // With these given, the driver does not ask for variables that ProxySQL's admin port lacks.
+    let mut connection = Conn::new(
+        login
+            .prefer_socket(false)
+            .max_allowed_packet(Some(64 << 20))
+            .wait_timeout(Some(28_800)),
+    )
+    .await?;
+    let mut import = Import {
+        document: from_tables(steady_tables(&mut connection, layer).await?)?,
+        findings: Vec::new(),
+    };
+    for table in ["mysql_servers", "pgsql_servers"] {
+        if layer == Layer::Runtime && import.document.tables.contains_key(table) {
+            compare_placement(&mut import, table, &rows(&mut connection, table).await?);
+        }
+    }
+    connection.disconnect().await?;
+    Ok(import)
+}
+
+async fn steady_tables(
+    connection: &mut Conn,
+    layer: Layer,
+) -> Result<BTreeMap<String, Vec<Row>>, ImportError> {
+    let mut previous = tables(connection, layer).await?;
+    for _ in 0..REREADS {
+        let current = tables(connection, layer).await?;
+        if current == previous {
+            return Ok(current);
+        }
+        previous = current;
+    }
+    Err(ImportError::Unsteady)
+}
+
+async fn tables(
+    connection: &mut Conn,
+    layer: Layer,
+) -> Result<BTreeMap<String, Vec<Row>>, ImportError> {
+    let names: Vec<mysql_async::Row> = connection.query("SHOW TABLES").await?;
+    let names: Vec<String> = names
+        .iter()
+        .filter_map(|row| row.get_opt(0)?.ok())
+        .collect();
+    let prefix = match layer {
+        Layer::Memory => "",
+        Layer::Runtime => "runtime_",
+        Layer::Disk => "disk.",
+    };
+    let mut tables = BTreeMap::new();
+    for name in names
+        .iter()
+        .filter(|name| is_configuration(name) && names.contains(&format!("runtime_{name}")))
+    {
+        tables.insert(
+            name.clone(),
+            rows(connection, &format!("{prefix}{name}")).await?,
+        );
+    }
+    Ok(tables)
+}
+
+async fn rows(connection: &mut Conn, table: &str) -> Result<Vec<Row>, ImportError> {
+    let cell = |value: Option<&Value>| match value {
+        Some(Value::Bytes(bytes)) => Some(String::from_utf8_lossy(bytes).into_owned()),
+        _ => None,
+    };
+    let named = |row: mysql_async::Row| -> Row {
+        row.columns_ref()
+            .iter()
+            .enumerate()
+            .map(|(at, column)| (column.name_str().into_owned(), cell(row.as_ref(at))))
+            .collect()
+    };
+    Ok(connection
+        .query_map(format!("SELECT * FROM {table}"), named)
+        .await?)
+}
+
+/// RUNTIME also holds what ProxySQL's monitor has done: rows that wait to be purged, and servers that it has moved.
+pub(super) fn compare_placement(import: &mut Import, table: &str, memory: &[Row]) {
+    let in_use = |row: &Row| text(row, "status") != "OFFLINE_HARD";
+    let place = |row: &Row| {
+        format!(
+            "{}:{} in hostgroup {}",
+            text(row, "hostname"),
+            text(row, "port"),
+            text(row, "hostgroup_id")
+        )
+    };
+    let rows = import.document.tables.entry(table.to_owned()).or_default();
+    rows.retain(in_use);
+    let runtime: BTreeSet<_> = rows.iter().map(place).collect();
+    let memory: BTreeSet<_> = memory.iter().filter(|row| in_use(row)).map(place).collect();
+    for server in runtime.symmetric_difference(&memory) {
+        let layer = if runtime.contains(server) {
+            "RUNTIME"
+        } else {
+            "MEMORY"
+        };
+        import.report(
+            FindingClass::NeedsDecision,
+            table,
+            format!("only {layer} has {server}; the monitor may have moved it"),
+        );
+    }
+}

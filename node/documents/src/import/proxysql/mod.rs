@@ -1,0 +1,241 @@
+//! ProxySQL has our tables under the same names. [`mod@file`], [`database`] and [`live`] read them as they are; this file decides what of
+//! them is taken.
+
+pub mod database;
+pub mod file;
+pub mod live;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
+
+use quorumsql_raft::tables::{Schema, TableDescription};
+
+use super::FindingClass::{Changed, Ignored, NeedsDecision, NotSupported};
+use super::{Import, ImportError};
+use crate::{Document, MEMBERS, Row, VARIABLES, is_loadable_variable, is_node_variable};
+
+/// Whether a table of ProxySQL holds what an operator has configured. Upgrades leave copies such as `mysql_servers_v144` behind.
+fn is_configuration(table: &str) -> bool {
+    let is_copy = table
+        .rsplit_once("_v")
+        .is_some_and(|(_, version)| version.starts_with(|sign: char| sign.is_ascii_digit()));
+    let others = [
+        "runtime_",
+        "stats_",
+        "sqlite_",
+        "debug_",
+        "coredump_",
+        "checksums_values",
+        "global_settings",
+        "mysql_collations",
+    ];
+    let is_plain = table
+        .bytes()
+        .all(|sign| sign.is_ascii_alphanumeric() || sign == b'_');
+    is_plain && !is_copy && !others.iter().any(|start| table.starts_with(start))
+}
+
+/// The document of tables that were read with `SELECT *`.
+fn from_tables(mut tables: BTreeMap<String, Vec<Row>>) -> Result<Document, ImportError> {
+    if !tables.contains_key("mysql_servers") {
+        return Err(ImportError::NotProxysql);
+    }
+    let rows = tables.remove(VARIABLES).unwrap_or_default();
+    let variables = rows
+        .iter()
+        .map(|row| {
+            (
+                text(row, "variable_name").to_owned(),
+                text(row, "variable_value").to_owned(),
+            )
+        })
+        .collect();
+    Ok(Document { tables, variables })
+}
+
+/// The value of a column; empty if there is none.
+fn text<'a>(row: &'a Row, column: &str) -> &'a str {
+    row.get(column)
+        .and_then(Option::as_deref)
+        .unwrap_or_default()
+}
+
+/// Keeps the tables, columns and variables that exist here, and reports the others.
+pub fn adapt(mut import: Import) -> Import {
+    let Document { tables, variables } = mem::take(&mut import.document);
+    for (name, mut rows) in tables.into_iter().filter(|(_, rows)| !rows.is_empty()) {
+        if name == MEMBERS {
+            let hosts: Vec<_> = rows.iter().map(|row| text(row, "hostname")).collect();
+            import.report(
+                Ignored,
+                &name,
+                format!(
+                    "nodes become members by `quorumsql join`; the source lists {}",
+                    hosts.join(", ")
+                ),
+            );
+        } else if let Some(table) = Schema::newest().table(&name) {
+            adapt_columns(&mut import, table, &mut rows);
+            import.document.tables.insert(table.name.to_owned(), rows);
+        } else {
+            import.report(
+                NotSupported,
+                &name,
+                format!("no such table here; its {} rows are left out", rows.len()),
+            );
+        }
+    }
+    for (name, value) in variables {
+        adapt_variable(&mut import, &name, value);
+    }
+    import.finish()
+}
+
+fn adapt_columns(import: &mut Import, table: &TableDescription, rows: &mut [Row]) {
+    let mut unknown = BTreeSet::new();
+    for row in rows {
+        // Its name before ProxySQL 2.1.
+        if table.name == "restapi_routes" {
+            rename(row, "interval_ms", "timeout_ms");
+        }
+        row.retain(|name, cell| match table.column(name) {
+            Some(column) => cell.is_some() || !column.clause.contains("NOT NULL"),
+            None => {
+                unknown.insert(name.clone());
+                false
+            }
+        });
+    }
+    for column in unknown {
+        import.report(
+            NotSupported,
+            &format!("{}.{column}", table.name),
+            "no such column here",
+        );
+    }
+}
+
+fn rename(row: &mut Row, from: &str, to: &str) {
+    if let Some(cell) = row.remove(from) {
+        row.entry(to.to_owned()).or_insert(cell);
+    }
+}
+
+fn adapt_variable(import: &mut Import, name: &str, value: String) {
+    if name.starts_with("admin-cluster_") || name.starts_with("admin-checksum_") {
+        import.report(
+            Ignored,
+            "admin-cluster_*, admin-checksum_*",
+            "the nodes share one log and need no synchronisation",
+        );
+    } else if is_node_variable(name) {
+        import.report(
+            Ignored,
+            name,
+            format!("each node has its own, see its bootstrap file; the source has '{value}'"),
+        );
+    } else if !is_loadable_variable(name) {
+        import.report(NotSupported, name, "no such variable here");
+    } else if name == "admin-admin_credentials" && value == "admin:admin" {
+        import.report(
+            Ignored,
+            name,
+            "the source has the well-known default; the cluster keeps its accounts",
+        );
+    } else {
+        // ProxySQL prints a text that is not set in this way.
+        import.set(
+            name,
+            if value == "(null)" {
+                String::new()
+            } else {
+                value
+            },
+        );
+    }
+}
+
+/// [`adapt`], and the precautions for a configuration that comes from another machine and goes to RUNTIME at once.
+pub fn migrate(import: Import) -> Import {
+    let mut import = adapt(import);
+    let mut tables = mem::take(&mut import.document.tables);
+    for (name, rows) in &mut tables {
+        match name.as_str() {
+            "scheduler" | "restapi_routes" if rows.iter().any(|row| text(row, "active") != "0") => {
+                rows.iter_mut()
+                    .for_each(|row| drop(row.insert("active".into(), Some("0".into()))));
+                import.report(
+                    NeedsDecision,
+                    name,
+                    "imported with active=0, because its rows start programs",
+                );
+            }
+            "mysql_users" | "pgsql_users" => *rows = join_users(mem::take(rows)),
+            "mysql_servers" | "pgsql_servers" => migrate_servers(&mut import, name, rows),
+            _ => {}
+        }
+    }
+    import.document.tables = tables;
+    for (name, value) in import.document.variables.clone() {
+        let explanation = match name.as_str() {
+            "admin-admin_credentials" => "replaces the cluster's admin accounts, yours included",
+            "mysql-server_version" if !value.is_empty() => {
+                "clients are told this version instead of that of the servers"
+            }
+            "mysql-connection_max_age_ms" | "pgsql-connection_max_age_ms" if value == "0" => {
+                "with 0, pooled connections never notice changed rights; the default here is safer"
+            }
+            _ if name.contains("-ssl_") && value.starts_with('/') => {
+                "the path must exist on every node"
+            }
+            _ => continue,
+        };
+        import.report(NeedsDecision, &name, explanation);
+    }
+    import.finish()
+}
+
+fn migrate_servers(import: &mut Import, table: &str, rows: &mut [Row]) {
+    for row in rows {
+        let server = format!("{}:{}", text(row, "hostname"), text(row, "port"));
+        if text(row, "status").starts_with("SHUNNED") {
+            row.insert("status".into(), Some("ONLINE".into()));
+            import.report(
+                Changed,
+                table,
+                format!("{server} was SHUNNED and is imported as ONLINE: each node judges it anew"),
+            );
+        }
+        if text(row, "comment").contains("_retry_") {
+            import.report(
+                NeedsDecision,
+                table,
+                "comments hold the state of pxc_scheduler_handler; see `ctl import pxc-handler`",
+            );
+        }
+    }
+}
+
+/// RUNTIME, and what was saved from it, has a frontend and a backend row for each user. If they agree otherwise, they become one.
+fn join_users(rows: Vec<Row>) -> Vec<Row> {
+    let mut sides = BTreeMap::<Row, [bool; 2]>::new();
+    for mut row in rows {
+        let [frontend, backend] = ["frontend", "backend"]
+            .map(|side| !matches!(row.remove(side).flatten().as_deref(), Some("0" | "false")));
+        let joined = sides.entry(row).or_default();
+        *joined = [joined[0] || frontend, joined[1] || backend];
+    }
+    let with_sides = |(mut row, sides): (Row, [bool; 2])| {
+        let missing = ["frontend", "backend"]
+            .into_iter()
+            .zip(sides)
+            .filter(|(_, present)| !present);
+        row.extend(missing.map(|(side, _)| (side.to_owned(), Some("0".to_owned()))));
+        row
+    };
+    let mut rows: Vec<Row> = sides.into_iter().map(with_sides).collect();
+    rows.sort_by(|a, b| text(a, "username").cmp(text(b, "username")));
+    rows
+}

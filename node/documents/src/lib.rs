@@ -1,0 +1,162 @@
+//! A document is the configuration that somebody wants: rows by table, and values of variables (docs/apply.md).
+//!
+//! ```text
+//! YAML, JSON ─► yaml ──────┐
+//! proxysql.cnf ─► libconfig ┴► tree ─► Document ─► plan (against the stored rows) ─► one commit
+//! other sources ─► crate::import ─────────┘
+//! ```
+//! Nothing here writes to the cluster, and no error repeats a value: any of them may be a password.
+#![forbid(unsafe_code)]
+
+mod error;
+pub mod import;
+mod libconfig;
+pub mod password_hashes;
+pub mod plan;
+pub mod stored;
+mod tree;
+pub mod yaml;
+
+use std::collections::BTreeMap;
+
+use quorumsql_raft::tables::{ModuleDescription, Schema};
+
+pub use self::error::DocumentError;
+use self::tree::Tree;
+
+/// The table that holds the variables.
+pub(crate) const VARIABLES: &str = "global_variables";
+
+/// Its rows come and go with the cluster's members, so documents do not have it.
+pub(crate) const MEMBERS: &str = "proxysql_servers";
+
+/// A value as text; `None` is NULL. The column decides the type, so that the password `007` keeps its zeros.
+pub type Cell = Option<String>;
+
+/// Values by column name. A column that is left out has its default.
+pub type Row = BTreeMap<String, Cell>;
+
+/// Wanted rows and values. What it does not name stays as it is.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Document {
+    /// Rows by table name.
+    pub tables: BTreeMap<String, Vec<Row>>,
+    /// Values by full name, e.g. `mysql-max_connections`.
+    pub variables: BTreeMap<String, String>,
+}
+
+impl Document {
+    /// Reads the sections of a file: `PREFIX_variables` are groups of values, all others are lists of rows.
+    pub(crate) fn from_sections(sections: Vec<(String, Tree)>) -> Result<Self, DocumentError> {
+        let mut document = Self::default();
+        for (section, tree) in sections {
+            if let Some(prefix) = section.strip_suffix("_variables") {
+                for (name, value) in tree.into_row(&section)? {
+                    let value = value.ok_or_else(|| {
+                        DocumentError::shape(&section, "a value for each variable, not null")
+                    })?;
+                    document.variables.insert(format!("{prefix}-{name}"), value);
+                }
+                continue;
+            }
+            let Tree::List(items) = tree else {
+                return Err(DocumentError::shape(&section, "a list of rows"));
+            };
+            let rows = items
+                .into_iter()
+                .zip(1..)
+                .map(|(item, number)| item.into_row(&format!("{section}, row {number}")));
+            let rows = rows.collect::<Result<_, _>>()?;
+            document.tables.insert(section, rows);
+        }
+        Ok(document)
+    }
+
+    /// The sections of a file, with columns in the order of their table.
+    pub(crate) fn sections(&self) -> Vec<(String, Tree)> {
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        for (name, value) in &self.variables {
+            let (prefix, name) = name.split_once('-').unwrap_or(("", name));
+            groups
+                .entry(format!("{prefix}_variables"))
+                .or_default()
+                .push((name.to_owned(), Tree::number_or_text(value)));
+        }
+        let groups = groups
+            .into_iter()
+            .map(|(name, members)| (name, Tree::Group(members)));
+        let lists = self.tables.iter().map(|(name, rows)| {
+            (
+                name.clone(),
+                Tree::List(rows.iter().map(|row| group(name, row)).collect()),
+            )
+        });
+        groups.chain(lists).collect()
+    }
+
+    /// Whether it has a table or a variable of `module`.
+    pub(crate) fn names(&self, module: &ModuleDescription) -> bool {
+        match module.variable_prefix {
+            Some(prefix) => self.variables.keys().any(|name| name.starts_with(prefix)),
+            None => module
+                .tables
+                .iter()
+                .any(|table| self.tables.contains_key(*table)),
+        }
+    }
+
+    /// Drops what belongs to other modules.
+    pub fn restrict(&mut self, modules: &[&ModuleDescription]) {
+        self.tables.retain(|name, _| {
+            modules
+                .iter()
+                .any(|module| module.tables.contains(&name.as_str()))
+        });
+        self.variables.retain(|name, _| {
+            modules
+                .iter()
+                .filter_map(|module| module.variable_prefix)
+                .any(|prefix| name.starts_with(prefix))
+        });
+    }
+}
+
+fn group(table: &str, row: &Row) -> Tree {
+    let table = Schema::newest().table(table);
+    let value = |name: &str, cell: &Cell| match cell {
+        None => Tree::Null,
+        Some(text)
+            if table
+                .and_then(|table| table.column(name))
+                .is_some_and(stored::is_integer) =>
+        {
+            Tree::number_or_text(text)
+        }
+        Some(text) => Tree::Text(text.clone()),
+    };
+    let mut members: Vec<_> = row
+        .iter()
+        .map(|(name, cell)| (name.clone(), value(name, cell)))
+        .collect();
+    members.sort_by_cached_key(|(name, _)| table.and_then(|table| table.position(name)));
+    Tree::Group(members)
+}
+
+/// Whether a module has this variable. Those of ProxySQL's other servers (`clickhouse-…`) are described, but cannot be loaded.
+pub(crate) fn is_loadable_variable(name: &str) -> bool {
+    let schema = Schema::newest();
+    schema.variable(name).is_some()
+        && schema
+            .modules
+            .iter()
+            .filter_map(|module| module.variable_prefix)
+            .any(|prefix| name.starts_with(prefix))
+}
+
+/// Whether each node has its own value of a variable, from its bootstrap file or its build.
+pub(crate) fn is_node_variable(name: &str) -> bool {
+    name == "admin-version"
+        || ["-interfaces", "_ifaces", "-threads"]
+            .iter()
+            .any(|end| name.ends_with(end))
+}

@@ -1,0 +1,129 @@
+//! What is stored of passwords that no server asks for: the hashes that `mysql_users` and `pgsql_users` take.
+
+use quorumsql_wire::mysql::auth::{StoredPassword, native_stage1, native_stage2};
+use quorumsql_wire::pgsql::password::StoredPassword as PgsqlPassword;
+use quorumsql_wire::pgsql::scram::Verifier;
+
+/// PostgreSQL's default (`scram_iterations`).
+const SCRAM_ITERATIONS: u32 = 4096;
+
+/// The hash in place of a clear text in `column` of `table`; `None` = it stays as it is.
+pub fn stored(table: &str, column: &str, value: &str) -> Option<String> {
+    let hash = if table.starts_with("pgsql_") {
+        scram
+    } else {
+        native
+    };
+    match column {
+        "password" => hash(value),
+        // The only secret in there is `additional_password`.
+        "attributes" => {
+            let mut attributes: serde_json::Value = serde_json::from_str(value).ok()?;
+            let password = attributes.get_mut("additional_password")?;
+            *password = hash(&additional_password(password.as_str()?))?.into();
+            Some(attributes.to_string())
+        }
+        _ => None,
+    }
+}
+
+/// ProxySQL has it as `HEX(password)`. What is not that stands for itself, as the hashes that [`stored`] makes do.
+pub fn additional_password(written: &str) -> String {
+    let digit = |byte: u8| char::from(byte).to_digit(16);
+    let bytes = written
+        .as_bytes()
+        .chunks(2)
+        .map(|pair| u8::try_from(digit(pair[0])? * 16 + digit(*pair.get(1)?)?).ok());
+    bytes
+        .collect::<Option<_>>()
+        .and_then(|bytes| String::from_utf8(bytes).ok())
+        .unwrap_or_else(|| written.to_owned())
+}
+
+/// Whether [`stored`] can have made `hash` of `value`. SCRAM has a random salt, so hashing again would not tell.
+pub(crate) fn is_hash_of(table: &str, column: &str, hash: &str, value: &str) -> bool {
+    if column == "attributes" {
+        let split = |json: &str| {
+            let mut attributes: serde_json::Value = serde_json::from_str(json).ok()?;
+            Some((
+                attributes
+                    .get_mut("additional_password")?
+                    .take()
+                    .as_str()?
+                    .to_owned(),
+                attributes,
+            ))
+        };
+        let (Some((hash, rest)), Some((value, given_rest))) = (split(hash), split(value)) else {
+            return false;
+        };
+        rest == given_rest && is_hash_of(table, "password", &hash, &additional_password(&value))
+    } else if table.starts_with("pgsql_") {
+        hash.starts_with("SCRAM-")
+            && PgsqlPassword::parse(hash).verify_cleartext("", value.as_bytes())
+    } else {
+        native(value).is_some_and(|own| own == hash)
+    }
+}
+
+/// `*` and 40 hex digits: every MySQL client can log in against it, with or without TLS.
+fn native(password: &str) -> Option<String> {
+    let StoredPassword::Clear(clear) = StoredPassword::parse(password.as_bytes()) else {
+        return None;
+    };
+    let digits: String = native_stage2(&native_stage1(&clear))
+        .iter()
+        .map(|byte| format!("{byte:02X}"))
+        .collect();
+    Some(format!("*{digits}"))
+}
+
+fn scram(password: &str) -> Option<String> {
+    let PgsqlPassword::Plain(clear) = PgsqlPassword::parse(password) else {
+        return None;
+    };
+    let mut salt = [0; 16];
+    // Without randomness nothing is hashed; the password stays as it was given.
+    getrandom::fill(&mut salt).ok()?;
+    Some(Verifier::derive(clear.as_bytes(), &salt, SCRAM_ITERATIONS).to_stored())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clear_texts_become_hashes_and_hashes_stay() {
+        let native = "*2470C0C06DEE42FD1618BB99005ADCA2EC9D1E19";
+        for (column, value, expected) in [
+            ("password", "password", Some(native.to_owned())),
+            ("password", native, None),
+            ("password", "", None),
+            (
+                "attributes",
+                r#"{"additional_password":"70617373776F7264"}"#,
+                Some(format!(r#"{{"additional_password":"{native}"}}"#)),
+            ),
+            (
+                "attributes",
+                r#"{"additional_password":"password"}"#,
+                Some(format!(r#"{{"additional_password":"{native}"}}"#)),
+            ),
+            ("attributes", "{}", None),
+            ("attributes", "", None),
+            ("comment", "password", None),
+        ] {
+            assert_eq!(
+                stored("mysql_users", column, value),
+                expected,
+                "{column} {value}"
+            );
+        }
+        let verifier = stored("pgsql_users", "password", "secret").unwrap();
+        assert!(
+            PgsqlPassword::parse(&verifier).verify_cleartext("ann", b"secret"),
+            "{verifier}"
+        );
+        assert_eq!(stored("pgsql_users", "password", &verifier), None);
+    }
+}

@@ -1,0 +1,282 @@
+//! What must be done so that the cluster has a document's rows.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorumsql_raft::command::{Layer, Value};
+use quorumsql_raft::revisions::{MASK, RowDiff};
+use quorumsql_raft::tables::{
+    ModuleDescription, Schema, TableDescription, is_secret_variable, needs_upgrade,
+};
+
+use super::stored::{self, StoredRow};
+use super::{Document, DocumentError, MEMBERS, VARIABLES, is_loadable_variable, is_node_variable};
+use crate::password_hashes::is_hash_of;
+
+/// Far below SQLite's limit of parameters for the widest table.
+const ROWS_PER_STATEMENT: usize = 200;
+
+/// The values of a primary key, ordered as SQLite orders them.
+pub type Key = Vec<(i64, String)>;
+pub type RowsByKey = BTreeMap<Key, StoredRow>;
+
+/// What the document is for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Goal {
+    /// Its tables get exactly its rows, in MEMORY and RUNTIME.
+    Apply,
+    /// Its rows are put into MEMORY, beside those that are there (`LOAD … FROM CONFIG`).
+    Stage,
+}
+
+/// The way from the stored rows to a document's.
+#[derive(Debug, Default)]
+pub struct DocumentPlan {
+    /// The modules that the document names.
+    pub modules: Vec<String>,
+    /// What changes in RUNTIME.
+    pub changes: Vec<RowDiff>,
+    /// Edits that wait in MEMORY and that the statements undo, because the LOAD would publish them.
+    pub discarded: Vec<RowDiff>,
+    /// For MEMORY, with their parameters.
+    pub statements: Vec<(String, Vec<Value>)>,
+    /// New users for which the document gives no password.
+    pub without_password: Vec<String>,
+}
+
+impl DocumentPlan {
+    /// `read` gives the rows of a table, all from one state of the cluster.
+    pub fn new(
+        schema: &'static Schema,
+        document: &Document,
+        goal: Goal,
+        read: impl Fn(&'static TableDescription, Layer) -> rusqlite::Result<Vec<StoredRow>>,
+    ) -> Result<Self, DocumentError> {
+        check_names(schema, document).map_err(DocumentError::Refused)?;
+        let mut plan = Self::default();
+        for module in schema
+            .modules
+            .iter()
+            .filter(|module| document.names(module))
+        {
+            plan.modules.push(module.name.to_owned());
+            for table in module.tables.iter().filter_map(|name| schema.table(name)) {
+                let read = |layer| read(table, layer).map(|rows| by_key(module, table, rows));
+                let base = read(if goal == Goal::Apply {
+                    Layer::Runtime
+                } else {
+                    Layer::Memory
+                })?;
+                let stays = goal == Goal::Apply && !document.tables.contains_key(table.name);
+                let mut wanted = if stays {
+                    base.clone()
+                } else {
+                    RowsByKey::new()
+                };
+                for (key, mut row) in by_key(module, table, given_rows(document, table)?) {
+                    keep_secrets(table, &mut row, base.get(&key))?;
+                    if table
+                        .position("password")
+                        .is_some_and(|at| row[at] == Value::Null)
+                        && !base.contains_key(&key)
+                    {
+                        plan.without_password.push(format!(
+                            "{} ('{}')",
+                            table.name,
+                            stored::text(&row[0]).unwrap_or_default()
+                        ));
+                    }
+                    wanted.insert(key, row);
+                }
+                match goal {
+                    Goal::Apply => plan.compare(table, &base, &read(Layer::Memory)?, &wanted),
+                    Goal::Stage => plan.write(table, &wanted.into_values().collect::<Vec<_>>()),
+                }
+            }
+        }
+        Ok(plan)
+    }
+
+    fn compare(
+        &mut self,
+        table: &'static TableDescription,
+        base: &RowsByKey,
+        memory: &RowsByKey,
+        wanted: &RowsByKey,
+    ) {
+        let (mut deleted, mut written) = (Vec::new(), Vec::new());
+        let positions = table.key_positions();
+        for key in base
+            .keys()
+            .chain(memory.keys())
+            .chain(wanted.keys())
+            .collect::<BTreeSet<_>>()
+        {
+            let [base, memory, wanted] =
+                [base, memory, wanted].map(|rows| rows.get(key).map(Vec::as_slice));
+            self.changes.extend(RowDiff::new(table, base, wanted));
+            if memory == wanted {
+                continue;
+            }
+            self.discarded.extend(RowDiff::new(table, base, memory));
+            match wanted {
+                Some(row) => written.push(row.to_vec()),
+                None => deleted.extend(memory.map(|row| {
+                    positions
+                        .iter()
+                        .map(|at| row[*at].clone())
+                        .collect::<StoredRow>()
+                })),
+            }
+        }
+        let (name, key) = (table.name, table.primary_key.join(", "));
+        self.batch(&deleted, |values| {
+            format!("DELETE FROM main.{name} WHERE ({key}) IN (SELECT * FROM (VALUES {values}))")
+        });
+        self.write(table, &written);
+    }
+
+    fn write(&mut self, table: &TableDescription, rows: &[StoredRow]) {
+        self.batch(rows, |values| {
+            format!(
+                "REPLACE INTO main.{} ({}) VALUES {values}",
+                table.name,
+                table.column_list()
+            )
+        });
+    }
+
+    fn batch(&mut self, rows: &[StoredRow], statement: impl Fn(String) -> String) {
+        for rows in rows.chunks(ROWS_PER_STATEMENT) {
+            let marks = format!("({})", vec!["?"; rows[0].len()].join(","));
+            self.statements
+                .push((statement(vec![marks; rows.len()].join(",")), rows.concat()));
+        }
+    }
+}
+
+fn check_names(schema: &Schema, document: &Document) -> Result<(), String> {
+    let has = |schema: &Schema, table: &str| {
+        schema
+            .modules
+            .iter()
+            .any(|module| module.tables.contains(&table))
+    };
+    for table in document.tables.keys() {
+        match table.as_str() {
+            MEMBERS => {
+                return Err(format!(
+                    "{MEMBERS} follows the cluster's members and cannot be part of a document"
+                ));
+            }
+            _ if has(schema, table) => {}
+            _ if has(Schema::newest(), table) => {
+                return Err(needs_upgrade(&format!("table {table}")));
+            }
+            _ => return Err(format!("no such configuration table: {table}")),
+        }
+    }
+    for (name, value) in &document.variables {
+        schema.check_variable(name, value)?;
+        if !is_loadable_variable(name) {
+            return Err(format!("{name} belongs to no module of this version"));
+        }
+        if is_node_variable(name) {
+            return Err(format!(
+                "{name} cannot be part of a document: each node has its own, see its bootstrap file"
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn given_rows(
+    document: &Document,
+    table: &'static TableDescription,
+) -> Result<Vec<StoredRow>, DocumentError> {
+    if table.name == VARIABLES {
+        return Ok(document
+            .variables
+            .iter()
+            .map(|(name, value)| vec![Value::Text(name.clone()), Value::Text(value.clone())])
+            .collect());
+    }
+    document
+        .tables
+        .get(table.name)
+        .map_or(Ok(Vec::new()), |rows| stored::complete(table, rows))
+}
+
+/// Those of `rows` that belong to `module`.
+pub fn by_key(
+    module: &ModuleDescription,
+    table: &TableDescription,
+    rows: Vec<StoredRow>,
+) -> RowsByKey {
+    let positions = table.key_positions();
+    let part = |value: &Value| match value {
+        Value::Integer(number) => (*number, String::new()),
+        other => (i64::MAX, stored::text(other).unwrap_or_default()),
+    };
+    let keyed = rows.into_iter().map(|row| {
+        (
+            positions.iter().map(|at| part(&row[*at])).collect::<Key>(),
+            row,
+        )
+    });
+    keyed
+        .filter(|(key, _)| {
+            module
+                .variable_prefix
+                .is_none_or(|prefix| key[0].1.starts_with(prefix))
+        })
+        .collect()
+}
+
+/// A secret stays as it is stored if the document has the mask, or a clear text of which the cluster stores the hash. So does a password
+/// that is left out: only `""` opens an account to everybody.
+fn keep_secrets(
+    table: &TableDescription,
+    row: &mut StoredRow,
+    present: Option<&StoredRow>,
+) -> Result<(), DocumentError> {
+    let name = stored::text(&row[0]).unwrap_or_default();
+    let secrets = if table.name == VARIABLES && is_secret_variable(&name) {
+        &["variable_value"]
+    } else {
+        table.secrets
+    };
+    let is_hashed = table
+        .position("backend")
+        .is_some_and(|at| row[at] == Value::Integer(0));
+    for (column, at) in secrets
+        .iter()
+        .filter_map(|column| Some((*column, table.position(column)?)))
+    {
+        let present = present.map(|present| &present[at]);
+        let keeps = match (&row[at], present) {
+            (Value::Null, Some(_)) => column == "password",
+            (Value::Text(given), _) if given == MASK || given == stored::KEEP => true,
+            // `UNHEX()` makes these, and a document has only texts.
+            (Value::Text(given), Some(blob @ Value::Blob(_))) => {
+                stored::text(blob).as_ref() == Some(given)
+            }
+            (Value::Text(given), Some(Value::Text(hash))) => {
+                is_hashed && given != hash && is_hash_of(table.name, column, hash, given)
+            }
+            _ => false,
+        };
+        if keeps {
+            let missing = || {
+                DocumentError::Refused(format!(
+                    "{} ('{name}'): {column} is {MASK}, but a new row needs the value",
+                    table.name
+                ))
+            };
+            row[at] = present.ok_or_else(missing)?.clone();
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests;

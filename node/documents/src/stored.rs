@@ -1,0 +1,206 @@
+//! Between documents and rows as the tables store them.
+
+use quorumsql_raft::command::{Layer, Value};
+use quorumsql_raft::revisions::MASK;
+use quorumsql_raft::tables::{
+    ColumnDescription, ModuleDescription, Schema, TableDescription, is_secret_variable,
+};
+use rusqlite::types::ValueRef;
+use rusqlite::{Connection, params_from_iter};
+
+use super::{Cell, Document, DocumentError, MEMBERS, Row, VARIABLES, is_node_variable};
+
+/// What [`complete`] makes of the mask. It is valid JSON, as the check of `attributes` demands.
+pub(super) const KEEP: &str = "\"********\"";
+
+/// All columns, in the order of the table.
+pub type StoredRow = Vec<Value>;
+
+/// In the order of the key.
+pub fn rows(
+    connection: &Connection,
+    table: &TableDescription,
+    layer: Layer,
+) -> rusqlite::Result<Vec<StoredRow>> {
+    let sql = format!(
+        "SELECT {} FROM main.{} ORDER BY {}",
+        table.column_list(),
+        table.physical(layer),
+        table.primary_key.join(", ")
+    );
+    let mut statement = connection.prepare(&sql)?;
+    let width = statement.column_count();
+    statement
+        .query_map([], |row| {
+            (0..width).map(|at| row.get_ref(at).map(value)).collect()
+        })?
+        .collect()
+}
+
+fn value(found: ValueRef<'_>) -> Value {
+    match found {
+        ValueRef::Null => Value::Null,
+        ValueRef::Integer(number) => Value::Integer(number),
+        ValueRef::Real(number) => Value::Real(number),
+        ValueRef::Text(bytes) => Value::Text(String::from_utf8_lossy(bytes).into_owned()),
+        ValueRef::Blob(bytes) => Value::Blob(bytes.to_vec()),
+    }
+}
+
+pub(crate) fn cell(found: ValueRef<'_>) -> Cell {
+    text(&value(found))
+}
+
+/// The blobs of configuration tables are caching_sha2 hashes, which are ASCII.
+pub fn text(value: &Value) -> Cell {
+    match value {
+        Value::Null => None,
+        Value::Integer(number) => Some(number.to_string()),
+        Value::Real(number) => Some(number.to_string()),
+        Value::Text(text) => Some(text.clone()),
+        Value::Blob(bytes) => Some(String::from_utf8_lossy(bytes).into_owned()),
+    }
+}
+
+pub(super) fn is_integer(column: &ColumnDescription) -> bool {
+    column.kind.contains("INT")
+}
+
+/// What the table would store of `rows`. An empty copy of it supplies types and defaults, and checks values and keys.
+pub(super) fn complete(
+    table: &'static TableDescription,
+    rows: &[Row],
+) -> Result<Vec<StoredRow>, DocumentError> {
+    let scratch = Connection::open_in_memory()?;
+    scratch.execute_batch(&format!("BEGIN; {}", table.ddl(Layer::Memory)))?;
+    for (row, number) in rows.iter().zip(1..) {
+        insert(&scratch, table, row).map_err(|problem| DocumentError::Row {
+            table: table.name,
+            number,
+            problem,
+        })?;
+    }
+    Ok(self::rows(&scratch, table, Layer::Memory)?)
+}
+
+fn insert(scratch: &Connection, table: &TableDescription, row: &Row) -> Result<(), String> {
+    // A number that SQLite gives would depend on the row's position in the file.
+    if row.is_empty()
+        || (table.autoincrement && !matches!(row.get(table.primary_key[0]), Some(Some(_))))
+    {
+        return Err(format!("{} is missing", table.primary_key[0]));
+    }
+    let (mut names, mut values) = (Vec::new(), Vec::new());
+    for (name, cell) in row {
+        let column = table
+            .column(name)
+            .ok_or_else(|| format!("no column {name}; there are {}", table.column_list()))?;
+        names.push(column.name);
+        values.push(match cell.as_deref() {
+            Some(MASK) if table.secrets.contains(&column.name) => Some(KEEP),
+            text if !is_integer(column) => text,
+            Some("true") => Some("1"),
+            Some("false") => Some("0"),
+            Some(text) if text.parse::<i64>().is_err() => {
+                return Err(format!("{name} must be an integer"));
+            }
+            number => number,
+        });
+    }
+    let sql = format!(
+        "INSERT INTO {} ({}) VALUES ({})",
+        table.name,
+        names.join(", "),
+        vec!["?"; names.len()].join(", ")
+    );
+    scratch
+        .prepare_cached(&sql)
+        .and_then(|mut insert| insert.execute(params_from_iter(values)))
+        .map(drop)
+        .map_err(|error| error.to_string())
+}
+
+impl Document {
+    /// All of `modules`, with the rows that `read` gives for a table.
+    pub fn read<E>(
+        schema: &'static Schema,
+        modules: &[&ModuleDescription],
+        read: impl Fn(&'static TableDescription) -> Result<Vec<StoredRow>, E>,
+    ) -> Result<Self, E> {
+        let mut document = Self::default();
+        for table in schema.tables.iter().filter(|table| {
+            modules
+                .iter()
+                .any(|module| module.tables.contains(&table.name))
+        }) {
+            let rows = read(table)?.into_iter();
+            if table.name == VARIABLES {
+                let pairs = rows.filter_map(|row| text(&row[0]).zip(text(&row[1])));
+                document.variables = pairs
+                    .filter(|(name, _)| schema.variable(name).is_some() && !is_node_variable(name))
+                    .collect();
+            } else if table.name != MEMBERS {
+                let named = |row: StoredRow| {
+                    table
+                        .columns
+                        .iter()
+                        .map(|column| column.name.to_owned())
+                        .zip(row.iter().map(text))
+                        .collect()
+                };
+                document
+                    .tables
+                    .insert(table.name.to_owned(), rows.map(named).collect());
+            }
+        }
+        document.restrict(modules);
+        Ok(document)
+    }
+
+    /// Drops empty tables, and the variables and columns outside keys that have their default.
+    pub fn drop_defaults(&mut self, schema: &Schema) {
+        self.variables.retain(|name, value| {
+            schema
+                .variable(name)
+                .is_none_or(|variable| variable.default != value)
+        });
+        self.tables.retain(|_, rows| !rows.is_empty());
+        for (table, rows) in &mut self.tables {
+            let Some(table) = schema.table(table) else {
+                continue;
+            };
+            let columns = table
+                .columns
+                .iter()
+                .filter(|column| !table.primary_key.contains(&column.name));
+            let defaults: Row = columns
+                .map(|column| (column.name.to_owned(), text(&column.default_value())))
+                .collect();
+            rows.iter_mut()
+                .for_each(|row| row.retain(|name, cell| defaults.get(name) != Some(cell)));
+        }
+    }
+
+    /// Replaces secrets by the mask, which a plan reads as "keep the present value".
+    pub fn mask(&mut self) {
+        let variables = self
+            .variables
+            .iter_mut()
+            .filter(|(name, _)| is_secret_variable(name))
+            .map(|(_, value)| value);
+        let columns = self.tables.iter_mut().flat_map(|(table, rows)| {
+            let secrets = Schema::newest()
+                .table(table)
+                .map(|table| table.secrets)
+                .unwrap_or_default();
+            rows.iter_mut()
+                .flatten()
+                .filter(move |(name, _)| secrets.contains(&name.as_str()))
+                .filter_map(|(_, cell)| cell.as_mut())
+        });
+        variables
+            .chain(columns)
+            .filter(|secret| !secret.is_empty())
+            .for_each(|secret| MASK.clone_into(secret));
+    }
+}

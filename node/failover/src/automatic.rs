@@ -1,0 +1,127 @@
+//! The holder's task for one domain: it decides whenever there is news, and once in every observation interval.
+
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::FutureExt as _;
+use quorumsql_topology::DomainId;
+use quorumsql_topology::decide::{Action, Alert};
+
+use super::entry::{Author, DomainChange};
+use super::holder::{HeldDomain, Holder};
+use super::timers::Timers;
+use super::turn::CommitError;
+use super::view::DomainView;
+
+/// Changes that touch no writer and no quarantine make one entry in this time.
+const PLACEMENT_INTERVAL: Duration = Duration::from_secs(1);
+/// After a step that failed.
+const BACK_OFF: Duration = Duration::from_millis(200);
+
+/// What the task remembers between steps.
+#[derive(Default)]
+struct Steps {
+    timers: Timers,
+    placed_at: Option<Instant>,
+    /// The alerts that are logged as raised.
+    alerts: Vec<Alert>,
+}
+
+/// Runs until `held` is no longer the holder's lock of the domain.
+pub(super) async fn run(holder: Arc<Holder>, id: DomainId, held: Arc<HeldDomain>) {
+    let mut steps = Steps::default();
+    while holder
+        .domains
+        .borrow()
+        .get(&id)
+        .is_some_and(|current| Arc::ptr_eq(current, &held))
+    {
+        // A panic is logged by its hook, and must not end the decisions about this domain.
+        match AssertUnwindSafe(steps.step(&holder, id))
+            .catch_unwind()
+            .await
+        {
+            Ok(Ok(None)) => held.wake.notified().await,
+            Ok(Ok(Some(view))) => tokio::select! {
+                () = held.wake.notified() => {}
+                () = holder.fence_passed(&view) => {}
+            },
+            Ok(Err(_)) | Err(_) => tokio::time::sleep(BACK_OFF).await,
+        }
+    }
+}
+
+impl Steps {
+    /// Commits one entry at most, which wakes the task again. Returns the view if an opening has to wait for route leases.
+    async fn step(
+        &mut self,
+        holder: &Holder,
+        id: DomainId,
+    ) -> Result<Option<DomainView>, CommitError> {
+        let mut turn = holder.turn(id).await?;
+        let view = turn.view();
+        let now = view.survey.at;
+        self.log_alerts(view);
+        holder.burst(
+            view.plan
+                .probe
+                .iter()
+                .map(|address| (id.protocol, address.clone())),
+        );
+        if let Some(end) =
+            self.timers
+                .expired(&view.record, holder.node.variables().openings_window, now)
+        {
+            return turn.commit(end, &Author::Holder).await.map(|_| None);
+        }
+        let Some(decision) = view.plan.decision.clone() else {
+            let Some(position) = view.plan.last_position.clone() else {
+                return Ok(None);
+            };
+            return turn
+                .commit(DomainChange::LastPosition(position), &Author::Holder)
+                .await
+                .map(|_| None);
+        };
+        if turn.must_wait(&decision) {
+            return Ok(Some(turn.view().clone()));
+        }
+        if decision.action == Action::Place {
+            if self
+                .placed_at
+                .is_some_and(|placed| now < placed + PLACEMENT_INTERVAL)
+            {
+                return Ok(None);
+            }
+            self.placed_at = Some(now);
+        }
+        let change = DomainChange::Roles(decision, Box::new(turn.view().plan.clone()));
+        turn.commit(change, &Author::Holder).await.map(|_| None)
+    }
+
+    /// One line when an alert begins and one when it ends.
+    fn log_alerts(&mut self, view: &DomainView) {
+        let lacks = |alerts: &[Alert], one: &Alert| {
+            !alerts
+                .iter()
+                .any(|alert| alert.kind == one.kind && alert.server == one.server)
+        };
+        let domain = view.domain.id;
+        for Alert { kind, server, text } in view
+            .alerts
+            .iter()
+            .filter(|alert| lacks(&self.alerts, alert))
+        {
+            tracing::warn!(%domain, alert = %kind, server = server.as_ref().map(ToString::to_string), "failover alert: {text}");
+        }
+        for Alert { kind, server, .. } in self
+            .alerts
+            .iter()
+            .filter(|alert| lacks(&view.alerts, alert))
+        {
+            tracing::info!(%domain, alert = %kind, server = server.as_ref().map(ToString::to_string), "failover alert ended");
+        }
+        self.alerts.clone_from(&view.alerts);
+    }
+}

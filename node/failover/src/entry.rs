@@ -1,0 +1,276 @@
+//! A decision as a log entry, with its evidence.
+
+use std::time::Duration;
+
+use quorumsql_dataplane::config::ServerAddress;
+use quorumsql_proto::log::{self as pb, decision::Effect};
+use quorumsql_topology::decide::{Decision, Plan, WriterCandidate};
+use quorumsql_topology::{Assignment, DomainId, Position};
+use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
+
+use super::view::DomainView;
+
+/// Evidence beyond this is replaced by its digest.
+const MAX_EVIDENCE_BYTES: usize = 16 << 10;
+
+/// What one entry does to a domain.
+#[derive(Clone, Debug)]
+pub(crate) enum DomainChange {
+    /// A decision and the plan that explains it.
+    Roles(Decision, Box<Plan>),
+    Freeze {
+        reason: String,
+        duration_s: Option<u32>,
+    },
+    Unfreeze,
+    /// An operator resets the opening budget and unblocks the domain.
+    Acknowledge,
+    /// The window of the opening budget is over.
+    EndWindow,
+    Downtime {
+        server: ServerAddress,
+        duration_s: u32,
+        reason: String,
+    },
+    EndDowntime(ServerAddress),
+    /// How far a lost writer had come.
+    LastPosition(Position),
+}
+
+/// Who wants a change.
+#[derive(Clone, Debug)]
+pub(crate) enum Author {
+    Holder,
+    Operator {
+        /// `user@address`.
+        name: String,
+        /// Equal when the request is repeated.
+        request: String,
+        /// Becomes `request` in the evidence.
+        evidence: Value,
+    },
+}
+
+/// A decision's id: 128 bits that depend on nothing but the domain and the request.
+pub(super) fn decision_id(domain: DomainId, request: &str) -> String {
+    digest(&format!("{domain}/{request}"))[..32].to_owned()
+}
+
+/// The entry for `change` on the state of `view`, without id and times.
+pub(super) fn entry(view: &DomainView, change: DomainChange, author: &Author) -> pb::Decision {
+    let by_operator = matches!(author, Author::Operator { .. });
+    let (reason, mut evidence) = match &change {
+        DomainChange::Roles(decision, plan) => (decision.reason.as_str(), evidence(view, plan)),
+        DomainChange::LastPosition(_) => ("lagging", evidence(view, &view.plan)),
+        _ => (if by_operator { "operator" } else { "expired" }, json!({})),
+    };
+    if let Author::Operator {
+        evidence: request, ..
+    } = author
+    {
+        evidence["request"] = request.clone();
+    }
+    if let DomainChange::Downtime { server, .. } | DomainChange::EndDowntime(server) = &change {
+        evidence["server"] = server.to_string().into();
+    }
+    let (action, effect) = effect(change);
+    pb::Decision {
+        protocol: view.domain.id.protocol_name().into(),
+        writer_hostgroup: view.domain.id.writer.0,
+        token: view.record.lock.map_or(0, |lock| lock.token),
+        expected_role_version: view.record.role_version,
+        by_operator,
+        action: action.into(),
+        reason: reason.into(),
+        evidence: bounded(evidence),
+        effect: Some(effect),
+        ..pb::Decision::default()
+    }
+}
+
+/// A time as the audit shows it.
+pub(super) fn ms(duration: Duration) -> u32 {
+    u32::try_from(duration.as_millis()).unwrap_or(u32::MAX)
+}
+
+fn effect(change: DomainChange) -> (&'static str, Effect) {
+    match change {
+        DomainChange::Roles(decision, _) => (
+            decision.action.as_str(),
+            Effect::Roles(role_change(decision)),
+        ),
+        DomainChange::Freeze { reason, duration_s } => {
+            ("freeze", Effect::Freeze(pb::Freeze { reason, duration_s }))
+        }
+        DomainChange::Unfreeze => ("unfreeze", Effect::Unfreeze(pb::Unfreeze {})),
+        DomainChange::Acknowledge => ("acknowledge", Effect::ResetOpenings(pb::ResetOpenings {})),
+        DomainChange::EndWindow => ("end_window", Effect::ResetOpenings(pb::ResetOpenings {})),
+        DomainChange::Downtime {
+            server: address,
+            duration_s,
+            reason,
+        } => {
+            let pb::Server { hostname, port } = server(&address);
+            (
+                "downtime",
+                Effect::Downtime(pb::Downtime {
+                    hostname,
+                    port,
+                    duration_s,
+                    reason,
+                }),
+            )
+        }
+        DomainChange::EndDowntime(address) => {
+            ("end_downtime", Effect::EndDowntime(server(&address)))
+        }
+        DomainChange::LastPosition(position) => (
+            "note_position",
+            Effect::LastPosition(json!(position).to_string()),
+        ),
+    }
+}
+
+fn role_change(decision: Decision) -> pb::RoleChange {
+    let (mut roles, mut removed) = (Vec::new(), Vec::new());
+    for (address, assignment) in &decision.changes {
+        match (server(address), *assignment) {
+            (
+                pb::Server { hostname, port },
+                Some(Assignment {
+                    role,
+                    reason,
+                    latched,
+                }),
+            ) => {
+                roles.push(pb::ServerRole {
+                    hostname,
+                    port,
+                    role: role.to_string(),
+                    reason: reason.to_string(),
+                    latched,
+                });
+            }
+            (server, None) => removed.push(server),
+        }
+    }
+    pb::RoleChange {
+        roles,
+        removed,
+        phase: decision.phase.to_string(),
+        cluster_identity: decision.identity,
+        highest_timeline: decision.highest_timeline,
+        counts_as_opening: decision.counts_as_opening,
+    }
+}
+
+fn server(address: &ServerAddress) -> pb::Server {
+    pb::Server {
+        hostname: address.host.to_string(),
+        port: address.port.into(),
+    }
+}
+
+/// What every observer saw of every member, and why each was or was not chosen. Servers whose role changes come first.
+fn evidence(view: &DomainView, plan: &Plan) -> Value {
+    let server = |candidate: &WriterCandidate| {
+        let observers = view.survey.servers.get(&candidate.server).into_iter().flatten().map(
+            |(node, seen)| json!({ "node": node, "vote": seen.vote, "age_ms": seen.age_ms, "facts": seen.facts, "error": seen.error }),
+        );
+        json!({
+            "server": candidate.server.to_string(),
+            "verdict": candidate.verdict,
+            "role": candidate.assignment.role,
+            "reason": candidate.assignment.reason,
+            "why": candidate.why,
+            "witness": candidate.witness,
+            "observers": observers.collect::<Value>(),
+        })
+    };
+    let mut candidates: Vec<&WriterCandidate> = plan.candidates.iter().collect();
+    candidates.sort_by_key(|candidate| {
+        view.state.roles.get(&candidate.server) == Some(&candidate.assignment)
+    });
+    let policy = &view.domain.policy;
+    json!({
+        "summary": plan.summary,
+        "servers": candidates.into_iter().map(server).collect::<Value>(),
+        "thresholds": {
+            "observers": view.survey.observers,
+            "quorum": view.survey.observers / 2 + 1,
+            "retry_down": policy.retry_down,
+            "retry_up": policy.retry_up,
+            "partial_visibility": policy.partial_visibility,
+            "minority_policy": policy.minority,
+            "route_lease_ms": ms(policy.route_lease),
+        },
+    })
+}
+
+/// The evidence as text. If it is too long, the last servers lose their facts, then their place, and `sha256` names the whole.
+fn bounded(mut evidence: Value) -> String {
+    let whole = evidence.to_string();
+    if whole.len() <= MAX_EVIDENCE_BYTES {
+        return whole;
+    }
+    evidence["sha256"] = digest(&whole).into();
+    let size = |value: &Value| value.to_string().len();
+    let mut excess = size(&evidence) - MAX_EVIDENCE_BYTES;
+    if let Some(servers) = evidence.get_mut("servers").and_then(Value::as_array_mut) {
+        for observer in servers
+            .iter_mut()
+            .rev()
+            .filter_map(|server| server["observers"].as_array_mut())
+            .flatten()
+        {
+            if excess > 0 {
+                excess = excess
+                    .saturating_sub(size(&observer["facts"].take()).saturating_sub("null".len()));
+            }
+        }
+        while let Some(server) = servers.pop_if(|_| excess > 0) {
+            excess = excess.saturating_sub(size(&server));
+        }
+    }
+    if excess == 0 {
+        evidence.to_string()
+    } else {
+        json!({ "sha256": evidence["sha256"] }).to_string()
+    }
+}
+
+fn digest(text: &str) -> String {
+    Sha256::digest(text)
+        .iter()
+        .map(|byte| format!("{byte:02x}"))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn evidence_is_bounded_and_keeps_the_votes_on_the_first_server_longest() {
+        // Servers and bytes of each fact; whether something is left out, and whether the first server keeps its facts.
+        for (servers, bytes, cut, facts) in [
+            (3, 300, false, true),
+            (30, 300, true, true),
+            (3, 20_000, true, false),
+            (1000, 300, true, false),
+        ] {
+            let server = json!({ "observers": vec![json!({ "vote": "up", "facts": "x".repeat(bytes) }); 3] });
+            let text = bounded(json!({ "servers": vec![server; servers] }));
+            let kept: Value = serde_json::from_str(&text).unwrap();
+            let first = &kept["servers"][0]["observers"][0];
+            assert!(text.len() <= MAX_EVIDENCE_BYTES && first["vote"] == "up");
+            assert_eq!(
+                (kept["sha256"].is_string(), first["facts"].is_string()),
+                (cut, facts),
+                "{servers} servers"
+            );
+        }
+        assert!(bounded(json!({ "request": "x".repeat(20_000) })).len() < 100);
+    }
+}

@@ -1,0 +1,208 @@
+//! What the leader knows as the holder of all locks. It lives for one term; the next holder starts from the log and new reports.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use quorumsql_runtime::Effective;
+use quorumsql_topology::decide::{RoundMemory, decide};
+use quorumsql_topology::{DomainId, ServerId};
+use tokio::sync::{Notify, watch};
+
+use super::bursts::Bursts;
+use super::lease::Grants;
+use super::local::LocalNode;
+use super::message::{News, PeerAnswer, Report};
+use super::reports::Reports;
+use super::view::DomainView;
+
+/// Changes that follow each other within this time are one incident.
+const INCIDENT_GAP: Duration = Duration::from_secs(10);
+
+/// The holder of one term.
+pub struct Holder {
+    pub(super) node: Arc<LocalNode>,
+    pub(super) term: u64,
+    pub(super) domains: watch::Sender<HashMap<DomainId, Arc<HeldDomain>>>,
+    pub(super) reports: watch::Sender<Reports>,
+    pub(super) grants: watch::Sender<Grants>,
+    pub(super) bursts: watch::Sender<Bursts>,
+}
+
+/// A domain whose lock this holder has.
+#[derive(Default)]
+pub(super) struct HeldDomain {
+    pub(super) token: u64,
+    /// Taken by whoever decides.
+    pub(super) turn: Arc<tokio::sync::Mutex<ProposalProgress>>,
+    /// There is something new to decide on.
+    pub(super) wake: Notify,
+    pub(super) memory: Mutex<RoundMemory>,
+    /// When the first and the latest change of the present incident were reported.
+    pub(super) incident: Mutex<Option<(Instant, Instant)>>,
+}
+
+/// What one turn leaves for the next.
+#[derive(Default)]
+pub(super) struct ProposalProgress {
+    /// Proposals so far.
+    pub(super) proposals: u64,
+    /// The last proposal may have changed the state without this node showing it yet.
+    pub(super) unsure: bool,
+    /// Since when an opening has waited for route leases.
+    pub(super) waiting_since: Option<Instant>,
+}
+
+impl HeldDomain {
+    /// When the present incident began, if there is one.
+    pub(super) fn incident_start(&self, now: Instant) -> Option<Instant> {
+        self.incident
+            .lock()
+            .filter(|(_, latest)| now.duration_since(*latest) < INCIDENT_GAP)
+            .map(|(first, _)| first)
+    }
+}
+
+impl Holder {
+    /// `node` has everything in force that earlier leaders committed.
+    pub(super) fn new(node: Arc<LocalNode>, term: u64, grants: Grants) -> Self {
+        let (domains, reports, bursts) = Default::default();
+        Self {
+            node,
+            term,
+            domains,
+            reports,
+            grants: watch::Sender::new(grants),
+            bursts,
+        }
+    }
+
+    /// What is in force on the holder.
+    pub fn effective(&self) -> Arc<Effective> {
+        self.node.runtime.effective()
+    }
+
+    /// A domain as it is now; `None` = there is no such domain. It changes nothing and never waits.
+    pub fn view(&self, id: DomainId) -> Option<DomainView> {
+        let (effective, now) = (self.effective(), Instant::now());
+        let domain = effective
+            .committed
+            .domains
+            .iter()
+            .find(|domain| domain.id == id)?;
+        let (state, record) = (
+            effective.states.of(domain).clone(),
+            effective
+                .states
+                .record(id)
+                .filter(|record| record.kind == domain.kind.as_str())?
+                .clone(),
+        );
+        let voters = self.node.consensus.leadership().borrow().voters.clone();
+        let interval = effective
+            .committed
+            .variables
+            .failover()
+            .observation_interval;
+        self.reports
+            .send_modify(|reports| reports.forget_silent(interval, now));
+        let survey = self.reports.borrow().survey(domain, &voters, now);
+        let mut memory = self
+            .domains
+            .borrow()
+            .get(&id)
+            .map(|held| held.memory.lock().clone())
+            .unwrap_or_default();
+        let plan = decide(domain, &state, &survey, &mut memory);
+        let alerts = [plan.alerts.clone(), self.reports.borrow().stalls(domain)].concat();
+        Some(DomainView {
+            domain: domain.clone(),
+            state,
+            record,
+            survey,
+            memory,
+            plan,
+            alerts,
+        })
+    }
+
+    /// Takes a node's observations and answers its request for a lease.
+    pub(super) fn on_report(&self, node: u64, report: Report) -> PeerAnswer {
+        let (now, in_force) = (Instant::now(), report.in_force);
+        let at_least = |least| {
+            report
+                .observations
+                .iter()
+                .filter(move |(_, news, _)| *news >= least)
+                .map(|(server, ..)| server.id())
+        };
+        let (probed, changed) = (
+            at_least(News::Probed).collect(),
+            at_least(News::Changed).collect(),
+        );
+        self.reports
+            .send_modify(|reports| reports.on_report(node, report, now));
+        self.on_news(&probed, &changed, now);
+
+        let Some(confirmed_ago) = self.node.consensus.confirmed_leader(self.term) else {
+            return PeerAnswer::Noted;
+        };
+        let mut renewed = false;
+        // The index is read under the lock of the grants: whoever has seen a close and then reads them misses no lease from before it.
+        self.grants.send_modify(|grants| {
+            renewed = grants.renew(node, in_force, self.node.applied_index(), Instant::now())
+        });
+        if renewed {
+            PeerAnswer::Lease { confirmed_ago }
+        } else {
+            PeerAnswer::Noted
+        }
+    }
+
+    fn on_news(&self, probed: &HashSet<ServerId>, changed: &HashSet<ServerId>, now: Instant) {
+        if probed.is_empty() {
+            return;
+        }
+        for domain in self
+            .effective()
+            .committed
+            .domains
+            .iter()
+            .filter(|domain| domain.servers().any(|server| probed.contains(&server)))
+        {
+            let Some(held) = self.domains.borrow().get(&domain.id).cloned() else {
+                continue;
+            };
+            if domain.servers().any(|server| changed.contains(&server)) {
+                let first = held.incident_start(now).unwrap_or(now);
+                *held.incident.lock() = Some((first, now));
+                self.burst(domain.servers());
+            }
+            held.wake.notify_one();
+        }
+    }
+
+    /// Has all nodes probe `servers` as soon as they may.
+    pub(super) fn burst(&self, servers: impl IntoIterator<Item = ServerId>) {
+        self.bursts
+            .send_if_modified(|bursts| bursts.request(servers));
+    }
+
+    /// Returns when every node routes without the writer that was closed last, or has lost its lease (E7.3).
+    pub(super) async fn fence_passed(&self, view: &DomainView) {
+        let mut grants = self.grants.subscribe();
+        while let Some(end) = self.outstanding_lease(view) {
+            drop(tokio::time::timeout_at(end.into(), grants.changed()).await);
+        }
+    }
+
+    /// Until when some node may write to the writer that was closed last.
+    pub(super) fn outstanding_lease(&self, view: &DomainView) -> Option<Instant> {
+        self.grants.borrow().outstanding(
+            view.record.closed_index,
+            view.domain.policy.route_lease,
+            Instant::now(),
+        )
+    }
+}

@@ -1,0 +1,162 @@
+//! Route leases: how long a node may send writes without hearing from the holder, and how long the holder must therefore wait between
+//! closing a writer and opening another.
+//!
+//! A node counts its lease from before it sent its request, the holder from when it answered, plus a margin. So the node's lease ends
+//! first, whatever their clocks show. One renewal covers all domains; each has its own length.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use quorumsql_dataplane::fence::{BootTime, Fence, FenceScope};
+use quorumsql_runtime::Effective;
+use quorumsql_topology::{Domain, MinorityPolicy};
+
+/// A node's last granted request.
+#[derive(Clone, Copy, Debug, serde::Serialize, serde::Deserialize)]
+pub struct Renewal {
+    /// As [`BootTime`].
+    pub(super) sent: Duration,
+    /// Another leader may have been elected since a quorum last confirmed the holder, so this time is taken off the lease.
+    pub(super) confirmed_ago: Duration,
+}
+
+/// What the data plane enforces. An operator who names a domain's writer on this node has lifted its fence.
+pub fn fences(effective: &Effective, renewal: Option<Renewal>) -> Vec<Fence> {
+    let is_overruled = |domain| {
+        effective
+            .overrides
+            .iter()
+            .any(|one| one.change.names_writer_of(domain))
+    };
+    effective
+        .committed
+        .domains
+        .iter()
+        .filter(|domain| !is_overruled(domain))
+        .filter_map(|domain| fence(domain, renewal))
+        .collect()
+}
+
+/// `None` = its policy is to serve without a lease.
+fn fence(domain: &Domain, renewal: Option<Renewal>) -> Option<Fence> {
+    let scope = match domain.policy.minority {
+        MinorityPolicy::ServeLastKnown => return None,
+        MinorityPolicy::FenceWrites => FenceScope::Writes,
+        MinorityPolicy::FenceAll => FenceScope::All,
+    };
+    Some(Fence {
+        protocol: domain.id.protocol,
+        writer: domain.id.writer,
+        hostgroups: domain.hostgroups(),
+        scope,
+        renewed: renewal.map(|renewal| BootTime(renewal.sent)),
+        lease: domain
+            .policy
+            .route_lease
+            .saturating_sub(renewal.map_or(Duration::ZERO, |renewal| renewal.confirmed_ago)),
+    })
+}
+
+/// The holder's notes of the leases that nodes may have, by node id. A node that is removed from the cluster keeps its lease.
+#[derive(Debug)]
+pub(super) struct Grants(BTreeMap<u64, Grant>);
+
+#[derive(Debug)]
+struct Grant {
+    at: Instant,
+    /// Index of the state by which the node routes.
+    in_force: u64,
+}
+
+impl Grants {
+    /// A new holder assumes that its predecessor renewed every member's lease at the last moment.
+    pub(super) fn new(members: &[u64], elected: Instant) -> Self {
+        Self(
+            members
+                .iter()
+                .map(|node| {
+                    (
+                        *node,
+                        Grant {
+                            at: elected,
+                            in_force: 0,
+                        },
+                    )
+                })
+                .collect(),
+        )
+    }
+
+    /// Notes what `node` has in force, and renews its lease if that is the state of index `newest`.
+    pub(super) fn renew(&mut self, node: u64, in_force: u64, newest: u64, now: Instant) -> bool {
+        if in_force >= newest {
+            self.0.insert(node, Grant { at: now, in_force });
+        } else if let Some(grant) = self.0.get_mut(&node) {
+            grant.in_force = in_force;
+        }
+        in_force >= newest
+    }
+
+    /// Until when some node may write to the writer that was closed at `closed_index`; `None` = none can any more.
+    pub(super) fn outstanding(
+        &self,
+        closed_index: u64,
+        lease: Duration,
+        now: Instant,
+    ) -> Option<Instant> {
+        let margin = (lease / 20).max(Duration::from_millis(50));
+        let unaware = self
+            .0
+            .values()
+            .filter(|grant| grant.in_force < closed_index);
+        unaware
+            .map(|grant| grant.at + lease + margin)
+            .max()
+            .filter(|end| *end > now)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LEASE: Duration = Duration::from_secs(3);
+    const CLOSE: u64 = 40;
+
+    #[test]
+    fn a_lease_ends_first_on_a_node_whose_clock_is_four_percent_slower() {
+        let (mut grants, now) = (Grants(BTreeMap::new()), Instant::now());
+        // The worst case: the request took no time.
+        assert!(grants.renew(1, CLOSE - 1, CLOSE - 1, now));
+        for lease in (500..=60_000).map(Duration::from_millis) {
+            assert!(
+                grants
+                    .outstanding(CLOSE, lease, now + lease.div_f64(0.96))
+                    .is_some(),
+                "{lease:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_new_holder_waits_for_a_silent_node_from_its_election_and_not_at_all_if_all_acknowledge() {
+        let elected = Instant::now();
+        let at = |ms| elected + Duration::from_millis(ms);
+        let mut grants = Grants::new(&[1, 2, 3], elected);
+        assert!(grants.renew(1, CLOSE, CLOSE, at(700)) && grants.renew(2, CLOSE, CLOSE, at(700)));
+        assert_eq!(grants.outstanding(CLOSE, LEASE, at(3149)), Some(at(3150)));
+        assert_eq!(grants.outstanding(CLOSE, LEASE, at(3150)), None);
+
+        assert!(
+            !grants.renew(3, CLOSE - 1, CLOSE, at(800)),
+            "a node that lags gets no lease"
+        );
+        assert_eq!(grants.outstanding(CLOSE, LEASE, at(800)), Some(at(3150)));
+        assert!(!grants.renew(3, CLOSE, CLOSE + 1, at(900)));
+        assert_eq!(
+            grants.outstanding(CLOSE, LEASE, at(900)),
+            None,
+            "it knows of the close"
+        );
+    }
+}

@@ -1,0 +1,138 @@
+//! Who is the writer, decided once for all nodes (monitoring-and-failover.md part E).
+//!
+//! ```text
+//! every node:  monitor ─► reporter ──observations, index in force──►┐          ◄── bursts, route leases
+//! the leader:  holder ─► verdict ─► decide ─► turn ─► entry ◄───────┘◄── command (operators)
+//! every node:  log ─► runtime ─► data plane
+//! ```
+//! `verdict` and `decide` are pure. `term` makes the leader the holder, `automatic` is its task for one domain, `lease` says how long
+//! a writer stays closed. Observations reach the log only as the evidence of a decision.
+#![forbid(unsafe_code)]
+
+mod automatic;
+mod bursts;
+pub mod command;
+mod entry;
+mod exchange;
+mod holder;
+mod lease;
+mod local;
+mod message;
+pub mod operator;
+pub mod reply;
+mod reporter;
+mod reports;
+mod term;
+mod timers;
+mod turn;
+mod view;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use quorumsql_dataplane::DataPlane;
+use quorumsql_monitor::Monitor;
+use quorumsql_raft::Consensus;
+use quorumsql_raft::command::Rejection;
+use quorumsql_runtime::Runtime;
+use tokio::task::JoinSet;
+
+use self::exchange::Exchange;
+use self::holder::Holder;
+pub use self::lease::Renewal;
+pub use self::lease::fences;
+use self::local::{LocalNode, RETRY};
+use self::message::{PeerAnswer, PeerCall};
+use self::reporter::Reporter;
+
+/// This node's part in failover. Cheap to clone.
+#[derive(Clone)]
+pub struct Failover {
+    exchange: Arc<Exchange>,
+}
+
+impl Failover {
+    /// Sets the data plane's fences, so it must be called before clients are accepted, and adds its tasks to `tasks`.
+    pub fn start(
+        consensus: Consensus,
+        runtime: Arc<Runtime>,
+        monitor: Monitor,
+        dataplane: DataPlane,
+        tasks: &mut JoinSet<()>,
+    ) -> Self {
+        let node = LocalNode {
+            id: consensus.identity().node_id,
+            consensus,
+            runtime,
+            monitor,
+            commits: Default::default(),
+            renewal: Default::default(),
+        };
+        let exchange = Exchange::start(Arc::new(node));
+        tasks.spawn(Reporter::new(exchange.clone(), dataplane).run());
+        tasks.spawn(term::run(exchange.clone()));
+        Self { exchange }
+    }
+
+    /// Has the holder carry out a request, and returns when its effect is in force here. After a change of leader it is sent again.
+    ///
+    /// # Errors
+    /// No holder answered; the rejection says whether the request may have been carried out.
+    pub(crate) async fn ask(
+        &self,
+        request: command::HolderRequest,
+        timeout: Duration,
+    ) -> Result<command::Reply, Rejection> {
+        let (node, started, mut sent) = (&self.exchange.node, Instant::now(), false);
+        let reason = loop {
+            if let Some(reason) = node.consensus.status().read_only_reason {
+                break reason;
+            }
+            let Some(left) = timeout.checked_sub(started.elapsed()) else {
+                break format!(
+                    "the holder of the failover locks did not answer within {} ms",
+                    timeout.as_millis()
+                );
+            };
+            match self
+                .exchange
+                .call_holder(PeerCall::Command(Box::new(request.clone())), left)
+                .await
+            {
+                Some(PeerAnswer::Reply { reply, index }) => {
+                    node.in_force(index).await;
+                    return Ok(*reply);
+                }
+                Some(_) => {}
+                None => sent = true,
+            }
+            tokio::time::sleep(RETRY).await;
+        };
+        Err(if sent {
+            Rejection::unknown(format!("{reason}; the command may have been carried out"))
+        } else {
+            Rejection::read_only(reason)
+        })
+    }
+
+    /// Set while this node is the holder and a quorum confirms that.
+    pub fn holder(&self) -> Option<Arc<Holder>> {
+        self.exchange.holder.load_full().filter(|holder| {
+            holder
+                .node
+                .consensus
+                .confirmed_leader(holder.term)
+                .is_some()
+        })
+    }
+
+    /// The last route lease that this process was granted.
+    pub fn renewal(&self) -> Option<Renewal> {
+        *self.exchange.node.renewal.lock()
+    }
+
+    /// Decisions that this node committed since its start, and how long that took in all.
+    pub fn commits(&self) -> (u64, Duration) {
+        *self.exchange.node.commits.lock()
+    }
+}

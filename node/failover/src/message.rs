@@ -1,0 +1,103 @@
+//! What members say to each other about failover, as JSON on the peer port. None of it is in the log.
+//!
+//! Builds of different levels talk to each other: a new field needs `#[serde(default)]`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorumsql_dataplane::config::{Protocol, ServerAddress};
+use quorumsql_topology::{Observation, ServerId};
+use serde::{Deserialize, Serialize};
+
+use super::command;
+
+/// A request of one member to another.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) enum PeerCall {
+    /// To the holder.
+    Report(Report),
+    /// From the holder: a burst.
+    Probe(Vec<ReportedServer>),
+    /// To the holder.
+    Command(Box<command::HolderRequest>),
+}
+
+/// The answer to a [`PeerCall`].
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum PeerAnswer {
+    /// The call was taken. For a report: no lease is granted.
+    Noted,
+    /// The report was taken and the route lease is renewed. A quorum confirmed the holder this long ago.
+    Lease { confirmed_ago: Duration },
+    /// A command was carried out; its effect is in the state of this index.
+    Reply {
+        reply: Box<command::Reply>,
+        index: u64,
+    },
+    /// The called node cannot act as the holder now.
+    NotHolder,
+}
+
+/// A node's observations, its acknowledgement of decisions, and its request for a route lease.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Report {
+    /// Index of the failover state by which the node routes.
+    pub(super) in_force: u64,
+    /// `observations` and `stalls` are all that the node has; otherwise `observations` updates the earlier ones.
+    pub(super) complete: bool,
+    pub(super) observations: Vec<(ReportedServer, News, Observation)>,
+    pub(super) stalls: Vec<Stall>,
+}
+
+/// Why an observation is sent, least urgent first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
+pub(super) enum News {
+    /// It is due.
+    #[default]
+    Periodic,
+    /// A burst or a confirmation brought it: the holder decides at once.
+    Probed,
+    /// Vote or role differ from before: the holder also starts a burst.
+    Changed,
+}
+
+/// A writer that does not answer this node's writes.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Stall {
+    pub(super) server: ReportedServer,
+    /// The name of the alert.
+    pub(super) cause: String,
+    pub(super) text: String,
+}
+
+/// A [`ServerId`] in a message.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) enum ReportedServer {
+    Mysql(Arc<str>, u16),
+    Pgsql(Arc<str>, u16),
+}
+
+impl From<&ServerId> for ReportedServer {
+    fn from((protocol, address): &ServerId) -> Self {
+        match protocol {
+            Protocol::Mysql => Self::Mysql(Arc::clone(&address.host), address.port),
+            Protocol::Pgsql => Self::Pgsql(Arc::clone(&address.host), address.port),
+        }
+    }
+}
+
+impl ReportedServer {
+    pub(super) fn id(&self) -> ServerId {
+        let (protocol, host, port) = match self {
+            Self::Mysql(host, port) => (Protocol::Mysql, host, port),
+            Self::Pgsql(host, port) => (Protocol::Pgsql, host, port),
+        };
+        (
+            protocol,
+            ServerAddress {
+                host: Arc::clone(host),
+                port: *port,
+            },
+        )
+    }
+}

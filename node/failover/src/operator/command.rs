@@ -1,0 +1,180 @@
+//! What an operator can have changed. SQL and gRPC both give a verb and its arguments; they are checked
+//! here. Pure.
+
+use std::mem::take;
+
+use quorumsql_proto::admin::ChangeRequest;
+use quorumsql_topology::words;
+
+use super::selector::Selector;
+use crate::command::{Action, CommandError, Options};
+
+/// Longest freeze or downtime that ends by itself: 366 days.
+const MAX_DURATION_S: u32 = 366 * 86_400;
+/// Longest text among the arguments; they are kept in the history.
+const MAX_TEXT_BYTES: usize = 500;
+
+words! {
+    /// The words behind FAILOVER.
+    Verb {
+        Switchover = "SWITCHOVER",
+        Promote = "PROMOTE",
+        Freeze = "FREEZE",
+        Unfreeze = "UNFREEZE",
+        Acknowledge = "ACK",
+        Quarantine = "QUARANTINE",
+        Release = "RELEASE",
+        Downtime = "DOWNTIME",
+        EndDowntime = "END DOWNTIME",
+        AcceptIdentity = "ACCEPT IDENTITY",
+        SavePlacement = "SAVE PLACEMENT",
+    }
+}
+
+/// A command whose arguments fit its verb.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct OperatorCommand {
+    pub selector: Selector,
+    /// Selects the domain of this decision.
+    pub(super) decision_id: Option<String>,
+    pub(super) effect: Effect,
+    pub(super) options: Options,
+    pub(super) request_id: Option<String>,
+}
+
+/// What a command changes.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Effect {
+    /// The state of domains, by a decision of the holder.
+    Decision(Action),
+    /// The servers table in MEMORY.
+    SavePlacement,
+}
+
+impl OperatorCommand {
+    /// # Errors
+    /// The argument that is missing, wrong, or not one of this verb.
+    pub fn new(verb: Verb, mut arguments: ChangeRequest) -> Result<Self, CommandError> {
+        let invalid = |what: &str| CommandError::Invalid(format!("{verb} {what}"));
+        let texts = [
+            &arguments.server,
+            &arguments.decision_id,
+            &arguments.reason,
+            &arguments.request_id,
+        ];
+        if texts
+            .iter()
+            .any(|text| text.len() > MAX_TEXT_BYTES || text.contains(char::is_control))
+        {
+            return Err(invalid(&format!(
+                "takes texts of one line and at most {MAX_TEXT_BYTES} bytes"
+            )));
+        }
+        if arguments
+            .duration_s
+            .is_some_and(|seconds| !(1..=MAX_DURATION_S).contains(&seconds))
+        {
+            return Err(invalid(&format!(
+                "takes a duration of 1 to {MAX_DURATION_S} seconds"
+            )));
+        }
+        let effect = take_effect(verb, &mut arguments).map_err(invalid)?;
+        check_rest(verb, &arguments).map_err(invalid)?;
+        let ChangeRequest {
+            protocol,
+            hostgroup,
+            decision_id,
+            reason,
+            dry_run,
+            expected_role_version,
+            request_id,
+            ..
+        } = arguments;
+        let given = |text: String| Some(text).filter(|text| !text.is_empty());
+        Ok(Self {
+            selector: Selector::new(&protocol, hostgroup)?,
+            decision_id: given(decision_id),
+            effect,
+            options: Options {
+                reason,
+                dry_run,
+                expected_role_version,
+            },
+            request_id: given(request_id),
+        })
+    }
+}
+
+/// Takes what the verb uses out of `arguments`.
+fn take_effect(verb: Verb, arguments: &mut ChangeRequest) -> Result<Effect, &'static str> {
+    let mut server =
+        || address(&take(&mut arguments.server)).ok_or("needs a server as 'host:port'");
+    Ok(Effect::Decision(match verb {
+        Verb::Switchover => Action::Switchover { server: server()? },
+        Verb::Promote => Action::Promote {
+            server: server()?,
+            force: take(&mut arguments.force),
+        },
+        Verb::Freeze => Action::Freeze {
+            duration_s: arguments.duration_s.take(),
+        },
+        Verb::Unfreeze => Action::Unfreeze,
+        Verb::Acknowledge => Action::Acknowledge,
+        Verb::Quarantine => Action::Quarantine { server: server()? },
+        Verb::Release => Action::Release { server: server()? },
+        Verb::Downtime => Action::Downtime {
+            server: server()?,
+            duration_s: arguments.duration_s.take().ok_or("needs a duration")?,
+        },
+        Verb::EndDowntime => Action::EndDowntime { server: server()? },
+        Verb::AcceptIdentity => Action::AcceptIdentity,
+        Verb::SavePlacement => return Ok(Effect::SavePlacement),
+    }))
+}
+
+/// An argument that would be ignored is refused: `FREEZE 'host:port'` must not freeze all domains.
+fn check_rest(verb: Verb, rest: &ChangeRequest) -> Result<(), &'static str> {
+    let of_one_domain = matches!(
+        verb,
+        Verb::Switchover | Verb::Promote | Verb::AcceptIdentity | Verb::SavePlacement
+    );
+    let faults = [
+        (!rest.server.is_empty(), "takes no server"),
+        (rest.force, "takes no FORCE"),
+        (rest.duration_s.is_some(), "takes no duration"),
+        (
+            verb != Verb::Acknowledge && !rest.decision_id.is_empty(),
+            "takes no decision",
+        ),
+        (
+            verb == Verb::Acknowledge && rest.decision_id.is_empty() && rest.hostgroup.is_none(),
+            "needs a hostgroup or a decision",
+        ),
+        (
+            verb == Verb::Downtime && rest.reason.is_empty(),
+            "needs a reason",
+        ),
+        (
+            of_one_domain && rest.hostgroup.is_none(),
+            "needs a hostgroup",
+        ),
+        (
+            rest.expected_role_version.is_some() && rest.hostgroup.is_none(),
+            "with an expected role version needs a hostgroup",
+        ),
+    ];
+    faults
+        .into_iter()
+        .find(|(found, _)| *found)
+        .map_or(Ok(()), |(_, fault)| Err(fault))
+}
+
+/// `host:port` as tables and answers show it, which is without brackets around an IPv6 address.
+fn address(text: &str) -> Option<String> {
+    let (host, port) = text.rsplit_once(':')?;
+    Some(format!(
+        "{}:{}",
+        host.trim_matches(['[', ']']),
+        port.parse::<u16>().ok()?
+    ))
+}

@@ -1,0 +1,239 @@
+//! What operators ask about failover, on the node that they talk to.
+//!
+//! ```text
+//! admin SQL ───┐                          ┌─► this node's tables: status, locks, history
+//!              ├─► command ─► Operator ───┤
+//! ctl ─► gRPC ─┘   Selector               └─► the holder (failover::reply): alerts, verdicts, plans, changes
+//! ```
+//! Answers are the messages of `admin.proto`. The faces check rights, and wait for a read barrier before they call.
+
+mod command;
+mod history;
+mod placement;
+mod selector;
+mod status;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorumsql_dataplane::DataPlane;
+use quorumsql_proto::admin::{Plan, ServerVerdict};
+use quorumsql_raft::Consensus;
+use quorumsql_raft::command::{Origin, Rejection, random_id};
+use quorumsql_raft::tables::needs_upgrade;
+use quorumsql_runtime::{Effective, Runtime};
+use quorumsql_topology::Domain;
+use rusqlite::Connection;
+
+use self::command::Effect;
+pub use self::command::{OperatorCommand, Verb};
+pub use self::selector::Selector;
+use self::selector::{listed, with_server};
+use crate::Failover;
+use crate::command::{ChangeOrder, CommandError, HolderRequest, Outcome};
+use crate::reply::committed_plan;
+
+/// For the holder's answer to a question.
+const QUESTION_TIME: Duration = Duration::from_secs(3);
+/// For a change, besides the route lease that it may have to wait out.
+const CHANGE_TIME: Duration = Duration::from_secs(8);
+
+/// Answers operators. Cheap to clone.
+#[derive(Clone)]
+pub struct Operator {
+    pub consensus: Consensus,
+    pub runtime: Arc<Runtime>,
+    pub dataplane: DataPlane,
+    pub failover: Failover,
+}
+
+impl Operator {
+    /// What the nodes see of each server.
+    pub async fn verdicts(&self, selector: Selector) -> Result<Vec<ServerVerdict>, CommandError> {
+        let effective = self.current().await?;
+        match self
+            .question(
+                HolderRequest::Verdicts,
+                &selector.select(&effective.committed.domains)?,
+            )
+            .await?
+        {
+            Outcome::Verdicts(verdicts) => Ok(verdicts),
+            _ => Err(unexpected_answer()),
+        }
+    }
+
+    /// What the holder would decide now.
+    pub async fn evaluate(&self, selector: Selector) -> Result<Vec<Plan>, CommandError> {
+        let effective = self.current().await?;
+        match self
+            .question(
+                HolderRequest::Evaluate,
+                &selector.select(&effective.committed.domains)?,
+            )
+            .await?
+        {
+            Outcome::Plans(plans) => Ok(plans),
+            _ => Err(unexpected_answer()),
+        }
+    }
+
+    /// Carries out `command` in one domain after the other, and stops at the first error.
+    pub async fn change(
+        &self,
+        command: &OperatorCommand,
+        origin: Origin,
+    ) -> Result<Vec<Plan>, CommandError> {
+        let effective = self.current().await?;
+        let domains = self.concerned(command, &effective).await?;
+        let Effect::Decision(action) = &command.effect else {
+            return Ok(vec![
+                self.save_placement(domains[0], &effective, &command.options, origin)
+                    .await?,
+            ]);
+        };
+        // Without the operator's id it still needs one: the order is sent again when the leader changes.
+        let request_id = command.request_id.clone().unwrap_or(
+            u128::from_be_bytes(random_id().map_err(CommandError::Unavailable)?).to_string(),
+        );
+        let (action, options) = (action.clone(), command.options.clone());
+        let order = ChangeOrder {
+            action,
+            options,
+            user: origin.actor,
+            address: origin.client_addr,
+            request_id,
+        };
+        let mut plans = Vec::new();
+        for (done, domain) in domains.iter().enumerate() {
+            match self.order(domain, &order).await {
+                Ok(plan) => plans.push(plan),
+                Err(error) if done == 0 || order.options.dry_run => return Err(error),
+                Err(error) => {
+                    return Err(error.with_note(&format!(
+                        "already done in {}",
+                        listed(domains[..done].iter().map(|one| one.id))
+                    )));
+                }
+            }
+        }
+        Ok(plans)
+    }
+
+    /// The domains that `command` changes: at least one.
+    async fn concerned<'a>(
+        &self,
+        command: &OperatorCommand,
+        effective: &'a Effective,
+    ) -> Result<Vec<&'a Domain>, CommandError> {
+        let mut selector = command.selector;
+        if let Some(id) = &command.decision_id {
+            let found = self.history(selector, 1, Some(id.clone())).await?.pop();
+            let found = found.ok_or_else(|| {
+                CommandError::NotFound(format!("SHOW FAILOVER HISTORY has no decision {id}"))
+            })?;
+            selector = Selector::new(&found.protocol, Some(found.writer_hostgroup))?;
+        }
+        let domains = selector.select(&effective.committed.domains)?;
+        if domains.is_empty() {
+            return Err(CommandError::NotFound(
+                "RUNTIME has no failover domain, such as a row of *_replication_hostgroups".into(),
+            ));
+        }
+        if let Effect::Decision(action) = &command.effect
+            && let Some(server) = action.server()
+        {
+            return with_server(&domains, server);
+        }
+        Ok(domains)
+    }
+
+    async fn order(&self, domain: &Domain, order: &ChangeOrder) -> Result<Plan, CommandError> {
+        let request = HolderRequest::Change(domain.id.to_string(), order.clone());
+        match self
+            .failover
+            .ask(request, CHANGE_TIME + domain.policy.route_lease)
+            .await
+            .map_err(rejected)??
+        {
+            Outcome::Plans(mut plans) => plans.pop().ok_or_else(unexpected_answer),
+            Outcome::Committed(id) => {
+                let late = CommandError::Unknown(format!(
+                    "decision {id} is committed, but this node has not applied it yet"
+                ));
+                self.history(Selector::default(), 1, Some(id))
+                    .await
+                    .ok()
+                    .and_then(|mut found| found.pop())
+                    .map(committed_plan)
+                    .ok_or(late)
+            }
+            _ => Err(unexpected_answer()),
+        }
+    }
+
+    async fn question(
+        &self,
+        about: fn(Vec<String>) -> HolderRequest,
+        domains: &[&Domain],
+    ) -> Result<Outcome, CommandError> {
+        const NO_HOLDER: &str = "no leader answers this node: it keeps the roles that it knows, and cannot show verdicts or the cluster's \
+                                 alerts. See stats_cluster_nodes, and monitor.* for its own probes";
+        let request = about(domains.iter().map(|domain| domain.id.to_string()).collect());
+        self.failover
+            .ask(request, QUESTION_TIME)
+            .await
+            .map_err(|_| CommandError::Unavailable(NO_HOLDER.into()))?
+    }
+
+    /// What is in force, once that is all that this node has applied.
+    async fn current(&self) -> Result<Arc<Effective>, CommandError> {
+        if self.consensus.schema().version < quorumsql_raft::failover::LEVEL {
+            return Err(CommandError::Refused {
+                reason: "not_upgraded".into(),
+                text: needs_upgrade("FAILOVER"),
+            });
+        }
+        Ok(self.runtime.current().await)
+    }
+
+    /// Reads this node's tables on a blocking thread.
+    async fn read<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Connection) -> rusqlite::Result<T> + Send + 'static,
+    ) -> Result<T, CommandError> {
+        let consensus = self.consensus.clone();
+        let unreadable = |error: &dyn std::error::Error| {
+            CommandError::Unavailable(format!("cannot read the failover tables: {error}"))
+        };
+        let result = tokio::task::spawn_blocking(move || work(&consensus.reader()?)).await;
+        result
+            .map_err(|error| unreadable(&error))?
+            .map_err(|error| unreadable(&error))
+    }
+}
+
+fn rejected(rejection: Rejection) -> CommandError {
+    match rejection.pgsql_state.as_str() {
+        "08007" => CommandError::Unknown(rejection.message),
+        "25006" => CommandError::Unavailable(rejection.message),
+        _ => CommandError::Refused {
+            reason: "refused".into(),
+            text: rejection.message,
+        },
+    }
+}
+
+fn unexpected_answer() -> CommandError {
+    CommandError::Unknown("the leader's answer does not fit the request".into())
+}
+
+/// A column that holds a count or an index.
+fn number(row: &rusqlite::Row<'_>, column: &str) -> rusqlite::Result<u64> {
+    row.get(column).map(i64::cast_unsigned)
+}
+
+/// A column that holds a JSON list of servers.
+fn servers(row: &rusqlite::Row<'_>, column: &str) -> rusqlite::Result<Vec<String>> {
+    Ok(serde_json::from_str(&row.get::<_, String>(column)?).unwrap_or_default())
+}

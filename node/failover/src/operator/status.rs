@@ -1,0 +1,184 @@
+//! `SHOW FAILOVER STATUS` and `LOCKS`. They answer without a leader too: that is when they are needed most.
+
+use quorumsql_proto::admin::{Alert, DomainLock, DomainStatus};
+use quorumsql_topology::{Domain, DomainKind, MinorityPolicy};
+use rusqlite::{OptionalExtension as _, Row};
+
+use super::{Operator, Selector, number, servers};
+use crate::command::{CommandError, HolderRequest, Outcome};
+
+impl Operator {
+    /// The committed state of each domain, the holder's alerts, and whether this node is fenced.
+    pub async fn status(&self, selector: Selector) -> Result<Vec<DomainStatus>, CommandError> {
+        let effective = self.current().await?;
+        let domains = selector.select(&effective.committed.domains)?;
+        let alerts = match self.question(HolderRequest::Alerts, &domains).await {
+            Ok(Outcome::Alerts(alerts)) => alerts,
+            Ok(_) => return Err(super::unexpected_answer()),
+            Err(error) => vec![
+                vec![Alert {
+                    name: "no_holder".into(),
+                    message: error.to_string()
+                }];
+                domains.len()
+            ],
+        };
+        let states = self
+            .row_of_each(
+                &domains,
+                "failover_state LEFT JOIN failover_locks USING (protocol, writer_hostgroup)",
+                state,
+            )
+            .await?;
+        let all = domains.iter().zip(states).zip(alerts);
+        Ok(all
+            .filter_map(|((domain, state), alerts)| {
+                Some(self.complete(domain, DomainStatus { alerts, ..state? }))
+            })
+            .collect())
+    }
+
+    /// Adds what the configuration and the data plane know.
+    fn complete(&self, domain: &Domain, mut status: DomainStatus) -> DomainStatus {
+        let fences = self.dataplane.fences();
+        let fence = fences
+            .iter()
+            .find(|fence| (fence.protocol, fence.writer) == (domain.id.protocol, domain.id.writer));
+        let fenced = fence.is_some_and(|fence| fence.remaining().is_zero());
+        if fenced {
+            let refused = if domain.policy.minority == MinorityPolicy::FenceAll {
+                "all statements"
+            } else {
+                "writes"
+            };
+            let message =
+                format!("this node refuses {refused} until the leader renews its route lease");
+            status.alerts.insert(
+                0,
+                Alert {
+                    name: "fenced".into(),
+                    message,
+                },
+            );
+        }
+        if let Some(local) = self
+            .runtime
+            .overrides
+            .list()
+            .iter()
+            .find(|local| local.change.names_writer_of(domain))
+        {
+            let message = format!(
+                "this node writes to {}, by a local override of {}",
+                local.change.value(),
+                local.author
+            );
+            status.alerts.insert(
+                0,
+                Alert {
+                    name: "local_override".into(),
+                    message,
+                },
+            );
+        }
+        DomainStatus {
+            fenced,
+            minority_policy: domain.policy.minority.to_string(),
+            risks: risks(domain),
+            ..status
+        }
+    }
+
+    /// Who holds the lock of each domain.
+    pub async fn locks(&self, selector: Selector) -> Result<Vec<DomainLock>, CommandError> {
+        let effective = self.current().await?;
+        let domains = selector.select(&effective.committed.domains)?;
+        Ok(self
+            .row_of_each(
+                &domains,
+                "failover_locks JOIN cluster_nodes ON node_id = holder",
+                lock,
+            )
+            .await?
+            .into_iter()
+            .flatten()
+            .collect())
+    }
+
+    async fn row_of_each<T: Send + 'static>(
+        &self,
+        domains: &[&Domain],
+        tables: &'static str,
+        read: fn(&Row<'_>) -> rusqlite::Result<T>,
+    ) -> Result<Vec<Option<T>>, CommandError> {
+        let keys: Vec<_> = domains
+            .iter()
+            .map(|domain| (domain.id.protocol_name(), domain.id.writer.0))
+            .collect();
+        self.read(move |connection| {
+            let mut statement = connection.prepare(&format!(
+                "SELECT * FROM {tables} WHERE protocol = ?1 AND writer_hostgroup = ?2"
+            ))?;
+            keys.into_iter()
+                .map(|key| statement.query_row(key, read).optional())
+                .collect()
+        })
+        .await
+    }
+}
+
+/// What following the databases cannot prevent.
+fn risks(domain: &Domain) -> Vec<String> {
+    let (loss, cut_off) = match domain.kind {
+        DomainKind::Pair(_) => (
+            "a replica is promoted that lacks them",
+            domain.policy.minority == MinorityPolicy::ServeLastKnown,
+        ),
+        // A member that is cut off refuses writes by itself.
+        DomainKind::Galera(_) | DomainKind::GroupReplication(_) => (
+            "the servers are bootstrapped from a member that lacks them",
+            false,
+        ),
+    };
+    let s37 = "a node that is cut off together with the old writer keeps writing to it (minority_policy=fence_writes prevents that)";
+    [format!("acknowledged writes can be lost if {loss}")]
+        .into_iter()
+        .chain(cut_off.then(|| s37.into()))
+        .collect()
+}
+
+fn state(row: &Row<'_>) -> rusqlite::Result<DomainStatus> {
+    let text = |column| {
+        row.get::<_, Option<String>>(column)
+            .map(Option::unwrap_or_default)
+    };
+    Ok(DomainStatus {
+        protocol: text("protocol")?,
+        writer_hostgroup: row.get("writer_hostgroup")?,
+        kind: text("kind")?,
+        phase: text("phase")?,
+        writers: servers(row, "writers")?,
+        role_version: number(row, "role_version")?,
+        holder: row
+            .get::<_, Option<i64>>("holder")?
+            .map_or(0, i64::cast_unsigned),
+        frozen: row.get("frozen")?,
+        frozen_by: text("frozen_by")?,
+        frozen_reason: text("frozen_reason")?,
+        blocked: row.get("blocked")?,
+        last_decision_id: text("last_decision_id")?,
+        ..DomainStatus::default()
+    })
+}
+
+fn lock(row: &Row<'_>) -> rusqlite::Result<DomainLock> {
+    Ok(DomainLock {
+        protocol: row.get("protocol")?,
+        writer_hostgroup: row.get("writer_hostgroup")?,
+        holder: number(row, "holder")?,
+        holder_name: row.get("name")?,
+        token: number(row, "token")?,
+        acquired_index: number(row, "acquired_index")?,
+        state: row.get("state")?,
+    })
+}

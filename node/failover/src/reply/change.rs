@@ -1,0 +1,218 @@
+//! An operator's change of one domain: checked, planned and committed within one turn of the holder.
+
+use quorumsql_proto::admin::{Decision, Plan, ServerPlan};
+use quorumsql_topology::decide::{Refusal, RoleRequest};
+use serde_json::{Value, json};
+
+use super::report::{dry_run, plan_header};
+use crate::command::{Action, ChangeOrder, CommandError, Outcome, Reply};
+use crate::entry::{Author, DomainChange};
+use crate::turn::DecisionTurn;
+use crate::view::DomainView;
+
+/// What has to be committed.
+enum CommandStep {
+    Roles(RoleRequest),
+    Other(DomainChange),
+    Nothing,
+}
+
+pub(super) async fn carry_out(turn: DecisionTurn<'_>, order: &ChangeOrder) -> Reply {
+    let ChangeOrder {
+        action,
+        options,
+        user,
+        address,
+        request_id,
+    } = order;
+    let author = |evidence| Author::Operator {
+        name: format!("{user}@{address}"),
+        request: json!([user, request_id, action]).to_string(),
+        evidence,
+    };
+    if let Some(earlier) = turn
+        .earlier(&author(Value::Null))
+        .filter(|_| !options.dry_run)
+    {
+        return Ok(Outcome::Committed(earlier.id));
+    }
+    options.check_version(turn.view().state.role_version)?;
+    let (step, plan) = prepare(turn.view(), action, options.reason.clone())?;
+    let roles: Value = plan
+        .servers
+        .iter()
+        .map(|server| (&server.server, server.role.as_str()))
+        .collect();
+    let author = author(
+        json!({ "command": action, "reason": options.reason, "plan": plan.summary, "roles_before": roles }),
+    );
+    Ok(match step {
+        _ if options.dry_run => Outcome::Plans(vec![plan]),
+        CommandStep::Nothing => Outcome::Plans(vec![Plan {
+            result: "unchanged".into(),
+            ..plan
+        }]),
+        CommandStep::Roles(request) => {
+            Outcome::Committed(turn.carry_out(&request, &author).await?.id)
+        }
+        CommandStep::Other(change) => Outcome::Committed(turn.commit(change, &author).await?.id),
+    })
+}
+
+/// What `action` takes on the present state, and the answer of its dry run.
+fn prepare(
+    view: &DomainView,
+    action: &Action,
+    reason: String,
+) -> Result<(CommandStep, Plan), CommandError> {
+    let header = || plan_header(view.domain.id, view.state.role_version);
+    let member = |server: &str| {
+        let found = view
+            .domain
+            .members
+            .iter()
+            .map(|member| &member.address)
+            .find(|address| address.to_string() == server);
+        found.cloned().ok_or_else(|| {
+            CommandError::NotFound(format!("{server} is not a server of {}", view.domain.id))
+        })
+    };
+    let roles = |request| match view.request(&request) {
+        Ok(plan) => Ok((
+            if plan.decision.is_some() {
+                CommandStep::Roles(request)
+            } else {
+                CommandStep::Nothing
+            },
+            dry_run(view, &plan),
+        )),
+        Err(Refusal { reason, text }) => Err(CommandError::Refused {
+            reason: reason.to_string(),
+            text,
+        }),
+    };
+    let other = |change, action: &str, summary: &str| {
+        Ok((
+            CommandStep::Other(change),
+            Plan {
+                action: action.into(),
+                reason: "operator".into(),
+                summary: summary.into(),
+                ..header()
+            },
+        ))
+    };
+    let nothing = |summary: &str| {
+        Ok((
+            CommandStep::Nothing,
+            Plan {
+                summary: summary.into(),
+                ..header()
+            },
+        ))
+    };
+    match action {
+        Action::Switchover { server } => roles(RoleRequest::Switchover {
+            server: member(server)?,
+        }),
+        Action::Promote { server, force } => roles(RoleRequest::Promote {
+            server: member(server)?,
+            force: *force,
+        }),
+        Action::Quarantine { server } => roles(RoleRequest::Quarantine {
+            server: member(server)?,
+        }),
+        Action::Release { server } => roles(RoleRequest::Release {
+            server: member(server)?,
+        }),
+        Action::AcceptIdentity => roles(RoleRequest::AcceptIdentity),
+        &Action::Freeze { duration_s } => {
+            let end = duration_s.map_or("until FAILOVER UNFREEZE".into(), |seconds| {
+                format!("for {seconds} s")
+            });
+            other(
+                DomainChange::Freeze { reason, duration_s },
+                "freeze",
+                &format!("no role changes automatically {end}, even if the writer fails"),
+            )
+        }
+        Action::Unfreeze if view.state.frozen => other(
+            DomainChange::Unfreeze,
+            "unfreeze",
+            "roles follow the databases again",
+        ),
+        Action::Unfreeze => nothing("the domain is not frozen"),
+        Action::Acknowledge if view.state.blocked || view.record.openings_in_window > 0 => other(
+            DomainChange::Acknowledge,
+            "acknowledge",
+            "changes of the writer are counted from 0 again",
+        ),
+        Action::Acknowledge => nothing("the domain is not blocked"),
+        &Action::Downtime {
+            ref server,
+            duration_s,
+        } => {
+            let summary = format!(
+                "for {duration_s} s {server} is not made the writer and raises no alert; it keeps its present role"
+            );
+            other(
+                DomainChange::Downtime {
+                    server: member(server)?,
+                    duration_s,
+                    reason,
+                },
+                "downtime",
+                &summary,
+            )
+        }
+        Action::EndDowntime { server } if view.state.downtimes.contains(&member(server)?) => other(
+            DomainChange::EndDowntime(member(server)?),
+            "end_downtime",
+            &format!("{server} is judged like the others again"),
+        ),
+        Action::EndDowntime { server } => nothing(&format!("{server} is in no downtime")),
+    }
+}
+
+/// The answer to a committed change. It is made of the decision's row alone, so that a repeated request gets the same one.
+pub(crate) fn committed_plan(decision: Decision) -> Plan {
+    let Decision {
+        protocol,
+        writer_hostgroup,
+        result,
+        action,
+        reason,
+        role_version_after: role_version,
+        decision_id,
+        ..
+    } = decision;
+    let evidence: Value = serde_json::from_str(&decision.evidence).unwrap_or_default();
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let servers = evidence["servers"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .map(|server| ServerPlan {
+            server: text(&server["server"]),
+            role: text(&evidence["request"]["roles_before"][text(&server["server"])]),
+            new_role: text(&server["role"]),
+            explanation: text(&server["why"]),
+        });
+    let summary = text(
+        evidence
+            .get("summary")
+            .unwrap_or(&evidence["request"]["plan"]),
+    );
+    Plan {
+        protocol,
+        writer_hostgroup,
+        result,
+        action,
+        reason,
+        role_version,
+        decision_id,
+        servers: servers.collect(),
+        alerts: Vec::new(),
+        summary,
+    }
+}

@@ -1,0 +1,163 @@
+//! The holder's view of a domain, as operators are shown it. Pure.
+
+use quorumsql_dataplane::config::ServerAddress;
+use quorumsql_proto::admin::{Alert, NodeVote, Plan, ServerPlan, ServerVerdict};
+use quorumsql_raft::ClusterStatus;
+use quorumsql_raft::failover::Pause;
+use quorumsql_topology::decide::{self, AlertKind, WriterCandidate};
+use quorumsql_topology::{Assignment, DomainId, Reason, Role};
+
+use crate::view::DomainView;
+
+/// What the holder finds wrong, and what operators have switched off and might forget.
+pub fn alerts(view: &DomainView) -> Vec<Alert> {
+    let alert = |name: &str, message| Alert {
+        name: name.into(),
+        message,
+    };
+    let found = view.alerts.iter().map(|found| match &view.record.freeze {
+        Some(freeze) if found.kind == AlertKind::Frozen => alert(
+            found.kind.as_str(),
+            format!("{}: {}", describe(freeze), found.text),
+        ),
+        _ => alert(found.kind.as_str(), found.text.clone()),
+    });
+    let downtimes = view.record.downtimes.iter().map(|((host, port), pause)| {
+        alert("downtime", format!("{host}:{port}, {}", describe(pause)))
+    });
+    let by_hand = view
+        .state
+        .roles
+        .iter()
+        .filter(|(_, assignment)| **assignment == Assignment::latched(Reason::Operator));
+    let by_hand = by_hand.map(|(server, _)| {
+        alert(
+            "quarantined",
+            format!("by an operator, until FAILOVER RELEASE '{server}'"),
+        )
+    });
+    let inactive = (!view.domain.policy.active)
+        .then(|| alert("inactive", "nothing is decided: see failover_domains.active, failover-enabled and *-monitor_enabled".into()));
+    found
+        .chain(downtimes)
+        .chain(by_hand)
+        .chain(inactive)
+        .collect()
+}
+
+fn describe(pause: &Pause) -> String {
+    let duration = pause
+        .duration_s
+        .map(|seconds| format!(" for {seconds} s"))
+        .unwrap_or_default();
+    let reason = if pause.reason.is_empty() {
+        String::new()
+    } else {
+        format!(" ({})", pause.reason)
+    };
+    format!("by {}{duration}{reason}", pause.author)
+}
+
+/// One for each server. A voter that has reported nothing is `missing`.
+pub(super) fn verdicts(view: &DomainView, cluster: &ClusterStatus) -> Vec<ServerVerdict> {
+    let verdict = |candidate: &WriterCandidate| {
+        let (ballot, Assignment { role, reason, .. }) = (
+            view.survey.ballot(&candidate.server),
+            assignment(view, &candidate.server),
+        );
+        let votes = cluster
+            .members
+            .iter()
+            .filter(|member| member.voter)
+            .map(|voter| {
+                let seen = ballot
+                    .observations
+                    .iter()
+                    .find(|(node, _)| *node == voter.node_id);
+                let (vote, age_ms) = seen
+                    .map_or(("missing", voter.contact_ms.unwrap_or(0)), |(_, seen)| {
+                        (seen.vote.name(), seen.age_ms)
+                    });
+                NodeVote {
+                    node_id: voter.node_id,
+                    node_name: voter.name.clone(),
+                    vote: vote.into(),
+                    age_ms,
+                }
+            });
+        ServerVerdict {
+            protocol: view.domain.id.protocol_name().into(),
+            writer_hostgroup: view.domain.id.writer.0,
+            server: candidate.server.to_string(),
+            role: role.to_string(),
+            reason: reason.to_string(),
+            verdict: candidate.verdict.to_string(),
+            votes: votes.collect(),
+            facts: ballot
+                .last_facts()
+                .and_then(|facts| serde_json::to_string(facts).ok())
+                .unwrap_or_default(),
+            witness: candidate
+                .witness
+                .map(|witness| witness.to_string())
+                .unwrap_or_default(),
+        }
+    };
+    view.plan.candidates.iter().map(verdict).collect()
+}
+
+/// The answer to EVALUATE.
+pub(super) fn evaluation(view: &DomainView) -> Plan {
+    Plan {
+        alerts: alerts(view),
+        ..dry_run(view, &view.plan)
+    }
+}
+
+/// The answer of a dry run that would do nothing.
+pub(crate) fn plan_header(domain: DomainId, role_version: u64) -> Plan {
+    let (protocol, writer_hostgroup) = (domain.protocol_name().into(), domain.writer.0);
+    Plan {
+        protocol,
+        writer_hostgroup,
+        result: "dry_run".into(),
+        action: "nothing".into(),
+        role_version,
+        ..Plan::default()
+    }
+}
+
+/// What `plan` would do. Servers whose role changes come first, as in the evidence of a decision.
+pub(super) fn dry_run(view: &DomainView, plan: &decide::Plan) -> Plan {
+    let mut candidates: Vec<_> = plan.candidates.iter().collect();
+    candidates.sort_by_key(|candidate| {
+        view.state.roles.get(&candidate.server) == Some(&candidate.assignment)
+    });
+    let servers = candidates.into_iter().map(|candidate| ServerPlan {
+        server: candidate.server.to_string(),
+        role: assignment(view, &candidate.server).role.to_string(),
+        new_role: candidate.assignment.role.to_string(),
+        explanation: candidate.why.clone(),
+    });
+    let answer = Plan {
+        servers: servers.collect(),
+        summary: plan.summary.clone(),
+        ..plan_header(view.domain.id, view.state.role_version)
+    };
+    match &plan.decision {
+        Some(decision) => Plan {
+            action: decision.action.to_string(),
+            reason: decision.reason.to_string(),
+            ..answer
+        },
+        None => answer,
+    }
+}
+
+fn assignment(view: &DomainView, server: &ServerAddress) -> Assignment {
+    view.state
+        .roles
+        .get(server)
+        .copied()
+        .unwrap_or(Assignment::new(Role::Excluded, Reason::New))
+}

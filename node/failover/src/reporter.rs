@@ -1,0 +1,214 @@
+//! Every node's task: it sends its observations to the holder, and turns the answers into the data plane's fences.
+//!
+//! One report is under way at a time. The next goes at once when the monitor has news, a decision has come into force or another node
+//! leads; otherwise when observations or the lease are due.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use quorumsql_dataplane::DataPlane;
+use quorumsql_dataplane::fence::BootTime;
+use quorumsql_runtime::Effective;
+use quorumsql_topology::{Domain, DomainId, MinorityPolicy, ServerId};
+use tokio::sync::broadcast::error::{RecvError, TryRecvError};
+
+use super::exchange::Exchange;
+use super::lease::{self, Renewal};
+use super::local::{PATIENCE, RETRY};
+use super::message::{News, PeerAnswer, PeerCall, Report, ReportedServer, Stall};
+
+/// Renewals in the time of one lease.
+const RENEWALS: u32 = 6;
+
+/// What the task owns.
+pub(super) struct Reporter {
+    exchange: Arc<Exchange>,
+    dataplane: DataPlane,
+    /// What the monitor has found since the last report that the holder took.
+    news: HashMap<ServerId, News>,
+    /// When the next complete report is due.
+    complete_at: Instant,
+    /// The wait after a report that brought no lease.
+    back_off: Duration,
+    /// The domains that are logged as fenced.
+    fenced: HashSet<DomainId>,
+}
+
+impl Reporter {
+    /// Fences the domains that need a lease: a node starts without one.
+    pub(super) fn new(exchange: Arc<Exchange>, dataplane: DataPlane) -> Self {
+        let (news, fenced) = Default::default();
+        let mut reporter = Self {
+            exchange,
+            dataplane,
+            news,
+            complete_at: Instant::now(),
+            back_off: RETRY,
+            fenced,
+        };
+        reporter.set_fences();
+        reporter
+    }
+
+    pub(super) async fn run(mut self) {
+        let node = self.exchange.node.clone();
+        let (mut found, mut effective, mut leadership) = (
+            node.monitor.reports(),
+            node.runtime.watch(),
+            node.consensus.leadership(),
+        );
+        let indexes = |effective: &Effective| (effective.committed.index, effective.states.index);
+        leadership.mark_changed();
+        loop {
+            let now = self.set_fences();
+            let reports = now.states.records.is_some() && !now.committed.domains.is_empty();
+            let pause = if reports {
+                self.report(&now).await
+            } else {
+                Duration::MAX
+            };
+            tokio::select! {
+                biased;
+                Ok(()) = leadership.changed() => {
+                    let voters = &leadership.borrow_and_update().voters;
+                    node.monitor.set_rank(voters.iter().position(|voter| *voter == node.id).unwrap_or(0), voters.len().max(1));
+                    (self.complete_at, self.back_off) = (Instant::now(), RETRY);
+                }
+                Ok(next) = effective.wait_for(|next| indexes(next) != indexes(&now) || next.overrides != now.overrides) => {
+                    if next.committed.index != now.committed.index {
+                        self.complete_at = Instant::now();
+                    }
+                }
+                first = found.recv(), if reports => match first {
+                    Ok(first) => self.on_news(first),
+                    Err(RecvError::Lagged(_)) => self.complete_at = Instant::now(),
+                    Err(RecvError::Closed) => return,
+                },
+                () = tokio::time::sleep(pause) => {}
+            }
+            loop {
+                match found.try_recv() {
+                    Ok(more) => self.on_news(more),
+                    Err(TryRecvError::Lagged(_)) => self.complete_at = Instant::now(),
+                    Err(TryRecvError::Empty | TryRecvError::Closed) => break,
+                }
+            }
+        }
+    }
+
+    fn on_news(
+        &mut self,
+        quorumsql_monitor::ProbeNotice { server, changed }: quorumsql_monitor::ProbeNotice,
+    ) {
+        let news = self.news.entry(server).or_insert(News::Probed);
+        if changed {
+            *news = News::Changed;
+        }
+    }
+
+    /// Sends one report, and returns the time until the next is due.
+    async fn report(&mut self, effective: &Effective) -> Duration {
+        let interval = effective
+            .committed
+            .variables
+            .failover()
+            .observation_interval;
+        let (started, sent) = (Instant::now(), BootTime::now().0);
+        let complete = started >= self.complete_at;
+        let answer = self
+            .exchange
+            .call_holder(
+                PeerCall::Report(self.compose(effective, complete)),
+                PATIENCE,
+            )
+            .await;
+        if matches!(answer, Some(PeerAnswer::Lease { .. } | PeerAnswer::Noted)) {
+            self.news.clear();
+            if complete {
+                self.complete_at = started + interval;
+            }
+        }
+        let pause = if let Some(PeerAnswer::Lease { confirmed_ago }) = answer {
+            (*self.exchange.node.renewal.lock(), self.back_off) = (
+                Some(Renewal {
+                    sent,
+                    confirmed_ago,
+                }),
+                RETRY,
+            );
+            self.complete_at.saturating_duration_since(Instant::now())
+        } else {
+            let pause = self.back_off;
+            self.back_off = (2 * pause).min(8 * RETRY);
+            pause
+        };
+        self.set_fences();
+        let policies = effective
+            .committed
+            .domains
+            .iter()
+            .map(|domain| &domain.policy);
+        let fencing = policies.filter(|policy| policy.minority != MinorityPolicy::ServeLastKnown);
+        fencing
+            .map(|policy| policy.route_lease / RENEWALS)
+            .fold(pause, Duration::min)
+    }
+
+    fn compose(&self, effective: &Effective, complete: bool) -> Report {
+        let observed = |server: &ServerId| {
+            Some((
+                ReportedServer::from(server),
+                self.news.get(server).copied().unwrap_or_default(),
+                self.exchange.node.monitor.observation(server)?,
+            ))
+        };
+        let in_force = self.exchange.node.runtime.acknowledged_index(effective);
+        if !complete {
+            return Report {
+                in_force,
+                complete,
+                observations: self.news.keys().filter_map(observed).collect(),
+                stalls: Vec::new(),
+            };
+        }
+        let members = effective.committed.domains.iter().flat_map(Domain::servers);
+        let stalls = self
+            .dataplane
+            .write_stalls(effective.committed.variables.failover().write_stall)
+            .into_iter()
+            .map(|stall| Stall {
+                text: stall.to_string(),
+                cause: stall.cause.as_str().into(),
+                server: ReportedServer::from(&(stall.protocol, stall.address)),
+            });
+        Report {
+            in_force,
+            complete,
+            observations: members.filter_map(|server| observed(&server)).collect(),
+            stalls: stalls.collect(),
+        }
+    }
+
+    /// Gives the data plane the fences for what is in force, and returns that.
+    fn set_fences(&mut self) -> Arc<Effective> {
+        let effective = self.exchange.node.runtime.effective();
+        let fences = lease::fences(&effective, *self.exchange.node.renewal.lock());
+        let expired = fences.iter().filter(|fence| fence.remaining().is_zero());
+        let fenced: HashSet<_> = expired
+            .map(|fence| DomainId {
+                protocol: fence.protocol,
+                writer: fence.writer,
+            })
+            .collect();
+        for domain in fenced.difference(&self.fenced) {
+            tracing::warn!(%domain, "fenced: this node has no route lease, and applies minority_policy until a leader grants one");
+        }
+        for domain in self.fenced.difference(&fenced) {
+            tracing::info!(%domain, "no longer fenced");
+        }
+        self.fenced = fenced;
+        self.dataplane.set_fences(fences);
+        effective
+    }
+}

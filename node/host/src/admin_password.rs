@@ -1,0 +1,147 @@
+//! The password of the account `admin`: made by `init`, kept beside the data of the node that ran it, read by `ctl` and `token`.
+
+use std::fs::{self, OpenOptions};
+use std::io::{ErrorKind, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+
+/// Bytes of randomness in a password that `init` makes.
+const RANDOM_BYTES: usize = 18;
+
+/// Where a node that ran `init` keeps it.
+pub fn kept_at(data_dir: &Path) -> PathBuf {
+    data_dir.join("admin-password")
+}
+
+/// The content of a password file, without its end of line.
+pub fn read(file: &Path) -> anyhow::Result<String> {
+    let text =
+        fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
+    Ok(text.trim_end_matches(['\r', '\n']).to_owned())
+}
+
+/// The password that `init` has kept in `data_dir`; `None` on nodes that have joined.
+pub fn kept(data_dir: &Path) -> anyhow::Result<Option<String>> {
+    let file = kept_at(data_dir);
+    match fs::exists(&file) {
+        Ok(true) => read(&file).map(Some),
+        Ok(false) => Ok(None),
+        Err(error) => Err(error).with_context(|| format!("cannot read {}", file.display())),
+    }
+}
+
+/// The password for a new cluster: that of `file`, or a random one.
+pub fn choose(file: Option<&Path>) -> anyhow::Result<String> {
+    let Some(file) = file else {
+        let mut random = [0; RANDOM_BYTES];
+        getrandom::fill(&mut random)
+            .map_err(|error| anyhow::anyhow!("no random bytes: {error}"))?;
+        return Ok(URL_SAFE_NO_PAD.encode(random));
+    };
+    let password = read(file)?;
+    anyhow::ensure!(
+        !password.is_empty(),
+        "{} is empty: the admin account needs a password",
+        file.display()
+    );
+    anyhow::ensure!(
+        !password.contains([';', '\n', '\r'])
+            && !password.starts_with('*')
+            && password.trim() == password,
+        "{}: an admin password has one line without `;`, without blanks at its ends, and does not begin with `*`, which marks a hash",
+        file.display()
+    );
+    Ok(password)
+}
+
+/// Keeps it for `ctl --config` and `token --config`, readable by the node's user alone.
+pub fn keep(data_dir: &Path, password: &str) -> anyhow::Result<()> {
+    let target = kept_at(data_dir);
+    if let Err(error) = fs::remove_file(&target)
+        && error.kind() != ErrorKind::NotFound
+    {
+        return Err(error).with_context(|| format!("cannot replace {}", target.display()));
+    }
+    let written = OpenOptions::new()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(&target)
+        .and_then(|mut file| {
+            file.write_all(password.as_bytes())?;
+            file.write_all(b"\n")?;
+            file.sync_all()?;
+            fs::File::open(data_dir)?.sync_all()
+        });
+    written.with_context(|| format!("cannot write {}", target.display()))
+}
+
+/// What is wrong with the accounts in force, for the log at start: clusters of earlier builds keep theirs.
+pub fn weakness(credentials: &str) -> Option<&'static str> {
+    credentials.split(';').any(|account| account.trim() == "admin:admin").then_some(
+        "the admin account has the well-known password `admin`: whoever can connect from this machine, also through a balancer on it, can \
+         change everything. Change it: SET admin-admin_credentials = 'admin:…'; LOAD ADMIN VARIABLES TO RUNTIME; SAVE ADMIN VARIABLES TO DISK",
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    use super::*;
+
+    #[test]
+    fn a_new_password_is_random_and_kept_for_its_owner_alone() {
+        let directory = tempfile::tempdir().unwrap();
+        assert_eq!(kept(directory.path()).unwrap(), None);
+        let (password, other) = (choose(None).unwrap(), choose(None).unwrap());
+        assert!(password.len() == 24 && password != other);
+        for password in [&other, &password] {
+            keep(directory.path(), password).unwrap();
+        }
+        assert_eq!(kept(directory.path()).unwrap(), Some(password));
+        assert_eq!(
+            fs::metadata(kept_at(directory.path()))
+                .unwrap()
+                .permissions()
+                .mode()
+                & 0o777,
+            0o600
+        );
+    }
+
+    #[test]
+    fn a_given_password_must_fit_into_the_list_of_accounts() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("given");
+        for (content, good) in [
+            ("admin\n", true),
+            ("a:b c", true),
+            ("", false),
+            ("\n", false),
+            ("a;b", false),
+            ("a\nb", false),
+            ("*AB", false),
+            (" a", false),
+        ] {
+            fs::write(&file, content).unwrap();
+            assert_eq!(choose(Some(&file)).is_ok(), good, "{content:?}");
+        }
+    }
+
+    #[test]
+    fn the_well_known_password_is_pointed_out() {
+        for (credentials, weak) in [
+            ("admin:admin", true),
+            ("ops:x; admin:admin", true),
+            ("admin:adminx", false),
+            ("", false),
+        ] {
+            assert_eq!(weakness(credentials).is_some(), weak, "{credentials}");
+        }
+    }
+}

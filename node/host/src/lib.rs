@@ -1,0 +1,12 @@
+//! What a node needs of its machine: the bootstrap file, the process and its stages, logs, the
+//! allocator and the programs that it may start. It knows neither consensus nor the data plane.
+#![forbid(unsafe_code)]
+
+pub mod admin_password;
+pub mod allocator;
+pub mod config;
+pub mod dumps;
+pub mod lifecycle;
+pub mod process;
+pub mod programs;
+pub mod telemetry;

@@ -1,0 +1,114 @@
+//! What a process asks of the operating system: threads, descriptors, its pid file, its parent.
+
+use std::fs;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::OnceLock;
+
+use anyhow::Context as _;
+use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
+
+/// Threads of the control plane; workers and consensus have their own.
+const CONTROL_THREADS: usize = 2;
+
+/// The runtime of everything but the data plane and consensus.
+pub fn control_runtime() -> anyhow::Result<tokio::runtime::Runtime> {
+    Ok(tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(CONTROL_THREADS)
+        .thread_name("control")
+        .enable_all()
+        .build()?)
+}
+
+/// Raises the soft limit of open files to the hard one: every client and every server connection takes one.
+pub fn raise_descriptor_limit() {
+    let mut limit = getrlimit(Resource::Nofile);
+    limit.current = limit.maximum;
+    if let Err(error) = setrlimit(Resource::Nofile, limit) {
+        eprintln!("cannot raise the limit of open files: {error}");
+    }
+}
+
+/// SIGTERM when the process that started this one ends, however it ends.
+pub fn stop_with_parent() -> anyhow::Result<()> {
+    rustix::process::set_parent_process_death_signal(Some(Signal::TERM))
+        .context("cannot follow the parent process")
+}
+
+/// Makes allocations beyond `bytes` fail. The process then ends without a core file, and it is the first to be killed when the machine
+/// runs out of memory.
+pub fn limit_memory(bytes: u64) -> anyhow::Result<()> {
+    for (resource, limit) in [(Resource::Data, bytes), (Resource::Core, 0)] {
+        let limit = Some(
+            getrlimit(resource)
+                .maximum
+                .map_or(limit, |allowed| allowed.min(limit)),
+        );
+        setrlimit(
+            resource,
+            Rlimit {
+                current: limit,
+                maximum: limit,
+            },
+        )
+        .context("cannot limit the memory")?;
+    }
+    let _not_everywhere = fs::write("/proc/self/oom_score_adj", "1000");
+    Ok(())
+}
+
+/// A line of `/proc/self/status`, such as `VmRSS`.
+pub fn memory_bytes(key: &str) -> Option<u64> {
+    let status = fs::read_to_string("/proc/self/status").ok()?;
+    let kibibytes: u64 = status
+        .split_once(&format!("\n{key}:"))?
+        .1
+        .split_whitespace()
+        .next()?
+        .parse()
+        .ok()?;
+    Some(kibibytes << 10)
+}
+
+static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
+
+/// Makes [`own_program`] start `binary`. It is for unit tests, whose own program has no hidden
+/// commands.
+pub fn set_own_program(binary: PathBuf) {
+    PROGRAM.get_or_init(|| binary);
+}
+
+/// Starts this program once more, even if its file has been replaced, for one of its hidden commands.
+pub fn own_program(verb: &str) -> Command {
+    let own = Path::new("/proc/self/exe");
+    let mut command = Command::new(PROGRAM.get().map_or(own, PathBuf::as_path));
+    command.arg0("quorumsql").arg(verb);
+    command
+}
+
+/// A file with this process's id, removed at the end if it is still ours.
+pub struct PidFile(PathBuf);
+
+impl PidFile {
+    pub fn write(path: &Path) -> anyhow::Result<Self> {
+        let file = Self(path.to_owned());
+        file.renew().map(|()| file)
+    }
+
+    /// Puts this process's id into it, whatever another one has done to it.
+    pub fn renew(&self) -> anyhow::Result<()> {
+        fs::write(&self.0, format!("{}\n", std::process::id()))
+            .with_context(|| format!("cannot write {}", self.0.display()))
+    }
+}
+
+impl Drop for PidFile {
+    fn drop(&mut self) {
+        let ours = fs::read_to_string(&self.0)
+            .is_ok_and(|text| text.trim() == std::process::id().to_string());
+        if ours && let Err(error) = fs::remove_file(&self.0) {
+            tracing::warn!(%error, path = %self.0.display(), "cannot remove the pid file");
+        }
+    }
+}

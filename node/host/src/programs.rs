@@ -1,0 +1,165 @@
+//! Starts programs that the configuration names, but only those below `[node] programs_dir`: an admin account is not a shell account.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
+
+use rustix::fs::Access;
+use rustix::process::{Pid, Signal, kill_current_process_group, kill_process_group};
+use tokio::process::{Child, Command};
+use tokio::signal::unix::SignalKind;
+
+use crate::process;
+
+/// Between SIGTERM and SIGKILL.
+const GRACE: Duration = Duration::from_secs(1);
+
+/// `[node] programs_dir`; empty = nothing may be started.
+#[derive(Clone, Debug)]
+pub struct Programs(pub PathBuf);
+
+/// Why a program is not started.
+#[derive(thiserror::Error, Debug)]
+pub enum ProgramError {
+    #[error("[node] programs_dir is not set")]
+    NoDirectory,
+    #[error("it is not a file below [node] programs_dir ({})", .0.display())]
+    Outside(PathBuf),
+    #[error(transparent)]
+    System(#[from] io::Error),
+}
+
+impl Programs {
+    /// The file that `name` means, after links and `..` are resolved. A relative name starts at the directory.
+    pub fn resolve(&self, name: &Path) -> Result<PathBuf, ProgramError> {
+        if self.0.as_os_str().is_empty() {
+            return Err(ProgramError::NoDirectory);
+        }
+        let file = file_below(&self.0, &self.0.join(name))
+            .ok_or_else(|| ProgramError::Outside(self.0.clone()))?;
+        rustix::fs::access(&file, Access::EXEC_OK).map_err(io::Error::from)?;
+        Ok(file)
+    }
+
+    /// Starts it in the directory, with an empty environment and in a process group of its own. Its output goes where this node's goes.
+    pub fn start(&self, name: &Path, arguments: &[String]) -> Result<Program, ProgramError> {
+        let mut command = Command::new(self.resolve(name)?);
+        let guard = Command::from(process::own_program("guard-program"))
+            .stdin(Stdio::piped())
+            .process_group(0)
+            .spawn()?;
+        let group = guard
+            .id()
+            .and_then(|id| Pid::from_raw(id.cast_signed()))
+            .ok_or_else(|| io::Error::other("its guard has no id"))?;
+        command
+            .args(arguments)
+            .env_clear()
+            .current_dir(&self.0)
+            .stdin(Stdio::null())
+            .process_group(group.as_raw_pid());
+        Ok(Program {
+            child: command.spawn()?,
+            guard,
+            group,
+        })
+    }
+}
+
+/// `path` without links and `..`, if that is a file below `directory`. The answer does not tell which files exist elsewhere.
+pub fn file_below(directory: &Path, path: &Path) -> Option<PathBuf> {
+    let directory = directory.canonicalize().ok()?;
+    path.canonicalize()
+        .ok()
+        .filter(|file| file.starts_with(directory) && file.is_file())
+}
+
+/// A started program. If it still runs when this is dropped or this process is killed, its process group is killed.
+pub struct Program {
+    child: Child,
+    /// Runs [`guard`]. It is never waited for, so its id, which is that of the group, cannot become another process's.
+    guard: Child,
+    group: Pid,
+}
+
+impl Program {
+    pub async fn wait(&mut self) -> io::Result<ExitStatus> {
+        self.child.wait().await
+    }
+
+    /// Asks it to end, and kills it if it does not.
+    pub async fn stop(mut self) {
+        self.signal(Signal::TERM);
+        let _ended = tokio::time::timeout(GRACE, self.wait()).await;
+    }
+
+    /// What a program that has ended left running on purpose is left alone.
+    fn signal(&self, signal: Signal) {
+        if self.child.id().is_some() {
+            let _already_gone = kill_process_group(self.group, signal);
+        }
+    }
+}
+
+impl Drop for Program {
+    fn drop(&mut self) {
+        self.signal(Signal::KILL);
+        // Before its pipe is closed.
+        let _already_gone = self.guard.start_kill();
+    }
+}
+
+/// `quorumsql guard-program`: kills its process group when its input ends, which it does however the node ends. Otherwise a program
+/// would outlive kill -9 of its node, and run beside that of the next leader.
+pub fn guard() -> anyhow::Result<()> {
+    tokio::runtime::Builder::new_current_thread()
+        .enable_io()
+        .build()?
+        .block_on(async {
+            // SIGTERM to the group is meant for the program.
+            let _ignored = tokio::signal::unix::signal(SignalKind::terminate())?;
+            io::copy(&mut io::stdin(), &mut io::sink())?;
+            Ok(kill_current_process_group(Signal::KILL)?)
+        })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::{PermissionsExt, symlink};
+
+    use super::*;
+
+    #[test]
+    fn only_executable_files_below_the_directory_are_programs() {
+        let root = tempfile::tempdir().unwrap();
+        let path = |name: &str| root.path().join(name);
+        for (name, mode) in [
+            ("bin/sub/job", 0o755),
+            ("bin/text", 0o644),
+            ("bin2/job", 0o755),
+        ] {
+            fs::create_dir_all(path(name).parent().unwrap()).unwrap();
+            fs::write(path(name), "").unwrap();
+            fs::set_permissions(path(name), fs::Permissions::from_mode(mode)).unwrap();
+        }
+        symlink("/bin/sh", path("bin/link")).unwrap();
+        let programs = Programs(path("bin"));
+        for name in [path("bin/sub/job"), "sub/job".into()] {
+            assert!(programs.resolve(&name).is_ok(), "{name:?}");
+            assert!(Programs(PathBuf::new()).resolve(&name).is_err(), "{name:?}");
+        }
+        for name in [
+            "/bin/sh",
+            "bin/link",
+            "bin/../bin2/job",
+            "bin2/job",
+            "bin/sub",
+            "bin/text",
+            "bin/none",
+        ] {
+            assert!(programs.resolve(&path(name)).is_err(), "{name}");
+        }
+    }
+}

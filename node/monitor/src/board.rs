@@ -1,0 +1,344 @@
+//! The records of all servers, what follows from several of them together, and who is told of a change.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use quorumsql_dataplane::config::Protocol;
+use quorumsql_runtime::{Target, Targets};
+use quorumsql_topology::{DomainId, Observation, Observations, ServerId, Vote};
+use rusqlite::types::Value as SqlValue;
+use tokio::sync::{Notify, broadcast, watch};
+use tokio::time::{Instant, timeout_at};
+
+use super::check::{Cause, Check, ProbeResult, Sign};
+use super::history::History;
+use super::record::{ObservedChange, Record};
+use super::stats::MonitorStats;
+
+/// Reports that wait for a slow receiver; it is told when it has missed some.
+const REPORTS: usize = 1024;
+/// For how long a domain that lost its last writable server is probed more often. Group Replication needs 22 s for an election, and
+/// outside managers about 30 s.
+const SEARCH_TIME: Duration = Duration::from_secs(60);
+
+/// The holder should get this node's observation of a server now.
+#[derive(Clone, Debug)]
+pub struct ProbeNotice {
+    pub server: ServerId,
+    /// Vote or facts differ from those before: the other nodes should look, too.
+    pub changed: bool,
+}
+
+/// What the task of a server has to do after a probe, besides its schedule.
+#[derive(Clone, Copy, Default)]
+pub(super) struct FollowUp {
+    /// Run the role check again at once.
+    pub(super) recheck: bool,
+    /// Use a new connection for the next probe.
+    pub(super) reconnect: bool,
+    /// Run the role check again soon.
+    pub(super) search: bool,
+}
+
+pub(super) struct Board {
+    state: Mutex<State>,
+    reports: broadcast::Sender<ProbeNotice>,
+    /// `State::publish_at` has become earlier.
+    publication: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    servers: HashMap<ServerId, BoardEntry>,
+    members: HashMap<DomainId, Vec<ServerId>>,
+    /// Domains without a writable server, and when the search for one ends.
+    searches: HashMap<DomainId, Instant>,
+    /// Distinct host names.
+    hosts: usize,
+    /// Servers whose newest probe found silence.
+    silent: usize,
+    /// When placement has to get new observations.
+    publish_at: Option<Instant>,
+    stats: MonitorStats,
+}
+
+struct BoardEntry {
+    target: Arc<Target>,
+    requests: Arc<Notify>,
+    record: Record,
+    history: History,
+}
+
+impl Board {
+    pub(super) fn new() -> Self {
+        Self {
+            state: Mutex::default(),
+            reports: broadcast::Sender::new(REPORTS),
+            publication: Notify::new(),
+        }
+    }
+
+    /// Takes over `targets`. Returns those that are new or changed, each with what wakes its task.
+    pub(super) fn follow(&self, targets: &Targets) -> Vec<(Arc<Target>, Arc<Notify>)> {
+        let state = &mut *self.state.lock();
+        let mut old = std::mem::take(&mut state.servers);
+        let mut changed = Vec::new();
+        state.members.clear();
+        for (server, target) in targets {
+            let entry = match old.remove(server) {
+                Some(entry) if entry.target == *target => entry,
+                before => {
+                    let entry = BoardEntry::new(target, before);
+                    changed.push((Arc::clone(target), Arc::clone(&entry.requests)));
+                    entry
+                }
+            };
+            state.servers.insert(server.clone(), entry);
+            target.domains.iter().for_each(|domain| {
+                state
+                    .members
+                    .entry(*domain)
+                    .or_default()
+                    .push(server.clone())
+            });
+        }
+        state
+            .searches
+            .retain(|domain, _| state.members.contains_key(domain));
+        state.hosts = targets
+            .keys()
+            .map(|(_, address)| &address.host)
+            .collect::<HashSet<_>>()
+            .len();
+        state.silent = state
+            .servers
+            .values()
+            .filter(|entry| entry.record.is_silent())
+            .count();
+        self.publish_soon(state, ObservedChange::Status, Instant::now());
+        changed
+    }
+
+    /// Takes the result of a probe. One for a target that has been replaced changes nothing.
+    pub(super) fn record(&self, target: &Arc<Target>, result: ProbeResult) -> FollowUp {
+        let state = &mut *self.state.lock();
+        let (servers, now) = (state.servers.len(), result.started + result.took);
+        let Some(entry) = state
+            .servers
+            .get_mut(&target.server)
+            .filter(|entry| Arc::ptr_eq(&entry.target, target))
+        else {
+            return FollowUp::default();
+        };
+        state.stats.add(target, &result);
+        entry.history.add(target, &result, servers);
+        let (is_role, cause, sign) = (
+            matches!(result.check, Check::Role(_)),
+            result.cause,
+            result.sign(),
+        );
+        let record = &mut entry.record;
+        let (old_vote, was_silent, was_writable) =
+            (record.vote(), record.is_silent(), record.is_writable());
+        let change = record.on_probe(target, result);
+        let (vote, is_silent, is_writable) = (
+            record.vote().unwrap_or_default(),
+            record.is_silent(),
+            record.is_writable(),
+        );
+        let reconnect = is_role && record.is_unconfirmed();
+
+        if was_silent != is_silent {
+            state.count_silent(state.silent + usize::from(is_silent) - usize::from(was_silent));
+        }
+        if was_writable != is_writable {
+            target
+                .domains
+                .iter()
+                .for_each(|domain| state.update_search(*domain, now));
+        }
+        self.publish_soon(state, change, now);
+        let is_news = change == ObservedChange::Opinion;
+        if is_role && (is_news || matches!(cause, Cause::Request | Cause::Recheck)) {
+            // There may be no receiver.
+            let _ = self.reports.send(ProbeNotice {
+                server: target.server.clone(),
+                changed: is_news && old_vote.is_some(),
+            });
+        }
+        let recheck = match sign {
+            _ if is_role => {
+                vote == Vote::Suspect || is_news && cause != Cause::Recheck && !vote.is_down()
+            }
+            // Another check contradicts the vote.
+            None => target.role.is_some() && vote.is_down(),
+            Some(sign) => target.role.is_some() && vote == Vote::Up && sign != Sign::Answered,
+        };
+        let is_searching = |domain| state.searches.get(domain).is_some_and(|until| now < *until);
+        let search = matches!(vote, Vote::Up | Vote::Starting | Vote::DownRefused)
+            && target.domains.iter().any(is_searching);
+        FollowUp {
+            recheck,
+            reconnect,
+            search,
+        }
+    }
+
+    /// Placing servers takes time in proportion to their number, so changes are collected for as long.
+    fn publish_soon(&self, state: &mut State, change: ObservedChange, now: Instant) {
+        let for_each_server = |micros| Duration::from_micros(micros * state.servers.len() as u64);
+        let at = match change {
+            ObservedChange::Nothing => return,
+            ObservedChange::Latency => now + for_each_server(10_000).max(Duration::from_secs(2)),
+            ObservedChange::Lag => now + for_each_server(2_000),
+            ObservedChange::Status | ObservedChange::Opinion => now + for_each_server(50),
+        };
+        if state.publish_at.is_none_or(|planned| at < planned) {
+            state.publish_at = Some(at);
+            self.publication.notify_one();
+        }
+    }
+
+    /// Keeps `placement` up to date until it is aborted.
+    pub(super) async fn publish(self: Arc<Self>, placement: watch::Sender<Observations>) {
+        loop {
+            let planned = self.state.lock().publish_at;
+            match planned {
+                None => self.publication.notified().await,
+                Some(at) if Instant::now() < at => {
+                    drop(timeout_at(at, self.publication.notified()).await)
+                }
+                Some(_) => {
+                    self.state.lock().publish_at = None;
+                    placement.send_replace(self.observations());
+                }
+            }
+        }
+    }
+
+    fn observations(&self) -> Observations {
+        let (state, now) = (self.state.lock(), Instant::now());
+        let mut all = Observations::with_capacity(state.servers.len());
+        all.extend(
+            state.servers.iter().filter_map(|(server, entry)| {
+                Some((server.clone(), state.observation(entry, now)?))
+            }),
+        );
+        all
+    }
+
+    pub(super) fn observation(&self, server: &ServerId) -> Option<Observation> {
+        let state = self.state.lock();
+        state.observation(state.servers.get(server)?, Instant::now())
+    }
+
+    pub(super) fn reports(&self) -> broadcast::Receiver<ProbeNotice> {
+        self.reports.subscribe()
+    }
+
+    pub(super) fn request(&self, server: &ServerId) {
+        if let Some(entry) = self.state.lock().servers.get(server) {
+            entry.requests.notify_one();
+        }
+    }
+
+    pub(super) fn stats(&self) -> MonitorStats {
+        self.state.lock().stats.clone()
+    }
+
+    pub(super) fn log_table(&self, table: &str) -> Vec<Vec<SqlValue>> {
+        let Some((prefix, check)) = table.trim_end_matches("_log").split_once("_server_") else {
+            return Vec::new();
+        };
+        let protocol = if prefix == "mysql" {
+            Protocol::Mysql
+        } else {
+            Protocol::Pgsql
+        };
+        let state = self.state.lock();
+        let servers = state
+            .servers
+            .iter()
+            .filter(|(server, _)| server.0 == protocol);
+        let mut logs: Vec<_> = servers
+            .map(|((_, address), entry)| (address.clone(), entry.history.rows(check)))
+            .collect();
+        drop(state);
+        logs.sort_by(|a, b| a.0.cmp(&b.0));
+        logs.iter()
+            .flat_map(|(address, rows)| rows.iter().map(|row| row.values(address)))
+            .collect()
+    }
+}
+
+impl State {
+    /// When several hosts are all silent, the fault is more likely this node's. A refusal shows that the network works.
+    fn is_isolated(&self) -> bool {
+        self.hosts >= 2 && self.silent == self.servers.len()
+    }
+
+    fn count_silent(&mut self, silent: usize) {
+        let was_isolated = self.is_isolated();
+        self.silent = silent;
+        if self.is_isolated() {
+            tracing::error!(
+                servers = silent,
+                "this node reaches no server and abstains from all votes; check its network"
+            );
+        } else if was_isolated {
+            tracing::info!("this node reaches a server again and votes");
+            for entry in self.servers.values_mut() {
+                entry.record.forgive_silence();
+                entry.requests.notify_one();
+            }
+        }
+    }
+
+    fn update_search(&mut self, domain: DomainId, now: Instant) {
+        let members = || {
+            self.members
+                .get(&domain)
+                .into_iter()
+                .flatten()
+                .filter_map(|server| self.servers.get(server))
+        };
+        if members().any(|entry| entry.record.is_writable()) {
+            self.searches.remove(&domain);
+        } else {
+            members().for_each(|entry| entry.requests.notify_one());
+            self.searches.insert(domain, now + SEARCH_TIME);
+        }
+    }
+
+    fn observation(&self, entry: &BoardEntry, now: Instant) -> Option<Observation> {
+        let observation = entry.record.observation(&entry.target, now)?;
+        Some(if self.is_isolated() {
+            Observation {
+                vote: Vote::Abstain,
+                ..observation
+            }
+        } else {
+            observation
+        })
+    }
+}
+
+impl BoardEntry {
+    /// Keeps what `before` knew of the server, as far as it holds for `target`.
+    fn new(target: &Arc<Target>, before: Option<Self>) -> Self {
+        let kept = before.map(|mut entry| {
+            entry.record.retarget(&entry.target, target);
+            entry.history.retarget(target);
+            (entry.record, entry.history)
+        });
+        let (record, history) = kept.unwrap_or_default();
+        Self {
+            target: Arc::clone(target),
+            requests: Arc::default(),
+            record,
+            history,
+        }
+    }
+}

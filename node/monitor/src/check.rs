@@ -1,0 +1,231 @@
+//! What a server is asked, what it answers, and what a failure says about it.
+
+use std::io::{self, ErrorKind};
+use std::time::{Duration, SystemTime};
+
+use quorumsql_dataplane::pool::{ConnectError, ServerError};
+use quorumsql_runtime::{RoleCheck, Schedule, Target};
+use quorumsql_topology::ServerFacts;
+use tokio::time::Instant;
+
+/// One kind of question.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Check {
+    Role(RoleCheck),
+    Ping,
+    Lag,
+    /// Whether a new connection can be opened.
+    Connect,
+}
+
+/// What a successful probe found.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum CheckAnswer {
+    /// The facts, and why some of them could not be read.
+    Role(ServerFacts, Option<String>),
+    /// The round trip, without a login that came before it.
+    Ping(Duration),
+    /// Seconds; 0 for a server that is no replica, `None` for NULL.
+    Lag(Option<u64>),
+    Connected,
+}
+
+/// Why a probe failed.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Failure {
+    pub(super) text: String,
+    pub(super) sign: Sign,
+}
+
+/// What a failure says about the server.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Sign {
+    /// It runs and may well serve clients: access denied, too many connections, an answer that makes no sense.
+    Answered,
+    /// It runs, but takes no connection from this node: the host is blocked, or TLS fails.
+    Barred,
+    /// It is starting or shutting down.
+    Starting,
+    /// The connection was refused, or ended before the login did.
+    Refused,
+    /// Nothing came in time, or there is no route.
+    Silent,
+    /// Nothing, as the fault is this node's: the name does not resolve, or there are no descriptors left.
+    Local,
+}
+
+/// Why a probe runs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Cause {
+    /// Its interval is over.
+    Schedule,
+    /// A burst or a passive signal.
+    Request,
+    /// The probe before it failed or found something new.
+    Recheck,
+    /// The domain has just lost its writable server.
+    Search,
+}
+
+/// One probe that has ended.
+#[derive(Clone, Debug)]
+pub(super) struct ProbeResult {
+    pub(super) check: Check,
+    pub(super) cause: Cause,
+    pub(super) started: Instant,
+    /// `started` by the wall clock.
+    pub(super) time: SystemTime,
+    pub(super) took: Duration,
+    /// For how long this node did not run when it should have: at the probe's start, or at its deadline.
+    pub(super) delay: Duration,
+    pub(super) answer: Result<CheckAnswer, Failure>,
+}
+
+impl Check {
+    /// The check from which the vote on a server comes.
+    pub(super) fn main(target: &Target) -> Self {
+        target.role.map_or(Self::Ping, Self::Role)
+    }
+
+    /// All checks of a server, the main one first.
+    pub(super) fn all(target: &Target) -> impl Iterator<Item = Self> {
+        [
+            target.role.map(Self::Role),
+            Some(Self::Ping),
+            target.lag.then_some(Self::Lag),
+            Some(Self::Connect),
+        ]
+        .into_iter()
+        .flatten()
+    }
+
+    pub(super) fn schedule(self, target: &Target) -> Schedule {
+        match self {
+            Self::Role(RoleCheck::ReadOnly(_)) => target.settings.read_only,
+            Self::Role(RoleCheck::Galera) => target.settings.galera,
+            Self::Role(RoleCheck::Group) => target.settings.group,
+            Self::Ping => target.settings.ping,
+            Self::Lag => target.settings.lag,
+            Self::Connect => target.settings.connect,
+        }
+    }
+
+    /// As in the names of its table and its counters.
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Role(RoleCheck::ReadOnly(_)) => "read_only",
+            Self::Role(RoleCheck::Galera) => "galera",
+            Self::Role(RoleCheck::Group) => "group_replication",
+            Self::Ping => "ping",
+            Self::Lag => "replication_lag",
+            Self::Connect => "connect",
+        }
+    }
+}
+
+impl ProbeResult {
+    /// Whether this node was held up for so long that the result says more about it than about the server.
+    pub(super) fn is_late(&self, target: &Target) -> bool {
+        let schedule = self.check.schedule(target);
+        self.delay > schedule.interval.max(schedule.timeout)
+    }
+
+    /// `None` = it succeeded.
+    pub(super) fn sign(&self) -> Option<Sign> {
+        self.answer.as_ref().err().map(|failure| failure.sign)
+    }
+}
+
+impl Failure {
+    /// Characters of an error text that are kept: the server chooses its length.
+    const MAX_TEXT: usize = 600;
+
+    pub(super) fn new(sign: Sign, text: &str) -> Self {
+        Self {
+            text: text.chars().take(Self::MAX_TEXT).collect(),
+            sign,
+        }
+    }
+
+    /// Says what to do about an error that the server answered with, if it is about privileges.
+    pub(super) fn needing(grant: &str, error: ConnectError) -> Self {
+        let is_denied = matches!(
+            server_error(&error),
+            Some(ServerError {
+                code: 1044 | 1142 | 1227,
+                ..
+            })
+        );
+        let failure = Self::from(error);
+        if is_denied {
+            Self {
+                text: format!("{}; grant {grant} to the monitor's user", failure.text),
+                ..failure
+            }
+        } else {
+            failure
+        }
+    }
+}
+
+impl From<ConnectError> for Failure {
+    fn from(error: ConnectError) -> Self {
+        let text = match server_error(&error) {
+            Some(ServerError {
+                code: 0,
+                sqlstate,
+                message,
+                ..
+            }) => format!("{}: {message}", String::from_utf8_lossy(sqlstate)),
+            Some(ServerError {
+                code,
+                sqlstate,
+                message,
+                ..
+            }) => format!("{code} ({}): {message}", String::from_utf8_lossy(sqlstate)),
+            None => error.to_string(),
+        };
+        let sign = match &error {
+            ConnectError::Server { error, .. } => sign_of_answer(error),
+            ConnectError::Io(error) => sign_of_socket(error),
+            ConnectError::Timeout => Sign::Silent,
+            ConnectError::Protocol(_) => Sign::Refused,
+            ConnectError::Tls(_) => Sign::Barred,
+            // It asks for a way to log in that we do not have (MySQL 9 does so for accounts that do not exist, too), or that we do not take.
+            ConnectError::Unusable(_) | ConnectError::UnknownServer(_) => Sign::Answered,
+        };
+        Self::new(sign, &text)
+    }
+}
+
+/// The error, if it is the server's own.
+pub(super) fn server_error(error: &ConnectError) -> Option<&ServerError> {
+    match error {
+        ConnectError::Server { error, .. } => Some(error),
+        _ => None,
+    }
+}
+
+fn sign_of_answer(error: &ServerError) -> Sign {
+    match (error.code, &error.sqlstate) {
+        // Galera is not ready; shutdown in progress; the server is not available; `offline_mode`.
+        (1047 | 1053 | 3168 | 3032, _) | (0, b"57P01" | b"57P02" | b"57P03") => Sign::Starting,
+        // The host is blocked, or not allowed.
+        (1129 | 1130, _) => Sign::Barred,
+        _ => Sign::Answered,
+    }
+}
+
+fn sign_of_socket(error: &io::Error) -> Sign {
+    use ErrorKind::*;
+    match error.kind() {
+        ConnectionRefused | ConnectionReset | ConnectionAborted | BrokenPipe | UnexpectedEof
+        | NotConnected => Sign::Refused,
+        // The file of a Unix socket.
+        NotFound if error.raw_os_error().is_some() => Sign::Refused,
+        TimedOut | HostUnreachable | NetworkUnreachable | NetworkDown => Sign::Silent,
+        // A TLS alert.
+        InvalidData => Sign::Barred,
+        _ => Sign::Local,
+    }
+}

@@ -1,0 +1,134 @@
+//! The role check of Galera nodes.
+//!
+//! SHOW works alike on MariaDB and Percona XtraDB Cluster, needs no privilege, is answered outside a primary component, and leaves out
+//! what a product does not have.
+
+use quorumsql_topology::{GaleraFacts, Position, ServerFacts};
+
+use super::check::{CheckAnswer, Failure};
+use super::querier::Querier;
+use super::row::{ProbeRow, pivot};
+
+/// Without it, a check of a node with a long receive queue would wait for that queue.
+pub(super) const SETUP: &str = "SET SESSION wsrep_sync_wait = 0";
+
+const STATUS: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN ('wsrep_cluster_state_uuid', 'wsrep_cluster_status', 'wsrep_ready', \
+    'wsrep_local_state', 'wsrep_cluster_conf_id', 'wsrep_cluster_size', 'wsrep_local_recv_queue', 'wsrep_local_recv_queue_max', \
+    'wsrep_last_committed')";
+const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('read_only', 'wsrep_desync', 'wsrep_reject_queries', \
+    'wsrep_sst_donor_rejects_queries', 'pxc_maint_mode', 'wsrep_provider_options')";
+
+pub(super) async fn role(server: &mut Querier<'_>) -> Result<CheckAnswer, Failure> {
+    let (status, variables) = (server.query(STATUS).await?, server.query(VARIABLES).await?);
+    let answer = pivot(status.rows.into_iter().chain(variables.rows));
+    Ok(CheckAnswer::Role(
+        ServerFacts::Galera(facts(ProbeRow::first(&answer)?)?),
+        None,
+    ))
+}
+
+fn facts(row: ProbeRow<'_>) -> Result<GaleraFacts, Failure> {
+    let primary = row
+        .required("wsrep_cluster_status", ProbeRow::text)?
+        .eq_ignore_ascii_case("Primary");
+    let options = row.text("wsrep_provider_options").unwrap_or_default();
+    let option = |name: &str| {
+        options
+            .split(';')
+            .filter_map(|pair| pair.split_once('='))
+            .find(|pair| pair.0.trim() == name)?
+            .1
+            .trim()
+            .parse()
+            .ok()
+    };
+    Ok(GaleraFacts {
+        cluster_uuid: row
+            .text("wsrep_cluster_state_uuid")
+            .filter(|uuid| !uuid.trim_matches(['0', '-']).is_empty())
+            .map(String::from),
+        primary,
+        ready: row.required("wsrep_ready", ProbeRow::flag)?,
+        // A server that was started without its provider has no state, and is not primary.
+        local_state: row
+            .required("wsrep_local_state", ProbeRow::number)
+            .or_else(|failure| if primary { Err(failure) } else { Ok(0) })?,
+        conf_id: row
+            .number("wsrep_cluster_conf_id")
+            .filter(|id| *id != u64::MAX),
+        cluster_size: row.required("wsrep_cluster_size", ProbeRow::number)?,
+        read_only: row.required("read_only", ProbeRow::flag)?,
+        desync: row.required("wsrep_desync", ProbeRow::flag)?,
+        rejects_queries: row.required("wsrep_reject_queries", ProbeRow::text)? != "NONE",
+        donor_rejects_queries: row.required("wsrep_sst_donor_rejects_queries", ProbeRow::flag)?,
+        maintenance: row
+            .text("pxc_maint_mode")
+            .is_some_and(|mode| mode != "DISABLED"),
+        recv_queue: row.number("wsrep_local_recv_queue").unwrap_or(0),
+        recv_queue_max: row.number("wsrep_local_recv_queue_max").unwrap_or(0),
+        segment: option("gmcast.segment").unwrap_or(0),
+        weight: option("pc.weight").unwrap_or(1),
+        position: row
+            .number("wsrep_last_committed")
+            .filter(|number| *number != u64::MAX)
+            .map(Position::Seqno),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::check::Sign;
+    use super::super::row::scripted;
+    use super::*;
+
+    const REQUIRED: &str = "wsrep_cluster_status=Primary wsrep_ready=ON wsrep_local_state=4 wsrep_cluster_size=3 read_only=OFF \
+        wsrep_desync=OFF wsrep_reject_queries=NONE wsrep_sst_donor_rejects_queries=OFF";
+
+    fn read(answer: &str) -> Result<GaleraFacts, Failure> {
+        facts(ProbeRow::first(&scripted(answer))?)
+    }
+
+    #[test]
+    fn missing_or_null_values_give_no_facts_and_count_as_an_answer() {
+        assert!(read(REQUIRED).is_ok());
+        for pair in REQUIRED.split_whitespace() {
+            let name = pair.split('=').next().unwrap();
+            for answer in [
+                REQUIRED.replace(pair, ""),
+                format!("{name}=NULL {REQUIRED}"),
+            ] {
+                let failure = read(&answer).unwrap_err();
+                assert!(
+                    failure.sign == Sign::Answered && failure.text.ends_with(name),
+                    "{failure:?}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn scripted_pxc_maintenance_mode_and_provider_options_are_read() {
+        for (mode, maintenance) in [
+            ("DISABLED", false),
+            ("MAINTENANCE", true),
+            ("SHUTDOWN", true),
+        ] {
+            let facts = read(&format!("pxc_maint_mode={mode} wsrep_provider_options=a=1;gmcast.segment=2;pc.weight=5 {REQUIRED}")).unwrap();
+            assert_eq!(
+                (facts.maintenance, facts.segment, facts.weight),
+                (maintenance, 2, 5)
+            );
+        }
+    }
+
+    #[test]
+    fn a_node_outside_any_cluster_has_neither_identity_nor_view() {
+        let outside = "wsrep_cluster_status=Disconnected wsrep_local_state=NULL wsrep_cluster_conf_id=18446744073709551615 \
+            wsrep_cluster_state_uuid=00000000-0000-0000-0000-000000000000";
+        let facts = read(&format!("{outside} {REQUIRED}")).unwrap();
+        assert_eq!(
+            (facts.primary, facts.conf_id, facts.cluster_uuid),
+            (false, None, None)
+        );
+    }
+}

@@ -1,0 +1,91 @@
+//! The role check of Group Replication members. Columns are found by name, so the server's version
+//! does not matter.
+
+use quorumsql_dataplane::probe::QueryRows;
+use quorumsql_topology::{GroupFacts, GroupMember, MemberState, ServerFacts};
+
+use super::check::{CheckAnswer, Failure, server_error};
+use super::querier::Querier;
+use super::row::ProbeRow;
+
+/// One row for each member, and at least one. Flags and roles come in one statement, as they change together.
+const STATEMENT: &str = "SELECT @@global.server_uuid server_uuid, @@global.read_only | @@global.super_read_only read_only, \
+    @@global.offline_mode offline_mode, @@global.group_replication_group_name group_name, \
+    @@global.group_replication_single_primary_mode single_primary, m.*, s.* \
+    FROM (SELECT 1) one LEFT JOIN performance_schema.replication_group_members m ON TRUE \
+    LEFT JOIN performance_schema.replication_group_member_stats s ON s.MEMBER_ID = m.MEMBER_ID ORDER BY m.MEMBER_ID";
+const UNKNOWN_VARIABLE: u16 = 1193;
+/// MySQL allows no more.
+const MAX_MEMBERS: usize = 9;
+
+pub(super) async fn role(server: &mut Querier<'_>) -> Result<CheckAnswer, Failure> {
+    match server.query(STATEMENT).await {
+        Ok(answer) => Ok(CheckAnswer::Role(ServerFacts::Group(facts(&answer)?), None)),
+        // It is certainly no member, and must lose the role that it had.
+        Err(error) if server_error(&error).is_some_and(|error| error.code == UNKNOWN_VARIABLE) => {
+            Ok(CheckAnswer::Role(
+                ServerFacts::Group(GroupFacts::default()),
+                Some(format!(
+                    "the plugin group_replication is not loaded: {error}"
+                )),
+            ))
+        }
+        Err(error) => Err(Failure::needing("SELECT ON performance_schema.*", error)),
+    }
+}
+
+fn facts(answer: &QueryRows) -> Result<GroupFacts, Failure> {
+    let first = ProbeRow::first(answer)?;
+    let (id, read_only) = (
+        first.required("server_uuid", ProbeRow::text)?,
+        first.required("read_only", ProbeRow::flag)?,
+    );
+    let own = ProbeRow::all(answer).find(|row| row.text("MEMBER_ID") == Some(id));
+    let view = |row: ProbeRow<'_>| {
+        let (incarnation, counter) = row.text("VIEW_ID")?.split_once(':')?;
+        incarnation.parse().ok().zip(counter.parse().ok())
+    };
+    let state = own.map_or(MemberState::Offline, state);
+    Ok(GroupFacts {
+        group_name: first.text("group_name").map(String::from),
+        state,
+        // MySQL 5.7 has no roles.
+        primary: own
+            .and_then(|row| row.text("MEMBER_ROLE"))
+            .map_or(state == MemberState::Online && !read_only, |role| {
+                role == "PRIMARY"
+            }),
+        single_primary: first.required("single_primary", ProbeRow::flag)?,
+        view: own.and_then(view),
+        id: id.into(),
+        members: ProbeRow::all(answer)
+            .filter_map(member)
+            .take(MAX_MEMBERS)
+            .collect(),
+        read_only,
+        offline_mode: first.required("offline_mode", ProbeRow::flag)?,
+        applier_queue: own
+            .and_then(|row| row.number("COUNT_TRANSACTIONS_REMOTE_IN_APPLIER_QUEUE"))
+            .unwrap_or(0),
+    })
+}
+
+fn member(row: ProbeRow<'_>) -> Option<GroupMember> {
+    Some(GroupMember {
+        id: row.text("MEMBER_ID")?.into(),
+        host: row.text("MEMBER_HOST").unwrap_or_default().into(),
+        port: row.number("MEMBER_PORT").unwrap_or(0),
+        state: state(row),
+        primary: row.text("MEMBER_ROLE") == Some("PRIMARY"),
+    })
+}
+
+fn state(row: ProbeRow<'_>) -> MemberState {
+    match row.text("MEMBER_STATE") {
+        Some("ONLINE") => MemberState::Online,
+        Some("RECOVERING") => MemberState::Recovering,
+        Some("UNREACHABLE") => MemberState::Unreachable,
+        Some("ERROR") => MemberState::Error,
+        _ => MemberState::Offline,
+    }
+}

@@ -1,0 +1,172 @@
+//! What this node sees of the databases.
+//!
+//! ```text
+//! runtime::Targets ─► one task per server (rounds) ─► connection ─► mysql, galera, group, pgsql
+//!                          │ each probe's result
+//!                          ▼
+//!                        board ─► record (vote, facts, shun) ─► reports ─► failover
+//!                          │                                └─► watch<Observations> ─► runtime
+//!                          └─► history (`monitor.*_log`), stats
+//! ```
+//! A server has one connection, on which its checks take turns. No check depends on the result of another, and a failed one keeps the
+//! last value. The work for one probe does not grow with the number of servers.
+//!
+//! The connections are the data plane's ([`quorumsql_dataplane::probe`]): client libraries send a password before anybody has checked
+//! who receives it. The servers' tasks run on the thread that owns those sockets, so a probe passes nothing between threads.
+#![forbid(unsafe_code)]
+
+mod board;
+mod check;
+mod connection;
+mod galera;
+mod group;
+mod history;
+mod mysql;
+mod pgsql;
+mod phase;
+mod querier;
+mod record;
+mod rounds;
+mod row;
+mod stats;
+mod task;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorumsql_dataplane::probe::Prober;
+use quorumsql_runtime::Targets;
+use quorumsql_topology::{Observation, Observations, ServerId};
+use rusqlite::types::Value as SqlValue;
+use tokio::sync::broadcast::error::RecvError;
+use tokio::sync::{broadcast, watch};
+
+use self::board::Board;
+pub use self::board::ProbeNotice;
+use self::connection::MonitorConnection;
+use self::phase::Phase;
+use self::rounds::Rounds;
+pub use self::stats::MonitorStats;
+use self::task::AbortOnDrop;
+
+/// Between the first probes of two servers: one thread cannot do a thousand TLS logins at once within their timeouts.
+const START_GAP: Duration = Duration::from_millis(1);
+
+/// The monitor of a node. Cheap to clone; its checks end with the last clone.
+#[derive(Clone)]
+pub struct Monitor {
+    board: Arc<Board>,
+    phase: Arc<Phase>,
+    _tasks: Arc<[AbortOnDrop; 2]>,
+}
+
+impl Monitor {
+    /// Starts checking `targets`, whatever they become. The receiver fires when servers have to be placed anew. Needs a tokio runtime.
+    pub fn start(
+        targets: watch::Receiver<Arc<Targets>>,
+        prober: Prober,
+    ) -> (Self, watch::Receiver<Observations>) {
+        Self::start_with(targets, Phase::of_wall_clock(), move |rounds| {
+            AbortOnDrop::spawn_on(&prober, |connector| {
+                let connection = MonitorConnection::new(connector, Arc::clone(&rounds.target));
+                rounds::run(rounds, connection)
+            })
+        })
+    }
+
+    fn start_with(
+        targets: watch::Receiver<Arc<Targets>>,
+        phase: Phase,
+        spawn: impl Fn(Rounds) -> AbortOnDrop + Send + 'static,
+    ) -> (Self, watch::Receiver<Observations>) {
+        let (board, phase) = (Arc::new(Board::new()), Arc::new(phase));
+        let (placement, observed) = watch::channel(Observations::new());
+        let supervisor = AbortOnDrop::spawn(supervise(
+            targets,
+            Arc::clone(&board),
+            Arc::clone(&phase),
+            spawn,
+        ));
+        let publisher = AbortOnDrop::spawn(Arc::clone(&board).publish(placement));
+        (
+            Self {
+                board,
+                phase,
+                _tasks: Arc::new([supervisor, publisher]),
+            },
+            observed,
+        )
+    }
+
+    /// One observation as of now.
+    pub fn observation(&self, server: &ServerId) -> Option<Observation> {
+        self.board.observation(server)
+    }
+
+    /// Names the servers whose observations the holder needs at once.
+    pub fn reports(&self) -> broadcast::Receiver<ProbeNotice> {
+        self.board.reports()
+    }
+
+    /// Checks a server out of turn, for a burst or a passive signal. A request during a probe causes another probe after it.
+    pub fn probe_now(&self, server: &ServerId) {
+        self.board.request(server);
+    }
+
+    /// Probes the servers on which clients' statements meet errors, for as long as it is polled. Those errors are never votes.
+    pub async fn probe_suspects(self, mut suspects: broadcast::Receiver<ServerId>) {
+        loop {
+            match suspects.recv().await {
+                Ok(server) => self.probe_now(&server),
+                Err(RecvError::Lagged(_)) => {}
+                Err(RecvError::Closed) => return,
+            }
+        }
+    }
+
+    /// Starts this node's rounds `rank / nodes` of an interval late.
+    pub fn set_rank(&self, rank: usize, nodes: usize) {
+        self.phase.set_rank(rank, nodes);
+    }
+
+    /// Rows of a `monitor.*_log` table, each server's oldest first.
+    pub fn log_table(&self, table: &str) -> Vec<Vec<SqlValue>> {
+        self.board.log_table(table)
+    }
+
+    /// Counters since the start of the process.
+    pub fn stats(&self) -> MonitorStats {
+        self.board.stats()
+    }
+}
+
+/// Keeps one task running for each target. A task whose target changes starts anew.
+async fn supervise(
+    mut targets: watch::Receiver<Arc<Targets>>,
+    board: Arc<Board>,
+    phase: Arc<Phase>,
+    spawn: impl Fn(Rounds) -> AbortOnDrop,
+) {
+    let mut tasks: HashMap<ServerId, AbortOnDrop> = HashMap::new();
+    loop {
+        let wanted = Arc::clone(&targets.borrow_and_update());
+        tasks.retain(|server, _| wanted.contains_key(server));
+        for (number, (target, requests)) in (0..).zip(board.follow(&wanted)) {
+            let rounds = Rounds {
+                target,
+                requests,
+                board: Arc::clone(&board),
+                phase: Arc::clone(&phase),
+                wait: START_GAP * number,
+            };
+            tasks.insert(rounds.target.server.clone(), spawn(rounds));
+        }
+        if targets.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

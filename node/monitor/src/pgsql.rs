@@ -1,0 +1,208 @@
+//! Role and lag of PostgreSQL servers.
+
+use quorumsql_dataplane::pool::ConnectError;
+use quorumsql_topology::{PgsqlFacts, Position, ReplicationSource, ServerFacts};
+use tokio::time::Instant;
+
+use super::check::{CheckAnswer, Failure, server_error};
+use super::querier::Querier;
+use super::row::ProbeRow;
+
+/// A `default_transaction_read_only` that is set for the monitor's role says nothing about the server. Without `pg_monitor`, all of the
+/// receiver's row but `pid` is NULL.
+const STATEMENT: &str = "SELECT in_recovery, \
+    CASE WHEN current_setting('default_transaction_read_only') = 'on' THEN (SELECT source NOT IN ('user', 'database user') \
+    FROM pg_settings WHERE name = 'default_transaction_read_only') END AS default_read_only, \
+    CASE WHEN NOT in_recovery THEN pg_walfile_name(pg_current_wal_lsn()) END AS wal_file, \
+    CASE WHEN in_recovery THEN pg_last_wal_receive_lsn() ELSE pg_current_wal_lsn() END AS lsn, \
+    CASE WHEN in_recovery THEN pg_last_wal_replay_lsn() END AS replayed, \
+    CASE WHEN in_recovery THEN pg_is_wal_replay_paused() END AS paused, \
+    floor(extract(epoch FROM now() - pg_last_xact_replay_timestamp())) AS replay_age, \
+    pid, status, received_tli, sender_host, sender_port, (pg_control_system()).system_identifier \
+    FROM pg_is_in_recovery() AS in_recovery LEFT JOIN pg_stat_wal_receiver ON true";
+/// For hosted services that forbid or lack the functions above.
+const RECOVERY_ONLY: &str = "SELECT pg_is_in_recovery() AS in_recovery";
+
+/// What is remembered of a server between probes.
+#[derive(Default)]
+pub(super) struct Recovery {
+    /// When it was last seen with nothing left to replay.
+    caught_up: Option<Instant>,
+    /// Why it refused the full statement.
+    refusal: Option<String>,
+}
+
+impl Recovery {
+    /// Makes the next role check try the full statement.
+    pub(super) fn expire(&mut self) {
+        self.refusal = None;
+    }
+
+    pub(super) async fn role(&mut self, server: &mut Querier<'_>) -> Result<CheckAnswer, Failure> {
+        if self.refusal.is_none() {
+            match server.query(STATEMENT).await {
+                Err(error) if is_unsupported(&error) => {
+                    self.refusal = Some(format!(
+                        "cannot read timeline and positions: {}",
+                        Failure::from(error).text
+                    ));
+                }
+                answer => {
+                    return Ok(CheckAnswer::Role(
+                        ServerFacts::Pgsql(
+                            self.read(ProbeRow::first(&answer?)?, Instant::now())?.0,
+                        ),
+                        None,
+                    ));
+                }
+            }
+        }
+        let in_recovery = ProbeRow::first(&server.query(RECOVERY_ONLY).await?)?
+            .required("in_recovery", ProbeRow::flag)?;
+        Ok(CheckAnswer::Role(
+            ServerFacts::Pgsql(PgsqlFacts {
+                in_recovery,
+                ..PgsqlFacts::default()
+            }),
+            self.refusal.clone(),
+        ))
+    }
+
+    pub(super) async fn lag(&mut self, server: &mut Querier<'_>) -> Result<CheckAnswer, Failure> {
+        let answer = server.query(STATEMENT).await?;
+        Ok(CheckAnswer::Lag(
+            self.read(ProbeRow::first(&answer)?, Instant::now())?.1,
+        ))
+    }
+
+    /// The facts, and the lag in seconds.
+    fn read(
+        &mut self,
+        row: ProbeRow<'_>,
+        now: Instant,
+    ) -> Result<(PgsqlFacts, Option<u64>), Failure> {
+        let facts = facts(row)?;
+        let streams = facts
+            .sources
+            .as_ref()
+            .is_none_or(|sources| sources.iter().any(|source| source.receiving));
+        if !facts.in_recovery || streams && facts.position == facts.replayed {
+            self.caught_up = Some(now);
+        }
+        // The last replayed transaction of an idle primary is old, but what the standby lacks is no older than `caught_up`.
+        let age = row
+            .number::<i64>("replay_age")
+            .map(|age| age.try_into().unwrap_or(0));
+        let behind = self.caught_up.map(|since| (now - since).as_secs());
+        Ok((facts, age.into_iter().chain(behind).min()))
+    }
+}
+
+/// Feature not supported; no privilege; no such function, view or column.
+fn is_unsupported(error: &ConnectError) -> bool {
+    server_error(error).is_some_and(|error| matches!(&error.sqlstate[..2], b"0A" | b"42"))
+}
+
+fn facts(row: ProbeRow<'_>) -> Result<PgsqlFacts, Failure> {
+    let in_recovery = row.required("in_recovery", ProbeRow::flag)?;
+    let hex = |text: &str| u32::from_str_radix(text, 16).ok();
+    let lsn = |name| {
+        let (high, low) = row.text(name)?.split_once('/')?;
+        Some(u64::from(hex(high)?) << 32 | u64::from(hex(low)?))
+    };
+    let source = |status| ReplicationSource {
+        host: row.text("sender_host").unwrap_or_default().into(),
+        port: row.number("sender_port").unwrap_or(0),
+        receiving: status == "streaming",
+        applying: row.flag("paused") != Some(true),
+        ..ReplicationSource::default()
+    };
+    let timeline = if in_recovery {
+        row.number("received_tli")
+    } else {
+        row.text("wal_file").and_then(|name| hex(name.get(..8)?))
+    };
+    Ok(PgsqlFacts {
+        in_recovery,
+        default_read_only: row.flag("default_read_only") == Some(true),
+        system_identifier: row.text("system_identifier").map(String::from),
+        timeline: timeline.filter(|timeline| *timeline != 0),
+        position: lsn("lsn").max(lsn("replayed")).map(Position::Lsn),
+        replayed: lsn("replayed").map(Position::Lsn),
+        sources: if row.text("pid").is_some() {
+            row.text("status").map(|status| vec![source(status)])
+        } else {
+            Some(Vec::new())
+        },
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::super::row::scripted;
+    use super::*;
+
+    #[test]
+    fn lag_is_the_age_of_what_a_standby_lacks() {
+        let (mut recovery, start) = (Recovery::default(), Instant::now());
+        for (second, answer, lag, case) in [
+            (
+                0,
+                "lsn=0/5 replayed=0/5",
+                None,
+                "no receiver, nothing replayed",
+            ),
+            (
+                1,
+                "lsn=0/5 replayed=0/5 replay_age=90",
+                Some(90),
+                "no receiver",
+            ),
+            (
+                2,
+                "lsn=0/5 replayed=0/5 replay_age=91 pid=1 status=streaming",
+                Some(0),
+                "idle primary",
+            ),
+            (
+                3,
+                "lsn=0/1 replayed=0/5 replay_age=92 pid=1",
+                Some(0),
+                "restarted, and no pg_monitor",
+            ),
+            (
+                4,
+                "lsn=0/9 replayed=0/5 replay_age=93 pid=1 status=streaming",
+                Some(1),
+                "first write after a pause",
+            ),
+            (
+                60,
+                "lsn=1/0 replayed=0/9 replay_age=7 pid=1 status=streaming",
+                Some(7),
+                "behind",
+            ),
+            (
+                61,
+                "in_recovery=f lsn=1/0 replay_age=8",
+                Some(0),
+                "promoted",
+            ),
+        ] {
+            let answer = scripted(&format!("{answer} in_recovery=t"));
+            assert_eq!(
+                recovery
+                    .read(
+                        ProbeRow::first(&answer).unwrap(),
+                        start + Duration::from_secs(second)
+                    )
+                    .unwrap()
+                    .1,
+                lag,
+                "{case}"
+            );
+        }
+    }
+}

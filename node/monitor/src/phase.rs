@@ -1,0 +1,55 @@
+//! When rounds begin. Nodes take turns by the wall clock, so that the first of n sees a change after 1/n of an interval. Clocks that
+//! differ cost that advantage and nothing else.
+
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::{Duration, UNIX_EPOCH};
+
+use quorumsql_runtime::Schedule;
+use tokio::time::Instant;
+
+/// The probes of a round start in so many batches: waking a thread costs more than a probe does.
+pub(super) const SLOTS: u32 = 10;
+
+pub(super) struct Phase {
+    /// One moment by the monotonic clock, and by the wall clock.
+    origin: (Instant, Duration),
+    /// Thousandths of an interval by which this node's rounds are shifted.
+    shift: AtomicU32,
+}
+
+impl Phase {
+    pub(super) fn of_wall_clock() -> Self {
+        Self::at(UNIX_EPOCH.elapsed().unwrap_or_default())
+    }
+
+    /// For a wall clock that shows `time` now.
+    pub(super) fn at(time: Duration) -> Self {
+        Self {
+            origin: (Instant::now(), time),
+            shift: AtomicU32::new(0),
+        }
+    }
+
+    pub(super) fn set_rank(&self, rank: usize, nodes: usize) {
+        self.shift.store(
+            (rank * 1000 / nodes.max(1) % 1000) as u32,
+            Ordering::Relaxed,
+        );
+    }
+
+    /// The first moment after `now` at which the servers of `slot` are due.
+    pub(super) fn next(&self, schedule: Schedule, slot: u32, now: Instant) -> Instant {
+        let interval = schedule.interval.as_nanos().max(1);
+        let thousandths =
+            self.shift.load(Ordering::Relaxed) + schedule.window_percent * 10 * slot / SLOTS;
+        let offset = interval * u128::from(thousandths % 1000) / 1000;
+        let time = (self.origin.1 + (now - self.origin.0)).as_nanos();
+        now + Duration::from_nanos((interval - (time + interval - offset) % interval) as u64)
+    }
+}
+
+/// The same on all nodes.
+pub(super) fn slot(key: impl Hash) -> u32 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(key) as u32 % SLOTS
+}

@@ -1,0 +1,351 @@
+//! What follows from the probes of one server: this node's vote, and whether it shuns the server.
+//! Reads no clock.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorumsql_runtime::Target;
+use quorumsql_topology::{LocalStatus, Observation, ServerFacts, Vote, fault};
+use tokio::time::Instant;
+use tracing::{error, info, warn};
+
+use super::check::{Cause, Check, CheckAnswer, Failure, ProbeResult, Sign};
+
+/// Pings whose mean is the latency.
+const PINGS: usize = 3;
+
+/// What a probe has changed, the most urgent last.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum ObservedChange {
+    Nothing,
+    Latency,
+    /// Lag or applier queue.
+    Lag,
+    /// Something else that places the server on this node.
+    Status,
+    /// The vote or the facts, positions and queues aside.
+    Opinion,
+}
+
+/// What is known of one server.
+#[derive(Default)]
+pub(super) struct Record {
+    /// By the newest probe of the main check, and when that ended.
+    vote: Option<(Vote, Instant)>,
+    /// Why that probe failed.
+    failure: Option<Failure>,
+    /// Probes of the main check in a row that were refused, and that were refused or silent.
+    refused: u32,
+    unanswered: u32,
+    /// The last answer to the role check, and when it was asked for.
+    facts: Option<(Arc<ServerFacts>, Instant)>,
+    confirmed: bool,
+    round: u64,
+    /// Why a part of the facts, and why the lag, cannot be read.
+    facts_error: Option<String>,
+    lag_error: Option<String>,
+    missed_pings: u32,
+    has_answered: bool,
+    /// Why it is shunned, and the earliest time for its return.
+    shun: Option<(String, Instant)>,
+    /// The newest first.
+    pings: VecDeque<Duration>,
+    lags: VecDeque<Option<u64>>,
+    applier_queues: VecDeque<u64>,
+}
+
+impl Record {
+    pub(super) fn on_probe(&mut self, target: &Target, result: ProbeResult) -> ObservedChange {
+        let before = (self.vote(), self.shun.is_some());
+        if result.check == Check::main(target) {
+            self.on_main_probe(target, &result);
+        }
+        self.update_shun(target, &result);
+        let change = match result.answer {
+            Ok(CheckAnswer::Role(facts, error)) => {
+                let queue = self.on_applier_queue(target, &facts, result.cause);
+                self.on_facts(target, facts, error, result.started)
+                    .max(queue)
+            }
+            Ok(CheckAnswer::Ping(took)) => {
+                remember(&mut self.pings, took, PINGS, ObservedChange::Latency)
+            }
+            Ok(CheckAnswer::Lag(lag)) => {
+                self.lag_error = None;
+                remember(
+                    &mut self.lags,
+                    lag,
+                    target.settings.lag.tolerated as usize,
+                    ObservedChange::Lag,
+                )
+            }
+            Err(failure) if result.check == Check::Lag && self.vote() == Some(Vote::Up) => {
+                self.lag_error = Some(format!("cannot read the replication lag: {}", failure.text));
+                ObservedChange::Nothing
+            }
+            Ok(CheckAnswer::Connected) | Err(_) => ObservedChange::Nothing,
+        };
+        match before {
+            (vote, _) if vote != self.vote() => ObservedChange::Opinion,
+            (_, shunned) if shunned != self.shun.is_some() => change.max(ObservedChange::Status),
+            _ => change,
+        }
+    }
+
+    fn on_main_probe(&mut self, target: &Target, result: &ProbeResult) {
+        self.round += u64::from(result.cause == Cause::Schedule);
+        self.failure = match &result.answer {
+            _ if result.is_late(target) => Some(Failure::new(
+                Sign::Local,
+                &format!("this node ran {} ms late", result.delay.as_millis()),
+            )),
+            answer => answer.as_ref().err().cloned(),
+        };
+        let sign = self.failure.as_ref().map(|failure| failure.sign);
+        (self.refused, self.unanswered) = match sign {
+            Some(Sign::Refused) => (
+                self.refused.saturating_add(1),
+                self.unanswered.saturating_add(1),
+            ),
+            Some(Sign::Silent) => (0, self.unanswered.saturating_add(1)),
+            Some(Sign::Local) => (self.refused, self.unanswered),
+            _ => (0, 0),
+        };
+        let vote = match sign {
+            None => Vote::Up,
+            Some(Sign::Answered | Sign::Barred) => Vote::UpUnknown,
+            Some(Sign::Starting) => Vote::Starting,
+            Some(Sign::Refused) if self.refused >= target.settings.refused_count => {
+                Vote::DownRefused
+            }
+            Some(Sign::Silent) if self.unanswered >= result.check.schedule(target).tolerated => {
+                Vote::DownSilent
+            }
+            Some(Sign::Refused | Sign::Silent) => Vote::Suspect,
+            Some(Sign::Local) => Vote::Abstain,
+        };
+        self.vote = Some((vote, result.started + result.took));
+    }
+
+    fn update_shun(&mut self, target: &Target, result: &ProbeResult) {
+        let (server, check, now) = (
+            &target.server.1,
+            result.check.name(),
+            result.started + result.took,
+        );
+        let is_main = result.check == Check::main(target);
+        if !is_main && result.check != Check::Ping {
+            return;
+        }
+        let Some(failure) = result
+            .answer
+            .as_ref()
+            .err()
+            .filter(|failure| failure.sign != Sign::Answered)
+        else {
+            (self.missed_pings, self.has_answered) = (0, true);
+            if is_main && self.shun.take_if(|(_, until)| now >= *until).is_some() {
+                info!(%server, check, "server answers again and is no longer shunned");
+            }
+            return;
+        };
+        if result.check == Check::Ping && failure.sign != Sign::Local && !result.is_late(target) {
+            self.missed_pings = self.missed_pings.saturating_add(1);
+        }
+        let (what, recovery) = match target.role {
+            _ if self.shun.is_some() => return,
+            _ if !self.has_answered => ("has not answered yet".to_owned(), Duration::ZERO),
+            Some(_) if self.vote().is_some_and(Vote::is_down) => (
+                format!("missed {} {check} checks", self.unanswered),
+                Duration::ZERO,
+            ),
+            _ if self.missed_pings < target.settings.ping.tolerated => return,
+            // The cluster may make it the writer as soon as it answers its role check, so it must be usable then.
+            Some(_) => (
+                format!("missed {} heartbeats", self.missed_pings),
+                Duration::ZERO,
+            ),
+            None => (
+                format!("missed {} heartbeats", self.missed_pings),
+                target.settings.shun_recovery,
+            ),
+        };
+        // The wording is ProxySQL's, which tools search for.
+        error!(%server, check, error = failure.text, "Server {server} {what}, shunning it and killing all the connections");
+        self.shun = Some((failure.text.clone(), now + recovery));
+    }
+
+    fn on_facts(
+        &mut self,
+        target: &Target,
+        facts: ServerFacts,
+        error: Option<String>,
+        asked: Instant,
+    ) -> ObservedChange {
+        let (server, check) = (&target.server.1, Check::main(target).name());
+        // Unconfirmed facts make the task reconnect, so an equal answer is from a second connection.
+        let old = self.facts.take().map(|(old, _)| old);
+        let is_same = old.as_deref() == Some(&facts);
+        self.confirmed = is_same
+            || old
+                .as_ref()
+                .is_some_and(|old| old.without_progress() == facts.without_progress());
+        if !self.confirmed {
+            info!(%server, check, facts = %serde_json::json!(facts), "server reports a new state");
+        }
+        if error.is_some() && error != self.facts_error {
+            warn!(%server, check, error, "check is incomplete; decisions are made without these facts");
+        }
+        let facts = old.filter(|_| is_same).unwrap_or_else(|| Arc::new(facts));
+        (self.facts, self.facts_error) = (Some((facts, asked)), error);
+        if self.confirmed {
+            ObservedChange::Nothing
+        } else {
+            ObservedChange::Opinion
+        }
+    }
+
+    fn on_applier_queue(
+        &mut self,
+        target: &Target,
+        facts: &ServerFacts,
+        cause: Cause,
+    ) -> ObservedChange {
+        let ServerFacts::Group(facts) = facts else {
+            return ObservedChange::Nothing;
+        };
+        let settings = &target.settings;
+        if !(if facts.read_only {
+            settings.queue_limits_readers
+        } else {
+            settings.queue_limits_writers
+        }) {
+            self.applier_queues.clear();
+        } else if cause == Cause::Schedule {
+            return remember(
+                &mut self.applier_queues,
+                facts.applier_queue,
+                2 * settings.queue_count,
+                ObservedChange::Lag,
+            );
+        }
+        ObservedChange::Nothing
+    }
+
+    /// Forgets what the checks of `old` found that `new` does not have.
+    pub(super) fn retarget(&mut self, old: &Target, new: &Target) {
+        if old.role != new.role {
+            *self = Self {
+                shun: self.shun.take(),
+                has_answered: self.has_answered,
+                round: self.round,
+                ..Self::default()
+            };
+        }
+        if !new.lag {
+            (self.lags, self.lag_error) = (VecDeque::new(), None);
+        }
+    }
+
+    /// Timeouts so far were this node's own fault, and count no longer.
+    pub(super) fn forgive_silence(&mut self) {
+        if self.is_silent() {
+            (self.unanswered, self.vote) = (0, self.vote.map(|(_, at)| (Vote::Suspect, at)));
+        }
+    }
+
+    /// By the newest probe, however old; `None` = none has ended.
+    pub(super) fn vote(&self) -> Option<Vote> {
+        self.vote.map(|(vote, _)| vote)
+    }
+
+    pub(super) fn is_silent(&self) -> bool {
+        self.failure
+            .as_ref()
+            .is_some_and(|failure| failure.sign == Sign::Silent)
+    }
+
+    pub(super) fn is_unconfirmed(&self) -> bool {
+        self.facts.is_some() && !self.confirmed
+    }
+
+    /// Whether it said last that it takes writes, and has not failed since.
+    pub(super) fn is_writable(&self) -> bool {
+        let takes_writes = |(facts, _): &(Arc<ServerFacts>, _)| {
+            facts.read_only() == Some(false) && fault(facts, None, 0).is_none()
+        };
+        matches!(
+            self.vote(),
+            Some(Vote::Up | Vote::UpUnknown | Vote::Abstain)
+        ) && self.facts.as_ref().is_some_and(takes_writes)
+    }
+
+    pub(super) fn observation(&self, target: &Target, now: Instant) -> Option<Observation> {
+        let (vote, at) = self.vote?;
+        let schedule = Check::main(target).schedule(target);
+        // On a silent server, another check may have timed out before the main one got its turn.
+        let fresh_for =
+            2 * schedule.interval + schedule.timeout * if self.is_silent() { 2 } else { 1 };
+        let failure = self.failure.as_ref().map(|failure| &failure.text);
+        Some(Observation {
+            vote: if now - at <= fresh_for {
+                vote
+            } else {
+                Vote::Abstain
+            },
+            facts: self.facts.as_ref().map(|(facts, _)| facts.clone()),
+            age_ms: (now - self.facts.as_ref().map_or(at, |(_, asked)| *asked)).as_millis() as u64,
+            round: self.round,
+            confirmed: self.confirmed,
+            error: failure
+                .or(self.lag_error.as_ref())
+                .or(self.facts_error.as_ref())
+                .cloned(),
+            local: self.local_status(target),
+        })
+    }
+
+    fn local_status(&self, target: &Target) -> LocalStatus {
+        let mean = self
+            .pings
+            .iter()
+            .sum::<Duration>()
+            .checked_div(self.pings.len() as u32);
+        let queue = |rounds| newest(&self.applier_queues, rounds).min().unwrap_or(0);
+        LocalStatus {
+            unreachable: self.shun.as_ref().map(|(reason, _)| reason.clone()),
+            latency_us: mean.map_or(0, |mean| (mean.as_micros() as u64).max(1)),
+            lag: newest(&self.lags, target.settings.lag.tolerated as usize).collect(),
+            applier_queue: [
+                queue(target.settings.queue_count),
+                queue(2 * target.settings.queue_count),
+            ],
+        }
+    }
+}
+
+/// Keeps the newest `count` readings; returns `change` if they differ from those before.
+fn remember<T: PartialEq>(
+    readings: &mut VecDeque<T>,
+    reading: T,
+    count: usize,
+    change: ObservedChange,
+) -> ObservedChange {
+    let is_same = readings.len() == count && readings.iter().all(|old| *old == reading);
+    readings.push_front(reading);
+    readings.truncate(count);
+    if is_same {
+        ObservedChange::Nothing
+    } else {
+        change
+    }
+}
+
+/// The newest `count` readings, or none if there are fewer.
+fn newest<T: Copy>(readings: &VecDeque<T>, count: usize) -> impl Iterator<Item = T> {
+    readings
+        .iter()
+        .copied()
+        .take(if readings.len() >= count { count } else { 0 })
+}

@@ -1,0 +1,217 @@
+//! The task of one server: wait until a check is due, probe, hand the result to the board.
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use quorumsql_runtime::Target;
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout_at};
+use tracing::Instrument as _;
+
+use super::board::{Board, FollowUp};
+use super::check::{Cause, Check, CheckAnswer, Failure, ProbeResult, Sign};
+use super::phase::{self, Phase};
+
+/// Every so many rounds the main check uses a new connection: a wedged server may still serve old ones.
+const FRESH_EVERY: u32 = 10;
+/// Pause between two requested probes: clients' errors cause them.
+const REQUEST_PAUSE: Duration = Duration::from_millis(50);
+/// Pause between a probe and its recheck.
+const RECHECK_PAUSE: Duration = Duration::from_millis(5);
+/// Pause between probes while a domain's next writable server is searched for.
+const SEARCH_PAUSE: Duration = Duration::from_millis(100);
+
+/// The way to one server.
+pub(super) trait Probe {
+    /// Runs a check. The caller stops waiting at `deadline`.
+    fn ask(
+        &mut self,
+        check: Check,
+        cause: Cause,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<CheckAnswer, Failure>>;
+
+    /// Makes the next check use a new connection.
+    fn close(&mut self);
+}
+
+/// A probe to come.
+#[derive(Clone, Copy)]
+struct ProbeTurn {
+    check: Check,
+    cause: Cause,
+    due: Instant,
+}
+
+/// When the checks of a server are due.
+struct Agenda {
+    target: Arc<Target>,
+    slot: u32,
+    /// The main check first.
+    scheduled: Vec<ProbeTurn>,
+    /// A recheck or a search, by the main check.
+    follow_up: Option<ProbeTurn>,
+    requested: Option<ProbeTurn>,
+    next_request: Instant,
+}
+
+/// What the task of a server starts with.
+pub(super) struct Rounds {
+    pub(super) target: Arc<Target>,
+    pub(super) requests: Arc<Notify>,
+    pub(super) board: Arc<Board>,
+    pub(super) phase: Arc<Phase>,
+    /// Before the first probe.
+    pub(super) wait: Duration,
+}
+
+/// Runs until it is aborted.
+pub(super) async fn run(
+    Rounds {
+        target,
+        requests,
+        board,
+        phase,
+        wait,
+    }: Rounds,
+    mut probe: impl Probe,
+) {
+    let mut agenda = Agenda::new(Arc::clone(&target), Instant::now() + wait);
+    // Servers do not all reconnect in the same round.
+    let mut rounds = phase::slot((&target.server, FRESH_EVERY));
+    loop {
+        let free_since = Instant::now();
+        let turn @ ProbeTurn { check, cause, due } = agenda.next(free_since);
+        if due > free_since && timeout_at(due, requests.notified()).await.is_ok() {
+            agenda.request(Instant::now());
+            continue;
+        }
+        let is_round = check == Check::main(&target) && cause == Cause::Schedule;
+        rounds = (rounds + u32::from(is_round)) % FRESH_EVERY;
+        if check == Check::Connect || is_round && rounds == 0 {
+            probe.close();
+        }
+        let (started, time) = (Instant::now(), SystemTime::now());
+        let deadline = agenda.deadline(check, started);
+        let asked = probe
+            .ask(check, cause, deadline)
+            .instrument(tracing::debug_span!("monitor.probe", check = check.name()));
+        let timeout = |_| {
+            Err(Failure::new(
+                Sign::Silent,
+                &format!("timeout after {} ms", (deadline - started).as_millis()),
+            ))
+        };
+        let answer = timeout_at(deadline, asked).await.unwrap_or_else(timeout);
+        let ended = Instant::now();
+        let delay = (started - due.max(free_since)).max(ended - deadline);
+        let result = ProbeResult {
+            check,
+            cause,
+            started,
+            time,
+            took: ended - started,
+            delay,
+            answer,
+        };
+        let follow_up = board.record(&target, result);
+        if follow_up.reconnect {
+            probe.close();
+        }
+        agenda.advance(turn, follow_up, &phase, ended);
+    }
+}
+
+impl Agenda {
+    /// All checks are due at once.
+    fn new(target: Arc<Target>, now: Instant) -> Self {
+        let scheduled = Check::all(&target)
+            .map(|check| ProbeTurn {
+                check,
+                cause: Cause::Schedule,
+                due: now,
+            })
+            .collect();
+        // The servers of a domain are probed together, so that their facts are of one moment.
+        let slot = target
+            .domains
+            .first()
+            .map_or_else(|| phase::slot(&target.server), phase::slot);
+        Self {
+            target,
+            slot,
+            scheduled,
+            follow_up: None,
+            requested: None,
+            next_request: now,
+        }
+    }
+
+    fn main(&self) -> ProbeTurn {
+        self.requested
+            .into_iter()
+            .chain(self.follow_up)
+            .fold(self.scheduled[0], ProbeTurn::earlier)
+    }
+
+    /// The main check goes before all others that are due, and so does a recheck that is about to be.
+    fn next(&self, now: Instant) -> ProbeTurn {
+        let main = self.main();
+        if main.due <= now || main.cause == Cause::Recheck {
+            main
+        } else {
+            self.scheduled[1..]
+                .iter()
+                .copied()
+                .fold(main, ProbeTurn::earlier)
+        }
+    }
+
+    /// Another check keeps the main one waiting for no longer than the main one's own timeout.
+    fn deadline(&self, check: Check, now: Instant) -> Instant {
+        let main = self.main();
+        (now + check.schedule(&self.target).timeout)
+            .min(main.due.max(now) + main.check.schedule(&self.target).timeout)
+    }
+
+    fn request(&mut self, now: Instant) {
+        self.requested.get_or_insert(ProbeTurn {
+            cause: Cause::Request,
+            due: now.max(self.next_request),
+            ..self.scheduled[0]
+        });
+    }
+
+    fn advance(&mut self, done: ProbeTurn, follow_up: FollowUp, phase: &Phase, now: Instant) {
+        for turn in self
+            .scheduled
+            .iter_mut()
+            .filter(|turn| turn.check == done.check && done.cause == Cause::Schedule)
+        {
+            turn.due = phase.next(turn.check.schedule(&self.target), self.slot, now);
+        }
+        if done.cause == Cause::Request {
+            (self.requested, self.next_request) = (None, now + REQUEST_PAUSE);
+        }
+        let check = self.scheduled[0].check;
+        if follow_up.recheck {
+            self.follow_up = Some(ProbeTurn {
+                check,
+                cause: Cause::Recheck,
+                due: now + RECHECK_PAUSE,
+            });
+        } else if done.check == check {
+            self.follow_up = follow_up.search.then_some(ProbeTurn {
+                check,
+                cause: Cause::Search,
+                due: now + SEARCH_PAUSE,
+            });
+        }
+    }
+}
+
+impl ProbeTurn {
+    fn earlier(self, other: Self) -> Self {
+        if other.due < self.due { other } else { self }
+    }
+}

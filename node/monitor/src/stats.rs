@@ -1,0 +1,66 @@
+//! The monitor's counters, for `stats_*_global` and `/metrics`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use quorumsql_dataplane::config::Protocol;
+use quorumsql_runtime::Target;
+
+use super::check::ProbeResult;
+
+/// Since the start of the process.
+#[derive(Clone, Debug, Default)]
+pub struct MonitorStats {
+    /// Successful and failed probes, by protocol and name of the check.
+    probes: BTreeMap<(Protocol, &'static str), [ProbeTotal; 2]>,
+    /// Probes that this node ran too late to judge by them.
+    pub late: u64,
+    /// The longest time by which a probe was late.
+    pub longest_delay: Duration,
+}
+
+/// Probes and the time that they took.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ProbeTotal {
+    pub count: u64,
+    pub time: Duration,
+}
+
+impl MonitorStats {
+    pub(super) fn add(&mut self, target: &Target, result: &ProbeResult) {
+        let total = &mut self
+            .probes
+            .entry((target.server.0, result.check.name()))
+            .or_default()[usize::from(result.answer.is_err())];
+        total.count += 1;
+        total.time += result.took;
+        self.late += u64::from(result.is_late(target));
+        self.longest_delay = self.longest_delay.max(result.delay);
+    }
+
+    /// Name of the check, `ok` or `err`, and the total: also of checks that have not run.
+    pub fn totals(
+        &self,
+        protocol: Protocol,
+    ) -> impl Iterator<Item = (&'static str, &'static str, ProbeTotal)> {
+        let checks: &[&'static str] = match protocol {
+            Protocol::Mysql => &[
+                "connect",
+                "ping",
+                "read_only",
+                "replication_lag",
+                "galera",
+                "group_replication",
+            ],
+            Protocol::Pgsql => &["connect", "ping", "read_only", "replication_lag"],
+        };
+        checks.iter().flat_map(move |&check| {
+            let [ok, err] = self
+                .probes
+                .get(&(protocol, check))
+                .copied()
+                .unwrap_or_default();
+            [(check, "ok", ok), (check, "err", err)]
+        })
+    }
+}

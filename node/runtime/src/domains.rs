@@ -1,0 +1,239 @@
+//! From the rows of the tables of hostgroups, `failover_domains` and `failover_servers` to domains.
+
+use std::collections::{BTreeMap, HashMap};
+use std::time::Duration;
+
+use quorumsql_dataplane::config::{HostgroupId, Protocol, ServerAddress};
+use quorumsql_raft::command::TableRows;
+use quorumsql_topology::{
+    Domain, DomainId, DomainKind, DomainMember, Group, Policy, PromotionRule,
+};
+
+use super::rows::{Row, ServerRow, each};
+use super::variables::VariableMap;
+
+/// The tables whose rows are domains.
+pub(super) const fn tables(protocol: Protocol) -> &'static [&'static str] {
+    match protocol {
+        Protocol::Mysql => &[
+            "mysql_replication_hostgroups",
+            "mysql_galera_hostgroups",
+            "mysql_group_replication_hostgroups",
+        ],
+        Protocol::Pgsql => &["pgsql_replication_hostgroups"],
+    }
+}
+
+/// The row that defines a domain, as errors name it: `mysql_galera_hostgroups (10)`.
+pub(super) fn row_name(domain: &Domain) -> String {
+    format!(
+        "{}_{}_hostgroups ({})",
+        domain.id.protocol_name(),
+        domain.kind.as_str(),
+        domain.id.writer.0
+    )
+}
+
+/// The domains that the module `… SERVERS` defines, ordered by id, with the default policy. Other tables of `module` are ignored.
+pub(super) fn parse(
+    protocol: Protocol,
+    module: &[TableRows],
+    servers: &[ServerRow],
+) -> Result<Vec<Domain>, String> {
+    let mut domains = Vec::new();
+    for table in module
+        .iter()
+        .filter(|table| tables(protocol).contains(&table.table.as_str()))
+    {
+        domains.extend(each(table, |row| {
+            let kind = match table.table.as_str() {
+                "mysql_galera_hostgroups" => DomainKind::Galera(group(&row)?),
+                "mysql_group_replication_hostgroups" => DomainKind::GroupReplication(group(&row)?),
+                _ => DomainKind::Pair(row.word("check_type")?),
+            };
+            let id = DomainId {
+                protocol,
+                writer: HostgroupId(row.number("writer_hostgroup")?),
+            };
+            let policy = Policy {
+                active: !row.has("active") || row.flag("active")?,
+                ..Policy::default()
+            };
+            Ok(Domain {
+                id,
+                reader: HostgroupId(row.number("reader_hostgroup")?),
+                kind,
+                policy,
+                members: Vec::new(),
+            })
+        })?);
+    }
+    domains.sort_by_key(|domain| domain.id);
+    check_hostgroups(&domains)?;
+    domains.retain(|domain| domain.policy.active);
+    Ok(domains
+        .into_iter()
+        .map(|domain| Domain {
+            members: members(&domain, servers),
+            ..domain
+        })
+        .collect())
+}
+
+fn group(row: &Row<'_>) -> Result<Group, String> {
+    Ok(Group {
+        backup: HostgroupId(row.number("backup_writer_hostgroup")?),
+        offline: HostgroupId(row.number("offline_hostgroup")?),
+        max_writers: row.number("max_writers")?,
+        readers: row.word("writer_is_also_reader")?,
+        max_transactions_behind: row.number("max_transactions_behind")?,
+    })
+}
+
+/// Each column of hostgroups is unique by itself, but not across columns and tables.
+fn check_hostgroups(domains: &[Domain]) -> Result<(), String> {
+    let mut owners = HashMap::new();
+    for domain in domains {
+        for hostgroup in domain.hostgroups() {
+            if let Some(other) = owners.insert(hostgroup, domain) {
+                let (row, other, number) = (row_name(domain), row_name(other), hostgroup.0);
+                return Err(format!(
+                    "{row}: hostgroup {number} also belongs to {other}; change or delete one of the two rows"
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn members(domain: &Domain, servers: &[ServerRow]) -> Vec<DomainMember> {
+    let mut first_rows = BTreeMap::new();
+    for hostgroup in domain.hostgroups() {
+        for row in servers.iter().filter(|row| row.hostgroup == hostgroup) {
+            first_rows.entry(&row.address).or_insert(row);
+        }
+    }
+    let member = |row: &ServerRow| DomainMember {
+        address: row.address.clone(),
+        hostgroup: row.hostgroup,
+        disabled: row.is_offline(),
+        rule: PromotionRule::Neutral,
+        weight: row.weight,
+        segment: None,
+        max_lag: row.max_replication_lag,
+    };
+    first_rows.into_values().map(member).collect()
+}
+
+/// The module `FAILOVER`, with the variables that give its defaults.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Policies {
+    default: Policy,
+    pub(super) domains: BTreeMap<DomainId, Policy>,
+    pub(super) servers: BTreeMap<(Protocol, ServerAddress), Promotion>,
+}
+
+/// A row of `failover_servers`.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Promotion {
+    rule: PromotionRule,
+    weight: Option<u32>,
+    segment: Option<u32>,
+}
+
+impl Policies {
+    /// Parses `failover_domains` and `failover_servers`, where `module` has them.
+    pub(super) fn parse(module: &[TableRows], variables: &VariableMap) -> Result<Self, String> {
+        let mut policies = Self {
+            default: variables.default_policy(),
+            ..Self::default()
+        };
+        for table in module {
+            match table.table.as_str() {
+                "failover_domains" => policies
+                    .domains
+                    .extend(each(table, |row| policy(&row, &policies.default))?),
+                "failover_servers" => policies.servers.extend(each(table, |row| {
+                    let (weight, segment) = (
+                        row.optional_number("promotion_weight")?,
+                        row.optional_number("segment")?,
+                    );
+                    Ok((
+                        (protocol(&row)?, row.address()?),
+                        Promotion {
+                            rule: row.word("promotion_rule")?,
+                            weight,
+                            segment,
+                        },
+                    ))
+                })?),
+                _ => {}
+            }
+        }
+        Ok(policies)
+    }
+
+    /// `domain` with its policy and its members' promotion rules.
+    pub(super) fn apply(&self, domain: &Domain, variables: &VariableMap) -> Domain {
+        let mut domain = Domain {
+            policy: self
+                .domains
+                .get(&domain.id)
+                .unwrap_or(&self.default)
+                .clone(),
+            ..domain.clone()
+        };
+        domain.policy.active &= variables
+            .of(domain.id.protocol)
+            .flag("monitor_enabled", true);
+        for member in &mut domain.members {
+            if let Some(promotion) = self
+                .servers
+                .get(&(domain.id.protocol, member.address.clone()))
+            {
+                (member.rule, member.weight, member.segment) = (
+                    promotion.rule,
+                    promotion.weight.unwrap_or(member.weight),
+                    promotion.segment,
+                );
+            }
+        }
+        domain
+    }
+}
+
+fn policy(row: &Row<'_>, default: &Policy) -> Result<(DomainId, Policy), String> {
+    let policy = Policy {
+        active: default.active && row.flag("active")?,
+        writers: row.optional_word("writers")?.unwrap_or(default.writers),
+        minority: row
+            .optional_word("minority_policy")?
+            .unwrap_or(default.minority),
+        route_lease: row
+            .optional_number("route_lease_ms")?
+            .map_or(default.route_lease, Duration::from_millis),
+        retry_down: row.number("retry_down")?,
+        retry_up: row.number("retry_up")?,
+        fail_back: row.flag("fail_back")?,
+        partial_visibility: row.word("partial_visibility")?,
+        drain: Duration::from_millis(row.number("drain_ms")?),
+        role_attributes: row.word("role_attributes")?,
+        segment: row.number("segment")?,
+        segment_policy: row.word("segment_policy")?,
+    };
+    Ok((
+        DomainId {
+            protocol: protocol(row)?,
+            writer: HostgroupId(row.number("writer_hostgroup")?),
+        },
+        policy,
+    ))
+}
+
+fn protocol(row: &Row<'_>) -> Result<Protocol, String> {
+    Ok(if row.text("protocol")? == "pgsql" {
+        Protocol::Pgsql
+    } else {
+        Protocol::Mysql
+    })
+}

@@ -1,0 +1,465 @@
+//! Where consensus and the data plane meet: committed rows become its configuration, committed roles place its servers.
+//!
+//! ```text
+//! Consensus::watch ─► source (changed modules) ─► build (variables, users, rules) ─► RuntimeConfig ─┐
+//!        │                   └─► domains ─┐                                                         ├─► DataPlane::swap
+//!        └──────────► states (roles) ─────┼─► placement, narrowing ─► servers ─► Placement ─────────┘         │
+//! monitor ─► Observations ────────────────┘                                        Effective, Consensus::runtime_live
+//! ```
+//! The configuration is built when `Applied::runtime_index` moves. Servers are placed then, and when a role or an observation changes,
+//! which touches neither users nor rules. A configuration that cannot be built (rows of another version, damage) leaves the previous one
+//! in force and says so, also to who asks whether this node is ready: the old one is never lost. A panic is no different.
+#![forbid(unsafe_code)]
+
+mod attributes;
+mod build;
+mod domains;
+mod jobs;
+mod narrowing;
+mod overrides;
+mod placement;
+mod rows;
+mod servers;
+mod source;
+mod states;
+mod targets;
+pub mod tls;
+pub mod unbuilt;
+mod validate;
+pub mod validate_variables;
+mod variables;
+mod warnings;
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use arc_swap::ArcSwap;
+use parking_lot::Mutex;
+use quorumsql_dataplane::DataPlane;
+use quorumsql_dataplane::config::{Placement, Protocol, RuntimeConfig, RuntimeState};
+use quorumsql_dataplane::rules::{CompileOptions, FastRoutes, RuleRow, RuleSet};
+use quorumsql_dataplane::tls::ServerTls;
+use quorumsql_raft::Consensus;
+use quorumsql_raft::command::Applied;
+use quorumsql_topology::Observations;
+use tokio::sync::watch;
+
+use self::build::Carried;
+use self::servers::PlacedServers;
+use self::source::{Committed, SourceError};
+pub use self::targets::MonitorSettings;
+pub use self::validate::RowValidator;
+pub use self::{
+    jobs::Job,
+    overrides::{LocalChange, LocalOverride, LocalOverrides},
+    states::States,
+    targets::{RoleCheck, Schedule, Target, Targets},
+};
+use crate::tls::Certificates;
+
+/// A configuration that could not be put in force is tried again with what changes next, but not more often than this.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// What is in force on this node, as its `runtime_*` tables show it.
+#[derive(Clone, Debug, Default)]
+pub struct Effective {
+    /// The committed part; its index is 0 before there is one.
+    pub committed: Arc<Committed>,
+    /// The roles by which servers are placed.
+    pub states: Arc<States>,
+    /// TLS towards MySQL's and PostgreSQL's servers.
+    pub(crate) server_tls: [ServerTls; 2],
+    /// MySQL's and PostgreSQL's servers.
+    pub servers: [PlacedServers; 2],
+    /// By which this node differs from the cluster.
+    pub overrides: Vec<LocalOverride>,
+}
+
+impl Effective {
+    /// Index of the failover state by which statements are routed; 0 where an operator has overruled it.
+    pub fn obeyed_index(&self) -> u64 {
+        if self.overrides.is_empty() {
+            self.states.index
+        } else {
+            0
+        }
+    }
+}
+
+/// What is in force and how it came about.
+pub struct Runtime {
+    consensus: Consensus,
+    certificates: Arc<Certificates>,
+    effective: ArcSwap<Effective>,
+    /// Fires with every new `Effective`.
+    changes: watch::Sender<Arc<Effective>>,
+    /// Fires when what the monitor has to probe changes.
+    targets: watch::Sender<Arc<Targets>>,
+    /// What one build leaves for the next.
+    carried: Mutex<[Carried; 2]>,
+    /// Kept open: a new connection would parse the whole schema while clients wait for a writer or a LOAD.
+    reader: Mutex<Option<rusqlite::Connection>>,
+    /// Why something newer than what is in force is not.
+    trouble: Mutex<Option<String>>,
+    pub overrides: LocalOverrides,
+    /// While the old process of a restart drains: index of the failover state that it obeys.
+    predecessor: Mutex<Option<u64>>,
+}
+
+impl Runtime {
+    /// Builds what the data plane starts with: the committed configuration, or nothing (index 0) where there is none yet or it cannot
+    /// be read, and no member of a domain, because none has been asked.
+    pub fn start(
+        consensus: Consensus,
+        certificates: Arc<Certificates>,
+        overrides: LocalOverrides,
+    ) -> (Arc<Self>, RuntimeState) {
+        let runtime = Arc::new(Self {
+            consensus,
+            certificates,
+            effective: ArcSwap::default(),
+            changes: watch::Sender::default(),
+            targets: watch::Sender::new(Arc::new(targets::targets(&Effective::default()))),
+            carried: Mutex::default(),
+            reader: Mutex::default(),
+            trouble: Mutex::default(),
+            overrides,
+            predecessor: Mutex::default(),
+        });
+        let mut effective = Effective::default();
+        let config = runtime.configure(&mut effective).unwrap_or_else(|error| {
+            tracing::error!(error, "starting without a configuration");
+            RuntimeConfig::default()
+        });
+        let placement = place(&mut effective, &Observations::default());
+        runtime.publish(effective);
+        (
+            runtime,
+            RuntimeState {
+                config: Arc::new(config),
+                placement: Arc::new(placement),
+            },
+        )
+    }
+
+    /// Keeps `dataplane` on the committed configuration and roles, narrowed by what is observed, for as long as it is polled.
+    pub async fn follow(&self, dataplane: &DataPlane, mut observed: watch::Receiver<Observations>) {
+        let mut applied = self.consensus.watch();
+        let (mut certificates, mut overrides) =
+            (self.certificates.watch(), self.overrides.list.subscribe());
+        let (mut failed_at, mut generation, mut observed_anew) = (None::<Instant>, 0, true);
+        let mut config = dataplane.config();
+        self.consensus.runtime_live(config.index);
+        loop {
+            let Applied {
+                runtime_index: index,
+                failover_index,
+                ..
+            } = *applied.borrow_and_update();
+            let shown = certificates.borrow_and_update().generation;
+            let mut effective = self.effective();
+            let may_retry = failed_at.is_none_or(|failed| failed.elapsed() >= RETRY_INTERVAL);
+            let mut trouble = None;
+            let configures = (index > config.index
+                || shown != generation
+                || *overrides.borrow() != effective.overrides)
+                && may_retry;
+            if configures {
+                match tokio::task::block_in_place(|| self.configured(&effective)) {
+                    Ok((built, next)) => {
+                        if built.revision != config.revision {
+                            tracing::info!(
+                                revision = built.revision,
+                                index = built.index,
+                                "configuration in force"
+                            );
+                        }
+                        (config, effective, generation, failed_at) =
+                            (Arc::new(built), Arc::new(next), shown, None);
+                    }
+                    // Not live: LOAD says so to its client after its deadline.
+                    Err(error) => {
+                        tracing::error!(
+                            error,
+                            index,
+                            "the committed configuration cannot be put in force; the previous one stays"
+                        );
+                        failed_at = Some(Instant::now());
+                        trouble = Some(format!(
+                            "the committed configuration cannot be put in force: {error}"
+                        ));
+                    }
+                }
+            }
+            if configures || observed_anew || failover_index > effective.states.index {
+                let observations = observed.borrow_and_update().clone();
+                if let Err(error) = caught(|| {
+                    self.put_in_force(
+                        dataplane,
+                        &config,
+                        &effective,
+                        failover_index,
+                        &observations,
+                    )
+                }) {
+                    trouble = Some(format!("servers stay where they were: {error}"));
+                }
+            }
+            let troubled = trouble.is_some();
+            if troubled || failed_at.is_none() {
+                *self.trouble.lock() = trouble;
+            }
+            observed_anew = tokio::select! {
+                changed = applied.changed() => if changed.is_err() { return } else { troubled },
+                changed = observed.changed() => if changed.is_err() { return } else { true },
+                changed = certificates.changed() => if changed.is_err() { return } else { troubled },
+                Ok(()) = overrides.changed() => troubled,
+                () = tokio::time::sleep(RETRY_INTERVAL), if troubled || failed_at.is_some() => true,
+            };
+        }
+    }
+
+    /// Places servers by the roles of `failover_index` or later, and hands them to the data plane together with `config`.
+    fn put_in_force(
+        &self,
+        dataplane: &DataPlane,
+        config: &Arc<RuntimeConfig>,
+        effective: &Effective,
+        failover_index: u64,
+        observations: &Observations,
+    ) -> Result<(), String> {
+        let mut effective = effective.clone();
+        let has_new_roles = failover_index > effective.states.index;
+        if has_new_roles {
+            effective.states = Arc::new(tokio::task::block_in_place(|| self.read(States::read))?);
+        }
+        let placement = place(&mut effective, observations);
+        dataplane.swap(RuntimeState {
+            config: Arc::clone(config),
+            placement: Arc::new(placement),
+        });
+        if has_new_roles {
+            tracing::info!(index = effective.states.index, "failover state in force");
+        }
+        // Only now: this is how the node acknowledges that a writer is closed, and how LOAD gets its answer.
+        self.publish(effective);
+        self.consensus.runtime_live(config.index);
+        Ok(())
+    }
+
+    fn read<T>(
+        &self,
+        work: impl FnOnce(&rusqlite::Connection) -> Result<T, SourceError>,
+    ) -> Result<T, String> {
+        let mut kept = self.reader.lock();
+        let connection = kept
+            .take()
+            .map_or_else(|| self.consensus.reader(), Ok)
+            .map_err(|error| error.to_string())?;
+        let found = work(&connection).map_err(|error| error.to_string())?;
+        *kept = Some(connection);
+        Ok(found)
+    }
+
+    /// What is committed, and what is in force with it; on an error all stays as it was.
+    fn configured(&self, effective: &Effective) -> Result<(RuntimeConfig, Effective), String> {
+        let mut next = effective.clone();
+        let built = caught(|| self.configure(&mut next));
+        if built.is_err() {
+            // It may have been left half done.
+            *self.carried.lock() = Default::default();
+        }
+        Ok((built?, next))
+    }
+
+    /// Why this node serves with something older than what is committed or observed; `None` = it does not.
+    pub fn trouble(&self) -> Option<String> {
+        self.trouble.lock().clone()
+    }
+
+    /// Says which failover state the old process of a restart obeys; `None` = there is no such process.
+    pub fn set_predecessor(&self, index: Option<u64>) {
+        *self.predecessor.lock() = index;
+    }
+
+    pub fn has_predecessor(&self) -> bool {
+        self.predecessor.lock().is_some()
+    }
+
+    /// Index of the newest failover state that every process of this node obeys.
+    pub fn acknowledged_index(&self, effective: &Effective) -> u64 {
+        effective
+            .obeyed_index()
+            .min(self.predecessor.lock().unwrap_or(u64::MAX))
+    }
+
+    /// What is in force on this node.
+    pub fn effective(&self) -> Arc<Effective> {
+        self.effective.load_full()
+    }
+
+    /// As [`Self::effective`], after a short wait for what is applied but not in force yet.
+    pub async fn current(&self) -> Arc<Effective> {
+        let (applied, mut changes) = (*self.consensus.watch().borrow(), self.watch());
+        let in_force = changes.wait_for(|now| {
+            now.committed.index >= applied.runtime_index
+                && now.states.index >= applied.failover_index
+                && now.overrides == *self.overrides.list.borrow()
+        });
+        drop(tokio::time::timeout(RETRY_INTERVAL, in_force).await);
+        self.effective()
+    }
+
+    /// Follows what is in force.
+    pub fn watch(&self) -> watch::Receiver<Arc<Effective>> {
+        self.changes.subscribe()
+    }
+
+    /// Follows what has to be probed.
+    pub fn targets(&self) -> watch::Receiver<Arc<Targets>> {
+        self.targets.subscribe()
+    }
+
+    /// What a LOAD of `modules` that is in force now should warn of.
+    pub fn load_warnings(&self, modules: &[String]) -> Vec<String> {
+        let effective = self.effective();
+        warnings::after_load(&effective.committed, &effective.states, modules)
+    }
+
+    /// Why this node should not get traffic yet; `None` = it should.
+    pub fn unready(&self) -> Option<String> {
+        let effective = self.effective.load();
+        if effective.committed.index == 0 {
+            return Some("no configuration has been applied".into());
+        }
+        effective
+            .servers
+            .iter()
+            .find_map(|servers| servers.unprobed.clone())
+    }
+
+    /// Reads what is committed into `effective` and builds the configuration.
+    #[tracing::instrument(name = "runtime.rebuild", skip_all)]
+    fn configure(&self, effective: &mut Effective) -> Result<RuntimeConfig, String> {
+        let node_id = self.consensus.identity().node_id;
+        let overridden = std::mem::replace(&mut effective.overrides, self.overrides.list());
+        let mut committed =
+            self.read(|connection| effective.committed.refresh(connection, node_id))?;
+        if !(overridden.is_empty() && effective.overrides.is_empty()) {
+            let local = effective
+                .overrides
+                .iter()
+                .filter_map(|one| one.change.variable());
+            self.read(|connection| committed.override_variables(connection, local))?;
+        }
+        effective.states = Arc::new(self.read(States::read)?);
+        let (config, server_tls) = build::build(
+            &committed,
+            Some(&self.certificates.current()),
+            &mut self.carried.lock(),
+        )?;
+        self.certificates.key_log().follow(
+            committed
+                .variables
+                .get("admin-ssl_keylog_file")
+                .unwrap_or_default(),
+        );
+        (effective.committed, effective.server_tls) = (Arc::new(committed), server_tls);
+        let probed = targets::targets(effective);
+        self.targets.send_if_modified(|current| {
+            let changed = **current != probed;
+            if changed {
+                *current = Arc::new(probed);
+            }
+            changed
+        });
+        Ok(config)
+    }
+
+    /// Shows `effective` as what is in force.
+    fn publish(&self, effective: Effective) {
+        let effective = Arc::new(effective);
+        self.effective.store(Arc::clone(&effective));
+        self.changes.send_replace(effective);
+    }
+}
+
+/// Places the servers of `effective`, and notes there where they are.
+fn place(effective: &mut Effective, observations: &Observations) -> Placement {
+    let mut demotions = Vec::new();
+    let [mysql, pgsql] = [Protocol::Mysql, Protocol::Pgsql].map(|protocol| {
+        let (tls, before) = (
+            &effective.server_tls[protocol.index()],
+            &mut effective.servers[protocol.index()],
+        );
+        let (servers, demoted, shown) = servers::place(
+            &effective.committed,
+            &effective.states,
+            &effective.overrides,
+            protocol,
+            observations,
+            tls,
+        );
+        for writers in shown
+            .several_writers
+            .iter()
+            .filter(|writers| !before.several_writers.contains(writers))
+        {
+            tracing::error!(writers, "more than one server of a pair accepts writes");
+        }
+        for text in shown
+            .overfull
+            .iter()
+            .filter(|text| !before.overfull.contains(text))
+        {
+            tracing::error!("{text}");
+        }
+        shown.log_changes(before);
+        demotions.extend(demoted);
+        *before = shown;
+        servers
+    });
+    Placement::new(mysql, pgsql).with_demotions(demotions)
+}
+
+/// Makes a panic an error like others: who follows the cluster must go on.
+fn caught<T>(work: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
+    catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
+        let text = panic
+            .downcast_ref::<String>()
+            .map(String::as_str)
+            .or_else(|| panic.downcast_ref::<&str>().copied());
+        Err(format!("a panic: {}", text.unwrap_or("of unknown kind")))
+    })
+}
+
+fn compile_rules(
+    rows: Vec<RuleRow>,
+    fast_routes: Arc<FastRoutes>,
+    backtracking: bool,
+) -> Result<(RuleSet, Vec<String>), String> {
+    RuleSet::compile(
+        rows,
+        CompileOptions {
+            backtracking,
+            fast_routes,
+        },
+    )
+    .map_err(|error| error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_panic_is_an_error_like_others() {
+        assert_eq!(caught(|| Ok(1)), Ok(1));
+        assert_eq!(
+            caught::<()>(|| panic!("as asked")),
+            Err("a panic: as asked".into())
+        );
+        assert_eq!(caught::<()>(|| panic!("{}", 7)), Err("a panic: 7".into()));
+    }
+}

@@ -1,0 +1,145 @@
+//! What takes a server out of use on this node alone, whatever its role is. It needs no decision, so it
+//! also works in a frozen domain and without a quorum. Pure.
+
+use quorumsql_dataplane::config::{HostgroupId, ServerStatus};
+use quorumsql_topology::{Domain, DomainKind, DomainState, Observation, Vote};
+
+use super::rows::ServerRow;
+
+/// A status other than ONLINE, and why.
+type Exclusion = (ServerStatus, String);
+
+/// The variables that observations are held against.
+#[derive(Clone, Copy)]
+pub(super) struct Limits {
+    /// `default_max_latency_ms`; 0 = none.
+    pub(super) max_latency_ms: u64,
+    /// `monitor_slave_lag_when_null`, in seconds.
+    pub(super) lag_when_null: u64,
+}
+
+/// Where a member stands in its domain.
+#[derive(Clone, Copy)]
+pub(super) struct Seat<'d, 's> {
+    pub(super) domain: &'d Domain,
+    pub(super) state: Option<&'s DomainState>,
+    pub(super) writes: bool,
+    /// Some writer of the domain can take the work of one whose applier queue is too long.
+    pub(super) relieved: bool,
+}
+
+/// For a row in a hostgroup that belongs to no domain.
+pub(super) fn outside_domains(
+    row: &ServerRow,
+    seen: &Observation,
+    limits: Limits,
+) -> Option<Exclusion> {
+    unreachable(seen)
+        .or_else(|| lagging(row, seen, limits))
+        .or_else(|| slow(row, seen, limits))
+}
+
+/// For a member of a domain in one of the domain's hostgroups.
+pub(super) fn in_domain(
+    seat: Seat<'_, '_>,
+    hostgroup: HostgroupId,
+    row: &ServerRow,
+    seen: &Observation,
+    limits: Limits,
+) -> Option<Exclusion> {
+    if seat
+        .domain
+        .kind
+        .group()
+        .is_some_and(|group| group.offline == hostgroup)
+    {
+        return unreachable(seen);
+    }
+    let behind = || match seat.domain.kind {
+        // Lag never removes the only writer, and a Galera member's queue is a matter of its role.
+        DomainKind::Pair(_) if !seat.writes => lagging(row, seen, limits),
+        DomainKind::GroupReplication(group) if !seat.writes || seat.relieved => {
+            queued(seen, group.max_transactions_behind)
+        }
+        _ => None,
+    };
+    unreachable(seen)
+        .or_else(|| unfit(seat, hostgroup, seen))
+        .or_else(behind)
+        .or_else(|| slow(row, seen, limits))
+}
+
+/// Whether a member of a replication group is reachable and keeps up with the group.
+pub(super) fn keeps_up(domain: &Domain, seen: &Observation) -> bool {
+    unreachable(seen).is_none()
+        && domain
+            .kind
+            .group()
+            .is_some_and(|group| queued(seen, group.max_transactions_behind).is_none())
+}
+
+fn unreachable(seen: &Observation) -> Option<Exclusion> {
+    Some((ServerStatus::Unreachable, seen.local.unreachable.clone()?))
+}
+
+/// By the server's last answer. A monitor that has been locked out since must not keep the server out for ever.
+fn unfit(seat: Seat<'_, '_>, hostgroup: HostgroupId, seen: &Observation) -> Option<Exclusion> {
+    let facts = seen
+        .facts
+        .as_ref()
+        .filter(|_| seen.vote != Vote::UpUnknown)?;
+    let (identity, timeline) = seat
+        .state
+        .map_or((None, 0), |state| state.lineage(seat.domain));
+    let why = match quorumsql_topology::fault(facts, identity, timeline) {
+        Some(reason) => reason.explanation(),
+        None if hostgroup == seat.domain.id.writer && facts.read_only() == Some(true) => {
+            "it is read-only"
+        }
+        None => return None,
+    };
+    Some((ServerStatus::Shunned, why.into()))
+}
+
+fn lagging(row: &ServerRow, seen: &Observation, limits: Limits) -> Option<Exclusion> {
+    let why = match seen.local.lag.first()? {
+        Some(_) => "its replication lag is above max_replication_lag",
+        None => {
+            "its replication lag is NULL, and monitor_slave_lag_when_null is above max_replication_lag"
+        }
+    };
+    seen.local
+        .lags(row.max_replication_lag, limits.lag_when_null)
+        .then(|| (ServerStatus::Lagging, why.into()))
+}
+
+/// GR8.
+fn queued(seen: &Observation, limit: u64) -> Option<Exclusion> {
+    let status = match seen
+        .local
+        .applier_queue
+        .map(|queue| limit > 0 && queue > limit)
+    {
+        [_, true] => ServerStatus::Lagging,
+        [true, false] => ServerStatus::Shunned,
+        [false, false] => return None,
+    };
+    Some((
+        status,
+        "its applier queue is longer than max_transactions_behind".into(),
+    ))
+}
+
+fn slow(row: &ServerRow, seen: &Observation, limits: Limits) -> Option<Exclusion> {
+    let limit = if row.max_latency_ms > 0 {
+        row.max_latency_ms
+    } else {
+        limits.max_latency_ms
+    };
+    (limit > 0 && seen.local.latency_us > limit.saturating_mul(1000)).then(|| {
+        (
+            ServerStatus::Shunned,
+            format!("its pings take more than {limit} ms"),
+        )
+    })
+}

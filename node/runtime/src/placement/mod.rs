@@ -1,0 +1,400 @@
+//! Which server is in which hostgroup now: configured rows moved by committed roles. Pure.
+//! What this node observes can only take a server out of use: see `narrowing`.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorumsql_dataplane::config::{Demotion, HostgroupId, Protocol, ServerAddress, ServerStatus};
+use quorumsql_topology::{
+    Assignment, Domain, DomainKind, DomainMember, DomainState, MinorityPolicy, Observation,
+    Observations, Readers, Reason, Role, RoleAttributes, ServerFacts,
+};
+
+use super::attributes::AttributeRows;
+use super::narrowing::{self, Limits};
+use super::rows::ServerRow;
+
+/// What the servers of one protocol are placed by, besides rows and roles.
+pub(super) struct Conditions<'a> {
+    pub(super) protocol: Protocol,
+    /// `None` = the monitor is off.
+    pub(super) observations: Option<&'a Observations>,
+    /// `monitor_writer_is_also_reader`, for pairs.
+    pub(super) writer_is_also_reader: bool,
+    pub(super) limits: Limits,
+    pub(super) attributes: &'a AttributeRows,
+}
+
+/// A server in a hostgroup.
+#[derive(Clone, PartialEq, Debug)]
+pub(super) struct Placed<'a> {
+    /// Its own row: the one of this hostgroup, else its first in the domain.
+    pub(super) row: &'a ServerRow,
+    /// The row whose weight and limits count: `row`, unless `role_attributes` says otherwise.
+    pub(super) attributes: &'a ServerRow,
+    pub(super) hostgroup: HostgroupId,
+    pub(super) status: ServerStatus,
+    /// 0 = unknown.
+    pub(super) latency_us: u64,
+    /// Why it is out of use.
+    pub(super) trouble: Option<Arc<str>>,
+}
+
+/// All servers of one protocol.
+#[derive(Default)]
+pub(super) struct ServerLayout<'a> {
+    pub(super) servers: BTreeMap<(HostgroupId, &'a ServerAddress), Placed<'a>>,
+    pub(super) demotions: Vec<Demotion>,
+    /// A member that this node has not probed yet. It is in no hostgroup, so that a stale writer is not used after a start.
+    pub(super) unprobed: Option<&'a ServerAddress>,
+}
+
+/// Places all servers. A domain has no state in a cluster that has not finalized its upgrade.
+pub(super) fn place<'a>(
+    rows: &'a [ServerRow],
+    domains: &[(&'a Domain, Option<&DomainState>)],
+    conditions: &Conditions<'_>,
+) -> ServerLayout<'a> {
+    let by_key = rows
+        .iter()
+        .map(|row| ((row.hostgroup, &row.address), row))
+        .collect();
+    let mut placer = Placer {
+        rows: by_key,
+        conditions,
+        layout: ServerLayout::default(),
+    };
+    let managed: HashSet<HostgroupId> = domains
+        .iter()
+        .flat_map(|(domain, _)| domain.hostgroups())
+        .collect();
+    for row in rows.iter().filter(|row| !managed.contains(&row.hostgroup)) {
+        let out = conditions.observed(&row.address).and_then(|seen| {
+            narrowing::outside_domains(row, seen, conditions.limits(row.hostgroup))
+        });
+        placer.insert(row, row, row.hostgroup, out);
+    }
+    for (domain, state) in domains {
+        placer.place_domain(domain, *state);
+    }
+    placer.layout
+}
+
+impl Conditions<'_> {
+    fn limits(&self, hostgroup: HostgroupId) -> Limits {
+        let own = self
+            .attributes
+            .get(&hostgroup)
+            .and_then(|row| row.lag_when_null);
+        Limits {
+            lag_when_null: own.map_or(self.limits.lag_when_null, u64::from),
+            ..self.limits
+        }
+    }
+
+    fn observed(&self, address: &ServerAddress) -> Option<&Observation> {
+        self.observations?.get(&(self.protocol, address.clone()))
+    }
+
+    fn read_only(&self, member: &DomainMember) -> Option<bool> {
+        self.observed(&member.address)?
+            .facts
+            .as_deref()
+            .and_then(ServerFacts::read_only)
+    }
+
+    /// Whether the rows name more writers than the domain may have, so that writes wait for the first decision. They do not wait where
+    /// none will come: decisions are off, or the monitor can read no writable server.
+    fn has_rival_writers(&self, domain: &Domain) -> bool {
+        let configured = domain
+            .members
+            .iter()
+            .filter(|member| member.hostgroup == domain.id.writer && !member.disabled);
+        let mut rivals = configured
+            .map(|member| self.read_only(member))
+            .filter(|read_only| *read_only != Some(true));
+        domain.policy.active
+            && !domain.has_independent_writers()
+            && rivals.clone().count() > domain.kind.group().map_or(1, |group| group.max_writers)
+            && rivals.any(|read_only| read_only.is_some())
+    }
+
+    /// The role that places a member; `None` = it stays where its rows are.
+    fn assignment(
+        &self,
+        domain: &Domain,
+        state: Option<&DomainState>,
+        member: &DomainMember,
+    ) -> Option<Assignment> {
+        if let Some(state) = state.filter(|state| state.is_decided(domain)) {
+            return Some(state.assignment(domain, member));
+        }
+        if state.is_some_and(|state| state.roles.is_empty())
+            && member.hostgroup == domain.id.writer
+            && self.has_rival_writers(domain)
+        {
+            return Some(Assignment::new(Role::Reader, Reason::New));
+        }
+        if self.read_only(member)? {
+            return Some(Assignment::new(Role::Reader, Reason::FollowDatabase));
+        }
+        let undisputed = domain
+            .members
+            .iter()
+            .all(|other| other == member || self.read_only(other) == Some(true));
+        match state.filter(|_| !undisputed) {
+            // A cluster that cannot decide yet follows the servers node by node. So does a new domain, where there is nothing to choose.
+            None => Some(Assignment::new(Role::Writer, Reason::FollowDatabase)),
+            // All rows were replaced: this may be a quarantined server under a new name.
+            Some(state) => {
+                (!state.roles.is_empty()).then_some(Assignment::new(Role::Excluded, Reason::New))
+            }
+        }
+    }
+
+    /// E5.6: the hostgroups of a role, with the status that it has there.
+    fn hostgroups(
+        &self,
+        domain: &Domain,
+        assignment: Assignment,
+    ) -> Vec<(HostgroupId, ServerStatus)> {
+        use ServerStatus::{OfflineHard, Online, Shunned, Unreachable};
+        let (writer, reader) = (domain.id.writer, domain.reader);
+        let reading = |reads: bool| reads.then_some((reader, Online));
+        let places = match (assignment.role, domain.kind.group()) {
+            (Role::Reader, _) => [reading(true), None, None],
+            (Role::Writer, None) => [
+                Some((writer, Online)),
+                reading(self.writer_is_also_reader),
+                None,
+            ],
+            (_, None) => [
+                Some((
+                    reader,
+                    if may_drain(assignment) {
+                        Shunned
+                    } else {
+                        Unreachable
+                    },
+                )),
+                None,
+                None,
+            ],
+            (Role::Writer, Some(group)) => [
+                Some((writer, Online)),
+                reading(group.readers == Readers::All),
+                None,
+            ],
+            (Role::Backup, Some(group)) => {
+                let standing_by =
+                    matches!(domain.kind, DomainKind::Galera(_)).then_some((writer, Shunned));
+                [
+                    Some((group.backup, Online)),
+                    standing_by,
+                    reading(group.readers != Readers::ReadOnly),
+                ]
+            }
+            (Role::Offline, Some(group)) => [Some((group.offline, Online)), None, None],
+            (Role::Quarantined | Role::Excluded, Some(group)) => {
+                [Some((group.offline, OfflineHard)), None, None]
+            }
+        };
+        places.into_iter().flatten().collect()
+    }
+}
+
+/// Whether work that is running on a server may finish although the server has got this role.
+fn may_drain(assignment: Assignment) -> bool {
+    use Reason::{Desynced, Diverged, Donor, Maintenance, New, QueueTooLong, TwoWritable};
+    let harmless = matches!(
+        assignment.reason,
+        Maintenance | Desynced | Donor | QueueTooLong | Diverged | TwoWritable | New
+    );
+    assignment.role.serves() || harmless && !assignment.latched
+}
+
+/// The time for work that is left on a former writer. A member of a group that stays writable could commit it after the next writer
+/// was opened, which a domain that fences does not allow.
+fn drain(domain: &Domain, assignment: Assignment) -> Duration {
+    let stays_writable = domain.kind.group().is_some() && assignment.role != Role::Reader;
+    let fenced = stays_writable && domain.policy.minority != MinorityPolicy::ServeLastKnown;
+    if may_drain(assignment) && !fenced {
+        domain.policy.drain
+    } else {
+        Duration::ZERO
+    }
+}
+
+struct Placer<'a, 'c> {
+    rows: HashMap<(HostgroupId, &'a ServerAddress), &'a ServerRow>,
+    conditions: &'c Conditions<'c>,
+    layout: ServerLayout<'a>,
+}
+
+impl<'a> Placer<'a, '_> {
+    fn place_domain(&mut self, domain: &'a Domain, state: Option<&DomainState>) {
+        let keeps_up = |writer| {
+            self.conditions
+                .observed(writer)
+                .is_some_and(|seen| narrowing::keeps_up(domain, seen))
+        };
+        let (relieved, mut writers) = (
+            state.is_some_and(|state| state.writers().any(keeps_up)),
+            Vec::new(),
+        );
+        for member in &domain.members {
+            let assignment = self.conditions.assignment(domain, state, member);
+            let writes = assignment.map_or(member.hostgroup == domain.id.writer, |assignment| {
+                assignment.role == Role::Writer
+            });
+            let seat = narrowing::Seat {
+                domain,
+                state,
+                writes,
+                relieved,
+            };
+            match assignment {
+                Some(assignment) => {
+                    for (hostgroup, status) in self.conditions.hostgroups(domain, assignment) {
+                        let out = (status != ServerStatus::Online).then(|| {
+                            (
+                                status,
+                                format!("{} ({})", assignment.role, assignment.reason),
+                            )
+                        });
+                        self.put(seat, member, hostgroup, out);
+                    }
+                }
+                None => {
+                    for hostgroup in domain.hostgroups() {
+                        if self.rows.contains_key(&(hostgroup, &member.address)) {
+                            self.put(seat, member, hostgroup, None);
+                        }
+                    }
+                }
+            }
+            if writes {
+                writers.push((seat, member));
+            } else {
+                let drain =
+                    assignment.map_or(domain.policy.drain, |assignment| drain(domain, assignment));
+                let (protocol, hostgroup, address) =
+                    (domain.id.protocol, domain.id.writer, member.address.clone());
+                self.layout.demotions.push(Demotion {
+                    protocol,
+                    hostgroup,
+                    address,
+                    drain,
+                });
+            }
+        }
+        // A cluster of one server serves reads, and so does one whose readers are all out of use.
+        if !domain
+            .members
+            .iter()
+            .any(|member| self.is_usable(domain.reader, member))
+        {
+            for (seat, member) in writers {
+                self.put(seat, member, domain.reader, None);
+            }
+        }
+    }
+
+    fn is_usable(&self, hostgroup: HostgroupId, member: &'a DomainMember) -> bool {
+        self.layout
+            .servers
+            .get(&(hostgroup, &member.address))
+            .is_some_and(|one| one.status == ServerStatus::Online && one.attributes.weight > 0)
+    }
+
+    /// Puts a member into a hostgroup of its domain; `out` = its role keeps it out of use there.
+    fn put(
+        &mut self,
+        seat: narrowing::Seat<'a, '_>,
+        member: &'a DomainMember,
+        hostgroup: HostgroupId,
+        out: Option<(ServerStatus, String)>,
+    ) {
+        let Some(row) = self.row(member, hostgroup) else {
+            return;
+        };
+        let observed = self.conditions.observed(&member.address);
+        if observed.is_none() && self.conditions.observations.is_some() && !row.is_offline() {
+            self.layout.unprobed = Some(&member.address);
+            return;
+        }
+        let attributes = self
+            .inherited(seat.domain, hostgroup)
+            .filter(|_| seat.writes)
+            .unwrap_or(row);
+        let narrowed = observed.and_then(|seen| {
+            narrowing::in_domain(
+                seat,
+                hostgroup,
+                attributes,
+                seen,
+                self.conditions.limits(hostgroup),
+            )
+        });
+        let out = match (out, narrowed) {
+            (Some((ServerStatus::Shunned, _)), down @ Some((ServerStatus::Unreachable, _))) => down,
+            (out, narrowed) => out.or(narrowed),
+        };
+        self.insert(row, attributes, hostgroup, out);
+    }
+
+    fn row(&self, member: &'a DomainMember, hostgroup: HostgroupId) -> Option<&'a ServerRow> {
+        [hostgroup, member.hostgroup]
+            .into_iter()
+            .find_map(|hostgroup| self.rows.get(&(hostgroup, &member.address)).copied())
+    }
+
+    /// `role_attributes`: the row of the configured writer, which is the heaviest of those with a row in the writer hostgroup.
+    fn inherited(&self, domain: &'a Domain, hostgroup: HostgroupId) -> Option<&'a ServerRow> {
+        match domain.policy.role_attributes {
+            RoleAttributes::Own => None,
+            RoleAttributes::Writer if hostgroup != domain.id.writer => None,
+            RoleAttributes::Writer | RoleAttributes::Both => {
+                let configured = domain
+                    .members
+                    .iter()
+                    .filter(|member| member.hostgroup == domain.id.writer);
+                self.row(configured.max_by_key(|member| member.weight)?, hostgroup)
+            }
+        }
+    }
+
+    /// The status that an operator gave the row wins over all others.
+    fn insert(
+        &mut self,
+        row: &'a ServerRow,
+        attributes: &'a ServerRow,
+        hostgroup: HostgroupId,
+        out: Option<(ServerStatus, String)>,
+    ) {
+        let (status, trouble) = out
+            .filter(|_| !row.is_offline())
+            .map_or((row.status, None), |(status, why)| {
+                (status, Some(why.into()))
+            });
+        let latency_us = self
+            .conditions
+            .observed(&row.address)
+            .map_or(0, |seen| seen.local.latency_us);
+        self.layout.servers.insert(
+            (hostgroup, &row.address),
+            Placed {
+                row,
+                attributes,
+                hostgroup,
+                status,
+                latency_us,
+                trouble,
+            },
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,219 @@
+//! Placed servers as the data plane takes them, and as `runtime_*_servers` shows them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use quorumsql_dataplane::config::{
+    Demotion, HostgroupId, Hostgroups, Protocol, Server, ServerAddress, ServerStatus,
+};
+use quorumsql_dataplane::tls::ServerTls;
+use quorumsql_raft::command::{TableRows, Value};
+use quorumsql_topology::{Domain, Observations};
+
+use super::attributes::{self, AttributeRows};
+use super::narrowing::Limits;
+use super::overrides::LocalOverride;
+use super::placement::{self, Conditions, Placed, ServerLayout};
+use super::source::Committed;
+use super::states::States;
+use super::variables;
+
+/// One protocol's servers where they stand now, as the rest of the node asks for them.
+#[derive(Clone, Debug, Default)]
+pub struct PlacedServers {
+    /// `runtime_*_servers`: placed by roles, SHUNNED by this node's observations. `None` = there is no configuration yet.
+    pub rows: Option<TableRows>,
+    /// Pairs with more than one writer in a cluster that cannot decide yet, e.g. `mysql hostgroup 10: a:3306, b:3306`.
+    pub(crate) several_writers: Vec<String>,
+    /// What the log says of hostgroups above their `max_num_online_servers`.
+    pub(super) overfull: Vec<String>,
+    /// A member of a domain that has neither answered nor timed out yet.
+    pub(crate) unprobed: Option<String>,
+    /// Why a server is out of use in a hostgroup; `None` = it is not.
+    troubles: BTreeMap<(HostgroupId, ServerAddress), Option<Arc<str>>>,
+}
+
+impl PlacedServers {
+    /// One line for each server that has stayed in a hostgroup and gone out of use there, or come back. The wording is ProxySQL's.
+    pub(super) fn log_changes(&self, before: &Self) {
+        for (place @ (HostgroupId(hostgroup), server), trouble) in &self.troubles {
+            match (before.troubles.get(place), trouble) {
+                (Some(None), Some(why)) => {
+                    tracing::warn!(%server, "Shunning server {server} from HG {hostgroup} on this node: {why}")
+                }
+                (Some(Some(_)), None) => {
+                    tracing::info!(%server, "Re-enabling server {server} from HG {hostgroup} on this node")
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+/// Places the servers of `protocol`; `tls` is for those with `use_ssl`.
+pub(super) fn place(
+    committed: &Committed,
+    states: &States,
+    overrides: &[LocalOverride],
+    protocol: Protocol,
+    observations: &Observations,
+    tls: &ServerTls,
+) -> (Vec<Server>, Vec<Demotion>, PlacedServers) {
+    let (servers, from, prefix) = (
+        &committed.side(protocol).servers,
+        committed.variables.of(protocol),
+        variables::prefix(protocol),
+    );
+    let conditions = Conditions {
+        protocol,
+        observations: from.flag("monitor_enabled", true).then_some(observations),
+        writer_is_also_reader: from.flag("monitor_writer_is_also_reader", true),
+        attributes: &servers.attributes,
+        limits: Limits {
+            max_latency_ms: from.number("default_max_latency_ms", 1000),
+            lag_when_null: from.number("monitor_slave_lag_when_null", 60),
+        },
+    };
+    let domains = committed
+        .domains
+        .iter()
+        .filter(|domain| domain.id.protocol == protocol);
+    let domains: Vec<_> = domains
+        .map(|domain| (domain, states.records.is_some().then(|| states.of(domain))))
+        .collect();
+    let mut layout = placement::place(&servers.rows, &domains, &conditions);
+    overrides
+        .iter()
+        .for_each(|one| one.change.apply(committed, protocol, &mut layout));
+    let overfull = close_overfull(&mut layout, &servers.attributes, prefix);
+    let hostgroups = attributes::resolve(&servers.attributes, &from, protocol);
+    let in_force: Vec<_> = layout
+        .servers
+        .values()
+        .map(|placed| server(placed, tls, &servers.attributes, &hostgroups))
+        .collect();
+    let rows = layout
+        .servers
+        .values()
+        .zip(&in_force)
+        .map(|(placed, server)| runtime_row(&servers.columns, placed, server))
+        .collect();
+    let shown = PlacedServers {
+        rows: Some(TableRows {
+            table: format!("{prefix}_servers"),
+            columns: servers.columns.clone(),
+            rows,
+        }),
+        several_writers: domains
+            .iter()
+            .filter(|(_, state)| state.is_none())
+            .filter_map(|(domain, _)| several_writers(domain, &layout))
+            .collect(),
+        overfull,
+        troubles: layout
+            .servers
+            .values()
+            .map(|placed| {
+                (
+                    (placed.hostgroup, placed.row.address.clone()),
+                    placed.trouble.clone(),
+                )
+            })
+            .collect(),
+        unprobed: layout
+            .unprobed
+            .map(|address| format!("{prefix} {address} has not been probed")),
+    };
+    (in_force, layout.demotions, shown)
+}
+
+/// `max_num_online_servers`: a hostgroup with more takes no statements at all, because nobody knows which server is the right one.
+fn close_overfull(
+    layout: &mut ServerLayout<'_>,
+    attributes: &AttributeRows,
+    prefix: &str,
+) -> Vec<String> {
+    let mut overfull = Vec::new();
+    for (hostgroup, row) in attributes {
+        let online: Vec<_> = layout
+            .servers
+            .values_mut()
+            .filter(|one| one.hostgroup == *hostgroup && one.status == ServerStatus::Online)
+            .collect();
+        if online.len() > row.max_online_servers {
+            let why = format!(
+                "{} servers would be ONLINE, and max_num_online_servers is {}",
+                online.len(),
+                row.max_online_servers
+            );
+            overfull.push(format!(
+                "{prefix} hostgroup {} takes no statements: {why}",
+                hostgroup.0
+            ));
+            for placed in online {
+                (placed.status, placed.trouble) =
+                    (ServerStatus::Unreachable, Some(why.as_str().into()));
+            }
+        }
+    }
+    overfull
+}
+
+fn several_writers(domain: &Domain, layout: &ServerLayout<'_>) -> Option<String> {
+    let writers = layout.servers.values().filter(|placed| {
+        placed.hostgroup == domain.id.writer && placed.status == ServerStatus::Online
+    });
+    let writers: Vec<String> = writers
+        .map(|placed| placed.row.address.to_string())
+        .collect();
+    (writers.len() > 1).then(|| format!("{}: {}", domain.id, writers.join(", ")))
+}
+
+fn server(
+    placed: &Placed<'_>,
+    tls: &ServerTls,
+    rows: &AttributeRows,
+    hostgroups: &Hostgroups,
+) -> Server {
+    let has_no_row = placed.attributes.hostgroup != placed.hostgroup;
+    let defaults = rows
+        .get(&placed.hostgroup)
+        .filter(|_| has_no_row)
+        .map(|row| row.servers_defaults)
+        .unwrap_or_default();
+    Server {
+        hostgroup: placed.hostgroup,
+        address: placed.row.address.clone(),
+        status: placed.status,
+        weight: defaults.weight.unwrap_or(placed.attributes.weight),
+        max_connections: defaults
+            .max_connections
+            .unwrap_or(placed.attributes.max_connections),
+        tls: if placed.row.use_ssl || defaults.use_ssl {
+            tls.clone()
+        } else {
+            ServerTls::DISABLE
+        },
+        latency_us: placed.latency_us,
+        trouble: placed.trouble.clone(),
+        attributes: Arc::clone(hostgroups.of(placed.hostgroup)),
+    }
+}
+
+/// The operator's row with hostgroup, status and attributes as they are now.
+fn runtime_row(columns: &[String], placed: &Placed<'_>, server: &Server) -> Vec<Value> {
+    let cells = columns
+        .iter()
+        .zip(&placed.row.values)
+        .zip(&placed.attributes.values);
+    let values = cells.map(|((column, own), inherited)| match column.as_str() {
+        "hostgroup_id" => Value::Integer(placed.hostgroup.0.into()),
+        "status" => Value::Text(placed.status.as_str().into()),
+        "weight" => Value::Integer(server.weight.into()),
+        "max_connections" => Value::Integer(server.max_connections.into()),
+        "use_ssl" if server.tls != ServerTls::DISABLE => Value::Integer(1),
+        "compression" | "max_replication_lag" | "max_latency_ms" => inherited.clone(),
+        _ => own.clone(),
+    });
+    values.collect()
+}

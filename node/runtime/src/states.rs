@@ -1,0 +1,98 @@
+//! The committed state of all domains, read from the tables that decisions write.
+
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use quorumsql_dataplane::config::ServerAddress;
+use quorumsql_raft::failover::{self, DomainRecord, Records};
+use quorumsql_topology::{Assignment, Domain, DomainId, DomainState};
+use rusqlite::Connection;
+
+use super::source::SourceError;
+
+static UNDECIDED: LazyLock<DomainState> = LazyLock::new(DomainState::default);
+
+/// All domains at one log index.
+#[derive(Clone, Debug, Default)]
+pub struct States {
+    /// Index of the last entry that changed any of them.
+    pub index: u64,
+    /// `None` = the cluster has not finalized the upgrade that brings failover.
+    pub records: Option<Records>,
+    parsed: BTreeMap<(String, u32), DomainState>,
+}
+
+impl States {
+    /// What is committed now.
+    pub fn read(connection: &Connection) -> Result<Self, SourceError> {
+        let records = failover::read(&*connection.unchecked_transaction()?)?;
+        let parsed = records
+            .iter()
+            .flat_map(|records| &records.domains)
+            .map(|(key, record)| {
+                let state = parse(record).map_err(|error| {
+                    SourceError::Row(format!("failover_roles ({}, {}): {error}", key.0, key.1))
+                })?;
+                Ok((key.clone(), state))
+            });
+        let parsed = parsed.collect::<Result<_, SourceError>>()?;
+        Ok(Self {
+            index: records.as_ref().map_or(0, |records| records.index),
+            records,
+            parsed,
+        })
+    }
+
+    /// The rows of one domain, with its lock, freeze and downtimes.
+    pub fn record(&self, id: DomainId) -> Option<&DomainRecord> {
+        self.records.as_ref()?.domains.get(&key(id))
+    }
+
+    /// The state of one domain.
+    pub fn of(&self, domain: &Domain) -> &DomainState {
+        let same_kind = self
+            .record(domain.id)
+            .is_some_and(|record| record.kind == domain.kind.as_str());
+        self.parsed
+            .get(&key(domain.id))
+            .filter(|_| same_kind)
+            .unwrap_or(&UNDECIDED)
+    }
+}
+
+fn key(id: DomainId) -> (String, u32) {
+    (id.protocol_name().to_owned(), id.writer.0)
+}
+
+fn parse(record: &DomainRecord) -> Result<DomainState, String> {
+    let address = |(host, port): &(String, u16)| ServerAddress {
+        host: host.as_str().into(),
+        port: *port,
+    };
+    let roles = record.roles.iter().map(|(server, row)| {
+        Ok((
+            address(server),
+            Assignment {
+                role: row.role.parse()?,
+                reason: row.reason.parse()?,
+                latched: row.latched,
+            },
+        ))
+    });
+    Ok(DomainState {
+        role_version: record.role_version,
+        phase: record.phase.parse()?,
+        frozen: record.freeze.is_some(),
+        blocked: record.blocked,
+        identity: record.cluster_identity.clone(),
+        highest_timeline: record.highest_timeline,
+        last_position: record
+            .last_position
+            .as_deref()
+            .map(serde_json::from_str)
+            .transpose()
+            .map_err(|error| error.to_string())?,
+        roles: roles.collect::<Result<_, String>>()?,
+        downtimes: record.downtimes.keys().map(address).collect(),
+    })
+}

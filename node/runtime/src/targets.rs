@@ -1,0 +1,277 @@
+//! What the monitor has to probe, and how: derived from committed rows, published when it changes.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorumsql_dataplane::config::{Protocol, ServerStatus};
+use quorumsql_dataplane::probe::ProbeAccount;
+use quorumsql_dataplane::tls::ServerTls;
+use quorumsql_topology::{CheckType, Domain, DomainId, DomainKind, ServerId};
+
+use super::Effective;
+use super::variables::VariableMap;
+
+/// Every server of a domain, and every other one that is not OFFLINE_HARD.
+pub type Targets = HashMap<ServerId, Arc<Target>>;
+
+/// One server, whatever number of hostgroups it is in.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Target {
+    pub server: ServerId,
+    pub tls: ServerTls,
+    pub domains: Vec<DomainId>,
+    /// `None` = it is in no domain.
+    pub role: Option<RoleCheck>,
+    /// One of its rows has a `max_replication_lag`.
+    pub lag: bool,
+    pub settings: Arc<MonitorSettings>,
+}
+
+/// How a server is asked for its role.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum RoleCheck {
+    ReadOnly(CheckType),
+    Galera,
+    Group,
+}
+
+/// The variables `*-monitor_*` of one protocol.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct MonitorSettings {
+    pub account: Arc<ProbeAccount>,
+    pub connect: Schedule,
+    pub ping: Schedule,
+    pub read_only: Schedule,
+    pub lag: Schedule,
+    pub galera: Schedule,
+    pub group: Schedule,
+    /// `monitor_replication_lag_use_percona_heartbeat`, quoted.
+    pub heartbeat: Option<String>,
+    /// `monitor_groupreplication_max_transactions_behind_count`.
+    pub queue_count: usize,
+    /// `monitor_groupreplication_max_transactions_behind_for_read_only`.
+    pub queue_limits_readers: bool,
+    pub queue_limits_writers: bool,
+    /// `failover-refused_count`.
+    pub refused_count: u32,
+    /// `shun_recovery_time_sec`.
+    pub shun_recovery: Duration,
+    /// With `monitor_wait_timeout`: after what idle time servers are to close the monitor's connection.
+    pub wait_timeout: Option<Duration>,
+    /// How long rows stay in the `*_log` tables.
+    pub history: Duration,
+}
+
+/// When one kind of check runs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Schedule {
+    /// Between two checks of a server.
+    pub interval: Duration,
+    /// The part of the interval over which the servers are spread.
+    pub window_percent: u32,
+    /// For one check, name resolution and login included.
+    pub timeout: Duration,
+    /// So many bad results in a row have an effect.
+    pub tolerated: u32,
+}
+
+/// What follows from the committed rows.
+pub(crate) fn targets(effective: &Effective) -> Targets {
+    let is_enabled = |protocol: &Protocol| {
+        effective
+            .committed
+            .variables
+            .of(*protocol)
+            .flag("monitor_enabled", true)
+    };
+    let targets = [Protocol::Mysql, Protocol::Pgsql]
+        .into_iter()
+        .filter(is_enabled)
+        .flat_map(|protocol| of_protocol(effective, protocol));
+    targets
+        .map(|(server, target)| (server, Arc::new(target)))
+        .collect()
+}
+
+fn of_protocol(effective: &Effective, protocol: Protocol) -> HashMap<ServerId, Target> {
+    let committed = &effective.committed;
+    let settings = Arc::new(MonitorSettings::read(&committed.variables, protocol));
+    let domains = committed
+        .domains
+        .iter()
+        .filter(|domain| domain.id.protocol == protocol);
+    let domains: HashMap<_, &Domain> = domains
+        .flat_map(|domain| domain.hostgroups().into_iter().map(move |id| (id, domain)))
+        .collect();
+    let mut targets = HashMap::new();
+    for row in &committed.side(protocol).servers.rows {
+        let domain = domains.get(&row.hostgroup);
+        if domain.is_none() && row.status == ServerStatus::OfflineHard {
+            continue;
+        }
+        let server = (protocol, row.address.clone());
+        let target = targets
+            .entry(server.clone())
+            .or_insert_with(|| Target::new(server, Arc::clone(&settings)));
+        if row.use_ssl {
+            target.tls = effective.server_tls[protocol.index()].clone();
+        }
+        let role = domain.map(|domain| match domain.kind {
+            DomainKind::Pair(flags) => RoleCheck::ReadOnly(flags),
+            DomainKind::Galera(_) => RoleCheck::Galera,
+            DomainKind::GroupReplication(_) => RoleCheck::Group,
+        });
+        // Galera and Group Replication have queues instead, which the role check reads.
+        target.lag |=
+            row.max_replication_lag > 0 && matches!(role, None | Some(RoleCheck::ReadOnly(_)));
+        target.role = target.role.or(role);
+        target.domains.extend(
+            domain
+                .map(|domain| domain.id)
+                .filter(|id| !target.domains.contains(id)),
+        );
+    }
+    targets
+}
+
+impl Target {
+    /// A server that is only pinged and connected to, without TLS.
+    pub fn new(server: ServerId, settings: Arc<MonitorSettings>) -> Self {
+        Self {
+            server,
+            tls: ServerTls::DISABLE,
+            domains: Vec::new(),
+            role: None,
+            lag: false,
+            settings,
+        }
+    }
+}
+
+impl MonitorSettings {
+    /// The defaults, but for `variables`, which are named without `*-monitor_`.
+    pub fn with(variables: &[(&str, &str)]) -> Self {
+        let rows = variables
+            .iter()
+            .map(|(name, value)| (format!("mysql-monitor_{name}"), (*value).to_owned()));
+        Self::read(&VariableMap::new(rows, []), Protocol::Mysql)
+    }
+
+    fn read(variables: &VariableMap, protocol: Protocol) -> Self {
+        let from = variables.of(protocol);
+        let text = |name: &str, default: &str| from.text(name).unwrap_or(default).to_owned();
+        let schedule = |check: &str, interval, timeout, tolerated| Schedule {
+            interval: from.millis(
+                &format!("monitor_{check}_interval"),
+                Duration::from_millis(interval),
+            ),
+            // Only PostgreSQL has these variables.
+            window_percent: from.number(&format!("monitor_{check}_interval_window"), 100),
+            timeout: from.millis(
+                &format!("monitor_{check}_timeout"),
+                Duration::from_millis(timeout),
+            ),
+            tolerated,
+        };
+        let role = |check, interval| {
+            schedule(
+                check,
+                interval,
+                800,
+                from.number(&format!("monitor_{check}_max_timeout_count"), 3),
+            )
+        };
+        let ping = schedule(
+            "ping",
+            8_000,
+            1_000,
+            from.number("monitor_ping_max_failures", 3),
+        );
+        let queue_limits: u8 = from.number(
+            "monitor_groupreplication_max_transactions_behind_for_read_only",
+            1,
+        );
+        let heartbeat = from
+            .text("monitor_replication_lag_use_percona_heartbeat")
+            .filter(|table| !table.is_empty());
+        let (user, password) = (
+            text("monitor_username", "monitor"),
+            text("monitor_password", "monitor"),
+        );
+        Self {
+            account: Arc::new(ProbeAccount {
+                user,
+                password,
+                database: text("monitor_dbname", "postgres"),
+            }),
+            connect: schedule("connect", 120_000, 600, 1),
+            ping,
+            read_only: role("read_only", 1_000),
+            lag: schedule(
+                "replication_lag",
+                10_000,
+                1_000,
+                from.number("monitor_replication_lag_count", 1),
+            ),
+            galera: role("galera_healthcheck", 5_000),
+            group: role("groupreplication_healthcheck", 5_000),
+            heartbeat: heartbeat
+                .map(|table| format!("`{}`", table.replace('`', "").replace('.', "`.`"))),
+            queue_count: from.number("monitor_groupreplication_max_transactions_behind_count", 3),
+            queue_limits_readers: queue_limits != 0,
+            queue_limits_writers: queue_limits != 1,
+            refused_count: variables.of_failover().number("refused_count", 2),
+            shun_recovery: Duration::from_secs(from.number("shun_recovery_time_sec", 10)),
+            wait_timeout: from
+                .flag("monitor_wait_timeout", true)
+                .then_some(ping.interval * 10),
+            history: from.millis("monitor_history", Duration::from_secs(7_200)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::source::Committed;
+    use super::super::source::tests::state;
+    use super::*;
+
+    #[test]
+    fn each_server_is_probed_once_unless_it_is_offline_hard_outside_domains() {
+        let connection = state();
+        connection
+            .execute_batch(
+                "INSERT INTO base_runtime_mysql_servers VALUES (7, 'a', 3306, 'ONLINE', 1, 100, 0, 0, ''), (20, 'b', 3306, 'OFFLINE_SOFT', 1, 100, 0, 0, ''),
+                    (7, 'c', 3306, 'ONLINE', 1, 100, 0, 1, ''), (7, 'd', 3306, 'OFFLINE_HARD', 1, 100, 0, 0, '')",
+            )
+            .unwrap();
+        let committed = Committed::default().refresh(&connection, 1).unwrap();
+        let targets = targets(&Effective {
+            committed: committed.into(),
+            ..Effective::default()
+        });
+        let mut found: Vec<_> = targets
+            .values()
+            .map(|target| (&*target.server.1.host, target.role.is_some()))
+            .collect();
+        found.sort_unstable();
+        assert_eq!(found, [("a", true), ("b", true), ("c", false)]);
+    }
+
+    #[test]
+    fn the_heartbeat_table_is_never_more_than_a_name() {
+        for (value, quoted) in [
+            ("", None),
+            ("percona.`beat`", Some("`percona`.`beat`")),
+            ("a.b` UNION x", Some("`a`.`b UNION x`")),
+        ] {
+            assert_eq!(
+                MonitorSettings::with(&[("replication_lag_use_percona_heartbeat", value)])
+                    .heartbeat
+                    .as_deref(),
+                quoted
+            );
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! Certificates and keys from files: what clients of every port are shown, and with what servers are judged.
+//!
+//! Files are read at the start, when a variable that names one changes, and on `PROXYSQL RELOAD TLS` or SIGHUP; connections
+//! that exist keep what they began with. Files that cannot be used never lead to plain text: a reload keeps the former
+//! ones, and connections to servers fail with the reason.
+
+mod key_log;
+mod servers;
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+
+use anyhow::Context as _;
+use quorumsql_dataplane::config::Protocol;
+use quorumsql_dataplane::tls::{ClientTls, TlsIdentity};
+use quorumsql_raft::{Consensus, expired_on};
+use rustls::ServerConfig;
+use sha2::{Digest as _, Sha256};
+use tokio::sync::watch;
+
+use self::key_log::KeyLogFile;
+pub(crate) use self::servers::ServerFiles;
+
+/// The ALPN name of gRPC's protocol.
+const ALPN_HTTP2: &[u8] = b"h2";
+
+/// What clients are shown.
+#[derive(Clone, Debug)]
+pub struct Shown {
+    pub mysql: Arc<ClientTls>,
+    pub pgsql: Arc<ClientTls>,
+    pub grpc: Arc<ServerConfig>,
+    /// Where secrets of sessions go, those with servers too.
+    pub key_log: Arc<KeyLogFile>,
+    /// Counts reloads.
+    pub(crate) generation: u64,
+}
+
+/// The certificate of this node's client ports.
+pub struct Certificates {
+    chain: PathBuf,
+    key: PathBuf,
+    key_log: Arc<KeyLogFile>,
+    shown: watch::Sender<Arc<Shown>>,
+    /// Has the files of the peer port.
+    peers: OnceLock<Consensus>,
+}
+
+impl std::fmt::Debug for Certificates {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Certificates")
+            .field("chain", &self.chain)
+            .finish_non_exhaustive()
+    }
+}
+
+impl Certificates {
+    /// Reads the files; `data_dir` is where a relative `admin-ssl_keylog_file` is.
+    pub fn load(chain: PathBuf, key: PathBuf, data_dir: PathBuf) -> anyhow::Result<Arc<Self>> {
+        let key_log = Arc::new(KeyLogFile::new(data_dir));
+        let shown = watch::Sender::new(Arc::new(read(&chain, &key, &key_log, 0)?));
+        if let Err(error) = check_expiry(&chain) {
+            tracing::error!("clients that verify certificates will refuse this node: {error}");
+        }
+        Ok(Arc::new(Self {
+            chain,
+            key,
+            key_log,
+            shown,
+            peers: OnceLock::new(),
+        }))
+    }
+
+    /// From now on a reload covers the peer port, too.
+    pub fn include_peers(&self, consensus: Consensus) {
+        self.peers.get_or_init(|| consensus);
+    }
+
+    /// Reads the files of peers and of clients again; the side that has an error keeps its former ones.
+    pub fn reload(&self) -> anyhow::Result<()> {
+        let report = |error: &anyhow::Error| {
+            tracing::error!("TLS files are not reloaded, the former ones stay in use: {error:#}")
+        };
+        let peers = self
+            .peers
+            .get()
+            .map_or(Ok(()), |peers| Ok(peers.reload_peer_tls()?))
+            .inspect_err(report);
+        let generation = self.shown.borrow().generation + 1;
+        let shown = check_expiry(&self.chain)
+            .and_then(|()| read(&self.chain, &self.key, &self.key_log, generation))
+            .inspect_err(report)?;
+        self.shown.send_replace(Arc::new(shown));
+        peers.inspect(|()| {
+            tracing::info!(
+                generation,
+                "TLS files are reloaded; new connections use them"
+            )
+        })
+    }
+
+    /// Made of the key: what strangers cannot know, and the same after the next start.
+    pub fn secret(&self) -> io::Result<[u8; 32]> {
+        Ok(Sha256::new()
+            .chain_update("looks of users that do not exist")
+            .chain_update(fs::read(&self.key)?)
+            .finalize()
+            .into())
+    }
+
+    /// Where secrets of sessions go.
+    pub fn key_log(&self) -> &KeyLogFile {
+        &self.key_log
+    }
+
+    /// What clients that come now are shown.
+    pub fn current(&self) -> Arc<Shown> {
+        self.shown.borrow().clone()
+    }
+
+    /// Follows reloads.
+    pub fn watch(&self) -> watch::Receiver<Arc<Shown>> {
+        self.shown.subscribe()
+    }
+}
+
+impl Shown {
+    /// For clients of `protocol`.
+    pub fn of(&self, protocol: Protocol) -> &Arc<ClientTls> {
+        match protocol {
+            Protocol::Mysql => &self.mysql,
+            Protocol::Pgsql => &self.pgsql,
+        }
+    }
+}
+
+fn check_expiry(chain: &Path) -> anyhow::Result<()> {
+    match fs::read(chain).ok().and_then(|pem| expired_on(&pem)) {
+        Some(date) => anyhow::bail!(
+            "{} expired on {date}: renew it, then send SIGHUP or PROXYSQL RELOAD TLS",
+            chain.display()
+        ),
+        None => Ok(()),
+    }
+}
+
+fn read(
+    chain: &Path,
+    key: &Path,
+    key_log: &Arc<KeyLogFile>,
+    generation: u64,
+) -> anyhow::Result<Shown> {
+    let file =
+        |path: &Path| fs::read(path).with_context(|| format!("cannot read {}", path.display()));
+    let identity = TlsIdentity::from_pem(&file(chain)?, &file(key)?);
+    let pair = || format!("{} and {}", chain.display(), key.display());
+    let identity = identity.with_context(pair)?;
+    let tls = |protocol| {
+        ClientTls::new(protocol, &identity, key_log.clone())
+            .map(Arc::new)
+            .with_context(pair)
+    };
+    let (mysql, pgsql) = (tls(Protocol::Mysql)?, tls(Protocol::Pgsql)?);
+    let mut grpc = ServerConfig::clone(mysql.config());
+    grpc.alpn_protocols = vec![ALPN_HTTP2.to_vec()];
+    Ok(Shown {
+        mysql,
+        pgsql,
+        grpc: Arc::new(grpc),
+        key_log: key_log.clone(),
+        generation,
+    })
+}

@@ -1,0 +1,139 @@
+//! Tables and columns of features that are not built. Their rows are stored and replicated, and LOAD says that they do nothing. Where an operator
+//! would rely on them for protection, LOAD is refused.
+
+use quorumsql_raft::command::{TableRows, Value};
+
+/// A part of the table's name, and what is missing.
+const HARMLESS: [(&str, &str); 4] = [
+    (
+        "_aws_aurora_",
+        "Aurora instances are not discovered; use mysql_replication_hostgroups with check_type innodb_read_only",
+    ),
+    ("_ldap_mapping", "there are no LDAP logins"),
+    ("restapi_routes", "REST routes are not served"),
+    (
+        "coredump_filters",
+        "only PROXYSQL COREDUMP writes core files",
+    ),
+];
+const PROTECTING: [(&str, &str); 2] = [
+    (
+        "_firewall_",
+        "there is no firewall; query rules with error_msg can block statements",
+    ),
+    (
+        "_servers_ssl_params",
+        "TLS is set for all servers together, by mysql-ssl_p2s_* and pgsql-ssl_p2s_*",
+    ),
+];
+
+/// Columns of users and servers that are 0 unless they ask for something, and what happens instead.
+const COLUMNS: [(&str, &str); 4] = [
+    (
+        "fast_forward",
+        "statements go by the rules and share connections, like those of other users",
+    ),
+    ("schema_locked", "the user can change the schema"),
+    ("compression", "connections are not compressed"),
+    ("gtid_port", "statements are not routed by GTID"),
+];
+const ISOLATION: &str = "default-transaction_isolation";
+
+/// The warning or the refusal for a LOAD of these rows.
+pub fn check(table: &TableRows) -> Result<Option<String>, String> {
+    let name = &table.table;
+    let concerns = |(part, _): &(&str, &str)| name.contains(part) && !table.rows.is_empty();
+    if let Some((_, missing)) = PROTECTING.into_iter().find(concerns) {
+        return Err(format!(
+            "the rows of {name} would protect nothing in this version: {missing}. Delete them to load the rest"
+        ));
+    }
+    // Such users commonly have an empty password.
+    if let Some(user) = user_with_attribute(table, "spiffe_id") {
+        return Err(format!(
+            "{name} ({user}): attributes has spiffe_id, but client certificates are not checked in this version, so the password alone \
+             would let anybody in. Give the user a password and remove spiffe_id"
+        ));
+    }
+    Ok(HARMLESS.into_iter().find(concerns).map(|(_, missing)| {
+        format!("{name} is stored and has no effect in this version: {missing}")
+    }))
+}
+
+/// A warning for each column or attribute by which some row asks for what is not built.
+pub(crate) fn ignored_values(table: &TableRows) -> Vec<String> {
+    let is_used = |column: &str| {
+        table
+            .columns
+            .iter()
+            .position(|name| name == column)
+            .is_some_and(|at| table.rows.iter().any(|row| row[at] != Value::Integer(0)))
+    };
+    let isolation = user_with_attribute(table, ISOLATION).map(|_| {
+        (
+            ISOLATION,
+            "sessions begin with the server's level, or that of init_connect",
+        )
+    });
+    let ignored = COLUMNS
+        .into_iter()
+        .filter(|(column, _)| is_used(column))
+        .chain(isolation);
+    ignored
+        .map(|(what, instead)| {
+            format!(
+                "{}: {what} is stored and has no effect in this version: {instead}",
+                table.table
+            )
+        })
+        .collect()
+}
+
+fn user_with_attribute<'a>(table: &'a TableRows, key: &str) -> Option<&'a str> {
+    let column = |name: &str| {
+        table
+            .columns
+            .iter()
+            .position(|column| column == name)
+            .filter(|_| table.table.ends_with("sql_users"))
+    };
+    let (username, attributes) = (column("username")?, column("attributes")?);
+    let has_key = |json: &str| {
+        serde_json::from_str::<serde_json::Value>(json).is_ok_and(|keys| keys.get(key).is_some())
+    };
+    table
+        .rows
+        .iter()
+        .find_map(|row| match (&row[username], &row[attributes]) {
+            (Value::Text(user), Value::Text(json)) if has_key(json) => Some(user.as_str()),
+            _ => None,
+        })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_user_whose_certificate_would_not_be_checked_is_refused() {
+        for table in ["mysql_users", "pgsql_users"] {
+            let load = |attributes: &str| {
+                let rows = vec![vec![
+                    Value::Text("ann".into()),
+                    Value::Text(attributes.into()),
+                ]];
+                check(&TableRows {
+                    table: table.into(),
+                    columns: vec!["username".into(), "attributes".into()],
+                    rows,
+                })
+            };
+            assert!(
+                load(r#"{"spiffe_id": "spiffe://example.org/ann"}"#)
+                    .unwrap_err()
+                    .contains("(ann): attributes has spiffe_id")
+            );
+            assert_eq!(load(r#"{"hints": false}"#), Ok(None));
+        }
+    }
+}

@@ -1,0 +1,168 @@
+//! What LOAD asks before it publishes: every row must become a value of `RuntimeConfig`.
+
+use std::collections::HashMap;
+
+use quorumsql_dataplane::config::Protocol;
+use quorumsql_raft::command::{TableRows, Validator};
+use quorumsql_topology::{Domain, DomainKind};
+
+use super::attributes;
+use super::domains::{self, Policies, row_name};
+use super::rows;
+use super::variables::VariableMap;
+
+/// Parses MEMORY rows as `runtime` will parse them. Pure; called on the leader.
+pub struct RowValidator;
+
+impl Validator for RowValidator {
+    fn validate(&self, module: &str, tables: &[TableRows]) -> Result<Vec<String>, String> {
+        let mut warnings = Vec::new();
+        for table in tables {
+            warnings.extend(super::unbuilt::check(table)?);
+            warnings.extend(super::unbuilt::ignored_values(table));
+            let protocol = if table.table.starts_with("pgsql_") {
+                Protocol::Pgsql
+            } else {
+                Protocol::Mysql
+            };
+            match table
+                .table
+                .strip_prefix("mysql_")
+                .or_else(|| table.table.strip_prefix("pgsql_"))
+            {
+                Some("servers") => warnings.extend(check_domains(&domains::parse(
+                    protocol,
+                    tables,
+                    &rows::servers(table)?,
+                )?)?),
+                None if table.table == "failover_domains" => {
+                    drop(Policies::parse(tables, &VariableMap::default())?)
+                }
+                Some("hostgroup_attributes") => {
+                    drop(attributes::parse(table, protocol, &mut warnings)?)
+                }
+                None if table.table == "scheduler" => drop(super::jobs::parse(tables)?),
+                Some("users") => warnings.extend(check_users(table)?),
+                Some("query_rules") => {
+                    let (rules, without_effect) = rows::rules(table, protocol)?;
+                    warnings.extend(without_effect);
+                    let routes = rows::fast_routes(tables)?.into();
+                    let (_, notes) = super::compile_rules(rules, routes, true)
+                        .map_err(|error| format!("{} {error}", table.table))?;
+                    warnings.extend(notes);
+                }
+                None if table.table == "global_variables" => {
+                    super::validate_variables::global_variables(table)?;
+                    for (name, sql) in rows::variables(table)?
+                        .iter()
+                        .filter(|(name, _)| name.ends_with("sql-init_connect"))
+                    {
+                        let protocol = if name.starts_with("pgsql") {
+                            Protocol::Pgsql
+                        } else {
+                            Protocol::Mysql
+                        };
+                        attributes::init_connect(sql, protocol)
+                            .map_err(|why| format!("{name} {why}"))?;
+                    }
+                    for (name, list) in rows::variables(table)?
+                        .iter()
+                        .filter(|(name, _)| name.ends_with("-proxy_protocol_networks"))
+                    {
+                        list.parse::<quorumsql_wire::proxy_protocol::Networks>()
+                            .map_err(|why| format!("{name}: {why}"))?;
+                    }
+                    warnings.extend(super::validate_variables::without_effect(table));
+                }
+                _ => tracing::debug!(
+                    module,
+                    table = table.table,
+                    "rows are checked by the state machine alone"
+                ),
+            }
+        }
+        Ok(warnings)
+    }
+
+    fn stored_secret(&self, table: &str, column: &str, clear: &str) -> Option<String> {
+        quorumsql_documents::password_hashes::stored(table, column, clear)
+    }
+}
+
+/// Warns of users of whom none can log in, and of a password that is meant for servers only.
+fn check_users(table: &TableRows) -> Result<Option<String>, String> {
+    if rows::users(table)?.is_empty() && !table.rows.is_empty() {
+        return Ok(Some(format!(
+            "no row of {} has active = 1 and frontend = 1: no client can log in",
+            table.table
+        )));
+    }
+    let unused = rows::each(table, |row| {
+        let is_unused = row.flag("active")? && !row.flag("frontend")?;
+        Ok(is_unused.then(|| {
+            row.error(
+                "frontend",
+                "is 0, so the row has no effect: servers get the password of the client's login",
+            )
+        }))
+    })?;
+    Ok(unused.into_iter().flatten().next())
+}
+
+/// Refuses a server that two domains would check in different ways, and warns of domains without servers: tools create those first.
+fn check_domains(domains: &[Domain]) -> Result<Vec<String>, String> {
+    let check = |domain: &Domain| {
+        if let DomainKind::Pair(check) = domain.kind {
+            check.as_str()
+        } else {
+            domain.kind.as_str()
+        }
+    };
+    let mut owners = HashMap::new();
+    for domain in domains {
+        for address in domain.members.iter().map(|member| &member.address) {
+            if let Some(other) = owners
+                .insert(address, domain)
+                .filter(|other| check(other) != check(domain))
+            {
+                return Err(format!(
+                    "{}: {address} would be checked for {} here and for {} by {}; a server has one check, so take it out of one of them",
+                    row_name(domain),
+                    check(domain),
+                    check(other),
+                    row_name(other)
+                ));
+            }
+        }
+    }
+    let empty = domains.iter().filter(|domain| domain.members.is_empty());
+    Ok(empty
+        .map(|domain| {
+            format!(
+                "{}: its hostgroups have no servers yet; add them to {}_servers",
+                row_name(domain),
+                domain.id.protocol_name()
+            )
+        })
+        .collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::rows::tests::{server, table};
+    use super::*;
+
+    #[test]
+    fn an_invalid_row_refuses_the_load_and_is_named() {
+        let good = table("mysql_servers", &[&server(10, "a", "ONLINE")]);
+        assert_eq!(
+            RowValidator.validate("MYSQL SERVERS", &[good]),
+            Ok(Vec::new())
+        );
+        let bad = table("pgsql_servers", &[&server(10, "a", "UP")]);
+        assert_eq!(
+            RowValidator.validate("PGSQL SERVERS", &[bad]),
+            Err("pgsql_servers (10, a, 3306): status `UP` is no status".into())
+        );
+    }
+}

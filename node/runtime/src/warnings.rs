@@ -1,0 +1,138 @@
+//! What a LOAD warns of when it has succeeded: things that only show when modules and roles are looked at together. Pure.
+
+use std::time::Duration;
+
+use quorumsql_topology::{Domain, DomainKind, DomainState, MinorityPolicy};
+
+use super::domains::row_name;
+use super::source::Committed;
+use super::states::States;
+use super::variables::{Prefixed, prefix};
+
+/// How long the databases themselves take to go on without a killed writer, with their default settings.
+const GALERA_VIEW_CHANGE: Duration = Duration::from_millis(6_200);
+const GROUP_ELECTION: Duration = Duration::from_secs(22);
+
+/// The warnings that concern the loaded `modules`, e.g. `MYSQL SERVERS`.
+pub(super) fn after_load(
+    committed: &Committed,
+    states: &States,
+    modules: &[String],
+) -> Vec<String> {
+    let loaded = |name: &str| {
+        modules
+            .iter()
+            .any(|module| module.eq_ignore_ascii_case(name))
+    };
+    let mut warnings = Vec::new();
+    for domain in committed.domains.iter() {
+        let (protocol, variables, state) = (
+            domain.id.protocol_name(),
+            committed.variables.of(domain.id.protocol),
+            states.of(domain),
+        );
+        let servers = loaded(&format!("{protocol} SERVERS"));
+        if servers {
+            warnings.extend(writer_not_moved(domain, state));
+        }
+        if servers
+            || loaded(&format!("{protocol} VARIABLES"))
+            || loaded("FAILOVER")
+            || loaded("FAILOVER VARIABLES")
+        {
+            warnings.extend(if domain.policy.active {
+                outage_too_long(domain, &variables)
+            } else {
+                roles_stand_still(domain, state)
+            });
+        }
+    }
+    if loaded("FAILOVER") {
+        warnings.extend(unused_policies(committed));
+    }
+    warnings
+}
+
+/// E2.3.5.
+fn writer_not_moved(domain: &Domain, state: &DomainState) -> Option<String> {
+    let writer = state
+        .writers()
+        .filter_map(|writer| domain.member(writer))
+        .find(|writer| writer.hostgroup != domain.id.writer)?;
+    let named = domain.members.iter().find(|one| {
+        one.hostgroup == domain.id.writer && state.writers().all(|writer| *writer != one.address)
+    })?;
+    let (id, hostgroup) = (domain.id, domain.id.in_sql());
+    Some(format!(
+        "{id}: the writer is {}, although the rows name {named}; LOAD does not move a writer. To move it: FAILOVER SWITCHOVER \
+         {hostgroup} TO '{named}'. To make the rows agree: FAILOVER SAVE PLACEMENT {hostgroup}",
+        writer.address,
+        named = named.address
+    ))
+}
+
+fn roles_stand_still(domain: &Domain, state: &DomainState) -> Option<String> {
+    state.is_decided(domain).then(|| {
+        format!(
+            "{}: automatic decisions are off, and servers keep their last roles; to place them by their rows, delete {}",
+            domain.id,
+            row_name(domain)
+        )
+    })
+}
+
+/// failover-durability.md 4.6: statements wait for a new writer for `connect_timeout_server_max` only.
+fn outage_too_long(domain: &Domain, variables: &Prefixed<'_>) -> Option<String> {
+    let (check, database) = match domain.kind {
+        DomainKind::Pair(_) => ("read_only", Duration::ZERO),
+        DomainKind::Galera(_) => ("galera_healthcheck", GALERA_VIEW_CHANGE),
+        DomainKind::GroupReplication(_) => ("groupreplication_healthcheck", GROUP_ELECTION),
+    };
+    let time = |name: &str| variables.millis(&format!("monitor_{check}_{name}"), Duration::ZERO);
+    let detection = time("interval")
+        + time("timeout")
+            .saturating_mul(variables.number(&format!("monitor_{check}_max_timeout_count"), 3));
+    let fence = if domain.policy.minority == MinorityPolicy::ServeLastKnown {
+        Duration::ZERO
+    } else {
+        domain.policy.route_lease
+    };
+    let (outage, patience) = (
+        detection.max(database) + fence,
+        variables.millis("connect_timeout_server_max", Duration::MAX),
+    );
+    (domain.members.len() > 1 && outage > patience).then(|| {
+        format!(
+            "{}: replacing a silent writer can take {} ms, but statements wait only {} ms for it; raise {}-connect_timeout_server_max",
+            domain.id,
+            outage.as_millis(),
+            patience.as_millis(),
+            domain.id.protocol_name()
+        )
+    })
+}
+
+/// Rows of the module `FAILOVER` that name nothing, most likely by a typing error.
+fn unused_policies(committed: &Committed) -> impl Iterator<Item = String> {
+    let (policies, domains) = (&committed.policies, &committed.domains);
+    let of_domains = policies.domains.keys().filter(|id| domains.iter().all(|domain| domain.id != **id)).map(|id| {
+        format!(
+            "failover_domains ({}, {}) has no effect yet: no active row in RUNTIME has this writer_hostgroup",
+            id.protocol_name(),
+            id.writer.0
+        )
+    });
+    let unknown = policies.servers.keys().filter(|(protocol, address)| {
+        !domains
+            .iter()
+            .any(|domain| domain.id.protocol == *protocol && domain.member(address).is_some())
+    });
+    of_domains.chain(unknown.map(|(protocol, address)| {
+        format!(
+            "failover_servers ({}, {}, {}) has no effect yet: the server is in no domain",
+            prefix(*protocol),
+            address.host,
+            address.port
+        )
+    }))
+}

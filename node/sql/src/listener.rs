@@ -1,0 +1,185 @@
+//! Accepts clients of one face and runs their dialogues.
+
+use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::{Duration, Instant};
+
+use quorumsql_dataplane::logins::{Hashing, RefusalLog};
+use quorumsql_dataplane::tls::ClientTls;
+use quorumsql_raft::{Newcomer, Newcomers};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+
+use super::database::{Database, Face, Parameters};
+
+/// Returns the TLS settings that are current for clients of a face, so that a reload needs no new
+/// listener.
+pub type CurrentTls = Arc<dyn Fn(Face) -> Arc<ClientTls> + Send + Sync>;
+
+/// How a listener serves.
+#[derive(Clone, Default)]
+pub struct ServeOptions {
+    /// Offered to clients; `None` = plain text only.
+    pub tls: Option<CurrentTls>,
+    /// Clients that do not use TLS are refused.
+    pub require_tls: bool,
+}
+
+impl ServeOptions {
+    /// The TLS settings for a new client, unless the database wants no TLS and the listener does
+    /// not demand it.
+    pub(crate) fn offered_tls(
+        &self,
+        face: Face,
+        parameters: &Parameters,
+    ) -> Option<Arc<ClientTls>> {
+        let offered = self.require_tls || !parameters.plain;
+        self.tls
+            .as_ref()
+            .filter(|_| offered)
+            .map(|current| current(face))
+    }
+}
+
+/// Sessions of one listener, newcomers included; more are refused.
+const MAX_SESSIONS: usize = 1536;
+/// Clients of one listener that have not logged in; the oldest is closed for a further one.
+const MAX_NEWCOMERS: usize = 512;
+
+/// Time that a client has to log in.
+pub(crate) const LOGIN_TIME: Duration = Duration::from_secs(10);
+/// Time from a client's last word to its refusal, longer than any check takes: it does not tell what was checked.
+pub(crate) const REFUSAL_TIME: Duration = Duration::from_millis(200);
+
+/// Wait after an error of `accept` (descriptors used up).
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// Time between two log lines of it.
+const TELL_AGAIN: Duration = Duration::from_secs(10);
+
+/// Serves until the future is dropped, which ends its sessions too.
+pub async fn serve<D: Database>(
+    face: Face,
+    listener: TcpListener,
+    database: Arc<D>,
+    options: ServeOptions,
+) {
+    let places = Arc::new(Semaphore::new(MAX_SESSIONS));
+    let newcomers = Newcomers::new(MAX_NEWCOMERS);
+    let counter = AtomicU32::new(1);
+    let logins = Arc::new(Logins::default());
+    let serving_since = Instant::now();
+    let mut told = None::<Instant>;
+    let mut sessions = JoinSet::new();
+    loop {
+        let accepted = tokio::select! {
+            accepted = listener.accept() => accepted,
+            Some(ended) = sessions.join_next() => {
+                if let Err(error) = ended
+                    && !error.is_cancelled()
+                {
+                    tracing::error!(?face, %error, "sql session failed");
+                }
+                continue;
+            }
+        };
+        match accepted {
+            Ok((socket, peer)) => {
+                let peer = peer.ip().to_canonical();
+                let Ok(place) = Arc::clone(&places).try_acquire_owned() else {
+                    logins.refusals.log(
+                        &peer.to_string(),
+                        &format!("{MAX_SESSIONS} sessions are open"),
+                    );
+                    continue;
+                };
+                let client = Client {
+                    serving_since,
+                    peer,
+                    connection_id: counter.fetch_add(1, Ordering::Relaxed),
+                    logins: Arc::clone(&logins),
+                };
+                let (database, options) = (Arc::clone(&database), options.clone());
+                let crowded = newcomers.admit(|newcomer| {
+                    sessions.spawn(async move {
+                        converse(face, socket, client, newcomer, database, options).await;
+                        drop(place);
+                    })
+                });
+                if crowded {
+                    tracing::debug!(
+                        ?face,
+                        "more than {MAX_NEWCOMERS} clients that have not logged in: the oldest is closed"
+                    );
+                }
+            }
+            Err(error) => {
+                if told.is_none_or(|told| told.elapsed() >= TELL_AGAIN) {
+                    told = Some(Instant::now());
+                    tracing::warn!(?face, %error, "sql listener cannot accept");
+                }
+                tokio::time::sleep(ACCEPT_PAUSE).await;
+            }
+        }
+    }
+}
+
+/// What the logins of one listener have in common.
+#[derive(Debug, Default)]
+pub(crate) struct Logins {
+    /// Checks passwords.
+    pub(crate) hashing: Hashing,
+    /// Tells who was not let in.
+    pub(crate) refusals: RefusalLog,
+}
+
+/// A client before login.
+#[derive(Clone, Debug)]
+pub(crate) struct Client {
+    /// When its listener started.
+    pub(crate) serving_since: Instant,
+    /// Where it is.
+    pub(crate) peer: IpAddr,
+    /// Its number on this listener.
+    pub(crate) connection_id: u32,
+    /// Of its listener.
+    pub(crate) logins: Arc<Logins>,
+}
+
+impl Client {
+    /// Takes a step of its login: elsewhere, in its turn, if it `is_dear`.
+    pub(crate) async fn step<T: Send + 'static>(
+        &self,
+        is_dear: bool,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> io::Result<T> {
+        if !is_dear {
+            return Ok(work());
+        }
+        let done = self.logins.hashing.run(&self.peer.to_string(), work).await;
+        done.ok_or_else(|| io::Error::other("the password could not be checked"))
+    }
+}
+
+async fn converse<D: Database>(
+    face: Face,
+    socket: TcpStream,
+    client: Client,
+    newcomer: Newcomer,
+    database: Arc<D>,
+    options: ServeOptions,
+) {
+    if let Err(error) = socket.set_nodelay(true) {
+        tracing::debug!(%error, "nodelay");
+    }
+    let peer = client.peer;
+    let ended = match face {
+        Face::Mysql => super::mysql::converse(socket, client, newcomer, database, options).await,
+        Face::Pgsql => super::pgsql::converse(socket, client, newcomer, database, options).await,
+    };
+    if let Err(error) = ended {
+        tracing::debug!(?face, %peer, %error, "sql client gone");
+    }
+}

@@ -1,0 +1,246 @@
+//! Greeting, TLS, authentication.
+
+use std::io;
+
+use quorumsql_wire::mysql::auth::StoredPassword;
+use quorumsql_wire::mysql::handshake::{
+    Greeting, HandshakeResponse, MAX_LOGIN_PACKET, NATIVE, Scramble, SslRequest, new_scramble,
+};
+use quorumsql_wire::mysql::response::OkPacket;
+use quorumsql_wire::mysql::server_auth::{AuthStep, Denial, FirstReply, ServerAuth};
+use quorumsql_wire::mysql::{Capabilities, PacketWriter};
+use tokio::time::Instant;
+
+use super::{err_packet, flags, read_packet};
+use crate::database::{Account, Database, Face, Login, Parameters, Session as _, SqlError, Status};
+use crate::listener::{Client, REFUSAL_TIME, ServeOptions};
+use crate::socket::Socket;
+
+/// Collation utf8mb4_general_ci.
+const CHARSET: u8 = 45;
+
+type LoggedIn<D> = (Socket, Capabilities, <D as Database>::Session);
+
+/// Logs a client in; `None` = it was refused and told so.
+pub(super) async fn login<D: Database>(
+    socket: Socket,
+    client: Client,
+    database: &D,
+    options: &ServeOptions,
+) -> io::Result<Option<LoggedIn<D>>> {
+    let parameters = database.parameters(Face::Mysql).await;
+    let tls = options.offered_tls(Face::Mysql, &parameters);
+    let mut dialogue = Dialogue {
+        socket,
+        client,
+        parameters,
+        scramble: scramble()?,
+        out: Vec::new(),
+        sequence: 0,
+    };
+    dialogue.greet(tls.is_some()).await?;
+    let mut payload = dialogue.read().await?;
+    if let (Some(tls), Some(_)) = (&tls, SslRequest::decode(&payload)) {
+        dialogue.socket = dialogue.socket.upgrade(tls.config().clone()).await?;
+        payload = dialogue.read().await?;
+    }
+    let response = HandshakeResponse::decode(&payload)
+        .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error.to_string()))?;
+    match dialogue.authenticate(&response, database, options).await? {
+        Ok((session, capabilities)) => Ok(Some((dialogue.socket, capabilities, session))),
+        Err(error) => {
+            dialogue.send(|out| err_packet(&error).encode(out)).await?;
+            Ok(None)
+        }
+    }
+}
+
+struct Dialogue {
+    socket: Socket,
+    client: Client,
+    parameters: Parameters,
+    scramble: Scramble,
+    out: Vec<u8>,
+    sequence: u8,
+}
+
+impl Dialogue {
+    async fn greet(&mut self, tls: bool) -> io::Result<()> {
+        let plugin = if self.parameters.default_plugin.is_empty() {
+            NATIVE.to_owned()
+        } else {
+            self.parameters.default_plugin.clone()
+        };
+        let capabilities = if tls {
+            Capabilities::SERVER_DEFAULT.with(Capabilities::SSL)
+        } else {
+            Capabilities::SERVER_DEFAULT
+        };
+        let greeting = Greeting {
+            server_version: self.parameters.server_version.clone(),
+            connection_id: self.client.connection_id,
+            scramble: self.scramble,
+            capabilities,
+            charset: CHARSET,
+            status: flags(Status {
+                autocommit: true,
+                ..Status::default()
+            }),
+            plugin,
+        };
+        self.parameters.default_plugin.clone_from(&greeting.plugin);
+        self.send(|out| greeting.encode(out)).await
+    }
+
+    async fn read(&mut self) -> io::Result<Vec<u8>> {
+        let (payload, sequence) = read_packet(&mut self.socket, MAX_LOGIN_PACKET).await?;
+        self.sequence = sequence.wrapping_add(1);
+        Ok(payload)
+    }
+
+    async fn send(&mut self, fill: impl FnOnce(&mut Vec<u8>)) -> io::Result<()> {
+        let mut packets = PacketWriter::new(&mut self.out, self.sequence);
+        packets.packet(fill);
+        self.sequence = packets.sequence();
+        self.socket.send(&mut self.out).await
+    }
+
+    /// The inner error is for the client.
+    async fn authenticate<D: Database>(
+        &mut self,
+        response: &HandshakeResponse<'_>,
+        database: &D,
+        options: &ServeOptions,
+    ) -> io::Result<Result<(D::Session, Capabilities), SqlError>> {
+        if options.require_tls && !self.socket.secure {
+            let text = "Connections using insecure transport are prohibited here: use TLS";
+            return Ok(Err(SqlError::new(3159, "HY000", "28000", text)));
+        }
+        let login = Login {
+            face: Face::Mysql,
+            user: String::from_utf8_lossy(response.user).into_owned(),
+            database: String::from_utf8_lossy(response.schema.unwrap_or_default()).into_owned(),
+            peer: self.client.peer,
+            connection_id: self.client.connection_id,
+        };
+        let account = match database
+            .account(&login)
+            .await
+            .inspect_err(|refusal| database.refused(&login, &refusal.message))
+        {
+            Ok(account) => account,
+            Err(refusal) => return Ok(Err(refusal)),
+        };
+        if let Err(denial) = self.prove(&account, response).await? {
+            let refusal = self.denied(denial, &login, !response.auth.is_empty());
+            database.refused(&login, &refusal.message);
+            return Ok(Err(refusal));
+        }
+        let schema = login.database.clone();
+        let opened = database.open(login).await.and_then(|mut session| {
+            let used = if schema.is_empty() {
+                Ok(())
+            } else {
+                session.use_database(&schema)
+            };
+            used.map(|()| session)
+        });
+        match opened {
+            Ok(session) => {
+                let ok = OkPacket {
+                    status: flags(session.status()),
+                    ..OkPacket::default()
+                };
+                self.send(|out| ok.encode(0, out)).await?;
+                Ok(Ok((session, response.capabilities)))
+            }
+            Err(refusal) => Ok(Err(refusal)),
+        }
+    }
+
+    async fn prove(
+        &mut self,
+        account: &Account,
+        response: &HandshakeResponse<'_>,
+    ) -> io::Result<Result<(), Denial>> {
+        let offered = self.parameters.default_plugin.clone();
+        let first = FirstReply {
+            offered: &offered,
+            scramble: self.scramble,
+            client_plugin: response.plugin,
+            reply: response.auth,
+            fresh_scramble: scramble()?,
+            secure: self.socket.secure,
+        };
+        let (mut auth, asked) = ServerAuth::begin(
+            vec![StoredPassword::parse(account.secret.as_bytes())],
+            None,
+            &first,
+        );
+        let mut reply = match asked {
+            None => response.auth.to_vec(),
+            Some(payload) => self.ask(&payload).await?,
+        };
+        loop {
+            let heard = Instant::now();
+            let is_dear = auth.is_dear();
+            let work = move || {
+                let step = auth.on_reply(&reply);
+                (auth, step)
+            };
+            let step;
+            (auth, step) = self.client.step(is_dear, work).await?;
+            match step {
+                AuthStep::Continue(payload) => reply = self.ask(&payload).await?,
+                AuthStep::Accepted { before, .. } if account.exists => {
+                    if !before.is_empty() {
+                        self.send(|out| out.extend_from_slice(&before)).await?;
+                    }
+                    return Ok(Ok(()));
+                }
+                AuthStep::Accepted { .. } | AuthStep::Denied(_) => {
+                    tokio::time::sleep_until(heard + REFUSAL_TIME).await;
+                    return Ok(Err(if let AuthStep::Denied(denial) = step {
+                        denial
+                    } else {
+                        Denial::WrongPassword
+                    }));
+                }
+            }
+        }
+    }
+
+    async fn ask(&mut self, payload: &[u8]) -> io::Result<Vec<u8>> {
+        self.send(|out| out.extend_from_slice(payload)).await?;
+        self.read().await
+    }
+
+    fn denied(&self, denial: Denial, login: &Login, with_password: bool) -> SqlError {
+        let Login { user, peer, .. } = login;
+        let error = match denial {
+            Denial::WrongPassword => {
+                let using = if with_password { "YES" } else { "NO" };
+                let text = format!(
+                    "{}Access denied for user '{user}'@'{peer}' (using password: {using})",
+                    self.parameters.access_denied_prefix
+                );
+                SqlError::new(1045, "28000", "28P01", text)
+            }
+            Denial::NeedsSecureChannel => {
+                let text = format!(
+                    "the password of '{user}' is stored as a hash that can only be checked over TLS: connect with TLS, or use mysql_native_password"
+                );
+                SqlError::new(2061, "HY000", "28000", text)
+            }
+        };
+        self.client
+            .logins
+            .refusals
+            .log(&peer.to_string(), &error.message);
+        error
+    }
+}
+
+fn scramble() -> io::Result<Scramble> {
+    new_scramble().map_err(|error| io::Error::other(error.to_string()))
+}

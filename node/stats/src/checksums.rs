@@ -1,0 +1,43 @@
+//! A node's RUNTIME in short: its own `runtime_checksums_values`, and its rows of `stats_proxysql_servers_checksums` on all members.
+
+use quorumsql_raft::command::Layer;
+use quorumsql_raft::module_hash;
+use quorumsql_raft::tables::Schema;
+use rusqlite::Connection;
+use serde::{Deserialize, Serialize};
+
+/// One module.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ModuleChecksum {
+    pub name: String,
+    /// The revision that changed it last.
+    pub version: i64,
+    /// The time of that revision; 0 when history no longer has it.
+    pub epoch: i64,
+    pub checksum: String,
+}
+
+impl ModuleChecksum {
+    pub fn all(state: &Connection) -> rusqlite::Result<Vec<Self>> {
+        let sql = "SELECT runtime_revision, coalesce(at_ms / 1000, 0) FROM main.module_state \
+                   LEFT JOIN main.config_history ON revision = runtime_revision WHERE module = ?1";
+        let mut rows = Vec::new();
+        for module in &Schema::of(state)?.modules {
+            let (version, epoch) = state.query_row(sql, [module.name], |row| row.try_into())?;
+            let row = Self {
+                name: module.key(),
+                version,
+                epoch,
+                checksum: module_hash(state, module.name, Layer::Runtime)?,
+            };
+            rows.push(row.clone());
+            if module.name == "MYSQL SERVERS" {
+                rows.push(Self {
+                    name: "mysql_servers_v2".into(),
+                    ..row
+                });
+            }
+        }
+        Ok(rows)
+    }
+}

@@ -1,0 +1,353 @@
+//! The schema `stats_history`: the file `stats.db` of this node. Nothing else depends on it; if it cannot be
+//! written, the node goes on.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use parking_lot::Mutex;
+use rusqlite::types::Value;
+use rusqlite::{Connection, params_from_iter};
+
+const HOUR: i64 = 3600;
+const DAY: i64 = 24 * HOUR;
+
+/// Tables with one row a sample, and with `_hour` and `_day` beside them.
+const GRAPHS: [(&str, &str); 5] = [
+    (
+        "mysql_connections",
+        "Client_Connections_aborted Client_Connections_connected Client_Connections_created Server_Connections_aborted \
+        Server_Connections_connected Server_Connections_created ConnPool_get_conn_failure ConnPool_get_conn_immediate \
+        ConnPool_get_conn_success Questions Slow_queries GTID_consistent_queries",
+    ),
+    (
+        "myhgm_connections",
+        "MyHGM_myconnpoll_destroy MyHGM_myconnpoll_get MyHGM_myconnpoll_get_ok MyHGM_myconnpoll_push MyHGM_myconnpoll_reset",
+    ),
+    ("system_cpu", "tms_utime tms_stime"),
+    (
+        "system_memory",
+        "allocated resident active mapped metadata retained",
+    ),
+    (
+        "mysql_query_cache",
+        "count_GET count_GET_OK count_SET bytes_IN bytes_OUT Entries_Purged Entries_In_Cache Memory_Bytes",
+    ),
+];
+
+/// A table of the file.
+#[derive(Debug)]
+pub struct HistoryTable {
+    pub name: String,
+    /// Its definition, ` , ` between the parts.
+    pub columns: String,
+}
+
+/// All tables, given the columns of the `stats` tables that some of them repeat.
+pub(super) fn describe(pool: &str, digests: &str, events: &str) -> Vec<HistoryTable> {
+    let mut tables = Vec::new();
+    let mut add = |name: String, columns: &str| {
+        tables.push(HistoryTable {
+            name,
+            columns: columns.into(),
+        })
+    };
+    for (name, columns) in GRAPHS {
+        let columns = format!(
+            "timestamp INT NOT NULL , {} INT , PRIMARY KEY (timestamp)",
+            columns.replace(' ', " INT , ")
+        );
+        ["", "_hour", "_day"]
+            .iter()
+            .for_each(|suffix| add(format!("{name}{suffix}"), &columns));
+    }
+    let pool = format!(
+        "timestamp INT NOT NULL , {pool} , PRIMARY KEY (timestamp, hostgroup, srv_host, srv_port)"
+    );
+    add("history_stats_mysql_connection_pool".into(), &pool);
+    let values = "timestamp INT NOT NULL , variable_id INT NOT NULL , variable_value VARCHAR NOT NULL , PRIMARY KEY (timestamp, variable_id)";
+    let names =
+        "variable_id INTEGER PRIMARY KEY AUTOINCREMENT , variable_name VARCHAR NOT NULL UNIQUE";
+    for protocol in ["mysql", "pgsql"] {
+        add(format!("history_{protocol}_status_variables"), values);
+        add(format!("history_{protocol}_status_variables_lookup"), names);
+        add(
+            format!("history_{protocol}_query_digest"),
+            &format!("dump_time INT , {digests}"),
+        );
+        add(format!("history_{protocol}_query_events"), events);
+    }
+    tables
+}
+
+/// The file; it is made when it is first needed.
+pub struct HistoryFile {
+    path: PathBuf,
+    tables: &'static [HistoryTable],
+    writer: Mutex<Option<Connection>>,
+    /// By table, the rows that [`Self::move_into`] has taken and could not write.
+    unwritten: Mutex<BTreeMap<String, Vec<Vec<Value>>>>,
+}
+
+impl HistoryFile {
+    pub(super) fn new(path: PathBuf, tables: &'static [HistoryTable]) -> Self {
+        Self {
+            path,
+            tables,
+            writer: Mutex::default(),
+            unwritten: Mutex::default(),
+        }
+    }
+
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// The path, once the file is there with all its tables.
+    pub fn created(&self) -> rusqlite::Result<&Path> {
+        self.write(0, |_| Ok(self.path()))
+    }
+
+    /// One transaction whose rows have the Unix time `now`. Blocks.
+    pub(super) fn write<T>(
+        &self,
+        now: i64,
+        work: impl FnOnce(&HistoryBatch<'_>) -> rusqlite::Result<T>,
+    ) -> rusqlite::Result<T> {
+        let mut writer = self.writer.lock();
+        // It is opened anew after an error, and when an operator has deleted it.
+        let mut connection = writer
+            .take()
+            .filter(|_| self.path.exists())
+            .map_or_else(|| self.open(), Ok)?;
+        let transaction = connection.transaction()?;
+        let result = work(&HistoryBatch {
+            file: &transaction,
+            now,
+        })?;
+        transaction.commit()?;
+        *writer = Some(connection);
+        Ok(result)
+    }
+
+    /// Appends the rows that `take` removes from their source, and returns their number. If they cannot be written they are kept for the
+    /// next call, which takes no more before it has written them. Blocks.
+    pub(super) fn move_into(
+        &self,
+        table: &str,
+        now: i64,
+        max_rows: u32,
+        take: impl FnOnce() -> Vec<Vec<Value>>,
+    ) -> rusqlite::Result<usize> {
+        let mut unwritten = self.unwritten.lock();
+        let rows = unwritten.entry(table.into()).or_default();
+        let write = |rows: &mut Vec<_>| {
+            self.write(now, |batch| batch.append(table, rows, max_rows))
+                .map(|()| std::mem::take(rows).len())
+        };
+        let earlier = write(rows)?;
+        *rows = take();
+        Ok(earlier + write(rows)?)
+    }
+
+    fn open(&self) -> rusqlite::Result<Connection> {
+        let connection = Connection::open(&self.path)?;
+        let tables: Vec<_> = self
+            .tables
+            .iter()
+            .map(|table| {
+                format!(
+                    "CREATE TABLE IF NOT EXISTS {} ({});",
+                    table.name, table.columns
+                )
+            })
+            .collect();
+        // At most 512 MiB: it shares its disk with the Raft log.
+        connection.execute_batch("PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL; PRAGMA max_page_count = 131072")?;
+        connection.execute_batch(&format!("BEGIN; {} COMMIT", tables.concat()))?;
+        Ok(connection)
+    }
+}
+
+/// What is written at one time.
+pub(super) struct HistoryBatch<'a> {
+    file: &'a Connection,
+    now: i64,
+}
+
+impl HistoryBatch<'_> {
+    /// Adds rows behind their time, and deletes the oldest beyond `max_rows`.
+    fn append(&self, table: &str, rows: &[Vec<Value>], max_rows: u32) -> rusqlite::Result<()> {
+        let Some(first) = rows.first() else {
+            return Ok(());
+        };
+        let mut insert = self.file.prepare(&format!(
+            "REPLACE INTO {table} VALUES ({}{})",
+            self.now,
+            ", ?".repeat(first.len())
+        ))?;
+        rows.iter()
+            .try_for_each(|row| insert.execute(params_from_iter(row)).map(drop))?;
+        self.file.execute_batch(&format!(
+            "DELETE FROM {table} WHERE rowid <= (SELECT max(rowid) FROM {table}) - {max_rows}"
+        ))
+    }
+
+    /// Adds samples, which are kept for a week.
+    pub(super) fn samples(&self, table: &str, rows: &[Vec<Value>]) -> rusqlite::Result<()> {
+        self.expire(table, 7 * DAY)?;
+        self.append(table, rows, 600_000)
+    }
+
+    fn expire(&self, table: &str, age: i64) -> rusqlite::Result<()> {
+        self.file
+            .execute(
+                &format!("DELETE FROM {table} WHERE timestamp < ?1"),
+                [self.now - age],
+            )
+            .map(drop)
+    }
+
+    /// Adds a row to one of [`GRAPHS`], and updates its hour and its day: the mean of gauges, the maximum of counters.
+    pub(super) fn graph(&self, table: &str, value: impl Fn(&str) -> Value) -> rusqlite::Result<()> {
+        let columns = || {
+            GRAPHS
+                .iter()
+                .filter(|(name, _)| *name == table)
+                .flat_map(|(_, columns)| columns.split(' '))
+        };
+        self.samples(table, &[columns().map(value).collect()])?;
+        let function = |column: &str| {
+            if table == "system_memory" || column.ends_with("_connected") {
+                "avg"
+            } else {
+                "max"
+            }
+        };
+        let summary = columns()
+            .map(|column| format!("round({}({column}))", function(column)))
+            .collect::<Vec<_>>()
+            .join(", ");
+        for (from, to, period) in [("", "_hour", HOUR), ("_hour", "_day", DAY)] {
+            let sql = format!(
+                "REPLACE INTO {table}{to} SELECT ?1, {summary} FROM {table}{from} WHERE timestamp BETWEEN ?1 AND ?2"
+            );
+            self.file
+                .execute(&sql, [self.now - self.now % period, self.now])?;
+            self.expire(&format!("{table}{to}"), 365 * DAY)?;
+        }
+        Ok(())
+    }
+
+    /// The id of a name in the `_lookup` of `table`; a new name gets one.
+    pub(super) fn variable_id(&self, table: &str, name: &str) -> rusqlite::Result<Value> {
+        let find = format!("SELECT variable_id FROM {table}_lookup WHERE variable_name = ?1");
+        self.file.execute(
+            &format!(
+                "INSERT INTO {table}_lookup (variable_name) SELECT ?1 WHERE NOT EXISTS ({find})"
+            ),
+            [name],
+        )?;
+        self.file.query_row(&find, [name], |row| row.get(0))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn history() -> (tempfile::TempDir, HistoryFile) {
+        let directory = tempfile::tempdir().unwrap();
+        let history = HistoryFile::new(
+            directory.path().join("stats.db"),
+            crate::tables::history_tables(),
+        );
+        (directory, history)
+    }
+
+    fn listed(history: &HistoryFile, columns: &str, table: &str) -> String {
+        let reader = Connection::open(history.created().unwrap()).unwrap();
+        reader
+            .query_row(
+                &format!("SELECT group_concat(concat_ws(' ', {columns})) FROM {table}"),
+                [],
+                |row| row.get(0),
+            )
+            .unwrap()
+    }
+
+    #[test]
+    fn samples_are_rolled_up_and_expire() {
+        let (_directory, history) = history();
+        let add = |now, value| {
+            history
+                .write(now, |batch| {
+                    batch.graph("mysql_connections", |_| Value::Integer(value))
+                })
+                .unwrap()
+        };
+        let rows = |suffix| {
+            listed(
+                &history,
+                "timestamp, Client_Connections_connected, Questions",
+                &format!("mysql_connections{suffix}"),
+            )
+        };
+        [(10, 2), (20, 6), (HOUR, 8), (8 * DAY, 9)]
+            .into_iter()
+            .for_each(|(now, value)| add(now, value));
+        assert_eq!(
+            ["", "_hour", "_day"].map(rows),
+            [
+                "691200 9 9",
+                "0 4 6,3600 8 8,691200 9 9",
+                "0 6 8,691200 9 9"
+            ]
+        );
+        add(400 * DAY, 1);
+        assert_eq!(rows("_hour"), "34560000 1 1");
+    }
+
+    #[test]
+    fn rows_that_a_full_disk_refuses_are_written_later() {
+        let (_directory, history) = history();
+        let table = "history_mysql_query_digest";
+        let digest = |count| {
+            [
+                vec![Value::Text("x".repeat(10_000)); 6],
+                vec![Value::Integer(count); 11],
+            ]
+            .concat()
+        };
+        history
+            .write(0, |batch| {
+                batch.file.pragma_update(None, "max_page_count", 1)
+            })
+            .unwrap();
+        let error = history
+            .move_into(table, 1, 10, || vec![digest(7)])
+            .unwrap_err();
+        assert_eq!(
+            error.sqlite_error_code(),
+            Some(rusqlite::ErrorCode::DiskFull)
+        );
+        assert_eq!(history.move_into(table, 2, 10, || vec![digest(8)]), Ok(2));
+        assert_eq!(listed(&history, "count_star", table), "7,8");
+    }
+
+    #[test]
+    fn rows_are_bounded_and_a_deleted_file_is_made_anew() {
+        let (_directory, history) = history();
+        let add = |now| {
+            history
+                .write(now, |batch| {
+                    batch.append("system_cpu", &[vec![Value::Null; 2]], 2)
+                })
+                .unwrap()
+        };
+        (1..=4).for_each(add);
+        assert_eq!(listed(&history, "timestamp", "system_cpu"), "3,4");
+        std::fs::remove_file(&history.path).unwrap();
+        add(5);
+        assert_eq!(listed(&history, "timestamp", "system_cpu"), "5");
+    }
+}

@@ -1,0 +1,90 @@
+//! What this node counts and sees, under ProxySQL's names (admin-tables.md 7 to 10, docs/statistics.md).
+//!
+//! ```text
+//! data plane, monitor, process ─► figures ─┬─► tables ─► admin SQL
+//!                                          ├─► /metrics
+//! other nodes ─► members ─► tables         └─► sampler ─► history (stats.db)
+//! ```
+//! Nothing here is replicated. What is not measured is absent or NULL.
+#![forbid(unsafe_code)]
+
+pub mod audit;
+pub mod checksums;
+pub mod figures;
+pub mod history;
+pub mod members;
+mod processes;
+pub mod sampler;
+pub mod spelling;
+pub mod tables;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use parking_lot::Mutex;
+use quorumsql_dataplane::DataPlane;
+use quorumsql_dataplane::config::{HostgroupId, Protocol, ServerAddress};
+use quorumsql_dataplane::stats::PoolRow;
+use quorumsql_host::dumps::Dumps;
+use quorumsql_host::lifecycle::Lifecycle;
+use quorumsql_monitor::Monitor;
+use quorumsql_raft::Consensus;
+use tokio::runtime::Handle;
+
+use crate::audit::Audit;
+use history::HistoryFile;
+
+/// Both, in the order of [`Protocol::index`].
+pub const PROTOCOLS: [Protocol; 2] = [Protocol::Mysql, Protocol::Pgsql];
+
+/// The sources of all statistics of this node.
+pub struct Statistics {
+    consensus: Consensus,
+    dataplane: DataPlane,
+    monitor: Monitor,
+    life: Arc<Lifecycle>,
+    /// The control plane's runtime.
+    control: Handle,
+    /// The pools of each protocol when their `_reset` table was read last. The counters themselves go on, for `/metrics`.
+    pools_at_reset: [Mutex<BTreeMap<(HostgroupId, ServerAddress), PoolRow>>; 2],
+    pub history: HistoryFile,
+    pub dumps: Dumps,
+    /// Logins and commands on this node. Other members ask for them; stats accounts do not see them.
+    pub audit: Audit,
+}
+
+impl Statistics {
+    /// Answers the other members from now on. Call it on the control plane's runtime.
+    pub fn start(
+        consensus: Consensus,
+        dataplane: DataPlane,
+        monitor: Monitor,
+        life: Arc<Lifecycle>,
+        data_dir: &Path,
+    ) -> Arc<Self> {
+        let (control, history) = (
+            Handle::current(),
+            HistoryFile::new(data_dir.join("stats.db"), tables::history_tables()),
+        );
+        let statistics = Arc::new(Self {
+            consensus,
+            dataplane,
+            monitor,
+            life,
+            control,
+            pools_at_reset: Default::default(),
+            history,
+            dumps: Dumps::new(data_dir),
+            audit: Audit::default(),
+        });
+        statistics.answer_members();
+        statistics
+    }
+}
+
+fn unix_seconds(time: SystemTime) -> u64 {
+    time.duration_since(UNIX_EPOCH)
+        .map_or(0, |since| since.as_secs())
+}

@@ -1,0 +1,264 @@
+//! What nodes ask each other for an operator: process lists, totals, the audit, and KILL. It needs neither a leader nor a quorum.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use quorumsql_dataplane::config::Protocol;
+use quorumsql_dataplane::worker::session::Signal;
+use quorumsql_raft::MemberStatus;
+use serde::de::{DeserializeOwned, Error as _};
+use serde::{Deserialize, Serialize};
+use tonic::{Code, Status};
+
+use super::Statistics;
+use super::checksums::ModuleChecksum;
+use super::processes;
+use crate::audit::AuditRecord;
+
+/// How long another member may take to answer.
+const TIMEOUT: Duration = Duration::from_secs(2);
+/// A KILL has no partial result to show instead.
+const KILL_TIMEOUT: Duration = Duration::from_secs(10);
+/// Of a list: a message between nodes may have 8 MiB.
+const MAX_BYTES: usize = 7 << 20;
+
+/// What KILL ends.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum KillScope {
+    Connection,
+    Query,
+}
+
+/// A request to one member, sent as JSON.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) enum StatsRequest {
+    /// Answered by an [`Excerpt`] of [`processes::list`].
+    MysqlProcesses,
+    PgsqlProcesses,
+    /// Answered by [`NodeTotals`].
+    Totals,
+    /// Answered by a list of [`ModuleChecksum`].
+    Checksums,
+    /// Answered by an [`Excerpt`] of [`AuditRecord`]s.
+    Audit,
+    /// Answered by whether the node has the session.
+    Kill(u32, KillScope),
+}
+
+/// The first rows of a list.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Excerpt<Row> {
+    pub(super) rows: Vec<Row>,
+    /// Rows that did not fit.
+    pub(super) omitted: usize,
+}
+
+impl<Row: Serialize> Excerpt<Row> {
+    pub(crate) fn whole(rows: Vec<Row>) -> Self {
+        Self { rows, omitted: 0 }
+    }
+
+    /// As much of it as fits into `max_bytes` of JSON.
+    pub(super) fn cut(mut self, max_bytes: usize) -> Self {
+        let mut bytes = 0;
+        let fits = |row: &&Row| {
+            bytes += serde_json::to_vec(row).map_or(0, |text| text.len() + 1);
+            bytes <= max_bytes
+        };
+        let kept = self.rows.iter().take_while(fits).count();
+        self.omitted = self.rows.drain(kept..).len();
+        self
+    }
+}
+
+/// The counters of `stats_proxysql_servers_metrics`, both protocols together.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct NodeTotals {
+    pub(super) uptime: u64,
+    pub(super) queries: u64,
+    pub(super) connected: u64,
+    pub(super) created: u64,
+}
+
+/// A member that gave no usable answer.
+#[derive(Debug, thiserror::Error)]
+#[error("member {name} does not answer ({cause})")]
+pub struct SilentMember {
+    name: String,
+    cause: String,
+}
+
+/// A member, its answer, and how long that took.
+pub(super) type MemberAnswer<T> = (MemberStatus, T, Duration);
+
+impl Statistics {
+    pub(super) fn answer_members(self: &Arc<Self>) {
+        let statistics = Arc::downgrade(self);
+        self.consensus.stats_by(Box::new(move |request| {
+            let statistics = statistics.upgrade();
+            Box::pin(async move {
+                let statistics = statistics.ok_or_else(|| Status::unavailable("it is stopping"))?;
+                let request = serde_json::from_str(&request)
+                    .map_err(|error| Status::unimplemented(error.to_string()))?;
+                // A long list must not hold up the threads of consensus or of failover.
+                let control = statistics.control.clone();
+                let answer = control.spawn_blocking(move || {
+                    statistics
+                        .control
+                        .block_on(statistics.answer(request, MAX_BYTES))
+                });
+                answer
+                    .await
+                    .map_err(|error| Status::internal(error.to_string()))?
+            })
+        }));
+    }
+
+    async fn answer(&self, request: StatsRequest, max_bytes: usize) -> Result<String, Status> {
+        let list = |protocol, sessions| {
+            serde_json::to_string(&processes::list(protocol, sessions).cut(max_bytes))
+        };
+        let answer = async {
+            match request {
+                StatsRequest::MysqlProcesses => list(
+                    Protocol::Mysql,
+                    self.dataplane.sessions(Protocol::Mysql).await,
+                ),
+                StatsRequest::PgsqlProcesses => list(
+                    Protocol::Pgsql,
+                    self.dataplane.sessions(Protocol::Pgsql).await,
+                ),
+                StatsRequest::Checksums => {
+                    let modules = self
+                        .consensus
+                        .reader()
+                        .and_then(|state| ModuleChecksum::all(&state));
+                    serde_json::to_string(&modules.map_err(serde_json::Error::custom)?)
+                }
+                StatsRequest::Audit => serde_json::to_string(&self.audit.records().cut(max_bytes)),
+                StatsRequest::Totals => serde_json::to_string(&self.totals()),
+                StatsRequest::Kill(id, scope) => {
+                    let signal = if scope == KillScope::Query {
+                        Signal::KillQuery
+                    } else {
+                        Signal::Kill
+                    };
+                    serde_json::to_string(&self.dataplane.signal_session(id, signal).await)
+                }
+            }
+        };
+        let answer = tokio::time::timeout(2 * TIMEOUT, answer)
+            .await
+            .map_err(|_| Status::deadline_exceeded("one of its workers is stuck"))?;
+        answer.map_err(|error| Status::internal(error.to_string()))
+    }
+
+    pub(super) fn totals(&self) -> NodeTotals {
+        let [mysql, pgsql] = self.dataplane.stats().sessions;
+        NodeTotals {
+            uptime: self.life.uptime_seconds(),
+            queries: mysql.queries + pgsql.queries,
+            connected: mysql.connected + pgsql.connected,
+            created: mysql.created + pgsql.created,
+        }
+    }
+
+    /// Asks one member, which may be this node.
+    async fn ask<T: DeserializeOwned>(
+        &self,
+        member: MemberStatus,
+        request: StatsRequest,
+    ) -> Result<MemberAnswer<T>, SilentMember> {
+        let started = Instant::now();
+        let answer = if member.node_id == self.consensus.identity().node_id {
+            self.answer(request, usize::MAX).await
+        } else {
+            let limit = if matches!(request, StatsRequest::Kill(..)) {
+                KILL_TIMEOUT
+            } else {
+                TIMEOUT
+            };
+            self.consensus
+                .stats_of(&member, serde_json::json!(request).to_string(), limit)
+                .await
+        };
+        let cause = match answer.map(|text| serde_json::from_str(&text)) {
+            Ok(Ok(answer)) => return Ok((member, answer, started.elapsed())),
+            Ok(Err(error)) => error.to_string(),
+            Err(status) if status.code() == Code::Unimplemented => "it runs an older build".into(),
+            Err(status) => status.message().into(),
+        };
+        Err(SilentMember {
+            name: member.name,
+            cause,
+        })
+    }
+
+    /// Asks all members at once, and warns of each that gives no answer. Blocks.
+    pub(super) fn ask_all<T: DeserializeOwned>(
+        &self,
+        request: StatsRequest,
+        warnings: &mut Vec<String>,
+    ) -> Vec<MemberAnswer<T>> {
+        let answers = self.control.block_on(join_all(
+            self.consensus
+                .status()
+                .members
+                .into_iter()
+                .map(|member| self.ask(member, request)),
+        ));
+        answers
+            .into_iter()
+            .filter_map(|answer| {
+                answer
+                    .map_err(|silent| warnings.push(format!("{silent}: its rows are missing")))
+                    .ok()
+            })
+            .collect()
+    }
+
+    /// As [`Self::ask_all`], for lists; it also warns of those that were cut.
+    pub(super) fn lists<Row: DeserializeOwned>(
+        &self,
+        request: StatsRequest,
+        warnings: &mut Vec<String>,
+    ) -> Vec<(MemberStatus, Vec<Row>)> {
+        let mut lists = Vec::new();
+        for (member, Excerpt { rows, omitted }, _) in self.ask_all(request, warnings) {
+            warnings.extend((omitted > 0).then(|| {
+                format!(
+                    "member {} has {omitted} more rows; its own admin port lists all",
+                    member.name
+                )
+            }));
+            lists.push((member, rows));
+        }
+        lists
+    }
+
+    /// The events of `admin_audit` that each member keeps for itself. Blocks.
+    pub fn audit_of_members(
+        &self,
+        warnings: &mut Vec<String>,
+    ) -> Vec<(MemberStatus, Vec<AuditRecord>)> {
+        self.lists(StatsRequest::Audit, warnings)
+    }
+
+    /// Ends a client's session or statement on the member whose slot is in its id; `false` = there is no such session.
+    pub async fn kill(&self, id: u32, scope: KillScope) -> Result<bool, SilentMember> {
+        let [slot, ..] = id.to_be_bytes();
+        let Some(member) = self
+            .consensus
+            .status()
+            .members
+            .into_iter()
+            .find(|member| member.slot == slot)
+        else {
+            return Ok(false);
+        };
+        self.ask(member, StatsRequest::Kill(id, scope))
+            .await
+            .map(|(_, is_found, _)| is_found)
+    }
+}

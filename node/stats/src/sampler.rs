@@ -1,0 +1,144 @@
+//! Writes `stats_history` at the intervals of the `admin-stats_*` variables.
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use quorumsql_dataplane::config::Protocol;
+use quorumsql_runtime::Runtime;
+use rusqlite::types::Value;
+use tokio::time::MissedTickBehavior;
+
+use super::figures::Figure;
+use super::history::HistoryBatch;
+use super::spelling::spell;
+use super::tables::{IntoValue as _, digest_rows, pool_rows};
+use super::{PROTOCOLS, Statistics, unix_seconds};
+
+/// Rows that are kept of each `history_*_query_digest`: five full maps.
+const MAX_DIGESTS: u32 = 50_000;
+
+type Sampling = fn(&Statistics) -> rusqlite::Result<()>;
+
+/// By the variable that has its interval in seconds; 0 = never.
+const SAMPLINGS: [(&str, Sampling); 5] = [
+    ("admin-stats_mysql_connections", |of| {
+        of.history.write(now(), |batch| connections(of, batch))
+    }),
+    ("admin-stats_mysql_connection_pool", pools),
+    ("admin-stats_mysql_query_digest_to_disk", |of| {
+        save_digests(of, Protocol::Mysql).map(drop)
+    }),
+    ("admin-stats_system_cpu", cpu),
+    ("admin-stats_system_memory", memory),
+];
+
+/// Runs until it is dropped.
+pub async fn run(statistics: Arc<Statistics>, runtime: Arc<Runtime>) {
+    let mut seconds = tokio::time::interval(Duration::from_secs(1));
+    seconds.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    let mut is_failing = false;
+    for second in 1_u64.. {
+        seconds.tick().await;
+        let interval = |variable| {
+            runtime
+                .effective()
+                .committed
+                .variables
+                .get(variable)
+                .and_then(|value| value.parse().ok())
+                .unwrap_or(0)
+        };
+        let due: Vec<_> = SAMPLINGS
+            .into_iter()
+            .filter(|(variable, _)| second.is_multiple_of(interval(variable)))
+            .collect();
+        if due.is_empty() {
+            continue;
+        }
+        let of = Arc::clone(&statistics);
+        let write = move || due.iter().try_for_each(|(_, sample)| sample(&of));
+        let Ok(written) = tokio::task::spawn_blocking(write).await else {
+            continue;
+        };
+        if let (Err(error), false) = (&written, is_failing) {
+            tracing::warn!(%error, "stats_history gets no samples: stats.db in the data directory cannot be written; it may be deleted");
+        }
+        is_failing = written.is_err();
+    }
+}
+
+/// `SAVE … DIGEST TO DISK`: moves the digests into history and returns their number. Blocks.
+pub fn save_digests(of: &Statistics, protocol: Protocol) -> rusqlite::Result<usize> {
+    let take = || digest_rows(of.control.block_on(of.dataplane.digests(protocol, true)));
+    of.history.move_into(
+        &spell("history_{mysql|pgsql}_query_digest", protocol),
+        now(),
+        MAX_DIGESTS,
+        take,
+    )
+}
+
+fn now() -> i64 {
+    unix_seconds(SystemTime::now()).cast_signed()
+}
+
+fn connections(of: &Statistics, batch: &HistoryBatch<'_>) -> rusqlite::Result<()> {
+    for protocol in PROTOCOLS {
+        let mut figures = of.control.block_on(of.global(protocol));
+        figures.push(of.uptime());
+        let table = spell("history_{mysql|pgsql}_status_variables", protocol);
+        let rows = figures.iter().map(|figure| {
+            Ok(vec![
+                batch.variable_id(&table, &figure.name)?,
+                figure.value.value(),
+            ])
+        });
+        batch.samples(&table, &rows.collect::<rusqlite::Result<Vec<_>>>()?)?;
+        if protocol == Protocol::Mysql {
+            batch.graph("mysql_connections", |column| find(&figures, column))?;
+            batch.graph("myhgm_connections", |column| find(&figures, column))?;
+        }
+    }
+    Ok(())
+}
+
+fn pools(of: &Statistics) -> rusqlite::Result<()> {
+    of.history.write(now(), |batch| {
+        batch.samples("history_stats_mysql_connection_pool", &pool_rows(of))
+    })
+}
+
+/// Clock ticks since the start: fields 14 and 15 of `/proc/self/stat`, whose second field ends with a parenthesis.
+fn cpu(of: &Statistics) -> rusqlite::Result<()> {
+    let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
+    let field = |number: usize| {
+        stat.rsplit_once(')')?
+            .1
+            .split_whitespace()
+            .nth(number - 3)?
+            .parse::<u64>()
+            .ok()
+    };
+    of.history.write(now(), |batch| {
+        batch.graph("system_cpu", |column| {
+            field(if column == "tms_utime" { 14 } else { 15 }).value()
+        })
+    })
+}
+
+fn memory(of: &Statistics) -> rusqlite::Result<()> {
+    let figures = of.control.block_on(of.memory());
+    of.history.write(now(), |batch| {
+        batch.graph("system_memory", |column| {
+            find(&figures, &format!("jemalloc_{column}"))
+        })
+    })
+}
+
+fn find(figures: &[Figure], name: &str) -> Value {
+    figures
+        .iter()
+        .find(|figure| figure.name == name)
+        .map(|figure| figure.value)
+        .value()
+}

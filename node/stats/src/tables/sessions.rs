@@ -1,0 +1,94 @@
+//! Clients: the process lists of all members, and this node's connections by user.
+
+use rusqlite::types::Value;
+
+use super::{IntoValue as _, RowsResult, TableReading, TableTemplate};
+use crate::members::StatsRequest;
+
+pub(super) static TABLES: &[TableTemplate] = &[
+    TableTemplate::new(
+        "stats_{mysql|pgsql}_processlist",
+        processes,
+        "ThreadID INT NOT NULL , SessionID INTEGER , user VARCHAR , {db|database} VARCHAR , cli_host VARCHAR , cli_port INT \
+        , hostgroup INT , l_srv_host VARCHAR , l_srv_port INT , srv_host VARCHAR , srv_port INT , {|backend_pid INT , \
+        backend_state VARCHAR , }command VARCHAR , time_ms INT NOT NULL , info VARCHAR , status_flags INT , extended_info \
+        VARCHAR , node VARCHAR NOT NULL , PRIMARY KEY (SessionID)",
+    ),
+    TableTemplate::new(
+        "stats_pgsql_stat_activity",
+        activity,
+        "thread_id INT , datname VARCHAR , pid INTEGER , usename VARCHAR , client_addr VARCHAR , client_port INT , hostgroup \
+        INT , l_srv_host VARCHAR , l_srv_port INT , srv_host VARCHAR , srv_port INT , backend_pid INT , state VARCHAR , \
+        command VARCHAR , duration_ms INT , query VARCHAR , status_flags INT , extended_info VARCHAR , node VARCHAR",
+    ),
+    TableTemplate::new(
+        "stats_{mysql|pgsql}_users",
+        users,
+        "username VARCHAR , frontend_connections INT NOT NULL , frontend_max_connections INT NOT NULL , PRIMARY KEY \
+        (username)",
+    ),
+    TableTemplate::new(
+        "stats_{mysql|pgsql}_client_host_cache",
+        |read| read.always_empty("this version blocks no hosts for failed logins"),
+        "client_address VARCHAR NOT NULL , error_count INT NOT NULL , last_updated BIGINT NOT NULL",
+    )
+    .with_twin(),
+];
+
+fn processes(read: &mut TableReading<'_>) -> RowsResult {
+    Ok(of_all_members(
+        read,
+        [StatsRequest::MysqlProcesses, StatsRequest::PgsqlProcesses][read.protocol.index()],
+    ))
+}
+
+/// The PostgreSQL process list under the names of `pg_stat_activity`, where the database stands before id and user.
+fn activity(read: &mut TableReading<'_>) -> RowsResult {
+    let mut rows = of_all_members(read, StatsRequest::PgsqlProcesses);
+    rows.iter_mut()
+        .filter_map(|row| row.get_mut(1..4))
+        .for_each(|columns| columns.rotate_right(1));
+    Ok(rows)
+}
+
+fn of_all_members(read: &mut TableReading<'_>, request: StatsRequest) -> Vec<Vec<Value>> {
+    let cell = |cell| {
+        if let serde_json::Value::String(text) = cell {
+            text.value()
+        } else {
+            cell.as_i64().value()
+        }
+    };
+    let mut rows = Vec::new();
+    for (member, list) in read
+        .of
+        .lists::<Vec<serde_json::Value>>(request, read.warnings)
+    {
+        rows.extend(list.into_iter().map(|row| {
+            row.into_iter()
+                .map(cell)
+                .chain([member.name.as_str().value()])
+                .collect::<Vec<_>>()
+        }));
+    }
+    rows
+}
+
+fn users(read: &mut TableReading<'_>) -> RowsResult {
+    let (config, clients) = (
+        read.of.dataplane.config(),
+        read.of.dataplane.clients_by_user(read.protocol),
+    );
+    let mut users: Vec<_> = config.side(read.protocol).users.values().collect();
+    users.sort_unstable_by_key(|user| &user.name);
+    Ok(users
+        .iter()
+        .map(|user| {
+            row![
+                user.name.as_str(),
+                clients.get(&user.name).copied().unwrap_or(0),
+                user.max_connections
+            ]
+        })
+        .collect())
+}

@@ -1,0 +1,218 @@
+//! The alerts that follow from roles and observations. Each says what is wrong and what to do.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::draft::Draft;
+use super::memory::Topic;
+use super::plan::AlertKind;
+use super::server::DraftServer;
+use crate::verdict::Verdict;
+use crate::{GroupFacts, Readers, Reason, Role, ServerFacts, Vote};
+
+/// A server that takes longer to start may never accept connections, like a standby with `hot_standby=off`.
+const SLOW_START: Duration = Duration::from_secs(60);
+
+/// Adds them to the draft.
+pub(super) fn raise(draft: &mut Draft<'_>) {
+    for at in draft.select(|server| !server.in_downtime) {
+        of_role(draft, at);
+        of_votes(draft, at);
+    }
+    of_domain(draft);
+    unknown_members(draft);
+    draft.alerts.sort();
+}
+
+fn of_role(draft: &mut Draft<'_>, at: usize) {
+    let server = draft.servers[at];
+    let (name, role, reason, hostgroup) = (
+        server.address(),
+        server.after.role,
+        server.after.reason,
+        draft.domain.id.in_sql(),
+    );
+    let rejoin = "make it a read-only replica of the writer";
+    let (kind, advice) = match reason {
+        Reason::WrongCluster => (
+            AlertKind::WrongCluster,
+            format!(
+                "correct or delete its row; if the whole database was rebuilt: FAILOVER ACCEPT IDENTITY {hostgroup}"
+            ),
+        ),
+        Reason::TwoWritable => (
+            AlertKind::TwoWritable,
+            format!(
+                "{rejoin}; if it should be the writer: FAILOVER PROMOTE '{name}' IN {hostgroup} FORCE"
+            ),
+        ),
+        Reason::StaleTimeline => (
+            AlertKind::StaleTimeline,
+            "stop it, and rewind or rebuild it as a standby of the writer".into(),
+        ),
+        Reason::Diverged => (
+            AlertKind::Diverged,
+            format!("{rejoin}; if its data is known to be right: FAILOVER RELEASE '{name}'"),
+        ),
+        Reason::Inconsistent => (AlertKind::Inconsistent, "set super_read_only on it".into()),
+        Reason::LastResort => (AlertKind::LastResort, "bring another member back".into()),
+        _ => return,
+    };
+    draft.alert(
+        kind,
+        Some(at),
+        format!(
+            "{name} is {role}: {}. To do: {advice}",
+            reason.explanation()
+        ),
+    );
+    if let Some(writer) = draft
+        .writer()
+        .map(|writer| draft.servers[writer])
+        .filter(DraftServer::is_writable)
+        && matches!(reason, Reason::TwoWritable | Reason::StaleTimeline)
+        && server.is_writable()
+        && server.timeline() != writer.timeline()
+    {
+        let text = format!(
+            "{name} and {} are both primaries, on different timelines: each may have rows that the other lacks",
+            writer.address()
+        );
+        draft.alert(AlertKind::SplitBrainDatabase, Some(at), text);
+    }
+}
+
+fn of_votes(draft: &mut Draft<'_>, at: usize) {
+    let server = draft.servers[at];
+    let (name, ballot) = (server.address(), server.ballot);
+    let split = server.verdict == Verdict::Partial
+        || ballot.count(Vote::is_down) > 0 && ballot.count(Vote::is_reachable) > 0;
+    if server.is_writer() && split && draft.note(at, Topic::PartlyVisible).persists() {
+        let text =
+            format!("only some nodes reach the writer {name}; SHOW FAILOVER VERDICTS says which");
+        draft.alert(AlertKind::WriterPartiallyVisible, Some(at), text);
+    }
+    if server.is_starting() && draft.note(at, Topic::Starting).duration >= SLOW_START {
+        draft.alert(
+            AlertKind::Starting,
+            Some(at),
+            format!(
+                "{name} has been starting or shutting down for more than a minute; see its log"
+            ),
+        );
+    }
+    let answering = ballot
+        .observations
+        .iter()
+        .filter(|(_, one)| matches!(one.vote, Vote::Up | Vote::UpUnknown));
+    let unreadable = server
+        .facts
+        .is_some_and(|facts| facts.read_only().is_none())
+        .then_some("read_only is neither on nor off");
+    if let Some(error) = answering
+        .filter_map(|(_, one)| one.error.as_deref())
+        .min()
+        .or(unreadable)
+    {
+        let protocol = draft.domain.id.protocol_name();
+        let text = format!(
+            "{name} answers, but the monitor cannot read all of its state: {error}. To do: check {protocol}-monitor_username, its password, \
+             privileges and connection limit"
+        );
+        draft.alert(AlertKind::UpUnknown, Some(at), text);
+    }
+}
+
+fn of_domain(draft: &mut Draft<'_>) {
+    let (domain, hostgroup) = (draft.domain, draft.domain.id.in_sql());
+    let cannot_write = |server: &DraftServer<'_>| {
+        server.is_down(&domain.policy) || server.is_read_only() || server.member.disabled
+    };
+    let mut writers = draft
+        .servers
+        .iter()
+        .filter(|server| draft.first || server.is_writer());
+    if !draft.servers.is_empty()
+        && writers.all(|server| !server.in_downtime && cannot_write(server))
+    {
+        let text =
+            format!("no server takes writes; FAILOVER EVALUATE {hostgroup} says why for each");
+        draft.alert(AlertKind::NoWritableServer, None, text);
+    }
+    if let Some(settings) = domain
+        .kind
+        .group()
+        .filter(|settings| settings.readers != Readers::All)
+    {
+        let reads = |role| {
+            role == Role::Reader || role == Role::Backup && settings.readers == Readers::Backups
+        };
+        if draft.writer().is_some() && !draft.servers.iter().any(|server| reads(server.after.role))
+        {
+            let has_backups = draft
+                .servers
+                .iter()
+                .any(|server| server.after.role == Role::Backup);
+            let advice = if has_backups {
+                "set writer_is_also_reader=2 to let the backups read"
+            } else {
+                "bring another member back"
+            };
+            let text = format!(
+                "no server is left for hostgroup {}, so the writer reads. To do: {advice}",
+                domain.reader.0
+            );
+            draft.alert(AlertKind::ReadersEmpty, None, text);
+        }
+    }
+    if draft.state.frozen {
+        draft.alert(
+            AlertKind::Frozen,
+            None,
+            format!("no role changes automatically until FAILOVER UNFREEZE {hostgroup}"),
+        );
+    }
+    if draft.state.blocked {
+        let text = format!(
+            "the writer changed too often; no other server is opened until FAILOVER ACK {hostgroup}"
+        );
+        draft.alert(AlertKind::Blocked, None, text);
+    }
+}
+
+/// Members of the replication group that have no row.
+fn unknown_members(draft: &mut Draft<'_>) {
+    fn group(facts: Option<&ServerFacts>) -> Option<&GroupFacts> {
+        if let ServerFacts::Group(facts) = facts? {
+            Some(facts)
+        } else {
+            None
+        }
+    }
+    let Some(view) = draft.writer().and_then(|at| group(draft.servers[at].facts)) else {
+        return;
+    };
+    let ids: BTreeSet<&str> = draft
+        .servers
+        .iter()
+        .filter_map(|server| Some(group(server.ballot.last_facts())?.id.as_str()))
+        .collect();
+    for member in view
+        .members
+        .iter()
+        .filter(|member| !ids.contains(member.id.as_str()))
+    {
+        if !draft
+            .domain
+            .members
+            .iter()
+            .any(|known| *known.address.host == *member.host && known.address.port == member.port)
+        {
+            let text = format!(
+                "{}:{} is a member of the group and could be elected; add it to mysql_servers",
+                member.host, member.port
+            );
+            draft.alert(AlertKind::UnknownMember, None, text);
+        }
+    }
+}

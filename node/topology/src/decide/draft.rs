@@ -1,0 +1,261 @@
+//! A judgement in the making, and the rules that all kinds of domains share.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use quorumsql_types::ServerAddress;
+
+use super::memory::{RoundMemory, Streak, Topic};
+use super::plan::{Alert, AlertKind};
+use super::server::DraftServer;
+use crate::verdict::{Survey, Verdict};
+use crate::{
+    Assignment, Domain, DomainState, PromotionRule, Reason, Role, SegmentPolicy, ServerFacts,
+};
+
+/// How long the first decision waits for servers on which there is no verdict, so that the best one is chosen and not the fastest.
+const FIRST_VERDICTS: Duration = Duration::from_secs(5);
+
+/// Why a server cannot become the writer.
+pub(super) type Obstacle = (Reason, &'static str);
+
+/// The roles of a domain while they are worked out. Servers are named by their index in `servers`.
+pub(super) struct Draft<'a> {
+    pub(super) domain: &'a Domain,
+    pub(super) state: &'a DomainState,
+    pub(super) memory: &'a mut RoundMemory,
+    /// Best candidate first.
+    pub(super) servers: Vec<DraftServer<'a>>,
+    /// Nothing has been decided about these servers yet.
+    pub(super) first: bool,
+    pub(super) identity: Option<&'a str>,
+    pub(super) highest_timeline: u32,
+    /// The reason of the decision, where it is not that of the most important change.
+    pub(super) reason: Option<Reason>,
+    /// Why the writer role is not given or moved now.
+    pub(super) hold: Option<String>,
+    pub(super) alerts: Vec<Alert>,
+    pub(super) probe: BTreeSet<ServerAddress>,
+}
+
+impl<'a> Draft<'a> {
+    pub(super) fn new(
+        domain: &'a Domain,
+        state: &'a DomainState,
+        survey: &'a Survey,
+        memory: &'a mut RoundMemory,
+    ) -> Self {
+        let first = !state.is_decided(domain);
+        let mut servers: Vec<DraftServer<'a>> = domain
+            .members
+            .iter()
+            .map(|member| DraftServer::new(member, domain, state, survey))
+            .collect();
+        servers.sort_by_cached_key(|server| server.rank(domain, first));
+        memory.begin(state, &servers, survey.at);
+        let (identity, highest_timeline) = state.lineage(domain);
+        let identity = identity
+            .or_else(|| usual_identity(&servers).filter(|_| !domain.has_independent_writers()));
+        let (alerts, probe) = Default::default();
+        Self {
+            domain,
+            state,
+            memory,
+            servers,
+            first,
+            identity,
+            highest_timeline,
+            reason: None,
+            hold: None,
+            alerts,
+            probe,
+        }
+    }
+
+    /// The servers that pass `test`, best first.
+    pub(super) fn select(&self, test: impl Fn(&DraftServer<'a>) -> bool) -> Vec<usize> {
+        (0..self.servers.len())
+            .filter(|at| test(&self.servers[*at]))
+            .collect()
+    }
+
+    /// The best writer after the changes so far.
+    pub(super) fn writer(&self) -> Option<usize> {
+        self.servers.iter().position(DraftServer::is_writer)
+    }
+
+    /// `a:3306, b:3306`, in an order that does not depend on observations.
+    pub(super) fn names(&self, servers: &[usize]) -> String {
+        let sorted: BTreeSet<_> = servers
+            .iter()
+            .map(|at| self.servers[*at].address())
+            .collect();
+        sorted
+            .iter()
+            .map(ToString::to_string)
+            .collect::<Vec<_>>()
+            .join(", ")
+    }
+
+    pub(super) fn set(&mut self, at: usize, role: Role, reason: Reason) {
+        self.servers[at].after = Assignment::new(role, reason);
+    }
+
+    /// Quarantines a server. A latch that it has stays.
+    pub(super) fn quarantine(&mut self, at: usize, reason: Reason, latch: bool) {
+        let after = &mut self.servers[at].after;
+        *after = Assignment {
+            role: Role::Quarantined,
+            reason,
+            latched: latch || after.latched,
+        };
+    }
+
+    /// Drops all changes.
+    pub(super) fn revert(&mut self) {
+        for server in &mut self.servers {
+            server.after = server.before;
+        }
+    }
+
+    pub(super) fn note(&mut self, at: usize, topic: Topic) -> Streak {
+        self.memory.note(&self.servers[at], topic)
+    }
+
+    pub(super) fn alert(&mut self, kind: AlertKind, at: Option<usize>, text: String) {
+        self.alerts.push(Alert {
+            kind,
+            server: at.map(|at| self.servers[at].address().clone()),
+            text,
+        });
+    }
+
+    /// Leaves the writer role as it is until an operator acts or the servers change.
+    pub(super) fn hold_and_alert(&mut self, kind: AlertKind, at: Option<usize>, text: String) {
+        self.hold = Some(format!("{kind}: {text}"));
+        self.alert(kind, at, text);
+    }
+
+    /// Whether the server says something, and a second observer has heard it too. If only that is missing, asks for a burst.
+    pub(super) fn confirmed(&mut self, at: usize, test: impl Fn(&ServerFacts) -> bool) -> bool {
+        let server = self.servers[at];
+        if !server.facts.is_some_and(&test) {
+            return false;
+        }
+        let confirmed = server.ballot.confirms(test);
+        if !confirmed && server.ballot.can_confirm() {
+            self.probe.insert(server.address().clone());
+        }
+        confirmed
+    }
+
+    /// Whether the server's facts come from a probe that began after `moment`. If not, asks for a burst.
+    pub(super) fn probed_since(&mut self, at: usize, moment: Instant) -> bool {
+        let newer = self.servers[at].ballot.probed_at() > Some(moment);
+        if !newer {
+            self.probe.insert(self.servers[at].address().clone());
+        }
+        newer
+    }
+
+    /// The safety condition that the server's newest answer breaks.
+    pub(super) fn fault(&self, at: usize) -> Option<Reason> {
+        crate::fault(
+            self.servers[at].facts?,
+            self.identity,
+            self.highest_timeline,
+        )
+    }
+
+    /// The same, once a second observer has found a fault too.
+    pub(super) fn confirmed_fault(&mut self, at: usize) -> Option<Reason> {
+        let (identity, timeline) = (self.identity, self.highest_timeline);
+        self.fault(at).filter(|_| {
+            self.confirmed(at, |facts| {
+                crate::fault(facts, identity, timeline).is_some()
+            })
+        })
+    }
+
+    /// Whether the first decision has to wait for more verdicts.
+    pub(super) fn awaits_first_verdicts(&mut self) -> bool {
+        let mut awaited = self.select(|server| self.first && !server.is_judged());
+        awaited.retain(|at| self.note(*at, Topic::Unjudged).duration < FIRST_VERDICTS);
+        if !awaited.is_empty() {
+            self.hold = Some(format!(
+                "waiting for the first verdict on {}",
+                self.names(&awaited)
+            ));
+        }
+        !awaited.is_empty()
+    }
+
+    /// What keeps a server from the writer role even if an operator asks for it with FORCE.
+    pub(super) fn obstacle(&self, at: usize) -> Option<Obstacle> {
+        let server = &self.servers[at];
+        Some(match self.fault(at) {
+            Some(reason) => (reason, reason.explanation()),
+            None if server.member.disabled => (
+                Reason::Configured,
+                "its row is OFFLINE_SOFT or OFFLINE_HARD",
+            ),
+            None if server.member.rule == PromotionRule::MustNot => {
+                (Reason::Configured, "its promotion_rule is must_not")
+            }
+            None if server.in_downtime => (Reason::Downtime, Reason::Downtime.explanation()),
+            None if server.verdict != Verdict::Healthy => {
+                (Reason::Down, "no majority of the nodes reaches it")
+            }
+            None if server.is_read_only() => (Reason::WriterReadOnly, "it is read-only"),
+            None if !server.is_writable() => {
+                (Reason::Starting, "the monitor cannot read its state")
+            }
+            None => return None,
+        })
+    }
+
+    /// Whether a server may be opened automatically. If not, notes why.
+    pub(super) fn eligible(&mut self, at: usize) -> bool {
+        let (server, policy) = (&self.servers[at], &self.domain.policy);
+        let why = match self.obstacle(at) {
+            Some((_, text)) => text,
+            None if server.after.latched => "it is latched",
+            None if policy.segment_policy == SegmentPolicy::Require
+                && !server.in_main_segment(policy) =>
+            {
+                "it is outside the main segment"
+            }
+            None if self.state.blocked && self.is_new_writer(at) => "the opening budget is used up",
+            None => return true,
+        };
+        self.servers[at].why = Some(why);
+        false
+    }
+
+    /// Whether opening the server would give the role to another one than had it last.
+    pub(super) fn is_new_writer(&self, at: usize) -> bool {
+        let server = &self.servers[at];
+        let same = if self.memory.writers.is_empty() {
+            server.wrote_last()
+        } else {
+            self.memory.writers.contains(server.address())
+        };
+        !self.first && !same
+    }
+}
+
+/// The cluster identity of the writer; without one, that of the writable server with which most others agree.
+fn usual_identity<'a>(servers: &[DraftServer<'a>]) -> Option<&'a str> {
+    let identity = |server: &DraftServer<'a>| server.facts?.cluster_identity();
+    let sharing = |server: &DraftServer<'a>| {
+        servers
+            .iter()
+            .filter(|other| identity(other) == identity(server))
+            .count()
+    };
+    let known = servers
+        .iter()
+        .filter(|server| server.was_writer() || server.is_writable() && identity(server).is_some());
+    identity(known.min_by_key(|server| (!server.was_writer(), Reverse(sharing(server))))?)
+}

@@ -1,0 +1,46 @@
+//! Which server gets which role. Pure: the holder supplies observations and time, and commits the result.
+//!
+//! ```text
+//! Domain + DomainState + Survey ─► Draft ─► pair, replicas (asynchronous replication)          ─► outcome ─► Plan
+//!                                        └► views, condition, group (Galera, Group Replication) ─┘
+//! ```
+//! `request` makes plans of the same kind from an operator's command.
+
+mod alerts;
+mod condition;
+mod draft;
+mod group;
+mod memory;
+mod outcome;
+mod pair;
+mod plan;
+mod replicas;
+mod request;
+mod server;
+#[cfg(test)]
+mod tests;
+mod views;
+
+use self::draft::Draft;
+pub use self::memory::RoundMemory;
+pub use self::plan::*;
+pub use self::request::{RoleRequest, request};
+use super::verdict::Survey;
+use crate::{Domain, DomainKind, DomainState};
+
+/// What should change in `domain` now. Calling it more often changes nothing: `memory` counts the monitor's rounds, not calls.
+pub fn decide(
+    domain: &Domain,
+    state: &DomainState,
+    survey: &Survey,
+    memory: &mut RoundMemory,
+) -> Plan {
+    let mut draft = Draft::new(domain, state, survey, memory);
+    match domain.kind {
+        DomainKind::Pair(_) => pair::assign(&mut draft),
+        DomainKind::Galera(settings) | DomainKind::GroupReplication(settings) => {
+            group::assign(&mut draft, settings)
+        }
+    }
+    outcome::automatic(draft)
+}

@@ -1,0 +1,301 @@
+//! From the roles of a draft to a plan: what may be committed now, and how it is explained.
+
+use std::collections::BTreeMap;
+
+use super::draft::Draft;
+use super::memory::Topic;
+use super::plan::{Action, Decision, Plan, WriterCandidate};
+use super::server::DraftServer;
+use super::{alerts, pair, replicas};
+use crate::verdict::Verdict;
+use crate::{MinorityPolicy, Phase, Reason, Role};
+
+/// The plan of the holder itself.
+pub(super) fn automatic(mut draft: Draft<'_>) -> Plan {
+    let veto = if !draft.domain.policy.active {
+        Some(
+            "automatic decisions are off (failover_domains.active, failover-enabled or monitor_enabled)",
+        )
+    } else if draft.state.frozen {
+        Some("the domain is frozen")
+    } else if draft.first && draft.writer().is_none() {
+        draft.revert();
+        Some("servers stay where their rows are until a first writer is found")
+    } else {
+        None
+    };
+    let veto = veto.or_else(|| {
+        awaits_proof(&mut draft)
+            .then_some("waiting for proof that the old writer still refuses writes")
+    });
+    let Some(veto) = veto else {
+        let decision = decision(&mut draft);
+        return plan(draft, decision);
+    };
+    let otherwise = Some(describe_changes(&draft))
+        .filter(|changes| !changes.is_empty())
+        .map(|changes| format!("otherwise {changes}"));
+    draft.hold = Some(
+        [Some(veto.to_owned()), draft.hold.take(), otherwise]
+            .into_iter()
+            .flatten()
+            .collect::<Vec<_>>()
+            .join("; "),
+    );
+    draft.revert();
+    plan(draft, None)
+}
+
+/// The plan for an operator's request. It is outside the opening budget, and brings no proof that would spare it the fence.
+pub(super) fn requested(mut draft: Draft<'_>) -> Plan {
+    let decision = if moves(&draft) && fences(&draft) {
+        close_first(&mut draft)
+    } else {
+        decision(&mut draft)
+    };
+    plan(
+        draft,
+        decision.map(|decision| Decision {
+            counts_as_opening: false,
+            ..decision
+        }),
+    )
+}
+
+fn opened(draft: &Draft<'_>) -> Vec<usize> {
+    draft.select(|server| server.is_writer() && !server.was_writer())
+}
+
+fn closed(draft: &Draft<'_>) -> Vec<usize> {
+    draft.select(|server| server.was_writer() && !server.is_writer())
+}
+
+/// Whether a writer's rows were deleted.
+fn writer_left(draft: &Draft<'_>) -> bool {
+    draft
+        .state
+        .writers()
+        .any(|writer| draft.domain.member(writer).is_none())
+}
+
+fn moves(draft: &Draft<'_>) -> bool {
+    !opened(draft).is_empty() && (!closed(draft).is_empty() || writer_left(draft))
+}
+
+fn fences(draft: &Draft<'_>) -> bool {
+    draft.domain.policy.minority != MinorityPolicy::ServeLastKnown
+}
+
+/// Whether all writers that lose the role refuse writes by themselves. A member that has left its replication group does not.
+fn old_writers_refuse(draft: &Draft<'_>) -> bool {
+    let refuses = |at| {
+        matches!(draft.fault(at), Some(Reason::NotPrimaryComponent))
+            || draft.servers[at].is_read_only()
+    };
+    !writer_left(draft) && closed(draft).into_iter().all(refuses)
+}
+
+/// A move without the fence needs a probe of the old writer that began after the successor was chosen.
+fn awaits_proof(draft: &mut Draft<'_>) -> bool {
+    if !(moves(draft) && fences(draft) && old_writers_refuse(draft)) {
+        return false;
+    }
+    let since = draft.note(opened(draft)[0], Topic::Successor).since;
+    !closed(draft)
+        .into_iter()
+        .all(|at| draft.probed_since(at, since))
+}
+
+fn decision(draft: &mut Draft<'_>) -> Option<Decision> {
+    // Nodes that still reach the old writer are writing to it, whatever the minority policy is.
+    let still_used = closed(draft).iter().any(|at| {
+        matches!(
+            draft.servers[*at].verdict,
+            Verdict::Contested | Verdict::Partial
+        )
+    });
+    if moves(draft) && (fences(draft) || still_used) && !old_writers_refuse(draft) {
+        close_first(draft)
+    } else {
+        entry(draft)
+    }
+}
+
+/// The first half of a move: only the old writers change.
+fn close_first(draft: &mut Draft<'_>) -> Option<Decision> {
+    draft.hold = Some(format!(
+        "{} is opened when no node can write to the old writer any more",
+        draft.names(&opened(draft))
+    ));
+    for server in &mut draft.servers {
+        if !server.was_writer() {
+            server.why = if server.is_writer() {
+                Some("it is opened next")
+            } else {
+                server.why
+            };
+            server.after = server.before;
+        } else if server.after.reason == Reason::WriterDown {
+            // It may be opened again as long as no successor has been.
+            server.after.latched = false;
+        }
+    }
+    draft.highest_timeline = draft.state.lineage(draft.domain).1;
+    entry(draft).map(|decision| Decision {
+        phase: Phase::Moving,
+        ..decision
+    })
+}
+
+/// The difference between the draft and the committed state.
+fn entry(draft: &Draft<'_>) -> Option<Decision> {
+    let (state, opened, closed) = (draft.state, opened(draft), closed(draft));
+    let changed = draft.select(|server| state.roles.get(server.address()) != Some(&server.after));
+    let left = state
+        .roles
+        .keys()
+        .filter(|address| draft.domain.member(address).is_none())
+        .map(|address| (address.clone(), None));
+    let changes: BTreeMap<_, _> = changed
+        .iter()
+        .map(|at| {
+            (
+                draft.servers[*at].address().clone(),
+                Some(draft.servers[*at].after),
+            )
+        })
+        .chain(left)
+        .collect();
+    let phase = if draft.writer().is_some() {
+        Phase::Open
+    } else {
+        Phase::Closed
+    };
+    if changes.is_empty()
+        && (phase, draft.identity, draft.highest_timeline)
+            == (
+                state.phase,
+                state.identity.as_deref(),
+                state.highest_timeline,
+            )
+    {
+        return None;
+    }
+    let quarantined = changed
+        .iter()
+        .find(|at| draft.servers[**at].after.role == Role::Quarantined);
+    let action = match (!closed.is_empty() || writer_left(draft), !opened.is_empty()) {
+        (true, true) => Action::Move,
+        (true, false) => Action::Close,
+        (false, true) => Action::Open,
+        (false, false) if quarantined.is_some() => Action::Quarantine,
+        (false, false) => Action::Place,
+    };
+    let cause = closed
+        .first()
+        .or(opened.first())
+        .or(quarantined)
+        .or(changed.first());
+    Some(Decision {
+        action,
+        reason: draft
+            .reason
+            .or(cause.map(|at| draft.servers[*at].after.reason))
+            .unwrap_or(Reason::Configured),
+        changes,
+        phase,
+        identity: draft.identity.map(str::to_owned),
+        highest_timeline: draft.highest_timeline,
+        after_fence: action == Action::Open
+            && (state.phase == Phase::Moving || fences(draft) && !draft.first),
+        counts_as_opening: opened.iter().any(|at| draft.is_new_writer(*at)),
+    })
+}
+
+fn plan(mut draft: Draft<'_>, decision: Option<Decision>) -> Plan {
+    alerts::raise(&mut draft);
+    let writers = draft.select(DraftServer::is_writer);
+    let parts: Vec<String> = [describe_changes(&draft)]
+        .into_iter()
+        .chain(draft.hold.take())
+        .filter(|part| !part.is_empty())
+        .collect();
+    let summary = match draft.writer() {
+        _ if !parts.is_empty() => parts.join("; "),
+        Some(at) if draft.servers[at].is_writable() => {
+            format!("the writer stays {}", draft.names(&writers))
+        }
+        Some(_) => {
+            format!(
+                "the writer stays {}: it does not answer as writable, but nothing can take its place yet",
+                draft.names(&writers)
+            )
+        }
+        None => "no server can be the writer".into(),
+    };
+    let candidates = (0..draft.servers.len())
+        .map(|at| candidate(&mut draft, at))
+        .collect();
+    let last_position = pair::position_to_keep(&mut draft);
+    Plan {
+        decision,
+        last_position,
+        summary,
+        candidates,
+        alerts: draft.alerts,
+        probe: draft.probe.into_iter().collect(),
+    }
+}
+
+fn describe_changes(draft: &Draft<'_>) -> String {
+    let describe = |server: &DraftServer<'_>| {
+        let latch = if server.after.latched {
+            ", latched"
+        } else {
+            ""
+        };
+        format!(
+            "{} becomes {} ({}{latch})",
+            server.address(),
+            server.after.role,
+            server.after.reason
+        )
+    };
+    draft
+        .servers
+        .iter()
+        .filter(|server| server.after != server.before)
+        .map(describe)
+        .collect::<Vec<_>>()
+        .join(", ")
+}
+
+fn candidate(draft: &mut Draft<'_>, at: usize) -> WriterCandidate {
+    let server = draft.servers[at];
+    let obstacle = server
+        .why
+        .or_else(|| draft.obstacle(at).map(|(_, text)| text));
+    let reason = server.after.reason.explanation();
+    let why = match (server.after.role, obstacle) {
+        (Role::Writer, Some(text)) => format!("it is the writer, although {text}"),
+        (Role::Writer, None) if server.was_writer() => "it is the writer and can go on".into(),
+        (Role::Writer, None) => format!("it is chosen: {reason}"),
+        (Role::Reader, Some(text)) if replicas::is_most_advanced(draft, at) => {
+            format!("{text}; it is the most advanced replica")
+        }
+        (Role::Backup | Role::Reader, Some(text)) => text.into(),
+        (Role::Backup | Role::Reader, None) if draft.writer().is_none() => {
+            "it could write, but no writer is opened now".into()
+        }
+        (Role::Backup | Role::Reader, None) => Reason::SurplusWriter.explanation().into(),
+        (_, Some(text)) if text != reason => format!("{reason}; {text}"),
+        _ => reason.into(),
+    };
+    WriterCandidate {
+        server: server.address().clone(),
+        verdict: server.verdict,
+        witness: replicas::witness(draft, at),
+        assignment: server.after,
+        why,
+    }
+}

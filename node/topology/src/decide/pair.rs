@@ -1,0 +1,252 @@
+//! The writer of an asynchronous pair: MySQL and MariaDB, PostgreSQL (E5.4).
+
+use super::draft::Draft;
+use super::memory::Topic;
+use super::plan::AlertKind;
+use super::replicas;
+use super::server::{DraftServer, read_only, writable};
+use crate::verdict::Verdict;
+use crate::{Assignment, Position, Reason, Role, ServerFacts};
+
+/// Follows the databases: the writer is the server that they made writable.
+pub(super) fn assign(draft: &mut Draft<'_>) {
+    if draft.awaits_first_verdicts() {
+        return;
+    }
+    if draft.domain.has_independent_writers() {
+        return follow_each(draft);
+    }
+    replicas::quarantine_faulty(draft);
+    // Left over from `writers=many`.
+    let mut writers = draft.select(DraftServer::is_writer);
+    writers.sort_by_key(|at| !draft.servers[*at].is_writable());
+    for at in writers.into_iter().skip(1) {
+        retire(draft, at);
+    }
+    let mut candidates = draft.select(|server| !server.is_writer());
+    candidates.retain(|at| draft.eligible(*at));
+    match draft.writer() {
+        Some(writer) => review(draft, writer, &candidates),
+        None => replace(draft, &candidates),
+    }
+    if let Some(at) = draft
+        .writer()
+        .filter(|at| draft.servers[*at].is_writable() && draft.fault(*at).is_none())
+    {
+        draft.highest_timeline = draft
+            .highest_timeline
+            .max(draft.servers[at].timeline().unwrap_or(0));
+    }
+    replicas::assign(draft);
+}
+
+/// W13: every writable server is a writer.
+fn follow_each(draft: &mut Draft<'_>) {
+    for at in draft.select(|server| !server.is_exempt()) {
+        let role = draft.servers[at].before.role;
+        if role != Role::Writer && draft.eligible(at) {
+            draft.set(at, Role::Writer, Reason::FollowDatabase);
+        } else if role != Role::Reader
+            && !draft.servers[at].before.latched
+            && draft.confirmed(at, read_only)
+        {
+            draft.set(at, Role::Reader, Reason::FollowDatabase);
+        }
+    }
+}
+
+/// Whether the present writer keeps its role.
+fn review(draft: &mut Draft<'_>, at: usize, candidates: &[usize]) {
+    let (writer, policy) = (draft.servers[at], &draft.domain.policy);
+    let promoted = |server: &DraftServer<'_>| {
+        server
+            .timeline()
+            .is_some_and(|timeline| timeline > draft.highest_timeline)
+    };
+    let promoted: Vec<usize> = candidates
+        .iter()
+        .copied()
+        .filter(|at| promoted(&draft.servers[*at]))
+        .collect();
+    if writer.in_downtime {
+        draft.hold = Some(format!("the writer {} is in a downtime", writer.address()));
+    } else if draft.confirmed(at, read_only) {
+        // W2, W3. Each node has stopped writing to it already; the wait lets a switchover be one decision.
+        let streak = draft.note(at, Topic::ReadOnly);
+        if streak.persists() && streak.rounds > policy.retry_down {
+            draft.set(at, Role::Reader, Reason::WriterReadOnly);
+        }
+        replace(draft, candidates);
+    } else if writer.is_down(policy) || writer.member.disabled {
+        // W4, W5.
+        replace(draft, candidates);
+    } else if writer.is_starting() {
+        // Crash recovery can take minutes, and a standby that was promoted meanwhile is the primary.
+        replace(draft, &promoted);
+    } else if let [newcomer] = promoted[..]
+        && writer.verdict == Verdict::Healthy
+        && replicas::has_replica(draft, newcomer)
+    {
+        // PG5: a standby has taken the newcomer's side.
+        let since = draft.note(newcomer, Topic::Writable).since;
+        if draft.confirmed(at, writable) && draft.probed_since(at, since) {
+            open(draft, newcomer, Reason::FollowDatabase);
+        }
+    }
+}
+
+/// Opens a successor, if there is exactly one and it continues the last writer's history.
+fn replace(draft: &mut Draft<'_>, candidates: &[usize]) {
+    let Some(at) = successor(draft, candidates) else {
+        return;
+    };
+    let (name, hostgroup) = (draft.servers[at].address(), draft.domain.id.in_sql());
+    if let Some((kind, text)) = break_in_history(draft, at) {
+        draft.servers[at].why = Some(text);
+        // The position may just be older than the last writer's.
+        if !draft.note(at, Topic::Successor).persists() {
+            draft.probe.insert(name.clone());
+        }
+        let text = format!(
+            "{name} is writable, but {text}; to accept that: FAILOVER PROMOTE '{name}' IN {hostgroup} FORCE"
+        );
+        return draft.hold_and_alert(kind, Some(at), text);
+    }
+    let configured_writer =
+        |server: &DraftServer<'_>| server.member.hostgroup == draft.domain.id.writer;
+    let unknown = draft.select(|server| configured_writer(server) && !server.is_judged());
+    if draft.first && !unknown.is_empty() && !configured_writer(&draft.servers[at]) {
+        draft.hold = Some(format!(
+            "the state of the configured writer {} is unknown",
+            draft.names(&unknown)
+        ));
+        return;
+    }
+    open(draft, at, Reason::FollowDatabase);
+}
+
+/// W8, W8b.
+fn successor(draft: &mut Draft<'_>, candidates: &[usize]) -> Option<usize> {
+    if candidates.len() < 2 {
+        return candidates.first().copied();
+    }
+    let servers = &draft.servers;
+    let is_source = |at: &usize| {
+        !servers
+            .iter()
+            .any(|other| servers[*at].replicates_from(other))
+            && candidates
+                .iter()
+                .all(|other| other == at || servers[*other].replicates_from(&servers[*at]))
+    };
+    if let Some(source) = candidates.iter().copied().find(is_source) {
+        return Some(source);
+    }
+    // Not where all rows were replaced: they may be new names for the writer and a quarantined old primary.
+    if draft.state.roles.is_empty() {
+        return candidates.iter().copied().min_by_key(|at| {
+            std::cmp::Reverse((replicas::has_replica(draft, *at), servers[*at].timeline()))
+        });
+    }
+    for at in candidates {
+        draft.servers[*at].why = Some("it is one of several writable servers");
+    }
+    let text = format!(
+        "{} are all writable; make all but one read-only, or name one with FAILOVER PROMOTE … FORCE",
+        draft.names(candidates)
+    );
+    draft.hold_and_alert(AlertKind::AmbiguousWriter, None, text);
+    None
+}
+
+/// W9, PG4: why a writable server may not have what the last writer had.
+pub(super) fn break_in_history(draft: &Draft<'_>, at: usize) -> Option<(AlertKind, &'static str)> {
+    let server = &draft.servers[at];
+    let last = draft
+        .servers
+        .iter()
+        .find(|other| other.wrote_last() || draft.memory.writers.contains(other.address()));
+    match server.facts.filter(|_| draft.is_new_writer(at))? {
+        ServerFacts::Pgsql(facts) => {
+            // Where the last writer's row is gone, a new row may be the same server under another name.
+            let handed_over = last.map_or(
+                matches!(server.before.reason, Reason::New | Reason::Configured),
+                DraftServer::is_read_only,
+            );
+            let clone = facts.timeline == Some(draft.highest_timeline)
+                && !handed_over
+                && !draft.memory.standbys.contains(server.address());
+            clone.then_some((
+                AlertKind::AmbiguousWriter,
+                "it has the last writer's timeline and was not seen as a standby since that one was opened",
+            ))
+        }
+        ServerFacts::Mysql(facts) if !facts.has_executed(draft.memory.written.as_ref()?) => {
+            Some((AlertKind::StaleData, Reason::StaleData.explanation()))
+        }
+        _ => None,
+    }
+}
+
+/// The position of a lost writer, if some server lacks it and the log does not have it yet: W9 must outlast a restart of all nodes.
+pub(super) fn position_to_keep(draft: &mut Draft<'_>) -> Option<Position> {
+    let lost = draft
+        .servers
+        .iter()
+        .filter(|server| server.wrote_last())
+        .all(|writer| writer.facts.is_none() && writer.is_judged());
+    if !lost
+        || !draft.domain.policy.active
+        || draft.domain.has_independent_writers()
+        || draft.memory.written == draft.state.last_position
+    {
+        return None;
+    }
+    let written = draft
+        .memory
+        .written
+        .clone()
+        .filter(|written| matches!(written, Position::GtidList(_) | Position::GtidSet(_)))?;
+    let has_it = |server: &DraftServer<'_>| matches!(server.ballot.last_facts(), Some(ServerFacts::Mysql(facts)) if facts.has_executed(&written));
+    let mut behind = draft.select(|server| !server.wrote_last() && !has_it(server));
+    // A replica that is only applying its last transactions is not worth an entry.
+    behind.retain(|at| draft.note(*at, Topic::Behind).persists());
+    (!behind.is_empty()).then_some(written)
+}
+
+/// Makes a server the only writer.
+pub(super) fn open(draft: &mut Draft<'_>, at: usize, reason: Reason) {
+    draft.set(at, Role::Writer, reason);
+    draft.highest_timeline = draft
+        .highest_timeline
+        .max(draft.servers[at].timeline().unwrap_or(0));
+    for old in draft
+        .select(|server| server.wrote_last() && server.after.role != Role::Quarantined)
+        .into_iter()
+        .filter(|old| *old != at)
+    {
+        retire(draft, old);
+        if draft.servers[old].is_read_only() {
+            draft.reason.get_or_insert(Reason::FollowDatabase);
+        }
+    }
+}
+
+/// The role of a writer that has a successor. Unless it stepped down itself it is latched: it may have writes that the successor lacks.
+fn retire(draft: &mut Draft<'_>, at: usize) {
+    let server = draft.servers[at];
+    draft.servers[at].after = match draft.fault(at) {
+        _ if server.facts.is_none() && server.member.disabled => Assignment {
+            role: Role::Offline,
+            reason: Reason::Maintenance,
+            latched: true,
+        },
+        _ if server.facts.is_none() || server.is_down(&draft.domain.policy) => Assignment {
+            role: Role::Offline,
+            reason: Reason::WriterDown,
+            latched: true,
+        },
+        _ if server.is_read_only() => Assignment::new(Role::Quarantined, Reason::Diverged),
+        fault => Assignment::latched(fault.unwrap_or(Reason::TwoWritable)),
+    };
+}

@@ -1,0 +1,124 @@
+//! What `decide` and the operator's checks return.
+
+use std::collections::BTreeMap;
+
+use quorumsql_types::ServerAddress;
+
+use crate::verdict::Verdict;
+use crate::{Assignment, Phase, Position, Reason, words};
+
+/// The judgement of one domain at one moment.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Plan {
+    /// What to commit; `None` = nothing.
+    pub decision: Option<Decision>,
+    /// The position of a lost writer, to be committed if there is no decision.
+    pub last_position: Option<Position>,
+    /// One sentence: what is done, or why nothing is.
+    pub summary: String,
+    /// Every member, best candidate first.
+    pub candidates: Vec<WriterCandidate>,
+    /// Everything that needs attention now; an alert ends when a plan no longer has it.
+    pub alerts: Vec<Alert>,
+    /// Servers that all nodes should probe now, because a change waits for a newer observation of them.
+    pub probe: Vec<ServerAddress>,
+}
+
+/// The content of one log entry.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Decision {
+    pub action: Action,
+    pub reason: Reason,
+    /// The rows of `failover_roles` that change; `None` deletes the row of a server that left the domain.
+    pub changes: BTreeMap<ServerAddress, Option<Assignment>>,
+    /// `phase`, `cluster_identity` and `highest_timeline` afterwards.
+    pub phase: Phase,
+    pub identity: Option<String>,
+    pub highest_timeline: u32,
+    /// It must not be proposed before every node has applied the last close or lost its route lease (E7.3).
+    pub after_fence: bool,
+    /// It counts against the opening budget (E9).
+    pub counts_as_opening: bool,
+}
+
+words! {
+    /// What a decision does to the writer role.
+    Action {
+        Open = "open",
+        Close = "close",
+        Move = "move",
+        /// Writers stay, another server is quarantined.
+        Quarantine = "quarantine",
+        /// Writers stay, other roles change.
+        Place = "place",
+    }
+}
+
+/// One member and why it is, or is not, the writer.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct WriterCandidate {
+    pub server: ServerAddress,
+    pub verdict: Verdict,
+    /// Only for replicas of a pair whose writer the nodes have lost.
+    pub witness: Option<Witness>,
+    /// Its role after the decision.
+    pub assignment: Assignment,
+    pub why: String,
+}
+
+words! {
+    /// What a replica can tell about a writer that the nodes have lost. It is shown; following the databases does not depend on it.
+    Witness {
+        /// It is connected to the writer and has advanced since.
+        Sees = "sees",
+        Lost = "lost",
+        /// It says that it is connected, which it may do for a minute after the writer froze.
+        NoOpinion = "no_opinion",
+    }
+}
+
+/// Something that an operator should look at.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Alert {
+    pub kind: AlertKind,
+    pub server: Option<ServerAddress>,
+    /// What is wrong and what to do. It does not change while the condition lasts.
+    pub text: String,
+}
+
+words! {
+    /// The name of an alert.
+    AlertKind {
+        NoWritableServer = "no_writable_server",
+        WriterPartiallyVisible = "writer_partially_visible",
+        AmbiguousWriter = "ambiguous_writer",
+        TwoWritable = "two_writable",
+        TwoComponents = "two_components",
+        SplitBrainDatabase = "split_brain_database",
+        StaleTimeline = "stale_timeline",
+        StaleData = "stale_data",
+        Diverged = "diverged",
+        WrongCluster = "wrong_cluster",
+        Inconsistent = "inconsistent",
+        LastResort = "last_resort",
+        ReadersEmpty = "readers_empty",
+        UnknownMember = "unknown_member",
+        /// The server answers, but the monitor cannot read its state.
+        UpUnknown = "up_unknown",
+        Starting = "starting",
+        Frozen = "frozen",
+        Blocked = "blocked",
+        AcksMissing = "acks_missing",
+        StorageFull = "storage_full",
+        Stalled = "stalled",
+    }
+}
+
+/// Why an operator's request is not carried out.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{reason}: {text}")]
+pub struct Refusal {
+    pub reason: Reason,
+    /// What is in the way and what to do.
+    pub text: String,
+}

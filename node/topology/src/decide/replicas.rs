@@ -1,0 +1,225 @@
+//! The servers of a pair that are not its writer: who is quarantined, and who reads (W7, W10, PG2, PG3; failover-durability.md 4.8).
+
+use std::time::Duration;
+
+use super::draft::Draft;
+use super::memory::Topic;
+use super::plan::Witness;
+use super::server::{DraftServer, writable};
+use crate::verdict::Verdict;
+use crate::{Position, Reason, Role, ServerFacts};
+
+/// Full rounds for which two servers may be writable, as in a switchover done in the wrong order, before the second is latched.
+const ROUNDS_TO_LATCH: u64 = 3;
+/// How long the other standbys have to take the side of a promoted one (PG5) before it is latched.
+const TIME_TO_FOLLOW: Duration = Duration::from_secs(30);
+
+/// Quarantines servers of another cluster and primaries of an old timeline.
+pub(super) fn quarantine_faulty(draft: &mut Draft<'_>) {
+    for at in draft.select(|server| !server.is_exempt()) {
+        if let Some(reason) = draft.confirmed_fault(at) {
+            draft.quarantine(at, reason, reason == Reason::StaleTimeline);
+        }
+    }
+}
+
+/// Gives roles to all but the writer.
+pub(super) fn assign(draft: &mut Draft<'_>) {
+    // A new writer may have raised the highest timeline.
+    quarantine_faulty(draft);
+    for at in draft.select(|server| !server.is_writer() && !server.is_exempt()) {
+        let server = draft.servers[at];
+        if server.is_writable()
+            || matches!(server.facts, Some(ServerFacts::Pgsql(facts)) if !facts.in_recovery)
+        {
+            draft.memory.were_writable.insert(server.address().clone());
+        }
+        if server.verdict != Verdict::Healthy || draft.fault(at).is_some() {
+            continue;
+        }
+        if server.is_writable() {
+            assign_writable(draft, at);
+        } else if server.is_read_only() {
+            assign_read_only(draft, at);
+        }
+    }
+}
+
+fn assign_writable(draft: &mut Draft<'_>, at: usize) {
+    let since = draft.note(at, Topic::Writable).since;
+    let after = draft.servers[at].after;
+    if after.latched {
+        if after.role == Role::Offline {
+            draft.quarantine(at, Reason::TwoWritable, true);
+        }
+        return;
+    }
+    let Some(writer) = draft
+        .writer()
+        .filter(|writer| draft.servers[*writer].verdict == Verdict::Healthy)
+    else {
+        return;
+    };
+    // An older answer of the writer proves nothing: this may be the second half of a switchover.
+    let just_opened = !draft.servers[writer].was_writer();
+    if draft.servers[writer].is_writable()
+        && (just_opened || draft.probed_since(writer, since))
+        && draft.confirmed(at, writable)
+    {
+        let (streak, promoted) = (
+            draft.note(at, Topic::SecondWriter),
+            draft.servers[at].timeline() > draft.servers[writer].timeline(),
+        );
+        let latch =
+            streak.rounds > ROUNDS_TO_LATCH && (!promoted || streak.duration >= TIME_TO_FOLLOW);
+        draft.quarantine(at, Reason::TwoWritable, latch);
+    }
+}
+
+fn assign_read_only(draft: &mut Draft<'_>, at: usize) {
+    let server = draft.servers[at];
+    if follows_second_primary(draft, &server) {
+        return draft.quarantine(at, Reason::Diverged, false);
+    }
+    let may_differ = matches!(server.after.role, Role::Offline | Role::Quarantined)
+        || draft.memory.were_writable.contains(server.address());
+    if may_differ {
+        let Some(writer) = draft.writer() else { return };
+        if !has_rejoined(draft, at, writer) {
+            return draft.quarantine(at, Reason::Diverged, false);
+        }
+        draft.memory.were_writable.remove(server.address());
+    }
+    if server.after.role != Role::Reader {
+        draft.set(at, Role::Reader, Reason::FollowDatabase);
+    }
+}
+
+/// Whether it takes its changes from a latched primary instead of the writer. It shows no lag, yet never gets the writer's rows.
+fn follows_second_primary(draft: &Draft<'_>, server: &DraftServer<'_>) -> bool {
+    draft
+        .writer()
+        .is_some_and(|writer| !follows(draft, server, &draft.servers[writer]))
+        && draft.servers.iter().any(|source| {
+            source.after.latched && source.is_writable() && follows(draft, server, source)
+        })
+}
+
+/// Whether a server that was writable has shown that it shares the writer's history.
+fn has_rejoined(draft: &mut Draft<'_>, at: usize, writer: usize) -> bool {
+    let (server, writer) = (draft.servers[at], draft.servers[writer]);
+    let replicating = replicates(draft, &server, &writer);
+    let Some(position) = server.applied() else {
+        // Without GTIDs replication is all that can be seen. Where not even that can (shared storage, a monitor without the privilege),
+        // only a latch keeps the server out.
+        let visible = draft.servers.iter().any(|other| {
+            other
+                .facts
+                .and_then(ServerFacts::sources)
+                .is_some_and(|sources| !sources.is_empty())
+        });
+        let accepted = replicating == Some(true) || !visible && !server.after.latched;
+        return accepted
+            && draft.note(at, Topic::Replicating).rounds >= draft.domain.policy.retry_up;
+    };
+    if replicating == Some(false) {
+        return false;
+    }
+    let streak = draft.note(at, Topic::Replicating);
+    let Some(target) = writer.applied() else {
+        return false;
+    };
+    let advanced = streak
+        .position
+        .as_ref()
+        .is_some_and(|start| position.progress() > start.progress() && target.contains(start));
+    // Equal GTIDs are the same history. Equal LSNs of two servers that both wrote are not.
+    let level = position == target
+        && !(server.after.latched
+            && (replicating.is_none() || matches!(position, Position::Lsn(_))));
+    (advanced || level) && streak.rounds >= draft.domain.policy.retry_up
+}
+
+/// Whether it applies changes from the writer, directly or through a reader; `None` = the monitor may not see that.
+fn replicates(
+    draft: &Draft<'_>,
+    server: &DraftServer<'_>,
+    writer: &DraftServer<'_>,
+) -> Option<bool> {
+    let running = server
+        .facts?
+        .sources()?
+        .iter()
+        .any(|source| source.receiving && source.applying);
+    let from_reader = draft
+        .servers
+        .iter()
+        .any(|source| source.after.role == Role::Reader && server.replicates_from(source));
+    Some(running && (from_reader || follows(draft, server, writer)))
+}
+
+/// Whether any server receives changes from this one.
+pub(super) fn has_replica(draft: &Draft<'_>, at: usize) -> bool {
+    draft
+        .servers
+        .iter()
+        .any(|server| follows(draft, server, &draft.servers[at]))
+}
+
+/// A standby may know its primary by another address than the proxy does; then cluster and timeline tell which one it is.
+fn follows(draft: &Draft<'_>, server: &DraftServer<'_>, source: &DraftServer<'_>) -> bool {
+    let by_timeline = || {
+        let (Some(ServerFacts::Pgsql(own)), Some(ServerFacts::Pgsql(theirs))) =
+            (server.facts, source.ballot.last_facts())
+        else {
+            return false;
+        };
+        own.sources.iter().flatten().any(|source| source.receiving)
+            && own.timeline.is_some()
+            && (own.timeline, &own.system_identifier)
+                == (theirs.timeline, &theirs.system_identifier)
+            && !draft
+                .servers
+                .iter()
+                .any(|other| server.replicates_from(other))
+    };
+    server.replicates_from(source) || by_timeline()
+}
+
+/// Whether no server takes writes, and this reader has all that the other readers have: the one to promote.
+pub(super) fn is_most_advanced(draft: &Draft<'_>, at: usize) -> bool {
+    let position = |at: usize| {
+        draft.servers[at]
+            .facts?
+            .position()
+            .filter(|_| draft.servers[at].after.role == Role::Reader)
+    };
+    draft.domain.kind.group().is_none()
+        && !draft
+            .servers
+            .iter()
+            .any(|server| server.is_writer() && server.is_writable())
+        && position(at).is_some_and(|own| {
+            (0..draft.servers.len())
+                .filter_map(position)
+                .all(|other| own.contains(other))
+        })
+}
+
+/// What a replica can tell about a writer that the nodes have lost.
+pub(super) fn witness(draft: &mut Draft<'_>, at: usize) -> Option<Witness> {
+    let server = draft.servers[at];
+    server.facts?.sources()?;
+    let lost = |writer: &&DraftServer<'_>| {
+        writer.was_writer() && writer.verdict != Verdict::Healthy && !server.was_writer()
+    };
+    if !follows(draft, &server, draft.servers.iter().find(lost)?) {
+        return Some(Witness::Lost);
+    }
+    let start = draft.note(at, Topic::WriterLost).position;
+    Some(if start.as_ref() == server.applied() {
+        Witness::NoOpinion
+    } else {
+        Witness::Sees
+    })
+}

@@ -1,0 +1,274 @@
+//! The checks behind the operator's commands that change roles. None of them changes a database.
+
+use quorumsql_types::ServerAddress;
+
+use super::condition::{Condition, conditions};
+use super::draft::{Draft, Obstacle};
+use super::memory::RoundMemory;
+use super::plan::{Plan, Refusal};
+use super::server::DraftServer;
+use super::{group, outcome, pair, replicas};
+use crate::verdict::{Survey, Verdict};
+use crate::{Assignment, Domain, DomainState, Group, Reason, Role};
+
+/// What an operator asks for.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum RoleRequest {
+    /// `force` accepts missing transactions, other writable servers and a quarantine.
+    Promote {
+        server: ServerAddress,
+        force: bool,
+    },
+    Switchover {
+        server: ServerAddress,
+    },
+    Quarantine {
+        server: ServerAddress,
+    },
+    Release {
+        server: ServerAddress,
+    },
+    AcceptIdentity,
+}
+
+/// The plan that carries out `request`; it has no decision if things are as asked already.
+pub fn request(
+    domain: &Domain,
+    state: &DomainState,
+    survey: &Survey,
+    memory: &RoundMemory,
+    request: &RoleRequest,
+) -> Result<Plan, Refusal> {
+    let mut memory = memory.clone();
+    let mut draft = Draft::new(domain, state, survey, &mut memory);
+    let reason = if matches!(request, RoleRequest::Switchover { .. }) {
+        Reason::Switchover
+    } else {
+        Reason::Operator
+    };
+    draft.reason = Some(reason);
+    match request {
+        RoleRequest::Promote { server, force } => {
+            on(&mut draft, server, "become the writer", |draft, at| {
+                promote(draft, at, reason, *force)
+            })?
+        }
+        RoleRequest::Switchover { server } => {
+            on(&mut draft, server, "become the writer", |draft, at| {
+                promote(draft, at, reason, false)
+            })?
+        }
+        RoleRequest::Quarantine { server } => {
+            on(&mut draft, server, "be quarantined", |draft, at| {
+                draft.quarantine(at, reason, true);
+                Ok(())
+            })?
+        }
+        RoleRequest::Release { server } => on(&mut draft, server, "be released", release)?,
+        RoleRequest::AcceptIdentity => accept_identity(&mut draft)?,
+    }
+    // The first entry ends the configured placement, which must not close the configured writer as a side effect.
+    if state.roles.is_empty() && draft.writer().is_none() {
+        let configured = |server: &DraftServer<'_>| {
+            server.member.hostgroup == domain.id.writer
+                && !server.after.latched
+                && !server.is_read_only()
+        };
+        if let Some(at) = draft.servers.iter().position(configured) {
+            draft.set(at, Role::Writer, Reason::Configured);
+        }
+    }
+    Ok(outcome::requested(draft))
+}
+
+/// Applies `change` to one member, and words its refusal.
+fn on<'a>(
+    draft: &mut Draft<'a>,
+    server: &ServerAddress,
+    goal: &str,
+    change: impl FnOnce(&mut Draft<'a>, usize) -> Result<(), Obstacle>,
+) -> Result<(), Refusal> {
+    let at = draft
+        .servers
+        .iter()
+        .position(|member| member.address() == server);
+    let changed = at
+        .ok_or((Reason::Configured, "it has no row in these hostgroups"))
+        .and_then(|at| change(draft, at));
+    changed.map_err(|(reason, why)| Refusal {
+        reason,
+        text: format!("{server} cannot {goal} in {}: {why}", draft.domain.id),
+    })
+}
+
+fn promote(draft: &mut Draft<'_>, at: usize, reason: Reason, force: bool) -> Result<(), Obstacle> {
+    let server = draft.servers[at];
+    if server.was_writer() {
+        return Ok(());
+    }
+    // FORCE lifts the quarantine of an old primary, whose timeline is the domain's from then on.
+    if force && draft.fault(at) == Some(Reason::StaleTimeline) {
+        draft.highest_timeline = 0;
+    }
+    if !force && server.before.latched && draft.fault(at) != Some(Reason::WrongCluster) {
+        return Err((
+            server.before.reason,
+            "it is latched, because its data may differ from the writer's; PROMOTE … FORCE accepts that",
+        ));
+    }
+    match (draft.obstacle(at), draft.domain.kind.group()) {
+        (Some((Reason::WriterReadOnly, _)), _) => Err((
+            Reason::WriterReadOnly,
+            "it is read-only, and quorumsql only follows the databases: promote it there first",
+        )),
+        (Some((reason @ (Reason::Down | Reason::Starting), _)), _)
+            if server.facts.is_none() && server.verdict != Verdict::Down =>
+        {
+            Err((
+                reason,
+                "the monitor cannot read its state; turn the monitor on or repair its account. Without it, delete the domain's row of \
+             hostgroups, and servers are where their own rows say",
+            ))
+        }
+        (Some(obstacle), _) => Err(obstacle),
+        (None, Some(settings)) => promote_in_group(draft, at, reason, settings),
+        (None, None) if draft.domain.has_independent_writers() => {
+            draft.set(at, Role::Writer, reason);
+            Ok(())
+        }
+        (None, None) => promote_in_pair(draft, at, reason, force),
+    }
+}
+
+fn promote_in_pair(
+    draft: &mut Draft<'_>,
+    at: usize,
+    reason: Reason,
+    force: bool,
+) -> Result<(), Obstacle> {
+    let may_write = |other: &DraftServer<'_>| {
+        other.is_writable() && !other.before.latched || other.was_writer() && !other.is_judged()
+    };
+    if !force && draft.select(may_write) != [at] {
+        return Err((
+            Reason::TwoWritable,
+            "another server may take writes too (ambiguous_writer); make it read-only, or PROMOTE … FORCE",
+        ));
+    }
+    if !force && pair::break_in_history(draft, at).is_some() {
+        return Err((
+            Reason::StaleData,
+            "it may lack transactions that the last writer had; PROMOTE … FORCE accepts their loss",
+        ));
+    }
+    pair::open(draft, at, reason);
+    replicas::assign(draft);
+    Ok(())
+}
+
+fn promote_in_group(
+    draft: &mut Draft<'_>,
+    at: usize,
+    reason: Reason,
+    settings: Group,
+) -> Result<(), Obstacle> {
+    // A quarantine that FORCE has lifted must not exempt the server from the checks.
+    let before = std::mem::replace(
+        &mut draft.servers[at].before,
+        Assignment::new(Role::Backup, reason),
+    );
+    let conditions = conditions(draft, settings)
+        .ok_or((Reason::TwoComponents, Reason::TwoComponents.explanation()))?;
+    draft.servers[at].before = before;
+    match conditions[at] {
+        Condition::Fit => {}
+        Condition::Unknown => {
+            return Err((
+                Reason::StaleView,
+                "it has not caught up with the other members",
+            ));
+        }
+        Condition::Unusable(reason) | Condition::Impaired(reason) | Condition::Busy(reason) => {
+            return Err((reason, reason.explanation()));
+        }
+    }
+    let others = settings
+        .max_writers
+        .checked_sub(1)
+        .ok_or((Reason::Configured, "max_writers is 0"))?;
+    for old in draft.select(DraftServer::was_writer).into_iter().skip(
+        if group::elects_its_primary(draft) {
+            0
+        } else {
+            others
+        },
+    ) {
+        group::assign_other(draft, old, conditions[old]);
+    }
+    draft.set(at, Role::Writer, reason);
+    Ok(())
+}
+
+/// Lifts a quarantine, unless the next judgement would impose it again. The server is then judged like a new one.
+fn release(draft: &mut Draft<'_>, at: usize) -> Result<(), Obstacle> {
+    let server = draft.servers[at];
+    if server.before.role != Role::Quarantined && !server.before.latched {
+        return Ok(());
+    }
+    if let Some(reason @ (Reason::WrongCluster | Reason::StaleTimeline)) = draft.fault(at) {
+        return Err((reason, reason.explanation()));
+    }
+    let pair = draft.domain.kind.group().is_none();
+    let rival = server.is_writable()
+        && draft
+            .writer()
+            .is_some_and(|writer| draft.servers[writer].is_writable());
+    if pair && rival && !draft.domain.has_independent_writers() {
+        return Err((
+            Reason::TwoWritable,
+            "it is still writable beside the writer; make it read-only first",
+        ));
+    }
+    if pair && server.is_read_only() {
+        draft.set(at, Role::Reader, Reason::Operator);
+    } else {
+        draft.set(at, Role::Excluded, Reason::New);
+    }
+    Ok(())
+}
+
+/// Takes the identity that more than half of the answering servers report.
+fn accept_identity(draft: &mut Draft<'_>) -> Result<(), Refusal> {
+    let reported: Vec<&str> = draft
+        .servers
+        .iter()
+        .filter_map(|server| server.facts?.cluster_identity())
+        .collect();
+    let Some(identity) = reported
+        .iter()
+        .find(|one| 2 * reported.iter().filter(|other| other == one).count() > reported.len())
+    else {
+        let why = if reported.is_empty() {
+            "none reports one"
+        } else {
+            "they disagree; stop or delete those of the other cluster"
+        };
+        let text = format!(
+            "the servers of {} have no common cluster identity: {why}",
+            draft.domain.id
+        );
+        return Err(Refusal {
+            reason: Reason::WrongCluster,
+            text,
+        });
+    };
+    (draft.identity, draft.highest_timeline) = (Some(*identity), 0);
+    for at in draft
+        .select(|server| server.before.reason == Reason::WrongCluster && server.facts.is_some())
+    {
+        if draft.fault(at) != Some(Reason::WrongCluster) {
+            draft.set(at, Role::Excluded, Reason::New);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,172 @@
+//! One member during a judgement: its configuration, what is observed of it, its role before and after. And the order of candidates.
+
+use std::cmp::Reverse;
+
+use quorumsql_types::ServerAddress;
+
+use crate::verdict::{Ballot, Survey, Verdict};
+use crate::{
+    Assignment, Domain, DomainMember, DomainState, PartialVisibility, Policy, Position, Reason,
+    Role, SegmentPolicy, ServerFacts, Vote,
+};
+
+/// A member of the domain that is being judged.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct DraftServer<'a> {
+    pub(super) member: &'a DomainMember,
+    pub(super) ballot: Ballot<'a>,
+    pub(super) verdict: Verdict,
+    /// What it says now.
+    pub(super) facts: Option<&'a ServerFacts>,
+    pub(super) in_downtime: bool,
+    pub(super) before: Assignment,
+    pub(super) after: Assignment,
+    /// Why it is not the writer, where its role does not say it.
+    pub(super) why: Option<&'static str>,
+}
+
+impl<'a> DraftServer<'a> {
+    pub(super) fn new(
+        member: &'a DomainMember,
+        domain: &Domain,
+        state: &DomainState,
+        survey: &'a Survey,
+    ) -> Self {
+        let address = &member.address;
+        let (ballot, before) = (survey.ballot(address), state.assignment(domain, member));
+        let in_downtime = state.downtimes.contains(address);
+        Self {
+            member,
+            ballot,
+            verdict: survey.verdict(address),
+            facts: ballot.facts(),
+            in_downtime,
+            before,
+            after: before,
+            why: None,
+        }
+    }
+
+    pub(super) fn address(&self) -> &'a ServerAddress {
+        &self.member.address
+    }
+
+    pub(super) fn was_writer(&self) -> bool {
+        self.before.role == Role::Writer
+    }
+
+    pub(super) fn is_writer(&self) -> bool {
+        self.after.role == Role::Writer
+    }
+
+    /// Whether it is the writer, or was closed and has no successor yet.
+    pub(super) fn wrote_last(&self) -> bool {
+        self.was_writer()
+            || !self.before.latched
+                && matches!(
+                    self.before.reason,
+                    Reason::WriterDown | Reason::WriterReadOnly
+                )
+    }
+
+    /// Whether an operator has taken it out of automatic decisions.
+    pub(super) fn is_exempt(&self) -> bool {
+        self.in_downtime || self.before == Assignment::latched(Reason::Operator)
+    }
+
+    pub(super) fn is_writable(&self) -> bool {
+        self.facts.is_some_and(writable)
+    }
+
+    pub(super) fn is_read_only(&self) -> bool {
+        self.facts.is_some_and(read_only)
+    }
+
+    /// Whether it counts as down. Nodes that have no opinion yet never outvote one that reaches it.
+    pub(super) fn is_down(&self, policy: &Policy) -> bool {
+        match (self.verdict, policy.partial_visibility) {
+            (Verdict::Down, _) => true,
+            (Verdict::Contested | Verdict::Partial, PartialVisibility::Majority) => {
+                self.ballot.count(Vote::is_down) >= self.ballot.count(Vote::is_reachable)
+            }
+            _ => false,
+        }
+    }
+
+    /// Whether it is starting or shutting down.
+    pub(super) fn is_starting(&self) -> bool {
+        self.facts.is_none() && self.ballot.majority(|vote| vote == Vote::Starting)
+    }
+
+    /// Whether the cluster knows either what it says or that it does not serve.
+    pub(super) fn is_judged(&self) -> bool {
+        let answers = self.verdict == Verdict::Healthy
+            && self.facts.and_then(ServerFacts::read_only).is_some();
+        answers || self.verdict == Verdict::Down || self.member.disabled || self.is_exempt()
+    }
+
+    pub(super) fn timeline(&self) -> Option<u32> {
+        match self.facts? {
+            ServerFacts::Pgsql(facts) => facts.timeline,
+            _ => None,
+        }
+    }
+
+    /// How far its data has come. A diverged standby may receive WAL, but cannot replay it.
+    pub(super) fn applied(&self) -> Option<&'a Position> {
+        match self.facts? {
+            ServerFacts::Pgsql(facts) if facts.in_recovery => facts.replayed.as_ref(),
+            facts => facts.position(),
+        }
+    }
+
+    /// Whether it is known to receive changes from `source`.
+    pub(super) fn replicates_from(&self, source: &Self) -> bool {
+        let (Some(own), Some(theirs)) = (self.facts, source.ballot.last_facts()) else {
+            return false;
+        };
+        self.address() != source.address()
+            && own.replicates_from(source.address(), theirs) == Some(true)
+    }
+
+    pub(super) fn in_main_segment(&self, policy: &Policy) -> bool {
+        let reported = match self.ballot.last_facts() {
+            Some(ServerFacts::Galera(facts)) => facts.segment,
+            _ => 0,
+        };
+        policy.segment_policy == SegmentPolicy::Ignore
+            || self.member.segment.unwrap_or(reported) == policy.segment
+    }
+
+    /// Its place among candidates, best first. `first`: nothing has been decided yet, so a pair's configured writer is the incumbent.
+    pub(super) fn rank(&self, domain: &Domain, first: bool) -> impl Ord + use<'a> {
+        let pair = domain.kind.group().is_none();
+        let incumbent =
+            self.was_writer() || first && pair && self.member.hostgroup == domain.id.writer;
+        let named_by_operator = matches!(self.before.reason, Reason::Operator | Reason::Switchover);
+        let stays = self.was_writer() && (!domain.policy.fail_back || named_by_operator);
+        // The members of a group differ only by the moment at which they were asked.
+        let progress = self
+            .facts
+            .filter(|_| pair)
+            .and_then(ServerFacts::position)
+            .map(Position::progress);
+        let merit = (
+            first && incumbent,
+            self.in_main_segment(&domain.policy),
+            self.member.weight,
+            incumbent,
+            progress,
+            self.address(),
+        );
+        (!stays, self.member.rule, Reverse(merit))
+    }
+}
+
+pub(super) fn writable(facts: &ServerFacts) -> bool {
+    facts.read_only() == Some(false)
+}
+
+pub(super) fn read_only(facts: &ServerFacts) -> bool {
+    facts.read_only() == Some(true)
+}

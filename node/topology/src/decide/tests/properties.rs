@@ -1,0 +1,163 @@
+//! What holds whatever the servers do.
+
+use std::time::Duration;
+
+use super::{Flavour, Stage, address, decide};
+use crate::verdict::Verdict;
+use crate::{Phase, Role};
+
+const ORDERS: [[usize; 3]; 6] = [
+    [0, 1, 2],
+    [0, 2, 1],
+    [1, 0, 2],
+    [1, 2, 0],
+    [2, 0, 1],
+    [2, 1, 0],
+];
+
+#[test]
+fn candidates_come_in_the_same_order_in_all_permutations() {
+    for (flavour, best_first) in [
+        (
+            Flavour::Galera,
+            [
+                "rule=prefer segment=1",
+                "rule=neutral",
+                "rule=prefer_not weight=9",
+            ],
+        ),
+        (
+            Flavour::Galera,
+            ["weight=2", "weight=1", "segment=1 weight=9"],
+        ),
+        (
+            Flavour::Pgsql,
+            ["weight=2 at=1", "weight=1 at=9", "weight=1 at=8"],
+        ),
+    ] {
+        for (names, order) in ORDERS
+            .into_iter()
+            .flat_map(|names| ORDERS.map(|order| (names.map(|at| ["a", "b", "c"][at]), order)))
+        {
+            let mut stage = Stage::new(flavour);
+            names
+                .iter()
+                .zip(best_first)
+                .for_each(|(name, settings)| stage.change(&format!("{name} {settings}")));
+            stage.domain.members[0].hostgroup = stage.domain.reader;
+            stage.domain.members = order.map(|at| stage.domain.members[at].clone()).into();
+            let mut survey = stage.survey();
+            survey.servers.values_mut().for_each(|observations| {
+                *observations = order.map(|at| observations[at].clone()).into()
+            });
+            let plan = decide(&stage.domain, &stage.state, &survey, &mut stage.memory);
+            assert_eq!(
+                plan.candidates
+                    .into_iter()
+                    .map(|candidate| candidate.server)
+                    .collect::<Vec<_>>(),
+                names.map(address)
+            );
+        }
+    }
+}
+
+#[test]
+fn random_faults_never_give_two_writers_and_decisions_come_to_rest() {
+    const ALL: &str = "up up up down votes=udd votes=uud votes=u?? votes=sss votes=lll ro rw rw";
+    const POLICIES: &str = "minority_policy=fence_writes partial_visibility=majority fail_back=1 retry_down=2 retry_up=2 new_holder blocked=1 blocked=0";
+    for (flavour, own) in [
+        (Flavour::Mysql, "from=a from=b from=? at=5 at=6 at=?"),
+        (
+            Flavour::Pgsql,
+            "from=a from=b at=6 timeline=2 timeline=3 cluster=x cluster=y default_ro default_ro=0",
+        ),
+        (
+            Flavour::Galera,
+            "desync desync=0 state=2 state=3 state=4 queue=11 queue=7 queue=0 max_lag=8 view=7 view=8 primary=0 donor_rejects",
+        ),
+        (
+            Flavour::Group,
+            "member=online member=error view=7 view=8 primary=0 single=0 single=1",
+        ),
+    ] {
+        let events = format!("{ALL} {own}");
+        for seed in 0..50_u64 {
+            let mut dice = seed;
+            let mut pick = |words: &str| {
+                dice = dice
+                    .wrapping_mul(6_364_136_223_846_793_005)
+                    .wrapping_add(1_442_695_040_888_963_407);
+                words
+                    .split(' ')
+                    .cycle()
+                    .nth((dice >> 56) as usize)
+                    .unwrap()
+                    .to_owned()
+            };
+            let (mut stage, mut story) = (Stage::open(flavour), format!("{flavour:?}"));
+            for round in 0..30 {
+                let given = match round {
+                    20.. => "set later=10".to_owned(),
+                    _ if round % 7 == 0 => format!("set {}", pick(POLICIES)),
+                    _ => format!(
+                        "{} {}, {} {}",
+                        pick("a b c"),
+                        pick(&events),
+                        pick("a b c abc"),
+                        pick(&events)
+                    ),
+                };
+                story += &format!("\n{given} => ");
+                stage.change(&given);
+                let decisions = (0..3)
+                    .filter(|_| checked_decision(&mut stage, &mut story))
+                    .count();
+                assert!(
+                    round < 28 || decisions == 0 && stage.plan().probe.is_empty(),
+                    "no rest: {story}"
+                );
+            }
+        }
+    }
+}
+
+/// Judges once and commits; whether there was a decision.
+fn checked_decision(stage: &mut Stage, story: &mut String) -> bool {
+    stage.now += Duration::from_millis(10);
+    let Some(decision) = stage.plan().decision else {
+        return false;
+    };
+    let (before, survey, counts, fenced) = (
+        stage.state.clone(),
+        stage.survey(),
+        decision.counts_as_opening,
+        decision.after_fence,
+    );
+    *story += &(stage.commit(decision) + " | ");
+    assert!(
+        stage.state.writers().count() <= 1 && !(before.blocked && counts),
+        "{story}"
+    );
+    assert!(
+        stage.state.highest_timeline >= before.highest_timeline
+            && stage.state.identity == before.identity,
+        "{story}"
+    );
+    for opened in stage
+        .state
+        .writers()
+        .filter(|writer| before.roles[*writer].role != Role::Writer)
+    {
+        assert!(
+            !before.roles[opened].latched && survey.verdict(opened) == Verdict::Healthy,
+            "{story}"
+        );
+        assert!(
+            survey.ballot(opened).facts().unwrap().read_only() == Some(false)
+                && (fenced || before.phase != Phase::Moving),
+            "{story}"
+        );
+    }
+    true
+}

@@ -1,0 +1,267 @@
+//! A domain: the hostgroups and servers among which one writer role moves, and the policy for it.
+
+use std::fmt;
+use std::time::Duration;
+
+use quorumsql_types::{HostgroupId, Protocol, ServerAddress};
+
+use super::{ServerId, words};
+
+/// The name of a domain. Displayed as `mysql hostgroup 10`.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct DomainId {
+    pub protocol: Protocol,
+    /// `writer_hostgroup`.
+    pub writer: HostgroupId,
+}
+
+impl DomainId {
+    /// As `FAILOVER` commands take it on either admin port: `MYSQL HOSTGROUP 10`.
+    pub fn in_sql(self) -> String {
+        self.to_string().to_uppercase()
+    }
+
+    /// The column `protocol`: `mysql` or `pgsql`.
+    pub const fn protocol_name(self) -> &'static str {
+        match self.protocol {
+            Protocol::Mysql => "mysql",
+            Protocol::Pgsql => "pgsql",
+        }
+    }
+}
+
+impl fmt::Display for DomainId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} hostgroup {}", self.protocol_name(), self.writer.0)
+    }
+}
+
+/// One active row of `*_replication_hostgroups`, `mysql_galera_hostgroups` or `mysql_group_replication_hostgroups`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Domain {
+    pub id: DomainId,
+    /// `reader_hostgroup`.
+    pub reader: HostgroupId,
+    pub kind: DomainKind,
+    pub policy: Policy,
+    /// Every server with a row in one of its hostgroups, once, ordered by address.
+    pub members: Vec<DomainMember>,
+}
+
+impl Domain {
+    /// Its hostgroups in the order writer, backup, reader, offline.
+    pub fn hostgroups(&self) -> Vec<HostgroupId> {
+        match self.kind.group() {
+            Some(group) => vec![self.id.writer, group.backup, self.reader, group.offline],
+            None => vec![self.id.writer, self.reader],
+        }
+    }
+
+    /// Its members as the monitor names them.
+    pub fn servers(&self) -> impl Iterator<Item = ServerId> {
+        self.members
+            .iter()
+            .map(|member| (self.id.protocol, member.address.clone()))
+    }
+
+    /// The member with this address.
+    pub fn member(&self, address: &ServerAddress) -> Option<&DomainMember> {
+        self.members
+            .binary_search_by(|member| member.address.cmp(address))
+            .ok()
+            .map(|at| &self.members[at])
+    }
+
+    /// Whether it is a pair with `writers=many`, whose servers are not compared with one another.
+    pub fn has_independent_writers(&self) -> bool {
+        self.kind.group().is_none() && self.policy.writers == Writers::Many
+    }
+}
+
+/// How the servers of a domain replicate.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum DomainKind {
+    /// Asynchronous replication of MySQL, MariaDB or PostgreSQL.
+    Pair(CheckType),
+    Galera(Group),
+    GroupReplication(Group),
+}
+
+impl DomainKind {
+    /// The column `kind` of `failover_state`.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Pair(_) => "replication",
+            Self::Galera(_) => "galera",
+            Self::GroupReplication(_) => "group_replication",
+        }
+    }
+
+    /// The settings of a Galera cluster or a replication group.
+    pub const fn group(self) -> Option<Group> {
+        match self {
+            Self::Pair(_) => None,
+            Self::Galera(group) | Self::GroupReplication(group) => Some(group),
+        }
+    }
+}
+
+words! {
+    /// What a server of a pair is asked to tell writers from readers.
+    CheckType {
+        /// PostgreSQL: `pg_is_in_recovery()`.
+        ReadOnly = "read_only",
+        InnodbReadOnly = "innodb_read_only",
+        SuperReadOnly = "super_read_only",
+        Either = "read_only|innodb_read_only",
+        Both = "read_only&innodb_read_only",
+    }
+}
+
+/// The columns that `mysql_galera_hostgroups` and `mysql_group_replication_hostgroups` have beyond a pair's.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Group {
+    pub backup: HostgroupId,
+    pub offline: HostgroupId,
+    pub max_writers: usize,
+    pub readers: Readers,
+    /// 0 = the queue is not checked.
+    pub max_transactions_behind: u64,
+}
+
+words! {
+    /// `writer_is_also_reader`: who is in the reader hostgroup besides read-only servers.
+    Readers {
+        ReadOnly = "0",
+        All = "1",
+        Backups = "2",
+    }
+}
+
+/// A server of a domain, with its row of `failover_servers`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct DomainMember {
+    pub address: ServerAddress,
+    /// The first of the domain's hostgroups in which it has a row.
+    pub hostgroup: HostgroupId,
+    /// The row that it would have as a writer is OFFLINE_SOFT or OFFLINE_HARD.
+    pub disabled: bool,
+    pub rule: PromotionRule,
+    /// `promotion_weight`, else the weight of its row.
+    pub weight: u32,
+    /// `None` = what the server reports.
+    pub segment: Option<u32>,
+    /// `max_replication_lag` of its row. With Galera: the receive queue below which a desynced server stays in use.
+    pub max_lag: u64,
+}
+
+words! {
+    /// `failover_servers.promotion_rule`, best first.
+    PromotionRule {
+        Prefer = "prefer",
+        Neutral = "neutral",
+        PreferNot = "prefer_not",
+        MustNot = "must_not",
+    }
+}
+
+/// A row of `failover_domains`, or its defaults.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Policy {
+    /// The column `active`, `failover-enabled` and `*-monitor_enabled` together; `false` = nothing is decided automatically.
+    pub active: bool,
+    pub writers: Writers,
+    pub minority: MinorityPolicy,
+    pub route_lease: Duration,
+    pub retry_down: u64,
+    pub retry_up: u64,
+    pub fail_back: bool,
+    pub partial_visibility: PartialVisibility,
+    /// How long transactions may go on on a writer that lost its role in a planned way.
+    pub drain: Duration,
+    pub role_attributes: RoleAttributes,
+    pub segment: u32,
+    pub segment_policy: SegmentPolicy,
+}
+
+impl Default for Policy {
+    fn default() -> Self {
+        Self {
+            active: true,
+            writers: Writers::Single,
+            minority: MinorityPolicy::ServeLastKnown,
+            route_lease: Duration::from_secs(3),
+            retry_down: 1,
+            retry_up: 1,
+            fail_back: false,
+            partial_visibility: PartialVisibility::Hold,
+            drain: Duration::from_secs(5),
+            role_attributes: RoleAttributes::Own,
+            segment: 0,
+            segment_policy: SegmentPolicy::Prefer,
+        }
+    }
+}
+
+words! {
+    /// How many servers of a pair may be writers.
+    Writers {
+        Single = "single",
+        Many = "many",
+    }
+}
+
+words! {
+    /// What a node without a route lease refuses.
+    MinorityPolicy {
+        ServeLastKnown = "serve_last_known",
+        FenceWrites = "fence_writes",
+        FenceAll = "fence_all",
+    }
+}
+
+words! {
+    /// What happens to a writer that only a minority of the nodes reaches.
+    PartialVisibility {
+        Hold = "hold",
+        Majority = "majority",
+    }
+}
+
+words! {
+    /// Which rows of a writer take weight and limits from the configured writer's rows: none, the one in the writer hostgroup, or both.
+    RoleAttributes {
+        Own = "own",
+        Writer = "writer",
+        Both = "both",
+    }
+}
+
+words! {
+    /// What the main segment means for the choice of a writer.
+    SegmentPolicy {
+        Prefer = "prefer",
+        Require = "require",
+        Ignore = "ignore",
+    }
+}
+
+/// The variables `failover-*` that the holder reads.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct FailoverVariables {
+    pub observation_interval: Duration,
+    pub burst_min: Duration,
+    pub openings_window: Duration,
+    pub write_stall: Duration,
+}
+
+impl Default for FailoverVariables {
+    fn default() -> Self {
+        Self {
+            observation_interval: Duration::from_millis(500),
+            burst_min: Duration::from_millis(200),
+            openings_window: Duration::from_secs(300),
+            write_stall: Duration::from_secs(5),
+        }
+    }
+}

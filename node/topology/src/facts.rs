@@ -1,0 +1,252 @@
+//! What a server says of itself when its role is checked. The same JSON is evidence in the log.
+
+use quorumsql_types::ServerAddress;
+use serde::{Deserialize, Serialize};
+
+use super::position::Position;
+
+/// The answer to one role check.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ServerFacts {
+    /// MySQL or MariaDB in a replication pair.
+    Mysql(MysqlFacts),
+    Galera(GaleraFacts),
+    /// Group Replication.
+    Group(GroupFacts),
+    Pgsql(PgsqlFacts),
+}
+
+/// A MySQL or MariaDB server with asynchronous replication.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct MysqlFacts {
+    /// By the pair's `check_type`; `None` = the answer was neither on nor off (W12).
+    pub read_only: Option<bool>,
+    pub server_id: u64,
+    /// What it has executed; `None` = it uses no GTIDs.
+    pub position: Option<Position>,
+    /// MariaDB's `gtid_slave_pos`: the part of that which it got from other servers.
+    pub replicated: Option<Position>,
+    /// One for each replication channel; `None` = unknown, as the monitor may not ask.
+    pub sources: Option<Vec<ReplicationSource>>,
+}
+
+/// The server that a replica takes its changes from, as the replica names it.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct ReplicationSource {
+    pub host: String,
+    pub port: u16,
+    /// The source's `server_id`; 0 = unknown, and always on PostgreSQL.
+    pub server_id: u64,
+    /// The IO thread is connected, or the WAL receiver streams.
+    pub receiving: bool,
+    /// The SQL thread runs, or replay is not paused.
+    pub applying: bool,
+    /// `Last_IO_Errno`; 0 = none.
+    pub error: u32,
+}
+
+/// A Galera node.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct GaleraFacts {
+    /// `wsrep_cluster_state_uuid`; `None` = it has joined no cluster yet.
+    pub cluster_uuid: Option<String>,
+    /// `wsrep_cluster_status` is Primary.
+    pub primary: bool,
+    /// `wsrep_ready`.
+    pub ready: bool,
+    /// `wsrep_local_state`: 2 donor or desynced, 4 synced.
+    pub local_state: u8,
+    /// `wsrep_cluster_conf_id`; `None` outside a primary component.
+    pub conf_id: Option<u64>,
+    /// `wsrep_cluster_size`.
+    pub cluster_size: u32,
+    pub read_only: bool,
+    /// `wsrep_desync`.
+    pub desync: bool,
+    /// `wsrep_reject_queries` is not NONE.
+    pub rejects_queries: bool,
+    /// `wsrep_sst_donor_rejects_queries`.
+    pub donor_rejects_queries: bool,
+    /// `pxc_maint_mode` is not DISABLED.
+    pub maintenance: bool,
+    /// `wsrep_local_recv_queue`.
+    pub recv_queue: u64,
+    /// `wsrep_local_recv_queue_max`.
+    pub recv_queue_max: u64,
+    /// `gmcast.segment`.
+    pub segment: u32,
+    /// `pc.weight`.
+    pub weight: u32,
+    /// `wsrep_last_committed`.
+    pub position: Option<Position>,
+}
+
+/// A server that is, or should be, a member of a replication group.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct GroupFacts {
+    /// `group_replication_group_name`; `None` = not set.
+    pub group_name: Option<String>,
+    /// Its own `MEMBER_STATE`; `Offline` if it has no row.
+    pub state: MemberState,
+    /// Its own `MEMBER_ROLE` is PRIMARY.
+    pub primary: bool,
+    /// `group_replication_single_primary_mode`.
+    pub single_primary: bool,
+    /// `VIEW_ID`: the incarnation of the group, and the counter of its views.
+    pub view: Option<(u64, u64)>,
+    /// `server_uuid`, which is its `MEMBER_ID`.
+    pub id: String,
+    /// All members of its view, itself included.
+    pub members: Vec<GroupMember>,
+    /// `read_only` or `super_read_only`.
+    pub read_only: bool,
+    pub offline_mode: bool,
+    /// `COUNT_TRANSACTIONS_REMOTE_IN_APPLIER_QUEUE`.
+    pub applier_queue: u64,
+}
+
+/// A row of `replication_group_members`.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct GroupMember {
+    pub id: String,
+    pub host: String,
+    pub port: u16,
+    pub state: MemberState,
+    pub primary: bool,
+}
+
+/// `MEMBER_STATE`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MemberState {
+    Online,
+    Recovering,
+    Unreachable,
+    Error,
+    #[default]
+    Offline,
+}
+
+/// A PostgreSQL server.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct PgsqlFacts {
+    pub in_recovery: bool,
+    /// `default_transaction_read_only`.
+    pub default_read_only: bool,
+    /// `None` = the monitor may not ask.
+    pub system_identifier: Option<String>,
+    /// A primary's is that of its current WAL file. A standby's is `received_tli`: `None` without a receiver or without `pg_monitor`.
+    pub timeline: Option<u32>,
+    /// A primary's current LSN; the greater of a standby's received and replayed LSN.
+    pub position: Option<Position>,
+    /// A standby's replayed LSN.
+    pub replayed: Option<Position>,
+    /// Its WAL receiver, if it has one; `None` = it has one, but the monitor lacks `pg_monitor` to see its state.
+    pub sources: Option<Vec<ReplicationSource>>,
+}
+
+impl ServerFacts {
+    /// Whether it refuses writes; `None` = it did not say.
+    pub fn read_only(&self) -> Option<bool> {
+        match self {
+            Self::Mysql(facts) => facts.read_only,
+            Self::Galera(facts) => Some(facts.read_only),
+            Self::Group(facts) => Some(facts.read_only),
+            Self::Pgsql(facts) => Some(facts.in_recovery || facts.default_read_only),
+        }
+    }
+
+    /// What all servers of its cluster have in common. Asynchronous MySQL has no such thing.
+    pub fn cluster_identity(&self) -> Option<&str> {
+        match self {
+            Self::Mysql(_) => None,
+            Self::Galera(facts) => facts.cluster_uuid.as_deref(),
+            Self::Group(facts) => facts.group_name.as_deref(),
+            Self::Pgsql(facts) => facts.system_identifier.as_deref(),
+        }
+    }
+
+    /// How far it has come.
+    pub fn position(&self) -> Option<&Position> {
+        match self {
+            Self::Mysql(facts) => facts.position.as_ref(),
+            Self::Galera(facts) => facts.position.as_ref(),
+            Self::Group(_) => None,
+            Self::Pgsql(facts) => facts.position.as_ref(),
+        }
+    }
+
+    /// The servers that it replicates from; `None` = unknown.
+    pub fn sources(&self) -> Option<&[ReplicationSource]> {
+        match self {
+            Self::Mysql(facts) => facts.sources.as_deref(),
+            Self::Pgsql(facts) => facts.sources.as_deref(),
+            Self::Galera(_) | Self::Group(_) => None,
+        }
+    }
+
+    /// Whether it is receiving from the server at `address`, which says `theirs` of itself; `None` = unknown.
+    pub fn replicates_from(&self, address: &ServerAddress, theirs: &Self) -> Option<bool> {
+        let is_it = |source: &ReplicationSource| match theirs {
+            // Servers often know one another by other addresses than the proxy does.
+            Self::Mysql(theirs) if source.server_id != 0 => source.server_id == theirs.server_id,
+            _ => *source.host == *address.host && source.port == address.port,
+        };
+        Some(
+            self.sources()?
+                .iter()
+                .any(|source| source.receiving && is_it(source)),
+        )
+    }
+
+    /// The facts without what moves with every transaction: positions and queues.
+    pub fn without_progress(&self) -> Self {
+        match self.clone() {
+            Self::Mysql(facts) => Self::Mysql(MysqlFacts {
+                position: None,
+                replicated: None,
+                ..facts
+            }),
+            Self::Galera(facts) => Self::Galera(GaleraFacts {
+                position: None,
+                recv_queue: 0,
+                recv_queue_max: 0,
+                ..facts
+            }),
+            Self::Group(facts) => Self::Group(GroupFacts {
+                applier_queue: 0,
+                ..facts
+            }),
+            Self::Pgsql(facts) => Self::Pgsql(PgsqlFacts {
+                position: None,
+                replayed: None,
+                ..facts
+            }),
+        }
+    }
+}
+
+impl MysqlFacts {
+    /// Whether it has all transactions up to `position`. MariaDB numbers a server's own writes on from the last replicated one, so they
+    /// can reach the number of a transaction that never arrived.
+    pub(crate) fn has_executed(&self, position: &Position) -> bool {
+        self.position
+            .as_ref()
+            .is_some_and(|own| own.contains(position))
+            && self.replicated.as_ref().is_none_or(|replicated| {
+                replicated.contains(&position.without_server(self.server_id))
+            })
+    }
+}
+
+impl GroupFacts {
+    /// `viable_candidate`: it is ONLINE, and more than half of its view is ONLINE or RECOVERING.
+    pub fn is_viable(&self) -> bool {
+        let present = self
+            .members
+            .iter()
+            .filter(|member| matches!(member.state, MemberState::Online | MemberState::Recovering));
+        self.state == MemberState::Online && 2 * present.count() > self.members.len()
+    }
+}

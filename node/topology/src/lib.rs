@@ -1,0 +1,16 @@
+//! The types that runtime, monitor and failover share. No I/O and no clock.
+//!
+//! `domain` is what the operator configured, `facts` and `vote` are what one node observes, `roles` is what the cluster decided.
+#![forbid(unsafe_code)]
+
+pub mod decide;
+mod domain;
+mod facts;
+mod fault;
+mod position;
+mod roles;
+pub mod verdict;
+mod vote;
+mod words;
+
+pub use self::{domain::*, facts::*, fault::*, position::*, roles::*, vote::*};

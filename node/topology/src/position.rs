@@ -1,0 +1,134 @@
+//! How far a server has come in the history of its cluster.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// GTIDs stay text until they are compared, which few of them ever are.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Position {
+    /// MySQL's `gtid_executed`: `uuid:1-5:7:tag:1-2,uuid:1-9`.
+    GtidSet(String),
+    /// MariaDB's `gtid_current_pos`: `domain-server-sequence` for each replication domain.
+    GtidList(String),
+    /// Galera's sequence number.
+    Seqno(u64),
+    /// PostgreSQL's LSN.
+    Lsn(u64),
+}
+
+/// First and last numbers of runs of transactions, by their origin: a UUID and a tag, or a replication domain.
+type Runs<'a> = BTreeMap<(&'a str, &'a str), Vec<(u64, u64)>>;
+
+impl Position {
+    /// Whether it has come at least as far as `other` in everything that `other` has.
+    pub fn contains(&self, other: &Self) -> bool {
+        let own = self.runs();
+        let has = |origin, (first, last): (u64, u64)| {
+            own.get(origin)
+                .is_some_and(|runs| runs.iter().any(|run| run.0 <= first && last <= run.1))
+        };
+        other
+            .runs()
+            .iter()
+            .all(|(origin, runs)| runs.iter().all(|run| has(origin, *run)))
+    }
+
+    /// Transactions or bytes so far: orders the servers of one cluster, and grows when one advances.
+    pub fn progress(&self) -> u64 {
+        self.runs()
+            .values()
+            .flatten()
+            .map(|(first, last)| last.saturating_add(1).saturating_sub(*first))
+            .fold(0, u64::saturating_add)
+    }
+
+    /// Without the MariaDB GTIDs that this server wrote.
+    pub(super) fn without_server(&self, server_id: u64) -> Self {
+        let Self::GtidList(text) = self else {
+            return self.clone();
+        };
+        let own = format!("-{server_id}-");
+        Self::GtidList(
+            text.split(',')
+                .filter(|gtid| !gtid.contains(&own))
+                .collect::<Vec<_>>()
+                .join(","),
+        )
+    }
+
+    fn runs(&self) -> Runs<'_> {
+        match self {
+            Self::GtidSet(text) => gtid_set(text),
+            Self::GtidList(text) => {
+                let gtids = text.split(',').filter_map(|gtid| {
+                    Some((
+                        gtid.split_once('-')?.0,
+                        gtid.rsplit_once('-')?.1.parse().ok()?,
+                    ))
+                });
+                gtids
+                    .map(|(domain, sequence)| ((domain, ""), vec![(1, sequence)]))
+                    .collect()
+            }
+            Self::Seqno(number) | Self::Lsn(number) => Runs::from([(("", ""), vec![(1, *number)])]),
+        }
+    }
+}
+
+fn gtid_set(text: &str) -> Runs<'_> {
+    let mut runs = Runs::new();
+    for (uuid, parts) in text.split(',').filter_map(|set| set.trim().split_once(':')) {
+        let mut tag = "";
+        for part in parts.split(':') {
+            let (first, last) = part.split_once('-').unwrap_or((part, part));
+            match (first.parse(), last.parse()) {
+                (Ok(first), Ok(last)) => runs.entry((uuid, tag)).or_default().push((first, last)),
+                _ => tag = part,
+            }
+        }
+    }
+    runs
+}
+
+/// As the server writes it.
+impl fmt::Display for Position {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::GtidSet(text) | Self::GtidList(text) => f.write_str(text),
+            Self::Seqno(number) => write!(f, "{number}"),
+            Self::Lsn(lsn) => write!(f, "{:X}/{:X}", lsn >> 32, lsn & 0xffff_ffff),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn positions_are_compared_origin_by_origin() {
+        let (set, list) = (
+            |text: &str| Position::GtidSet(text.into()),
+            |text: &str| Position::GtidList(text.into()),
+        );
+        for (own, other, contains, progress) in [
+            (set("a:1-5,\nb:1"), set("a:1-4,b:1"), true, 6),
+            (set("a:1-3:5-9"), set("a:1-5"), false, 8),
+            (set("a:1-9"), set("a:1-2:tag:1"), false, 9),
+            (set("a:1-9"), set("b:1"), false, 9),
+            (list("0-2-8,1-1-3"), list("0-1-7"), true, 11),
+            (list("0-1-8"), list("0-1-7,1-1-1"), false, 8),
+            (Position::Lsn(7), Position::Lsn(7), true, 7),
+            (Position::Seqno(6), Position::Seqno(7), false, 6),
+        ] {
+            assert_eq!(
+                (own.contains(&other), own.progress()),
+                (contains, progress),
+                "{own} and {other}"
+            );
+        }
+    }
+}

@@ -1,0 +1,206 @@
+//! What the cluster has decided about a domain: the rows of `failover_state`, `failover_roles` and `failover_downtimes`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorumsql_types::ServerAddress;
+
+use super::{Domain, DomainMember, Position, words};
+
+/// The committed state of one domain. The default is a domain about which nothing has been decided.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct DomainState {
+    pub role_version: u64,
+    pub phase: Phase,
+    /// By an operator: nothing changes automatically.
+    pub frozen: bool,
+    /// The opening budget is used up: no other server is opened automatically.
+    pub blocked: bool,
+    /// PostgreSQL's system identifier, Galera's state UUID, or the group's name.
+    pub identity: Option<String>,
+    /// The highest timeline of a PostgreSQL writer of this domain; 0 = none yet.
+    pub highest_timeline: u32,
+    /// How far a lost writer had come, if that was noted since the last opening.
+    pub last_position: Option<Position>,
+    /// A member without an entry is new. An entry may outlive its member.
+    pub roles: BTreeMap<ServerAddress, Assignment>,
+    /// Servers in a downtime.
+    pub downtimes: BTreeSet<ServerAddress>,
+}
+
+impl DomainState {
+    /// The servers that have the writer role.
+    pub fn writers(&self) -> impl Iterator<Item = &ServerAddress> {
+        self.roles
+            .iter()
+            .filter(|(_, assignment)| assignment.role == Role::Writer)
+            .map(|(address, _)| address)
+    }
+
+    /// Whether any member has a role. A domain whose servers were all replaced starts anew.
+    pub fn is_decided(&self, domain: &Domain) -> bool {
+        domain
+            .members
+            .iter()
+            .any(|member| self.roles.contains_key(&member.address))
+    }
+
+    /// The cluster identity and the timeline against which members are checked.
+    pub fn lineage(&self, domain: &Domain) -> (Option<&str>, u32) {
+        if self.is_decided(domain) && !domain.has_independent_writers() {
+            (self.identity.as_deref(), self.highest_timeline)
+        } else {
+            (None, 0)
+        }
+    }
+
+    /// The role of a member. A new one reads if its row says so, and is not used otherwise.
+    pub fn assignment(&self, domain: &Domain, member: &DomainMember) -> Assignment {
+        match self.roles.get(&member.address) {
+            Some(assignment) => *assignment,
+            None if member.hostgroup == domain.reader => {
+                Assignment::new(Role::Reader, Reason::Configured)
+            }
+            None => Assignment::new(Role::Excluded, Reason::New),
+        }
+    }
+}
+
+/// The role of one server and why it has it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, serde::Serialize)]
+pub struct Assignment {
+    pub role: Role,
+    pub reason: Reason,
+    /// A latched server is not promoted, even if it is the only writable one.
+    pub latched: bool,
+}
+
+impl Assignment {
+    /// One that is not latched.
+    pub const fn new(role: Role, reason: Reason) -> Self {
+        Self {
+            role,
+            reason,
+            latched: false,
+        }
+    }
+
+    /// A latched quarantine.
+    pub const fn latched(reason: Reason) -> Self {
+        Self {
+            role: Role::Quarantined,
+            reason,
+            latched: true,
+        }
+    }
+}
+
+words! {
+    /// Whether a domain takes writes.
+    #[derive(Default)]
+    Phase {
+        Open = "open",
+        #[default]
+        Closed = "closed",
+        /// The old writer is closed; the new one is opened when every node knows that or has lost its route lease.
+        Moving = "moving",
+    }
+}
+
+words! {
+    /// What a server is used for.
+    Role {
+        Writer = "writer",
+        /// Could write, but there are enough writers.
+        Backup = "backup",
+        Reader = "reader",
+        /// Out of use until its fault is over.
+        Offline = "offline",
+        /// Out of use because its data may differ from the writer's.
+        Quarantined = "quarantined",
+        /// Not judged yet.
+        Excluded = "excluded",
+    }
+}
+
+impl Role {
+    /// Whether a server in this role gets traffic.
+    pub const fn serves(self) -> bool {
+        matches!(self, Self::Writer | Self::Backup | Self::Reader)
+    }
+}
+
+words! {
+    /// Why a server has its role, or why a decision was made.
+    Reason {
+        Configured = "configured",
+        FollowDatabase = "follow_database",
+        WriterDown = "writer_down",
+        /// A server that was not the writer is down.
+        Down = "down",
+        WriterReadOnly = "writer_read_only",
+        NotPrimaryComponent = "not_primary_component",
+        NotViable = "not_viable",
+        StaleView = "stale_view",
+        StaleTimeline = "stale_timeline",
+        StaleData = "stale_data",
+        WrongCluster = "wrong_cluster",
+        TwoWritable = "two_writable",
+        TwoComponents = "two_components",
+        Diverged = "diverged",
+        Inconsistent = "inconsistent",
+        Desynced = "desynced",
+        Donor = "donor",
+        RejectsQueries = "rejects_queries",
+        Maintenance = "maintenance",
+        QueueTooLong = "queue_too_long",
+        SurplusWriter = "surplus_writer",
+        FailBack = "fail_back",
+        LastResort = "last_resort",
+        Operator = "operator",
+        Switchover = "switchover",
+        New = "new",
+        Downtime = "downtime",
+        Starting = "starting",
+    }
+}
+
+impl Reason {
+    /// The reason as a clause about the server.
+    pub const fn explanation(self) -> &'static str {
+        match self {
+            Self::Configured => "the configuration says so",
+            Self::FollowDatabase => "its own state fits the role",
+            Self::WriterDown => "it went down as the writer",
+            Self::Down => "it is down",
+            Self::WriterReadOnly => "it became read-only as the writer",
+            Self::NotPrimaryComponent => "it is not in the primary component",
+            Self::NotViable => "it is not ONLINE in a group that has a majority",
+            Self::StaleView => "it reports a membership that the other members have left behind",
+            Self::StaleTimeline => "it is a primary on an older timeline than the last writer's",
+            Self::StaleData => "it lacks transactions that the last writer had",
+            Self::WrongCluster => {
+                "it belongs to another cluster (its system identifier, state UUID or group name differs)"
+            }
+            Self::TwoWritable => "it was found writable while another server had the writer role",
+            Self::TwoComponents => "the members do not agree on one primary component",
+            Self::Diverged => {
+                "it was writable or followed a second primary, and has not been seen to apply the writer's changes since"
+            }
+            Self::Inconsistent => "it is a secondary, but writable",
+            Self::Desynced => "it is desynced",
+            Self::Donor => "it is a donor",
+            Self::RejectsQueries => "it rejects queries",
+            Self::Maintenance => "it is in maintenance",
+            Self::QueueTooLong => "its receive queue grew beyond max_transactions_behind",
+            Self::SurplusWriter => {
+                "it could write, but comes after the writer (incumbent, promotion_rule, segment, weight, address)"
+            }
+            Self::FailBack => "a better candidate is back",
+            Self::LastResort => "it is desynced, a donor or behind, but no better member is left",
+            Self::Operator | Self::Switchover => "an operator asked for it",
+            Self::New => "there is no verdict on it yet",
+            Self::Downtime => "it is in a downtime",
+            Self::Starting => "it is starting, joining or shutting down",
+        }
+    }
+}

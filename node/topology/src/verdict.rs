@@ -1,0 +1,184 @@
+//! From the votes of all nodes to the cluster's verdict on a server. Pure.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use quorumsql_types::ServerAddress;
+
+use crate::{Observation, ServerFacts, Vote, words};
+
+/// What all nodes observe of the servers of one domain at one moment.
+#[derive(Clone, Debug)]
+pub struct Survey {
+    /// The number of voters, those included of which nothing has been heard.
+    pub observers: usize,
+    /// The moment to which the ages of the observations refer.
+    pub at: Instant,
+    /// Observations with the id of the node that made them.
+    pub servers: BTreeMap<ServerAddress, Vec<(u64, Observation)>>,
+}
+
+words! {
+    /// Whether the cluster reaches a server.
+    Verdict {
+        /// A majority reaches it.
+        Healthy = "healthy",
+        /// A majority finds it down and nobody reaches it.
+        Down = "down",
+        /// A majority finds it down, but some node reaches it.
+        Contested = "contested",
+        /// A minority reaches it, and no majority finds it down.
+        Partial = "partial",
+        Unknown = "unknown",
+    }
+}
+
+impl Survey {
+    /// The verdict on one server.
+    pub fn verdict(&self, server: &ServerAddress) -> Verdict {
+        self.ballot(server).verdict()
+    }
+
+    /// All observations of one server.
+    pub fn ballot(&self, server: &ServerAddress) -> Ballot<'_> {
+        Ballot {
+            observers: self.observers,
+            at: self.at,
+            observations: self.servers.get(server).map_or(&[], Vec::as_slice),
+        }
+    }
+}
+
+/// What all nodes observe of one server.
+#[derive(Clone, Copy, Debug)]
+pub struct Ballot<'a> {
+    observers: usize,
+    pub at: Instant,
+    pub observations: &'a [(u64, Observation)],
+}
+
+impl<'a> Ballot<'a> {
+    fn verdict(self) -> Verdict {
+        match (self.majority(Vote::is_down), self.count(Vote::is_reachable)) {
+            _ if self.majority(Vote::is_reachable) => Verdict::Healthy,
+            (true, 0) => Verdict::Down,
+            (true, _) => Verdict::Contested,
+            (false, 0) => Verdict::Unknown,
+            (false, _) => Verdict::Partial,
+        }
+    }
+
+    /// How many nodes vote like this.
+    pub fn count(self, like: impl Fn(Vote) -> bool) -> usize {
+        self.all().filter(|one| like(one.vote)).count()
+    }
+
+    /// Whether more than half of all nodes vote like this.
+    pub(crate) fn majority(self, like: impl Fn(Vote) -> bool) -> bool {
+        self.count(like) > self.observers / 2
+    }
+
+    /// What the server says now: the newest of the fresh answers.
+    pub fn facts(self) -> Option<&'a ServerFacts> {
+        self.newest()?.facts.as_deref()
+    }
+
+    /// What the server said last, however long ago.
+    pub fn last_facts(self) -> Option<&'a ServerFacts> {
+        self.all()
+            .filter(|one| one.facts.is_some())
+            .min_by_key(|one| one.age_ms)?
+            .facts
+            .as_deref()
+    }
+
+    /// When the probe began that brought [`Self::facts`].
+    pub(crate) fn probed_at(self) -> Option<Instant> {
+        self.at
+            .checked_sub(Duration::from_millis(self.newest()?.age_ms))
+    }
+
+    /// Whether two nodes have fresh facts that pass `test`; in a cluster of one node, two connections.
+    pub(crate) fn confirms(self, test: impl Fn(&ServerFacts) -> bool) -> bool {
+        let mut agreeing = self
+            .all()
+            .filter(|one| one.fresh_facts().is_some_and(&test));
+        if self.observers == 1 {
+            agreeing.any(|one| one.confirmed)
+        } else {
+            agreeing.count() >= 2
+        }
+    }
+
+    /// Whether enough nodes get facts for a burst to confirm them.
+    pub(crate) fn can_confirm(self) -> bool {
+        self.count(|vote| vote == Vote::Up) >= self.observers.min(2)
+    }
+
+    fn newest(self) -> Option<&'a Observation> {
+        self.all()
+            .filter(|one| one.fresh_facts().is_some())
+            .min_by_key(|one| one.age_ms)
+    }
+
+    fn all(self) -> impl Iterator<Item = &'a Observation> {
+        self.observations.iter().map(|(_, observation)| observation)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_combination_of_votes_gives_the_verdict_of_the_table() {
+        // Three that reach, two that find it down, two that abstain; the eighth choice is a missing node.
+        const VOTES: [Vote; 7] = [
+            Vote::Up,
+            Vote::UpUnknown,
+            Vote::Starting,
+            Vote::DownRefused,
+            Vote::DownSilent,
+            Vote::Suspect,
+            Vote::Abstain,
+        ];
+        // A row for each number of nodes that reach the server, a letter for each number that finds it down.
+        let tables: [&[&str]; 3] = [
+            &["ud", "h"],
+            &["uudd", "ppc", "hh", "h"],
+            &["uuuddd", "pppcc", "pppc", "hhh", "hh", "h"],
+        ];
+        for table in tables {
+            let observers = table.len() - 1;
+            for combination in 0..1_usize << (3 * observers) {
+                let choices: Vec<usize> = (0..observers)
+                    .map(|node| (combination >> (3 * node)) & 7)
+                    .collect();
+                let votes = choices.iter().filter_map(|choice| VOTES.get(*choice));
+                let observations: Vec<_> = (1..)
+                    .zip(votes.map(|vote| Observation {
+                        vote: *vote,
+                        ..Observation::default()
+                    }))
+                    .collect();
+                let [reachable, down] = [0..3, 3..5].map(|range| {
+                    choices
+                        .iter()
+                        .filter(|choice| range.contains(*choice))
+                        .count()
+                });
+                let verdict = Ballot {
+                    observers,
+                    at: Instant::now(),
+                    observations: &observations,
+                }
+                .verdict();
+                assert_eq!(
+                    verdict.as_str()[..1],
+                    table[reachable][down..=down],
+                    "{observations:?}"
+                );
+            }
+        }
+    }
+}
