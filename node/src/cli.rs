@@ -66,7 +66,7 @@ pub(crate) enum RecoveryCommand {
     },
     /// Prints how far the log of a stopped node goes.
     RaftInspect(ConfigArgs),
-    /// Makes a stopped survivor the only member of a new cluster, when the majority is lost for good (docs/force-new-cluster.md).
+    /// Makes a stopped survivor the only member of a new cluster, when the majority is lost for good (docs/lost-majority.md).
     ForceNewCluster {
         #[command(flatten)]
         config: ConfigArgs,

@@ -1,4 +1,4 @@
-//! What this node counts and sees, under ProxySQL's names (admin-tables.md 7 to 10, docs/statistics.md).
+//! What this node counts and sees, under ProxySQL's names (docs/monitoring.md).
 //!
 //! ```text
 //! data plane, monitor, process ─► figures ─┬─► tables ─► admin SQL
