@@ -1,4 +1,5 @@
-//! A document is the configuration that somebody wants: rows by table, and values of variables (docs/apply.md).
+//! A document is the configuration that somebody wants: rows by table, and values of variables
+//! (docs/files-and-grpc.md).
 //!
 //! ```text
 //! YAML, JSON ─► yaml ──────┐

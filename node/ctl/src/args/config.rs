@@ -1,4 +1,4 @@
-//! `ctl config`, `ctl apply`, `ctl import` and `ctl sql` (docs/apply.md, docs/import.md).
+//! `ctl config`, `ctl apply`, `ctl import` and `ctl sql` (docs/files-and-grpc.md).
 
 use std::path::PathBuf;
 
@@ -7,7 +7,7 @@ use clap::{Args, Subcommand, ValueEnum};
 /// The verbs of `ctl` that call the services Config and Sql.
 #[derive(Subcommand, Debug)]
 pub enum ConfigCommand {
-    /// Makes the cluster's configuration equal to a file, as one revision (docs/apply.md).
+    /// Makes the cluster's configuration equal to a file, as one revision (docs/files-and-grpc.md).
     Apply {
         #[command(flatten)]
         apply: ApplyArgs,
@@ -21,7 +21,7 @@ pub enum ConfigCommand {
         #[command(flatten)]
         output: OutputArgs,
     },
-    /// Reads the configuration of another program and shows what it would change (docs/import.md).
+    /// Reads the configuration of another program and shows what it would change (docs/from-proxysql.md).
     #[command(subcommand)]
     Import(ImportSource),
     /// Runs statements of the admin ports.

@@ -1,5 +1,6 @@
 //! Turns the configuration of ProxySQL or PgBouncer into a [`Document`] and a report of what could not be taken as it was
-//! (docs/import.md). Sources are only read, and the cluster is not known here.
+//! (docs/from-proxysql.md, docs/from-pgbouncer.md). Sources are only read, and the cluster is not
+//! known here.
 
 mod files;
 pub mod pgbouncer;
