@@ -6,6 +6,7 @@ use tonic::{Code, Status};
 #[derive(thiserror::Error, Debug)]
 #[error("{message}")]
 pub struct ExitError {
+    /// The status with which the process exits.
     pub exit_code: u8,
     message: String,
 }

@@ -8,6 +8,7 @@ use saphyr_parser::{Event, Parser, ScalarStyle, StrInput};
 use super::tree::{MAX_DEPTH, Tree, check_unique};
 use super::{Document, DocumentError};
 
+/// Reads a document in YAML or JSON.
 pub fn parse(text: &str) -> Result<Document, DocumentError> {
     let mut reader = YamlReader {
         parser: Parser::new_from_str(text.trim_start_matches('\u{feff}')),
@@ -98,6 +99,7 @@ pub fn write(document: &Document) -> String {
     text
 }
 
+/// Writes a document as JSON.
 pub fn write_json(document: &Document) -> String {
     serde_json::to_string_pretty(&Tree::Group(document.sections())).expect("all keys are texts")
         + "\n"

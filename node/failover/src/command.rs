@@ -101,13 +101,19 @@ pub enum CommandError {
     NotFound(String),
     /// The state of the domain does not allow it.
     #[error("{reason}: {text}")]
-    Refused { reason: String, text: String },
+    Refused {
+        /// The obstacle, as a word for programs.
+        reason: String,
+        /// What is in the way and what to do.
+        text: String,
+    },
     /// Somebody else has changed the roles.
     #[error("{0}")]
     Conflict(String),
     /// There is no holder.
     #[error("{0}")]
     Unavailable(String),
+    /// The command may or may not have been carried out.
     #[error("{0}")]
     Unknown(String),
 }

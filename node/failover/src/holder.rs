@@ -189,7 +189,7 @@ impl Holder {
             .send_if_modified(|bursts| bursts.request(servers));
     }
 
-    /// Returns when every node routes without the writer that was closed last, or has lost its lease (E7.3).
+    /// Returns when every node routes without the writer that was closed last, or has lost its lease.
     pub(super) async fn fence_passed(&self, view: &DomainView) {
         let mut grants = self.grants.subscribe();
         while let Some(end) = self.outstanding_lease(view) {

@@ -1,4 +1,4 @@
-//! Who is the writer, decided once for all nodes (monitoring-and-failover.md part E).
+//! Who is the writer, decided once for all nodes.
 //!
 //! ```text
 //! every node:  monitor ─► reporter ──observations, index in force──►┐          ◄── bursts, route leases

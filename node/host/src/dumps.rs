@@ -28,6 +28,7 @@ pub struct Dumps(PathBuf);
 pub struct CoreName(String);
 
 impl CoreName {
+    /// `None` = `name` cannot be used as the name of a dump.
     pub fn new(name: &str) -> Option<Self> {
         let is_plain = name
             .chars()
@@ -38,6 +39,7 @@ impl CoreName {
 }
 
 impl Dumps {
+    /// Dumps go below `data_dir`.
     pub fn new(data_dir: &Path) -> Self {
         Self(data_dir.join("dumps"))
     }

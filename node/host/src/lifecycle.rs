@@ -29,6 +29,7 @@ pub enum ProcessCommand {
     Pause,
     /// As `Pause`, and end all sessions.
     Stop,
+    /// Takes clients again after a pause.
     Resume,
     /// The same as `Resume`, but for the words of its refusal.
     Start,

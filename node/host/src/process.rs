@@ -91,6 +91,7 @@ pub fn own_program(verb: &str) -> Command {
 pub struct PidFile(PathBuf);
 
 impl PidFile {
+    /// Writes this process's id to `path`.
     pub fn write(path: &Path) -> anyhow::Result<Self> {
         let file = Self(path.to_owned());
         file.renew().map(|()| file)

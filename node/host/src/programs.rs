@@ -22,10 +22,13 @@ pub struct Programs(pub PathBuf);
 /// Why a program is not started.
 #[derive(thiserror::Error, Debug)]
 pub enum ProgramError {
+    /// The bootstrap file names no `programs_dir`.
     #[error("[node] programs_dir is not set")]
     NoDirectory,
+    /// The file is no program below `programs_dir`.
     #[error("it is not a file below [node] programs_dir ({})", .0.display())]
     Outside(PathBuf),
+    /// The operating system refused.
     #[error(transparent)]
     System(#[from] io::Error),
 }
@@ -84,6 +87,7 @@ pub struct Program {
 }
 
 impl Program {
+    /// Waits for its end.
     pub async fn wait(&mut self) -> io::Result<ExitStatus> {
         self.child.wait().await
     }

@@ -26,6 +26,7 @@ const SEARCH_TIME: Duration = Duration::from_secs(60);
 /// The holder should get this node's observation of a server now.
 #[derive(Clone, Debug)]
 pub struct ProbeNotice {
+    /// The server that was probed.
     pub server: ServerId,
     /// Vote or facts differ from those before: the other nodes should look, too.
     pub changed: bool,

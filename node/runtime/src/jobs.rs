@@ -10,8 +10,11 @@ use super::rows::each;
 /// An active row.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Job {
+    /// The column `id`.
     pub id: i64,
+    /// Time between two starts.
     pub interval: Duration,
+    /// The column `filename`.
     pub program: PathBuf,
     /// `arg1` to `arg5`, up to the first NULL.
     pub arguments: Vec<String>,

@@ -102,6 +102,7 @@ pub struct Runtime {
     reader: Mutex<Option<rusqlite::Connection>>,
     /// Why something newer than what is in force is not.
     trouble: Mutex<Option<String>>,
+    /// What an operator has put in force on this node alone.
     pub overrides: LocalOverrides,
     /// While the old process of a restart drains: index of the failover state that it obeys.
     predecessor: Mutex<Option<u64>>,
@@ -283,6 +284,7 @@ impl Runtime {
         *self.predecessor.lock() = index;
     }
 
+    /// Whether an old process of this node still serves clients.
     pub fn has_predecessor(&self) -> bool {
         self.predecessor.lock().is_some()
     }

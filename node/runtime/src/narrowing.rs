@@ -113,7 +113,7 @@ fn lagging(row: &ServerRow, seen: &Observation, limits: Limits) -> Option<Exclus
         .then(|| (ServerStatus::Lagging, why.into()))
 }
 
-/// GR8.
+/// Takes a group member out of use while its applier queue is longer than `limit`.
 fn queued(seen: &Observation, limit: u64) -> Option<Exclusion> {
     let status = match seen
         .local

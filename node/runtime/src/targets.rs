@@ -18,33 +18,47 @@ pub type Targets = HashMap<ServerId, Arc<Target>>;
 /// One server, whatever number of hostgroups it is in.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Target {
+    /// Protocol and address.
     pub server: ServerId,
+    /// How the monitor's connection is protected.
     pub tls: ServerTls,
+    /// The domains that it is a member of.
     pub domains: Vec<DomainId>,
     /// `None` = it is in no domain.
     pub role: Option<RoleCheck>,
     /// One of its rows has a `max_replication_lag`.
     pub lag: bool,
+    /// Account and schedules of its checks.
     pub settings: Arc<MonitorSettings>,
 }
 
 /// How a server is asked for its role.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RoleCheck {
+    /// By the `check_type` of its pair.
     ReadOnly(CheckType),
+    /// By its `wsrep_*` status.
     Galera,
+    /// By the tables of Group Replication.
     Group,
 }
 
 /// The variables `*-monitor_*` of one protocol.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MonitorSettings {
+    /// The account with which the monitor logs in.
     pub account: Arc<ProbeAccount>,
+    /// Schedule of the connect check.
     pub connect: Schedule,
+    /// Schedule of the ping check.
     pub ping: Schedule,
+    /// Schedule of the `read_only` check.
     pub read_only: Schedule,
+    /// Schedule of the replication lag check.
     pub lag: Schedule,
+    /// Schedule of the Galera check.
     pub galera: Schedule,
+    /// Schedule of the Group Replication check.
     pub group: Schedule,
     /// `monitor_replication_lag_use_percona_heartbeat`, quoted.
     pub heartbeat: Option<String>,
@@ -52,6 +66,7 @@ pub struct MonitorSettings {
     pub queue_count: usize,
     /// `monitor_groupreplication_max_transactions_behind_for_read_only`.
     pub queue_limits_readers: bool,
+    /// The same variable, for members that are writable.
     pub queue_limits_writers: bool,
     /// `failover-refused_count`.
     pub refused_count: u32,

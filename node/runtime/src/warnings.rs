@@ -53,7 +53,7 @@ pub(super) fn after_load(
     warnings
 }
 
-/// E2.3.5.
+/// Warns that the rows name another writer than the decided one, since LOAD never moves a writer.
 fn writer_not_moved(domain: &Domain, state: &DomainState) -> Option<String> {
     let writer = state
         .writers()
@@ -81,7 +81,7 @@ fn roles_stand_still(domain: &Domain, state: &DomainState) -> Option<String> {
     })
 }
 
-/// failover-durability.md 4.6: statements wait for a new writer for `connect_timeout_server_max` only.
+/// Statements wait for a new writer for `connect_timeout_server_max` only.
 fn outage_too_long(domain: &Domain, variables: &Prefixed<'_>) -> Option<String> {
     let (check, database) = match domain.kind {
         DomainKind::Pair(_) => ("read_only", Duration::ZERO),

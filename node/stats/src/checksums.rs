@@ -9,15 +9,18 @@ use serde::{Deserialize, Serialize};
 /// One module.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ModuleChecksum {
+    /// The module, as ProxySQL names it.
     pub name: String,
     /// The revision that changed it last.
     pub version: i64,
     /// The time of that revision; 0 when history no longer has it.
     pub epoch: i64,
+    /// The checksum as tables show it.
     pub checksum: String,
 }
 
 impl ModuleChecksum {
+    /// Reads the checksums of all modules from `state.db`.
     pub fn all(state: &Connection) -> rusqlite::Result<Vec<Self>> {
         let sql = "SELECT runtime_revision, coalesce(at_ms / 1000, 0) FROM main.module_state \
                    LEFT JOIN main.config_history ON revision = runtime_revision WHERE module = ?1";

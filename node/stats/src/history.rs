@@ -37,6 +37,7 @@ const GRAPHS: [(&str, &str); 5] = [
 /// A table of the file.
 #[derive(Debug)]
 pub struct HistoryTable {
+    /// The table's name.
     pub name: String,
     /// Its definition, ` , ` between the parts.
     pub columns: String,
@@ -98,6 +99,7 @@ impl HistoryFile {
         }
     }
 
+    /// Where the file is.
     pub fn path(&self) -> &Path {
         &self.path
     }

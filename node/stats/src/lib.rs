@@ -49,7 +49,9 @@ pub struct Statistics {
     control: Handle,
     /// The pools of each protocol when their `_reset` table was read last. The counters themselves go on, for `/metrics`.
     pools_at_reset: [Mutex<BTreeMap<(HostgroupId, ServerAddress), PoolRow>>; 2],
+    /// `stats.db`, with the tables of `stats_history`.
     pub history: HistoryFile,
+    /// Writes core dumps and memory profiles.
     pub dumps: Dumps,
     /// Logins and commands on this node. Other members ask for them; stats accounts do not see them.
     pub audit: Audit,

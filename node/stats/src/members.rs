@@ -26,7 +26,9 @@ const MAX_BYTES: usize = 7 << 20;
 /// What KILL ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum KillScope {
+    /// The whole session.
     Connection,
+    /// Only its running statement.
     Query,
 }
 

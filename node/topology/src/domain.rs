@@ -10,6 +10,7 @@ use super::{ServerId, words};
 /// The name of a domain. Displayed as `mysql hostgroup 10`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct DomainId {
+    /// Each protocol has its own hostgroup numbers.
     pub protocol: Protocol,
     /// `writer_hostgroup`.
     pub writer: HostgroupId,
@@ -39,10 +40,13 @@ impl fmt::Display for DomainId {
 /// One active row of `*_replication_hostgroups`, `mysql_galera_hostgroups` or `mysql_group_replication_hostgroups`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Domain {
+    /// Protocol and writer hostgroup.
     pub id: DomainId,
     /// `reader_hostgroup`.
     pub reader: HostgroupId,
+    /// How its servers replicate.
     pub kind: DomainKind,
+    /// How its writer is chosen.
     pub policy: Policy,
     /// Every server with a row in one of its hostgroups, once, ordered by address.
     pub members: Vec<DomainMember>,
@@ -83,7 +87,9 @@ impl Domain {
 pub enum DomainKind {
     /// Asynchronous replication of MySQL, MariaDB or PostgreSQL.
     Pair(CheckType),
+    /// A Galera cluster.
     Galera(Group),
+    /// A MySQL replication group.
     GroupReplication(Group),
 }
 
@@ -121,9 +127,13 @@ words! {
 /// The columns that `mysql_galera_hostgroups` and `mysql_group_replication_hostgroups` have beyond a pair's.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Group {
+    /// `backup_writer_hostgroup`.
     pub backup: HostgroupId,
+    /// `offline_hostgroup`.
     pub offline: HostgroupId,
+    /// How many members may be writers at once.
     pub max_writers: usize,
+    /// `writer_is_also_reader`.
     pub readers: Readers,
     /// 0 = the queue is not checked.
     pub max_transactions_behind: u64,
@@ -141,11 +151,13 @@ words! {
 /// A server of a domain, with its row of `failover_servers`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DomainMember {
+    /// Host and port.
     pub address: ServerAddress,
     /// The first of the domain's hostgroups in which it has a row.
     pub hostgroup: HostgroupId,
     /// The row that it would have as a writer is OFFLINE_SOFT or OFFLINE_HARD.
     pub disabled: bool,
+    /// Whether it should become the writer.
     pub rule: PromotionRule,
     /// `promotion_weight`, else the weight of its row.
     pub weight: u32,
@@ -170,17 +182,27 @@ words! {
 pub struct Policy {
     /// The column `active`, `failover-enabled` and `*-monitor_enabled` together; `false` = nothing is decided automatically.
     pub active: bool,
+    /// Whether a pair may have several writers.
     pub writers: Writers,
+    /// What a node without a route lease refuses.
     pub minority: MinorityPolicy,
+    /// How long a node may use the writer after its last contact with the holder.
     pub route_lease: Duration,
+    /// Rounds for which a soft fault is tolerated.
     pub retry_down: u64,
+    /// Good rounds before a server that had a soft fault is used again.
     pub retry_up: u64,
+    /// Whether a better server takes the role back from a healthy writer.
     pub fail_back: bool,
+    /// What happens to a writer that only a minority reaches.
     pub partial_visibility: PartialVisibility,
     /// How long transactions may go on on a writer that lost its role in a planned way.
     pub drain: Duration,
+    /// Whose weight and limits a writer's rows have.
     pub role_attributes: RoleAttributes,
+    /// The main Galera segment.
     pub segment: u32,
+    /// Whether writers are chosen from the main segment.
     pub segment_policy: SegmentPolicy,
 }
 
@@ -249,9 +271,13 @@ words! {
 /// The variables `failover-*` that the holder reads.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FailoverVariables {
+    /// Time between two reports of a node to the holder.
     pub observation_interval: Duration,
+    /// Least time between two probe bursts of a server.
     pub burst_min: Duration,
+    /// The period in which openings count against the budget.
     pub openings_window: Duration,
+    /// How long a writer may answer no write before it counts as stalled.
     pub write_stall: Duration,
 }
 

@@ -11,17 +11,20 @@ use super::position::Position;
 pub enum ServerFacts {
     /// MySQL or MariaDB in a replication pair.
     Mysql(MysqlFacts),
+    /// A Galera node.
     Galera(GaleraFacts),
     /// Group Replication.
     Group(GroupFacts),
+    /// A PostgreSQL primary or standby.
     Pgsql(PgsqlFacts),
 }
 
 /// A MySQL or MariaDB server with asynchronous replication.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct MysqlFacts {
-    /// By the pair's `check_type`; `None` = the answer was neither on nor off (W12).
+    /// By the pair's `check_type`; `None` = the answer was neither on nor off.
     pub read_only: Option<bool>,
+    /// `@@server_id`.
     pub server_id: u64,
     /// What it has executed; `None` = it uses no GTIDs.
     pub position: Option<Position>,
@@ -34,7 +37,9 @@ pub struct MysqlFacts {
 /// The server that a replica takes its changes from, as the replica names it.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct ReplicationSource {
+    /// Host name or address.
     pub host: String,
+    /// TCP port.
     pub port: u16,
     /// The source's `server_id`; 0 = unknown, and always on PostgreSQL.
     pub server_id: u64,
@@ -61,6 +66,7 @@ pub struct GaleraFacts {
     pub conf_id: Option<u64>,
     /// `wsrep_cluster_size`.
     pub cluster_size: u32,
+    /// `@@read_only`.
     pub read_only: bool,
     /// `wsrep_desync`.
     pub desync: bool,
@@ -101,6 +107,7 @@ pub struct GroupFacts {
     pub members: Vec<GroupMember>,
     /// `read_only` or `super_read_only`.
     pub read_only: bool,
+    /// `@@offline_mode`.
     pub offline_mode: bool,
     /// `COUNT_TRANSACTIONS_REMOTE_IN_APPLIER_QUEUE`.
     pub applier_queue: u64,
@@ -109,10 +116,15 @@ pub struct GroupFacts {
 /// A row of `replication_group_members`.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct GroupMember {
+    /// `MEMBER_ID`.
     pub id: String,
+    /// `MEMBER_HOST`.
     pub host: String,
+    /// `MEMBER_PORT`.
     pub port: u16,
+    /// `MEMBER_STATE`.
     pub state: MemberState,
+    /// `MEMBER_ROLE` is PRIMARY.
     pub primary: bool,
 }
 
@@ -120,10 +132,15 @@ pub struct GroupMember {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MemberState {
+    /// A working member.
     Online,
+    /// It is catching up with the group.
     Recovering,
+    /// The member that was asked does not hear it.
     Unreachable,
+    /// It has left the group after an error.
     Error,
+    /// It belongs to no group.
     #[default]
     Offline,
 }
@@ -131,6 +148,7 @@ pub enum MemberState {
 /// A PostgreSQL server.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct PgsqlFacts {
+    /// `pg_is_in_recovery()`.
     pub in_recovery: bool,
     /// `default_transaction_read_only`.
     pub default_read_only: bool,

@@ -9,7 +9,9 @@ use super::{Domain, DomainMember, Position, words};
 /// The committed state of one domain. The default is a domain about which nothing has been decided.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct DomainState {
+    /// Counts the decisions, so that one made on an older state is refused.
     pub role_version: u64,
+    /// Whether the domain has a writer.
     pub phase: Phase,
     /// By an operator: nothing changes automatically.
     pub frozen: bool,
@@ -68,7 +70,9 @@ impl DomainState {
 /// The role of one server and why it has it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, serde::Serialize)]
 pub struct Assignment {
+    /// The server's role.
     pub role: Role,
+    /// Why it has that role.
     pub reason: Reason,
     /// A latched server is not promoted, even if it is the only writable one.
     pub latched: bool,

@@ -53,7 +53,9 @@ impl Survey {
 #[derive(Clone, Copy, Debug)]
 pub struct Ballot<'a> {
     observers: usize,
+    /// The moment of the count.
     pub at: Instant,
+    /// Observations by the id of their node.
     pub observations: &'a [(u64, Observation)],
 }
 

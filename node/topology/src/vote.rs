@@ -39,6 +39,7 @@ pub enum Vote {
 /// What one node knows of one server.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Observation {
+    /// Whether this node reaches the server.
     pub vote: Vote,
     /// The last answer to the role check, however old: fresh only with [`Vote::Up`].
     pub facts: Option<Arc<ServerFacts>>,
@@ -65,7 +66,7 @@ pub struct LocalStatus {
     /// The last `monitor_replication_lag_count` readings in seconds, newest first, `None` for NULL; empty until there are so many.
     pub lag: Vec<Option<u64>>,
     /// Group Replication: the shortest applier queue of the last `…_max_transactions_behind_count` rounds, and of twice as many. Above
-    /// `max_transactions_behind` the first means SHUNNED and the second SHUNNED_REPLICATION_LAG (GR8). Both are 0 for members that
+    /// `max_transactions_behind` the first means SHUNNED and the second SHUNNED_REPLICATION_LAG. Both are 0 for members that
     /// `…_max_transactions_behind_for_read_only` exempts.
     pub applier_queue: [u64; 2],
 }
@@ -75,6 +76,7 @@ impl Vote {
         matches!(self, Self::Up | Self::UpUnknown | Self::Starting)
     }
 
+    /// Whether the server refuses connections or is silent.
     pub fn is_down(self) -> bool {
         matches!(self, Self::DownRefused | Self::DownSilent)
     }

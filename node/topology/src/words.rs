@@ -7,7 +7,12 @@ macro_rules! words {
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, serde::Serialize)]
         $(#[$meta])*
         pub enum $name {
-            $($(#[$variant_meta])* #[serde(rename = $word)] $variant,)+
+            $(
+                $(#[$variant_meta])*
+                #[doc = concat!("Written `", $word, "`.")]
+                #[serde(rename = $word)]
+                $variant,
+            )+
         }
 
         impl $name {

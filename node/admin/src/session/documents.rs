@@ -16,27 +16,35 @@ use crate::variables::milliseconds;
 /// What becomes of rows that somebody has changed in MEMORY and not loaded, in the modules of a document.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum StagedEdits {
+    /// The commit fails, so that nobody's work is lost.
     Refuse,
+    /// The commit overwrites them.
     Discard,
 }
 
 /// What a commit has changed in RUNTIME, or would change.
 pub struct CommitReport {
+    /// The rows that differ.
     pub changes: Vec<RowDiff>,
     /// The new revision if `committed`, else the present one.
     pub revision: u64,
+    /// Whether a new revision was made.
     pub committed: bool,
 }
 
 /// Why the configuration was not read or changed.
 #[derive(thiserror::Error, Debug)]
 pub enum ConfigError {
+    /// The document has a mistake.
     #[error(transparent)]
     Document(#[from] DocumentError),
+    /// The history cannot answer.
     #[error(transparent)]
     Revision(#[from] RevisionError),
+    /// The tables cannot be read.
     #[error(transparent)]
     Sqlite(#[from] rusqlite::Error),
+    /// A statement or the commit was refused.
     #[error(transparent)]
     Refused(#[from] SqlError),
 }

@@ -31,6 +31,7 @@ pub struct Credentials {
 }
 
 impl Credentials {
+    /// `source` returns the current value of a variable by its name.
     pub fn new(source: impl Fn(&str) -> String + Send + Sync + 'static) -> Self {
         Self {
             source: Arc::new(source),

@@ -46,13 +46,21 @@ const GUESTS: GuestLimits = GuestLimits {
 pub struct HealthFacts {
     /// Version of the binary.
     pub build: &'static str,
+    /// The stage of the process.
     pub life: Arc<Lifecycle>,
+    /// Leader, quorum and log.
     pub consensus: Consensus,
+    /// Counters of sessions and pools.
     pub dataplane: DataPlane,
+    /// The configuration in force.
     pub runtime: Arc<Runtime>,
+    /// Results of probes.
     pub monitor: Monitor,
+    /// The figures that have ProxySQL's names.
     pub statistics: Arc<Statistics>,
+    /// Locks and route leases.
     pub failover: Failover,
+    /// Failover decisions so far.
     pub decisions: Arc<Mutex<DecisionTotals>>,
     /// Metrics are shown to other machines too (`listen.allow_insecure`).
     pub open: bool,

@@ -13,6 +13,7 @@ use quorumsql_host::config::Span;
 /// `token …`
 #[derive(Args, Debug)]
 pub struct TokenArgs {
+    /// What to do.
     #[command(subcommand)]
     pub verb: TokenVerb,
 }
@@ -27,6 +28,7 @@ pub enum TokenVerb {
 /// `token create`
 #[derive(Args, Debug)]
 pub struct TokenCreateArgs {
+    /// The node that makes the token.
     #[command(flatten)]
     pub connection: GrpcArgs,
     /// What the joiner may become.
@@ -49,8 +51,10 @@ pub(crate) enum Role {
 /// `ctl …`
 #[derive(Args, Debug)]
 pub struct CtlArgs {
+    /// The node to ask.
     #[command(flatten)]
     pub connection: GrpcArgs,
+    /// What to ask.
     #[command(subcommand)]
     pub verb: CtlVerb,
 }
@@ -62,6 +66,7 @@ pub enum CtlVerb {
     Status,
     /// The build of this program, and that of the asked node.
     Version,
+    /// Changes of members.
     #[command(flatten)]
     Member(members::MemberVerb),
     /// The whole replicated state as a file (docs/backup.md).
@@ -71,6 +76,7 @@ pub enum CtlVerb {
     Upgrade(UpgradeArgs),
     /// Which database server writes and why; freeze, switchover, quarantine (docs/failover.md).
     Failover(Box<failover::FailoverArgs>),
+    /// Configuration, imports and SQL.
     #[command(flatten)]
     Config(Box<config::ConfigCommand>),
 }
@@ -78,6 +84,7 @@ pub enum CtlVerb {
 /// `ctl upgrade …`
 #[derive(Args, Debug)]
 pub struct UpgradeArgs {
+    /// What to do.
     #[command(subcommand)]
     pub verb: UpgradeVerb,
 }

@@ -18,16 +18,20 @@ pub use files::FileScope;
 /// A source in our terms.
 #[derive(Debug, Default)]
 pub struct Import {
+    /// The configuration that was carried over.
     pub document: Document,
+    /// What the operator should know about the rest.
     pub findings: Vec<Finding>,
 }
 
 /// Something that is not the same here as in the source.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize)]
 pub struct Finding {
+    /// How much it matters.
     pub class: FindingClass,
     /// A table, column, variable or setting.
     pub subject: String,
+    /// What differs, in words for the operator.
     pub explanation: String,
 }
 
@@ -48,20 +52,27 @@ pub enum FindingClass {
 /// Why a source cannot be read.
 #[derive(thiserror::Error, Debug)]
 pub enum ImportError {
+    /// A file cannot be read.
     #[error("cannot read {0}: {1}")]
     File(PathBuf, std::io::Error),
+    /// A file has a mistake.
     #[error("{0}: {1}")]
     Content(PathBuf, DocumentError),
+    /// `proxysql.db` cannot be read.
     #[error("cannot read the database: {0}")]
     Database(rusqlite::Error),
+    /// `proxysql.db` fails SQLite's check.
     #[error("the database is damaged: {0}")]
     Damaged(String),
+    /// The running ProxySQL cannot be queried.
     #[error("cannot read from the admin port: {0}")]
     AdminPort(Box<mysql_async::Error>),
+    /// The source lacks ProxySQL's tables.
     #[error(
         "the source has no table mysql_servers: it is not ProxySQL's, or the account is not an admin account"
     )]
     NotProxysql,
+    /// No two readings of a running ProxySQL agreed.
     #[error(
         "the configuration changed each time that it was read; stop the tools that change it and try again"
     )]
@@ -118,6 +129,7 @@ impl Import {
 }
 
 impl FindingClass {
+    /// The word in the report.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::NeedsDecision => "needs decision",

@@ -17,6 +17,7 @@ const ROWS_PER_STATEMENT: usize = 200;
 
 /// The values of a primary key, ordered as SQLite orders them.
 pub type Key = Vec<(i64, String)>;
+/// The stored rows of one table.
 pub type RowsByKey = BTreeMap<Key, StoredRow>;
 
 /// What the document is for.

@@ -34,6 +34,7 @@ words! {
 /// A command whose arguments fit its verb.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct OperatorCommand {
+    /// The domains that it applies to.
     pub selector: Selector,
     /// Selects the domain of this decision.
     pub(super) decision_id: Option<String>,

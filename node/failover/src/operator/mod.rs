@@ -41,9 +41,13 @@ const CHANGE_TIME: Duration = Duration::from_secs(8);
 /// Answers operators. Cheap to clone.
 #[derive(Clone)]
 pub struct Operator {
+    /// Reads the decided state and its history.
     pub consensus: Consensus,
+    /// The domains in force on this node.
     pub runtime: Arc<Runtime>,
+    /// Tells which domains are fenced here.
     pub dataplane: DataPlane,
+    /// Reaches the holder of the locks.
     pub failover: Failover,
 }
 

@@ -90,7 +90,7 @@ pub struct ClusterSection {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LogStore {
-    /// sled under the twelve rules of raft-and-storage.md 3.3.
+    /// The embedded key-value store sled.
     #[default]
     Sled,
     /// SQLite.

@@ -184,7 +184,9 @@ pub static SITES: Mutex<BTreeMap<(&str, u32, &str), MessageSite>> = Mutex::new(B
 
 /// What one line of the source has logged.
 pub struct MessageSite {
+    /// Warning or error.
     pub level: Level,
+    /// Messages since the process started.
     pub total: u64,
     /// Count, first and last time.
     pub since_reset: Option<(u64, SystemTime, SystemTime)>,

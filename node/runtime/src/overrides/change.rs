@@ -17,17 +17,27 @@ const PROTOCOLS: [Protocol; 2] = [Protocol::Mysql, Protocol::Pgsql];
 /// Servers are named `host:port`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum LocalChange {
+    /// Another value for a variable.
     Variable {
+        /// The variable.
         name: String,
+        /// Its value on this node.
         value: String,
     },
+    /// Another status for a server.
     Status {
+        /// The server.
         server: String,
+        /// The status, spelled as in the tables.
         status: String,
     },
+    /// Another writer for a domain.
     Writer {
+        /// `mysql` or `pgsql`.
         protocol: String,
+        /// The domain's writer hostgroup.
         hostgroup: u32,
+        /// The server that gets the writes.
         server: String,
     },
 }

@@ -28,9 +28,11 @@ const MAX_BYTES: usize = 64 * 1024;
 /// A row of `local_overrides`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct LocalOverride {
+    /// What is in force.
     pub change: LocalChange,
     /// `user@address`.
     pub author: String,
+    /// When it ends by itself.
     pub expires: SystemTime,
 }
 
@@ -62,6 +64,7 @@ impl LocalOverrides {
         })
     }
 
+    /// The overrides in force now.
     pub fn list(&self) -> Vec<LocalOverride> {
         self.list.borrow().clone()
     }

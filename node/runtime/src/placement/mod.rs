@@ -153,7 +153,7 @@ impl Conditions<'_> {
         }
     }
 
-    /// E5.6: the hostgroups of a role, with the status that it has there.
+    /// The hostgroups of a role, with the status that it has there.
     fn hostgroups(
         &self,
         domain: &Domain,

@@ -29,8 +29,11 @@ const ALPN_HTTP2: &[u8] = b"h2";
 /// What clients are shown.
 #[derive(Clone, Debug)]
 pub struct Shown {
+    /// For clients of the MySQL ports.
     pub mysql: Arc<ClientTls>,
+    /// For clients of the PostgreSQL ports.
     pub pgsql: Arc<ClientTls>,
+    /// For clients of the gRPC port.
     pub grpc: Arc<ServerConfig>,
     /// Where secrets of sessions go, those with servers too.
     pub key_log: Arc<KeyLogFile>,

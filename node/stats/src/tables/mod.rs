@@ -81,6 +81,7 @@ impl TableTemplate {
 /// A table as users see it.
 #[derive(Debug)]
 pub struct StatsTable {
+    /// The table's name.
     pub name: String,
     /// Its definition, ` , ` between the parts.
     pub columns: String,

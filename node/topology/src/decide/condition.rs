@@ -106,7 +106,7 @@ fn usable(draft: &mut Draft<'_>, at: usize, settings: Group) -> Condition {
     }
 }
 
-/// GA5, GA9, and the PXC handler's DN2 and UP4. A member that is out returns at half of the limit that took it out.
+/// Checks desync and the receive queue. A member that is out returns at half of the limit that took it out.
 fn soft_fault(server: &DraftServer<'_>, facts: &ServerFacts, settings: Group) -> Option<Reason> {
     let ServerFacts::Galera(node) = facts else {
         return None;

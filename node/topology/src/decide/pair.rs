@@ -1,4 +1,4 @@
-//! The writer of an asynchronous pair: MySQL and MariaDB, PostgreSQL (E5.4).
+//! The writer of an asynchronous pair: MySQL and MariaDB, PostgreSQL.
 
 use super::draft::Draft;
 use super::memory::Topic;
@@ -40,7 +40,7 @@ pub(super) fn assign(draft: &mut Draft<'_>) {
     replicas::assign(draft);
 }
 
-/// W13: every writable server is a writer.
+/// With `writers=many`, every writable server is a writer.
 fn follow_each(draft: &mut Draft<'_>) {
     for at in draft.select(|server| !server.is_exempt()) {
         let role = draft.servers[at].before.role;
@@ -71,14 +71,13 @@ fn review(draft: &mut Draft<'_>, at: usize, candidates: &[usize]) {
     if writer.in_downtime {
         draft.hold = Some(format!("the writer {} is in a downtime", writer.address()));
     } else if draft.confirmed(at, read_only) {
-        // W2, W3. Each node has stopped writing to it already; the wait lets a switchover be one decision.
+        // Each node has stopped writing to it already; the wait lets a switchover be one decision.
         let streak = draft.note(at, Topic::ReadOnly);
         if streak.persists() && streak.rounds > policy.retry_down {
             draft.set(at, Role::Reader, Reason::WriterReadOnly);
         }
         replace(draft, candidates);
     } else if writer.is_down(policy) || writer.member.disabled {
-        // W4, W5.
         replace(draft, candidates);
     } else if writer.is_starting() {
         // Crash recovery can take minutes, and a standby that was promoted meanwhile is the primary.
@@ -87,7 +86,7 @@ fn review(draft: &mut Draft<'_>, at: usize, candidates: &[usize]) {
         && writer.verdict == Verdict::Healthy
         && replicas::has_replica(draft, newcomer)
     {
-        // PG5: a standby has taken the newcomer's side.
+        // A standby has taken the newcomer's side.
         let since = draft.note(newcomer, Topic::Writable).since;
         if draft.confirmed(at, writable) && draft.probed_since(at, since) {
             open(draft, newcomer, Reason::FollowDatabase);
@@ -125,7 +124,7 @@ fn replace(draft: &mut Draft<'_>, candidates: &[usize]) {
     open(draft, at, Reason::FollowDatabase);
 }
 
-/// W8, W8b.
+/// Chooses among writable servers; `None` = there is none, or nothing tells them apart.
 fn successor(draft: &mut Draft<'_>, candidates: &[usize]) -> Option<usize> {
     if candidates.len() < 2 {
         return candidates.first().copied();
@@ -159,7 +158,7 @@ fn successor(draft: &mut Draft<'_>, candidates: &[usize]) -> Option<usize> {
     None
 }
 
-/// W9, PG4: why a writable server may not have what the last writer had.
+/// Why a writable server may not have what the last writer had.
 pub(super) fn break_in_history(draft: &Draft<'_>, at: usize) -> Option<(AlertKind, &'static str)> {
     let server = &draft.servers[at];
     let last = draft
@@ -188,7 +187,7 @@ pub(super) fn break_in_history(draft: &Draft<'_>, at: usize) -> Option<(AlertKin
     }
 }
 
-/// The position of a lost writer, if some server lacks it and the log does not have it yet: W9 must outlast a restart of all nodes.
+/// The position of a lost writer, if some server lacks it and the log does not have it yet: the check for lost transactions must outlast a restart of all nodes.
 pub(super) fn position_to_keep(draft: &mut Draft<'_>) -> Option<Position> {
     let lost = draft
         .servers

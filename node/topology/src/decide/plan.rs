@@ -27,17 +27,21 @@ pub struct Plan {
 /// The content of one log entry.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Decision {
+    /// What happens to the writer role.
     pub action: Action,
+    /// Why it happens.
     pub reason: Reason,
     /// The rows of `failover_roles` that change; `None` deletes the row of a server that left the domain.
     pub changes: BTreeMap<ServerAddress, Option<Assignment>>,
     /// `phase`, `cluster_identity` and `highest_timeline` afterwards.
     pub phase: Phase,
+    /// `cluster_identity` afterwards.
     pub identity: Option<String>,
+    /// `highest_timeline` afterwards.
     pub highest_timeline: u32,
-    /// It must not be proposed before every node has applied the last close or lost its route lease (E7.3).
+    /// It must not be proposed before every node has applied the last close or lost its route lease.
     pub after_fence: bool,
-    /// It counts against the opening budget (E9).
+    /// It counts against the opening budget.
     pub counts_as_opening: bool,
 }
 
@@ -57,12 +61,15 @@ words! {
 /// One member and why it is, or is not, the writer.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct WriterCandidate {
+    /// The member.
     pub server: ServerAddress,
+    /// What the nodes say of it together.
     pub verdict: Verdict,
     /// Only for replicas of a pair whose writer the nodes have lost.
     pub witness: Option<Witness>,
     /// Its role after the decision.
     pub assignment: Assignment,
+    /// The explanation for the operator.
     pub why: String,
 }
 
@@ -80,7 +87,9 @@ words! {
 /// Something that an operator should look at.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Alert {
+    /// Its name.
     pub kind: AlertKind,
+    /// The server that it is about; `None` = the whole domain.
     pub server: Option<ServerAddress>,
     /// What is wrong and what to do. It does not change while the condition lasts.
     pub text: String,
@@ -118,6 +127,7 @@ words! {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{reason}: {text}")]
 pub struct Refusal {
+    /// The obstacle, as a word for programs.
     pub reason: Reason,
     /// What is in the way and what to do.
     pub text: String,

@@ -1,4 +1,4 @@
-//! The servers of a pair that are not its writer: who is quarantined, and who reads (W7, W10, PG2, PG3; failover-durability.md 4.8).
+//! The servers of a pair that are not its writer: who is quarantined, and who reads.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::{Position, Reason, Role, ServerFacts};
 
 /// Full rounds for which two servers may be writable, as in a switchover done in the wrong order, before the second is latched.
 const ROUNDS_TO_LATCH: u64 = 3;
-/// How long the other standbys have to take the side of a promoted one (PG5) before it is latched.
+/// How long the other standbys have to take the side of a promoted one before it is latched.
 const TIME_TO_FOLLOW: Duration = Duration::from_secs(30);
 
 /// Quarantines servers of another cluster and primaries of an old timeline.

@@ -16,18 +16,27 @@ use crate::{Assignment, Domain, DomainState, Group, Reason, Role};
 pub enum RoleRequest {
     /// `force` accepts missing transactions, other writable servers and a quarantine.
     Promote {
+        /// The new writer.
         server: ServerAddress,
+        /// Whether `FORCE` was given.
         force: bool,
     },
+    /// Moves the writer role in a planned way.
     Switchover {
+        /// The new writer.
         server: ServerAddress,
     },
+    /// Takes a server out of use until it is released.
     Quarantine {
+        /// The server.
         server: ServerAddress,
     },
+    /// Ends a quarantine.
     Release {
+        /// The server.
         server: ServerAddress,
     },
+    /// Accepts another cluster identity for the domain.
     AcceptIdentity,
 }
 

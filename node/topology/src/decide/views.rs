@@ -1,4 +1,4 @@
-//! Whether the members of a group agree on its membership (GA3, GR4). A member that was paused reports its old view, and itself as
+//! Whether the members of a group agree on its membership. A member that was paused reports its old view, and itself as
 //! healthy, for seconds after it resumes.
 
 use super::draft::Draft;

@@ -19,6 +19,7 @@ impl From<mysql_async::Error> for ImportError {
     }
 }
 
+/// Reads one layer of a running ProxySQL through its admin port.
 pub async fn read(login: OptsBuilder, layer: Layer) -> Result<Import, ImportError> {
     // With these given, the driver does not ask for variables that ProxySQL's admin port lacks.
     let mut connection = Conn::new(

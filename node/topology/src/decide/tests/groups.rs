@@ -1,4 +1,4 @@
-//! Galera and Group Replication (monitoring-and-failover.md E5.2, E5.3, and B3 of the PXC scheduler handler).
+//! Galera and Group Replication.
 
 use super::{Flavour, Stage};
 
@@ -18,17 +18,17 @@ fn the_first_writer_of_galera() {
 #[test]
 fn galera() {
     for script in [
-        // GA1
+        // A member of another cluster
         "a cluster=y => move wrong_cluster: a quarantined wrong_cluster, b writer follow_database !wrong_cluster
          a cluster=x => place surplus_writer: a backup surplus_writer",
-        // GA2
+        // Outside the primary component, or not ready
         "a primary=0 => move not_primary_component: a offline not_primary_component, b writer follow_database
          c ready=0 => place starting: c offline starting",
-        // GA3
+        // A member with an old view
         "bc view=8 size=2 =>
          => move stale_view: a offline stale_view, b writer follow_database
          abc view=9 size=3 => place surplus_writer: a backup surplus_writer",
-        // GA12, and the zombie does not return even for a moment
+        // A lost writer that wakes up with its old view does not return even for a moment
         "a down, bc view=8 size=2 => move writer_down: a offline writer_down, b writer follow_database
          a up =>
          => place stale_view: a offline stale_view",
@@ -47,27 +47,27 @@ fn galera() {
          SWITCHOVER b => refused two_components
          QUARANTINE c => quarantine operator: c quarantined operator*
          => move rejects_queries: a offline rejects_queries, b writer follow_database",
-        // GA4 is never relaxed
+        // Members that reject queries are no last resort
         "abc rejects => close rejects_queries: a offline rejects_queries, b offline rejects_queries, c offline rejects_queries \
             !no_writable_server",
-        // GA5 is
+        // Desynced members are
         "a desync => move desynced: a offline desynced, b writer follow_database
          c state=2 donor_rejects => place donor: c offline donor
          b desync => place last_resort: b writer last_resort !last_resort
          a desync=0 => move desynced: a writer follow_database, b offline desynced",
-        // GA6, and S02
+        // Donors, and only a donor is left
         "ab state=2 =>
          a down => move writer_down: a offline writer_down, c writer follow_database
          c state=1 => move last_resort: b writer last_resort, c offline starting !last_resort
          b state=4 => place follow_database: b writer follow_database",
-        // GA7: a donor may pass through Joined
+        // A donor may pass through Joined
         "a state=3 =>
          => move starting: a offline starting, b writer follow_database",
-        // GA9
+        // A long receive queue
         "a queue=11 => move queue_too_long: a offline queue_too_long, b writer follow_database
          a queue=6 =>
          a queue=5 => place surplus_writer: a backup surplus_writer",
-        // GA10, GA11, fail_back
+        // A read-only writer, and fail_back
         "a ro => move writer_read_only: a reader writer_read_only, b writer follow_database
          a rw => place surplus_writer: a backup surplus_writer
          set fail_back=1, a weight=2 =>
@@ -85,7 +85,7 @@ fn galera() {
 
 #[test]
 fn scripted_pxc_maintenance_drains_at_once() {
-    // GA8
+    // Maintenance does not wait for retry_down
     Stage::open(Flavour::Galera).play(
         "set retry_down=5, a maintenance => move maintenance: a offline maintenance, b writer follow_database
          a maintenance=0 => place surplus_writer: a backup surplus_writer",
@@ -94,7 +94,7 @@ fn scripted_pxc_maintenance_drains_at_once() {
 
 #[test]
 fn members_that_give_no_facts_keep_their_roles() {
-    // S17
+    // All members lock the monitor out
     Stage::open(Flavour::Galera).play(
         "abc votes=lll => !up_unknown !up_unknown !up_unknown
          bc up weight=9, set fail_back=1 => !up_unknown",
@@ -114,7 +114,7 @@ fn soft_faults_count_in_consecutive_rounds() {
          => move desynced: a offline desynced, b writer follow_database
          a desync=0 =>
          => place surplus_writer: a backup surplus_writer",
-        // S18: a member is no candidate from its first bad round on
+        // A member is no candidate from its first bad round on
         "set retry_down=3, a down, b desync => move writer_down: a offline writer_down, c writer follow_database",
     ] {
         Stage::open(Flavour::Galera).play(script);
@@ -129,11 +129,11 @@ fn the_rules_of_the_pxc_scheduler_handler() {
          c queue=8 => place desynced: c offline desynced
          c queue=4 =>
          c queue=3 => place surplus_writer: c backup surplus_writer",
-        // T070: segments
+        // Segments
         "a down, b segment=1 => move writer_down: a offline writer_down, c writer follow_database
          set segment_policy=require, c down => close writer_down: c offline writer_down !no_writable_server
          set segment_policy=prefer => open follow_database: b writer follow_database",
-        // T071: several writers
+        // Several writers
         "set max_writers=2 => open follow_database: b writer follow_database
          a down => move writer_down: a offline writer_down, c writer follow_database
          a up => place surplus_writer: a backup surplus_writer
@@ -164,24 +164,24 @@ fn operators_name_the_writer_of_galera() {
 #[test]
 fn group_replication() {
     for script in [
-        // GR1: writable outside the group
+        // Writable outside the group
         "c rw member=offline => place not_viable: c offline not_viable",
-        // GR2
+        // A member of another group
         "c cluster=y => quarantine wrong_cluster: c quarantined wrong_cluster !wrong_cluster",
-        // GR3
+        // A primary without a majority
         "a unreachable=2 => close not_viable: a offline not_viable !no_writable_server",
-        // GR4
+        // A member with an old view
         "bc view=8 size=2, b rw => move stale_view: a offline stale_view, b writer follow_database
          c incarnation=2 =>
          => !two_components",
-        // GR5, GR6: a switch is one decision
+        // A switch is one decision
         "a ro primary=0 => !no_writable_server
          b rw => move writer_read_only: a reader writer_read_only, b writer follow_database",
-        // GR6: the newest answer wins
+        // The newest answer wins
         "a age=500, b rw => move follow_database: a reader follow_database, b writer follow_database",
-        // GR7
+        // A writable secondary
         "c ro=0 => place inconsistent: c offline inconsistent !inconsistent",
-        // GR8, GR9
+        // A failed check and a long queue change no role
         "a votes=???, c queue=99 =>",
         // Nothing is decided until the group has elected
         "a down => !no_writable_server
@@ -198,7 +198,7 @@ fn group_replication() {
 
 #[test]
 fn members_that_are_not_online_are_offline() {
-    // GR10, GR1
+    // Rejected queries, and states other than ONLINE
     Stage::open(Flavour::Group).play(
         "c rejects => place rejects_queries: c offline rejects_queries
          c member=error => place not_viable: c offline not_viable

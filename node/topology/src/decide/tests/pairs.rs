@@ -5,9 +5,9 @@ use super::{Flavour, Stage, Witness, address};
 #[test]
 fn the_first_writer_of_a_pair() {
     for script in [
-        // W8
+        // The only writable server is opened
         "a ro, b rw => open follow_database: a reader follow_database, b writer follow_database, c reader configured",
-        // W8b: the source of the others; else the configured writer
+        // Of several writable servers: the source of the others; else the configured writer
         "a from=b, b rw => open follow_database: a quarantined two_writable, b writer follow_database, c reader configured !two_writable",
         // However heavy a writable reader is
         "b rw weight=9, c from=- => open follow_database: a writer follow_database, b quarantined two_writable, c reader configured \
@@ -27,15 +27,15 @@ fn the_first_writer_of_a_pair() {
 #[test]
 fn mysql_pairs() {
     for script in [
-        // W1, W2, 4.8
+        // A switchover; the old writer reads once it replicates
         "=>
          a ro, b rw => move follow_database: a quarantined diverged, b writer follow_database !diverged
          a from=b => place follow_database: a reader follow_database",
-        // W3, W8
+        // The writer turns read-only
         "a ro => !no_writable_server
          => close writer_read_only: a reader writer_read_only !no_writable_server
          a rw => open follow_database: a writer follow_database",
-        // W4, then the old primary returns, is never promoted, and W10
+        // The writer is lost; the old primary returns and is never promoted
         "a down, b rw => move writer_down: a offline writer_down*, b writer follow_database
          a up => quarantine two_writable: a quarantined two_writable*, c quarantined diverged !two_writable !diverged
          c from=b => place follow_database: c reader follow_database !two_writable
@@ -43,31 +43,31 @@ fn mysql_pairs() {
          b up at=9, a ro from=b, set retry_up=3 => quarantine diverged: a quarantined diverged* !diverged
          a at=6 => !diverged
          => place follow_database: a reader follow_database",
-        // W5
+        // The writer is lost and nobody is writable
         "a down => !no_writable_server
          a up =>",
-        // W6: the node that reaches the old writer is stopped first
+        // The node that reaches the old writer is stopped first
         "a votes=udd, b rw =>
          => !writer_partially_visible
          set partial_visibility=majority => close writer_down: a offline writer_down \
             | fence open follow_database: a offline writer_down*, b writer follow_database, c quarantined diverged !diverged",
-        // W7
+        // A second writable server
         "b rw => quarantine two_writable: b quarantined two_writable !two_writable
          => !two_writable
          => !two_writable
          => quarantine two_writable: b quarantined two_writable* !two_writable
          a ro => !no_writable_server !two_writable",
-        // W7 in a switchover done in the wrong order
+        // The same in a switchover done in the wrong order
         "b rw => quarantine two_writable: b quarantined two_writable !two_writable
          a ro from=b => move follow_database: a reader follow_database, b writer follow_database",
-        // W8b; the loser was seen writable
+        // Two successors; the loser was seen writable
         "a down, bc rw => !no_writable_server !ambiguous_writer
          c ro => move writer_down: a offline writer_down*, b writer follow_database, c quarantined diverged !diverged",
-        // W9
+        // The successor lacks transactions
         "a down at=6, b rw => !no_writable_server !stale_data
          b at=? => note 0-1-6 !no_writable_server !stale_data
          b at=6 => move writer_down: a offline writer_down*, b writer follow_database",
-        // W9 outlasts the old writer's role and row, and MariaDB's own writes do not count
+        // That check outlasts the old writer's role and row, and MariaDB's own writes do not count
         "a down at=6, b rw replicated=5 => !no_writable_server !stale_data
          b at=9 => note 0-1-6 !no_writable_server !stale_data
          QUARANTINE a => close operator: a quarantined operator* !no_writable_server !stale_data
@@ -79,13 +79,13 @@ fn mysql_pairs() {
          set new_holder, a at=?, b rw at=6 => !no_writable_server !stale_data",
         // … unless the last writer had them from this server
         "a down, b rw id=1 replicated=1 => move writer_down: a offline writer_down*, b writer follow_database",
-        // W11, W12
+        // A writer that is starting, or whose state cannot be read, stays
         "a votes=sss, b rw =>
          set later=60 => !starting
          a votes=lll => !up_unknown
          a votes=??d =>
          a up ro=? => !up_unknown",
-        // W13, and back to one writer
+        // Many writers, and back to one writer
         "set writers=many, b rw at=1 => open follow_database: b writer follow_database
          set writers=single => close two_writable: b quarantined two_writable* !two_writable",
         // A fact closes a writer only when a second node, or a lone node's second connection, has seen it
@@ -106,42 +106,42 @@ fn mysql_pairs() {
 #[test]
 fn postgresql() {
     for script in [
-        // PG2
+        // A server of another cluster
         "c cluster=y => quarantine wrong_cluster: c quarantined wrong_cluster !wrong_cluster
          a down, c rw timeline=9 => !no_writable_server !wrong_cluster",
         // For one node the writer's address leads to another cluster for a moment: its timeline is not adopted
         "a cluster=y timeline=9 votes=u?? =>
          a cluster=x timeline=1 up =>",
-        // PG4, PG3, and 4.8 with a primary that the standby knows by another name
+        // A new timeline and the return of the old one, with a primary that the standby knows by another name
         "a down, b rw timeline=2 => move writer_down: a offline writer_down*, b writer follow_database
          a up, c from=b => quarantine stale_timeline: a quarantined stale_timeline* !split_brain_database !stale_timeline
          a ro from=alias timeline=2 => quarantine diverged: a quarantined diverged* !diverged
          => !diverged
          ab at=6 => place follow_database: a reader follow_database",
-        // PG4: the writer's timeline, seen in recovery after the writer was opened
+        // The writer's timeline, seen in recovery after the writer was opened
         "a down, b rw timeline=2 => move writer_down: a offline writer_down*, b writer follow_database
          b down, c rw timeline=2 => move writer_down: b offline writer_down*, c writer follow_database",
         // … and not seen
         "ac down, b rw timeline=2 => move writer_down: a offline writer_down*, b writer follow_database
          b down, c up rw timeline=2 => !no_writable_server !ambiguous_writer",
-        // PG5
+        // A standby is promoted beside a healthy writer
         "b rw timeline=2 => quarantine two_writable: b quarantined two_writable !two_writable !split_brain_database
          c from=b => move stale_timeline: a quarantined stale_timeline*, b writer follow_database !split_brain_database !stale_timeline",
-        // PG5: a copy that was split off long ago gets a standby
+        // A copy that was split off long ago gets a standby
         "b rw timeline=2 => quarantine two_writable: b quarantined two_writable !two_writable !split_brain_database
          => !two_writable !split_brain_database
          => !two_writable !split_brain_database
          set later=30 => quarantine two_writable: b quarantined two_writable* !two_writable !split_brain_database
          c from=b => quarantine diverged: c quarantined diverged !two_writable !split_brain_database !diverged",
-        // PG6
+        // A writable server on the same timeline is not followed
         "b rw, c from=b => quarantine two_writable: b quarantined two_writable !two_writable",
-        // PG7, PG9
+        // Standbys are never made writers
         "a down, b from=-, c from=b => !no_writable_server",
-        // PG8
+        // default_transaction_read_only on the primary
         "a default_ro => !no_writable_server
          => close writer_read_only: a reader writer_read_only !no_writable_server
          a default_ro=0, set new_holder => open follow_database: a writer follow_database",
-        // PG10
+        // A standby is promoted while the writer is in crash recovery
         "a votes=sss =>
          b rw timeline=2 => move writer_down: a offline writer_down*, b writer follow_database",
     ] {

@@ -338,8 +338,11 @@ pub const fn status_number(status: ServerStatus) -> u64 {
 /// A measured value.
 #[derive(Debug)]
 pub struct Figure {
+    /// Its name in tables.
     pub name: String,
+    /// Its Prometheus series; empty = it has none.
     pub series: String,
+    /// The value now.
     pub value: u64,
 }
 
