@@ -3,6 +3,7 @@
 
 mod admin_port;
 mod cli;
+mod control_ports;
 mod handover;
 mod interfaces;
 mod kill;

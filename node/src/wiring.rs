@@ -1,19 +1,15 @@
 //! The table of contents of a running node: what is started, in which order, and how it ends.
 
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::Context as _;
 use quorumsql_admin::AdminServer;
-use quorumsql_api::grpc::credentials::Credentials;
-use quorumsql_api::grpc::{self, Protection};
-use quorumsql_api::http;
 use quorumsql_dataplane::{DataPlane, DataPlaneOptions};
 use quorumsql_failover::Failover;
 use quorumsql_failover::operator::Operator;
 use quorumsql_host::admin_password;
-use quorumsql_host::config::{ListenSection, LogStore, NodeConfig, is_loopback};
+use quorumsql_host::config::{LogStore, NodeConfig};
 use quorumsql_host::lifecycle::Lifecycle;
 use quorumsql_host::process::PidFile;
 use quorumsql_host::programs::Programs;
@@ -22,16 +18,15 @@ use quorumsql_monitor::Monitor;
 use quorumsql_raft::{Consensus, LogStoreKind, RaftOptions, Timings};
 use quorumsql_runtime::tls::Certificates;
 use quorumsql_runtime::{LocalOverrides, RowValidator, Runtime};
-use quorumsql_sql::{Face, ServeOptions};
 use quorumsql_stats::Statistics;
 use quorumsql_topology::Observations;
-use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::BUILD;
 use crate::admin_port;
 use crate::cli::RunArgs;
+use crate::control_ports::{serve_admin, serve_grpc, serve_http, variable};
 use crate::handover::{Predecessor, Sockets};
 use crate::interfaces;
 use crate::kill;
@@ -287,150 +282,4 @@ fn own_variables(config: &NodeConfig) -> Vec<(String, String)> {
     own.into_iter()
         .map(|(name, value)| (name.to_owned(), value.clone()))
         .collect()
-}
-
-fn serve_http(
-    config: &NodeConfig,
-    life: &Arc<Lifecycle>,
-    operator: &Operator,
-    monitor: &Monitor,
-    statistics: Arc<Statistics>,
-    sockets: &mut Sockets,
-    tasks: &mut JoinSet<()>,
-) -> anyhow::Result<http::HealthFacts> {
-    let http = sockets
-        .listen(&config.listen.http)
-        .with_context(|| format!("listen.http = {}", config.listen.http))?;
-    let seen = http::HealthFacts {
-        build: BUILD,
-        life: life.clone(),
-        consensus: operator.consensus.clone(),
-        dataplane: operator.dataplane.clone(),
-        runtime: operator.runtime.clone(),
-        monitor: monitor.clone(),
-        failover: operator.failover.clone(),
-        statistics,
-        decisions: Arc::default(),
-        open: config.listen.allow_insecure,
-    };
-    tasks.spawn(http::DecisionTotals::count(
-        seen.decisions.clone(),
-        operator.clone(),
-    ));
-    http::spawn(http, seen.clone())?;
-    Ok(seen)
-}
-
-fn serve_grpc(
-    config: &NodeConfig,
-    operator: Operator,
-    admin: AdminServer,
-    certificates: &Arc<Certificates>,
-    sockets: &mut Sockets,
-    tasks: &mut JoinSet<()>,
-) -> anyhow::Result<()> {
-    if config.listen.grpc.is_empty() {
-        return Ok(());
-    }
-    let (listener, demands_tls) =
-        bind(&config.listen, "listen.grpc", &config.listen.grpc, sockets)?;
-    let protection = if demands_tls {
-        Protection::Tls(certificates.clone())
-    } else {
-        Protection::Plain
-    };
-    let (consensus, runtime) = (operator.consensus.clone(), operator.runtime.clone());
-    tasks.spawn(async move {
-        let credentials = Credentials::new(move |name| variable(&runtime, name));
-        if let Err(error) = grpc::serve(
-            listener,
-            protection,
-            consensus,
-            operator,
-            admin,
-            credentials,
-        )
-        .await
-        {
-            tracing::error!(%error, "the admin gRPC listener ended");
-        }
-    });
-    Ok(())
-}
-
-fn serve_admin(
-    config: &NodeConfig,
-    server: AdminServer,
-    certificates: &Arc<Certificates>,
-    sockets: &mut Sockets,
-    tasks: &mut JoinSet<()>,
-) -> anyhow::Result<()> {
-    for (key, address, face) in [
-        (
-            "listen.admin_mysql",
-            &config.listen.admin_mysql,
-            Face::Mysql,
-        ),
-        (
-            "listen.admin_pgsql",
-            &config.listen.admin_pgsql,
-            Face::Pgsql,
-        ),
-    ] {
-        if address.is_empty() {
-            continue;
-        }
-        let (listener, require_tls) = bind(&config.listen, key, address, sockets)?;
-        let certificates = certificates.clone();
-        let current = move |face| match face {
-            Face::Mysql => certificates.current().mysql.clone(),
-            Face::Pgsql => certificates.current().pgsql.clone(),
-        };
-        let options = ServeOptions {
-            require_tls,
-            tls: Some(Arc::new(current)),
-        };
-        let server = server.clone();
-        tasks.spawn(async move {
-            match face {
-                Face::Mysql => server.serve_mysql(listener, options).await,
-                Face::Pgsql => server.serve_pgsql(listener, options).await,
-            }
-        });
-    }
-    Ok(())
-}
-
-/// The value in force.
-fn variable(runtime: &Runtime, name: &str) -> String {
-    runtime
-        .effective()
-        .committed
-        .variables
-        .get(name)
-        .unwrap_or_default()
-        .to_owned()
-}
-
-/// Binds an admin listener and says whether it refuses plain text.
-fn bind(
-    listen: &ListenSection,
-    key: &str,
-    address: &str,
-    sockets: &mut Sockets,
-) -> anyhow::Result<(TcpListener, bool)> {
-    let parsed: SocketAddr = address
-        .parse()
-        .with_context(|| format!("{key} = {address}"))?;
-    let listener = sockets
-        .listen(&parsed.to_string())
-        .and_then(TcpListener::from_std)
-        .with_context(|| format!("{key} = {address}"))?;
-    if listen.allow_insecure && !is_loopback(parsed.ip()) {
-        tracing::warn!(
-            listener = key,
-            "listens off loopback without demanding TLS because listen.allow_insecure is set"
-        );
-    }
-    Ok((listener, listen.demands_tls(address)))
 }

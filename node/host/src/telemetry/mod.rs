@@ -1,5 +1,6 @@
 //! Where log lines and spans go. The only module that names opentelemetry.
 
+mod filter;
 mod json;
 mod lines;
 mod spans;
@@ -23,6 +24,7 @@ use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Layer};
 
+use self::filter::directives;
 use self::json::JsonLines;
 use self::lines::OneLine;
 use crate::config::{LogFormat, LogSection, OtelSection};
@@ -108,28 +110,6 @@ impl Telemetry {
         {
             tracing::warn!(%error, "spans may be lost");
         }
-    }
-}
-
-/// A bare level is meant for our own crates: libraries are heard from `warn` on, openraft from `error` on: it warns ten times
-/// a second while a peer is away, which the raft crate says once, and its `debug` is a dozen lines an entry. Its `raft_inner` only repeats, as an error and at
-/// every shutdown, what the caller of a stopped Raft is told.
-fn directives(level: &str) -> String {
-    match level {
-        "warn" | "info" | "debug" | "trace" => {
-            let own = [
-                "quorumsql",
-                "quorumsql_raft",
-                "quorumsql_dataplane",
-                "quorumsql_wire",
-            ]
-            .map(|own| format!(",{own}={level}"));
-            format!(
-                "warn,openraft=error,openraft::raft::raft_inner=off{}",
-                own.concat()
-            )
-        }
-        other => other.into(),
     }
 }
 
@@ -227,29 +207,6 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Counted {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_bare_level_is_for_our_own_crates() {
-        for level in ["debug", "info"] {
-            let directives = directives(level);
-            assert!(
-                directives.starts_with("warn,openraft=error,"),
-                "{directives}"
-            );
-            assert!(
-                directives.contains(&format!(",quorumsql_raft={level},")),
-                "{directives}"
-            );
-        }
-        for given in [
-            "error",
-            "off",
-            "openraft=debug",
-            "info,quorumsql_raft=trace",
-        ] {
-            assert_eq!(directives(given), given);
-        }
-    }
 
     #[test]
     fn a_reopened_log_file_goes_on_under_its_path() {

@@ -1,0 +1,210 @@
+//! The sections of the bootstrap file, with their defaults.
+
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+use super::Span;
+
+/// `[node]`
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct NodeSection {
+    /// Name in the cluster, unique; empty = the host's name.
+    pub name: String,
+    /// Everything that this node stores.
+    pub data_dir: PathBuf,
+    /// The scheduler starts only programs below this directory; empty = none.
+    pub programs_dir: PathBuf,
+    /// Where admin statements read and write configuration files; a relative path is below `data_dir`.
+    pub import_dir: PathBuf,
+    /// Workers of the data plane; 0 = one per core.
+    pub threads: usize,
+    /// Free text for operators: rack, availability zone.
+    pub zone: String,
+}
+
+/// `[listen]`: `host:port`, several separated by `;` for the two traffic listeners; empty = not offered.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct ListenSection {
+    /// MySQL clients; seeds this node's `mysql-interfaces`.
+    pub mysql: String,
+    /// PostgreSQL clients; seeds this node's `pgsql-interfaces`.
+    pub pgsql: String,
+    /// Admin, MySQL protocol.
+    pub admin_mysql: String,
+    /// Admin, PostgreSQL protocol.
+    pub admin_pgsql: String,
+    /// Admin gRPC.
+    pub grpc: String,
+    /// Other nodes, mutual TLS.
+    pub peer: String,
+    /// Health and metrics.
+    pub http: String,
+    /// Allows the admin listeners off loopback without TLS.
+    pub allow_insecure: bool,
+}
+
+/// `[cluster]`
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct ClusterSection {
+    /// Address under which other nodes reach the peer listener; empty = `listen.peer`.
+    pub advertise: String,
+}
+
+/// Which store holds the Raft log.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum LogStore {
+    /// The embedded key-value store sled.
+    #[default]
+    Sled,
+    /// SQLite.
+    Sqlite,
+}
+
+/// `[raft]`: must be equal on all nodes.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct RaftSection {
+    /// `sled` or `sqlite`.
+    pub log_store: LogStore,
+    /// Interval of the leader's heartbeats.
+    pub heartbeat: Span,
+    /// Shortest wait of a follower between the end of the leader's lease and its own candidacy.
+    pub election_min: Span,
+    /// Longest one; also the leader's lease.
+    pub election_max: Span,
+    /// A disk that takes longer to make the log or a commit durable ends this node's part in consensus.
+    pub storage_timeout: Span,
+}
+
+/// `[tls]`: paths of own certificates; empty = the file of that name under `data_dir/tls`.
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct TlsSection {
+    /// Certificate shown to clients of the admin listeners.
+    pub server_cert: PathBuf,
+    /// Its key.
+    pub(crate) server_key: PathBuf,
+}
+
+/// How log lines look.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum LogFormat {
+    /// For people.
+    #[default]
+    Text,
+    /// One JSON object a line.
+    Json,
+}
+
+/// `[log]`
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct LogSection {
+    /// A level, or tracing directives such as `info,quorumsql_raft=debug`.
+    pub level: String,
+    /// `text` or `json`.
+    pub format: LogFormat,
+    /// File to append to, reopened on SIGUSR1; empty = standard error.
+    pub file: PathBuf,
+}
+
+/// `[otel]`
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct OtelSection {
+    /// OTLP/gRPC endpoint such as `http://127.0.0.1:4317`; empty = spans are not exported.
+    pub endpoint: String,
+}
+
+/// `[drain]`
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct DrainSection {
+    /// Time for load balancers to see `/readyz` fail, still serving.
+    pub initial_wait: Span,
+    /// Time over which idle clients are closed.
+    pub idle_spread: Span,
+    /// Time for open transactions to end.
+    pub transactions: Span,
+}
+
+impl Default for NodeSection {
+    fn default() -> Self {
+        Self {
+            name: String::new(),
+            data_dir: "/var/lib/quorumsql".into(),
+            programs_dir: PathBuf::new(),
+            import_dir: "import".into(),
+            threads: 0,
+            zone: String::new(),
+        }
+    }
+}
+
+impl ListenSection {
+    /// Whether the admin listener at `address` refuses plain text: off loopback it does, unless `allow_insecure` is said.
+    pub fn demands_tls(&self, address: &str) -> bool {
+        !self.allow_insecure
+            && address
+                .parse()
+                .is_ok_and(|address: std::net::SocketAddr| !is_loopback(address.ip()))
+    }
+}
+
+impl Default for ListenSection {
+    fn default() -> Self {
+        Self {
+            mysql: "0.0.0.0:6033".into(),
+            pgsql: "0.0.0.0:6133".into(),
+            admin_mysql: "127.0.0.1:6032".into(),
+            admin_pgsql: "127.0.0.1:6132".into(),
+            grpc: "127.0.0.1:6034".into(),
+            peer: "127.0.0.1:6035".into(),
+            http: "127.0.0.1:6070".into(),
+            allow_insecure: false,
+        }
+    }
+}
+
+impl Default for RaftSection {
+    fn default() -> Self {
+        Self {
+            log_store: LogStore::Sled,
+            heartbeat: Span::from_millis(200),
+            election_min: Span::from_millis(300),
+            election_max: Span::from_millis(600),
+            storage_timeout: Span::from_millis(5000),
+        }
+    }
+}
+
+impl Default for LogSection {
+    fn default() -> Self {
+        Self {
+            level: "info".into(),
+            format: LogFormat::Text,
+            file: PathBuf::new(),
+        }
+    }
+}
+
+impl Default for DrainSection {
+    fn default() -> Self {
+        Self {
+            initial_wait: Span::from_millis(5_000),
+            idle_spread: Span::from_millis(10_000),
+            transactions: Span::from_millis(30_000),
+        }
+    }
+}
+
+/// All of 127.0.0.0/8 and `::1`.
+pub fn is_loopback(address: std::net::IpAddr) -> bool {
+    address.to_canonical().is_loopback()
+}

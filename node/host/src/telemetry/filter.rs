@@ -1,0 +1,110 @@
+//! Turns `[log] level` into the directives of the log filter.
+
+/// Targets that bootstrap files may name below `quorumsql::`, and the targets of that code, which
+/// stands in crates of its own.
+const ALIASES: [(&str, &str); 25] = [
+    ("admin", "quorumsql_admin"),
+    ("admin_password", "quorumsql_host::admin_password"),
+    ("allocator", "quorumsql_host::allocator"),
+    ("config", "quorumsql_host::config"),
+    ("ctl", "quorumsql_ctl"),
+    ("demo", "quorumsql_demo"),
+    ("document", "quorumsql_documents"),
+    ("doorway", "quorumsql_api::preauth"),
+    ("dumps", "quorumsql_host::dumps"),
+    ("failover", "quorumsql_failover"),
+    ("grpc", "quorumsql_api::grpc"),
+    ("http", "quorumsql_api::http"),
+    ("import", "quorumsql_documents::import"),
+    ("lifecycle", "quorumsql_host::lifecycle"),
+    ("modules", "quorumsql_admin::modules"),
+    ("monitor", "quorumsql_monitor"),
+    ("operator", "quorumsql_failover::operator"),
+    ("process", "quorumsql_host::process"),
+    ("programs", "quorumsql_host::programs"),
+    ("runtime", "quorumsql_runtime"),
+    ("sql_server", "quorumsql_sql"),
+    ("stats", "quorumsql_stats"),
+    ("telemetry", "quorumsql_host::telemetry"),
+    ("tls", "quorumsql_runtime::tls"),
+    ("topology", "quorumsql_topology"),
+];
+
+/// A bare level is meant for our own crates, whose names all begin with `quorumsql`.
+///
+/// Libraries are heard from `warn` on, openraft from `error` on: it warns ten times a second while
+/// a peer is away, which the raft crate says once, and its `debug` is a dozen lines an entry. Its
+/// `raft_inner` only repeats, as an error and at every shutdown, what the caller of a stopped Raft
+/// is told.
+pub(super) fn directives(level: &str) -> String {
+    match level {
+        "warn" | "info" | "debug" | "trace" => {
+            format!("warn,openraft=error,openraft::raft::raft_inner=off,quorumsql={level}")
+        }
+        given => given
+            .split(',')
+            .map(resolve_alias)
+            .collect::<Vec<_>>()
+            .join(","),
+    }
+}
+
+fn resolve_alias(directive: &str) -> String {
+    let resolved = directive
+        .trim()
+        .strip_prefix("quorumsql::")
+        .and_then(|path| {
+            let (module, rest) = path.split_at(path.find([':', '=', '[']).unwrap_or(path.len()));
+            let (_, target) = ALIASES.iter().find(|(alias, _)| *alias == module)?;
+            Some(format!("{target}{rest}"))
+        });
+    resolved.unwrap_or_else(|| directive.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use tracing::Level;
+    use tracing_subscriber::filter::Targets;
+
+    use super::*;
+
+    fn logs(level: &str, target: &str, at: Level) -> bool {
+        directives(level)
+            .parse::<Targets>()
+            .unwrap()
+            .would_enable(target, &at)
+    }
+
+    #[test]
+    fn a_bare_level_is_for_our_own_crates() {
+        for own in [
+            "quorumsql::wiring",
+            "quorumsql_raft::core",
+            "quorumsql_failover",
+        ] {
+            assert!(logs("debug", own, Level::DEBUG), "{own}");
+            assert!(!logs("info", own, Level::DEBUG), "{own}");
+        }
+        assert!(!logs("debug", "hyper", Level::INFO));
+        assert!(!logs("debug", "openraft::core", Level::WARN));
+        for given in [
+            "error",
+            "off",
+            "openraft=debug",
+            "info,quorumsql_raft=trace",
+        ] {
+            assert_eq!(directives(given), given);
+        }
+    }
+
+    #[test]
+    fn a_target_below_quorumsql_selects_the_crate_that_has_its_code() {
+        let level =
+            "warn,quorumsql::failover::term=debug,quorumsql::http=info,quorumsql::admin_port=info";
+        assert!(logs(level, "quorumsql_failover::term", Level::DEBUG));
+        assert!(!logs(level, "quorumsql_failover::holder", Level::INFO));
+        assert!(logs(level, "quorumsql_api::http::metrics", Level::INFO));
+        assert!(logs(level, "quorumsql::admin_port", Level::INFO));
+        assert!(!logs(level, "quorumsql_admin", Level::INFO));
+    }
+}
