@@ -52,6 +52,12 @@ pub struct Lifecycle {
     inbox: Mutex<Option<mpsc::Receiver<Order>>>,
 }
 
+impl Default for Lifecycle {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl Lifecycle {
     /// At the start of the process.
     pub fn new() -> Self {

@@ -27,10 +27,9 @@ impl Sessions {
         let peer = request
             .remote_addr()
             .ok_or_else(|| Status::internal("the client has no address"))?;
-        Ok(self
-            .admin
+        self.admin
             .grpc_session(user, audience, peer.ip().to_canonical())
-            .map_err(IntoStatus::into_status)?)
+            .map_err(IntoStatus::into_status)
     }
 }
 
