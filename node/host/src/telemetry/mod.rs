@@ -3,6 +3,9 @@
 mod filter;
 mod json;
 mod lines;
+#[cfg(not(feature = "otlp"))]
+mod no_spans;
+#[cfg(feature = "otlp")]
 mod spans;
 
 use std::collections::BTreeMap;
@@ -11,13 +14,10 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
-use opentelemetry::trace::TracerProvider as _;
-use opentelemetry_sdk::trace::SdkTracerProvider;
 use parking_lot::Mutex;
 use tracing::{Event, Level, Subscriber};
-use tracing_subscriber::filter::{FilterExt as _, filter_fn};
 use tracing_subscriber::fmt::writer::BoxMakeWriter;
 use tracing_subscriber::layer::{Context, SubscriberExt as _};
 use tracing_subscriber::registry::LookupSpan;
@@ -27,12 +27,16 @@ use tracing_subscriber::{EnvFilter, Layer};
 use self::filter::directives;
 use self::json::JsonLines;
 use self::lines::OneLine;
+#[cfg(not(feature = "otlp"))]
+use self::no_spans::SpanExport;
+#[cfg(feature = "otlp")]
+use self::spans::SpanExport;
 use crate::config::{LogFormat, LogSection, OtelSection};
 
 /// What is left to do with the sinks while the process lives, and at its end.
 pub struct Telemetry {
     file: Option<LogFile>,
-    spans: Option<SdkTracerProvider>,
+    spans: Option<SpanExport>,
 }
 
 impl Telemetry {
@@ -74,22 +78,10 @@ impl Telemetry {
         let spans = if otel.endpoint.is_empty() {
             None
         } else {
-            Some(spans::provider(&otel.endpoint)?)
+            Some(SpanExport::start(&otel.endpoint)?)
         };
-        let exported = spans.as_ref().map(|provider| {
-            // The data plane emits no spans per query; what is exported are the control plane's own crates.
-            let control_plane = filter_fn(|metadata| {
-                metadata.is_span()
-                    && (metadata.target().starts_with("quorumsql_node")
-                        || metadata.target().starts_with("quorumsql_raft")
-                        || metadata.target() == "quorumsql")
-            });
-            tracing_opentelemetry::layer()
-                .with_tracer(provider.tracer("quorumsql"))
-                .with_filter(control_plane.and(tracing::level_filters::LevelFilter::INFO))
-        });
         tracing_subscriber::registry()
-            .with(exported)
+            .with(spans.as_ref().map(SpanExport::layer))
             .with(lines.with_filter(filter()?))
             .with(Counted.with_filter(filter()?))
             .try_init()?;
@@ -105,10 +97,8 @@ impl Telemetry {
 
     /// Sends what the exporter still holds; waits at most two seconds.
     pub fn finish(&self) {
-        if let Some(spans) = &self.spans
-            && let Err(error) = spans.shutdown_with_timeout(Duration::from_secs(2))
-        {
-            tracing::warn!(%error, "spans may be lost");
+        if let Some(spans) = &self.spans {
+            spans.finish();
         }
     }
 }

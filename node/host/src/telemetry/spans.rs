@@ -3,16 +3,44 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use opentelemetry::trace::TracerProvider as _;
 use opentelemetry_otlp::{SpanExporter as Otlp, WithExportConfig as _};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::trace::{SdkTracerProvider, SpanData, SpanExporter};
+use tracing_subscriber::filter::{FilterExt as _, LevelFilter, filter_fn};
+use tracing_subscriber::{Layer, Registry};
 
 /// Time for one batch.
 const EXPORT_TIME: Duration = Duration::from_secs(5);
 
-/// Exports in batches to `endpoint`.
-pub(super) fn provider(endpoint: &str) -> anyhow::Result<SdkTracerProvider> {
+/// Exports spans in batches.
+pub(super) struct SpanExport(SdkTracerProvider);
+
+impl SpanExport {
+    pub(super) fn start(endpoint: &str) -> anyhow::Result<Self> {
+        provider(endpoint).map(Self)
+    }
+
+    /// Exports the spans of consensus. The data plane emits none per query.
+    pub(super) fn layer(&self) -> impl Layer<Registry> + use<> {
+        let control_plane = filter_fn(|metadata| {
+            let target = metadata.target();
+            metadata.is_span() && (target.starts_with("quorumsql_raft") || target == "quorumsql")
+        });
+        tracing_opentelemetry::layer()
+            .with_tracer(self.0.tracer("quorumsql"))
+            .with_filter(control_plane.and(LevelFilter::INFO))
+    }
+
+    pub(super) fn finish(&self) {
+        if let Err(error) = self.0.shutdown_with_timeout(Duration::from_secs(2)) {
+            tracing::warn!(%error, "spans may be lost");
+        }
+    }
+}
+
+fn provider(endpoint: &str) -> anyhow::Result<SdkTracerProvider> {
     let inner = Otlp::builder()
         .with_tonic()
         .with_endpoint(endpoint)
