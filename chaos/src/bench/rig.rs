@@ -48,7 +48,8 @@ pub(crate) struct Rig {
     pub(crate) protocol: Protocol,
     /// Direct first, the node last.
     pub(crate) ways: Vec<Way>,
-    _nodes: Vec<Demo>,
+    /// One for each of [`Self::nodes`].
+    pub(crate) demos: Vec<Demo>,
     _haproxy: Option<HaProxy>,
     _pgbouncer: Option<PgBouncer>,
     _server: Server,
@@ -139,7 +140,7 @@ impl Rig {
         Ok(Self {
             protocol,
             ways,
-            _nodes: nodes,
+            demos: nodes,
             _haproxy: haproxy,
             _pgbouncer: pgbouncer,
             _server: server,
