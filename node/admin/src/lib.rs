@@ -26,6 +26,8 @@ mod parse;
 mod progress;
 mod read;
 mod readers;
+#[cfg(test)]
+mod reference;
 mod rewrite;
 mod running;
 mod secrets;

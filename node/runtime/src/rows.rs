@@ -99,24 +99,6 @@ pub(crate) fn users(table: &TableRows) -> Result<Vec<User>, String> {
     Ok(users.into_iter().flatten().collect())
 }
 
-/// Columns of `*_query_rules` that are kept but do nothing yet.
-const WITHOUT_EFFECT: [&str; 14] = [
-    "replace_pattern",
-    "cache_ttl",
-    "cache_empty_result",
-    "cache_timeout",
-    "reconnect",
-    "sticky_conn",
-    "retries",
-    "delay",
-    "next_query_flagIN",
-    "mirror_flagOUT",
-    "mirror_hostgroup",
-    "gtid_from_hostgroup",
-    "log",
-    "attributes",
-];
-
 /// Parses `mysql_query_rules`, `pgsql_query_rules`: the active rows, and a warning for each column without effect.
 pub(crate) fn rules(
     table: &TableRows,
@@ -131,7 +113,7 @@ pub(crate) fn rules(
         if !row.flag("active")? {
             return Ok(None);
         }
-        for column in WITHOUT_EFFECT {
+        for column in crate::unbuilt::RULE_COLUMNS {
             if row.has(column)
                 && row
                     .optional_text(column)?

@@ -39,11 +39,57 @@ const COLUMNS: [(&str, &str); 4] = [
 ];
 const ISOLATION: &str = "default-transaction_isolation";
 
+/// Columns of `*_query_rules` that are kept but do nothing yet.
+pub(crate) const RULE_COLUMNS: [&str; 14] = [
+    "replace_pattern",
+    "cache_ttl",
+    "cache_empty_result",
+    "cache_timeout",
+    "reconnect",
+    "sticky_conn",
+    "retries",
+    "delay",
+    "next_query_flagIN",
+    "mirror_flagOUT",
+    "mirror_hostgroup",
+    "gtid_from_hostgroup",
+    "log",
+    "attributes",
+];
+
+/// How LOAD treats the rows of a table whose feature is not built. The text says what is missing.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum UnbuiltTable {
+    /// It warns.
+    Ignored(&'static str),
+    /// It fails, because an operator would rely on the rows for protection.
+    Refused(&'static str),
+}
+
+/// `None` for a table that is in force.
+#[must_use]
+pub fn table(name: &str) -> Option<UnbuiltTable> {
+    let missing = |list: &[(&str, &'static str)]| {
+        let found = list.iter().find(|(part, _)| name.contains(part));
+        found.map(|(_, missing)| *missing)
+    };
+    missing(&PROTECTING)
+        .map(UnbuiltTable::Refused)
+        .or_else(|| missing(&HARMLESS).map(UnbuiltTable::Ignored))
+}
+
+/// Whether a column of a table that is in force has no effect.
+#[must_use]
+pub fn is_unbuilt_column(table: &str, column: &str) -> bool {
+    COLUMNS.iter().any(|(name, _)| *name == column)
+        || (table.ends_with("_query_rules") && RULE_COLUMNS.contains(&column))
+}
+
 /// The warning or the refusal for a LOAD of these rows.
 pub fn check(table: &TableRows) -> Result<Option<String>, String> {
     let name = &table.table;
-    let concerns = |(part, _): &(&str, &str)| name.contains(part) && !table.rows.is_empty();
-    if let Some((_, missing)) = PROTECTING.into_iter().find(concerns) {
+    let unbuilt = self::table(name).filter(|_| !table.rows.is_empty());
+    if let Some(UnbuiltTable::Refused(missing)) = unbuilt {
         return Err(format!(
             "the rows of {name} would protect nothing in this version: {missing}. Delete them to load the rest"
         ));
@@ -55,9 +101,12 @@ pub fn check(table: &TableRows) -> Result<Option<String>, String> {
              would let anybody in. Give the user a password and remove spiffe_id"
         ));
     }
-    Ok(HARMLESS.into_iter().find(concerns).map(|(_, missing)| {
-        format!("{name} is stored and has no effect in this version: {missing}")
-    }))
+    let Some(UnbuiltTable::Ignored(missing)) = unbuilt else {
+        return Ok(None);
+    };
+    Ok(Some(format!(
+        "{name} is stored and has no effect in this version: {missing}"
+    )))
 }
 
 /// A warning for each column or attribute by which some row asks for what is not built.

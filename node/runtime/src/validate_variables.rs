@@ -88,7 +88,7 @@ pub(crate) fn without_effect(table: &TableRows) -> Vec<String> {
     let changed = table.rows.iter().filter_map(|row| match row.as_slice() {
         [Value::Text(name), Value::Text(value), ..] => Schema::newest()
             .variable(name)
-            .filter(|variable| !variable.effective && variable.default != value),
+            .filter(|variable| !variable.is_effective() && variable.default != value),
         _ => None,
     });
     let (ciphers, others): (Vec<_>, Vec<_>) = changed

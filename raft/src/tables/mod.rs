@@ -3,8 +3,8 @@
 //! Everything else (DML, LOAD and SAVE, hashes, history, snapshots, upgrades) is one generic path over the [`Schema`] that a cluster
 //! has: a new module is a new description here.
 //!
-//! **To add** a table, a column, a value or a variable, describe it with `since` = `LEVEL` + 1 and raise `LEVEL`; if a commit with
-//! the raised level has not landed yet, use that. What has landed never changes: clusters have it.
+//! To add a table, a column, a value or a variable, see `docs/adding-a-table.md`. The descriptions
+//! of closed levels never change: clusters have stored them.
 
 mod cluster_hostgroups;
 mod common;
@@ -25,7 +25,9 @@ mod variables;
 
 pub use description::{ColumnDescription, TableDescription};
 pub use schema::{Schema, needs_upgrade, newest_level};
-pub use variables::{ADMIN_VERSION, VariableDescription, VariableKind, is_secret_variable};
+pub use variables::{
+    ADMIN_VERSION, VariableDescription, VariableEffect, VariableKind, is_secret_variable,
+};
 
 /// The feature level of this build and its newest schema version, one number for both. It counts what a member must know to take part:
 /// tables and what is in them, and operations of the log (`state_machine::apply::level_of`).

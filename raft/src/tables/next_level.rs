@@ -49,8 +49,8 @@ pub(super) fn describe(
         table.columns = [table.columns, &[added.since(NEXT)]].concat().leak();
     }
     let lines = [
-        "mysql-test_next	int	7	0	9	no	Exists from the next level on.	no",
-        "admin-edit_conflicts	string	warn		off|warn|error|test	no	Has one more value from the next level on.	yes",
+        "mysql-test_next	int	7	0	9	no	Exists from the next level on.	not_built",
+        "admin-edit_conflicts	string	warn		off|warn|error|test	no	Has one more value from the next level on.	in_force",
     ];
     variables.extend(
         lines

@@ -28,6 +28,17 @@ impl VariableKind {
     }
 }
 
+/// Whether a variable does anything in this build. All of them are stored and replicated.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum VariableEffect {
+    /// It works as its meaning says.
+    InForce,
+    /// Its feature, or the setting for it, is missing.
+    NotBuilt,
+    /// It tunes ProxySQL's internals, is obsolete, or does not apply to its protocol.
+    Meaningless,
+}
+
 /// One variable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct VariableDescription {
@@ -43,10 +54,10 @@ pub struct VariableDescription {
     pub max_or_allowed: &'static str,
     /// Whether a change needs a restart.
     pub restart: bool,
-    /// One sentence for people.
+    /// For variables in force, the text of `docs/variables.md`; for others, ProxySQL's meaning.
     pub meaning: &'static str,
     /// Whether it has an effect in this build.
-    pub effective: bool,
+    pub effect: VariableEffect,
     /// The schema version that brought it.
     pub since: u32,
 }
@@ -64,7 +75,7 @@ pub(super) fn described() -> Vec<VariableDescription> {
 pub(super) fn parse(line: &'static str) -> Option<VariableDescription> {
     let mut fields = line.split('\t');
     let mut next = || fields.next();
-    let (name, kind, default, min, max_or_allowed, restart, meaning, effective) = (
+    let (name, kind, default, min, max_or_allowed, restart, meaning, effect) = (
         next()?,
         next()?,
         next()?,
@@ -92,7 +103,12 @@ pub(super) fn parse(line: &'static str) -> Option<VariableDescription> {
         max_or_allowed,
         restart: restart == "yes",
         meaning,
-        effective: effective == "yes",
+        effect: match effect {
+            "in_force" => VariableEffect::InForce,
+            "not_built" => VariableEffect::NotBuilt,
+            "meaningless" => VariableEffect::Meaningless,
+            _ => return None,
+        },
         since: fields
             .next()
             .map_or(Some(FIRST), |since| since.parse().ok())?,
@@ -114,8 +130,15 @@ fn is_listener(place: &str) -> bool {
 }
 
 impl VariableDescription {
+    /// Whether it has an effect in this build.
+    #[must_use]
+    pub fn is_effective(&self) -> bool {
+        self.effect == VariableEffect::InForce
+    }
+
     /// The list of allowed texts, where there is one.
-    fn allowed(&self) -> Option<Vec<&'static str>> {
+    #[must_use]
+    pub fn allowed(&self) -> Option<Vec<&'static str>> {
         let listed = self.kind == VariableKind::String
             && self.max_or_allowed.contains('|')
             && !self.max_or_allowed.contains([' ', '*']);
@@ -269,7 +292,7 @@ mod tests {
             ("mysql-ffto_enabled", false),
         ] {
             assert_eq!(
-                variable(name).map(|variable| variable.effective),
+                variable(name).map(VariableDescription::is_effective),
                 Some(effective),
                 "{name}"
             );

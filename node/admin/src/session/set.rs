@@ -135,7 +135,7 @@ impl AdminSession {
         let is_unbuilt = value.is_some()
             && schema
                 .variable(&name)
-                .is_some_and(|variable| !variable.effective);
+                .is_some_and(|variable| !variable.is_effective());
         self.submit(Op::NodeOverride {
             node_id,
             name: name.clone(),

@@ -73,7 +73,7 @@ impl LocalChange {
                 schema.check_variable(name, value)?;
                 let is_live = schema
                     .variable(name)
-                    .is_some_and(|variable| variable.effective && !variable.restart);
+                    .is_some_and(|variable| variable.is_effective() && !variable.restart);
                 if !is_live || !(name.starts_with("mysql-") || name.starts_with("pgsql-")) {
                     return Err(format!(
                         "{name} cannot be overridden: only mysql- and pgsql- variables that take effect at once can"

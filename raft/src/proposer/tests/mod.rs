@@ -285,7 +285,7 @@ fn bootstrap() -> pb::LogEntry {
     let rows = Schema::first()
         .variables
         .iter()
-        .filter(|variable| variable.effective)
+        .filter(|variable| variable.is_effective())
         .map(|variable| pb::RowChange {
             old: vec![],
             new: vec![text(variable.name), text(variable.default)],
