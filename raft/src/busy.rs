@@ -1,4 +1,4 @@
-//! For how long an operation on a disk has been under way: what hangs in the kernel can only be watched from outside (S11).
+//! For how long an operation on a disk has been under way: what hangs in the kernel can only be watched from outside.
 
 use std::{
     sync::{

@@ -26,7 +26,7 @@ pub enum StartError {
     /// The node was removed, or its id belongs to another data directory: peers do not listen to it.
     #[error("{0}")]
     Removed(String),
-    /// The log is damaged before its end (rule S8).
+    /// The log is damaged before its end.
     #[error(
         "raft log damaged at index {index}: {reason}; remove this member and join it again, or run raft-rebuild on a single node"
     )]

@@ -1,5 +1,5 @@
 //! SHA-256 crypt (U. Drepper, "Unix crypt using SHA-256 and SHA-512"), the hash inside `caching_sha2_password`.
-//! MySQL uses it with salts of 20 bytes, longer than the 16 of the specification.
+//! MySQL uses it with salts of 20 bytes, longer than the 16 of SHA-crypt.
 
 use sha2::{Digest, Sha256};
 
@@ -67,7 +67,7 @@ fn stretched(text: &[u8], times: usize, length: usize) -> Vec<u8> {
         .collect()
 }
 
-/// crypt's base 64, three bytes at a time in the order that the specification lists.
+/// crypt's base 64, three bytes at a time in the order that SHA-crypt defines.
 fn encode(digest: &[u8]) -> String {
     const ALPHABET: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
     let mut text = String::with_capacity(43);
@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_specification_s_vector() {
+    fn the_published_test_vector_matches() {
         assert_eq!(
             hash(b"Hello world!", b"saltstring", 5000),
             "5B8vYYiY.CVt1RlTTf8KbXBH3hsxY/GNooZaBBGWEc5"

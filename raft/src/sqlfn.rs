@@ -31,7 +31,7 @@ pub fn register(connection: &Connection) -> Result<()> {
     Ok(())
 }
 
-/// Seconds since 1970 as `YYYY-MM-DD HH:MM:SS` in UTC. Wrong use gives a text, not an error, as in the reference.
+/// Seconds since 1970 as `YYYY-MM-DD HH:MM:SS` in UTC. Wrong use gives a text, not an error, as in ProxySQL.
 fn from_unixtime(context: &Context<'_>) -> String {
     if context.len() != 1 {
         return WRONG_NUMBER.into();
@@ -113,7 +113,7 @@ fn caching_sha2_password(context: &Context<'_>) -> Value {
     let Some(password) = text(context, 0) else {
         return wrong(WRONG_TYPE);
     };
-    // A shorter salt is filled up with zero bytes, as in the reference.
+    // A shorter salt is filled up with zero bytes, as in ProxySQL.
     let mut salt = [0; SALT_BYTES];
     if context.len() == 2 {
         let Some(given) = text(context, 1) else {

@@ -93,7 +93,7 @@ pub(crate) async fn follow(
     }
 }
 
-/// Stops consensus when a disk fails, or takes too long over a durable point of the log or a commit of `state.db` (S10, S11).
+/// Stops consensus when a disk fails, or takes too long over a durable point of the log or a commit of `state.db`.
 pub(crate) async fn watch_storage(core: Arc<Core>) {
     let (mut progress, mut state) = (core.log.progress(), core.state.failure());
     let mut tick = tokio::time::interval(TICK);

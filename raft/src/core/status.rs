@@ -207,7 +207,7 @@ fn role_name(
     }
 }
 
-/// The text of raft-and-storage.md 4.7. Voters that answer can still be too slow to elect a leader, which needs another remedy.
+/// Why writes are refused. Voters that answer can still be too slow to elect a leader, which needs another remedy.
 fn refusal(
     (voters, reachable, quorate): (usize, usize, bool),
     node: u64,

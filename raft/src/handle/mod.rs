@@ -2,183 +2,38 @@
 
 mod changes;
 mod failover;
+mod options;
+mod peers;
+mod status;
 mod upkeep;
 
 use std::{
-    io,
-    net::TcpListener,
-    path::PathBuf,
     sync::Arc,
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
 use parking_lot::Mutex;
-use quorumsql_proto::peer::{KillOutcome, KillRequest};
 use tokio::{
     runtime::{Builder, Handle, Runtime},
     sync::watch,
 };
 
+pub use self::{
+    options::{LogStoreKind, RaftOptions, Timings},
+    status::{ClusterStatus, LogStatus, MemberStatus},
+};
 use crate::{
     command::{
         Applied, Op, Origin, Outcome, ReadLevel, ReadMark, Rejection, Request, RequestId,
         Transferred, Validator, random_id,
     },
-    core::{self, Core, KillHandler, Peering, VacateHandler},
+    core::{self, Core, Peering},
     divergence::Leave,
     error::StartError,
     identity::{Identity, Layout},
     membership::JoinToken,
-    state_machine::NodeConfig,
     tables::Schema,
 };
-
-/// Where the Raft log lives.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum LogStoreKind {
-    /// sled under the rules of raft-and-storage.md 3.3.
-    #[default]
-    Sled,
-    /// One SQLite file.
-    Sqlite,
-}
-
-/// Timings that must agree in a cluster.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Timings {
-    /// Interval of the leader's heartbeats, and the time that their answers may take. openraft wakes five times in it.
-    pub heartbeat: Duration,
-    /// Shortest election timeout. It begins when the leader lease has ended.
-    pub election_min: Duration,
-    /// Longest election timeout; also the leader lease.
-    pub election_max: Duration,
-    /// One durable point of the log may take this long; then this node's consensus stops.
-    pub storage_timeout: Duration,
-}
-
-impl Default for Timings {
-    fn default() -> Self {
-        Self {
-            heartbeat: Duration::from_millis(200),
-            election_min: Duration::from_millis(300),
-            election_max: Duration::from_millis(600),
-            storage_timeout: Duration::from_secs(5),
-        }
-    }
-}
-
-/// Facts of the bootstrap file that consensus needs.
-#[derive(Clone, Debug)]
-pub struct RaftOptions {
-    /// The node's data directory.
-    pub data_dir: PathBuf,
-    /// The node's name.
-    pub name: String,
-    /// Log store.
-    pub log_store: LogStoreKind,
-    /// Timings.
-    pub timings: Timings,
-    /// Where peers are accepted, e.g. `127.0.0.1:6035`.
-    pub peer_listen: String,
-    /// How peers reach this node, e.g. `10.0.0.7:6035`.
-    pub advertise: String,
-    /// Build shown to others.
-    pub build: String,
-}
-
-impl RaftOptions {
-    /// Takes the peer port, so that the node neither runs nor starts while its files are worked on.
-    pub(crate) fn keep_stopped(&self) -> Result<Option<TcpListener>, StartError> {
-        match TcpListener::bind(&self.peer_listen) {
-            Err(e) if e.kind() == io::ErrorKind::AddrInUse => Err(StartError::Options(format!(
-                "the node is running ({} is in use): stop it first",
-                self.peer_listen
-            ))),
-            // The directory may be on another machine by now.
-            bound => Ok(bound.ok()),
-        }
-    }
-}
-
-/// A member as this node knows it.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct MemberStatus {
-    /// Node id.
-    pub node_id: u64,
-    /// Slot.
-    pub slot: u8,
-    /// Name.
-    pub name: String,
-    /// `leader`, `follower`, `candidate`, `learner`; `stopped`: it takes no part in consensus any more; `unreachable`: it was not
-    /// heard for three seconds.
-    pub role: &'static str,
-    /// Whether it votes.
-    pub voter: bool,
-    /// Address of its peer port.
-    pub raft_addr: String,
-    /// Its term, as last reported.
-    pub term: u64,
-    /// Its applied index, as last reported.
-    pub applied_index: u64,
-    /// Entries behind the furthest known log position.
-    pub lag_entries: u64,
-    /// Age of the last contact; `None` = this node itself.
-    pub contact_ms: Option<u64>,
-    /// Its build.
-    pub build: String,
-    /// The highest feature level that its build knows; 0 = not reported yet.
-    pub feature_level: u32,
-}
-
-/// The cluster as this node sees it.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ClusterStatus {
-    /// UUID.
-    pub cluster_id: String,
-    /// This node.
-    pub node_id: u64,
-    /// This node's slot.
-    pub slot: u8,
-    /// This node's name.
-    pub name: String,
-    /// Current term.
-    pub term: u64,
-    /// Leader, if one is known and heard.
-    pub leader_id: Option<u64>,
-    /// Applied index of this node.
-    pub applied_index: u64,
-    /// What the cluster has; a build may know more, see `upgrade_obstacle`.
-    pub feature_level: u32,
-    /// Set = the cluster cannot go on to the feature level that this node's build knows, and why.
-    pub upgrade_obstacle: Option<String>,
-    /// All members, by node id.
-    pub members: Vec<MemberStatus>,
-    /// Age of the last contact with a leader that has a quorum; `None` = never since the start.
-    pub leader_contact_ms: Option<u64>,
-    /// Set = writes are refused now, with this text.
-    pub read_only_reason: Option<String>,
-    /// Set = this node takes no part in consensus any more, and why.
-    pub consensus_stopped: Option<String>,
-    /// This node's tables differ from those of a majority, or there is no majority.
-    pub config_diverged: bool,
-    /// Voters.
-    pub voters: usize,
-    /// Voters that answer, this one included.
-    pub voters_reachable: usize,
-    /// Messages of leaders, heartbeats among them, that this node has accepted since its start.
-    pub leader_messages: u64,
-}
-
-/// Size and health of this node's Raft log.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct LogStatus {
-    /// Bytes of the entries that are not purged.
-    pub bytes: usize,
-    /// Entries that are not durable here yet.
-    pub unflushed_entries: u64,
-    /// Files that the log store wrote outside of what is made durable (sled's `blobs/`); none is expected.
-    pub strays: usize,
-}
 
 /// Consensus of this node. Cheap to clone; all clones are one. When the last is dropped without [`Consensus::shutdown`], this node
 /// is gone as if it had been killed.
@@ -316,17 +171,6 @@ impl Consensus {
         self.inner.core.log.status()
     }
 
-    /// The configurations of the other nodes, asked for now; one that does not answer within `timeout` is absent. Blocks.
-    pub fn config_of_peers(&self, timeout: Duration) -> Vec<NodeConfig> {
-        let (answer, found) = std::sync::mpsc::sync_channel(1);
-        let core = self.inner.core.clone();
-        self.inner.handle.spawn(async move {
-            // The caller has gone when the answers took longer than it waits.
-            let _ = answer.send(core.config_of_peers(timeout).await);
-        });
-        found.recv_timeout(2 * timeout).unwrap_or_default()
-    }
-
     /// Waits until this process has to end: it does not understand its log, or a majority contradicts its tables.
     pub async fn must_leave(&self) -> Leave {
         let mut leaving = self.inner.core.divergence.leaving();
@@ -397,64 +241,6 @@ impl Consensus {
                 "configuration is read-only: consensus has ended",
             ))
         })
-    }
-
-    /// Asks another member about its sessions or counters.
-    pub async fn stats_of(
-        &self,
-        member: &crate::MemberStatus,
-        question: String,
-        limit: Duration,
-    ) -> Result<String, tonic::Status> {
-        let (core, node_id, address) = (
-            self.inner.core.clone(),
-            member.node_id,
-            member.raft_addr.clone(),
-        );
-        let call = self.inner.handle.spawn(async move {
-            tokio::time::timeout(limit, core.stats_of(node_id, &address, question)).await
-        });
-        let answer = call
-            .await
-            .map_err(|_| tonic::Status::unavailable("consensus has ended on this node"))?;
-        answer.map_err(|_| {
-            tonic::Status::deadline_exceeded(format!("no answer within {} ms", limit.as_millis()))
-        })?
-    }
-
-    /// Says who answers such questions here. The first call counts.
-    pub fn stats_by(&self, handler: core::StatsHandler) {
-        let _ = self.inner.core.stats_handler.set(handler);
-    }
-
-    /// Asks all other members to close their idle connections to a database.
-    pub async fn vacate_elsewhere(&self, database: String) {
-        let core = self.inner.core.clone();
-        let _done = self
-            .inner
-            .handle
-            .spawn(async move { core.vacate_elsewhere(&database).await })
-            .await;
-    }
-
-    /// Says who closes them here. The first call counts.
-    pub fn vacate_by(&self, handler: VacateHandler) {
-        let _ = self.inner.core.vacate_handler.set(handler);
-    }
-
-    /// Passes a client's request to end what runs for another one on to the member in `slot`.
-    pub async fn kill_at(&self, slot: u8, request: KillRequest) -> KillOutcome {
-        let core = self.inner.core.clone();
-        let answer = self
-            .inner
-            .handle
-            .spawn(async move { core.kill_at(slot, request).await });
-        answer.await.unwrap_or(KillOutcome::NoSession)
-    }
-
-    /// Says who carries out such requests here. The first call counts.
-    pub fn kill_by(&self, handler: KillHandler) {
-        let _ = self.inner.core.killer.set(handler);
     }
 
     /// Before a planned stop: this node hands leadership over if it has it, and does not stand for election any more.

@@ -66,7 +66,7 @@ pub(crate) trait Backend: Send {
     /// Shows all entries from `from` on, in order, intact or not, one at a time: a log may be larger than memory should hold.
     fn scan(&mut self, from: u64, visit: &mut dyn FnMut(Scanned)) -> io::Result<()>;
 
-    /// Makes files durable that the store wrote outside of what [`Self::sync`] covers, and counts them: none is expected (S6).
+    /// Makes files durable that the store wrote outside of what [`Self::sync`] covers, and counts them: none is expected.
     fn sync_strays(&mut self) -> io::Result<usize> {
         Ok(0)
     }

@@ -1,7 +1,17 @@
-//! The log in sled 0.34.7, under the rules S1–S7 of raft-and-storage.md 3.3.
+//! The log in sled 0.34.7.
 //!
-//! sled's own flush does not survive power loss on Linux (it calls `sync_file_range`, never fsync), and values above its page
-//! limit go to `blobs/` without any sync. So: own `fdatasync` after each flush, and no stored value above 4 KiB.
+//! sled alone does not survive a power loss, so this backend keeps these rules:
+//! - The version is exact and the segment size stays at its default: sled refuses to open a store
+//!   that was written with another one. Background flushes are off.
+//! - sled never syncs its files' names, so `conf`, `db`, `blobs/`, the directory and its parent are
+//!   synced after opening.
+//! - sled's flush calls `sync_file_range`, never `fsync`. A durable point is therefore a flush and
+//!   then `fdatasync` on a descriptor of our own. Only the writer thread makes one.
+//! - sled puts large values into `blobs/` without any sync. Entries are therefore split into rows of
+//!   at most 4 KiB, keyed by `(index, part)`; the first row has the length and a checksum.
+//! - `blobs/` must be empty at opening. A file found there after a purge is synced and reported.
+//! - The tree `log` holds the entries. The tree `meta` holds the vote, the marks and the owner,
+//!   each with a checksum.
 
 use std::{
     fs::{self, File},
@@ -17,7 +27,7 @@ use bytes::Bytes;
 
 use super::backend::{Backend, BackendReader, MetaKey, Scanned, damaged, seal, unseal};
 
-/// No stored value is larger (S5).
+/// No stored value is larger.
 const PART_BYTES: usize = 4096;
 /// Total length u32, number of parts u16, CRC32 of the whole u32: before the data of the first part. The term stands in the
 /// entry itself, under the same checksum.
@@ -32,7 +42,7 @@ pub(crate) struct SledBackend {
     db: sled::Db,
     log: sled::Tree,
     meta: sled::Tree,
-    /// Own descriptor of sled's file, for the durable point (S3).
+    /// Own descriptor of sled's file, for the durable point.
     file: File,
     blobs: PathBuf,
 }
@@ -121,7 +131,7 @@ impl Backend for SledBackend {
         gather(self.log.range(key(from, 0)..), visit)
     }
 
-    /// A blob is not made durable by the durable point; none is expected, since no value exceeds 4 KiB (S6).
+    /// A blob is not made durable by the durable point; none is expected, since no value exceeds 4 KiB.
     fn sync_strays(&mut self) -> io::Result<usize> {
         let mut found = 0;
         for blob in fs::read_dir(&self.blobs)? {
@@ -313,7 +323,7 @@ fn refuse_blobs(blobs: &Path) -> io::Result<()> {
     }
 }
 
-/// Makes the store's files and their names durable: sled never does (S2).
+/// Makes the store's files and their names durable: sled never does.
 fn sync_names(directory: &Path) -> io::Result<()> {
     for name in ["conf", "db", "blobs"] {
         File::open(directory.join(name))?.sync_all()?;

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, ops::Range};
 
 use crate::type_config::{Entry, LogId, Vote};
 
-/// Entries kept in memory, by size of their encoding (S9).
+/// Entries kept in memory, by size of their encoding.
 const TAIL_BYTES: usize = 32 << 20;
 /// So many entries are never purged for their size: a follower that is a little behind needs no snapshot.
 const MIN_KEPT: u64 = 256;

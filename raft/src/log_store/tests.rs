@@ -1,11 +1,15 @@
 //! Both backends under the same tests: what was acknowledged is there after reopening, and damage is told apart from a torn end.
 
-use std::{fs, path::Path};
+use std::{fmt::Debug, fs, path::Path};
 
 use openraft::{EntryPayload, RaftLogReader, storage::RaftLogStorage, type_config::TypeConfigExt};
 
-use super::*;
-use crate::type_config::{Payload, log_id};
+use super::{reader::READ_BYTES, *};
+use crate::{
+    error::StartError,
+    handle::LogStoreKind,
+    type_config::{Payload, log_id},
+};
 
 const OWNER: &str = "cluster c node 1 incarnation i";
 const KINDS: [LogStoreKind; 2] = [LogStoreKind::Sled, LogStoreKind::Sqlite];

@@ -159,13 +159,32 @@ async fn lead(core: &Arc<Core>, request: &pb::JoinRequest) -> Result<pb::JoinRes
             .map_err(failed)?,
         members: Some(core.roster.members()),
     };
+    add_to_membership(core, node_id, request, deadline).await;
+    tracing::info!(
+        node = node_id,
+        slot = given.slot,
+        name = request.name,
+        raft_addr = request.raft_addr,
+        voter,
+        "node joined"
+    );
+    Ok(response)
+}
+
+/// Adds the new node as a learner. A failure does not fail the join: the node is allocated, so
+/// whoever leads adds it later.
+async fn add_to_membership(
+    core: &Arc<Core>,
+    node_id: u64,
+    request: &pb::JoinRequest,
+    deadline: Instant,
+) {
     let member = Member {
         raft_addr: request.raft_addr.clone(),
         name: request.name.clone(),
     };
     match tokio::time::timeout(left(deadline), super::add_learner(core, node_id, member)).await {
         Ok(Ok(())) => {}
-        // The node is allocated: whoever leads adds it.
         Ok(Err(reason)) => tracing::warn!(
             node = node_id,
             reason,
@@ -176,15 +195,6 @@ async fn lead(core: &Arc<Core>, request: &pb::JoinRequest) -> Result<pb::JoinRes
             "a new node could not be added to the membership in time"
         ),
     }
-    tracing::info!(
-        node = node_id,
-        slot = given.slot,
-        name = request.name,
-        raft_addr = request.raft_addr,
-        voter,
-        "node joined"
-    );
-    Ok(response)
 }
 
 /// Apply compares with the proposer's clock too; here a token that is too old is not even proposed.

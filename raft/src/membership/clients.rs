@@ -1,6 +1,6 @@
 //! The certificate that clients of this node are shown, made anew; the node may run meanwhile.
 
-use super::found::certificate;
+use super::init::certificate;
 use crate::{
     error::StartError,
     handle::RaftOptions,

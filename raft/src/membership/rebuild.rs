@@ -1,4 +1,4 @@
-//! A new log for the only voter of a cluster whose own is damaged (rule S12).
+//! A new log for the only voter of a cluster whose own is damaged.
 //!
 //! What was applied is in `state.db`: the next start finds it ahead of the log and writes a snapshot first (R4). Where there are
 //! other voters, they hold what this one may have acknowledged and forgotten: there it is removed and joins again.

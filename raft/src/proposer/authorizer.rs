@@ -2,7 +2,7 @@
 
 use rusqlite::hooks::{AuthAction, AuthContext};
 
-use super::speculation::CAPTURE;
+use super::capture::CAPTURE;
 use crate::tables::Schema;
 
 /// The answer, with the reason that the client sees.

@@ -9,10 +9,11 @@ use quorumsql_proto::log as pb;
 use quorumsql_proto::log::log_entry::Op;
 use tokio::time::Instant;
 
+use super::capture::drop_unchanged;
 use super::entry::{copy_statement, entry, layer_copy_op};
 use super::publication::Publication;
 use super::replaced::blanked_columns;
-use super::speculation::{Speculation, drop_unchanged};
+use super::speculation::Speculation;
 use super::work::{Computed, Lane, QueuedRequest, RequestResult, What, depends_on_rows};
 use super::{commit, secrets};
 use crate::command::{Committed, MAX_CHANGE_BYTES, Rejection, Validator, Value, now_ms};

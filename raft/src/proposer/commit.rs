@@ -3,7 +3,7 @@
 use quorumsql_proto::log as pb;
 use rusqlite::{Connection, ErrorCode};
 
-use super::speculation::drop_unchanged;
+use super::capture::drop_unchanged;
 use crate::command::{ClientId, Layer, Rejection};
 use crate::state_machine::row_versions::{self, RowVersion};
 use crate::state_machine::schema::{Meta, unsigned};

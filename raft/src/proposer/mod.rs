@@ -3,6 +3,7 @@
 
 mod authorizer;
 mod batch;
+mod capture;
 mod commit;
 mod draft;
 mod entry;

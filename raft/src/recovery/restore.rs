@@ -16,7 +16,7 @@ use crate::{
     handle::RaftOptions,
     identity::{Identity, Layout, new_uuid},
     log_store::LogStore,
-    membership::found::{certify, refuse_formed},
+    membership::init::{certify, refuse_formed},
     network::{convert, credentials::PeerTls},
     snapshots::Snapshots,
     state_machine::{

@@ -16,7 +16,7 @@ pub(crate) fn open(path: &Path) -> rusqlite::Result<Connection> {
     let connection = Connection::open(path)?;
     connection.pragma_update(None, "page_size", 4096)?;
     connection.query_row("PRAGMA journal_mode = WAL", [], |_| Ok(()))?;
-    // The log is the durable copy: after power loss `last_index` falls back together with the rows (4.1).
+    // The log is the durable copy: after power loss `last_index` falls back together with the rows.
     connection.pragma_update(None, "synchronous", "NORMAL")?;
     connection.query_row("PRAGMA wal_autocheckpoint = 1000", [], |_| Ok(()))?;
     configured(connection)

@@ -122,7 +122,7 @@ impl ApplyResult {
     /// The client's view: what was committed, or why it was refused.
     ///
     /// # Errors
-    /// The refusal with the codes of raft-and-storage.md 4.7.
+    /// The refusal, with its error codes for both protocols.
     pub(crate) fn into_committed(self) -> Result<Committed, Rejection> {
         match self.outcome {
             ApplyOutcome::Ok => Ok(Committed {

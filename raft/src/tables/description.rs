@@ -97,7 +97,7 @@ impl TableDescription {
         format!("runtime_{}", self.name)
     }
 
-    /// CREATE TABLE for `layer`, in the form in which the reference stores it (` , ` between the parts).
+    /// CREATE TABLE for `layer`, in the form in which ProxySQL stores it (` , ` between the parts).
     /// The runtime base has no AUTOINCREMENT: its keys always come from MEMORY.
     #[must_use]
     pub fn ddl(&self, layer: Layer) -> String {

@@ -3,7 +3,7 @@
 use super::description::{ColumnDescription, TableDescription, column};
 use super::schema::FIRST;
 
-// The column that is the key carries PRIMARY KEY itself, as in the reference's text.
+// The column that is the key carries PRIMARY KEY itself, as in ProxySQL's text.
 const WRITER: ColumnDescription = column(
     "writer_hostgroup",
     "INT",

@@ -1,4 +1,4 @@
-//! The one thread that writes the log: it drains its queue, writes all, makes one durable point, answers all (S3, S4).
+//! The one thread that writes the log: it drains its queue, writes all, makes one durable point, answers all.
 
 use std::{io, sync::Arc, thread, time::Duration};
 
@@ -62,7 +62,7 @@ pub(crate) struct Progress {
     pub(crate) flushed_below: u64,
     /// Why the writer has stopped.
     pub(crate) failed: Option<String>,
-    /// Files found beside the log that should not exist (S6).
+    /// Files found beside the log that should not exist.
     pub(crate) strays: usize,
 }
 
@@ -133,7 +133,7 @@ impl Writer {
         self.progress.clone()
     }
 
-    /// For how long the current durable point has been under way (S11).
+    /// For how long the current durable point has been under way.
     pub(crate) fn busy_for(&self) -> Duration {
         self.busy.elapsed()
     }

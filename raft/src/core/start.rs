@@ -1,0 +1,196 @@
+//! Starts consensus: storage, openraft, the peer port and the background tasks.
+
+use std::{
+    io,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, AtomicU64},
+    },
+    time::Duration,
+};
+
+use openraft::{Config, SnapshotPolicy};
+use parking_lot::Mutex;
+use tokio::{
+    net::TcpListener,
+    sync::{Semaphore, mpsc, watch},
+};
+
+use crate::{
+    command::Validator,
+    divergence::{self, Divergence},
+    error::StartError,
+    handle::{RaftOptions, Timings},
+    identity::{Identity, Layout},
+    machine::Machine,
+    membership::{self, roster::Roster},
+    network::{client::Peers, credentials::PeerTls, server},
+    proposer::Proposer,
+    type_config::Raft,
+};
+
+use super::{
+    Contact, Core, RaftLog, Reports, leadership, reports,
+    storage::{open_storage, refuse_lost_vote, snapshot_if_ahead},
+};
+
+/// Whether the peer port is opened: not while a new cluster is made.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Peering {
+    Listen,
+    Alone,
+}
+
+impl Core {
+    /// Opens storage in the order of rules R1–R4 and starts everything.
+    pub(crate) async fn start(
+        options: RaftOptions,
+        identity: Identity,
+        validator: Arc<dyn Validator>,
+        peering: Peering,
+    ) -> Result<Arc<Self>, StartError> {
+        let layout = Layout::new(&options.data_dir);
+        let tls = PeerTls::load(&layout, &identity.cluster_id)?;
+        let listener = match peering {
+            Peering::Listen => Some(listen(&options.peer_listen).await?),
+            Peering::Alone => None,
+        };
+        let (log, state, snapshots) = open_storage(&layout, &options, &identity).await?;
+        let (divergence, doubts) = Divergence::new();
+        let machine = Machine::new(state.clone(), snapshots.clone(), Some(log.progress()))
+            .judged_by(divergence.clone());
+        let (_, membership) = machine
+            .applied()
+            .map_err(|e| StartError::Storage(e.to_string()))?;
+        refuse_lost_vote(&log, &state, membership.voter_ids(), &identity)?;
+        snapshot_if_ahead(&machine, &log).await?;
+
+        let roster = Roster::open(&layout, identity.node_id, &membership)
+            .map_err(|e| StartError::Storage(format!("state.db: {e}")))?;
+        let roster = Arc::new(roster);
+        let peers = Peers::new(&identity, tls.clone(), roster.clone());
+        membership::refuse_expelled(&layout, &identity, &membership, &roster.rows(), &peers)
+            .await?;
+        let config = Arc::new(config(
+            &identity.cluster_id,
+            identity.node_id,
+            &options.timings,
+        )?);
+        let raft = Raft::build(
+            identity.node_id,
+            config,
+            peers.clone(),
+            log.clone(),
+            machine,
+        )
+        .await
+        .map_err(|e| StartError::Consensus(e.to_string()))?;
+        let proposer = Proposer::start(
+            state.clone(),
+            Arc::new(RaftLog { raft: raft.clone() }),
+            validator,
+        );
+        let core = Arc::new(Self {
+            identity,
+            options,
+            layout,
+            raft,
+            state,
+            log,
+            snapshots,
+            peers,
+            tls,
+            proposer,
+            contact: Contact::new(),
+            reports: Reports::default(),
+            live: watch::Sender::new(None),
+            stopped: watch::Sender::new(None),
+            divergence,
+            membership_turn: tokio::sync::Mutex::default(),
+            rotation_turn: tokio::sync::Mutex::default(),
+            join_turn: tokio::sync::Mutex::default(),
+            rows: Mutex::new(None),
+            tasks: Mutex::default(),
+            roster,
+            expelled: AtomicBool::new(false),
+            refusals: Arc::default(),
+            joins: Semaphore::new(membership::WAITING_JOINS),
+            killer: OnceLock::new(),
+            failover: OnceLock::new(),
+            leadership: watch::Sender::default(),
+            ceded_term: AtomicU64::new(0),
+            vacate_handler: OnceLock::new(),
+            stats_handler: OnceLock::new(),
+        });
+        core.run(listener, doubts);
+        Ok(core)
+    }
+
+    /// Serves the peer port, lets openraft run, and spawns the background tasks.
+    fn run(
+        self: &Arc<Self>,
+        listener: Option<TcpListener>,
+        doubts: mpsc::Receiver<divergence::Doubt>,
+    ) {
+        let mut tasks = Vec::new();
+        if let Some(listener) = listener {
+            tasks.push(server::serve(self.clone(), listener));
+        }
+        self.raft.run();
+        tasks.push(tokio::spawn(leadership::run(self.clone())));
+        tasks.push(tokio::spawn(leadership::publish(self.clone())));
+        tasks.push(tokio::spawn(leadership::watch_storage(self.clone())));
+        tasks.push(tokio::spawn(leadership::bound_log(self.clone())));
+        tasks.push(tokio::spawn(leadership::flush_ahead(self.clone())));
+        tasks.push(tokio::spawn(divergence::run(self.clone(), doubts)));
+        tasks.push(tokio::spawn(reports::run(self.clone())));
+        tasks.push(tokio::spawn(membership::supervise(self.clone())));
+        tasks.push(tokio::spawn(membership::inquire(self.clone())));
+        tasks.push(tokio::spawn(membership::authorities::fetch_when_promoted(
+            self.clone(),
+        )));
+        *self.tasks.lock() = tasks;
+    }
+}
+
+async fn listen(address: &str) -> Result<TcpListener, StartError> {
+    let failed = |e: io::Error| StartError::Listen {
+        address: address.to_owned(),
+        reason: e.to_string(),
+    };
+    TcpListener::bind(address).await.map_err(failed)
+}
+
+/// openraft's settings.
+pub(crate) fn config(
+    cluster_id: &str,
+    node_id: u64,
+    timings: &Timings,
+) -> Result<Config, StartError> {
+    let ms = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+    let config = Config {
+        cluster_name: cluster_id.to_owned(),
+        heartbeat_interval: ms(timings.heartbeat),
+        election_timeout_min: ms(timings.election_min),
+        election_timeout_max: ms(timings.election_max),
+        enable_pre_vote: Some(true),
+        // R1. A leader sends entries before its own flush. Restored in the same term after a crash,
+        // it would give their log ids to other entries.
+        enable_leader_restore: Some(false),
+        // Without it, a leader that reaches only one member keeps the others from electing a new
+        // one. It must be at least the lease plus the longest election timeout.
+        quorum_loss_probe_interval: Some(2 * ms(timings.election_max)),
+        install_snapshot_timeout: 30_000,
+        max_payload_entries: 256,
+        // Members take turns: while one writes its snapshot, the others are a quorum whose disks have nothing else to do.
+        snapshot_policy: SnapshotPolicy::LogsSinceLast(10_000 - 2_000 * (node_id % 3)),
+        // Must exceed the distance between two snapshots.
+        replication_lag_threshold: 20_000,
+        max_in_snapshot_log_to_keep: 10_000,
+        backoff: "100ms 200ms 400ms ...1s".into(),
+        ..Config::default()
+    };
+    config
+        .validate()
+        .map_err(|e| StartError::Options(format!("raft timings: {e}")))
+}

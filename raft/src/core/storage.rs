@@ -1,0 +1,134 @@
+//! Opens the log, the state and the snapshots of a data directory, and checks that they belong
+//! together.
+
+use std::{io, sync::Arc, time::Duration};
+
+use crate::{
+    divergence::{self},
+    error::StartError,
+    handle::{LogStoreKind, RaftOptions},
+    identity::{Identity, Layout},
+    log_store::{LogStore, REMEDY},
+    machine::Machine,
+    membership::roster,
+    snapshots::Snapshots,
+    state_machine::{StateMachine, StorageError},
+};
+
+/// A connection that cannot change `state.db`; its TEMP tables can be written.
+pub(crate) fn open_reader(layout: &Layout) -> rusqlite::Result<rusqlite::Connection> {
+    let flags = rusqlite::OpenFlags::SQLITE_OPEN_READ_ONLY
+        | rusqlite::OpenFlags::SQLITE_OPEN_NO_MUTEX
+        | rusqlite::OpenFlags::SQLITE_OPEN_URI;
+    let connection = rusqlite::Connection::open_with_flags(layout.state(), flags)?;
+    connection.busy_timeout(Duration::from_secs(1))?;
+    Ok(connection)
+}
+
+type Storage = (LogStore, Arc<StateMachine>, Arc<Snapshots>);
+
+pub(super) async fn open_storage(
+    layout: &Layout,
+    options: &RaftOptions,
+    identity: &Identity,
+) -> Result<Storage, StartError> {
+    let storage = |e: &dyn std::fmt::Display| StartError::Storage(e.to_string());
+    layout.create().map_err(|e| storage(&e))?;
+    let (layout, kind) = (layout.clone(), options.log_store);
+    let raft = layout.raft();
+    let owner = owner(identity);
+    let (cluster_id, node_id) = (identity.cluster_id.clone(), identity.node_id);
+    let open = move || {
+        divergence::refuse_contradicted(layout.root(), node_id)?;
+        let lost = || StartError::Removed(roster::lost_log_text(&cluster_id, node_id));
+        let log = LogStore::reopen(&layout.raft(), kind, &owner)?.ok_or_else(lost)?;
+        let state = StateMachine::open(&layout.state()).map_err(|e| match e {
+            StorageError::Altered { .. } => {
+                StartError::Diverged(format!("{e}; replace this node, or restore a backup"))
+            }
+            StorageError::NewerState { .. } => StartError::NewerState(e.to_string()),
+            e => StartError::Storage(e.to_string()),
+        })?;
+        let snapshots =
+            Snapshots::open(&layout.snapshots()).map_err(|e| StartError::Storage(e.to_string()))?;
+        check_cluster(&layout, &cluster_id)?;
+        Ok((log, Arc::new(state), Arc::new(snapshots)))
+    };
+    // sled panics where its file contradicts itself.
+    tokio::task::spawn_blocking(open)
+        .await
+        .map_err(|e| StartError::Storage(format!("{}: {e}{REMEDY}", raft.display())))?
+}
+
+/// How a log names the node to which it belongs.
+pub(crate) fn owner(identity: &Identity) -> String {
+    format!(
+        "cluster {} node {} incarnation {}",
+        identity.cluster_id, identity.node_id, identity.incarnation
+    )
+}
+
+/// Makes the log of a new node: a node that has an identity and no log has lost its disk.
+pub(crate) async fn create_log(
+    layout: &Layout,
+    kind: LogStoreKind,
+    identity: &Identity,
+) -> Result<(), StartError> {
+    let (directory, owner) = (layout.raft(), owner(identity));
+    let open = tokio::task::spawn_blocking(move || LogStore::open(&directory, kind, &owner));
+    let log = open
+        .await
+        .map_err(|e| StartError::Storage(e.to_string()))??;
+    log.close()
+        .await
+        .map_err(|e| StartError::Storage(e.to_string()))
+}
+
+/// The rows must be those of the cluster of the `identity` file; a node that has applied nothing yet has none.
+fn check_cluster(layout: &Layout, expected: &str) -> Result<(), StartError> {
+    let read = |connection: rusqlite::Connection| {
+        connection.query_row("SELECT cluster_id FROM raft_meta", [], |row| row.get(0))
+    };
+    let found: String = open_reader(layout)
+        .and_then(read)
+        .map_err(|e| StartError::Storage(format!("state.db: {e}")))?;
+    if found.is_empty() || found == expected {
+        return Ok(());
+    }
+    Err(StartError::Identity(format!(
+        "state.db belongs to cluster {found}, the identity file says {expected}"
+    )))
+}
+
+/// R4: openraft purges its log up to what is applied, which is allowed only up to a snapshot.
+pub(crate) async fn snapshot_if_ahead(machine: &Machine, log: &LogStore) -> Result<(), StartError> {
+    let storage = |e: io::Error| StartError::Storage(e.to_string());
+    let (applied, _) = machine.applied().map_err(storage)?;
+    if applied > log.last()
+        && machine
+            .snapshots()
+            .current()
+            .is_none_or(|current| current.meta.last_log_id < applied)
+    {
+        tracing::warn!(?applied, last = ?log.last(), "state.db is ahead of the raft log: writing a snapshot first");
+        machine.snapshot().await.map_err(storage)?;
+    }
+    Ok(())
+}
+
+/// A term is in the log before any of its entries is applied. A node whose log has lost that term
+/// could vote in it a second time, which is harmless only for the sole voter.
+pub(super) fn refuse_lost_vote(
+    log: &LogStore,
+    state: &StateMachine,
+    mut voters: impl Iterator<Item = u64>,
+    identity: &Identity,
+) -> Result<(), StartError> {
+    if log.term() < state.applied().term && voters.any(|voter| voter != identity.node_id) {
+        return Err(StartError::Removed(roster::lost_log_text(
+            &identity.cluster_id,
+            identity.node_id,
+        )));
+    }
+    Ok(())
+}

@@ -1,0 +1,83 @@
+//! Calls between members that bypass the log, and the handlers that answer them on this node.
+
+use std::time::Duration;
+
+use quorumsql_proto::peer::{KillOutcome, KillRequest};
+
+use crate::{
+    core::{self, KillHandler, VacateHandler},
+    state_machine::NodeConfig,
+};
+
+use super::Consensus;
+
+impl Consensus {
+    /// The configurations of the other nodes, asked for now; one that does not answer within `timeout` is absent. Blocks.
+    pub fn config_of_peers(&self, timeout: Duration) -> Vec<NodeConfig> {
+        let (answer, found) = std::sync::mpsc::sync_channel(1);
+        let core = self.inner.core.clone();
+        self.inner.handle.spawn(async move {
+            // The caller has gone when the answers took longer than it waits.
+            let _ = answer.send(core.config_of_peers(timeout).await);
+        });
+        found.recv_timeout(2 * timeout).unwrap_or_default()
+    }
+
+    /// Asks another member about its sessions or counters.
+    pub async fn stats_of(
+        &self,
+        member: &crate::MemberStatus,
+        question: String,
+        limit: Duration,
+    ) -> Result<String, tonic::Status> {
+        let (core, node_id, address) = (
+            self.inner.core.clone(),
+            member.node_id,
+            member.raft_addr.clone(),
+        );
+        let call = self.inner.handle.spawn(async move {
+            tokio::time::timeout(limit, core.stats_of(node_id, &address, question)).await
+        });
+        let answer = call
+            .await
+            .map_err(|_| tonic::Status::unavailable("consensus has ended on this node"))?;
+        answer.map_err(|_| {
+            tonic::Status::deadline_exceeded(format!("no answer within {} ms", limit.as_millis()))
+        })?
+    }
+
+    /// Says who answers such questions here. The first call counts.
+    pub fn stats_by(&self, handler: core::StatsHandler) {
+        let _ = self.inner.core.stats_handler.set(handler);
+    }
+
+    /// Asks all other members to close their idle connections to a database.
+    pub async fn vacate_elsewhere(&self, database: String) {
+        let core = self.inner.core.clone();
+        let _done = self
+            .inner
+            .handle
+            .spawn(async move { core.vacate_elsewhere(&database).await })
+            .await;
+    }
+
+    /// Says who closes them here. The first call counts.
+    pub fn vacate_by(&self, handler: VacateHandler) {
+        let _ = self.inner.core.vacate_handler.set(handler);
+    }
+
+    /// Passes a client's request to end what runs for another one on to the member in `slot`.
+    pub async fn kill_at(&self, slot: u8, request: KillRequest) -> KillOutcome {
+        let core = self.inner.core.clone();
+        let answer = self
+            .inner
+            .handle
+            .spawn(async move { core.kill_at(slot, request).await });
+        answer.await.unwrap_or(KillOutcome::NoSession)
+    }
+
+    /// Says who carries out such requests here. The first call counts.
+    pub fn kill_by(&self, handler: KillHandler) {
+        let _ = self.inner.core.killer.set(handler);
+    }
+}

@@ -1,0 +1,283 @@
+//! Opens or creates the log, checks whose it is, and verifies its entries.
+
+use std::{
+    fmt::Debug,
+    io,
+    ops::{Bound, Range, RangeBounds},
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use bytes::Bytes;
+use openraft::{
+    LogState, RaftLogReader,
+    storage::{IOFlushed, RaftLogStorage},
+};
+use parking_lot::Mutex;
+use prost::Message;
+use quorumsql_proto::peer as pb;
+use tokio::sync::watch;
+
+use crate::{
+    blocking,
+    error::StartError,
+    handle::{LogStatus, LogStoreKind},
+    network::convert,
+    type_config::{Entry, LogId, TypeConfig, Vote},
+};
+
+use super::{
+    Backend, LogStore, MetaKey, SharedLog, WriterLoop, backend::damaged, reader::decode_entry,
+    sled, sqlite, tail::LogTail, witness::WitnessedBackend, writer::Writer,
+};
+
+const FORMAT: &[u8] = b"1";
+
+/// What to do about a log that cannot be read any more.
+pub(crate) const REMEDY: &str = "; the log is damaged: remove this member (`quorumsql ctl remove ID` through another node), \
+    set its data directory aside and join it again; a cluster's only voter is helped by `quorumsql raft-rebuild`";
+
+impl LogStore {
+    /// Opens the log under `raft/`, verifying every entry, or makes it. `owner` must equal what an earlier open wrote.
+    pub(crate) fn open(
+        directory: &Path,
+        kind: LogStoreKind,
+        owner: &str,
+    ) -> Result<Self, StartError> {
+        let path = place(directory, kind)?;
+        let start = |backend| {
+            let backend = witnessed(backend, directory)?
+                .ok_or_else(|| storage(damaged("it has lost its end")))?;
+            Self::recover(backend, owner, WriterLoop::spawn)
+        };
+        open_backend(&path, kind)
+            .and_then(start)
+            .map_err(|error| at(&path, error))
+    }
+
+    /// The same for a node that has had a log; `None` = it is gone, blank or cut short. It stays so: with a new one, the node would
+    /// vote as if it had never acknowledged anything.
+    pub(crate) fn reopen(
+        directory: &Path,
+        kind: LogStoreKind,
+        owner: &str,
+    ) -> Result<Option<Self>, StartError> {
+        Self::open_existing(directory, kind, owner, |backend| {
+            witnessed(backend, directory)
+        })
+    }
+
+    /// As [`Self::reopen`], only to be read: also what is left of a log that was cut short.
+    pub(crate) fn salvage(
+        directory: &Path,
+        kind: LogStoreKind,
+        owner: &str,
+    ) -> Result<Option<Self>, StartError> {
+        Self::open_existing(directory, kind, owner, |backend| Ok(Some(backend)))
+    }
+
+    fn open_existing(
+        directory: &Path,
+        kind: LogStoreKind,
+        owner: &str,
+        admit: impl FnOnce(Box<dyn Backend>) -> Result<Option<Box<dyn Backend>>, StartError>,
+    ) -> Result<Option<Self>, StartError> {
+        let path = place(directory, kind)?;
+        if !path.exists() {
+            return Ok(None);
+        }
+        let start = |backend| {
+            let Some(mut backend) = admit(backend)? else {
+                return Ok(None);
+            };
+            let format = backend.meta(MetaKey::Format).map_err(storage)?;
+            format
+                .map(|_| Self::recover(backend, owner, WriterLoop::spawn))
+                .transpose()
+        };
+        open_backend(&path, kind)
+            .and_then(start)
+            .map_err(|error| at(&path, error))
+    }
+
+    /// Reads what `backend` holds; `run` makes the writer's loop run.
+    pub(crate) fn recover(
+        mut backend: Box<dyn Backend>,
+        owner: &str,
+        run: impl FnOnce(WriterLoop) -> io::Result<()>,
+    ) -> Result<Self, StartError> {
+        check_owner(backend.as_mut(), owner)?;
+        let mut state = LogTail::default();
+        state.vote = read_meta::<pb::Vote>(backend.as_mut(), MetaKey::Vote)?
+            .map(|vote| convert::vote_from(&vote));
+        state.purged = read_meta::<pb::LogId>(backend.as_mut(), MetaKey::Purged)?
+            .map(|id| convert::log_id_from(&id));
+        state.committed = read_meta::<pb::LogId>(backend.as_mut(), MetaKey::Committed)?
+            .map(|id| convert::log_id_from(&id));
+        state.last = state.purged;
+        load_entries(backend.as_mut(), &mut state)?;
+        let flushed_below = state.end();
+        let older = Mutex::new(Some(backend.reader()));
+        let (writer, writes) = Writer::new(backend, flushed_below);
+        run(writes).map_err(storage)?;
+        let shared = SharedLog {
+            state: Mutex::new(state),
+            older,
+            progress: writer.progress(),
+        };
+        Ok(Self {
+            shared: Arc::new(shared),
+            writer,
+        })
+    }
+}
+
+fn read_meta<M: Message + Default>(
+    backend: &mut dyn Backend,
+    key: MetaKey,
+) -> Result<Option<M>, StartError> {
+    let Some(bytes) = backend.meta(key).map_err(storage)? else {
+        return Ok(None);
+    };
+    M::decode(&bytes[..])
+        .map(Some)
+        .map_err(|e| StartError::Storage(format!("raft log, {}: {e}", key.name())))
+}
+
+/// Reads every entry after the purged mark, keeping the newest in memory. Only the last one may be damaged: its write was under way
+/// when the node died, so it was never acknowledged, and it is removed.
+fn load_entries(backend: &mut dyn Backend, state: &mut LogTail) -> Result<(), StartError> {
+    // A log that was never purged begins where its first entry was put.
+    let mut expected = state.purged.map(|id| id.index + 1);
+    let mut wrong: Option<(u64, String)> = None;
+    let mut refused = None;
+    let from = state.first();
+    let scanned = backend.scan(from, &mut |row| {
+        let index = *expected.get_or_insert(row.index);
+        if refused.is_some() {
+            return;
+        }
+        if wrong.is_some() || row.index != index {
+            // Something follows what is damaged or missing.
+            refused = Some(
+                wrong
+                    .take()
+                    .unwrap_or_else(|| (index, "missing".to_owned())),
+            );
+            return;
+        }
+        match row
+            .bytes
+            .and_then(|bytes| decode_entry(&bytes, index).map(|entry| (entry, bytes.len())))
+        {
+            Ok((entry, bytes)) => {
+                state.push(entry, bytes);
+                state.evict(u64::MAX);
+            }
+            Err(reason) => wrong = Some((index, reason)),
+        }
+        expected = Some(index + 1);
+    });
+    scanned.map_err(storage)?;
+    if let Some((index, reason)) = refused {
+        return Err(StartError::LogDamaged { index, reason });
+    }
+    if let Some((index, reason)) = wrong {
+        tracing::warn!(
+            index,
+            reason,
+            "raft log: the last entry is incomplete and removed"
+        );
+        backend
+            .truncate_after(index.checked_sub(1))
+            .and_then(|()| backend.sync())
+            .map_err(storage)?;
+    }
+    Ok(())
+}
+
+/// Where a log of this kind is under `raft/`.
+fn place(directory: &Path, kind: LogStoreKind) -> Result<PathBuf, StartError> {
+    let (sled, sqlite) = (directory.join("log"), directory.join("log.sqlite"));
+    let (path, other, name) = match kind {
+        LogStoreKind::Sled => (sled, sqlite, "sqlite"),
+        LogStoreKind::Sqlite => (sqlite, sled, "sled"),
+    };
+    // A second, empty log would have forgotten this node's vote.
+    if other.exists() {
+        return Err(StartError::Options(format!(
+            "this node's raft log is {}: set [raft] log_store = \"{name}\"",
+            other.display()
+        )));
+    }
+    Ok(path)
+}
+
+fn open_backend(path: &Path, kind: LogStoreKind) -> Result<Box<dyn Backend>, StartError> {
+    let backend: Box<dyn Backend> = match kind {
+        LogStoreKind::Sled => Box::new(sled::SledBackend::open(path).map_err(storage)?),
+        LogStoreKind::Sqlite => Box::new(sqlite::SqliteBackend::open(path).map_err(storage)?),
+    };
+    #[cfg(debug_assertions)]
+    let backend = super::faults::wrap(backend, path.parent().unwrap_or(path));
+    Ok(backend)
+}
+
+/// `None` = it has lost its end.
+fn witnessed(
+    backend: Box<dyn Backend>,
+    directory: &Path,
+) -> Result<Option<Box<dyn Backend>>, StartError> {
+    Ok(WitnessedBackend::open(backend, directory)
+        .map_err(storage)?
+        .map(|backend| Box::new(backend) as _))
+}
+
+/// A log belongs to one node of one cluster for ever.
+fn check_owner(backend: &mut dyn Backend, owner: &str) -> Result<(), StartError> {
+    match backend.meta(MetaKey::Format).map_err(storage)? {
+        None => {
+            backend.put_meta(MetaKey::Format, FORMAT).map_err(storage)?;
+            backend
+                .put_meta(MetaKey::Identity, owner.as_bytes())
+                .map_err(storage)?;
+            backend.sync().map_err(storage)
+        }
+        Some(format) if format != FORMAT => Err(StartError::Storage(format!(
+            "raft log has format {}, this build knows 1",
+            String::from_utf8_lossy(&format)
+        ))),
+        Some(_) => match backend.meta(MetaKey::Identity).map_err(storage)? {
+            Some(found) if found == owner.as_bytes() => Ok(()),
+            found => Err(StartError::Identity(format!(
+                "the raft log belongs to {}, this node is {owner}",
+                found.map_or_else(
+                    || "nobody".into(),
+                    |found| String::from_utf8_lossy(&found).into_owned()
+                )
+            ))),
+        },
+    }
+}
+
+fn storage(e: io::Error) -> StartError {
+    let remedy = if e.kind() == io::ErrorKind::InvalidData {
+        REMEDY
+    } else {
+        ""
+    };
+    StartError::Storage(format!("raft log: {e}{remedy}"))
+}
+
+/// The same error with the place of the log.
+fn at(path: &Path, error: StartError) -> StartError {
+    match error {
+        StartError::Storage(text) => StartError::Storage(format!("{}: {text}", path.display())),
+        StartError::LogDamaged { index, reason } => StartError::LogDamaged {
+            index,
+            reason: format!("{reason} in {}", path.display()),
+        },
+        other => other,
+    }
+}

@@ -1,0 +1,177 @@
+//! `join`: makes an empty data directory a member of an existing cluster.
+
+use std::time::{Duration, Instant};
+
+use quorumsql_proto::peer::{self as pb, internal_client::InternalClient};
+use tonic::{Code, transport::ClientTlsConfig};
+
+use super::{JoinToken, introductions::Introductions};
+use crate::{
+    command::random_id,
+    core::{create_log, left},
+    error::StartError,
+    handle::{RaftOptions, on_own_runtime},
+    identity::{Identity, Layout, new_uuid},
+    network::{
+        authority::KeyRequest,
+        certificates::{AuthorityFiles, Bundle, ServerFiles},
+        client::{endpoint, explain},
+        tls,
+    },
+    tables,
+};
+
+use super::init::{certificate, refuse_formed};
+
+/// A join is tried again for so long while the cluster has no leader.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// What `join` got.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct JoinReport {
+    /// The cluster.
+    pub cluster_id: String,
+    /// This node's id.
+    pub node_id: u64,
+    /// This node's slot.
+    pub slot: u8,
+}
+
+/// Enters the cluster that gave `token`, through the member at `peer` (`host:6035`).
+///
+/// With `replaces`, the node takes that member's place once it has caught up, in one change: it may have its name and address, and
+/// the old one, dead or alive, is removed.
+///
+/// # Errors
+/// When the directory is not empty, the token is refused, `replaces` is no member, or nobody answers.
+pub async fn join(
+    options: &RaftOptions,
+    token: &str,
+    peer: &str,
+    replaces: Option<u64>,
+) -> Result<JoinReport, StartError> {
+    refuse_formed(options)?;
+    let token =
+        JoinToken::decode(token).ok_or_else(|| StartError::Join("this is no join token".into()))?;
+    let (options, peer) = (options.clone(), peer.to_owned());
+    on_own_runtime(async move { enter(options, token, peer, replaces).await }).await
+}
+
+async fn enter(
+    options: RaftOptions,
+    token: JoinToken,
+    peer: String,
+    replaces: Option<u64>,
+) -> Result<JoinReport, StartError> {
+    let layout = Layout::new(&options.data_dir);
+    let (peer_key, server_key) = (
+        KeyRequest::new().map_err(certificate)?,
+        KeyRequest::new().map_err(certificate)?,
+    );
+    let incarnation = new_uuid().map_err(StartError::storage)?;
+    let request = pb::JoinRequest {
+        secret: token.secret.to_vec().into(),
+        name: options.name.clone(),
+        raft_addr: options.advertise.clone(),
+        build: options.build.clone(),
+        incarnation: incarnation.clone(),
+        peer_csr: peer_key.request_pem,
+        server_csr: server_key.request_pem,
+        feature_level: tables::newest_level(),
+        protocol: 1,
+        request_id: random_id().map_err(StartError::Storage)?.to_vec().into(),
+        replaces: replaces.unwrap_or(0),
+    };
+    let answer = ask(&request, &token, &peer).await?;
+    if answer.cluster_id != token.cluster_id {
+        return Err(StartError::Join(
+            "the answer is not that of the token's cluster".into(),
+        ));
+    }
+    let slot = u8::try_from(answer.slot)
+        .ok()
+        .filter(|slot| (1..=127).contains(slot))
+        .ok_or_else(|| StartError::Join("no valid slot given".into()))?;
+    let identity = Identity {
+        cluster_id: answer.cluster_id.clone(),
+        node_id: answer.node_id,
+        slot,
+        name: options.name,
+        incarnation,
+    };
+    let bundle = bundle(&answer, peer_key.key_pem, server_key.key_pem);
+    layout
+        .create()
+        .and_then(|()| bundle.write(&layout))
+        .map_err(StartError::storage)?;
+    Introductions::write(&layout, &answer.members.unwrap_or_default())
+        .map_err(StartError::storage)?;
+    create_log(&layout, options.log_store, &identity).await?;
+    identity.write(&layout).map_err(StartError::storage)?;
+    tracing::info!(
+        cluster = identity.cluster_id,
+        node = identity.node_id,
+        slot,
+        name = identity.name,
+        "joined"
+    );
+    Ok(JoinReport {
+        cluster_id: identity.cluster_id,
+        node_id: identity.node_id,
+        slot,
+    })
+}
+
+/// The certificates of the leader's answer, with the private keys that never left this node.
+fn bundle(answer: &pb::JoinResponse, peer_key_pem: String, server_key_pem: String) -> Bundle {
+    let given = |pem: &str| (!pem.is_empty()).then(|| pem.to_owned());
+    Bundle {
+        ca: AuthorityFiles {
+            cert_pem: answer.ca_pem.clone(),
+            key_pem: given(&answer.ca_key_pem),
+        },
+        client_ca: given(&answer.client_ca_pem).map(|cert_pem| AuthorityFiles {
+            cert_pem,
+            key_pem: given(&answer.client_ca_key_pem),
+        }),
+        peer_cert_pem: answer.peer_cert_pem.clone(),
+        peer_key_pem,
+        server: ServerFiles {
+            cert_pem: answer.server_cert_pem.clone(),
+            key_pem: server_key_pem,
+        },
+    }
+}
+
+/// Asks until there is a leader that decides. A repetition has the same request id and gets the same node id.
+async fn ask(
+    request: &pb::JoinRequest,
+    token: &JoinToken,
+    peer: &str,
+) -> Result<pb::JoinResponse, StartError> {
+    let tls = |e: tonic::transport::Error| StartError::Join(format!("{peer}: {e}"));
+    let verifier = tls::joining(token.pins.clone(), &token.cluster_id);
+    let channel = endpoint(peer)
+        .map_err(tls)?
+        .tls_config_with_verifier(ClientTlsConfig::new(), verifier)
+        .map_err(tls)?
+        .connect_lazy();
+    let mut client = InternalClient::new(channel);
+    let deadline = Instant::now() + JOIN_TIMEOUT;
+    loop {
+        let status = match tokio::time::timeout(left(deadline), client.join(request.clone())).await
+        {
+            Ok(Ok(answer)) => return Ok(answer.into_inner()),
+            Ok(Err(status)) => status,
+            Err(_) => return Err(StartError::Join(format!("{peer} does not answer"))),
+        };
+        let again = matches!(
+            status.code(),
+            Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled
+        );
+        if !again || left(deadline) < Duration::from_secs(1) {
+            return Err(StartError::Join(format!("{peer}: {}", explain(&status))));
+        }
+        tokio::time::sleep(Duration::from_millis(500)).await;
+    }
+}
