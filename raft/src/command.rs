@@ -5,12 +5,6 @@ use std::time::Duration;
 /// Largest change of one statement or transaction: its old and new rows, encoded.
 pub(crate) const MAX_CHANGE_BYTES: usize = 64 << 20;
 
-/// How the message ends that refuses to empty a runtime table.
-pub const ADD_FORCE: &str = "add FORCE to confirm";
-
-/// Stands between the module and the reason when a LOAD is refused because of its rows.
-pub const INVALID_ROW: &str = "TO RUNTIME refused:";
-
 /// 16 random bytes that name a writer (an admin connection, a token, a `ctl` run).
 pub type ClientId = [u8; 16];
 
@@ -246,7 +240,7 @@ pub enum EditConflicts {
     Warn,
     /// Refused, 1213 / 40001.
     Error,
-    /// As the reference.
+    /// As ProxySQL.
     Off,
 }
 
@@ -300,8 +294,22 @@ pub struct Rejection {
     pub mysql_state: String,
     /// PostgreSQL SQLSTATE.
     pub pgsql_state: String,
-    /// What, why, and what to do.
+    /// What, why, and what to do. For people: programs go by the codes and by `kind`.
     pub message: String,
+    /// The cause, where the codes do not tell it.
+    pub kind: RejectionKind,
+}
+
+/// The causes of a refusal that a caller can act on and that share one error code.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, serde::Serialize, serde::Deserialize)]
+pub enum RejectionKind {
+    /// Any other cause.
+    #[default]
+    Other,
+    /// A LOAD without FORCE would remove all rows of a runtime table.
+    EmptiesTable,
+    /// A LOAD would put an invalid row into RUNTIME.
+    InvalidRow,
 }
 
 /// How fresh a read of configuration must be.

@@ -1,6 +1,4 @@
-//! Why a node does not start, and the refusals that clients see.
-
-use crate::command::Rejection;
+//! Why a node does not start.
 
 /// Why `init`, `join` or `start` failed.
 #[derive(Debug, thiserror::Error)]
@@ -48,6 +46,9 @@ pub enum StartError {
     /// Storage failed.
     #[error("storage: {0}")]
     Storage(String),
+    /// Another process holds the log.
+    #[error("storage: {0}")]
+    LogInUse(String),
     /// The peer port cannot be opened.
     #[error("cannot listen for peers on {address}: {reason}")]
     Listen {
@@ -80,7 +81,7 @@ impl StartError {
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::Diverged(_) => crate::divergence::EXIT_DIVERGED,
-            Self::LogDamaged { .. } | Self::Storage(_) => 74,
+            Self::LogDamaged { .. } | Self::Storage(_) | Self::LogInUse(_) => 74,
             Self::Empty
             | Self::Formed { .. }
             | Self::Identity(_)
@@ -92,33 +93,6 @@ impl StartError {
             | Self::Join(_)
             | Self::Backup(_)
             | Self::Consensus(_) => 1,
-        }
-    }
-}
-
-impl Rejection {
-    /// 1290 / 25006: this node cannot have configuration changed now.
-    pub fn read_only(message: impl Into<String>) -> Self {
-        Self {
-            mysql_code: 1290,
-            mysql_state: "HY000".into(),
-            pgsql_state: "25006".into(),
-            message: message.into(),
-        }
-    }
-
-    /// Whether it says only that this was not the moment for the request: then it says nothing about an earlier attempt at it.
-    pub(crate) fn is_of_the_moment(&self) -> bool {
-        matches!(self.mysql_code, 1205 | 1290)
-    }
-
-    /// 1105 / 08007: nobody knows whether the change was applied.
-    pub fn unknown(message: impl Into<String>) -> Self {
-        Self {
-            mysql_code: 1105,
-            mysql_state: "HY000".into(),
-            pgsql_state: "08007".into(),
-            message: message.into(),
         }
     }
 }

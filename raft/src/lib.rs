@@ -39,10 +39,12 @@ pub mod membership;
 mod network;
 mod proposer;
 pub mod recovery;
+mod rejection;
 pub mod revisions;
 mod sha256_crypt;
 mod snapshots;
 pub mod sqlfn;
+pub mod sqlite_message;
 pub mod sqlname;
 mod state_machine;
 pub mod tables;
@@ -60,6 +62,7 @@ pub use network::guests::{Guest, GuestLimits, Guests};
 pub use network::newcomers::{Newcomer, Newcomers};
 pub use network::validity::expired_on;
 pub use proposer::{Draft, DraftReader, TableRead};
+pub use rejection::invalid_row_text;
 pub use state_machine::{
     AdminPort, ModuleLayer, NodeConfig, admin_ports, module_hash, module_layers, root_hash,
 };

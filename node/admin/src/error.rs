@@ -1,11 +1,12 @@
 //! Errors of the admin interface in both dialects.
 
-use quorumsql_raft::command::Rejection;
+use quorumsql_raft::command::{Rejection, RejectionKind};
+use quorumsql_raft::sqlite_message::SqliteMessage;
 use quorumsql_sql::SqlError;
 use quorumsql_sql::engine::EngineError;
 
 /// What every text of an admin error begins with.
-pub(crate) const PREFIX: &str = "ProxySQL Admin Error: ";
+const PREFIX: &str = Rejection::ADMIN_PREFIX;
 
 /// An error of the command layer.
 pub(crate) fn handler_error(text: impl AsRef<str>) -> SqlError {
@@ -34,28 +35,56 @@ pub(crate) fn engine_error(error: &EngineError) -> SqlError {
         ),
         EngineError::Sql(_)
         | EngineError::Constraint { .. }
+        | EngineError::OutOfMemory
         | EngineError::TooLarge
         | EngineError::Parameters { .. } => sql_error(error.to_string()),
     }
 }
 
-/// A refusal of consensus; SQL errors of the leader carry the prefix that clients know.
+/// SQLite's error in the message of an admin error, whether it arose here or on the leader.
+pub(crate) fn sqlite_message(message: &str) -> SqliteMessage<'_> {
+    message
+        .strip_prefix(PREFIX)
+        .map_or(SqliteMessage::Other, SqliteMessage::parse)
+}
+
+/// A refusal of consensus.
 pub(crate) fn rejection(rejection: Rejection) -> SqlError {
-    let Rejection {
-        mysql_code,
-        mysql_state,
-        pgsql_state,
-        message,
-    } = rejection;
-    let message = if mysql_code == 1045 && !message.starts_with(PREFIX) {
-        format!("{PREFIX}{message}")
-    } else {
-        message
-    };
     SqlError {
-        mysql_code,
-        mysql_state,
-        pgsql_state,
-        message,
+        mysql_code: rejection.mysql_code,
+        mysql_state: rejection.mysql_state,
+        pgsql_state: rejection.pgsql_state,
+        message: rejection.message,
+    }
+}
+
+/// A failed write: the client's error, and the cause for callers that can try another way.
+#[derive(Debug)]
+pub(crate) struct WriteError {
+    pub(crate) kind: RejectionKind,
+    error: SqlError,
+}
+
+impl From<Rejection> for WriteError {
+    fn from(refused: Rejection) -> Self {
+        Self {
+            kind: refused.kind,
+            error: rejection(refused),
+        }
+    }
+}
+
+impl From<SqlError> for WriteError {
+    fn from(error: SqlError) -> Self {
+        Self {
+            kind: RejectionKind::Other,
+            error,
+        }
+    }
+}
+
+impl From<WriteError> for SqlError {
+    fn from(failed: WriteError) -> Self {
+        failed.error
     }
 }

@@ -1,7 +1,10 @@
 //! Secrets do not enter history or logs.
 
+use quorumsql_raft::sqlite_message::SqliteMessage;
 use quorumsql_raft::tables::Schema;
 use quorumsql_sql::lexer::{Kind, tokens};
+
+use crate::error::{sql_error, sqlite_message};
 
 /// Names that say that a literal beside them may be a secret; so do the names of tables with secret columns.
 const SUSPECT: [&str; 5] = [
@@ -71,11 +74,7 @@ pub(crate) fn outline(sql: &str) -> String {
 
 /// SQLite's error for a wrong statement quotes a token of it. If the statement names anything secret, a value loses that quotation.
 pub(crate) fn masked_error(sql: &str, mut message: String) -> String {
-    if !is_suspect(sql)
-        || !["near \"", "unrecognized token: ", "no such column: "]
-            .iter()
-            .any(|form| message.contains(form))
-    {
+    if !is_suspect(sql) {
         return message;
     }
     let (mut in_values, mut is_assigned) = (false, false);
@@ -85,11 +84,8 @@ pub(crate) fn masked_error(sql: &str, mut message: String) -> String {
             (in_values || is_assigned) && token.text.chars().any(char::is_alphanumeric);
         if is_bare_value || token.text.starts_with(['\'', '"']) {
             message = message.replace(&format!("\"{}\"", token.text), "\"***\"");
-            if let Some(start) = message
-                .strip_suffix(&token.unquoted())
-                .filter(|start| start.ends_with("no such column: "))
-            {
-                message = format!("{start}***");
+            if sqlite_message(&message) == SqliteMessage::NoSuchColumn(&token.unquoted()) {
+                message = sql_error("no such column: ***").message;
             }
         }
         (in_values, is_assigned) = (in_values || token.is("VALUES"), token.is_sign('='));

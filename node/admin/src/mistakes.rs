@@ -1,11 +1,13 @@
 //! Helps with a wrong statement: SQL gets its position, anything else the nearest command.
 
+use quorumsql_raft::sqlite_message::SqliteMessage;
 use quorumsql_raft::tables::Schema;
 use quorumsql_sql::SqlError;
 use quorumsql_sql::lexer::tokens;
 use rusqlite::Connection;
 use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 
+use super::error::sqlite_message;
 use super::parse::{Command, parse};
 
 /// Commands, or their first words, besides LOAD and SAVE of modules.
@@ -34,10 +36,10 @@ const COMPARED: usize = 48;
 
 /// Adds to `error` if it is a syntax error in `sql`.
 pub(super) fn explained(sql: &str, mut error: SqlError) -> SqlError {
-    if error.message.ends_with(": syntax error") || error.message.contains(": unrecognized token: ")
-    {
+    let message = sqlite_message(&error.message);
+    if let SqliteMessage::SyntaxNear(_) | SqliteMessage::UnrecognizedToken(_) = message {
         let help = match parse(sql) {
-            Command::Read | Command::Write { .. } => position(sql, &error.message),
+            Command::Read | Command::Write { .. } => position(sql, message),
             _ => nearest(sql).map(|command| format!("; the nearest command is {command}")),
         };
         error.message.extend(help);
@@ -47,11 +49,12 @@ pub(super) fn explained(sql: &str, mut error: SqlError) -> SqlError {
 
 /// Where the table or column that does not exist is named, if that is done once.
 pub(super) fn position_of_name(sql: &str, message: &str) -> Option<String> {
-    let name = ["no such table: ", "no such column: "]
-        .iter()
-        .find_map(|words| Some(message.split_once(words)?.1))?
-        .rsplit('.')
-        .next()?;
+    let (SqliteMessage::NoSuchTable(name) | SqliteMessage::NoSuchColumn(name)) =
+        sqlite_message(message)
+    else {
+        return None;
+    };
+    let name = name.rsplit('.').next()?;
     let found = tokens(sql);
     match found
         .iter()
@@ -64,7 +67,7 @@ pub(super) fn position_of_name(sql: &str, message: &str) -> Option<String> {
 }
 
 /// The statement that failed was a rewritten one, perhaps on another node: SQLite parses the client's own text once more.
-fn position(sql: &str, message: &str) -> Option<String> {
+fn position(sql: &str, message: SqliteMessage<'_>) -> Option<String> {
     let mut connection = Connection::open_in_memory().ok()?;
     forbid_pragmas(&mut connection).ok()?;
     // Words of the same length stand for the `@@` names that SQLite does not know.
@@ -73,7 +76,7 @@ fn position(sql: &str, message: &str) -> Option<String> {
         return None;
     };
     sql.get(..usize::try_from(offset).ok()?)
-        .filter(|_| message.ends_with(&msg))
+        .filter(|_| SqliteMessage::parse(&msg) == message)
         .map(line_and_column)
 }
 
@@ -158,7 +161,7 @@ mod tests {
         assert_eq!(
             position(
                 "SELECT #a; PRAGMA soft_heap_limit=1000000000000",
-                "syntax error"
+                SqliteMessage::SyntaxNear("#a")
             ),
             None
         );

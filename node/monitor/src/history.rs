@@ -29,6 +29,8 @@ pub(super) struct LogRow {
     success_us: u64,
     reading: Reading,
     error: Option<Arc<str>>,
+    /// Whether it failed for lack of an answer.
+    is_silent: bool,
 }
 
 /// The columns in which the tables differ.
@@ -60,13 +62,13 @@ impl History {
             .as_ref()
             .err()
             .map(|failure| failure.text.as_str());
+        let is_silent = result.sign() == Some(Sign::Silent);
+        let was_silent = rows.back().is_some_and(|row| row.is_silent);
         let error = match rows.back().and_then(|row| row.error.as_ref()) {
             before if before.map(|text| &**text) == error => before.cloned(),
-            before => {
-                // Timeouts differ in their numbers.
-                if !(result.sign() == Some(Sign::Silent)
-                    && before.is_some_and(|text| text.starts_with("timeout")))
-                {
+            _ => {
+                // A server that stays silent is logged once, though the texts of timeouts differ.
+                if !(is_silent && was_silent) {
                     log(target, result);
                 }
                 error.map(Arc::from)
@@ -97,6 +99,7 @@ impl History {
             success_us,
             reading: Reading::of(result),
             error,
+            is_silent,
         });
     }
 

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use quorumsql_raft::revisions::RevisionError;
+pub use quorumsql_raft::sqlite_message::SqliteMessage;
 use rusqlite::limits::Limit;
 use rusqlite::{Connection, ErrorCode, Statement};
 
@@ -48,6 +49,9 @@ pub enum EngineError {
     /// The deadline passed, or the client is gone.
     #[error("interrupted")]
     Interrupted,
+    /// SQLITE_NOMEM.
+    #[error("out of memory")]
+    OutOfMemory,
     /// The result exceeds what is kept.
     #[error("the result is larger than {MAX_RESULT_BYTES} bytes")]
     TooLarge,
@@ -80,6 +84,7 @@ impl From<rusqlite::Error> for EngineError {
         match code.map(|code| (code.code, code.extended_code)) {
             Some((ErrorCode::DatabaseBusy | ErrorCode::DatabaseLocked, _)) => Self::Locked,
             Some((ErrorCode::OperationInterrupted, _)) => Self::Interrupted,
+            Some((ErrorCode::OutOfMemory, _)) => Self::OutOfMemory,
             Some((ErrorCode::ConstraintViolation, extended)) => {
                 Self::Constraint { message, extended }
             }

@@ -1,31 +1,17 @@
 //! Opens or creates the log, checks whose it is, and verifies its entries.
 
 use std::{
-    fmt::Debug,
     io,
-    ops::{Bound, Range, RangeBounds},
     path::{Path, PathBuf},
     sync::Arc,
-    time::Duration,
 };
 
-use bytes::Bytes;
-use openraft::{
-    LogState, RaftLogReader,
-    storage::{IOFlushed, RaftLogStorage},
-};
+use openraft::storage::RaftLogStorage;
 use parking_lot::Mutex;
 use prost::Message;
 use quorumsql_proto::peer as pb;
-use tokio::sync::watch;
 
-use crate::{
-    blocking,
-    error::StartError,
-    handle::{LogStatus, LogStoreKind},
-    network::convert,
-    type_config::{Entry, LogId, TypeConfig, Vote},
-};
+use crate::{error::StartError, handle::LogStoreKind, network::convert};
 
 use super::{
     Backend, LogStore, MetaKey, SharedLog, WriterLoop, backend::damaged, reader::decode_entry,
@@ -262,18 +248,18 @@ fn check_owner(backend: &mut dyn Backend, owner: &str) -> Result<(), StartError>
 }
 
 fn storage(e: io::Error) -> StartError {
-    let remedy = if e.kind() == io::ErrorKind::InvalidData {
-        REMEDY
-    } else {
-        ""
-    };
-    StartError::Storage(format!("raft log: {e}{remedy}"))
+    match e.kind() {
+        io::ErrorKind::InvalidData => StartError::Storage(format!("raft log: {e}{REMEDY}")),
+        io::ErrorKind::ResourceBusy => StartError::LogInUse(format!("raft log: {e}")),
+        _ => StartError::Storage(format!("raft log: {e}")),
+    }
 }
 
 /// The same error with the place of the log.
 fn at(path: &Path, error: StartError) -> StartError {
     match error {
         StartError::Storage(text) => StartError::Storage(format!("{}: {text}", path.display())),
+        StartError::LogInUse(text) => StartError::LogInUse(format!("{}: {text}", path.display())),
         StartError::LogDamaged { index, reason } => StartError::LogDamaged {
             index,
             reason: format!("{reason} in {}", path.display()),

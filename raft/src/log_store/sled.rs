@@ -287,13 +287,11 @@ fn open_db(directory: &Path) -> io::Result<sled::Db> {
     remove_unfinished_snapshots(directory)?;
     let begin = Instant::now();
     loop {
-        match config.open() {
-            Err(sled::Error::Io(e))
-                if e.to_string().contains("lock") && begin.elapsed() < LOCK_TIMEOUT =>
-            {
+        match config.open().map_err(from_sled) {
+            Err(e) if e.kind() == io::ErrorKind::ResourceBusy && begin.elapsed() < LOCK_TIMEOUT => {
                 thread::sleep(LOCK_RETRY)
             }
-            opened => return opened.map_err(from_sled),
+            opened => return opened,
         }
     }
 }
@@ -336,6 +334,10 @@ fn sync_names(directory: &Path) -> io::Result<()> {
 
 fn from_sled(e: sled::Error) -> io::Error {
     match e {
+        // sled reports a store that another process has locked as `Other`; only the text tells.
+        sled::Error::Io(e) if e.to_string().starts_with("could not acquire lock") => {
+            io::Error::new(io::ErrorKind::ResourceBusy, e)
+        }
         sled::Error::Io(e) => e,
         sled::Error::Corruption { .. } => damaged(e.to_string()),
         other => io::Error::other(other),
@@ -350,6 +352,14 @@ mod tests {
         let mut found = Vec::new();
         store.scan(0, &mut |row| found.push(row)).unwrap();
         found
+    }
+
+    #[test]
+    fn a_locked_store_is_reported_as_busy() {
+        let directory = tempfile::tempdir().unwrap();
+        let _owner = SledBackend::open(directory.path()).unwrap();
+        let error = from_sled(sled::open(directory.path()).unwrap_err());
+        assert_eq!(error.kind(), io::ErrorKind::ResourceBusy, "{error}");
     }
 
     #[test]

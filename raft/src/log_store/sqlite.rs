@@ -4,7 +4,7 @@ use std::{fs, io, ops::Range, path::Path, sync::Arc};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rusqlite::{Connection, OptionalExtension, params};
+use rusqlite::{Connection, ErrorCode, OptionalExtension, params};
 
 use super::backend::{Backend, BackendReader, MetaKey, Scanned, damaged, seal, unseal};
 
@@ -20,15 +20,15 @@ impl SqliteBackend {
         if let Some(parent) = path.parent() {
             fs::create_dir_all(parent)?;
         }
-        let connection = Connection::open(path).map_err(io::Error::other)?;
+        let connection = Connection::open(path).map_err(from_sqlite)?;
         connection
             .execute_batch(
                 "PRAGMA journal_mode=WAL; PRAGMA synchronous=FULL;
                  CREATE TABLE IF NOT EXISTS log(idx INTEGER PRIMARY KEY, d BLOB NOT NULL);
                  CREATE TABLE IF NOT EXISTS meta(k TEXT PRIMARY KEY, v BLOB NOT NULL);",
             )
-            .map_err(io::Error::other)?;
-        let reading = Connection::open(path).map_err(io::Error::other)?;
+            .map_err(from_sqlite)?;
+        let reading = Connection::open(path).map_err(from_sqlite)?;
         // SQLite has synced the file itself. To open and close it here would end this process's locks on it.
         if let Some(parent) = path.parent() {
             fs::File::open(parent)?.sync_all()?;
@@ -46,7 +46,7 @@ impl SqliteBackend {
         if !self.in_transaction {
             self.connection
                 .execute_batch("BEGIN IMMEDIATE")
-                .map_err(io::Error::other)?;
+                .map_err(from_sqlite)?;
             self.in_transaction = true;
         }
         Ok(())
@@ -59,11 +59,11 @@ impl Backend for SqliteBackend {
         let mut insert = self
             .connection
             .prepare_cached("INSERT INTO log(idx, d) VALUES (?1, ?2)")
-            .map_err(io::Error::other)?;
+            .map_err(from_sqlite)?;
         for (index, bytes) in entries {
             insert
                 .execute(params![signed(*index)?, seal(bytes)])
-                .map_err(io::Error::other)?;
+                .map_err(from_sqlite)?;
         }
         Ok(())
     }
@@ -73,7 +73,7 @@ impl Backend for SqliteBackend {
         let after = index.map_or(Ok(-1), signed)?;
         self.connection
             .execute("DELETE FROM log WHERE idx > ?1", [after])
-            .map_err(io::Error::other)?;
+            .map_err(from_sqlite)?;
         Ok(())
     }
 
@@ -82,7 +82,7 @@ impl Backend for SqliteBackend {
         let oldest = "DELETE FROM log WHERE idx IN (SELECT idx FROM log WHERE idx <= ?1 ORDER BY idx LIMIT ?2)";
         self.connection
             .execute(oldest, [signed(index)?, signed(most as u64)?])
-            .map_err(io::Error::other)
+            .map_err(from_sqlite)
     }
 
     fn put_meta(&mut self, key: MetaKey, value: &[u8]) -> io::Result<()> {
@@ -92,7 +92,7 @@ impl Backend for SqliteBackend {
                 "INSERT INTO meta(k, v) VALUES (?1, ?2) ON CONFLICT(k) DO UPDATE SET v = ?2",
                 params![key.name(), seal(value)],
             )
-            .map_err(io::Error::other)?;
+            .map_err(from_sqlite)?;
         Ok(())
     }
 
@@ -100,7 +100,7 @@ impl Backend for SqliteBackend {
         if self.in_transaction {
             self.connection
                 .execute_batch("COMMIT")
-                .map_err(io::Error::other)?;
+                .map_err(from_sqlite)?;
             self.in_transaction = false;
         }
         Ok(())
@@ -113,7 +113,7 @@ impl Backend for SqliteBackend {
                 row.get(0)
             })
             .optional()
-            .map_err(io::Error::other)?;
+            .map_err(from_sqlite)?;
         let Some(sealed) = sealed else {
             return Ok(None);
         };
@@ -162,11 +162,11 @@ fn select(
 ) -> io::Result<()> {
     let mut statement = connection
         .prepare_cached("SELECT idx, d FROM log WHERE idx >= ?1 AND idx < ?2 ORDER BY idx")
-        .map_err(io::Error::other)?;
-    let mut rows = statement.query([from, before]).map_err(io::Error::other)?;
-    while let Some(row) = rows.next().map_err(io::Error::other)? {
-        let index: i64 = row.get(0).map_err(io::Error::other)?;
-        let sealed: Vec<u8> = row.get(1).map_err(io::Error::other)?;
+        .map_err(from_sqlite)?;
+    let mut rows = statement.query([from, before]).map_err(from_sqlite)?;
+    while let Some(row) = rows.next().map_err(from_sqlite)? {
+        let index: i64 = row.get(0).map_err(from_sqlite)?;
+        let sealed: Vec<u8> = row.get(1).map_err(from_sqlite)?;
         let index = u64::try_from(index).map_err(|_| damaged("negative index"))?;
         visit(Scanned {
             index,
@@ -180,4 +180,13 @@ fn select(
 
 fn signed(index: u64) -> io::Result<i64> {
     i64::try_from(index).map_err(|_| damaged("index out of range"))
+}
+
+fn from_sqlite(error: rusqlite::Error) -> io::Error {
+    match error.sqlite_error_code() {
+        Some(ErrorCode::DatabaseBusy | ErrorCode::DatabaseLocked) => {
+            io::Error::new(io::ErrorKind::ResourceBusy, error)
+        }
+        _ => io::Error::other(error),
+    }
 }

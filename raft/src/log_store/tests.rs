@@ -248,7 +248,7 @@ async fn a_damaged_mark_is_refused() {
             }
         }
         let refused = until_unlocked(|| match open(directory.path(), kind) {
-            Err(StartError::Storage(text)) if text.contains("lock") => Err(text),
+            Err(StartError::LogInUse(text)) => Err(text),
             other => Ok(other),
         });
         let refused = refused.err().unwrap();

@@ -127,7 +127,7 @@ async fn lead(core: &Arc<Core>, request: &pb::JoinRequest) -> Result<pb::JoinRes
         .map_err(|e| Status::invalid_argument(format!("certificate request: {e}")))?;
     let given = allocate(core, request, token_sha256, key, deadline).await?;
     refuse_replay(core, given.node_id, key)?;
-    let (node_id, voter) = (given.node_id, given.message == "voter");
+    let (node_id, voter) = (given.node_id, given.allocated_voter());
     let failed = |e: rcgen::Error| Status::internal(format!("certificate: {e}"));
     let cluster_id = &core.identity.cluster_id;
     let private = |authority: &Authority| {

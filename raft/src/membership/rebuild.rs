@@ -48,7 +48,7 @@ async fn renew(options: &RaftOptions) -> Result<RebuildReport, StartError> {
     {
         // sled panics where its file contradicts itself.
         Err(_) | Ok(Ok(None) | Err(StartError::LogDamaged { .. })) => {}
-        Ok(Err(StartError::Storage(reason))) if in_use(&reason) => {
+        Ok(Err(StartError::LogInUse(_))) => {
             return Err(StartError::Options(
                 "the node is running (its raft log is in use): stop it first".into(),
             ));
@@ -101,13 +101,6 @@ async fn renew(options: &RaftOptions) -> Result<RebuildReport, StartError> {
         applied_index: applied.index,
         damaged,
     })
-}
-
-/// What sled and SQLite say while another process has the log.
-fn in_use(reason: &str) -> bool {
-    ["acquire lock", "is locked"]
-        .iter()
-        .any(|words| reason.contains(words))
 }
 
 fn storage(e: std::io::Error) -> StartError {

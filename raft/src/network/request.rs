@@ -9,8 +9,8 @@ use quorumsql_proto::peer::{
 
 use super::convert::Malformed;
 use crate::command::{
-    Channel, Committed, EditConflicts, Layer, LayerCopy, Op, Origin, Outcome, Rejection, Request,
-    RequestId, Value,
+    Channel, Committed, EditConflicts, Layer, LayerCopy, Op, Origin, Outcome, Rejection,
+    RejectionKind, Request, RequestId, Value,
 };
 use crate::{proposer, state_machine::cut};
 
@@ -322,6 +322,7 @@ fn committed_from(committed: pb::Committed) -> Committed {
 
 pub(crate) fn rejection_to(rejection: Rejection) -> pb::Rejection {
     pb::Rejection {
+        kind: rejection.kind.encode().into(),
         mysql_code: rejection.mysql_code.into(),
         mysql_state: rejection.mysql_state,
         pgsql_state: rejection.pgsql_state,
@@ -331,6 +332,13 @@ pub(crate) fn rejection_to(rejection: Rejection) -> pb::Rejection {
 
 pub(crate) fn rejection_from(rejection: pb::Rejection) -> Result<Rejection, Malformed> {
     Ok(Rejection {
+        kind: RejectionKind::decode(
+            rejection
+                .kind
+                .try_into()
+                .unwrap_or(quorumsql_proto::log::RejectionKind::Other),
+            &rejection.message,
+        ),
         mysql_code: u16::try_from(rejection.mysql_code).map_err(|_| Malformed("error code"))?,
         mysql_state: rejection.mysql_state,
         pgsql_state: rejection.pgsql_state,

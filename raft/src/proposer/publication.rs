@@ -3,7 +3,7 @@
 
 use quorumsql_proto::log as pb;
 
-use crate::command::{INVALID_ROW, Layer, Rejection, TableRows, Validator, Value};
+use crate::command::{Layer, Rejection, TableRows, Validator, Value};
 use crate::state_machine::row::{self, Row};
 use crate::tables::{ModuleDescription, Schema};
 
@@ -43,8 +43,7 @@ impl Publication {
                 .schema
                 .check_variables(module, rows)
                 .and_then(|()| validator.validate(module.name, rows));
-            let refused =
-                |reason| Rejection::admin(format!("LOAD {} {INVALID_ROW} {reason}", module.name));
+            let refused = |reason: String| Rejection::invalid_row(module.name, &reason);
             warnings.extend(checked.map_err(refused)?);
         }
         Ok(warnings)

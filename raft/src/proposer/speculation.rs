@@ -16,12 +16,12 @@ use rusqlite::{Connection, ErrorCode, params_from_iter};
 use tokio::time::Instant;
 
 use super::authorizer::{self, Access};
-use super::capture::{self, CAPTURE, capture_ddl};
-use crate::command::{Layer, Rejection, Value};
+use super::capture::{self, capture_ddl};
+use crate::command::{Rejection, Value};
+use crate::sqlite_message::SqliteMessage;
 use crate::sqlname;
-use crate::state_machine::row::{self, Row};
-use crate::state_machine::{StorageError, change, copy_to_memory, open_connection};
-use crate::tables::{Schema, TableDescription};
+use crate::state_machine::{StorageError, copy_to_memory, open_connection};
+use crate::tables::Schema;
 
 /// The progress handler looks at the clock once in so many instructions of SQLite's machine (about 20 µs).
 const INSTRUCTIONS_PER_CHECK: i32 = 2_000;
@@ -193,7 +193,7 @@ impl Speculation {
         Ok(statement.execute(params_from_iter(params))?)
     }
 
-    /// An error as the client sees it: SQLite's text with the reference's prefix, visible names, or our own reason.
+    /// An error as the client sees it: SQLite's text with ProxySQL's prefix, visible names, or our own reason.
     fn explain(&self, error: rusqlite::Error) -> Rejection {
         if let Some(reason) = self.guard.lock().reason.take() {
             return Rejection::admin(reason);
@@ -242,7 +242,8 @@ fn visible_names(schema: &Schema, message: &str) -> String {
     if let Some(reason) = schema.explain(message) {
         return reason;
     }
-    if let Some(name) = message.strip_prefix("no such table: ") {
+    let parsed = SqliteMessage::parse(message);
+    if let SqliteMessage::NoSuchTable(name) = parsed {
         let bare = name.rsplit('.').next().unwrap_or(name);
         if name.starts_with("monitor.") || name.starts_with("stats.") || bare.starts_with("stats_")
         {
@@ -251,10 +252,7 @@ fn visible_names(schema: &Schema, message: &str) -> String {
             );
         }
     }
-    if let Some(name) = message
-        .strip_prefix("cannot modify ")
-        .and_then(|rest| rest.strip_suffix(" because it is a view"))
-    {
+    if let SqliteMessage::ReadOnlyView(name) = parsed {
         return authorizer::mirror_is_read_only(name);
     }
     schema

@@ -10,7 +10,7 @@ use super::change::layer_of;
 use super::result::ApplyResult;
 use super::schema::{signed, unsigned};
 use super::{ApplyOutcome, StorageError, hash, row, transaction};
-use crate::command::{ADD_FORCE, Layer, Value};
+use crate::command::{Layer, RejectionKind, Value};
 use crate::tables::{ModuleDescription, TableDescription};
 
 /// Warnings name at most this many rows each.
@@ -235,7 +235,7 @@ fn copy_table(
         if equal {
             clean(context, pair, table, &candidate)?;
         } else if source.is_some() || module.variable_prefix.is_none() {
-            // A variable that the source lacks keeps its value, as in the reference: variables are never deleted by a copy.
+            // A variable that the source lacks keeps its value, as in ProxySQL: variables are never deleted by a copy.
             differing.push((candidate, source, target));
         }
     }
@@ -248,10 +248,13 @@ fn copy_table(
     let rows_after = rows_stored + context.changes.rows(to, module.name, table.name);
     if to == Layer::Runtime && !op.allow_empty && rows_before > 0 && rows_after == 0 {
         let message = format!(
-            "LOAD {} TO RUNTIME would remove all {rows_before} rows of {}; {ADD_FORCE}",
+            "LOAD {} TO RUNTIME would remove all {rows_before} rows of {}; add FORCE to confirm",
             module.name, table.name
         );
-        return Ok(Some(context.refused(ApplyOutcome::Refused, message)));
+        return Ok(Some(ApplyResult {
+            kind: RejectionKind::EmptiesTable,
+            ..context.refused(ApplyOutcome::Refused, message)
+        }));
     }
     if !differing.is_empty() {
         report.changed.push((table.name, differing.len()));

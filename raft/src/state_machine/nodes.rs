@@ -102,6 +102,14 @@ pub(crate) fn allocate(
     })
 }
 
+impl ApplyResult {
+    /// Whether [`allocate`] made a voter. The message of its result is the role, as in
+    /// `cluster_nodes`.
+    pub(crate) fn allocated_voter(&self) -> bool {
+        self.message == role(true)
+    }
+}
+
 /// Why a new node cannot take the place of `old`; 0 = it takes nobody's.
 fn replacement_refusal(
     context: &Context<'_>,

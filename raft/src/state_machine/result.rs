@@ -5,7 +5,7 @@ use prost::Message;
 use quorumsql_proto::log as pb;
 use serde::{Deserialize, Serialize};
 
-use crate::command::{Committed, Rejection};
+use crate::command::{Committed, Rejection, RejectionKind};
 
 /// Largest encoded result: it is kept in `request_ids` and travels back to the client.
 pub(crate) const MAX_RESULT_BYTES: usize = 1024;
@@ -41,6 +41,8 @@ pub(crate) struct ApplyResult {
     pub(crate) last_insert_id: i64,
     /// Info text, or the reason of a refusal.
     pub(crate) message: String,
+    /// The cause of `Refused`.
+    pub(crate) kind: RejectionKind,
     /// For SHOW WARNINGS.
     pub(crate) warnings: Vec<String>,
     /// Modules whose MEMORY was changed.
@@ -92,6 +94,7 @@ impl ApplyResult {
             memory_modules: self.memory_modules.clone(),
             node_id: self.node_id,
             slot: self.slot.into(),
+            kind: (self.outcome == ApplyOutcome::Refused).then(|| self.kind.encode().into()),
         };
         while message.encoded_len() > MAX_RESULT_BYTES && message.warnings.pop().is_some() {}
         message.encode_to_vec()
@@ -107,6 +110,12 @@ impl ApplyResult {
                 pb::ApplyOutcome::Conflict => ApplyOutcome::Conflict,
                 pb::ApplyOutcome::RevisionConflict => ApplyOutcome::RevisionConflict,
                 pb::ApplyOutcome::Refused => ApplyOutcome::Refused,
+            },
+            kind: match message.outcome() {
+                pb::ApplyOutcome::Refused => {
+                    RejectionKind::decode(message.kind(), &message.message)
+                }
+                _ => RejectionKind::Other,
             },
             revision: message.revision,
             affected: message.affected,
@@ -145,7 +154,10 @@ impl ApplyResult {
             ApplyOutcome::Conflict | ApplyOutcome::RevisionConflict => {
                 Err(Rejection::conflict(self.message))
             }
-            ApplyOutcome::Refused => Err(Rejection::admin(self.message)),
+            ApplyOutcome::Refused => Err(Rejection {
+                kind: self.kind,
+                ..Rejection::admin(self.message)
+            }),
         }
     }
 }
@@ -157,72 +169,6 @@ pub(crate) fn cut(text: &str, limit: usize) -> &str {
         end -= 1;
     }
     &text[..end]
-}
-
-impl Rejection {
-    pub(crate) fn new(mysql: (u16, &str), pgsql_state: &str, message: impl Into<String>) -> Self {
-        Self {
-            mysql_code: mysql.0,
-            mysql_state: mysql.1.into(),
-            pgsql_state: pgsql_state.into(),
-            message: message.into(),
-        }
-    }
-
-    /// An error of SQL or of a command: 1045 / 28000 with the reference's prefix.
-    pub(crate) fn admin(message: impl AsRef<str>) -> Self {
-        Self::new(
-            (1045, "28000"),
-            "28000",
-            format!("ProxySQL Admin Error: {}", message.as_ref()),
-        )
-    }
-
-    /// The loser of a race between editors: 1213 / 40001.
-    pub(crate) fn conflict(message: impl Into<String>) -> Self {
-        Self::new((1213, "40001"), "40001", message)
-    }
-
-    /// 1153 / 54000.
-    pub(crate) fn too_large(bytes: usize, limit: usize) -> Self {
-        Self::new(
-            (1153, "08S01"),
-            "54000",
-            format!("change of {bytes} bytes exceeds {limit}"),
-        )
-    }
-
-    /// 1153 / 54000: refused before it is read.
-    pub(crate) fn long_statement(bytes: usize, limit: usize) -> Self {
-        Self::new(
-            (1153, "08S01"),
-            "54000",
-            format!("statement of {bytes} bytes exceeds {limit}"),
-        )
-    }
-
-    /// 1205 / 53000.
-    pub(crate) fn queue_full() -> Self {
-        Self::new(
-            (1205, "HY000"),
-            "53000",
-            "too many configuration changes in progress, try again",
-        )
-    }
-
-    /// 3024 / 57014.
-    pub(crate) fn interrupted() -> Self {
-        let message = "statement interrupted: it did not end within its deadline; it has no effect";
-        Self::new((3024, "HY000"), "57014", message)
-    }
-
-    /// Nobody knows whether it will be applied.
-    pub(crate) fn no_answer(waited_ms: u128, client: &[u8; 16], seq: u64) -> Self {
-        let client: String = client.iter().map(|byte| format!("{byte:02x}")).collect();
-        Self::unknown(format!(
-            "no answer within {waited_ms} ms; the change may still be applied (request {client}:{seq})"
-        ))
-    }
 }
 
 #[cfg(test)]

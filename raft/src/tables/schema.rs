@@ -12,6 +12,7 @@ use super::variables::{VariableDescription, VariableKind, described};
 use super::{LEVEL, MODULES, ModuleDescription, TABLES};
 use crate::command::Value;
 use crate::failover;
+use crate::sqlite_message::SqliteMessage;
 
 /// The oldest schema version that can be upgraded; with it, feature levels and schema versions have become one number.
 pub(super) const FIRST: u32 = 2;
@@ -205,49 +206,56 @@ impl Schema {
     /// What SQLite's refusal means where this build knows a table, a column or a value that this version does not have.
     #[must_use]
     pub fn explain(&self, refusal: &str) -> Option<String> {
-        let known = &Self::newest().tables;
         let bare = |name: &str| name.rsplit('.').next().unwrap_or(name).to_owned();
-        if let Some(name) = refusal.strip_prefix("no such table: ").map(bare) {
-            let name = name
-                .strip_prefix("disk_")
-                .or_else(|| name.strip_prefix("runtime_"))
-                .unwrap_or(&name);
-            let newer = known.iter().any(|table| table.name == name) && self.table(name).is_none();
-            let newer =
-                newer || (failover::TABLES.contains(&name) && self.version < failover::LEVEL);
-            return newer.then(|| needs_upgrade(&format!("table {name}")));
+        match SqliteMessage::parse(refusal) {
+            SqliteMessage::NoSuchTable(name) => self.newer_table(&bare(name)),
+            SqliteMessage::CheckFailed(check) => {
+                Some(format!("{refusal}; {}", self.newer_value(check)?))
+            }
+            SqliteMessage::NoSuchColumn(name) | SqliteMessage::NoSuchInsertColumn(name) => {
+                self.newer_column(&bare(name))
+            }
+            _ => None,
         }
-        if let Some(check) = refusal.strip_prefix("CHECK constraint failed: ") {
-            let mut columns = self
-                .tables
-                .iter()
-                .flat_map(|table| table.columns.iter().map(move |column| (table, column)));
-            let (table, column) = columns.find(|(table, column)| {
-                let newest = known
-                    .iter()
-                    .find(|newest| newest.name == table.name)
-                    .and_then(|newest| newest.column(column.name));
-                column.clause.contains(check)
-                    && newest.is_some_and(|newest| newest.clause != column.clause)
-            })?;
-            return Some(format!(
-                "{refusal}; {}",
-                needs_upgrade(&format!("what else {}.{} can be", table.name, column.name))
-            ));
-        }
-        let column = refusal.strip_prefix("no such column: ").or_else(|| {
-            refusal
-                .split_once(" has no column named ")
-                .map(|(_, name)| name)
+    }
+
+    fn newer_table(&self, name: &str) -> Option<String> {
+        let name = name
+            .strip_prefix("disk_")
+            .or_else(|| name.strip_prefix("runtime_"))
+            .unwrap_or(name);
+        let newer = (Self::newest().table(name).is_some() && self.table(name).is_none())
+            || (failover::TABLES.contains(&name) && self.version < failover::LEVEL);
+        newer.then(|| needs_upgrade(&format!("table {name}")))
+    }
+
+    fn newer_value(&self, check: &str) -> Option<String> {
+        let mut columns = self
+            .tables
+            .iter()
+            .flat_map(|table| table.columns.iter().map(move |column| (table, column)));
+        let (table, column) = columns.find(|(table, column)| {
+            let newest = Self::newest()
+                .table(table.name)
+                .and_then(|newest| newest.column(column.name));
+            column.clause.contains(check)
+                && newest.is_some_and(|newest| newest.clause != column.clause)
         })?;
-        let column = bare(column);
+        Some(needs_upgrade(&format!(
+            "what else {}.{} can be",
+            table.name, column.name
+        )))
+    }
+
+    fn newer_column(&self, column: &str) -> Option<String> {
         let lacks = |table: &&TableDescription| {
             self.table(table.name)
-                .is_none_or(|own| own.column(&column).is_none())
+                .is_none_or(|own| own.column(column).is_none())
         };
-        let table = known
+        let table = Self::newest()
+            .tables
             .iter()
-            .filter(|table| table.column(&column).is_some())
+            .filter(|table| table.column(column).is_some())
             .find(lacks)?;
         Some(needs_upgrade(&format!("column {column} of {}", table.name)))
     }

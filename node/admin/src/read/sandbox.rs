@@ -164,9 +164,9 @@ impl Sandbox {
             )));
         }
         match serde_json::from_slice::<Result<T, String>>(&line) {
-            Ok(Err(message)) if message != "out of memory" => Err(EngineError::Sql(message)),
+            Ok(Err(message)) => Err(EngineError::Sql(message)),
             Ok(Ok(answer)) => Ok(answer),
-            // Rust ends a process whose allocation fails.
+            // The process ends without an answer when an allocation fails, Rust's or SQLite's.
             _ => Err(out_of_memory()),
         }
     }
@@ -189,6 +189,7 @@ pub fn serve() -> anyhow::Result<()> {
     process::stop_with_parent()?;
     process::limit_memory(MAX_MEMORY_MIB << 20)?;
     match answer(read_line()?) {
+        Err(error) if matches!(error.downcast_ref(), Some(EngineError::OutOfMemory)) => Err(error),
         Err(error) => Ok(write_line(io::stdout(), &Err::<(), _>(error.to_string()))?),
         Ok(()) => Ok(()),
     }

@@ -6,9 +6,8 @@ use std::collections::BTreeSet;
 
 use quorumsql_documents::plan::{Key, RowsByKey, by_key};
 use quorumsql_documents::stored::{self, StoredRow};
-use quorumsql_raft::command::{
-    Committed, INVALID_ROW, Layer, Op, TableRows, Validator as _, Value,
-};
+use quorumsql_raft::command::{Committed, Layer, Op, TableRows, Validator as _, Value};
+use quorumsql_raft::invalid_row_text;
 use quorumsql_raft::tables::{ModuleDescription, Schema, TableDescription};
 use quorumsql_runtime::{RowValidator, unbuilt};
 use quorumsql_sql::SqlError;
@@ -231,7 +230,7 @@ impl Search {
     }
 
     fn refused(&self, reason: &str) -> EngineError {
-        EngineError::Sql(format!("LOAD {} {INVALID_ROW} {reason}", self.module.name))
+        EngineError::Sql(invalid_row_text(self.module.name, reason))
     }
 }
 

@@ -11,7 +11,7 @@ use quorumsql_stats::audit::AuditEvent;
 
 use super::{AdminSession, done};
 use crate::drafts::OpenDraft;
-use crate::error::rejection;
+use crate::error::{WriteError, rejection};
 use crate::parse::{Command, TransactionCommand};
 use crate::variables::milliseconds;
 
@@ -143,12 +143,12 @@ impl AdminSession {
     }
 
     /// Makes a write part of the open transaction.
-    pub(super) async fn add_to_transaction(&mut self, op: Op) -> Result<Committed, SqlError> {
+    pub(super) async fn add_to_transaction(&mut self, op: Op) -> Result<Committed, WriteError> {
         let result = self
             .draft()
             .await?
-            .run(move |draft| draft.execute(&op))
-            .await?;
+            .run(move |draft| Ok(draft.execute(&op)))
+            .await??;
         result
             .warnings
             .iter()

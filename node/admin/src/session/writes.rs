@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorumsql_raft::command::{
-    ADD_FORCE, Committed, EditConflicts, INVALID_ROW, Layer, LayerCopy, Op, Outcome, Request,
-    RequestId, Value as RaftValue,
+    Committed, EditConflicts, Layer, LayerCopy, Op, Outcome, RejectionKind, Request, RequestId,
+    Value as RaftValue,
 };
 use quorumsql_raft::revisions::{self, Baseline};
 use quorumsql_sql::{Done, Rows, SqlError, StatementResult};
@@ -13,7 +13,7 @@ use rusqlite::types::Value;
 
 use super::transaction::{AfterCommit, Transaction};
 use super::{AdminSession, done, module_key};
-use crate::error::{engine_error, handler_error, rejection};
+use crate::error::{WriteError, engine_error, handler_error};
 use crate::parse::CopyCommand;
 use crate::secrets::{Secrets, check_write};
 use crate::show_config::{DIFF_COLUMNS, diff_lines};
@@ -86,7 +86,7 @@ impl AdminSession {
             && copy.only.is_none()
             && !self.transaction.is_open();
         let committed = match self.copy_modules(copy.clone(), &self.seen.clone()).await {
-            Err(refusal) if may_skip && refusal.message.contains(INVALID_ROW) => {
+            Err(refusal) if may_skip && refusal.kind == RejectionKind::InvalidRow => {
                 self.load_valid_rows(copy.clone()).await?
             }
             result => result?,
@@ -131,7 +131,7 @@ impl AdminSession {
         &mut self,
         command: CopyCommand,
         seen: &BTreeMap<String, u64>,
-    ) -> Result<Committed, SqlError> {
+    ) -> Result<Committed, WriteError> {
         let values = self.context.variables().await?;
         let conflicts = match value_or_default(&values, "admin-edit_conflicts") {
             "error" => EditConflicts::Error,
@@ -180,7 +180,7 @@ impl AdminSession {
         );
         let mut committed = match self.submit(Op::LayerCopy(copy.clone())).await {
             // FORCE is added only where it is needed, so that the audit shows when the variable made a difference.
-            Err(refusal) if may_empty && refusal.message.ends_with(ADD_FORCE) => {
+            Err(refusal) if may_empty && refusal.kind == RejectionKind::EmptiesTable => {
                 let comment = format!("[admin-force_empty_load] {}", copy.comment)
                     .trim_end()
                     .to_owned();
@@ -253,7 +253,7 @@ impl AdminSession {
     }
 
     /// One write: into the open transaction, or else through the log, with this connection's identity.
-    pub(super) async fn submit(&mut self, op: Op) -> Result<Committed, SqlError> {
+    pub(super) async fn submit(&mut self, op: Op) -> Result<Committed, WriteError> {
         if self.transaction.is_open() {
             return self.add_to_transaction(op).await;
         }
@@ -276,19 +276,9 @@ impl AdminSession {
                     .warnings
                     .iter()
                     .for_each(|warning| self.warn(warning.clone()));
-                let said = committed
-                    .warnings
-                    .iter()
-                    .any(|warning| warning.contains("not yet live"));
-                if !committed.live && committed.revision.is_some() && !said {
-                    self.warn(format!(
-                        "committed at index {}, not yet live here",
-                        committed.index
-                    ));
-                }
                 Ok(committed)
             }
-            Outcome::Rejected(refused) | Outcome::Unknown(refused) => Err(rejection(refused)),
+            Outcome::Rejected(refused) | Outcome::Unknown(refused) => Err(refused.into()),
         }
     }
 }

@@ -83,6 +83,7 @@ mod tests {
                 mysql_state: String::new(),
                 pgsql_state: pgsql_state.into(),
                 message: "why".into(),
+                kind: Default::default(),
             };
             let status = refused(&rejection);
             assert_eq!((status.code(), status.message()), (code, "why"));

@@ -2,7 +2,7 @@
 
 use quorumsql_admin::ConfigError;
 use quorumsql_failover::command::CommandError;
-use quorumsql_raft::command::Rejection;
+use quorumsql_raft::command::{Rejection, RejectionKind};
 use quorumsql_raft::revisions::RevisionError;
 use quorumsql_sql::SqlError;
 use tonic::{Code, Status};
@@ -20,7 +20,8 @@ impl IntoStatus for SqlError {
             mysql_code: self.mysql_code,
             mysql_state: self.mysql_state,
             pgsql_state: self.pgsql_state,
-            message: self.message.replacen("ProxySQL Admin Error: ", "", 1),
+            message: self.message.replacen(Rejection::ADMIN_PREFIX, "", 1),
+            kind: RejectionKind::Other,
         })
     }
 }

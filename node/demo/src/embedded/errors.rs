@@ -1,6 +1,6 @@
 //! SQLite's errors in the words and codes that MySQL and PostgreSQL clients know.
 
-use quorumsql_sql::engine::EngineError;
+use quorumsql_sql::engine::{EngineError, SqliteMessage};
 use quorumsql_sql::{Face, SqlError};
 
 /// A write on a server that takes none.
@@ -47,6 +47,7 @@ pub(super) fn from_engine(face: Face, error: &EngineError) -> SqlError {
                 "canceling statement due to user request",
             ),
         ),
+        EngineError::OutOfMemory => SqlError::new(1105, "HY000", "XX000", error.to_string()),
         EngineError::TooLarge => SqlError::new(1105, "HY000", "54000", error.to_string()),
         EngineError::Parameters { .. } => SqlError::new(1210, "HY000", "08P01", error.to_string()),
     }
@@ -60,97 +61,70 @@ fn by_face(face: Face, mysql: &str, pgsql: &str) -> String {
 }
 
 fn from_text(face: Face, message: &str) -> SqlError {
-    if let Some(table) = message.strip_prefix("no such table: ") {
-        let bare = table.rsplit('.').next().unwrap_or(table);
-        return SqlError::new(
-            1146,
-            "42S02",
-            "42P01",
-            by_face(
-                face,
+    let error = |code, mysql_state, pgsql_state, mysql: &str, pgsql: &str| {
+        SqlError::new(code, mysql_state, pgsql_state, by_face(face, mysql, pgsql))
+    };
+    match SqliteMessage::parse(message) {
+        SqliteMessage::NoSuchTable(table) => {
+            let bare = table.rsplit('.').next().unwrap_or(table);
+            error(
+                1146,
+                "42S02",
+                "42P01",
                 &format!("Table 'demo.{bare}' doesn't exist"),
                 &format!("relation \"{table}\" does not exist"),
-            ),
-        );
-    }
-    if let Some(rest) = message.strip_prefix("no such column: ") {
-        // SQLite adds advice to names in double quotes.
-        let column = rest.split(" - ").next().unwrap_or(rest);
-        return SqlError::new(
+            )
+        }
+        SqliteMessage::NoSuchColumn(column) => error(
             1054,
             "42S22",
             "42703",
-            by_face(
-                face,
-                &format!("Unknown column '{column}' in 'field list'"),
-                &format!("column \"{column}\" does not exist"),
-            ),
-        );
-    }
-    if let Some(rest) = message.strip_prefix("no such function: ") {
-        return SqlError::new(
+            &format!("Unknown column '{column}' in 'field list'"),
+            &format!("column \"{column}\" does not exist"),
+        ),
+        SqliteMessage::NoSuchFunction(name) => error(
             1305,
             "42000",
             "42883",
-            by_face(
-                face,
-                &format!("FUNCTION demo.{rest} does not exist"),
-                &format!("function {rest}() does not exist"),
-            ),
-        );
-    }
-    if let Some((name, _)) = message
-        .strip_prefix("table ")
-        .and_then(|rest| rest.split_once(" already exists"))
-    {
-        let name = name.trim_matches(['"', '`']);
-        return SqlError::new(
-            1050,
-            "42S01",
-            "42P07",
-            by_face(
-                face,
+            &format!("FUNCTION demo.{name} does not exist"),
+            &format!("function {name}() does not exist"),
+        ),
+        SqliteMessage::TableExists(name) => {
+            let name = name.trim_matches(['"', '`']);
+            error(
+                1050,
+                "42S01",
+                "42P07",
                 &format!("Table '{name}' already exists"),
                 &format!("relation \"{name}\" already exists"),
-            ),
-        );
-    }
-    if let Some((near, _)) = message
-        .strip_prefix("near \"")
-        .and_then(|rest| rest.split_once("\": "))
-    {
-        let pgsql = format!("syntax error at or near \"{near}\"");
-        return SqlError::new(
+            )
+        }
+        SqliteMessage::SyntaxNear(near) => error(
             1064,
             "42000",
             "42601",
-            by_face(
-                face,
-                &format!("You have an error in your SQL syntax near '{near}'"),
-                &pgsql,
-            ),
-        );
-    }
-    if message == "incomplete input" {
-        return SqlError::new(
+            &format!("You have an error in your SQL syntax near '{near}'"),
+            &format!("syntax error at or near \"{near}\""),
+        ),
+        SqliteMessage::IncompleteInput => error(
             1064,
             "42000",
             "42601",
-            by_face(
-                face,
-                "You have an error in your SQL syntax near ''",
-                "syntax error at end of input",
-            ),
-        );
+            "You have an error in your SQL syntax near ''",
+            "syntax error at end of input",
+        ),
+        _ => SqlError::new(1105, "HY000", "XX000", message),
     }
-    SqlError::new(1105, "HY000", "XX000", message)
 }
 
 /// Extended codes of SQLITE_CONSTRAINT (sqlite3.h).
 fn constraint(face: Face, message: &str, extended: i32) -> SqlError {
-    let subject = message
-        .split_once("failed: ")
-        .map_or(message, |(_, subject)| subject);
+    let subject = match SqliteMessage::parse(message) {
+        SqliteMessage::CheckFailed(subject) | SqliteMessage::ColumnConstraintFailed(subject) => {
+            subject
+        }
+        _ => message,
+    };
     match extended {
         // PRIMARYKEY, UNIQUE, ROWID
         1555 | 2067 | 2579 => SqlError::new(
