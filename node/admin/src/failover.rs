@@ -32,10 +32,9 @@ pub(super) async fn carry_out(
         FailoverCommand::Show(_, selector) | FailoverCommand::Evaluate(selector) => selector,
         FailoverCommand::Change(change) => &mut change.selector,
     };
-    selector.port = Some(if origin.channel == Channel::Pgsql {
-        Protocol::Pgsql
-    } else {
-        Protocol::Mysql
+    selector.port = Some(match origin.channel {
+        Channel::Pgsql => Protocol::Pgsql,
+        Channel::Mysql | Channel::Grpc | Channel::Internal => Protocol::Mysql,
     });
     let answer = match command {
         FailoverCommand::Show(Subject::Status, selector) => {

@@ -1,10 +1,13 @@
-//! Statements that come through gRPC read copies of the tables in which secrets are masked, so that no expression can show one.
-//! Writes run on the stored tables, so they may not read secrets at all.
+//! Hides passwords from every channel but the two SQL ports.
+//!
+//! Statements read copies of the tables in which secrets are masked, so that no expression can show
+//! one. Writes run on the stored tables, so they may not read secrets at all.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use quorumsql_raft::command::Channel;
 use quorumsql_raft::revisions::MASK;
 use quorumsql_raft::sqlname::{self, replicated_name, rewrite_qualified};
 use quorumsql_raft::tables::{Schema, is_secret_variable};
@@ -24,6 +27,15 @@ pub(crate) enum Secrets {
 }
 
 impl Secrets {
+    /// What the sessions of `channel` see. The match has no wildcard, so that whoever adds a channel
+    /// must decide.
+    pub(super) fn of(channel: Channel) -> Self {
+        match channel {
+            Channel::Mysql | Channel::Pgsql => Self::Shown,
+            Channel::Grpc | Channel::Internal => Self::Masked,
+        }
+    }
+
     /// `values` as the session may see them.
     pub(super) fn of_variables(
         self,

@@ -88,11 +88,7 @@ impl AdminSession {
     }
 
     fn secrets(&self) -> Secrets {
-        if self.channel == Channel::Grpc {
-            Secrets::Masked
-        } else {
-            Secrets::Shown
-        }
+        Secrets::of(self.channel)
     }
 
     fn warn(&mut self, text: impl Into<String>) {
@@ -451,4 +447,57 @@ fn parameter_count(sql: &str) -> usize {
             .map_or(count + 1, |number: usize| count.max(number));
     }
     count
+}
+
+#[cfg(test)]
+mod tests {
+    use quorumsql_raft::revisions::MASK;
+
+    use super::*;
+    use crate::tests::script::single_node;
+    use quorumsql_sql::Face;
+
+    async fn select_one(session: &mut AdminSession, sql: &str) -> Value {
+        match session.execute(sql, &[]).await.unwrap() {
+            StatementResult::Rows(mut found) => found.rows.remove(0).remove(0),
+            StatementResult::Done(_) => panic!("{sql} gave no rows"),
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn every_channel_stores_passwords_and_only_the_sql_ports_show_them() {
+        let node = single_node().await;
+        let mut port = node.session("admin", Face::Mysql).await;
+        for (channel, expected) in [
+            (Channel::Mysql, "hunter2"),
+            (Channel::Pgsql, "hunter2"),
+            (Channel::Grpc, MASK),
+            (Channel::Internal, MASK),
+        ] {
+            let mut session = node.session("admin", Face::Mysql).await;
+            session.channel = channel;
+            let user = channel.as_str();
+            let insert = format!(
+                "INSERT INTO mysql_users (username, password) VALUES ('{user}', 'hunter2')"
+            );
+            session.execute(&insert, &[]).await.unwrap();
+            session
+                .execute("SET mysql-monitor_password = 'hunter2'", &[])
+                .await
+                .unwrap();
+            let password = format!("SELECT password FROM mysql_users WHERE username = '{user}'");
+            for sql in [&password, "SELECT @@mysql-monitor_password"] {
+                assert_eq!(
+                    select_one(&mut session, sql).await,
+                    Value::Text(expected.into()),
+                    "{user}: {sql}"
+                );
+                assert_eq!(
+                    select_one(&mut port, sql).await,
+                    Value::Text("hunter2".into()),
+                    "{user}: {sql}"
+                );
+            }
+        }
+    }
 }

@@ -47,7 +47,10 @@ impl AdminSession {
 
     /// Who can interrupt what this connection runs.
     pub(super) fn owner(&self) -> Option<Owner> {
-        (self.channel != Channel::Grpc).then_some((self.login.face, self.login.connection_id))
+        match self.channel {
+            Channel::Mysql | Channel::Pgsql => Some((self.login.face, self.login.connection_id)),
+            Channel::Grpc | Channel::Internal => None,
+        }
     }
 
     /// Waits until this node's tables are as fresh as the connection demands.
