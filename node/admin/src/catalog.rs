@@ -9,7 +9,8 @@ use rusqlite::functions::FunctionFlags;
 /// First oid of a table; attributes and types need stable numbers only within a statement.
 const FIRST_OID: i64 = 16_384;
 
-/// Catalog tables with the columns that psql 15 and drivers name. Most of them stay empty.
+/// Catalog tables with the columns that psql and drivers name most. Most of them stay empty.
+/// `read::catalog_gaps` stands in for the rest of the catalog.
 const TABLES: [(&str, &str); 25] = [
     (
         "pg_namespace",
@@ -104,7 +105,12 @@ pub(crate) fn is_named(sql: &str) -> bool {
     sql.to_ascii_lowercase().contains("pg_")
 }
 
-/// What `\df` lists: names and arguments of the functions that admin-commands.md 14 adds to SQLite. All return text.
+/// Whether `name`, in lower case, is a table of the catalog.
+pub(crate) fn has_table(name: &str) -> bool {
+    TABLES.iter().any(|(table, _)| *table == name)
+}
+
+/// What `\df` lists: names and arguments of the functions that the admin ports add to SQLite. All return text.
 const FUNCTIONS: [(&str, &str); 3] = [
     ("caching_sha2_password", "password text [, salt text]"),
     ("from_unixtime", "seconds bigint"),
@@ -230,6 +236,7 @@ fn functions(connection: &Connection, visible: HashSet<i64>) -> Result<(), Engin
         "has_table_privilege",
         "has_schema_privilege",
         "has_database_privilege",
+        "pg_has_role",
     ] {
         connection.create_scalar_function(name, -1, flags, |_| Ok(true))?;
     }

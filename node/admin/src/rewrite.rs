@@ -18,6 +18,9 @@ pub(crate) struct Rewritten {
     pub(crate) nothing: bool,
 }
 
+/// A table without rows. `\d+` calls the elements of an array `x`.
+pub(crate) const NO_ROWS: &str = "(SELECT NULL AS x WHERE 0)";
+
 /// Tables that users see in `main` and that are made in TEMP.
 fn is_made_in_temp(name: &str) -> bool {
     virtual_tables(Schema::newest())
@@ -162,18 +165,32 @@ impl<'a> Rewriter<'a> {
 
     /// Tokens from the parenthesis at `offset` to the one that closes it.
     fn call_length(&self, offset: usize) -> Option<usize> {
-        let mut depth = 0_usize;
-        for (at, token) in self.found.get(self.at + offset..)?.iter().enumerate() {
-            if token.is_sign('(') {
-                depth += 1;
-            } else if token.is_sign(')') {
-                depth = depth.checked_sub(1)?;
-                if depth == 0 {
-                    return Some(at + 1);
-                }
-            }
+        parenthesized(self.found.get(self.at + offset..)?)
+    }
+
+    /// Whether the token `back` places before the current one is `word`.
+    fn follows(&self, back: usize, word: &str) -> bool {
+        self.at
+            .checked_sub(back)
+            .is_some_and(|at| self.found[at].is(word))
+    }
+
+    /// `FROM pg_catalog.f(…) [AS] alias(columns)` becomes a table without rows: psql calls such
+    /// functions only about objects that do not exist here.
+    fn table_function(&mut self) -> Option<bool> {
+        let mut length = 3 + self.call_length(3)?;
+        let has_as = self.token(length).is_some_and(|token| token.is("AS"));
+        let alias_at = length + usize::from(has_as);
+        let mut table = NO_ROWS.to_owned();
+        if let Some(alias) = self
+            .token(alias_at)
+            .filter(|token| token.is_name() && !token.is("WHERE") && !token.is("ON"))
+            && let Some(columns) = self.call_length(alias_at + 1)
+        {
+            table = format!("{table} {}", alias.text);
+            length = alias_at + 1 + columns;
         }
-        None
+        Some(self.replace(length, &table))
     }
 
     /// The forms in which psql asks the catalog.
@@ -190,15 +207,19 @@ impl<'a> Rewriter<'a> {
         if word(0, "COLLATE") && word(1, "pg_catalog") && sign(2, '.') {
             return self.replace(4, "");
         }
-        let makes_rows = word(2, "generate_series") || word(2, "unnest");
-        if word(0, "pg_catalog") && sign(1, '.') && is_call && makes_rows {
-            // Only asked about rows of tables that are empty here; `\d+` calls the element x.
-            return self
-                .call_length(3)
-                .is_some_and(|length| self.replace(3 + length, "(SELECT NULL AS x)"));
+        if word(0, "pg_catalog") && sign(1, '.') {
+            let is_table = self.follows(1, "JOIN")
+                || (self.follows(1, "FROM") && !self.follows(2, "DISTINCT"));
+            if is_call && (is_table || word(2, "generate_series") || word(2, "unnest")) {
+                return self.table_function().unwrap_or(false);
+            }
+            // SQLite has no schemas for functions, nor for the type in a CAST.
+            if is_call || self.follows(1, "AS") {
+                return self.replace(2, "");
+            }
         }
-        if word(0, "pg_catalog") && sign(1, '.') && is_call {
-            return self.replace(2, "");
+        if word(0, "LATERAL") {
+            return self.replace(1, "");
         }
         let is_subscript = self.token(0).is_some_and(|token| {
             token.text.starts_with('[')
@@ -241,6 +262,17 @@ impl<'a> Rewriter<'a> {
         }
         false
     }
+}
+
+/// The number of tokens from the parenthesis with which `found` begins to the one that closes it.
+pub(crate) fn parenthesized(found: &[Token<'_>]) -> Option<usize> {
+    found.first().filter(|token| token.is_sign('('))?;
+    let mut depth = 0_usize;
+    let last = found.iter().position(|token| {
+        depth = depth + usize::from(token.is_sign('(')) - usize::from(token.is_sign(')'));
+        depth == 0
+    })?;
+    Some(last + 1)
 }
 
 /// Functions whose value is put into a write before it leaves this node: the leader does not have them, and clear passwords
@@ -405,6 +437,10 @@ mod tests {
             (
                 "SELECT c.oid::pg_catalog.regclass, 1::int",
                 "SELECT c.oid, 1",
+            ),
+            (
+                "SELECT CAST(1 AS pg_catalog.text) FROM pg_catalog.f() a(b, c) JOIN pg_catalog.g(1) d",
+                "SELECT CAST(1 AS text) FROM (SELECT NULL AS x WHERE 0) a JOIN (SELECT NULL AS x WHERE 0) d",
             ),
         ] {
             assert_eq!(rewritten(sql, Face::Pgsql).sql, expected, "{sql}");

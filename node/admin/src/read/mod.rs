@@ -1,10 +1,11 @@
-//! Runs a reading statement over stored and per-statement tables (design.md section 12, "Admin engine").
+//! Runs a reading statement over stored and per-statement tables.
 //!
 //! ```text
 //! text ─► rewrite ─► make the named tables, empty ─► prepare under the authoriser: which are read? ─► fill those ─► run
 //! ```
 //! All of it sees one state: filling and running share one read transaction. For a stats account, [`sandbox`] prepares and runs.
 
+mod catalog_gaps;
 mod guard;
 mod opened;
 pub mod sandbox;
@@ -105,7 +106,9 @@ fn execute_here(
     prepared: &PreparedRead,
 ) -> Result<Shown, EngineError> {
     let guard = prepared.guard(connection)?;
-    let touched = guard.check(connection, &prepared.sql)?;
+    let filled = catalog_gaps::fill(connection, &guard, query.face, &prepared.sql);
+    let sql = filled.as_ref().unwrap_or(&prepared.sql);
+    let touched = guard.check(connection, sql)?;
     let mut notices = Vec::new();
     for table in prepared
         .made
@@ -115,15 +118,11 @@ fn execute_here(
         table.fill(context, connection, &mut notices)?;
     }
     let masked = (query.secrets == Secrets::Masked)
-        .then(|| mask_tables(connection, &touched, &prepared.sql))
+        .then(|| mask_tables(connection, &touched, sql))
         .transpose()?;
     let seen = seen(prepared.schema, connection, &touched)?;
     let rows = guard.run(connection, |connection| {
-        query_rows(
-            connection,
-            masked.as_ref().unwrap_or(&prepared.sql),
-            &query.params,
-        )
+        query_rows(connection, masked.as_ref().unwrap_or(sql), &query.params)
     })?;
     Ok(Shown {
         rows: Rows { notices, ..rows },
@@ -143,9 +142,14 @@ pub(crate) fn describe_query(
 ) -> Result<Description, EngineError> {
     let prepared = PreparedRead::new(context, connection, query)?;
     match query.audience {
-        Audience::Admin => prepared.guard(connection)?.run(connection, |connection| {
-            describe(connection, &prepared.sql, ColumnTypes::Text)
-        }),
+        Audience::Admin => {
+            let guard = prepared.guard(connection)?;
+            let filled = catalog_gaps::fill(connection, &guard, query.face, &prepared.sql);
+            let sql = filled.as_ref().unwrap_or(&prepared.sql);
+            guard.run(connection, |connection| {
+                describe(connection, sql, ColumnTypes::Text)
+            })
+        }
         Audience::Stats => sandbox::describe_query(context, connection, query, &prepared),
     }
 }

@@ -26,7 +26,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::guard::ReadGuard;
-use super::{Audience, PreparedRead, Query, make_tables};
+use super::{Audience, PreparedRead, Query, catalog_gaps, make_tables};
 use crate::context::Context;
 
 /// Memory of the process. It holds the tables that the statement reads, what it sorts, and its result.
@@ -220,6 +220,8 @@ fn answer(
     let made = make_tables(&connection, Schema::at(schema_version), &query, || {
         Ok(history.as_path())
     })?;
+    let rewritten =
+        catalog_gaps::fill(&mut connection, &guard, face, &rewritten).unwrap_or(rewritten);
     let names = |columns: Vec<Column>| {
         columns
             .into_iter()

@@ -1,5 +1,6 @@
 //! Programs that configure ProxySQL, on three nodes: each works on one node, and another one is checked.
 
+mod psql;
 mod pxc_handler;
 mod scheduler;
 mod shells;
@@ -36,7 +37,6 @@ fn patient_cluster(environment: &[(&str, &str)]) -> Demo {
 fn tools_configure_one_node_and_the_others_follow() {
     let demo = patient_cluster(&[]);
     run(async {
-        shells::psql(&demo.host(2));
         shells::mysql_9(&demo.host(3));
         python(
             include_str!("ansible_modules.py"),
