@@ -58,8 +58,8 @@ pub use handle::{
     ClusterStatus, Consensus, LogStatus, LogStoreKind, MemberStatus, RaftOptions, Timings,
 };
 pub use identity::Identity;
-pub use network::guests::{Guest, GuestLimits, Guests};
-pub use network::newcomers::{Newcomer, Newcomers};
+pub use network::limited_stream::{LimitedStream, StreamLimiter, StreamLimits};
+pub use network::pending_logins::{PendingLogin, PendingLogins};
 pub use network::validity::expired_on;
 pub use proposer::{Draft, DraftReader, TableRead};
 pub use rejection::invalid_row_text;

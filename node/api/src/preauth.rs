@@ -1,4 +1,4 @@
-//! Clients of the gRPC and HTTP ports are handed to their servers once they have said something, and remain guests there: the servers
+//! Clients of the gRPC and HTTP ports are handed to their servers once they have said something, and stay limited there: the servers
 //! themselves would wait for a request for ever.
 
 use std::io;
@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorumsql_raft::{Guest, GuestLimits, Guests, Newcomers};
+use quorumsql_raft::{LimitedStream, PendingLogins, StreamLimiter, StreamLimits};
 use quorumsql_runtime::tls::Certificates;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
@@ -18,25 +18,25 @@ const FIRST_BYTE: Duration = Duration::from_secs(10);
 /// Time for a TLS handshake.
 const HANDSHAKE_TIME: Duration = Duration::from_secs(10);
 /// Clients that have not said anything, per listener.
-const MAX_NEWCOMERS: usize = 512;
+const MAX_PENDING_LOGINS: usize = 512;
 /// Pause after a failed accept (no descriptors left).
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Those who have spoken.
 pub(crate) struct PreauthListener<S = TcpStream> {
-    arrivals: mpsc::Receiver<(Guest<S>, SocketAddr)>,
+    arrivals: mpsc::Receiver<(LimitedStream<S>, SocketAddr)>,
 }
 
 impl PreauthListener {
     /// Accepts on `listener` until the listener is dropped.
-    pub(crate) fn open(listener: TcpListener, limits: GuestLimits) -> Self {
+    pub(crate) fn open(listener: TcpListener, limits: StreamLimits) -> Self {
         Self::open_until(listener, limits, std::future::pending())
     }
 
     /// Accepts until `end`; those who have come before are still let in.
     pub(crate) fn open_until(
         listener: TcpListener,
-        limits: GuestLimits,
+        limits: StreamLimits,
         end: impl Future<Output = ()> + Send + 'static,
     ) -> Self {
         Self::with(listener, limits, end, async |socket| Some(socket))
@@ -47,7 +47,7 @@ impl PreauthListener<TlsStream<TcpStream>> {
     /// As [`PreauthListener::open`], for TLS with the certificate of the moment.
     pub(crate) fn open_tls(
         listener: TcpListener,
-        limits: GuestLimits,
+        limits: StreamLimits,
         certificates: Arc<Certificates>,
     ) -> Self {
         Self::with(listener, limits, std::future::pending(), move |socket| {
@@ -67,15 +67,15 @@ impl<S: Send + 'static> PreauthListener<S> {
     /// `greet` makes of a client that has spoken what the server is given; `None` = it goes.
     fn with<F: Future<Output = Option<S>> + Send + 'static>(
         listener: TcpListener,
-        limits: GuestLimits,
+        limits: StreamLimits,
         end: impl Future<Output = ()> + Send + 'static,
         greet: impl Fn(TcpStream) -> F + Clone + Send + Sync + 'static,
     ) -> Self {
         let (ready, arrivals) = mpsc::channel(16);
-        let guests = Guests::new(limits);
+        let limiter = StreamLimiter::new(limits);
         tokio::spawn(async move {
             tokio::select! {
-                () = accept(&listener, &guests, &ready, &greet) => {}
+                () = accept(&listener, &limiter, &ready, &greet) => {}
                 () = ready.closed() => {}
                 () = end => {}
             }
@@ -84,12 +84,12 @@ impl<S: Send + 'static> PreauthListener<S> {
     }
 
     /// The next one.
-    pub(crate) async fn next(&mut self) -> Option<(Guest<S>, SocketAddr)> {
+    pub(crate) async fn next(&mut self) -> Option<(LimitedStream<S>, SocketAddr)> {
         self.arrivals.recv().await
     }
 
     /// As a stream for tonic.
-    pub(crate) fn into_stream(self) -> impl futures::Stream<Item = io::Result<Guest<S>>> {
+    pub(crate) fn into_stream(self) -> impl futures::Stream<Item = io::Result<LimitedStream<S>>> {
         futures::stream::unfold(self, |mut listener| async move {
             listener
                 .next()
@@ -101,11 +101,11 @@ impl<S: Send + 'static> PreauthListener<S> {
 
 async fn accept<S: Send + 'static, F: Future<Output = Option<S>> + Send + 'static>(
     listener: &TcpListener,
-    guests: &Guests,
-    ready: &mpsc::Sender<(Guest<S>, SocketAddr)>,
+    limiter: &StreamLimiter,
+    ready: &mpsc::Sender<(LimitedStream<S>, SocketAddr)>,
     greet: &(impl Fn(TcpStream) -> F + Clone + Send + 'static),
 ) {
-    let newcomers = Newcomers::new(MAX_NEWCOMERS);
+    let pending_logins = PendingLogins::new(MAX_PENDING_LOGINS);
     loop {
         let (socket, peer) = match listener.accept().await {
             Ok(accepted) => accepted,
@@ -115,8 +115,8 @@ async fn accept<S: Send + 'static, F: Future<Output = Option<S>> + Send + 'stati
                 continue;
             }
         };
-        let (guests, ready, greet) = (guests.clone(), ready.clone(), greet.clone());
-        newcomers.admit(|place| {
+        let (limiter, ready, greet) = (limiter.clone(), ready.clone(), greet.clone());
+        pending_logins.admit(|place| {
             let task = async move {
                 let spoke = tokio::time::timeout(FIRST_BYTE, socket.peek(&mut [0])).await;
                 let greeted = if matches!(spoke, Ok(Ok(1..))) {
@@ -127,7 +127,7 @@ async fn accept<S: Send + 'static, F: Future<Output = Option<S>> + Send + 'stati
                 drop(place);
                 if let Some(stream) = greeted {
                     // The server may have ended.
-                    let _ = ready.send((guests.seat(stream, peer), peer)).await;
+                    let _ = ready.send((limiter.limit(stream, peer), peer)).await;
                 }
             };
             tokio::spawn(task).abort_handle()

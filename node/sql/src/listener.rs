@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use quorumsql_dataplane::logins::{Hashing, RefusalLog};
 use quorumsql_dataplane::tls::ClientTls;
-use quorumsql_raft::{Newcomer, Newcomers};
+use quorumsql_raft::{PendingLogin, PendingLogins};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -44,10 +44,10 @@ impl ServeOptions {
     }
 }
 
-/// Sessions of one listener, newcomers included; more are refused.
+/// Sessions of one listener, pending logins included; more are refused.
 const MAX_SESSIONS: usize = 1536;
 /// Clients of one listener that have not logged in; the oldest is closed for a further one.
-const MAX_NEWCOMERS: usize = 512;
+const MAX_PENDING_LOGINS: usize = 512;
 
 /// Time that a client has to log in.
 pub(crate) const LOGIN_TIME: Duration = Duration::from_secs(10);
@@ -67,7 +67,7 @@ pub async fn serve<D: Database>(
     options: ServeOptions,
 ) {
     let places = Arc::new(Semaphore::new(MAX_SESSIONS));
-    let newcomers = Newcomers::new(MAX_NEWCOMERS);
+    let pending_logins = PendingLogins::new(MAX_PENDING_LOGINS);
     let counter = AtomicU32::new(1);
     let logins = Arc::new(Logins::default());
     let serving_since = Instant::now();
@@ -102,16 +102,16 @@ pub async fn serve<D: Database>(
                     logins: Arc::clone(&logins),
                 };
                 let (database, options) = (Arc::clone(&database), options.clone());
-                let crowded = newcomers.admit(|newcomer| {
+                let crowded = pending_logins.admit(|pending_login| {
                     sessions.spawn(async move {
-                        converse(face, socket, client, newcomer, database, options).await;
+                        converse(face, socket, client, pending_login, database, options).await;
                         drop(place);
                     })
                 });
                 if crowded {
                     tracing::debug!(
                         ?face,
-                        "more than {MAX_NEWCOMERS} clients that have not logged in: the oldest is closed"
+                        "more than {MAX_PENDING_LOGINS} clients that have not logged in: the oldest is closed"
                     );
                 }
             }
@@ -167,7 +167,7 @@ async fn converse<D: Database>(
     face: Face,
     socket: TcpStream,
     client: Client,
-    newcomer: Newcomer,
+    pending_login: PendingLogin,
     database: Arc<D>,
     options: ServeOptions,
 ) {
@@ -176,8 +176,12 @@ async fn converse<D: Database>(
     }
     let peer = client.peer;
     let ended = match face {
-        Face::Mysql => super::mysql::converse(socket, client, newcomer, database, options).await,
-        Face::Pgsql => super::pgsql::converse(socket, client, newcomer, database, options).await,
+        Face::Mysql => {
+            super::mysql::converse(socket, client, pending_login, database, options).await
+        }
+        Face::Pgsql => {
+            super::pgsql::converse(socket, client, pending_login, database, options).await
+        }
     };
     if let Err(error) = ended {
         tracing::debug!(?face, %peer, %error, "sql client gone");

@@ -11,14 +11,14 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::{
     credentials::PeerTls,
-    guests::{Guest, Guests},
-    newcomers::Newcomers,
+    limited_stream::{LimitedStream, StreamLimiter},
+    pending_logins::PendingLogins,
     refusals::Refusals,
     validity::advise,
 };
 
 /// What the server is given.
-type Connection = io::Result<Guest<TlsStream<TcpStream>>>;
+type Connection = io::Result<LimitedStream<TlsStream<TcpStream>>>;
 
 /// A connection that does not finish its handshake in time is closed.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -31,13 +31,13 @@ const PAUSE: Duration = Duration::from_millis(100);
 pub(crate) fn incoming(
     listener: TcpListener,
     tls: PeerTls,
-    guests: Guests,
+    limiter: StreamLimiter,
     refusals: Arc<Refusals>,
 ) -> ReceiverStream<Connection> {
     let (ready, connections) = mpsc::channel(1);
     tokio::spawn(async move {
         tokio::select! {
-            () = accept(listener, tls, guests, refusals, ready.clone()) => {}
+            () = accept(listener, tls, limiter, refusals, ready.clone()) => {}
             () = ready.closed() => {}
         }
     });
@@ -47,11 +47,11 @@ pub(crate) fn incoming(
 async fn accept(
     listener: TcpListener,
     tls: PeerTls,
-    guests: Guests,
+    limiter: StreamLimiter,
     refusals: Arc<Refusals>,
     ready: mpsc::Sender<Connection>,
 ) {
-    let handshakes = Newcomers::new(HANDSHAKES);
+    let handshakes = PendingLogins::new(HANDSHAKES);
     loop {
         let (socket, peer) = match listener.accept().await {
             Ok(accepted) => accepted,
@@ -61,9 +61,9 @@ async fn accept(
                 continue;
             }
         };
-        let (tls, guests, refusals, ready) = (
+        let (tls, limiter, refusals, ready) = (
             tls.acceptor(),
-            guests.clone(),
+            limiter.clone(),
             refusals.clone(),
             ready.clone(),
         );
@@ -74,7 +74,7 @@ async fn accept(
                 drop(place);
                 match shaken {
                     // Closed: the server has ended.
-                    Ok(stream) => drop(ready.send(Ok(guests.seat(stream, peer))).await),
+                    Ok(stream) => drop(ready.send(Ok(limiter.limit(stream, peer))).await),
                     Err(e) => refuse(&refusals, peer, &e),
                 }
             };

@@ -18,7 +18,7 @@ use tonic::{
 };
 use tower::Service;
 
-use super::{guests::Guests, metadata, refusals::Refusals, tls};
+use super::{limited_stream::StreamLimiter, metadata, refusals::Refusals, tls};
 use crate::membership::roster::{Roster, Unrecognised};
 
 /// The node that a call comes from, verified. Absent only in `Join` calls of nodes that are not members yet.
@@ -32,7 +32,7 @@ pub(crate) struct Admission {
     pub(crate) cluster_id: String,
     pub(crate) node_id: u64,
     pub(crate) roster: Arc<Roster>,
-    pub(crate) guests: Guests,
+    pub(crate) limiter: StreamLimiter,
     pub(crate) refusals: Arc<Refusals>,
 }
 
@@ -140,7 +140,7 @@ impl Admission {
             .admits(&self.cluster_id, from, header(metadata::INCARNATION))?;
         if let Some(address) = connection.and_then(|connection| connection.get_ref().remote_addr())
         {
-            self.guests.recognise(address);
+            self.limiter.lift(address);
         }
         Ok(PeerId(from))
     }

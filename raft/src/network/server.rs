@@ -14,7 +14,7 @@ use tonic::{Request, Response, Status, Streaming, transport::Server};
 use super::{
     MAX_INTERNAL_BYTES, MAX_JOIN_BYTES, MAX_MESSAGE_BYTES, accept, convert,
     gate::{Admission, Gate, PeerId},
-    guests::{GuestLimits, Guests},
+    limited_stream::{StreamLimiter, StreamLimits},
 };
 use crate::{
     command::{NodeChange, Op, RequestId},
@@ -28,8 +28,8 @@ use crate::{
 };
 
 /// Connections on which no member has spoken yet. A node that joins has all of its time on one.
-const GUESTS: GuestLimits = GuestLimits {
-    places: 128,
+const STREAM_LIMITS: StreamLimits = StreamLimits {
+    connections: 128,
     first: Duration::from_secs(60),
     next: None,
     bytes: 2 << 20,
@@ -44,14 +44,19 @@ pub(crate) fn serve(core: Arc<Core>, listener: TcpListener) -> JoinHandle<()> {
         node_id,
         ..
     } = core.identity.clone();
-    let guests = Guests::new(GUESTS);
+    let limiter = StreamLimiter::new(STREAM_LIMITS);
     let (roster, refusals) = (core.roster.clone(), core.refusals.clone());
-    let incoming = accept::incoming(listener, core.tls.clone(), guests.clone(), refusals.clone());
+    let incoming = accept::incoming(
+        listener,
+        core.tls.clone(),
+        limiter.clone(),
+        refusals.clone(),
+    );
     let admission = Arc::new(Admission {
         cluster_id,
         node_id,
         roster,
-        guests,
+        limiter,
         refusals,
     });
     let service = Service { core };

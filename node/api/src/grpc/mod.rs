@@ -27,7 +27,7 @@ use quorumsql_proto::admin::config_server::ConfigServer;
 use quorumsql_proto::admin::failover_server::FailoverServer;
 use quorumsql_proto::admin::sql_server::SqlServer;
 use quorumsql_proto::limits::{CALL_TIME, MAX_DOCUMENT_BYTES};
-use quorumsql_raft::{Consensus, GuestLimits};
+use quorumsql_raft::{Consensus, StreamLimits};
 use quorumsql_runtime::tls::Certificates;
 use tokio::net::TcpListener;
 use tonic::service::InterceptorLayer;
@@ -50,8 +50,8 @@ const WINDOW_BYTES: u32 = 65_535;
 /// Calls at once on a connection.
 const MAX_STREAMS: u32 = 64;
 /// Connections, with an account or without. One that lives answers a ping every 20 s.
-const GUESTS: GuestLimits = GuestLimits {
-    places: 512,
+const STREAM_LIMITS: StreamLimits = StreamLimits {
+    connections: 512,
     first: Duration::from_secs(10),
     next: Some(Duration::from_secs(60)),
     bytes: 1024 * 1024,
@@ -123,13 +123,16 @@ pub async fn serve(
         match protection {
             Protection::Plain => {
                 router
-                    .serve_with_incoming(PreauthListener::open(listener, GUESTS).into_stream())
+                    .serve_with_incoming(
+                        PreauthListener::open(listener, STREAM_LIMITS).into_stream(),
+                    )
                     .await
             }
             Protection::Tls(certificates) => {
                 router
                     .serve_with_incoming(
-                        PreauthListener::open_tls(listener, GUESTS, certificates).into_stream(),
+                        PreauthListener::open_tls(listener, STREAM_LIMITS, certificates)
+                            .into_stream(),
                     )
                     .await
             }

@@ -25,7 +25,7 @@ use quorumsql_failover::Failover;
 use quorumsql_host::config::is_loopback;
 use quorumsql_host::lifecycle::{Lifecycle, Stage};
 use quorumsql_monitor::Monitor;
-use quorumsql_raft::{Consensus, Guest, GuestLimits};
+use quorumsql_raft::{Consensus, LimitedStream, StreamLimits};
 use quorumsql_runtime::Runtime;
 use quorumsql_stats::Statistics;
 use tokio::net::{TcpListener, TcpStream};
@@ -34,8 +34,8 @@ pub use self::failover::DecisionTotals;
 use crate::preauth::PreauthListener;
 
 /// Nobody says who he is here, and a request is a line and some headers.
-const GUESTS: GuestLimits = GuestLimits {
-    places: 512,
+const STREAM_LIMITS: StreamLimits = StreamLimits {
+    connections: 512,
     first: Duration::from_secs(10),
     next: Some(Duration::from_secs(60)),
     bytes: 16 * 1024,
@@ -86,7 +86,7 @@ impl Door {
     fn open(listener: TcpListener, life: Arc<Lifecycle>) -> io::Result<Self> {
         let local = listener.local_addr()?;
         Ok(Self {
-            listener: PreauthListener::open_until(listener, GUESTS, async move {
+            listener: PreauthListener::open_until(listener, STREAM_LIMITS, async move {
                 life.handed_over().await
             }),
             local,
@@ -95,10 +95,10 @@ impl Door {
 }
 
 impl axum::serve::Listener for Door {
-    type Io = Guest<TcpStream>;
+    type Io = LimitedStream<TcpStream>;
     type Addr = SocketAddr;
 
-    async fn accept(&mut self) -> (Guest<TcpStream>, SocketAddr) {
+    async fn accept(&mut self) -> (LimitedStream<TcpStream>, SocketAddr) {
         match self.listener.next().await {
             Some(arrival) => arrival,
             // Another process accepts now.

@@ -8,7 +8,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Instant;
 
-use quorumsql_raft::Newcomer;
+use quorumsql_raft::PendingLogin;
 use quorumsql_wire::mysql::response::{ErrPacket, OkPacket};
 use quorumsql_wire::mysql::{Capabilities, Command, PacketWriter, Status as Flags, decode_packet};
 use tokio::net::TcpStream;
@@ -23,7 +23,7 @@ use prepared::PreparedStatements;
 pub(super) async fn converse<D: Database>(
     socket: TcpStream,
     client: Client,
-    newcomer: Newcomer,
+    pending_login: PendingLogin,
     database: Arc<D>,
     options: ServeOptions,
 ) -> io::Result<()> {
@@ -33,7 +33,7 @@ pub(super) async fn converse<D: Database>(
     else {
         return Ok(());
     };
-    drop(newcomer);
+    drop(pending_login);
     Connection {
         serving_since,
         socket,

@@ -8,7 +8,7 @@ mod message;
 use std::io;
 use std::sync::Arc;
 
-use quorumsql_raft::Newcomer;
+use quorumsql_raft::PendingLogin;
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::frame;
 use quorumsql_wire::pgsql::frontend::FrontendMessage;
@@ -28,7 +28,7 @@ const SEND_BYTES: usize = 64 * 1024;
 pub(super) async fn converse<D: Database>(
     socket: TcpStream,
     client: Client,
-    newcomer: Newcomer,
+    pending_login: PendingLogin,
     database: Arc<D>,
     options: ServeOptions,
 ) -> io::Result<()> {
@@ -36,7 +36,7 @@ pub(super) async fn converse<D: Database>(
     let Some((socket, session)) = tokio::time::timeout(LOGIN_TIME, login).await?? else {
         return Ok(());
     };
-    drop(newcomer);
+    drop(pending_login);
     Connection {
         socket,
         session,

@@ -1,15 +1,15 @@
-//! Peers and clients that have not shown yet who they are, bounded: those who connect and never speak can neither use up
-//! descriptors nor keep others from coming in.
+//! Bounds the connections that have not logged in yet, so that silent clients can neither use up
+//! descriptors nor keep others out.
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 
-/// The tasks of newcomers. When there are too many, the one that has been waiting longest is aborted: who means to speak has
-/// done so long before. Cheap to clone.
+/// The tasks of pending logins. When there are too many, the oldest is aborted: a real client would
+/// have logged in long before. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Newcomers {
+pub struct PendingLogins {
     max: usize,
     waiting: Arc<Mutex<Waiting>>,
 }
@@ -20,15 +20,15 @@ struct Waiting {
     last: u64,
 }
 
-/// A newcomer's place; dropping it says that it is none any more.
+/// The slot of one pending login; dropping it frees the slot.
 #[derive(Debug)]
-#[must_use = "the place is given up when it is dropped"]
-pub struct Newcomer {
+#[must_use = "the slot is freed when it is dropped"]
+pub struct PendingLogin {
     number: u64,
     waiting: Arc<Mutex<Waiting>>,
 }
 
-impl Newcomers {
+impl PendingLogins {
     /// At most `max` at once.
     #[must_use]
     pub fn new(max: usize) -> Self {
@@ -38,9 +38,9 @@ impl Newcomers {
         }
     }
 
-    /// Starts a newcomer's task by `spawn`; true if an older one was aborted for it. The task drops its place once the newcomer
-    /// has shown who it is.
-    pub fn admit(&self, spawn: impl FnOnce(Newcomer) -> AbortHandle) -> bool {
+    /// Starts a connection's task with `spawn`; true if an older one was aborted for it. The task
+    /// drops its [`PendingLogin`] once the client has logged in.
+    pub fn admit(&self, spawn: impl FnOnce(PendingLogin) -> AbortHandle) -> bool {
         let mut waiting = self.waiting.lock();
         let oldest = if waiting.tasks.len() >= self.max {
             waiting.tasks.pop_first()
@@ -50,7 +50,7 @@ impl Newcomers {
         waiting.last += 1;
         let number = waiting.last;
         // The lock is held, so that a task which ends at once finds its entry.
-        let task = spawn(Newcomer {
+        let task = spawn(PendingLogin {
             number,
             waiting: Arc::clone(&self.waiting),
         });
@@ -60,7 +60,7 @@ impl Newcomers {
     }
 }
 
-impl Drop for Newcomer {
+impl Drop for PendingLogin {
     fn drop(&mut self) {
         self.waiting.lock().tasks.remove(&self.number);
     }
@@ -73,11 +73,11 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_oldest_makes_room_and_who_has_spoken_counts_no_more() {
-        let newcomers = Newcomers::new(2);
+    async fn the_oldest_is_aborted_and_a_finished_login_frees_its_slot() {
+        let pending_logins = PendingLogins::new(2);
         let come = |speaks: oneshot::Receiver<()>| {
             let (ended, end) = oneshot::channel();
-            let spawn = move |place: Newcomer| {
+            let spawn = move |place: PendingLogin| {
                 let task = async move {
                     let spoke = speaks.await.is_ok();
                     drop(place);
@@ -85,7 +85,7 @@ mod tests {
                 };
                 tokio::spawn(task).abort_handle()
             };
-            (newcomers.admit(spawn), end)
+            (pending_logins.admit(spawn), end)
         };
         let (_silent, speaks) = oneshot::channel();
         let (made_room, first) = come(speaks);
