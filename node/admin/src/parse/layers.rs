@@ -1,4 +1,4 @@
-//! LOAD and SAVE with the options of design.md section 3.
+//! LOAD and SAVE with their options.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use quorumsql_sql::lexer::Kind;
 
 use super::{Command, Cursor, refused};
 
-/// Modules of the reference that are not here.
+/// Modules of ProxySQL that are not here.
 const ABSENT: [&str; 5] = [
     "SQLITESERVER VARIABLES",
     "CLICKHOUSE VARIABLES",

@@ -27,7 +27,7 @@ pub(crate) enum SetCommand {
     ReadLevel(String),
     /// `SET CONNECTION read_after=index`: reads wait until this node has applied it.
     ReadAfter(u64),
-    /// Not a variable of ours and not a client's: answered as the reference does.
+    /// Not a variable of ours and not a client's: answered as ProxySQL does.
     Unknown(String),
 }
 

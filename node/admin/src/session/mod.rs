@@ -2,6 +2,7 @@
 
 mod audit;
 mod change_set;
+mod describe;
 mod documents;
 mod files;
 mod node;
@@ -9,6 +10,7 @@ mod partial;
 mod reads;
 mod set;
 mod stats;
+mod stats_account;
 mod tools;
 mod transaction;
 mod writes;
@@ -19,7 +21,7 @@ use std::sync::Arc;
 use quorumsql_raft::TableRead;
 use quorumsql_raft::command::{Channel, ClientId, Origin, ReadLevel};
 use quorumsql_sql::database::MAX_MESSAGE_BYTES;
-use quorumsql_sql::lexer::{Kind, tokens};
+use quorumsql_sql::lexer::tokens;
 use quorumsql_sql::{
     Description, Done, Login, Rows, Session, SqlError, StatementResult, Status, value,
 };
@@ -27,13 +29,13 @@ use quorumsql_stats::tables::{MONITOR, STATS};
 use rusqlite::types::Value;
 
 use super::context::Context;
-use super::error::{handler_error, sql_error, syntax_error};
-use super::explain::{self, explain};
-use super::parse::{Command, CopyCommand, FailoverCommand, SetCommand, ShowCommand, parse};
-use super::read::{Audience, describe_query};
+use super::error::{handler_error, syntax_error};
+use super::explain::explain;
+use super::parse::{Command, FailoverCommand, ShowCommand, parse};
+use super::read::Audience;
 use super::secrets::Secrets;
 use super::variables::value_or_default;
-use super::{complexity, failover, mistakes, rewrite, show_config};
+use super::{complexity, failover, mistakes, rewrite};
 pub use change_set::ChangeSet;
 pub use documents::{CommitReport, ConfigError, StagedEdits};
 use transaction::Transaction;
@@ -105,7 +107,7 @@ impl AdminSession {
         params: &[Value],
     ) -> Result<StatementResult, SqlError> {
         if self.audience == Audience::Stats {
-            refuse_stats_user(&command, sql)?;
+            stats_account::refuse_stats_user(&command, sql)?;
         }
         complexity::check(sql)?;
         self.check_read_only(&command).await?;
@@ -162,33 +164,35 @@ impl AdminSession {
                     ..Done::default()
                 }))
             }
-            Command::ReloadTls => {
-                let context = self.context.clone();
-                let reloaded =
-                    tokio::task::spawn_blocking(move || context.facts.reload_tls()).await;
-                match reloaded.unwrap_or_else(|error| Err(error.to_string())) {
-                    Ok(()) => Ok(done(Done {
-                        tag: "RELOAD".into(),
-                        ..Done::default()
-                    })),
-                    Err(why) => Err(handler_error(format!("RELOAD TLS failed: {why}"))),
-                }
-            }
-            Command::FlushLogs => {
-                let context = self.context.clone();
-                let flushed =
-                    tokio::task::spawn_blocking(move || context.facts.reopen_logs()).await;
-                flushed.map_err(|error| handler_error(error.to_string()))?;
-                Ok(done(Done {
-                    tag: "FLUSH".into(),
-                    ..Done::default()
-                }))
-            }
+            Command::ReloadTls => self.reload_tls().await,
+            Command::FlushLogs => self.flush_logs().await,
             Command::Tool(command) => self.tool(command).await,
             Command::DollarProbe => Err(self.dollar_probe().await?),
             Command::Refused(why) => Err(handler_error(why)),
             Command::Syntax { near } => Err(syntax_error(&near)),
         }
+    }
+
+    async fn reload_tls(&self) -> Result<StatementResult, SqlError> {
+        let context = self.context.clone();
+        let reloaded = tokio::task::spawn_blocking(move || context.facts.reload_tls()).await;
+        match reloaded.unwrap_or_else(|error| Err(error.to_string())) {
+            Ok(()) => Ok(done(Done {
+                tag: "RELOAD".into(),
+                ..Done::default()
+            })),
+            Err(why) => Err(handler_error(format!("RELOAD TLS failed: {why}"))),
+        }
+    }
+
+    async fn flush_logs(&self) -> Result<StatementResult, SqlError> {
+        let context = self.context.clone();
+        let flushed = tokio::task::spawn_blocking(move || context.facts.reopen_logs()).await;
+        flushed.map_err(|error| handler_error(error.to_string()))?;
+        Ok(done(Done {
+            tag: "FLUSH".into(),
+            ..Done::default()
+        }))
     }
 
     async fn dollar_probe(&self) -> Result<SqlError, SqlError> {
@@ -225,54 +229,6 @@ impl AdminSession {
         Origin {
             channel: self.channel,
             ..self.context.origin(&self.login)
-        }
-    }
-
-    async fn describe_command(
-        &mut self,
-        command: Command,
-        sql: &str,
-    ) -> Result<Description, SqlError> {
-        if self.audience == Audience::Stats {
-            refuse_stats_user(&command, sql)?;
-        }
-        complexity::check(sql)?;
-        match command {
-            Command::Read => {
-                let query = self.query(sql, &[]);
-                self.context
-                    .read(self.owner(), move |context, connection| {
-                        describe_query(context, connection, &query)
-                    })
-                    .await
-            }
-            Command::Show(command) => self.show(command).await.map(|rows| Description {
-                parameters: 0,
-                columns: Some(rows.columns),
-            }),
-            Command::File(command) if !command.columns().is_empty() => {
-                Ok(text_columns(command.columns()))
-            }
-            Command::ExplainRules(_) => Ok(text_columns(&explain::COLUMNS)),
-            Command::Failover(command) => Ok(Description {
-                parameters: 0,
-                columns: Some(failover::describe(&command).columns),
-            }),
-            Command::Tool(command) if !command.columns().is_empty() => {
-                Ok(text_columns(command.columns()))
-            }
-            Command::ShowConfig(command) => Ok(text_columns(show_config::columns(&command))),
-            Command::Copy(CopyCommand { dry_run: true, .. })
-            | Command::RollbackConfig(_, CopyCommand { dry_run: true, .. }) => {
-                Ok(text_columns(&show_config::DIFF_COLUMNS))
-            }
-            Command::Write { .. } => Ok(Description {
-                parameters: parameter_count(sql),
-                columns: None,
-            }),
-            Command::Refused(why) => Err(handler_error(why)),
-            Command::Syntax { near } => Err(syntax_error(&near)),
-            _ => Ok(Description::default()),
         }
     }
 
@@ -377,13 +333,6 @@ fn done(done: Done) -> StatementResult {
     StatementResult::Done(done)
 }
 
-fn text_columns(names: &[&str]) -> Description {
-    Description {
-        parameters: 0,
-        columns: Some(Rows::text(names, Vec::new()).columns),
-    }
-}
-
 fn deletes_statistics(sql: &str, table: &str) -> bool {
     // The schema `stats` also has a `global_variables`.
     table.starts_with("stats_")
@@ -393,60 +342,6 @@ fn deletes_statistics(sql: &str, table: &str) -> bool {
 
 fn module_key(name: &str) -> String {
     name.to_ascii_lowercase().replace(' ', "_")
-}
-
-/// What an account of admin-stats_credentials may not do, in the words that such an account gets.
-fn refuse_stats_user(command: &Command, sql: &str) -> Result<(), SqlError> {
-    let first = || {
-        tokens(sql)
-            .first()
-            .map_or(String::new(), |token| token.text.to_owned())
-    };
-    match command {
-        Command::Write { .. } => Err(sql_error("attempt to write a readonly database")),
-        Command::Set(SetCommand::Variable { .. } | SetCommand::Node { .. }) => {
-            Err(sql_error("attempt to write a readonly database"))
-        }
-        Command::Failover(FailoverCommand::Evaluate(_) | FailoverCommand::Change(_)) => {
-            Err(SqlError::new(
-                1227,
-                "42000",
-                "42501",
-                "Access denied: FAILOVER needs an admin account; this one may use SHOW FAILOVER",
-            ))
-        }
-        Command::Show(ShowCommand::Rows { table, .. }) => {
-            Err(sql_error(format!("no such table: {table}")))
-        }
-        Command::Read if first().eq_ignore_ascii_case("PRAGMA") => {
-            Err(handler_error("Command not allowed"))
-        }
-        Command::Read
-        | Command::Show(_)
-        | Command::Set(_)
-        | Command::Failover(_)
-        | Command::Transaction(_)
-        | Command::Use => Ok(()),
-        Command::Empty
-        | Command::Ignored
-        | Command::DollarProbe
-        | Command::Refused(_)
-        | Command::Syntax { .. } => Ok(()),
-        _ => Err(syntax_error(&first())),
-    }
-}
-
-fn parameter_count(sql: &str) -> usize {
-    let found = tokens(sql);
-    let mut count = 0;
-    for token in found.iter().filter(|token| token.kind == Kind::Parameter) {
-        count = token
-            .text
-            .get(1..)
-            .and_then(|digits| digits.parse().ok())
-            .map_or(count + 1, |number: usize| count.max(number));
-    }
-    count
 }
 
 #[cfg(test)]

@@ -50,34 +50,7 @@ impl AdminSession {
                 return self.set_override(node_id, name, Some(value)).await;
             }
             SetCommand::Variable { name, value } => {
-                let schema = self.context.consensus.schema();
-                if schema.variable(&name).is_none() && Schema::newest().variable(&name).is_some() {
-                    return Err(handler_error(needs_upgrade(&format!("variable {name}"))));
-                }
-                // A row that was deleted comes back: the variable is there all the same.
-                let text = if schema.variable(&name).is_some() {
-                    "INSERT INTO main.global_variables (variable_value, variable_name) VALUES (?1, ?2) \
-                     ON CONFLICT (variable_name) DO UPDATE SET variable_value = excluded.variable_value"
-                } else {
-                    "UPDATE main.global_variables SET variable_value = ?1 WHERE variable_name = ?2"
-                };
-                let text = text.to_owned();
-                // A name that is not known may be a misspelt one of a secret.
-                let is_secret = is_secret_variable(&name) || schema.variable(&name).is_none();
-                let masked = if is_secret {
-                    format!("SET {name}='***'")
-                } else {
-                    format!("SET {name}='{value}'")
-                };
-                let params = vec![RaftValue::Text(value), RaftValue::Text(name.clone())];
-                let affected = self
-                    .submit(Op::Sql {
-                        text,
-                        params,
-                        masked,
-                    })
-                    .await?
-                    .affected;
+                let affected = self.set_variable(&name, value).await?;
                 (name, affected)
             }
         };
@@ -96,6 +69,38 @@ impl AdminSession {
             info,
             ..Done::default()
         }))
+    }
+
+    /// Writes a row of `global_variables`, and returns the number of rows that it changed.
+    async fn set_variable(&mut self, name: &str, value: String) -> Result<u64, SqlError> {
+        let schema = self.context.consensus.schema();
+        if schema.variable(name).is_none() && Schema::newest().variable(name).is_some() {
+            return Err(handler_error(needs_upgrade(&format!("variable {name}"))));
+        }
+        // A row that was deleted comes back: the variable is there all the same.
+        let text = if schema.variable(name).is_some() {
+            "INSERT INTO main.global_variables (variable_value, variable_name) VALUES (?1, ?2) \
+                     ON CONFLICT (variable_name) DO UPDATE SET variable_value = excluded.variable_value"
+        } else {
+            "UPDATE main.global_variables SET variable_value = ?1 WHERE variable_name = ?2"
+        };
+        let text = text.to_owned();
+        // A name that is not known may be a misspelt one of a secret.
+        let is_secret = is_secret_variable(name) || schema.variable(name).is_none();
+        let masked = if is_secret {
+            format!("SET {name}='***'")
+        } else {
+            format!("SET {name}='{value}'")
+        };
+        let params = vec![RaftValue::Text(value), RaftValue::Text(name.to_owned())];
+        let committed = self
+            .submit(Op::Sql {
+                text,
+                params,
+                masked,
+            })
+            .await?;
+        Ok(committed.affected)
     }
 
     async fn set_override(

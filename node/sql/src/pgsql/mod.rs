@@ -4,6 +4,7 @@ mod casts;
 mod extended;
 mod login;
 mod message;
+mod parameter;
 
 use std::io;
 use std::sync::Arc;
