@@ -1,0 +1,174 @@
+//! The commands of the manual, run as they are printed.
+//!
+//! Blocks fenced `sh` and `sql` are run; `console` and `text` are not. The pages in [`RUNBOOKS`]
+//! run on the cluster of `docs/three-nodes.md`, and every other page against a demo of its own.
+
+mod hosts;
+mod pages;
+mod text;
+
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::path::Path;
+use std::thread;
+use std::time::Duration;
+
+use quorumsql_harness::cluster::binary;
+use quorumsql_harness::process::Process;
+use quorumsql_harness::servers::{MariaDb, Postgres};
+use tempfile::TempDir;
+
+use self::hosts::Hosts;
+use self::pages::{Page, repository};
+use super::SLOW_TIMINGS;
+use super::sandbox::sandboxed;
+
+/// In the order in which they run, each on the cluster that the one before has left.
+const RUNBOOKS: [&str; 7] = [
+    "docs/three-nodes.md",
+    "docs/members.md",
+    "docs/restart.md",
+    "docs/upgrade.md",
+    "docs/certificates.md",
+    "docs/backup.md",
+    "docs/lost-majority.md",
+];
+
+const LIMIT: Duration = Duration::from_secs(200);
+
+/// A demo spends most of its start waiting.
+const DEMOS_AT_ONCE: usize = 3;
+
+const START_DEMO: &str = "ip link set lo up; touch demo.log
+TMPDIR=$PWD quorumsql demo >> demo.log & set +x
+until grep -qx ready demo.log; do kill -0 $!; sleep 0.1; done; set -x";
+const LOSE_NODE: &str = r#"PID=$(cat /run/quorumsql.pid); kill -9 "$PID"
+tail --pid="$PID" -s 0.1 -f /dev/null; rm -r /var/lib/quorumsql"#;
+const AWAIT_LOST_QUORUM: &str =
+    "export QUORUMSQL_ADMIN_PASSWORD=$(cat /etc/quorumsql/admin-password)
+until quorumsql ctl status | grep '^read-only'; do sleep 0.2; done";
+const CHECK_FIRST_CONFIGURATION: &str = r#"until curl -sf http://127.0.0.1:6070/readyz; do sleep 0.2; done
+[ "$(mariadb -h 127.0.0.1 -P 6033 -uapp -papp-password -Ne 'SELECT @@server_id FOR UPDATE')" = 1 ]
+[ "$(PGPASSWORD=app-password psql -h 127.0.0.1 -p 6133 -U app -d postgres -Atc 'SELECT 42')" = 42 ]"#;
+
+/// A working directory like a checkout, with the programs that the manual uses on the PATH.
+struct Workspace(TempDir);
+
+impl Workspace {
+    fn new() -> Self {
+        let directory = tempfile::tempdir().expect("a directory");
+        let grpcurl = std::env::var("QUORUMSQL_GRPCURL").expect("deploy/test sets it");
+        fs::create_dir(directory.path().join("bin")).expect("a directory");
+        for (target, name) in [
+            (binary(), "bin/quorumsql"),
+            (grpcurl.into(), "bin/grpcurl"),
+            (repository().join("deploy"), "deploy"),
+        ] {
+            symlink(target, directory.path().join(name)).expect("a link");
+        }
+        Self(directory)
+    }
+
+    fn path(&self) -> &Path {
+        self.0.path()
+    }
+
+    /// Starts `script` in a new shell. `enter` is the command that takes the shell to its host.
+    fn start(&self, enter: &[String], script: &str) -> Process {
+        let mut text = format!("cd {}; PATH=$PWD/bin:$PATH\n", self.path().display());
+        // No balancer here needs time to notice a drain.
+        for (name, value) in [SLOW_TIMINGS, &[("QUORUMSQL_DRAIN__INITIAL_WAIT", "0s")]].concat() {
+            text += &format!("export {name}={value}\n");
+        }
+        text += &format!("set -x\n{script}");
+        let (_, log) = tempfile::NamedTempFile::new_in(self.path())
+            .expect("a log file")
+            .keep()
+            .expect("a log file");
+        let shell = ["bash".into(), "-ec".into(), text];
+        Process::start("a shell", None, &[enter, &shell].concat(), &log)
+    }
+
+    /// Runs `script` to its end. The error is what it has printed.
+    fn run(&self, enter: &[String], script: &str) -> Result<(), String> {
+        let mut shell = self.start(enter, script);
+        match shell.wait_exit(LIMIT) {
+            Some(0) => Ok(()),
+            code => Err(format!("exit code {code:?}\n{}", shell.output())),
+        }
+    }
+}
+
+/// Each block runs in a new shell on the hosts that its first line names, so it can depend on no
+/// variable or function. The hosts share the working directory, which stands for copying files.
+#[test]
+fn the_runbooks_work_as_printed_on_separate_hosts() {
+    sandboxed(|| {
+        let ([source, replica], primary) = (MariaDb::replicated(), Postgres::start(&[]));
+        let _created = source.root("CREATE USER app@'%' IDENTIFIED BY 'app-password'");
+        let _created = primary.root("postgres", "CREATE ROLE app LOGIN PASSWORD 'app-password'");
+        replica.catch_up(&source);
+        let standby = primary.standby();
+
+        let workspace = Workspace::new();
+        let databases = [(source.port, primary.port), (replica.port, standby.port)];
+        let hosts = Hosts::start(&workspace, databases);
+        for name in RUNBOOKS {
+            if name == "docs/lost-majority.md" {
+                hosts.run("node2", name, LOSE_NODE);
+                hosts.run("node3", name, LOSE_NODE);
+                hosts.run("node1", name, AWAIT_LOST_QUORUM);
+            }
+            let blocks = Page::read(name).blocks();
+            assert!(!blocks.is_empty(), "{name} has no commands");
+            for block in blocks {
+                let script = block.script(r#""$(cat /etc/quorumsql/admin-password)""#);
+                for host in hosts::named_in(block.first_line()) {
+                    hosts.run(host, name, &script);
+                }
+            }
+        }
+        // This node has joined after both disasters.
+        hosts.run("node3", "the final check", CHECK_FIRST_CONFIGURATION);
+    });
+}
+
+/// The demo gets a network of its own, and ends with the page's shell.
+fn run_against_demo(page: &Page) -> Result<(), String> {
+    let unshare = ["unshare", "--net", "--pid", "--kill-child", "--mount-proc"].map(String::from);
+    let blocks: String = page
+        .blocks()
+        .iter()
+        .map(|block| block.script("admin"))
+        .collect();
+    Workspace::new()
+        .run(&unshare, &format!("{START_DEMO}\n{blocks}"))
+        .map_err(|output| format!("{}: {output}", page.name))
+}
+
+#[test]
+fn all_other_pages_work_as_printed_against_the_demo() {
+    let mut pages = Page::all();
+    // chaos/tests/scenarios.rs runs the commands of its own page.
+    pages.retain(|page| !RUNBOOKS.contains(&page.name.as_str()) && page.name != "chaos/README.md");
+    pages.retain(|page| !page.blocks().is_empty());
+    assert!(pages.iter().any(|page| page.name == "README.md"));
+
+    let failures: Vec<String> = thread::scope(|scope| {
+        let run = |share: &[Page]| -> Vec<String> {
+            share
+                .iter()
+                .filter_map(|page| run_against_demo(page).err())
+                .collect()
+        };
+        let shares = pages.chunks(pages.len().div_ceil(DEMOS_AT_ONCE));
+        let threads: Vec<_> = shares
+            .map(|share| scope.spawn(move || run(share)))
+            .collect();
+        threads
+            .into_iter()
+            .flat_map(|thread| thread.join().expect("no panic"))
+            .collect()
+    });
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}

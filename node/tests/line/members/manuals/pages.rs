@@ -1,0 +1,88 @@
+//! The Markdown files of the repository and their blocks of commands.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+pub(super) fn repository() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
+}
+
+/// The repository's files with one of these extensions, by their paths from its root.
+pub(super) fn files(extensions: &[&str]) -> Vec<String> {
+    let (mut found, mut folders) = (Vec::new(), vec![PathBuf::new()]);
+    while let Some(folder) = folders.pop() {
+        for entry in fs::read_dir(repository().join(&folder)).expect("a folder") {
+            let entry = entry.expect("an entry");
+            let name = entry.file_name().to_string_lossy().into_owned();
+            let path = folder.join(&name);
+            if name.starts_with('.') || name == "target" || name == "node_modules" {
+                continue;
+            }
+            if entry.file_type().expect("a file type").is_dir() {
+                folders.push(path);
+            } else if extensions.iter().any(|end| name.ends_with(end)) {
+                found.push(path.display().to_string());
+            }
+        }
+    }
+    found.sort();
+    found
+}
+
+pub(super) struct Page {
+    /// Its path from the root of the repository.
+    pub(super) name: String,
+    pub(super) text: String,
+}
+
+/// A fenced block that the tests run.
+pub(super) enum Block {
+    Shell(String),
+    /// Statements for the admin interface.
+    Sql(String),
+}
+
+impl Page {
+    pub(super) fn read(name: &str) -> Self {
+        Self {
+            name: name.into(),
+            text: fs::read_to_string(repository().join(name)).expect(name),
+        }
+    }
+
+    pub(super) fn all() -> Vec<Self> {
+        files(&[".md"])
+            .iter()
+            .map(|name| Self::read(name))
+            .collect()
+    }
+
+    pub(super) fn blocks(&self) -> Vec<Block> {
+        let fenced = self.text.split("```").skip(1).step_by(2);
+        fenced
+            .filter_map(|block| match block.split_once('\n')? {
+                ("sh" | "bash" | "shell", text) => Some(Block::Shell(text.into())),
+                ("sql", text) => Some(Block::Sql(text.into())),
+                _ => None,
+            })
+            .collect()
+    }
+}
+
+impl Block {
+    pub(super) fn first_line(&self) -> &str {
+        let (Self::Shell(text) | Self::Sql(text)) = self;
+        text.lines().next().unwrap_or_default()
+    }
+
+    /// The block as shell commands. `password` is a shell word for the password of `admin`.
+    pub(super) fn script(&self, password: &str) -> String {
+        match self {
+            Self::Shell(text) => format!("{text}\n"),
+            Self::Sql(text) => format!(
+                "mariadb -h 127.0.0.1 -P 6032 -uadmin -p{password} <<'END_OF_BLOCK'\n\
+                 {text}\nEND_OF_BLOCK\n"
+            ),
+        }
+    }
+}
