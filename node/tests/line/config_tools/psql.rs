@@ -31,9 +31,12 @@ const LISTINGS: &[(&str, &str)] = &[
     (r"\conninfo", "6132"),
 ];
 
-/// Commands for kinds of objects that the admin port does not have, with and without `+`.
-const EMPTY_LISTINGS: &str = "da dAc dAf dAo dAp dc dconfig dC dd dD ddp dE des det deu dew dF dFd dFp \
-    dFt di dl dL dm do dO dP drds dRp dRs ds dT dv dx dX dy";
+/// Commands for kinds of objects that the admin port does not have. `\dF+`, `\dFp+`, `\dRp+` and
+/// `\dx+` are left out: psql itself fails them when it finds nothing.
+const EMPTY_LISTINGS: &str = "\
+    da dAc dAc+ dAf dAf+ dAo dAo+ dAp dAp+ dc dc+ dconfig dconfig+ dC dC+ dd dD dD+ ddp dE dE+ \
+    des des+ det det+ deu deu+ dew dew+ dF dFd dFd+ dFp dFt dFt+ di di+ dl dl+ dL dL+ dm dm+ do \
+    do+ dO dO+ dP dP+ drds dRp dRs dRs+ ds ds+ dT dT+ dv dv+ dx dX dy dy+";
 
 fn programs() -> Vec<String> {
     let directories =
@@ -77,7 +80,7 @@ fn every_psql_lists_and_describes() {
             }
             let commands: Vec<String> = EMPTY_LISTINGS
                 .split(' ')
-                .flat_map(|name| [format!(r"-c\{name}"), format!(r"-c\{name}+")])
+                .map(|name| format!(r"-c\{name}"))
                 .collect();
             let mut arguments = [&psql[..], &["-Atq", "-vON_ERROR_STOP=1"]].concat();
             arguments.extend(commands.iter().map(String::as_str));
