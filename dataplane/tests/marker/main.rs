@@ -17,7 +17,7 @@ mod checks;
 mod client;
 mod ledger;
 mod mysql;
-#[path = "../mysql_support/mod.rs"]
+#[path = "../mysql/support.rs"]
 #[allow(dead_code, reason = "each test file uses a part of it")]
 mod mysql_support;
 mod pgsql;

@@ -1,7 +1,7 @@
 //! What a statement leaves behind on a connection is not seen by the next session, however it asks.
 
-use crate::mysql_support::Proxy;
-use crate::{close, direct, outcomes};
+use super::{close, direct, outcomes};
+use crate::support::Proxy;
 
 /// Statements that leave an error or a warning behind, and free the connection. The second of a pair has no table, so that
 /// MariaDB forgets nothing.

@@ -5,8 +5,8 @@ use std::time::Duration;
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 
-use crate::mysql_support::{Proxy, Setup, error, run, text};
-use crate::{close, direct};
+use super::{close, direct};
+use crate::support::{Proxy, Setup, error, run, text};
 
 const MADE: &[&str] = &[
     "CREATE TABLE accounts (money INT)",

@@ -1,26 +1,22 @@
 //! What no driver does on purpose: raw packets against the proxy, written with the codec's client side.
-#![allow(clippy::unwrap_used, reason = "a step that fails fails the test")]
 
 mod mariadb;
-#[path = "../mysql_support/mod.rs"]
-#[allow(dead_code, reason = "each test file uses a part of it")]
-mod mysql_support;
 mod prepared;
 mod processes;
-mod raw;
 mod reports;
 
 use std::io::Write;
 use std::net::Shutdown;
 use std::time::Duration;
 
-use mysql_support::{Setup, block_on, error, run, text};
 use quorumsql_dataplane::config::Variables;
 use quorumsql_harness::servers::{MariaDb, Mysql9};
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::handshake::NATIVE;
 use quorumsql_wire::mysql::{Capabilities, OkPacket, PacketWriter};
-use raw::{PLAIN, Raw};
+
+use crate::raw::{PLAIN, Raw};
+use crate::support::{Setup, block_on, error, run, text};
 
 #[test]
 fn cursors_types_and_long_data() {

@@ -4,8 +4,8 @@ use quorumsql_harness::servers::MariaDb;
 use quorumsql_wire::mysql::Capabilities;
 use quorumsql_wire::mysql::command::byte;
 
-use crate::mysql_support::Setup;
 use crate::raw::{PLAIN, Raw};
+use crate::support::Setup;
 
 const EXTENDED: Capabilities = PLAIN
     .without(Capabilities::LONG_PASSWORD)

@@ -4,7 +4,7 @@ use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use quorumsql_harness::servers::MariaDb;
 
-use crate::mysql_support::{Setup, block_on, error, run, text};
+use crate::support::{Setup, block_on, error, run, text};
 
 /// Id and statement of each row.
 async fn processes(client: &mut Conn) -> Vec<(u32, Option<String>)> {

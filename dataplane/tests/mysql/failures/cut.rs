@@ -11,8 +11,8 @@ use mysql_async::{Conn, Error};
 use parking_lot::Mutex;
 use quorumsql_harness::servers::MariaDb;
 
-use crate::mysql_support::{block_on, run};
-use crate::{client_of, setup};
+use super::{client_of, setup};
+use crate::support::{block_on, run};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Direction {

@@ -6,8 +6,8 @@ use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use quorumsql_dataplane::config::Variables;
 
-use crate::mysql_support::{Proxy, Setup, error, run, text};
-use crate::{close, direct, outcome, outcomes};
+use super::{close, direct, outcome, outcomes};
+use crate::support::{Proxy, Setup, error, run, text};
 
 /// Users without rights over the server: roles and `init_connect` are for such. The second has no connection from before.
 pub(crate) const USERS: [&str; 2] = ["plain", "starter"];

@@ -4,8 +4,8 @@
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 
-use crate::mysql_support::{Proxy, error, run, text};
-use crate::{close, direct};
+use super::{close, direct};
+use crate::support::{Proxy, error, run, text};
 
 const ASK: &str = "SELECT 0 + ROW_COUNT()";
 

@@ -1,15 +1,12 @@
 //! Clients that share one server connection never see each other's state. Runs against MariaDB and MySQL 9.
-#![allow(clippy::unwrap_used, reason = "a step that fails fails the test")]
-
-#[allow(dead_code, reason = "each test file uses a part of it")]
-mod mysql_support;
 
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Value};
-use mysql_support::{Proxy, Setup, block_on, error, run, text};
 use quorumsql_harness::servers::{MariaDb, Mysql9};
+
+use crate::support::{Proxy, Setup, block_on, error, run, text};
 
 #[test]
 fn clients_of_mariadb_share_a_connection_and_nothing_else() {

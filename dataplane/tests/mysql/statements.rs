@@ -1,22 +1,16 @@
 //! Results, routing, limits and failures, with real servers behind.
-#![allow(clippy::unwrap_used, reason = "a step that fails fails the test")]
-
-#[allow(dead_code, reason = "each test file uses a part of it")]
-mod mysql_support;
-#[path = "mysql_protocol/raw.rs"]
-#[allow(dead_code, reason = "each test file uses a part of it")]
-mod raw;
 
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
-use mysql_support::{READER, Setup, WRITER, block_on, error, rule, run, text};
 use quorumsql_dataplane::config::Protocol;
 use quorumsql_dataplane::rules::RuleRow;
 use quorumsql_harness::process::wait_for;
 use quorumsql_harness::servers::{MariaDb, Mysql9};
 use quorumsql_wire::mysql::command::byte;
-use raw::{PLAIN, Raw};
+
+use crate::raw::{PLAIN, Raw};
+use crate::support::{READER, Setup, WRITER, block_on, error, rule, run, text};
 
 #[test]
 fn results_of_any_size_and_number_stream_through() {
@@ -423,7 +417,7 @@ async fn wait_until(what: &'static str, test: impl Fn() -> bool + Send + 'static
 }
 
 /// Counts of one digest text, summed over its rows.
-async fn counted(proxy: &mysql_support::Proxy, take: bool) -> Vec<(String, u64, u64, u64)> {
+async fn counted(proxy: &crate::support::Proxy, take: bool) -> Vec<(String, u64, u64, u64)> {
     let rows = proxy.plane.digests(Protocol::Mysql, take).await;
     for row in &rows {
         assert!(

@@ -1,11 +1,7 @@
 //! Every kind of session state, in both orders: what a client sets it reads back as from a direct connection, and another
 //! client of the same server connection reads what a fresh direct connection reads.
-#![allow(clippy::unwrap_used, reason = "a step that fails fails the test")]
 
 mod counts;
-#[path = "../mysql_support/mod.rs"]
-#[allow(dead_code, reason = "each test file uses a part of it")]
-mod mysql_support;
 mod prepared;
 mod remains;
 mod routines;
@@ -15,10 +11,11 @@ mod turns;
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder, Row};
-use mysql_support::{Proxy, Setup, block_on, run};
 use quorumsql_harness::servers::{MariaDb, Mysql9};
 use states::Kept::{self, Pinned, Shared};
 use states::STATES;
+
+use crate::support::{Proxy, Setup, block_on, run};
 
 #[test]
 fn no_client_of_mariadb_sees_the_state_of_another() {

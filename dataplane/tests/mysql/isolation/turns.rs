@@ -4,8 +4,8 @@ use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use quorumsql_dataplane::rules::RuleRow;
 
-use crate::mysql_support::{Setup, WRITER, error, rule, run, text};
-use crate::{close, direct, direct_options, outcome};
+use super::{close, direct, direct_options, outcome};
+use crate::support::{Setup, WRITER, error, rule, run, text};
 
 /// The server's id of the connection, without keeping it.
 const OWN_ID: &str =

@@ -3,8 +3,8 @@
 use mysql_async::prelude::Queryable;
 use mysql_async::{Column, Conn, OptsBuilder, Params, Row, Statement, Value};
 
-use crate::mysql_support::{Proxy, run};
-use crate::{close, direct_options, outcome};
+use super::{close, direct_options, outcome};
+use crate::support::{Proxy, run};
 
 const SELECT: &str = "SELECT * FROM altered WHERE id = ?";
 

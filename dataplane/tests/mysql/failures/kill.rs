@@ -1,0 +1,136 @@
+//! KILL of sessions that wait for a server or for their client.
+
+use super::*;
+
+#[test]
+fn kill_query_ends_what_was_not_sent_yet() {
+    let fake = Fake::start();
+    let mut setup = setup(fake.port);
+    setup.variables.default_query_timeout = Duration::from_secs(60);
+    let proxy = Setup {
+        connections: 2,
+        users: vec![("other".into(), "other".into())],
+        ..setup
+    }
+    .start();
+    block_on(async {
+        let mut victim = client_of(&proxy).await;
+        let id = text(&mut victim, "SELECT CONNECTION_ID()").await;
+        run(&mut victim, &["SET unique_checks=0"]).await;
+        fake.script(At::Command("Q:SET SESSION unique_checks"), Act::Stall, 1);
+        let running = tokio::spawn(async move {
+            let code = error(&mut victim, "SELECT 1").await;
+            (text(&mut victim, "SELECT 1").await, code)
+        });
+        until(|| fake.count("Q:SET SESSION unique_checks") == 1).await;
+        let mut killer = client_of(&proxy).await;
+        run(&mut killer, &[&format!("KILL QUERY {id}")]).await;
+        assert_eq!(running.await.unwrap(), ("1".to_owned(), 1317));
+        let foreign = (2_u32 << 24) + 5;
+        proxy.plane.kill_elsewhere_by(Box::new(move |request| {
+            Box::pin(async move {
+                if request.session == foreign {
+                    KillOutcome::Killed
+                } else {
+                    KillOutcome::NoSession
+                }
+            })
+        }));
+        run(&mut killer, &[&format!("KILL {foreign}")]).await;
+        for unknown in [u32::MAX, 0, (1 << 24) + 0xff_ffff] {
+            let Err(Error::Server(error)) = killer.query_drop(format!("KILL {unknown}")).await
+            else {
+                panic!("no error")
+            };
+            assert_eq!(
+                (error.code, error.message),
+                (1094, format!("Unknown thread id: {unknown}"))
+            );
+        }
+        let options = proxy
+            .login_options("other", "other")
+            .max_allowed_packet(Some(1 << 24))
+            .wait_timeout(Some(28_800));
+        let mut stranger = Conn::new(options).await.unwrap();
+        let id = text(&mut stranger, "SELECT CONNECTION_ID()").await;
+        for sql in [format!("KILL {id}"), format!("KILL QUERY {id}")] {
+            assert_eq!(error(&mut killer, &sql).await, 1095);
+        }
+        assert_eq!(
+            text(&mut stranger, "SELECT CONNECTION_ID()").await,
+            id,
+            "it lives"
+        );
+        stranger.disconnect().await.unwrap();
+        killer.disconnect().await.unwrap();
+    });
+}
+
+/// Within a transaction nothing but a KILL of the session ends the wait for what goes before a statement.
+#[test]
+fn kill_ends_a_session_whose_server_is_silent_before_the_statement() {
+    let fake = Fake::start();
+    let proxy = Setup {
+        connections: 2,
+        ..setup(fake.port)
+    }
+    .start();
+    block_on(async {
+        let mut victim = client_of(&proxy).await;
+        let id = text(&mut victim, "SELECT CONNECTION_ID()").await;
+        let prepared = victim.prep("SELECT 1").await.unwrap();
+        drop_the_connection(&fake, &mut victim).await;
+        run(&mut victim, &["BEGIN"]).await;
+        let asked = fake.count("P:SELECT 1");
+        fake.script(At::Command("P:SELECT 1"), Act::Stall, 1);
+        let running = tokio::spawn(async move { victim.exec_drop(&prepared, ()).await });
+        until(|| fake.count("P:SELECT 1") > asked).await;
+        let mut killer = client_of(&proxy).await;
+        run(&mut killer, &[&format!("KILL {id}")]).await;
+        assert!(running.await.unwrap().is_err());
+    });
+}
+
+/// What has been sent of a row is followed by its rest or by the end of the connection, never by an error. KILL waits for no client.
+#[test]
+fn clients_that_do_not_read() {
+    let server = MariaDb::start(1, &[]);
+    let proxy = Setup::sharing(server.port).start();
+    let mut reader = Raw::log_in(proxy.port, PLAIN);
+    reader.query("SELECT REPEAT('r', 100000) FROM seq_1_to_100000");
+    while !server.root("SHOW PROCESSLIST").contains("Writing to net") {}
+    switch(&proxy, ServerStatus::OfflineHard);
+    while server.root("SHOW PROCESSLIST").contains("Writing to net") {}
+    reader.columns();
+    let end = std::iter::repeat_with(|| reader.packet())
+        .find(|payload| payload.len() != 100_004)
+        .unwrap();
+    assert!(
+        end.is_empty() && !reader.bytes.contains(&0xff) || end.first() == Some(&0xff),
+        "{} bytes",
+        end.len()
+    );
+    switch(&proxy, ServerStatus::Online);
+
+    // Our own answers to its questions fill all buffers, until it is not listened to any more.
+    let (mut asker, mut killer) = (
+        Raw::log_in(proxy.port, PLAIN),
+        Raw::log_in(proxy.port, PLAIN),
+    );
+    asker.query("SELECT CONNECTION_ID()");
+    asker.columns();
+    let kill = format!("KILL {}", String::from_utf8_lossy(&asker.packet()[1..]));
+    asker
+        .socket
+        .set_write_timeout(Some(Duration::from_millis(200)))
+        .unwrap();
+    let mut questions = Vec::new();
+    (0..1000)
+        .for_each(|_| PacketWriter::new(&mut questions, 0).payload(b"\x03SELECT CONNECTION_ID()"));
+    while asker.socket.write_all(&questions).is_ok() {}
+    killer.query(&kill);
+    killer.ok();
+    block_on(until(|| {
+        proxy.plane.stats().sessions(Protocol::Mysql).connected == 2 - u64::from(end.is_empty())
+    }));
+}

@@ -1,0 +1,248 @@
+//! Servers that die or fall silent: the client gets the documented error, the session is kept if it
+//! lost no state, and nothing runs twice.
+
+mod cut;
+mod fake;
+mod hostile;
+mod kill;
+mod limits;
+mod outages;
+mod phases;
+
+use std::io::Write;
+use std::sync::Arc;
+use std::time::Duration;
+
+use fake::{Act, At, Fake, Then};
+use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, Error};
+use quorumsql_dataplane::config::{Placement, Protocol, RuntimeState, Server, ServerStatus};
+use quorumsql_dataplane::worker::kill::KillOutcome;
+use quorumsql_harness::process::Signal;
+use quorumsql_harness::servers::MariaDb;
+use quorumsql_wire::mysql::command::byte;
+use quorumsql_wire::mysql::{PacketWriter, error_code};
+
+use crate::raw::{PLAIN, Raw};
+use crate::support::{Proxy, Setup, block_on, error, run, text};
+
+/// An OK without a transaction.
+const OK: &[u8] = &[0, 0, 0, 2, 0, 0, 0];
+
+fn setup(port: u16) -> Setup {
+    let mut setup = Setup {
+        connections: 1,
+        ..Setup::sharing(port)
+    };
+    setup.variables.default_query_timeout = Duration::from_millis(400);
+    setup.variables.connect_timeout_server = Duration::from_millis(200);
+    setup.variables.connect_timeout_server_max = Duration::from_secs(2);
+    setup.variables.connect_retries_on_failure = 3;
+    setup.variables.shun_on_failures = 0;
+    setup
+}
+
+/// A client that asks nothing when it logs in.
+async fn client_of(proxy: &Proxy) -> Conn {
+    let options = proxy
+        .login_options("demo", "demo")
+        .max_allowed_packet(Some(1 << 24))
+        .wait_timeout(Some(28_800));
+    Conn::new(options).await.unwrap()
+}
+
+/// The pool's one connection dies while it is idle: the next statement opens another.
+async fn drop_the_connection(fake: &Fake, client: &mut Conn) {
+    let closed = fake.closed();
+    fake.script(At::After("Q:SELECT 0"), Act::Close, 1);
+    client.query_drop("SELECT 0").await.unwrap();
+    until(|| fake.closed() > closed).await;
+}
+
+/// Whether the session can run a statement.
+async fn goes_on(fake: &Fake, client: &mut Conn) -> bool {
+    fake.forget();
+    client.query_drop("SELECT 2").await.is_ok()
+}
+
+/// MariaDB's drivers send no COMMIT when the last answer has said that no transaction is open.
+#[test]
+fn a_change_of_schema_does_not_hide_a_lost_transaction() {
+    let fake = Fake::start();
+    let proxy = setup(fake.port).start();
+    let mut client = Raw::log_in(proxy.port, PLAIN);
+    client.query("BEGIN");
+    client.ok();
+    fake.script(At::Command("14:"), Act::Close, 1);
+    for (command, body) in [(byte::PING, &b""[..]), (byte::INIT_DB, b"other")] {
+        client.command(command, body);
+        assert_eq!(client.error(), 1213);
+    }
+    // Writes may be on their way behind a USE.
+    block_on(async {
+        let mut client = client_of(&proxy).await;
+        run(&mut client, &["BEGIN"]).await;
+        fake.script(At::Command("14:"), Act::Close, 1);
+        client.ping().await.unwrap_err();
+        assert!(
+            matches!(client.query_drop("USE other").await, Err(Error::Server(error)) if error.code == 1213)
+        );
+        assert!(client.ping().await.is_err(), "the session ends");
+    });
+}
+
+#[test]
+fn counts_are_lost_with_their_connection() {
+    let fake = Fake::start();
+    let proxy = setup(fake.port).start();
+    block_on(async {
+        let mut client = client_of(&proxy).await;
+        let closed = fake.closed();
+        fake.script(At::After("Q:SELECT SQL_CALC_FOUND_ROWS"), Act::Close, 1);
+        run(&mut client, &["SELECT SQL_CALC_FOUND_ROWS 1"]).await;
+        until(|| fake.closed() > closed).await;
+        assert_eq!(error(&mut client, "SELECT FOUND_ROWS() + 0").await, 1235);
+        run(&mut client, &["SELECT 1"]).await;
+    });
+}
+
+#[test]
+fn a_connection_that_dies_idle_costs_nothing() {
+    let fake = Fake::start();
+    let proxy = setup(fake.port).start();
+    block_on(async {
+        let mut client = client_of(&proxy).await;
+        for round in 1..=5 {
+            drop_the_connection(&fake, &mut client).await;
+            assert_eq!(text(&mut client, "SELECT 1").await, "1");
+            assert_eq!(fake.count("Q:SELECT 1"), round, "run once each time");
+        }
+        client.disconnect().await.unwrap();
+    });
+}
+
+#[test]
+fn an_idle_connection_must_answer_its_pings() {
+    const PING: &str = "14:";
+    let fake = Fake::start();
+    let mut setup = setup(fake.port);
+    setup.variables.ping_interval_server = Duration::from_millis(500);
+    let proxy = setup.start();
+    block_on(async {
+        let mut client = client_of(&proxy).await;
+        run(&mut client, &["SELECT 1"]).await;
+        until(|| fake.count(PING) > 1).await;
+        assert_eq!((fake.connections(), fake.closed()), (1, 0));
+        fake.script(At::Command(PING), Act::Stall, 1);
+        until(|| fake.closed() == 1).await;
+        run(&mut client, &["SELECT 1"]).await;
+        assert_eq!(fake.connections(), 2);
+    });
+}
+
+#[test]
+fn a_user_whom_its_server_refuses_stays_outside() {
+    let fake = Fake::start();
+    let proxy = Setup {
+        connections: 2,
+        ..setup(fake.port)
+    }
+    .start();
+    block_on(async {
+        let (mut first, mut second) = (client_of(&proxy).await, client_of(&proxy).await);
+        run(&mut first, &["BEGIN"]).await;
+        fake.script(
+            At::Login,
+            Act::Error(error_code::ACCESS_DENIED, "Access denied"),
+            99,
+        );
+        assert_eq!(
+            error(&mut second, "SELECT 1").await,
+            1045,
+            "its server tells"
+        );
+        run(&mut first, &["COMMIT"]).await;
+        assert_eq!(
+            error(&mut first, "SELECT 1").await,
+            1045,
+            "no connection from before is left"
+        );
+        let mut again = client_of(&proxy).await;
+        assert_eq!(
+            error(&mut again, "SELECT 1").await,
+            1045,
+            "nor does a new one help"
+        );
+        fake.forget();
+        assert_eq!(
+            (
+                text(&mut again, "SELECT 1").await,
+                text(&mut first, "SELECT 1").await
+            ),
+            ("1".into(), "1".into())
+        );
+        for client in [first, second, again] {
+            client.disconnect().await.unwrap();
+        }
+    });
+}
+
+#[test]
+fn the_last_insert_id_outlives_its_connection_if_it_was_told() {
+    let server = MariaDb::start(1, &[]);
+    let mut setup = setup(server.port);
+    setup.variables.auto_increment_delay_multiplex = 5;
+    let proxy = setup.start();
+    let end_connections = || {
+        let _printed = server.root("KILL USER demo");
+        while server.root("SHOW PROCESSLIST").contains("demo") {}
+    };
+    block_on(async {
+        let mut client = client_of(&proxy).await;
+        run(
+            &mut client,
+            &[
+                "CREATE TABLE ids (id INT AUTO_INCREMENT PRIMARY KEY) AUTO_INCREMENT = 7",
+                "INSERT INTO ids VALUES (NULL)",
+            ],
+        )
+        .await;
+        end_connections();
+        assert_eq!(text(&mut client, "SELECT LAST_INSERT_ID()").await, "7");
+        // What a procedure inserts is told by nobody: an older id would be that of another row.
+        run(
+            &mut client,
+            &[
+                "CREATE PROCEDURE adds() INSERT INTO ids VALUES (NULL)",
+                "CALL adds()",
+            ],
+        )
+        .await;
+        end_connections();
+        assert_eq!(error(&mut client, "SELECT 1").await, 2013);
+        assert!(client.query_drop("SELECT LAST_INSERT_ID()").await.is_err());
+    });
+}
+
+/// Gives all servers a status.
+fn switch(proxy: &Proxy, status: ServerStatus) {
+    let placement = proxy.plane.placement();
+    let servers = placement
+        .servers(Protocol::Mysql)
+        .iter()
+        .map(|server| Server {
+            status,
+            ..(**server).clone()
+        })
+        .collect();
+    proxy.plane.swap(RuntimeState {
+        config: proxy.plane.config(),
+        placement: Arc::new(Placement::new(servers, Vec::new())),
+    });
+}
+
+async fn until(test: impl Fn() -> bool) {
+    while !test() {
+        tokio::task::yield_now().await;
+    }
+}

@@ -1,0 +1,416 @@
+//! A scripted server fails in every phase of an exchange.
+
+use super::*;
+
+/// What the client of a phase does.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Doing {
+    /// `SELECT 1`, on a connection of its own or of the pool.
+    Select,
+    /// The same, in a transaction.
+    InTransaction,
+    /// `BEGIN`.
+    Beginning,
+    /// `COMMIT` of a transaction.
+    Committing,
+    /// `INSERT`, without a transaction.
+    Writing,
+    /// Calls a procedure that fails, then `COMMIT`.
+    Failing,
+    /// `SELECT 1`, after a SET that the connection has not.
+    Aligning,
+    /// Prepares `SELECT 1`.
+    Preparing,
+    /// Executes what is prepared.
+    Executing,
+    /// Executes on a connection on which nothing is prepared.
+    Repreparing,
+}
+use Doing::{
+    Aligning, Beginning, Committing, Executing, Failing, InTransaction, Preparing, Repreparing,
+    Select, Writing,
+};
+
+/// What it gets.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Gets {
+    /// An answer.
+    Rows,
+    /// This error, and the session goes on.
+    Error(u16),
+    /// This error, and the session is closed.
+    LastError(u16),
+    /// The end of the connection.
+    Closed,
+}
+use Gets::{Closed, LastError, Rows};
+
+/// Phase, what the server does, what the client gets, and how often the server was asked to run the statement.
+const PHASES: &[(Doing, At, Act, u32, Gets, usize)] = &[
+    // Login: nothing has run, so that another attempt is made.
+    (Select, At::Accept, Act::Close, 1, Rows, 1),
+    (Select, At::Accept, Act::Stall, 1, Rows, 1),
+    (Select, At::Login, Act::Close, 2, Rows, 1),
+    (Select, At::Login, Act::Stall, 1, Rows, 1),
+    (
+        Select,
+        At::Login,
+        Act::Error(error_code::ACCESS_DENIED, "Access denied"),
+        1,
+        Gets::Error(1045),
+        0,
+    ),
+    (
+        Select,
+        At::Login,
+        Act::Error(error_code::CON_COUNT, "Too many connections"),
+        1,
+        Rows,
+        1,
+    ),
+    // In a pair another server may take over, so the statement waits for all of its time.
+    (Select, At::Accept, Act::Close, 99, Gets::Error(9001), 0),
+    (Select, At::Login, Act::Stall, 99, Gets::Error(9001), 0),
+    // Waiting for the answer, and in it.
+    // Nothing of a plain read's answer had come: it runs again elsewhere, once.
+    (Select, At::Command("Q:SELECT 1"), Act::Close, 1, Rows, 2),
+    (
+        Select,
+        At::Command("Q:SELECT 1"),
+        Act::Close,
+        2,
+        Gets::Error(2013),
+        2,
+    ),
+    (
+        Select,
+        At::Command("Q:SELECT 1"),
+        Act::Stall,
+        1,
+        Gets::Error(1907),
+        1,
+    ),
+    (
+        Select,
+        At::Command("Q:SELECT 1"),
+        Act::Head(Then::Close),
+        1,
+        Gets::Error(2013),
+        1,
+    ),
+    (
+        Select,
+        At::Command("Q:SELECT 1"),
+        Act::Head(Then::Stall),
+        1,
+        Gets::Error(1907),
+        1,
+    ),
+    (
+        Select,
+        At::Command("Q:SELECT 1"),
+        Act::HalfRow(Then::Close),
+        1,
+        Closed,
+        1,
+    ),
+    (
+        Select,
+        At::Command("Q:SELECT 1"),
+        Act::HalfRow(Then::Stall),
+        1,
+        Closed,
+        1,
+    ),
+    (
+        Select,
+        At::Command("Q:SELECT 1"),
+        Act::FirstOfTwo(Then::Close),
+        1,
+        Gets::Error(2013),
+        1,
+    ),
+    (
+        Select,
+        At::Command("Q:SELECT 1"),
+        Act::FirstOfTwo(Then::Stall),
+        1,
+        Gets::Error(1907),
+        1,
+    ),
+    (
+        Select,
+        At::Command("Q:SELECT 1"),
+        Act::Error(error_code::SERVER_SHUTDOWN, "Server shutdown in progress"),
+        1,
+        Rows,
+        2,
+    ),
+    (
+        Select,
+        At::Command("Q:SELECT 1"),
+        Act::Error(error_code::SERVER_SHUTDOWN, "Server shutdown in progress"),
+        2,
+        Gets::Error(1053),
+        2,
+    ),
+    // Statements may be on their way behind a BEGIN: it succeeds, or the session ends.
+    (Beginning, At::Command("Q:BEGIN"), Act::Close, 1, Rows, 2),
+    (
+        Beginning,
+        At::Command("Q:BEGIN"),
+        Act::Close,
+        2,
+        LastError(2013),
+        2,
+    ),
+    (Beginning, At::Accept, Act::Close, 99, LastError(9001), 0),
+    // In a transaction: it is surely rolled back, and the session goes on.
+    (
+        InTransaction,
+        At::Command("Q:SELECT 1"),
+        Act::Close,
+        1,
+        Gets::Error(1213),
+        1,
+    ),
+    (
+        InTransaction,
+        At::Command("Q:SELECT 1"),
+        Act::Stall,
+        1,
+        LastError(1907),
+        1,
+    ),
+    (
+        InTransaction,
+        At::After("Q:BEGIN"),
+        Act::Close,
+        1,
+        Gets::Error(1213),
+        0,
+    ),
+    (
+        InTransaction,
+        At::Command("Q:SELECT 1"),
+        Act::HalfRow(Then::Close),
+        1,
+        Closed,
+        1,
+    ),
+    (
+        Committing,
+        At::After("Q:BEGIN"),
+        Act::Close,
+        1,
+        Gets::Error(1213),
+        0,
+    ),
+    // Nobody knows whether it is done.
+    (
+        Committing,
+        At::Command("Q:COMMIT"),
+        Act::Close,
+        1,
+        LastError(2013),
+        1,
+    ),
+    (
+        Writing,
+        At::Command("Q:INSERT"),
+        Act::Close,
+        1,
+        LastError(2013),
+        1,
+    ),
+    // The answer holds, whatever the server says behind it of its end.
+    (
+        Writing,
+        At::Command("Q:INSERT"),
+        Act::Payloads(&[OK, b"\xff\x1d\x04#08S01Server shutdown in progress"]),
+        1,
+        Rows,
+        1,
+    ),
+    // A transaction may have begun, and the server does not say so any more.
+    (
+        Failing,
+        At::Command("14:"),
+        Act::Close,
+        1,
+        Gets::Error(1213),
+        0,
+    ),
+    (
+        Failing,
+        At::Command("14:"),
+        Act::Stall,
+        1,
+        Gets::Error(1213),
+        0,
+    ),
+    // Between the steps before a statement.
+    (
+        Aligning,
+        At::Command("Q:SET SESSION unique_checks"),
+        Act::Close,
+        1,
+        Rows,
+        1,
+    ),
+    (
+        Aligning,
+        At::Command("Q:SET SESSION unique_checks"),
+        Act::Stall,
+        1,
+        Gets::Error(1907),
+        0,
+    ),
+    // Prepared statements.
+    (Preparing, At::Command("P:"), Act::Close, 1, Rows, 2),
+    (
+        Preparing,
+        At::Command("P:"),
+        Act::Stall,
+        1,
+        Gets::Error(1907),
+        1,
+    ),
+    (Executing, At::Command("E:"), Act::Close, 1, Rows, 2),
+    (
+        Executing,
+        At::Command("E:"),
+        Act::Stall,
+        1,
+        Gets::Error(1907),
+        1,
+    ),
+    (
+        Executing,
+        At::Command("E:"),
+        Act::HalfRow(Then::Close),
+        1,
+        Closed,
+        1,
+    ),
+    (Repreparing, At::Command("P:"), Act::Close, 1, Rows, 1),
+    (
+        Repreparing,
+        At::Command("P:"),
+        Act::Stall,
+        1,
+        Gets::Error(1907),
+        0,
+    ),
+    (
+        Repreparing,
+        At::Command("P:"),
+        Act::Error(error_code::NO_SUCH_TABLE, "gone"),
+        1,
+        Gets::Error(1146),
+        0,
+    ),
+];
+
+#[test]
+fn every_phase_of_an_exchange() {
+    let fake = Fake::start();
+    let proxy = setup(fake.port).start();
+    block_on(async {
+        let mut wrong = Vec::new();
+        for &(doing, at, act, times, gets, runs) in PHASES {
+            let outcome = phase(&fake, &proxy, doing, (at, act, times)).await;
+            if outcome != (gets, runs) {
+                wrong.push(format!(
+                    "{doing:?} {at:?} {act:?}: {outcome:?} instead of {:?}; log {:?}",
+                    (gets, runs),
+                    fake.log()
+                ));
+            }
+        }
+        assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    });
+}
+
+/// Plays one phase; what the client got, and how often the statement was asked for.
+async fn phase(
+    fake: &Fake,
+    proxy: &Proxy,
+    doing: Doing,
+    (at, act, times): (At, Act, u32),
+) -> (Gets, usize) {
+    fake.forget();
+    let mut client = client_of(proxy).await;
+    let mut prepared = None;
+    match doing {
+        Select | Beginning if matches!(at, At::Accept | At::Login) => {
+            drop_the_connection(fake, &mut client).await
+        }
+        Select | Beginning | Preparing | InTransaction | Committing | Writing | Failing => {}
+        Aligning => {
+            drop_the_connection(fake, &mut client).await;
+            run(&mut client, &["SET unique_checks=0"]).await;
+        }
+        Executing => prepared = Some(client.prep("SELECT 1").await.unwrap()),
+        Repreparing => {
+            prepared = Some(client.prep("SELECT 1").await.unwrap());
+            drop_the_connection(fake, &mut client).await;
+        }
+    }
+    fake.forget();
+    fake.script(at, act, times);
+    let outcome = match (doing, &prepared) {
+        (Preparing, _) => client.prep("SELECT 1").await.map(|_| ()),
+        (_, Some(prepared)) => client.exec_drop(prepared, ()).await,
+        (InTransaction | Committing, _) => {
+            let closed = fake.closed();
+            client.query_drop("BEGIN").await.unwrap();
+            if at == At::After("Q:BEGIN") {
+                until(|| fake.closed() > closed).await;
+            }
+            client
+                .query_drop(if doing == Committing {
+                    "COMMIT"
+                } else {
+                    "SELECT 1"
+                })
+                .await
+        }
+        (Beginning, _) => client.query_drop("BEGIN").await,
+        (Writing, _) => client.query_drop("INSERT INTO t VALUES (1)").await,
+        (Failing, _) => {
+            fake.script(
+                At::Command("Q:CALL"),
+                Act::Error(error_code::NO_SUCH_TABLE, "gone"),
+                1,
+            );
+            assert_eq!(error(&mut client, "CALL p()").await, 1146);
+            client.query_drop("COMMIT").await
+        }
+        _ => client.query_drop("SELECT 1").await,
+    };
+    let runs = match doing {
+        Preparing => fake.count("P:"),
+        Executing | Repreparing => fake.count("E:"),
+        Committing | Failing => fake.count("Q:COMMIT"),
+        Beginning => fake.count("Q:BEGIN"),
+        Writing => fake.count("Q:INSERT"),
+        _ => fake.count("Q:SELECT 1"),
+    };
+    let gets = match outcome {
+        Ok(()) => Rows,
+        Err(Error::Server(error)) => {
+            fake.script(At::Accept, Act::Close, 0);
+            if goes_on(fake, &mut client).await {
+                Gets::Error(error.code)
+            } else {
+                LastError(error.code)
+            }
+        }
+        Err(_) => Closed,
+    };
+    if gets == Rows || matches!(gets, Gets::Error(_)) {
+        client.disconnect().await.unwrap();
+    }
+    (gets, runs)
+}

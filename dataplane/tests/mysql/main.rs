@@ -1,0 +1,10 @@
+//! The MySQL data plane in front of real and scripted servers.
+#![allow(clippy::unwrap_used, reason = "a step that fails fails the test")]
+
+mod failures;
+mod isolation;
+mod protocol;
+mod raw;
+mod sessions;
+mod statements;
+mod support;
