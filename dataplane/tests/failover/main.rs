@@ -40,16 +40,16 @@ async fn all_cases(flavour: Flavour) {
 }
 
 #[tokio::test]
-async fn mariadb() {
+async fn sessions_follow_the_writer_on_mariadb() {
     all_cases(Flavour::MariaDb).await;
 }
 
 #[tokio::test]
-async fn mysql9() {
+async fn sessions_follow_the_writer_on_mysql_9() {
     all_cases(Flavour::Mysql9).await;
 }
 
 #[tokio::test]
-async fn postgres() {
+async fn sessions_follow_the_writer_on_postgresql() {
     all_cases(Flavour::Postgres).await;
 }

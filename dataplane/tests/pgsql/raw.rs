@@ -17,7 +17,7 @@ use crate::bytes::Raw;
 use crate::support::{Setup, connect, in_front_of_server, quick, told, until};
 
 #[tokio::test]
-async fn before_login() {
+async fn noise_and_limits_before_login_are_handled() {
     let server = Postgres::start(&[]);
     let variables = Variables {
         connect_timeout_client: Duration::from_millis(1500),

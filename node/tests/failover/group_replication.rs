@@ -211,7 +211,7 @@ async fn a_writable_server_outside_the_group_gets_nothing(setup: &mut Setup) {
     setup.assert_reads_on(&[0, 2]).await;
     assert_eq!(setup.finish_on(2, ledger).await, [c]);
     assert_eq!(setup.inserts(1).trim(), "Com_insert\t0");
-    // S47: the monitor's statement hangs while a member joins.
+    // The monitor's statement hangs while a member joins.
     let ledger = setup.write().await;
     setup.group.join(1);
     setup.cluster.wait_online(20, &[a, b]).await;

@@ -1,4 +1,4 @@
-//! The holder of the lock is killed, paused and replaced while it decides, in a fixed order and at random (H6).
+//! The holder of the lock is killed, paused and replaced while it decides, in a fixed order and at random.
 
 use std::fs;
 use std::process::Command;

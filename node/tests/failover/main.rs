@@ -1,6 +1,6 @@
-//! Monitor and failover on real databases behind clusters of real nodes (monitoring-and-failover.md part H, failover-durability.md).
+//! Monitor and failover on real databases behind clusters of real nodes.
 //!
-//! Servers take long to start, so one test often runs several statements of the spec, each a function with its id.
+//! Servers take long to start, so one test often runs several cases, each a function.
 
 #[path = "../line/support.rs"]
 #[allow(dead_code, reason = "shared with the tests in `line`")]

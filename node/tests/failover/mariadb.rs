@@ -1,4 +1,4 @@
-//! Roles in a pair of asynchronously replicating MariaDB servers (H2).
+//! Roles in a pair of asynchronously replicating MariaDB servers.
 
 use quorumsql_harness::process::Signal;
 use quorumsql_harness::servers::MariaDb;
@@ -184,11 +184,11 @@ fn to_t038_writers_die_and_come_back() {
         pair.cluster.set_policy(FENCING).await;
         an_old_primary_that_returns_writable_gets_nothing(&mut pair).await;
         a_latched_server_is_not_promoted(&mut pair).await;
-        it_reads_again_when_it_replicates(&pair).await;
+        an_old_primary_reads_again_when_it_replicates(&pair).await;
         mistakes::all(&mut pair).await;
         assert_one_history(&pair.cluster).await;
         many_writers_if_the_operator_wants_them(&pair).await;
-        the_first_writer_among_two_writable_servers(&pair).await;
+        the_first_writer_is_chosen_among_two_writable_servers(&pair).await;
         mistakes::new_names_for_two_writable_servers_open_neither(&pair).await;
     });
 }
@@ -406,7 +406,7 @@ async fn a_latched_server_is_not_promoted(pair: &mut Pair) {
     pair.writer.restart();
 }
 
-async fn it_reads_again_when_it_replicates(pair: &Pair) {
+async fn an_old_primary_reads_again_when_it_replicates(pair: &Pair) {
     pair.replica.follow(&pair.writer);
     pair.wait_settled().await;
 }
@@ -424,7 +424,7 @@ async fn many_writers_if_the_operator_wants_them(
     cluster.set_policy("writers = 'single'").await;
 }
 
-async fn the_first_writer_among_two_writable_servers(pair: &Pair) {
+async fn the_first_writer_is_chosen_among_two_writable_servers(pair: &Pair) {
     let Pair {
         cluster,
         writer,

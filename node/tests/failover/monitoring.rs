@@ -9,7 +9,7 @@ use quorumsql_harness::servers::{MariaDb, Mysql9, Toxiproxy};
 use crate::support::*;
 
 #[test]
-fn checks_of_a_mariadb_pair() {
+fn the_monitor_reports_health_and_lag_of_a_mariadb_pair() {
     let [writer, mut replica] = MariaDb::replicated();
     let cluster = Cluster::start(3, "mysql", &[writer.port, replica.port]);
     run(async {

@@ -1,4 +1,4 @@
-//! Links are cut between nodes, and between nodes and servers: who may decide, and who may still write (H6).
+//! Links are cut between nodes, and between nodes and servers: who may decide, and who may still write.
 
 use mysql_async::prelude::Queryable as _;
 use quorumsql_harness::network::Network;
@@ -185,7 +185,7 @@ fn a_node_that_is_cut_off_with_the_old_writer_stops_before_the_new_one_opens() {
         ledger.wait_acknowledged(&pair.cluster.nodes).await;
         ledger.wait_error(&[inside], FENCED).await;
 
-        // T130: on its disk the old writer still has the role.
+        // On its disk the old writer still has the role.
         pair.cluster.demo.kill(inside);
         pair.cluster.demo.restart(inside);
         ledger.wait_error(&[inside], FENCED).await;

@@ -11,13 +11,13 @@ use quorumsql_harness::servers::{MariaDb, Mysql9, Postgres};
 use super::support::{MYSQL, PGSQL, mysql, pgsql, run};
 
 #[test]
-fn mysql_clients_on_mariadb() {
+fn mysql_clients_work_on_mariadb() {
     let server = MariaDb::start(1, &["--max-prepared-stmt-count=1000000"]);
     mysql_clients(&server.address());
 }
 
 #[test]
-fn mysql_clients_on_mysql_9() {
+fn mysql_clients_work_on_mysql_9() {
     let server = Mysql9::start(1, &[]);
     mysql_clients(&server.address());
 }
@@ -88,7 +88,8 @@ async fn mysql_async_works(host: &str) {
 
 /// The interactive client: text protocol, and PREPARE in SQL.
 fn command_line_works(client: &[&str], host: &str) {
-    let table = format!("by_{}", client.last().expect("a client"));
+    let program = client.last().and_then(|path| path.rsplit('/').next());
+    let table = format!("by_{}", program.expect("a client"));
     let sql = format!(
         "CREATE TABLE {table} (id INT PRIMARY KEY, v TEXT); INSERT INTO {table} VALUES (1, 'x');\nBEGIN; UPDATE {table} SET v = 'y'; ROLLBACK;\n\
          PREPARE p FROM 'SELECT v FROM {table} WHERE id = ?'; SET @id = 1; EXECUTE p USING @id;\nSELECT nothing FROM nowhere;\nSELECT 'after';\n"
@@ -191,7 +192,7 @@ fn sysbench_works(host: &str, mode: &str) {
 }
 
 #[test]
-fn pgsql_clients_on_postgresql_15() {
+fn pgsql_clients_work_on_postgresql_15() {
     let server = Postgres::start(&[]);
     let demo = Demo::start(1, &["--pgsql", &server.address()]);
     let host = demo.host(1);

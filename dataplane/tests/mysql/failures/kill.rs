@@ -93,7 +93,7 @@ fn kill_ends_a_session_whose_server_is_silent_before_the_statement() {
 
 /// What has been sent of a row is followed by its rest or by the end of the connection, never by an error. KILL waits for no client.
 #[test]
-fn clients_that_do_not_read() {
+fn kill_does_not_wait_for_a_client_that_does_not_read() {
     let server = MariaDb::start(1, &[]);
     let proxy = Setup::sharing(server.port).start();
     let mut reader = Raw::log_in(proxy.port, PLAIN);

@@ -313,7 +313,7 @@ const PHASES: &[(Doing, At, Act, u32, Gets, usize)] = &[
 ];
 
 #[test]
-fn every_phase_of_an_exchange() {
+fn a_failure_in_each_phase_gives_its_error_and_runs_nothing_twice() {
     let fake = Fake::start();
     let proxy = setup(fake.port).start();
     block_on(async {

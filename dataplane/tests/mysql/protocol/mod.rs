@@ -19,7 +19,7 @@ use crate::raw::{PLAIN, Raw};
 use crate::support::{Setup, block_on, error, run, text};
 
 #[test]
-fn cursors_types_and_long_data() {
+fn cursors_types_and_long_data_pass_through() {
     const SMALL: &[&str] = &["--max-allowed-packet=1M"];
     let (mariadb, mysql) = (MariaDb::start(1, SMALL), Mysql9::start(2, SMALL));
     for port in [mariadb.port, mysql.port] {
@@ -211,7 +211,7 @@ fn commands_that_are_answered_here() {
 }
 
 #[test]
-fn limits_and_nonsense() {
+fn oversized_and_malformed_packets_are_refused() {
     let server = MariaDb::start(1, &[]);
     let mut setup = Setup {
         connections: 2,

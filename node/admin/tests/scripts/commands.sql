@@ -1,4 +1,4 @@
-# Commands of admin-commands.md 5 to 11, and wrong statements.
+# Admin commands, and wrong statements.
 
 SELECT version(), @@version, @@admin-version
 ----

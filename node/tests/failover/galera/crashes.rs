@@ -13,11 +13,11 @@ pub(super) async fn all(site: &mut Site) {
     site.cluster.set_policy(SERVING).await;
     a_killed_writer_is_replaced(site).await;
     a_writer_that_becomes_a_donor_stays(site).await;
-    readers(site, [&[A], &[A, B, C], &[B, C]]).await;
+    readers_follow_writer_is_also_reader(site, [&[A], &[A, B, C], &[B, C]]).await;
     a_stopped_writer_is_replaced_with_evidence(site).await;
-    readers(site, [&[B], &[B, C], &[C]]).await;
+    readers_follow_writer_is_also_reader(site, [&[B], &[B, C], &[C]]).await;
     site.galera.servers[C].process.stop();
-    readers(site, [&[B], &[B], &[B]]).await;
+    readers_follow_writer_is_also_reader(site, [&[B], &[B], &[B]]).await;
     site.cluster.wait_alert("readers_empty").await;
     a_cluster_that_is_bootstrapped_again_has_no_stale_view(site).await;
     a_member_of_another_cluster_is_quarantined(site).await;
@@ -115,7 +115,7 @@ async fn a_writer_that_becomes_a_donor_stays(site: &mut Site) {
 }
 
 /// The reader hostgroup with `writer_is_also_reader` 0, 1 and 2.
-async fn readers(site: &Site, expected: [&[usize]; 3]) {
+async fn readers_follow_writer_is_also_reader(site: &Site, expected: [&[usize]; 3]) {
     for (value, readers) in expected.into_iter().enumerate() {
         site.configure(&format!("writer_is_also_reader = {value}"))
             .await;

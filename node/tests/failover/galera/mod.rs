@@ -21,7 +21,7 @@ const C: usize = 2;
 const LOAD: &str = "LOAD MYSQL SERVERS TO RUNTIME FORCE";
 
 #[test]
-fn h3_galera() {
+fn a_galera_cluster_has_one_writer_through_switchovers_and_crashes() {
     run(async {
         let mut site = Site::start().await;
         states::all(&site).await;

@@ -1,4 +1,4 @@
-//! Operators' commands through SQL, gRPC and `ctl` (E10, H7).
+//! Operators' commands through SQL, gRPC and `ctl`.
 
 mod demo;
 mod galera;

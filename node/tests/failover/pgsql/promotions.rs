@@ -9,7 +9,7 @@ use crate::ledger::{Ledger, writers_in_turn};
 use crate::support::{Cluster, FENCING, LIMIT, full_length, pg_one, pgsql, run};
 
 #[test]
-fn two_failovers() {
+fn promoted_standbys_lead_and_old_timelines_stay_out() {
     run(async {
         let mut lab = Lab::start().await;
         read_from_writer_too(&lab.cluster).await;

@@ -10,7 +10,7 @@ use crate::support::{Cluster, FENCING, full_length, run};
 const LOAD: &str = "LOAD PGSQL SERVERS TO RUNTIME";
 
 #[test]
-fn standbys_of_a_living_primary() {
+fn only_healthy_standbys_of_the_primary_serve_reads() {
     run(async {
         let lab = Lab::start().await;
         lab.cluster

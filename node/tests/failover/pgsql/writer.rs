@@ -11,7 +11,7 @@ use crate::ledger::{Ledger, assert_no_errors};
 use crate::support::{Cluster, run};
 
 #[test]
-fn a_primary_that_cannot_write() {
+fn a_primary_that_cannot_write_is_recognised() {
     run(async {
         let mut server = primary();
         let cluster = Cluster::start(3, "pgsql", &[server.port]);

@@ -208,7 +208,7 @@ fn the_survivor_becomes_a_new_cluster_that_old_members_never_mix_with() {
     });
 }
 
-/// Lesson U07, for each part of the directory that may be lost.
+/// A node that has lost any part of its data directory must not take part under its old id.
 async fn wiped_node_is_told_to_join(demo: &mut Demo, node: usize) {
     let (id, data) = (id(demo, 1, node).await, demo.node_dir(node).join("data"));
     demo.kill(node);

@@ -104,7 +104,7 @@ pub(super) fn proxysql_status(demo: &Demo) {
     }
 }
 
-/// observability-and-operations.md 1.2.
+/// Dashboards made for ProxySQL find their metrics.
 pub(super) async fn dashboards(demo: &Demo) {
     let stats = &mut admin(&demo.host(2)).await;
     let questions = one(
