@@ -177,7 +177,7 @@ fn switchovers_are_followed() {
 }
 
 #[test]
-fn to_t038_writers_die_and_come_back() {
+fn writers_die_and_come_back() {
     run(async {
         let mut pair = Pair::start(3).await;
         a_writer_that_comes_back_costs_no_decision(&mut pair).await;

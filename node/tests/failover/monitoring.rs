@@ -29,7 +29,7 @@ fn the_monitor_reports_health_and_lag_of_a_mariadb_pair() {
 }
 
 #[test]
-fn checks_of_a_mysql_9_pair() {
+fn the_monitor_reports_lag_and_hung_commits_of_a_mysql_9_pair() {
     let plugins = [
         "--plugin-dir=/usr/lib/mysql/plugin",
         "--plugin-load-add=semisync_source.so;semisync_replica.so",
