@@ -11,6 +11,7 @@ use quorumsql_harness::process::{Process, connects};
 use quorumsql_raft::command::Layer;
 use quorumsql_raft::tables::{Schema, newest_level};
 use rusqlite::Connection;
+use tempfile::TempDir;
 
 use super::first_node::configure;
 use super::support::{ADMIN_MYSQL, admin, eventually, fingerprint, one, run, text};
@@ -43,14 +44,10 @@ fn layout(state: &Path) -> Vec<(String, String)> {
     rows.map(|row| row.expect("a row")).collect()
 }
 
-/// The directories in `kept` were made by the builds of commits abe981f (level 1), 58d1bab (2) and d75e992 (3), killed after their last
-/// entry. One of each later level that has landed belongs beside them.
-#[test]
-fn a_data_directory_of_an_earlier_build_starts_and_goes_on_with_all_it_had() {
-    (1..newest_level()).for_each(start_and_upgrade);
-}
-
-fn start_and_upgrade(level: u32) {
+/// Unpacks a directory of `kept`. They were made by the builds of commits abe981f (level 1), 58d1bab
+/// (2), d75e992 (3) and c4bc6b0 (4), killed after their last entry. One of each later level that has
+/// landed belongs beside them.
+fn unpack(level: u32) -> TempDir {
     let directory = tempfile::tempdir().expect("a directory");
     let kept = format!(
         "{}/tests/line/kept/level-{level}.tar.xz",
@@ -62,8 +59,7 @@ fn start_and_upgrade(level: u32) {
         .status()
         .expect("tar runs");
     assert!(unpacked.success());
-    let state = directory.path().join("data/state.db");
-    let before = layout(&state);
+    let stored = layout(&directory.path().join("data/state.db"));
     for (table, layer) in Schema::at(level.max(2))
         .tables
         .iter()
@@ -71,23 +67,99 @@ fn start_and_upgrade(level: u32) {
     {
         let expected = (table.physical(layer), table.ddl(layer));
         assert!(
-            before.contains(&expected),
+            stored.contains(&expected),
             "what has landed never changes: describe it once more, with a later `since`: {expected:?}"
         );
     }
+    directory
+}
 
-    let host = format!("{}.1", own_net());
-    let config = configure(directory.path(), &host);
-    let argv = [
+/// Starts a node on an unpacked directory, and returns when its admin ports listen.
+fn start(directory: &Path, host: &str, environment: &[(&str, &str)]) -> Process {
+    let mut argv = vec!["env".to_owned()];
+    argv.extend(
+        environment
+            .iter()
+            .map(|(name, value)| format!("{name}={value}")),
+    );
+    argv.extend([
         binary().display().to_string(),
         "run".into(),
         "--config".into(),
-        config,
-    ];
-    let mut node = Process::start("quorumsql run", None, &argv, &directory.path().join("log"));
+        configure(directory, host),
+    ]);
+    let mut node = Process::start("quorumsql run", None, &argv, &directory.join("log"));
     node.wait_ready(PATIENCE, || {
         connects(&format!("{host}:{ADMIN_MYSQL}")) && connects(&format!("{host}:6034"))
     });
+    node
+}
+
+#[test]
+fn a_data_directory_of_level_4_keeps_its_rows_history_and_decisions() {
+    let (directory, host) = (unpack(4), format!("{}.1", own_net()));
+    let state = directory.path().join("data/state.db");
+    let before = layout(&state);
+    let node = start(directory.path(), &host, &[]);
+    run(async {
+        assert_contents_of_level_4(&host).await;
+        assert_eq!(layout(&state), before, "one can go back");
+    });
+    drop(node);
+
+    let _node = start(directory.path(), &host, &[NEXT]);
+    run(async {
+        eventually("the upgrade", PATIENCE, async || {
+            ctl(&host, &["upgrade", "finalize"]).status.success()
+        })
+        .await;
+        assert_ne!(layout(&state), before);
+        assert_contents_of_level_4(&host).await;
+
+        let mut conn = admin(&host).await;
+        let rules = "SELECT group_concat(comment) FROM runtime_mysql_query_rules";
+        assert_eq!(one(&mut conn, rules).await, "second");
+        done(&mut conn, &["ROLLBACK CONFIG TO 2 FOR MYSQL QUERY RULES"]).await;
+        assert_eq!(one(&mut conn, rules).await, "first");
+    });
+}
+
+#[test]
+fn the_snapshot_of_level_4_restores_a_lost_state() {
+    let (directory, host) = (unpack(4), format!("{}.1", own_net()));
+    // Reading its layout has merged the write-ahead log into this file.
+    std::fs::remove_file(directory.path().join("data/state.db")).expect("it is there");
+    let _node = start(directory.path(), &host, &[]);
+    run(assert_contents_of_level_4(&host));
+}
+
+/// Compares answers with those of the build that wrote the directory. Each paragraph of the file is
+/// a query and its rows.
+async fn assert_contents_of_level_4(host: &str) {
+    let mut conn = admin(host).await;
+    done(
+        &mut conn,
+        &["/* linearizable */ SELECT 1 FROM mysql_servers"],
+    )
+    .await;
+    for paragraph in include_str!("kept/level-4.txt").split("\n\n") {
+        let (sql, expected) = paragraph.split_once('\n').expect("a query and rows");
+        let rows = text(&mut conn, sql).await;
+        let rows: Vec<_> = rows.iter().map(|row| row.join("|")).collect();
+        assert_eq!(rows, expected.lines().collect::<Vec<_>>(), "{sql}");
+    }
+}
+
+#[test]
+fn a_data_directory_of_levels_1_to_3_starts_and_goes_on_with_all_it_had() {
+    (1..=3).for_each(start_and_upgrade);
+}
+
+fn start_and_upgrade(level: u32) {
+    let (directory, host) = (unpack(level), format!("{}.1", own_net()));
+    let state = directory.path().join("data/state.db");
+    let before = layout(&state);
+    let _node = start(directory.path(), &host, &[]);
     run(async {
         let mut conn = admin(&host).await;
         for (sql, expected) in [
