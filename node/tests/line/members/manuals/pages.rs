@@ -57,6 +57,11 @@ impl Page {
             .collect()
     }
 
+    /// The text outside fenced blocks.
+    pub(super) fn prose(&self) -> String {
+        self.text.split("```").step_by(2).collect()
+    }
+
     pub(super) fn blocks(&self) -> Vec<Block> {
         let fenced = self.text.split("```").skip(1).step_by(2);
         fenced
