@@ -6,7 +6,6 @@ use std::{
     sync::Arc,
 };
 
-use openraft::storage::RaftLogStorage;
 use parking_lot::Mutex;
 use prost::Message;
 use quorumsql_proto::peer as pb;

@@ -130,7 +130,7 @@ LOAD ADMIN VARIABLES TO RUNTIME
 ----
 error 1045 28000: ProxySQL Admin Error: LOAD ADMIN VARIABLES TO RUNTIME refused: …nobody could log in…
 
-# A row that is deleted: LOAD keeps what is in force, as in the reference, and SET brings the row back.
+# A row that is deleted: LOAD keeps what is in force, as in ProxySQL, and SET brings the row back.
 
 DELETE FROM global_variables
 ----
