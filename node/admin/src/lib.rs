@@ -4,7 +4,7 @@
 //! sql_server face ─► session ─► parse ─► write, LOAD, SAVE, SET ─► Consensus::submit ─► leader, log, quorum, applied here
 //!                                  └───► SELECT, SHOW ─► Consensus::barrier ─► read (per-statement tables, authoriser)
 //! ```
-//! Reading order: [`parse`], [`session`], [`read`], [`tables`], [`show`].
+//! Reading order: `parse`, `session`, `read`, `tables`, `show`.
 #![forbid(unsafe_code)]
 
 mod audit;

@@ -102,7 +102,7 @@ fn a_data_directory_of_level_4_keeps_its_rows_history_and_decisions() {
     let before = layout(&state);
     let node = start(directory.path(), &host, &[]);
     run(async {
-        assert_contents_of_level_4(&host).await;
+        assert_contents_of_level_4(&host, 0).await;
         assert_eq!(layout(&state), before, "one can go back");
     });
     drop(node);
@@ -114,7 +114,8 @@ fn a_data_directory_of_level_4_keeps_its_rows_history_and_decisions() {
         })
         .await;
         assert_ne!(layout(&state), before);
-        assert_contents_of_level_4(&host).await;
+        // The upgrade is a revision of its own.
+        assert_contents_of_level_4(&host, 1).await;
 
         let mut conn = admin(&host).await;
         let rules = "SELECT group_concat(comment) FROM runtime_mysql_query_rules";
@@ -130,12 +131,12 @@ fn the_snapshot_of_level_4_restores_a_lost_state() {
     // Reading its layout has merged the write-ahead log into this file.
     std::fs::remove_file(directory.path().join("data/state.db")).expect("it is there");
     let _node = start(directory.path(), &host, &[]);
-    run(assert_contents_of_level_4(&host));
+    run(assert_contents_of_level_4(&host, 0));
 }
 
 /// Compares answers with those of the build that wrote the directory. Each paragraph of the file is
-/// a query and its rows.
-async fn assert_contents_of_level_4(host: &str) {
+/// a query and its rows. The history begins with `later_revisions` that the file cannot have.
+async fn assert_contents_of_level_4(host: &str, later_revisions: usize) {
     let mut conn = admin(host).await;
     done(
         &mut conn,
@@ -145,7 +146,9 @@ async fn assert_contents_of_level_4(host: &str) {
     for paragraph in include_str!("kept/level-4.txt").split("\n\n") {
         let (sql, expected) = paragraph.split_once('\n').expect("a query and rows");
         let rows = text(&mut conn, sql).await;
-        let rows: Vec<_> = rows.iter().map(|row| row.join("|")).collect();
+        let is_history = sql.starts_with("SHOW CONFIG HISTORY");
+        let kept = &rows[if is_history { later_revisions } else { 0 }..];
+        let rows: Vec<_> = kept.iter().map(|row| row.join("|")).collect();
         assert_eq!(rows, expected.lines().collect::<Vec<_>>(), "{sql}");
     }
 }
