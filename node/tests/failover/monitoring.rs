@@ -31,7 +31,7 @@ fn the_monitor_reports_health_and_lag_of_a_mariadb_pair() {
 #[test]
 fn the_monitor_reports_lag_and_hung_commits_of_a_mysql_9_pair() {
     let plugins = [
-        "--plugin-dir=/usr/lib/mysql/plugin",
+        &Mysql9::plugin_dir(),
         "--plugin-load-add=semisync_source.so;semisync_replica.so",
     ];
     let [writer, replica] = [1, 2].map(|id| Mysql9::start(id, &plugins));

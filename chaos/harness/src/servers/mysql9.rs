@@ -44,7 +44,8 @@ impl Mysql9 {
     }
 
     /// The option that names the directory of plugins.
-    pub(super) fn plugin_dir() -> String {
+    #[must_use]
+    pub fn plugin_dir() -> String {
         let directory = prefix().map_or("/usr/lib/mysql/plugin".into(), |prefix| {
             prefix.join("lib/plugin")
         });
