@@ -66,7 +66,7 @@ pub(crate) const STATEMENTS: &[Statement] = &[
     say(2, "CALL half_report()").fails(&[("1644", &[])]),
     say(2, "CALL locks()").answers(BriefLock),
     say(2, "CALL adds()").does(&[NewId]),
-    say(1, "CALL sets()").fails(&[("1644", &[Forget("v")])]),
+    say(1, "CALL sets_variable()").fails(&[("1644", &[Forget("v")])]),
     say(1, "SELECT next_no()"),
     say(2, "SELECT SLEEP(0.02)"),
     say(1, "SELECT nothing").fails(&[("1054", &[])]),

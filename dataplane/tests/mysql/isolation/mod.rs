@@ -103,7 +103,7 @@ async fn all(proxy: &Proxy, server: u16) {
             "CREATE DATABASE other CHARACTER SET latin1",
             "CREATE PROCEDURE counts() BEGIN DECLARE n INT; GET DIAGNOSTICS n = NUMBER; SELECT n; END",
             "CREATE PROCEDURE modes() SET SESSION sql_mode = 'ANSI'",
-            "CREATE FUNCTION sets() RETURNS INT NO SQL BEGIN SET @inside = 2; RETURN 1; END",
+            "CREATE FUNCTION sets_variable() RETURNS INT NO SQL BEGIN SET @inside = 2; RETURN 1; END",
             "CREATE PROCEDURE changes() BEGIN SET @inside = 1; SET SESSION lock_wait_timeout = 77; END",
         ],
     )

@@ -15,7 +15,7 @@ const MADE: &[&str] = &[
     "CREATE TABLE notes (parent BIGINT, who TEXT)",
     "CREATE TRIGGER parents BEFORE INSERT ON notes FOR EACH ROW SET NEW.parent = LAST_INSERT_ID()",
     "CREATE PROCEDURE begins() BEGIN START TRANSACTION; SIGNAL SQLSTATE '45000'; END",
-    "CREATE PROCEDURE manual() BEGIN SET autocommit = 0; SIGNAL SQLSTATE '45000'; END",
+    "CREATE PROCEDURE stops_autocommit() BEGIN SET autocommit = 0; SIGNAL SQLSTATE '45000'; END",
     "CREATE PROCEDURE transfer() BEGIN START TRANSACTION; UPDATE accounts SET money = 0; SIGNAL SQLSTATE '45000'; END",
     "CREATE PROCEDURE report(n INT) BEGIN CREATE TEMPORARY TABLE IF NOT EXISTS numbers (a INT); INSERT INTO numbers VALUES (n); \
      SIGNAL SQLSTATE '45000'; END",
@@ -80,7 +80,7 @@ async fn count(client: &mut Conn, who: &str) -> String {
 }
 
 async fn transactions_of_failed_procedures(proxy: &Proxy, admin: &mut Conn) {
-    for (call, number) in [("CALL begins()", 1), ("CALL manual()", 2)] {
+    for (call, number) in [("CALL begins()", 1), ("CALL stops_autocommit()", 2)] {
         let (mut a, mut b) = (proxy.client().await, proxy.client().await);
         assert_eq!(error(&mut a, call).await, 1644);
         run(

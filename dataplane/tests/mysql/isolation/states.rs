@@ -341,7 +341,7 @@ pub(crate) const STATES: &[(Kept, &[&str], &str)] = &[
     ),
     (
         Pinned,
-        &["SELECT /*+ SET_VAR(sort_buffer_size = 262144) */ sets()"],
+        &["SELECT /*+ SET_VAR(sort_buffer_size = 262144) */ sets_variable()"],
         "SELECT @inside",
     ),
     (
@@ -360,7 +360,7 @@ pub(crate) const STATES: &[(Kept, &[&str], &str)] = &[
     // What is not tracked.
     (
         Pinned,
-        &["SET STATEMENT max_statement_time = 5 FOR SELECT sets()"],
+        &["SET STATEMENT max_statement_time = 5 FOR SELECT sets_variable()"],
         "SELECT @inside",
     ),
     (Pinned, &["SET @a=5"], "SELECT @a"),
