@@ -4,7 +4,6 @@
 pub(crate) mod clients;
 mod compare;
 mod consensus;
-mod instructions;
 mod leader_loss;
 mod learners;
 mod load;
@@ -35,8 +34,6 @@ enum Part {
     Mysql,
     /// PostgreSQL point selects and calls of a function by pgbench: directly, through HAProxy, through PgBouncer, through one node.
     Pgsql,
-    /// Instructions for one point select in both protocols, by callgrind.
-    Instructions,
     /// Idle clients, big results, rules that do not match.
     Memory,
     /// Clusters of 1, 3 and 5 nodes: commits, LOAD until live, reads, leaders that end, idle nodes.
@@ -71,7 +68,7 @@ pub(crate) struct BenchArgs {
     /// All figures in half the time: runs of a second, no cluster of five, one end of a leader of each kind, 21,000 users, 5 failovers.
     #[arg(long, conflicts_with_all = ["seconds", "users", "failovers"])]
     short: bool,
-    /// Another build of the node, which has its turns in the parts mysql, pgsql, instructions and memory.
+    /// Another build of the node, which has its turns in the parts mysql, pgsql and memory.
     #[arg(long, value_name = "BINARY")]
     against: Option<PathBuf>,
 }
@@ -129,7 +126,6 @@ pub(crate) fn run(args: &BenchArgs) -> anyhow::Result<()> {
     for part in [
         Part::Mysql,
         Part::Pgsql,
-        Part::Instructions,
         Part::Memory,
         Part::Consensus,
         Part::Snapshot,
@@ -154,11 +150,6 @@ pub(crate) fn run(args: &BenchArgs) -> anyhow::Result<()> {
                 &clients,
                 extent.seconds,
             )],
-            Part::Instructions => [Protocol::Mysql, Protocol::Pgsql]
-                .into_iter()
-                .filter(|&protocol| generator(protocol) && wanted("valgrind", "valgrind"))
-                .map(|protocol| instructions::point_selects(protocol, against))
-                .collect(),
             Part::Memory => [Protocol::Mysql, Protocol::Pgsql]
                 .map(|protocol| memory(&runtime, protocol, against, extent.seconds))
                 .into(),

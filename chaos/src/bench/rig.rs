@@ -48,8 +48,7 @@ pub(crate) struct Rig {
     pub(crate) protocol: Protocol,
     /// Direct first, the node last.
     pub(crate) ways: Vec<Way>,
-    /// One for each of [`Self::nodes`].
-    pub(crate) demos: Vec<Demo>,
+    _nodes: Vec<Demo>,
     _haproxy: Option<HaProxy>,
     _pgbouncer: Option<PgBouncer>,
     _server: Server,
@@ -140,7 +139,7 @@ impl Rig {
         Ok(Self {
             protocol,
             ways,
-            demos: nodes,
+            _nodes: nodes,
             _haproxy: haproxy,
             _pgbouncer: pgbouncer,
             _server: server,
