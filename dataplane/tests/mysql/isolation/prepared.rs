@@ -263,6 +263,9 @@ pub(crate) async fn types_are_ones_own(proxy: &Proxy, server: u16) {
             for (who, bound) in *executions {
                 let fresh = direct.prep(*sql).await.expect("the statement is good");
                 let expected = bind(&mut direct, &fresh, (bound.value(),)).await;
+                // MySQL 9.6 describes a DATETIME with 6 decimals at first, and with those of its
+                // value when the same statement runs again.
+                let repeated = bind(&mut direct, &fresh, (bound.value(),)).await;
                 direct
                     .close(fresh)
                     .await
@@ -270,7 +273,7 @@ pub(crate) async fn types_are_ones_own(proxy: &Proxy, server: u16) {
                 let client = &mut clients[*who];
                 let got = bind(client, &statements[*who], (bound.value(),)).await;
                 // NULL is of every type.
-                if got != expected && !matches!(bound, Bound::Null) {
+                if got != expected && got != repeated && !matches!(bound, Bound::Null) {
                     wrong.push(format!("{sql} {executions:?}: {who} {bound:?}\n    through {got}\n    direct  {expected}"));
                 }
                 // Warnings would keep the connection.
