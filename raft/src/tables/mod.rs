@@ -31,7 +31,7 @@ pub use variables::{
 
 /// The feature level of this build and its newest schema version, one number for both. It counts what a member must know to take part:
 /// tables and what is in them, and operations of the log (`state_machine::apply::level_of`).
-const LEVEL: u32 = 4;
+const LEVEL: u32 = 5;
 
 /// A group of tables, or of variables with one prefix, that moves between layers as a whole.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
