@@ -81,6 +81,23 @@ install_newer_psql() {
     done
 }
 
+# The newest servers, for --long. They are outside target/, which their accounts may be unable to read.
+newer_servers=${TMPDIR:-/tmp}/quorumsql-newer
+
+install_newer_servers() {
+    has_micromamba || die "--long needs micromamba, for PostgreSQL 18"
+    mkdir -p "$newer_servers"
+    programs=$newer_servers conda_forge postgres postgresql=18.6
+    [ -e "$newer_servers/mariadb/installed" ] && return
+    packages debootstrap
+    say "installing MariaDB 11.8 from Debian 13 into $newer_servers/mariadb"
+    rm -rf "$newer_servers/mariadb"
+    debootstrap --variant=minbase --include=mariadb-server-core,mariadb-client-core trixie \
+        "$newer_servers/mariadb" >"$newer_servers/debootstrap.log" 2>&1 ||
+        die "debootstrap failed: $(tail -1 "$newer_servers/debootstrap.log")"
+    touch "$newer_servers/mariadb/installed"
+}
+
 install_linters() {
     local ruff=0.16.9
     if has_micromamba; then
@@ -111,7 +128,7 @@ install_test_programs() {
     newest_packages mariadb-server mariadb-client galera-4 \
         postgresql-15 postgresql-client postgresql-client-15 libpq5 \
         haproxy sysbench curl ca-certificates iproute2 util-linux rsync lsof nftables \
-        libfaketime openssl gdb
+        libfaketime openssl gdb libdbd-mariadb-perl
     install_nextest
     install_mysql9
     install_newer_psql

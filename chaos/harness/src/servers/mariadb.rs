@@ -1,6 +1,6 @@
-//! MariaDB 10.11 of Debian.
+//! MariaDB 10.11 of Debian, or that of a newer Debian whose root directory is `QUORUMSQL_MARIADB_ROOT`.
 
-use std::env::temp_dir;
+use std::env::{self, consts::ARCH, temp_dir};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ impl MariaDb {
         let dir = directory("mariadb");
         copy_data(
             &temp_dir(),
-            PROGRAM.as_ref(),
+            format!("{}{PROGRAM}", other_root().unwrap_or_default()).as_ref(),
             &[MYSQL_ACCOUNTS],
             &dir.path().join("data"),
             Self::initialise,
@@ -116,16 +116,16 @@ impl MariaDb {
         let dir = directory("mariadb");
         let base = dir.path().display().to_string();
         let _chown = run(&["chown", "mysql:mysql", &base]);
-        let (data, tmpdir) = (format!("--datadir={base}/data"), format!("--tmpdir={base}"));
-        let options = [
-            "--no-defaults",
-            "--user=mysql",
-            &data,
-            &tmpdir,
-            "--skip-test-db",
-            "--auth-root-authentication-method=normal",
-        ];
-        let _init = run(&[&["mariadb-install-db"], &options[..]].concat());
+        match other_root() {
+            None => install(&[], "mysql", &base),
+            Some(root) => {
+                let inside = TempDir::new_in(format!("{root}/tmp")).expect("a temporary directory");
+                let made = inside.path().display().to_string();
+                install(&["chroot", &root], "root", &made[root.len()..]);
+                let _moved = run(&["mv", &format!("{made}/data"), &base]);
+                let _chown = run(&["chown", "-R", "mysql:mysql", &base]);
+            }
+        }
         let mut server = Self::boot(dir, 1, &[]);
         let _accounts = server.root(MYSQL_ACCOUNTS);
         server.process.stop();
@@ -138,12 +138,8 @@ impl MariaDb {
         let _chown = run(&["chown", "mysql:mysql", &base]);
         let port = free_port();
         // Servers that start clean their temporary directory, and would delete each other's files in a common one.
-        let mut argv = words(&[
-            PROGRAM,
-            "--no-defaults",
-            "--user=mysql",
-            "--bind-address=127.0.0.1",
-        ]);
+        let mut argv = command();
+        argv.extend(words(&["--user=mysql", "--bind-address=127.0.0.1"]));
         argv.extend([
             format!("--datadir={base}/data"),
             format!("--tmpdir={base}"),
@@ -217,6 +213,43 @@ impl MariaDb {
         self.process
             .wait_ready(Duration::from_secs(120), || greets(self.port));
     }
+}
+
+fn other_root() -> Option<String> {
+    env::var("QUORUMSQL_MARIADB_ROOT").ok()
+}
+
+/// The server with its first options. That of another root runs with that root's libraries, but in
+/// no chroot, so the paths that tests give it are valid.
+fn command() -> Vec<String> {
+    let Some(root) = other_root() else {
+        return words(&[PROGRAM, "--no-defaults"]);
+    };
+    let libraries = format!("{root}/usr/lib/{ARCH}-linux-gnu");
+    words(&[
+        &format!("{root}/usr/bin/ld.so"),
+        "--library-path",
+        &libraries,
+        &format!("{root}{PROGRAM}"),
+        "--no-defaults",
+        &format!("--basedir={root}/usr"),
+        &format!("--plugin-dir={root}/usr/lib/mysql/plugin"),
+    ])
+}
+
+/// Makes the system tables in `base`/data; `runner` is what starts the program.
+fn install(runner: &[&str], user: &str, base: &str) {
+    let command = [
+        "mariadb-install-db",
+        "--no-defaults",
+        "--force",
+        &format!("--user={user}"),
+        &format!("--datadir={base}/data"),
+        &format!("--tmpdir={base}"),
+        "--skip-test-db",
+        "--auth-root-authentication-method=normal",
+    ];
+    let _installed = run(&[runner, &command].concat());
 }
 
 fn spawn(argv: &[String], dir: &TempDir) -> Process {

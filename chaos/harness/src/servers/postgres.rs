@@ -1,6 +1,6 @@
-//! PostgreSQL 15 of Debian.
+//! PostgreSQL 15 of Debian, or the one whose programs are in the directory `QUORUMSQL_POSTGRES`.
 
-use std::env::temp_dir;
+use std::env::{self, temp_dir};
 use std::fs;
 use std::time::Duration;
 
@@ -10,7 +10,6 @@ use super::prepared::copy_data;
 use super::{directory, words};
 use crate::process::{Process, Signal, connects, free_port, run, signal_pid, wait_for};
 
-const BIN: &str = "/usr/lib/postgresql/15/bin";
 const ACCOUNTS: &str = "CREATE ROLE demo LOGIN SUPERUSER PASSWORD 'demo'; CREATE ROLE monitor LOGIN PASSWORD 'monitor'; GRANT pg_monitor TO monitor;";
 
 /// A running PostgreSQL, SCRAM-SHA-256 for every TCP login.
@@ -32,10 +31,10 @@ impl Postgres {
     #[must_use]
     pub fn start(extra: &[&str]) -> Self {
         let dir = directory("postgres");
-        let (program, data) = (format!("{BIN}/postgres"), dir.path().join("data"));
+        let (server, data) = (program("postgres"), dir.path().join("data"));
         copy_data(
             &temp_dir(),
-            program.as_ref(),
+            server.as_ref(),
             &[ACCOUNTS],
             &data,
             Self::initialise,
@@ -56,7 +55,7 @@ impl Postgres {
         let password = format!("{base}/password");
         fs::write(&password, "postgres\n").expect("the directory is ours");
         let _chown = run(&["chown", "-R", "postgres:postgres", &base]);
-        let (data, initdb) = (format!("{base}/data"), format!("{BIN}/initdb"));
+        let (data, initdb) = (format!("{base}/data"), program("initdb"));
         let pwfile = format!("--pwfile={password}");
         let as_postgres = ["runuser", "-u", "postgres", "--", &initdb, "-D", &data];
         let options = [
@@ -82,7 +81,7 @@ impl Postgres {
         let base = dir.path().display().to_string();
         let _chown = run(&["chown", "postgres:postgres", &base]);
         let port = free_port();
-        let mut argv = vec![format!("{BIN}/postgres")];
+        let mut argv = vec![program("postgres")];
         argv.extend(words(&[
             "-D",
             &format!("{base}/data"),
@@ -120,7 +119,7 @@ impl Postgres {
         let dir = directory("standby");
         let base = dir.path().display().to_string();
         let _chown = run(&["chown", "-R", "postgres:postgres", &base]);
-        let (data, backup) = (format!("{base}/data"), format!("{BIN}/pg_basebackup"));
+        let (data, backup) = (format!("{base}/data"), program("pg_basebackup"));
         let source = self.conninfo();
         let _copied = run(&[
             "runuser",
@@ -173,7 +172,7 @@ impl Postgres {
     /// Ends a standby's recovery; returns when it takes writes.
     pub fn promote(&self) {
         let (control, data) = (
-            format!("{BIN}/pg_ctl"),
+            program("pg_ctl"),
             self.dir.path().join("data").display().to_string(),
         );
         let _promoted = run(&[
@@ -330,7 +329,7 @@ impl Postgres {
             self.dir.path().display().to_string(),
             self.port.to_string(),
         );
-        let ready = format!("{BIN}/pg_isready");
+        let ready = program("pg_isready");
         let answers = || {
             std::process::Command::new(&ready)
                 .args(["-q", "-h", &socket, "-p", &port])
@@ -340,6 +339,14 @@ impl Postgres {
         self.process
             .wait_ready(Duration::from_secs(60), || connects(&address) && answers());
     }
+}
+
+fn program(name: &str) -> String {
+    let directory = env::var("QUORUMSQL_POSTGRES");
+    format!(
+        "{}/{name}",
+        directory.as_deref().unwrap_or("/usr/lib/postgresql/15/bin")
+    )
 }
 
 /// At SIGTERM it would wait for its clients to leave.
