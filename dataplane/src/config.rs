@@ -20,6 +20,9 @@ use crate::tls::{ClientTls, ServerTls};
 /// The version of a MySQL greeting where none is set and no server has told its own.
 pub const FALLBACK_VERSION: &str = "8.0.11";
 
+/// The default of `max_allowed_packet`.
+pub(crate) const MAX_PACKET: u32 = 64 << 20;
+
 /// What is in force on a node. Published in one step, so that rules never name a hostgroup whose servers are yet to come; a part
 /// that has not changed keeps its `Arc`, and nothing is derived from it anew.
 #[derive(Clone, Debug, Default)]
@@ -360,7 +363,7 @@ impl Default for Variables {
             free_connections_pct: 10,
             connection_max_age: Duration::from_secs(60),
             ping_interval_server: Duration::from_millis(120_000),
-            max_allowed_packet: 67_108_864,
+            max_allowed_packet: MAX_PACKET,
             default_schema: "information_schema".into(),
             server_version: FALLBACK_VERSION.into(),
             server_version_by_interface: Vec::new(),

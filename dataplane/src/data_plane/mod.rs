@@ -8,6 +8,7 @@ use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -224,6 +225,19 @@ impl DataPlane {
     /// Closes idle connections to a PostgreSQL database, as another node asks.
     pub async fn vacate(&self, database: String) {
         self.plane.shared.vacate_here(database, None).await;
+    }
+
+    /// Empties the pools of a protocol. Idle connections are closed when it returns; those in use are
+    /// closed when their sessions give them back.
+    pub async fn retire_connections(&self, protocol: Protocol) {
+        let shared = &self.plane.shared;
+        shared.rows.retire_connections(protocol);
+        if protocol == Protocol::Pgsql {
+            // What servers have told logins so far is not told again from memory.
+            shared.logins.new_defaults.fetch_add(1, Ordering::Relaxed);
+        }
+        let mut swept = shared.ask(|ctx| ctx.sweep_pools()).await;
+        while swept.recv().await.is_some() {}
     }
 
     /// How MySQL servers have greeted this node.

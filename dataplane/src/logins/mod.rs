@@ -17,7 +17,7 @@ pub(crate) mod accounts;
 pub(crate) mod versions;
 
 use std::collections::HashMap;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex as StdMutex};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -61,6 +61,8 @@ pub(crate) struct Logins {
     pub(crate) known_servers: KnownServers,
     /// How MySQL servers have greeted.
     pub(crate) versions: ServerVersions,
+    /// The largest `max_allowed_packet` that a MySQL server has told a login.
+    pub(crate) max_packet: AtomicU32,
     /// How often clients have changed what new PostgreSQL sessions begin with (`ALTER ROLE … SET`).
     pub(crate) new_defaults: AtomicU64,
     /// When a client has made or changed PostgreSQL functions last, in microseconds.

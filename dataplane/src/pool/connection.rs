@@ -29,6 +29,8 @@ pub(super) struct ServerConnection<D: Dialect> {
     /// It was opened for a hostgroup without multiplexing, and never serves a second session.
     pub(super) is_reserved: bool,
     pub(super) born: u64,
+    /// That of all rows when it was dialled; with the next, it is retired.
+    pub(super) epoch: u64,
     /// By how many 1024ths of the greatest age it ends earlier, so that connections that were opened together do not end together.
     pub(super) age_jitter: u64,
     /// When a session had it last.
@@ -138,6 +140,14 @@ impl<D: Dialect> PooledConnection<D> {
     #[must_use]
     pub fn is_current(&self) -> bool {
         self.row().keeps_connections()
+    }
+
+    /// Whether it is closed when it comes back, for its age or by an operator's command. A session
+    /// that only finds it handy must not keep it: what its login was given may be outdated.
+    #[must_use]
+    pub fn is_retired(&self) -> bool {
+        let now = self.pool.worker.ticker().now();
+        !self.inner().is_reserved && self.pool.is_retired(self.inner(), now)
     }
 
     /// Whether its server is out of service for running work, too: a session asks before each statement on a connection that it has kept.
@@ -289,8 +299,14 @@ impl<D: Dialect> Pool<D> {
         let row = &connection.slot;
         !row.keeps_connections()
             || row.slots.held() > row.slots.max()
-            || connection.is_too_old(now, self.max_age.get())
-            || row.refuses(&connection.key)
+            || self.is_retired(connection, now)
+    }
+
+    /// Whether a new login must take its place.
+    fn is_retired(&self, connection: &ServerConnection<D>, now: u64) -> bool {
+        connection.is_too_old(now, self.max_age.get())
+            || connection.epoch != self.worker.rows.epoch(D::PROTOCOL)
+            || connection.slot.refuses(&connection.key)
     }
 
     /// Makes a healthy connection (counted nowhere) idle. At the limit it goes to the first client of this worker that waits for one like it, or

@@ -89,9 +89,16 @@ impl ConnectError {
         self.fault() == Fault::Server && !matches!(self, Self::Tls(_) | Self::UnknownServer(_))
     }
 
-    /// Whether the server keeps the user out: ER_ACCESS_DENIED_ERROR; class 28 of PostgreSQL, which it also says of a role whose time is over.
+    /// Whether the server keeps the user out: a wrong or expired password, a locked account, a
+    /// failed `init_connect`; class 28 of PostgreSQL, which it also says of a role whose time is over.
     pub(super) fn is_refusal(&self) -> bool {
-        matches!(self, Self::Server { error: ServerError { code, sqlstate, .. }, .. } if *code == 1045 || *code == 0 && sqlstate.starts_with(b"28"))
+        let Self::Server { error, .. } = self else {
+            return false;
+        };
+        match error.code {
+            0 => error.sqlstate.starts_with(b"28"),
+            code => matches!(code, 1045 | 1184 | 1698 | 1862 | 3118 | 3955 | 4150 | 4151),
+        }
     }
 }
 

@@ -263,10 +263,11 @@ impl<D: Dialect> Pool<D> {
                     .guard(PING_TIMEOUT, Box::pin(D::ping(&mut pinged)))
                     .await
                 {
-                    Ok(Ok(())) => pinged
-                        .take()
-                        .into_iter()
-                        .for_each(|idle| pool.give_back(idle)),
+                    Ok(Ok(())) => match pinged.take() {
+                        Some(idle) if pool.is_unwanted(&idle, now) => drop(idle.close()),
+                        Some(idle) => pool.give_back(idle),
+                        None => {}
+                    },
                     _ => {
                         tracing::debug!(server = %pinged.address(), "idle connection does not answer its ping")
                     }

@@ -18,6 +18,8 @@ pub struct KeyParts {
     pub startup: Vec<(String, String)>,
     /// Capability bits that change results (MySQL).
     pub capabilities: u64,
+    /// Collation id of the handshake (MySQL). Only the server knows what a login with it gets.
+    pub collation: u8,
 }
 
 /// Shared [`KeyParts`] with their hash. Take one per session from its pool, clone it freely. Two that share are equal at a glance.

@@ -24,7 +24,7 @@ impl<D: Dialect> Pool<D> {
         login: &D::Login,
         variables: &Variables,
     ) -> Result<Box<ServerConnection<D>>, ConnectError> {
-        let dialled = Instant::now();
+        let (dialled, epoch) = (Instant::now(), self.worker.rows.epoch(D::PROTOCOL));
         let attempt = pin!(D::connect(&self.worker, server, key, login));
         let outcome = self
             .worker
@@ -56,6 +56,7 @@ impl<D: Dialect> Pool<D> {
                     setup: server.attributes.setup.clone(),
                     is_reserved: !server.attributes.multiplex,
                     born: now,
+                    epoch,
                     age_jitter,
                     last_used: now,
                     last_heard: now,

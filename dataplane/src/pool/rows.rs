@@ -37,6 +37,8 @@ pub struct ServerRows {
     has_handovers: AtomicBool,
     /// How many drains have ended.
     drained: AtomicU64,
+    /// By protocol: how often an operator has retired all connections.
+    epochs: [AtomicU64; 2],
     pub(super) throttle: Mutex<Throttle>,
     pub(crate) fences: Arc<ArcSwap<Vec<Fence>>>,
     pub(crate) suspects: broadcast::Sender<(Protocol, ServerAddress)>,
@@ -49,6 +51,7 @@ impl ServerRows {
             wanted: (0..workers).map(|_| Notify::new()).collect(),
             has_handovers: AtomicBool::new(false),
             drained: AtomicU64::new(0),
+            epochs: Default::default(),
             throttle: Mutex::default(),
             fences: Arc::default(),
             suspects: broadcast::Sender::new(SUSPECTS),
@@ -62,6 +65,16 @@ impl ServerRows {
                 wanted.notify_one();
             }
         }
+    }
+
+    /// No connection that is open, or being opened, is given to another client from now on.
+    pub(crate) fn retire_connections(&self, protocol: Protocol) {
+        self.epochs[protocol.index()].fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Grows with each [`Self::retire_connections`].
+    pub(super) fn epoch(&self, protocol: Protocol) -> u64 {
+        self.epochs[protocol.index()].load(Ordering::Relaxed)
     }
 
     /// Has all workers look at what is in force now, and not only at their next tick.

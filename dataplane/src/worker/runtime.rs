@@ -270,7 +270,8 @@ impl WorkerContext {
 
     /// Tells sessions whose server has gone out of service, and looks after the pools.
     fn keep_up(&self) {
-        let (config, tick) = (self.config(), self.ticker().now());
+        // Asking for the configuration brings the generation up to date.
+        let (_config, tick) = (self.config(), self.ticker().now());
         let generation = self.generation() + self.rows.advance();
         let (swept, at) = self.swept.get();
         if swept != generation {
@@ -281,13 +282,19 @@ impl WorkerContext {
         }
         if swept != generation || tick >= at + SWEEP_TICKS {
             self.swept.set((generation, tick));
-            self.pools
-                .borrow()
-                .iter()
-                .for_each(|pool| Rc::clone(pool).sweep(&config));
+            self.sweep_pools();
         } else {
             self.serve_waiters();
         }
+    }
+
+    /// Closes the idle connections that are not wanted any more.
+    pub(crate) fn sweep_pools(&self) {
+        let config = self.config();
+        self.pools
+            .borrow()
+            .iter()
+            .for_each(|pool| Rc::clone(pool).sweep(&config));
     }
 
     /// Gives idle connections to those who wait for their servers.

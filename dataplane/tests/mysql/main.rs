@@ -1,10 +1,12 @@
 //! The MySQL data plane in front of real and scripted servers.
 #![allow(clippy::unwrap_used, reason = "a step that fails fails the test")]
 
+mod accounts;
 mod failures;
 mod isolation;
 mod protocol;
 mod raw;
 mod sessions;
+mod sets;
 mod statements;
 mod support;

@@ -51,6 +51,11 @@ impl Raw {
 
     /// A client that is logged in as `demo`.
     pub(crate) fn log_in(port: u16, capabilities: Capabilities) -> Self {
+        Self::log_in_with(port, capabilities, 45)
+    }
+
+    /// The same with this collation id in its handshake.
+    pub(crate) fn log_in_with(port: u16, capabilities: Capabilities, charset: u8) -> Self {
         let (mut raw, greeting) = Self::connect(port);
         let proof = Proof::Clear(Zeroizing::new(b"demo".to_vec()));
         let (mut auth, plugin, reply) =
@@ -58,7 +63,7 @@ impl Raw {
         let response = HandshakeResponse {
             capabilities,
             max_packet: 1 << 24,
-            charset: 45,
+            charset,
             user: b"demo",
             auth: &reply,
             schema: Some(b"demo"),
@@ -145,6 +150,15 @@ impl Raw {
     /// Sends COM_QUERY.
     pub(crate) fn query(&mut self, sql: &str) {
         self.command(byte::QUERY, sql.as_bytes());
+    }
+
+    /// The one row of a statement, as its packet has it.
+    pub(crate) fn row(&mut self, sql: &str) -> String {
+        self.query(sql);
+        self.columns();
+        let row = String::from_utf8_lossy(&self.packet()).into_owned();
+        self.until_eof();
+        row
     }
 
     /// Definitions up to EOF, which is returned.

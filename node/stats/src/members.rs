@@ -1,4 +1,4 @@
-//! What nodes ask each other for an operator: process lists, totals, the audit, and KILL. It needs neither a leader nor a quorum.
+//! What nodes ask each other for an operator: process lists, totals, the audit, KILL, and to empty their pools. It needs neither a leader nor a quorum.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -46,6 +46,9 @@ pub(super) enum StatsRequest {
     Audit,
     /// Answered by whether the node has the session.
     Kill(u32, KillScope),
+    /// Answered by `()` when the idle connections are closed.
+    FlushMysqlPool,
+    FlushPgsqlPool,
 }
 
 /// The first rows of a list.
@@ -140,6 +143,12 @@ impl Statistics {
                 }
                 StatsRequest::Audit => serde_json::to_string(&self.audit.records().cut(max_bytes)),
                 StatsRequest::Totals => serde_json::to_string(&self.totals()),
+                StatsRequest::FlushMysqlPool => {
+                    serde_json::to_string(&self.dataplane.retire_connections(Protocol::Mysql).await)
+                }
+                StatsRequest::FlushPgsqlPool => {
+                    serde_json::to_string(&self.dataplane.retire_connections(Protocol::Pgsql).await)
+                }
                 StatsRequest::Kill(id, scope) => {
                     let signal = if scope == KillScope::Query {
                         Signal::KillQuery
@@ -245,6 +254,17 @@ impl Statistics {
         warnings: &mut Vec<String>,
     ) -> Vec<(MemberStatus, Vec<AuditRecord>)> {
         self.lists(StatsRequest::Audit, warnings)
+    }
+
+    /// Empties the pools of a protocol on all members at once; returns those that have not confirmed it.
+    pub async fn flush_pools(&self, protocol: Protocol) -> Vec<SilentMember> {
+        let request = match protocol {
+            Protocol::Mysql => StatsRequest::FlushMysqlPool,
+            Protocol::Pgsql => StatsRequest::FlushPgsqlPool,
+        };
+        let members = self.consensus.status().members.into_iter();
+        let answers = join_all(members.map(|member| self.ask::<()>(member, request))).await;
+        answers.into_iter().filter_map(Result::err).collect()
     }
 
     /// Ends a client's session or statement on the member whose slot is in its id; `false` = there is no such session.

@@ -21,6 +21,7 @@ mod kill;
 mod lone_node;
 mod members;
 mod overrides;
+mod pools;
 mod proxy_protocol;
 mod random_admin;
 mod replicated_rule;

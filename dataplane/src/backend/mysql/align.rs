@@ -60,7 +60,8 @@ impl Backend {
                 .is_some_and(|setup| setup.ignores(name))
         };
         steps.extend(
-            have.changes_to(goal)
+            have.changes_to(goal, self.state.product, &self.state.login.names)
+                .into_iter()
                 .filter(|(name, _)| !is_ignored(name))
                 .map(|(name, sql)| (Some(name), query(&sql))),
         );

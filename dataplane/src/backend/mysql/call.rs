@@ -7,12 +7,15 @@ use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::packet::{HEADER_LEN, decode_packet};
 use quorumsql_wire::mysql::reader::Reader;
 use quorumsql_wire::mysql::scanner::{MAX_CONTROL, ResponseKind, ResponseScanner, ServerResponse};
-use quorumsql_wire::mysql::{Capabilities, PacketWriter, WireError};
+use quorumsql_wire::mysql::{Capabilities, ErrPacket, PacketWriter, WireError};
 use thiserror::Error;
 
 use super::Backend;
 use crate::backend::AckWait;
 use crate::config::Protocol;
+
+/// `ER_NEW_ABORTING_CONNECTION`.
+const ABORTED: u16 = 1184;
 
 /// The connection is of no use any more.
 #[derive(Debug, Error)]
@@ -23,6 +26,9 @@ pub(crate) enum BrokenBackend {
     /// The server closed.
     #[error("server closed the connection")]
     Closed,
+    /// The server ends a connection that it has let in: its `init_connect` fails for the account.
+    #[error("{}", .0.message)]
+    Aborted(ErrPacket),
     /// Bytes.
     #[error(transparent)]
     Wire(#[from] WireError),
@@ -108,6 +114,9 @@ impl Backend {
         self.state.due -= 1;
         let answer = scanner.into_answer();
         self.state.on_answer(&answer);
+        if let Some(error) = answer.error.as_ref().filter(|error| error.code == ABORTED) {
+            return Err(BrokenBackend::Aborted(error.clone()));
+        }
         let outcome = if answer.error.is_some() {
             Err(payloads.pop().unwrap_or_default())
         } else {
@@ -178,6 +187,7 @@ impl Backend {
             .first()
             .and_then(|count| count.first())
             .copied()
+            .filter(|count| *count < 0xfb)
             .map_or(0, usize::from);
         let before = if self
             .state
@@ -220,6 +230,29 @@ impl Backend {
                 .as_deref()
                 .map(str::as_bytes),
         ))
+    }
+
+    /// The session's values of these variables; empty = the server does not tell.
+    pub(crate) async fn select_variables(
+        &mut self,
+        names: &[&str],
+    ) -> Result<Vec<Option<String>>, BrokenBackend> {
+        // As bytes, whatever the character set of results is.
+        let column = |name| format!("CAST(@@SESSION.{name} AS BINARY)");
+        let columns: Vec<_> = names.iter().map(column).collect();
+        self.select_row(&format!("SELECT {} LIMIT 1", columns.join(", ")))
+            .await
+    }
+
+    /// Whether the server is in service and has run a KILL since its start.
+    pub(crate) async fn has_killed(&mut self) -> Result<bool, BrokenBackend> {
+        const KILLS: &str = "SHOW GLOBAL STATUS WHERE Variable_name = 'Com_kill' AND Value > 0";
+        // Galera ends its connections when it loses its cluster, and goes on taking logins.
+        const IS_APART: &str = "SHOW GLOBAL STATUS WHERE Variable_name = 'wsrep_cluster_status' AND Value = 'non-Primary'";
+        Ok(
+            !self.select_row(KILLS).await?.is_empty()
+                && self.select_row(IS_APART).await?.is_empty(),
+        )
     }
 
     /// Runs a statement of our own that has no result set.

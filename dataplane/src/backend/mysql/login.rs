@@ -1,20 +1,21 @@
 //! Logging in at a server.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use quorumsql_io::Link;
 use quorumsql_wire::mysql::auth::RsaError;
 use quorumsql_wire::mysql::client_auth::{ClientAuth, ClientAuthError, ClientStep};
-use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::handshake::{
     Greeting, HandshakeResponse, MAX_LOGIN_PACKET, SslRequest, put_attribute,
 };
 use quorumsql_wire::mysql::{Capabilities, ErrPacket, OkPacket, Status, WireError};
 
 use super::super::LoginTarget;
-use super::call::{BrokenBackend, query};
+use super::call::BrokenBackend;
 use super::packets::Packets;
-use super::settings::{REPORT_CHANGES, Settings, handshake_id};
+use super::reset::LoginState;
+use super::settings::{Settings, handshake_id};
 use super::{
     Backend, BackendState, KEY_CAPABILITIES, PreparedStatements, Product, ServerLogin, Traces,
 };
@@ -155,104 +156,25 @@ pub(super) async fn connect(
             kills: Vec::new(),
             traces: Traces::Nothing,
             has_insert_id: false,
-            initial: Vec::new(),
+            login: LoginState::default(),
             is_new: true,
             is_ones_own: false,
-            is_galera: false,
             prepared: PreparedStatements::new(product),
         },
     };
-    let broken = |error: BrokenBackend| ConnectError::Protocol(error.to_string());
-    backend
-        .run_init_connect()
+    let max_packet = backend
+        .get_ready(login.charset)
         .await
-        .map_err(broken)?
+        .map_err(|error| match error {
+            BrokenBackend::Aborted(error) => refusal(error, Fault::Client),
+            error => ConnectError::Protocol(error.to_string()),
+        })?
         .map_err(|reason| ConnectError::of_init_connect(&reason))?;
-    backend.get_ready().await.map_err(broken)?;
+    worker
+        .logins
+        .max_packet
+        .fetch_max(max_packet, Ordering::Relaxed);
     Ok(backend)
-}
-
-impl Backend {
-    /// Behind the login: asks for session state in OK packets, and for what a reset would not bring back. A server that cannot tell the
-    /// first is used without.
-    async fn get_ready(&mut self) -> Result<(), BrokenBackend> {
-        if self
-            .state
-            .capabilities
-            .contains(Capabilities::SESSION_TRACK)
-        {
-            let _told = self.run(REPORT_CHANGES).await?;
-        }
-        self.state.is_galera = self.state.product == Product::Mariadb
-            && self.select_row("SELECT @@global.wsrep_on").await? == [Some("1".into())];
-        self.state.initial = self.initial_state().await?;
-        (
-            self.state.is_new,
-            self.state.traces,
-            self.state.has_insert_id,
-        ) = (true, Traces::Nothing, false);
-        Ok(())
-    }
-
-    /// What a server gives a connection when it logs in, and not again when it is reset: `init_connect`, which can set anything, and the
-    /// account's role.
-    async fn initial_state(&mut self) -> Result<Vec<Option<String>>, BrokenBackend> {
-        let state = self
-            .select_row("SELECT @@init_connect, CURRENT_ROLE()")
-            .await?;
-        // MySQL 5.7 has no roles.
-        if state.is_empty() {
-            self.select_row("SELECT @@init_connect").await
-        } else {
-            Ok(state)
-        }
-    }
-
-    async fn all_succeed(&mut self, commands: &[Vec<u8>]) -> Result<bool, BrokenBackend> {
-        Ok(self.pipeline(commands).await?.iter().all(Result::is_ok))
-    }
-
-    /// Takes all session state but the schema off the connection, so that it may serve another client. `false` = it must be closed instead.
-    pub(crate) async fn reset(&mut self) -> Result<bool, BrokenBackend> {
-        if self.state.is_new {
-            return Ok(true);
-        }
-        let has_init_connect = self
-            .state
-            .initial
-            .first()
-            .is_some_and(|statements| statements.as_ref().is_some_and(|text| !text.is_empty()));
-        if has_init_connect || self.state.is_ones_own || self.state.is_galera {
-            return Ok(false);
-        }
-        let mut commands = vec![vec![byte::RESET_CONNECTION]];
-        // As after a login, `init_connect` comes before the reports: it can neither turn them off nor show in them.
-        if self.state.setup.is_some()
-            && !(self.all_succeed(&std::mem::take(&mut commands)).await?
-                && self.run_init_connect().await?.is_ok())
-        {
-            return Ok(false);
-        }
-        if self
-            .state
-            .capabilities
-            .contains(Capabilities::SESSION_TRACK)
-        {
-            commands.push(query(REPORT_CHANGES));
-        }
-        if !self.all_succeed(&commands).await? || self.initial_state().await? != self.state.initial
-        {
-            return Ok(false);
-        }
-        self.state.prepared.clear();
-        self.state.settings.variables = Arc::default();
-        (
-            self.state.is_new,
-            self.state.traces,
-            self.state.has_insert_id,
-        ) = (true, Traces::Nothing, false);
-        Ok(true)
-    }
 }
 
 fn negotiate(greeting: &Greeting, client: Capabilities) -> Result<Capabilities, ConnectError> {
@@ -283,7 +205,11 @@ async fn authenticate(
 ) -> Result<Status, ConnectError> {
     loop {
         let payload = packets.read().await?;
-        refuse(&payload)?;
+        if payload.first() == Some(&0xff) {
+            let error = ErrPacket::decode(&payload).map_err(protocol)?;
+            let fault = fault_of_login(error.code);
+            return Err(refusal(error, fault));
+        }
         match auth.on_packet(&payload).map_err(unusable)? {
             ClientStep::Send(reply) => packets.write(&reply).await?,
             ClientStep::Reveal { key, payload } => {
@@ -305,46 +231,45 @@ async fn authenticate(
     }
 }
 
-/// An ERR packet ends the login.
+/// An ERR packet that concerns no account, as one in place of the greeting, is an error.
 pub(crate) fn refuse(payload: &[u8]) -> Result<(), ConnectError> {
     if payload.first() != Some(&0xff) {
         return Ok(());
     }
-    let err = ErrPacket::decode(payload).map_err(protocol)?;
-    let fault = fault(err.code);
+    let error = ErrPacket::decode(payload).map_err(protocol)?;
+    let fault = match fault_of_login(error.code) {
+        Fault::Full => Fault::Full,
+        _ => Fault::Server,
+    };
+    Err(refusal(error, fault))
+}
+
+fn refusal(error: ErrPacket, fault: Fault) -> ConnectError {
     let mut raw = Vec::new();
-    err.encode(&mut raw);
-    Err(ConnectError::Server {
+    error.encode(&mut raw);
+    ConnectError::Server {
         error: ServerError {
-            code: err.code,
-            sqlstate: err.sqlstate,
-            message: err.message,
+            code: error.code,
+            sqlstate: error.sqlstate,
+            message: error.message,
             raw,
         },
         fault,
-    })
+    }
 }
 
-/// Errors that are the user's or the schema's fault and never shun a server.
-fn fault(code: u16) -> Fault {
+/// Whose fault it is that a server refuses an account. Each version has new reasons for that, so
+/// the server's own troubles are listed, and all else never shuns it.
+const fn fault_of_login(code: u16) -> Fault {
     match code {
-        1007
-        | 1008
-        | 1044
-        | 1045
-        | 1048..=1052
-        | 1054..=1075
-        | 1099..=1104
-        | 1106..=1113
-        | 1116..=1118
-        | 1120
-        | 1136
-        | 1138..=1149
-        | 1820
-        | 1862
-        | 3118 => Fault::Client,
         1040 | 1203 | 1226 => Fault::Full,
-        _ => Fault::Server,
+        // Memory, name resolution, a bad handshake; Galera is not ready; shutdown; no thread.
+        1037 | 1038 | 1041..=1043 | 1047 | 1053 | 1135 | 1927
+        // This host is shut out; the network; `offline_mode`; TLS is required of all.
+        | 1129 | 1130 | 1152..=1161 | 3032 | 3159
+        // Errors of a client library or of a proxy, which stands between.
+        | 2000..=2999 | 9000..=9999 => Fault::Server,
+        _ => Fault::Client,
     }
 }
 

@@ -6,6 +6,7 @@ mod init;
 pub(crate) mod login;
 pub(crate) mod packets;
 pub(crate) mod prepared;
+mod reset;
 pub(crate) mod settings;
 
 use std::fmt;
@@ -26,6 +27,7 @@ use crate::logins::versions::is_mariadb;
 use crate::pool::{ConnectError, Dialect, Evidence, LastWord, PoolKey, WorkerResources};
 use crate::stats::WorkerCells;
 use prepared::PreparedStatements;
+use reset::LoginState;
 use settings::Settings;
 
 /// Capabilities of a client that change what a server answers: part of the pool key.
@@ -110,14 +112,12 @@ pub(crate) struct BackendState {
     pub(crate) traces: Traces,
     /// Its `LAST_INSERT_ID()` is surely the session's.
     pub(crate) has_insert_id: bool,
-    /// What a reset would not bring back.
-    initial: Vec<Option<String>>,
+    /// What it had behind its login.
+    login: LoginState,
     /// It is as behind its login, or its last reset.
     pub(crate) is_new: bool,
     /// It must not go to another session, reset or not: it has told its id, or keeps the texts of statements.
     pub(crate) is_ones_own: bool,
-    /// MariaDB ignores `wsrep_sync_wait` on a connection that has been reset, although it shows the value: reads would be stale.
-    is_galera: bool,
     /// Prepared statements.
     pub(crate) prepared: PreparedStatements,
 }

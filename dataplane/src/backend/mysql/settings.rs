@@ -17,13 +17,28 @@ pub(crate) type Variables = BTreeMap<&'static str, String>;
 /// The one variable whose value the server tells: it may be computed from the old one, and changes how statements are read.
 pub(crate) const SQL_MODE: &str = "sql_mode";
 
+/// Stands for the character sets that the server gives a login; its literal is the handshake's.
+const LOGIN_NAMES: &str = "NAMES OF LOGIN";
+/// The same behind COM_RESET_CONNECTION: MariaDB goes back to those of the login, MySQL to its own.
+const RESET_NAMES: &str = "NAMES OF RESET";
+
 /// What SET NAMES sets, itself first.
-const OF_NAMES: [&str; 5] = [
+const OF_NAMES: [&str; 8] = [
     NAMES,
     NAMES_COLLATE,
+    LOGIN_NAMES,
+    RESET_NAMES,
     "character_set_client",
+    "character_set_connection",
     "character_set_results",
     "collation_connection",
+];
+
+/// Variables of which the first also sets the second. They are in that order in [`Variables`].
+const COUPLED: [[&str; 2]; 3] = [
+    ["character_set_connection", "collation_connection"],
+    ["character_set_server", "collation_server"],
+    ["max_join_size", "sql_big_selects"],
 ];
 
 /// The statement after which a server tells of `sql_mode` and of every other change of the session, beside what it tells clients anyway.
@@ -31,7 +46,7 @@ const OF_NAMES: [&str; 5] = [
 pub(crate) const REPORT_CHANGES: &str = "SET session_track_system_variables=CONCAT('autocommit,character_set_client,\
      character_set_connection,character_set_results,time_zone,sql_mode,', \
      IF(0 /*M!110101 +1*/ /*!50720 +1*/, 'transaction_isolation', 'tx_isolation')), \
-     session_track_transaction_info=OFF, session_track_state_change=ON";
+     session_track_schema=ON, session_track_transaction_info=OFF, session_track_state_change=ON";
 
 thread_local! {
     /// Sessions and connections of a worker that have set the same share it, and are compared at a glance.
@@ -54,30 +69,21 @@ pub(crate) struct Settings {
 impl Settings {
     /// Behind a login with this collation id.
     pub(crate) fn of_login(charset: u8, multi_statements: bool) -> Self {
-        let names = charset::collation(u16::from(charset)).map(|(charset, collation)| {
-            [
-                (NAMES, charset.to_owned()),
-                (NAMES_COLLATE, format!("{charset} COLLATE {collation}")),
-            ]
-        });
-        let variables = names.into_iter().flatten().collect();
+        Self::with_names(LOGIN_NAMES, charset, multi_statements)
+    }
+
+    /// The same behind COM_RESET_CONNECTION.
+    pub(crate) fn of_reset(charset: u8, multi_statements: bool) -> Self {
+        Self::with_names(RESET_NAMES, charset, multi_statements)
+    }
+
+    fn with_names(names: &'static str, charset: u8, multi_statements: bool) -> Self {
+        let (charset, _) = charset::collation(u16::from(charset)).unwrap_or_default();
         Self {
             schema: String::new(),
             autocommit: true,
             multi_statements,
-            variables: shared(variables),
-        }
-    }
-
-    /// The same behind COM_RESET_CONNECTION: MariaDB goes back to the names of the login, MySQL to its own. Each takes the other's for a comment.
-    pub(crate) fn of_reset(charset: u8, multi_statements: bool) -> Self {
-        let of_login = Self::of_login(charset, multi_statements);
-        let of_reset = |(name, names): (&&'static str, &String)| {
-            (*name, format!("/*!50700 DEFAULT*/ /*M!{names}*/"))
-        };
-        Self {
-            variables: shared(of_login.variables.iter().map(of_reset).collect()),
-            ..of_login
+            variables: shared(Variables::from([(names, charset.to_owned())])),
         }
     }
 
@@ -91,6 +97,9 @@ impl Settings {
         for (name, literal) in &changes.variables {
             if *name == NAMES {
                 variables.retain(|name, _| !OF_NAMES.contains(name));
+            }
+            if let Some([_, second]) = COUPLED.iter().find(|[first, _]| first == name) {
+                variables.remove(second);
             }
             variables.insert(name, literal.clone());
         }
@@ -106,24 +115,32 @@ impl Settings {
             && !self.variables.keys().any(is_foreign)
     }
 
-    /// The variables that must be set for `goal`, in order, with their statements.
-    pub(super) fn changes_to<'a>(
+    /// The variables that must be set for `goal`, in order, with their statements. `login_names`
+    /// is the one that gives the connection the character sets of its login again.
+    pub(super) fn changes_to(
         &self,
-        goal: &'a Self,
-    ) -> impl Iterator<Item = (&'static str, String)> + 'a {
-        let differs = |name: &str| self.variables.get(name) != goal.variables.get(name);
-        let names_differ = OF_NAMES.into_iter().any(differs);
-        let changed: Vec<_> = goal
-            .variables
-            .keys()
-            .map(|name| differs(name) || names_differ && OF_NAMES.contains(name))
-            .collect();
-        let variables = goal
-            .variables
+        goal: &Self,
+        product: Product,
+        login_names: &str,
+    ) -> Vec<(&'static str, String)> {
+        let differs = |name: &&str| self.variables.get(name) != goal.variables.get(name);
+        let is_changed = |name: &&str| {
+            let coupled = COUPLED.iter().map(|pair| &pair[..]);
+            let mut groups = coupled.chain([&OF_NAMES[..]]);
+            differs(name) || groups.any(|group| group.contains(name) && group.iter().any(differs))
+        };
+        let statement = |name: &str, literal: &str| match name {
+            RESET_NAMES if product == Product::Mysql => "SET NAMES DEFAULT".to_owned(),
+            LOGIN_NAMES | RESET_NAMES => login_names.to_owned(),
+            NAMES | NAMES_COLLATE => format!("SET NAMES {literal}"),
+            ISOLATION | ACCESS_MODE => format!("SET SESSION {name} {literal}"),
+            _ => format!("SET SESSION {name}={literal}"),
+        };
+        goal.variables
             .iter()
-            .zip(changed)
-            .filter(|(_, is_changed)| *is_changed);
-        variables.map(|((name, literal), _)| (*name, statement(name, literal)))
+            .filter(|(name, _)| is_changed(name))
+            .map(|(name, literal)| (*name, statement(name, literal)))
+            .collect()
     }
 
     /// How `sql` is to be read; as most texts, if it is ASCII. Cost: a look at each byte.
@@ -131,15 +148,10 @@ impl Settings {
         if sql.is_ascii() {
             return Encoding::Plain;
         }
-        let charset = ["character_set_client", NAMES]
+        let charset = ["character_set_client", NAMES, LOGIN_NAMES, RESET_NAMES]
             .into_iter()
             .find_map(|name| self.variables.get(name));
-        let charset = charset.map_or("", String::as_str);
-        Encoding::of_mysql(
-            charset
-                .split_once("/*M!")
-                .map_or(charset, |(_, of_login)| of_login.trim_end_matches("*/")),
-        )
+        Encoding::of_mysql(charset.map_or("", String::as_str))
     }
 
     /// Double quotes hold names.
@@ -155,15 +167,6 @@ impl Settings {
 
 fn shared(variables: Variables) -> Arc<Variables> {
     KNOWN.with_borrow_mut(|known| known.intern(variables))
-}
-
-/// The statement that gives a variable its literal.
-fn statement(name: &str, literal: &str) -> String {
-    match name {
-        NAMES | NAMES_COLLATE => format!("SET NAMES {literal}"),
-        ISOLATION | ACCESS_MODE => format!("SET SESSION {name} {literal}"),
-        _ => format!("SET SESSION {name}={literal}"),
-    }
 }
 
 /// The literal of `sql_mode` as a server told it. `None` = a mode in which statements are read by another grammar.
@@ -220,13 +223,20 @@ mod tests {
                 after(&[(NAMES, "latin1")]),
                 vec!["SET NAMES latin1"],
             ),
+            (after(&[(NAMES, "latin1")]), after(&[]), vec!["as at login"]),
+            // The first sets the second, too.
             (
-                after(&[(NAMES, "latin1")]),
-                after(&[]),
+                after(&[("max_join_size", "5"), ("sql_big_selects", "ON")]),
+                after(&[("max_join_size", "6"), ("sql_big_selects", "ON")]),
                 vec![
-                    "SET NAMES utf8mb4",
-                    "SET NAMES utf8mb4 COLLATE utf8mb4_general_ci",
+                    "SET SESSION max_join_size=6",
+                    "SET SESSION sql_big_selects=ON",
                 ],
+            ),
+            (
+                after(&[]),
+                after(&[("sql_big_selects", "ON"), ("max_join_size", "6")]),
+                vec!["SET SESSION max_join_size=6"],
             ),
             // It would set the rest, too.
             (
@@ -245,16 +255,20 @@ mod tests {
             ),
         ] {
             let told: Vec<_> = have
-                .changes_to(&goal)
+                .changes_to(&goal, Product::Mysql, "as at login")
+                .into_iter()
                 .map(|(_, statement)| statement)
                 .collect();
             assert_eq!(told, statements);
         }
-        let names: Vec<_> = after(&[])
-            .changes_to(&Settings::of_reset(45, false))
-            .map(|(_, statement)| statement)
-            .collect();
-        assert_eq!(names[0], "SET NAMES /*!50700 DEFAULT*/ /*M!utf8mb4*/");
+        let of_reset = Settings::of_reset(45, false);
+        let names = [Product::Mysql, Product::Mariadb].map(|product| {
+            after(&[])
+                .changes_to(&of_reset, product, "as at login")
+                .remove(0)
+                .1
+        });
+        assert_eq!(names, ["SET NAMES DEFAULT", "as at login"]);
         assert_eq!(
             Settings::of_reset(28, false).encoding("ü".as_bytes()),
             Encoding::of_mysql("gbk")

@@ -129,17 +129,17 @@ fn server_error(fields: &ErrorFields) -> ServerError {
     }
 }
 
-/// Whose fault a refused login is, by SQLSTATE: what the client or its account got wrong is told at once, all else may pass. `57P03` is said
-/// by a server that starts, recovers or stops.
+/// Whose fault a refused login is, by SQLSTATE. A login trigger can raise any code, so the server's
+/// own troubles are listed, and all else is told to the client at once.
 fn fault(code: &str) -> Fault {
-    if code == sqlstate::CANNOT_CONNECT_NOW {
-        return Fault::Starting;
-    }
-    match code.get(..2) {
-        // Wrong password, unknown database, bad parameter, no privilege, unsupported feature.
-        Some("28" | "3D" | "22" | "42" | "0A" | "55") => Fault::Client,
-        _ if code == sqlstate::TOO_MANY_CONNECTIONS => Fault::Full,
-        _ => Fault::Server,
+    match (code, code.get(..2)) {
+        // It starts, recovers or stops.
+        (sqlstate::CANNOT_CONNECT_NOW, _) => Fault::Starting,
+        (sqlstate::TOO_MANY_CONNECTIONS, _) => Fault::Full,
+        // The role's own time limit, a dropped database, a library that the role is to load.
+        ("57014" | "57P04" | "58P01", _) => Fault::Client,
+        (_, None | Some("08" | "53" | "57" | "58" | "F0" | "XX")) => Fault::Server,
+        _ => Fault::Client,
     }
 }
 
@@ -153,6 +153,9 @@ mod tests {
             ("28P01", Fault::Client),
             ("3D000", Fault::Client),
             ("42704", Fault::Client),
+            ("P0001", Fault::Client),
+            ("58P01", Fault::Client),
+            ("53200", Fault::Server),
             ("53300", Fault::Full),
             ("57P03", Fault::Starting),
             ("57P01", Fault::Server),

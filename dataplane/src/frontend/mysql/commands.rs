@@ -1,6 +1,7 @@
 //! One command of a client: which is answered here, and which goes to a server.
 
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::{Command, WireError, error_code};
@@ -9,7 +10,7 @@ use quorumsql_wire::sql::{StatementClass, StatementFacts};
 use super::packet::Request;
 use super::run::ServerCommand;
 use super::{MysqlSession, Task};
-use crate::config::Protocol;
+use crate::config::{MAX_PACKET, Protocol};
 use crate::frontend::drive::{BACKLOG, Next};
 use crate::pool::PooledConnection;
 use crate::pool::snapshot::Snapshot;
@@ -22,12 +23,23 @@ impl MysqlSession {
             .as_ref()
             .filter(|_| self.link.unsent() <= BACKLOG)?;
         let config = self.ctx.config();
-        let limit = config.side(Protocol::Mysql).variables.max_allowed_packet as usize;
+        let limit = self.max_packet(&config);
         match self.commands.next(limit, self.ctx.chunks()) {
             Ok(None) => None,
             Ok(Some(request)) => Some(self.begin_command(request, config)),
             Err(WireError::TooLong { .. }) => Some(self.refuse_packet()),
             Err(_) => Some(self.end()),
+        }
+    }
+
+    /// The largest command. Drivers size their batches by the server's `max_allowed_packet`, so the
+    /// default gives way to a larger one; a value that an operator has chosen does not.
+    fn max_packet(&self, config: &Snapshot) -> usize {
+        match config.variables(Protocol::Mysql).max_allowed_packet {
+            MAX_PACKET => {
+                MAX_PACKET.max(self.ctx.logins.max_packet.load(Ordering::Relaxed)) as usize
+            }
+            chosen => chosen as usize,
         }
     }
 
@@ -76,7 +88,7 @@ impl MysqlSession {
                 parameter,
                 data,
             } => {
-                let limit = config.side(Protocol::Mysql).variables.max_allowed_packet as usize;
+                let limit = self.max_packet(&config);
                 let statement = self.state.statements.resolve(statement);
                 let is_known = self.state.statements.get(statement).is_some();
                 if is_known && !self.state.long_data.add(statement, parameter, data, limit) {

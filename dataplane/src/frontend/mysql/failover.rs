@@ -3,6 +3,7 @@
 use quorumsql_wire::mysql::{ErrPacket, error_code};
 use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet, StatementClass, Transaction};
 
+use super::kill::CONNECTION_KILLED;
 use super::lost::{LOST, LossCause};
 use super::relay::RunningCommand;
 use super::run::PendingCommand;
@@ -141,8 +142,14 @@ impl MysqlSession {
                 // It is asked for its LAST_INSERT_ID(), and closed.
                 self.state.last_insert_id = self.state.known_insert_id();
                 server.state.is_ones_own = true;
+                let code = scanner.answer().error.as_ref().map(|error| error.code);
+                let task = if code == Some(CONNECTION_KILLED) && !server.is_cut() {
+                    Task::RunUnlessKilled(unit, server.server())
+                } else {
+                    Task::Run(unit, None)
+                };
                 self.held = Some(server);
-                self.begin(Task::Run(unit, None))
+                self.begin(task)
             }
             Remedy::GiveUp => self.lose(server, unit, LossCause::Server(error), None),
             Remedy::TimedOut => self.lose(server, unit, LossCause::TimedOut, None),

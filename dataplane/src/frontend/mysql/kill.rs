@@ -6,16 +6,21 @@ use std::sync::Arc;
 use quorumsql_wire::mysql::error_code;
 use tokio::sync::oneshot;
 
-use super::MysqlSession;
+use super::lost::LOST;
 use super::packet::Request;
+use super::run::PendingCommand;
+use super::{MysqlSession, RESET_LIMIT, Task};
 use crate::backend::mysql::call::BrokenBackend;
 use crate::backend::mysql::{Backend, Mysql};
 use crate::backend::{AckWait, stop_in_background};
-use crate::config::Protocol;
+use crate::config::{Protocol, Server};
 use crate::frontend::commit::CommitWatch;
 use crate::frontend::drive::Next;
 use crate::pool::{Dialect, PooledConnection};
 use crate::worker::kill::{KillAuthority, KillOutcome, KillRequest};
+
+/// MariaDB's `ER_CONNECTION_KILLED`, which it also says when it shuts down.
+pub(super) const CONNECTION_KILLED: u16 = 1927;
 
 /// What is killed on a server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -100,6 +105,30 @@ impl MysqlSession {
                 return Ok(());
             }
             killer.run(&sql).await.map(drop)
+        })
+    }
+
+    /// A KILL on the server looks like its loss, but whoever sent it does not want the read again.
+    /// It is taken for one if the server still takes logins and has run any KILL.
+    pub(super) async fn run_unless_killed(
+        &mut self,
+        unit: PendingCommand,
+        server: &Server,
+    ) -> Next {
+        let asked = Box::pin(async {
+            let login = Mysql::connect(&self.ctx, server, &self.key, &self.server_login);
+            let mut other = login.await.ok()?;
+            let has_killed = other.has_killed().await.ok();
+            other.link.send_bytes(Mysql::goodbye());
+            has_killed
+        });
+        if self.ctx.ticker().guard(RESET_LIMIT, asked).await != Ok(Some(true)) {
+            return self.begin(Task::Run(unit, None));
+        }
+        self.held = None;
+        self.state.affinity.drop_soft();
+        self.fail(unit, |client, sequence| {
+            client.send_error(sequence, error_code::SERVER_LOST, LOST)
         })
     }
 

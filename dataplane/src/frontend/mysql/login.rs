@@ -175,7 +175,7 @@ impl ClientLogin {
         );
         let pool = ctx.pool();
         Box::new(MysqlSession {
-            key: pool_key(&pool, &identity.user.name, capabilities),
+            key: pool_key(&pool, &identity.user.name, capabilities, charset),
             pool,
             server_login: ServerLogin { proof, charset },
             state,
@@ -211,11 +211,17 @@ pub(super) fn first_schema(asked: Option<&[u8]>, user: &User, variables: &Variab
 }
 
 /// What connections must be like for this client.
-pub(super) fn pool_key(pool: &Pool<Mysql>, user: &str, capabilities: Capabilities) -> PoolKey {
+pub(super) fn pool_key(
+    pool: &Pool<Mysql>,
+    user: &str,
+    capabilities: Capabilities,
+    collation: u8,
+) -> PoolKey {
     let capabilities = (capabilities & KEY_CAPABILITIES).0;
     pool.key(KeyParts {
         user: user.to_owned(),
         capabilities,
+        collation,
         ..KeyParts::default()
     })
 }

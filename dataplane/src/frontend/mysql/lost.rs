@@ -219,7 +219,11 @@ impl MysqlSession {
                         false,
                         Some(server.avoid_lost()),
                     );
-                    return self.begin(Task::Run(unit, None));
+                    return self.begin(if ran && sent.may_run_again() && !server.is_cut() {
+                        Task::RunUnlessKilled(unit, server.server())
+                    } else {
+                        Task::Run(unit, None)
+                    });
                 }
                 None
             }

@@ -24,6 +24,7 @@ mod proof;
 mod relay;
 mod reply;
 mod run;
+mod set;
 mod settle;
 mod show;
 mod statement;
@@ -42,7 +43,7 @@ use quorumsql_wire::mysql::{Capabilities, error_code};
 use crate::backend::mysql::prepared::StatementText;
 use crate::backend::mysql::{Mysql, ServerLogin, SessionChanges};
 use crate::client_limits::Permit;
-use crate::config::{Protocol, User};
+use crate::config::{Protocol, Server, User};
 use crate::frontend::drive::{Input, Needs, Next, Session, SessionEvent, drive};
 use crate::intern::Interner;
 use crate::pool::{Pool, PoolKey, PooledConnection};
@@ -114,6 +115,8 @@ enum Phase {
 enum Task {
     /// Runs a command on this connection, or one of the pool.
     Run(PendingCommand, Option<PooledConnection<Mysql>>),
+    /// Runs a read again that has lost its connection to this server, unless it was killed there.
+    RunUnlessKilled(PendingCommand, Server),
     /// Asks a server what its answer could not tell.
     Ask(Box<RunningCommand>, SessionChanges),
     /// Gives a connection back on which something may be left.
@@ -197,6 +200,7 @@ impl Session for MysqlSession {
         };
         let next = match *task {
             Task::Run(unit, server) => self.prepare_and_send(unit, server).await,
+            Task::RunUnlessKilled(unit, server) => self.run_unless_killed(unit, &server).await,
             Task::Ask(running, changed) => self.ask_for_changes(running, changed).await,
             Task::GiveBack(server) => self.give_back(server).await,
             Task::Kill {

@@ -167,7 +167,9 @@ impl MysqlSession {
             ServerCommand::Query => true,
             ServerCommand::Execute { .. } => matches!(
                 command,
-                MysqlCommand::TlsStatus(_) | MysqlCommand::Select(SessionValue::ConnectionId, _)
+                MysqlCommand::TlsStatus(_)
+                    | MysqlCommand::Select(..)
+                    | MysqlCommand::Kill { rest: None, .. }
             ),
             _ => false,
         };

@@ -85,6 +85,8 @@ impl PendingCommand {
         };
         changes.autocommit.is_none()
             && !changes.sql_mode
+            && changes.computed.is_empty()
+            && self.facts.statements == 1
             && changes
                 .variables
                 .iter()
@@ -195,7 +197,10 @@ impl MysqlSession {
         }
     }
 
-    fn pool_request(&self, hostgroup: HostgroupId) -> pool::ConnectionRequest<'_, Mysql> {
+    pub(super) fn pool_request(
+        &self,
+        hostgroup: HostgroupId,
+    ) -> pool::ConnectionRequest<'_, Mysql> {
         pool::ConnectionRequest {
             holder: self.session.holder(),
             key: &self.key,

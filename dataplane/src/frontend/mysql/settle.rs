@@ -5,17 +5,12 @@ use std::sync::Arc;
 
 use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::scanner::{ResponseKind, ServerResponse};
-use quorumsql_wire::mysql::track::{Change, changes};
 use quorumsql_wire::mysql::{Status, error_code};
-use quorumsql_wire::sql::{
-    ACCESS_MODE, Effects, ISOLATION, SettingChanges, StatementClass, Transaction,
-};
+use quorumsql_wire::sql::{ACCESS_MODE, Effects, ISOLATION, StatementClass, Transaction};
 
 use super::relay::RunningCommand;
 use super::run::{PendingCommand, ServerCommand};
 use super::{MysqlSession, RESET_LIMIT, Task};
-use crate::backend::mysql::call::query;
-use crate::backend::mysql::settings::{REPORT_CHANGES, SQL_MODE, sql_mode};
 use crate::backend::mysql::{BackendState, Mysql, Product, SessionChanges, Traces};
 use crate::config::{ConnectionSetup, Protocol};
 use crate::frontend::drive::Next;
@@ -60,14 +55,11 @@ fn has_unknown_state(
     // What follows the definition of a routine is read as its body, so only the number of results shows that it has run.
     let has_run_more = answer.further_results >= unit.facts.statements.max(1)
         && !effects.contains(Effects::CALLS_UNKNOWN);
-    is_changed && !unit.traits.tells_all() || has_run_more
-}
-
-/// Whether a SET has changed `sql_mode` and turned off the report of it, as the first one of MariaDB's Connector/J does.
-fn hides_sql_mode(unit: &PendingCommand, answer: &ServerResponse) -> bool {
-    unit.changes()
-        .is_some_and(|changes| changes.sql_mode && changes.has_ignored)
-        && answer.error.is_none()
+    // Of several SETs, some have run before the error.
+    let is_half_set = effects.contains(Effects::SESSION_SETTING)
+        && unit.changes().is_some()
+        && answer.error.is_some();
+    is_changed && !unit.traits.tells_all() || has_run_more || is_half_set
 }
 
 /// Whether a statement may have opened a table. With autocommit off, MySQL keeps its metadata lock until COMMIT, also where no
@@ -87,48 +79,50 @@ impl MysqlSession {
         } = &mut *running;
         let changed = server.state.on_answer(scanner.answer());
         let must_ask = needs_status_query(&server.state, unit.traits, scanner.answer())
-            || hides_sql_mode(unit, scanner.answer());
+            || unit.has_open_settings() && scanner.answer().error.is_none();
         if must_ask && !matches!(unit.command, ServerCommand::Prepare { .. }) {
             // If the connection is lost here, a transaction that may have begun is lost with it.
             server.state.in_doubt = true;
             return self.begin(Task::Ask(running, changed));
         }
-        self.settle(running, changed, None)
+        self.settle(running, changed, &[])
     }
 
-    /// Asks the server by a ping, or a SET that changes nothing, whose answer has the status and what has changed.
+    /// Asks the server for what a SET has computed, or by a ping, whose answer has the status and what has changed.
     pub(super) async fn ask_for_changes(
         &mut self,
         mut running: Box<RunningCommand>,
         mut changed: SessionChanges,
     ) -> Next {
         let has_failed = running.scanner.answer().error.is_some();
-        let asks_mode = hides_sql_mode(&running.unit, running.scanner.answer());
-        let server = &mut running.server;
-        let question = if asks_mode {
-            query(&format!("{REPORT_CHANGES}, sql_mode=@@sql_mode"))
-        } else {
-            vec![byte::PING]
-        };
-        let asked = Box::pin(server.call(ResponseKind::Simple, &question));
-        let Ok(Ok(Ok(told))) = self.ctx.ticker().guard(RESET_LIMIT, asked).await else {
+        let is_set = running.unit.has_open_settings() && !has_failed;
+        let RunningCommand { server, unit, .. } = &mut *running;
+        let asked = Box::pin(async {
+            if is_set {
+                let values = unit.read_settings(server).await.ok()?;
+                return Some((values, SessionChanges::default()));
+            }
+            let told = server.call(ResponseKind::Simple, &[byte::PING]).await;
+            Some((Vec::new(), server.state.on_answer(&told.ok()?.ok()?)))
+        });
+        let Ok(Some((values, told))) = self.ctx.ticker().guard(RESET_LIMIT, asked).await else {
             self.state.affinity.transaction |= has_failed || server.state.in_transaction();
-            self.state.affinity.state |= asks_mode;
+            self.state.affinity.state |= is_set;
             self.end_unit(&running.unit, RowCounts::default());
             return self.lose_held();
         };
         // What a statement has set for itself is over, and its report nobody else's.
         let is_own = running.unit.traits.effects.contains(Effects::CALLS_UNKNOWN) || has_failed;
-        changed.untracked |= server.state.on_answer(&told).untracked && is_own;
-        self.settle(running, changed, Some(&told))
+        changed.untracked |= told.untracked && is_own;
+        self.settle(running, changed, &values)
     }
 
-    /// Takes over what the answer says, and decides whether the connection is kept. `told` answers our question after it.
+    /// Takes over what the answer says, and decides whether the connection is kept. `values` are those that were read behind a SET.
     fn settle(
         &mut self,
         mut running: Box<RunningCommand>,
         changed: SessionChanges,
-        told: Option<&ServerResponse>,
+        values: &[Option<String>],
     ) -> Next {
         let RunningCommand {
             server,
@@ -146,7 +140,7 @@ impl MysqlSession {
             },
         );
         if failed == Failed::No {
-            self.note_settings(server, unit, told.unwrap_or(answer));
+            self.note_settings(server, unit, answer, values);
         }
         let enters_schema = changed.schema || failed == Failed::No && unit.schema().is_some();
         let ends_transaction = matches!(
@@ -205,14 +199,17 @@ impl MysqlSession {
         server: &mut PooledConnection<Mysql>,
         unit: &PendingCommand,
         answer: &ServerResponse,
+        values: &[Option<String>],
     ) {
         // Not every server tells what a USE has done.
         if let Some(schema) = unit.schema() {
             schema.clone_into(&mut server.state.settings.schema);
         }
-        let Some(changes) = unit.changes() else {
+        let Some(set) = unit.changes() else {
             return;
         };
+        let (changes, is_all) = &unit.settings_behind(set, answer, values);
+        self.state.affinity.state |= !is_all;
         // An ignored variable is never set back: only a reset mends it.
         let spoils = |setup: &ConnectionSetup| {
             changes
@@ -220,7 +217,7 @@ impl MysqlSession {
                 .iter()
                 .any(|(name, _)| setup.ignores(name))
         };
-        if changes.has_ignored || server.state.setup.as_deref().is_some_and(spoils) {
+        if server.state.setup.as_deref().is_some_and(spoils) {
             server.state.leave(Traces::OfSession);
         }
         // The open transaction keeps what the session had before.
@@ -229,20 +226,8 @@ impl MysqlSession {
             .iter()
             .any(|(name, _)| [ISOLATION, ACCESS_MODE].contains(name));
         self.state.affinity.next_transaction |= sets_modes && self.state.affinity.transaction;
-        let mode = changes.sql_mode.then(|| told_sql_mode(answer));
-        let told = SettingChanges {
-            variables: mode
-                .iter()
-                .flatten()
-                .map(|mode| (SQL_MODE, mode.clone()))
-                .collect(),
-            ..SettingChanges::default()
-        };
-        self.state.affinity.state |= mode == Some(None);
-        for changes in [changes, &told] {
-            self.state.apply(changes);
-            server.state.settings.apply(changes);
-        }
+        self.state.apply(changes);
+        server.state.settings.apply(changes);
     }
 
     /// What the answer says of the session's transaction, and what ties the session to the connection now.
@@ -399,16 +384,4 @@ impl MysqlSession {
             ServerCommand::Query | ServerCommand::FieldList | ServerCommand::Ping => {}
         }
     }
-}
-
-/// The new value of `sql_mode`, as a literal.
-fn told_sql_mode(answer: &ServerResponse) -> Option<String> {
-    let values = changes(&answer.state).filter_map(|change| match change {
-        Ok(Change::Variable {
-            name: b"sql_mode",
-            value,
-        }) => Some(value),
-        _ => None,
-    });
-    sql_mode(values.last()?)
 }

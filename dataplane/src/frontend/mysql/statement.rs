@@ -78,7 +78,11 @@ impl MysqlSession {
             .activity
             .replace((self.ctx.ticker().now(), Some(Rc::clone(&facts))));
         let run = match action {
-            Action::Run(run) if !facts.effects.intersects(UNSUPPORTED) => run,
+            Action::Run(run)
+                if !facts.effects.intersects(UNSUPPORTED) || prepares_kill(&facts, &command) =>
+            {
+                run
+            }
             action => {
                 let next = self.answer(action, &facts, &request, &command);
                 if command.runs() {
@@ -164,8 +168,7 @@ impl MysqlSession {
             // The ids of connections are ours.
             Action::Run(_) => (
                 error_code::NOT_SUPPORTED,
-                "KILL needs a plain number, must be first in its text, and cannot be prepared"
-                    .into(),
+                "KILL needs a plain number, and must be first in its text".into(),
             ),
         };
         self.send_error(sequence, code, text)
@@ -263,15 +266,7 @@ impl MysqlSession {
             let _told = self.send_error(request.sequence, error_code::DEADLOCK, String::from(text));
             return Next::End;
         }
-        let command = Some(Box::new(MysqlCommand::Use(schema)));
-        let facts = StatementFacts {
-            class: StatementClass::Use,
-            effects: Effects::SHOW_WARNINGS,
-            begins_or_sets: true,
-            command,
-            ..StatementFacts::new()
-        };
-        self.run_without_rules(request, ServerCommand::Query, facts)
+        self.run_without_rules(request, ServerCommand::Query, use_facts(schema))
     }
 
     /// The hostgroup for statements to which no rule gives one.
@@ -351,7 +346,7 @@ impl SessionFacts for Sender<'_> {
         } else {
             Affinity::None
         };
-        // A server that takes no new work, or a connection with an older `init_connect`, keeps only what cannot run elsewhere.
+        // A server that takes no new work, or a connection that is retired or has an older `init_connect`, keeps only what cannot run elsewhere.
         let must_stay = || {
             ties.hard()
                 || traits
@@ -359,7 +354,9 @@ impl SessionFacts for Sender<'_> {
                     .intersects(Effects::SHOW_WARNINGS | Effects::FOUND_ROWS)
         };
         let held = session.held.as_ref().filter(|held| {
-            held.is_current() && held.state.setup == side.hostgroups.of(held.hostgroup()).setup
+            held.is_current()
+                && !held.is_retired()
+                && held.state.setup == side.hostgroups.of(held.hostgroup()).setup
                 || must_stay()
         });
         RouteInput {
@@ -374,6 +371,23 @@ impl SessionFacts for Sender<'_> {
             ..RouteInput::new(side, facts, rules, session.default_hostgroup(config))
         }
     }
+}
+
+/// What COM_INIT_DB is as a statement.
+pub(super) fn use_facts(schema: String) -> StatementFacts {
+    StatementFacts {
+        class: StatementClass::Use,
+        effects: Effects::SHOW_WARNINGS,
+        begins_or_sets: true,
+        command: Some(Box::new(MysqlCommand::Use(schema))),
+        ..StatementFacts::new()
+    }
+}
+
+/// Whether it is the prepare of a KILL whose executions the session carries out itself.
+fn prepares_kill(facts: &StatementFacts, command: &ServerCommand) -> bool {
+    let kill = facts.command.as_deref();
+    !command.runs() && matches!(kill, Some(MysqlCommand::Kill { rest: None, .. }))
 }
 
 /// Whether a statement needs nothing of a server but what the statement before it has left. Whatever needs data goes where the rules say,

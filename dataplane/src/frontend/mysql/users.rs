@@ -1,8 +1,11 @@
 //! COM_CHANGE_USER and COM_RESET_CONNECTION.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use quorumsql_wire::mysql::command::byte;
 use quorumsql_wire::mysql::handshake::{CACHING_SHA2, ChangeUser, NATIVE, new_scramble};
+use quorumsql_wire::mysql::scanner::ResponseKind;
 use quorumsql_wire::mysql::server_auth::{FirstReply, Proof};
 use quorumsql_wire::mysql::{Command, error_code};
 
@@ -10,11 +13,19 @@ use super::MysqlSession;
 use super::login::{first_schema, pool_key};
 use super::packet::Request;
 use super::proof::{AuthOccasion, LoginWire};
+use super::statement::use_facts;
 use crate::backend::mysql::ServerLogin;
 use crate::config::{Protocol, User};
 use crate::frontend::drive::Next;
+use crate::pipeline::rules::destination_for;
+use crate::pipeline::scan::KnownStatement;
+use crate::pool::AcquireError;
+use crate::pool::snapshot::Snapshot;
 use crate::session::DefaultHostgroup;
 use crate::session::mysql::state::SessionState;
+
+/// Longest wait for a server's word on a new schema. After it, the first statement finds out.
+const SCHEMA_LIMIT: Duration = Duration::from_secs(2);
 
 impl MysqlSession {
     /// Everything but user and schema returns to the state after login; the connection is reset or given back.
@@ -102,14 +113,46 @@ impl MysqlSession {
             .and_then(|id| u8::try_from(id).ok())
             .filter(|id| *id != 0)
             .unwrap_or(self.state.login_charset);
+        let is_same = user.name == self.identity.user.name && schema == self.state.settings.schema;
         self.become_user(user, proof, &schema, charset);
+        if !is_same && !schema.is_empty() {
+            let asked = Box::pin(self.refusal_of_schema(&config));
+            if let Ok(Some(refusal)) = self.ctx.ticker().guard(SCHEMA_LIMIT, asked).await {
+                let _told = self.send_payload(sequence, &refusal);
+                return None;
+            }
+        }
         Some(self.send_ok(sequence, ""))
+    }
+
+    /// The error with which a server refuses the session's user or schema.
+    async fn refusal_of_schema(&self, config: &Snapshot) -> Option<Vec<u8>> {
+        let schema = &self.state.settings.schema;
+        let facts = KnownStatement::new(use_facts(schema.clone()));
+        let hostgroup = destination_for(&config.mysql, &self.state.origin, b"", &facts)
+            .unwrap_or_else(|| self.default_hostgroup(config));
+        let mut server = match self
+            .pool
+            .acquire(config, self.pool_request(hostgroup))
+            .await
+        {
+            Ok(server) => server,
+            Err(AcquireError::Refused(error)) => return Some(error.raw),
+            Err(_) => return None,
+        };
+        let command = [&[byte::INIT_DB], schema.as_bytes()].concat();
+        let outcome = server.call(ResponseKind::Simple, &command).await.ok()?;
+        if outcome.is_ok() {
+            server.state.settings.schema.clone_from(schema);
+        }
+        server.release();
+        outcome.err()
     }
 
     fn become_user(&mut self, user: Arc<User>, proof: Proof, schema: &str, charset: u8) {
         let origin = self.ctx.origin(&self.link, &user.name, schema);
         self.session.set_origin(&origin);
-        self.key = pool_key(&self.pool, &user.name, self.capabilities);
+        self.key = pool_key(&self.pool, &user.name, self.capabilities, charset);
         self.server_login = ServerLogin { proof, charset };
         let of_login = SessionState::new(
             origin,

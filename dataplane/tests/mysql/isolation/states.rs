@@ -83,7 +83,7 @@ pub(crate) const STATES: &[(Kept, &[&str], &str)] = &[
         "SELECT @@sql_select_limit",
     ),
     (
-        Pinned,
+        Shared,
         &["SET max_join_size=5"],
         "SELECT @@max_join_size, @@sql_big_selects",
     ),
@@ -119,12 +119,12 @@ pub(crate) const STATES: &[(Kept, &[&str], &str)] = &[
         "SELECT @@optimizer_search_depth, @@optimizer_prune_level",
     ),
     (
-        Pinned,
+        Shared,
         &["SET optimizer_switch='index_merge=off'"],
         "SELECT @@optimizer_switch LIKE '%index_merge=off%'",
     ),
     (
-        Pinned,
+        Shared,
         &[
             "SET optimizer_switch='index_merge=off'",
             "SET optimizer_switch='derived_merge=off'",
@@ -201,7 +201,76 @@ pub(crate) const STATES: &[(Kept, &[&str], &str)] = &[
         &["SET transaction_isolation='READ-UNCOMMITTED'"],
         "SHOW VARIABLES LIKE 't%_isolation'",
     ),
+    (
+        Shared,
+        &["SET net_write_timeout=600, net_read_timeout=7"],
+        "SELECT @@net_write_timeout, @@net_read_timeout",
+    ),
+    (
+        Shared,
+        &[
+            "SET wait_timeout=LEAST(@@wait_timeout, 600)",
+            "SET wait_timeout=@@wait_timeout + 1",
+        ],
+        "SELECT @@wait_timeout",
+    ),
+    (
+        Shared,
+        &[
+            "SET sql_select_limit=0",
+            "SET div_precision_increment=1+1",
+            "SET sql_select_limit=DEFAULT",
+        ],
+        "SELECT 1/3",
+    ),
+    (
+        Shared,
+        &["SET sql_safe_updates=1, sql_select_limit=1000, max_join_size=1000000"],
+        "SELECT @@max_join_size, @@sql_big_selects",
+    ),
+    (
+        Shared,
+        &["SET max_join_size=500+1, sql_big_selects=1"],
+        "SELECT @@max_join_size, @@sql_big_selects",
+    ),
+    (
+        Shared,
+        &["SET sql_big_selects=1", "SET max_join_size=500"],
+        "SELECT @@max_join_size, @@sql_big_selects",
+    ),
+    (
+        Shared,
+        &[
+            "SET collation_server=latin1_bin",
+            "SET character_set_server=ascii",
+        ],
+        "SELECT @@collation_server",
+    ),
+    (
+        Shared,
+        &["SET storage_engine=MyISAM"],
+        "SELECT @@default_storage_engine",
+    ),
+    (
+        Shared,
+        &["SET sql_mode='ANSI'; SET time_zone='+02:00'"],
+        "SELECT @@sql_mode, @@time_zone",
+    ),
+    (
+        Pinned,
+        &["SET time_zone='+02:00'; SET sql_mode='nonsense'"],
+        "SELECT @@time_zone",
+    ),
     // Schema and character sets.
+    (Shared, &["SET NAMES latin1", "SET NAMES DEFAULT"], CHARSETS),
+    (
+        Shared,
+        &[
+            "SET collation_connection=latin1_bin",
+            "SET character_set_connection=ascii",
+        ],
+        CHARSETS,
+    ),
     (Shared, &["USE other"], "SELECT DATABASE()"),
     (
         Shared,
@@ -230,16 +299,16 @@ pub(crate) const STATES: &[(Kept, &[&str], &str)] = &[
         CHARSETS,
     ),
     (Shared, &["SET character_set_client=latin1"], CHARSETS),
-    (Pinned, &["SET character_set_connection=latin1"], CHARSETS),
+    (Shared, &["SET character_set_connection=latin1"], CHARSETS),
     (Shared, &["SET collation_connection='latin1_bin'"], CHARSETS),
     (
         Shared,
         &["SET collation_connection='latin1_bin'", "SET NAMES utf8mb4"],
         CHARSETS,
     ),
-    (Pinned, &["SET CHARACTER SET latin1"], CHARSETS),
+    (Shared, &["SET CHARACTER SET latin1"], CHARSETS),
     (
-        Pinned,
+        Shared,
         &["USE other", "SET CHARSET utf8mb4", "USE demo"],
         CHARSETS,
     ),
@@ -367,7 +436,7 @@ pub(crate) const STATES: &[(Kept, &[&str], &str)] = &[
     (Pinned, &["SELECT @b := 6"], "SELECT @b"),
     (Pinned, &["SELECT 7 INTO @c"], "SELECT @c"),
     (
-        Pinned,
+        Shared,
         &["SET SESSION min_examined_row_limit=5"],
         "SELECT @@min_examined_row_limit",
     ),

@@ -84,7 +84,7 @@ effects! {
     /// text.
     CALLS_UNKNOWN = 31;
     /// MySQL: no reset makes the server connection fit for another client. It tells its id, in another way than `SELECT CONNECTION_ID()`
-    /// alone, or keeps the texts of statements from now on.
+    /// alone, keeps the texts of statements from now on, or has another resource group.
     CONNECTION_ID = 32;
     /// LOCK INSTANCE, BACKUP: locks that UNLOCK TABLES leaves.
     INSTANCE_LOCK = 33;

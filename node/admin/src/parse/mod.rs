@@ -14,6 +14,7 @@ mod stats;
 mod tools;
 mod transaction;
 
+use quorumsql_dataplane::config::Protocol;
 use quorumsql_sql::lexer::{Token, tokens};
 
 pub(crate) use config::ShowConfig;
@@ -226,6 +227,7 @@ fn write_target(found: &[Token<'_>]) -> Option<(Option<String>, String)> {
 fn proxysql(cursor: &mut Cursor<'_>) -> Command {
     cursor.next();
     let rest = cursor.words();
+    let flush = |protocols| Command::Stats(StatsCommand::FlushPools(protocols));
     match rest
         .iter()
         .map(String::as_str)
@@ -235,6 +237,9 @@ fn proxysql(cursor: &mut Cursor<'_>) -> Command {
         ["SHUTDOWN"] | ["SHUTDOWN", "SLOW"] | ["KILL"] => Command::Shutdown,
         ["RELOAD", "TLS"] => Command::ReloadTls,
         ["FLUSH", "LOGS"] => Command::FlushLogs,
+        ["FLUSH", "POOL"] => flush(&[Protocol::Mysql, Protocol::Pgsql]),
+        ["FLUSH", "MYSQL", "POOL"] => flush(&[Protocol::Mysql]),
+        ["FLUSH", "PGSQL", "POOL"] => flush(&[Protocol::Pgsql]),
         _ => Command::Syntax {
             near: "PROXYSQL".into(),
         },

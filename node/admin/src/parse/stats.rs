@@ -17,6 +17,8 @@ pub(crate) enum StatsCommand {
     PurgeDigests(Protocol, u64),
     /// `SAVE MYSQL DIGEST TO DISK`.
     SaveDigests(Protocol),
+    /// `PROXYSQL FLUSH [MYSQL | PGSQL] POOL`.
+    FlushPools(&'static [Protocol]),
 }
 
 /// `verb` is the first word in upper case; `None` = it is none of these commands.

@@ -1,7 +1,8 @@
-//! KILL, and the commands that empty or save this node's digests.
+//! KILL, FLUSH POOL, and the commands that empty or save this node's digests.
 
 use std::time::{Duration, UNIX_EPOCH};
 
+use quorumsql_dataplane::config::Protocol;
 use quorumsql_sql::{Done, SqlError};
 use quorumsql_stats::members::KillScope;
 use quorumsql_stats::sampler::save_digests;
@@ -14,6 +15,10 @@ impl AdminSession {
     pub(super) async fn stats_command(&mut self, command: StatsCommand) -> Result<Done, SqlError> {
         let (tag, affected) = match command {
             StatsCommand::Kill(id, scope) => self.kill(id, scope).await.map(|()| ("KILL", 0))?,
+            StatsCommand::FlushPools(protocols) => {
+                self.flush_pools(protocols).await;
+                ("FLUSH", 0)
+            }
             StatsCommand::ClearDigests(protocol) => {
                 self.context.dataplane.digests(protocol, true).await;
                 ("TRUNCATE", 0)
@@ -51,6 +56,15 @@ impl AdminSession {
             affected: affected as u64,
             ..Done::default()
         })
+    }
+
+    async fn flush_pools(&mut self, protocols: &[Protocol]) {
+        for protocol in protocols {
+            let silent = self.context.facts.statistics().flush_pools(*protocol).await;
+            for member in silent {
+                self.warn(format!("{member}: it may keep its server connections"));
+            }
+        }
     }
 
     async fn kill(&mut self, id: u32, scope: KillScope) -> Result<(), SqlError> {

@@ -6,7 +6,7 @@ use crate::sql::keyword::Keyword;
 use crate::sql::token::Token;
 use crate::sql::{Effects, ScanOptions, StatementClass, StatementFacts, Transaction};
 
-/// What such a statement is. The text is nothing else: one statement, without a clause more. Only KILL may have others behind it.
+/// What such a statement is. The text is nothing else: one statement, without a clause more. Only KILL may have others behind it, and a SET further SETs.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum MysqlCommand {
     /// `USE schema`.
@@ -76,6 +76,10 @@ pub(super) fn read(
     options: &ScanOptions,
     facts: &StatementFacts,
 ) -> Option<MysqlCommand> {
+    if facts.statements > 1 && facts.class == StatementClass::Set {
+        let set = set::read(sql, options.backslash_escapes);
+        return matches!(set, MysqlSet::Settings(_)).then_some(MysqlCommand::Set(set));
+    }
     if facts.statements != 1 && facts.first != StatementClass::Kill {
         return None;
     }

@@ -256,7 +256,9 @@ impl Statement<'_> {
                 self.decide(StatementClass::Other, Lead::SetStatement);
                 self.effects |= Effects::SETS_FOR_ITSELF;
             }
-            Keyword::Role | Keyword::Resource => self.effects |= Effects::ROLE,
+            Keyword::Role => self.effects |= Effects::ROLE,
+            // A reset leaves the resource group, and few accounts may read it.
+            Keyword::Resource => self.effects |= Effects::ROLE | Effects::CONNECTION_ID,
             Keyword::Transaction => self.effects |= Effects::TRANSACTION_SETTING,
             _ => {}
         }

@@ -24,6 +24,8 @@ impl Kind {
             _ if *value == Value::Default => "DEFAULT".to_owned(),
             Self::Number => number(value)?,
             Self::Boolean | Self::Switch => boolean(value)?.to_owned(),
+            // It changes only the flags that it names.
+            Self::Text if name.ends_with("_switch") || name.ends_with("_features") => return None,
             Self::Text => quoted(value)?,
             Self::Charset => charset(word(value)?)?,
             Self::Off => boolean(value)
@@ -31,6 +33,32 @@ impl Kind {
                 .to_owned(),
         };
         (literal.len() <= MAX_LITERAL).then_some((name, literal))
+    }
+
+    /// The same for the value that a server has selected.
+    pub(super) fn literal_of_told(
+        self,
+        name: &'static str,
+        told: Option<&str>,
+    ) -> Option<(&'static str, String)> {
+        let Some(told) = told else {
+            return Some((name, "null".to_owned()));
+        };
+        let is_number =
+            told.parse::<f64>().is_ok() && told.starts_with(|c: char| c.is_ascii_digit());
+        let value = if is_number {
+            Value::Number(told.to_owned())
+        } else {
+            Value::Word(told.to_owned())
+        };
+        match self {
+            Self::Text if told.parse::<i64>().is_ok() => Some((name, told.to_owned())),
+            Self::Text if told.is_empty() => Some((name, "''".to_owned())),
+            Self::Text => quoted(&value)
+                .filter(|literal| literal.len() <= MAX_LITERAL)
+                .map(|literal| (name, literal)),
+            _ => self.literal(name, &value),
+        }
     }
 }
 
@@ -78,7 +106,11 @@ fn quoted(value: &Value) -> Option<String> {
     let plain = text.chars().all(|c| {
         c.is_ascii_alphanumeric() || matches!(c, '_' | '+' | '-' | '/' | ':' | ',' | '=' | '.')
     });
-    (plain && !text.is_empty() && !text.eq_ignore_ascii_case("NULL")).then(|| format!("'{text}'"))
+    // Without quotes these are no names.
+    let is_constant = ["NULL", "TRUE", "FALSE"]
+        .iter()
+        .any(|word| text.eq_ignore_ascii_case(word));
+    (plain && !text.is_empty() && !is_constant).then(|| format!("'{text}'"))
 }
 
 fn isolation(value: &Value) -> Option<String> {

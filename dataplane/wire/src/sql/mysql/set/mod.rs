@@ -1,13 +1,14 @@
 //! SET of MySQL, read into what a session can remember of it.
 
 mod literal;
+mod variables;
 
 use super::command::{Parser, text};
 use crate::sql::keyword::Keyword;
 use crate::sql::token::Token;
 use literal::{boolean, charset};
 
-/// Most assignments of one SET.
+/// Most assignments of one text.
 const MAX_ITEMS: usize = 256;
 /// Longest literal that a session remembers, and each of its prepared statements with it.
 const MAX_LITERAL: usize = 2048;
@@ -31,12 +32,46 @@ pub struct SettingChanges {
     /// Variables, by the words that stand before the value, with its literal. DEFAULT is one like others: it is not always the
     /// value that a new connection has.
     pub variables: Vec<(&'static str, String)>,
+    /// Places in `variables` whose literal only the server knows, as that of an expression.
+    pub computed: Vec<usize>,
     /// `sql_mode` has a new value, which the server tells: statements are read by it.
     pub sql_mode: bool,
     /// A server must be asked: it may refuse a value, warn of it, or tell of it.
     pub asks: bool,
-    /// It sets a variable that sessions do not remember, which stays on a connection that runs it.
-    pub has_ignored: bool,
+    /// It sets what a server reports of the session, which sessions do not remember.
+    pub sets_reports: bool,
+}
+
+impl SettingChanges {
+    /// The same with the `values` that the server has for [`Self::computed`] behind the SET.
+    /// Variables whose value cannot be set again are left out.
+    #[must_use]
+    pub fn with_values(&self, values: &[Option<String>]) -> Self {
+        let literal = |(place, variable): (usize, &(&'static str, String))| {
+            let Some(index) = self.computed.iter().position(|at| *at == place) else {
+                return Some(variable.clone());
+            };
+            let (kind, name) = variables::find(variable.0)?;
+            kind.literal_of_told(name, values.get(index)?.as_deref())
+        };
+        Self {
+            variables: self
+                .variables
+                .iter()
+                .enumerate()
+                .filter_map(literal)
+                .collect(),
+            computed: Vec::new(),
+            ..*self
+        }
+    }
+
+    /// Adds a variable whose value the server is asked for.
+    fn compute(&mut self, name: &'static str) {
+        self.computed.push(self.variables.len());
+        self.variables.push((name, String::new()));
+        self.asks = true;
+    }
 }
 
 /// Word before the character set of the session's texts, which sets all variables of character sets.
@@ -68,59 +103,16 @@ enum Kind {
     ReadOnly,
 }
 
-/// Variables that a session remembers.
-#[rustfmt::skip]
-const TRACKED: &[(Kind, &[&str])] = &[
-    (Kind::Number, &[
-        "auto_increment_increment", "auto_increment_offset", "group_concat_max_len", "information_schema_stats_expiry",
-        "innodb_lock_wait_timeout", "join_buffer_size", "lock_wait_timeout", "long_query_time", "max_execution_time", "max_heap_table_size",
-        "max_sort_length", "max_statement_time", "optimizer_prune_level", "optimizer_search_depth",
-        "optimizer_use_condition_selectivity", "sort_buffer_size", "sql_select_limit", "timestamp", "tmp_table_size", "wait_timeout",
-        "wsrep_sync_wait",
-    ]),
-    (Kind::Boolean, &[
-        "aurora_read_replica_read_committed", "innodb_strict_mode", "innodb_table_locks", "sql_big_selects",
-        "sql_generate_invisible_primary_key", "sql_quote_show_create", "sql_require_primary_key", "sql_safe_updates",
-    ]),
-    (Kind::Switch, &["foreign_key_checks", "unique_checks"]),
-    (Kind::Text, &[
-        "default_storage_engine", "default_tmp_storage_engine", "group_replication_consistency", "lc_messages", "lc_time_names",
-        "log_slow_filter", "query_cache_type", "session_track_gtids", "time_zone", "wsrep_osu_method",
-    ]),
-    (Kind::Charset, &["character_set_client", "character_set_results", "collation_connection"]),
-    // ON makes `id IS NULL` read LAST_INSERT_ID().
-    (Kind::Off, &["sql_auto_is_null"]),
-    (Kind::Isolation, &["transaction_isolation", "tx_isolation"]),
-    (Kind::ReadOnly, &["transaction_read_only", "tx_read_only"]),
-];
-
 /// The name under which [`SettingChanges`] has a variable (in lower case); `None` = sessions do not remember it, or texts are read by it.
 #[must_use]
 pub fn optional_setting(variable: &str) -> Option<&'static str> {
-    match TRACKED
-        .iter()
-        .find_map(|(kind, names)| Some((kind, *names.iter().find(|name| **name == variable)?)))?
-    {
+    match variables::find(variable)? {
         (Kind::Charset, _) => None,
         (Kind::Isolation, _) => Some(ISOLATION),
         (Kind::ReadOnly, _) => Some(ACCESS_MODE),
         (_, name) => Some(name),
     }
 }
-
-/// Accepted and not remembered. What servers tell of changes of a session, this side must know.
-const IGNORED: &[&str] = &[
-    "interactive_timeout",
-    "net_buffer_length",
-    "net_read_timeout",
-    "net_write_timeout",
-    "read_buffer_size",
-    "read_rnd_buffer_size",
-    "session_track_schema",
-    "session_track_state_change",
-    "session_track_system_variables",
-    "session_track_transaction_info",
-];
 
 /// Whom a variable is set for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -141,23 +133,25 @@ enum Value {
     Expression(String),
 }
 
-/// What one assignment is.
+/// What an assignment, or a statement, is.
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum Item {
     Setting,
     Global,
     Untracked,
 }
 
-/// Reads one SET statement. What is not understood is for the connection alone.
+/// Reads a text of SET statements. What is not understood is for the connection alone.
 pub(super) fn read(sql: &[u8], backslash_escapes: bool) -> MysqlSet {
     let mut reader = Reader {
         parser: Parser::new(sql, backslash_escapes),
         changes: SettingChanges::default(),
+        items: 0,
     };
     let set = if is_conditional(sql) {
         None
     } else {
-        reader.statement()
+        reader.statements()
     };
     set.unwrap_or(MysqlSet::Untracked)
 }
@@ -185,20 +179,47 @@ fn is_conditional(sql: &[u8]) -> bool {
 struct Reader<'a> {
     parser: Parser<'a>,
     changes: SettingChanges,
+    /// Assignments so far.
+    items: usize,
 }
 
 impl Reader<'_> {
-    fn statement(&mut self) -> Option<MysqlSet> {
+    /// Several are followed only if all of them are settings.
+    fn statements(&mut self) -> Option<MysqlSet> {
+        let item = self.statement()?;
+        while !self.parser.at_end() {
+            // A SET may change how the strings behind it are read.
+            let is_plain = self.parser.sql.is_ascii() && !self.parser.sql.contains(&b'\\');
+            if !is_plain || item != Item::Setting || self.statement()? != Item::Setting {
+                return None;
+            }
+            // Each has its own answer.
+            self.changes.asks = true;
+        }
+        Some(match item {
+            Item::Setting => MysqlSet::Settings(std::mem::take(&mut self.changes)),
+            Item::Global => MysqlSet::Global,
+            Item::Untracked => MysqlSet::Untracked,
+        })
+    }
+
+    fn statement(&mut self) -> Option<Item> {
+        let item = self.assignments()?;
+        let is_over = matches!(self.parser.token, Token::End | Token::Symbol(b';'));
+        (is_over && self.items <= MAX_ITEMS).then_some(item)
+    }
+
+    fn assignments(&mut self) -> Option<Item> {
         self.parser.keyword(Keyword::Set)?;
         let mut scope = self.scope();
         if self.parser.keyword(Keyword::Transaction).is_some() {
             return self.transaction(scope);
         }
         if self.parser.keyword(Keyword::Password).is_some() {
-            while self.parser.token != Token::End && self.parser.token != Token::Symbol(b',') {
+            while !matches!(self.parser.token, Token::End | Token::Symbol(b',' | b';')) {
                 self.parser.advance();
             }
-            return self.parser.at_end().then_some(MysqlSet::Global);
+            return Some(Item::Global);
         }
         let (mut items, mut globals, mut untracked) = (1, 0, false);
         loop {
@@ -213,15 +234,13 @@ impl Reader<'_> {
             items += 1;
             scope = self.scope();
         }
-        if items > MAX_ITEMS || !self.parser.at_end() {
-            return None;
-        }
+        self.items += items;
         Some(if untracked || globals > 0 && globals < items {
-            MysqlSet::Untracked
+            Item::Untracked
         } else if globals > 0 {
-            MysqlSet::Global
+            Item::Global
         } else {
-            MysqlSet::Settings(std::mem::take(&mut self.changes))
+            Item::Setting
         })
     }
 
@@ -261,6 +280,9 @@ impl Reader<'_> {
             }
             Token::Word(Keyword::Names, _) if scope.is_none() => {
                 self.parser.advance();
+                if self.parser.keyword(Keyword::Default).is_some() {
+                    return Some(self.compute_names());
+                }
                 let charset = self.charset()?;
                 self.changes.variables.push((NAMES, charset.clone()));
                 if self.parser.keyword(Keyword::Collate).is_some() {
@@ -275,6 +297,14 @@ impl Reader<'_> {
                 if scope.is_none() =>
             {
                 None
+            }
+            Token::Word(_, word) if scope.is_none() && begins_charset(word) => {
+                self.parser.advance();
+                let _of_two_words = self.parser.keyword(Keyword::Set);
+                if self.parser.keyword(Keyword::Default).is_none() {
+                    self.charset()?;
+                }
+                Some(self.compute_names())
             }
             Token::Word(_, name) | Token::Quoted(name) => {
                 self.variable(scope.unwrap_or(Scope::Session), name)
@@ -308,17 +338,31 @@ impl Reader<'_> {
                 self.changes.sql_mode = true;
                 self.changes.asks = true;
             }
-            _ if IGNORED.contains(&name) => self.changes.has_ignored = true,
+            _ if variables::REPORTS.contains(&name) => self.changes.sets_reports = true,
             _ => {
-                let tracked = |(kind, names): &(Kind, &[&'static str])| {
-                    Some((*kind, *names.iter().find(|known| **known == name)?))
-                };
-                let (kind, name) = TRACKED.iter().find_map(tracked)?;
+                let (kind, name) = variables::find(name)?;
                 self.changes.asks |= kind != Kind::Switch;
-                self.changes.variables.push(kind.literal(name, value)?);
+                match kind.literal(name, value) {
+                    Some(variable) => self.changes.variables.push(variable),
+                    // `timestamp = 0` reads back as the present, which would then stand still.
+                    None if kind == Kind::Off || name == "timestamp" => return None,
+                    None => self.changes.compute(name),
+                }
             }
         }
         Some(Item::Setting)
+    }
+
+    /// Character sets that depend on the server's or the schema's.
+    fn compute_names(&mut self) -> Item {
+        for name in [
+            "character_set_client",
+            "character_set_results",
+            "collation_connection",
+        ] {
+            self.changes.compute(name);
+        }
+        Item::Setting
     }
 
     /// Name of a character set or collation.
@@ -362,11 +406,8 @@ impl Reader<'_> {
         })
     }
 
-    fn transaction(&mut self, scope: Option<Scope>) -> Option<MysqlSet> {
-        self.changes = SettingChanges {
-            asks: true,
-            ..SettingChanges::default()
-        };
+    fn transaction(&mut self, scope: Option<Scope>) -> Option<Item> {
+        self.changes.asks = true;
         loop {
             let change = if self.parser.keyword(Keyword::Isolation).is_some() {
                 self.parser.keyword(Keyword::Level)?;
@@ -386,16 +427,17 @@ impl Reader<'_> {
                     },
                 )
             };
+            self.items += 1;
             self.changes.variables.push((change.0, change.1.to_owned()));
             if !self.parser.symbol(b',') {
                 break;
             }
         }
-        self.parser.at_end().then(|| match scope {
-            Some(Scope::Session) => MysqlSet::Settings(std::mem::take(&mut self.changes)),
-            Some(Scope::Global) => MysqlSet::Global,
+        Some(match scope {
+            Some(Scope::Session) => Item::Setting,
+            Some(Scope::Global) => Item::Global,
             // The next transaction only.
-            None => MysqlSet::Untracked,
+            None => Item::Untracked,
         })
     }
 
@@ -414,6 +456,11 @@ impl Reader<'_> {
         self.parser.keyword(Keyword::Uncommitted)?;
         Some("READ UNCOMMITTED")
     }
+}
+
+/// The first word of `CHARACTER SET name` or `CHARSET name`.
+fn begins_charset(word: &[u8]) -> bool {
+    word.eq_ignore_ascii_case(b"character") || word.eq_ignore_ascii_case(b"charset")
 }
 
 fn scope_of(word: Keyword) -> Option<Scope> {

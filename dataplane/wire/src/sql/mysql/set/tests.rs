@@ -89,6 +89,7 @@ fn tracked_variables() {
         variables(&[
             ("time_zone", "'UTC'"),
             ("long_query_time", "0.5"),
+            ("net_read_timeout", "100"),
             ("unique_checks", "DEFAULT")
         ])
     );
@@ -138,12 +139,19 @@ fn literals_by_kind() {
         ("transaction_isolation='chaos'", None),
         ("tx_read_only=1", Some((ACCESS_MODE, "READ ONLY"))),
         ("wait_timeout=9", Some(("wait_timeout", "9"))),
+        (
+            "storage_engine=Aria",
+            Some(("default_storage_engine", "'Aria'")),
+        ),
         ("sql_log_bin=0", None),
         ("sql_mode=@old", None),
     ] {
         let want = want.map(|(name, literal)| vec![(name, literal.to_owned())]);
         match of(&format!("SET {set}")) {
-            MysqlSet::Settings(changes) => assert_eq!(Some(changes.variables), want, "{set}"),
+            MysqlSet::Settings(changes) => {
+                let literals = changes.computed.is_empty().then_some(changes.variables);
+                assert_eq!(literals, want, "{set}");
+            }
             other => assert_eq!((other, want), (MysqlSet::Untracked, None), "{set}"),
         }
     }
@@ -154,17 +162,21 @@ fn all_else_is_not_tracked() {
     for text in [
         "SET @a=1",
         "SET autocommit=0, sql_mode=@old",
-        "SET long_query_time=1+1",
         "SET unheard_of=1",
+        "SET timestamp=1-1",
+        "SET sql_auto_is_null=1",
+        "SET sql_log_bin=0",
+        "SET time_zone='UTC'; SET @a=1",
+        "SET time_zone='UTC'; SET GLOBAL read_only=1",
+        "SET time_zone='UTC'; SET TRANSACTION READ ONLY",
+        "SET NAMES latin1 SET autocommit=1",
+        "SET PASSWORD='x'; SET time_zone='UTC'",
+        r"SET sql_mode='NO_BACKSLASH_ESCAPES'; SET time_zone='\'; SET @a=1; -- '",
         "SET autocommit=2",
         "SET autocommit=@a",
         "SET autocommit",
         "/*!80000 SET autocommit=0 */",
         "SET autocommit=0 /*!80000 , unique_checks=0 */",
-        "SET NAMES DEFAULT",
-        "SET CHARACTER SET latin1",
-        "SET CHARSET 'latin1'",
-        "SET character_set_connection=latin1",
         "SET TRANSACTION READ ONLY",
         "SET TRANSACTION ISOLATION LEVEL SERIALIZABLE",
         "SET GLOBAL max_connections=10, autocommit=0",
@@ -192,4 +204,55 @@ fn all_else_is_not_tracked() {
         assert_eq!(of(text), MysqlSet::Global, "{text}");
     }
     assert_eq!(read(b"\xff", true), MysqlSet::Untracked);
+}
+
+#[test]
+fn values_that_only_the_server_knows() {
+    for (set, told, want) in [
+        (
+            "wait_timeout=GREATEST(@@wait_timeout, 60)",
+            Some("600"),
+            Some(("wait_timeout", "600")),
+        ),
+        (
+            "optimizer_switch='mrr=on'",
+            Some("a=off,mrr=on"),
+            Some(("optimizer_switch", "'a=off,mrr=on'")),
+        ),
+        ("sql_notes=TRUE", Some("1"), Some(("sql_notes", "1"))),
+        (
+            "log_slow_verbosity=''",
+            Some(""),
+            Some(("log_slow_verbosity", "''")),
+        ),
+        ("innodb_tmpdir=NULL", None, Some(("innodb_tmpdir", "null"))),
+        (
+            "SESSION tx_isolation=DEFAULT",
+            Some("READ-COMMITTED"),
+            Some((ISOLATION, "READ COMMITTED")),
+        ),
+        ("default_master_connection=LOWER('A''B')", Some("a'b"), None),
+    ] {
+        let changes = settings(&format!("SET {set}"));
+        assert!(
+            changes.asks && changes.with_values(&[]).variables.is_empty(),
+            "{set}"
+        );
+        let known = changes.with_values(&[told.map(str::to_owned)]);
+        assert_eq!(known.variables, variables(want.as_slice()), "{set}");
+    }
+    for sql in [
+        "SET NAMES DEFAULT",
+        "SET CHARACTER SET latin1",
+        "SET CHARSET 'latin1'",
+    ] {
+        assert_eq!(settings(sql).computed.len(), 3, "{sql}");
+    }
+}
+
+#[test]
+fn several_statements_of_settings() {
+    let both = settings("SET unique_checks=0; SET autocommit=0;");
+    assert_eq!(both.variables, variables(&[("unique_checks", "OFF")]));
+    assert!(both.asks && both.autocommit == Some(false));
 }

@@ -1,0 +1,211 @@
+//! The state of a connection behind its login, and whether a reset brings it back. Both are read
+//! from the server: what it gives a login depends on its version, its options and the account.
+
+use std::sync::Arc;
+
+use quorumsql_wire::mysql::command::byte;
+use quorumsql_wire::mysql::{Capabilities, charset};
+
+use super::call::{BrokenBackend, query};
+use super::settings::{REPORT_CHANGES, Settings, handshake_id};
+use super::{Backend, Product, Traces};
+
+/// The columns of [`Reading`]. Names are selected as bytes, whatever the character set of results is.
+const STATE: &str = "@@init_connect, CAST(DATABASE() AS BINARY), @@max_allowed_packet, \
+     @@character_set_client, @@collation_connection, @@character_set_results, \
+     CAST(CURRENT_USER() AS BINARY), @@wait_timeout, @@sql_mode, @@time_zone";
+
+/// No reset takes a MySQL connection out of a resource group.
+const RESOURCE_GROUP: &str = "SELECT RESOURCE_GROUP FROM performance_schema.threads \
+     WHERE PROCESSLIST_ID = CONNECTION_ID() LIMIT 1";
+
+/// What a connection had behind its login.
+#[derive(Debug, Default)]
+pub(super) struct LoginState {
+    /// Collation id of the client's handshake.
+    charset: u8,
+    /// The statement that brings back its character sets.
+    pub(super) names: String,
+    /// As [`Reading::fixed`].
+    fixed: Vec<Option<String>>,
+    /// No reset brings it back. The server's `init_connect` can set anything, and MariaDB Galera
+    /// ignores `wsrep_sync_wait` behind a reset, although it shows the value: reads would be stale.
+    is_lost_by_reset: bool,
+    /// The account cannot read its resource group.
+    hides_resource_group: bool,
+}
+
+/// What a server says of a connection; nothing, if it does not understand the question.
+#[derive(Default)]
+struct Reading {
+    has_init_connect: bool,
+    schema: Option<String>,
+    max_packet: u32,
+    /// The statement that sets the same character sets.
+    names: Option<String>,
+    /// Account, role, limits and defaults: nothing here sets them for the next client.
+    fixed: Vec<Option<String>>,
+}
+
+impl Reading {
+    fn of(row: &[Option<String>]) -> Self {
+        let [init, schema, packet, client, collation, results, fixed @ ..] = row else {
+            return Self::default();
+        };
+        let name = |name: &Option<String>| {
+            let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '_';
+            name.clone().filter(|name| name.chars().all(is_plain))
+        };
+        let names = name(client).zip(name(collation)).map(|(client, collation)| {
+            let results = name(results).unwrap_or_else(|| "NULL".into());
+            // MySQL describes columns by the collation of results, which only SET NAMES can choose.
+            if results == client && collation.starts_with(&format!("{client}_")) {
+                return format!("SET NAMES {client} COLLATE {collation}");
+            }
+            format!(
+                "SET NAMES {client}, collation_connection={collation}, character_set_results={results}"
+            )
+        });
+        Self {
+            has_init_connect: init.as_ref().is_some_and(|text| !text.is_empty()),
+            schema: Some(schema.clone().unwrap_or_default()),
+            max_packet: packet
+                .as_ref()
+                .and_then(|size| size.parse().ok())
+                .unwrap_or(0),
+            names,
+            fixed: fixed.to_vec(),
+        }
+    }
+}
+
+impl Backend {
+    /// Behind the login: runs the hostgroup's `init_connect`, asks for session state in OK packets,
+    /// and reads the connection's state. A server that cannot tell these is used without. Returns
+    /// the server's `max_allowed_packet`, or what is wrong with `init_connect`.
+    pub(super) async fn get_ready(
+        &mut self,
+        charset: u8,
+    ) -> Result<Result<u32, String>, BrokenBackend> {
+        // Clients get the character sets of their login, whatever the hostgroup's statements set.
+        let names = match &self.state.setup {
+            Some(setup) if !setup.statements.is_empty() => self.read_state().await?.names,
+            _ => None,
+        };
+        if let Err(reason) = self.run_init_connect().await? {
+            return Ok(Err(reason));
+        }
+        if self.has_reports() {
+            let _told = self.run(REPORT_CHANGES).await?;
+        }
+        let product = self.state.product;
+        let is_galera = product == Product::Mariadb
+            && self.select_row("SELECT @@global.wsrep_on LIMIT 1").await? == [Some("1".into())];
+        let read = self.read_state().await?;
+        self.state.login = LoginState {
+            charset,
+            names: names
+                .or(read.names)
+                .unwrap_or_else(|| names_of_id(handshake_id(charset, product))),
+            fixed: read.fixed,
+            is_lost_by_reset: is_galera || read.has_init_connect,
+            hides_resource_group: product == Product::Mariadb,
+        };
+        self.mark_new();
+        Ok(Ok(read.max_packet))
+    }
+
+    /// Takes all session state but the schema off the connection, so that it may serve another client. `false` = it must be closed instead.
+    pub(crate) async fn reset(&mut self) -> Result<bool, BrokenBackend> {
+        if self.state.is_new {
+            return Ok(true);
+        }
+        if self.state.login.is_lost_by_reset || self.state.is_ones_own {
+            return Ok(false);
+        }
+        if !self.send_reset().await? || self.has_resource_group().await? {
+            return Ok(false);
+        }
+        let (read, state) = (self.read_state().await?, &mut self.state);
+        if read.fixed != state.login.fixed {
+            return Ok(false);
+        }
+        state.prepared.clear();
+        // The session may have turned off the report of a new schema.
+        if let Some(schema) = read.schema {
+            state.settings.schema = schema;
+        }
+        state.settings.variables = if read.names.as_ref() == Some(&state.login.names) {
+            Settings::of_login(state.login.charset, false).variables
+        } else {
+            Arc::default()
+        };
+        self.mark_new();
+        Ok(true)
+    }
+
+    /// COM_RESET_CONNECTION and what follows a login; `false` = the server refuses some of it.
+    async fn send_reset(&mut self) -> Result<bool, BrokenBackend> {
+        let mut commands = vec![vec![byte::RESET_CONNECTION]];
+        // As after a login, `init_connect` comes before the reports: it can neither turn them off nor show in them.
+        if self.state.setup.is_some()
+            && !(self.all_succeed(&std::mem::take(&mut commands)).await?
+                && self.run_init_connect().await?.is_ok())
+        {
+            return Ok(false);
+        }
+        if self.has_reports() {
+            commands.push(query(REPORT_CHANGES));
+        }
+        self.all_succeed(&commands).await
+    }
+
+    /// Whether it is known to be in another resource group than that of a login.
+    async fn has_resource_group(&mut self) -> Result<bool, BrokenBackend> {
+        if self.state.login.hides_resource_group {
+            return Ok(false);
+        }
+        let group = self.select_row(RESOURCE_GROUP).await?.pop().flatten();
+        self.state.login.hides_resource_group = group.is_none();
+        Ok(group.is_some_and(|group| group != "USR_default"))
+    }
+
+    async fn read_state(&mut self) -> Result<Reading, BrokenBackend> {
+        let limit = match self.state.product {
+            Product::Mysql => "@@max_execution_time",
+            Product::Mariadb => "@@max_statement_time",
+        };
+        let mut row = self
+            .select_row(&format!("SELECT {STATE}, CURRENT_ROLE(), {limit} LIMIT 1"))
+            .await?;
+        // MySQL 5.7 has no roles.
+        if row.is_empty() {
+            row = self.select_row(&format!("SELECT {STATE} LIMIT 1")).await?;
+        }
+        Ok(Reading::of(&row))
+    }
+
+    async fn all_succeed(&mut self, commands: &[Vec<u8>]) -> Result<bool, BrokenBackend> {
+        Ok(self.pipeline(commands).await?.iter().all(Result::is_ok))
+    }
+
+    /// Whether the server can report changes of the session.
+    pub(crate) fn has_reports(&self) -> bool {
+        self.state
+            .capabilities
+            .contains(Capabilities::SESSION_TRACK)
+    }
+
+    fn mark_new(&mut self) {
+        let state = &mut self.state;
+        (state.is_new, state.traces, state.has_insert_id) = (true, Traces::Nothing, false);
+    }
+}
+
+/// The statement that sets the character sets of a collation id.
+fn names_of_id(id: u8) -> String {
+    charset::collation(u16::from(id)).map_or_else(
+        || "SET NAMES DEFAULT".to_owned(),
+        |(charset, collation)| format!("SET NAMES {charset} COLLATE {collation}"),
+    )
+}

@@ -1,0 +1,314 @@
+//! What a server gives an account at its login, and what it says of it later, holds for every client.
+
+use mysql_async::prelude::Queryable;
+use mysql_async::{ChangeUserOpts, Conn, Error};
+use quorumsql_dataplane::config::{Protocol, ServerStatus, Variables};
+use quorumsql_harness::servers::{MariaDb, Mysql9};
+use quorumsql_wire::mysql::Capabilities;
+use quorumsql_wire::mysql::command::byte;
+
+use crate::isolation::{close, direct};
+use crate::raw::{PLAIN, Raw};
+use crate::sets;
+use crate::support::{Proxy, Setup, block_on, error, run, text};
+
+/// The server's id of the connection, without keeping it.
+const OWN_ID: &str =
+    "SELECT id FROM information_schema.processlist WHERE info LIKE '%this very text%'";
+const OPTIONS: [&str; 3] = [
+    "--max-allowed-packet=80M",
+    "--session-track-schema=OFF",
+    "--interactive-timeout=777",
+];
+
+#[test]
+fn logins_and_settings_are_as_on_mariadb() {
+    let mut server = MariaDb::start(1, &OPTIONS);
+    all(server.port);
+    block_on(a_limit_of_the_account_outlives_resets(server.port));
+    block_on(a_command_may_be_as_large_as_the_server_says(server.port));
+    // Then the handshake's collation says nothing of what a login gets.
+    server.restart_with(&["--skip-character-set-client-handshake"]);
+    character_sets_are_those_of_a_direct_login(server.port);
+}
+
+#[test]
+fn logins_and_settings_are_as_on_mysql_9() {
+    let server = Mysql9::start(1, &[&OPTIONS[..], &["--performance-schema=ON"]].concat());
+    all(server.port);
+    block_on(a_resource_group_ends_with_its_client(server.port));
+}
+
+fn all(server: u16) {
+    character_sets_are_those_of_a_direct_login(server);
+    an_interactive_client_has_its_timeout(server);
+    block_on(sets::all(server));
+    block_on(async {
+        a_schema_ends_with_its_client(server).await;
+        a_change_of_user_is_refused_a_schema(server).await;
+        a_refused_account_hears_it_at_once(server).await;
+        counts_and_kills_can_be_prepared(server).await;
+        a_killed_read_does_not_run_again(server).await;
+        retired_connections_serve_no_further_client(server).await;
+    });
+}
+
+/// With a further user, whose name is its password.
+fn proxy_for(server: u16, user: &str) -> Proxy {
+    Setup {
+        users: vec![(user.into(), user.into())],
+        ..Setup::sharing(server)
+    }
+    .start()
+}
+
+async fn create_user(admin: &mut Conn, user: &str, options: &str) {
+    let create = format!("CREATE USER {user}@'%' IDENTIFIED BY '{user}' {options}");
+    let grant = format!("GRANT SELECT ON demo.* TO {user}@'%'");
+    run(admin, &[&create, &grant]).await;
+}
+
+fn code(error: Error) -> u16 {
+    match error {
+        Error::Server(error) => error.code,
+        other => panic!("{other}"),
+    }
+}
+
+fn character_sets_are_those_of_a_direct_login(server: u16) {
+    const SHOWN: &str =
+        "SELECT @@character_set_client, @@collation_connection, @@character_set_results";
+    let proxy = Setup::sharing(server).start();
+    for id in [8, 33, 45, 46, 224] {
+        let [mut directly, mut one, mut other] =
+            [server, proxy.port, proxy.port].map(|port| Raw::log_in_with(port, PLAIN, id));
+        for (command, body) in [
+            (byte::PING, ""),
+            (byte::RESET_CONNECTION, ""),
+            (byte::QUERY, "SET NAMES utf8mb4 COLLATE utf8mb4_general_ci"),
+        ] {
+            for client in [&mut directly, &mut one] {
+                client.command(command, body.as_bytes());
+                client.ok();
+            }
+            for others in ["DO 1", "SET NAMES ascii", "SET lock_wait_timeout = 9"] {
+                other.query(others);
+                other.ok();
+                assert_eq!(
+                    one.row(SHOWN),
+                    directly.row(SHOWN),
+                    "{id} {command} {others}"
+                );
+            }
+            other.command(byte::RESET_CONNECTION, b"");
+            other.ok();
+        }
+    }
+}
+
+/// MariaDB gives it at the login only.
+fn an_interactive_client_has_its_timeout(server: u16) {
+    let proxy = Setup::sharing(server).start();
+    let capabilities = PLAIN.with(Capabilities::INTERACTIVE);
+    let [mut one, mut other] = [(); 2].map(|()| Raw::log_in(proxy.port, capabilities));
+    other.query("SET lock_wait_timeout = 9");
+    other.ok();
+    assert_eq!(one.row("SELECT @@wait_timeout"), "\x03777");
+}
+
+async fn a_limit_of_the_account_outlives_resets(server: u16) {
+    create_user(
+        &mut direct(server).await,
+        "report",
+        "WITH MAX_STATEMENT_TIME 50",
+    )
+    .await;
+    let proxy = proxy_for(server, "report");
+    for other in ["SET @a = 1", "SET max_statement_time = 0"] {
+        let mut one = proxy.login("report", "report").await.unwrap();
+        run(&mut one, &[other]).await;
+        close(one).await;
+        let mut next = proxy.login("report", "report").await.unwrap();
+        assert_eq!(
+            text(&mut next, "SELECT @@max_statement_time").await,
+            "50.000000"
+        );
+    }
+}
+
+async fn a_resource_group_ends_with_its_client(server: u16) {
+    const GROUP: &str = "SELECT resource_group FROM performance_schema.threads WHERE processlist_id = CONNECTION_ID()";
+    let setup = [
+        "CREATE RESOURCE GROUP batch TYPE = USER",
+        "CREATE PROCEDURE slow_down() SET RESOURCE GROUP batch",
+    ];
+    run(&mut direct(server).await, &setup).await;
+    let proxy = Setup::sharing(server).start();
+    for other in ["SET RESOURCE GROUP batch", "CALL slow_down()"] {
+        let mut one = proxy.client().await;
+        run(&mut one, &[other]).await;
+        close(one).await;
+        let mut next = proxy.client().await;
+        assert_eq!(text(&mut next, GROUP).await, "USR_default", "{other}");
+        close(next).await;
+    }
+}
+
+/// The server does not report a new schema unless it is asked to.
+async fn a_schema_ends_with_its_client(server: u16) {
+    let proxy = Setup::sharing(server).start();
+    for other in [
+        "SELECT 1; USE sbtest",
+        "SET session_track_schema = OFF; USE sbtest",
+    ] {
+        let mut one = proxy.client().await;
+        run(&mut one, &[other]).await;
+        assert_eq!(
+            text(&mut one, "SELECT DATABASE()").await,
+            "sbtest",
+            "{other}"
+        );
+        close(one).await;
+        let mut next = proxy.client().await;
+        assert_eq!(
+            text(&mut next, "SELECT DATABASE()").await,
+            "demo",
+            "{other}"
+        );
+    }
+}
+
+async fn a_change_of_user_is_refused_a_schema(server: u16) {
+    create_user(&mut direct(server).await, "app", "").await;
+    let proxy = proxy_for(server, "app");
+    for (user, schema, refusal) in [
+        ("app", "sbtest", Some(1044)),
+        ("demo", "nowhere", Some(1049)),
+        ("app", "demo", None),
+    ] {
+        let change = ChangeUserOpts::default()
+            .with_user(Some(user.into()))
+            .with_pass(Some(user.into()))
+            .with_db_name(Some(schema.into()));
+        let mut client = proxy.client().await;
+        assert_eq!(client.change_user(change).await.err().map(code), refusal);
+        assert_eq!(client.ping().await.is_ok(), refusal.is_none());
+    }
+}
+
+/// One attempt each: an error that counted against the server would be tried again.
+async fn a_refused_account_hears_it_at_once(server: u16) {
+    let mut admin = direct(server).await;
+    create_user(&mut admin, "locked", "ACCOUNT LOCK").await;
+    create_user(&mut admin, "audited", "").await;
+    run(
+        &mut admin,
+        &["SET GLOBAL init_connect = 'SELECT * FROM sbtest.logins'"],
+    )
+    .await;
+    for (user, codes) in [("locked", &[3118, 4151][..]), ("audited", &[1184])] {
+        let proxy = proxy_for(server, user);
+        // With both, the driver asks nothing behind its login.
+        let options = proxy
+            .login_options(user, user)
+            .max_allowed_packet(Some(1 << 20))
+            .wait_timeout(Some(60));
+        let mut client = Conn::new(options).await.unwrap();
+        for attempts in 1..=6 {
+            let code = error(&mut client, "SELECT 1").await;
+            assert!(codes.contains(&code), "{user}: {code}");
+            let row = proxy.plane.stats().pool.remove(0);
+            assert_eq!((row.err, row.status), (attempts, ServerStatus::Online));
+        }
+    }
+    run(&mut admin, &["SET GLOBAL init_connect = ''"]).await;
+}
+
+/// PDO without emulation prepares everything.
+async fn counts_and_kills_can_be_prepared(server: u16) {
+    let proxy = Setup::sharing(server).start();
+    let (mut one, mut other) = (proxy.client().await, proxy.client().await);
+    run(
+        &mut one,
+        &[
+            "CREATE TABLE pair (v INT)",
+            "INSERT INTO pair VALUES (1), (2)",
+        ],
+    )
+    .await;
+    for (first, asked, count) in [
+        ("UPDATE pair SET v = v + 1", "SELECT ROW_COUNT()", 2),
+        ("SELECT * FROM pair", "SELECT FOUND_ROWS()", 2),
+        ("SELECT * FROM pair", "SELECT ROW_COUNT()", -1),
+    ] {
+        one.exec_drop(first, ()).await.unwrap();
+        run(&mut other, &["SELECT 1"]).await;
+        let told: Option<i64> = one.exec_first(asked, ()).await.unwrap();
+        assert_eq!(told, Some(count), "{first}");
+    }
+    one.exec_drop(format!("KILL {}", other.id()), ())
+        .await
+        .unwrap();
+    assert!(other.ping().await.is_err());
+    let unknown = one.exec_drop("KILL ?", (1,)).await;
+    assert_eq!(unknown.map_err(code), Err(1235));
+}
+
+async fn a_killed_read_does_not_run_again(server: u16) {
+    const RUNNING: &str = "SELECT COALESCE(MAX(id), 0) FROM information_schema.processlist WHERE info LIKE 'SELECT COUNT(*) FROM pair'";
+    let proxy = Setup::sharing(server).start();
+    let (mut admin, mut client) = (direct(server).await, proxy.client().await);
+    run(&mut admin, &["LOCK TABLES pair WRITE"]).await;
+    let kill = async {
+        let id = loop {
+            match text(&mut admin, RUNNING).await {
+                id if id == "0" => {}
+                id => break id,
+            }
+        };
+        run(&mut admin, &[&format!("KILL {id}")]).await;
+    };
+    // A second run would wait for the lock.
+    let (code, ()) = tokio::join!(error(&mut client, "SELECT COUNT(*) FROM pair"), kill);
+    assert_eq!(code, 2013);
+    run(&mut admin, &["UNLOCK TABLES"]).await;
+    assert_eq!(text(&mut client, "SELECT 1").await, "1");
+}
+
+async fn retired_connections_serve_no_further_client(server: u16) {
+    let proxy = Setup {
+        connections: 2,
+        ..Setup::sharing(server)
+    }
+    .start();
+    let (mut busy, mut other) = (proxy.client().await, proxy.client().await);
+    run(&mut busy, &["BEGIN"]).await;
+    let before = [
+        text(&mut busy, OWN_ID).await,
+        text(&mut other, OWN_ID).await,
+    ];
+    proxy.plane.retire_connections(Protocol::Pgsql).await;
+    assert_eq!(text(&mut other, OWN_ID).await, before[1]);
+    // The warning keeps the connection for a moment.
+    run(&mut other, &["SELECT CAST('x' AS SIGNED)"]).await;
+    proxy.plane.retire_connections(Protocol::Mysql).await;
+    assert!(!before.contains(&text(&mut other, OWN_ID).await));
+    assert_eq!(
+        text(&mut busy, OWN_ID).await,
+        before[0],
+        "its transaction goes on"
+    );
+    run(&mut busy, &["COMMIT"]).await;
+    for client in [&mut busy, &mut other] {
+        assert!(!before.contains(&text(client, OWN_ID).await));
+    }
+}
+
+async fn a_command_may_be_as_large_as_the_server_says(server: u16) {
+    let proxy = Setup::sharing(server).start();
+    let mut client = proxy.client().await;
+    let size = Variables::default().max_allowed_packet as usize + 1000;
+    let sql = format!("SELECT LENGTH('{}')", "x".repeat(size));
+    let length: Option<usize> = client.query_first(sql).await.unwrap();
+    assert_eq!(length, Some(size));
+}

@@ -1,0 +1,89 @@
+//! An ordinary SET is followed, and keeps no connection: all clients here share one.
+
+use std::time::Duration;
+
+use mysql_async::prelude::Queryable;
+use quorumsql_wire::sql::optional_setting;
+
+use crate::isolation::{close, direct, outcome};
+use crate::support::{Proxy, Setup, run, text};
+
+/// What drivers send behind their login, and what shows it.
+const OPENINGS: [(&[&str], &str); 3] = [
+    // DBD::MariaDB.
+    (
+        &[
+            "SET NAMES 'utf8mb4'",
+            "SET character_set_server = 'utf8mb4'",
+            "SET collation_connection = 'utf8mb4_unicode_ci'",
+            "SET collation_server = 'utf8mb4_unicode_ci'",
+        ],
+        "SELECT @@collation_connection, @@collation_server",
+    ),
+    // Sequelize over mysql2.
+    (
+        &["SET time_zone = '+00:00'", "SELECT VERSION() as `version`"],
+        "SELECT @@time_zone",
+    ),
+    // `mysql --safe-updates`.
+    (
+        &["SET SQL_SAFE_UPDATES=1,SQL_SELECT_LIMIT=1000,MAX_JOIN_SIZE=1000000"],
+        "SELECT @@sql_safe_updates, @@sql_select_limit, @@max_join_size",
+    ),
+];
+
+pub(crate) async fn all(server: u16) {
+    let mut setup = Setup::sharing(server);
+    // The warning of a deprecated variable would keep the connection for a moment.
+    setup.variables.auto_increment_delay_multiplex_timeout = Duration::from_millis(100);
+    let proxy = setup.start();
+    for (statements, shown) in OPENINGS {
+        is_followed(&proxy, server, statements, shown).await;
+    }
+    every_variable_is_followed(&proxy, server).await;
+}
+
+async fn is_followed(proxy: &Proxy, server: u16, statements: &[&str], shown: &str) {
+    let (mut with, mut without) = (direct(server).await, direct(server).await);
+    let (mut one, mut other) = (proxy.client().await, proxy.client().await);
+    run(&mut with, statements).await;
+    run(&mut one, statements).await;
+    for (through, directly) in [(&mut other, &mut without), (&mut one, &mut with)] {
+        let seen = outcome(through, shown).await;
+        assert_eq!(seen, outcome(directly, shown).await, "{statements:?}");
+    }
+    for client in [with, without, one, other] {
+        close(client).await;
+    }
+}
+
+/// Each gets its value by an expression, so the node reads it back and sets it again as a literal.
+async fn every_variable_is_followed(proxy: &Proxy, server: u16) {
+    /// These have no value that could be read back.
+    const LITERAL_ONLY: [&str; 2] = ["timestamp", "sql_auto_is_null"];
+    let (mut admin, mut client) = (direct(server).await, proxy.client().await);
+    let variables: Vec<(String, Option<String>)> =
+        admin.query("SHOW SESSION VARIABLES").await.unwrap();
+    let (mut followed, mut others) = (Vec::new(), Vec::new());
+    for (name, _) in variables {
+        let name = name.to_ascii_lowercase();
+        let set = format!("SET SESSION {name} = @@SESSION.{name}");
+        if admin.query_drop(&set).await.is_err() {
+            continue;
+        }
+        if optional_setting(&name).is_none() || LITERAL_ONLY.contains(&name.as_str()) {
+            others.push(name);
+            continue;
+        }
+        run(&mut client, &[&set]).await;
+        followed.push(format!("@@SESSION.{name}"));
+    }
+    assert!(followed.len() > 3 * others.len(), "{others:?}");
+    let mut other = proxy.client().await;
+    assert_eq!(text(&mut other, "SELECT 1").await, "1");
+    let shown = format!("SELECT CONCAT_WS(' ', {})", followed.join(", "));
+    assert_eq!(
+        text(&mut client, &shown).await,
+        text(&mut admin, &shown).await
+    );
+}
