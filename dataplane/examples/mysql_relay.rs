@@ -37,6 +37,7 @@ fn main() {
         default_schema: None,
         transaction_persistent: true,
         hints: true,
+        read_consistency: None,
         max_connections: 10_000,
     };
     let rows = if servers.len() > 1 {

@@ -13,7 +13,9 @@ use quorumsql_wire::proxy_protocol::Networks;
 use quorumsql_wire::sql::ScanOptions;
 
 pub use crate::attributes::{ConnectionSetup, HostgroupAttributes, Hostgroups};
+pub use crate::consistency::ReadConsistency;
 pub use crate::ids::{HostgroupId, Protocol, RuleId, ServerAddress, ServerStatus, TlsMode};
+use crate::probe::ProbeAccount;
 use crate::rules::RuleSet;
 use crate::tls::{ClientTls, ServerTls};
 
@@ -72,6 +74,8 @@ pub struct ProtocolConfig {
     pub variables: Arc<Variables>,
     /// What clients that ask for TLS get; `None` = it is not offered.
     pub client_tls: Option<Arc<ClientTls>>,
+    /// The monitor's account; `None` = the monitor is disabled.
+    pub monitor: Option<Arc<ProbeAccount>>,
 }
 
 impl ProtocolConfig {
@@ -127,6 +131,8 @@ pub struct User {
     pub transaction_persistent: bool,
     /// `attributes.hints`: comments of its statements may choose the hostgroup.
     pub hints: bool,
+    /// `attributes.read_consistency`; `None` = the variable.
+    pub read_consistency: Option<ReadConsistency>,
     /// `max_connections` of clients.
     pub max_connections: u32,
 }
@@ -293,6 +299,8 @@ pub struct Variables {
     pub default_collation_connection: String,
     /// `routing_guard`.
     pub routing_guard: GuardMode,
+    /// `read_consistency`.
+    pub read_consistency: ReadConsistency,
     /// `query_processor_first_comment_parsing`.
     pub hint_order: HintOrder,
     /// `long_query_time`: a statement that takes longer counts as slow.
@@ -371,6 +379,7 @@ impl Default for Variables {
             default_charset: "utf8mb4".into(),
             default_collation_connection: String::new(),
             routing_guard: GuardMode::Redirect,
+            read_consistency: ReadConsistency::Eventual,
             hint_order: HintOrder::AfterRules,
             long_query_micros: 1_000_000,
             query_digests: true,

@@ -24,6 +24,7 @@ pub(crate) mod attributes;
 mod backend;
 pub mod client_limits;
 pub mod config;
+mod consistency;
 mod data_plane;
 pub(crate) mod dns;
 pub mod explain;
@@ -42,6 +43,7 @@ pub mod stats;
 pub mod tls;
 pub mod worker;
 
+pub use consistency::PositionWatcher;
 pub use data_plane::{DataPlane, DataPlaneOptions};
 pub use quorumsql_types as ids;
 pub use stats::Stats;

@@ -105,11 +105,8 @@ fn run(args: &RunArgs) -> anyhow::Result<()> {
 async fn init(args: &InitArgs) -> anyhow::Result<()> {
     let config = NodeConfig::load(args.config.config.as_deref())?;
     let password = admin_password::choose(args.admin_password_file.as_deref())?;
-    let report = membership::init(
-        &wiring::raft_options(&config),
-        vec![admin_account(&password)],
-    )
-    .await?;
+    let report =
+        membership::init(&wiring::raft_options(&config), first_variables(&password)).await?;
     admin_password::keep(&config.node.data_dir, &password)?;
     let kept_at = admin_password::kept_at(&config.node.data_dir);
     match &args.admin_password_file {
@@ -131,16 +128,21 @@ async fn init(args: &InitArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The row of a cluster's first entry that makes the account `admin`.
-fn admin_account(password: &str) -> SeedRow {
-    SeedRow {
+/// The rows of a cluster's first entry: the account `admin`, and the variables whose defaults are
+/// there for clusters that are upgraded.
+fn first_variables(password: &str) -> Vec<SeedRow> {
+    let row = |(name, value): (&str, &str)| SeedRow {
         table: "global_variables".into(),
         columns: vec!["variable_name".into(), "variable_value".into()],
-        values: vec![
-            Value::Text("admin-admin_credentials".into()),
-            Value::Text(format!("admin:{password}")),
-        ],
-    }
+        values: vec![Value::Text(name.into()), Value::Text(value.into())],
+    };
+    [
+        ("admin-admin_credentials", &*format!("admin:{password}")),
+        ("mysql-read_consistency", "session"),
+        ("pgsql-read_consistency", "session"),
+    ]
+    .map(row)
+    .into()
 }
 
 async fn join(args: &JoinArgs) -> anyhow::Result<()> {

@@ -17,6 +17,7 @@ use quorumsql_io::Acceptor;
 use tokio::sync::broadcast;
 
 use crate::config::{Placement, Protocol, RuntimeConfig, RuntimeState, ServerAddress};
+use crate::consistency::PositionWatcher;
 use crate::explain::{self, ExplainQuery, ExplainStep};
 use crate::fence::Fence;
 use crate::logins::ServerVersions;
@@ -142,7 +143,9 @@ impl DataPlane {
     /// for a server sees its placement, and nothing more is sent to a writer that it deposes.
     pub fn swap(&self, state: RuntimeState) {
         let _turn = self.plane.swaps.lock();
-        self.plane.shared.rows.apply(&state);
+        let shared = &self.plane.shared;
+        shared.rows.apply(&state);
+        shared.domains.follow(&state, &shared.rows);
         self.plane.shared.state.store(Arc::new(state));
         self.configure_names();
         self.plane.shared.rows.wake_workers();
@@ -203,7 +206,18 @@ impl DataPlane {
     /// # Errors
     /// The system has no thread or no descriptors left, or the caller is not in a tokio runtime.
     pub fn start_prober(&self) -> io::Result<Prober> {
-        Prober::start(Arc::clone(&self.plane.shared.logins))
+        Prober::start("prober", Arc::clone(&self.plane.shared.logins))
+    }
+
+    /// Starts the thread that asks servers for their positions, as [`ProtocolConfig::monitor`].
+    /// Without it, reads that must see a write all go to the writer. Call it once.
+    ///
+    /// [`ProtocolConfig::monitor`]: crate::config::ProtocolConfig::monitor
+    ///
+    /// # Errors
+    /// As for [`Self::start_prober`].
+    pub fn watch_positions(&self) -> io::Result<PositionWatcher> {
+        PositionWatcher::start(Arc::clone(&self.plane.shared))
     }
 
     /// Gives the data plane its way to the sessions of other nodes, for KILL and cancel requests that reach this one. The first call counts.
@@ -280,6 +294,7 @@ impl DataPlane {
         explain::explain(
             &self.plane.shared.state.load(),
             &self.plane.shared.rows.stats(),
+            &self.plane.shared.refusals[question.protocol.index()],
             question,
         )
     }

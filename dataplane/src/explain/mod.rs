@@ -5,23 +5,26 @@
 
 mod steps;
 
-use std::cell::{RefCell, RefMut};
+use std::cell::{Cell, RefCell, RefMut};
 use std::sync::Arc;
 
 use quorumsql_wire::sql::{Effects, Encoding, ScanOptions, StatementClass};
 
 use crate::config::{
-    HostgroupId, Protocol, ProtocolConfig, RuleId, RuntimeConfig, RuntimeState, User,
+    HostgroupId, Protocol, ProtocolConfig, ReadConsistency, ReplicationPair, RuleId, RuntimeConfig,
+    RuntimeState, User,
 };
+use crate::consistency::{ReaderChoice, Refusals};
 use crate::origin::Origin;
 use crate::pipeline::hints::HintResult;
+use crate::pipeline::reader::ReaderFacts;
 use crate::pipeline::route::{Route, RouteInput};
 use crate::pipeline::scan::{KnownStatement, StatementCache};
 use crate::pipeline::{self, Action, Context, Plan, SessionFacts, Text};
 use crate::rules::{RuleInput, RuleOutcome};
 use crate::session::mysql::affinity::is_vouched;
 use crate::stats::PoolRow;
-use steps::{answered, default, guard, hint, parsed, pins, refused, rule, servers};
+use steps::{answered, consistency, default, guard, hint, parsed, pins, refused, rule, servers};
 
 /// What is asked. The session that is imagined has just logged in: no transaction, no pin.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -43,7 +46,7 @@ pub struct ExplainQuery {
 /// One step.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ExplainStep {
-    /// `parse`, `rule`, `fast_routing`, `hint`, `default`, `answer`, `guard`, `pin`, `server`.
+    /// `parse`, `rule`, `fast_routing`, `hint`, `default`, `answer`, `guard`, `consistency`, `pin`, `server`.
     pub kind: &'static str,
     /// The rule, where it is one.
     pub rule_id: Option<RuleId>,
@@ -76,11 +79,14 @@ impl ExplainStep {
 pub(crate) fn explain(
     state: &RuntimeState,
     pool: &[PoolRow],
+    refusals: &Refusals,
     question: &ExplainQuery,
 ) -> Vec<ExplainStep> {
     let session = NewSession::new(state.config.side(question.protocol), question);
     let recorder = Recorder {
         session: &session,
+        refusals,
+        consistency: Cell::new(None),
         statements: RefCell::new(StatementCache::new(question.protocol)),
         steps: RefCell::default(),
     };
@@ -197,11 +203,21 @@ impl SessionFacts for NewSession<'_> {
             ..RouteInput::new(config.side(protocol), facts, rules, default_hostgroup)
         }
     }
+
+    fn reader_facts(&self) -> ReaderFacts {
+        ReaderFacts {
+            consistency: self.user.and_then(|user| user.read_consistency),
+            ..ReaderFacts::default()
+        }
+    }
 }
 
 /// Writes down the steps that the pipeline takes.
 struct Recorder<'a> {
     session: &'a NewSession<'a>,
+    refusals: &'a Refusals,
+    /// The step that follows the guard's.
+    consistency: Cell<Option<ExplainStep>>,
     statements: RefCell<StatementCache>,
     steps: RefCell<Vec<ExplainStep>>,
 }
@@ -227,6 +243,21 @@ impl Context for Recorder<'_> {
         self.steps.borrow_mut().extend(result.hostgroup.map(hint));
     }
 
+    fn refusals(&self, _protocol: Protocol) -> &Refusals {
+        self.refusals
+    }
+
+    fn choose_reader(
+        &self,
+        _protocol: Protocol,
+        pair: ReplicationPair,
+        level: ReadConsistency,
+        _wrote: u64,
+    ) -> ReaderChoice {
+        self.consistency.set(Some(consistency(level, pair)));
+        ReaderChoice::Ready(0)
+    }
+
     fn on_route(
         &self,
         _protocol: Protocol,
@@ -241,6 +272,7 @@ impl Context for Recorder<'_> {
         }
         if let Route::Server(destination) = route {
             steps.push(guard(input, *destination));
+            steps.extend(self.consistency.take());
         }
     }
 }

@@ -5,7 +5,10 @@ use std::sync::Arc;
 use quorumsql_wire::sql::{Effects, MysqlCommand, MysqlSet, StatementFacts};
 
 use super::{ExplainQuery, ExplainStep};
-use crate::config::{GuardMode, HostgroupId, Placement, Protocol, Server, ServerStatus, User};
+use crate::config::{
+    GuardMode, HostgroupId, Placement, Protocol, ReadConsistency, ReplicationPair, Server,
+    ServerStatus, User,
+};
 use crate::pipeline::route::{Destination, Route, RouteError, RouteInput, route};
 use crate::rules::{Multiplex, Tried};
 use crate::stats::PoolRow;
@@ -119,7 +122,7 @@ pub(super) fn guard(input: &RouteInput<'_>, destination: Destination) -> Explain
         guard: GuardMode::Redirect,
         ..*input
     }) {
-        Route::Server(Destination { guarded, .. }) => guarded,
+        Route::Server(Destination { guarded, .. }) => destination.guarded.or(guarded),
         _ => None,
     };
     let detail = match (
@@ -147,6 +150,24 @@ pub(super) fn guard(input: &RouteInput<'_>, destination: Destination) -> Explain
         "kept"
     };
     ExplainStep::new("guard", result, detail + off, format!("hostgroup {}", to.0))
+}
+
+/// What a reader must have for the statement to stay there.
+pub(super) fn consistency(level: ReadConsistency, pair: ReplicationPair) -> ExplainStep {
+    let needed = if level == ReadConsistency::Strong {
+        "every acknowledged write"
+    } else {
+        "the session's last write"
+    };
+    ExplainStep::new(
+        "consistency",
+        "applied",
+        format!("read_consistency is {}", level.as_str()),
+        format!(
+            "a reader that has {needed}, else hostgroup {}",
+            pair.writer.0
+        ),
+    )
 }
 
 pub(super) fn pins(scan: &StatementFacts, multiplex: Option<Multiplex>) -> Option<ExplainStep> {

@@ -53,6 +53,7 @@ fn state(mode: GuardMode) -> RuntimeState {
         default_schema: None,
         transaction_persistent: true,
         hints: true,
+        read_consistency: None,
         max_connections: 1,
     };
     let side = ProtocolConfig {
@@ -96,7 +97,7 @@ fn told(mode: GuardMode, sql: &str, user: &str) -> Vec<String> {
         client: "127.0.0.1".into(),
         proxy,
     };
-    let steps = explain(&state(mode), &[], &question);
+    let steps = explain(&state(mode), &[], &Refusals::default(), &question);
     let line = |step: ExplainStep| {
         let rule = step
             .rule_id

@@ -79,6 +79,7 @@ impl StandIns {
             default_schema: None,
             transaction_persistent: true,
             hints: true,
+            read_consistency: None,
             max_connections: 0,
         };
         Account {

@@ -2,13 +2,14 @@
 //! and EXPLAIN RULES.
 //!
 //! ```text
-//! plan(configuration, session, text):  scan ─► rules ─► hints ─► route ─► Plan
+//! plan(configuration, session, text):  scan ─► rules ─► hints ─► route ─► reader ─► Plan
 //! ```
 //! Each step is a file here, and [`plan`] alone knows their order. It is synchronous, reads one
 //! configuration and changes nothing in the session, which carries the plan out afterwards. A step
 //! that is not configured costs a branch and no allocation.
 
 pub(crate) mod hints;
+pub(crate) mod reader;
 pub(crate) mod route;
 pub(crate) mod rules;
 pub(crate) mod scan;
@@ -19,10 +20,12 @@ use std::sync::Arc;
 
 use quorumsql_wire::sql::{Encoding, ScanOptions};
 
-use crate::config::{Protocol, ProtocolConfig, RuntimeConfig};
+use crate::config::{Protocol, ProtocolConfig, ReadConsistency, ReplicationPair, RuntimeConfig};
+use crate::consistency::{ReaderChoice, Refusals};
 use crate::origin::Origin;
 use crate::rules::{Multiplex, RuleInput, RuleOutcome};
 use hints::HintResult;
+use reader::{ReadRoute, ReaderFacts};
 use route::{Destination, Route, RouteError, RouteInput};
 use scan::{KnownStatement, StatementCache};
 
@@ -55,6 +58,7 @@ pub(crate) enum Action<L> {
 /// Where and how a server runs a statement.
 pub(crate) struct Run {
     pub(crate) destination: Destination,
+    pub(crate) read: ReadRoute,
     /// `multiplex` of the rules.
     pub(crate) multiplex: Option<Multiplex>,
     /// `timeout` of the rules, in milliseconds.
@@ -101,6 +105,9 @@ pub(crate) trait SessionFacts {
         facts: &KnownStatement,
         rules: &'a RuleOutcome,
     ) -> RouteInput<'a>;
+
+    /// What decides whether a reader may answer. Asked only for statements that go to one.
+    fn reader_facts(&self) -> ReaderFacts;
 }
 
 /// Where a plan is made: on a worker, which caches, counts and logs, or in EXPLAIN RULES, which
@@ -120,6 +127,18 @@ pub(crate) trait Context {
 
     /// Observes what came of a statement's comment hints.
     fn on_hints(&self, side: &ProtocolConfig, user: &str, result: &HintResult<'_>);
+
+    /// What readers have refused.
+    fn refusals(&self, protocol: Protocol) -> &Refusals;
+
+    /// Where a read of a session that last wrote at `wrote` sees what `level` demands.
+    fn choose_reader(
+        &self,
+        protocol: Protocol,
+        pair: ReplicationPair,
+        level: ReadConsistency,
+        wrote: u64,
+    ) -> ReaderChoice;
 
     /// Observes the route of a statement.
     fn on_route(
@@ -160,13 +179,18 @@ pub(crate) fn plan<S: SessionFacts>(
         return Plan { facts, action };
     }
     let input = session.route_input(config, &facts, &rules);
-    let route = route::route(&input);
+    let mut route = route::route(&input);
+    let read = match &mut route {
+        Route::Server(to) => reader::apply(context, side, session, &input, &facts, to),
+        _ => ReadRoute::default(),
+    };
     context.on_route(protocol, side, &input, &facts, &route);
     let action = match route {
         Route::Answer(text) => Action::Answer(text),
         Route::Refuse(refusal) => Action::Refuse(refusal),
         Route::Server(destination) => Action::Run(Run {
             destination,
+            read,
             multiplex: rules.multiplex,
             timeout: rules.timeout,
         }),

@@ -185,15 +185,18 @@ impl<'a> RouteInput<'a> {
         self.rules.destination.unwrap_or(self.default_hostgroup)
     }
 
-    /// The pair of which `hostgroup` is the reader, if the guard is on.
-    fn guarded_pair(&self, hostgroup: HostgroupId) -> Option<ReplicationPair> {
+    /// The pair of which `hostgroup` is the reader.
+    #[inline]
+    pub(crate) fn pair_of_reader(&self, hostgroup: HostgroupId) -> Option<ReplicationPair> {
         let is_reader =
             |pair: &&ReplicationPair| pair.reader == hostgroup && pair.writer != hostgroup;
-        self.pairs
-            .iter()
-            .find(is_reader)
+        self.pairs.iter().find(is_reader).copied()
+    }
+
+    /// The same, if the guard is on.
+    fn guarded_pair(&self, hostgroup: HostgroupId) -> Option<ReplicationPair> {
+        self.pair_of_reader(hostgroup)
             .filter(|_| self.guard != GuardMode::Off)
-            .copied()
     }
 
     /// Why the statement cannot run on the connection to which it is tied; `None` = it can.

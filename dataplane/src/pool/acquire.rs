@@ -30,6 +30,8 @@ pub struct ConnectionRequest<'a, D: Dialect> {
     pub hostgroup: HostgroupId,
     /// The server that has just failed the statement.
     pub avoid: Option<Avoid>,
+    /// The server must have what its writer had committed at this time; 0 = any will do.
+    pub since: u64,
 }
 
 /// Most ticks between two attempts at a server that is coming up or full (one second); the first waits for one, each for one more than the last.
@@ -200,6 +202,7 @@ impl<D: Dialect> Pool<D> {
             |candidate: &Candidate| avoided.iter().find(|avoid| avoid.row == candidate.row.id);
         let is_open = |candidate: &Candidate| {
             candidate.is_open()
+                && candidate.row.progress.has(request.since)
                 && avoid(candidate).is_none_or(|avoid| avoid.until <= self.worker.ticker().now())
         };
         if candidates

@@ -15,6 +15,7 @@ use super::key::PoolKey;
 use super::slots::Slots;
 use super::stall::{StallCause, StallWatch, WriteCounts};
 use crate::config::{HostgroupId, Protocol, Server, ServerAddress, ServerStatus};
+use crate::consistency::Progress;
 use crate::stats::{Counter, PoolRow, RowCells};
 
 /// Refusals that are remembered: a client can name any number of databases that its server keeps from it.
@@ -31,6 +32,7 @@ pub struct ServerRow {
     address: ServerAddress,
     pub(crate) slots: Slots,
     pub(crate) health: Health,
+    pub(crate) progress: Progress,
     /// A [`ServerStatus`]: the configured one, or that of a row that has left the configuration.
     status: AtomicU8,
     /// Whether the configuration has it.
@@ -66,6 +68,7 @@ impl ServerRow {
             address: server.address.clone(),
             slots: Slots::new(server.max_connections),
             health: Health::default(),
+            progress: Progress::default(),
             status: AtomicU8::new(ServerStatus::OfflineHard as u8),
             present: AtomicBool::new(false),
             latency_us: AtomicU64::new(0),

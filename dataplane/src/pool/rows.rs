@@ -242,6 +242,11 @@ impl ServerRows {
         row
     }
 
+    /// Visits every row.
+    pub(crate) fn for_each(&self, mut visit: impl FnMut(&ServerRow)) {
+        self.all.lock().values().for_each(|row| visit(row));
+    }
+
     /// Ids of the rows whose running work is to be cut.
     pub(crate) fn cut(&self) -> Vec<u64> {
         self.all

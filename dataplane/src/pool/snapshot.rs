@@ -42,6 +42,11 @@ impl Candidate {
         self.open && self.row.is_online()
     }
 
+    /// Whether it is open and not shunned.
+    pub(crate) fn takes_work(&self) -> bool {
+        self.is_open() && !self.row.health.is_shunned()
+    }
+
     /// Whether this data plane has not shunned it, or takes it back now.
     pub(super) fn is_healthy(&self, variables: &Variables) -> bool {
         !self.row.health.is_shunned() || self.row.health.try_recover(Instant::now(), variables)

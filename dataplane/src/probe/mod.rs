@@ -87,14 +87,14 @@ pub struct ProbeConnection {
 }
 
 impl Prober {
-    pub(crate) fn start(logins: Arc<Logins>) -> io::Result<Self> {
+    pub(crate) fn start(name: &str, logins: Arc<Logins>) -> io::Result<Self> {
         let timers = Handle::try_current().map_err(io::Error::other)?;
         #[expect(
             clippy::disallowed_methods,
             reason = "holds tasks until they start: one for each configured server"
         )]
         let (tasks, mut waiting) = mpsc::unbounded_channel::<Option<TaskStart>>();
-        let thread = driver::start_thread("prober".into(), async move || {
+        let thread = driver::start_thread(name.into(), async move || {
             let (_timers, chunks) = (timers.enter(), ChunkPool::new());
             while let Some(Some(start)) = waiting.recv().await {
                 start(ProbeConnector {

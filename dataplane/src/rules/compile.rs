@@ -8,6 +8,7 @@ use super::RuleRow;
 use super::criterion::Criterion;
 use super::fast_routing::FastRoutes;
 use super::pattern::Pattern;
+use crate::config::ReadConsistency;
 use crate::ids::{HostgroupId, RuleId};
 use crate::stats::{Counter, RuleHits};
 
@@ -49,6 +50,7 @@ pub struct RuleSet {
     pub(super) fast_routes: Option<Arc<FastRoutes>>,
     /// Tells sets apart for caches; 0 = the empty set.
     pub(super) stamp: u64,
+    pub(super) has_session_consistency: bool,
     /// By worker, made when the first of them asks.
     hits: OnceLock<Vec<RuleCells>>,
 }
@@ -71,6 +73,7 @@ pub(super) struct Rule {
     pub(super) ok_msg: Option<Arc<str>>,
     pub(super) timeout: Option<u32>,
     pub(super) multiplex: Option<Multiplex>,
+    pub(super) read_consistency: Option<ReadConsistency>,
 }
 
 impl RuleSet {
@@ -94,6 +97,9 @@ impl RuleSet {
         let fast_routes = Some(options.fast_routes).filter(|routes| !routes.is_empty());
         Ok((
             Self {
+                has_session_consistency: rules
+                    .iter()
+                    .any(|rule| rule.read_consistency == Some(ReadConsistency::Session)),
                 rules,
                 fast_routes,
                 stamp: STAMPS.fetch_add(1, Ordering::Relaxed),
@@ -173,6 +179,7 @@ fn compile_row(
         ok_msg: row.ok_msg.map(Arc::from),
         timeout: row.timeout,
         multiplex: row.multiplex,
+        read_consistency: row.read_consistency,
     })
 }
 

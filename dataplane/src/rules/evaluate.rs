@@ -8,6 +8,7 @@ use super::cache::{CandidateRules, MAX_TEXT, RuleCache};
 use super::compile::{Rule, RuleSet};
 use super::criterion::Criterion;
 use super::fast_routing::FastRoute;
+use crate::config::ReadConsistency;
 use crate::ids::{HostgroupId, RuleId};
 use crate::origin::{Origin, OriginCache};
 
@@ -39,6 +40,8 @@ pub struct RuleOutcome {
     pub timeout: Option<u32>,
     /// `multiplex`.
     pub multiplex: Option<Multiplex>,
+    /// `attributes.read_consistency`.
+    pub read_consistency: Option<ReadConsistency>,
 }
 
 impl RuleOutcome {
@@ -224,6 +227,8 @@ impl Rule {
             self.timeout.map(|timeout| format!("timeout={timeout}")),
             self.multiplex
                 .map(|multiplex| format!("multiplex={}", multiplex as u8)),
+            self.read_consistency
+                .map(|level| format!("read_consistency={}", level.as_str())),
             self.flag_out.map(|flag| format!("flagOUT={flag}")),
         ];
         parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
@@ -240,6 +245,7 @@ impl Rule {
         if self.ok_msg.is_some() {
             decision.ok_msg.clone_from(&self.ok_msg);
         }
+        decision.read_consistency = self.read_consistency.or(decision.read_consistency);
         decision.timeout = self.timeout.or(decision.timeout);
         if self.multiplex.is_some() {
             decision.multiplex = self.multiplex;

@@ -13,6 +13,7 @@ mod evaluate;
 mod fast_routing;
 mod pattern;
 
+use crate::config::ReadConsistency;
 use crate::ids::{HostgroupId, RuleId};
 
 pub(crate) use cache::{CandidateRules, RuleCache};
@@ -61,6 +62,8 @@ pub struct RuleRow {
     pub timeout: Option<u32>,
     /// `multiplex`.
     pub multiplex: Option<Multiplex>,
+    /// `attributes.read_consistency`.
+    pub read_consistency: Option<ReadConsistency>,
 }
 
 /// What a rule's `multiplex` says about the server connection. The numbers are the column's values.
@@ -89,6 +92,11 @@ impl TryFrom<i64> for Multiplex {
 }
 
 impl RuleSet {
+    /// Whether a rule lets its reads see the session's own writes.
+    pub(crate) fn asks_for_session_consistency(&self) -> bool {
+        self.has_session_consistency
+    }
+
     /// Ids of the rules in evaluation order; hit counters have this length and order.
     pub fn ids(&self) -> impl Iterator<Item = RuleId> + '_ {
         self.rules.iter().map(|rule| rule.id)

@@ -2,12 +2,14 @@
 
 use std::cell::Cell;
 
-use crate::config::{HostgroupId, Protocol, RuntimeConfig, User};
+use crate::config::{HostgroupId, Protocol, ReadConsistency, RuntimeConfig, User};
 
 /// The default hostgroup of a session: that of its user's row in force. A session whose user is gone keeps the last one.
 #[derive(Debug)]
 pub(crate) struct DefaultHostgroup {
     hostgroup: Cell<HostgroupId>,
+    /// The read consistency of the same row.
+    read_consistency: Cell<Option<ReadConsistency>>,
     /// Log index of the configuration in which it was looked up.
     index: Cell<u64>,
 }
@@ -17,6 +19,7 @@ impl DefaultHostgroup {
     pub(crate) fn new(user: &User) -> Self {
         Self {
             hostgroup: Cell::new(user.default_hostgroup),
+            read_consistency: Cell::new(user.read_consistency),
             index: Cell::new(0),
         }
     }
@@ -33,8 +36,14 @@ impl DefaultHostgroup {
             && let Some(user) = config.side(protocol).users.get(name)
         {
             self.hostgroup.set(user.default_hostgroup);
+            self.read_consistency.set(user.read_consistency);
         }
         self.hostgroup.get()
+    }
+
+    /// The user's own read consistency, as of the last [`Self::under`].
+    pub(crate) fn read_consistency(&self) -> Option<ReadConsistency> {
+        self.read_consistency.get()
     }
 }
 
@@ -55,6 +64,7 @@ mod tests {
             default_schema: None,
             transaction_persistent: true,
             hints: true,
+            read_consistency: None,
             max_connections: 1,
         }
     }

@@ -89,6 +89,12 @@ session_counters! {
     forwarded,
     /// Statements for which the routing guard changed the destination or refused.
     guarded,
+    /// Reads that went to the writer because no reader had their session's last write.
+    session_reads_on_writer,
+    /// Strong reads that went to the writer because no reader caught up in time.
+    strong_reads_on_writer,
+    /// Reads that a reader refused and that ran again on the writer.
+    refused_reads,
     /// Bytes from clients.
     bytes_recv,
     /// Bytes to clients.

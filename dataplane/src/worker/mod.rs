@@ -31,6 +31,7 @@ use std::sync::Arc;
 
 use quorumsql_io::{Link, ticker};
 
+pub(crate) use planning::Preview;
 pub(crate) use runtime::{Handlers, Message, SharedState, WorkerSeat, start};
 
 use crate::config::{HostgroupId, Protocol};

@@ -5,7 +5,8 @@ use std::cell::RefMut;
 use quorumsql_wire::sql::StatementFacts;
 
 use super::WorkerContext;
-use crate::config::{HintOrder, Protocol, ProtocolConfig};
+use crate::config::{HintOrder, Protocol, ProtocolConfig, ReadConsistency, ReplicationPair};
+use crate::consistency::{self, ReaderChoice, Refusals};
 use crate::pipeline::Context;
 use crate::pipeline::hints::{self, HintResult};
 use crate::pipeline::route::{Destination, Route, RouteError, RouteInput};
@@ -46,6 +47,25 @@ impl Context for WorkerContext {
     }
 
     #[inline]
+    fn refusals(&self, protocol: Protocol) -> &Refusals {
+        &self.shared.refusals[protocol.index()]
+    }
+
+    #[inline]
+    fn choose_reader(
+        &self,
+        protocol: Protocol,
+        pair: ReplicationPair,
+        level: ReadConsistency,
+        wrote: u64,
+    ) -> ReaderChoice {
+        if level == ReadConsistency::Session && wrote == 0 {
+            return ReaderChoice::Ready(0);
+        }
+        consistency::choose(self, protocol, pair, level, wrote)
+    }
+
+    #[inline]
     fn on_route(
         &self,
         protocol: Protocol,
@@ -63,6 +83,56 @@ impl Context for WorkerContext {
             }
             Route::Refuse(RouteError::Locked { .. }) => self.stats(protocol).locked.add(1),
             _ => {}
+        }
+    }
+}
+
+/// A worker that plans a statement ahead of its turn, at which its hits are counted.
+pub(crate) struct Preview<'a>(pub(crate) &'a WorkerContext);
+
+impl Context for Preview<'_> {
+    fn statements(&self, protocol: Protocol) -> RefMut<'_, StatementCache> {
+        self.0.statements(protocol)
+    }
+
+    fn evaluate(
+        &self,
+        protocol: Protocol,
+        side: &ProtocolConfig,
+        input: &RuleInput<'_>,
+        facts: &KnownStatement,
+    ) -> RuleOutcome {
+        let mut known = self.0.rules[protocol.index()].borrow_mut();
+        side.rules.evaluate(input, &facts.rules, &mut known, |_| {})
+    }
+
+    fn on_hints(&self, _side: &ProtocolConfig, _user: &str, _result: &HintResult<'_>) {}
+
+    fn refusals(&self, protocol: Protocol) -> &Refusals {
+        self.0.refusals(protocol)
+    }
+
+    fn choose_reader(
+        &self,
+        protocol: Protocol,
+        pair: ReplicationPair,
+        level: ReadConsistency,
+        wrote: u64,
+    ) -> ReaderChoice {
+        self.0.choose_reader(protocol, pair, level, wrote)
+    }
+
+    /// At its turn the statement is on the writer already, and the guard has nothing to count.
+    fn on_route(
+        &self,
+        protocol: Protocol,
+        side: &ProtocolConfig,
+        input: &RouteInput<'_>,
+        facts: &KnownStatement,
+        route: &Route,
+    ) {
+        if let Route::Server(_) = route {
+            self.0.on_route(protocol, side, input, facts, route);
         }
     }
 }

@@ -21,6 +21,7 @@ use super::vacate::OtherPools;
 use super::{WorkerContext, random_u64};
 use crate::client_limits::ClientLimits;
 use crate::config::{Protocol, RuntimeState};
+use crate::consistency::{Domains, Refusals};
 use crate::logins::Logins;
 use crate::notifiers::Notifiers;
 use crate::pipeline::hints::IgnoredKeys;
@@ -52,6 +53,9 @@ pub(crate) struct SharedState {
     pub(crate) ended: Arc<Notify>,
     pub(crate) handlers: Handlers,
     pub(crate) rows: Arc<ServerRows>,
+    pub(crate) domains: Domains,
+    /// MySQL's and PostgreSQL's.
+    pub(crate) refusals: [Refusals; 2],
     pub(crate) limits: ClientLimits,
     pub(crate) logins: Arc<Logins>,
     pub(crate) other_nodes: OtherNodes,
@@ -133,6 +137,8 @@ impl SharedState {
         let (seats, inboxes) = (0..workers).map(seat).unzip();
         let rows = Arc::new(ServerRows::new(workers));
         rows.apply(&state);
+        let domains = Domains::default();
+        domains.follow(&state, &rows);
         #[expect(clippy::cast_possible_truncation, reason = "random bits")]
         let first_id = random_u64() as u32;
         let shared = Self {
@@ -144,6 +150,8 @@ impl SharedState {
             ended,
             handlers,
             rows,
+            domains,
+            refusals: Default::default(),
             limits: ClientLimits::default(),
             logins: Arc::default(),
             other_nodes: OtherNodes::default(),

@@ -39,6 +39,7 @@ impl Proxy {
             default_schema: None,
             transaction_persistent: true,
             hints: true,
+            read_consistency: None,
             max_connections: 5000,
         };
         let rule = RuleRow {

@@ -8,5 +8,6 @@ mod protocol;
 mod raw;
 mod sessions;
 mod sets;
+mod split;
 mod statements;
 mod support;

@@ -146,6 +146,7 @@ fn user(name: &str, password: &str) -> (String, Arc<User>) {
         default_schema: None,
         transaction_persistent: true,
         hints: true,
+        read_consistency: None,
         max_connections: 1000,
     };
     (name.into(), Arc::new(user))

@@ -25,6 +25,7 @@ mod routing;
 mod settings;
 mod simple;
 mod snapshots;
+mod split;
 mod state;
 mod support;
 mod tenants;

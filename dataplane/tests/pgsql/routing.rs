@@ -33,8 +33,10 @@ async fn reads_go_to_the_standby_and_what_must_not_goes_to_the_writer() {
         .simple_query("CREATE TABLE r (i int); INSERT INTO r VALUES (1)")
         .await
         .unwrap();
-    // Drivers ask so for the role; here it tells where a statement ran.
-    let place = "SELECT CASE WHEN pg_is_in_recovery() THEN 'reader' ELSE 'writer' END AS place";
+    let place = &format!(
+        "SELECT CASE inet_server_port() WHEN {} THEN 'reader' ELSE 'writer' END AS place",
+        standby.port
+    );
     assert_eq!(one(&client, place).await, "reader");
     let prepared = client.prepare(place).await.unwrap();
     assert_eq!(
@@ -89,7 +91,8 @@ async fn reads_go_to_the_standby_and_what_must_not_goes_to_the_writer() {
         ("locks", "PERFORM pg_try_advisory_xact_lock(5)", "f"),
     ] {
         let definition = format!(
-            "CREATE FUNCTION {name}() RETURNS bool LANGUAGE plpgsql AS $$BEGIN {body}; RETURN pg_is_in_recovery(); END$$"
+            "CREATE FUNCTION {name}() RETURNS bool LANGUAGE plpgsql AS $$BEGIN {body}; RETURN inet_server_port() = {}; END$$",
+            standby.port
         );
         client.simple_query(&definition).await.unwrap();
         standby.catch_up(&server);

@@ -7,6 +7,7 @@ use quorumsql_dataplane::config::{
     HostgroupId, Placement, Protocol, ProtocolConfig, ReplicationPair, RuntimeConfig, RuntimeState,
     Server, ServerAddress, ServerStatus, User, Variables,
 };
+use quorumsql_dataplane::probe::ProbeAccount;
 use quorumsql_dataplane::rules::{CompileOptions, RuleRow, RuleSet};
 use quorumsql_dataplane::{DataPlane, DataPlaneOptions};
 use quorumsql_harness::servers::Postgres;
@@ -23,6 +24,7 @@ pub(crate) struct Setup {
     pub(crate) rules: Vec<RuleRow>,
     pub(crate) users: Vec<User>,
     pub(crate) variables: Option<Variables>,
+    pub(crate) monitor: Option<ProbeAccount>,
 }
 
 impl Setup {
@@ -80,6 +82,7 @@ impl Setup {
                 reader: READER,
             }],
             variables: Arc::new(variables),
+            monitor: self.monitor.map(Arc::new),
             ..ProtocolConfig::default()
         };
         let config = RuntimeConfig {
@@ -146,6 +149,7 @@ pub(crate) fn user(name: &str, password: &str) -> User {
         default_schema: None,
         transaction_persistent: true,
         hints: true,
+        read_consistency: None,
         max_connections: 1000,
     }
 }

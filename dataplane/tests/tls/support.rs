@@ -91,6 +91,7 @@ pub(crate) fn start_with(
             default_schema: None,
             transaction_persistent: true,
             hints: true,
+            read_consistency: None,
             max_connections: 100,
         };
         (name.to_owned(), Arc::new(user))

@@ -23,11 +23,11 @@ pub(super) fn text(program: &Path, layout: &Layout, args: &DemoArgs) -> String {
     let mut text = format!(
         "
 a query through node {last}, MySQL and PostgreSQL (reads go to hostgroup 20, the rest to 10):
-  {mysql} -e 'SELECT @@hostname, @@read_only'
-  PGPASSWORD={password} psql -h {last_host} -p {} -U {name} -d demo -c 'SELECT pg_is_in_recovery()'
+  {mysql} -e 'SELECT @@hostname, @@server_id'
+  PGPASSWORD={password} psql -h {last_host} -p {} -U {name} -d demo -c \"SELECT current_setting('port')\"
 a rule loaded on node 1 is followed on every node:
   {} -e \"INSERT INTO mysql_query_rules (rule_id, active, match_digest, destination_hostgroup, apply) VALUES (0, 1, '^SELECT @@hostname', 10, 1); LOAD MYSQL QUERY RULES TO RUNTIME\"
-  {mysql} -e 'SELECT @@hostname, @@read_only'
+  {mysql} -e 'SELECT @@hostname, @@server_id'
   {} -e 'SELECT rule_id, hits FROM stats_mysql_query_rules; SELECT * FROM stats_cluster_nodes'
 ",
         layout::PGSQL,

@@ -113,6 +113,7 @@ fn side(
         client_tls: shown
             .filter(|_| variables::offers_tls(&from))
             .map(|shown| Arc::clone(shown.of(protocol))),
+        monitor: super::targets::monitor_account(&committed.variables, protocol),
     };
     Ok((
         config,

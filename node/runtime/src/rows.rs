@@ -2,7 +2,9 @@
 
 use std::str::FromStr;
 
-use quorumsql_dataplane::config::{HostgroupId, Protocol, ServerAddress, ServerStatus, User};
+use quorumsql_dataplane::config::{
+    HostgroupId, Protocol, ReadConsistency, ServerAddress, ServerStatus, User,
+};
 use quorumsql_dataplane::rules::{FastRoute, FastRoutes, RuleRow};
 use quorumsql_documents::password_hashes;
 use quorumsql_raft::command::{TableRows, Value};
@@ -93,6 +95,7 @@ pub(crate) fn users(table: &TableRows) -> Result<Vec<User>, String> {
             hints: attributes
                 .get("hints")
                 .is_none_or(|hints| hints == true || hints == 1),
+            read_consistency: read_consistency(&attributes),
             max_connections: row.number("max_connections")?,
         }))
     })?;
@@ -121,6 +124,13 @@ pub(crate) fn rules(
             {
                 warnings.push(row.error(column, "is stored and has no effect in this version"));
             }
+        }
+        let attributes = rule_attributes(&row)?;
+        let keys = attributes.as_object().map(serde_json::Map::keys);
+        let has_others = keys.is_none_or(|mut keys| keys.any(|key| key != READ_CONSISTENCY));
+        if has_others && !attributes.is_null() {
+            let text = "is stored and has no effect in this version, but for read_consistency";
+            warnings.push(row.error("attributes", text));
         }
         let digest = match row.optional_text("digest")? {
             Some(text) if !text.is_empty() => Some(
@@ -162,11 +172,42 @@ pub(crate) fn rules(
                 .optional_number::<u64>("timeout")?
                 .map(|millis| u32::try_from(millis).unwrap_or(u32::MAX)),
             multiplex: row.optional_number("multiplex")?,
+            read_consistency: read_consistency(&attributes),
         }))
     })?;
     let mut rules: Vec<RuleRow> = rules.into_iter().flatten().collect();
     rules.sort_by_key(|rule| rule.rule_id);
     Ok((rules, warnings))
+}
+
+/// The key of users' and rules' `attributes` that overrides the variable.
+const READ_CONSISTENCY: &str = "read_consistency";
+
+fn read_consistency(attributes: &serde_json::Value) -> Option<ReadConsistency> {
+    attributes.get(READ_CONSISTENCY)?.as_str()?.parse().ok()
+}
+
+/// `Null` where a rule has none.
+fn rule_attributes(row: &Row<'_>) -> Result<serde_json::Value, String> {
+    if !row.has("attributes") {
+        return Ok(serde_json::Value::Null);
+    }
+    let text = row.optional_text("attributes")?.unwrap_or_default();
+    Ok(serde_json::from_str(&text).unwrap_or_default())
+}
+
+/// Refuses a LOAD of users or rules whose `read_consistency` is none of the levels. Rows that are
+/// in force already are not checked: an older build may have loaded them.
+pub(crate) fn check_read_consistency(table: &TableRows) -> Result<(), String> {
+    let checked = each(table, |row| {
+        let attributes = rule_attributes(&row)?;
+        if attributes.get(READ_CONSISTENCY).is_some() && read_consistency(&attributes).is_none() {
+            let text = "has a read_consistency that is not eventual, session or strong";
+            return Err(row.error("attributes", text));
+        }
+        Ok(())
+    });
+    checked.map(drop)
 }
 
 /// Parses `*_query_rules_fast_routing`, if it is among `tables`.

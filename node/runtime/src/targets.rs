@@ -109,6 +109,15 @@ pub(crate) fn targets(effective: &Effective) -> Targets {
         .collect()
 }
 
+/// The account of the monitor, unless that is disabled.
+pub(crate) fn monitor_account(
+    variables: &VariableMap,
+    protocol: Protocol,
+) -> Option<Arc<ProbeAccount>> {
+    let is_enabled = variables.of(protocol).flag("monitor_enabled", true);
+    is_enabled.then(|| MonitorSettings::read(variables, protocol).account)
+}
+
 fn of_protocol(effective: &Effective, protocol: Protocol) -> HashMap<ServerId, Target> {
     let committed = &effective.committed;
     let settings = Arc::new(MonitorSettings::read(&committed.variables, protocol));

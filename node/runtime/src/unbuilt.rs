@@ -40,7 +40,7 @@ const COLUMNS: [(&str, &str); 4] = [
 const ISOLATION: &str = "default-transaction_isolation";
 
 /// Columns of `*_query_rules` that are kept but do nothing yet.
-pub(crate) const RULE_COLUMNS: [&str; 14] = [
+pub(crate) const RULE_COLUMNS: [&str; 13] = [
     "replace_pattern",
     "cache_ttl",
     "cache_empty_result",
@@ -54,7 +54,6 @@ pub(crate) const RULE_COLUMNS: [&str; 14] = [
     "mirror_hostgroup",
     "gtid_from_hostgroup",
     "log",
-    "attributes",
 ];
 
 /// How LOAD treats the rows of a table whose feature is not built. The text says what is missing.

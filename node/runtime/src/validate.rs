@@ -42,9 +42,13 @@ impl Validator for RowValidator {
                     drop(attributes::parse(table, protocol, &mut warnings)?)
                 }
                 None if table.table == "scheduler" => drop(super::jobs::parse(tables)?),
-                Some("users") => warnings.extend(check_users(table)?),
+                Some("users") => {
+                    warnings.extend(check_users(table)?);
+                    rows::check_read_consistency(table)?;
+                }
                 Some("query_rules") => {
                     let (rules, without_effect) = rows::rules(table, protocol)?;
+                    rows::check_read_consistency(table)?;
                     warnings.extend(without_effect);
                     let routes = rows::fast_routes(tables)?.into();
                     let (_, notes) = super::compile_rules(rules, routes, true)

@@ -201,6 +201,10 @@ pub(crate) fn dataplane(from: &Prefixed<'_>, protocol: Protocol) -> Variables {
             Some("off") => GuardMode::Off,
             _ => GuardMode::Redirect,
         },
+        read_consistency: from
+            .text("read_consistency")
+            .and_then(|level| level.parse().ok())
+            .unwrap_or_default(),
         hint_order: match from.number("query_processor_first_comment_parsing", 2) {
             0 => HintOrder::Never,
             1 => HintOrder::BeforeRules,

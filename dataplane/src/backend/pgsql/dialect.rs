@@ -46,6 +46,7 @@ impl Dialect for Pgsql {
             startup: &parts.startup,
         };
         let mut backend = Box::new(connect(worker, server, credentials).await?);
+        backend.note_read_only_account().await?;
         match backend.run_init_connect().await {
             Ok(()) if backend.status == TransactionStatus::Idle => Ok(backend),
             Ok(()) => Err(ConnectError::of_init_connect(

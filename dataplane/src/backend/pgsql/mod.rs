@@ -4,6 +4,7 @@ mod cancel;
 mod dialect;
 pub(crate) mod login;
 pub(crate) mod messages;
+mod read_only;
 
 use std::fmt;
 use std::sync::Arc;
@@ -59,6 +60,8 @@ pub(crate) struct ConnectionState {
     pub(crate) born: u64,
     /// The stamp of the session that was the last to use sequences on it; 0 = none has.
     pub(crate) sequences: u64,
+    /// Its role or database is read-only by default, though its server is not.
+    pub(crate) is_read_only_account: bool,
     /// As reported last, in the order in which they first came.
     report: Vec<ReportedParameter>,
     /// To cancel what it runs; `None` for servers that tell no key.

@@ -108,6 +108,7 @@ impl Session {
             login: &(),
             hostgroup: HostgroupId(1),
             avoid: None,
+            since: 0,
         };
         let Ok(acquired) = session
             .watch(link, pin!(pool.acquire(&config, request)))

@@ -9,7 +9,7 @@ use super::relay::RunningCommand;
 use super::run::PendingCommand;
 use super::{MysqlSession, Phase, Task};
 use crate::backend::mysql::Mysql;
-use crate::config::Protocol;
+use crate::config::{HostgroupId, Protocol};
 use crate::fence;
 use crate::frontend::commit::doubt;
 use crate::frontend::drive::Next;
@@ -42,6 +42,8 @@ impl Symptom {
 pub(super) enum Remedy {
     /// The statement has changed nothing, and runs on another server.
     RunAgain(Avoid),
+    /// The same, in this writer hostgroup: a reader has refused it.
+    RunOnWriter(HostgroupId),
     /// The transaction cannot be committed on this server: the session loses its connection.
     GiveUp,
     /// The statement was interrupted because its time was over.
@@ -87,6 +89,12 @@ impl RunningCommand {
         let is_only_result = is_start && (sent.is_single_plain() || answer.status.is_none());
         if self.is_overdue && error.code == error_code::INTERRUPTED.code {
             return is_only_result.then_some(Remedy::TimedOut);
+        }
+        let is_read_only = Symptom::of(error) == Some(Symptom::ReadOnly)
+            || error.code == error_code::READ_ONLY_TRANSACTION.code;
+        if let Some(writer) = unit.read.after_refusal().filter(|_| is_read_only) {
+            let is_unnoticed = is_start && server.state.kills.is_empty();
+            return is_unnoticed.then_some(Remedy::RunOnWriter(writer));
         }
         let symptom = Symptom::of(error)?;
         if symptom == Symptom::StorageFull {
@@ -150,6 +158,14 @@ impl MysqlSession {
                 };
                 self.held = Some(server);
                 self.begin(task)
+            }
+            Remedy::RunOnWriter(writer) => {
+                tracing::info!(error, server = %server.address(), "statement runs again on the writer");
+                self.on_refusal(&mut unit, writer);
+                // The rest of its answer may be unread.
+                server.state.is_ones_own = true;
+                self.held = Some(server);
+                self.begin(Task::Run(unit, None))
             }
             Remedy::GiveUp => self.lose(server, unit, LossCause::Server(error), None),
             Remedy::TimedOut => self.lose(server, unit, LossCause::TimedOut, None),

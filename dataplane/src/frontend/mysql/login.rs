@@ -18,6 +18,7 @@ use super::reply::send_packets;
 use super::{MysqlIdentity, MysqlSession, Phase};
 use crate::backend::mysql::{KEY_CAPABILITIES, Mysql, ServerLogin};
 use crate::config::{Protocol, User, Variables};
+use crate::consistency::LastWrite;
 use crate::frontend::{accept_tls, login_with_timeout, read_proxy_header};
 use crate::pool::snapshot::Snapshot;
 use crate::pool::{KeyParts, Pool, PoolKey};
@@ -185,6 +186,7 @@ impl ClientLogin {
             texts: ctx.extension(|_| Rc::default()),
             ctx,
             default_hostgroup: DefaultHostgroup::new(&identity.user),
+            last_write: LastWrite::default(),
             identity,
             capabilities,
             held: None,

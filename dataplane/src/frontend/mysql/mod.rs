@@ -21,6 +21,7 @@ mod login;
 mod lost;
 mod packet;
 mod proof;
+mod reader;
 mod relay;
 mod reply;
 mod run;
@@ -44,6 +45,7 @@ use crate::backend::mysql::prepared::StatementText;
 use crate::backend::mysql::{Mysql, ServerLogin, SessionChanges};
 use crate::client_limits::Permit;
 use crate::config::{Protocol, Server, User};
+use crate::consistency::LastWrite;
 use crate::frontend::drive::{Input, Needs, Next, Session, SessionEvent, drive};
 use crate::intern::Interner;
 use crate::pool::{Pool, PoolKey, PooledConnection};
@@ -81,6 +83,7 @@ struct MysqlSession {
     pool: Rc<Pool<Mysql>>,
     identity: MysqlIdentity,
     default_hostgroup: DefaultHostgroup,
+    last_write: LastWrite,
     key: PoolKey,
     server_login: ServerLogin,
     /// What the client and we agreed on.

@@ -20,7 +20,9 @@ use crate::backend::mysql::call::BrokenBackend;
 use crate::backend::mysql::prepared::{BoundStatement, StatementText};
 use crate::backend::mysql::{Backend, Mysql, Traces};
 use crate::config::{HostgroupId, Protocol};
+use crate::consistency;
 use crate::frontend::drive::Next;
+use crate::pipeline::reader::ReadRoute;
 use crate::pipeline::scan::KnownStatement;
 use crate::pool::snapshot::Snapshot;
 use crate::pool::{self, PooledConnection};
@@ -55,6 +57,7 @@ pub(super) struct PendingCommand {
     pub(super) is_repeated: bool,
     /// The server that has failed it.
     pub(super) avoid: Option<pool::Avoid>,
+    pub(super) read: ReadRoute,
 }
 
 impl PendingCommand {
@@ -174,9 +177,12 @@ impl MysqlSession {
         }
         let server = if unit.on_held {
             self.held.take()
-        } else if self.held.is_none() {
-            self.pool
-                .acquire_now(&unit.config, &self.pool_request(unit.hostgroup))
+        } else if self.held.is_none() && !unit.read.must_wait {
+            let request = pool::ConnectionRequest {
+                since: unit.read.since,
+                ..self.pool_request(unit.hostgroup)
+            };
+            self.pool.acquire_now(&unit.config, &request)
         } else {
             None
         };
@@ -207,6 +213,7 @@ impl MysqlSession {
             login: &self.server_login,
             hostgroup,
             avoid: None,
+            since: 0,
         }
     }
 
@@ -273,6 +280,9 @@ impl MysqlSession {
                     Err(reason) => return self.on_no_connection(unit, reason),
                 },
             };
+            if unit.read.writer == Some(server.hostgroup()) {
+                unit.move_to_writer(server.hostgroup());
+            }
             // Close connections that cannot take the session's settings; the pool then opens a new
             // one.
             if unit.on_held || self.can_have(&mut server, &unit).await {
@@ -304,14 +314,10 @@ impl MysqlSession {
             login: &self.server_login,
             hostgroup: unit.hostgroup,
             avoid: unit.avoid,
+            since: unit.read.since,
         };
-        Ok(self
-            .session
-            .watch(
-                &mut self.link,
-                pin!(self.pool.acquire(&unit.config, request)),
-            )
-            .await??)
+        let acquire = consistency::acquire(&self.ctx, &self.pool, &unit.config, request, unit.read);
+        Ok(self.session.watch(&mut self.link, pin!(acquire)).await??)
     }
 
     /// Whether a connection of the pool can be brought to the session's settings, perhaps after a change to another idle one, or a reset. What

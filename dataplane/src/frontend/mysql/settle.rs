@@ -180,6 +180,9 @@ impl MysqlSession {
         if let ServerCommand::Execute { id, .. } = unit.command {
             self.state.long_data.forget(id);
         }
+        if self.state.affinity.writes {
+            self.note_write(unit);
+        }
         if let Some(started) = unit.started {
             self.ctx.count(
                 &unit.config,

@@ -16,6 +16,7 @@ use super::run::{PendingCommand, ServerCommand};
 use crate::config::{HostgroupId, Protocol, RuntimeConfig};
 use crate::frontend::drive::Next;
 use crate::origin::Origin;
+use crate::pipeline::reader::{ReadRoute, ReaderFacts};
 use crate::pipeline::route::{Affinity, HeldConnection, RouteError, RouteInput};
 use crate::pipeline::rules::destination_for;
 use crate::pipeline::scan::{KnownStatement, scan};
@@ -40,6 +41,7 @@ enum LocalAnswer {
 struct Sender<'a> {
     session: &'a MysqlSession,
     command: &'a ServerCommand,
+    request: &'a Request,
     origin: &'a Arc<Origin>,
 }
 
@@ -98,7 +100,7 @@ impl MysqlSession {
                 self.count_kind(&facts, false);
             }
         }
-        self.run(PendingCommand {
+        let mut unit = PendingCommand {
             command,
             request,
             traits: StatementTraits::new(&facts, run.multiplex),
@@ -110,7 +112,12 @@ impl MysqlSession {
             timeout: run.timeout,
             is_repeated: false,
             avoid: None,
-        })
+            read: run.read,
+        };
+        if run.read.may_write {
+            unit.assume_write();
+        }
+        self.run(unit)
     }
 
     #[inline]
@@ -131,6 +138,7 @@ impl MysqlSession {
         let sender = Sender {
             session: self,
             command,
+            request,
             origin: former.as_ref().unwrap_or(&self.state.origin),
         };
         pipeline::plan(&*self.ctx, config, &sender, Text { sql, scanned })
@@ -254,6 +262,7 @@ impl MysqlSession {
             timeout: None,
             is_repeated: false,
             avoid: None,
+            read: ReadRoute::default(),
         })
     }
 
@@ -320,6 +329,11 @@ impl SessionFacts for Sender<'_> {
         self.session
             .can_answer(own, self.command, sql)
             .then_some(LocalAnswer::Result)
+    }
+
+    #[inline]
+    fn reader_facts(&self) -> ReaderFacts {
+        self.session.reader_facts(self.command, self.request)
     }
 
     #[inline]

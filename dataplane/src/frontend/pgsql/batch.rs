@@ -11,6 +11,7 @@ use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::StatementClass;
 
 use super::messages::{Handled, LONGEST, MessageStep, Passing, decode, drop_message};
+use super::reader::only_sets;
 use super::repeat::RepeatOn;
 use super::reply::{LocalBatch, empty_tag};
 use super::run::Unit;
@@ -114,7 +115,7 @@ impl PgsqlSession {
             return Break(MessageStep::Pass(Passing::default()));
         }
         let run = self.or_refuse(run_or_error(action, &first.scanned), header)?;
-        unit.hostgroup = run.destination.hostgroup;
+        unit.follow(&run, &first.scanned);
         unit.begins = first.scanned.begins();
         unit.sets_context = [&first]
             .into_iter()
@@ -122,7 +123,10 @@ impl PgsqlSession {
             .any(|text| text.scanned.sets_context());
         (unit.multiplex, unit.timeout, unit.evaluated) = (run.multiplex, run.timeout, first.id);
         if others.is_empty() {
+            unit.only_sets = unit.class == first.scanned.class && only_sets(&first.scanned);
             self.place_set(&mut unit, &first.scanned);
+        } else {
+            self.route_by_all(config, &mut unit, &others);
         }
         self.judge_functions(
             config,

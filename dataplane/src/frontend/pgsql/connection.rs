@@ -19,6 +19,7 @@ use super::{
 };
 use crate::backend::pgsql::Pgsql;
 use crate::config::Protocol;
+use crate::consistency;
 use crate::pool::snapshot::Snapshot;
 use crate::pool::{AcquireError, ConnectionRequest, Dialect as _, PooledConnection};
 use crate::session::pgsql::pending::OnSuccess;
@@ -41,6 +42,7 @@ impl PgsqlIdentity {
             login: &self.login,
             hostgroup: unit.hostgroup,
             avoid: unit.avoid,
+            since: unit.read.since,
         }
     }
 }
@@ -58,6 +60,11 @@ impl PgsqlSession {
     }
 
     fn attach(&mut self, mut conn: PooledConnection<Pgsql>, effects: Effects) {
+        if let Phase::Waiting(unit) = &mut self.phase
+            && unit.read.writer == Some(conn.hostgroup())
+        {
+            unit.move_to_writer(conn.hostgroup());
+        }
         let (sequences, login) = (self.state.sequences, &self.identity.login);
         if effects.contains(Effects::LAST_INSERT_ID) && !sequences.are_at(conn.state.sequences) {
             conn.prefer(|other| {
@@ -92,10 +99,11 @@ impl PgsqlSession {
             return Ok(());
         };
         let config = self.config();
-        let acquire = self
-            .identity
-            .pool
-            .acquire(&config, self.identity.request(&self.guard, unit));
+        let (pool, request) = (
+            &self.identity.pool,
+            self.identity.request(&self.guard, unit),
+        );
+        let acquire = consistency::acquire(&self.ctx, pool, &config, request, unit.read);
         // What stands before a Terminate is run though the client may be gone.
         let acquired = if self.has_said_goodbye() {
             Ok(acquire.await)

@@ -130,6 +130,7 @@ impl PgsqlSession {
         let may_write = (has_written || unit.begins || unit.repeat_on != Some(RepeatOn::Loss))
             && fence::may_write(unit.class, unit.effects, has_written);
         unit.writes = may_write || has_written;
+        unit.only_sets &= !has_written;
         let hostgroup = self
             .server
             .as_ref()

@@ -20,6 +20,7 @@ use crate::backend::pgsql::messages::MessageReader;
 use crate::backend::pgsql::{Login, nonce};
 use crate::client_limits::Permit;
 use crate::config::{Protocol, User};
+use crate::consistency::LastWrite;
 use crate::frontend::{accept_tls, login_with_timeout, read_proxy_header};
 use crate::logins::REFUSAL_TICKS;
 use crate::pool::KeyParts;
@@ -106,6 +107,7 @@ pub(super) async fn log_in(pending: Box<PendingLogin>) -> Option<Box<PgsqlSessio
         phase,
         server: None,
         lost: None,
+        last_write: LastWrite::default(),
         deadline,
     }))
 }

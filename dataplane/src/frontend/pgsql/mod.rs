@@ -22,6 +22,7 @@ mod messages;
 mod notifications;
 mod prepared;
 mod query;
+mod reader;
 mod relay;
 mod repeat;
 mod reply;
@@ -47,6 +48,7 @@ use super::drive::{Input, Needs, Next, Session, SessionEvent, drive};
 use crate::backend::pgsql::{Login, Pgsql};
 use crate::client_limits::Permit;
 use crate::config::Protocol;
+use crate::consistency::LastWrite;
 use crate::notifiers::ListenStart;
 use crate::origin::Origin;
 use crate::pool::{Dialect as _, Pool, PoolKey, PooledConnection};
@@ -117,6 +119,7 @@ struct PgsqlSession {
     server: Option<Box<AttachedServer>>,
     lost: Option<LostTransaction>,
     deadline: Deadline,
+    last_write: LastWrite,
 }
 
 /// What a server would remember of the client, which goes with it from connection to connection.

@@ -11,6 +11,7 @@ use quorumsql_wire::sql::StatementClass;
 
 use super::PgsqlSession;
 use super::messages::{Handled, MessageStep, decode, forward, violation};
+use super::reader::only_sets;
 use super::repeat::RepeatOn;
 use super::reply::{LocalAnswer, empty_tag, reserved_name_error, timer};
 use super::run::Unit;
@@ -92,7 +93,7 @@ impl PgsqlSession {
             }
         };
         let mut unit = Unit {
-            hostgroup: run.destination.hostgroup,
+            only_sets: only_sets(&facts),
             class: facts.class,
             effects: facts.effects,
             ends: facts.ends,
@@ -102,6 +103,7 @@ impl PgsqlSession {
         };
         (unit.begins, unit.sets_context) = (facts.begins(), facts.sets_context());
         unit.repeat_on = RepeatOn::of(unit.class, unit.effects);
+        unit.follow(&run, &facts);
         self.place_set(&mut unit, &facts);
         self.judge_functions(config, &mut unit, [&*facts]);
         unit.text = Some(facts);

@@ -8,6 +8,7 @@ use quorumsql_wire::pgsql::scanner::MessagePart;
 use quorumsql_wire::pgsql::sqlstate;
 
 use super::failover::ends_ack_wait;
+use super::reader::{Refusal, RunOnWriter, describes_sequence};
 use super::repeat::RepeatOn;
 use super::{End, Exchange, PgsqlSession, Phase};
 use crate::backend::pgsql::ends_connection;
@@ -70,7 +71,7 @@ impl PgsqlSession {
             .filter(|server| matches!(server.exchange, Exchange::Repeatable(_)))
         {
             match &lost {
-                Some(cause) if cause.is::<ReadOnly>() => {
+                Some(cause) if cause.is::<ReadOnly>() || cause.is::<RunOnWriter>() => {
                     self.repeat(&cause.to_string());
                     return Ok(());
                 }
@@ -129,6 +130,9 @@ impl PgsqlSession {
             tag::ERROR => return self.on_error(body, raw),
             tag::COMMAND_COMPLETE => self.on_complete(body),
             tag::PARAMETER_DESCRIPTION | tag::ROW_DESCRIPTION | tag::NO_DATA => {
+                if describes_sequence(body) && self.on_refusal(Refusal::Statement) {
+                    return Err(RunOnWriter.into());
+                }
                 self.on_description(message, body)
             }
             tag::COPY_IN => {
@@ -173,14 +177,25 @@ impl PgsqlSession {
         if ends_connection(fields.severity) {
             return Err(fields.message.into());
         }
-        // Unless the session has asked for it, a writer that refuses to write may not be the writer any more.
+        if self.on_reader_error(&fields, body) {
+            return match self.server {
+                Some(_) => Err(RunOnWriter.into()),
+                None => Ok(Some(Vec::new())),
+            };
+        }
+        let Some(server) = &mut self.server else {
+            return Ok(None);
+        };
+        // Unless the session or its account has asked for it, a writer that refuses to write may not be the writer any more.
         let is_refused = fields.code == sqlstate::READ_ONLY_SQL_TRANSACTION
             && config.pgsql.is_writer(server.conn.hostgroup())
             && self
                 .state
                 .settings
                 .get("default_transaction_read_only")
-                .is_none_or(|value| value == "off");
+                .map_or(!server.conn.state.is_read_only_account, |value| {
+                    value == "off"
+                });
         if is_refused {
             server.conn.suspect();
             if server.has_transaction_on_standby() {

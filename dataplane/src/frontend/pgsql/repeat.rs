@@ -1,5 +1,5 @@
 //! Units that run once more on another connection: a plain read or a BEGIN whose server is lost, and a single write that a
-//! server has refused because it is read-only. Both only outside a transaction, and only while the client has read nothing of the answer.
+//! server has refused because it is read-only; also what a reader refuses (`reader.rs`). All only outside a transaction, and only while the client has read nothing of the answer.
 //!
 //! The client's messages are copied as they are sent, and put back in front of its input. A server keeps what precedes an error (ParseComplete,
 //! RowDescription) in its buffer, so that arrives in the same read as the error and is thrown away with it.
@@ -28,7 +28,9 @@ impl RepeatOn {
     /// For a unit with one statement text; `None` = it never runs again.
     pub(super) fn of(class: StatementClass, effects: Effects) -> Option<Self> {
         match class {
-            StatementClass::Read if effects.is_empty() => Some(Self::Loss),
+            StatementClass::Read if effects.without(Effects::QUESTIONS).is_empty() => {
+                Some(Self::Loss)
+            }
             StatementClass::Transaction(Transaction::Begin { .. }) => Some(Self::Loss),
             StatementClass::Write
                 if effects
@@ -54,7 +56,8 @@ impl AttachedServer {
     /// The unit begins: it is kept if it may run again.
     pub(super) fn begin_exchange(&mut self) {
         (self.exchange, self.cancellation) = (Exchange::Plain, None);
-        if self.unit.repeat_on.is_some() && !self.unit.is_repeated && self.has_nothing_to_lose() {
+        let may_repeat = self.unit.repeat_on.is_some() && !self.unit.is_repeated;
+        if (may_repeat || self.unit.read.may_rerun) && self.has_nothing_to_lose() {
             self.exchange = Exchange::Repeatable(Replay {
                 sent: Vec::with_capacity(256),
                 prepared: Vec::new(),
@@ -81,7 +84,9 @@ impl AttachedServer {
 
     /// Whether the unit in flight runs again after `event`.
     pub(super) fn repeats_on(&self, event: RepeatOn) -> bool {
-        matches!(self.exchange, Exchange::Repeatable(_)) && self.unit.repeat_on == Some(event)
+        matches!(self.exchange, Exchange::Repeatable(_))
+            && self.unit.repeat_on == Some(event)
+            && !self.unit.is_repeated
     }
 
     fn has_nothing_to_lose(&self) -> bool {

@@ -15,6 +15,7 @@ use super::messages::MessageStep;
 use super::repeat::RepeatOn;
 use super::{AttachedServer, Exchange, PgsqlSession, Phase};
 use crate::config::{HostgroupId, Protocol, RuntimeConfig};
+use crate::pipeline::reader::ReadRoute;
 use crate::pipeline::scan::KnownStatement;
 use crate::pool::Avoid;
 use crate::pool::snapshot::Snapshot;
@@ -27,6 +28,11 @@ use crate::session::pgsql::settings::encode;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Unit {
     pub(super) hostgroup: HostgroupId,
+    pub(super) read: ReadRoute,
+    /// The digest of its first statement.
+    pub(super) digest: u64,
+    /// It calls `set_config` and writes nothing.
+    pub(super) only_sets: bool,
     pub(super) class: StatementClass,
     pub(super) effects: Effects,
     /// Its first statement begins a transaction.
@@ -125,7 +131,7 @@ impl PgsqlSession {
             server.unit = unit;
             return Continue(());
         }
-        if self.server.is_none() {
+        if self.server.is_none() && !unit.read.must_wait {
             self.take_idle_connection(config, &unit);
         }
         let is_usable = self

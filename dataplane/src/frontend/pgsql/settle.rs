@@ -341,6 +341,12 @@ impl PgsqlSession {
         const ENDS: Effects = Effects::MAY_UNPIN
             .with(Effects::UNLISTEN)
             .with(Effects::DISCARD_TEMP);
+        if let Some(server) = &self.server
+            && server.unit.writes
+            && !server.unit.only_sets
+        {
+            self.note_write(server.conn.hostgroup());
+        }
         let Some(server) = &mut self.server else {
             return;
         };

@@ -13,12 +13,14 @@ use super::PgsqlSession;
 use super::reply::{LocalAnswer, has_reserved_name, reserved_name_error};
 use crate::config::{HostgroupId, Protocol, RuntimeConfig};
 use crate::origin::Origin;
+use crate::pipeline::reader::ReaderFacts;
 use crate::pipeline::route::{Affinity, HeldConnection, RouteError, RouteInput};
 use crate::pipeline::scan::{KnownStatement, scan};
 use crate::pipeline::{self, Action, Plan, Run, SessionFacts, Text};
 use crate::pool::snapshot::Snapshot;
 use crate::rules::RuleOutcome;
 use crate::session::pgsql::prepared::StatementText;
+use crate::worker::Preview;
 
 /// How a statement has come.
 #[derive(Clone, Copy)]
@@ -90,6 +92,19 @@ impl PgsqlSession {
             .action
     }
 
+    /// What would become of a later statement of a batch on its own. Counts no hits.
+    pub(super) fn preview(&self, config: &Snapshot, text: &StatementText) -> Action<LocalAnswer> {
+        let sender = Sender {
+            session: self,
+            sent_as: SentAs::Batch(text.scanned.class, text.scanned.effects),
+        };
+        let text = Text {
+            sql: &text.sql,
+            scanned: Some(Rc::clone(&text.scanned)),
+        };
+        pipeline::plan(&Preview(&self.ctx), config, &sender, text).action
+    }
+
     /// The hostgroup for statements to which no rule gives one.
     pub(super) fn default_hostgroup(&self, config: &RuntimeConfig) -> HostgroupId {
         self.identity
@@ -122,6 +137,11 @@ impl SessionFacts for Sender<'_> {
             SentAs::Query if self.session.is_in_batch() => None,
             SentAs::Query => self.session.local_result(facts).map(LocalAnswer::Result),
         }
+    }
+
+    #[inline]
+    fn reader_facts(&self) -> ReaderFacts {
+        self.session.reader_facts()
     }
 
     #[inline]

@@ -65,6 +65,7 @@ pub(super) async fn welcome(
                 login,
                 hostgroup,
                 avoid: None,
+                since: 0,
             };
             let mut server = session
                 .watch(link, pin!(pool.acquire(&config, request)))

@@ -33,6 +33,7 @@ fn workers(password: &str) -> Workers {
         default_schema: None,
         transaction_persistent: true,
         hints: true,
+        read_consistency: None,
         max_connections: 1,
     };
     let side = Arc::new(ProtocolConfig {

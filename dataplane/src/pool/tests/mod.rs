@@ -162,6 +162,7 @@ impl User {
                     login: script,
                     hostgroup,
                     avoid: None,
+                    since: 0,
                 },
             )
             .await

@@ -117,7 +117,7 @@ impl StatementTraits {
 
     /// A plain read: it may run twice, and nothing comes of the first time.
     pub(crate) fn may_run_again(&self) -> bool {
-        self.class == StatementClass::Read && self.effects.is_empty()
+        self.class == StatementClass::Read && self.effects.without(Effects::QUESTIONS).is_empty()
     }
 
     /// What it does to the session does not show in its text, and no rule vouches for it.

@@ -101,6 +101,12 @@ effects! {
     DEFINES_FUNCTION = 42;
     /// PostgreSQL: its only column is a call of `pg_cancel_backend`.
     CANCELS = 43;
+    /// A read that asks about its server's role or replication.
+    ASKS_ROLE = 56;
+    /// A read that asks about its server's locks, sessions, sequences or transactions.
+    ASKS_STATE = 57;
+    /// PostgreSQL: a read whose strings name parameters, and so decide what it asks about.
+    NAMES_SETTING = 58;
 }
 
 impl Effects {
@@ -133,6 +139,11 @@ impl Effects {
             | Self::CONNECTION_ID.0
             | Self::INSTANCE_LOCK.0,
     );
+
+    /// Effects that only say what a read asks about: it changes nothing, and may run twice.
+    pub const QUESTIONS: Self = Self::ASKS_ROLE
+        .with(Self::ASKS_STATE)
+        .with(Self::NAMES_SETTING);
 
     /// True if no bit is set.
     #[must_use]

@@ -169,6 +169,7 @@ impl StatementFacts {
                 StatementClass::Read | StatementClass::LockingRead | StatementClass::Write
             )
             && !self.effects.contains(Effects::SET_CONFIG)
+            && !self.effects.contains(Effects::NAMES_SETTING)
     }
 }
 

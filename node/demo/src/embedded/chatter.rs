@@ -49,7 +49,11 @@ pub(super) fn recognise(sql: &str, facts: &SessionFacts<'_>) -> Result<Option<Ch
         "SHOW" => show(&tokens[1..], facts)?,
         "USE" => Chatter::Use(tokens.get(1).map(Token::unquoted).unwrap_or_default()),
         "SHUTDOWN" => Chatter::Shutdown,
-        "SELECT" if tokens.iter().any(|token| token.is("pg_stat_wal_receiver")) => {
+        "SELECT"
+            if tokens
+                .iter()
+                .any(|token| token.is("pg_stat_wal_receiver") || token.is("pg_walfile_name")) =>
+        {
             Chatter::StatementResult(facts.server.replication.recovery_status(facts.server.id))
         }
         "BEGIN" => Chatter::Begin,
@@ -123,6 +127,7 @@ fn variables(facts: &SessionFacts<'_>) -> Vec<(&'static str, Value)> {
             "gtid_executed",
             text(&facts.server.replication.gtid_executed()),
         ),
+        ("gtid_mode", text("ON")),
         ("hostname", text(&facts.server.host_name())),
         ("innodb_read_only", number(read_only)),
         ("interactive_timeout", number(28_800)),

@@ -129,7 +129,7 @@ impl Replication {
         status
     }
 
-    /// The answer to the monitor's role check of PostgreSQL, whose SQL is beyond SQLite.
+    /// The answer to the questions for PostgreSQL's role and positions, whose SQL is beyond SQLite.
     pub(super) fn recovery_status(&self, id: u8) -> Rows {
         let (own, source) = (self.member(id), self.source(id));
         let lsn = format!("0/{:X}", self.position());

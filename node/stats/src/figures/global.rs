@@ -277,6 +277,15 @@ pub(super) const GLOBAL: &[FigureDescription<ProtocolCounters, Option<u64>>] = &
     ("Routing_guard_redirected", "", |of| {
         Some(of.sessions.guarded)
     }),
+    ("Reads_on_writer_session", "", |of| {
+        Some(of.sessions.session_reads_on_writer)
+    }),
+    ("Reads_on_writer_strong", "", |of| {
+        Some(of.sessions.strong_reads_on_writer)
+    }),
+    ("Reads_on_writer_refused", "", |of| {
+        Some(of.sessions.refused_reads)
+    }),
 ];
 
 /// The counters of one protocol at one moment.

@@ -5,6 +5,7 @@ mod command;
 mod digest;
 mod functions;
 mod lexer;
+mod questions;
 mod set;
 
 pub use command::{MysqlCommand, SessionValue, TlsVariable};

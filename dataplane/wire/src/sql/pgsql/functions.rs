@@ -41,6 +41,24 @@ const EXACT: &[(&str, Call)] = &[
     ("pg_rotate_logfile", writes(Effects::NONE)),
     ("pg_terminate_backend", writes(Effects::NONE)),
     ("pg_cancel_backend", writes(Effects::NONE)),
+    ("pg_log_standby_snapshot", writes(Effects::NONE)),
+    ("pg_import_system_collations", writes(Effects::NONE)),
+    ("pg_nextoid", writes(Effects::NONE)),
+    ("pg_restore_relation_stats", writes(Effects::NONE)),
+    ("pg_restore_attribute_stats", writes(Effects::NONE)),
+    ("pg_clear_relation_stats", writes(Effects::NONE)),
+    ("pg_clear_attribute_stats", writes(Effects::NONE)),
+    ("pg_copy_logical_replication_slot", writes(Effects::NONE)),
+    ("pg_copy_physical_replication_slot", writes(Effects::NONE)),
+    ("brin_summarize_new_values", writes(Effects::NONE)),
+    ("brin_summarize_range", writes(Effects::NONE)),
+    ("brin_desummarize_range", writes(Effects::NONE)),
+    ("gin_clean_pending_list", writes(Effects::NONE)),
+    // Of `contrib`. A standby does not refuse the first before it has changed its files.
+    ("pg_truncate_visibility_map", writes(Effects::NONE)),
+    ("heap_force_kill", writes(Effects::NONE)),
+    ("heap_force_freeze", writes(Effects::NONE)),
+    ("bt_index_parent_check", writes(Effects::NONE)),
     // Whoever is told the id may use it as long as the session lives.
     (
         "pg_backend_pid",
@@ -203,7 +221,7 @@ pub(super) fn is_grammar(word: &[u8], before: &[u8]) -> bool {
 pub(super) fn lookup(name: &[u8]) -> Option<Call> {
     if !matches!(
         name.first().map(u8::to_ascii_lowercase),
-        Some(b'c' | b'd' | b'l' | b'n' | b'p' | b'q' | b's' | b't')
+        Some(b'b' | b'c' | b'd' | b'g' | b'h' | b'l' | b'n' | b'p' | b'q' | b's' | b't')
     ) {
         return None;
     }

@@ -8,6 +8,7 @@ mod functions;
 mod kill;
 mod lexer;
 mod literal;
+mod questions;
 mod session;
 
 pub use classify::RESERVED_PREFIX;

@@ -61,6 +61,20 @@ pub(super) fn sessions(out: &mut Exposition, stats: &Stats) {
             queries.sample(&[("protocol", protocol), ("outcome", outcome)], count);
         }
     }
+    let mut reads = out.family(
+        "quorumsql_reads_on_writer_total",
+        MetricKind::Counter,
+        "Reads that ran on the writer: for session or strong consistency, or because a reader refused them",
+    );
+    for (protocol, sessions) in protocols {
+        for (reason, count) in [
+            ("session", sessions.session_reads_on_writer),
+            ("strong", sessions.strong_reads_on_writer),
+            ("refused", sessions.refused_reads),
+        ] {
+            reads.sample(&[("protocol", protocol), ("reason", reason)], count);
+        }
+    }
     let mut bytes = out.family(
         "quorumsql_client_bytes_total",
         MetricKind::Counter,

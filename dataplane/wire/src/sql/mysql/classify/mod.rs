@@ -4,6 +4,7 @@ mod words;
 
 use super::functions;
 use super::lexer::Lexer;
+use super::questions::Questions;
 use crate::sql::keyword::Keyword;
 use crate::sql::token::Token;
 use crate::sql::{Effects, Hints, ScanOptions, StatementClass, StatementFacts};
@@ -125,6 +126,7 @@ struct Statement<'a> {
     dotted: bool,
     /// Parentheses hold columns so far, and what stands before them is a table, an index or a type.
     defines: bool,
+    questions: Questions,
 }
 
 /// `SELECT RELEASE_ALL_LOCKS()` or `DO RELEASE_ALL_LOCKS()`: as a part of more it may stand there without being called.
@@ -155,6 +157,9 @@ impl<'a> Statement<'a> {
     fn on_token(&mut self, token: Token<'a>) {
         self.release = self.release.next(token);
         self.note_name(token);
+        if self.class != StatementClass::Write {
+            self.questions.on_token(token, self.lead == Lead::Show);
+        }
         let mut keyword = Keyword::Unknown;
         let starting = self.lead == Lead::Start;
         let quoted = self.quoted.take();
@@ -373,6 +378,9 @@ impl<'a> Statement<'a> {
         }
         if self.lead == Lead::Start {
             self.class = StatementClass::Other;
+        }
+        if matches!(self.class, StatementClass::Read | StatementClass::Neutral) {
+            self.effects |= self.questions.effects;
         }
         if self.release != Release::All {
             self.effects = self.effects.without(Effects::RELEASE_LOCKS);

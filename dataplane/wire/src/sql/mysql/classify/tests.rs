@@ -333,17 +333,17 @@ fn statements_with_effects() {
         (
             "select release_all_locks ( );",
             StatementClass::Read,
-            Effects::RELEASE_LOCKS,
+            Effects::RELEASE_LOCKS | Effects::ASKS_STATE,
         ),
         (
             "SELECT RELEASE_ALL_LOCKS() FROM DUAL WHERE 1=0",
             StatementClass::Read,
-            Effects::NONE,
+            Effects::ASKS_STATE,
         ),
         (
             "SELECT IF(0, RELEASE_ALL_LOCKS(), 5)",
             StatementClass::Read,
-            Effects::NONE,
+            Effects::ASKS_STATE,
         ),
         (
             "LOCK TABLES t READ",

@@ -5,6 +5,7 @@ mod words;
 
 use super::body::Body;
 use super::lexer::Lexer;
+use super::questions::Questions;
 use super::session::SessionChange;
 use crate::sql::keyword::Keyword;
 use crate::sql::token::Token;
@@ -127,49 +128,14 @@ struct Statement<'a> {
     temporary: bool,
     /// The body of a routine.
     body: Body,
-    /// How much of `SELECT pg_is_in_recovery()` it is so far.
-    recovery: Recovery,
-}
-
-/// `SELECT [pg_catalog.]pg_is_in_recovery()`, by which drivers tell servers apart: about the connection, not the data.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-enum Recovery {
-    #[default]
-    Nothing,
-    Select,
-    Schema,
-    Dot,
-    Name,
-    Open,
-    All,
-    Other,
-}
-
-impl Recovery {
-    fn next(self, token: Token<'_>) -> Self {
-        match (self, token) {
-            (Self::Nothing, Token::Word(Keyword::Select, _)) => Self::Select,
-            (Self::Select, Token::Word(_, name)) if name.eq_ignore_ascii_case(b"pg_catalog") => {
-                Self::Schema
-            }
-            (Self::Schema, Token::Symbol(b'.')) => Self::Dot,
-            (Self::Select | Self::Dot, Token::Word(_, name))
-                if name.eq_ignore_ascii_case(b"pg_is_in_recovery") =>
-            {
-                Self::Name
-            }
-            (Self::Name, Token::Symbol(b'(')) => Self::Open,
-            (Self::Open, Token::Symbol(b')')) => Self::All,
-            _ => Self::Other,
-        }
-    }
+    questions: Questions,
 }
 
 impl<'a> Statement<'a> {
     fn on_token(&mut self, token: Token<'a>) {
         let mut keyword = Keyword::Unknown;
         let mut name = None;
-        self.recovery = self.recovery.next(token);
+        self.questions.on_token(token);
         self.note_temporary_schema(token);
         match token {
             Token::Word(word, text) => {
@@ -283,8 +249,8 @@ impl<'a> Statement<'a> {
             }
             self.class = StatementClass::Other;
         }
-        if self.recovery == Recovery::All {
-            self.class = StatementClass::Neutral;
+        if matches!(self.class, StatementClass::Read | StatementClass::Neutral) {
+            self.effects |= self.questions.finish();
         }
         if self.temporary {
             self.effects |= Effects::TEMP_TABLE;

@@ -208,13 +208,7 @@ fn each_kind_of_statement_has_its_class() {
         ),
         ("PREPARE TRANSACTION 'x'", TWO_PHASE),
         ("COMMIT PREPARED 'x'", TWO_PHASE),
-        ("SHOW transaction_read_only", StatementClass::Neutral),
-        ("SELECT pg_is_in_recovery()", StatementClass::Neutral),
-        (
-            "select pg_catalog.pg_is_in_recovery();",
-            StatementClass::Neutral,
-        ),
-        ("SELECT pg_is_in_recovery(), a FROM t", StatementClass::Read),
+        ("SHOW work_mem", StatementClass::Neutral),
         ("FETCH 5 FROM c", StatementClass::Neutral),
         ("DECLARE c CURSOR FOR SELECT 1", StatementClass::Read),
         (

@@ -1,0 +1,167 @@
+//! The positions of the writer that one reader is not known to have yet. Times are microseconds.
+
+use std::collections::VecDeque;
+use std::rc::Rc;
+
+use super::position::Position;
+
+/// Where positions cannot be compared, a reader is taken to have what is this old.
+const ASSUMED_LAG: u64 = 5_000_000;
+/// No read waits for a reader that lags by more.
+const LONGEST_WAIT: u64 = 50_000;
+/// Bounds of the pause between two questions to a reader that lags.
+const PAUSE: (u64, u64) = (1_000, 250_000);
+/// Marks that are kept. Beyond it the newest is replaced, so that the oldest are still reached.
+const LIMIT: usize = 256;
+
+/// What the writers had committed at a time.
+#[derive(Clone, Debug)]
+pub(super) struct Mark {
+    /// When the question was about to be sent.
+    pub(super) time: u64,
+    /// One for each writer.
+    pub(super) positions: Rc<[Position]>,
+}
+
+impl Mark {
+    /// Whether a reader has it; `None` = that cannot be told.
+    fn is_in(&self, reader: &Position) -> Option<bool> {
+        let mut writers = self.positions.iter();
+        writers.try_fold(true, |all, writer| Some(reader.contains(writer)? && all))
+    }
+}
+
+/// What follows from a reader's position.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Standing {
+    /// It has all that the writer had committed at this time; 0 = nothing new is known.
+    pub(super) applied: u64,
+    /// No read should wait for it.
+    pub(super) is_late: bool,
+    /// `applied` follows from [`ASSUMED_LAG`], not from positions.
+    pub(super) is_assumed: bool,
+}
+
+/// The marks of one reader, the oldest first.
+#[derive(Debug, Default)]
+pub(super) struct Backlog(VecDeque<Mark>);
+
+impl Backlog {
+    pub(super) fn push(&mut self, mark: Mark) {
+        if self.0.len() >= LIMIT {
+            self.0.pop_back();
+        }
+        self.0.push_back(mark);
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Whether a reader at this position has all marks.
+    pub(super) fn is_met_by(&self, reader: &Position) -> bool {
+        self.0.back().and_then(|mark| mark.is_in(reader)) == Some(true)
+    }
+
+    /// Whether the reader's position can tell anything.
+    pub(super) fn has_positions(&self) -> bool {
+        let is_whole = |mark: &Mark| !mark.positions.contains(&Position::Absent);
+        self.0.back().is_some_and(is_whole)
+    }
+
+    /// Drops the marks that a reader at this position has.
+    pub(super) fn settle(&mut self, reader: &Position, now: u64) -> Standing {
+        let is_assumed = self
+            .0
+            .back()
+            .is_some_and(|mark| mark.is_in(reader).is_none());
+        let applied = if is_assumed {
+            now.saturating_sub(ASSUMED_LAG)
+        } else {
+            let newest = self.0.iter().rfind(|mark| mark.is_in(reader) == Some(true));
+            newest.map_or(0, |mark| mark.time)
+        };
+        self.0.retain(|mark| mark.time > applied);
+        let is_old = |mark: &Mark| now.saturating_sub(mark.time) >= LONGEST_WAIT;
+        Standing {
+            applied,
+            is_late: is_assumed || self.0.front().is_some_and(is_old),
+            is_assumed,
+        }
+    }
+
+    /// The time until the reader is asked again: short while a read may wait for the answer.
+    pub(super) fn pause(&self, now: u64) -> u64 {
+        let age = |mark: &Mark| now.saturating_sub(mark.time);
+        self.0.back().map_or(0, age).clamp(PAUSE.0, PAUSE.1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const START: u64 = 100_000_000;
+
+    fn at(lsn: u64) -> Position {
+        Position::Lsn {
+            timeline: Some(1),
+            lsn,
+        }
+    }
+
+    fn mark(time: u64, positions: &[Position]) -> Mark {
+        Mark {
+            time: START + time,
+            positions: positions.into(),
+        }
+    }
+
+    #[test]
+    fn a_reader_has_applied_the_time_of_the_newest_mark_that_it_has() {
+        let mut backlog = Backlog::default();
+        for (time, lsn) in [(1, 10), (2, 20), (3, 30)] {
+            backlog.push(mark(time, &[at(lsn)]));
+        }
+        let mut settle = |lsn, now| {
+            let standing = backlog.settle(&at(lsn), START + now);
+            (standing.applied, standing.is_late)
+        };
+        assert_eq!(settle(9, 4), (0, false));
+        assert_eq!(settle(29, 5), (START + 2, false));
+        assert_eq!(
+            settle(29, 2 * ASSUMED_LAG),
+            (0, true),
+            "time is no position"
+        );
+        assert_eq!(settle(30, 2 * ASSUMED_LAG), (START + 3, false));
+        assert!(backlog.is_empty());
+    }
+
+    #[test]
+    fn every_writer_counts() {
+        let mut backlog = Backlog::default();
+        backlog.push(mark(1, &[at(10), at(12)]));
+        assert!(!backlog.is_met_by(&at(11)) && backlog.is_met_by(&at(12)));
+    }
+
+    #[test]
+    fn without_positions_time_decides() {
+        let mut backlog = Backlog::default();
+        backlog.push(mark(0, &[Position::Absent]));
+        assert!(!backlog.has_positions());
+        let early = backlog.settle(&Position::Absent, START + ASSUMED_LAG - 1);
+        assert!(early.applied < START && early.is_late && !backlog.is_empty());
+        let due = backlog.settle(&Position::Absent, START + ASSUMED_LAG);
+        assert!(due.applied == START && due.is_late && backlog.is_empty());
+    }
+
+    #[test]
+    fn a_full_backlog_keeps_its_oldest_and_its_newest() {
+        let mut backlog = Backlog::default();
+        (1..=1000).for_each(|step| backlog.push(mark(step, &[at(step)])));
+        assert_eq!(backlog.0.len(), LIMIT);
+        assert_eq!(backlog.settle(&at(5), START).applied, START + 5);
+        assert_eq!(backlog.settle(&at(1000), START).applied, START + 1000);
+    }
+}

@@ -1,0 +1,255 @@
+//! Read consistency: a read uses a reader only if that has applied what the read must see.
+//!
+//! ```text
+//! session: wrote at t ─► choose ─► a reader has applied t ─► the pool takes only such readers
+//!                          └─ none has ─► the writer, and a demand for positions
+//! watcher: asks the writer at time T ─► asks each reader until it has that position ─► applied = T
+//! ```
+//! Workers compare only times of this node's clock ([`micros`]); positions stay with the watcher.
+//! A reader that has the position which the writer reported after T has every commit that was
+//! acknowledged before T, through whichever node.
+
+mod backlog;
+mod domains;
+mod position;
+mod refusals;
+mod source;
+mod watcher;
+
+use std::cell::Cell;
+use std::pin::pin;
+use std::rc::Rc;
+use std::str::FromStr;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use quorumsql_io::TICK;
+use quorumsql_io::ticker::micros;
+
+use crate::config::{HostgroupId, Protocol, ProtocolConfig, ReplicationPair};
+use crate::pipeline::reader::ReadRoute;
+use crate::pool::snapshot::{Candidate, Snapshot};
+use crate::pool::{AcquireError, ConnectionRequest, Dialect, Pool, PooledConnection};
+use crate::worker::WorkerContext;
+use domains::Demand;
+pub(crate) use domains::Domains;
+pub(crate) use refusals::Refusals;
+pub use watcher::PositionWatcher;
+
+/// `mysql-read_consistency`, `pgsql-read_consistency`: what a read on a reader must see.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum ReadConsistency {
+    /// Whatever the reader has.
+    #[default]
+    Eventual,
+    /// The session's own writes.
+    Session,
+    /// Every write that was acknowledged to anybody.
+    Strong,
+}
+
+impl ReadConsistency {
+    /// The value of the variable.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Eventual => "eventual",
+            Self::Session => "session",
+            Self::Strong => "strong",
+        }
+    }
+}
+
+impl FromStr for ReadConsistency {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<Self, ()> {
+        [Self::Eventual, Self::Session, Self::Strong]
+            .into_iter()
+            .find(|level| level.as_str().eq_ignore_ascii_case(text))
+            .ok_or(())
+    }
+}
+
+/// How far the server of a reader's row is known to have come.
+#[derive(Debug, Default)]
+pub(crate) struct Progress {
+    /// It has all that the writer had committed at this time; [`Self::WRITER`] if it is the writer.
+    applied: AtomicU64,
+    /// It lags so much that no read should wait for it.
+    is_late: AtomicBool,
+}
+
+impl Progress {
+    const WRITER: u64 = u64::MAX;
+
+    /// Whether it has all that the writer had committed at the time `since`.
+    #[inline]
+    pub(crate) fn has(&self, since: u64) -> bool {
+        self.applied.load(Ordering::Acquire) >= since
+    }
+}
+
+/// When a session wrote last; 0 = never.
+#[derive(Debug, Default)]
+pub(crate) struct LastWrite(Cell<u64>);
+
+impl LastWrite {
+    /// The time, of [`micros`].
+    pub(crate) fn time(&self) -> u64 {
+        self.0.get()
+    }
+
+    /// A server of `hostgroup` has answered a statement that may have written. `own` is the read
+    /// consistency of the session's user, if that has one.
+    #[inline(never)]
+    pub(crate) fn note(
+        &self,
+        ctx: &WorkerContext,
+        (protocol, side): (Protocol, &ProtocolConfig),
+        hostgroup: HostgroupId,
+        own: Option<ReadConsistency>,
+    ) {
+        if !side.is_writer(hostgroup) {
+            return;
+        }
+        self.0.set(micros());
+        let level = own.unwrap_or(side.variables.read_consistency);
+        if level == ReadConsistency::Session || side.rules.asks_for_session_consistency() {
+            let domains = &ctx.shared().domains;
+            domains.demand(protocol, hostgroup, Demand::Soon);
+        }
+    }
+}
+
+/// Where a read can see what it must.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum ReaderChoice {
+    /// On a reader that has applied this time.
+    Ready(u64),
+    /// The same, after a wait for the positions.
+    Awaited(u64),
+    /// Only on the writer.
+    Writer,
+}
+
+/// Decides where a read of a session that last wrote at `wrote` runs. `level` is not `Eventual`.
+pub(crate) fn choose(
+    ctx: &WorkerContext,
+    protocol: Protocol,
+    pair: ReplicationPair,
+    level: ReadConsistency,
+    wrote: u64,
+) -> ReaderChoice {
+    let is_strong = level == ReadConsistency::Strong;
+    let since = if is_strong { micros() } else { wrote };
+    let domains = &ctx.shared().domains;
+    match outlook(ctx.candidates().of(protocol, pair.reader), since) {
+        ready @ ReaderChoice::Ready(_) => ready,
+        awaited @ ReaderChoice::Awaited(_) if is_strong => {
+            domains.demand(protocol, pair.writer, Demand::Now);
+            awaited
+        }
+        _ => {
+            domains.demand(protocol, pair.writer, Demand::Soon);
+            count_on_writer(ctx, protocol, is_strong);
+            ReaderChoice::Writer
+        }
+    }
+}
+
+/// What `readers` offer a read that must see the time `since`. The writer counts as a reader only
+/// where it is the only one: it would otherwise take every read that has to wait.
+fn outlook(readers: &[Candidate], since: u64) -> ReaderChoice {
+    let (mut has_writer, mut has_replica, mut has_prompt) = (false, false, false);
+    for reader in readers.iter().filter(|reader| reader.takes_work()) {
+        let progress = &reader.row.progress;
+        if progress.has(Progress::WRITER) {
+            has_writer = true;
+        } else if progress.has(since) {
+            return ReaderChoice::Ready(since);
+        } else {
+            has_replica = true;
+            has_prompt |= !progress.is_late.load(Ordering::Relaxed);
+        }
+    }
+    if has_prompt {
+        ReaderChoice::Awaited(since)
+    } else if has_writer && !has_replica {
+        ReaderChoice::Ready(since)
+    } else {
+        ReaderChoice::Writer
+    }
+}
+
+fn count_on_writer(ctx: &WorkerContext, protocol: Protocol, is_strong: bool) {
+    let stats = ctx.stats(protocol);
+    if is_strong {
+        stats.strong_reads_on_writer.add(1);
+    } else {
+        stats.session_reads_on_writer.add(1);
+    }
+}
+
+/// [`Pool::acquire`] for a statement with this route. The connection is the writer's if no reader
+/// catches up in time, or if those that have go out of service.
+pub(crate) async fn acquire<D: Dialect>(
+    ctx: &WorkerContext,
+    pool: &Rc<Pool<D>>,
+    config: &Snapshot,
+    mut request: ConnectionRequest<'_, D>,
+    read: ReadRoute,
+) -> Result<PooledConnection<D>, AcquireError> {
+    if let Some(writer) = read.writer.filter(|_| read.since > 0) {
+        let reader = request.hostgroup;
+        let is_ready = || {
+            let outlook = outlook(ctx.candidates().of(D::PROTOCOL, reader), read.since);
+            matches!(outlook, ReaderChoice::Ready(_))
+        };
+        if read.must_wait {
+            let pair = ReplicationPair { writer, reader };
+            wait_for_reader(ctx, D::PROTOCOL, pair, read.since).await;
+        }
+        let none_left = async {
+            while is_ready() {
+                ctx.ticker().next_tick().await;
+            }
+        };
+        if is_ready() {
+            tokio::select! {
+                biased;
+                found = Box::pin(pool.acquire(config, ConnectionRequest { ..request })) => return found,
+                () = none_left => {}
+            }
+        }
+        count_on_writer(ctx, D::PROTOCOL, read.must_wait);
+        (request.hostgroup, request.since) = (writer, 0);
+    }
+    pool.acquire(config, request).await
+}
+
+/// Waits until a reader has applied `since`, or none is expected to. The watcher says so sooner
+/// than the limit here, unless a server does not answer it.
+async fn wait_for_reader(
+    ctx: &WorkerContext,
+    protocol: Protocol,
+    pair: ReplicationPair,
+    since: u64,
+) {
+    let Some(domain) = ctx.shared().domains.find(protocol, pair.writer) else {
+        return;
+    };
+    let decided = pin!(async {
+        loop {
+            // Made before the look, so that no progress in between is missed.
+            let progress = domain.progress.notified();
+            let outlook = outlook(ctx.candidates().of(protocol, pair.reader), since);
+            if !matches!(outlook, ReaderChoice::Awaited(_)) {
+                return;
+            }
+            progress.await;
+        }
+    });
+    if ctx.ticker().guard(TICK, decided).await.is_err() {
+        domain.give_up_waiting();
+    }
+}

@@ -1,0 +1,304 @@
+//! Asking one server for its position, as the monitor's account.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorumsql_io::ticker::micros;
+use tokio::time::timeout;
+
+use super::position::Position;
+use crate::config::Protocol;
+use crate::pool::{ConnectError, Fault};
+use crate::probe::{ProbeAccount, ProbeConnection, ProbeConnector, ProbedServer, QueryRows};
+
+/// Time for a question, with its login.
+const LIMIT: Duration = Duration::from_secs(3);
+/// How long a server that has no position is not asked again, in microseconds.
+const ABSENT_TIME: u64 = 10_000_000;
+
+const MARIADB_WRITER: &str = "SELECT @@global.log_bin is_on, @@global.gtid_current_pos gtids";
+/// Not `gtid_current_pos`, which a write on the replica itself would push ahead.
+const MARIADB_READER: &str = "SELECT 1 is_on, @@global.gtid_slave_pos gtids";
+const MYSQL: &str = "SELECT @@global.gtid_mode = 'ON' is_on, @@global.gtid_executed gtids";
+const GALERA: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN \
+    ('wsrep_cluster_state_uuid', 'wsrep_last_committed')";
+/// `wsrep_last_committed` trails a commit while an earlier one is still being applied. With this,
+/// SHOW waits for all that the cluster has ordered so far.
+const GALERA_WRITER_SETUP: &str = "SET SESSION wsrep_sync_wait = 8";
+const GALERA_READER_SETUP: &str = "SET SESSION wsrep_sync_wait = 0";
+/// Without `pg_monitor`, all of the receiver's row but `pid` is NULL.
+const PGSQL_READER: &str = "SELECT in_recovery, pg_last_wal_replay_lsn() AS replayed, pid, \
+    received_tli FROM pg_is_in_recovery() AS in_recovery LEFT JOIN pg_stat_wal_receiver ON true";
+/// The insert position, because a commit with `synchronous_commit = off` is not flushed yet.
+const PGSQL_WRITER: &str = "SELECT pg_current_wal_insert_lsn() AS lsn, \
+    pg_current_wal_flush_lsn() AS flushed, pg_walfile_name(pg_current_wal_lsn()) AS wal_file, \
+    txid_current_snapshot() AS snapshot, \
+    extract(epoch FROM current_setting('wal_writer_delay')::interval) AS wal_writer_delay";
+
+/// What a server is asked as.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Role {
+    Writer,
+    Reader,
+}
+
+/// What kind of position a server has.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Kind {
+    Mariadb,
+    Mysql,
+    Galera,
+    Pgsql,
+}
+
+/// One server in one role, with a connection that is opened when it is needed.
+pub(super) struct PositionSource {
+    connector: Rc<ProbeConnector>,
+    pub(super) server: ProbedServer,
+    account: Option<Arc<ProbeAccount>>,
+    role: Role,
+    open: Option<(ProbeConnection, Kind)>,
+    absent_until: u64,
+    commits: LastCommits,
+}
+
+impl PositionSource {
+    pub(super) fn new(
+        connector: Rc<ProbeConnector>,
+        server: ProbedServer,
+        account: Option<Arc<ProbeAccount>>,
+        role: Role,
+    ) -> Self {
+        Self {
+            connector,
+            server,
+            account,
+            role,
+            open: None,
+            absent_until: 0,
+            commits: LastCommits::default(),
+        }
+    }
+
+    pub(super) fn close(&mut self) {
+        self.open = None;
+    }
+
+    /// The position now. An error may pass; what does not is [`Position::Absent`].
+    pub(super) async fn ask(&mut self) -> Result<Position, ConnectError> {
+        if micros() < self.absent_until {
+            return Ok(Position::Absent);
+        }
+        let asked = timeout(LIMIT, self.ask_on_any_connection()).await;
+        let position = match asked.unwrap_or(Err(ConnectError::Timeout)) {
+            Err(error) if is_lasting(&error) => {
+                tracing::debug!(server = %self.server.address, %error, "no position");
+                Position::Absent
+            }
+            answer => answer?,
+        };
+        if position == Position::Absent {
+            self.absent_until = micros() + ABSENT_TIME;
+            self.close();
+        }
+        Ok(position)
+    }
+
+    async fn ask_on_any_connection(&mut self) -> Result<Position, ConnectError> {
+        // An old connection may have been closed for reasons that say nothing about the server.
+        if let Some(open) = self.open.take()
+            && let Ok(position) = self.ask_on(open).await
+        {
+            return Ok(position);
+        }
+        let open = Box::pin(self.connect()).await?;
+        self.ask_on(open).await
+    }
+
+    async fn connect(&mut self) -> Result<(ProbeConnection, Kind), ConnectError> {
+        let disabled = || ConnectError::Unusable("the monitor is disabled".into());
+        let account = self.account.as_ref().ok_or_else(disabled)?;
+        let mut connection = self.connector.connect(&self.server, account).await?;
+        self.commits = LastCommits::default();
+        if self.server.protocol == Protocol::Pgsql {
+            return Ok((connection, Kind::Pgsql));
+        }
+        let kind = if galera(&connection.query(GALERA).await?) != Position::Absent {
+            let setup = match self.role {
+                Role::Writer => GALERA_WRITER_SETUP,
+                Role::Reader => GALERA_READER_SETUP,
+            };
+            connection.query(setup).await?;
+            Kind::Galera
+        } else if connection.is_mariadb() {
+            Kind::Mariadb
+        } else {
+            Kind::Mysql
+        };
+        Ok((connection, kind))
+    }
+
+    /// Keeps the connection if it has answered.
+    async fn ask_on(
+        &mut self,
+        (mut connection, kind): (ProbeConnection, Kind),
+    ) -> Result<Position, ConnectError> {
+        let sql = match (kind, self.role) {
+            (Kind::Mariadb, Role::Writer) => MARIADB_WRITER,
+            (Kind::Mariadb, Role::Reader) => MARIADB_READER,
+            (Kind::Mysql, _) => MYSQL,
+            (Kind::Galera, _) => GALERA,
+            (Kind::Pgsql, Role::Writer) => PGSQL_WRITER,
+            (Kind::Pgsql, Role::Reader) => PGSQL_READER,
+        };
+        let asked = micros();
+        let answer = connection.query(sql).await?;
+        self.open = Some((connection, kind));
+        let gtids = || value(&answer, "gtids").filter(|_| value(&answer, "is_on") == Some("1"));
+        let position = match (kind, self.role) {
+            (Kind::Mariadb, _) => gtids().map(Position::gtid_list),
+            (Kind::Mysql, _) => gtids().map(Position::gtid_set),
+            (Kind::Galera, _) => Some(galera(&answer)),
+            (Kind::Pgsql, Role::Writer) => self.commits.position(&answer, asked, micros()),
+            (Kind::Pgsql, Role::Reader) => standby(&answer),
+        };
+        Ok(position.unwrap_or(Position::Absent))
+    }
+}
+
+/// Whether the account cannot log in, or the server lacks or forbids what it was asked.
+fn is_lasting(error: &ConnectError) -> bool {
+    const UNKNOWN_VARIABLE: u16 = 1193;
+    match error {
+        ConnectError::Server { error, fault } if error.code == 0 => {
+            // Class 55 is what a writer says that has just become a standby.
+            *fault == Fault::Client && !error.sqlstate.starts_with(b"55")
+        }
+        ConnectError::Server { error, .. } => {
+            error.code == UNKNOWN_VARIABLE || matches!(&error.sqlstate[..2], b"28" | b"42")
+        }
+        ConnectError::Unusable(_) => true,
+        _ => false,
+    }
+}
+
+/// The value of a column in the first row.
+fn value<'a>(answer: &'a QueryRows, column: &str) -> Option<&'a str> {
+    let index = answer.columns.iter().position(|name| name == column)?;
+    answer.rows.first()?.get(index)?.as_deref()
+}
+
+fn lsn(answer: &QueryRows, column: &str) -> Option<u64> {
+    let (high, low) = value(answer, column)?.split_once('/')?;
+    let half = |text| u32::from_str_radix(text, 16).ok().map(u64::from);
+    Some(half(high)? << 32 | half(low)?)
+}
+
+fn galera(answer: &QueryRows) -> Position {
+    let status = |name: &str| {
+        answer.rows.iter().find_map(|row| match &row[..] {
+            [Some(known), value] if known == name => value.as_deref(),
+            _ => None,
+        })
+    };
+    let cluster = status("wsrep_cluster_state_uuid").filter(|uuid| !uuid.is_empty());
+    // A node that has not joined yet says -1, signed or not.
+    let number = status("wsrep_last_committed").and_then(|number| number.parse::<i64>().ok());
+    cluster.map_or(Position::Absent, |cluster| Position::Seqno {
+        cluster: cluster.to_owned(),
+        number: number.unwrap_or(0).try_into().unwrap_or(0),
+    })
+}
+
+/// `None` = it is no physical standby.
+fn standby(answer: &QueryRows) -> Option<Position> {
+    let lsn = lsn(answer, "replayed").filter(|_| value(answer, "in_recovery") == Some("t"))?;
+    let timeline = value(answer, "received_tli").and_then(|number| number.parse().ok());
+    Some(match value(answer, "pid") {
+        Some(_) => Position::Lsn { timeline, lsn },
+        None => Position::Detached,
+    })
+}
+
+/// Where the commits of a PostgreSQL primary end.
+///
+/// The insert position also counts records that are no commits, which a quiet server neither
+/// flushes nor sends for many seconds. But while the snapshot stays the same no transaction has
+/// ended, and every commit is flushed after three times `wal_writer_delay`.
+#[derive(Debug, Default)]
+struct LastCommits {
+    snapshot: Option<String>,
+    /// When that snapshot was first answered.
+    seen: u64,
+    lsn: u64,
+}
+
+impl LastCommits {
+    /// By the answer to a question that was sent at `asked` and answered at `now`.
+    fn position(&mut self, answer: &QueryRows, asked: u64, now: u64) -> Option<Position> {
+        let snapshot = value(answer, "snapshot");
+        if snapshot.is_none() || snapshot != self.snapshot.as_deref() {
+            (self.lsn, self.seen) = (lsn(answer, "lsn")?, now);
+            self.snapshot = snapshot.map(str::to_owned);
+        }
+        let delay = value(answer, "wal_writer_delay").and_then(|seconds| seconds.parse().ok());
+        let delay = delay.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+        let quiet = Duration::from_micros(asked.saturating_sub(self.seen));
+        if delay.is_some_and(|delay| quiet / 3 > delay) {
+            self.lsn = self.lsn.min(lsn(answer, "flushed")?);
+        }
+        let timeline = u32::from_str_radix(value(answer, "wal_file")?.get(..8)?, 16).ok();
+        Some(Position::Lsn {
+            timeline,
+            lsn: self.lsn,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn records_behind_the_last_commit_are_not_waited_for() {
+        let mut commits = LastCommits::default();
+        for (millis, snapshot, inserted, flushed, expected, case) in [
+            (
+                0,
+                "5:5:",
+                "0/20",
+                "0/10",
+                0x20,
+                "may be an unflushed commit",
+            ),
+            (500, "5:5:", "0/30", "0/10", 0x20, "nothing has ended since"),
+            (
+                700,
+                "5:5:",
+                "0/30",
+                "0/10",
+                0x10,
+                "a commit would be flushed",
+            ),
+            (800, "6:6:", "1/40", "0/10", 0x1_0000_0040, "another commit"),
+        ] {
+            let columns = ["snapshot", "lsn", "flushed", "wal_file", "wal_writer_delay"];
+            let row = [snapshot, inserted, flushed, "0000000A0000", "0.200000"];
+            let answer = QueryRows {
+                columns: columns.map(String::from).into(),
+                rows: vec![row.map(|text| Some(text.to_owned())).into()],
+            };
+            let expected = Position::Lsn {
+                timeline: Some(10),
+                lsn: expected,
+            };
+            let now = millis * 1000;
+            assert_eq!(
+                commits.position(&answer, now, now),
+                Some(expected),
+                "{case}"
+            );
+        }
+    }
+}

@@ -1,0 +1,236 @@
+//! The tasks that ask for positions: one for the writers of each domain, one for each reader.
+//! They ask only on demand, and hold no connection while there is none.
+
+use std::cell::RefCell;
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use quorumsql_io::driver;
+use quorumsql_io::ticker::micros;
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+
+use super::backlog::{Backlog, Mark, Standing};
+use super::domains::{Demand, Domain};
+use super::position::Position;
+use super::source::{PositionSource, Role};
+use crate::pool::{ConnectError, ServerRow};
+use crate::probe::{ProbeConnector, ProbedServer, Prober};
+use crate::worker::SharedState;
+
+/// Least time between two questions to a writer for which no read waits.
+const INTERVAL: Duration = Duration::from_millis(100);
+/// Pause behind a question that has failed.
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// A connection is closed after this time without a question.
+const IDLE_TIME: Duration = Duration::from_secs(30);
+/// How long a reader's last answer may stand in for a new one, in microseconds.
+const ANSWER_TIME: u64 = 1_000_000;
+
+/// The thread that asks servers for their positions. It ends when this is dropped.
+#[derive(Debug)]
+pub struct PositionWatcher {
+    _thread: Prober,
+}
+
+/// What the task of the writers shares with that of one reader.
+struct ReaderWatch {
+    row: Arc<ServerRow>,
+    backlog: RefCell<Backlog>,
+    /// Told of each new mark.
+    marked: Notify,
+}
+
+impl PositionWatcher {
+    pub(crate) fn start(shared: Arc<SharedState>) -> io::Result<Self> {
+        let thread = Prober::start("positions", Arc::clone(&shared.logins))?;
+        thread.spawn(move |connector| supervise(shared, Rc::new(connector)));
+        Ok(Self { _thread: thread })
+    }
+}
+
+/// Starts the tasks of each new domain.
+async fn supervise(shared: Arc<SharedState>, connector: Rc<ProbeConnector>) {
+    let mut started = Arc::<Vec<Arc<Domain>>>::default();
+    loop {
+        let all = shared.domains.all.load_full();
+        for domain in all.iter() {
+            if !started.iter().any(|known| Arc::ptr_eq(known, domain)) {
+                start_tasks(domain, &connector);
+            }
+        }
+        started = all;
+        shared.domains.changed.notified().await;
+    }
+}
+
+fn start_tasks(domain: &Arc<Domain>, connector: &Rc<ProbeConnector>) {
+    let members = &domain.members;
+    if members.writers.is_empty() || members.readers.is_empty() {
+        return domain.give_up_waiting();
+    }
+    let source = |server: &ProbedServer, role| {
+        let (connector, account) = (Rc::clone(connector), members.account.clone());
+        PositionSource::new(connector, server.clone(), account, role)
+    };
+    let mut readers = Vec::new();
+    for ((_, server), row) in members.readers.iter().zip(&domain.rows) {
+        let reader = Rc::new(ReaderWatch {
+            row: Arc::clone(row),
+            backlog: RefCell::default(),
+            marked: Notify::new(),
+        });
+        readers.push(Rc::clone(&reader));
+        let source = source(server, Role::Reader);
+        spawn_for(domain, watch_reader(Arc::clone(domain), reader, source));
+    }
+    let writers = members.writers.iter();
+    let writers = writers.map(|server| source(server, Role::Writer)).collect();
+    spawn_for(domain, watch_writers(Arc::clone(domain), writers, readers));
+}
+
+/// Runs `task` until the domain is replaced.
+fn spawn_for(domain: &Domain, task: impl Future<Output = ()> + 'static) {
+    let mut is_over = domain.is_over.subscribe();
+    driver::spawn(async move {
+        tokio::select! {
+            biased;
+            _ = is_over.wait_for(|is_over| *is_over) => {}
+            () = task => {}
+        }
+    });
+}
+
+/// Gives the readers a mark for each demand. One question serves all demands before it.
+async fn watch_writers(
+    domain: Arc<Domain>,
+    mut writers: Vec<PositionSource>,
+    readers: Vec<Rc<ReaderWatch>>,
+) {
+    let mut log = FailureLog::default();
+    loop {
+        while timeout(IDLE_TIME, domain.demanded(Demand::Soon))
+            .await
+            .is_err()
+        {
+            writers.iter_mut().for_each(PositionSource::close);
+        }
+        domain.take_demand();
+        let time = micros();
+        let Some(positions) = ask_all(&mut writers, &mut log).await else {
+            domain.give_up_waiting();
+            sleep(RETRY_PAUSE).await;
+            continue;
+        };
+        // Asked before a failover was known, the answer says nothing of the next writer.
+        if *domain.is_over.borrow() {
+            return;
+        }
+        for reader in &readers {
+            let positions = Rc::clone(&positions);
+            reader.backlog.borrow_mut().push(Mark { time, positions });
+            reader.marked.notify_one();
+        }
+        let _is_urgent = timeout(INTERVAL, domain.demanded(Demand::Now)).await;
+    }
+}
+
+async fn ask_all(writers: &mut [PositionSource], log: &mut FailureLog) -> Option<Rc<[Position]>> {
+    let mut positions = Vec::with_capacity(writers.len());
+    for writer in writers {
+        let answer = writer.ask().await;
+        positions.push(answer.map_err(|error| log.failure(writer, &error)).ok()?);
+    }
+    log.has_failed = false;
+    Some(positions.into())
+}
+
+/// Asks a reader for as long as it has a backlog.
+async fn watch_reader(domain: Arc<Domain>, reader: Rc<ReaderWatch>, mut source: PositionSource) {
+    let (mut position, mut answered) = (Position::Absent, 0);
+    let (mut log, mut was_assumed) = (FailureLog::default(), false);
+    loop {
+        while reader.backlog.borrow().is_empty() {
+            if timeout(IDLE_TIME, reader.marked.notified()).await.is_err() {
+                source.close();
+            }
+        }
+        if reader.must_ask(&position, answered) {
+            match source.ask().await {
+                Ok(answer) => (position, answered, log.has_failed) = (answer, micros(), false),
+                Err(error) => {
+                    log.failure(&source, &error);
+                    reader.lose_track(&domain);
+                    answered = 0;
+                    sleep(RETRY_PAUSE).await;
+                    continue;
+                }
+            }
+        }
+        let standing = reader.backlog.borrow_mut().settle(&position, micros());
+        reader.publish(&domain, standing);
+        if standing.is_assumed && !was_assumed {
+            warn_of_assumed_lag(&domain, &source.server);
+        }
+        was_assumed = standing.is_assumed;
+        if !reader.backlog.borrow().is_empty() {
+            let pause = Duration::from_micros(reader.backlog.borrow().pause(micros()));
+            let _is_marked = timeout(pause, reader.marked.notified()).await;
+        }
+    }
+}
+
+impl ReaderWatch {
+    /// Whether a new answer can tell more than `position`, which was `answered` at that time.
+    fn must_ask(&self, position: &Position, answered: u64) -> bool {
+        let backlog = self.backlog.borrow();
+        let is_enough = micros() - answered < ANSWER_TIME && backlog.is_met_by(position);
+        backlog.has_positions() && !is_enough
+    }
+
+    fn publish(&self, domain: &Domain, standing: Standing) {
+        let progress = &self.row.progress;
+        progress
+            .applied
+            .fetch_max(standing.applied, Ordering::Release);
+        progress.is_late.store(standing.is_late, Ordering::Relaxed);
+        domain.progress.notify_waiters();
+    }
+
+    /// The reader does not answer. The next demand has it asked again.
+    fn lose_track(&self, domain: &Domain) {
+        self.backlog.take();
+        self.row.progress.is_late.store(true, Ordering::Relaxed);
+        domain.progress.notify_waiters();
+    }
+}
+
+fn warn_of_assumed_lag(domain: &Domain, reader: &ProbedServer) {
+    tracing::warn!(
+        "read consistency: the positions of reader {} and writer hostgroup {} cannot be compared, \
+         so a session reads on the writer for 5 s after a write, and strong reads always do. \
+         Positions need the monitor's account, and GTIDs, Galera or streaming replication",
+        reader.address,
+        domain.members.hostgroup.0
+    );
+}
+
+/// Logs the first of a row of failures.
+#[derive(Default)]
+struct FailureLog {
+    has_failed: bool,
+}
+
+impl FailureLog {
+    fn failure(&mut self, source: &PositionSource, error: &ConnectError) {
+        if !std::mem::replace(&mut self.has_failed, true) {
+            tracing::warn!(
+                "read consistency: cannot read the position of {}: {error}",
+                source.server.address
+            );
+        }
+    }
+}

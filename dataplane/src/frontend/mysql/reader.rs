@@ -1,0 +1,67 @@
+//! A session and the readers: what a reader refuses, and the session's own writes.
+
+use quorumsql_wire::sql::{ISOLATION, StatementClass};
+
+use super::MysqlSession;
+use super::packet::Request;
+use super::run::{PendingCommand, ServerCommand};
+use crate::config::{HostgroupId, Protocol};
+use crate::pipeline::reader::{ReadRoute, ReaderFacts};
+
+impl PendingCommand {
+    /// It goes to `writer` after all.
+    pub(super) fn move_to_writer(&mut self, writer: HostgroupId) {
+        (self.hostgroup, self.read) = (writer, ReadRoute::default());
+    }
+
+    /// A reader has refused it, so it may write whatever its text says.
+    pub(super) fn assume_write(&mut self) {
+        self.traits.class = StatementClass::Other;
+    }
+}
+
+/// Whether a command asks for a cursor, which keeps its connection until the last row is fetched.
+fn opens_cursor(command: &ServerCommand, request: &Request) -> bool {
+    /// The flags of COM_STMT_EXECUTE stand behind the command and the statement's id.
+    const FLAGS: usize = 5;
+    const CURSOR_TYPES: u8 = 0b111;
+    let asks = |flags: &u8| flags & CURSOR_TYPES != 0;
+    matches!(command, ServerCommand::Execute { .. })
+        && request.payload().get(FLAGS).is_some_and(asks)
+}
+
+impl MysqlSession {
+    pub(super) fn reader_facts(&self, command: &ServerCommand, request: &Request) -> ReaderFacts {
+        let isolation = self.state.settings.variables.get(ISOLATION);
+        ReaderFacts {
+            is_serializable: isolation.is_some_and(|level| level == "SERIALIZABLE"),
+            keeps_connection: opens_cursor(command, request),
+            consistency: self.default_hostgroup.read_consistency(),
+            wrote: self.last_write.time(),
+        }
+    }
+
+    /// A reader has refused the command: it goes to `writer`, as its digest does from now on.
+    pub(super) fn on_refusal(&self, unit: &mut PendingCommand, writer: HostgroupId) {
+        let refusals = &self.ctx.shared().refusals[Protocol::Mysql.index()];
+        // A prepared statement is routed by the schema in which it was prepared.
+        let origin = match unit.command.statement(&self.state) {
+            Some(statement) => self
+                .ctx
+                .origin_in(&self.state.origin, &statement.text.schema),
+            None => self.state.origin.clone(),
+        };
+        refusals.add_statement(&origin, unit.facts.digest);
+        self.ctx.stats(Protocol::Mysql).refused_reads.add(1);
+        unit.on_held = false;
+        unit.move_to_writer(writer);
+        unit.assume_write();
+    }
+
+    /// The command is answered, and may have written.
+    pub(super) fn note_write(&self, unit: &PendingCommand) {
+        let side = (Protocol::Mysql, &*unit.config.mysql);
+        let own = self.default_hostgroup.read_consistency();
+        self.last_write.note(&self.ctx, side, unit.hostgroup, own);
+    }
+}

@@ -1,0 +1,141 @@
+//! The reader step: a statement that the route step has left on a reader stays there only if the
+//! reader answers it as the writer would.
+
+use quorumsql_wire::sql::{Effects, StatementClass};
+
+use super::route::{Affinity, Destination, RouteInput};
+use super::scan::KnownStatement;
+use super::{Context, SessionFacts};
+use crate::config::{GuardMode, HostgroupId, ProtocolConfig, ReadConsistency, ReplicationPair};
+use crate::consistency::ReaderChoice;
+use crate::rules::Multiplex;
+
+/// What the step asks about a session.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ReaderFacts {
+    /// Its transactions are serializable, which no reader can guarantee.
+    pub(crate) is_serializable: bool,
+    /// The session keeps the connection of this statement, for a reason that is not in its text.
+    pub(crate) keeps_connection: bool,
+    /// The read consistency of its user, if that has one.
+    pub(crate) consistency: Option<ReadConsistency>,
+    /// When it wrote last; 0 = never.
+    pub(crate) wrote: u64,
+}
+
+/// What the step has decided beside the hostgroup.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct ReadRoute {
+    /// The writer hostgroup, if the statement goes to its readers.
+    pub(crate) writer: Option<HostgroupId>,
+    /// The reader must have what the writer had committed at this time; 0 = any reader will do.
+    pub(crate) since: u64,
+    /// No reader is known to have that yet.
+    pub(crate) must_wait: bool,
+    /// If the reader refuses the statement, it runs on the writer.
+    pub(crate) may_rerun: bool,
+    /// A reader has refused it, so it may write whatever its text says.
+    pub(crate) may_write: bool,
+}
+
+impl ReadRoute {
+    /// The hostgroup where the statement runs if its reader refuses it.
+    pub(crate) fn after_refusal(self) -> Option<HostgroupId> {
+        self.writer.filter(|_| self.may_rerun)
+    }
+}
+
+/// Moves `destination` to the writer where a reader would answer differently.
+#[inline]
+pub(super) fn apply(
+    context: &impl Context,
+    side: &ProtocolConfig,
+    session: &impl SessionFacts,
+    input: &RouteInput<'_>,
+    facts: &KnownStatement,
+    destination: &mut Destination,
+) -> ReadRoute {
+    let is_tied = input
+        .held
+        .is_some_and(|held| held.affinity != Affinity::None);
+    let pair = input.pair_of_reader(destination.hostgroup);
+    let Some(pair) = pair.filter(|_| !is_tied) else {
+        return ReadRoute::default();
+    };
+    let (protocol, own) = (session.protocol(), session.reader_facts());
+    let may_rerun = input.guard != GuardMode::Off;
+    if may_rerun {
+        let (refusals, origin) = (context.refusals(protocol), session.origin());
+        let may_write = refusals.has_statement(origin, facts.digest);
+        let is_serializable = own.is_serializable || refusals.has_account(origin);
+        destination.guarded = if may_write {
+            Some("a read that a reader has refused")
+        } else {
+            needs_writer(input, pair, is_serializable, own.keeps_connection)
+        };
+        if destination.guarded.is_some() {
+            move_to(destination, input, pair.writer);
+            return ReadRoute {
+                may_write,
+                ..ReadRoute::default()
+            };
+        }
+    }
+    let level = input.rules.read_consistency.or(own.consistency);
+    let level = level.unwrap_or(side.variables.read_consistency);
+    let choice = if level == ReadConsistency::Eventual || !sees_data(input.class) {
+        ReaderChoice::Ready(0)
+    } else {
+        context.choose_reader(protocol, pair, level, own.wrote)
+    };
+    let (ReaderChoice::Ready(since) | ReaderChoice::Awaited(since)) = choice else {
+        move_to(destination, input, pair.writer);
+        return ReadRoute::default();
+    };
+    // The connection in hand may be to a reader that lags.
+    destination.on_held &= since == 0;
+    ReadRoute {
+        writer: Some(pair.writer),
+        since,
+        must_wait: choice == ReaderChoice::Awaited(since),
+        may_rerun,
+        may_write: false,
+    }
+}
+
+/// Why a reader would answer differently, however current it is; `None` = it would not.
+fn needs_writer(
+    input: &RouteInput<'_>,
+    pair: ReplicationPair,
+    is_serializable: bool,
+    keeps_connection: bool,
+) -> Option<&'static str> {
+    // Such a user was given a reader on purpose, and its login has told it so.
+    let is_readers_user = input.default_hostgroup == pair.reader;
+    if input.effects.contains(Effects::ASKS_STATE) {
+        Some("a question about locks, sessions, sequences or transactions")
+    } else if input.effects.contains(Effects::ASKS_ROLE) && !is_readers_user {
+        Some("a question about the server's role or replication")
+    } else if is_serializable && sees_data(input.class) {
+        Some("a read of a serializable session")
+    } else if keeps_connection || input.rules.multiplex == Some(Multiplex::Pin) && !is_readers_user
+    {
+        Some("a statement that keeps its connection")
+    } else {
+        None
+    }
+}
+
+/// Whether the answer depends on what the server has applied.
+fn sees_data(class: StatementClass) -> bool {
+    match class {
+        StatementClass::Empty | StatementClass::Set => false,
+        StatementClass::Transaction(_) => class.is_plain_read(),
+        _ => true,
+    }
+}
+
+fn move_to(destination: &mut Destination, input: &RouteInput<'_>, hostgroup: HostgroupId) {
+    destination.hostgroup = hostgroup;
+    destination.on_held = input.held.is_some_and(|held| held.hostgroup == hostgroup);
+}

@@ -1,0 +1,253 @@
+//! The read/write split in front of real replicas: to its client the proxy is one server.
+
+use std::sync::Arc;
+
+use mysql_async::Conn;
+use mysql_async::prelude::Queryable;
+use quorumsql_dataplane::PositionWatcher;
+use quorumsql_dataplane::config::{
+    HostgroupId, Placement, Protocol, ProtocolConfig, ReadConsistency, RuntimeConfig, RuntimeState,
+    Server, ServerAddress,
+};
+use quorumsql_dataplane::probe::ProbeAccount;
+use quorumsql_dataplane::rules::RuleRow;
+use quorumsql_dataplane::stats::SessionStats;
+use quorumsql_harness::servers::MariaDb;
+use quorumsql_wire::mysql::Status;
+use quorumsql_wire::mysql::command::byte;
+
+use crate::raw::{PLAIN, Raw};
+use crate::support::{Proxy, READER, Setup, WRITER, block_on, rule, run, text};
+
+const SCHEMA: &str =
+    "USE demo; CREATE TABLE t (id INT PRIMARY KEY, v INT); CREATE TABLE log (a INT);
+    INSERT INTO t VALUES (1, 0), (2, 0); CREATE SEQUENCE tickets;
+    CREATE VIEW next_ticket AS SELECT NEXT VALUE FOR tickets AS ticket";
+const SERVER: &str = "SELECT @@server_id";
+const COUNT: &str = "SELECT COUNT(*) FROM log";
+
+/// A node with `session` in front of `servers`: the first is the writer, and all others read.
+fn start(servers: &[&MariaDb], password: &str) -> (Proxy, PositionWatcher) {
+    let mut setup = Setup::sharing(servers[0].port);
+    (setup.reader, setup.connections) = (Some(servers[1].port), 4);
+    setup.variables.read_consistency = ReadConsistency::Session;
+    setup.rules.push(RuleRow {
+        read_consistency: Some(ReadConsistency::Strong),
+        ..rule(1, "AS strong", READER)
+    });
+    let proxy = setup.start();
+    let config = proxy.plane.config();
+    let monitor = ProbeAccount {
+        user: "monitor".into(),
+        password: password.into(),
+        database: String::new(),
+    };
+    let mysql = Arc::new(ProtocolConfig {
+        monitor: Some(Arc::new(monitor)),
+        ..ProtocolConfig::clone(&config.mysql)
+    });
+    let config = RuntimeConfig {
+        mysql,
+        ..RuntimeConfig::clone(&config)
+    };
+    place(&proxy, Arc::new(config), servers);
+    let watcher = proxy.plane.watch_positions().unwrap();
+    (proxy, watcher)
+}
+
+fn place(proxy: &Proxy, config: Arc<RuntimeConfig>, servers: &[&MariaDb]) {
+    let row = |(index, server): (usize, &&MariaDb)| {
+        let hostgroup = HostgroupId(if index == 0 { WRITER } else { READER });
+        let (host, port) = ("127.0.0.1".into(), server.port);
+        Server::new(hostgroup, ServerAddress { host, port }, 4)
+    };
+    let rows = servers.iter().enumerate().map(row).collect();
+    let placement = Arc::new(Placement::new(rows, Vec::new()));
+    proxy.plane.swap(RuntimeState { config, placement });
+}
+
+fn counters(proxy: &Proxy) -> SessionStats {
+    *proxy.plane.stats().sessions(Protocol::Mysql)
+}
+
+/// The test's own limit ends the wait.
+async fn until_on(client: &mut Conn, sql: &str, server_id: &str) {
+    while text(client, sql).await != server_id {
+        tokio::task::yield_now().await;
+    }
+}
+
+#[test]
+fn to_its_client_the_proxy_is_one_server() {
+    let [source, replica, slow] = &MariaDb::replicated();
+    let _made = source.root(SCHEMA);
+    replica.catch_up(source);
+    slow.catch_up(source);
+    block_on(async {
+        let (proxy, _watcher) = start(&[source, replica], "monitor");
+        questions_go_to_the_source(&proxy).await;
+        a_refused_read_runs_on_the_source(&proxy, replica).await;
+        a_cursor_ties_nobody_to_a_replica(&proxy);
+        a_session_reads_its_own_writes(&proxy, replica).await;
+        only_replicas_that_have_the_write_are_used(source, replica, slow).await;
+        without_positions_time_decides(source, replica).await;
+        positions_follow_a_switchover(&proxy, source, replica).await;
+    });
+}
+
+async fn questions_go_to_the_source(proxy: &Proxy) {
+    let (mut holder, mut client) = (proxy.client().await, proxy.client().await);
+    run(&mut holder, &["SELECT GET_LOCK('k', 0)"]).await;
+    for (sql, expected) in [
+        ("SELECT @@global.read_only", "0"),
+        ("SELECT IS_FREE_LOCK('k')", "0"),
+        (
+            "SELECT COUNT(*) FROM information_schema.processlist WHERE command = 'Binlog Dump'",
+            "2",
+        ),
+        (SERVER, "2"),
+    ] {
+        assert_eq!(text(&mut client, sql).await, expected, "{sql}");
+    }
+    for (level, expected) in [("SERIALIZABLE", "1"), ("READ COMMITTED", "2")] {
+        run(
+            &mut client,
+            &[&format!("SET SESSION TRANSACTION ISOLATION LEVEL {level}")],
+        )
+        .await;
+        assert_eq!(text(&mut client, SERVER).await, expected, "{level}");
+    }
+}
+
+async fn a_refused_read_runs_on_the_source(proxy: &Proxy, replica: &MariaDb) {
+    let _stopped = replica.root("STOP SLAVE SQL_THREAD");
+    for expected in ["1", "2"] {
+        let mut client = proxy.client().await;
+        assert_eq!(
+            text(&mut client, "SELECT * FROM next_ticket").await,
+            expected
+        );
+        assert_eq!(counters(proxy).refused_reads, 1);
+        assert_eq!(text(&mut client, SERVER).await, "1", "it has written");
+    }
+    let _started = replica.root("START SLAVE");
+    let mut client = proxy.client().await;
+    let prepared = client
+        .exec_first("SELECT ticket + ? FROM next_ticket", (10,))
+        .await;
+    assert_eq!(
+        (prepared.unwrap(), counters(proxy).refused_reads),
+        (Some(13), 2)
+    );
+}
+
+fn a_cursor_ties_nobody_to_a_replica(proxy: &Proxy) {
+    let mut raw = Raw::log_in(proxy.port, PLAIN);
+    let id = raw.prepare("SELECT id FROM t").statement.to_le_bytes();
+    let (with_cursor, one_row) = ([1, 1, 0, 0, 0], 1_u32.to_le_bytes());
+    raw.command(byte::STMT_EXECUTE, &[&id[..], &with_cursor].concat());
+    assert!(raw.columns().contains(Status::CURSOR_EXISTS));
+    for _ in 0..2 {
+        raw.command(byte::STMT_FETCH, &[id, one_row].concat());
+        assert_eq!(raw.until_eof().0, 1);
+        raw.query("UPDATE t SET v = v - 1");
+        raw.ok();
+    }
+}
+
+async fn a_session_reads_its_own_writes(proxy: &Proxy, replica: &MariaDb) {
+    let (mut client, mut other) = (proxy.client().await, proxy.client().await);
+    let writes: [&[&str]; 3] = [
+        &["INSERT INTO log VALUES (1)"],
+        &["BEGIN", "INSERT INTO log VALUES (2)", "COMMIT"],
+        &[
+            "SET autocommit = 0",
+            "INSERT INTO log VALUES (3)",
+            "SET autocommit = 1",
+        ],
+    ];
+    for (before, statements) in writes.into_iter().enumerate() {
+        let _stopped = replica.root("STOP SLAVE SQL_THREAD");
+        run(
+            &mut client,
+            &["SET sql_mode = CONCAT(@@sql_mode, ',STRICT_ALL_TABLES')"],
+        )
+        .await;
+        assert_eq!(text(&mut client, SERVER).await, "2", "a SET is no write");
+        run(&mut client, statements).await;
+        let counted = counters(proxy);
+        let (old, new) = (before.to_string(), (before + 1).to_string());
+        assert_eq!(text(&mut client, COUNT).await, new);
+        // The warning keeps the replica's connection in the session's hands.
+        assert_eq!(
+            text(&mut other, "SELECT COUNT(*) + '0x' FROM log").await,
+            old
+        );
+        assert_eq!(
+            text(&mut other, "SELECT COUNT(*) AS strong FROM log").await,
+            new
+        );
+        let now = counters(proxy);
+        assert_eq!(
+            now.session_reads_on_writer - counted.session_reads_on_writer,
+            1
+        );
+        assert_eq!(
+            now.strong_reads_on_writer - counted.strong_reads_on_writer,
+            1
+        );
+        let _started = replica.root("START SLAVE");
+        until_on(&mut client, SERVER, "2").await;
+        until_on(&mut other, "SELECT @@server_id AS strong", "2").await;
+        assert_eq!(text(&mut client, COUNT).await, new);
+    }
+}
+
+/// The source is a reader, too.
+async fn only_replicas_that_have_the_write_are_used(
+    source: &MariaDb,
+    replica: &MariaDb,
+    slow: &MariaDb,
+) {
+    let (proxy, _watcher) = start(&[source, replica, slow, source], "monitor");
+    let _stopped = slow.root("STOP SLAVE SQL_THREAD");
+    let (mut client, mut other) = (proxy.client().await, proxy.client().await);
+    for value in 1..=30 {
+        run(&mut client, &[&format!("UPDATE t SET v = {value}")]).await;
+        for reader in [&mut client, &mut other] {
+            let seen = text(reader, "SELECT MAX(v) AS strong FROM t").await;
+            assert_eq!(seen, value.to_string());
+        }
+    }
+    until_on(&mut client, SERVER, "2").await;
+    until_on(&mut other, "SELECT @@server_id AS strong", "2").await;
+    for _ in 0..30 {
+        assert_ne!(text(&mut client, SERVER).await, "3");
+    }
+    until_on(&mut other, SERVER, "3").await;
+}
+
+async fn without_positions_time_decides(source: &MariaDb, replica: &MariaDb) {
+    let (proxy, _watcher) = start(&[source, replica], "wrong");
+    let mut client = proxy.client().await;
+    run(&mut client, &["UPDATE t SET v = 0"]).await;
+    while text(&mut client, SERVER).await != "2" {
+        run(&mut client, &["SELECT SLEEP(0.1)"]).await;
+    }
+    assert!(counters(&proxy).session_reads_on_writer > 0);
+    assert_eq!(text(&mut client, "SELECT @@server_id AS strong").await, "1");
+}
+
+async fn positions_follow_a_switchover(proxy: &Proxy, source: &MariaDb, replica: &MariaDb) {
+    // As a reader the writer lacks nothing, until it is the writer no more.
+    place(proxy, proxy.plane.config(), &[source, source]);
+    source.switch_over_to(replica);
+    let _stopped = source.root("STOP SLAVE SQL_THREAD");
+    place(proxy, proxy.plane.config(), &[replica, source]);
+    let mut client = proxy.client().await;
+    run(&mut client, &["DELETE FROM log"]).await;
+    assert_eq!(text(&mut client, COUNT).await, "0");
+    let _started = source.root("START SLAVE");
+    until_on(&mut client, SERVER, "1").await;
+    assert_eq!(text(&mut client, COUNT).await, "0");
+}

@@ -1,0 +1,336 @@
+//! The read/write split in front of a real standby: to its client the proxy is one server.
+
+use std::time::Duration;
+
+use quorumsql_dataplane::config::{Protocol, ReadConsistency, User, Variables};
+use quorumsql_dataplane::probe::ProbeAccount;
+use quorumsql_dataplane::rules::{Multiplex, RuleRow};
+use quorumsql_dataplane::stats::SessionStats;
+use quorumsql_harness::servers::Postgres;
+use quorumsql_wire::pgsql::frontend;
+use tokio_postgres::Client;
+
+use crate::bytes::Raw;
+use crate::routing::to_reader;
+use crate::support::{Plane, READER, Setup, WRITER, connect, one, quick, told, user};
+
+const SCHEMA: &str = "CREATE TABLE t (a int); CREATE INDEX t_brin ON t USING brin (a);
+    CREATE UNLOGGED TABLE cache AS SELECT 7 AS a; CREATE UNLOGGED TABLE bound AS SELECT 8 AS a;
+    CREATE SEQUENCE numbers; SELECT nextval('numbers'), nextval('numbers');
+    CREATE SEQUENCE tickets; CREATE VIEW next_ticket AS SELECT nextval('tickets');
+    CREATE VIEW position AS SELECT pg_current_wal_lsn() IS NOT NULL;
+    CREATE TABLE notes (a int);
+    CREATE ROLE careful LOGIN PASSWORD 'x'; CREATE ROLE viewer LOGIN PASSWORD 'x';
+    CREATE ROLE strong LOGIN SUPERUSER PASSWORD 'x'; CREATE ROLE loose LOGIN SUPERUSER PASSWORD 'x';
+    ALTER ROLE careful SET default_transaction_isolation = serializable;
+    ALTER ROLE viewer SET default_transaction_read_only = on; GRANT ALL ON t TO viewer";
+const PORT: &str = "SELECT inet_server_port()";
+
+struct Pair {
+    primary: Postgres,
+    standby: Postgres,
+}
+
+impl Pair {
+    fn start() -> Self {
+        let primary = Postgres::start(&["wal_level=replica"]);
+        let _made = primary.root("demo", SCHEMA);
+        let standby = primary.standby();
+        standby.catch_up(&primary);
+        Self { primary, standby }
+    }
+
+    fn setup(&self, read_consistency: ReadConsistency) -> Setup {
+        let mut setup = Setup::writer(&self.primary, 5)
+            .reader(&self.standby, 5)
+            .rule(RuleRow {
+                rule_id: 100,
+                ..to_reader()
+            });
+        setup.variables = Some(Variables {
+            read_consistency,
+            ..quick()
+        });
+        setup.monitor = Some(ProbeAccount {
+            user: "monitor".into(),
+            password: "monitor".into(),
+            database: "postgres".into(),
+        });
+        setup
+    }
+
+    async fn is_on_standby(&self, client: &Client, sql: &str) -> bool {
+        one(client, sql).await == self.standby.port.to_string()
+    }
+
+    async fn until_on_standby(&self, client: &Client) {
+        let returns = async {
+            while !self.is_on_standby(client, PORT).await {
+                tokio::task::yield_now().await;
+            }
+        };
+        let waited = tokio::time::timeout(Duration::from_secs(30), returns).await;
+        waited.expect("reads return to the standby");
+    }
+
+    fn pause(&self) {
+        let _paused = self.standby.root("demo", "SELECT pg_wal_replay_pause()");
+        self.standby
+            .wait_true("SELECT pg_get_wal_replay_pause_state() = 'paused'");
+    }
+
+    fn resume(&self) {
+        let _resumed = self.standby.root("demo", "SELECT pg_wal_replay_resume()");
+    }
+}
+
+fn counters(plane: &Plane) -> SessionStats {
+    *plane.plane.stats().sessions(Protocol::Pgsql)
+}
+
+async fn login(plane: &Plane, name: &str) -> Client {
+    connect(plane.config().user(name).password("x"))
+        .await
+        .unwrap()
+}
+
+fn rule(rule_id: i64, digest: &str) -> RuleRow {
+    RuleRow {
+        rule_id,
+        match_digest: Some(digest.into()),
+        ..to_reader()
+    }
+}
+
+#[tokio::test]
+async fn a_standby_gets_only_what_it_answers_as_the_primary_would() {
+    let pair = Pair::start();
+    let analyst = User {
+        default_hostgroup: READER,
+        ..user("loose", "x")
+    };
+    let mut setup = pair
+        .setup(ReadConsistency::Eventual)
+        .user("careful", "x")
+        .user("viewer", "x")
+        .rule(RuleRow {
+            destination_hostgroup: Some(WRITER),
+            ..rule(1, "FROM notes")
+        })
+        .rule(RuleRow {
+            multiplex: Some(Multiplex::Pin),
+            ..rule(2, "AS pinned")
+        });
+    setup.users.push(analyst);
+    let plane = setup.start();
+    questions_go_to_the_primary(&pair, &plane).await;
+    refused_reads_run_on_the_primary(&plane).await;
+    serializable_sessions_read(&pair, &plane).await;
+    a_batch_is_routed_by_all_its_statements(&pair, &plane).await;
+    a_read_only_role_is_refused_by_its_server(&plane).await;
+
+    let client = plane.client().await;
+    let pinned = format!("{PORT} AS pinned");
+    assert!(!pair.is_on_standby(&client, &pinned).await);
+    client
+        .simple_query("INSERT INTO t VALUES (1)")
+        .await
+        .unwrap();
+}
+
+async fn questions_go_to_the_primary(pair: &Pair, plane: &Plane) {
+    let holder = plane.client().await;
+    holder
+        .simple_query("SELECT pg_advisory_lock(7)")
+        .await
+        .unwrap();
+    let client = plane.client().await;
+    for (sql, expected) in [
+        ("SELECT pg_is_in_recovery()", "f"),
+        ("SELECT current_setting('server_encoding')", "UTF8"),
+        ("SELECT current_setting('transaction_read_only')", "off"),
+        (
+            "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'",
+            "1",
+        ),
+        ("SELECT count(*) FROM pg_stat_replication", "1"),
+        ("SELECT last_value FROM numbers", "2"),
+        ("SELECT brin_summarize_new_values('t_brin') >= 0", "t"),
+    ] {
+        assert_eq!(one(&client, sql).await, expected, "{sql}");
+    }
+    assert_eq!(counters(plane).refused_reads, 0, "their texts show it");
+    assert!(pair.is_on_standby(&client, PORT).await);
+    assert!(
+        pair.is_on_standby(&client, "SELECT current_setting('port')")
+            .await
+    );
+    let analyst = login(plane, "loose").await;
+    assert_eq!(one(&analyst, "SELECT pg_is_in_recovery()").await, "t");
+}
+
+async fn refused_reads_run_on_the_primary(plane: &Plane) {
+    let client = plane.client().await;
+    for (sql, answers) in [
+        ("SELECT * FROM cache", ["7", "7"]),
+        ("SELECT * FROM next_ticket", ["1", "2"]),
+        ("SELECT * FROM position", ["t", "t"]),
+        ("SELECT * FROM numbers", ["2", "2"]),
+        ("SELECT 1; SELECT * FROM cache", ["1", "1"]),
+    ] {
+        let before = counters(plane).refused_reads;
+        for expected in answers {
+            assert_eq!(one(&client, sql).await, expected, "{sql}");
+        }
+        assert_eq!(counters(plane).refused_reads - before, 1, "{sql}: once");
+    }
+    let statement = client
+        .prepare("SELECT a FROM bound WHERE a > $1")
+        .await
+        .unwrap();
+    let before = counters(plane).refused_reads;
+    for _ in 0..2 {
+        let row = client.query_one(&statement, &[&0_i32]).await.unwrap();
+        assert_eq!(row.get::<_, i32>(0), 8);
+    }
+    let own = client.simple_query("SELECT 1 / 0").await.unwrap_err();
+    assert_eq!(told(&own).0, "22012");
+    assert_eq!(counters(plane).refused_reads - before, 1);
+}
+
+async fn serializable_sessions_read(pair: &Pair, plane: &Plane) {
+    let client = plane.client().await;
+    for (level, expected) in [("SERIALIZABLE", false), ("REPEATABLE READ", true)] {
+        let set = format!("SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL {level}");
+        client.simple_query(&set).await.unwrap();
+        assert_eq!(pair.is_on_standby(&client, PORT).await, expected, "{level}");
+    }
+    // With a setting to be made first, the standby refuses that instead of the read.
+    let careful = login(plane, "careful").await;
+    careful.simple_query("SET work_mem = '5MB'").await.unwrap();
+    let before = counters(plane).refused_reads;
+    for sql in [PORT, "SELECT inet_server_port() AS other"] {
+        assert!(!pair.is_on_standby(&careful, sql).await);
+    }
+    assert_eq!(counters(plane).refused_reads - before, 1);
+    assert!(pair.is_on_standby(&client, PORT).await, "others go on");
+}
+
+async fn a_batch_is_routed_by_all_its_statements(pair: &Pair, plane: &Plane) {
+    for (second, server) in [
+        ("SELECT 2", &pair.standby),
+        ("SELECT count(*) FROM notes", &pair.primary),
+        ("SELECT count(*) FROM pg_locks", &pair.primary),
+        ("SELECT * FROM next_ticket", &pair.primary),
+        ("SELECT a + 1 FROM cache", &pair.primary),
+    ] {
+        let mut raw = Raw::login(plane).await;
+        raw.send(|out| {
+            for sql in [PORT, second] {
+                frontend::parse(out, b"", sql.as_bytes(), b"");
+                frontend::bind(out, b"", b"", b"\0\0\0\0\0\0");
+                frontend::execute(out, b"", 0);
+            }
+            frontend::sync(out);
+        })
+        .await;
+        assert_eq!(raw.tags_until(b'2').await, "12", "{second}");
+        let (_, row) = raw.next().await.unwrap();
+        assert_eq!(row[6..], *server.port.to_string().as_bytes(), "{second}");
+        assert_eq!(raw.tags().await, "C12DCZI", "{second}");
+    }
+}
+
+/// Its 25006 is no sign of a failover: the write is not tried again on another connection.
+async fn a_read_only_role_is_refused_by_its_server(plane: &Plane) {
+    let viewer = login(plane, "viewer").await;
+    let before = counters(plane).forwarded;
+    let refused = viewer.simple_query("INSERT INTO t VALUES (1)").await;
+    assert_eq!(told(&refused.unwrap_err()).0, "25006");
+    assert_eq!(counters(plane).forwarded - before, 1);
+}
+
+#[tokio::test]
+async fn reads_see_what_their_consistency_promises() {
+    let pair = Pair::start();
+    let start = || {
+        let level = |name, level| User {
+            read_consistency: Some(level),
+            ..user(name, "x")
+        };
+        let mut setup = pair.setup(ReadConsistency::Session).rule(RuleRow {
+            read_consistency: Some(ReadConsistency::Eventual),
+            ..rule(1, "AS stale")
+        });
+        setup.users.push(level("strong", ReadConsistency::Strong));
+        setup.users.push(level("loose", ReadConsistency::Eventual));
+        let plane = setup.start();
+        let watcher = plane.plane.watch_positions().unwrap();
+        (plane, watcher)
+    };
+    let ((plane, _watcher), (other_node, _others)) = (start(), start());
+    a_session_reads_its_own_writes(&pair, &plane).await;
+    a_strong_read_sees_every_write(&pair, &plane, &other_node).await;
+}
+
+async fn a_session_reads_its_own_writes(pair: &Pair, plane: &Plane) {
+    const COUNT: &str = "SELECT count(*) FROM t";
+    let (client, loose) = (plane.client().await, login(plane, "loose").await);
+    let writes: [&[&str]; 3] = [
+        &["INSERT INTO t VALUES (1)"],
+        &["BEGIN", "INSERT INTO t VALUES (2)", "COMMIT"],
+        &["SET synchronous_commit = off", "INSERT INTO t VALUES (3)"],
+    ];
+    for (before, statements) in writes.into_iter().enumerate() {
+        pair.pause();
+        for sql in [
+            "SET work_mem = '5MB'",
+            "SELECT set_config('work_mem', '6MB', false)",
+        ] {
+            client.simple_query(sql).await.unwrap();
+            assert!(pair.is_on_standby(&client, PORT).await, "{sql} is no write");
+        }
+        for sql in statements {
+            client.simple_query(sql).await.unwrap();
+        }
+        loose.simple_query("DELETE FROM notes").await.unwrap();
+        let counted = counters(plane).session_reads_on_writer;
+        let (old, new) = (before.to_string(), (before + 1).to_string());
+        assert_eq!(one(&client, COUNT).await, new);
+        assert_eq!(counters(plane).session_reads_on_writer - counted, 1);
+        assert_eq!(one(&client, "SELECT count(*) AS stale FROM t").await, old);
+        assert_eq!(one(&loose, COUNT).await, old);
+        assert_eq!(
+            one(&plane.client().await, COUNT).await,
+            old,
+            "it has not written"
+        );
+        pair.resume();
+        pair.until_on_standby(&client).await;
+        assert_eq!(one(&client, COUNT).await, new);
+    }
+}
+
+async fn a_strong_read_sees_every_write(pair: &Pair, plane: &Plane, other_node: &Plane) {
+    let (reader, writer) = (login(plane, "strong").await, other_node.client().await);
+    let sees = async |value: i32| {
+        let insert = format!("INSERT INTO notes VALUES ({value})");
+        writer.simple_query(&insert).await.unwrap();
+        assert_eq!(
+            one(&reader, "SELECT max(a) FROM notes").await,
+            value.to_string()
+        );
+    };
+    pair.until_on_standby(&reader).await;
+    for value in 0..50 {
+        sees(value).await;
+    }
+    pair.pause();
+    let counted = counters(plane).strong_reads_on_writer;
+    for value in 50..53 {
+        sees(value).await;
+    }
+    assert_eq!(counters(plane).strong_reads_on_writer - counted, 3);
+    pair.resume();
+    pair.until_on_standby(&reader).await;
+}

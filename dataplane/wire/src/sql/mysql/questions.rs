@@ -1,0 +1,135 @@
+//! Names by which a read asks about its server, so that a replica's answer is not the source's.
+
+use crate::sql::Effects;
+use crate::sql::token::Token;
+
+/// Beginnings of the names of system variables that tell of the role or of replication.
+const ROLE_VARIABLES: &[&str] = &[
+    "read_only",
+    "super_read_only",
+    "innodb_read_only",
+    "gtid_",
+    "log_bin",
+    "rpl_semi_sync_",
+];
+
+/// Functions and tables that do.
+const ROLE_NAMES: &[&str] = &[
+    "binlog_gtid_pos",
+    "global_status",
+    "global_variables",
+    "gtid_executed",
+    "gtid_slave_pos",
+    "master_gtid_wait",
+    "master_pos_wait",
+    "replication_applier_status",
+    "replication_connection_status",
+    "replication_group_members",
+    "session_variables",
+    "source_pos_wait",
+    "system_variables",
+    "wait_for_executed_gtid_set",
+];
+
+/// Functions, tables and a schema that tell of locks, sessions and transactions.
+const STATE_NAMES: &[&str] = &[
+    "data_lock_waits",
+    "data_locks",
+    "innodb_lock_waits",
+    "innodb_locks",
+    "innodb_trx",
+    "is_free_lock",
+    "is_used_lock",
+    "metadata_lock_info",
+    "metadata_locks",
+    "performance_schema",
+    "processlist",
+    "release_all_locks",
+    "release_lock",
+];
+
+/// Words of a SHOW that tells of the server, not of the data.
+const SHOWN: &[&str] = &[
+    "binary",
+    "binlog",
+    "master",
+    "open",
+    "relaylog",
+    "replica",
+    "replicas",
+    "slave",
+    "status",
+    "variables",
+];
+
+/// What one statement asks about its server.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Questions {
+    pub(super) effects: Effects,
+    /// The last token was `sys`, the schema of views on `performance_schema` if a dot follows.
+    is_behind_sys: bool,
+}
+
+impl Questions {
+    /// `is_show` = the statement is a SHOW.
+    pub(super) fn on_token(&mut self, token: Token<'_>, is_show: bool) {
+        let is_behind_sys = std::mem::take(&mut self.is_behind_sys);
+        match token {
+            Token::Symbol(b'.') if is_behind_sys => self.effects |= Effects::ASKS_STATE,
+            Token::SystemVariable(_, name) if is_role_variable(name) => {
+                self.effects |= Effects::ASKS_ROLE;
+            }
+            Token::Word(_, name) | Token::Quoted(name) => {
+                let is = |known: &&str| name.eq_ignore_ascii_case(known.as_bytes());
+                self.is_behind_sys = is(&"sys");
+                if STATE_NAMES.iter().any(is) {
+                    self.effects |= Effects::ASKS_STATE;
+                } else if ROLE_NAMES.iter().any(is) || is_show && SHOWN.iter().any(is) {
+                    self.effects |= Effects::ASKS_ROLE;
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+fn is_role_variable(name: &[u8]) -> bool {
+    ROLE_VARIABLES.iter().any(|known| {
+        let start = name.get(..known.len());
+        start.is_some_and(|start| start.eq_ignore_ascii_case(known.as_bytes()))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::sql::{Effects, ScanOptions, StatementFacts, scan_mysql};
+
+    #[test]
+    fn what_a_replica_answers_differently() {
+        let (role, state) = (Effects::ASKS_ROLE, Effects::ASKS_STATE);
+        for (sql, expected) in [
+            ("SELECT @@GLOBAL.READ_ONLY", role),
+            ("SELECT @@gtid_binlog_pos", role),
+            ("SHOW GLOBAL VARIABLES LIKE 'read_only'", role),
+            ("SHOW REPLICA STATUS", role),
+            ("SELECT IS_FREE_LOCK('k')", state),
+            (
+                "SELECT 1; SELECT * FROM information_schema.`PROCESSLIST`",
+                state,
+            ),
+            ("SELECT * FROM performance_schema.threads", state),
+            ("SELECT * FROM sys.session", state),
+            (
+                "SELECT @@server_id, read_only, status, sys FROM threads",
+                Effects::NONE,
+            ),
+            ("SHOW TABLES", Effects::NONE),
+            ("SET GLOBAL read_only = NOT @@read_only", Effects::NONE),
+        ] {
+            let mut facts = StatementFacts::new();
+            scan_mysql(sql.as_bytes(), &ScanOptions::MYSQL, &mut facts);
+            let others = facts.effects.without(Effects::QUESTIONS);
+            assert_eq!(facts.effects.without(others), expected, "{sql}");
+        }
+    }
+}
