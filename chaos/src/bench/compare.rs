@@ -226,7 +226,7 @@ fn measure(
 }
 
 /// The node's cell divided by each other one.
-fn compared(cells: &[Cell]) -> Vec<Vec<String>> {
+pub(crate) fn compared(cells: &[Cell]) -> Vec<Vec<String>> {
     let Some(node) = cells.iter().find(|cell| cell.way == NODE) else {
         return Vec::new();
     };
@@ -276,7 +276,7 @@ fn changed(cells: &[Cell]) -> Option<Vec<String>> {
     Some([vec![figure(before.user), figure(now.user)], ratios.to_vec()].concat())
 }
 
-fn row(cell: &Cell) -> Vec<String> {
+pub(crate) fn row(cell: &Cell) -> Vec<String> {
     let Cell {
         way,
         per_second,

@@ -4,6 +4,7 @@
 pub(crate) mod clients;
 mod compare;
 mod consensus;
+mod full_pool;
 mod leader_loss;
 mod learners;
 mod load;
@@ -34,6 +35,8 @@ enum Part {
     Mysql,
     /// PostgreSQL point selects and calls of a function by pgbench: directly, through HAProxy, through PgBouncer, through one node.
     Pgsql,
+    /// PostgreSQL point selects of 128 clients on 40 connections: through PgBouncer, through one node.
+    FullPool,
     /// Idle clients, big results, rules that do not match.
     Memory,
     /// Clusters of 1, 3 and 5 nodes: commits, LOAD until live, reads, leaders that end, idle nodes.
@@ -68,7 +71,7 @@ pub(crate) struct BenchArgs {
     /// All figures in half the time: runs of a second, no cluster of five, one end of a leader of each kind, 21,000 users, 5 failovers.
     #[arg(long, conflicts_with_all = ["seconds", "users", "failovers"])]
     short: bool,
-    /// Another build of the node, which has its turns in the parts mysql, pgsql and memory.
+    /// Another build of the node, which has its turns in the parts mysql, pgsql, full-pool and memory.
     #[arg(long, value_name = "BINARY")]
     against: Option<PathBuf>,
 }
@@ -126,6 +129,7 @@ pub(crate) fn run(args: &BenchArgs) -> anyhow::Result<()> {
     for part in [
         Part::Mysql,
         Part::Pgsql,
+        Part::FullPool,
         Part::Memory,
         Part::Consensus,
         Part::Snapshot,
@@ -150,6 +154,8 @@ pub(crate) fn run(args: &BenchArgs) -> anyhow::Result<()> {
                 &clients,
                 extent.seconds,
             )],
+            Part::FullPool if !generator(Protocol::Pgsql) => Vec::new(),
+            Part::FullPool => vec![runtime.block_on(full_pool::run(against, extent.seconds))],
             Part::Memory => [Protocol::Mysql, Protocol::Pgsql]
                 .map(|protocol| memory(&runtime, protocol, against, extent.seconds))
                 .into(),

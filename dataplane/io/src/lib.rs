@@ -5,7 +5,7 @@
 //!                      └────► Timer::arm … Ticker::advance_to
 //! ```
 //! Nothing here knows a protocol, a session, a pool of connections or a configuration, and nothing above knows how sockets are driven:
-//! only [`driver`] does. Everything belongs to one thread (`Rc`, `Cell`).
+//! only [`driver`] does. Everything belongs to one thread (`Rc`, `Cell`); an idle link changes threads as a [`DetachedLink`].
 #![forbid(unsafe_code)]
 
 mod chunk;
@@ -17,7 +17,7 @@ pub mod ticker;
 mod tls;
 
 pub use chunk::{Chunk, ChunkPool};
-pub use link::{Endpoint, IdleCheck, Link, Sent};
+pub use link::{DetachedLink, Endpoint, IdleCheck, Link, Sent};
 pub use listen::Acceptor;
 pub use ticker::{TICK, Ticker, Timer};
 pub use tls::TlsRole;

@@ -5,9 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
 
-use tokio::sync::oneshot;
-
-use super::connection::{NearWaiter, PooledConnection, ServerConnection};
+use super::connection::{PooledConnection, ServerConnection};
 use super::error::{AcquireError, ConnectError, Fault};
 use super::failover::Avoid;
 use super::key::PoolKey;
@@ -38,7 +36,7 @@ pub struct ConnectionRequest<'a, D: Dialect> {
 const PATIENCE: u64 = 10;
 
 /// What a hostgroup offers at this moment.
-enum Offer<D: Dialect> {
+pub(super) enum Offer<D: Dialect> {
     /// An idle connection.
     Connection(Box<ServerConnection<D>>),
     /// The right to open one.
@@ -79,12 +77,45 @@ impl<D: Dialect> Pool<D> {
         if let Some(idle) = self.acquire_now(config, &request) {
             return Ok(idle);
         }
+        self.acquire_later(config, request, None).await
+    }
+
+    /// As [`Self::acquire`], for a session that has had its turn and cannot use the connection that
+    /// it got. That is closed; the session keeps its slot, and does not queue again.
+    pub async fn acquire_instead(
+        self: &Rc<Self>,
+        config: &Snapshot,
+        request: ConnectionRequest<'_, D>,
+        mut unfit: PooledConnection<D>,
+    ) -> Result<PooledConnection<D>, AcquireError> {
+        let candidates = self.worker.candidates();
+        let server = candidates
+            .of(D::PROTOCOL, request.hostgroup)
+            .iter()
+            .find(|candidate| candidate.row.id == unfit.row().id)
+            .map(|candidate| Arc::clone(&candidate.server));
+        self.worker.stats(D::PROTOCOL).discarded.add(1);
+        match unfit.take().map(|unfit| unfit.close()).zip(server) {
+            Some((slot, server)) => {
+                let first = Offer::Slot(slot, server);
+                self.acquire_later(config, request, Some(first)).await
+            }
+            None => self.acquire(config, request).await,
+        }
+    }
+
+    async fn acquire_later(
+        self: &Rc<Self>,
+        config: &Snapshot,
+        request: ConnectionRequest<'_, D>,
+        first: Option<Offer<D>>,
+    ) -> Result<PooledConnection<D>, AcquireError> {
         let (started, cause) = (Instant::now(), RefCell::new(String::new()));
         let limit = config.variables(D::PROTOCOL).connect_timeout_server_max;
         let found = self
             .worker
             .ticker()
-            .guard(limit, Box::pin(self.search(&request, &cause)))
+            .guard(limit, Box::pin(self.search(&request, first, &cause)))
             .await;
         let stats = self.worker.stats(D::PROTOCOL);
         stats
@@ -109,10 +140,11 @@ impl<D: Dialect> Pool<D> {
     async fn search(
         &self,
         request: &ConnectionRequest<'_, D>,
+        mut next: Option<Offer<D>>,
         cause: &RefCell<String>,
     ) -> Result<Box<ServerConnection<D>>, AcquireError> {
         let (ticker, mut failures, mut patience) = (self.worker.ticker(), 0, 0);
-        let (mut avoided, mut next) = (Vec::from_iter(request.avoid), None);
+        let mut avoided = Vec::from_iter(request.avoid);
         loop {
             let config = self.worker.config();
             let side = config.side(D::PROTOCOL);
@@ -250,7 +282,9 @@ impl<D: Dialect> Pool<D> {
                 offer => return offer,
             }
         }
-        if let Some(&first) = full.first() {
+        // Idle connections of other workers or users end the wait at once.
+        let has_idle = |index: &&usize| candidates[**index].row.idle_connections() > 0;
+        if let Some(&first) = full.iter().find(has_idle).or(full.first()) {
             return Offer::Full(
                 Arc::clone(&candidates[first].row),
                 Arc::clone(&candidates[first].server),
@@ -294,7 +328,7 @@ impl<D: Dialect> Pool<D> {
         passes
     }
 
-    /// An idle connection of the candidate, or a slot, if need be that of an idle connection that does not fit.
+    /// An idle connection of the candidate, or a slot.
     fn take(&self, candidate: &Candidate, request: &ConnectionRequest<'_, D>) -> Offer<D> {
         let Candidate { server, row, .. } = candidate;
         let full = || Offer::Full(Arc::clone(row), Arc::clone(server));
@@ -308,19 +342,16 @@ impl<D: Dialect> Pool<D> {
             }
             if idle.slot.id != row.id {
                 // The same server in another hostgroup: the connection moves over to this row's account, if that has room.
-                let Some(slot) = Slot::take(row) else {
+                let Some(mut slot) = Slot::take(row) else {
                     self.give_back(idle);
                     return full();
                 };
+                slot.assign(Some(idle.key.hash()));
                 idle.slot = slot;
             }
             return Offer::Connection(idle);
         }
-        let slot = Slot::take(row).or_else(|| {
-            self.take_idle(|idle| idle.slot.id == row.id)?.close();
-            Slot::take(row)
-        });
-        slot.map_or_else(full, |slot| Offer::Slot(slot, Arc::clone(server)))
+        Slot::take(row).map_or_else(full, |slot| Offer::Slot(slot, Arc::clone(server)))
     }
 
     fn pop_idle(
@@ -337,38 +368,6 @@ impl<D: Dialect> Pool<D> {
             })?;
         self.worker.row_cells(&idle.slot).free.sub(1);
         Some(idle)
-    }
-
-    /// Waits at a server's limit, for a connection that a client of this worker gives back or for a slot; `None` = choose anew.
-    async fn wait_for(
-        &self,
-        row: &Arc<ServerRow>,
-        server: Arc<Server>,
-        request: &ConnectionRequest<'_, D>,
-    ) -> Option<Offer<D>> {
-        let (connection, mut given_back) = oneshot::channel();
-        self.near.borrow_mut().push(NearWaiter {
-            row: row.id,
-            tls: server.tls.clone(),
-            key: request.key.clone(),
-            connection,
-        });
-        let mut slot = row.next_slot(self.worker.index);
-        if !row.keeps_connections() {
-            // It went out of service while this waiter was queued: nobody would send it away.
-            self.worker.ticker().next_tick().await;
-            return None;
-        }
-        self.worker.rows.ask_for_idle(row, self.worker.index);
-        tokio::select! {
-            biased;
-            Ok(connection) = &mut given_back => Some(if connection.is_made_for(&server) && D::fits(&connection.backend, request.login) {
-                Offer::Connection(connection)
-            } else {
-                Offer::Slot(connection.close(), server)
-            }),
-            slot = &mut slot => Some(Offer::Slot(slot.ok()?, server)),
-        }
     }
 }
 

@@ -2,13 +2,13 @@
 
 use std::cell::Cell;
 use std::fmt;
+use std::io;
+use std::marker::PhantomData;
 use std::ops::{Deref, DerefMut};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Instant;
 
 use quorumsql_io::{IdleCheck, Link};
-use tokio::sync::oneshot;
 
 use super::key::PoolKey;
 use super::row::ServerRow;
@@ -19,8 +19,8 @@ use crate::stats::RowCells;
 use crate::tls::ServerTls;
 
 /// A connection with what the pool knows of it. Times are ticks of the worker's clock.
-pub(super) struct ServerConnection<D: Dialect> {
-    pub(super) backend: D::Backend,
+pub(super) struct ServerConnection<D: Dialect, B = <D as Dialect>::Backend> {
+    pub(super) backend: B,
     /// Derefs to the server's row. Behind the backend, so that a connection has ended before its slot is free.
     pub(super) slot: Slot,
     pub(super) tls: ServerTls,
@@ -41,6 +41,39 @@ pub(super) struct ServerConnection<D: Dialect> {
     pub(super) is_writing: bool,
     /// Its session has sent a write since the last COMMIT.
     pub(super) has_written: bool,
+    pub(super) dialect: PhantomData<fn() -> D>,
+}
+
+impl<D: Dialect, B> ServerConnection<D, B> {
+    /// The same with its backend in another form. If that fails, only the slot is left.
+    pub(super) fn convert<T>(
+        self,
+        convert: impl FnOnce(B) -> io::Result<T>,
+    ) -> Result<ServerConnection<D, T>, Slot> {
+        let backend = match convert(self.backend) {
+            Ok(backend) => backend,
+            Err(error) => {
+                tracing::debug!(%error, "server connection cannot move to another worker");
+                return Err(self.slot);
+            }
+        };
+        Ok(ServerConnection {
+            backend,
+            slot: self.slot,
+            tls: self.tls,
+            key: self.key,
+            setup: self.setup,
+            is_reserved: self.is_reserved,
+            born: self.born,
+            epoch: self.epoch,
+            age_jitter: self.age_jitter,
+            last_used: self.last_used,
+            last_heard: self.last_heard,
+            is_writing: self.is_writing,
+            has_written: self.has_written,
+            dialect: PhantomData,
+        })
+    }
 }
 
 impl<D: Dialect> ServerConnection<D> {
@@ -284,15 +317,6 @@ impl<D: Dialect> fmt::Debug for PooledConnection<D> {
     }
 }
 
-/// A client of this worker that waits for a connection which another one gives back.
-pub(super) struct NearWaiter<D: Dialect> {
-    /// Id of the server's row.
-    pub(super) row: u64,
-    pub(super) tls: ServerTls,
-    pub(super) key: PoolKey,
-    pub(super) connection: oneshot::Sender<Box<ServerConnection<D>>>,
-}
-
 impl<D: Dialect> Pool<D> {
     /// Whether a connection should not become or stay idle.
     pub(super) fn is_unwanted(&self, connection: &ServerConnection<D>, now: u64) -> bool {
@@ -307,36 +331,5 @@ impl<D: Dialect> Pool<D> {
         connection.is_too_old(now, self.max_age.get())
             || connection.epoch != self.worker.rows.epoch(D::PROTOCOL)
             || connection.slot.refuses(&connection.key)
-    }
-
-    /// Makes a healthy connection (counted nowhere) idle. At the limit it goes to the first client of this worker that waits for one like it, or
-    /// is closed, so that its slot goes to the first who waits at all.
-    pub(super) fn give_back(&self, mut connection: Box<ServerConnection<D>>) {
-        connection.last_heard = self.worker.ticker().now();
-        let row = &connection.slot;
-        if !row.slots.has_waiters() {
-            self.worker.row_cells(row).free.add(1);
-            return self
-                .idle
-                .borrow_mut()
-                .list(row.peer, &connection.tls, &connection.key)
-                .push(connection);
-        }
-        if !row
-            .slots
-            .is_due_elsewhere(self.worker.index, Instant::now())
-        {
-            let mut near = self.near.borrow_mut();
-            let is_alike = |waiter: &NearWaiter<D>| {
-                let is_waiting = waiter.row == row.id && !waiter.connection.is_closed();
-                is_waiting && waiter.tls == connection.tls && waiter.key == connection.key
-            };
-            if let Some(first) = near.iter().position(is_alike) {
-                // It waits on this thread: it cannot have given up since.
-                let _ = near.remove(first).connection.send(connection);
-                return;
-            }
-        }
-        connection.close();
     }
 }

@@ -93,14 +93,10 @@ impl<T> IdleLists<T> {
         &mut items[older..]
     }
 
-    /// Takes the first that `wanted` accepts, older ones of a list before younger ones.
-    pub(super) fn take_first(&mut self, mut wanted: impl FnMut(&T) -> bool) -> Option<T> {
-        for list in self.lists.values_mut().flatten() {
-            if let Some(position) = list.items.iter().position(&mut wanted) {
-                return Some(list.items.remove(position));
-            }
-        }
-        None
+    /// Whether one of any list is `wanted`.
+    pub(super) fn any(&self, wanted: impl FnMut(&T) -> bool) -> bool {
+        let lists = self.lists.values().flatten();
+        lists.flat_map(|list| &list.items).any(wanted)
     }
 
     /// Takes all that `unwanted` names, older ones of a list first, and forgets lists that are empty.
@@ -167,12 +163,7 @@ impl<D: Dialect> Sweep for Pool<D> {
 
     fn serve_waiters(&self) {
         self.close_reserved(|_| false);
-        self.near
-            .borrow_mut()
-            .retain(|waiter| !waiter.connection.is_closed());
-        while let Some(idle) = self.take_idle(|idle| idle.slot.slots.has_waiters()) {
-            self.give_back(idle);
-        }
+        self.offer_idle();
     }
 }
 
@@ -224,16 +215,6 @@ impl<D: Dialect> Pool<D> {
             .unwrap_or(side.variables.free_connections_pct);
         let all = u64::from(row.slots.max()) * u64::from(percent) / 100;
         all.div_ceil(row.cells.len() as u64).max(1)
-    }
-
-    /// Takes an idle connection that is `wanted`, an older one of a list before younger ones.
-    pub(super) fn take_idle(
-        &self,
-        wanted: impl FnMut(&Box<ServerConnection<D>>) -> bool,
-    ) -> Option<Box<ServerConnection<D>>> {
-        let idle = self.idle.borrow_mut().take_first(wanted)?;
-        self.worker.row_cells(&idle.slot).free.sub(1);
-        Some(idle)
     }
 
     /// Takes all that are `unwanted`, older ones of a list first.
@@ -356,8 +337,8 @@ mod tests {
     fn taking_out_goes_from_the_oldest_and_drops_empty_lists() {
         let mut idle = IdleLists::default();
         of(&mut idle, "a", 0..6);
-        assert_eq!(idle.take_first(|number| number % 2 == 1), Some(1));
-        assert_eq!(idle.take_all(|number| *number < 4), [0, 2, 3]);
+        assert!(idle.any(|number| *number == 5) && !idle.any(|number| *number == 6));
+        assert_eq!(idle.take_all(|number| *number < 4), [0, 1, 2, 3]);
         assert_eq!(idle.take_all(|_| true), [4, 5]);
         assert!(idle.lists.is_empty());
     }

@@ -20,7 +20,8 @@
 //! // Dropping it instead closes the connection and gives its slot back: right for every error and every cancellation.
 //! // Keeping it in the session = pinned.
 //! ```
-//! The fast path of `acquire` (an idle connection is there) does not wait, allocate, lock or write to shared memory.
+//! The fast path of `acquire` (an idle connection is there) does not wait, allocate, lock or write to shared memory, unless the
+//! connection changes its hostgroup. At a server's limit, connections go from worker to worker (`queue.rs`, `wait.rs`).
 
 mod acquire;
 mod connection;
@@ -32,6 +33,7 @@ mod idle;
 mod key;
 mod open;
 mod pick;
+mod queue;
 mod reserved;
 mod resources;
 mod row;
@@ -42,6 +44,7 @@ mod stall;
 #[cfg(test)]
 mod tests;
 mod throttle;
+mod wait;
 
 use std::cell::{Cell, RefCell};
 use std::future::Future;
@@ -64,7 +67,7 @@ pub use stall::{StallCause, WriteStall};
 
 use crate::config::{Protocol, Server};
 use crate::intern::Interner;
-use connection::{NearWaiter, ServerConnection};
+use connection::ServerConnection;
 use idle::IdleLists;
 use key::HashedParts;
 
@@ -75,7 +78,10 @@ pub trait Dialect: Sized + 'static {
     /// A connection to a server, logged in. Box it if it is big: it is moved per statement.
     type Backend: 'static;
     /// What a login needs beside the key (secrets, the client's TLS facts), and what else the session's connections must fit.
-    type Login;
+    /// Other workers look at a copy while the session waits.
+    type Login: Clone + Send + 'static;
+    /// An idle backend without its socket.
+    type State: Send + 'static;
     /// Opens a socket and logs in. Runs under `connect_timeout_server`; may be dropped.
     fn connect(
         worker: &WorkerResources,
@@ -86,6 +92,12 @@ pub trait Dialect: Sized + 'static {
 
     /// The backend's socket.
     fn link(backend: &mut Self::Backend) -> &mut Link;
+
+    /// Takes apart a clean backend that moves to another worker.
+    fn into_parts(backend: Self::Backend) -> (Link, Self::State);
+
+    /// Puts it together there.
+    fn from_parts(link: Link, state: Self::State, worker: &WorkerResources) -> Self::Backend;
 
     /// What decides whether a backend may become idle. Allocates nothing: asked at the end of each use.
     fn evidence(backend: &mut Self::Backend) -> Evidence;
@@ -172,8 +184,7 @@ pub struct Pool<D: Dialect> {
     worker: Rc<WorkerResources>,
     idle: RefCell<IdleLists<Box<ServerConnection<D>>>>,
     reserved: RefCell<reserved::Reserved<D>>,
-    /// Clients of this worker at a limit, in the order of their arrival.
-    near: RefCell<Vec<NearWaiter<D>>>,
+    handed: RefCell<wait::Handed<D>>,
     keys: RefCell<Interner<HashedParts>>,
     /// `connection_max_age` in ticks, as the last sweep read it; `u64::MAX` = none.
     max_age: Cell<u64>,
@@ -186,7 +197,7 @@ impl<D: Dialect> Pool<D> {
             worker,
             idle: RefCell::default(),
             reserved: RefCell::default(),
-            near: RefCell::default(),
+            handed: RefCell::default(),
             keys: RefCell::default(),
             max_age: Cell::new(u64::MAX),
         }

@@ -1,5 +1,6 @@
 //! One attempt to open a connection, and what its outcome says of the server.
 
+use std::marker::PhantomData;
 use std::pin::pin;
 use std::time::Instant;
 
@@ -18,12 +19,13 @@ impl<D: Dialect> Pool<D> {
     /// One attempt, under `connect_timeout_server`.
     pub(super) async fn open(
         &self,
-        slot: Slot,
+        mut slot: Slot,
         server: &Server,
         key: &PoolKey,
         login: &D::Login,
         variables: &Variables,
     ) -> Result<Box<ServerConnection<D>>, ConnectError> {
+        slot.assign(Some(key.hash()));
         let (dialled, epoch) = (Instant::now(), self.worker.rows.epoch(D::PROTOCOL));
         let attempt = pin!(D::connect(&self.worker, server, key, login));
         let outcome = self
@@ -62,6 +64,7 @@ impl<D: Dialect> Pool<D> {
                     last_heard: now,
                     is_writing: false,
                     has_written: false,
+                    dialect: PhantomData,
                 }))
             }
             Err(error) => {

@@ -218,6 +218,11 @@ impl ServerRow {
         self.cells.iter().map(|cells| counter(cells).get()).sum()
     }
 
+    /// Its idle connections, on all workers.
+    pub(super) fn idle_connections(&self) -> u64 {
+        self.sum(|cells| &cells.free)
+    }
+
     pub(super) fn write_counts(&self) -> WriteCounts {
         WriteCounts {
             waiting: self.sum(|cells| &cells.writes_waiting),

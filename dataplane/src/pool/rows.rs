@@ -27,12 +27,23 @@ const SUSPECTS: usize = 256;
 
 type RowKey = (Protocol, HostgroupId, ServerAddress);
 
+/// Where a worker stands with offering its idle connections to waiters.
+#[derive(Debug, Default)]
+struct OfferState {
+    /// It has been asked to, and has not yet.
+    is_asked: AtomicBool,
+    /// It has some that fit no waiter, and closes none until the others have offered theirs.
+    is_deferring: AtomicBool,
+}
+
 /// All rows of this process, in the order of their keys. Locked when a configuration is swapped in and when statistics are read.
 #[derive(Debug)]
 pub struct ServerRows {
     all: Mutex<BTreeMap<RowKey, Arc<ServerRow>>>,
     /// By worker: others want its idle connections, or something has changed for its sessions.
     wanted: Box<[Notify]>,
+    /// By protocol and worker.
+    offers: [Box<[OfferState]>; 2],
     /// Some row is in a handover that ends by time.
     has_handovers: AtomicBool,
     /// How many drains have ended.
@@ -49,6 +60,7 @@ impl ServerRows {
         Self {
             all: Mutex::default(),
             wanted: (0..workers).map(|_| Notify::new()).collect(),
+            offers: [(); 2].map(|()| (0..workers).map(|_| OfferState::default()).collect()),
             has_handovers: AtomicBool::new(false),
             drained: AtomicU64::new(0),
             epochs: Default::default(),
@@ -58,13 +70,39 @@ impl ServerRows {
         }
     }
 
-    /// Asks the workers other than `worker` to give up idle connections of a row.
+    /// Asks the workers other than `worker` to offer their idle connections of a row.
     pub(super) fn ask_for_idle(&self, row: &ServerRow, worker: usize) {
         for (index, (cells, wanted)) in row.cells.iter().zip(&self.wanted).enumerate() {
             if index != worker && cells.free.get() > 0 {
+                let offer = &self.offers[row.protocol.index()][index];
+                offer.is_asked.store(true, Ordering::SeqCst);
                 wanted.notify_one();
             }
         }
+    }
+
+    /// `worker` has offered its idle connections, and perhaps `has_more` that fit nobody. Returns
+    /// whether all others have, too; if not, the last of them wakes it.
+    pub(super) fn has_offered(&self, protocol: Protocol, worker: usize, has_more: bool) -> bool {
+        let offers = &self.offers[protocol.index()];
+        offers[worker]
+            .is_deferring
+            .store(has_more, Ordering::SeqCst);
+        offers[worker].is_asked.store(false, Ordering::SeqCst);
+        if offers
+            .iter()
+            .any(|offer| offer.is_asked.load(Ordering::SeqCst))
+        {
+            return false;
+        }
+        for (index, offer) in offers.iter().enumerate() {
+            let is_deferring = offer.is_deferring.load(Ordering::SeqCst)
+                && offer.is_deferring.swap(false, Ordering::SeqCst);
+            if is_deferring && index != worker {
+                self.wanted[index].notify_one();
+            }
+        }
+        true
     }
 
     /// No connection that is open, or being opened, is given to another client from now on.

@@ -1,19 +1,17 @@
 //! `max_connections` of a server's row over all workers, and the one queue of those who wait for a connection of it.
 //!
-//! A [`Slot`] is the right to have one connection, idle or used, and every connection owns one. Taking one is an atomic; the queue
-//! behind the mutex is touched at the limit only. A connection stays with its worker, whose clients get it in the order of their arrival;
-//! now and then one is closed, and its slot goes to whoever waits longest (`pool/connection.rs`).
+//! A [`Slot`] is the right to have one connection, idle or used, and every connection owns one. Taking one is an atomic. The queue
+//! behind the mutex is touched at the limit, and when a slot gets or loses its connection.
 
-use std::collections::VecDeque;
+use std::any::Any;
 use std::ops::Deref;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::Instant;
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use quorumsql_io::TICK;
 use tokio::sync::oneshot;
 
+use super::queue::{Queue, Waiter};
 use super::row::ServerRow;
 use crate::client_limits::Gauge;
 
@@ -28,33 +26,66 @@ pub(crate) struct Slots {
     /// Most that were held at a time.
     peak: AtomicU32,
     /// Length of the queue.
-    waiting: AtomicU32,
-    queue: Mutex<SlotQueue>,
+    waiting: AtomicU64,
+    queue: Mutex<Queue<Wish>>,
 }
 
-#[derive(Debug, Default)]
-struct SlotQueue {
-    /// Those who have given up stay until it is their turn.
-    waiters: VecDeque<SlotWaiter>,
-    /// When a slot last went to another worker though its own had use for the connection.
-    moved: Option<Instant>,
-}
-
+/// What a waiter leaves in the queue. Rows know no dialect, hence `Any`.
 #[derive(Debug)]
-struct SlotWaiter {
-    worker: usize,
-    since: Instant,
-    slot: oneshot::Sender<Slot>,
+pub(super) struct Wish {
+    /// What a connection must be like for it.
+    pub(super) need: Box<dyn Any + Send>,
+    pub(super) grant: oneshot::Sender<Grant>,
+}
+
+/// What ends a wait.
+#[derive(Debug)]
+pub(super) enum Grant {
+    /// The right to open a connection.
+    Slot(Slot),
+    /// A connection of the waiter's own worker, which lies ready in its pool.
+    Near,
+    /// One of another worker.
+    Moved(Box<dyn Any + Send>),
 }
 
 /// The right to have one connection of a row, to which it derefs. Dropping it gives it to the first who waits, else back.
 #[derive(Debug)]
-pub(crate) struct Slot(Arc<ServerRow>);
+pub(crate) struct Slot {
+    row: Arc<ServerRow>,
+    /// Hash of its connection's key, under which the queue counts it.
+    kind: Option<u64>,
+}
 
 impl Slot {
     /// One that is free, if nobody waits for it.
     pub(super) fn take(row: &Arc<ServerRow>) -> Option<Self> {
-        (!row.slots.has_waiters() && row.slots.take()).then(|| Self(Arc::clone(row)))
+        (!row.slots.has_waiters() && row.slots.take()).then(|| Self::taken(row))
+    }
+
+    fn taken(row: &Arc<ServerRow>) -> Self {
+        Self {
+            row: Arc::clone(row),
+            kind: None,
+        }
+    }
+
+    /// Says of what kind its connection is from now on.
+    pub(super) fn assign(&mut self, kind: Option<u64>) {
+        let former = std::mem::replace(&mut self.kind, kind);
+        if former != kind {
+            let mut queue = self.row.slots.queue.lock();
+            former
+                .into_iter()
+                .for_each(|kind| queue.remove_connection(kind));
+            kind.into_iter().for_each(|kind| queue.add_connection(kind));
+        }
+    }
+
+    /// Gives it to a waiter. One who gives up in this moment leaves it to the next.
+    pub(super) fn grant(mut self, waiter: Waiter<Wish>) {
+        self.assign(Some(waiter.kind));
+        let _ = waiter.wish.grant.send(Grant::Slot(self));
     }
 }
 
@@ -62,14 +93,15 @@ impl Deref for Slot {
     type Target = Arc<ServerRow>;
 
     fn deref(&self) -> &Arc<ServerRow> {
-        &self.0
+        &self.row
     }
 }
 
 impl Drop for Slot {
     fn drop(&mut self) {
+        self.assign(None);
         self.slots.held.put_back();
-        self.0.serve_waiters();
+        self.row.serve_waiters();
     }
 }
 
@@ -77,28 +109,11 @@ impl ServerRow {
     /// Hands free slots to waiters in their order.
     pub(super) fn serve_waiters(self: &Arc<Self>) {
         while self.slots.has_waiters() && self.slots.take() {
-            let (slot, waiter) = (
-                Slot(Arc::clone(self)),
-                self.slots.with_waiters(|queue| queue.waiters.pop_front()),
-            );
-            // Who gives up in this moment leaves it to the next.
-            let _ = waiter.map(|waiter| waiter.slot.send(slot));
+            let slot = Slot::taken(self);
+            if let Some(waiter) = self.slots.with_queue(Queue::next) {
+                slot.grant(waiter);
+            }
         }
-    }
-
-    /// Waits for a slot; an error = the server is not to be waited for any more.
-    pub(super) fn next_slot(self: &Arc<Self>, worker: usize) -> oneshot::Receiver<Slot> {
-        let (slot, next) = oneshot::channel();
-        self.slots.with_waiters(|queue| {
-            queue.waiters.push_back(SlotWaiter {
-                worker,
-                since: Instant::now(),
-                slot,
-            })
-        });
-        // One may have become free in the meantime.
-        self.serve_waiters();
-        next
     }
 }
 
@@ -141,50 +156,21 @@ impl Slots {
         taken
     }
 
-    /// Whether somebody waits. A load unless the row is at its limit.
+    /// Whether somebody waits. One load.
     pub(crate) fn has_waiters(&self) -> bool {
         self.waiting.load(Ordering::SeqCst) > 0
-            && self.with_waiters(|queue| !queue.waiters.is_empty())
-    }
-
-    /// Whether a connection that comes back to `worker` is to be closed though a client there may wait for it, because the first in the queue is
-    /// elsewhere and has waited for long. That costs a login, so it happens once in a while.
-    pub(super) fn is_due_elsewhere(&self, worker: usize, now: Instant) -> bool {
-        let is_long_ago = |then: Instant| now.saturating_duration_since(then) > TICK;
-        self.with_waiters(|queue| {
-            let is_due = queue
-                .waiters
-                .front()
-                .is_some_and(|first| first.worker != worker && is_long_ago(first.since))
-                && queue.moved.is_none_or(is_long_ago);
-            if is_due {
-                queue.moved = Some(now);
-            }
-            is_due
-        })
     }
 
     /// Sends all waiters away to choose another server.
     pub(super) fn dismiss(&self) {
-        let waiters = self.with_waiters(|queue| std::mem::take(&mut queue.waiters));
-        drop(waiters);
+        drop(self.with_queue(Queue::dismiss));
     }
 
-    /// Uses the queue without those at its front who have given up.
-    fn with_waiters<T>(&self, act: impl FnOnce(&mut SlotQueue) -> T) -> T {
+    /// Uses the queue. `act` must not drop a slot, which would lock it again.
+    pub(super) fn with_queue<T>(&self, act: impl FnOnce(&mut Queue<Wish>) -> T) -> T {
         let mut queue = self.queue.lock();
-        while queue
-            .waiters
-            .front()
-            .is_some_and(|first| first.slot.is_closed())
-        {
-            queue.waiters.pop_front();
-        }
         let done = act(&mut queue);
-        self.waiting.store(
-            u32::try_from(queue.waiters.len()).unwrap_or(u32::MAX),
-            Ordering::SeqCst,
-        );
+        self.waiting.store(queue.len(), Ordering::SeqCst);
         done
     }
 }

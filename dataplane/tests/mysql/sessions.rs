@@ -129,6 +129,25 @@ fn many_clients_on_two_workers_share_two_connections() {
             task.await.unwrap();
         }
     });
+    // Fewer connections than workers: it goes from one to the next.
+    let mut setup = Setup {
+        threads: 3,
+        ..Setup::sharing(server.port)
+    };
+    setup.variables.connect_timeout_server_max = Duration::from_secs(60);
+    let proxy = setup.start();
+    block_on(async {
+        let mut tasks = Vec::new();
+        for number in 0..8 {
+            let client = proxy.client().await;
+            tasks.push((client, number));
+        }
+        let start = |(client, number)| tokio::spawn(one_of_many(client, number));
+        for task in tasks.into_iter().map(start).collect::<Vec<_>>() {
+            task.await.unwrap();
+        }
+    });
+    assert_eq!(proxy.plane.stats().pool[0].ok, 1);
 }
 
 /// A client with a state of its own, which every statement checks.

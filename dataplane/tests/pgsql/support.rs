@@ -99,14 +99,13 @@ impl Setup {
 
     /// Starts it.
     pub(crate) fn start(self) -> Plane {
-        let plane = DataPlane::start(
-            DataPlaneOptions {
-                threads: 1,
-                slot: 3,
-            },
-            self.state(),
-        )
-        .expect("workers start");
+        self.start_on(1)
+    }
+
+    /// The same with so many workers.
+    pub(crate) fn start_on(self, threads: usize) -> Plane {
+        let plane = DataPlane::start(DataPlaneOptions { threads, slot: 3 }, self.state())
+            .expect("workers start");
         let address = plane
             .listen(Protocol::Pgsql, "127.0.0.1:0")
             .expect("a port is free");

@@ -25,6 +25,15 @@ impl PgBouncer {
     /// When it does not start: PgBouncer is not installed.
     #[must_use]
     pub fn start(server: u16) -> Self {
+        Self::with_pool(server, 400)
+    }
+
+    /// The same with at most so many `connections` to the server.
+    ///
+    /// # Panics
+    /// When it does not start.
+    #[must_use]
+    pub fn with_pool(server: u16, connections: u32) -> Self {
         let dir = directory("pgbouncer");
         let (base, port) = (dir.path().display().to_string(), free_port());
         let prepared = if Self::keeps_prepared_statements() {
@@ -35,7 +44,7 @@ impl PgBouncer {
         let config = format!(
             "[databases]\n* = host=127.0.0.1 port={server}\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\n\
              auth_type = scram-sha-256\nauth_file = {base}/users\npool_mode = transaction\nmax_client_conn = 12000\n\
-             default_pool_size = 400\nlog_connections = 0\nlog_disconnections = 0\n{prepared}"
+             default_pool_size = {connections}\nlog_connections = 0\nlog_disconnections = 0\n{prepared}"
         );
         fs::write(dir.path().join("users"), "\"demo\" \"demo\"\n").expect("the directory is ours");
         let file = dir.path().join("pgbouncer.ini");

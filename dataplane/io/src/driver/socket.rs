@@ -143,6 +143,14 @@ impl Driven {
         })
     }
 
+    /// Ends the watch, and returns another descriptor of the socket, which any driver may watch.
+    pub(crate) fn unwatch(&self) -> io::Result<OwnedFd> {
+        // The kernel would go on telling this driver for as long as any descriptor is open.
+        let registry = &self.watch.0.driver.sockets.registry;
+        registry.deregister(&mut SourceFd(&self.fd.as_raw_fd()))?;
+        self.fd.try_clone()
+    }
+
     /// Whether there is nothing to read as far as the driver knows. `waiting` is woken when there is.
     #[inline]
     pub(crate) fn is_quiet(&self, waiting: Option<&Waker>) -> bool {

@@ -38,6 +38,35 @@ pub struct Link {
     ends: Box<Ends>,
 }
 
+/// A link on its way to another thread.
+pub struct DetachedLink {
+    socket: OwnedFd,
+    tls: Option<Box<TlsSession>>,
+    ends: Ends,
+}
+
+impl DetachedLink {
+    /// Makes it a link of this thread, whose driver tells of what has arrived meanwhile.
+    pub fn attach(self, chunks: ChunkPool) -> io::Result<Link> {
+        Ok(Link {
+            socket: Driven::new(self.socket)?,
+            tls: self.tls,
+            chunks,
+            early: None,
+            unsent: None,
+            fills: 0,
+            ends: Box::new(self.ends),
+        })
+    }
+}
+
+impl fmt::Debug for DetachedLink {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("DetachedLink").finish_non_exhaustive()
+    }
+}
+
+#[derive(Clone, Copy)]
 struct Ends {
     peer: Endpoint,
     local: Endpoint,
@@ -129,6 +158,18 @@ impl Link {
             unsent: None,
             fills: 0,
             ends: Box::new(ends),
+        })
+    }
+
+    /// Takes it off this thread. Fails, and closes it, if bytes wait in it in either direction.
+    pub fn detach(mut self) -> io::Result<DetachedLink> {
+        if self.early.is_some() || self.unsent.is_some() {
+            return Err(io::Error::other("the connection is not idle"));
+        }
+        Ok(DetachedLink {
+            socket: self.socket.unwatch()?,
+            tls: self.tls.take(),
+            ends: *self.ends,
         })
     }
 

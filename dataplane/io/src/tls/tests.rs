@@ -502,3 +502,25 @@ fn whatever_a_peer_sends_there_is_no_panic_and_no_growth() {
             });
         });
 }
+
+#[test]
+fn an_idle_link_moves_to_another_thread_with_its_keys() {
+    run(async {
+        let pool = ChunkPool::new();
+        let (mut moving, mut far) = pair(&pool);
+        Setup::new().between(&mut moving, &mut far).await;
+        let detached = moving.detach().unwrap();
+        far.send_bytes(b"on its way").await.unwrap();
+        let echo = std::thread::spawn(|| {
+            run(async {
+                let mut moved = detached.attach(ChunkPool::new()).unwrap();
+                let chunk = moved.recv().await.unwrap();
+                moved.send(chunk).await.unwrap();
+            });
+        });
+        assert_eq!(&far.recv().await.unwrap()[..], b"on its way");
+        echo.join().unwrap();
+        far.unread(pool.copy_of(b"unread"));
+        assert!(far.detach().is_err(), "these bytes would be lost");
+    });
+}

@@ -63,7 +63,7 @@ pub(crate) struct ServerLogin {
 pub(crate) struct Backend {
     pub(crate) link: Link,
     pub(crate) state: BackendState,
-    /// Of the worker that has opened it, and keeps it.
+    /// Of the worker that has it.
     cells: Arc<WorkerCells>,
 }
 
@@ -197,6 +197,7 @@ impl Dialect for Mysql {
     const PROTOCOL: Protocol = Protocol::Mysql;
     type Backend = Backend;
     type Login = ServerLogin;
+    type State = BackendState;
 
     fn connect(
         worker: &WorkerResources,
@@ -209,6 +210,15 @@ impl Dialect for Mysql {
 
     fn link(backend: &mut Backend) -> &mut Link {
         &mut backend.link
+    }
+
+    fn into_parts(backend: Backend) -> (Link, BackendState) {
+        (backend.link, backend.state)
+    }
+
+    fn from_parts(link: Link, state: BackendState, worker: &WorkerResources) -> Backend {
+        let cells = Arc::clone(&worker.cells);
+        Backend { link, state, cells }
     }
 
     fn evidence(backend: &mut Backend) -> Evidence {

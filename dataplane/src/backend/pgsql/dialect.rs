@@ -8,7 +8,7 @@ use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::sqlstate;
 
 use super::login::connect;
-use super::{BackendError, Credentials, PgBackend};
+use super::{BackendError, ConnectionState, Credentials, PgBackend};
 use crate::config::{Protocol, Server};
 use crate::pool::{
     ConnectError, Dialect, Evidence, Fault, LastWord, PoolKey, ServerError, WorkerResources,
@@ -31,6 +31,7 @@ impl Dialect for Pgsql {
     const PROTOCOL: Protocol = Protocol::Pgsql;
     type Backend = Box<PgBackend>;
     type Login = Login;
+    type State = ConnectionState;
 
     async fn connect(
         worker: &WorkerResources,
@@ -61,6 +62,24 @@ impl Dialect for Pgsql {
 
     fn link(backend: &mut Self::Backend) -> &mut Link {
         &mut backend.link
+    }
+
+    fn into_parts(backend: Self::Backend) -> (Link, ConnectionState) {
+        // On a clean connection the rest is as on a new one.
+        let PgBackend {
+            link,
+            state,
+            scanner: _,
+            status: _,
+            due: _,
+            cancel: _,
+            tainted: _,
+        } = *backend;
+        (link, state)
+    }
+
+    fn from_parts(link: Link, state: ConnectionState, _: &WorkerResources) -> Self::Backend {
+        Box::new(PgBackend::new(link, state))
     }
 
     fn evidence(backend: &mut Self::Backend) -> Evidence {

@@ -24,6 +24,7 @@ impl Dialect for Lines {
     const PROTOCOL: Protocol = Protocol::Mysql;
     type Backend = Link;
     type Login = ();
+    type State = ();
 
     async fn connect(
         worker: &WorkerResources,
@@ -36,6 +37,14 @@ impl Dialect for Lines {
 
     fn link(backend: &mut Link) -> &mut Link {
         backend
+    }
+
+    fn into_parts(link: Link) -> (Link, ()) {
+        (link, ())
+    }
+
+    fn from_parts(link: Link, (): (), _: &WorkerResources) -> Link {
+        link
     }
 
     fn evidence(_backend: &mut Link) -> Evidence {

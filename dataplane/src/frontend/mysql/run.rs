@@ -272,10 +272,11 @@ impl MysqlSession {
         if let Some(text) = self.fenced(&unit) {
             return self.refuse_fenced(unit, at_hand, text);
         }
+        let mut unfit = None;
         let mut server = loop {
             let mut server = match at_hand.take() {
                 Some(server) => server,
-                None => match self.acquire(&unit).await {
+                None => match self.acquire(&unit, unfit.take()).await {
                     Ok(server) => server,
                     Err(reason) => return self.on_no_connection(unit, reason),
                 },
@@ -288,6 +289,7 @@ impl MysqlSession {
             if unit.on_held || self.can_have(&mut server, &unit).await {
                 break server;
             }
+            unfit = Some(server);
         };
         match self.align(&mut server, &unit).await {
             Ok(Ok(())) => self.send_to_server(server, unit),
@@ -303,10 +305,11 @@ impl MysqlSession {
         }
     }
 
-    /// A connection of the pool.
+    /// A connection of the pool, perhaps in place of an `unfit` one.
     async fn acquire(
         &mut self,
         unit: &PendingCommand,
+        unfit: Option<PooledConnection<Mysql>>,
     ) -> Result<PooledConnection<Mysql>, NoConnection> {
         let request = pool::ConnectionRequest {
             holder: self.session.holder(),
@@ -316,8 +319,15 @@ impl MysqlSession {
             avoid: unit.avoid,
             since: unit.read.since,
         };
-        let acquire = consistency::acquire(&self.ctx, &self.pool, &unit.config, request, unit.read);
-        Ok(self.session.watch(&mut self.link, pin!(acquire)).await??)
+        let (pool, config) = (&self.pool, &unit.config);
+        let unfit = unfit.filter(|unfit| unfit.is_wanted() && unfit.hostgroup() == unit.hostgroup);
+        let acquired = pin!(async {
+            match unfit {
+                None => consistency::acquire(&self.ctx, pool, config, request, unit.read).await,
+                Some(unfit) => Box::pin(pool.acquire_instead(config, request, unfit)).await,
+            }
+        });
+        Ok(self.session.watch(&mut self.link, acquired).await??)
     }
 
     /// Whether a connection of the pool can be brought to the session's settings, perhaps after a change to another idle one, or a reset. What

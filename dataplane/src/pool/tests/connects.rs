@@ -6,7 +6,7 @@ use super::*;
 fn an_unknown_hostgroup_is_waited_for_until_a_server_appears() {
     with_runtime(|| {
         let workers = Workers::new(1, config(1, &[]));
-        let script = Rc::default();
+        let script = Arc::default();
         let mut user = User::new(&workers, 0, "u", &script);
         let mut waiting = user.acquire(1);
         waits(&mut waiting);
@@ -20,12 +20,12 @@ fn an_unknown_hostgroup_is_waited_for_until_a_server_appears() {
 fn a_refused_login_is_told_at_once_and_never_shuns() {
     with_runtime(|| {
         let workers = Workers::new(1, config(1, &[server(1, "a", 5)]));
-        let script: Rc<Script> = Rc::default();
+        let script: Arc<Script> = Arc::default();
         let mut user = User::new(&workers, 0, "u", &script);
         for _ in 0..20 {
             script
                 .answers
-                .borrow_mut()
+                .lock()
                 .push_back(Answer::Refuse(Fault::Client));
             assert!(
                 matches!(ready(&mut user.acquire(1)), Err(AcquireError::Refused(error)) if error.code == 1045)
@@ -43,10 +43,10 @@ fn a_refused_login_is_told_at_once_and_never_shuns() {
 fn a_server_that_is_coming_up_is_waited_for_and_not_shunned() {
     with_runtime(|| {
         let workers = Workers::new(1, config(1, &[server(1, "a", 5)]));
-        let script: Rc<Script> = Rc::default();
+        let script: Arc<Script> = Arc::default();
         script
             .answers
-            .borrow_mut()
+            .lock()
             .extend((0..12).map(|_| Answer::Refuse(Fault::Starting)));
         let mut user = User::new(&workers, 0, "u", &script);
         let mut waiting = user.acquire(1);
@@ -69,11 +69,8 @@ fn a_server_that_is_coming_up_is_waited_for_and_not_shunned() {
 fn failures_of_the_only_server_are_waited_out() {
     with_runtime(|| {
         let workers = Workers::new(1, config(1, &[server(1, "a", 5)]));
-        let script: Rc<Script> = Rc::default();
-        script
-            .answers
-            .borrow_mut()
-            .extend((0..10).map(|_| Answer::Fail));
+        let script: Arc<Script> = Arc::default();
+        script.answers.lock().extend((0..10).map(|_| Answer::Fail));
         let mut user = User::new(&workers, 0, "u", &script);
         let mut waiting = user.acquire(1);
         // The only server is not shunned; the statement waits for its back-off.
@@ -98,11 +95,8 @@ fn outside_a_domain_connect_retries_end_the_wait() {
         let mut state = config(1, &[server(1, "a", 5)]);
         let mysql = Arc::make_mut(&mut Arc::make_mut(&mut state.config).mysql);
         Arc::make_mut(&mut mysql.variables).connect_retries_on_failure = 2;
-        let (workers, script) = (Workers::new(1, state), Rc::<Script>::default());
-        script
-            .answers
-            .borrow_mut()
-            .extend((0..3).map(|_| Answer::Fail));
+        let (workers, script) = (Workers::new(1, state), Arc::<Script>::default());
+        script.answers.lock().extend((0..3).map(|_| Answer::Fail));
         let error = ready(&mut User::new(&workers, 0, "u", &script).acquire(1))
             .err()
             .unwrap();
@@ -117,13 +111,13 @@ fn outside_a_domain_connect_retries_end_the_wait() {
 fn a_full_server_is_waited_for_and_not_shunned() {
     with_runtime(|| {
         let workers = Workers::new(1, config(1, &[server(1, "a", 5), server(1, "b", 5)]));
-        let script: Rc<Script> = Rc::default();
+        let script: Arc<Script> = Arc::default();
         script
             .answers
-            .borrow_mut()
+            .lock()
             .extend((0..20).map(|_| Answer::Refuse(Fault::Full)));
         let mut user = User::new(&workers, 0, "u", &script);
-        while script.answers.borrow().len() > 1 {
+        while script.answers.lock().len() > 1 {
             waits(&mut user.acquire(1));
         }
         assert_eq!(
@@ -137,8 +131,8 @@ fn a_full_server_is_waited_for_and_not_shunned() {
 fn a_login_at_a_server_that_is_taken_out_is_not_waited_for() {
     with_runtime(|| {
         let workers = Workers::new(1, config(1, &[server(1, "a", 5)]));
-        let script: Rc<Script> = Rc::default();
-        script.answers.borrow_mut().push_back(Answer::Hang);
+        let script: Arc<Script> = Arc::default();
+        script.answers.lock().push_back(Answer::Hang);
         let mut user = User::new(&workers, 0, "u", &script);
         let mut waiting = user.acquire(1);
         waits(&mut waiting);
@@ -152,8 +146,8 @@ fn a_login_at_a_server_that_is_taken_out_is_not_waited_for() {
 fn one_attempt_has_its_own_deadline() {
     with_runtime(|| {
         let workers = Workers::new(1, config(1, &[server(1, "a", 5)]));
-        let script: Rc<Script> = Rc::default();
-        script.answers.borrow_mut().push_back(Answer::Hang);
+        let script: Arc<Script> = Arc::default();
+        script.answers.lock().push_back(Answer::Hang);
         let mut user = User::new(&workers, 0, "u", &script);
         let mut waiting = user.acquire(1);
         waits(&mut waiting);

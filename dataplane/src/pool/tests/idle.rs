@@ -6,10 +6,10 @@ use super::*;
 fn a_closed_idle_connection_is_not_given_out() {
     block_on(async {
         let workers = Workers::new(1, config(1, &[server(1, "a", 5)]));
-        let script: Rc<Script> = Rc::default();
+        let script: Arc<Script> = Arc::default();
         let mut user = User::new(&workers, 0, "u", &script);
         user.take(1).release();
-        script.opened.borrow_mut().clear();
+        script.opened.lock().clear();
         // The runtime learns of the end when it looks at its sockets.
         while counts(&workers, 0).1 == 1 {
             next_turn().await;
@@ -31,7 +31,7 @@ fn a_server_out_of_service_loses_its_connections() {
             ServerStatus::Unreachable,
         ] {
             let workers = Workers::new(1, config(1, &[server(1, "a", 5)]));
-            let script: Rc<Script> = Rc::default();
+            let script: Arc<Script> = Arc::default();
             let mut users: Vec<User> = (0..3)
                 .map(|_| User::new(&workers, 0, "u", &script))
                 .collect();
@@ -72,7 +72,7 @@ fn a_server_out_of_service_loses_its_connections() {
 fn a_removed_server_disappears_when_its_connections_have() {
     with_runtime(|| {
         let workers = Workers::new(1, config(1, &[server(1, "a", 5)]));
-        let script: Rc<Script> = Rc::default();
+        let script: Arc<Script> = Arc::default();
         let mut user = User::new(&workers, 0, "u", &script);
         let held = user.take(1);
         workers.swap(config(2, &[]));
@@ -87,7 +87,7 @@ fn a_server_that_changes_sides_keeps_reads_running_but_not_writes() {
     with_runtime(|| {
         for (from, to, cut) in [(20, 10, false), (10, 20, true), (30, 20, false)] {
             let workers = Workers::new(1, config(1, &[server(from, "a", 5)]));
-            let script: Rc<Script> = Rc::default();
+            let script: Arc<Script> = Arc::default();
             let mut user = User::new(&workers, 0, "u", &script);
             let held = user.take(from);
             let entry = user.session.entry();
@@ -110,7 +110,7 @@ fn a_server_that_changes_sides_keeps_reads_running_but_not_writes() {
 fn hostgroups_share_the_connections_of_a_server_and_keep_their_accounts() {
     with_runtime(|| {
         let workers = Workers::new(1, config(1, &[server(1, "a", 1), server(2, "a", 1)]));
-        let script: Rc<Script> = Rc::default();
+        let script: Arc<Script> = Arc::default();
         let mut users: Vec<User> = (0..2)
             .map(|_| User::new(&workers, 0, "u", &script))
             .collect();
@@ -130,7 +130,7 @@ fn hostgroups_share_the_connections_of_a_server_and_keep_their_accounts() {
 fn surplus_and_old_idle_connections_are_closed() {
     with_runtime(|| {
         let workers = Workers::new(1, config(1, &[server(1, "a", 20)]));
-        let script: Rc<Script> = Rc::default();
+        let script: Arc<Script> = Arc::default();
         let mut users: Vec<User> = (0..5)
             .map(|_| User::new(&workers, 0, "u", &script))
             .collect();
@@ -150,7 +150,7 @@ fn old_connections_end_one_by_one() {
         let mysql = &mut Arc::make_mut(&mut aging.config).mysql;
         Arc::make_mut(mysql).variables = Arc::default();
         let workers = Workers::new(1, aging);
-        let script: Rc<Script> = Rc::default();
+        let script: Arc<Script> = Arc::default();
         let mut users: Vec<User> = (0..40)
             .map(|_| User::new(&workers, 0, "u", &script))
             .collect();
@@ -170,12 +170,12 @@ fn what_is_idle_for_long_must_answer_a_ping() {
     block_on(async {
         for (answer, kept) in [("pong", 1), ("what?", 0)] {
             let workers = Workers::new(1, config(1, &[server(1, "a", 5)]));
-            let script: Rc<Script> = Rc::default();
+            let script: Arc<Script> = Arc::default();
             let mut user = User::new(&workers, 0, "u", &script);
             user.take(1).release();
             workers.advance(1210);
             assert_eq!(counts(&workers, 0), (1, 0, 1));
-            let mut server = script.opened.borrow_mut().pop().unwrap();
+            let mut server = script.opened.lock().pop().unwrap();
             let mut ping = [0; 16];
             while server.read(&mut ping).is_err() {
                 next_turn().await;
@@ -194,7 +194,7 @@ fn what_is_idle_for_long_must_answer_a_ping() {
 fn a_worker_that_ends_leaves_no_slot_taken() {
     with_runtime(|| {
         let mut workers = Workers::new(2, config(1, &[server(1, "a", 1)]));
-        let script = Rc::default();
+        let script = Arc::default();
         User::new(&workers, 0, "u", &script).take(1).release();
         assert_eq!(counts(&workers, 0), (0, 1, 1));
         drop(workers.contexts.remove(0));
@@ -210,7 +210,7 @@ fn a_connection_that_nobody_uses_ends() {
         let mysql = Arc::make_mut(&mut Arc::make_mut(&mut state.config).mysql);
         Arc::make_mut(&mut mysql.variables).ping_interval_server = Duration::ZERO;
         let workers = Workers::new(1, state);
-        let script: Rc<Script> = Rc::default();
+        let script: Arc<Script> = Arc::default();
         let [mut anna, mut bert] =
             ["anna", "bert"].map(|name| User::new(&workers, 0, name, &script));
         for user in [&mut anna, &mut bert] {
@@ -234,7 +234,7 @@ fn a_server_is_shown_to_be_back_though_nobody_has_asked_for_it() {
 
 fn see_it_come_back() {
     let workers = Workers::new(1, config(1, &[server(1, "a", 5)]));
-    let _pool = User::new(&workers, 0, "u", &Rc::default()).pool;
+    let _pool = User::new(&workers, 0, "u", &Arc::default()).pool;
     let refuses = Variables {
         connect_retries_on_failure: 0,
         ..Variables::default()

@@ -1,10 +1,10 @@
 //! The pool with a dialect that logs in by script, on workers whose clock the tests move.
 
 mod connects;
+mod full;
 mod idle;
 mod waits;
 
-use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::future::pending;
 use std::io;
@@ -15,6 +15,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use super::*;
 use crate::config::{HostgroupId, ReplicationPair, ServerStatus, Variables};
@@ -29,13 +31,21 @@ struct Backend {
     link: Link,
     number: u32,
     host: String,
+    flavour: u8,
 }
 
 /// What the next logins do; empty = succeed.
 #[derive(Default)]
 struct Script {
-    answers: RefCell<VecDeque<Answer>>,
-    opened: RefCell<Vec<UnixStream>>,
+    answers: Mutex<VecDeque<Answer>>,
+    opened: Mutex<Vec<UnixStream>>,
+}
+
+#[derive(Clone)]
+struct Login {
+    script: Arc<Script>,
+    /// It fits only connections that were opened with the same.
+    flavour: u8,
 }
 
 enum Answer {
@@ -47,15 +57,19 @@ enum Answer {
 impl Dialect for Fake {
     const PROTOCOL: Protocol = Protocol::Mysql;
     type Backend = Backend;
-    type Login = Script;
+    type Login = Login;
+    type State = (u32, String, u8);
 
     async fn connect(
         worker: &WorkerResources,
         server: &Server,
         _key: &PoolKey,
-        login: &Script,
+        Login {
+            script: login,
+            flavour,
+        }: &Login,
     ) -> Result<Backend, ConnectError> {
-        let answer = login.answers.borrow_mut().pop_front();
+        let answer = login.answers.lock().pop_front();
         match answer {
             None => {}
             Some(Answer::Fail) => {
@@ -75,17 +89,42 @@ impl Dialect for Fake {
         let (ours, theirs) = UnixStream::pair()?;
         ours.set_nonblocking(true)?;
         theirs.set_nonblocking(true)?;
-        let number = u32::try_from(login.opened.borrow().len()).unwrap();
-        login.opened.borrow_mut().push(theirs);
+        let number = u32::try_from(login.opened.lock().len()).unwrap();
+        login.opened.lock().push(theirs);
         Ok(Backend {
             link: Link::new(ours, worker.chunks().clone())?,
             number,
             host: server.address.host.to_string(),
+            flavour: *flavour,
         })
     }
 
     fn link(backend: &mut Backend) -> &mut Link {
         &mut backend.link
+    }
+
+    fn into_parts(backend: Backend) -> (Link, Self::State) {
+        (
+            backend.link,
+            (backend.number, backend.host, backend.flavour),
+        )
+    }
+
+    fn from_parts(
+        link: Link,
+        (number, host, flavour): Self::State,
+        _: &WorkerResources,
+    ) -> Backend {
+        Backend {
+            link,
+            number,
+            host,
+            flavour,
+        }
+    }
+
+    fn fits(backend: &Backend, login: &Login) -> bool {
+        backend.flavour == login.flavour
     }
 
     fn evidence(_backend: &mut Backend) -> Evidence {
@@ -119,14 +158,14 @@ struct User {
     /// Its client, which says nothing.
     _ends: [Link; 2],
     key: PoolKey,
-    script: Rc<Script>,
+    login: Login,
 }
 
 type Acquired = Result<PooledConnection<Fake>, AcquireError>;
 type Acquiring<'a> = Pin<Box<dyn Future<Output = Acquired> + 'a>>;
 
 impl User {
-    fn new(workers: &Workers, worker: usize, name: &str, script: &Rc<Script>) -> Self {
+    fn new(workers: &Workers, worker: usize, name: &str, script: &Arc<Script>) -> Self {
         let ctx = Rc::clone(&workers.contexts[worker]);
         let (far, front, session) = client(&ctx, Protocol::Mysql);
         let key = PoolKey::new(KeyParts {
@@ -139,34 +178,27 @@ impl User {
             session,
             _ends: [far, front],
             key,
-            script: Rc::clone(script),
+            login: Login {
+                script: Arc::clone(script),
+                flavour: 0,
+            },
+        }
+    }
+
+    fn request(&self, hostgroup: u32) -> ConnectionRequest<'_, Fake> {
+        ConnectionRequest {
+            holder: self.session.holder(),
+            key: &self.key,
+            login: &self.login,
+            hostgroup: HostgroupId(hostgroup),
+            avoid: None,
+            since: 0,
         }
     }
 
     fn acquire(&mut self, hostgroup: u32) -> Acquiring<'_> {
         let config = self.ctx.config();
-        let Self {
-            pool,
-            session,
-            key,
-            script,
-            ..
-        } = self;
-        Box::pin(async move {
-            let hostgroup = HostgroupId(hostgroup);
-            pool.acquire(
-                &config,
-                ConnectionRequest {
-                    holder: session.holder(),
-                    key,
-                    login: script,
-                    hostgroup,
-                    avoid: None,
-                    since: 0,
-                },
-            )
-            .await
-        })
+        Box::pin(async move { self.pool.acquire(&config, self.request(hostgroup)).await })
     }
 
     /// A connection that is there without waiting.
@@ -205,7 +237,7 @@ fn counts(workers: &Workers, position: usize) -> (u64, u64, u64) {
 fn a_released_connection_is_used_again_and_a_dropped_one_is_not() {
     with_runtime(|| {
         let workers = Workers::new(1, config(1, &[server(1, "a", 10)]));
-        let script = Rc::default();
+        let script = Arc::default();
         let mut user = User::new(&workers, 0, "u", &script);
         let first = user.take(1);
         assert_eq!((first.number, counts(&workers, 0)), (0, (1, 0, 1)));
@@ -227,7 +259,7 @@ fn a_released_connection_is_used_again_and_a_dropped_one_is_not() {
 fn most_used_at_a_time_is_no_more_than_the_limit() {
     with_runtime(|| {
         let workers = Workers::new(2, config(1, &[server(1, "a", 1)]));
-        let script = Rc::default();
+        let script = Arc::default();
         for worker in [0, 1] {
             drop(User::new(&workers, worker, "u", &script).take(1));
         }
@@ -247,7 +279,7 @@ fn idle_and_used_never_exceed_the_limit_and_nobody_is_forgotten() {
             block_on(async {
                 const MAX: u32 = 2;
                 let mut workers = Workers::new(2, config(1, &[server(1, "a", MAX)]));
-                let script: Rc<Script> = Rc::default();
+                let script: Arc<Script> = Arc::default();
                 let mut users: Vec<User> = (0..6)
                     .map(|n| User::new(&workers, n % 2, if n < 4 { "u" } else { "v" }, &script))
                     .collect();

@@ -6,7 +6,7 @@ use super::*;
 fn at_the_limit_waiters_are_served_in_their_order() {
     with_runtime(|| {
         let workers = Workers::new(1, config(1, &[server(1, "a", 1)]));
-        let script = Rc::default();
+        let script = Arc::default();
         let mut users: Vec<User> = (0..3)
             .map(|_| User::new(&workers, 0, "u", &script))
             .collect();
@@ -35,7 +35,7 @@ fn at_the_limit_waiters_are_served_in_their_order() {
 fn an_idle_connection_of_another_user_makes_room() {
     with_runtime(|| {
         let workers = Workers::new(1, config(1, &[server(1, "a", 1)]));
-        let script = Rc::default();
+        let script = Arc::default();
         let mut anna = User::new(&workers, 0, "anna", &script);
         let mut bert = User::new(&workers, 0, "bert", &script);
         anna.take(1).release();
@@ -50,79 +50,92 @@ fn an_idle_connection_of_another_user_makes_room() {
 }
 
 #[test]
-fn the_place_of_a_connection_goes_over_to_a_waiter_of_another_worker() {
-    with_runtime(|| {
+fn a_connection_moves_to_a_waiter_of_another_worker() {
+    block_on(async {
         let mut workers = Workers::new(2, config(1, &[server(1, "a", 1)]));
-        let script = Rc::default();
+        let script = Arc::default();
         let mut here = User::new(&workers, 0, "u", &script);
         let mut there = User::new(&workers, 1, "u", &script);
         let held = here.take(1);
         let mut waiting = there.acquire(1);
         waits(&mut waiting);
         held.release();
-        let opened = ready(&mut waiting).unwrap();
-        assert_eq!((opened.number, counts(&workers, 0)), (1, (1, 0, 2)));
-        opened.release();
+        let moved = ready(&mut waiting).unwrap();
+        assert_eq!((moved.number, counts(&workers, 0)), (0, (1, 0, 1)));
+        moved.release();
         drop(waiting);
-        // Now one is idle there, and this worker asks for its place.
+        // Now it is idle there, and this worker asks for it.
         let mut waiting = here.acquire(1);
         waits(&mut waiting);
         workers.deliver();
-        assert_eq!(ready(&mut waiting).unwrap().number, 2);
+        script.opened.lock()[0].write_all(b"on its way").unwrap();
+        let mut moved = ready(&mut waiting).unwrap();
+        assert_eq!(&moved.link().recv().await.unwrap()[..], b"on its way");
     });
 }
 
 #[test]
-fn a_connection_stays_with_its_worker_until_others_have_waited_for_long() {
+fn an_idle_connection_is_not_closed_while_another_worker_has_one_that_fits() {
     with_runtime(|| {
-        let workers = Workers::new(2, config(1, &[server(1, "a", 1)]));
-        let script = Rc::default();
-        let mut users: Vec<User> = [0, 1, 0, 1, 0]
-            .map(|worker| User::new(&workers, worker, "u", &script))
-            .into();
-        let [one, two, three, four, five] = users.get_disjoint_mut([0, 1, 2, 3, 4]).unwrap();
-        let held = one.take(1);
-        let (mut second, mut third, mut fourth, mut fifth) = (
-            two.acquire(1),
-            three.acquire(1),
-            four.acquire(1),
-            five.acquire(1),
-        );
-        [&mut second, &mut third, &mut fourth, &mut fifth]
-            .into_iter()
-            .for_each(waits);
-        let row = Arc::clone(
-            &workers.contexts[0]
-                .candidates()
-                .of(Protocol::Mysql, HostgroupId(1))[0]
-                .row,
-        );
-        let later = Instant::now() + 2 * quorumsql_io::TICK;
-        let is_due = |worker, at| row.slots.is_due_elsewhere(worker, at);
-        assert!(
-            !is_due(0, Instant::now()) && !is_due(1, later),
-            "the first in the queue is worker 1's, and has just come"
-        );
-        held.release();
-        let third = ready(&mut third).unwrap();
-        third.release();
-        let fifth = ready(&mut fifth).unwrap();
-        assert_eq!(fifth.number, 0);
-        assert!(is_due(0, later) && !is_due(0, later), "once in a while");
-        // Nobody here has use for it any more.
-        fifth.release();
-        let second = ready(&mut second).unwrap();
-        second.release();
-        assert_eq!(ready(&mut fourth).unwrap().number, 1);
+        let mut workers = Workers::new(2, config(1, &[server(1, "a", 2)]));
+        let script = Arc::default();
+        User::new(&workers, 0, "anna", &script).take(1).release();
+        User::new(&workers, 1, "bert", &script).take(1).release();
+        workers.advance(5);
+        let mut bert = User::new(&workers, 0, "bert", &script);
+        let mut waiting = bert.acquire(1);
+        waits(&mut waiting);
+        workers.deliver();
+        let held = ready(&mut waiting).unwrap();
+        assert_eq!((held.number, counts(&workers, 0)), (1, (1, 1, 2)));
+        // Nobody has one for a second client, and anna's has been idle for long.
+        assert_eq!(User::new(&workers, 0, "bert", &script).take(1).number, 2);
     });
 }
 
 #[test]
-fn what_a_waiter_was_given_when_it_gave_up_makes_room_for_the_next() {
+fn a_pinned_connection_is_waited_for_once() {
+    with_runtime(|| {
+        let workers = Workers::new(1, config(1, &[server(1, "a", 2)]));
+        let script = Arc::default();
+        let [mut pinned, mut anna, mut bert] =
+            ["anna", "anna", "bert"].map(|name| User::new(&workers, 0, name, &script));
+        let _pinned = pinned.take(1);
+        bert.take(1).release();
+        let mut waiting = anna.acquire(1);
+        waits(&mut waiting);
+        workers.advance(2);
+        ready(&mut waiting).unwrap().release();
+        drop(waiting);
+        bert.take(1).release();
+        assert_eq!(anna.take(1).number, 4);
+    });
+}
+
+#[test]
+fn who_cannot_use_its_connection_keeps_its_turn() {
+    with_runtime(|| {
+        let workers = Workers::new(1, config(1, &[server(1, "a", 1)]));
+        let script = Arc::default();
+        let [mut one, mut two] = [(); 2].map(|()| User::new(&workers, 0, "u", &script));
+        let unfit = one.take(1);
+        let mut waiting = two.acquire(1);
+        waits(&mut waiting);
+        let config = one.ctx.config();
+        let mut instead: Acquiring<'_> =
+            Box::pin(one.pool.acquire_instead(&config, one.request(1), unfit));
+        let _held = ready(&mut instead).unwrap();
+        waits(&mut waiting);
+        assert_eq!(counts(&workers, 0), (1, 0, 2));
+    });
+}
+
+#[test]
+fn what_a_waiter_was_given_when_it_gave_up_goes_to_the_next() {
     with_runtime(|| {
         for given in ["slot", "connection"] {
             let workers = Workers::new(1, config(1, &[server(1, "a", 1)]));
-            let script = Rc::default();
+            let script = Arc::default();
             let mut users: Vec<User> = (0..3)
                 .map(|_| User::new(&workers, 0, "u", &script))
                 .collect();
@@ -138,9 +151,10 @@ fn what_a_waiter_was_given_when_it_gave_up_makes_room_for_the_next() {
             }
             drop(second);
             let third = ready(&mut third).unwrap();
-            assert_eq!(third.number, 1);
+            let number = u32::from(given == "slot");
+            assert_eq!(third.number, number);
             drop(third);
-            assert_eq!(two.take(1).number, 2);
+            assert_eq!(two.take(1).number, number + 1);
         }
     });
 }
@@ -149,7 +163,7 @@ fn what_a_waiter_was_given_when_it_gave_up_makes_room_for_the_next() {
 fn a_wait_ends_by_deadline_signal_or_the_clients_end() {
     with_runtime(|| {
         let workers = Workers::new(1, config(1, &[server(1, "a", 1)]));
-        let script = Rc::default();
+        let script = Arc::default();
         let mut holder = User::new(&workers, 0, "u", &script);
         let _held = holder.take(1);
         let mut late = User::new(&workers, 0, "u", &script);

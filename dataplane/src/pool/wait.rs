@@ -1,0 +1,282 @@
+//! Waiting at a server's limit, and passing connections to waiters, also to those of other workers.
+//! [`super::queue`] decides whose turn it is.
+
+use std::sync::Arc;
+use std::sync::atomic::{Ordering, fence};
+
+use quorumsql_io::DetachedLink;
+use tokio::sync::oneshot;
+
+use super::acquire::{ConnectionRequest, Offer};
+use super::connection::ServerConnection;
+use super::key::PoolKey;
+use super::queue::{LONG, Spare, SpareState, Turn, Waiter};
+use super::row::ServerRow;
+use super::slots::{Grant, Wish};
+use super::{Dialect, Pool};
+use crate::config::Server;
+
+type Connection<D> = Box<ServerConnection<D>>;
+
+/// Connections that were given to waiters of the same worker, by row and ticket, until those run.
+pub(super) type Handed<D> = Vec<((u64, u64), Connection<D>)>;
+
+/// A connection on its way to another worker.
+type Moved<D> = ServerConnection<D, (DetachedLink, <D as Dialect>::State)>;
+
+/// What a connection must be like for a waiter.
+struct Need<D: Dialect> {
+    server: Arc<Server>,
+    key: PoolKey,
+    login: D::Login,
+}
+
+/// A place in a row's queue. Dropping it gives it up, and passes on what it has been given.
+struct Place<'a, D: Dialect> {
+    pool: &'a Pool<D>,
+    row: &'a ServerRow,
+    kind: u64,
+    ticket: u64,
+    /// `None` when the wait is over.
+    grant: Option<oneshot::Receiver<Grant>>,
+}
+
+impl<D: Dialect> Place<'_, D> {
+    async fn granted(&mut self) -> Option<Grant> {
+        let grant = self.grant.as_mut()?.await;
+        self.grant = None;
+        grant.ok()
+    }
+}
+
+impl<D: Dialect> Drop for Place<'_, D> {
+    fn drop(&mut self) {
+        let Some(mut grant) = self.grant.take() else {
+            return;
+        };
+        let slots = &self.row.slots;
+        drop(slots.with_queue(|queue| queue.leave(self.kind, self.ticket)));
+        grant.close();
+        if let Ok(grant) = grant.try_recv()
+            && let Some(connection) = self.pool.receive(grant, (self.row.id, self.ticket))
+        {
+            self.pool.give_back(connection);
+        }
+    }
+}
+
+impl<D: Dialect> Pool<D> {
+    /// Waits at a server's limit, for a connection or a slot; `None` = choose anew.
+    pub(super) async fn wait_for(
+        &self,
+        row: &Arc<ServerRow>,
+        server: Arc<Server>,
+        request: &ConnectionRequest<'_, D>,
+    ) -> Option<Offer<D>> {
+        let mut place = self.join(row, &server, request);
+        if !row.keeps_connections() {
+            // It went out of service while this waiter was queued: nobody would send it away.
+            drop(place);
+            self.worker.ticker().next_tick().await;
+            return None;
+        }
+        // A slot or a connection may have become free in the meantime. See `give_back`.
+        row.serve_waiters();
+        fence(Ordering::SeqCst);
+        self.worker.rows.ask_for_idle(row, self.worker.index);
+        if self.worker.row_cells(row).free.get() > 0 {
+            self.offer_idle();
+        }
+        match place.granted().await? {
+            Grant::Slot(slot) => Some(Offer::Slot(slot, server)),
+            grant => {
+                let mut connection = self.receive(grant, (row.id, place.ticket))?;
+                // Equal keys of one worker are compared at a glance.
+                connection.key = request.key.clone();
+                Some(Offer::Connection(connection))
+            }
+        }
+    }
+
+    fn join<'a>(
+        &'a self,
+        row: &'a ServerRow,
+        server: &Arc<Server>,
+        request: &ConnectionRequest<'_, D>,
+    ) -> Place<'a, D> {
+        let (grant, granted) = oneshot::channel();
+        let need = Box::new(Need::<D> {
+            server: Arc::clone(server),
+            key: request.key.clone(),
+            login: request.login.clone(),
+        });
+        let (kind, worker, now) = (
+            request.key.hash(),
+            self.worker.index,
+            self.worker.ticker().now(),
+        );
+        Place {
+            pool: self,
+            row,
+            kind,
+            ticket: row
+                .slots
+                .with_queue(|queue| queue.join(kind, worker, now, Wish { need, grant })),
+            grant: Some(granted),
+        }
+    }
+
+    /// Gives a healthy connection (counted nowhere) to a waiter, or makes it idle.
+    pub(super) fn give_back(&self, mut connection: Connection<D>) {
+        connection.last_heard = self.worker.ticker().now();
+        if connection.slot.slots.has_waiters() {
+            match self.pass_on(connection, SpareState::Returned) {
+                Some(unwanted) => connection = unwanted,
+                None => return,
+            }
+        }
+        let row = &connection.slot;
+        self.worker.row_cells(row).free.add(1);
+        // Either a new waiter sees that it is idle, or this sees the waiter.
+        if row.slots.held() >= row.slots.max() {
+            fence(Ordering::SeqCst);
+        }
+        let has_waiters = row.slots.has_waiters();
+        self.keep_idle(connection);
+        if has_waiters {
+            self.offer_idle();
+        }
+    }
+
+    fn keep_idle(&self, connection: Connection<D>) {
+        self.idle
+            .borrow_mut()
+            .list(connection.slot.peer, &connection.tls, &connection.key)
+            .push(connection);
+    }
+
+    /// Gives idle connections to the waiters that they fit, and closes others for those who have no prospect of one.
+    pub(super) fn offer_idle(&self) {
+        let (rows, worker, now) = (
+            &self.worker.rows,
+            self.worker.index,
+            self.worker.ticker().now(),
+        );
+        let is_wanted = |idle: &Connection<D>| idle.slot.slots.has_waiters();
+        let mut spare = Vec::new();
+        if self.idle.borrow().any(is_wanted) {
+            spare = self.idle.borrow_mut().take_all(|idle| is_wanted(idle));
+        }
+        // The youngest are used first, and the oldest closed first.
+        spare.sort_by_key(|idle| idle.last_used);
+        let unwanted: Vec<_> = spare
+            .into_iter()
+            .rev()
+            .filter_map(|idle| self.pass_on_idle(idle, SpareState::Idle))
+            .collect();
+        let is_last_offer = rows.has_offered(D::PROTOCOL, worker, !unwanted.is_empty());
+        for idle in unwanted.into_iter().rev() {
+            let state = SpareState::Unwanted {
+                is_cold: now >= idle.last_used + LONG,
+                is_last_offer,
+                idle: idle.slot.idle_connections(),
+            };
+            if let Some(idle) = self.pass_on_idle(idle, state) {
+                self.keep_idle(idle);
+            }
+        }
+    }
+
+    /// As [`Self::pass_on`], for one that counts as idle unless it goes.
+    fn pass_on_idle(&self, mut idle: Connection<D>, state: SpareState) -> Option<Connection<D>> {
+        if !idle.slot.slots.has_waiters() {
+            return Some(idle);
+        }
+        let row = Arc::clone(&idle.slot);
+        let kept = if idle.is_alive() && !self.is_unwanted(&idle, self.worker.ticker().now()) {
+            self.pass_on(idle, state)
+        } else {
+            idle.close();
+            None
+        };
+        self.worker
+            .row_cells(&row)
+            .free
+            .sub(u64::from(kept.is_none()));
+        kept
+    }
+
+    /// Gives a connection, or its slot, to the waiter whose turn it is; returns it if there is none.
+    #[cold]
+    fn pass_on(&self, mut connection: Connection<D>, state: SpareState) -> Option<Connection<D>> {
+        let spare = Spare {
+            kind: connection.key.hash(),
+            worker: self.worker.index,
+            tick: self.worker.ticker().now(),
+            state,
+        };
+        loop {
+            let fits = |wish: &Wish| {
+                wish.need.downcast_ref::<Need<D>>().is_some_and(|need| {
+                    connection.key == need.key
+                        && connection.is_made_for(&need.server)
+                        && D::fits(&connection.backend, &need.login)
+                })
+            };
+            match connection
+                .slot
+                .slots
+                .with_queue(|queue| queue.offer(spare, fits))
+            {
+                None => return Some(connection),
+                Some(Turn::Connection(waiter)) => {
+                    connection = self.hand_over(connection, waiter)?
+                }
+                Some(Turn::Slot(waiter)) => {
+                    connection.close().grant(waiter);
+                    return None;
+                }
+            }
+        }
+    }
+
+    /// Returns the connection if the waiter has given up in this moment.
+    fn hand_over(&self, connection: Connection<D>, waiter: Waiter<Wish>) -> Option<Connection<D>> {
+        let place = (connection.slot.id, waiter.ticket);
+        let grant = if waiter.worker == self.worker.index {
+            self.handed.borrow_mut().push((place, connection));
+            Grant::Near
+        } else {
+            let moved = connection.convert(|backend| {
+                let (link, state) = D::into_parts(backend);
+                link.detach().map(|link| (link, state))
+            });
+            moved.map_or_else(Grant::Slot, |moved: Moved<D>| Grant::Moved(Box::new(moved)))
+        };
+        let refused = waiter.wish.grant.send(grant).err()?;
+        self.receive(refused, place)
+    }
+
+    /// The connection of a grant for this row and ticket.
+    fn receive(&self, grant: Grant, place: (u64, u64)) -> Option<Connection<D>> {
+        match grant {
+            Grant::Slot(_) => None,
+            Grant::Near => {
+                let mut handed = self.handed.borrow_mut();
+                let at = handed.iter().position(|(other, _)| *other == place)?;
+                Some(handed.swap_remove(at).1)
+            }
+            Grant::Moved(moved) => {
+                let attached = moved.downcast::<Moved<D>>().ok()?.convert(|(link, state)| {
+                    let link = link.attach(self.worker.chunks().clone())?;
+                    Ok(D::from_parts(link, state, &self.worker))
+                });
+                let (mut connection, now) = (attached.ok()?, self.worker.ticker().now());
+                // This worker's clock may be behind the other's.
+                connection.born = connection.born.min(now);
+                (connection.last_used, connection.last_heard) = (now, now);
+                Some(Box::new(connection))
+            }
+        }
+    }
+}
