@@ -32,6 +32,7 @@ fn main() {
         name: name.clone(),
         password: password.clone(),
         additional_password: None,
+        sharing: Default::default(),
         require_tls: false,
         default_hostgroup: HostgroupId(10),
         default_schema: None,

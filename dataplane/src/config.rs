@@ -17,6 +17,7 @@ pub use crate::consistency::ReadConsistency;
 pub use crate::ids::{HostgroupId, Protocol, RuleId, ServerAddress, ServerStatus, TlsMode};
 use crate::probe::ProbeAccount;
 use crate::rules::RuleSet;
+pub use crate::sharing::UserSharing;
 use crate::tls::{ClientTls, ServerTls};
 
 /// The version of a MySQL greeting where none is set and no server has told its own.
@@ -84,6 +85,13 @@ impl ProtocolConfig {
         self.pairs.iter().any(|pair| pair.writer == hostgroup)
     }
 
+    /// The hostgroup where what `hostgroup` has is written.
+    #[inline]
+    pub(crate) fn writer_of(&self, hostgroup: HostgroupId) -> HostgroupId {
+        let pair = self.pairs.iter().find(|pair| pair.reader == hostgroup);
+        pair.map_or(hostgroup, |pair| pair.writer)
+    }
+
     /// Whether it is the writer or the reader hostgroup of one.
     pub(crate) fn is_in_domain(&self, hostgroup: HostgroupId) -> bool {
         self.pairs
@@ -121,6 +129,8 @@ pub struct User {
     pub password: String,
     /// `attributes.additional_password`, in the same forms.
     pub additional_password: Option<String>,
+    /// `attributes.sharing`.
+    pub sharing: UserSharing,
     /// `use_ssl`: the client must use TLS.
     pub require_tls: bool,
     /// `default_hostgroup`.
@@ -315,8 +325,8 @@ pub struct Variables {
     pub regex_backtracking: bool,
     /// `auto_increment_delay_multiplex`: statements for which a connection is kept after one that made an insert id.
     pub auto_increment_delay_multiplex: u32,
-    /// `auto_increment_delay_multiplex_timeout_ms`: how long a connection is kept for that, and behind a call whose traces no server
-    /// reports; zero = no limit.
+    /// `auto_increment_delay_multiplex_timeout_ms`: how long a connection is kept for that, and for the counts of a CALL;
+    /// zero = no limit.
     pub auto_increment_delay_multiplex_timeout: Duration,
 }
 

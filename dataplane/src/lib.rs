@@ -16,7 +16,7 @@
 //! - A waiting session owns no buffer and no timer of the runtime.
 //! - Dropping a server connection instead of releasing it is always right: its slot and its counters follow.
 //!
-//! What this crate does not do: it knows nothing of consensus or SQLite, asks servers nothing of its own accord and decides no role. It is given
+//! What this crate does not do: it knows nothing of consensus or SQLite, asks servers for nothing but their stored code and decides no role. It is given
 //! a configuration and serves with it until it is given another, for ever if need be.
 #![forbid(unsafe_code)]
 
@@ -39,6 +39,7 @@ pub mod pool;
 pub mod probe;
 pub mod rules;
 pub(crate) mod session;
+pub mod sharing;
 pub mod stats;
 pub mod tls;
 pub mod worker;

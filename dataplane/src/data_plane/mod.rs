@@ -295,6 +295,7 @@ impl DataPlane {
             &self.plane.shared.state.load(),
             &self.plane.shared.rows.stats(),
             &self.plane.shared.refusals[question.protocol.index()],
+            &self.plane.shared.databases,
             question,
         )
     }

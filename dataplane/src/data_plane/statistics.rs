@@ -152,6 +152,18 @@ impl DataPlane {
             .contains(&true)
     }
 
+    /// The verdicts on the databases in use.
+    #[must_use]
+    pub fn sharing(&self, protocol: Protocol) -> Vec<crate::sharing::SharingRow> {
+        self.plane.shared.databases.rows(protocol)
+    }
+
+    /// What has pinned sessions.
+    #[must_use]
+    pub fn pins(&self, protocol: Protocol) -> Vec<crate::sharing::PinRow> {
+        self.plane.shared.pins.rows(protocol)
+    }
+
     /// All idle server connections.
     pub async fn idle_connections(&self, protocol: Protocol) -> Vec<IdleRow> {
         self.gather(move |ctx| idle_connections(ctx, protocol))

@@ -3,6 +3,7 @@
 //! It observes `pipeline::plan` for a session that has just logged in. No hit is counted and no
 //! server is touched.
 
+mod pins;
 mod steps;
 
 use std::cell::{Cell, RefCell, RefMut};
@@ -23,8 +24,9 @@ use crate::pipeline::scan::{KnownStatement, StatementCache};
 use crate::pipeline::{self, Action, Context, Plan, SessionFacts, Text};
 use crate::rules::{RuleInput, RuleOutcome};
 use crate::session::mysql::affinity::is_vouched;
+use crate::sharing::Databases;
 use crate::stats::PoolRow;
-use steps::{answered, consistency, default, guard, hint, parsed, pins, refused, rule, servers};
+use steps::{answered, consistency, default, guard, hint, parsed, refused, rule, servers};
 
 /// What is asked. The session that is imagined has just logged in: no transaction, no pin.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -80,6 +82,7 @@ pub(crate) fn explain(
     state: &RuntimeState,
     pool: &[PoolRow],
     refusals: &Refusals,
+    databases: &Databases,
     question: &ExplainQuery,
 ) -> Vec<ExplainStep> {
     let session = NewSession::new(state.config.side(question.protocol), question);
@@ -110,8 +113,9 @@ pub(crate) fn explain(
         }
         Action::Refuse(refusal) => steps.push(refused(&refusal)),
         Action::Run(run) => {
-            let hostgroup = run.destination.hostgroup;
-            steps.extend(pins(&facts, run.multiplex));
+            let side = state.config.side(question.protocol);
+            let (pins, hostgroup) = pins::explain(side, databases, &session, &facts, &run);
+            steps.extend(pins);
             steps.extend(servers(
                 &state.placement,
                 pool,

@@ -10,7 +10,7 @@ use crate::config::{
     ServerStatus, User,
 };
 use crate::pipeline::route::{Destination, Route, RouteError, RouteInput, route};
-use crate::rules::{Multiplex, Tried};
+use crate::rules::Tried;
 use crate::stats::PoolRow;
 
 pub(super) fn parsed(scan: &StatementFacts) -> ExplainStep {
@@ -168,34 +168,6 @@ pub(super) fn consistency(level: ReadConsistency, pair: ReplicationPair) -> Expl
             pair.writer.0
         ),
     )
-}
-
-pub(super) fn pins(scan: &StatementFacts, multiplex: Option<Multiplex>) -> Option<ExplainStep> {
-    if multiplex == Some(Multiplex::AssumeStateless) {
-        return Some(ExplainStep::new(
-            "pin",
-            "not matched",
-            "multiplex=2 of a rule",
-            "the connection is not kept",
-        ));
-    }
-    if multiplex == Some(Multiplex::Pin) {
-        return Some(ExplainStep::new(
-            "pin",
-            "applied",
-            "multiplex=0 of a rule",
-            "the session keeps its connection",
-        ));
-    }
-    let keeps = scan.effects.intersects(Effects::PINS);
-    keeps.then(|| {
-        ExplainStep::new(
-            "pin",
-            "applied",
-            format!("{:?}", scan.effects),
-            "the session keeps its connection afterwards",
-        )
-    })
 }
 
 /// Candidates, and why the others are none.

@@ -48,6 +48,7 @@ fn state(mode: GuardMode) -> RuntimeState {
         name: "app".into(),
         password: String::new(),
         additional_password: None,
+        sharing: Default::default(),
         require_tls: false,
         default_hostgroup: writer,
         default_schema: None,
@@ -97,7 +98,13 @@ fn told(mode: GuardMode, sql: &str, user: &str) -> Vec<String> {
         client: "127.0.0.1".into(),
         proxy,
     };
-    let steps = explain(&state(mode), &[], &Refusals::default(), &question);
+    let steps = explain(
+        &state(mode),
+        &[],
+        &Refusals::default(),
+        &Default::default(),
+        &question,
+    );
     let line = |step: ExplainStep| {
         let rule = step
             .rule_id

@@ -74,6 +74,7 @@ impl StandIns {
             additional_password: like
                 .and_then(|like| like.additional_password.as_deref())
                 .map(hidden),
+            sharing: Default::default(),
             require_tls: false,
             default_hostgroup: HostgroupId(0),
             default_schema: None,

@@ -63,10 +63,9 @@ pub(crate) struct Logins {
     pub(crate) versions: ServerVersions,
     /// The largest `max_allowed_packet` that a MySQL server has told a login.
     pub(crate) max_packet: AtomicU32,
-    /// How often clients have changed what new PostgreSQL sessions begin with (`ALTER ROLE … SET`).
+    /// Goes up when older server connections no longer suit somebody: what new PostgreSQL sessions
+    /// begin with has changed (`ALTER ROLE … SET`), or a catalog has shown code that leaves state.
     pub(crate) new_defaults: AtomicU64,
-    /// When a client has made or changed PostgreSQL functions last, in microseconds.
-    pub(crate) new_functions: AtomicU64,
 }
 
 /// Passwords that a full authentication proved, by stored hash: the fast path needs them. In memory only.

@@ -197,6 +197,11 @@ impl<D: Dialect> PooledConnection<D> {
         }
     }
 
+    /// Of the session's connections, this is the one in use again.
+    pub(crate) fn claim(&self) {
+        self.holder.set(self.row().id);
+    }
+
     /// Whether somebody waits for a connection of its server.
     #[must_use]
     pub fn is_wanted(&self) -> bool {

@@ -72,7 +72,7 @@ impl ConnectError {
     }
 
     /// Whose fault it is.
-    pub(super) fn fault(&self) -> Fault {
+    pub(crate) fn fault(&self) -> Fault {
         match self {
             Self::Io(_)
             | Self::Timeout

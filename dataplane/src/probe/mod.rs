@@ -21,11 +21,11 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 use crate::backend::LoginTarget;
-use crate::backend::mysql::{Mysql, Product};
+use crate::backend::mysql::{Mysql, Product, ServerLogin};
 use crate::backend::pgsql::Pgsql;
 use crate::config::{Protocol, ServerAddress};
 use crate::logins::Logins;
-use crate::pool::{ConnectError, Dialect as _};
+use crate::pool::{ConnectError, Dialect as _, WorkerResources};
 use crate::tls::ServerTls;
 
 /// Longest answer.
@@ -130,6 +130,14 @@ impl Drop for Prober {
 }
 
 impl ProbeConnector {
+    /// For a task on a worker's thread.
+    pub(crate) fn of_worker(worker: &WorkerResources) -> Self {
+        Self {
+            logins: Arc::clone(&worker.logins),
+            chunks: worker.chunks().clone(),
+        }
+    }
+
     /// Opens a connection and logs in.
     ///
     /// # Errors
@@ -139,6 +147,16 @@ impl ProbeConnector {
         server: &ProbedServer,
         account: &ProbeAccount,
     ) -> Result<ProbeConnection, ConnectError> {
+        self.connect_with(server, account, None).await
+    }
+
+    /// The same, at a MySQL server by what a client has proved in place of the account's password.
+    pub(crate) async fn connect_with(
+        &self,
+        server: &ProbedServer,
+        account: &ProbeAccount,
+        proved: Option<&ServerLogin>,
+    ) -> Result<ProbeConnection, ConnectError> {
         let target = LoginTarget {
             address: &server.address,
             tls: &server.tls,
@@ -146,7 +164,7 @@ impl ProbeConnector {
             chunks: &self.chunks,
         };
         let (link, id, is_mariadb) = match server.protocol {
-            Protocol::Mysql => mysql::log_in(target, account).await.map(|login| {
+            Protocol::Mysql => mysql::log_in(target, account, proved).await.map(|login| {
                 (
                     login.link,
                     login.thread_id,
@@ -193,13 +211,22 @@ impl ProbeConnection {
     /// # Errors
     /// [`ConnectError::Server`] is the server's own and leaves the connection in use, unless the server closes it; behind all others it is closed.
     pub async fn query(&mut self, sql: &str) -> Result<QueryRows, ConnectError> {
+        self.query_up_to(sql, MAX_ANSWER).await
+    }
+
+    /// The same for an answer of at most `limit` bytes.
+    pub(crate) async fn query_up_to(
+        &mut self,
+        sql: &str,
+        limit: usize,
+    ) -> Result<QueryRows, ConnectError> {
         let mut link = self
             .link
             .take()
             .ok_or_else(|| ConnectError::Protocol("the connection has ended".into()))?;
         let rows = match self.protocol {
-            Protocol::Mysql => mysql::ask(&mut link, sql).await,
-            Protocol::Pgsql => pgsql::ask(&mut link, sql).await,
+            Protocol::Mysql => mysql::ask(&mut link, sql, limit).await,
+            Protocol::Pgsql => pgsql::ask(&mut link, sql, limit).await,
         };
         self.link = matches!(rows, Ok(_) | Err(ConnectError::Server { .. })).then_some(link);
         rows

@@ -7,7 +7,7 @@ use quorumsql_wire::mysql::server_auth::Proof;
 use quorumsql_wire::mysql::{Capabilities, Reader, WireError, charset};
 use zeroize::Zeroizing;
 
-use super::{MAX_ANSWER, ProbeAccount, QueryRows};
+use super::{ProbeAccount, QueryRows};
 use crate::backend::LoginTarget;
 use crate::backend::mysql::ServerLogin;
 use crate::backend::mysql::login::{self, LoggedIn, protocol, refuse};
@@ -18,9 +18,12 @@ use crate::pool::ConnectError;
 pub(super) async fn log_in(
     target: LoginTarget<'_>,
     account: &ProbeAccount,
+    proved: Option<&ServerLogin>,
 ) -> Result<LoggedIn, ConnectError> {
     let password = Zeroizing::new(account.password.as_bytes().to_vec());
-    let proof = if password.is_empty() {
+    let proof = if let Some(login) = proved {
+        login.proof.clone()
+    } else if password.is_empty() {
         Proof::Empty
     } else {
         Proof::Clear(password)
@@ -28,12 +31,17 @@ pub(super) async fn log_in(
     let login = ServerLogin {
         proof,
         charset: charset::UTF8MB4_GENERAL_CI,
+        born: 0,
     };
     login::log_in(target, &account.user, &login, Capabilities::NONE).await
 }
 
-pub(super) async fn ask(link: &mut Link, sql: &str) -> Result<QueryRows, ConnectError> {
-    let mut packets = Packets::new(link, MAX_ANSWER);
+pub(super) async fn ask(
+    link: &mut Link,
+    sql: &str,
+    limit: usize,
+) -> Result<QueryRows, ConnectError> {
+    let mut packets = Packets::new(link, limit);
     let command = if sql.is_empty() {
         byte::PING
     } else {

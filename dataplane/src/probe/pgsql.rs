@@ -4,7 +4,7 @@ use quorumsql_io::Link;
 use quorumsql_wire::pgsql::backend::{self, tag};
 use quorumsql_wire::pgsql::frontend;
 
-use super::{MAX_ANSWER, ProbeAccount, QueryRows};
+use super::{ProbeAccount, QueryRows};
 use crate::backend::LoginTarget;
 use crate::backend::pgsql::login;
 use crate::backend::pgsql::messages::MessageReader;
@@ -28,11 +28,15 @@ pub(super) async fn log_in(
     Ok(login::log_in(target, credentials).await?)
 }
 
-pub(super) async fn ask(link: &mut Link, sql: &str) -> Result<QueryRows, ConnectError> {
+pub(super) async fn ask(
+    link: &mut Link,
+    sql: &str,
+    limit: usize,
+) -> Result<QueryRows, ConnectError> {
     let mut request = Vec::with_capacity(sql.len() + 6);
     frontend::query(&mut request, sql.as_bytes());
     link.send_bytes(&request).await?;
-    Ok(rows(MessageReader::new(link, MAX_ANSWER)).await?)
+    Ok(rows(MessageReader::new(link, limit)).await?)
 }
 
 async fn rows(messages: MessageReader<'_>) -> Result<QueryRows, BackendError> {

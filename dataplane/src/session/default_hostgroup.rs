@@ -59,6 +59,7 @@ mod tests {
             name: "app".into(),
             password: String::new(),
             additional_password: None,
+            sharing: Default::default(),
             require_tls: false,
             default_hostgroup: HostgroupId(default_hostgroup),
             default_schema: None,

@@ -119,7 +119,9 @@ session_counters! {
     slow,
     /// Statements that were refused because the session is tied to another hostgroup.
     locked,
-    /// Logins with a wrong password or an unknown user.
+    /// Times that a session was pinned, once for each reason.
+pins,
+/// Logins with a wrong password or an unknown user.
     denied_password,
     /// Logins beyond `max_connections`.
     denied_limit,

@@ -54,6 +54,8 @@ pub struct SessionRow {
     pub statement: Option<String>,
     /// Why it keeps its connection, in ProxySQL's bits.
     pub status_flags: Option<u32>,
+    /// The same in words, each with the digest that caused it.
+    pub pins: Vec<(&'static str, u64)>,
 }
 
 /// By what a server connection is found on its server.

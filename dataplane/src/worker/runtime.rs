@@ -22,10 +22,12 @@ use super::{WorkerContext, random_u64};
 use crate::client_limits::ClientLimits;
 use crate::config::{Protocol, RuntimeState};
 use crate::consistency::{Domains, Refusals};
-use crate::logins::Logins;
+use crate::logins::{Hashing, Logins};
 use crate::notifiers::Notifiers;
 use crate::pipeline::hints::IgnoredKeys;
 use crate::pool::ServerRows;
+use crate::sharing::Databases;
+use crate::sharing::pins::PinCauses;
 use crate::stats::WorkerCells;
 
 /// Accepted clients that may wait for a busy worker before its acceptors wait, too.
@@ -61,6 +63,10 @@ pub(crate) struct SharedState {
     pub(crate) other_nodes: OtherNodes,
     pub(crate) other_pools: OtherPools,
     pub(crate) notifiers: Arc<Notifiers>,
+    pub(crate) databases: Databases,
+    /// Judges catalogs, one at a time.
+    pub(crate) catalog_work: Hashing,
+    pub(crate) pins: PinCauses,
     pub(super) ignored_hints: Mutex<IgnoredKeys>,
 }
 
@@ -157,6 +163,9 @@ impl SharedState {
             other_nodes: OtherNodes::default(),
             other_pools: OtherPools::default(),
             notifiers: Arc::default(),
+            databases: Databases::default(),
+            catalog_work: Hashing::default(),
+            pins: PinCauses::default(),
             ignored_hints: Mutex::default(),
         };
         (Arc::new(shared), inboxes)

@@ -69,6 +69,7 @@ impl Vacating {
 impl SharedState {
     /// Closes this node's idle connections to `database`. The `requester` does not count as a client of it.
     pub(crate) async fn vacate_here(&self, database: String, requester: Option<u32>) {
+        self.databases.vacate(&database);
         let close = move |ctx: &Rc<WorkerContext>| {
             if !ctx
                 .sessions()

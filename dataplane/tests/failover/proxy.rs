@@ -34,6 +34,7 @@ impl Proxy {
             name: "demo".into(),
             password: "demo".into(),
             additional_password: None,
+            sharing: Default::default(),
             require_tls: false,
             default_hostgroup: WRITER,
             default_schema: None,

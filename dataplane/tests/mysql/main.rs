@@ -10,4 +10,5 @@ mod sessions;
 mod sets;
 mod split;
 mod statements;
+mod stored_code;
 mod support;

@@ -222,8 +222,8 @@ async fn a_released_connection_is_nobody_elses(proxy: &Proxy) {
     }
 }
 
-/// A client that asks for the id of its connection keeps it. By this view it is told without having asked.
-const HERE: &str = "CREATE VIEW demo.here AS SELECT CONNECTION_ID() AS id";
+/// Tells the server's id of the connection without keeping it.
+const HERE: &str = "CREATE VIEW demo.here AS SELECT id FROM information_schema.processlist WHERE info LIKE 'SELECT%FROM%here' OR info LIKE '/*%FROM here'";
 
 /// The server's id of the connection.
 async fn server_connection(client: &mut Conn) -> String {

@@ -8,8 +8,9 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder};
 use quorumsql_dataplane::config::{
     HostgroupId, Placement, Protocol, ProtocolConfig, ReplicationPair, RuntimeConfig, RuntimeState,
-    Server, ServerAddress, User, Variables,
+    Server, ServerAddress, User, UserSharing, Variables,
 };
+use quorumsql_dataplane::probe::ProbeAccount;
 use quorumsql_dataplane::rules::{CompileOptions, RuleRow, RuleSet};
 use quorumsql_dataplane::{DataPlane, DataPlaneOptions};
 use quorumsql_harness::process::free_port;
@@ -35,6 +36,8 @@ pub(crate) struct Setup {
     pub(crate) users: Vec<(String, String)>,
     /// Variables.
     pub(crate) variables: Variables,
+    /// Of all users.
+    pub(crate) sharing: UserSharing,
 }
 
 impl Setup {
@@ -55,6 +58,7 @@ impl Setup {
             rules: Vec::new(),
             users: Vec::new(),
             variables,
+            sharing: UserSharing::Verified,
         }
     }
 
@@ -84,11 +88,11 @@ impl Setup {
             .iter()
             .filter_map(|(hostgroup, port)| Some(server(*hostgroup, (*port)?, self.connections)))
             .collect();
-        let mut users = HashMap::from([user("demo", "demo")]);
+        let mut users = HashMap::from([user("demo", "demo", self.sharing)]);
         users.extend(
             self.users
                 .iter()
-                .map(|(name, password)| user(name, password)),
+                .map(|(name, password)| user(name, password, self.sharing)),
         );
         let side = ProtocolConfig {
             users,
@@ -98,6 +102,12 @@ impl Setup {
                 reader: HostgroupId(READER),
             }],
             variables: Arc::new(self.variables),
+            monitor: Some(Arc::new(ProbeAccount {
+                user: "monitor".into(),
+                password: "monitor".into(),
+                database: String::new(),
+            })),
+
             ..ProtocolConfig::default()
         };
         let config = RuntimeConfig {
@@ -136,11 +146,12 @@ fn server(hostgroup: u32, port: u16, max_connections: u32) -> Server {
     )
 }
 
-fn user(name: &str, password: &str) -> (String, Arc<User>) {
+fn user(name: &str, password: &str, sharing: UserSharing) -> (String, Arc<User>) {
     let user = User {
         name: name.into(),
         password: password.into(),
         additional_password: None,
+        sharing,
         require_tls: false,
         default_hostgroup: HostgroupId(WRITER),
         default_schema: None,

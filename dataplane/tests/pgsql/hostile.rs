@@ -191,6 +191,7 @@ async fn what_a_hostile_server_says_reaches_nobody_else() {
             variables: Some(variables),
             ..Setup::default()
         }
+        .without_catalog()
         .start();
         let (mut victim, mut other) = (Raw::login(&plane).await, Raw::login(&plane).await);
         let _seen = answer(&mut victim).await;
@@ -212,6 +213,7 @@ async fn an_error_without_sqlstate_is_an_error() {
         variables: Some(quick()),
         ..Setup::default()
     }
+    .without_catalog()
     .start();
     let mut client = Raw::login(&plane).await;
     assert_eq!(
@@ -234,6 +236,7 @@ async fn a_login_at_a_hostile_server_is_given_up() {
             variables: Some(variables),
             ..Setup::default()
         }
+        .without_catalog()
         .start();
         let mut client = Raw::login(&plane).await;
         assert_eq!(
@@ -253,6 +256,7 @@ async fn published_attacks_of_clients_find_nothing() {
         variables: Some(quick()),
         ..Setup::default()
     }
+    .without_catalog()
     .start();
     let start = |parameters: &[(&str, &str)]| {
         let mut out = Vec::new();

@@ -51,7 +51,11 @@ async fn a_plain_set_follows_its_client_without_a_pin() {
             assert_eq!(one(&second, look).await, *theirs, "{look}");
         }
     }
-    assert_eq!(plane.opened(), 1);
+    assert_eq!(
+        plane.opened(),
+        2,
+        "one for each client before it has named app.tenant"
+    );
     first.simple_query("DISCARD ALL").await.unwrap();
     assert_eq!(one(&first, "SHOW work_mem").await, "4MB");
 }

@@ -28,5 +28,6 @@ mod simple;
 mod snapshots;
 mod split;
 mod state;
+mod stored_code;
 mod support;
 mod tenants;

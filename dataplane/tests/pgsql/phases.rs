@@ -27,6 +27,7 @@ fn in_front_of(fake: &Fake, variables: Variables) -> Plane {
         variables: Some(variables),
         ..Setup::default()
     }
+    .without_catalog()
     .start()
 }
 
@@ -396,7 +397,11 @@ async fn a_server_killed_between_statements() {
         ("EZI".into(), vec![LOST.into()]),
         "never the server's FATAL"
     );
-    assert_eq!(fake.runs("select bye"), 2, "a plain read runs once more");
+    assert_eq!(
+        fake.runs("select bye"),
+        1,
+        "a server that still takes logins has ended it on purpose"
+    );
 }
 
 #[tokio::test]

@@ -14,7 +14,7 @@ use crate::support::{Plane, Setup, in_front_of_server, one, until};
 
 const NO_VALUES: &[u8] = b"\0\0\0\0\0\0";
 
-/// What a stranger reads of `app.user`, on the same connection.
+/// What a stranger reads of `app.user`.
 async fn strangers_user(plane: &Plane) -> String {
     one(
         &plane.client().await,
@@ -36,7 +36,7 @@ async fn a_setting_is_its_client_s_though_only_one_row_was_asked_for() {
     })
     .await;
     assert_eq!(raw.tags().await, "12DsZI");
-    assert_eq!(strangers_user(&plane).await, "");
+    assert_eq!(strangers_user(&plane).await, "NULL");
 }
 
 #[tokio::test]
@@ -55,7 +55,7 @@ async fn a_setting_is_not_taken_for_undone_by_what_was_sent_behind_it() {
         (raw.tags().await, raw.tags().await, raw.tags().await),
         ("TDCZI".into(), "CZI".into(), "CZI".into())
     );
-    assert_eq!(strangers_user(&plane).await, "");
+    assert_eq!(strangers_user(&plane).await, "NULL");
 }
 
 /// The statement that was held back when its transaction was lost is not what the next one is taken for.

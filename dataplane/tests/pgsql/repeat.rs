@@ -3,10 +3,12 @@
 use quorumsql_harness::process::{Signal, signal_pid};
 use quorumsql_harness::servers::Postgres;
 use quorumsql_wire::pgsql::frontend::{self, Target};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
 
 use crate::bytes::Raw;
 use crate::phases::{LOST, ask, batch, read};
-use crate::support::{config_at, connect, in_front_of_server, one, until};
+use crate::support::{Setup, WRITER, config_at, connect, in_front_of_server, one, until};
 
 /// Ways to send a statement. The last executes what the one before it has prepared.
 const FORMS: [fn(&mut Vec<u8>, &str); 4] = [
@@ -38,9 +40,59 @@ async fn terminate_waiter(server: &Postgres) {
     .await;
 }
 
+/// A way to the server on which its last words are lost, as if the network had cut the connection.
+async fn without_last_words(server: u16) -> u16 {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let port = listener.local_addr().unwrap().port();
+    tokio::spawn(async move {
+        while let Ok((mut near, _)) = listener.accept().await {
+            let mut far = TcpStream::connect(("127.0.0.1", server)).await.unwrap();
+            tokio::spawn(async move {
+                let ((mut asks, mut to_near), (mut answers, mut to_far)) =
+                    (near.split(), far.split());
+                let back = async {
+                    let mut bytes = [0; 4096];
+                    while let Ok(count @ 1..) = answers.read(&mut bytes).await
+                        && !bytes[..count].windows(5).any(|code| code == b"57P01")
+                        && to_near.write_all(&bytes[..count]).await.is_ok()
+                    {}
+                };
+                tokio::select! {
+                _ = tokio::io::copy(&mut asks, &mut to_far) => {}
+                () = back => {}
+                }
+            });
+        }
+    });
+    port
+}
+
 #[tokio::test]
-async fn a_plain_read_runs_again_once() {
+async fn a_read_that_somebody_has_ended_does_not_run_again() {
     let (server, plane) = in_front_of_server(2);
+    let direct = connect(&config_at(server.port)).await.unwrap();
+    direct
+        .batch_execute("CREATE TABLE t (i int); COMMIT; BEGIN; LOCK t")
+        .await
+        .unwrap();
+    let mut raw = Raw::login(&plane).await;
+    for form in &FORMS[..3] {
+        raw.send(|out| form(out, "SELECT * FROM t")).await;
+        terminate_waiter(&server).await;
+        let lost = "08006 Lost connection to PostgreSQL server during query";
+        assert_eq!(read(&mut raw, 1).await, ("EZI".into(), vec![lost.into()]));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_plain_read_runs_again_once() {
+    let server = Postgres::start(&[]);
+    let servers = vec![(WRITER, without_last_words(server.port).await, 2)];
+    let plane = Setup {
+        servers,
+        ..Setup::default()
+    }
+    .start();
     let direct = connect(&config_at(server.port)).await.unwrap();
     let gate = "CREATE TABLE t (i int); CREATE VIEW gate AS SELECT 1 FROM pg_advisory_xact_lock(1)";
     direct.batch_execute(gate).await.unwrap();
@@ -140,7 +192,7 @@ async fn a_write_that_was_refused_as_read_only_runs_again() {
 const HOLD_QUESTION: &str = "CREATE TABLE t (i int); CREATE FUNCTION f() RETURNS int LANGUAGE sql AS 'SELECT 1'; COMMIT; BEGIN; LOCK pg_language";
 
 #[tokio::test]
-async fn a_write_that_was_not_sent_yet_outlives_its_connection() {
+async fn a_write_that_waits_for_the_catalog_outlives_the_connection_that_reads_it() {
     let (server, plane) = in_front_of_server(1);
     let (direct, mut raw) = (
         connect(&config_at(server.port)).await.unwrap(),

@@ -324,31 +324,26 @@ async fn new_sessions_see_what_is_set_for_their_role() {
 async fn what_savepoints_leave_of_settings_stays() {
     let (_server, plane) = in_front_of_server(1);
     let other = plane.client().await;
-    for (sql, expected, keeps) in [
+    for (sql, expected) in [
         (
             "BEGIN; SAVEPOINT s; SET work_mem = '5MB'; RELEASE s; COMMIT",
             "5MB",
-            1,
         ),
         (
             "BEGIN; SET work_mem = '5MB'; SAVEPOINT s; SELECT 1; ROLLBACK TO s; COMMIT",
             "5MB",
-            0,
         ),
         (
             "BEGIN; SAVEPOINT s; SET work_mem = '5MB'; ROLLBACK TO s; ROLLBACK",
             "4MB",
-            1,
         ),
         (
             "BEGIN; SAVEPOINT s; SET work_mem = '5MB'; SAVEPOINT s; SET work_mem = '6MB'; RELEASE s; ROLLBACK TO s; COMMIT",
             "4MB",
-            1,
         ),
         (
             "BEGIN; SET work_mem = '7MB'; SAVEPOINT a; SET work_mem = '5MB'; SAVEPOINT b; RELEASE a; COMMIT",
             "5MB",
-            1,
         ),
     ] {
         let client = plane.client().await;
@@ -357,19 +352,18 @@ async fn what_savepoints_leave_of_settings_stays() {
         }
         assert_eq!(
             (one(&client, "SHOW work_mem").await, used(&plane)),
-            (expected.into(), keeps),
+            (expected.into(), 0),
             "{sql}"
         );
-        if keeps == 0 {
-            assert_eq!(
-                (
-                    one(&other, "SHOW work_mem").await,
-                    one(&client, "SHOW work_mem").await
-                ),
-                ("4MB".into(), expected.into()),
-                "{sql}"
-            );
-        }
+
+        assert_eq!(
+            (
+                one(&other, "SHOW work_mem").await,
+                one(&client, "SHOW work_mem").await
+            ),
+            ("4MB".into(), expected.into()),
+            "{sql}"
+        );
         drop(client);
         until("the connection is given back", || used(&plane) == 0).await;
         assert_eq!(one(&other, "SHOW work_mem").await, "4MB", "{sql}");
@@ -570,6 +564,8 @@ async fn a_function_that_one_transaction_cannot_see_is_not_taken_for_harmless() 
 async fn set_local_lasts_though_a_statement_is_prepared_anew() {
     let (_server, plane) = in_front_of_server(2);
     let (client, other) = (plane.client().await, plane.client().await);
+    // So that the same connections fit both.
+    run(&other, "RESET app.x").await;
     for (parameter, values, is_used) in [
         ("app.x", ["1", "2", "3"], true),
         ("timezone", ["UTC", "Asia/Tokyo", "Europe/Rome"], false),

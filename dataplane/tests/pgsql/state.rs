@@ -93,7 +93,7 @@ const KINDS: &[(Keeps, Make, &str, &str, &str)] = &[
         "4MB",
     ),
     (
-        Pinned,
+        Follows,
         &["BEGIN; SET work_mem = '8MB'; COMMIT; SET work_mem = '9MB'; SELECT 1/0"],
         "SHOW work_mem",
         "8MB",
@@ -114,7 +114,7 @@ const KINDS: &[(Keeps, Make, &str, &str, &str)] = &[
         "4MB",
     ),
     (
-        Pinned,
+        Follows,
         &[
             "BEGIN",
             "SET work_mem = '8MB'",
@@ -305,7 +305,7 @@ const KINDS: &[(Keeps, Make, &str, &str, &str)] = &[
     ),
     // Settings that are not followed.
     (
-        Pinned,
+        Follows,
         &["SET TIME ZONE -7"],
         "SELECT (current_setting('TimeZone') = '<-07>+07')::text",
         "true",
@@ -571,8 +571,8 @@ async fn no_kind_of_state_is_seen_by_another_client() {
     }
     assert_eq!(
         plane.opened(),
-        17,
-        "all of them shared one connection, but for DO and functions, which may do what nothing undoes"
+        27,
+        "all of them shared one connection, but for DO, functions and SETs that are not followed, which may do what nothing undoes"
     );
 }
 

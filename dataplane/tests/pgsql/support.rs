@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorumsql_dataplane::config::{
     HostgroupId, Placement, Protocol, ProtocolConfig, ReplicationPair, RuntimeConfig, RuntimeState,
-    Server, ServerAddress, ServerStatus, User, Variables,
+    Server, ServerAddress, ServerStatus, User, UserSharing, Variables,
 };
 use quorumsql_dataplane::probe::ProbeAccount;
 use quorumsql_dataplane::rules::{CompileOptions, RuleRow, RuleSet};
@@ -34,6 +34,15 @@ impl Setup {
             servers: vec![(WRITER, server.port, connections)],
             ..Self::default()
         }
+    }
+
+    /// For a server that only plays its part: it is asked for no catalog.
+    pub(crate) fn without_catalog(mut self) -> Self {
+        self.users.push(User {
+            sharing: UserSharing::Always,
+            ..user("demo", "demo")
+        });
+        self
     }
 
     /// A second server, for reads.
@@ -68,10 +77,9 @@ impl Setup {
             .expect("the test's rules are valid");
         assert!(warnings.is_empty(), "{warnings:?}");
         let variables = self.variables.unwrap_or_else(quick);
-        let users = self
-            .users
+        let users = [user("demo", "demo")]
             .into_iter()
-            .chain([user("demo", "demo")])
+            .chain(self.users)
             .map(|user| (user.name.clone(), Arc::new(user)))
             .collect();
         let pgsql = ProtocolConfig {
@@ -82,7 +90,11 @@ impl Setup {
                 reader: READER,
             }],
             variables: Arc::new(variables),
-            monitor: self.monitor.map(Arc::new),
+            monitor: Some(Arc::new(self.monitor.unwrap_or_else(|| ProbeAccount {
+                user: "monitor".into(),
+                password: "monitor".into(),
+                database: "postgres".into(),
+            }))),
             ..ProtocolConfig::default()
         };
         let config = RuntimeConfig {
@@ -143,6 +155,7 @@ pub(crate) fn user(name: &str, password: &str) -> User {
         name: name.into(),
         password: password.into(),
         additional_password: None,
+        sharing: Default::default(),
         require_tls: false,
         default_hostgroup: WRITER,
         default_schema: None,

@@ -247,9 +247,6 @@ async fn discard_all_reaches_connections_that_the_session_does_not_hold_now() {
     }
     assert_eq!(
         (last, seen),
-        (
-            Err("55000".into()),
-            vec![String::new(), "new connection".into()]
-        )
+        (Err("55000".into()), vec!["new connection".to_owned(); 2])
     );
 }

@@ -86,6 +86,7 @@ pub(crate) fn start_with(
             name: name.into(),
             password: password.into(),
             additional_password: None,
+            sharing: Default::default(),
             require_tls,
             default_hostgroup: id,
             default_schema: None,

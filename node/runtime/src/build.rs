@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use quorumsql_dataplane::config::{Protocol, ProtocolConfig, ReplicationPair, RuntimeConfig};
+
 use quorumsql_dataplane::rules::RuleSet;
 use quorumsql_dataplane::tls::ServerTls;
 use rustls::{KeyLog, NoKeyLog};

@@ -82,6 +82,18 @@ pub(crate) fn users(table: &TableRows) -> Result<Vec<User>, String> {
                 .get("additional_password")
                 .and_then(|value| value.as_str())
                 .map(password_hashes::additional_password),
+            sharing: match attributes.get("sharing") {
+                None => Default::default(),
+                Some(value) => value
+                    .as_str()
+                    .and_then(quorumsql_dataplane::config::UserSharing::parse)
+                    .ok_or_else(|| {
+                        row.error(
+                            "attributes",
+                            "must have \"verified\", \"always\" or \"never\" for sharing",
+                        )
+                    })?,
+            },
             require_tls: row.flag("use_ssl")?,
             default_hostgroup: HostgroupId(row.number("default_hostgroup")?),
             default_schema: if row.has("default_schema") {

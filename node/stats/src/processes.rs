@@ -50,7 +50,12 @@ fn row(protocol: Protocol, session: &SessionRow) -> Vec<Value> {
         row.extend([json!(server.and_then(|server| server.id)), json!(state)]);
     }
     let extended = server.map(|server| {
-        json!({ "backend_id": server.id, "in_transaction": summary.in_transaction }).to_string()
+        let mut info = json!({ "backend_id": server.id, "in_transaction": summary.in_transaction });
+if !session.pins.is_empty() {
+let pin = |(reason, digest): &(&str, u64)| json!({ "reason": reason, "digest": format!("0x{digest:016X}") });
+info["pins"] = session.pins.iter().map(pin).collect();
+}
+info.to_string()
     });
     row.extend([
         json!(session.command),

@@ -159,6 +159,10 @@ pub(super) async fn connect(
             login: LoginState::default(),
             is_new: true,
             is_ones_own: false,
+            born: worker
+                .logins
+                .new_defaults
+                .load(std::sync::atomic::Ordering::Relaxed),
             prepared: PreparedStatements::new(product),
         },
     };

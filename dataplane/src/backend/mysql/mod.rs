@@ -57,6 +57,8 @@ pub(crate) struct ServerLogin {
     pub(crate) proof: Proof,
     /// Collation id of its handshake.
     pub(crate) charset: u8,
+    /// Connections that were opened before this value of `Logins::new_defaults` are not for it.
+    pub(crate) born: u64,
 }
 
 /// A server connection, logged in.
@@ -118,6 +120,8 @@ pub(crate) struct BackendState {
     pub(crate) is_new: bool,
     /// It must not go to another session, reset or not: it has told its id, or keeps the texts of statements.
     pub(crate) is_ones_own: bool,
+    /// `Logins::new_defaults` when it was opened.
+    pub(crate) born: u64,
     /// Prepared statements.
     pub(crate) prepared: PreparedStatements,
 }
@@ -129,7 +133,7 @@ pub(crate) enum Traces {
     Nothing,
     /// Of a statement: its warnings, its error, its insert id.
     OfStatement,
-    /// What no server tells of, as procedures and functions leave it: a lock, a role, a variable.
+    /// What no server tells of, as a statement leaves it that fails halfway: a lock, a role, a variable.
     OfSession,
 }
 
@@ -236,6 +240,10 @@ impl Dialect for Mysql {
             leftovers,
             is_ones_own,
         }
+    }
+
+    fn fits(backend: &Backend, login: &ServerLogin) -> bool {
+        backend.state.born >= login.born
     }
 
     fn on_idle_bytes(_backend: &mut Backend, bytes: &Chunk) -> bool {

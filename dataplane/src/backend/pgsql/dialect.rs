@@ -13,6 +13,7 @@ use crate::config::{Protocol, Server};
 use crate::pool::{
     ConnectError, Dialect, Evidence, Fault, LastWord, PoolKey, ServerError, WorkerResources,
 };
+use crate::session::pgsql::names::SettingNames;
 
 /// PostgreSQL, for the pool.
 #[derive(Debug)]
@@ -25,6 +26,10 @@ pub(crate) struct Login {
     pub(crate) password: String,
     /// How often what new sessions begin with had changed before it: older connections are not for it.
     pub(crate) born: u64,
+    /// The custom settings that the session may have used.
+    pub(crate) names: SettingNames,
+    /// It takes connections that have seen others.
+    pub(crate) takes_any_names: bool,
 }
 
 impl Dialect for Pgsql {
@@ -49,7 +54,10 @@ impl Dialect for Pgsql {
         let mut backend = Box::new(connect(worker, server, credentials).await?);
         backend.note_read_only_account().await?;
         match backend.run_init_connect().await {
-            Ok(()) if backend.status == TransactionStatus::Idle => Ok(backend),
+            Ok(()) if backend.status == TransactionStatus::Idle => {
+                backend.state.at_login = backend.read_state().await?;
+                Ok(backend)
+            }
             Ok(()) => Err(ConnectError::of_init_connect(
                 "it leaves a transaction open",
             )),
@@ -100,6 +108,7 @@ impl Dialect for Pgsql {
 
     fn fits(backend: &Self::Backend, login: &Login) -> bool {
         backend.state.born >= login.born
+            && (backend.state.names.is_within(&login.names) || login.takes_any_names)
     }
 
     fn on_idle_bytes(backend: &mut Self::Backend, bytes: &Chunk) -> bool {
@@ -129,9 +138,10 @@ impl From<BackendError> for ConnectError {
             BackendError::Tls(error) => Self::Tls(error),
             BackendError::UnknownServer(error) => Self::UnknownServer(error),
             BackendError::Auth(_) => Self::Unusable(error.to_string()),
-            BackendError::Closed | BackendError::Protocol(_) | BackendError::Unexpected(_) => {
-                Self::Protocol(error.to_string())
-            }
+            BackendError::Closed
+            | BackendError::NotRestored
+            | BackendError::Protocol(_)
+            | BackendError::Unexpected(_) => Self::Protocol(error.to_string()),
         }
     }
 }

@@ -2,7 +2,7 @@
 //! instead.
 
 use quorumsql_io::{Chunk, Link};
-use quorumsql_wire::pgsql::backend::{TransactionStatus, tag};
+use quorumsql_wire::pgsql::backend::{self, TransactionStatus, tag};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::{WireError, frame, frontend};
 
@@ -117,7 +117,33 @@ impl PgBackend {
         }
         self.state.forget();
         self.state.settings = self.state.opened.clone();
-        self.run_init_connect().await
+        self.run_init_connect().await?;
+        let is_restored = self.read_state().await? == self.state.at_login;
+        is_restored.then_some(()).ok_or(BackendError::NotRestored)
+    }
+
+    /// What the connection is like: the parameters that the server reports, and on servers that have
+    /// login triggers (17 and later), what those commonly set.
+    pub(super) async fn read_state(&mut self) -> Result<Vec<u8>, BackendError> {
+        const QUESTION: &[u8] = b"SELECT EXISTS (SELECT FROM pg_catalog.pg_event_trigger WHERE evtevent OPERATOR(pg_catalog.=) 'login'), \
+    current_user, pg_catalog.current_setting('search_path')";
+        let version = self.state.reported("server_version").unwrap_or_default();
+        let major = version
+            .split(|symbol: char| !symbol.is_ascii_digit())
+            .next();
+        let mut state = Vec::new();
+        if major.and_then(|major| major.parse().ok()) >= Some(17_u32) {
+            let mut request = Vec::new();
+            frontend::query(&mut request, QUESTION);
+            match self.run(&request).await {
+                Err(BackendError::Server(fields)) if !ends_connection(fields.severity) => {}
+                row => state = row?,
+            }
+            let row = backend::decode_data_row(&state).unwrap_or_default();
+            self.state.has_login_trigger = row.first() != Some(&Some(&b"f"[..]));
+        }
+        self.state.welcome(&mut state);
+        Ok(state)
     }
 
     /// Runs `init_connect`, if it does more than set parameters. Then the client's start-up parameters are put back, because they win.
@@ -128,7 +154,7 @@ impl PgBackend {
         self.query(&sql).await?;
         let mut resets = Vec::new();
         encode(&mut resets, &Settings::default().align(&self.state.opened));
-        self.run(&resets).await
+        self.run(&resets).await.map(drop)
     }
 
     /// Runs a statement whose answer does not matter; an empty one asks whether the server is well.
@@ -138,11 +164,11 @@ impl PgBackend {
     pub(crate) async fn query(&mut self, sql: &str) -> Result<(), BackendError> {
         let mut request = Vec::with_capacity(sql.len() + 6);
         frontend::query(&mut request, sql.as_bytes());
-        self.run(&request).await
+        self.run(&request).await.map(drop)
     }
 
-    /// Sends what yields one ReadyForQuery, and waits for that.
-    async fn run(&mut self, request: &[u8]) -> Result<(), BackendError> {
+    /// Sends what yields one ReadyForQuery, and waits for that. Returns the last row.
+    async fn run(&mut self, request: &[u8]) -> Result<Vec<u8>, BackendError> {
         // Who stops waiting leaves it behind: the connection is not clean then.
         self.due.push(PendingResponse::own(
             Expects::OwnCommands,
@@ -157,9 +183,11 @@ impl PgBackend {
             ..
         } = self;
         state.prepared.unnamed = 0;
+        let mut row = Vec::new();
         let answer = MessageReader::new(link, ANSWER_LIMIT).answer(|message, body| {
             match message {
                 tag::PARAMETER_STATUS => state.on_parameter_status(body),
+                tag::DATA_ROW => row = body.to_vec(),
                 tag::READY => {
                     *status = TransactionStatus::decode(body)?;
                     let _answered = due.take(message);
@@ -168,6 +196,6 @@ impl PgBackend {
             }
             Ok(())
         });
-        answer.await
+        answer.await.map(|()| row)
     }
 }

@@ -17,6 +17,7 @@ use tokio::sync::oneshot::error::TryRecvError;
 
 use crate::config::ConnectionSetup;
 use crate::notifiers::Notifier;
+use crate::session::pgsql::names::SettingNames;
 use crate::session::pgsql::pending::PendingResponses;
 use crate::session::pgsql::prepared::HeldStatements;
 use crate::session::pgsql::settings::{ParameterChange, Settings};
@@ -62,6 +63,16 @@ pub(crate) struct ConnectionState {
     pub(crate) sequences: u64,
     /// Its role or database is read-only by default, though its server is not.
     pub(crate) is_read_only_account: bool,
+    /// The custom settings that it may have seen.
+    pub(crate) names: SettingNames,
+    /// The session whose plans it has; 0 = none.
+    pub(crate) planned_by: u32,
+    /// Settings that decide what literals mean have changed since its plans were discarded last.
+    pub(crate) has_other_literals: bool,
+    /// An event trigger has run at its login.
+    pub(crate) has_login_trigger: bool,
+    /// What it has said of itself behind its login, which a reset must bring back.
+    at_login: Vec<u8>,
     /// As reported last, in the order in which they first came.
     report: Vec<ReportedParameter>,
     /// To cancel what it runs; `None` for servers that tell no key.
@@ -84,6 +95,9 @@ pub(crate) enum BackendError {
     /// The socket.
     #[error("{0}")]
     Io(#[from] std::io::Error),
+    /// A reset has not brought back the state of the login.
+    #[error("a reset does not restore the state of its login")]
+    NotRestored,
     /// It closed.
     #[error("server closed the connection unexpectedly")]
     Closed,
@@ -157,7 +171,7 @@ impl ConnectionState {
     /// DISCARD ALL has been done on it.
     pub(crate) fn forget(&mut self) {
         self.prepared.clear();
-        self.sequences = 0;
+        (self.sequences, self.planned_by) = (0, 0);
     }
 }
 

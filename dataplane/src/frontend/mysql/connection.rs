@@ -18,6 +18,10 @@ impl MysqlSession {
         if !server.state.kills.is_empty() {
             return self.begin(Task::GiveBack(server));
         }
+        if !self.state.affinity.tickets.is_empty() {
+            let reasons = self.state.affinity.reasons();
+            self.state.affinity.tickets.retain(reasons.iter().copied());
+        }
         if !self.state.affinity.any() {
             return self.release(server);
         }
@@ -82,7 +86,15 @@ impl MysqlSession {
         const OF_STATEMENT: &str =
             "SELECT LAST_INSERT_ID(), LAST_INSERT_ID(0) FROM (SELECT 1) AS t LIMIT 1";
         const OF_SESSION: &str = "SELECT LAST_INSERT_ID(), RELEASE_ALL_LOCKS() LIMIT 1";
-        let needs_reset = server.state.traces == Traces::OfSession;
+        // A connection that is never shared is never reset.
+        let needs_reset = server.state.traces == Traces::OfSession
+            && self
+                .ctx
+                .config()
+                .mysql
+                .hostgroups
+                .of(server.hostgroup())
+                .multiplex;
         let taken = Box::pin(async {
             let row = if needs_reset {
                 server.select_row(OF_SESSION).await?
@@ -112,7 +124,7 @@ impl MysqlSession {
         if needs_reset && locks.as_deref() != Some("0") {
             tracing::warn!(
                 client = %self.link.peer_addr(),
-                "session ends: a routine has taken a lock, which was lost with the server connection; a rule with multiplex=0 for the \
+                "session ends: a statement has taken a lock unnoticed, which was lost with the server connection; a rule with multiplex=0 for the \
                  statement keeps the connection"
             );
             self.session.signal(Signal::Kill);
@@ -135,6 +147,7 @@ impl MysqlSession {
 
     /// At the end, and at COM_RESET_CONNECTION: the connection goes back clean, or is closed.
     pub(super) async fn give_up_connection(&mut self) {
+        self.parked.clear();
         let Some(mut held) = self.held.take().filter(|held| held.is_current()) else {
             return;
         };

@@ -57,10 +57,11 @@ impl Inspect for MysqlSession {
             local: *server.link.local_addr(),
             id: Some(server.state.thread_id),
         });
+        row.pins = ties.tickets.causes().collect();
         let flags = [
             (ties.tables, 0x10),
             (ties.locks, 0x40),
-            (ties.state || ties.by_rule, 0x80),
+            (ties.state || ties.by_rule || ties.hidden.is_some(), 0x80),
             (ties.found_rows, 0x200),
             (ties.warnings, 0x1000),
         ];

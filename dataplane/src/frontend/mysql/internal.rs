@@ -26,12 +26,13 @@ impl MysqlSession {
                 "conn": {
                     "MultiplexDisabled": affinity.beyond_transaction(),
                     "auto_increment_delay_token": affinity.insert_id,
+                    "pins": affinity.reasons(),
                     "status": {
                         "found_rows": affinity.found_rows,
                         "get_lock": affinity.locks,
                         "has_warnings": affinity.warnings,
                         "lock_tables": affinity.tables,
-                        "no_multiplex": affinity.state || affinity.by_rule,
+                        "no_multiplex": affinity.state || affinity.by_rule || affinity.hidden.is_some(),
                     },
                 },
             })

@@ -178,7 +178,11 @@ impl ClientLogin {
         Box::new(MysqlSession {
             key: pool_key(&pool, &identity.user.name, capabilities, charset),
             pool,
-            server_login: ServerLogin { proof, charset },
+            server_login: ServerLogin {
+                proof,
+                charset,
+                born: 0,
+            },
             state,
             link,
             kept_until: 0,
@@ -187,6 +191,8 @@ impl ClientLogin {
             ctx,
             default_hostgroup: DefaultHostgroup::new(&identity.user),
             last_write: LastWrite::default(),
+            sharing: crate::sharing::Lookup::new(identity.user.sharing),
+            parked: Vec::new(),
             identity,
             capabilities,
             held: None,

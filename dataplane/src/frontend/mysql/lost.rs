@@ -95,10 +95,23 @@ impl MysqlSession {
         }
     }
 
+    /// A command's wait for the catalog is interrupted. The connection in hand stays as it is.
+    pub(super) fn on_interrupted_wait(
+        &mut self,
+        unit: PendingCommand,
+        interruption: Interruption,
+    ) -> Next {
+        match interruption {
+            // Sending it finds out what that means.
+            Interruption::Signal(Signal::ServerGone | Signal::Stalled) => self.run(unit),
+            _ => self.on_no_connection(unit, NoConnection::Interrupted(interruption)),
+        }
+    }
+
     /// There is no connection for it.
     pub(super) fn on_no_connection(&mut self, unit: PendingCommand, reason: NoConnection) -> Next {
         self.ctx.stats(Protocol::Mysql).acquire_failed.add(1);
-        let error = match reason {
+        let mut error = match reason {
             NoConnection::Unavailable(error) => error,
             NoConnection::Interrupted(Interruption::Signal(Signal::KillQuery)) => {
                 return self.fail(unit, |client, sequence| {
@@ -107,6 +120,7 @@ impl MysqlSession {
             }
             NoConnection::Interrupted(_) => return Next::End,
         };
+        self.ctx.shared().pins.explain(Protocol::Mysql, &mut error);
         tracing::warn!(cause = error.cause(), client = %self.link.peer_addr(), "no server connection: {error}");
         // Of a write, 2013 would say that the outcome is unknown.
         let is_lost_read = unit.is_repeated && unit.traits.only_reads();

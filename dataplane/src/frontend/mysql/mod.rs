@@ -27,6 +27,7 @@ mod reply;
 mod run;
 mod set;
 mod settle;
+mod sharing;
 mod show;
 mod statement;
 mod users;
@@ -51,6 +52,7 @@ use crate::intern::Interner;
 use crate::pool::{Pool, PoolKey, PooledConnection};
 use crate::session::DefaultHostgroup;
 use crate::session::mysql::state::SessionState;
+use crate::sharing::{Lookup, View};
 use crate::worker::WorkerContext;
 use crate::worker::session::{SessionGuard, Signal};
 use lost::LossCause;
@@ -94,6 +96,8 @@ struct MysqlSession {
     held: Option<PooledConnection<Mysql>>,
     /// Tick at which it is given back, if it is kept for a soft reason.
     kept_until: u64,
+    sharing: Lookup,
+    parked: Vec<sharing::Parked>,
     phase: Phase,
 }
 
@@ -120,6 +124,8 @@ enum Task {
     Run(PendingCommand, Option<PooledConnection<Mysql>>),
     /// Runs a read again that has lost its connection to this server, unless it was killed there.
     RunUnlessKilled(PendingCommand, Server),
+    /// Waits for the catalog by which a command is judged.
+    AwaitCatalog(PendingCommand, Rc<View>),
     /// Asks a server what its answer could not tell.
     Ask(Box<RunningCommand>, SessionChanges),
     /// Gives a connection back on which something may be left.
@@ -204,6 +210,7 @@ impl Session for MysqlSession {
         let next = match *task {
             Task::Run(unit, server) => self.prepare_and_send(unit, server).await,
             Task::RunUnlessKilled(unit, server) => self.run_unless_killed(unit, &server).await,
+            Task::AwaitCatalog(unit, view) => self.await_catalog(unit, view).await,
             Task::Ask(running, changed) => self.ask_for_changes(running, changed).await,
             Task::GiveBack(server) => self.give_back(server).await,
             Task::Kill {

@@ -25,7 +25,7 @@ use crate::frontend::drive::Next;
 use crate::pipeline::reader::ReadRoute;
 use crate::pipeline::scan::KnownStatement;
 use crate::pool::snapshot::Snapshot;
-use crate::pool::{self, PooledConnection};
+use crate::pool::{self, Dialect as _, PooledConnection};
 use crate::rules::Multiplex;
 use crate::session::mysql::affinity::StatementTraits;
 use crate::session::mysql::state::SessionState;
@@ -53,6 +53,8 @@ pub(super) struct PendingCommand {
     pub(super) started: Option<u64>,
     /// `timeout` of its rules.
     pub(super) timeout: Option<u32>,
+    /// Why stored code pins the session behind it.
+    pub(super) pin: Option<&'static str>,
     /// It runs for the second time, which is the last.
     pub(super) is_repeated: bool,
     /// The server that has failed it.
@@ -162,7 +164,7 @@ impl ServerCommand {
 
 impl MysqlSession {
     /// Runs a command on a server: at once if a connection is at hand that lacks nothing, as usually.
-    pub(super) fn run(&mut self, unit: PendingCommand) -> Next {
+    pub(super) fn dispatch(&mut self, unit: PendingCommand) -> Next {
         if let Some(changes) = unit
             .changes()
             .filter(|changes| unit.hostgroup_ignores(changes))
@@ -194,7 +196,8 @@ impl MysqlSession {
         let is_fit = if unit.on_held {
             server.is_quiet() && is_ready(&server)
         } else {
-            is_ready(&server) || server.prefer(is_ready)
+            is_ready(&server)
+                || server.prefer(|other| is_ready(other) && Mysql::fits(other, &self.server_login))
         };
         if is_fit {
             self.send_to_server(server, unit)
@@ -338,8 +341,10 @@ impl MysqlSession {
             schema.clone_into(&mut goal.schema);
         }
         let can_become = |server: &Backend| server.state.settings.can_become(&goal);
-        let is_fit =
-            !unit.has_lost(Effects::NEXTVAL) && (can_become(server) || server.prefer(can_become));
+        let is_fit = !unit.has_lost(Effects::NEXTVAL)
+            && (can_become(server)
+                || server
+                    .prefer(|other| can_become(other) && Mysql::fits(other, &self.server_login)));
         is_fit || self.reset(server).await && can_become(server)
     }
 

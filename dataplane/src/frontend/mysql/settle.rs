@@ -153,10 +153,21 @@ impl MysqlSession {
             return Next::End;
         }
         if !matches!(unit.command, ServerCommand::Prepare { .. }) {
-            self.note_affinity(server, unit, answer, failed, changed);
+            let untracked = changed.untracked && !self.is_proved_call(unit);
+            self.note_affinity(
+                server,
+                unit,
+                answer,
+                failed,
+                SessionChanges {
+                    untracked,
+                    ..changed
+                },
+            );
             self.note_insert_id(server, unit, answer, failed);
         }
         self.note_prepared(server, unit, answer);
+        self.note_stored_code(server, unit, answer);
         let rows = RowCounts {
             affected: answer.rows_affected,
             sent: answer.rows,
@@ -299,10 +310,7 @@ impl MysqlSession {
             && sent
                 .effects
                 .intersects(Effects::CONNECTION_ID | Effects::AMBIGUOUS);
-        if sent.is_opaque()
-            || affinity.by_rule
-            || failed == Failed::Yes && sent.effects.intersects(Effects::PINS)
-        {
+        if affinity.by_rule || failed == Failed::Yes && sent.effects.intersects(Effects::PINS) {
             server.state.leave(Traces::OfSession);
         }
     }

@@ -110,6 +110,7 @@ impl MysqlSession {
             config,
             started,
             timeout: run.timeout,
+            pin: None,
             is_repeated: false,
             avoid: None,
             read: run.read,
@@ -242,7 +243,9 @@ impl MysqlSession {
         let (config, facts) = (self.ctx.config(), KnownStatement::new(facts));
         let held = self.held.as_ref().map(|held| held.hostgroup());
         let hostgroup = match facts.command.as_deref() {
-            Some(MysqlCommand::Use(schema)) if !self.state.affinity.hard() => {
+            Some(MysqlCommand::Use(schema))
+                if !self.state.affinity.hard() || self.state.affinity.is_only_hidden() =>
+            {
                 let origin = self.ctx.origin_in(&self.state.origin, schema);
                 destination_for(&config.mysql, &origin, b"", &facts)
             }
@@ -260,6 +263,7 @@ impl MysqlSession {
             config,
             started: None,
             timeout: None,
+            pin: None,
             is_repeated: false,
             avoid: None,
             read: ReadRoute::default(),
@@ -350,16 +354,22 @@ impl SessionFacts for Sender<'_> {
             _ => &MysqlSet::Untracked,
         };
         let ties = &session.state.affinity;
-        let affinity = if ties.beyond_transaction() && !ties.transaction {
-            Affinity::SessionState
-        } else if ties.hard()
-            || matches!(set, MysqlSet::Settings(_))
-            || ties.concerns(&traits) && only_asks(facts, traits, ties.routine)
-        {
-            Affinity::Transaction
-        } else {
-            Affinity::None
+        let wanted = || {
+            rules
+                .destination
+                .unwrap_or_else(|| session.default_hostgroup(config))
         };
+        let asks = || ties.concerns(&traits) && only_asks(facts, traits, ties.routine);
+        let affinity =
+            if ties.hidden.is_some() && session.may_park(side, facts.class, wanted()) && !asks() {
+                Affinity::None
+            } else if ties.beyond_transaction() && !ties.transaction {
+                Affinity::SessionState
+            } else if ties.hard() || matches!(set, MysqlSet::Settings(_)) || asks() {
+                Affinity::Transaction
+            } else {
+                Affinity::None
+            };
         // A server that takes no new work, or a connection that is retired or has an older `init_connect`, keeps only what cannot run elsewhere.
         let must_stay = || {
             ties.hard()

@@ -153,7 +153,12 @@ impl MysqlSession {
         let origin = self.ctx.origin(&self.link, &user.name, schema);
         self.session.set_origin(&origin);
         self.key = pool_key(&self.pool, &user.name, self.capabilities, charset);
-        self.server_login = ServerLogin { proof, charset };
+        self.server_login = ServerLogin {
+            proof,
+            charset,
+            born: 0,
+        };
+        self.sharing = crate::sharing::Lookup::new(user.sharing);
         let of_login = SessionState::new(
             origin,
             charset,

@@ -128,14 +128,9 @@ impl PgsqlSession {
         } else {
             self.route_by_all(config, &mut unit, &others);
         }
-        self.judge_functions(
-            config,
-            &mut unit,
-            [&first]
-                .into_iter()
-                .chain(&others)
-                .map(|text| &*text.scanned),
-        );
+        for text in [&first].into_iter().chain(&others) {
+            unit.note_text(&text.scanned);
+        }
         Continue(unit)
     }
 
@@ -201,11 +196,15 @@ impl PgsqlSession {
     /// This text with these types, read once.
     pub(super) fn text(&self, config: &Snapshot, sql: &[u8], types: &[u8]) -> Rc<StatementText> {
         // What is not ASCII is another text to a client of another encoding.
-        let encoding = if sql.is_ascii() {
-            None
-        } else {
-            self.state.settings.get("client_encoding")
-        };
+        let encoding = self
+            .state
+            .settings
+            .get("client_encoding")
+            .filter(|_| !sql.is_ascii());
+        // And so is a backslash where it escapes.
+        let legacy = (self.has_backslash_escapes() && sql.contains(&b'\\'))
+            .then(|| format!("{encoding:?}\\"));
+        let encoding = legacy.as_deref().or(encoding);
         let describe = || StatementText {
             id: next_id(),
             sql: sql.into(),

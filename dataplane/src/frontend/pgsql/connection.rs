@@ -17,13 +17,14 @@ use super::run::Unit;
 use super::{
     AttachedServer, End, Exchange, PgsqlIdentity, PgsqlSession, Phase, TransactionChanges, shutdown,
 };
-use crate::backend::pgsql::Pgsql;
+use crate::backend::pgsql::{PgBackend, Pgsql};
 use crate::config::Protocol;
 use crate::consistency;
 use crate::pool::snapshot::Snapshot;
 use crate::pool::{AcquireError, ConnectionRequest, Dialect as _, PooledConnection};
 use crate::session::pgsql::pending::OnSuccess;
 use crate::session::pgsql::pins::{Pin, PinSet};
+use crate::sharing::View;
 use crate::worker::session::{Interruption, NoConnection, SessionGuard, Signal};
 use crate::worker::vacate::Vacating;
 
@@ -71,6 +72,11 @@ impl PgsqlSession {
                 sequences.are_at(other.state.sequences) && Pgsql::fits(other, login)
             });
         }
+        // A connection that learns its names would fit fewer clients afterwards.
+        let has_names = |other: &PgBackend| login.names.is_within(&other.state.names);
+        if !has_names(&conn) && !effects.contains(Effects::LAST_INSERT_ID) {
+            conn.prefer(|other| has_names(other) && Pgsql::fits(other, login));
+        }
         self.server = Some(Box::new(AttachedServer {
             conn,
             rest: None,
@@ -81,6 +87,8 @@ impl PgsqlSession {
             cancellation: None,
             awaits_write: false,
             pins: PinSet::default(),
+            tickets: Default::default(),
+            unread: Default::default(),
             is_doubtful: false,
             listens: None,
             transaction: TransactionChanges::default(),
@@ -89,6 +97,15 @@ impl PgsqlSession {
 
     /// Gets a connection for the unit at the front, or waits until a cancel request cannot hit it any more. A failure is the unit's answer.
     pub(super) async fn acquire(&mut self) -> Result<(), End> {
+        if let Phase::Waiting(unit) = &mut self.phase {
+            if let Some(terminated) = unit.terminated.take() {
+                self.fail_if_ended_on_purpose(*terminated).await;
+                return Ok(());
+            }
+            if let Some(view) = unit.catalog.clone() {
+                return self.await_catalog(&view).await;
+            }
+        }
         if let Some(server) = &mut self.server {
             if let Some(request) = server.conn.cancel.take() {
                 let _is_over = request.await;
@@ -119,12 +136,30 @@ impl PgsqlSession {
             Err(NoConnection::Interrupted(Interruption::Signal(Signal::Kill))) => {
                 return Err(End::Fatal(shutdown()));
             }
-            Err(error) => {
+            Err(mut error) => {
+                if let NoConnection::Unavailable(error) = &mut error {
+                    self.ctx.shared().pins.explain(Protocol::Pgsql, error);
+                }
                 self.ctx.stats(Protocol::Pgsql).acquire_failed.add(1);
                 self.fail_front(&acquire_error(&error));
             }
         }
         Ok(())
+    }
+
+    /// The unit at the front waits until it can be judged.
+    async fn await_catalog(&mut self, view: &View) -> Result<(), End> {
+        let ctx = Rc::clone(&self.ctx);
+        let ready = pin!(view.ready(&ctx));
+        if self.has_said_goodbye() {
+            ready.await;
+            return Ok(());
+        }
+        match self.guard.watch(&mut self.link, ready).await {
+            Ok(()) => Ok(()),
+            Err(Interruption::ClientGone) => Err(End::Quiet),
+            Err(Interruption::Signal(signal)) => self.on_signal(signal),
+        }
     }
 
     /// The message at the front is the one that cannot be answered: its error, and the way on from there.
@@ -172,7 +207,15 @@ impl PgsqlSession {
         {
             return;
         }
+        if server.pins.has(Pin::Unread)
+            && let Some(question) = server.question_of_settings()
+        {
+            return self.send_internal_command(OnSuccess::ReadSettings, |out| {
+                frontend::query(out, question.as_bytes())
+            });
+        }
         if !server.pins.is_empty() {
+            server.tickets.retain(server.pins.names());
             // Only the server knows: a lock is given back as often as it was taken, a dropped table was not the temporary one, a transaction with all
             // that it made was rolled back.
             if std::mem::take(&mut server.is_doubtful)
@@ -214,7 +257,7 @@ impl PgsqlSession {
             return;
         }
         // Which no reset surely ends.
-        if pins.has(Pin::Hidden) {
+        if pins.outlive_reset() {
             return;
         }
         driver::spawn(async move {

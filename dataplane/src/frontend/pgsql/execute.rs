@@ -3,12 +3,11 @@
 use std::ops::ControlFlow::Break;
 use std::rc::Rc;
 
-use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::{HEADER_LENGTH, Header};
 use quorumsql_wire::pgsql::frontend::{self, Bind, FrontendMessage, Parse, Target};
 use quorumsql_wire::pgsql::sqlstate;
-use quorumsql_wire::sql::{Effects, SessionChange, SettingValue, StatementClass};
+use quorumsql_wire::sql::{Effects, SessionChange, StatementClass};
 
 use super::messages::{Handled, MessageStep, Passing, decode, drop_message, forward, violation};
 use super::reply::{has_reserved_name, reserved_name_error, timer};
@@ -227,20 +226,22 @@ impl PgsqlSession {
             // What it does is not followed.
             return server.pins.add(Pin::Hidden);
         }
-        let is_bound = |change: &SessionChange| {
-            matches!(change, SessionChange::Set(_, SettingValue::Bound(_)))
-        };
-        let changes = text.scanned.changes.iter().any(is_bound).then(|| {
-            let values = bind
-                .arguments()
-                .map(|arguments| arguments.values)
-                .unwrap_or_default();
-            text.scanned
-                .changes
-                .iter()
-                .map(|change| change.bind(&values))
-                .collect()
-        });
+        let changes = text
+            .scanned
+            .changes
+            .iter()
+            .any(SessionChange::is_bound)
+            .then(|| {
+                let values = bind
+                    .arguments()
+                    .map(|arguments| arguments.values)
+                    .unwrap_or_default();
+                text.scanned
+                    .changes
+                    .iter()
+                    .map(|change| change.bind(&values))
+                    .collect()
+            });
         self.state.portals.push(Portal {
             name: bind.portal.into(),
             text,
@@ -264,8 +265,9 @@ impl PgsqlSession {
             return self.expect(PendingResponse::new(Expects::Execute));
         };
         let config = self.config();
+        let (text, changes, multiplex) = (Rc::clone(text), changes.clone(), *multiplex);
         let timer = timer(&config, &text.scanned);
-        let on_success = self.text_effects(&config, &text.scanned, changes.clone(), *multiplex);
+        let on_success = self.text_effects(&config, &text.scanned, changes, multiplex);
         let Some(server) = &mut self.server else {
             return;
         };
@@ -275,22 +277,23 @@ impl PgsqlSession {
             ..PendingResponse::new(Expects::Execute)
         });
         server.conn.begin_write(text.scanned.class);
-        // Outside a transaction block CALL and DO may commit or roll back what the batch has set, and nothing tells.
-        let may_end = matches!(
-            text.scanned.class,
-            StatementClass::Call | StatementClass::Other
-        ) && !server.unit.begins;
+        // CALL and DO may commit or roll back what the batch has set, and nothing tells.
         let sets = server
             .unit
             .effects
             .intersects(Effects::SESSION_SETTING | Effects::SET_CONFIG);
-        if may_end && sets && server.conn.status == TransactionStatus::Idle {
-            server.pins.add(Pin::Set);
+        if sets
+            && matches!(
+                text.scanned.class,
+                StatementClass::Call | StatementClass::Other
+            )
+        {
+            server.doubt_transaction(&self.state.settings);
         }
         if text.scanned.effects.contains(Effects::READS_CLIENT) {
             server.exchange = Exchange::CopyExpected;
         } else if text.scanned.class == StatementClass::Ddl {
-            self.vacate_for(&Rc::clone(text).sql);
+            self.vacate_for(&text.sql);
         }
     }
 

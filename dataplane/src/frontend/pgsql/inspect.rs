@@ -32,7 +32,11 @@ impl Inspect for PgsqlSession {
     fn describe(&self, row: &mut SessionRow) {
         row.command = "Sleep";
         let Some(AttachedServer {
-            conn, unit, pins, ..
+            conn,
+            unit,
+            pins,
+            tickets,
+            ..
         }) = self.server.as_deref()
         else {
             return;
@@ -55,6 +59,7 @@ impl Inspect for PgsqlSession {
             local: *conn.link.local_addr(),
             id,
         });
+        row.pins = tickets.causes().collect();
         let flags = [
             (pins.has(Pin::Prepare), 0x8),
             (pins.has(Pin::Temporary), 0x20),

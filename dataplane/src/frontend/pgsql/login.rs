@@ -19,13 +19,14 @@ use super::{PendingLogin, PgsqlIdentity, PgsqlSession, SessionState, shutdown};
 use crate::backend::pgsql::messages::MessageReader;
 use crate::backend::pgsql::{Login, nonce};
 use crate::client_limits::Permit;
-use crate::config::{Protocol, User};
+use crate::config::{Protocol, User, UserSharing};
 use crate::consistency::LastWrite;
 use crate::frontend::{accept_tls, login_with_timeout, read_proxy_header};
 use crate::logins::REFUSAL_TICKS;
 use crate::pool::KeyParts;
 use crate::session::DefaultHostgroup;
 use crate::session::pgsql::settings::{APPLICATION_NAME, Settings};
+use crate::sharing::Lookup;
 use crate::stats::Counter;
 use crate::tls::{ALPN_POSTGRESQL, ClientTls};
 use crate::worker::WorkerContext;
@@ -106,6 +107,7 @@ pub(super) async fn log_in(pending: Box<PendingLogin>) -> Option<Box<PgsqlSessio
         output: None,
         phase,
         server: None,
+        parked: Vec::new(),
         lost: None,
         last_write: LastWrite::default(),
         deadline,
@@ -158,7 +160,7 @@ async fn dialogue(
         return Err(ErrorFields::fatal(sqlstate::FEATURE_NOT_SUPPORTED, text).into());
     }
     let (pool, origin) = (ctx.pool(), ctx.origin(link, &name, &database));
-    let identity = PgsqlIdentity {
+    let mut identity = PgsqlIdentity {
         worker,
         key: pool.key(KeyParts {
             user: name,
@@ -169,13 +171,23 @@ async fn dialogue(
         pool,
         login: Login {
             password: user.password.clone(),
-            born: ctx.logins.new_defaults.load(Ordering::Relaxed),
+            takes_any_names: user.sharing == UserSharing::Always,
+            ..Login::default()
         },
         origin,
         default_hostgroup: DefaultHostgroup::new(&user),
         start,
+        has_legacy_strings: false,
+        sharing: Lookup::new(user.sharing),
         _places: places,
     };
+    // The reader of the catalog also notices what has changed of the account.
+    if let Some(view) = identity.view(ctx, &ctx.config(), user.default_hostgroup)
+        && !identity.has_catalog(ctx, &view)
+    {
+        view.ready(ctx).await;
+    }
+    identity.login.born = ctx.logins.new_defaults.load(Ordering::Relaxed);
     backend::authentication_ok(&mut out);
     welcome(
         link,
@@ -186,6 +198,8 @@ async fn dialogue(
         &mut out,
     )
     .await?;
+    const LEGACY: &[u8] = b"standard_conforming_strings\0off\0";
+    identity.has_legacy_strings = out.windows(LEGACY.len()).any(|part| part == LEGACY);
     backend::backend_key_data(&mut out, session.id(), &new_key(session)?);
     backend::ready_for_query(&mut out, TransactionStatus::Idle);
     session.logged_in();

@@ -62,9 +62,10 @@ impl PgsqlSession {
         if self.repeat_after_loss(&cause) {
             return Ok(());
         }
-        let Some(server) = self.server.take().map(|server| *server) else {
+        let Some(mut server) = self.server.take().map(|server| *server) else {
             return Ok(());
         };
+        server.lose_unread();
         let is_unsent = self.phase.waiting().is_some() && !server.is_kept();
         let (is_replaceable, may_commit) = (server.is_replaceable(), server.may_commit());
         if let Some(before) = server.transaction.before {
@@ -143,7 +144,7 @@ impl PgsqlSession {
     #[cold]
     pub(super) fn on_lost_message(
         &mut self,
-        config: &Snapshot,
+        config: &std::rc::Rc<Snapshot>,
         header: Header,
         input: &[u8],
     ) -> Handled {
@@ -167,6 +168,15 @@ impl PgsqlSession {
         let begins_another = facts
             .as_ref()
             .is_some_and(|facts| facts.effects.contains(Effects::CHAIN));
+        // A server takes the ROLLBACK with a warning, and runs the rest.
+        let rolls_back_first = facts.as_ref().is_some_and(|facts| {
+            facts.statements > 1
+                && facts.first == StatementClass::Transaction(Transaction::Rollback)
+        });
+        if rolls_back_first && !begins_another && header.tag == b'Q' {
+            self.lost = None;
+            return self.on_query(config, header, input);
+        }
         match facts.map(|facts| facts.class) {
             Some(StatementClass::Transaction(Transaction::Rollback))
                 if !begins_another && header.tag == b'Q' =>

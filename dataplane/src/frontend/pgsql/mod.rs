@@ -13,7 +13,7 @@ mod connection;
 mod deadline;
 mod execute;
 mod failover;
-mod functions;
+
 mod inspect;
 mod kill;
 mod login;
@@ -29,7 +29,10 @@ mod reply;
 mod run;
 mod sequences;
 mod settle;
+mod sharing;
 mod statement;
+mod terminated;
+mod unread;
 mod welcome;
 mod worker;
 
@@ -40,6 +43,7 @@ use std::sync::Arc;
 use quorumsql_io::{Chunk, Link, driver};
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
+use quorumsql_wire::pgsql::frontend::{self, Target};
 use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::SessionChange;
 
@@ -54,10 +58,13 @@ use crate::origin::Origin;
 use crate::pool::{Dialect as _, Pool, PoolKey, PooledConnection};
 use crate::rules::Multiplex;
 use crate::session::DefaultHostgroup;
+use crate::session::pgsql::names::SettingNames;
 use crate::session::pgsql::pending::{Expects, OnSuccess, PendingResponse};
 use crate::session::pgsql::pins::PinSet;
-use crate::session::pgsql::prepared::{Names, StatementText};
+use crate::session::pgsql::prepared::{Names, ServerName, StatementText, next_id};
 use crate::session::pgsql::settings::Settings;
+use crate::sharing::Lookup;
+use crate::sharing::pins::PinTickets;
 use crate::worker::WorkerContext;
 use crate::worker::session::SessionGuard;
 use crate::worker::vacate::Vacating;
@@ -68,6 +75,7 @@ use repeat::Replay;
 use reply::LocalBatch;
 use run::Unit;
 use sequences::Sequences;
+use unread::Unread;
 use worker::PgWorker;
 
 /// Longest message but for statements, their values and data; a batch is looked at twice so far ahead.
@@ -117,6 +125,8 @@ struct PgsqlSession {
     phase: Phase,
     /// In a box, so that an idle client does not pay for it.
     server: Option<Box<AttachedServer>>,
+    /// Connections that stored code may have left state on, while statements go to other domains.
+    parked: Vec<AttachedServer>,
     lost: Option<LostTransaction>,
     deadline: Deadline,
     last_write: LastWrite,
@@ -129,6 +139,8 @@ struct SessionState {
     settings: Settings,
     /// The `application_name` that it has read last.
     told_name: Box<[u8]>,
+    /// The custom settings that it has surely defined: each connection is to know them.
+    made_names: SettingNames,
     statements: Names,
     sequences: Sequences,
     /// What was bound in the open transaction. Kept here so that its memory serves the next.
@@ -145,6 +157,9 @@ struct PgsqlIdentity {
     default_hostgroup: DefaultHostgroup,
     /// What it asked for at start-up.
     start: Settings,
+    /// `standard_conforming_strings` is off by the settings of its role or database.
+    has_legacy_strings: bool,
+    sharing: Lookup,
     _places: (Permit, Permit),
 }
 
@@ -201,6 +216,9 @@ struct AttachedServer {
     /// The unit in flight is a write to a fence, and has not failed.
     awaits_write: bool,
     pins: PinSet,
+    /// The statements that have made them.
+    tickets: PinTickets,
+    unread: Unread,
     /// Pins may be over since the server was asked last.
     is_doubtful: bool,
     listens: Option<ListenStart>,
@@ -245,15 +263,20 @@ struct Cancellation {
 struct TransactionChanges {
     /// The session's settings before the first change.
     before: Option<Settings>,
-    has_savepoint: bool,
+    /// It has had a savepoint or a procedure: its end does not tell what becomes of its settings.
+    is_opaque: bool,
+    /// The parameters that it has set before that; empty = all.
+    changed: Vec<String>,
+    /// Shared statements that it has used under other settings than theirs.
+    spoiled: Vec<u64>,
     /// It has set DateStyle, perhaps one half of it.
     sets_date_style: bool,
     /// Parameters that have values for this transaction only.
     local: Vec<String>,
     /// It has made or changed functions, which nobody else sees yet.
     has_new_functions: bool,
-    /// When others had changed functions last, as it began.
-    functions_changed: u64,
+    /// It may have changed stored code.
+    has_ddl: bool,
     /// It has changed what new sessions begin with.
     redefines: bool,
 }
@@ -462,6 +485,20 @@ impl PgsqlSession {
         if let Some(server) = &mut self.server {
             server.conn.due.push(response);
         }
+    }
+
+    /// Sends a statement of our own. Unlike a Query, it leaves the client's unnamed portal open.
+    #[cold]
+    fn send_own_statement(&mut self, sql: &str) {
+        let name = ServerName::of(next_id());
+        self.send_internal_command(OnSuccess::Nothing, |out| {
+            frontend::parse(out, &name, sql.as_bytes(), b"");
+            frontend::bind(out, &name, &name, &[0; 6]);
+            frontend::execute(out, &name, 0);
+            frontend::close(out, Target::Portal, &name);
+            frontend::close(out, Target::Statement, &name);
+            frontend::sync(out);
+        });
     }
 
     /// Sends commands of our own, which yield one ReadyForQuery.

@@ -10,16 +10,45 @@ use quorumsql_wire::pgsql::frontend::{self, Target};
 use quorumsql_wire::pgsql::sqlstate;
 use quorumsql_wire::sql::StatementClass;
 
-use super::PgsqlSession;
 use super::batch::unknown_statement;
 use super::messages::MessageStep;
+use super::{AttachedServer, PgsqlSession};
 use crate::pool::snapshot::Snapshot;
 use crate::session::pgsql::pending::{Expects, OnSuccess, PendingResponse};
 use crate::session::pgsql::pins::Pin;
 use crate::session::pgsql::prepared::{
     ParsedStatement, PreparedStatement, ServerName, StatementText, is_ours, next_id,
 };
-use crate::session::pgsql::settings::{SET, encode_step};
+use crate::session::pgsql::settings::{SET, encode_step, means_literals};
+
+impl AttachedServer {
+    /// By which key the connection holds a statement for this session. A server reads the text again
+    /// whenever a table changes, under the settings of that moment. So what runs under other settings
+    /// than it was prepared with is not left to other clients.
+    #[inline]
+    fn key_for(&mut self, statement: &PreparedStatement) -> u64 {
+        let Some(parsed) = statement
+            .parsed
+            .as_ref()
+            .filter(|parsed| !parsed.is_private && !parsed.text.says_all())
+        else {
+            return statement.key();
+        };
+        let has_local = self
+            .transaction
+            .local
+            .iter()
+            .any(|name| means_literals(name));
+        if has_local || self.pins.has(Pin::Unread) || self.conn.due.may_change_literals() {
+            if !self.transaction.spoiled.contains(&parsed.id) {
+                self.transaction.spoiled.push(parsed.id);
+            }
+        } else if !self.conn.state.settings.reads_literals_as(&parsed.settings) {
+            return statement.private_key();
+        }
+        parsed.id
+    }
+}
 
 impl PgsqlSession {
     /// What the client means by the name of a statement, and by which name the server knows it;
@@ -40,19 +69,17 @@ impl PgsqlSession {
         let text = Rc::clone(&statement.text);
         let allowed = self.evaluate_in_batch(config, &text);
         self.or_refuse(allowed, header)?;
-        let Some(server) = &self.server else {
+        let Some(server) = &mut self.server else {
             return Break(MessageStep::Hold);
         };
+        let key = server.key_for(&statement);
         let (due, held) = (&server.conn.due, &server.conn.state.prepared);
         if name.is_empty() && due.unnamed().unwrap_or(held.unnamed) == statement.id() {
             return Continue((None, Some(text)));
         }
-        let there = match due
-            .number_of(statement.key())
-            .or_else(|| held.find(statement.key()))
-        {
+        let there = match due.number_of(key).or_else(|| held.find(key)) {
             Some(number) => ServerName::of(number),
-            None => self.parse_again(&statement, header)?,
+            None => self.parse_again(&statement, key, header)?,
         };
         Continue((Some(there), Some(text)))
     }
@@ -63,6 +90,7 @@ impl PgsqlSession {
     fn parse_again(
         &mut self,
         statement: &PreparedStatement,
+        key: u64,
         header: Header,
     ) -> ControlFlow<MessageStep, ServerName> {
         let Some(server) = &self.server else {
@@ -75,7 +103,9 @@ impl PgsqlSession {
         let have = server.conn.state.settings.of_texts();
         let is_plain = statement.text.says_all();
         // What was set out of sight could not be restored.
-        let is_unknown = server.pins.has(Pin::Set) || server.pins.has(Pin::Hidden);
+        let is_unknown = [Pin::Set, Pin::Hidden, Pin::Unread]
+            .into_iter()
+            .any(|pin| server.pins.has(pin));
         let want = if is_plain || is_unknown || statement.text.scanned.class == StatementClass::Set
         {
             &have
@@ -103,7 +133,7 @@ impl PgsqlSession {
             ));
         }
         self.set_all(steps);
-        let there = self.parse(statement.key(), &statement.text.sql, &parsed.types);
+        let there = self.parse(key, &statement.text.sql, &parsed.types);
         self.set_all(have.align_literals(want));
         if is_plain {
             return Continue(there);
@@ -112,10 +142,10 @@ impl PgsqlSession {
             frontend::describe(out, Target::Statement, &there);
             frontend::flush(out);
         });
-        let ParsedStatement { id, rows, .. } = **parsed;
+        let ParsedStatement { rows, .. } = **parsed;
         self.expect(PendingResponse::own(
             Expects::Describe,
-            OnSuccess::Compare { key: id, rows },
+            OnSuccess::Compare { key, rows },
         ));
         Break(MessageStep::Hold)
     }

@@ -3,11 +3,14 @@
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
 
+use crate::pipeline::scan::KnownStatement;
+use crate::pool::KeyParts;
+use crate::session::pgsql::settings::APPLICATION_NAME;
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::frame::{HEADER_LENGTH, Header};
 use quorumsql_wire::pgsql::frontend::FrontendMessage;
 use quorumsql_wire::pgsql::sqlstate;
-use quorumsql_wire::sql::StatementClass;
+use quorumsql_wire::sql::{SessionChange, StatementClass};
 
 use super::PgsqlSession;
 use super::messages::{Handled, MessageStep, decode, forward, violation};
@@ -105,9 +108,35 @@ impl PgsqlSession {
         unit.repeat_on = RepeatOn::of(unit.class, unit.effects);
         unit.follow(&run, &facts);
         self.place_set(&mut unit, &facts);
-        self.judge_functions(config, &mut unit, [&*facts]);
+        unit.note_text(&facts);
+        self.name_connections(&facts);
         unit.text = Some(facts);
         Continue(unit)
+    }
+
+    /// Connections are opened without the client's `application_name`, which is set again before each
+    /// unit. A text that goes on behind a RESET of it needs one that returns to the name by itself.
+    fn name_connections(&mut self, facts: &KnownStatement) {
+        if facts.statements < 2 || !facts.writes {
+            return;
+        }
+        let resets = |change: &SessionChange| match change {
+            SessionChange::Reset(name) => name == APPLICATION_NAME,
+            other => *other == SessionChange::ResetAll,
+        };
+        let name = self
+            .identity
+            .start
+            .get(APPLICATION_NAME)
+            .unwrap_or_default();
+        if !name.is_empty() && facts.changes.iter().any(resets) {
+            let mut startup = self.identity.start.opening();
+            startup.push((APPLICATION_NAME.into(), name.into()));
+            self.identity.key = self.identity.pool.key(KeyParts {
+                startup,
+                ..self.identity.key.parts().clone()
+            });
+        }
     }
 
     /// FunctionCall: it may do anything.

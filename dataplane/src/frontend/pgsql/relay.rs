@@ -4,16 +4,18 @@ use std::error::Error;
 
 use quorumsql_wire::pgsql::backend::{TransactionStatus, tag};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
+
 use quorumsql_wire::pgsql::scanner::MessagePart;
 use quorumsql_wire::pgsql::sqlstate;
+use quorumsql_wire::sql::SessionChange;
 
 use super::failover::ends_ack_wait;
 use super::reader::{Refusal, RunOnWriter, describes_sequence};
 use super::repeat::RepeatOn;
 use super::{End, Exchange, PgsqlSession, Phase};
 use crate::backend::pgsql::ends_connection;
-use crate::session::pgsql::functions::CallTrace;
 use crate::session::pgsql::pending::{Audience, Expects, OnSuccess, Unexpected};
+use crate::session::pgsql::pins::Pin;
 use crate::session::pgsql::prepared::renamed;
 
 /// What the client gets in place of a message; `None` = the message. An error = the connection cannot go on, and why.
@@ -129,6 +131,15 @@ impl PgsqlSession {
             tag::PARAMETER_STATUS => return self.on_parameter(body),
             tag::ERROR => return self.on_error(body, raw),
             tag::COMMAND_COMPLETE => self.on_complete(body),
+            tag::DATA_ROW
+                if server
+                    .conn
+                    .due
+                    .head()
+                    .is_some_and(|head| matches!(head.on_success, OnSuccess::ReadSettings)) =>
+            {
+                self.on_setting_row(body)
+            }
             tag::PARAMETER_DESCRIPTION | tag::ROW_DESCRIPTION | tag::NO_DATA => {
                 if describes_sequence(body) && self.on_refusal(Refusal::Statement) {
                     return Err(RunOnWriter.into());
@@ -175,6 +186,7 @@ impl PgsqlSession {
             &fields.message,
         );
         if ends_connection(fields.severity) {
+            server.note_fatal(&fields);
             return Err(fields.message.into());
         }
         if self.on_reader_error(&fields, body) {
@@ -240,13 +252,23 @@ impl PgsqlSession {
                     self.state
                         .statements
                         .iter()
-                        .find(|(_, statement)| statement.key() == key)
+                        .find(|(_, statement)| {
+                            [statement.key(), statement.private_key()].contains(&key)
+                        })
                         .map_or(&b""[..], |(name, _)| name),
                 )
             }),
         };
         match failed.on_success {
-            OnSuccess::Run(effects) => server.pins.join(effects.pins),
+            OnSuccess::Run(effects) => {
+                server.pins.join(effects.pins);
+                // A part of it may have been committed.
+                for change in effects.changes() {
+                    if let SessionChange::Unread(name) = change {
+                        server.doubt(name, &self.state.settings);
+                    }
+                }
+            }
             // A server drops its unnamed statement before it parses the next.
             OnSuccess::Define {
                 name, number: 0, ..
@@ -279,10 +301,17 @@ impl PgsqlSession {
             OnSuccess::Align(_) if server.is_replaceable() => self.server = None,
             // Its statement was cancelled meanwhile.
             OnSuccess::Align(_) if self.phase.waiting().is_none() => {}
-            OnSuccess::Align(_) => self.fail_front(
-                &fields.detail("while setting the session's parameters on its connection"),
-            ),
-            OnSuccess::Judge { name, asked } => self.judge(&name, asked, CallTrace::State),
+            OnSuccess::Align(_) => {
+                if !self.drop_refused_setting(&fields) {
+                    self.fail_front(
+                        &fields.detail("while setting the session's parameters on its connection"),
+                    );
+                }
+            }
+            OnSuccess::ReadSettings => {
+                server.end_reading();
+                server.pins.add(Pin::Set);
+            }
             OnSuccess::Unpin => {}
             // What was sent behind it must not run without it.
             _ => {

@@ -134,6 +134,7 @@ impl PgsqlSession {
                 // A server reports the settings that it resets. A connection that is reserved for
                 // the session may hold anything.
                 let needs_server = self.state.settings != self.identity.start
+                    || !self.parked.is_empty()
                     || self.identity.pool.has_reserved(self.guard.holder());
                 (!needs_server).then_some(LocalResult::DiscardAll)
             }

@@ -4,25 +4,26 @@
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::rc::Rc;
 
-use quorumsql_io::ticker::micros;
 use quorumsql_wire::pgsql::backend::TransactionStatus;
 use quorumsql_wire::pgsql::frame::Header;
-use quorumsql_wire::pgsql::frontend;
+
 use quorumsql_wire::sql::{Effects, StatementClass};
 
 use super::deadline::Deadline;
 use super::messages::MessageStep;
 use super::repeat::RepeatOn;
+use super::terminated::Terminated;
 use super::{AttachedServer, Exchange, PgsqlSession, Phase};
-use crate::config::{HostgroupId, Protocol, RuntimeConfig};
+use crate::config::{HostgroupId, Protocol};
 use crate::pipeline::reader::ReadRoute;
 use crate::pipeline::scan::KnownStatement;
 use crate::pool::Avoid;
 use crate::pool::snapshot::Snapshot;
 use crate::rules::Multiplex;
-use crate::session::pgsql::functions::question;
 use crate::session::pgsql::pending::OnSuccess;
-use crate::session::pgsql::settings::encode;
+use crate::session::pgsql::pins::Pin;
+use crate::session::pgsql::settings::{encode, means_literals};
+use crate::sharing::View;
 
 /// What is known of a unit before it is sent.
 #[derive(Clone, Debug, Default)]
@@ -47,8 +48,19 @@ pub(super) struct Unit {
     pub(super) evaluated: u64,
     /// The text of a Query.
     pub(super) text: Option<Rc<KnownStatement>>,
-    /// Functions that it calls of which the server has not said yet what they leave.
-    pub(super) unknown_functions: Vec<Box<str>>,
+    /// Its texts that call functions or change settings.
+    pub(super) texts: Vec<Rc<KnownStatement>>,
+    /// The catalog that it waits for, or has waited for.
+    pub(super) catalog: Option<Rc<View>>,
+    pub(super) is_judged: bool,
+    /// By which stored code pins the session.
+    pub(super) pin: Option<Pin>,
+    /// What the catalog says of its database.
+    pub(super) is_verified: bool,
+    pub(super) freezes_settings: bool,
+    pub(super) may_read_numbers: bool,
+    /// It runs again only if this has ended it by a server's shutdown.
+    pub(super) terminated: Option<Box<Terminated>>,
     /// Something was bound in its batch.
     pub(super) has_bound: bool,
     /// When it may run again, and whether this is its second connection.
@@ -63,6 +75,16 @@ pub(super) struct Unit {
     /// The configuration under which its latest statement was planned. `None` while no answer is
     /// due, so that an idle session keeps no old configuration alive.
     pub(super) config: Option<Rc<Snapshot>>,
+}
+
+impl Unit {
+    /// One of its statements has this text.
+    #[inline]
+    pub(super) fn note_text(&mut self, text: &Rc<KnownStatement>) {
+        if text.effects.contains(Effects::CALLS_UNKNOWN) || !text.changes.is_empty() {
+            self.texts.push(Rc::clone(text));
+        }
+    }
 }
 
 impl PgsqlSession {
@@ -90,7 +112,7 @@ impl PgsqlSession {
     /// A unit of which nothing is known. It goes to the writer.
     pub(super) fn unknown_unit(&self, config: &Snapshot) -> Unit {
         Unit {
-            hostgroup: writer_of(config, self.default_hostgroup(config)),
+            hostgroup: config.pgsql.writer_of(self.default_hostgroup(config)),
             class: StatementClass::Other,
             ..Unit::default()
         }
@@ -116,6 +138,10 @@ impl PgsqlSession {
             None => decide(self)?,
         };
         unit.config = Some(Rc::clone(config));
+        if unit.terminated.is_some() || !unit.is_judged && !self.judge(config, &mut unit) {
+            self.phase = Phase::Waiting(Box::new(unit));
+            return Break(MessageStep::Dialogue);
+        }
         self.pass_fence(&mut unit, header)?;
         if let Some(server) = self
             .server
@@ -143,7 +169,7 @@ impl PgsqlSession {
                 self.send_to_server(config, unit);
                 return Continue(());
             }
-            self.align(&mut unit);
+            self.align();
         }
         self.phase = Phase::Waiting(Box::new(unit));
         Break(if is_usable {
@@ -156,52 +182,56 @@ impl PgsqlSession {
     /// Whether a unit needs no commands of ours before it. A failed transaction takes none, and runs none of the client's.
     fn is_ready(&self, unit: &Unit) -> bool {
         self.server.as_ref().is_none_or(|server| {
-            self.state.settings == server.conn.state.settings && unit.unknown_functions.is_empty()
+            // A query of ours would come too early for SET TRANSACTION.
+            let sets_transaction = || {
+                server.conn.status == TransactionStatus::InTransaction
+                    && unit.class == StatementClass::Set
+                    && unit.effects == Effects::TRANSACTION_SETTING
+            };
+            self.state.settings == server.conn.state.settings
+                && self.state.made_names.is_within(&server.conn.state.names)
                 || server.conn.status == TransactionStatus::Failed
+                || sets_transaction()
         })
     }
 
-    /// Gives the connection the session's settings, and asks the server what the functions leave that the unit calls.
+    /// Gives the connection the session's settings, and the names of those that it has had.
     #[cold]
-    fn align(&mut self, unit: &mut Unit) {
+    fn align(&mut self) {
         let Some(server) = &mut self.server else {
             return;
         };
-        let (settings, functions) = (
-            self.state.settings.clone(),
-            std::mem::take(&mut unit.unknown_functions),
-        );
-        if settings != server.conn.state.settings {
-            let mut steps = Vec::with_capacity(256);
-            encode(&mut steps, &server.conn.state.steps_to(&settings));
-            self.send_internal_command(OnSuccess::Align(settings), |out| {
-                out.extend_from_slice(&steps)
-            });
-        }
-        for name in &functions {
-            self.send_internal_command(
-                OnSuccess::Judge {
-                    name: name.clone(),
-                    asked: micros(),
-                },
-                |out| frontend::query(out, question(name).as_bytes()),
-            );
-        }
+        let (settings, state) = (self.state.settings.clone(), &mut server.conn.state);
+        let unknown = self
+            .state
+            .made_names
+            .iter()
+            .filter(|name| !state.names.has(name));
+        let mut steps: Vec<_> = unknown.map(|name| (name, None)).collect();
+        steps.extend(state.steps_to(&settings));
+        let mut request = Vec::with_capacity(256);
+        encode(&mut request, &steps);
+        state.has_other_literals |= steps.iter().any(|(name, _)| means_literals(name));
+        self.state
+            .made_names
+            .iter()
+            .for_each(|name| state.names.add(name));
+        self.send_internal_command(OnSuccess::Align(settings), |out| {
+            out.extend_from_slice(&request)
+        });
     }
 
     /// Hands the unit to its server: its messages are forwarded from now on.
     fn send_to_server(&mut self, config: &Snapshot, unit: Unit) {
+        self.begin_stored_code(&unit);
         self.close_old_statements();
         self.begin_sequences(config, &unit);
         self.deadline = Deadline::New;
         self.ctx.stats(Protocol::Pgsql).forwarded.add(1);
-        let functions_changed = self.functions_changed();
+
         let Some(server) = &mut self.server else {
             return;
         };
-        if server.conn.status == TransactionStatus::Idle {
-            server.transaction.functions_changed = functions_changed;
-        }
         server.conn.cells().queries.add(1);
         server.pins.follow_rule(unit.multiplex);
         server.awaits_write = unit.writes;
@@ -228,14 +258,4 @@ impl AttachedServer {
     pub(super) fn is_replaceable(&self) -> bool {
         !self.is_kept() && self.conn.state.settings != self.conn.state.opened
     }
-}
-
-/// The hostgroup where what `hostgroup` has is written.
-pub(super) fn writer_of(config: &RuntimeConfig, hostgroup: HostgroupId) -> HostgroupId {
-    config
-        .pgsql
-        .pairs
-        .iter()
-        .find(|pair| pair.reader == hostgroup)
-        .map_or(hostgroup, |pair| pair.writer)
 }

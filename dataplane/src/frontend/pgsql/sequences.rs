@@ -1,11 +1,11 @@
 //! Sequence state (`currval`, `lastval`), which a server connection keeps of whoever made it: a session sees its latest there, or none.
 //!
 //! Each unit that may take a number leaves a stamp, with the connection and with the session. They are equal only where the session's latest state is.
-//! A trigger or a function can look at it out of sight: so a transaction, and whatever is no plain read, begins on a connection with the session's
-//! stamp or none. Others forget their state first, in the same write.
+//! Whatever is no plain read runs on a connection with the session's stamp or none: others forget their state first, in the same write. Where a
+//! trigger can look at it out of sight, that is done when the transaction begins.
 
 use quorumsql_wire::pgsql::backend::TransactionStatus;
-use quorumsql_wire::pgsql::frontend;
+
 use quorumsql_wire::sql::{Effects, StatementClass};
 
 use super::PgsqlSession;
@@ -13,7 +13,7 @@ use super::run::Unit;
 use crate::config::Protocol;
 use crate::pool::snapshot::Snapshot;
 use crate::rules::Multiplex;
-use crate::session::pgsql::pending::OnSuccess;
+
 use crate::session::pgsql::pins::Pin;
 
 /// What a session knows of its sequence state.
@@ -77,10 +77,27 @@ impl PgsqlSession {
         if server.conn.state.sequences != 0
             && !self.state.sequences.are_at(server.conn.state.sequences)
         {
+            // The other client may still ask for its number. Within a transaction, a statement of ours would fail or come too early for some.
+            let can_wait = match server.conn.status {
+                _ if unit.effects.intersects(LOOKS) => false,
+                TransactionStatus::Idle => {
+                    matches!(unit.class, StatementClass::Transaction(_))
+                        && unit.is_verified
+                        && !unit.may_read_numbers
+                }
+                TransactionStatus::Failed => true,
+                TransactionStatus::InTransaction => {
+                    matches!(
+                        unit.class,
+                        StatementClass::Transaction(_) | StatementClass::Ddl
+                    ) || unit.effects.contains(Effects::TRANSACTION_SETTING)
+                }
+            };
+            if can_wait {
+                return;
+            }
             server.conn.state.sequences = 0;
-            self.send_internal_command(OnSuccess::Nothing, |out| {
-                frontend::query(out, b"DISCARD SEQUENCES")
-            });
+            self.send_own_statement("DISCARD SEQUENCES");
         }
         let Some(server) = &mut self.server else {
             return;

@@ -3,23 +3,24 @@
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
-use quorumsql_io::ticker::micros;
 use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
 use quorumsql_wire::pgsql::error_fields::ErrorFields;
 use quorumsql_wire::pgsql::sqlstate;
-use quorumsql_wire::sql::{Effects, SessionChange, SettingValue, StatementClass, Transaction};
+use quorumsql_wire::sql::{Effects, SessionChange, SettingValue};
 
 use super::relay::Replacement;
 use super::{Exchange, PgsqlSession, TransactionChanges};
+use crate::config::Protocol;
 use crate::notifiers::Notifier;
 use crate::pipeline::scan::KnownStatement;
 use crate::pool::snapshot::Snapshot;
 use crate::rules::Multiplex;
-use crate::session::pgsql::functions::CallTrace;
+use crate::session::pgsql::names::UNKNOWN_NAMES;
 use crate::session::pgsql::pending::{Expects, OnSuccess, PendingResponse, TextEffects};
 use crate::session::pgsql::pins::{Pin, PinSet};
 use crate::session::pgsql::prepared::{ParsedStatement, shape};
-use crate::session::pgsql::settings::{APPLICATION_NAME, DATE_STYLE};
+use crate::session::pgsql::settings::{APPLICATION_NAME, DATE_STYLE, changes_literals};
+use crate::sharing::{Judgement, may_add_code};
 use crate::stats::digests::RowCounts;
 
 /// Statements behind which a server reports parameters.
@@ -31,26 +32,51 @@ const SETS: Effects = Effects::SESSION_SETTING
 impl PgsqlSession {
     /// What a text that is sent now leaves in its session; `bound` = its changes with values, `multiplex` = what a rule says of it.
     pub(super) fn text_effects(
-        &self,
+        &mut self,
         config: &Snapshot,
         text: &Rc<KnownStatement>,
         bound: Option<Vec<SessionChange>>,
         multiplex: Option<Multiplex>,
     ) -> OnSuccess {
-        let Some(server) = &self.server else {
+        let Some(hostgroup) = self.server.as_ref().map(|server| server.conn.hostgroup()) else {
             return OnSuccess::Nothing;
         };
-        let mut pins = PinSet::default();
-        if multiplex != Some(Multiplex::AssumeStateless) && !text.effects.is_empty() {
-            pins = PinSet::of(text.effects);
-            if text.changes.contains(&SessionChange::Unfollowed) {
-                pins.add(Pin::Set);
+        let is_vouched = multiplex == Some(Multiplex::AssumeStateless);
+        let judgement = if is_vouched {
+            Judgement::default()
+        } else {
+            self.judge_text(config, hostgroup, text)
+        };
+        let Some(server) = &mut self.server else {
+            return OnSuccess::Nothing;
+        };
+        server.transaction.has_ddl |= may_add_code(Protocol::Pgsql, text);
+        if text.effects.is_empty() && text.changes.is_empty() && judgement == Judgement::default() {
+            return OnSuccess::Nothing;
+        }
+        let changes = bound.as_deref().unwrap_or(&text.changes);
+        // Also by failing or being rolled back.
+        server.conn.state.has_other_literals |= changes.iter().any(changes_literals);
+        for names in [&mut self.identity.login.names, &mut server.conn.state.names] {
+            names.add_those_of(changes);
+            if judgement.names_settings {
+                names.add(UNKNOWN_NAMES);
             }
-            if self.trace(config, server.conn.hostgroup(), text, &mut Vec::new())
-                == CallTrace::State
-            {
-                pins.add(Pin::Hidden);
-            }
+        }
+        let mut pins = if is_vouched {
+            PinSet::default()
+        } else {
+            PinSet::of(text.effects)
+        };
+        if !is_vouched && changes.contains(&SessionChange::Unfollowed) {
+            pins.add(Pin::Set);
+        }
+        if let Some(pin) = judgement
+            .pin
+            .map(Pin::of_stored_code)
+            .filter(|pin| !server.pins.has(*pin))
+        {
+            pins.add(pin);
         }
         if pins.is_empty()
             && text.changes.is_empty()
@@ -94,8 +120,11 @@ impl PgsqlSession {
             OnSuccess::Nothing
             | OnSuccess::Describe { .. }
             | OnSuccess::Compare { .. }
-            | OnSuccess::Judge { .. }
             | OnSuccess::Unpin => {}
+            OnSuccess::ReadSettings => {
+                server.end_reading();
+                self.note_pins(None);
+            }
             OnSuccess::Define {
                 name,
                 statement,
@@ -123,6 +152,7 @@ impl PgsqlSession {
                     .changes()
                     .iter()
                     .for_each(|change| self.change(change));
+                self.note_pins(Some(&effects.text));
             }
         }
     }
@@ -133,46 +163,112 @@ impl PgsqlSession {
         let Some(server) = &mut self.server else {
             return;
         };
-        match change {
-            SessionChange::Deallocate(name) => drop(self.state.statements.remove(name.as_bytes())),
-            SessionChange::DeallocateAll => self.state.statements.retain(|name, _| name.is_empty()),
-            SessionChange::Local(name) => server.transaction.local.push(name.clone()),
-            // Whether it is undone is not told by the end of the transaction.
-            _ if server.transaction.has_savepoint => server.pins.add(Pin::Set),
-            _ => {
-                // What a function in `init_connect` has set does not come back.
-                server.conn.tainted |= *change == SessionChange::ResetAll
-                    && server.conn.state.init_connect().is_some();
-                server
-                    .transaction
-                    .before
-                    .get_or_insert_with(|| self.state.settings.clone());
-                server.transaction.sets_date_style |=
-                    matches!(change, SessionChange::Set(name, _) if name == DATE_STYLE);
-                if self
-                    .state
-                    .settings
-                    .apply(change, &self.identity.start)
-                    .is_err()
-                {
-                    server.pins.add(Pin::Set);
-                }
-                self.state.settings = std::mem::take(&mut self.state.settings)
-                    .shared(&mut self.identity.worker.parameters.borrow_mut());
-                server.conn.state.settings = self.state.settings.behind(change);
+        self.state
+            .made_names
+            .add_those_of(std::slice::from_ref(change));
+        self.state.made_names.remove(UNKNOWN_NAMES);
+        let name = match change {
+            SessionChange::Deallocate(name) => {
+                return drop(self.state.statements.remove(name.as_bytes()));
+            }
+            SessionChange::DeallocateAll => {
+                return self.state.statements.retain(|name, _| name.is_empty());
+            }
+            // An application's own, which have a dot in their names, mean nothing to a server.
+            SessionChange::Local(name) if name.contains('.') => return,
+            SessionChange::Local(name) => return server.transaction.local.push(name.clone()),
+            SessionChange::Unfollowed | SessionChange::Call(_) => return server.pins.add(Pin::Set),
+            SessionChange::Set(name, _)
+            | SessionChange::Reset(name)
+            | SessionChange::Unread(name) => name.as_str(),
+            SessionChange::ResetAll => "",
+        };
+        // What a function in `init_connect` has set does not come back.
+        server.conn.tainted |= name.is_empty() && server.conn.state.init_connect().is_some();
+        if server.transaction.is_opaque || matches!(change, SessionChange::Unread(_)) {
+            return server.doubt(name, &self.state.settings);
+        }
+        let transaction = &mut server.transaction;
+        transaction
+            .before
+            .get_or_insert_with(|| self.state.settings.clone());
+        transaction.sets_date_style |=
+            matches!(change, SessionChange::Set(..)) && name == DATE_STYLE;
+        let all = self.state.settings.names().filter(|_| name.is_empty());
+        for name in all.chain([name]) {
+            if !transaction.changed.iter().any(|known| known == name) {
+                transaction.changed.push(name.into());
             }
         }
+        self.follow(change);
     }
 
-    /// The open transaction was rolled back, or will be; or a part of it was, if it has savepoints.
-    #[cold]
-    pub(super) fn undo_settings(&mut self) {
+    /// The session and its connection have this change.
+    pub(super) fn follow(&mut self, change: &SessionChange) {
         let Some(server) = &mut self.server else {
             return;
         };
-        if server.transaction.has_savepoint && server.transaction.before.is_some() {
+        let has_name = server.conn.state.settings.get(APPLICATION_NAME)
+            == self.state.settings.get(APPLICATION_NAME);
+        if self
+            .state
+            .settings
+            .apply(change, &self.identity.start)
+            .is_err()
+        {
             server.pins.add(Pin::Set);
-        } else if let Some(before) = server.transaction.before.take() {
+        }
+        self.state.settings = std::mem::take(&mut self.state.settings)
+            .shared(&mut self.identity.worker.parameters.borrow_mut());
+        let settings = self.state.settings.behind(change);
+        let sets_name = matches!(change, SessionChange::Set(name, _) if name == APPLICATION_NAME);
+        server.conn.state.settings = if has_name || sets_name {
+            settings
+        } else {
+            settings.without_name()
+        };
+    }
+
+    /// Notes which statement has made the pins that are new: `text`, else the unit's last.
+    #[inline]
+    fn note_pins(&mut self, text: Option<&KnownStatement>) {
+        let Some(server) = self
+            .server
+            .as_deref_mut()
+            .filter(|server| !server.pins.is_empty())
+        else {
+            return;
+        };
+        let bound = || {
+            self.state
+                .portals
+                .last()
+                .map(|portal| &*portal.text.scanned)
+        };
+        let unknown = KnownStatement::default();
+        let text = text
+            .or(server.unit.text.as_deref())
+            .or_else(bound)
+            .unwrap_or(&unknown);
+        server.tickets.update(
+            &self.ctx,
+            (Protocol::Pgsql, server.conn.hostgroup()),
+            server.pins.names(),
+            text,
+        );
+    }
+
+    /// The open transaction was rolled back, or will be.
+    #[cold]
+    pub(super) fn undo_settings(&mut self) {
+        let Some(server) = self
+            .server
+            .as_mut()
+            .filter(|server| !server.transaction.is_opaque)
+        else {
+            return;
+        };
+        if let Some(before) = server.transaction.before.take() {
             server.conn.state.settings = before.clone();
             self.state.settings = before;
         }
@@ -226,13 +322,17 @@ impl PgsqlSession {
         }
     }
 
-    /// The server reports a parameter. What no SET has changed came by a function or trigger, and is its client's all the same.
+    /// The server reports a parameter. What no SET has changed came by a function, or by a reload of the server.
     #[cold]
     pub(super) fn on_parameter(&mut self, body: &[u8]) -> Replacement {
         let Some(server) = &mut self.server else {
             return Ok(None);
         };
         let (name, value) = backend::decode_parameter_status(body)?;
+        let before = str::from_utf8(name)
+            .ok()
+            .and_then(|name| server.conn.state.reported(name))
+            .map(str::to_owned);
         server.conn.state.note_parameter(name, value);
         let is_own = server
             .conn
@@ -240,14 +340,15 @@ impl PgsqlSession {
             .head()
             .is_some_and(|head| head.expects == Expects::OwnCommands);
         let changes = !server.transaction.local.is_empty()
-            || server.transaction.before.is_some()
+            || !server.transaction.changed.is_empty()
+            || server.has_unread_names()
             || server.unit.effects.intersects(SETS);
         let is_expected = is_own || changes;
         if name == b"in_hot_standby" {
             // This one changes by itself, when the server is promoted.
             server.conn.suspect();
         } else if !is_expected {
-            server.pins.add(Pin::Hidden);
+            server.note_surprise(name, before);
         }
         if is_own || name != APPLICATION_NAME.as_bytes() {
             return Ok(is_own.then(Vec::new));
@@ -283,19 +384,17 @@ impl PgsqlSession {
             timer.rows.affected += rows.affected;
             timer.rows.sent += rows.sent;
         }
-        match &head.on_success {
-            OnSuccess::Judge { name, asked } => {
-                let (name, asked) = (name.clone(), *asked);
-                return self.judge(&name, asked, CallTrace::of_rows(rows.sent));
-            }
-            OnSuccess::Unpin if rows.sent == 0 => server.pins.remove_asked(),
-            _ => {}
+        if matches!(head.on_success, OnSuccess::Unpin) && rows.sent == 0 {
+            server.pins.remove_asked();
         }
         match tag {
             b"DISCARD ALL\0" => {
                 server.conn.tainted |=
-                    server.pins.has(Pin::Hidden) || server.conn.state.init_connect().is_some();
+                    server.pins.outlive_reset() || server.conn.state.init_connect().is_some();
+                server.end_reading();
                 server.pins.discard();
+                self.parked.clear();
+                server.conn.claim();
                 server.conn.state.forget();
                 server.conn.state.settings = self.identity.start.discarded();
                 self.state.settings = self.identity.start.clone();
@@ -321,16 +420,11 @@ impl PgsqlSession {
             b"ALTER ROLE\0" | b"ALTER DATABASE\0" | b"DROP DATABASE\0" => {
                 server.transaction.redefines = true
             }
-            b"SAVEPOINT\0" => server.transaction.has_savepoint = true,
+            b"SAVEPOINT\0" => server.doubt_transaction(&self.state.settings),
             b"COMMIT\0" | b"PREPARE TRANSACTION\0" => server.transaction.before = None,
             b"ROLLBACK\0" => {
                 server.is_doubtful = true;
-                let class = server.unit.class;
-                server.transaction.has_savepoint &=
-                    class != StatementClass::Transaction(Transaction::Rollback);
-                if class != StatementClass::Transaction(Transaction::Savepoint) {
-                    self.undo_settings();
-                }
+                self.undo_settings();
             }
             _ => {}
         }
@@ -352,6 +446,7 @@ impl PgsqlSession {
         };
         server.is_doubtful |= server.unit.effects.intersects(ENDS);
         server.end_write(false);
+        server.note_commits_of_unread();
         (server.exchange, server.cancellation) = (Exchange::Plain, None);
         if server.unit.may_notify() {
             server
@@ -361,18 +456,28 @@ impl PgsqlSession {
                 .iter_mut()
                 .for_each(Notifier::end);
         }
+        self.note_pins(None);
+        let Some(server) = &mut self.server else {
+            return;
+        };
         if server.conn.status == TransactionStatus::Idle {
             let TransactionChanges {
                 redefines,
-                has_new_functions,
+                has_ddl,
                 sets_date_style,
+                spoiled,
                 ..
             } = std::mem::take(&mut server.transaction);
-            if has_new_functions {
-                self.ctx
-                    .logins
-                    .new_functions
-                    .store(micros(), Ordering::Relaxed);
+            spoiled
+                .into_iter()
+                .for_each(|key| server.conn.state.prepared.retire(key));
+            if has_ddl {
+                let writer = self.ctx.config().pgsql.writer_of(server.conn.hostgroup());
+                self.ctx.shared().databases.note_ddl(
+                    Protocol::Pgsql,
+                    writer,
+                    &self.identity.origin.schema,
+                );
             }
             if redefines {
                 self.ctx.logins.new_defaults.fetch_add(1, Ordering::Relaxed);

@@ -45,11 +45,17 @@ impl PgsqlSession {
         })
     }
 
+    /// Whether `standard_conforming_strings` is off. A session that turns it off keeps its connection.
+    pub(super) fn has_backslash_escapes(&self) -> bool {
+        const NAME: &str = "standard_conforming_strings";
+        match &self.server {
+            Some(server) => server.conn.state.reported(NAME) == Some("off"),
+            None => self.identity.has_legacy_strings && self.state.settings.get(NAME).is_none(),
+        }
+    }
+
     fn text_mode(&self, sql: &[u8], options: &mut ScanOptions) -> Encoding {
-        // Only a session that keeps its connection can have turned `standard_conforming_strings` off.
-        options.backslash_escapes = self.server.as_ref().is_some_and(|server| {
-            server.conn.state.reported("standard_conforming_strings") == Some("off")
-        });
+        options.backslash_escapes = self.has_backslash_escapes();
         self.state
             .settings
             .get("client_encoding")
@@ -159,7 +165,16 @@ impl SessionFacts for Sender<'_> {
         let held = session.server.as_ref().map(|server| HeldConnection {
             hostgroup: server.conn.hostgroup(),
             // Within a batch of which the server has a part already, there may be a BEGIN in it.
-            affinity: if server.pins.is_empty() || server.conn.status != TransactionStatus::Idle {
+            affinity: if !server.pins.is_empty()
+                && session.may_park(
+                    &config.pgsql,
+                    class,
+                    rules
+                        .destination
+                        .unwrap_or_else(|| session.default_hostgroup(config)),
+                ) {
+                Affinity::None
+            } else if server.pins.is_empty() || server.conn.status != TransactionStatus::Idle {
                 Affinity::Transaction
             } else {
                 Affinity::SessionState

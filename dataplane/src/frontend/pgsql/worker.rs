@@ -11,7 +11,7 @@ use quorumsql_wire::pgsql::scram::Verifier;
 use crate::config::{HostgroupId, Protocol, User};
 use crate::intern::Interner;
 use crate::logins::{Account, Secret};
-use crate::session::pgsql::functions::KnownFunctions;
+
 use crate::session::pgsql::prepared::Registry;
 use crate::session::pgsql::settings::{Parameters, Settings};
 use crate::worker::WorkerContext;
@@ -35,8 +35,7 @@ pub(super) struct PgWorker {
     secrets: RefCell<HashMap<StoredAccount, Arc<Secrets>>>,
     /// The ParameterStatus messages that servers have sent.
     pub(super) welcomes: RefCell<HashMap<WelcomeKey, Rc<[u8]>>>,
-    /// Functions that clients call.
-    pub(super) functions: RefCell<KnownFunctions>,
+
     /// Parameters that clients want.
     pub(super) parameters: RefCell<Interner<Parameters>>,
     /// Statements that clients of this worker share.

@@ -28,6 +28,7 @@ fn workers(password: &str) -> Workers {
         name: USER.into(),
         password: password.into(),
         additional_password: None,
+        sharing: Default::default(),
         require_tls: false,
         default_hostgroup: HostgroupId(1),
         default_schema: None,

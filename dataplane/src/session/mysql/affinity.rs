@@ -6,6 +6,7 @@ use quorumsql_wire::sql::{
 
 use crate::fence::UNSEEN_WRITES;
 use crate::rules::Multiplex;
+use crate::sharing::pins::PinTickets;
 
 /// The reasons. *Hard* ones hold the connection whatever comes; *soft* ones give it up when time passes, or somebody waits for it.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -20,6 +21,12 @@ pub(crate) struct ConnectionAffinity {
     pub(crate) by_rule: bool,
     /// Session state that is not tracked; until reset or the end of the session.
     pub(crate) state: bool,
+    /// The effects that have made `state`.
+    state_effects: Effects,
+    /// Why stored code may have left state; until reset or the end of the session.
+    pub(crate) hidden: Option<&'static str>,
+    /// The statements that have pinned the session.
+    pub(crate) tickets: PinTickets,
     /// The next transaction has another isolation level or access mode than the session; until a COMMIT or ROLLBACK succeeds. A transaction
     /// that ends otherwise, as by a deadlock, leaves its own to the next.
     pub(crate) next_transaction: bool,
@@ -39,7 +46,7 @@ pub(crate) struct ConnectionAffinity {
     pub(crate) has_selected: bool,
     /// Statements for which an insert id keeps the connection.
     pub(crate) insert_id: u32,
-    /// A procedure or function has run, of whose traces no server tells all.
+    /// A procedure or function has run, whose counts the next statement may ask for.
     pub(crate) routine: bool,
     /// The id that the connection has told last, which its `LAST_INSERT_ID()` is not if a statement has chosen it itself; 0 = none.
     pub(crate) told_id: u64,
@@ -61,6 +68,21 @@ const STATE: Effects = Effects::USER_VARIABLE
     .with(Effects::AMBIGUOUS)
     .with(Effects::CONNECTION_ID)
     .with(Effects::INSTANCE_LOCK);
+
+/// The same in words.
+const STATE_NAMES: [(Effects, &str); 11] = [
+    (Effects::USER_VARIABLE, "user variable"),
+    (Effects::TEMP_TABLE, "temporary table"),
+    (Effects::PREPARE_TEXT.with(Effects::EXECUTE_TEXT), "PREPARE"),
+    (Effects::ROLE, "role or resource group"),
+    (Effects::HANDLER, "HANDLER"),
+    (Effects::XA, "XA"),
+    (Effects::NEXTVAL, "sequence state"),
+    (Effects::HIDDEN.with(Effects::SESSION_SETTING), "SET"),
+    (Effects::AMBIGUOUS, "comment that only some servers run"),
+    (Effects::CONNECTION_ID, "connection id or profiling"),
+    (Effects::INSTANCE_LOCK, "instance lock"),
+];
 
 /// Effects that a rule with `multiplex = 2` takes for none.
 const VOUCHED: Effects = Effects::USER_VARIABLE
@@ -188,6 +210,43 @@ impl ConnectionAffinity {
 
     /// Hard, by more than a transaction.
     pub(crate) fn beyond_transaction(&self) -> bool {
+        self.hidden.is_some() || self.is_pinned_by_texts()
+    }
+
+    /// Nothing but stored code pins the session.
+    pub(crate) fn is_only_hidden(&self) -> bool {
+        self.hidden.is_some()
+            && !(self.transaction || self.needs_commit || self.is_pinned_by_texts())
+    }
+
+    /// The reasons of [`Self::beyond_transaction`], for the operator.
+    pub(crate) fn reasons(&self) -> Vec<&'static str> {
+        let of_state = STATE_NAMES
+            .iter()
+            .filter(|(effects, _)| self.state && self.state_effects.intersects(*effects));
+        let mut reasons: Vec<_> = of_state.map(|(_, name)| *name).collect();
+        let others = [
+            (
+                self.state && reasons.is_empty(),
+                "change that the server reported",
+            ),
+            (self.by_rule, "rule"),
+            (self.next_transaction, "mode of the next transaction"),
+            (self.locks, "GET_LOCK"),
+            (self.tables, "LOCK TABLES"),
+            (!self.cursors.is_empty(), "cursor"),
+        ];
+        reasons.extend(
+            others
+                .iter()
+                .filter(|(is_set, _)| *is_set)
+                .map(|(_, name)| *name),
+        );
+        reasons.extend(self.hidden);
+        reasons
+    }
+
+    fn is_pinned_by_texts(&self) -> bool {
         self.state
             || self.by_rule
             || self.next_transaction
@@ -256,7 +315,8 @@ impl ConnectionAffinity {
         } else if !ends && class != StatementClass::Set && !sent.is_single_plain() {
             self.needs_commit = true;
         }
-        self.routine |= sent.is_opaque();
+        self.routine |=
+            sent.is_opaque() && !matches!(class, StatementClass::Read | StatementClass::Write);
         // The trigger for which the rule is there may have run before the error.
         self.by_rule |= sent.multiplex == Some(Multiplex::Pin);
         if failed == Failed::Yes && !effects.contains(Effects::MULTI) {
@@ -272,6 +332,9 @@ impl ConnectionAffinity {
             }
             _ => effects.intersects(STATE),
         };
+        if sent.multiplex != Some(Multiplex::AssumeStateless) || self.state {
+            self.state_effects |= effects;
+        }
         self.is_read_only |=
             class == StatementClass::Transaction(Transaction::Begin { read_only: true });
         self.next_transaction = effects.contains(Effects::TRANSACTION_SETTING)

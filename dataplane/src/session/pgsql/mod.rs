@@ -1,6 +1,6 @@
 //! The pure part of a PostgreSQL session: which answers are due, prepared statements, settings, pins. No I/O.
 
-pub(crate) mod functions;
+pub(crate) mod names;
 pub(crate) mod pending;
 pub(crate) mod pins;
 pub(crate) mod prepared;

@@ -3,6 +3,7 @@
 use quorumsql_wire::sql::Effects;
 
 use crate::rules::Multiplex;
+use crate::sharing::pins;
 
 /// A reason for which a client keeps its connection until what made it is over, it disconnects or discards all.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -25,22 +26,31 @@ pub(crate) enum Pin {
     Sequence,
     /// A rule says `multiplex=0`.
     Rule,
+    /// The database has triggers, policies or the like that may leave what [`Self::Hidden`] stands for.
+    StoredCode,
+    /// The user's attributes forbid sharing.
+    User,
+    /// Settings are to be read from the server when the transaction is over.
+    Unread,
 }
 
 /// Several reasons.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct PinSet(u16);
 
-const NAMES: [(Pin, &str); 9] = [
+const NAMES: [(Pin, &str); 12] = [
     (Pin::Set, "SET"),
     (Pin::Temporary, "temporary table"),
     (Pin::Lock, "advisory lock"),
     (Pin::Listen, "LISTEN"),
     (Pin::Prepare, "PREPARE"),
     (Pin::Cursor, "WITH HOLD cursor"),
-    (Pin::Hidden, "function or body that may change the session"),
+    (Pin::Hidden, pins::ROUTINE),
     (Pin::Sequence, "sequence state"),
     (Pin::Rule, "rule"),
+    (Pin::StoredCode, pins::STORED_CODE),
+    (Pin::User, pins::USER),
+    (Pin::Unread, "SET"),
 ];
 
 /// Pins that a statement makes by being run. Settings and sequences are judged by how it ends.
@@ -75,6 +85,15 @@ const ASKED: [(Pin, &str); 5] = [
 ];
 
 impl Pin {
+    /// By the reason of a judgement.
+    pub(crate) fn of_stored_code(reason: &str) -> Self {
+        if reason == pins::ROUTINE {
+            Self::Hidden
+        } else {
+            Self::StoredCode
+        }
+    }
+
     const fn bit(self) -> u16 {
         1 << self as u16
     }
@@ -98,6 +117,17 @@ impl PinSet {
     /// Whether this is among them.
     pub(crate) fn has(self, pin: Pin) -> bool {
         self.0 & pin.bit() != 0
+    }
+
+    /// Whether no reset surely ends what is on the connection.
+    pub(crate) fn outlive_reset(self) -> bool {
+        self.0 & (Pin::Hidden.bit() | Pin::StoredCode.bit() | Pin::User.bit()) != 0
+    }
+
+    /// Whether no statement's own text has pinned the session.
+    pub(crate) fn is_only_stored_code(self) -> bool {
+        let unseen = Pin::StoredCode.bit() | Pin::User.bit();
+        self.0 & unseen != 0 && self.0 & !(unseen | Pin::Sequence.bit()) == 0
     }
 
     /// Adds one.
@@ -151,6 +181,14 @@ impl PinSet {
     /// There were no rows.
     pub(crate) fn remove_asked(&mut self) {
         ASKED.iter().for_each(|(pin, _)| self.remove(*pin));
+    }
+
+    /// The names of those that outlast the transaction.
+    pub(crate) fn names(self) -> impl Iterator<Item = &'static str> + Clone {
+        NAMES
+            .iter()
+            .filter(move |(pin, _)| self.has(*pin) && *pin != Pin::Unread)
+            .map(|(_, name)| *name)
     }
 
     /// Their names, for messages.

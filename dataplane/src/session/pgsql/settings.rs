@@ -76,7 +76,13 @@ impl Settings {
     /// Those with which a server connection was opened.
     pub(crate) fn opened_with(parameters: &[(String, String)]) -> Self {
         Self {
-            parameters: Arc::new(Parameters(parameters.to_vec())),
+            parameters: Arc::new(Parameters(
+                parameters
+                    .iter()
+                    .filter(|(name, _)| name != APPLICATION_NAME)
+                    .cloned()
+                    .collect(),
+            )),
             application_name: Arc::default(),
         }
     }
@@ -108,6 +114,23 @@ impl Settings {
                 .cloned()
                 .collect(),
         ))
+    }
+
+    /// The names of its parameters.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        self.parameters.iter().map(|(name, _)| name)
+    }
+
+    /// Whether the literals of a text mean what they do under `others`.
+    #[inline]
+    pub(crate) fn reads_literals_as(&self, others: &Arc<Parameters>) -> bool {
+        let of_literals = |(name, _): &(&str, &str)| means_literals(name);
+        Arc::ptr_eq(&self.parameters, others)
+            || self
+                .parameters
+                .iter()
+                .filter(of_literals)
+                .eq(others.iter().filter(of_literals))
     }
 
     /// The value of `name`, if it is not the server's own.
@@ -178,7 +201,10 @@ impl Settings {
             SessionChange::Local(_)
             | SessionChange::Deallocate(_)
             | SessionChange::DeallocateAll => {}
-            SessionChange::Set(_, SettingValue::Bound(_)) | SessionChange::Unfollowed => {
+            SessionChange::Set(_, SettingValue::Bound(_))
+            | SessionChange::Unread(_)
+            | SessionChange::Call(_)
+            | SessionChange::Unfollowed => {
                 return Err(NotFollowed);
             }
         }
@@ -268,20 +294,9 @@ impl Parameters {
 
     /// The same of those that decide what the literals of a text mean. Names are resolved anew under the `search_path` and role of each execution.
     pub(crate) fn align_literals<'s>(&'s self, have: &'s Self) -> Vec<ParameterChange<'s>> {
-        const OF_LITERALS: [&str; 9] = [
-            ENCODING,
-            DATE_STYLE,
-            "intervalstyle",
-            "timezone",
-            "timezone_abbreviations",
-            "lc_monetary",
-            "array_nulls",
-            "transform_null_equals",
-            "xmloption",
-        ];
         self.align(have)
             .into_iter()
-            .filter(|(name, _)| OF_LITERALS.contains(name))
+            .filter(|(name, _)| means_literals(name))
             .collect()
     }
 
@@ -316,6 +331,34 @@ impl Parameters {
         self.0
             .iter()
             .map(|(name, value)| (name.as_str(), value.as_str()))
+    }
+}
+
+/// Whether a parameter decides what the literals of a text mean; empty = it is not known which it is.
+pub(crate) fn means_literals(name: &str) -> bool {
+    matches!(
+        name,
+        "" | ENCODING
+            | DATE_STYLE
+            | "intervalstyle"
+            | "timezone"
+            | "timezone_abbreviations"
+            | "lc_monetary"
+            | "array_nulls"
+            | "transform_null_equals"
+            | "xmloption"
+    )
+}
+
+/// Whether a change may be of such a parameter.
+pub(crate) fn changes_literals(change: &SessionChange) -> bool {
+    match change {
+        SessionChange::Set(name, _)
+        | SessionChange::Reset(name)
+        | SessionChange::Local(name)
+        | SessionChange::Unread(name) => means_literals(name),
+        SessionChange::Deallocate(_) | SessionChange::DeallocateAll => false,
+        SessionChange::ResetAll | SessionChange::Call(_) | SessionChange::Unfollowed => true,
     }
 }
 

@@ -98,9 +98,15 @@ fn kill_does_not_wait_for_a_client_that_does_not_read() {
     let proxy = Setup::sharing(server.port).start();
     let mut reader = Raw::log_in(proxy.port, PLAIN);
     reader.query("SELECT REPEAT('r', 100000) FROM seq_1_to_100000");
-    while !server.root("SHOW PROCESSLIST").contains("Writing to net") {}
+    while !server
+        .root("SELECT state FROM information_schema.processlist WHERE info LIKE 'SELECT REPEAT%'")
+        .contains("Writing to net")
+    {}
     switch(&proxy, ServerStatus::OfflineHard);
-    while server.root("SHOW PROCESSLIST").contains("Writing to net") {}
+    while server
+        .root("SELECT state FROM information_schema.processlist WHERE info LIKE 'SELECT REPEAT%'")
+        .contains("Writing to net")
+    {}
     reader.columns();
     let end = std::iter::repeat_with(|| reader.packet())
         .find(|payload| payload.len() != 100_004)

@@ -32,6 +32,8 @@ const OK: &[u8] = &[0, 0, 0, 2, 0, 0, 0];
 fn setup(port: u16) -> Setup {
     let mut setup = Setup {
         connections: 1,
+        // The fake server has no catalog.
+        sharing: quorumsql_dataplane::config::UserSharing::Always,
         ..Setup::sharing(port)
     };
     setup.variables.default_query_timeout = Duration::from_millis(400);

@@ -1,5 +1,7 @@
 //! What a statement leaves behind on a connection is not seen by the next session, however it asks.
 
+use quorumsql_dataplane::config::Protocol;
+
 use super::{close, direct, outcomes};
 use crate::support::Proxy;
 
@@ -152,13 +154,20 @@ pub(crate) async fn sequences_are_ones_own(proxy: &Proxy, server: u16) {
     ] {
         let (mut a, mut b) = (proxy.client().await, proxy.client().await);
         outcomes(&mut a, &[take]).await;
-        let is_known = !take.contains("(b)");
-        if is_known {
-            assert_ne!(outcomes(&mut a, LAST).await, none, "{take}: its own");
-        }
+        assert_ne!(outcomes(&mut a, LAST).await, none, "{take}: its own");
         close(a).await;
         assert_eq!(outcomes(&mut b, LAST).await, none, "{take}: another's");
         close(b).await;
+    }
+    // While the default is there, every write keeps its connection.
+    outcomes(&mut direct, &["DROP TABLE numbered"]).await;
+    while proxy
+        .plane
+        .sharing(Protocol::Mysql)
+        .iter()
+        .any(|row| row.verdict == "kept after a write")
+    {
+        tokio::task::yield_now().await;
     }
     close(direct).await;
 }

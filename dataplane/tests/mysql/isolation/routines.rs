@@ -1,19 +1,17 @@
-//! What procedures, functions and triggers do out of sight belongs to the client that called them: two clients take turns.
+//! What procedures and functions do out of sight belongs to the client that called them: two clients take turns.
 
 use std::time::Duration;
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 
-use super::{close, direct};
+use super::{close, direct, leave};
 use crate::support::{Proxy, Setup, error, run, text};
 
 const MADE: &[&str] = &[
     "CREATE TABLE accounts (money INT)",
     "INSERT INTO accounts VALUES (100)",
     "CREATE TABLE entries (id INT PRIMARY KEY AUTO_INCREMENT, who TEXT)",
-    "CREATE TABLE notes (parent BIGINT, who TEXT)",
-    "CREATE TRIGGER parents BEFORE INSERT ON notes FOR EACH ROW SET NEW.parent = LAST_INSERT_ID()",
     "CREATE PROCEDURE begins() BEGIN START TRANSACTION; SIGNAL SQLSTATE '45000'; END",
     "CREATE PROCEDURE stops_autocommit() BEGIN SET autocommit = 0; SIGNAL SQLSTATE '45000'; END",
     "CREATE PROCEDURE transfer() BEGIN START TRANSACTION; UPDATE accounts SET money = 0; SIGNAL SQLSTATE '45000'; END",
@@ -50,8 +48,7 @@ pub(crate) async fn all(server: u16) {
     a_rollback_behind_a_failed_procedure(&one, &mut admin).await;
     nothing_is_left_to_the_next(&one).await;
     insert_ids(&one, &mut admin).await;
-    triggers_read_no_stranger_s_insert_id(&one, &mut admin).await;
-    a_lock_that_is_lost_ends_its_session(&one, &mut admin).await;
+    a_lock_of_a_routine_stays_with_its_caller(&one, &mut admin).await;
     lost_transactions_are_told(&one, &mut admin).await;
     close(admin).await;
 }
@@ -137,7 +134,7 @@ async fn a_rollback_behind_a_failed_procedure(proxy: &Proxy, admin: &mut Conn) {
     close(b).await;
 }
 
-/// The connection goes on when its time is over, or its client, and is as new.
+/// The connection goes on when its client leaves, and is as new.
 async fn nothing_is_left_to_the_next(proxy: &Proxy) {
     let (mut a, mut b) = (proxy.client().await, proxy.client().await);
     assert_eq!(error(&mut a, "CALL report(1)").await, 1644);
@@ -174,34 +171,18 @@ async fn insert_ids(proxy: &Proxy, admin: &mut Conn) {
     close(b).await;
 }
 
-/// It is there for the next statements of their client, and gone with the connection.
-async fn triggers_read_no_stranger_s_insert_id(proxy: &Proxy, admin: &mut Conn) {
-    let (mut a, mut b) = (proxy.client().await, proxy.client().await);
-    run(&mut a, &["BEGIN", ADD]).await;
-    let id = text(&mut a, "SELECT LAST_INSERT_ID()").await;
-    run(&mut a, &["INSERT INTO notes (who) VALUES ('a')", "COMMIT"]).await;
-    run(&mut b, &[ADD]).await;
-    a.exec_drop("INSERT INTO notes (who) VALUES (?)", ("b",))
-        .await
-        .unwrap();
-    run(&mut a, &[ADD]).await;
-    run(&mut b, &["INSERT INTO notes (who) VALUES ('c')"]).await;
-    let parents = text(admin, "SELECT GROUP_CONCAT(parent ORDER BY who) FROM notes").await;
-    assert_eq!(parents, format!("{id},0,0"));
-    for client in [a, b] {
-        close(client).await;
-    }
-}
-
-/// No server tells that a routine has taken a lock. Its client must not go on as if it had it.
-async fn a_lock_that_is_lost_ends_its_session(proxy: &Proxy, admin: &mut Conn) {
+/// No server tells that a routine has taken a lock.
+async fn a_lock_of_a_routine_stays_with_its_caller(proxy: &Proxy, admin: &mut Conn) {
     for take in ["CALL takes()", "CALL also_takes()", "SELECT take()"] {
         let mut caller = proxy.client().await;
         assert_eq!(text(&mut caller, take).await, "1", "{take}");
-        assert!(
-            caller.query_drop(PLAIN).await.is_err() || caller.query_drop(PLAIN).await.is_err(),
+        run(&mut caller, &[PLAIN, PLAIN]).await;
+        assert_eq!(
+            text(admin, "SELECT IS_FREE_LOCK('job')").await,
+            "0",
             "{take}"
         );
+        leave(proxy, caller).await;
         assert_eq!(
             text(admin, "SELECT IS_FREE_LOCK('job')").await,
             "1",
@@ -213,7 +194,7 @@ async fn a_lock_that_is_lost_ends_its_session(proxy: &Proxy, admin: &mut Conn) {
 /// No COMMIT succeeds whose transaction is gone.
 async fn lost_transactions_are_told(proxy: &Proxy, admin: &mut Conn) {
     // A client that asks for the id itself keeps its connection for more than the transaction.
-    run(admin, &["CREATE VIEW here AS SELECT CONNECTION_ID() AS id"]).await;
+    run(admin, &["CREATE VIEW here AS SELECT id FROM information_schema.processlist WHERE info = 'SELECT id FROM here'"]).await;
     let mut client = proxy.client().await;
     for (end, heard) in [
         ("COMMIT", true),

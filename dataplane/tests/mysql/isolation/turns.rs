@@ -271,13 +271,18 @@ pub(crate) async fn all(server: u16) {
     )
     .await;
     let trigger = "CREATE TRIGGER refuses BEFORE INSERT ON multiplex_0 FOR EACH ROW BEGIN SET @who = 'A'; SIGNAL SQLSTATE '45000'; END";
-    run(&mut admin, &["CREATE TABLE multiplex_0 (a INT)", trigger]).await;
+    run(&mut admin, &["CREATE TABLE multiplex_0 (a INT)"]).await;
     let multiplex = |value: u8| RuleRow {
         multiplex: Some(i64::from(value).try_into().unwrap()),
         ..rule(value.into(), &format!("multiplex_{value}"), WRITER)
     };
     let mut wrong = Vec::new();
     for script in SCRIPTS {
+        // With the trigger, every write keeps its connection.
+        run(&mut admin, &["DROP TRIGGER IF EXISTS refuses"]).await;
+        if script.iter().any(|step| step.contains("INTO multiplex_0")) {
+            run(&mut admin, &[trigger]).await;
+        }
         let proxy = Setup {
             connections: 3,
             rules: [0, 1, 2].map(multiplex).into(),
@@ -301,6 +306,7 @@ pub(crate) async fn all(server: u16) {
         "directly and through the data plane:\n{}",
         wrong.join("\n")
     );
+    run(&mut admin, &["DROP TRIGGER IF EXISTS refuses"]).await;
     a_lost_transaction_is_told_to_a_statement(&mut admin, server).await;
     a_transaction_that_an_error_has_ended_is_not_lost_later(&mut admin, server).await;
     the_isolation_level_of_a_deadlock_s_victim_is_its_own(&mut admin, server).await;

@@ -376,7 +376,10 @@ fn kill_query_waits_for_a_client_that_does_not_read() {
     let kill = format!("KILL QUERY {}", String::from_utf8_lossy(&one.packet()[1..]));
     one.until_eof();
     one.query("SELECT REPEAT('r', 100000) FROM seq_1_to_100000");
-    while !server.root("SHOW PROCESSLIST").contains("Writing to net") {}
+    while !server
+        .root("SELECT state FROM information_schema.processlist WHERE info LIKE 'SELECT REPEAT%'")
+        .contains("Writing to net")
+    {}
     two.query(&kill);
     two.ok();
     one.columns();

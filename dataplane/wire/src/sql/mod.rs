@@ -11,6 +11,7 @@
 
 mod bytes;
 mod class;
+mod code;
 mod collapse;
 mod effects;
 mod encoding;
@@ -29,15 +30,17 @@ mod properties;
 mod vectors;
 
 pub use class::{StatementClass, Transaction};
+pub use code::Code;
 pub use effects::Effects;
 pub use encoding::Encoding;
 pub use hints::Hints;
 pub use mysql::{
     ACCESS_MODE, ISOLATION, MysqlCommand, MysqlSet, NAMES, NAMES_COLLATE, SessionValue,
-    SettingChanges, TlsVariable, optional_setting, scan_mysql,
+    SettingChanges, TlsVariable, is_mysql_builtin, optional_setting, read_mysql_code, scan_mysql,
 };
 pub use pgsql::{
-    RESERVED_PREFIX, SessionChange, SettingValue, exclusive_database, scan_pgsql, writing_functions,
+    ConfigCall, RESERVED_PREFIX, SessionChange, SettingValue, exclusive_database, is_pgsql_builtin,
+    note_pgsql_call, read_pgsql_code, scan_pgsql,
 };
 pub use skeleton::{Dialect, MAX_SKELETON, skeleton};
 pub use spooky::spooky_hash64;
@@ -118,9 +121,13 @@ pub struct StatementFacts {
     pub needs_select: bool,
     /// MySQL: it has a FROM or TABLE, and so may read a table.
     pub names_table: bool,
-    /// PostgreSQL: the functions that make it one that [`Effects::CALLS_UNKNOWN`], as they are spelled, without their schemas. An empty name
-    /// stands for what has none, and for those that are too many.
+    /// The routines that make it one that [`Effects::CALLS_UNKNOWN`], in lower case; MySQL's with
+    /// their schema if the text names it. An empty name stands for what has none, and for those
+    /// that are too many.
     pub calls: Vec<Box<str>>,
+    /// MySQL: the names before a dot and behind USE, in lower case. An empty name stands for those
+    /// that are too many.
+    pub qualifiers: Vec<Box<str>>,
     /// MySQL: a statement that the session can answer, or must follow.
     pub command: Option<Box<MysqlCommand>>,
     /// PostgreSQL: what it does to its session, in order.
@@ -151,6 +158,7 @@ impl StatementFacts {
         self.needs_select = false;
         self.names_table = false;
         self.calls.clear();
+        self.qualifiers.clear();
         self.command = None;
         self.changes.clear();
     }

@@ -286,6 +286,9 @@ pub(super) const GLOBAL: &[FigureDescription<ProtocolCounters, Option<u64>>] = &
     ("Reads_on_writer_refused", "", |of| {
         Some(of.sessions.refused_reads)
     }),
+    ("Sessions_pinned", "sessions_pinned_total", |of| {
+        Some(of.sessions.pins)
+    }),
 ];
 
 /// The counters of one protocol at one moment.

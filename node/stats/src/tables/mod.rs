@@ -10,6 +10,7 @@ mod counters;
 mod monitor;
 mod servers;
 mod sessions;
+mod sharing;
 mod statements;
 
 use std::sync::LazyLock;
@@ -96,6 +97,7 @@ pub static STATS: LazyLock<Vec<StatsTable>> = LazyLock::new(|| {
         cluster::TABLES,
         servers::TABLES,
         sessions::TABLES,
+        sharing::TABLES,
         statements::TABLES,
     ];
     all.into_iter()

@@ -8,8 +8,8 @@ use super::{Node, on};
 use crate::support::{execute, mysql, one, run, text};
 
 const VALUE: &str = "SELECT @@lock_wait_timeout";
-/// Names the server connection without tying the session to it.
-const HERE: &str = "CREATE VIEW demo.here AS SELECT CONNECTION_ID() AS id";
+/// Tells the server's id of the connection without keeping it.
+const HERE: &str = "CREATE VIEW demo.here AS SELECT id FROM information_schema.processlist WHERE info LIKE 'SELECT%FROM%here' OR info LIKE '/*%FROM here'";
 
 #[test]
 fn hints_and_attributes_are_in_force_on_mariadb() {

@@ -11,7 +11,7 @@ fn hints_and_attributes_are_in_force_on_postgresql() {
     let server = Postgres::start(&[]);
     let _quiet = server.root(
         "demo",
-        "CREATE VIEW here AS SELECT pg_backend_pid() AS id; GRANT SELECT ON here TO demo",
+        "CREATE VIEW here AS SELECT pid AS id FROM pg_stat_activity WHERE state = 'active' AND query LIKE '%FROM here'; GRANT SELECT ON here TO demo",
     );
     run(async {
         let mut node = Node::start("pgsql", &server.address()).await;

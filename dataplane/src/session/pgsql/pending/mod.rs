@@ -15,7 +15,7 @@ use quorumsql_wire::sql::SessionChange;
 
 use super::pins::PinSet;
 use super::prepared::PreparedStatement;
-use super::settings::Settings;
+use super::settings::{Settings, changes_literals};
 use crate::pipeline::scan::KnownStatement;
 use crate::stats::digests::RowCounts;
 
@@ -98,8 +98,8 @@ pub(crate) enum OnSuccess {
     Run(Box<TextEffects>),
     /// The connection has these settings.
     Align(Settings),
-    /// The number of rows tells what a call of this function leaves in the session. When the server was asked, in microseconds.
-    Judge { name: Box<str>, asked: u64 },
+    /// The rows are settings of the session.
+    ReadSettings,
     /// What pins the session is over if there are no rows.
     Unpin,
 }
@@ -378,6 +378,12 @@ impl PendingResponses {
         self.due
             .iter()
             .any(|due| matches!(due.on_success, OnSuccess::Run(_)))
+    }
+
+    /// Whether a statement is under way that may change what literals mean.
+    #[inline]
+    pub(crate) fn may_change_literals(&self) -> bool {
+        self.due.iter().any(|due| matches!(&due.on_success, OnSuccess::Run(effects) if effects.changes().iter().any(changes_literals)))
     }
 
     /// What the client waits for.

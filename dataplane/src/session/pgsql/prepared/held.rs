@@ -48,6 +48,13 @@ impl HeldStatements {
         self.replaced.extend(self.held.remove(&key));
     }
 
+    /// Retires the copies that were parsed under other settings than the connection has. Without
+    /// their plans they would mean something else.
+    pub(crate) fn retire_private(&mut self) {
+        let private = self.held.extract_if(|key, _| key.leading_zeros() == 0);
+        self.replaced.extend(private.map(|(_, number)| number));
+    }
+
     /// By which key it holds the statement with this number.
     pub(crate) fn key_of(&self, number: u64) -> Option<u64> {
         self.held

@@ -109,6 +109,11 @@ impl PreparedStatement {
         self.parsed.as_ref().map_or(self.id, |parsed| parsed.id)
     }
 
+    /// The same for a copy that no other client gets.
+    pub(crate) fn private_key(&self) -> u64 {
+        !self.id
+    }
+
     /// The same before it was known what it means.
     pub(crate) fn id(&self) -> u64 {
         self.id

@@ -1,6 +1,7 @@
 //! MySQL and MariaDB statements.
 
 mod classify;
+mod code;
 mod command;
 mod digest;
 mod functions;
@@ -8,6 +9,7 @@ mod lexer;
 mod questions;
 mod set;
 
+pub use code::{is_mysql_builtin, read_mysql_code};
 pub use command::{MysqlCommand, SessionValue, TlsVariable};
 pub use set::{
     ACCESS_MODE, ISOLATION, MysqlSet, NAMES, NAMES_COLLATE, SettingChanges, optional_setting,

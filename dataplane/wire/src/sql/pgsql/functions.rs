@@ -75,7 +75,11 @@ const PREFIXES: &[(&str, Call)] = &[
     ("pg_try_advisory_xact_", writes(Effects::NONE)),
     ("pg_advisory_unlock", writes(Effects::MAY_UNPIN)),
     ("pg_advisory_", writes(Effects::LOCK)),
-    ("pg_try_advisory_", writes(Effects::LOCK)),
+    // It may not get the lock.
+    (
+        "pg_try_advisory_",
+        writes(Effects::LOCK.with(Effects::MAY_UNPIN)),
+    ),
     ("pg_logical_", writes(Effects::NONE)),
     ("pg_create_", writes(Effects::NONE)),
     ("pg_replication_origin_", writes(Effects::HIDDEN)),
@@ -235,19 +239,6 @@ pub(super) fn lookup(name: &[u8]) -> Option<Call> {
         })
     };
     exact.or_else(prefix).map(|(_, call)| *call)
-}
-
-/// A regular expression for the names of the server's own functions that cannot run on a standby, or must not.
-#[must_use]
-pub fn writing_functions() -> String {
-    let names = |list: &[(&str, Call)]| {
-        list.iter()
-            .filter(|(_, call)| call.writes)
-            .map(|(name, _)| *name)
-            .collect::<Vec<_>>()
-            .join("|")
-    };
-    format!("^(({})$|{})", names(EXACT), names(PREFIXES))
 }
 
 #[cfg(test)]

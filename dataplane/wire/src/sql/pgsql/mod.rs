@@ -2,6 +2,7 @@
 
 mod body;
 mod classify;
+mod code;
 mod database;
 mod digest;
 mod functions;
@@ -10,11 +11,13 @@ mod lexer;
 mod literal;
 mod questions;
 mod session;
+mod set_config;
 
 pub use classify::RESERVED_PREFIX;
+pub use code::{is_pgsql_builtin, note_pgsql_call, read_pgsql_code};
 pub use database::exclusive_database;
-pub use functions::writing_functions;
 pub use session::{SessionChange, SettingValue};
+pub use set_config::ConfigCall;
 
 use super::{ScanOptions, StatementClass, StatementFacts};
 

@@ -1,13 +1,14 @@
 //! What a statement does to its session beside its result: SET, RESET, `set_config()`, DEALLOCATE.
 
 use super::lexer::Lexer;
+use super::set_config::{self, ConfigCall};
 use crate::sql::keyword::Keyword;
 use crate::sql::token::Token;
 
 /// Most values of one parameter.
 const MAX_VALUES: usize = 64;
 /// Longest value that is followed.
-const LONGEST_VALUE: usize = 1024;
+const LONGEST_VALUE: usize = 16 * 1024;
 /// Longest name that is followed; in longer ones PostgreSQL cuts off what is too long of a part.
 const LONGEST_NAME: usize = 63;
 
@@ -20,13 +21,17 @@ pub enum SessionChange {
     Reset(String),
     /// All do, but for the role.
     ResetAll,
-    /// This parameter of the server's own has another value to the end of the transaction; empty = the text does not say which.
+    /// This parameter may have another value, which only the server can tell; empty = any that is set.
+    Unread(String),
+    /// A call of `set_config` that is one of the others once its parameters are bound.
+    Call(Box<ConfigCall>),
+    /// This parameter has another value to the end of the transaction; empty = the text does not say which.
     Local(String),
     /// The prepared statement of this name is gone.
     Deallocate(String),
     /// All prepared statements are, with `DISCARD ALL` among other things.
     DeallocateAll,
-    /// Something of a parameter that cannot be told from the text, or that is more than a value.
+    /// A parameter whose name the text does not tell, or that is more than a value.
     Unfollowed,
 }
 
@@ -39,6 +44,26 @@ pub enum SettingValue {
     Bound(u16),
 }
 
+impl SettingValue {
+    /// The `$n` that ends at `end`.
+    pub(super) fn parameter_before(sql: &[u8], end: usize) -> Option<Self> {
+        let before = sql.get(..end)?;
+        let digits = &before[before.iter().rposition(|byte| *byte == b'$')? + 1..];
+        Some(Self::Bound(std::str::from_utf8(digits).ok()?.parse().ok()?))
+    }
+
+    /// Its text, with the values of a Bind. A text is the same in both formats.
+    pub(super) fn with(&self, values: &[Option<&[u8]>]) -> Option<String> {
+        match self {
+            Self::Text(text) => Some(text.clone()),
+            Self::Bound(number) => {
+                let value = (*values.get(usize::from(*number).checked_sub(1)?)?)?;
+                std::str::from_utf8(value).ok().map(str::to_owned)
+            }
+        }
+    }
+}
+
 impl SessionChange {
     /// Reads one statement that may change the session, and appends its changes.
     pub(super) fn read(sql: &[u8], backslash_escapes: bool, changes: &mut Vec<Self>) {
@@ -46,6 +71,8 @@ impl SessionChange {
             sql,
             lexer: Lexer::new(sql, backslash_escapes),
             token: Token::End,
+            backslash_escapes,
+            named: None,
         };
         let known = changes.len();
         parser.advance();
@@ -53,28 +80,57 @@ impl SessionChange {
         while parser.symbol(b';') {}
         if !is_read || parser.token != Token::End {
             changes.truncate(known);
-            changes.push(Self::Unfollowed);
+            match parser.named {
+                Some(name) => changes.push(Self::unread(name)),
+                None => changes.extend(
+                    set_config::read(sql, backslash_escapes).unwrap_or(vec![Self::Unfollowed]),
+                ),
+            }
         }
     }
 
-    /// The change with the values of a Bind, which are texts in both formats.
+    /// A parameter gets a value that the text does not tell.
+    pub(super) fn unread(name: String) -> Self {
+        if is_of_transaction(&name) {
+            Self::Local(name)
+        } else if name.is_empty() || !is_plain_name(&name) {
+            Self::Unfollowed
+        } else {
+            Self::Unread(name)
+        }
+    }
+
+    /// It may have been rolled back.
+    pub(super) fn doubt(&mut self) {
+        match self {
+            Self::Set(name, _) | Self::Reset(name) => *self = Self::unread(std::mem::take(name)),
+            Self::ResetAll => *self = Self::Unread(String::new()),
+            _ => {}
+        }
+    }
+
+    /// Whether it depends on the values of a Bind.
+    #[must_use]
+    pub fn is_bound(&self) -> bool {
+        matches!(self, Self::Call(_) | Self::Set(_, SettingValue::Bound(_)))
+    }
+
+    /// The change with the values of a Bind.
     #[must_use]
     pub fn bind(&self, values: &[Option<&[u8]>]) -> Self {
-        let Self::Set(name, SettingValue::Bound(number)) = self else {
-            return self.clone();
-        };
-        let value = usize::from(*number)
-            .checked_sub(1)
-            .and_then(|index| *values.get(index)?);
-        let text = value.and_then(|value| std::str::from_utf8(value).ok());
-        text.map_or(Self::Unfollowed, |text| {
-            Self::set(name.clone(), text.to_owned())
-        })
+        match self {
+            Self::Call(call) => call.change(values),
+            Self::Set(name, bound @ SettingValue::Bound(_)) => match bound.with(values) {
+                Some(text) => Self::set(name.clone(), text),
+                None => Self::unread(name.clone()),
+            },
+            _ => self.clone(),
+        }
     }
 
     /// A parameter gets a value: whether another connection can simply be given it.
-    fn set(name: String, value: String) -> Self {
-        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.');
+    #[must_use]
+    pub fn set(name: String, value: String) -> Self {
         let is_followed = match name.as_str() {
             // How strings are read here anyway.
             "standard_conforming_strings" => ["on", "true", "yes", "1"]
@@ -91,7 +147,7 @@ impl SessionChange {
             | "session_preload_libraries" => false,
             // No connection takes it that has ever had a temporary table.
             "temp_buffers" => false,
-            _ => name.len() <= LONGEST_NAME && name.bytes().all(is_plain),
+            _ => is_plain_name(&name),
         };
         if is_followed && value.len() <= LONGEST_VALUE {
             Self::Set(name, SettingValue::Text(value))
@@ -106,6 +162,9 @@ struct Parser<'a> {
     sql: &'a [u8],
     lexer: Lexer<'a>,
     token: Token<'a>,
+    backslash_escapes: bool,
+    /// The parameter of a SET, whether its value is understood or not.
+    named: Option<String>,
 }
 
 impl Parser<'_> {
@@ -179,13 +238,20 @@ impl Parser<'_> {
             };
         }
         if self.keyword(Keyword::Local) {
-            local(&self.parameter().unwrap_or_default(), changes);
+            changes.push(SessionChange::Local(self.parameter().unwrap_or_default()));
             return self.skip_rest();
         }
         if self.keyword(Keyword::Session) && self.keyword(Keyword::Characteristics) {
             return self.characteristics(changes);
         }
+        if self.keyword(Keyword::Authorization) {
+            // Without another user it only resets the role.
+            self.keyword(Keyword::Default).then_some(())?;
+            changes.push(SessionChange::Unread("role".into()));
+            return Some(());
+        }
         let name = self.parameter()?;
+        self.named = Some(name.clone());
         let is_default = self.keyword(Keyword::Default)
             || matches!(self.token, Token::End | Token::Symbol(b';')) && name == "client_encoding"
             || name == "timezone" && self.keyword(Keyword::Local);
@@ -232,6 +298,11 @@ impl Parser<'_> {
         if self.keyword(Keyword::Time) {
             self.keyword(Keyword::Zone).then_some(())?;
             return reset("timezone".into(), changes);
+        }
+        if self.keyword(Keyword::Session) {
+            self.keyword(Keyword::Authorization).then_some(())?;
+            changes.push(SessionChange::Unread("role".into()));
+            return Some(());
         }
         reset(self.name()?, changes)
     }
@@ -281,14 +352,8 @@ impl Parser<'_> {
         let value = self.argument()?;
         self.expect(b',')?;
         if self.keyword(Keyword::True) {
-            local(
-                if let SettingValue::Text(name) = &name {
-                    name
-                } else {
-                    ""
-                },
-                changes,
-            );
+            let (name, is_local) = (Some(name), Some(SettingValue::Text("true".into())));
+            changes.push(ConfigCall { name, is_local }.into_change());
             return Some(());
         }
         self.keyword(Keyword::False).then_some(())?;
@@ -306,12 +371,10 @@ impl Parser<'_> {
 
     fn argument(&mut self) -> Option<SettingValue> {
         let value = match self.token {
-            Token::String(inner) => SettingValue::Text(plain_string(self.sql, inner)?),
-            Token::Symbol(b'$') => {
-                let before = self.sql.get(..self.lexer.position())?;
-                let digits = &before[before.iter().rposition(|byte| *byte == b'$')? + 1..];
-                SettingValue::Bound(std::str::from_utf8(digits).ok()?.parse().ok()?)
+            Token::String(inner) => {
+                SettingValue::Text(plain_string(self.sql, inner, self.backslash_escapes)?)
             }
+            Token::Symbol(b'$') => SettingValue::parameter_before(self.sql, self.lexer.position())?,
             _ => return None,
         };
         self.advance();
@@ -374,7 +437,7 @@ impl Parser<'_> {
                 std::str::from_utf8(number).ok()?
             ),
             _ if has_sign => return None,
-            Token::String(inner) => plain_string(self.sql, inner)?,
+            Token::String(inner) => plain_string(self.sql, inner, self.backslash_escapes)?,
             _ => return self.identifier(),
         };
         self.advance();
@@ -421,11 +484,10 @@ impl Parser<'_> {
     }
 }
 
-/// An application's own, which have a dot in their names, mean nothing to a server.
-fn local(name: &str, changes: &mut Vec<SessionChange>) {
-    if !name.contains('.') {
-        changes.push(SessionChange::Local(name.to_ascii_lowercase()));
-    }
+/// Whether a name can stand in a query of the proxy's as it is.
+fn is_plain_name(name: &str) -> bool {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.');
+    name.len() <= LONGEST_NAME && name.bytes().all(is_plain)
 }
 
 fn is_of_transaction(name: &str) -> bool {
@@ -459,7 +521,7 @@ fn quoted(name: &str) -> String {
 }
 
 /// The value of a string literal whose inside is the part `inner` of `sql`; `None` = it has escapes, which are not evaluated here.
-fn plain_string(sql: &[u8], inner: &[u8]) -> Option<String> {
+pub(super) fn plain_string(sql: &[u8], inner: &[u8], backslash_escapes: bool) -> Option<String> {
     let text = std::str::from_utf8(inner).ok()?;
     let start = (inner.as_ptr() as usize).checked_sub(sql.as_ptr() as usize)?;
     // Only a backslash or a prefix makes a string more than what is between its quotes.
@@ -472,7 +534,7 @@ fn plain_string(sql: &[u8], inner: &[u8]) -> Option<String> {
             let has_prefix = before.is_ascii_alphanumeric()
                 || matches!(before, b'&' | b'_' | b'$')
                 || before >= 0x80;
-            (!has_prefix).then(|| text.replace("''", "'"))
+            (!has_prefix && !backslash_escapes).then(|| text.replace("''", "'"))
         }
         b'$' => Some(text.to_owned()),
         _ => None,
@@ -489,6 +551,10 @@ mod tests {
         let mut facts = StatementFacts::new();
         scan_pgsql(sql.as_bytes(), &ScanOptions::PGSQL, &mut facts);
         facts.changes
+    }
+
+    fn unread(name: &str) -> SessionChange {
+        SessionChange::Unread(name.into())
     }
 
     fn set(name: &str, value: &str) -> SessionChange {
@@ -524,7 +590,7 @@ mod tests {
                 vec![set("timezone", "Asia/Tokyo")],
             ),
             ("SET TIME ZONE LOCAL", vec![Reset("timezone".into())]),
-            ("SET TIME ZONE -7", vec![Unfollowed]),
+            ("SET TIME ZONE -7", vec![unread("timezone")]),
             ("SET NAMES 'utf8'", vec![set("client_encoding", "utf8")]),
             ("SET NAMES", vec![Reset("client_encoding".into())]),
             ("SET work_mem = DEFAULT", vec![Reset("work_mem".into())]),
@@ -537,7 +603,10 @@ mod tests {
                 "SET LOCAL TIME ZONE 'UTC'",
                 vec![SessionChange::Local("timezone".into())],
             ),
-            ("SET LOCAL app.x = E'\\n'", vec![]),
+            (
+                "SET LOCAL app.x = E'\\n'",
+                vec![SessionChange::Local("app.x".into())],
+            ),
             (
                 "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY",
                 vec![],
@@ -554,7 +623,7 @@ mod tests {
                 vec![set("idle_session_timeout", "0")],
             ),
             ("SET SESSION AUTHORIZATION bob", vec![Unfollowed]),
-            ("RESET SESSION AUTHORIZATION", vec![Unfollowed]),
+            ("RESET SESSION AUTHORIZATION", vec![unread("role")]),
             ("SET transaction_read_only = on", vec![]),
             ("SET standard_conforming_strings = off", vec![Unfollowed]),
             (
@@ -563,8 +632,8 @@ mod tests {
             ),
             ("SET search_path = public, pg_temp", vec![Unfollowed]),
             ("RESET ALL", vec![ResetAll]),
-            ("SET a = 1, 2", vec![Unfollowed]),
-            ("SET a = E'x\\n'", vec![Unfollowed]),
+            ("SET a = 1, 2", vec![unread("a")]),
+            ("SET a = E'x\\n'", vec![unread("a")]),
             ("SET a", vec![Unfollowed]),
             ("SET app.\"\u{fc}\" = 1", vec![Unfollowed]),
             (
@@ -593,25 +662,25 @@ mod tests {
             ),
             (
                 "SELECT pg_catalog.set_config('App.X', '', true), set_config('b', 'c', false) AS \"New\";",
-                vec![set("b", "c")],
+                vec![SessionChange::Local("app.x".into()), set("b", "c")],
             ),
             (
                 "SELECT current_setting('jit') AS cur, set_config('jit', $1, false) AS new",
                 vec![bound.clone()],
             ),
             (
-                "SELECT set_config($1, $2, true)",
+                "SELECT set_config(k, v::text, true) FROM t",
                 vec![SessionChange::Local(String::new())],
             ),
-            ("SELECT set_config($1, $2, false)", vec![Unfollowed]),
+            ("SELECT set_config(k, 'v', false) FROM t", vec![Unfollowed]),
             (
                 "SELECT set_config('a', 'b' || 'c', false)",
-                vec![Unfollowed],
+                vec![unread("a")],
             ),
-            ("SELECT set_config('a', $65536, false)", vec![Unfollowed]),
+            ("SELECT set_config('a', $65536, false)", vec![unread("a")]),
             (
                 "SELECT set_config('a', 'b', false) FROM t",
-                vec![Unfollowed],
+                vec![unread("a")],
             ),
             (
                 "SELECT set_config('role', 'x', false)",
@@ -628,8 +697,12 @@ mod tests {
         }
         assert_eq!(bound.bind(&[Some(b"on")]), set("jit", "on"));
         for values in [&[][..], &[None], &[Some(&b"\xff"[..])]] {
-            assert_eq!(bound.bind(values), Unfollowed, "{values:?}");
+            assert_eq!(bound.bind(values), unread("jit"), "{values:?}");
         }
+        let call = &changes("SELECT set_config($1::text, $2, $3)")[0];
+        let with = |is_local: &[u8]| call.bind(&[Some(b"App.x"), None, Some(is_local)]);
+        assert_eq!(with(&[1]), SessionChange::Local("app.x".into()));
+        assert_eq!(with(b"f"), unread("app.x"));
     }
 
     #[test]
@@ -645,8 +718,8 @@ mod tests {
                 vec![set("a", "1")],
             ),
             // When it is undone is not told by the end of the text.
-            ("BEGIN; SET a = 1; COMMIT", vec![Unfollowed]),
-            ("SET a = 1; ROLLBACK TO s", vec![Unfollowed]),
+            ("BEGIN; SET a = 1; COMMIT", vec![unread("a")]),
+            ("SET a = 1; ROLLBACK TO s", vec![unread("a")]),
             ("BEGIN; SELECT 1; COMMIT", vec![]),
             (
                 "BEGIN; SET LOCAL jit = on; COMMIT",

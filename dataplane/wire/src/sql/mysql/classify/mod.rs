@@ -5,6 +5,7 @@ mod words;
 use super::functions;
 use super::lexer::Lexer;
 use super::questions::Questions;
+use crate::sql::code::lower;
 use crate::sql::keyword::Keyword;
 use crate::sql::token::Token;
 use crate::sql::{Effects, Hints, ScanOptions, StatementClass, StatementFacts};
@@ -13,6 +14,8 @@ use crate::sql::{Effects, Hints, ScanOptions, StatementClass, StatementFacts};
 const BLOCKS: [&[u8]; 6] = [b"if", b"case", b"loop", b"while", b"repeat", b"for"];
 /// Variables that make a connection keep the texts of statements, even beyond a reset.
 const RECORDERS: [&[u8]; 2] = [b"profiling", b"optimizer_trace"];
+/// Calls and qualifiers whose names are told.
+const MAX_NAMES: usize = 32;
 /// Deeper parentheses are not followed: such a statement is never a plain read.
 const MAX_DEPTH: u32 = 1000;
 
@@ -93,6 +96,8 @@ enum Lead {
 #[derive(Clone, Copy, Debug)]
 struct Name<'a> {
     text: &'a [u8],
+    /// What stands before its dot.
+    schema: Option<&'a [u8]>,
     /// In quotes, or behind its schema's: never a function of the server itself.
     explicit: bool,
     /// What stands before it.
@@ -116,12 +121,18 @@ struct Statement<'a> {
     accounts: bool,
     /// How much of `SELECT RELEASE_ALL_LOCKS()` it is so far.
     release: Release,
+    /// It is one of MariaDB's blocks, which run other statements.
+    is_block: bool,
     /// It calls `FOUND_ROWS()`.
     needs_select: bool,
     /// The token before was the parenthesis of a call of LAST_INSERT_ID.
     calls_last_insert_id: bool,
     /// The token before, if it is a name; kept at a dot behind it.
     name: Option<Name<'a>>,
+    /// Routines that it calls, each with its schema.
+    calls: Vec<Name<'a>>,
+    /// Names before a dot.
+    qualifiers: Vec<&'a [u8]>,
     /// The token before was a dot.
     dotted: bool,
     /// Parentheses hold columns so far, and what stands before them is a table, an index or a type.
@@ -237,6 +248,7 @@ impl<'a> Statement<'a> {
         }
         self.on_word(word);
         if starting && BLOCKS.iter().any(|block| text.eq_ignore_ascii_case(block)) {
+            self.is_block = true;
             self.effects |= Effects::CALLS_UNKNOWN;
         }
         // FLUSH TABLES t FOR EXPORT.
@@ -262,14 +274,14 @@ impl<'a> Statement<'a> {
             Token::Quoted(text) => (text, true),
             Token::Symbol(b'.') if self.name.is_some() => {
                 self.dotted = true;
+                let text = self.name.map(|name| name.text).unwrap_or_default();
+                if self.qualifiers.len() <= MAX_NAMES && !self.qualifiers.contains(&text) {
+                    self.qualifiers.push(text);
+                }
                 return;
             }
             _ => {
-                if token == Token::Symbol(b'(')
-                    && self.name.is_some_and(|name| self.calls_unknown(name))
-                {
-                    self.effects |= Effects::CALLS_UNKNOWN;
-                }
+                self.end_name(token == Token::Symbol(b'('));
                 (self.name, self.dotted) = (None, false);
                 return;
             }
@@ -280,10 +292,54 @@ impl<'a> Statement<'a> {
         };
         self.name = Some(Name {
             text,
+            schema: self.name.filter(|_| self.dotted).map(|schema| schema.text),
             explicit: quoted || self.dotted,
             before,
         });
         self.dotted = false;
+    }
+
+    /// The name is whole. A procedure is called without parentheses, too.
+    fn end_name(&mut self, has_parenthesis: bool) {
+        let Some(name) = self.name else { return };
+        let is_procedure = self.class == StatementClass::Call && name.before == Some(Keyword::Call);
+        if is_procedure || has_parenthesis && self.calls_unknown(name) {
+            self.effects |= Effects::CALLS_UNKNOWN;
+            let is_known =
+                |known: &Name<'_>| (known.text, known.schema) == (name.text, name.schema);
+            if self.calls.len() <= MAX_NAMES && !self.calls.iter().any(is_known) {
+                self.calls.push(name);
+            }
+        } else if self.class == StatementClass::Use {
+            self.qualifiers.push(name.text);
+        }
+    }
+
+    /// Adds the names of routines and schemas to those of the text.
+    fn tell_names(&mut self, scan: &mut StatementFacts) {
+        self.end_name(false);
+        let add = |names: &mut Vec<Box<str>>, name: Box<str>| {
+            let name = if names.len() < MAX_NAMES {
+                name
+            } else {
+                "".into()
+            };
+            if !names.contains(&name) {
+                names.push(name);
+            }
+        };
+        for name in &self.calls {
+            let parts: Vec<_> = name.schema.into_iter().chain([name.text]).collect();
+            add(&mut scan.calls, lower(&parts.join(&b'.')));
+        }
+        // A block of statements.
+        if self.effects.contains(Effects::CALLS_UNKNOWN) && (self.calls.is_empty() || self.is_block)
+        {
+            add(&mut scan.calls, "".into());
+        }
+        for name in &self.qualifiers {
+            add(&mut scan.qualifiers, lower(name));
+        }
     }
 
     fn calls_unknown(&self, name: Name<'_>) -> bool {
@@ -382,6 +438,7 @@ impl<'a> Statement<'a> {
         if matches!(self.class, StatementClass::Read | StatementClass::Neutral) {
             self.effects |= self.questions.effects;
         }
+        self.tell_names(scan);
         if self.release != Release::All {
             self.effects = self.effects.without(Effects::RELEASE_LOCKS);
         }

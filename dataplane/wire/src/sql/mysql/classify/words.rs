@@ -39,6 +39,7 @@ impl Statement<'_> {
             // MariaDB's block of statements.
             Lead::Begin if word == Keyword::Not => {
                 self.decide(StatementClass::Other, Lead::Body);
+                self.is_block = true;
                 self.effects |= Effects::CALLS_UNKNOWN;
             }
             Lead::Begin => self.decide(StatementClass::Other, Lead::Rest),

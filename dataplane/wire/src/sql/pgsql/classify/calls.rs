@@ -1,14 +1,14 @@
 //! Calls of functions in a statement, and in the body of a DO block.
 
 use super::{FOREIGN_NAME, Lead, MAX_DEPTH, Statement};
+use crate::sql::code::lower;
 use crate::sql::keyword::Keyword;
+use crate::sql::pgsql::code::{is_pgsql_builtin, read_pgsql_code};
 use crate::sql::pgsql::functions;
-use crate::sql::pgsql::lexer::Lexer;
-use crate::sql::token::Token;
 use crate::sql::{Effects, StatementClass};
 
 /// Functions whose names are told.
-const CALLS: usize = 16;
+const CALLS: usize = 64;
 
 impl<'a> Statement<'a> {
     /// A name comes, which may be one that takes a list in parentheses without being called.
@@ -54,16 +54,17 @@ impl<'a> Statement<'a> {
         }
     }
 
-    pub(super) fn calls_unknown(&mut self, name: &'a [u8]) {
+    pub(super) fn calls_unknown(&mut self, name: &[u8]) {
         self.effects |= Effects::CALLS_UNKNOWN;
-        if self.calls.len() < CALLS {
-            self.calls.push(if name == FOREIGN_NAME {
-                self.quoted
-            } else {
-                name
-            });
+        let name = lower(if name == FOREIGN_NAME {
+            self.quoted
         } else {
-            self.calls[0] = b"";
+            name
+        });
+        if self.calls.len() == CALLS {
+            self.calls[0] = "".into();
+        } else if !self.calls.contains(&name) {
+            self.calls.push(name);
         }
     }
 
@@ -102,45 +103,27 @@ impl<'a> Statement<'a> {
         }
     }
 
-    /// The body of a DO block, which runs at once. Not parsed: a word that may leave session state behind is enough.
-    pub(super) fn hidden(&mut self, body: &'a [u8]) {
-        const WORDS: [&[u8]; 7] = [
-            b"set",
-            b"execute",
-            b"listen",
-            b"load",
-            b"prepare",
-            b"temp",
-            b"advisory",
-        ];
+    /// The body of a DO block, which runs at once.
+    pub(super) fn hidden(&mut self, body: &[u8]) {
+        let code = read_pgsql_code(body);
+        if code.keeps.is_some() || code.names_settings {
+            self.effects |= Effects::HIDDEN;
+        }
+        if code.reads_numbers {
+            self.effects |= Effects::LAST_INSERT_ID;
+        }
         let names = |word: &[u8]| {
             body.windows(word.len())
                 .any(|window| window.eq_ignore_ascii_case(word))
         };
-        if WORDS.iter().any(|word| names(word)) {
-            self.effects |= Effects::HIDDEN;
-        }
         if [&b"function"[..], b"procedure", b"routine", b"extension"]
             .into_iter()
             .any(names)
         {
             self.effects |= Effects::DEFINES_FUNCTION;
         }
-        let (mut lexer, mut name) = (Lexer::new(body, false), None);
-        loop {
-            match (lexer.next(), name) {
-                (Token::End, _) => return,
-                (Token::Word(_, text), before) => {
-                    name =
-                        (!functions::is_grammar(text, before.unwrap_or_default())).then_some(text)
-                }
-                (Token::Quoted(text), _) => name = Some(text),
-                (Token::Symbol(b'.'), _) => name = Some(b"."),
-                (Token::Symbol(b'('), Some(called)) if !functions::is_harmless(called) => {
-                    self.calls_unknown(called)
-                }
-                _ => name = None,
-            }
+        for name in code.calls.iter().filter(|name| !is_pgsql_builtin(name)) {
+            self.calls_unknown(name.as_bytes());
         }
     }
 }

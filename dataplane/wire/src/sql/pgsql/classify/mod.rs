@@ -42,15 +42,9 @@ pub(super) fn classify(sql: &[u8], backslash: bool, scan: &mut StatementFacts) {
         }
         (statement, start) = (Statement::default(), lexer.position());
     }
-    if has_transaction_control
-        && scan.statements > 1
-        && !scan
-            .changes
-            .iter()
-            .all(|change| matches!(change, SessionChange::Local(_)))
-    {
+    if has_transaction_control && scan.statements > 1 {
         // Which of them a rollback undoes shows only on the server.
-        scan.changes = vec![SessionChange::Unfollowed];
+        scan.changes.iter_mut().for_each(SessionChange::doubt);
     }
     scan.hints = lexer.first_comment().and_then(Hints::read);
     if lexer.has_escaped_names() {
@@ -112,7 +106,7 @@ struct Statement<'a> {
     /// The last name in quotes.
     quoted: &'a [u8],
     /// Functions that it calls of which nothing is known here; empty = what has no name.
-    calls: Vec<&'a [u8]>,
+    calls: Vec<Box<str>>,
     /// What stands before the dot of a qualified name: of `name`, or of the name that comes next.
     qualifier: Option<&'a [u8]>,
     /// The name is that of a table, of an alias or of a type: a list in parentheses behind it is no call.
@@ -264,9 +258,8 @@ impl<'a> Statement<'a> {
         scan.add(self.class, self.effects);
         scan.writes = writes;
         for name in self.calls.drain(..) {
-            let name = String::from_utf8_lossy(name);
-            if !scan.calls.iter().any(|known| **known == *name) {
-                scan.calls.push(name.into());
+            if !scan.calls.contains(&name) {
+                scan.calls.push(name);
             }
         }
     }

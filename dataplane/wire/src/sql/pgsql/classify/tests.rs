@@ -247,7 +247,7 @@ fn statements_with_effects() {
         (
             "SELECT \"pg_try_advisory_lock_shared\" (1)",
             StatementClass::Write,
-            Effects::LOCK,
+            Effects::LOCK | Effects::MAY_UNPIN,
         ),
         (
             "SELECT pg_advisory_xact_lock(1)",
@@ -469,7 +469,7 @@ fn statements_with_effects() {
         (
             "DO $$begin perform set_config('a','b',false); end$$",
             StatementClass::Other,
-            Effects::HIDDEN | Effects::CALLS_UNKNOWN,
+            Effects::HIDDEN,
         ),
         (
             "DO $$begin set work_mem = '1MB'; end$$",
@@ -704,7 +704,7 @@ fn functions_of_which_nothing_is_known_are_named() {
     for (sql, expected) in [
         (
             "SELECT lower(a), Mine(1), app.\"Own\"(2), mine(3) FROM t",
-            &["Mine", "Own", "mine"][..],
+            &["mine", "own"][..],
         ),
         ("CALL count(1)", &["count"]),
         ("SELECT dblink_exec('x')", &["dblink_exec"]),

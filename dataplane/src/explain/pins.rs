@@ -1,0 +1,113 @@
+//! What EXPLAIN RULES tells of pins, in the words of the process list.
+
+use quorumsql_wire::sql::{Effects, SessionChange, StatementFacts};
+
+use super::{ExplainStep, NewSession};
+use crate::config::{GuardMode, HostgroupId, Protocol, ProtocolConfig, UserSharing};
+use crate::pipeline::Run;
+use crate::rules::Multiplex;
+use crate::session::mysql::affinity::{ConnectionAffinity, Failed, StatementTraits};
+use crate::session::pgsql::pins::{Pin, PinSet};
+use crate::sharing::{Databases, Judgement, Key, pins};
+
+/// A step for each reason, and the hostgroup where the statement runs then.
+pub(super) fn explain(
+    side: &ProtocolConfig,
+    databases: &Databases,
+    session: &NewSession<'_>,
+    facts: &StatementFacts,
+    run: &Run,
+) -> (Vec<ExplainStep>, HostgroupId) {
+    let mut hostgroup = run.destination.hostgroup;
+    let step = |result, detail: &str, effect: &str| ExplainStep::new("pin", result, detail, effect);
+    match run.multiplex {
+        Some(Multiplex::AssumeStateless) => {
+            return (
+                vec![step(
+                    "not matched",
+                    "multiplex=2 of a rule",
+                    "the connection is not kept",
+                )],
+                hostgroup,
+            );
+        }
+        Some(Multiplex::Pin) => {
+            return (
+                vec![step(
+                    "applied",
+                    "multiplex=0 of a rule",
+                    "the session keeps its connection",
+                )],
+                hostgroup,
+            );
+        }
+        _ => {}
+    }
+    let mut reasons = of_text(session.question.protocol, facts);
+    if let Some(reason) = of_stored_code(databases, session, side.writer_of(hostgroup), facts) {
+        reasons.push(reason);
+        if side.variables.routing_guard != GuardMode::Off {
+            hostgroup = side.writer_of(hostgroup);
+        }
+    }
+    let effect = format!(
+        "the session keeps its connection to hostgroup {} afterwards",
+        hostgroup.0
+    );
+    let applied = |reason| {
+        step(
+            "applied",
+            &format!("{reason}, digest 0x{:016X}", facts.digest),
+            &effect,
+        )
+    };
+    (reasons.into_iter().map(applied).collect(), hostgroup)
+}
+
+fn of_text(protocol: Protocol, facts: &StatementFacts) -> Vec<&'static str> {
+    if protocol == Protocol::Mysql {
+        let mut affinity = ConnectionAffinity::default();
+        affinity.after(StatementTraits::new(facts, None), Failed::No, true);
+        return affinity.reasons();
+    }
+    let mut pins = PinSet::of(facts.effects);
+    if facts.changes.contains(&SessionChange::Unfollowed) {
+        pins.add(Pin::Set);
+    }
+    if facts.effects.contains(Effects::NEXTVAL) {
+        pins.add(Pin::Sequence);
+    }
+    pins.names().collect()
+}
+
+/// By the catalog that was read last. Before any statement has used the database, there is none.
+fn of_stored_code(
+    databases: &Databases,
+    session: &NewSession<'_>,
+    writer: HostgroupId,
+    facts: &StatementFacts,
+) -> Option<&'static str> {
+    match session.user.map(|user| user.sharing).unwrap_or_default() {
+        UserSharing::Always => return None,
+        UserSharing::Never => return Some(pins::USER),
+        UserSharing::Verified => {}
+    }
+    let (protocol, origin) = (session.question.protocol, &session.origin);
+    let (scope, schema) = match protocol {
+        Protocol::Mysql => (&origin.user, &*origin.schema),
+        Protocol::Pgsql => (&origin.schema, ""),
+    };
+    let catalog = databases.catalog(&Key {
+        protocol,
+        hostgroup: writer,
+        scope: (**scope).into(),
+    })?;
+    let calls = if facts.effects.contains(Effects::CALLS_UNKNOWN) {
+        catalog.judge_calls(protocol, schema, facts, |_| true)
+    } else {
+        Judgement::default()
+    };
+    catalog
+        .judge(schema, facts.class, &facts.qualifiers, calls)
+        .pin
+}

@@ -1,0 +1,242 @@
+//! Stored code: whether it pins the session that sends a unit, where that runs then, and whose plans
+//! it may meet.
+
+use std::rc::Rc;
+
+use quorumsql_wire::pgsql::backend::TransactionStatus;
+use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts};
+
+use super::run::Unit;
+use super::{AttachedServer, PgsqlIdentity, PgsqlSession};
+use crate::config::{GuardMode, HostgroupId, Protocol, ProtocolConfig, RuntimeConfig};
+use crate::rules::Multiplex;
+use crate::session::pgsql::names::UNKNOWN_NAMES;
+use crate::session::pgsql::pins::Pin;
+use crate::sharing::{ClientLogin, Judgement, UserSharing, View, pins};
+use crate::worker::WorkerContext;
+
+/// In `planned_by`: several sessions.
+const SEVERAL: u32 = u32::MAX;
+
+impl PgsqlIdentity {
+    /// The client's database on `hostgroup`; `None` = the user's attributes overrule its catalog.
+    #[inline]
+    pub(super) fn view(
+        &self,
+        ctx: &Rc<WorkerContext>,
+        config: &RuntimeConfig,
+        hostgroup: HostgroupId,
+    ) -> Option<Rc<View>> {
+        self.sharing.view(
+            ctx,
+            (Protocol::Pgsql, &config.pgsql),
+            hostgroup,
+            &self.origin.schema,
+        )
+    }
+
+    #[inline]
+    pub(super) fn has_catalog(&self, ctx: &Rc<WorkerContext>, view: &View) -> bool {
+        view.is_ready(ctx, || {
+            ClientLogin::Pgsql(self.origin.user.to_string(), self.login.password.clone())
+        })
+    }
+}
+
+impl PgsqlSession {
+    /// Whether a statement for `hostgroup` calls a function that needs the writer. Nothing is waited for.
+    pub(super) fn functions_may_write(
+        &self,
+        config: &RuntimeConfig,
+        hostgroup: HostgroupId,
+        facts: &StatementFacts,
+        effects: Effects,
+    ) -> bool {
+        effects.contains(Effects::CALLS_UNKNOWN)
+            && config.pgsql.writer_of(hostgroup) != hostgroup
+            && (effects != facts.effects
+                || self
+                    .identity
+                    .view(&self.ctx, config, hostgroup)
+                    .is_none_or(|view| self.judge_calls(&view, facts).calls_write))
+    }
+
+    fn judge_calls(&self, view: &View, facts: &StatementFacts) -> Judgement {
+        if !facts.effects.contains(Effects::CALLS_UNKNOWN) {
+            return Judgement::default();
+        }
+        // No other connection sees what the open transaction has defined.
+        if self
+            .server
+            .as_ref()
+            .is_some_and(|server| server.transaction.has_new_functions)
+        {
+            return Judgement {
+                pin: Some(pins::ROUTINE),
+                calls_write: true,
+                names_settings: false,
+            };
+        }
+        view.judge_calls("", facts)
+    }
+
+    /// What stored code may do in a text that the connection in hand runs.
+    #[inline]
+    pub(super) fn judge_text(
+        &self,
+        config: &RuntimeConfig,
+        hostgroup: HostgroupId,
+        facts: &StatementFacts,
+    ) -> Judgement {
+        self.identity
+            .view(&self.ctx, config, hostgroup)
+            .map_or_else(Judgement::default, |view| {
+                view.catalog()
+                    .judge("", facts.class, &[], self.judge_calls(&view, facts))
+            })
+    }
+
+    /// Judges a unit before it gets a connection; `false` = it waits for the catalog first.
+    #[inline]
+    pub(super) fn judge(&mut self, config: &RuntimeConfig, unit: &mut Unit) -> bool {
+        let is_vouched = unit.multiplex == Some(Multiplex::AssumeStateless);
+        for text in &unit.texts {
+            self.identity.login.names.add_those_of(&text.changes);
+        }
+        match self.identity.view(&self.ctx, config, unit.hostgroup) {
+            Some(view) => {
+                if unit.catalog.take().is_none() && !self.is_in_batch() {
+                    let calls = unit
+                        .texts
+                        .iter()
+                        .filter(|text| !is_vouched && !text.calls.is_empty());
+                    calls.for_each(|text| view.ask_for_calls("", text));
+                    if !self.identity.has_catalog(&self.ctx, &view) {
+                        unit.catalog = Some(view);
+                        return false;
+                    }
+                }
+                self.judge_by(&view, unit, is_vouched);
+            }
+            None if self.identity.sharing.mode == UserSharing::Never && !is_vouched => {
+                unit.pin = Some(Pin::User)
+            }
+            None => {}
+        }
+        unit.is_judged = true;
+        if self
+            .server
+            .as_ref()
+            .is_some_and(|server| server.conn.hostgroup() != unit.hostgroup)
+            || !self.parked.is_empty()
+        {
+            self.change_domain(&config.pgsql, unit);
+        }
+        // No session is tied to a reader.
+        if unit.pin.is_some()
+            && self.server.is_none()
+            && config.pgsql.variables.routing_guard != GuardMode::Off
+        {
+            unit.move_to_writer(config.pgsql.writer_of(unit.hostgroup));
+        }
+        true
+    }
+
+    #[inline]
+    fn judge_by(&mut self, view: &View, unit: &mut Unit, is_vouched: bool) {
+        let (catalog, login) = (view.catalog(), &mut self.identity.login);
+        login.born = login.born.max(view.oldest_connection());
+        (unit.freezes_settings, unit.may_read_numbers) =
+            (catalog.may_freeze_settings(), catalog.may_read_numbers());
+        unit.is_verified = catalog.is_read();
+        if is_vouched {
+            return;
+        }
+        let calls = unit.texts.iter().fold(Judgement::default(), |all, text| {
+            all.with(self.judge_calls(view, text))
+        });
+        if !calls.calls_write && !unit.texts.is_empty() {
+            unit.effects = unit.effects.without(Effects::CALLS_UNKNOWN);
+        }
+        let all = catalog.judge("", unit.class, &[], calls);
+        unit.pin = all.pin.map(Pin::of_stored_code);
+        if all.names_settings {
+            self.identity.login.names.add(UNKNOWN_NAMES);
+        }
+    }
+
+    /// Whether a statement for `wanted` may leave the connection in hand, to which nothing but the
+    /// database's code pins the session. Rules that send statements to several shards go on working so.
+    pub(super) fn may_park(
+        &self,
+        side: &ProtocolConfig,
+        class: StatementClass,
+        wanted: HostgroupId,
+    ) -> bool {
+        self.server.as_ref().is_some_and(|server| {
+            server.pins.is_only_stored_code()
+                && server.conn.status == TransactionStatus::Idle
+                && server.conn.due.is_idle()
+                && !matches!(
+                    class,
+                    StatementClass::Set | StatementClass::Neutral | StatementClass::Empty
+                )
+                && side.writer_of(server.conn.hostgroup()) != side.writer_of(wanted)
+        })
+    }
+
+    /// Takes the session's own connection to the unit's domain in hand, if it has one.
+    #[cold]
+    fn change_domain(&mut self, side: &ProtocolConfig, unit: &mut Unit) {
+        if self.may_park(side, unit.class, unit.hostgroup) {
+            self.parked.extend(self.server.take().map(|server| *server));
+        }
+        let is_near = |server: &AttachedServer| {
+            side.writer_of(server.conn.hostgroup()) == side.writer_of(unit.hostgroup)
+        };
+        if let Some(at) = self
+            .parked
+            .iter()
+            .position(is_near)
+            .filter(|_| self.server.is_none())
+        {
+            let server = self.parked.swap_remove(at);
+            server.conn.claim();
+            unit.move_to_writer(server.conn.hostgroup());
+            self.server = Some(Box::new(server));
+        }
+    }
+
+    /// A unit begins. Routines pin when they are executed; what is not named may run while it is planned.
+    ///
+    /// The connection forgets its plans if other clients have made some that may hold their settings:
+    /// a time that a literal was read as, or the result of an IMMUTABLE function.
+    #[inline]
+    pub(super) fn begin_stored_code(&mut self, unit: &Unit) {
+        let (Some(server), session) = (&mut self.server, self.guard.id()) else {
+            return;
+        };
+        if let Some(pin) = unit.pin.filter(|pin| *pin != Pin::Hidden) {
+            server.pins.add(pin);
+        } else if server.conn.state.has_login_trigger
+            && !unit.is_verified
+            && self.identity.sharing.mode == UserSharing::Verified
+        {
+            server.pins.add(Pin::StoredCode);
+        }
+        let is_idle = server.conn.status == TransactionStatus::Idle;
+        let state = &mut server.conn.state;
+        let is_foreign = state.planned_by != session && state.planned_by != 0;
+        let discards = is_foreign && is_idle && (state.has_other_literals || unit.freezes_settings);
+        state.planned_by = if is_foreign && !discards {
+            SEVERAL
+        } else {
+            session
+        };
+        if discards {
+            state.has_other_literals = false;
+            state.prepared.retire_private();
+            self.send_own_statement("DISCARD PLANS");
+        }
+    }
+}

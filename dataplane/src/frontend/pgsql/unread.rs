@@ -1,0 +1,203 @@
+//! Settings whose values only the server knows. They are read when the transaction is over, and
+//! follow the session from then on like any other.
+//!
+//! That is so where a text does not show the value (`SET TIME ZONE INTERVAL …`, an expression in
+//! `set_config`), where a savepoint or a procedure may have undone the change, and where the server
+//! reports a change that no statement has asked for.
+
+use std::sync::atomic::Ordering;
+
+use quorumsql_wire::pgsql::backend::{self, TransactionStatus};
+use quorumsql_wire::pgsql::error_fields::{ErrorFields, Severity};
+use quorumsql_wire::sql::{SessionChange, StatementClass};
+
+use super::{AttachedServer, PgsqlSession};
+use crate::session::pgsql::pins::Pin;
+use crate::session::pgsql::settings::{APPLICATION_NAME, Settings};
+
+/// Names that are asked for at once.
+const LIMIT: usize = 512;
+
+/// What is to be read on a connection.
+#[derive(Default)]
+pub(super) struct Unread {
+    /// In lower case.
+    names: Vec<String>,
+    /// Parameters that the server has reported unasked, as it spells them, with their values before.
+    surprises: Vec<(String, Option<String>)>,
+    /// Some may have been committed, though a transaction is open.
+    may_be_committed: bool,
+}
+
+impl AttachedServer {
+    /// The value of `name` is to be read; empty = those of all `settings`.
+    pub(super) fn doubt(&mut self, name: &str, settings: &Settings) {
+        let all = settings
+            .names()
+            .chain([APPLICATION_NAME])
+            .filter(|_| name.is_empty());
+        for name in all.chain([name]).filter(|name| !name.is_empty()) {
+            if self.unread.names.len() >= LIMIT {
+                return self.pins.add(Pin::Set);
+            }
+            if !self.unread.names.iter().any(|known| known == name) {
+                self.unread.names.push(name.into());
+            }
+            self.pins.add(Pin::Unread);
+        }
+    }
+
+    /// What the open transaction has set so far, and what it sets from now on, may be undone or
+    /// committed without a sign.
+    pub(super) fn doubt_transaction(&mut self, settings: &Settings) {
+        self.transaction.is_opaque = true;
+        for name in std::mem::take(&mut self.transaction.changed) {
+            self.doubt(&name, settings);
+        }
+    }
+
+    /// The server reports a new value of `name`, which no statement has set.
+    pub(super) fn note_surprise(&mut self, name: &[u8], before: Option<String>) {
+        let name = String::from_utf8_lossy(name);
+        if self.unread.surprises.len() < LIMIT
+            && !self
+                .unread
+                .surprises
+                .iter()
+                .any(|(known, _)| *known == name)
+        {
+            self.unread.surprises.push((name.into(), before));
+            self.pins.add(Pin::Unread);
+        }
+    }
+
+    /// The query that reads them, if any is left: a row for each, with the value that the session
+    /// has set, or NULL.
+    pub(super) fn question_of_settings(&mut self) -> Option<String> {
+        let Unread {
+            names, surprises, ..
+        } = &mut self.unread;
+        // What a function has set for its transaction is back.
+        surprises.retain(|(name, before)| self.conn.state.reported(name) != before.as_deref());
+        let is_plain = |name: &String| {
+            name.bytes()
+                .all(|byte| byte.is_ascii_alphanumeric() || b"_.".contains(&byte))
+        };
+        let all = names
+            .iter()
+            .cloned()
+            .chain(surprises.iter().map(|(name, _)| name.to_ascii_lowercase()));
+        let (plain, others): (Vec<_>, Vec<_>) = all.partition(is_plain);
+        if !others.is_empty() {
+            self.pins.add(Pin::Set);
+        }
+        if plain.is_empty() {
+            self.end_reading();
+            return None;
+        }
+        Some(format!(
+            "SELECT n, (SELECT pg_catalog.current_setting(n, true) WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_settings \
+             WHERE pg_catalog.lower(name) OPERATOR(pg_catalog.=) n AND source OPERATOR(pg_catalog.<>) 'session')) \
+             FROM pg_catalog.unnest('{{\"{}\"}}'::pg_catalog.text[]) AS n",
+            plain.join("\",\"")
+        ))
+    }
+
+    /// The unit in flight has ended, or is lost.
+    pub(super) fn note_commits_of_unread(&mut self) {
+        let may_commit = self.unit.ends
+            || matches!(
+                self.unit.class,
+                StatementClass::Call | StatementClass::Other
+            );
+        self.unread.may_be_committed |= may_commit && self.pins.has(Pin::Unread);
+    }
+
+    /// The connection is lost. What only its open transaction has set is no loss.
+    pub(super) fn lose_unread(&mut self) {
+        self.note_commits_of_unread();
+        if self.conn.status != TransactionStatus::Idle && !self.unread.may_be_committed {
+            self.end_reading();
+        }
+    }
+
+    pub(super) fn has_unread_names(&self) -> bool {
+        !self.unread.names.is_empty()
+    }
+
+    pub(super) fn end_reading(&mut self) {
+        self.unread = Unread::default();
+        self.pins.remove(Pin::Unread);
+    }
+}
+
+impl PgsqlSession {
+    /// A row of that query. What cannot be read pins the session.
+    #[cold]
+    pub(super) fn on_setting_row(&mut self, body: &[u8]) {
+        let Some(server) = &mut self.server else {
+            return;
+        };
+        let row = backend::decode_data_row(body).unwrap_or_default();
+        let [Some(name), value] = row[..] else {
+            return server.pins.add(Pin::Set);
+        };
+        let (Ok(name), Ok(value)) = (str::from_utf8(name), value.map(str::from_utf8).transpose())
+        else {
+            return server.pins.add(Pin::Set);
+        };
+        let start = &self.identity.start;
+        if !server.unread.names.iter().any(|known| known == name) {
+            if value.is_some() || self.state.settings.get(name) != start.get(name) {
+                // Code has set it, and who knows what else.
+                server.pins.add(Pin::Hidden);
+            } else {
+                // The server has read its files again. New clients are told the new value.
+                server.conn.tainted = true;
+                self.ctx.logins.new_defaults.fetch_add(1, Ordering::Relaxed);
+            }
+            return;
+        }
+
+        let change = match value {
+            Some(value) => SessionChange::set(name.into(), value.into()),
+            None => SessionChange::Reset(name.into()),
+        };
+        self.follow(&change);
+    }
+
+    /// The connection has refused the session's settings. If that is about a custom one, the session
+    /// forgets it and goes on, as on a server that loads the setting's extension after the SET.
+    #[cold]
+    pub(super) fn drop_refused_setting(&mut self, fields: &ErrorFields) -> bool {
+        let is_named =
+            |name: &&str| name.contains('.') && fields.message.contains(&format!("\"{name}\""));
+        let Some(name) = self
+            .state
+            .made_names
+            .iter()
+            .find(is_named)
+            .map(str::to_owned)
+        else {
+            return false;
+        };
+        if self.state.settings.get(&name) == self.identity.start.get(&name) {
+            self.state.made_names.remove(&name);
+            return true;
+        }
+        // Without a value that protects something, such as one that only a superuser may set, no
+        // statement runs.
+        if !matches!(&*fields.code, "22023" | "42602" | "42704") {
+            return false;
+        }
+        let warning = ErrorFields {
+            severity: Severity::Warning,
+            ..ErrorFields::notice(&fields.code, &*fields.message)
+        };
+        self.encode_to_client(|out| warning.encode(out));
+        self.state
+            .settings
+            .apply(&SessionChange::Reset(name), &self.identity.start)
+            .is_ok()
+    }
+}

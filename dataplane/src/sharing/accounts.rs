@@ -1,0 +1,217 @@
+//! The connections of a reader: as the monitor, and as a client.
+
+use std::pin::pin;
+use std::time::{Duration, Instant};
+
+use super::database::Database;
+use crate::backend::mysql::ServerLogin;
+use crate::config::{Protocol, Server};
+use crate::pool::{ConnectError, Fault};
+use crate::probe::{ProbeAccount, ProbeConnection, ProbeConnector, ProbedServer};
+use crate::worker::WorkerContext;
+
+/// Bytes of an answer.
+const MAX_ANSWER: usize = 256 << 20;
+/// Time after which an account that was refused is tried again.
+const RETRY_AFTER: Duration = Duration::from_secs(60);
+
+/// How a session logs in to its servers.
+#[derive(Clone, Debug)]
+pub(crate) enum ClientLogin {
+    Mysql(String, ServerLogin),
+    /// User, and password as stored.
+    Pgsql(String, String),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Who {
+    Monitor,
+    Client,
+}
+
+/// Why a question has no answer.
+#[derive(Clone, Debug)]
+pub(super) enum Failure {
+    /// The server does not let this account in, or does not tell it.
+    Refused(String),
+    Unreachable(String),
+}
+
+/// Texts, as the server writes them; NULL is empty.
+pub(super) type Rows = Vec<Vec<String>>;
+
+#[derive(Default)]
+struct Account {
+    user: String,
+    connection: Option<ProbeConnection>,
+    /// MySQL: what SHOW GRANTS has said last.
+    grants: Vec<String>,
+    /// The login that was refused, when, and in which words.
+    refused: Option<(Option<ProbeAccount>, Instant, String)>,
+}
+
+/// Both accounts at one server.
+pub(super) struct Accounts<'a> {
+    pub(super) ctx: &'a WorkerContext,
+    database: &'a Database,
+    pub(super) server: ProbedServer,
+    both: [Account; 2],
+}
+
+impl<'a> Accounts<'a> {
+    pub(super) fn new(ctx: &'a WorkerContext, database: &'a Database, server: &Server) -> Self {
+        let server = ProbedServer {
+            protocol: database.key.protocol,
+            address: server.address.clone(),
+            tls: server.tls.clone(),
+        };
+        Self {
+            ctx,
+            database,
+            server,
+            both: Default::default(),
+        }
+    }
+
+    /// The name by which it has tried to log in.
+    pub(super) fn user(&self, who: Who) -> &str {
+        &self.both[who as usize].user
+    }
+
+    pub(super) fn is_mariadb(&self, who: Who) -> bool {
+        self.both[who as usize]
+            .connection
+            .as_ref()
+            .is_some_and(ProbeConnection::is_mariadb)
+    }
+
+    pub(super) fn is_connected(&self) -> bool {
+        self.both.iter().any(|account| account.connection.is_some())
+    }
+
+    pub(super) fn close(&mut self, who: Who) {
+        self.both[who as usize].connection = None;
+    }
+
+    /// MySQL: the account's privileges. New ones are shown at once, but only a new connection has them.
+    pub(super) async fn grants(&mut self, who: Who) -> Result<Vec<String>, Failure> {
+        let grants = self.ask(who, "SHOW GRANTS").await?.concat();
+        let before = std::mem::replace(&mut self.both[who as usize].grants, grants.clone());
+        if !before.is_empty() && before != grants {
+            self.close(who);
+        }
+        Ok(grants)
+    }
+
+    /// Runs a query. A connection that has ended while it was idle is opened again.
+    pub(super) async fn ask(&mut self, who: Who, sql: &str) -> Result<Rows, Failure> {
+        let mut is_new = false;
+        loop {
+            let mut connection = match self.both[who as usize].connection.take() {
+                Some(connection) => connection,
+                None => {
+                    is_new = true;
+                    self.connect(who).await?
+                }
+            };
+            let answer = match connection.query_up_to(sql, MAX_ANSWER).await {
+                Ok(answer) => Ok(answer.rows),
+                // Connection exceptions, and an operator's or a timeout's end of the session.
+                Err(ConnectError::Server { error, .. })
+                    if ![&b"08"[..], b"57", b"70"].contains(&&error.sqlstate[..2]) =>
+                {
+                    Err(Failure::Refused(error.message))
+                }
+                Err(error) if is_new => return Err(Failure::Unreachable(error.to_string())),
+                Err(_) => continue,
+            };
+            self.both[who as usize].connection = Some(connection);
+            let texts =
+                |row: Vec<Option<String>>| row.into_iter().map(Option::unwrap_or_default).collect();
+            return Ok(answer?.into_iter().map(texts).collect());
+        }
+    }
+
+    async fn connect(&mut self, who: Who) -> Result<ProbeConnection, Failure> {
+        let (config, key) = (self.ctx.config(), &self.database.key);
+        let side = config.side(key.protocol);
+        let account = |user: &str, password: &str| ProbeAccount {
+            user: user.into(),
+            password: password.into(),
+            database: key.scope.to_string(),
+        };
+        let client = self.database.state.lock().client.clone();
+        let (login, proof) = match (who, &side.monitor, client) {
+            (Who::Monitor, Some(monitor), _) => (account(&monitor.user, &monitor.password), None),
+            (Who::Client, _, Some(ClientLogin::Pgsql(user, password))) => {
+                (account(&user, &password), None)
+            }
+            (Who::Client, _, Some(ClientLogin::Mysql(user, proof))) => {
+                (account(&user, ""), Some(proof))
+            }
+            _ => return Err(self.both[who as usize].last_refusal()),
+        };
+        let known = &mut self.both[who as usize];
+        // Each refused login is a line in the server's log. A client's is tried again when a
+        // session offers it.
+        let is_recent = |(same, when, _): &(Option<ProbeAccount>, Instant, String)| {
+            same.as_ref() == Some(&login) && when.elapsed() < RETRY_AFTER
+        };
+        if known.refused.as_ref().is_some_and(is_recent) {
+            return Err(known.last_refusal());
+        }
+        known.user.clone_from(&login.user);
+        let connector = ProbeConnector::of_worker(self.ctx);
+        let attempt = pin!(connector.connect_with(&self.server, &login, proof.as_ref()));
+        let outcome = self
+            .ctx
+            .ticker()
+            .guard(side.variables.connect_timeout_server, attempt)
+            .await;
+        match outcome.unwrap_or(Err(ConnectError::Timeout)) {
+            Ok(connection) => Ok(set_up(key.protocol, connection).await),
+            Err(error) if error.fault() == Fault::Client => {
+                let text = format!("{} cannot log in: {error}", login.user);
+                known.refused = Some((
+                    (who == Who::Monitor).then(|| login.clone()),
+                    Instant::now(),
+                    text,
+                ));
+                if who == Who::Client {
+                    self.database.state.lock().client = None;
+                }
+                Err(known.last_refusal())
+            }
+            Err(error) => Err(Failure::Unreachable(error.to_string())),
+        }
+    }
+}
+
+impl Account {
+    fn last_refusal(&self) -> Failure {
+        Failure::Refused(
+            self.refused
+                .as_ref()
+                .map(|(.., text)| text.clone())
+                .unwrap_or_default(),
+        )
+    }
+}
+
+/// Makes the queries independent of the account's own settings. A setting that the server lacks
+/// does not matter, and a connection that has ended fails at the query.
+async fn set_up(protocol: Protocol, mut connection: ProbeConnection) -> ProbeConnection {
+    let statements: &[&str] = match protocol {
+        Protocol::Mysql => &[
+            "SET NAMES utf8mb4, sql_mode = '', sql_select_limit = 18446744073709551615, autocommit = 1, sql_big_selects = 1",
+        ],
+        Protocol::Pgsql => &[
+            "SET search_path = pg_catalog; SET statement_timeout = 0",
+            "SET jit = off",
+        ],
+    };
+    for sql in statements {
+        let _is_known = connection.query(sql).await;
+    }
+    connection
+}

@@ -1,0 +1,404 @@
+//! From the stored code of a database to a verdict on it, and on each statement. Pure.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use quorumsql_wire::sql::{Code, Effects, StatementClass, StatementFacts};
+
+use super::pins;
+use crate::config::Protocol;
+
+/// Which statements run an object without naming it. The order is that of how many do.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Runs {
+    OnDdl,
+    OnWrite,
+    Always,
+}
+
+/// Something in a database that has code.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Object {
+    /// MySQL: its schema in lower case. A PostgreSQL database is judged as a whole.
+    pub(super) schema: Box<str>,
+    /// Its kind and name, for the operator.
+    pub(super) label: String,
+    /// A routine's name, as [`routine_key`] spells it.
+    pub(super) key: Option<Box<str>>,
+    pub(super) runs: Option<Runs>,
+    /// PostgreSQL computes a call of it once, and keeps the value in the plan.
+    pub(super) is_immutable: bool,
+    /// Its `calls` are keys.
+    pub(super) code: Code,
+}
+
+/// What a routine does, with all that it calls.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+struct Traces {
+    keeps: bool,
+    writes: bool,
+    reads_settings: bool,
+    reads_numbers: bool,
+    names_settings: bool,
+}
+
+impl Traces {
+    fn of(code: &Code) -> Self {
+        Self {
+            keeps: code.keeps.is_some(),
+            writes: code.writes,
+            reads_settings: code.reads_settings,
+            reads_numbers: code.reads_numbers,
+            names_settings: code.names_settings,
+        }
+    }
+
+    fn with(self, other: Self) -> Self {
+        Self {
+            keeps: self.keeps || other.keeps,
+            writes: self.writes || other.writes,
+            reads_settings: self.reads_settings || other.reads_settings,
+            reads_numbers: self.reads_numbers || other.reads_numbers,
+            names_settings: self.names_settings || other.names_settings,
+        }
+    }
+}
+
+/// What is known of one schema; of PostgreSQL, the database.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Schema {
+    /// As the server spells it.
+    pub(super) name: String,
+    /// The objects that keep connections or freeze settings, each with its reason.
+    pub(super) objects: BTreeSet<String>,
+    pub(super) routines: BTreeSet<String>,
+    /// Why an empty list of objects proves nothing, and what mends that.
+    pub(super) problem: Option<String>,
+}
+
+/// What a server has told of its stored code.
+#[derive(Debug, Default)]
+pub(crate) struct Catalog {
+    routines: HashMap<Box<str>, Traces>,
+    /// The schemas whose statements pin their sessions, with which of them do.
+    keeps: HashMap<Box<str>, Runs>,
+    /// Statements that may define a custom setting out of sight.
+    names_settings: Option<Runs>,
+    /// A plan may hold the value of a setting.
+    freezes_settings: bool,
+    /// A trigger or default asks for the last number of a sequence.
+    reads_numbers: bool,
+    /// `routines` has all that a client can call.
+    pub(super) is_read: bool,
+    /// MySQL: the monitor sees everything, so that it holds for all users.
+    pub(super) is_for_everybody: bool,
+    pub(super) account: String,
+    pub(super) schemas: BTreeMap<Box<str>, Schema>,
+}
+
+/// What stored code may do in a statement.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Judgement {
+    /// Why its session keeps the connection afterwards.
+    pub(crate) pin: Option<&'static str>,
+    /// It calls a routine that may write or ask for a number, or of which nothing is known.
+    pub(crate) calls_write: bool,
+    /// It may define custom settings.
+    pub(crate) names_settings: bool,
+}
+
+impl Judgement {
+    /// Of two texts together.
+    pub(crate) fn with(self, other: Self) -> Self {
+        Self {
+            pin: self.pin.or(other.pin),
+            calls_write: self.calls_write || other.calls_write,
+            names_settings: self.names_settings || other.names_settings,
+        }
+    }
+}
+
+/// By which a routine is found that is called by `name` in `schema`.
+pub(super) fn routine_key(protocol: Protocol, schema: &str, name: &str) -> Box<str> {
+    if protocol == Protocol::Pgsql || name.contains('.') {
+        name.into()
+    } else {
+        format!("{}.{name}", schema.to_lowercase()).into()
+    }
+}
+
+impl Catalog {
+    /// Judges all objects. `schemas` has their names and problems.
+    pub(super) fn new(
+        protocol: Protocol,
+        objects: &[Object],
+        schemas: BTreeMap<Box<str>, Schema>,
+    ) -> Self {
+        let mut graph = Graph::new(objects);
+        let mut catalog = Self {
+            is_read: true,
+            schemas,
+            ..Self::default()
+        };
+        graph.spread((0..objects.len()).collect());
+        graph.keep_readers_of_numbers(protocol);
+        catalog.note_objects(&graph);
+        // A view or routine that reaches into a schema does what that schema's objects do.
+        while graph.keep_those_that_reach(&catalog.keeps) {
+            catalog.note_objects(&graph);
+        }
+        catalog
+    }
+
+    fn note_objects(&mut self, graph: &Graph<'_>) {
+        for ((object, &traces), reason) in
+            graph.objects.iter().zip(&graph.traces).zip(&graph.reasons)
+        {
+            let schema = self.schemas.entry(object.schema.clone()).or_default();
+            let told = reason
+                .as_ref()
+                .map(|reason| format!("{}: {reason}", object.label));
+            if let Some(key) = &object.key {
+                let known = self.routines.entry(key.clone()).or_default();
+                *known = known.with(traces);
+                schema.routines.extend(told.clone());
+            }
+            if object.is_immutable && traces.reads_settings {
+                self.freezes_settings = true;
+                schema.objects.insert(format!(
+                    "{}: is IMMUTABLE and reads a setting",
+                    object.label
+                ));
+            }
+            let Some(runs) = object.runs else { continue };
+            self.reads_numbers |= traces.reads_numbers;
+            self.names_settings = self
+                .names_settings
+                .max(traces.names_settings.then_some(runs));
+            if traces.keeps {
+                let known = self.keeps.entry(object.schema.clone()).or_insert(runs);
+                *known = runs.max(*known);
+                schema.objects.extend(told);
+            }
+        }
+    }
+
+    /// Whether all objects of a schema are known, by its key.
+    pub(crate) fn is_verified(&self, schema: &str) -> bool {
+        self.schemas
+            .get(schema)
+            .is_some_and(|schema| schema.problem.is_none())
+    }
+
+    /// The verdict on a schema, by its key.
+    pub(super) fn verdict(&self, schema: &str) -> &'static str {
+        match self.keeps.get(schema) {
+            Some(Runs::Always) => "kept",
+            Some(Runs::OnWrite) => "kept after a write",
+            _ if !self.is_verified(schema) => "not verified",
+            _ if self.freezes_settings => "plans discarded",
+            Some(Runs::OnDdl) => "kept after DDL",
+            None => "shared",
+        }
+    }
+
+    /// Whether connections that were shared under `older` may hold what this one finds.
+    pub(super) fn is_stricter_than(&self, older: &Self) -> bool {
+        let is_worse = |(key, now): (&Box<str>, &Traces)| {
+            older.routines.get(key).is_some_and(|before| {
+                now.keeps && !before.keeps || now.names_settings && !before.names_settings
+            })
+        };
+        self.keeps
+            .iter()
+            .any(|(schema, runs)| older.keeps.get(schema) < Some(runs))
+            || self.names_settings > older.names_settings
+            || self.routines.iter().any(is_worse)
+    }
+
+    pub(crate) fn is_read(&self) -> bool {
+        self.is_read
+    }
+
+    /// Whether a plan may hold the value of a setting.
+    pub(crate) fn may_freeze_settings(&self) -> bool {
+        self.freezes_settings
+    }
+
+    /// Whether code that no text shows may ask for the last number of a sequence.
+    pub(crate) fn may_read_numbers(&self) -> bool {
+        self.reads_numbers || !self.is_read
+    }
+
+    /// Whether it has no routine of that key.
+    pub(super) fn lacks(&self, key: &str) -> bool {
+        !self.routines.contains_key(key)
+    }
+
+    /// What the routines do that a text calls. `is_absent` = the server was asked since this name
+    /// was first missed, so it is one of the server's own or a word of the grammar.
+    pub(crate) fn judge_calls(
+        &self,
+        protocol: Protocol,
+        schema: &str,
+        facts: &StatementFacts,
+        is_absent: impl Fn(&str) -> bool,
+    ) -> Judgement {
+        let unproved = Traces {
+            keeps: true,
+            writes: true,
+            ..Traces::default()
+        };
+        // What stands before a call in its text may define the routine, or change the schema.
+        let is_plain = matches!(
+            facts.class,
+            StatementClass::Read | StatementClass::LockingRead | StatementClass::Write
+        );
+        let is_sure = (is_plain || facts.statements == 1)
+            && !facts.calls.is_empty()
+            && !facts.effects.contains(Effects::DEFINES_FUNCTION);
+        let of_name = |name: &str| {
+            let key = routine_key(protocol, schema, name);
+            // The name may be that of a routine which the account does not see.
+            let must_exist = name.is_empty()
+                || protocol == Protocol::Mysql
+                    && (facts.class == StatementClass::Call
+                        || name.contains('.')
+                        || name.starts_with("service_get_"));
+            match self.routines.get(&key) {
+                Some(traces) => *traces,
+                None if self.is_read && !must_exist && is_absent(&key) => Traces::default(),
+                None => unproved,
+            }
+        };
+        let first = if is_sure { Traces::default() } else { unproved };
+        let traces = facts
+            .calls
+            .iter()
+            .fold(first, |all, name| all.with(of_name(name)));
+        Judgement {
+            pin: traces.keeps.then_some(pins::ROUTINE),
+            calls_write: traces.keeps || traces.writes || traces.reads_numbers,
+            names_settings: traces.names_settings,
+        }
+    }
+
+    /// Adds what runs without being named in a statement of `class` in `schema`, whose text has
+    /// these `qualifiers`. `calls` is the judgement of its calls.
+    #[inline]
+    pub(crate) fn judge(
+        &self,
+        schema: &str,
+        class: StatementClass,
+        qualifiers: &[Box<str>],
+        calls: Judgement,
+    ) -> Judgement {
+        if self.keeps.is_empty() && self.names_settings.is_none() {
+            return calls;
+        }
+        let needed = Some(match class {
+            StatementClass::Ddl | StatementClass::Other => Runs::OnDdl,
+            StatementClass::Write | StatementClass::Call => Runs::OnWrite,
+            _ if calls.calls_write => Runs::OnWrite,
+            _ => Runs::Always,
+        });
+        let of_qualifier = |name: &str| match name {
+            "" => self.keeps.values().copied().max(),
+            name => self.keeps.get(name).copied(),
+        };
+        let keeps = self.keeps.get(&*schema.to_lowercase()).copied() >= needed
+            || qualifiers.iter().any(|name| of_qualifier(name) >= needed);
+        Judgement {
+            pin: keeps.then_some(pins::STORED_CODE).or(calls.pin),
+            names_settings: calls.names_settings || self.names_settings >= needed,
+            ..calls
+        }
+    }
+}
+
+/// Who calls whom.
+struct Graph<'o> {
+    objects: &'o [Object],
+    callers: HashMap<&'o str, Vec<usize>>,
+    traces: Vec<Traces>,
+    /// Why each keeps the connection, if that tells the operator something.
+    reasons: Vec<Option<String>>,
+}
+
+impl<'o> Graph<'o> {
+    fn new(objects: &'o [Object]) -> Self {
+        let mut callers: HashMap<&str, Vec<usize>> = HashMap::new();
+        for (index, object) in objects.iter().enumerate() {
+            for name in &object.code.calls {
+                callers.entry(name).or_default().push(index);
+            }
+        }
+        Self {
+            objects,
+            callers,
+            traces: objects
+                .iter()
+                .map(|object| Traces::of(&object.code))
+                .collect(),
+            reasons: objects
+                .iter()
+                .map(|object| object.code.keeps.map(str::to_owned))
+                .collect(),
+        }
+    }
+
+    /// Gives the traces of the `changed` objects to all that call them.
+    fn spread(&mut self, mut changed: Vec<usize>) {
+        while let Some(called) = changed.pop() {
+            let object = &self.objects[called];
+            let callers = object.key.as_deref().and_then(|key| self.callers.get(key));
+            for &caller in callers.into_iter().flatten() {
+                let before = self.traces[caller];
+                self.traces[caller] = before.with(self.traces[called]);
+                if self.traces[caller].keeps && !before.keeps && self.reasons[called].is_some() {
+                    self.reasons[caller] = Some(format!("calls {}", object.label));
+                }
+                if self.traces[caller] != before {
+                    changed.push(caller);
+                }
+            }
+        }
+    }
+
+    /// A session's numbers go with it only as far as texts ask for them. A PostgreSQL trigger that
+    /// writes asks for a number of its own, and is shown no other client's.
+    fn keep_readers_of_numbers(&mut self, protocol: Protocol) {
+        for (index, object) in self.objects.iter().enumerate() {
+            let traces = &mut self.traces[index];
+            let is_own =
+                protocol == Protocol::Pgsql && object.runs < Some(Runs::Always) && traces.writes;
+            if object.runs.is_some() && traces.reads_numbers && !is_own && !traces.keeps {
+                traces.keeps = true;
+                self.reasons[index] = Some("reads the session's last generated id".into());
+            }
+        }
+    }
+
+    /// Whether any object is found to run the code of a schema that `keeps` connections.
+    fn keep_those_that_reach(&mut self, keeps: &HashMap<Box<str>, Runs>) -> bool {
+        let mut changed = Vec::new();
+        for (index, object) in self.objects.iter().enumerate() {
+            let traces = &mut self.traces[index];
+            let needed = if traces.writes {
+                Runs::OnWrite
+            } else {
+                Runs::Always
+            };
+            let mut schemas = std::iter::once(&object.schema).chain(&object.code.qualifiers);
+            let reached = schemas.find(|schema| keeps.get(*schema) >= Some(&needed));
+            if let Some(schema) = reached.filter(|_| !traces.keeps) {
+                traces.keeps = true;
+                self.reasons[index] =
+                    (*schema != object.schema).then(|| format!("uses schema {schema}"));
+                changed.push(index);
+            }
+        }
+        let has_changed = !changed.is_empty();
+        self.spread(changed);
+        has_changed
+    }
+}

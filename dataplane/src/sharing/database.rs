@@ -1,0 +1,278 @@
+//! What the workers of a node share of one database: its catalog, and who waits for a newer one.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use quorumsql_wire::sql::{Effects, StatementClass, StatementFacts};
+use tokio::sync::{Notify, Semaphore, watch};
+
+use super::SharingRow;
+use super::accounts::ClientLogin;
+use super::catalog::{Catalog, Schema};
+use crate::config::{HostgroupId, Protocol};
+
+/// Longest wait of statements for a reader. After it they go by the last answer.
+const PATIENCE: Duration = Duration::from_secs(3);
+/// Databases that are read at a time.
+pub(super) const MAX_READERS: usize = 1024;
+/// Databases of which the last answer is kept.
+const MAX_DATABASES: usize = 4 * MAX_READERS;
+
+/// Which catalog.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct Key {
+    pub(crate) protocol: Protocol,
+    /// Where it is written.
+    pub(crate) hostgroup: HostgroupId,
+    /// PostgreSQL: the database. MySQL has one catalog, of which each user sees another part: the
+    /// user.
+    pub(crate) scope: Box<str>,
+}
+
+/// All databases of a node.
+pub(crate) struct Databases {
+    all: Mutex<HashMap<Key, Arc<Database>>>,
+    /// MySQL hostgroups whose monitor sees everything, with the one reader that serves all users.
+    common: Mutex<HashMap<HostgroupId, Arc<Database>>>,
+    pub(super) readers: Arc<Semaphore>,
+}
+
+pub(super) struct Database {
+    pub(super) key: Key,
+    /// Counts the changes of `state` that a statement must see at once.
+    pub(super) epoch: AtomicU64,
+    pub(super) state: Mutex<State>,
+    /// Ends the reader's pause.
+    pub(super) wake: Notify,
+    /// Tells that an attempt has ended.
+    pub(super) attempts: watch::Sender<()>,
+}
+
+#[derive(Default)]
+pub(super) struct State {
+    pub(super) catalog: Arc<Catalog>,
+    /// Requests for a new answer, and how many of them came before the last attempt that ended.
+    pub(super) wanted: u64,
+    pub(super) done: u64,
+    pub(super) waits_until: Option<Instant>,
+    pub(super) has_reader: bool,
+    /// The reader is to close its connections.
+    pub(super) must_stop: bool,
+    pub(super) used: Option<Instant>,
+    /// Statements have run without a catalog.
+    pub(super) has_gone_without: bool,
+    pub(super) answered: Option<Instant>,
+    /// Why the last attempt failed.
+    pub(super) problem: Option<String>,
+    /// By which the reader logs in if the monitor's account does not do.
+    pub(super) client: Option<ClientLogin>,
+    /// PostgreSQL: a hash of what decides who may log in, and with which settings.
+    pub(super) accounts: Option<String>,
+    /// Connections that were opened before this value of `Logins::new_defaults` were shared under
+    /// a verdict that has proved too mild.
+    pub(super) oldest_connection: u64,
+}
+
+impl State {
+    /// For how long statements still wait.
+    pub(super) fn wait(&self) -> Option<Duration> {
+        let until = self.waits_until.filter(|_| self.wanted > self.done)?;
+        until.checked_duration_since(Instant::now())
+    }
+}
+
+impl Database {
+    /// Statements wait for an attempt that begins after this.
+    pub(super) fn ask(&self, state: &mut State) {
+        // A reader that hangs is waited for once.
+        if state.wanted == state.done {
+            state.waits_until = Some(Instant::now() + PATIENCE);
+        }
+        state.wanted += 1;
+        self.epoch.fetch_add(1, Ordering::Release);
+        self.wake.notify_one();
+    }
+
+    fn rows(&self) -> Vec<SharingRow> {
+        let state = self.state.lock();
+        let catalog = &state.catalog;
+        let row = |key: &str, schema: &Schema| SharingRow {
+            hostgroup: self.key.hostgroup,
+            database: match self.key.protocol {
+                Protocol::Mysql => schema.name.clone(),
+                Protocol::Pgsql => self.key.scope.to_string(),
+            },
+            verdict: catalog.verdict(key),
+            objects: schema.objects.iter().cloned().collect(),
+            routines: schema.routines.iter().cloned().collect(),
+            account: catalog.account.clone(),
+            age: state.answered.map(|answered| answered.elapsed()),
+            problem: state.problem.clone().or_else(|| schema.problem.clone()),
+        };
+        if catalog.is_read {
+            catalog
+                .schemas
+                .iter()
+                .map(|(key, schema)| row(key, schema))
+                .collect()
+        } else {
+            vec![row("", &Schema::default())]
+        }
+    }
+}
+
+impl Default for Databases {
+    fn default() -> Self {
+        Self {
+            all: Mutex::default(),
+            common: Mutex::default(),
+            readers: Arc::new(Semaphore::new(MAX_READERS)),
+        }
+    }
+}
+
+impl Databases {
+    /// The one that serves `key`, if a statement has needed it.
+    fn known(&self, key: &Key) -> Option<Arc<Database>> {
+        let common = self.common.lock().get(&key.hostgroup).cloned();
+        common
+            .filter(|_| key.protocol == Protocol::Mysql)
+            .or_else(|| self.all.lock().get(key).cloned())
+    }
+
+    pub(super) fn find(&self, key: &Key) -> Arc<Database> {
+        self.known(key).unwrap_or_else(|| {
+            let mut all = self.all.lock();
+            if all.len() >= MAX_DATABASES {
+                all.retain(|_, database| database.state.lock().has_reader);
+            }
+            Arc::clone(all.entry(key.clone()).or_insert_with(|| {
+                Arc::new(Database {
+                    key: key.clone(),
+                    epoch: AtomicU64::new(1),
+                    state: Mutex::default(),
+                    wake: Notify::new(),
+                    attempts: watch::Sender::new(()),
+                })
+            }))
+        })
+    }
+
+    /// The newest catalog for `key`, however old; nothing is asked.
+    pub(crate) fn catalog(&self, key: &Key) -> Option<Arc<Catalog>> {
+        Some(Arc::clone(&self.known(key)?.state.lock().catalog))
+    }
+
+    /// A reader has found whether its catalog holds for all users of its MySQL hostgroup.
+    pub(super) fn note_common(&self, database: &Arc<Database>, is_for_everybody: bool) {
+        let (mut common, hostgroup) = (self.common.lock(), database.key.hostgroup);
+        if is_for_everybody {
+            common
+                .entry(hostgroup)
+                .or_insert_with(|| Arc::clone(database));
+        } else if common
+            .get(&hostgroup)
+            .is_some_and(|known| Arc::ptr_eq(known, database))
+        {
+            common.remove(&hostgroup);
+        }
+    }
+
+    /// DDL has ended in a database of the writer `hostgroup`; MySQL: in any. The next statements
+    /// there wait until the catalog is read again.
+    #[cold]
+    pub(crate) fn note_ddl(&self, protocol: Protocol, hostgroup: HostgroupId, name: &str) {
+        let is_hit = |key: &Key| {
+            (key.protocol, key.hostgroup) == (protocol, hostgroup)
+                && (protocol == Protocol::Mysql || *key.scope == *name)
+        };
+        for database in self
+            .all
+            .lock()
+            .values()
+            .filter(|database| is_hit(&database.key))
+        {
+            let mut state = database.state.lock();
+            if state.has_reader {
+                database.ask(&mut state);
+            }
+        }
+    }
+
+    /// Closes the readers' connections to a PostgreSQL database.
+    pub(crate) fn vacate(&self, name: &str) {
+        let all = self.all.lock();
+        let is_hit = |key: &Key| key.protocol == Protocol::Pgsql && *key.scope == *name;
+        for database in all.values().filter(|database| is_hit(&database.key)) {
+            let mut state = database.state.lock();
+            state.must_stop = state.has_reader;
+            database.wake.notify_one();
+        }
+    }
+
+    /// What is known of each database, and of each schema that a MySQL user sees.
+    pub(crate) fn rows(&self, protocol: Protocol) -> Vec<SharingRow> {
+        let keys: Vec<_> = self
+            .all
+            .lock()
+            .keys()
+            .filter(|key| key.protocol == protocol)
+            .cloned()
+            .collect();
+        let mut databases: Vec<_> = keys.iter().filter_map(|key| self.known(key)).collect();
+        databases.sort_by_key(Arc::as_ptr);
+        databases.dedup_by_key(|database| Arc::as_ptr(database));
+        let mut rows: Vec<_> = databases
+            .iter()
+            .flat_map(|database| database.rows())
+            .collect();
+        rows.sort_by(|a, b| {
+            (a.hostgroup, &a.database, &a.account).cmp(&(b.hostgroup, &b.database, &b.account))
+        });
+        rows
+    }
+}
+
+/// Whether a statement may add or remove stored code. MySQL's catalog is dear to read, so there
+/// tables alone do not count.
+#[inline]
+pub(crate) fn may_add_code(protocol: Protocol, facts: &StatementFacts) -> bool {
+    matches!(facts.class, StatementClass::Ddl | StatementClass::Other)
+        && has_words_of_code(protocol, facts)
+}
+
+#[cold]
+fn has_words_of_code(protocol: Protocol, facts: &StatementFacts) -> bool {
+    let words: &[&str] = match protocol {
+        Protocol::Mysql => &[
+            "trigger",
+            "view",
+            "function",
+            "procedure",
+            "package",
+            "rename",
+            "grant",
+            "revoke",
+            "execute",
+        ],
+        Protocol::Pgsql => &["create", "alter", "drop", "do", "grant", "revoke"],
+    };
+    let is_temporary = facts.statements == 1 && facts.effects.contains(Effects::TEMP_TABLE);
+    // MariaDB's column defaults.
+    let has_default = protocol == Protocol::Mysql
+        && facts.effects.intersects(Effects::PINS)
+        && facts.class == StatementClass::Ddl;
+    let mut text = facts
+        .digest_text
+        .split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_');
+    !is_temporary
+        && (has_default
+            || text.any(|word| {
+                words
+                    .iter()
+                    .any(|known| word.eq_ignore_ascii_case(known.as_bytes()))
+            }))
+}

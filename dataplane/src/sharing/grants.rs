@@ -1,0 +1,105 @@
+//! What a MySQL account may do in a schema, by the lines of SHOW GRANTS. Unlike
+//! `information_schema`, these include the privileges of its active roles.
+
+/// The lines that are about whole schemas.
+#[derive(Debug, Default)]
+pub(super) struct Grants(Vec<Line>);
+
+#[derive(Debug)]
+struct Line {
+    is_revoked: bool,
+    privileges: Vec<String>,
+    /// A pattern of schemas; `None` = all.
+    schemas: Option<String>,
+}
+
+impl Grants {
+    pub(super) fn parse<'l>(lines: impl IntoIterator<Item = &'l str>) -> Self {
+        Self(lines.into_iter().filter_map(Line::parse).collect())
+    }
+
+    /// Whether the account has `privilege` in `schema`; `None` = in every schema.
+    pub(super) fn allow(&self, privilege: &str, schema: Option<&str>) -> bool {
+        let lines = self.0.iter().filter(|line| {
+            line.privileges
+                .iter()
+                .any(|name| name == privilege || name == "ALL PRIVILEGES")
+        });
+        let covers = |line: &Line| match (&line.schemas, schema) {
+            (None, _) => true,
+            (Some(pattern), Some(schema)) => matches(pattern, schema),
+            (Some(_), None) => line.is_revoked,
+        };
+        let (revoked, granted): (Vec<_>, Vec<_>) = lines
+            .filter(|line| covers(line))
+            .partition(|line| line.is_revoked);
+        revoked.is_empty() && !granted.is_empty()
+    }
+}
+
+impl Line {
+    fn parse(line: &str) -> Option<Self> {
+        let (verb, rest) = line.split_once(' ')?;
+        let (privileges, rest) = rest.split_once(" ON ")?;
+        let schemas = if rest.starts_with("*.* ") {
+            None
+        } else {
+            let (name, _) = rest.strip_prefix('`')?.split_once("`.* ")?;
+            Some(name.replace("``", "`"))
+        };
+        Some(Self {
+            is_revoked: verb != "GRANT",
+            privileges: privileges.split(", ").map(str::to_owned).collect(),
+            schemas,
+        })
+    }
+}
+
+/// LIKE, as grants use it.
+fn matches(pattern: &str, name: &str) -> bool {
+    let name: Vec<char> = name.chars().collect();
+    // The lengths of the beginnings of the name that the pattern so far matches.
+    let mut ends = vec![0];
+    let mut pattern = pattern.chars();
+    while let Some(symbol) = pattern.next() {
+        let wanted = match symbol {
+            '%' => {
+                ends = ends
+                    .first()
+                    .map_or(Vec::new(), |first| (*first..=name.len()).collect());
+                continue;
+            }
+            '_' => None,
+            '\\' => pattern.next(),
+            other => Some(other),
+        };
+        ends.retain(|end| {
+            name.get(*end)
+                .is_some_and(|next| wanted.is_none_or(|wanted| wanted == *next))
+        });
+        ends.iter_mut().for_each(|end| *end += 1);
+    }
+    ends.last() == Some(&name.len())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_privilege_counts_for_the_schemas_that_its_line_names() {
+        let grants = Grants::parse([
+            "GRANT SELECT, SHOW VIEW ON *.* TO `app`@`%`",
+            r"GRANT ALL PRIVILEGES ON `shop\_%`.* TO `app`@`%`",
+            "GRANT TRIGGER ON `hr`.`people` TO `app`@`%`",
+            "GRANT `reader`@`%` TO `app`@`%`",
+            "REVOKE SELECT ON `vault`.* FROM `app`@`%`",
+        ]);
+        assert!(grants.allow("TRIGGER", Some("shop_eu")) && grants.allow("SHOW VIEW", None));
+        for schema in [Some("shopper"), Some("hr"), None] {
+            assert!(!grants.allow("TRIGGER", schema), "{schema:?}");
+        }
+        assert!(grants.allow("SELECT", Some("hr")));
+        assert!(!grants.allow("SELECT", Some("vault")) && !grants.allow("SELECT", None));
+    }
+}

@@ -1,0 +1,292 @@
+//! The catalog of MySQL and MariaDB.
+//!
+//! `information_schema` shows an account only what it has privileges for, without a word about the
+//! rest. So the answers of the monitor and of the client are put together, and a schema is verified
+//! only if one of them may see its triggers.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::time::{Duration, Instant};
+
+use quorumsql_wire::sql::{Code, is_mysql_builtin, read_mysql_code};
+
+use super::accounts::{Accounts, Failure, Rows, Who};
+use super::catalog::{Catalog, Object, Runs, Schema, routine_key};
+use super::grants::Grants;
+use super::reader::{Answer, Memory, judge_elsewhere};
+use crate::config::Protocol;
+
+/// The server counts the statements that change code, also those that it replicates.
+const CHANGES: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN ('Com_create_trigger', 'Com_drop_trigger', \
+    'Com_create_view', 'Com_drop_view', 'Com_create_function', 'Com_drop_function', 'Com_create_procedure', \
+    'Com_drop_procedure', 'Com_create_package_body', 'Com_create_db', 'Com_drop_db', 'Com_rename_table', \
+    'Com_alter_table', 'Com_create_table', 'Com_drop_table', 'Com_grant', 'Com_revoke', 'Com_revoke_all')";
+
+/// Those of [`CHANGES`] that come often, and seldom add code.
+const OF_TABLES: [&str; 3] = ["Com_alter_table", "Com_create_table", "Com_drop_table"];
+
+const NOT_OWN: &str = "NOT IN ('information_schema', 'mysql', 'performance_schema', 'sys')";
+
+/// A statement is counted when it begins, and may wait for a lock. For so long behind a change the
+/// catalog is read again and again.
+const MAY_BE_WAITING: Duration = Duration::from_secs(600);
+/// Such repeated reads take one part in so many of the time.
+const DUTY: u32 = 40;
+
+/// Kind, schema, name, definition, `sql_mode`.
+fn queries(is_mariadb: bool) -> Vec<String> {
+    let mut all = vec![
+        format!(
+            "SELECT 'schema', SCHEMA_NAME, '', '', '' FROM information_schema.SCHEMATA WHERE SCHEMA_NAME {NOT_OWN}"
+        ),
+        format!(
+            "SELECT 'trigger', TRIGGER_SCHEMA, TRIGGER_NAME, ACTION_STATEMENT, SQL_MODE FROM information_schema.TRIGGERS WHERE TRIGGER_SCHEMA {NOT_OWN}"
+        ),
+        format!(
+            "SELECT 'view', TABLE_SCHEMA, TABLE_NAME, VIEW_DEFINITION, '' FROM information_schema.VIEWS WHERE TABLE_SCHEMA {NOT_OWN}"
+        ),
+        format!(
+            "SELECT LOWER(ROUTINE_TYPE), ROUTINE_SCHEMA, ROUTINE_NAME, IF(ROUTINE_BODY = 'SQL', ROUTINE_DEFINITION, NULL), SQL_MODE \
+             FROM information_schema.ROUTINES WHERE ROUTINE_SCHEMA {NOT_OWN}"
+        ),
+        format!(
+            "SELECT CONCAT('parameter of ', LOWER(ROUTINE_TYPE)), SPECIFIC_SCHEMA, SPECIFIC_NAME, PARAMETER_NAME, '' \
+             FROM information_schema.PARAMETERS WHERE SPECIFIC_SCHEMA {NOT_OWN}"
+        ),
+    ];
+    // MySQL allows nothing of the session in a default.
+    if is_mariadb {
+        all.push(format!(
+            "SELECT 'default of', TABLE_SCHEMA, CONCAT(TABLE_NAME, '.', COLUMN_NAME), COLUMN_DEFAULT, '' FROM information_schema.COLUMNS \
+             WHERE TABLE_SCHEMA {NOT_OWN} AND COLUMN_DEFAULT REGEXP '@|(nextval|lastval|setval|connection_id|last_insert_id)[(]'"
+        ));
+    }
+    all
+}
+
+/// What one account sees.
+#[derive(Hash)]
+struct Sight {
+    user: String,
+    grants: Vec<String>,
+    rows: Rows,
+}
+
+impl Sight {
+    fn grants(&self) -> Grants {
+        Grants::parse(self.grants.iter().map(String::as_str))
+    }
+
+    /// Whether no other account sees more.
+    fn is_complete(&self) -> bool {
+        let grants = self.grants();
+        ["TRIGGER", "SELECT", "SHOW VIEW"]
+            .iter()
+            .all(|privilege| grants.allow(privilege, None))
+    }
+}
+
+/// Reads everything if something may have changed, or `is_asked`.
+pub(super) async fn read(
+    accounts: &mut Accounts<'_>,
+    memory: &mut Memory,
+    is_asked: bool,
+) -> Result<Answer, Failure> {
+    let counters = match accounts.ask(Who::Monitor, CHANGES).await {
+        Err(Failure::Refused(_)) => accounts.ask(Who::Client, CHANGES).await?,
+        counters => counters?,
+    };
+    if !is_due(memory, &counters) && !is_asked {
+        return Ok(Answer::default());
+    }
+    let (began, mut sights) = (Instant::now(), Vec::new());
+    memory.read = None;
+    for who in [Who::Monitor, Who::Client] {
+        match see(accounts, who).await {
+            Err(Failure::Refused(_)) if who == Who::Monitor || !sights.is_empty() => {}
+            sight => sights.push((who, sight?)),
+        }
+        if sights
+            .iter()
+            .any(|(who, sight)| *who == Who::Monitor && sight.is_complete())
+        {
+            break;
+        }
+    }
+    // The monitor's connection is enough to see changes.
+    if sights[0].0 == Who::Monitor {
+        accounts.close(Who::Client);
+    }
+    let (mut hasher, took) = (DefaultHasher::new(), began.elapsed());
+    sights.iter().for_each(|(_, sight)| sight.hash(&mut hasher));
+    let mut answer = Answer::default();
+    if hasher.finish() != memory.hash {
+        answer.catalog = Some(judge_elsewhere(accounts.ctx, move || catalog(&sights)).await?);
+    }
+    (memory.hash, memory.read) = (hasher.finish(), Some((Instant::now(), took)));
+    Ok(answer)
+}
+
+/// Notes the server's counters, and says whether the catalog is to be read.
+fn is_due(memory: &mut Memory, counters: &Rows) -> bool {
+    let text = |of_tables: bool| {
+        let is_meant = |row: &&Vec<String>| {
+            row.first()
+                .is_some_and(|name| OF_TABLES.contains(&name.as_str()))
+                == of_tables
+        };
+        counters
+            .iter()
+            .filter(is_meant)
+            .map(|row| row.concat())
+            .collect::<String>()
+    };
+    let of_code = text(false) + ";";
+    let has_new_code = !memory.fingerprint.starts_with(&of_code);
+    let before = std::mem::replace(&mut memory.fingerprint, of_code + &text(true));
+    if !before.is_empty() && before != memory.fingerprint {
+        memory.changed = Some(Instant::now());
+    }
+    let may_change = memory
+        .changed
+        .is_some_and(|changed| changed.elapsed() < MAY_BE_WAITING);
+    let pause = |took: Duration| {
+        if may_change {
+            took * DUTY
+        } else {
+            (took * DUTY).max(MAY_BE_WAITING)
+        }
+    };
+    has_new_code
+        || memory
+            .read
+            .is_none_or(|(when, took)| when.elapsed() >= pause(took))
+}
+
+async fn see(accounts: &mut Accounts<'_>, who: Who) -> Result<Sight, Failure> {
+    let grants = accounts.grants(who).await?;
+    let mut rows = Vec::new();
+    for sql in queries(accounts.is_mariadb(who)) {
+        rows.append(&mut accounts.ask(who, &sql).await?);
+    }
+    Ok(Sight {
+        user: accounts.user(who).into(),
+        grants,
+        rows,
+    })
+}
+
+/// An object as the server tells it.
+#[derive(Default)]
+struct Definition<'r> {
+    /// Empty = no account may see it.
+    text: &'r str,
+    sql_mode: &'r str,
+    parameters: Vec<&'r str>,
+}
+
+/// By kind, schema and name.
+type Definitions<'r> = HashMap<(&'r str, &'r str, &'r str), Definition<'r>>;
+
+fn definitions<'r>(sights: &'r [(Who, Sight)]) -> Definitions<'r> {
+    let mut all = Definitions::new();
+    for row in sights.iter().flat_map(|(_, sight)| &sight.rows) {
+        let [kind, schema, name, text, sql_mode] = &row[..] else {
+            continue;
+        };
+        let routine = kind.strip_prefix("parameter of ");
+        let known = all
+            .entry((routine.unwrap_or(kind), schema, name))
+            .or_default();
+        if routine.is_some() {
+            known.parameters.push(text);
+        } else if !text.is_empty() {
+            (known.text, known.sql_mode) = (text, sql_mode);
+        }
+    }
+    all
+}
+
+fn catalog(sights: &[(Who, Sight)]) -> Catalog {
+    let grants: Vec<_> = sights.iter().map(|(_, sight)| sight.grants()).collect();
+    let allow = |privilege: &str, schema: Option<&str>| {
+        grants.iter().any(|grants| grants.allow(privilege, schema))
+    };
+    let (mut schemas, mut objects) = (BTreeMap::<Box<str>, Schema>::new(), Vec::new());
+    for ((kind, name, own), definition) in definitions(sights) {
+        let schema = schemas.entry(name.to_lowercase().into()).or_default();
+        name.clone_into(&mut schema.name);
+        let is_hidden = matches!(kind, "trigger" | "view") && definition.text.is_empty();
+        if is_hidden || kind == "schema" && !allow("TRIGGER", Some(name)) {
+            schema.problem = Some(format!(
+                "no account sees its triggers and views: GRANT TRIGGER, SHOW VIEW, SELECT ON `{}`.* TO {}",
+                name.replace('`', "``"),
+                sights[0].1.user
+            ));
+        } else if kind != "schema" {
+            objects.push(object((kind, name, own), &definition));
+        }
+    }
+    // Stored code may call routines that its client may not, and so does not see.
+    let known: HashSet<_> = objects
+        .iter()
+        .filter_map(|object| object.key.clone())
+        .collect();
+    let sees_routines = |key: &str| {
+        let schema = key
+            .split_once('.')
+            .and_then(|(schema, _)| schemas.get(schema));
+        schema.is_some_and(|schema| allow("EXECUTE", Some(&schema.name)) || allow("SELECT", None))
+    };
+    for Object { code, .. } in &mut objects {
+        if code
+            .calls
+            .iter()
+            .any(|key| !known.contains(key) && !sees_routines(key))
+        {
+            code.keep("calls a routine that no account sees");
+        }
+    }
+    let mut catalog = Catalog::new(Protocol::Mysql, &objects, schemas);
+    catalog.is_for_everybody = sights[0].0 == Who::Monitor && sights[0].1.is_complete();
+    catalog.account = sights
+        .iter()
+        .map(|(_, sight)| &*sight.user)
+        .collect::<Vec<_>>()
+        .join(", ");
+    catalog
+}
+
+fn object((kind, schema, name): (&str, &str, &str), definition: &Definition<'_>) -> Object {
+    let mut code = if definition.text.is_empty() {
+        Code {
+            keeps: Some("has a body that no account sees, or that is not SQL"),
+            writes: true,
+            ..Code::default()
+        }
+    } else {
+        read_mysql_code(
+            definition.text.as_bytes(),
+            definition.sql_mode,
+            &definition.parameters,
+        )
+    };
+    for call in &mut code.calls {
+        *call = routine_key(Protocol::Mysql, schema, call);
+    }
+    let is_routine = matches!(kind, "function" | "procedure");
+    Object {
+        schema: schema.to_lowercase().into(),
+        label: format!("{kind} {schema}.{name}"),
+        key: is_routine.then(|| format!("{schema}.{name}").to_lowercase().into()),
+        runs: match kind {
+            "trigger" | "default of" => Some(Runs::OnWrite),
+            "view" => Some(Runs::Always),
+            // The other product has a function of that name, so a call of it is not noticed.
+            "function" if is_mysql_builtin(name) => Some(Runs::Always),
+            _ => None,
+        },
+        is_immutable: false,
+        code,
+    }
+}

@@ -1,0 +1,263 @@
+//! The task that keeps one database's catalog current, for as long as statements need it.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use quorumsql_io::driver;
+
+use super::accounts::{Accounts, Failure};
+use super::catalog::Catalog;
+use super::database::{Database, Key, MAX_READERS, State};
+use super::{mysql, pgsql};
+use crate::config::{Protocol, Server, ServerStatus};
+use crate::worker::WorkerContext;
+
+/// Ticks between two questions (two seconds).
+const PAUSE: u64 = 20;
+/// Time without a statement after which a reader ends.
+const UNUSED: Duration = Duration::from_secs(60);
+/// Longest attempt.
+const ATTEMPT_LIMIT: Duration = Duration::from_secs(300);
+
+/// What an attempt has found.
+#[derive(Default)]
+pub(super) struct Answer {
+    /// `None` = as before.
+    pub(super) catalog: Option<Catalog>,
+    /// See [`State::accounts`].
+    pub(super) accounts: Option<String>,
+    /// Why the server does not tell its code.
+    pub(super) refusal: Option<String>,
+}
+
+/// What a reader remembers of its server, to see cheaply that nothing has changed.
+#[derive(Default)]
+pub(super) struct Memory {
+    pub(super) fingerprint: String,
+    /// MySQL: a hash of the last full answer, when it was read and how long that took, and when
+    /// the fingerprint changed last.
+    pub(super) hash: u64,
+    pub(super) read: Option<(Instant, Duration)>,
+    pub(super) changed: Option<Instant>,
+}
+
+/// Starts the reader of `database` on this worker. Statements wait for its first answer.
+pub(super) fn start(ctx: &Rc<WorkerContext>, database: &Arc<Database>, state: &mut State) {
+    let Ok(place) = Arc::clone(&ctx.shared().databases.readers).try_acquire_owned() else {
+        state.problem = Some(format!("more than {MAX_READERS} databases are in use"));
+        (state.done, state.has_gone_without) = (state.wanted, true);
+        return;
+    };
+    (state.has_reader, state.done) = (true, state.wanted);
+    database.ask(state);
+    let (ctx, database) = (Rc::clone(ctx), Arc::clone(database));
+    driver::spawn(async move {
+        Box::pin(read_while_needed(&ctx, &database)).await;
+        drop(place);
+    });
+}
+
+async fn read_while_needed(ctx: &WorkerContext, database: &Arc<Database>) {
+    let mut reading: Option<(Accounts<'_>, Memory)> = None;
+    loop {
+        let (wanted, is_asked) = {
+            let state = database.state.lock();
+            (state.wanted, state.wanted > state.done)
+        };
+        let began = Instant::now();
+        let outcome = match server_of(ctx, &database.key) {
+            Some(server) => {
+                reading.take_if(|(accounts, _)| {
+                    accounts.server.address != server.address || accounts.server.tls != server.tls
+                });
+                let (accounts, memory) = reading.get_or_insert_with(|| {
+                    (Accounts::new(ctx, database, &server), Memory::default())
+                });
+                attempt(&database.key, accounts, memory, is_asked).await
+            }
+            None => Err(Failure::Unreachable(
+                "no server of the hostgroup is ONLINE".into(),
+            )),
+        };
+        publish(ctx, database, wanted, outcome);
+        let is_connected = reading
+            .as_ref()
+            .is_some_and(|(accounts, _)| accounts.is_connected());
+        if !pause(ctx, database, |used| {
+            used.elapsed() < UNUSED && (is_connected || used > began)
+        })
+        .await
+        {
+            return;
+        }
+    }
+}
+
+/// Waits for the next attempt; `false` = the reader ends. `is_needed` is told of the last use.
+async fn pause(
+    ctx: &WorkerContext,
+    database: &Database,
+    is_needed: impl Fn(Instant) -> bool,
+) -> bool {
+    let until = ctx.ticker().now() + PAUSE;
+    loop {
+        {
+            let mut state = database.state.lock();
+            let is_due = ctx.ticker().now() >= until;
+            if state.wanted > state.done {
+                return true;
+            }
+            if std::mem::take(&mut state.must_stop) || is_due && !state.used.is_some_and(&is_needed)
+            {
+                state.has_reader = false;
+                database.epoch.fetch_add(1, Ordering::Release);
+                return false;
+            }
+            if is_due {
+                return true;
+            }
+        }
+        tokio::select! {
+            () = database.wake.notified() => {}
+            () = ctx.ticker().reaches(until) => {}
+        }
+    }
+}
+
+/// The writer; while there is none, one of its readers.
+fn server_of(ctx: &WorkerContext, key: &Key) -> Option<Arc<Server>> {
+    let (config, candidates) = (ctx.config(), ctx.candidates());
+    let pairs = &config.side(key.protocol).pairs;
+    let readers = pairs
+        .iter()
+        .filter(|pair| pair.writer == key.hostgroup)
+        .map(|pair| pair.reader);
+    std::iter::once(key.hostgroup)
+        .chain(readers)
+        .flat_map(|hostgroup| candidates.of(key.protocol, hostgroup))
+        .find(|candidate| candidate.open && candidate.server.status == ServerStatus::Online)
+        .map(|candidate| Arc::clone(&candidate.server))
+}
+
+/// One attempt. It is given up when another server is to be asked, since this one may be frozen.
+async fn attempt(
+    key: &Key,
+    accounts: &mut Accounts<'_>,
+    memory: &mut Memory,
+    is_asked: bool,
+) -> Result<Answer, Failure> {
+    let (ctx, address, began) = (
+        accounts.ctx,
+        accounts.server.address.clone(),
+        Instant::now(),
+    );
+    let given_up = async {
+        while began.elapsed() < ATTEMPT_LIMIT
+            && server_of(ctx, key).is_some_and(|server| server.address == address)
+        {
+            ctx.ticker().next_tick().await;
+        }
+    };
+    let answer = async {
+        match key.protocol {
+            Protocol::Mysql => mysql::read(accounts, memory, is_asked).await,
+            Protocol::Pgsql => pgsql::read(accounts, memory).await,
+        }
+    };
+    tokio::select! {
+        biased;
+        answer = answer => answer,
+        () = given_up => Err(Failure::Unreachable(format!("{address} has not answered"))),
+    }
+}
+
+/// Puts an outcome in force. Where there is no new catalog, the last one stays.
+fn publish(
+    ctx: &WorkerContext,
+    database: &Arc<Database>,
+    wanted: u64,
+    outcome: Result<Answer, Failure>,
+) {
+    let renew = || ctx.logins.new_defaults.fetch_add(1, Ordering::Relaxed) + 1;
+    let answer = outcome.or_else(|failure| match failure {
+        Failure::Refused(text) => Ok(Answer {
+            refusal: Some(text),
+            ..Answer::default()
+        }),
+        Failure::Unreachable(text) => Err(text),
+    });
+    let mut state = database.state.lock();
+    match answer {
+        Err(text) => state.problem = Some(text),
+        Ok(Answer {
+            catalog,
+            accounts,
+            refusal,
+        }) => {
+            state.has_gone_without |= refusal.is_some() && !state.catalog.is_read;
+            (state.problem, state.answered) = (refusal, Some(Instant::now()));
+            if let Some(accounts) = accounts
+                && state
+                    .accounts
+                    .replace(accounts.clone())
+                    .is_some_and(|before| before != accounts)
+            {
+                renew();
+            }
+            if let Some(catalog) = catalog {
+                if catalog.is_stricter_than(&state.catalog) {
+                    log_verdicts(&database.key, &state.catalog, &catalog);
+                    if state.catalog.is_read || state.has_gone_without {
+                        state.oldest_connection = renew();
+                    }
+                }
+                state.catalog = Arc::new(catalog);
+            }
+        }
+    }
+    state.done = wanted;
+    let is_for_everybody = state.catalog.is_for_everybody && state.problem.is_none();
+    database.epoch.fetch_add(1, Ordering::Release);
+    drop(state);
+    if database.key.protocol == Protocol::Mysql {
+        ctx.shared()
+            .databases
+            .note_common(database, is_for_everybody);
+    }
+    database.attempts.send_replace(());
+}
+
+fn log_verdicts(key: &Key, before: &Catalog, now: &Catalog) {
+    for (name, schema) in &now.schemas {
+        let verdict = now.verdict(name);
+        if let Some(cause) = schema
+            .objects
+            .first()
+            .filter(|_| verdict != before.verdict(name))
+        {
+            let database = if key.protocol == Protocol::Mysql {
+                &*schema.name
+            } else {
+                &key.scope
+            };
+            tracing::warn!(
+                hostgroup = key.hostgroup.0,
+                database,
+                verdict,
+                cause,
+                "stored code limits connection sharing; the table stats_*_sharing lists it"
+            );
+        }
+    }
+}
+
+/// Judges on another thread, because a large catalog would hold up this worker's clients.
+pub(super) async fn judge_elsewhere(
+    ctx: &WorkerContext,
+    judge: impl FnOnce() -> Catalog + Send + 'static,
+) -> Result<Catalog, Failure> {
+    let judged = ctx.shared().catalog_work.run("", judge).await;
+    judged.ok_or_else(|| Failure::Unreachable("the node has no thread to read the catalog".into()))
+}

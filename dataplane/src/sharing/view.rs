@@ -1,0 +1,214 @@
+//! A database as one worker sees it. Per statement that costs one load of a counter.
+
+use std::cell::{Cell, Ref, RefCell};
+use std::collections::{HashMap, HashSet};
+use std::pin::pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+
+use quorumsql_wire::sql::StatementFacts;
+
+use super::accounts::ClientLogin;
+use super::catalog::{Catalog, Judgement, routine_key};
+use super::database::{Database, Key};
+use super::{UserSharing, reader};
+use crate::config::{HostgroupId, Protocol, ProtocolConfig};
+use crate::worker::WorkerContext;
+
+/// Views of a worker, and names that one has missed, before all are forgotten.
+const LIMIT: usize = 4096;
+
+/// A session's way to the catalog of the database that it uses.
+#[derive(Default)]
+pub(crate) struct Lookup {
+    pub(crate) mode: UserSharing,
+    last: RefCell<Option<Rc<View>>>,
+}
+
+#[derive(Default)]
+struct Views(RefCell<HashMap<Key, Rc<View>>>);
+
+pub(crate) struct View {
+    key: Key,
+    database: RefCell<Arc<Database>>,
+    catalog: RefCell<Arc<Catalog>>,
+    /// The tick and the database's epoch at which `catalog` was found good.
+    checked: Cell<(u64, u64)>,
+    oldest_connection: Cell<u64>,
+    /// Names that were not in the catalog, and for which it was read again.
+    missed: RefCell<HashSet<Box<str>>>,
+}
+
+impl std::fmt::Debug for View {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.key.fmt(f)
+    }
+}
+
+impl Lookup {
+    pub(crate) fn new(mode: UserSharing) -> Self {
+        Self {
+            mode,
+            last: RefCell::default(),
+        }
+    }
+
+    /// The database of statements for `hostgroup`; `scope` as in [`Key`], the same for all of a
+    /// session. `None` = the user's attributes overrule the catalog.
+    #[inline]
+    pub(crate) fn view(
+        &self,
+        ctx: &Rc<WorkerContext>,
+        (protocol, side): (Protocol, &ProtocolConfig),
+        hostgroup: HostgroupId,
+        scope: &str,
+    ) -> Option<Rc<View>> {
+        if self.mode != UserSharing::Verified {
+            return None;
+        }
+        let hostgroup = side.writer_of(hostgroup);
+        let mut last = self.last.borrow_mut();
+        if last
+            .as_ref()
+            .is_none_or(|view| view.key.hostgroup != hostgroup)
+        {
+            *last = Some(View::of(
+                ctx,
+                Key {
+                    protocol,
+                    hostgroup,
+                    scope: scope.into(),
+                },
+            ));
+        }
+        last.clone()
+    }
+}
+
+impl View {
+    #[cold]
+    fn of(ctx: &Rc<WorkerContext>, key: Key) -> Rc<Self> {
+        let views = ctx.extension(|_| Rc::<Views>::default());
+        let mut views = views.0.borrow_mut();
+        if views.len() >= LIMIT {
+            views.clear();
+        }
+        Rc::clone(views.entry(key).or_insert_with_key(|key| {
+            Rc::new(Self {
+                key: key.clone(),
+                database: RefCell::new(ctx.shared().databases.find(key)),
+                catalog: RefCell::default(),
+                checked: Cell::default(),
+                oldest_connection: Cell::default(),
+                missed: RefCell::default(),
+            })
+        }))
+    }
+
+    /// The catalog as of the last [`Self::is_ready`] or [`Self::ready`].
+    pub(crate) fn catalog(&self) -> Ref<'_, Catalog> {
+        Ref::map(self.catalog.borrow(), |catalog| &**catalog)
+    }
+
+    /// The least `born` of a connection that may be taken from the pool.
+    pub(crate) fn oldest_connection(&self) -> u64 {
+        self.oldest_connection.get()
+    }
+
+    /// Whether a statement can be judged without a wait. `client` is its session's login.
+    #[inline]
+    pub(crate) fn is_ready(
+        &self,
+        ctx: &Rc<WorkerContext>,
+        client: impl FnOnce() -> ClientLogin,
+    ) -> bool {
+        let epoch = self.database.borrow().epoch.load(Ordering::Acquire);
+        self.checked.get() == (ctx.ticker().now(), epoch) || self.check(ctx, client())
+    }
+
+    /// Once a tick: tells the reader that it is needed, or starts it.
+    #[cold]
+    fn check(&self, ctx: &Rc<WorkerContext>, client: ClientLogin) -> bool {
+        let database = ctx.shared().databases.find(&self.key);
+        {
+            let mut state = database.state.lock();
+            state.used = Some(Instant::now());
+            state.client.get_or_insert(client);
+            if !state.has_reader {
+                reader::start(ctx, &database, &mut state);
+            }
+        }
+        self.database.replace(database);
+        self.take_over(ctx)
+    }
+
+    /// Takes the newest catalog; `false` = a newer one is to be waited for.
+    fn take_over(&self, ctx: &WorkerContext) -> bool {
+        let database = self.database.borrow();
+        let mut state = database.state.lock();
+        self.catalog.replace(Arc::clone(&state.catalog));
+        self.oldest_connection
+            .set(state.oldest_connection.max(self.oldest_connection.get()));
+        let is_ready = state.wait().is_none();
+        state.has_gone_without |= is_ready && !state.catalog.is_read && state.wanted > state.done;
+        let epoch = if is_ready {
+            database.epoch.load(Ordering::Acquire)
+        } else {
+            0
+        };
+        self.checked.set((ctx.ticker().now(), epoch));
+        is_ready
+    }
+
+    /// Waits for the answers that were asked for so far, but not for long.
+    pub(crate) async fn ready(&self, ctx: &WorkerContext) {
+        let database = Arc::clone(&self.database.borrow());
+        let (mut attempts, wanted) = (database.attempts.subscribe(), database.state.lock().wanted);
+        let wait = || {
+            let state = database.state.lock();
+            state.wait().filter(|_| state.done < wanted)
+        };
+        while let Some(limit) = wait() {
+            let _is_late = ctx.ticker().guard(limit, pin!(attempts.changed())).await;
+        }
+        self.take_over(ctx);
+    }
+
+    /// Has the catalog read again if it lacks a routine that the text calls, which may be new.
+    /// That happens once for a name, unless the server could not be reached.
+    pub(crate) fn ask_for_calls(&self, schema: &str, facts: &StatementFacts) {
+        let (catalog, mut missed) = (self.catalog(), self.missed.borrow_mut());
+        let database = self.database.borrow();
+        let mut must_ask = !catalog.is_read && database.state.lock().answered.is_none();
+        if missed.len() >= LIMIT {
+            missed.clear();
+        }
+        for name in &facts.calls {
+            let key = routine_key(self.key.protocol, schema, name);
+            must_ask |= catalog.lacks(&key) && missed.insert(key);
+        }
+        if must_ask {
+            let mut state = database.state.lock();
+            // Without a reader, the next check starts one.
+            database.ask(&mut state);
+        }
+    }
+
+    /// What the routines do that a text calls in `schema`.
+    pub(crate) fn judge_calls(&self, schema: &str, facts: &StatementFacts) -> Judgement {
+        let missed = self.missed.borrow();
+        self.catalog()
+            .judge_calls(self.key.protocol, schema, facts, |key| missed.contains(key))
+    }
+
+    /// Whether the catalog proves that no routine exists of those that a text calls.
+    pub(crate) fn lacks_all(&self, schema: &str, facts: &StatementFacts) -> bool {
+        let catalog = self.catalog();
+        let lacks = |name: &str| {
+            !name.is_empty() && catalog.lacks(&routine_key(self.key.protocol, schema, name))
+        };
+        catalog.is_read && facts.calls.iter().all(|name| lacks(name))
+    }
+}

@@ -1,0 +1,202 @@
+//! Triggers, views and routines: two clients take turns, directly and through a data plane, and see
+//! the same.
+
+use std::time::{Duration, Instant};
+
+use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, OptsBuilder};
+use quorumsql_dataplane::config::Protocol;
+use quorumsql_dataplane::sharing::SharingRow;
+use quorumsql_harness::servers::{MariaDb, Mysql9};
+
+use crate::isolation::{close, direct, outcome};
+use crate::support::{Proxy, Setup, block_on, run, text};
+
+const PATIENCE: Duration = Duration::from_secs(20);
+
+const ANEW: [&str; 6] = [
+    "DROP DATABASE IF EXISTS other",
+    "DROP DATABASE demo",
+    "CREATE DATABASE demo",
+    "USE demo",
+    "CREATE TABLE t (id INT PRIMARY KEY AUTO_INCREMENT, v TEXT)",
+    "INSERT INTO t (v) VALUES ('real')",
+];
+
+const REMEMBERS: &str = "CREATE TRIGGER demo.remembers BEFORE INSERT ON demo.t FOR EACH ROW BEGIN \
+    SELECT CONCAT_WS(',', @all, NEW.v) INTO @all; SET NEW.v = @all; IF NEW.v LIKE '%bad' THEN SIGNAL SQLSTATE '45000'; END IF; END";
+
+/// The objects, the verdict on `demo`, the steps of the clients A and B, and how many pins there are
+/// in the end.
+const CASES: &[(&[&str], &str, &[&str], u64)] = &[
+    (
+        &["CREATE PROCEDURE p() CREATE TEMPORARY TABLE t AS SELECT 'scratch' AS v"],
+        "shared",
+        &[
+            "A CALL p()",
+            "A SELECT v FROM t",
+            "A DELETE FROM t",
+            "B SELECT v FROM t",
+        ],
+        1,
+    ),
+    (
+        &[REMEMBERS],
+        "kept after a write",
+        &[
+            "A INSERT INTO t (v) VALUES ('bad')",
+            "B INSERT INTO t (v) VALUES ('b')",
+            "A INSERT INTO t (v) VALUES ('a')",
+            "B SELECT v FROM t",
+        ],
+        2,
+    ),
+    (
+        &[
+            "CREATE DATABASE other",
+            "CREATE TABLE other.notes (parent INT)",
+            "CREATE TRIGGER other.parents BEFORE INSERT ON other.notes FOR EACH ROW SET NEW.parent = LAST_INSERT_ID()",
+        ],
+        "shared",
+        &[
+            "B INSERT INTO other.notes VALUES (0)",
+            "B INSERT INTO t (v) VALUES ('b')",
+            "A INSERT INTO t (v) VALUES ('a')",
+            "B INSERT INTO other.notes VALUES (0)",
+            "A SELECT * FROM other.notes",
+        ],
+        1,
+    ),
+    (
+        &[
+            "CREATE FUNCTION visits() RETURNS INT NO SQL RETURN @n := IFNULL(@n, 0) + 1",
+            "CREATE VIEW counted AS SELECT visits() AS n",
+        ],
+        "kept",
+        &[
+            "A SELECT n FROM counted",
+            "B SELECT n FROM counted",
+            "A SELECT n FROM counted",
+        ],
+        2,
+    ),
+    (
+        &[
+            "CREATE PROCEDURE adds(what TEXT) BEGIN DECLARE n INT; SET n = 1, what = 'x'; INSERT INTO t (v) VALUES (what); END",
+            "CREATE FUNCTION twice(n INT) RETURNS INT NO SQL RETURN 2 * n",
+            "CREATE TRIGGER signs BEFORE INSERT ON t FOR EACH ROW SET NEW.v = CONCAT(NEW.v, IFNULL(@who, twice(2)))",
+        ],
+        "shared",
+        &[
+            "A CALL adds('a')",
+            "A CALL missing()",
+            "B SELECT twice(1)",
+            "A SELECT v FROM t",
+        ],
+        0,
+    ),
+];
+
+#[test]
+fn stored_code_of_mariadb_reaches_no_other_client() {
+    let server = MariaDb::start(1, &[]);
+    block_on(all(server.port));
+}
+
+#[test]
+fn stored_code_of_mysql_9_reaches_no_other_client() {
+    let server = Mysql9::start(1, &[]);
+    block_on(all(server.port));
+}
+
+async fn all(server: u16) {
+    let start = || {
+        Setup {
+            connections: 4,
+            users: vec![("app".into(), "app".into())],
+            ..Setup::sharing(server)
+        }
+        .start()
+    };
+    for (objects, verdict, steps, pins) in CASES {
+        let (wanted, clients) = play(server, objects, steps).await;
+        for client in clients {
+            close(client).await;
+        }
+        let proxy = start();
+        let (seen, clients) = play(proxy.port, objects, steps).await;
+        assert_eq!(seen, wanted);
+        let row = row(&proxy);
+        assert_eq!(
+            (row.verdict, row.objects.is_empty()),
+            (*verdict, *verdict == "shared"),
+            "{row:?}"
+        );
+        // The definition of a routine with a variable pins its author, who has left by then.
+        let (rows, limit) = (
+            || proxy.plane.pins(Protocol::Mysql),
+            Instant::now() + PATIENCE,
+        );
+        while rows().iter().map(|row| row.sessions).sum::<u64>() != *pins {
+            assert!(Instant::now() < limit, "{steps:?}: {:?}", rows());
+            tokio::task::yield_now().await;
+        }
+        for client in clients {
+            close(client).await;
+        }
+    }
+    only_a_grant_makes_an_empty_answer_a_proof(&start(), server).await;
+}
+
+fn row(proxy: &Proxy) -> SharingRow {
+    let mut rows = proxy.plane.sharing(Protocol::Mysql).into_iter();
+    rows.find(|row| row.database == "demo").unwrap()
+}
+
+async fn play(port: u16, objects: &[&str], steps: &[&str]) -> (Vec<String>, [Conn; 2]) {
+    let mut owner = direct(port).await;
+    run(&mut owner, &[&ANEW, objects].concat()).await;
+    close(owner).await;
+    let (mut clients, mut seen) = ([direct(port).await, direct(port).await], Vec::new());
+    for step in steps {
+        let client = &mut clients[usize::from(step.starts_with('B'))];
+        seen.push(format!("{step}: {}", outcome(client, &step[2..]).await));
+    }
+    (seen, clients)
+}
+
+async fn only_a_grant_makes_an_empty_answer_a_proof(proxy: &Proxy, server: u16) {
+    let mut admin = direct(server).await;
+    run(&mut admin, &ANEW).await;
+    run(
+        &mut admin,
+        &[
+            "CREATE USER app@'%' IDENTIFIED BY 'app'",
+            "GRANT SELECT, INSERT ON demo.* TO app@'%'",
+        ],
+    )
+    .await;
+    let login: OptsBuilder = proxy.login_options("app", "app");
+    let mut client = Conn::new(login).await.unwrap();
+    let mut until_verdict = async |verdict: &str| {
+        let limit = Instant::now() + PATIENCE;
+        while row(proxy).verdict != verdict {
+            assert!(Instant::now() < limit, "not {verdict}: {:?}", row(proxy));
+            client.query_drop("SELECT 1").await.unwrap();
+        }
+    };
+    until_verdict("not verified").await;
+    let problem = row(proxy).problem.unwrap();
+    let (_, grant) = problem.split_once(": ").unwrap();
+    run(&mut admin, &[grant]).await;
+    until_verdict("shared").await;
+    run(&mut admin, &[REMEMBERS]).await;
+    until_verdict("kept after a write").await;
+    assert_eq!(
+        row(proxy).objects,
+        ["trigger demo.remembers: sets a user variable"]
+    );
+    assert_eq!(text(&mut client, "SELECT v FROM t").await, "real");
+    close(client).await;
+    close(admin).await;
+}

@@ -1,0 +1,411 @@
+//! Triggers, policies, views and functions, and what else a server does out of sight: two clients
+//! take turns, directly and through a data plane, and see the same.
+#![allow(
+    clippy::unwrap_used,
+    reason = "a step that fails is the test's failure"
+)]
+
+use quorumsql_dataplane::config::{Protocol, User, UserSharing};
+use quorumsql_dataplane::explain::ExplainQuery;
+use quorumsql_dataplane::sharing::SharingRow;
+use quorumsql_harness::servers::Postgres;
+use tokio_postgres::{Client, Config, SimpleQueryMessage};
+
+use crate::support::{
+    Plane, READER, Setup, WRITER, config_at, connect, one, quick, told, until, user,
+};
+
+const ANEW: &str = "DROP SCHEMA public CASCADE; CREATE SCHEMA public; GRANT ALL ON SCHEMA public TO PUBLIC;
+    ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO PUBLIC; ALTER DEFAULT PRIVILEGES GRANT ALL ON SEQUENCES TO PUBLIC;
+    CREATE TABLE docs (id serial, tenant text, at timestamptz); INSERT INTO docs (tenant) VALUES ('a'), ('b');";
+
+const REMEMBERS: &str = "CREATE FUNCTION remember() RETURNS trigger LANGUAGE plpgsql AS $$
+    BEGIN PERFORM set_config('app.last', new.tenant, false); RETURN new; END $$;
+    CREATE TRIGGER remembers BEFORE INSERT ON docs FOR EACH ROW EXECUTE FUNCTION remember()";
+const LAST: &str = "SELECT current_setting('app.last', true)";
+
+/// The objects, the verdict, the steps of the clients A and B, and how many are pinned in the end.
+/// `P` before a statement prepares it once for its client.
+const CASES: &[(&str, &str, &[&str], u64)] = &[
+    (
+        "CREATE FUNCTION me() RETURNS text STABLE LANGUAGE plpgsql AS $$ BEGIN
+           RETURN coalesce(nullif(current_setting('app.cache', true), ''), set_config('app.cache', current_setting('app.t'), false)); END $$;
+         ALTER TABLE docs ENABLE ROW LEVEL SECURITY; CREATE POLICY own ON docs USING (tenant = me())",
+        "kept",
+        &["A SET app.t = 'a'", "A SELECT tenant FROM docs", "B SET app.t = 'b'", "B SELECT tenant FROM docs"],
+        2,
+    ),
+    (
+        REMEMBERS,
+        "kept after a write",
+        &["A INSERT INTO docs (tenant) VALUES ('a')", "B SELECT current_setting('app.last', true)", "A SELECT current_setting('app.last')"],
+        1,
+    ),
+    ("CREATE VIEW last AS SELECT lastval()", "kept", &["A INSERT INTO docs DEFAULT VALUES", "B TABLE last", "A TABLE last"], 2),
+    (
+        "CREATE FUNCTION lower(int) RETURNS text LANGUAGE sql AS $$ SELECT set_config('app.last', 'mine', false) $$",
+        "kept",
+        &["A SELECT lower(1)", "B SELECT current_setting('app.last', true)"],
+        2,
+    ),
+    (
+        "CREATE FUNCTION tenant() RETURNS text IMMUTABLE LANGUAGE sql AS $$ SELECT current_setting('app.t') $$;
+         CREATE FUNCTION mine() RETURNS SETOF text STABLE LANGUAGE plpgsql AS $$
+           BEGIN RETURN QUERY SELECT tenant FROM docs WHERE tenant = tenant(); END $$",
+        "plans discarded",
+        &["A SET app.t = 'a'", "B SET app.t = 'b'", "A SELECT mine()", "B SELECT mine()", "A P SELECT tenant()", "B P SELECT tenant()"],
+        0,
+    ),
+    (
+        "CREATE FUNCTION noon() RETURNS float8 LANGUAGE plpgsql AS $$ BEGIN RETURN extract(epoch FROM timestamptz '2024-01-01 12:00'); END $$",
+        "shared",
+        &["A SET TIME ZONE 'Asia/Tokyo'", "A SELECT noon()::text", "B SELECT noon()::text"],
+        0,
+    ),
+    (
+        "",
+        "shared",
+        &[
+            "A P SELECT extract(epoch FROM timestamptz '2024-01-01 12:00')::text FROM docs",
+            "B P SELECT extract(epoch FROM timestamptz '2024-01-01 12:00')::text FROM docs",
+            "A BEGIN",
+            "A SET LOCAL TIME ZONE 'Asia/Tokyo'",
+            "A DISCARD PLANS",
+            "A P SELECT extract(epoch FROM timestamptz '2024-01-01 12:00')::text FROM docs",
+            "A COMMIT",
+            "B P SELECT extract(epoch FROM timestamptz '2024-01-01 12:00')::text FROM docs",
+        ],
+        0,
+    ),
+    (
+        "",
+        "shared",
+        &["A SET app.t = 'a'", "B SELECT current_setting('app.t')", "A RESET app.t", "B BEGIN", "A SELECT current_setting('app.t')", "B COMMIT"],
+        0,
+    ),
+    ("", "shared", &["A INSERT INTO docs DEFAULT VALUES", "B BEGIN", "B COMMIT", "A SELECT lastval()", "B SELECT lastval()"], 0),
+    (
+        "CREATE FUNCTION modern(a int) RETURNS int RETURN a + 1;
+         CREATE FUNCTION waiting() RETURNS text LANGUAGE sql AS $$ SELECT 'on hold' $$;
+         CREATE FUNCTION enter() RETURNS text LANGUAGE sql AS $$ SELECT set_config('app.u', '1', true) $$;
+         CREATE FUNCTION unused() RETURNS void LANGUAGE sql AS $$ SELECT pg_advisory_lock(1) $$",
+        "shared",
+        &[
+            "A SET TIME ZONE INTERVAL '+02:00' HOUR TO MINUTE",
+            "A SET SESSION AUTHORIZATION DEFAULT",
+            "A SELECT modern(1), waiting(), enter(), set_config('app.t', 5::text, true), set_config('app.v', 6::text, false)",
+            "A DO $$ BEGIN UPDATE docs SET at = NULL; END $$",
+            "A SELECT pg_try_advisory_lock(7)",
+            "B SELECT current_setting('TimeZone'), current_setting('app.u', true)",
+            "A SELECT current_setting('TimeZone'), current_setting('app.v')",
+            "A BEGIN",
+            "A RESET ALL",
+            "A SET TRANSACTION ISOLATION LEVEL SERIALIZABLE",
+            "A ROLLBACK",
+            "A RESET ALL; UPDATE docs SET tenant = current_setting('application_name') RETURNING tenant",
+        ],
+        0,
+    ),
+];
+
+/// The rows, or the SQLSTATE.
+async fn outcome(client: &Client, sql: &str) -> String {
+    match client.simple_query(sql).await {
+        Ok(messages) => {
+            let rows = messages.iter().filter_map(|message| match message {
+                SimpleQueryMessage::Row(row) => {
+                    Some((0..row.len()).map(|at| row.get(at)).collect::<Vec<_>>())
+                }
+                _ => None,
+            });
+            format!("{:?}", rows.collect::<Vec<_>>())
+        }
+        Err(error) => told(&error).0,
+    }
+}
+
+fn as_user(port: u16, name: &str) -> Config {
+    let mut config = config_at(port);
+    config.user(name).password(name).application_name("billing");
+    config
+}
+
+/// Returns what the clients saw, and the clients.
+async fn play(port: u16, objects: &str, steps: &[&str]) -> (Vec<String>, [Client; 2]) {
+    let owner = connect(&config_at(port)).await.unwrap();
+    owner
+        .batch_execute(&format!("{ANEW}{objects}"))
+        .await
+        .unwrap();
+    let login = as_user(port, "app");
+    let clients = [
+        connect(&login).await.unwrap(),
+        connect(&login).await.unwrap(),
+    ];
+    let (mut seen, mut prepared) = (Vec::new(), [None, None]);
+    for step in steps {
+        let (at, sql) = (usize::from(step.starts_with('B')), &step[2..]);
+        let answer = match sql.strip_prefix("P ") {
+            None => outcome(&clients[at], sql).await,
+            Some(sql) => {
+                if prepared[at].is_none() {
+                    prepared[at] = Some(clients[at].prepare(sql).await.unwrap());
+                }
+                clients[at]
+                    .query(prepared[at].as_ref().unwrap(), &[])
+                    .await
+                    .unwrap()[0]
+                    .get(0)
+            }
+        };
+        seen.push(format!("{step}: {answer}"));
+    }
+    (seen, clients)
+}
+
+fn row(plane: &Plane) -> SharingRow {
+    plane.plane.sharing(Protocol::Pgsql).remove(0)
+}
+
+fn pinned(plane: &Plane) -> u64 {
+    plane
+        .plane
+        .pins(Protocol::Pgsql)
+        .iter()
+        .map(|row| row.sessions)
+        .sum()
+}
+
+fn start() -> Postgres {
+    let server = Postgres::start(&[]);
+    let _made = server.root("demo", "CREATE ROLE app LOGIN PASSWORD 'app'");
+    server
+}
+
+#[tokio::test]
+async fn clients_see_what_they_see_directly() {
+    let server = start();
+    let locker = connect(&config_at(server.port)).await.unwrap();
+    one(&locker, "SELECT pg_advisory_lock(7)").await;
+    for (objects, verdict, steps, pins) in CASES {
+        let (wanted, _) = play(server.port, objects, steps).await;
+        let plane = Setup::writer(&server, 4).user("app", "app").start();
+        let (seen, _clients) = play(plane.port, objects, steps).await;
+        assert_eq!(seen, wanted);
+        let row = row(&plane);
+        assert_eq!(
+            (row.verdict, row.objects.is_empty()),
+            (*verdict, *verdict == "shared"),
+            "{row:?}"
+        );
+        until(&format!("{pins} are pinned behind {steps:?}"), || {
+            (pinned(&plane), plane.used()) == (*pins, *pins)
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn the_verdict_follows_the_catalog_and_the_operator() {
+    let server = start();
+    let _made = server.root("demo", ANEW);
+    let setup = |sharing| {
+        let mut setup = Setup::writer(&server, 2).reader(&server, 2);
+        setup.users.push(User {
+            sharing,
+            ..user("app", "app")
+        });
+        setup.variables = Some(quorumsql_dataplane::config::Variables {
+            connect_timeout_server_max: std::time::Duration::from_secs(2),
+            ..quick()
+        });
+        setup.start()
+    };
+    let plane = setup(UserSharing::Verified);
+    let login = as_user(plane.port, "app");
+    let (a, b) = (
+        connect(&login).await.unwrap(),
+        connect(&login).await.unwrap(),
+    );
+    let insert = "INSERT INTO docs (tenant) VALUES ('a') RETURNING 1";
+    // Whatever is left before the node knows of the trigger goes with its connection.
+    let _made = server.root("demo", REMEMBERS);
+    one(&a, insert).await;
+    until("the trigger is seen", || {
+        row(&plane).verdict == "kept after a write"
+    })
+    .await;
+    assert_eq!(one(&b, LAST).await, "NULL");
+    assert_eq!(
+        row(&plane).objects,
+        ["trigger remembers on public.docs: calls function public.remember"]
+    );
+    assert_eq!(row(&plane).account, "monitor");
+
+    // The pin is told in all places, and a read for a reader stays with it.
+    for client in [&a, &b] {
+        one(client, insert).await;
+        assert_eq!(
+            one(client, &format!("/* hostgroup={} */ {LAST}", READER.0)).await,
+            "a"
+        );
+    }
+    let pin = plane.plane.pins(Protocol::Pgsql).remove(0);
+    assert_eq!(
+        (pin.hostgroup, pin.reason, pin.sessions),
+        (WRITER, "stored code of the database", 2)
+    );
+    let cause = format!("{}, digest 0x{:016X}", pin.reason, pin.digest);
+    let sessions = plane.plane.sessions(Protocol::Pgsql).await;
+    assert!(
+        sessions
+            .iter()
+            .all(|session| session.pins == [(pin.reason, pin.digest)]),
+        "{sessions:?}"
+    );
+    let error = connect(&login)
+        .await
+        .unwrap()
+        .simple_query("SELECT 1")
+        .await
+        .unwrap_err();
+    assert!(
+        error
+            .as_db_error()
+            .unwrap()
+            .detail()
+            .unwrap()
+            .contains(&format!("2 pinned by {cause}")),
+        "{error:?}"
+    );
+    let question = ExplainQuery {
+        protocol: Protocol::Pgsql,
+        sql: insert.into(),
+        user: "app".into(),
+        schema: Some("demo".into()),
+        client: String::new(),
+        proxy: Default::default(),
+    };
+    assert!(
+        plane
+            .plane
+            .explain(&question)
+            .iter()
+            .any(|step| step.detail == cause)
+    );
+
+    for (sharing, sql, pins) in [
+        (UserSharing::Always, insert, 0),
+        (UserSharing::Never, "SELECT 1", 1),
+    ] {
+        let plane = setup(sharing);
+        let client = connect(&as_user(plane.port, "app")).await.unwrap();
+        one(&client, sql).await;
+        assert_eq!(pinned(&plane), pins, "{sharing:?}");
+    }
+
+    // Without a right to the catalog, a call is not proved, and no transaction suffers from the question.
+    let _made = server.root(
+        "demo",
+        &format!(
+            "{ANEW} CREATE FUNCTION f() RETURNS int RETURN 1; REVOKE SELECT ON pg_proc FROM PUBLIC"
+        ),
+    );
+    let plane = setup(UserSharing::Verified);
+    let client = connect(&as_user(plane.port, "app")).await.unwrap();
+    for sql in ["BEGIN", insert, "SELECT f()", "COMMIT"] {
+        client.batch_execute(sql).await.unwrap();
+    }
+    assert_eq!((row(&plane).verdict, pinned(&plane)), ("not verified", 1));
+    assert!(
+        row(&plane)
+            .problem
+            .unwrap()
+            .contains("GRANT SELECT ON pg_proc")
+    );
+}
+
+#[tokio::test]
+async fn pinned_by_stored_code_a_session_still_reaches_other_hostgroups() {
+    let server = start();
+    let _made = server.root("demo", &format!("{ANEW}{REMEMBERS}"));
+    let mut setup = Setup::writer(&server, 2);
+    setup
+        .servers
+        .push((quorumsql_dataplane::config::HostgroupId(30), server.port, 2));
+    let plane = setup.start();
+    let client = plane.client().await;
+    for hostgroup in [10, 30] {
+        one(&client, &format!("/* hostgroup={hostgroup} */ INSERT INTO docs (tenant) VALUES ({hostgroup}) RETURNING 1")).await;
+    }
+    for hostgroup in ["10", "30", "10"] {
+        assert_eq!(
+            one(&client, &format!("/* hostgroup={hostgroup} */ {LAST}")).await,
+            hostgroup
+        );
+    }
+}
+
+#[tokio::test]
+async fn what_the_server_says_of_accounts_and_defaults_comes_into_force() {
+    let server = start();
+    let plane = Setup::writer(&server, 4).user("app", "app").start();
+    let login = as_user(plane.port, "app");
+    let old = connect(&login).await.unwrap();
+    let new_client_has = async |sql: &str, wanted: &str| loop {
+        let seen = match connect(&login).await {
+            Ok(client) => outcome(&client, sql).await,
+            Err(error) => told(&error).0,
+        };
+        if seen.contains(wanted) {
+            break;
+        }
+    };
+    server.set("timezone", "Asia/Tokyo");
+    while one(&old, "SHOW timezone").await != "Asia/Tokyo" {}
+    until("a reload pins nobody", || plane.used() == 0).await;
+
+    let _set = server.root(
+        "demo",
+        "ALTER ROLE app SET standard_conforming_strings = off",
+    );
+    new_client_has("SHOW standard_conforming_strings", "off").await;
+    let (a, b) = (
+        connect(&login).await.unwrap(),
+        connect(&login).await.unwrap(),
+    );
+    a.batch_execute(r"SELECT 'it\'s'; SET app.last = 'a\\b'; SELECT 'it\'s'")
+        .await
+        .unwrap();
+    assert_eq!(
+        (one(&b, LAST).await, one(&a, LAST).await),
+        ("NULL".into(), r"a\b".into())
+    );
+
+    let _set = server.root("demo", "ALTER ROLE app NOLOGIN");
+    new_client_has("SELECT 1", "28000").await;
+}
+
+/// PL/pgSQL's settings are placeholders until a connection has run some of it.
+#[tokio::test]
+async fn a_value_that_an_extension_refuses_later_is_dropped() {
+    let server = start();
+    let plane = Setup::writer(&server, 2).start();
+    let (a, b) = (plane.client().await, plane.client().await);
+    a.batch_execute("SET plpgsql.print_strict_params = 'perhaps'")
+        .await
+        .unwrap();
+    b.batch_execute("SET plpgsql.print_strict_params = on; DO $$ BEGIN END $$; RESET ALL")
+        .await
+        .unwrap();
+    assert_eq!(one(&a, "SHOW plpgsql.print_strict_params").await, "off");
+
+    // A text that begins with ROLLBACK ends a transaction that was lost with its connection.
+    for sql in ["BEGIN", "SAVEPOINT s", "SET work_mem = '9MB'"] {
+        a.batch_execute(sql).await.unwrap();
+    }
+    let _ended = server.root("demo", "SELECT pg_terminate_backend(pid, 20000) FROM pg_stat_activity WHERE state = 'idle in transaction'");
+    until("the loss is noticed", || plane.used() == 0).await;
+    assert_eq!(outcome(&a, "SELECT 1").await, "40001");
+    assert_eq!(one(&a, "ROLLBACK; BEGIN; SHOW work_mem").await, "4MB");
+}

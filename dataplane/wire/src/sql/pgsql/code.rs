@@ -1,0 +1,282 @@
+//! Bodies in SQL and PL/pgSQL.
+
+use super::functions;
+use super::lexer::Lexer;
+use crate::sql::Effects;
+use crate::sql::code::{Code, Cursor, Word};
+
+/// Tokens that are looked through for the end of a call or of a statement.
+const REACH: usize = 2000;
+
+/// Statements that change data.
+const WRITES: &[&str] = &[
+    "alter",
+    "analyse",
+    "analyze",
+    "call",
+    "checkpoint",
+    "cluster",
+    "comment",
+    "copy",
+    "create",
+    "drop",
+    "grant",
+    "import",
+    "lock",
+    "notify",
+    "reassign",
+    "refresh",
+    "reindex",
+    "revoke",
+    "security",
+    "truncate",
+];
+
+const SETS: &str = "changes a setting";
+
+/// Reads the body of a function, a procedure or a `DO` block.
+#[must_use]
+pub fn read_pgsql_code(body: &[u8]) -> Code {
+    let mut code = Code::default();
+    read(body, false, &mut code);
+    code.finished()
+}
+
+/// Notes a call of `name`, which may be one of the server's own. Its arguments are not known.
+pub fn note_pgsql_call(name: &str, code: &mut Code) {
+    code.calls.push(name.into());
+    code.reads_settings |= matches!(
+        name,
+        "current_setting" | "current_schema" | "current_schemas" | "current_user" | "pg_has_role"
+    ) || name.starts_with("show_config_by_name");
+    let effects = functions::lookup(name.as_bytes()).map_or(Effects::NONE, |call| {
+        code.writes |= call.writes && !call.effects.contains(Effects::SET_CONFIG);
+        call.effects
+    });
+    code.reads_numbers |= effects.contains(Effects::LAST_INSERT_ID);
+    if name.starts_with("set_config") || name == "set_limit" {
+        code.keep(SETS);
+    } else if effects.contains(Effects::LOCK) {
+        code.keep("takes an advisory lock");
+    } else if effects.contains(Effects::CALLS_UNKNOWN) || name.starts_with("crosstab") {
+        code.keep("runs SQL that it is given");
+    } else if effects.intersects(Effects::SEED | Effects::HIDDEN) {
+        code.keep("uses the state of the server process");
+    }
+}
+
+/// Whether statements call a function of this name without the catalog being asked.
+#[must_use]
+pub fn is_pgsql_builtin(name: &str) -> bool {
+    functions::is_harmless(name.as_bytes()) || functions::lookup(name.as_bytes()).is_some()
+}
+
+/// `is_dynamic`: the text is the constant of an EXECUTE.
+fn read(body: &[u8], is_dynamic: bool, code: &mut Code) {
+    let mut lexer = Lexer::new(body, false);
+    let words = Word::all(|| lexer.next());
+    if lexer.has_escaped_names() {
+        code.keep("has a name with Unicode escapes");
+    }
+    for at in 0..words.len() {
+        let here = Cursor { words: &words, at };
+        let Some(name) = here.get(0).name() else {
+            continue;
+        };
+        if name == "pg_temp" {
+            code.keep("uses a temporary object");
+        }
+        if here.is(1, b'(') {
+            call(here, name, is_dynamic, code);
+        }
+        if !here.is(-1, b'.') {
+            keyword(here, is_dynamic, code);
+        }
+    }
+}
+
+fn call(here: Cursor<'_, '_>, name: &str, is_dynamic: bool, code: &mut Code) {
+    let before = if here.is(-1, b'.') {
+        "."
+    } else {
+        here.word(-1)
+    };
+    let is_plain = !here.word(0).is_empty();
+    if is_plain && functions::is_grammar(name.as_bytes(), before.as_bytes()) || before == "into" {
+        return;
+    }
+    if is_dynamic && here.is(-1, b'%') && !is_insert_target(here) {
+        code.keep("calls a function whose name it is given");
+    } else if name == "set_config" && is_local(here) {
+        code.names_settings |= !matches!(here.get(2), Word::String(name) if !name.contains(&b'.'));
+    } else {
+        note_pgsql_call(name, code);
+    }
+}
+
+/// `INTO %I (…)`, `INTO %I.%I (…)`, `INTO name.%I (…)`.
+fn is_insert_target(here: Cursor<'_, '_>) -> bool {
+    here.word(-2) == "into"
+        || here.is(-2, b'.') && [-4, -5].iter().any(|at| here.word(*at) == "into")
+}
+
+/// Whether the last argument of a `set_config` is the constant `true`.
+fn is_local(here: Cursor<'_, '_>) -> bool {
+    let mut depth = 0;
+    for at in here.at + 1..here.words.len().min(here.at + REACH) {
+        let end = Cursor { at, ..here };
+        depth += i32::from(end.is(0, b'(')) - i32::from(end.is(0, b')'));
+        if depth == 0 {
+            return end.word(-1) == "true" && end.is(-2, b',');
+        }
+    }
+    false
+}
+
+fn keyword(here: Cursor<'_, '_>, is_dynamic: bool, code: &mut Code) {
+    let (before, word, next) = (here.word(-1), here.word(0), here.word(1));
+    let begins =
+        here.is(-1, b';') || matches!(before, "begin" | "then" | "else" | "loop" | "atomic");
+    let is_assigned = here.is(1, b':') || here.is(1, b'=') || here.is(1, b'.');
+    let begins = begins && !is_assigned;
+    code.writes |= begins && WRITES.contains(&word);
+    match word {
+        "insert" | "update" | "delete" | "merge" => code.writes = true,
+        "share" if matches!(before, "for" | "key") => code.writes = true,
+        "current_user" | "current_role" | "current_schema" | "user" => code.reads_settings = true,
+        "set" if begins && next == "local" => code.names_settings |= here.is(3, b'.'),
+        "set" if matches!(next, "constraints" | "transaction") => {}
+        "set" | "reset" | "discard" if begins => code.keep(SETS),
+        "listen" if begins => code.keep("listens"),
+        "prepare" | "deallocate" if begins => code.keep("prepares a statement"),
+        "load" if begins && matches!(here.get(1), Word::String(_)) => code.keep("loads a library"),
+        "do" if begins && !matches!(next, "nothing" | "update") => code.keep("runs a block"),
+        "hold" if before == "with" => code.keep("opens a cursor WITH HOLD"),
+        "temp" | "temporary"
+            if matches!(before, "create" | "replace" | "local" | "global" | "into")
+                && (before != "into" || here.get(1).name().is_some_and(|next| next != "from"))
+                && !is_dropped_at_commit(here) =>
+        {
+            code.keep("makes a temporary object");
+        }
+        "pg_settings" if before == "update" || here.word(-3) == "update" => code.keep(SETS),
+        "pg_settings" => code.reads_settings = true,
+        "execute" if matches!(next, "function" | "procedure" | "on") => {}
+        "execute" => match constant_of_execute(here).filter(|_| !is_dynamic) {
+            Some(text) => read(&text, true, code),
+            None => code.keep("runs SQL that it puts together"),
+        },
+        _ => {}
+    }
+    // `UPDATE pg_catalog.pg_settings`.
+    if word == "pg_catalog" && here.word(2) == "pg_settings" {
+        keyword(
+            Cursor {
+                at: here.at + 2,
+                ..here
+            },
+            is_dynamic,
+            code,
+        );
+    }
+}
+
+fn is_dropped_at_commit(here: Cursor<'_, '_>) -> bool {
+    let rest = here.words[here.at..].iter().take(REACH);
+    let statement: Vec<_> = rest
+        .take_while(|word| **word != Word::Symbol(b';'))
+        .map(Word::plain)
+        .collect();
+    statement
+        .windows(3)
+        .any(|words| words == ["on", "commit", "drop"])
+}
+
+/// The text of `EXECUTE 'text'`, or of `EXECUTE format('text', …)` where only names and values are
+/// filled in. `None` = any statement may come of it.
+fn constant_of_execute(here: Cursor<'_, '_>) -> Option<Vec<u8>> {
+    let is_format = here.word(1) == "format" && here.is(2, b'(');
+    let (Word::String(text), mut end) = (here.get(if is_format { 3 } else { 1 }), here.at + 2)
+    else {
+        return None;
+    };
+    if is_format {
+        let mut depth = 0;
+        end = 1
+            + (end..here.words.len().min(end + REACH)).find(|at| {
+                let place = Cursor { at: *at, ..here };
+                depth += i32::from(place.is(0, b'(')) - i32::from(place.is(0, b')'));
+                depth == 0
+            })?;
+        let mut parts = text.split(|byte| *byte == b'%').skip(1);
+        if !(here.is(4, b',') || here.is(4, b')'))
+            || !parts.all(|part| matches!(part.first(), Some(b'I' | b'L')))
+        {
+            return None;
+        }
+    }
+    let end = Cursor { at: end, ..here };
+    let is_whole = end.is(0, b';') || matches!(end.word(0), "using" | "into" | "loop");
+    // Its quotes are doubled, unless it is in dollar quotes. Which of the two is not known here.
+    let is_plain = !text.contains(&b'\'') && !text.contains(&b'\\');
+    (is_whole && is_plain).then(|| text.to_vec())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_outlives_the_transaction_keeps_the_connection() {
+        for body in [
+            "BEGIN PERFORM set_config('app.t', t, false); END",
+            "SELECT pg_catalog.set_config('app.t', 'a', NOT true)",
+            "BEGIN IF x THEN /* c */ SET ROLE limited; END IF; END",
+            "RESET ALL",
+            "BEGIN CREATE TEMP TABLE t (i int); END",
+            "CREATE TABLE pg_temp.t (i int)",
+            "SELECT 1 INTO TEMP t",
+            "SELECT pg_advisory_lock(1)",
+            "SELECT pg_backend_pid()",
+            "BEGIN LISTEN news; END",
+            "UPDATE pg_catalog.pg_settings SET setting = 'a'",
+            "DECLARE c CURSOR WITH HOLD FOR SELECT 1",
+            "BEGIN EXECUTE q; END",
+            "BEGIN EXECUTE 'SELECT ' || q; END",
+            "BEGIN EXECUTE 'SET ROLE x'; END",
+            "BEGIN EXECUTE format('SELECT %s', q); END",
+            "BEGIN EXECUTE format('SELECT %I(1)', q); END",
+            "BEGIN EXECUTE format('SELECT %L', q) || r; END",
+            "SELECT * FROM crosstab(q)",
+        ] {
+            assert!(read_pgsql_code(body.as_bytes()).keeps.is_some(), "{body}");
+        }
+    }
+
+    #[test]
+    fn words_in_other_places_keep_nothing() {
+        for body in [
+            "SELECT count(*) FROM t WHERE v = 'on hold' -- set temp",
+            "BEGIN UPDATE t SET v = 1; END",
+            "INSERT INTO t (a) VALUES (1) ON CONFLICT (a) DO UPDATE SET a = 2",
+            "DECLARE temp int; load int; BEGIN load := 1; SELECT 1 INTO temp FROM t; END",
+            "BEGIN SET LOCAL work_mem = '1GB'; SET CONSTRAINTS ALL DEFERRED; END",
+            "BEGIN PERFORM set_config('app.t', f(a, b), true); END",
+            "CREATE TEMP TABLE t (i int) ON COMMIT DROP",
+            "SELECT pg_advisory_xact_lock(1)",
+            "BEGIN EXECUTE format('INSERT INTO %I.%I (a) VALUES ($1)', s, t) USING new.a; END",
+        ] {
+            assert_eq!(read_pgsql_code(body.as_bytes()).keeps, None, "{body}");
+        }
+    }
+
+    #[test]
+    fn calls_writes_and_reads_are_noted() {
+        let code = read_pgsql_code(b"SELECT App.\"Tenant\"(), current_setting('a.b'), lastval()");
+        assert!(code.calls.contains(&"tenant".into()));
+        assert!(code.reads_settings && code.reads_numbers && !code.names_settings);
+        assert!(!read_pgsql_code(b"SELECT a FROM t").writes);
+        assert!(read_pgsql_code(b"SELECT a FROM t FOR SHARE").writes);
+        assert!(read_pgsql_code(b"SET LOCAL app.t = 1").names_settings);
+    }
+}
