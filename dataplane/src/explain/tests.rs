@@ -179,7 +179,8 @@ fn answers_defaults_pins_and_strangers() {
         "guard | kept | hostgroup 10 is no reader of a pair | hostgroup 10"
     );
     assert!(
-        default[6].starts_with("pin | applied | ") && default[6].contains("USER_VARIABLE"),
+        default[6].starts_with("pin | applied | ")
+            && default[6].contains("user variable, digest 0x"),
         "{default:?}"
     );
     assert!(

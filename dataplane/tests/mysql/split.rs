@@ -31,6 +31,8 @@ fn start(servers: &[&MariaDb], password: &str) -> (Proxy, PositionWatcher) {
     let mut setup = Setup::sharing(servers[0].port);
     (setup.reader, setup.connections) = (Some(servers[1].port), 4);
     setup.variables.read_consistency = ReadConsistency::Session;
+    // By the catalog, the view that takes a ticket would keep every session on the writer.
+    setup.sharing = quorumsql_dataplane::config::UserSharing::Always;
     setup.rules.push(RuleRow {
         read_consistency: Some(ReadConsistency::Strong),
         ..rule(1, "AS strong", READER)

@@ -30,6 +30,42 @@ const REMEMBERS: &str = "CREATE TRIGGER demo.remembers BEFORE INSERT ON demo.t F
 /// in the end.
 const CASES: &[(&[&str], &str, &[&str], u64)] = &[
     (
+        &[],
+        "shared",
+        &[
+            "A DO GET_LOCK('a', 0), GET_LOCK('a', 0)",
+            "B SELECT GET_LOCK('a', 0), GET_LOCK('b', 0)",
+            "A DO RELEASE_LOCK('a')",
+            "B DO RELEASE_LOCK('b')",
+            "B SELECT IS_FREE_LOCK('a')",
+        ],
+        1,
+    ),
+    (
+        &[],
+        "shared",
+        &[
+            "A CREATE TEMPORARY TABLE t (v INT)",
+            "A CREATE TEMPORARY TABLE demo.u (v INT)",
+            "A DROP TABLE u",
+            "A SELECT v FROM t",
+            "A DROP TEMPORARY TABLE t",
+            "A SELECT v FROM t",
+        ],
+        0,
+    ),
+    (
+        &[],
+        "shared",
+        &[
+            "A CREATE TEMPORARY TABLE u (v INT)",
+            "A ALTER TABLE u RENAME TO t",
+            "A DROP TEMPORARY TABLE IF EXISTS u",
+            "A SELECT v FROM t",
+        ],
+        1,
+    ),
+    (
         &["CREATE PROCEDURE p() CREATE TEMPORARY TABLE t AS SELECT 'scratch' AS v"],
         "shared",
         &[

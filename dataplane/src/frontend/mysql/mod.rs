@@ -30,6 +30,7 @@ mod settle;
 mod sharing;
 mod show;
 mod statement;
+mod unpin;
 mod users;
 
 use std::cell::RefCell;
@@ -128,6 +129,8 @@ enum Task {
     AwaitCatalog(PendingCommand, Rc<View>),
     /// Asks a server what its answer could not tell.
     Ask(Box<RunningCommand>, SessionChanges),
+    /// Asks a server whether the session still has a lock.
+    AskForLocks(PooledConnection<Mysql>),
     /// Gives a connection back on which something may be left.
     GiveBack(PooledConnection<Mysql>),
     Kill {
@@ -212,6 +215,7 @@ impl Session for MysqlSession {
             Task::RunUnlessKilled(unit, server) => self.run_unless_killed(unit, &server).await,
             Task::AwaitCatalog(unit, view) => self.await_catalog(unit, view).await,
             Task::Ask(running, changed) => self.ask_for_changes(running, changed).await,
+            Task::AskForLocks(server) => self.ask_for_locks(server).await,
             Task::GiveBack(server) => self.give_back(server).await,
             Task::Kill {
                 id,

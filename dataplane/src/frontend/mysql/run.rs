@@ -111,6 +111,13 @@ impl PendingCommand {
         }
     }
 
+    /// What it runs out of sight may ask for the counts of the connection's last statement.
+    fn may_read_counts_of_others(&self) -> bool {
+        !self.on_held && self.pin.is_some()
+            || self.has_lost(Effects::PREPARE_TEXT)
+            || self.has_lost(Effects::EXECUTE_TEXT)
+    }
+
     /// It runs on another connection than the statement before it, and reads this of that.
     fn has_lost(&self, effect: Effects) -> bool {
         self.command.runs() && !self.on_held && self.traits.effects.contains(effect)
@@ -229,6 +236,7 @@ impl MysqlSession {
                 .is_none_or(|statement| server.state.prepared.has(statement))
             && self.lost_insert_id(server, unit).is_none()
             && !unit.has_lost(Effects::NEXTVAL)
+            && !unit.may_read_counts_of_others()
     }
 
     /// `LAST_INSERT_ID()`, if the command may need it and its connection may not have it.
@@ -366,6 +374,9 @@ impl MysqlSession {
                     unit.changes().is_some() || unit.schema().is_some(),
                 )
                 .await?;
+            if unit.may_read_counts_of_others() {
+                server.select_row("SELECT 1 LIMIT 1").await?;
+            }
             if let Some(id) = insert_id {
                 // Unless an INSERT has made a newer one here. Its answer does not say whether it has made its id or was given it.
                 let _set = server

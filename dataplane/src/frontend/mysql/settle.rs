@@ -183,6 +183,9 @@ impl MysqlSession {
                 .origin_in(&self.state.origin, &self.state.settings.schema);
             self.session.set_origin(&self.state.origin);
         }
+        if self.may_have_unlocked(&running.unit) && running.server.state.kills.is_empty() {
+            return self.begin(Task::AskForLocks(running.server));
+        }
         self.keep_or_release(running.server)
     }
 
@@ -296,7 +299,8 @@ impl MysqlSession {
             && server.state.product == Product::Mysql
             && sent.is_single_plain()
             && may_open_table(unit);
-        affinity.state |= has_unknown_state(unit, answer, changed);
+        let is_unknown = has_unknown_state(unit, answer, changed);
+        affinity.state |= is_unknown;
         // A schema that others have left on the connection is not to be seen behind a USE that fails.
         affinity.warnings |= unit.schema().is_none()
             && (answer.warnings > 0 || failed == Failed::Yes)
@@ -312,6 +316,9 @@ impl MysqlSession {
                 .intersects(Effects::CONNECTION_ID | Effects::AMBIGUOUS);
         if affinity.by_rule || failed == Failed::Yes && sent.effects.intersects(Effects::PINS) {
             server.state.leave(Traces::OfSession);
+        }
+        if affinity.state || affinity.locks {
+            self.follow_names(server, unit, failed, is_unknown);
         }
     }
 

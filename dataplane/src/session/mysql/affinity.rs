@@ -1,7 +1,7 @@
 //! Why a session keeps its server connection between statements.
 
 use quorumsql_wire::sql::{
-    Effects, MysqlCommand, MysqlSet, StatementClass, StatementFacts, Transaction,
+    Effects, MysqlCommand, MysqlSet, StatementClass, StatementFacts, TableName, Transaction,
 };
 
 use crate::fence::UNSEEN_WRITES;
@@ -25,6 +25,7 @@ pub(crate) struct ConnectionAffinity {
     state_effects: Effects,
     /// Why stored code may have left state; until reset or the end of the session.
     pub(crate) hidden: Option<&'static str>,
+    pub(crate) named: NamedState,
     /// The statements that have pinned the session.
     pub(crate) tickets: PinTickets,
     /// The next transaction has another isolation level or access mode than the session; until a COMMIT or ROLLBACK succeeds. A transaction
@@ -32,7 +33,7 @@ pub(crate) struct ConnectionAffinity {
     pub(crate) next_transaction: bool,
     /// The open transaction has begun with READ ONLY.
     is_read_only: bool,
-    /// GET_LOCK; until RELEASE_ALL_LOCKS.
+    /// GET_LOCK; until RELEASE_ALL_LOCKS, or until the server says that none of `named` is left.
     pub(crate) locks: bool,
     /// LOCK TABLES; until UNLOCK TABLES.
     pub(crate) tables: bool,
@@ -52,6 +53,17 @@ pub(crate) struct ConnectionAffinity {
     pub(crate) told_id: u64,
     /// `LAST_INSERT_ID()` may be another, and no answer has told it, as behind a CALL. No reason to keep the connection, but to ask it.
     pub(crate) untold_id: bool,
+}
+
+/// The locks and temporary tables of a session, as far as texts have named them.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct NamedState {
+    pub(crate) locks: Vec<Box<str>>,
+    pub(crate) has_other_locks: bool,
+    /// Each with its schema.
+    pub(crate) tables: Vec<TableName>,
+    /// `state` stands for more than these tables.
+    pub(crate) has_other_state: bool,
 }
 
 /// Effects after which the connection is the session's until reset.
@@ -211,6 +223,13 @@ impl ConnectionAffinity {
     /// Hard, by more than a transaction.
     pub(crate) fn beyond_transaction(&self) -> bool {
         self.hidden.is_some() || self.is_pinned_by_texts()
+    }
+
+    /// The last temporary table is gone; `true` = and with it all of `state`.
+    pub(crate) fn end_temporary_tables(&mut self) -> bool {
+        self.state_effects = self.state_effects.without(Effects::TEMP_TABLE);
+        self.state = self.state_effects.intersects(STATE);
+        !self.state
     }
 
     /// Nothing but stored code pins the session.

@@ -221,7 +221,7 @@ mod tests {
         pins.add(Pin::Rule);
         assert_eq!(
             pins.reasons(),
-            "temporary table, LISTEN, function or body that may change the session, rule"
+            "temporary table, LISTEN, routine that may leave state, rule"
         );
         pins.discard();
         assert_eq!((pins.hold_state(), pins.reasons().as_str()), (true, "rule"));

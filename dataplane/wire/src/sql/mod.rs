@@ -36,7 +36,8 @@ pub use encoding::Encoding;
 pub use hints::Hints;
 pub use mysql::{
     ACCESS_MODE, ISOLATION, MysqlCommand, MysqlSet, NAMES, NAMES_COLLATE, SessionValue,
-    SettingChanges, TlsVariable, is_mysql_builtin, optional_setting, read_mysql_code, scan_mysql,
+    SettingChanges, TableName, TemporaryTables, TlsVariable, is_mysql_builtin, lock_names,
+    optional_setting, read_mysql_code, scan_mysql, temporary_tables,
 };
 pub use pgsql::{
     ConfigCall, RESERVED_PREFIX, SessionChange, SettingValue, exclusive_database, is_pgsql_builtin,

@@ -6,11 +6,13 @@ mod command;
 mod digest;
 mod functions;
 mod lexer;
+mod named;
 mod questions;
 mod set;
 
 pub use code::{is_mysql_builtin, read_mysql_code};
 pub use command::{MysqlCommand, SessionValue, TlsVariable};
+pub use named::{TableName, TemporaryTables, lock_names, temporary_tables};
 pub use set::{
     ACCESS_MODE, ISOLATION, MysqlSet, NAMES, NAMES_COLLATE, SettingChanges, optional_setting,
 };

@@ -722,7 +722,7 @@ fn functions_of_which_nothing_is_known_are_named() {
             "{sql}"
         );
     }
-    let many: Vec<_> = (0..20).map(|number| format!("f{number}()")).collect();
+    let many: Vec<_> = (0..100).map(|number| format!("f{number}()")).collect();
     assert_eq!(&*scan(&format!("SELECT {}", many.join(", "))).calls[0], "");
 }
 
